@@ -118,11 +118,8 @@ func (n *clusterNode) awaitWill(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, storePatience)
 	defer cancel()
-	n.keeper.mu.Lock()
-	index := n.keeper.index
-	n.keeper.mu.Unlock()
 	written := make(chan struct{})
-	n.keeper.await(index, func(error) { close(written) })
+	n.keeper.await(n.keeper.reached(), func(error) { close(written) })
 	select {
 	case <-written:
 	case <-ctx.Done():

@@ -146,6 +146,13 @@ func (k *keeper) reach(index uint64) {
 	k.index = index
 }
 
+// reached returns the log index of the last change.
+func (k *keeper) reached() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.index
+}
+
 // run brings the store up to date, whenever this node has become the keeper or has missed
 // changes.
 func (k *keeper) run() {

@@ -143,6 +143,8 @@ const (
 	snapRetained byte = iota + 1
 	snapBan
 	snapAnswered // see noteAnswered
+	snapHanded   // see withdrawHandedBack
+	snapKept     // see keeper.index
 )
 
 // Snapshot implements StateMachine.
@@ -157,6 +159,10 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	for _, key := range sm.answered.all() {
 		records = append(records, appendPassedKey([]byte{snapAnswered}, key))
 	}
+	for _, key := range sm.handed.all() {
+		records = append(records, appendPassedKey([]byte{snapHanded}, key))
+	}
+	records = append(records, codec.AppendUint([]byte{snapKept}, sm.keeper.reached()))
 	return sm.state.Snapshot(records), nil
 }
 
@@ -196,6 +202,12 @@ func (n *clusterNode) restoreRecord(r *codec.Reader) error {
 		if key := readPassedKey(r); r.Err() == nil {
 			n.answered.add(key)
 		}
+	case snapHanded:
+		if key := readPassedKey(r); r.Err() == nil {
+			n.handed.add(key)
+		}
+	case snapKept:
+		n.keeper.reach(r.Uint())
 	}
 	return r.Err()
 }

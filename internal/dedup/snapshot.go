@@ -1,6 +1,9 @@
 package dedup
 
 import (
+	"iter"
+	"maps"
+
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/session"
 )
@@ -33,5 +36,38 @@ func (x *Registry) Restore(r *codec.Reader) {
 	to := Recipient{Seq: r.Uint(), Kind: RecipientKind(r.Byte()), Name: r.String()}
 	if r.Err() == nil {
 		x.Agree(publisher, &o, to)
+	}
+}
+
+// EndRecords returns the ends of exchanges that the Registry remembers now, one record for each.
+// Each record begins with prefix, and is valid until the next one. The sequence may be used later,
+// while the Registry changes.
+func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	before, now := x.ended.before, maps.Clone(x.ended.now) // before never changes
+	return func(yield func([]byte) bool) {
+		b := []byte{prefix}
+		for _, ends := range []map[endedKey]uint64{before, now} {
+			for id, moment := range ends {
+				b = codec.AppendString(b[:1], id.publisher)
+				for _, n := range []uint64{uint64(id.exchange.PacketID), id.exchange.Will, moment} {
+					b = codec.AppendUint(b, n)
+				}
+				if !yield(b) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// RestoreEnd reads a record of EndRecords, after its prefix.
+func (x *Registry) RestoreEnd(r *codec.Reader) {
+	publisher, key := r.String(), Key{PacketID: uint16(r.Uint()), Will: r.Uint()}
+	if moment := r.Uint(); r.Err() == nil {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		x.ended.add(publisher, key, moment)
 	}
 }

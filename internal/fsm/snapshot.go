@@ -22,6 +22,7 @@ const (
 	snapStore
 	snapDelivered
 	snapOther // a record of the Node
+	snapEnded // the end of an exchange
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
@@ -40,6 +41,7 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 		}
 	}
 	applied, delivered := s.Applied(), s.Delivered.Records(snapDelivered)
+	ended := s.Delivered.EndRecords(snapEnded)
 	s.version++ // from now on, a session is copied before it changes
 	return func(w io.Writer) error {
 		out := newStreamWriter(w)
@@ -47,6 +49,9 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 		out.put(codec.AppendUint(codec.AppendUint(head, c.step), applied))
 		c.writeFacts(out, routes)
 		for _, b := range delivered {
+			out.put(b)
+		}
+		for b := range ended {
 			out.put(b)
 		}
 		c.writeSessions(out)
@@ -180,6 +185,9 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		if r.Err() == nil {
 			s.SetRoute(node, filter, m)
 		}
+		return r.Err()
+	case snapEnded:
+		s.Delivered.RestoreEnd(r)
 		return r.Err()
 	case snapDelivered:
 		s.Delivered.Restore(r)

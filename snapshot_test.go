@@ -1,0 +1,59 @@
+package shoal
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/dedup"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// A node that has restored a snapshot must decide like one that has applied the whole log.
+
+// restoredFrom returns a new node that has restored a snapshot of source.
+func restoredFrom(t *testing.T, source *clusterNode) *clusterNode {
+	t.Helper()
+	write, err := (*stateMachine)(source).Snapshot()
+	require.NoError(t, err)
+	var buf bytes.Buffer
+	require.NoError(t, write(&buf))
+	n := newAgreed(t).n
+	require.NoError(t, (*stateMachine)(n).Restore(&buf))
+	return n
+}
+
+// A delivery becomes known after its exchange has ended. The next message with the same packet
+// identifier is not taken for a repetition.
+func TestSnapshotHasTheEndsOfExchanges(t *testing.T) {
+	source := newAgreed(t).n
+	source.state.Delivered.End("pub", dedup.Key{PacketID: 7}, 20)
+	source.state.Delivered.EndAll("gone", 20)
+	to := dedup.Recipient{Kind: dedup.Session, Name: "sub"}
+	for _, n := range []*clusterNode{source, restoredFrom(t, source)} {
+		for _, publisher := range []string{"pub", "gone"} {
+			n.state.Delivered.Agree(publisher, &core.Origin{PacketID: 7, At: 10}, to)
+			next := &core.Origin{PacketID: 7, At: 30, Again: 30}
+			require.True(t, n.state.Delivered.Take(publisher, next, to, true), publisher)
+		}
+	}
+}
+
+// An heir must know that another member of a shared group has got a message, or it hands the
+// message on a second time.
+func TestSnapshotHasWhatWasHandedOn(t *testing.T) {
+	source := newAgreed(t).n
+	e := &core.Entry{
+		Msg: &core.Message{ID: msgID{Origin: 1, Number: 2}}, Share: "$share/g/t", Handed: true,
+	}
+	(*follower)(source).SessionTook("other", "member", e)
+	require.True(t, restoredFrom(t, source).handed.has(passedKey{e.Msg.ID, e.Share}))
+}
+
+// A publisher may wait for a retained message that the keeper has only from a snapshot.
+func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
+	source := newAgreed(t).n
+	source.keeper.reach(7)
+	require.Equal(t, uint64(7), restoredFrom(t, source).keeper.reached())
+}
