@@ -15,6 +15,22 @@ func (c *Cluster) folder(n *Node) string {
 	return filepath.Join(c.dir, n.Name+"."+strconv.Itoa(n.folders))
 }
 
+// Dir returns the directory from which a node that is down will start, so that a test can damage
+// or replace its files. The directory may be another one after each start. The cluster needs
+// [WithDisk].
+func (c *Cluster) Dir(i int) string {
+	c.t.Helper()
+	n := c.nodes[i]
+	if n.Broker() != nil {
+		c.t.Fatalf("clustertest: node %s is running", n.Name)
+	}
+	if c.dir == "" {
+		c.t.Fatalf("clustertest: node %s has no directory; use WithDisk", n.Name)
+	}
+	c.leaveFolder(n)
+	return c.folder(n)
+}
+
 // leaveFolder copies the data of a node that was killed, so that the node can start again at once.
 // The broker that was killed still exists in this process, and keeps its files locked for two
 // seconds or more. If the node waited for that, the others would have declared it lost before it
@@ -27,6 +43,7 @@ func (c *Cluster) leaveFolder(n *Node) {
 	time.Sleep(time.Millisecond)
 	old := c.folder(n)
 	n.folders++
+	n.dead = nil
 	if _, err := os.Stat(old); os.IsNotExist(err) {
 		return
 	}

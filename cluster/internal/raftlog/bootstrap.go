@@ -126,7 +126,7 @@ func (l *Log) begin(ctx context.Context, id uint64, names []string) {
 		l.cfg.Logger.Error("the cluster was not created", "error", err)
 		return
 	}
-	l.transport.noVotes.Store(false)
+	l.resumeVote()
 	l.cfg.Logger.Info("cluster created", "node", l.cfg.Self.Name, "nodes", names)
 }
 

@@ -50,7 +50,8 @@ func TestDamageIsNoticed(t *testing.T) {
 				s, err := openTestStores(t, damaged, &said)
 				require.NoError(t, err, change.what)
 				switch {
-				case change.do == nil && filepath.Base(file) == sumFile:
+				case filepath.Base(file) == sumFile &&
+					(change.do == nil || len(change.do(bytes.Clone(whole))) == 0):
 					// as if the node had been killed before it was written
 					requireWhole(t, s, 40, change.what)
 				case change.do == nil && file == oldest: // the snapshot has all of it
@@ -71,8 +72,8 @@ func TestDamageIsNoticed(t *testing.T) {
 }
 
 // After a kill, the end of the log is not known for certain. The node removes an incomplete last
-// entry. If the last entry is complete but damaged, the node removes it too, and votes only after
-// it has caught up with the leader. Damage before the last entry is noticed as usual.
+// entry, or one that is complete but damaged. In both cases it votes only after it has caught up
+// with the leader. Damage before the last entry is noticed as usual.
 func TestDamageAfterKill(t *testing.T) {
 	dir := testData(t, false, voters("c01", "c02", "c03"))
 	files, err := segmentFiles(filepath.Join(dir, logDir))
@@ -115,6 +116,7 @@ func TestDamageAfterKill(t *testing.T) {
 		try(what, whole[:at:at], func(s *stores, said, _ string) {
 			require.False(t, s.rebuilding, what)
 			require.Equal(t, !atEnd, strings.Contains(said, "was incomplete and is removed"), what)
+			require.Equal(t, !atEnd, s.forgetful, what)
 			if last > 20 {
 				requireWhole(t, s, last, what)
 			}
@@ -127,8 +129,7 @@ func TestDamageAfterKill(t *testing.T) {
 			case at < lastBegins:
 				requireRebuilding(t, dir, s, said, file, what)
 			case at < lastBegins+4: // its length
-				require.True(t, s.forgetful || strings.Contains(said, "was incomplete and is removed"),
-					what)
+				require.True(t, s.forgetful, what)
 				requireWhole(t, s, 39, what)
 			default:
 				require.True(t, s.forgetful, what)
@@ -286,6 +287,23 @@ func TestNodeWithOnlyASnapshotIsForgetful(t *testing.T) {
 	s, err := openTestStores(t, dir, nil)
 	require.NoError(t, err)
 	require.False(t, s.rebuilding)
+	require.True(t, s.forgetful)
+	require.NoError(t, s.close())
+}
+
+// The same holds if the last of several files is lost.
+func TestNodeWithoutItsLastSegmentIsForgetful(t *testing.T) {
+	dir := testData(t, true, voters("c01", "c02", "c03"))
+	s, err := openTestStores(t, dir, nil)
+	require.NoError(t, err)
+	require.NoError(t, s.logs.StoreLog(entryAt(41, testTerm, strings.Repeat("x", segmentBytes))))
+	require.NoError(t, s.logs.StoreLog(entryAt(42, testTerm, "x")))
+	killed := t.TempDir()
+	require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))
+	require.NoError(t, s.close())
+	require.NoError(t, os.Remove(filepath.Join(killed, logDir, fmt.Sprintf("%020d.log", 42))))
+	s, err = openTestStores(t, killed, nil)
+	require.NoError(t, err)
 	require.True(t, s.forgetful)
 	require.NoError(t, s.close())
 }

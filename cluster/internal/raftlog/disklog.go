@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shoalmq/shoal/internal/lock"
 )
 
 // diskLog stores raft's log in segments, which are files that grow at their end.
@@ -21,7 +23,8 @@ import (
 // the disk. Other entries are on the disk after syncDelay, and may be lost if the machine loses its
 // power before that. This is the difference between the durabilities quorum and fsync.
 //
-// raft calls StoreLogs and DeleteRange on one goroutine, and reads on others.
+// raft appends and replaces entries on one goroutine, deletes those that a snapshot has on another,
+// and reads on others.
 //
 // No library has been found that does this. raft-boltdb, and every other store that uses a B-tree,
 // must always wait for the disk, or a loss of power may destroy the whole file. raft-wal 0.4.0
@@ -34,7 +37,9 @@ type diskLog struct {
 	on    medium
 	bound logBound // nil if there is none
 
-	write sync.Mutex // held while the log changes
+	// write is held while the log changes, which may wait for the disk. A goroutine that waited for
+	// a sync.Mutex meanwhile would stop the virtual time of a test.
+	write *lock.Mutex
 
 	mu       sync.RWMutex
 	segments []*segment // without gaps between them
@@ -57,8 +62,7 @@ const (
 )
 
 var (
-	_ raft.LogStore          = (*diskLog)(nil)
-	_ raft.MonotonicLogStore = (*diskLog)(nil)
+	_ raft.LogStore = (*diskLog)(nil)
 
 	errBroken = errors.New("the log cannot be written any more; restart the node when its disk is well")
 )
@@ -75,7 +79,7 @@ type logBound interface {
 // incomplete or wrong, and has been removed; it is errTorn, errSpoilt or nil. All other faults are
 // returned as a damage.
 func openDiskLog(dir string, on medium, bound logBound) (l *diskLog, end error, err error) {
-	l = &diskLog{dir: dir, full: segmentBytes, on: on, bound: bound}
+	l = &diskLog{dir: dir, full: segmentBytes, on: on, bound: bound, write: lock.New()}
 	if end, err = l.open(); err != nil {
 		l.broken = err // prevents writes
 		return nil, nil, errors.Join(err, l.Close())
@@ -173,9 +177,8 @@ func (l *diskLog) tail() *segment {
 	return l.segments[len(l.segments)-1]
 }
 
-// IsMonotonic implements raft.MonotonicLogStore. It makes raft empty the log when it continues from
-// a snapshot.
-func (l *diskLog) IsMonotonic() bool { return true }
+// mayLackSegment reports whether the log would look the same if its last segment had been lost.
+func (l *diskLog) mayLackSegment() bool { return l.last() == 0 || l.tail().size() >= l.full }
 
 // FirstIndex implements raft.LogStore.
 func (l *diskLog) FirstIndex() (uint64, error) {

@@ -85,7 +85,7 @@
 // # Damaged data
 //
 // Everything in Dir has a checksum, which is checked when the node starts. An incomplete entry at
-// the end of the log is removed, because the node has not acknowledged it. Everything else that is
+// the end of the log is removed, because a crash can interrupt a write. Everything else that is
 // wrong is damage: for example a wrong entry with a valid one after it, missing or changed votes,
 // or a log that is shorter than it was at the last shutdown.
 //
@@ -97,7 +97,9 @@
 //
 // An entry that cannot be read while the node runs stops the node until it is restarted. After a
 // crash, a last entry that is complete but wrong may be damage or the result of a loss of power. It
-// is removed, and the node votes when it has caught up, or has seen no leader for amnesiaWait.
+// is removed, and the node votes when it has caught up, or has seen no leader for amnesiaWait. The
+// same holds after an incomplete entry, since the file may have lost its end, and if the last
+// segment is full, since the next one may have been deleted (amnesia.go).
 //
 // # Faults of the disk
 //

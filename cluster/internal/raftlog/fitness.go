@@ -179,7 +179,7 @@ type guardedLog struct {
 	fitness *fitness
 }
 
-var _ raft.MonotonicLogStore = (*guardedLog)(nil)
+var _ raft.LogStore = (*guardedLog)(nil)
 
 // GetLog implements raft.LogStore. raft panics if it cannot read an entry that it is about to
 // apply. To prevent this, a node whose disk has lost an entry keeps apart and applies nothing more.

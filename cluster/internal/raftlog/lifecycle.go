@@ -17,8 +17,6 @@ const (
 	nodeUpPause   = 50 * time.Millisecond
 	// nearlyLevel is how many entries a node may be behind the leader when it becomes up.
 	nearlyLevel = 256
-	// amnesiaWait is how long a node that has lost its log waits for a leader before it votes.
-	amnesiaWait = 10 * time.Second
 )
 
 var errCatchingUp = errors.New("it has not caught up yet")
@@ -164,40 +162,4 @@ func (l *Log) successor() (next raft.Server, ok bool) {
 		}
 	}
 	return next, ok
-}
-
-// watchAmnesia lets a node that has lost its log vote again when it has caught up, or after
-// amnesiaWait without a leader. A node that is being rebuilt votes only when it has caught up. A
-// node has caught up when it applies its own NodeUp, since this follows everything that was
-// committed before.
-func (l *Log) watchAmnesia(ctx context.Context) {
-	var watch stopwatch
-	var alone time.Duration
-	t := time.NewTicker(nodeUpPause)
-	defer t.Stop()
-	for {
-		if l.incarnation.Load() != 0 {
-			break
-		}
-		alone += watch.tick(2 * nodeUpPause)
-		if _, id := l.raft.LeaderWithID(); id != "" {
-			alone = 0
-		}
-		if alone >= amnesiaWait && !l.stores.rebuilding {
-			break
-		}
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-	l.transport.noVotes.Store(false)
-	if l.stores.rebuilding {
-		if err := rebuilt(l.cfg.Dir); err != nil {
-			l.cfg.Logger.Error("this node has copied all data, but cannot remove the file that says it has not; remove it by hand", "file", rebuildFile, "error", err)
-			return
-		}
-		l.cfg.Logger.Info("this node has copied all data and votes again", "node", l.cfg.Self.Name)
-	}
 }

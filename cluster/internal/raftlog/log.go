@@ -132,15 +132,18 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	}
 	l.layer = layer
 	layer.ctx, layer.cancel = context.WithCancel(context.Background())
+	logs := &snapshotLog{l.stores.logs, l.appliedByRaft}
 	l.transport = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: byName{},
 		Logger:                hc,
 		Stream:                layer,
 		MaxPool:               pooledConns,
 		Timeout:               rpcTimeout,
-	}), layer, l.stores.logs, l.leads, l.follows, l.knownVoter)
+	}), layer, logs, l.leads, l.follows, l.knownVoter)
 	fresh = !existing && !l.stores.rebuilding
-	l.transport.noVotes.Store(fresh || l.stores.rebuilding || l.stores.forgetful)
+	if fresh || l.stores.rebuilding || l.stores.forgetful {
+		l.suspendVote()
+	}
 	rc := raft.DefaultConfig()
 	rc.LocalID = raft.ServerID(l.cfg.Self.Name)
 	rc.Logger = hc
@@ -153,8 +156,7 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	rc.ShutdownOnRemove = false
 	rc.NotifyCh = elected
 	rc.NoLegacyTelemetry = true
-	l.raft, err = raft.NewRaft(rc, l.fsm, l.stores.logs, l.stores.stable, l.stores.snapshots,
-		l.transport)
+	l.raft, err = raft.NewRaft(rc, l.fsm, logs, l.stores.stable, l.stores.snapshots, l.transport)
 	if err != nil {
 		return false, errors.Join(fmt.Errorf("starting raft: %w", err), l.fsm.unreadable,
 			l.transport.Close(), l.stores.close())
@@ -262,7 +264,7 @@ func (l *Log) ownUp(incarnation uint64) {
 	}
 	l.outdated.Store(false)
 	l.incarnation.Store(incarnation)
-	l.transport.noVotes.Store(false) // the node has everything that was committed before
+	l.resumeVote() // the node has everything that was committed before
 	l.transport.notInstalled.Store(nil)
 	l.batcher.up(incarnation)
 	l.pokeRenew()

@@ -41,7 +41,8 @@ const (
 
 // These are the faults that the end of the last segment may have after a crash.
 var (
-	// errTorn means that the last entry is incomplete. The node cannot have acknowledged it.
+	// errTorn means that the last entry is incomplete. A crash has interrupted its write, or
+	// the file has lost its end. In the second case, the node may have acknowledged the entry.
 	errTorn = errors.New("incomplete entry")
 	// errSpoilt means that the last entry has its full length but the wrong contents. The reason
 	// may be that the machine lost its power before the entry was on the disk, or damage. The node

@@ -45,8 +45,8 @@ func sumMeta(dir string) error {
 
 func checksum(b []byte) string { return fmt.Sprintf("%08x", crc32.Checksum(b, castagnoli())) }
 
-// readMeta reads the metadata of a snapshot. It checks the checksum, which is missing if the node
-// was killed before it could write it.
+// readMeta reads the metadata of a snapshot. It checks the checksum, which is missing or empty if
+// the node was killed before it could write it.
 func readMeta(dir string) (m snapshotMeta, err error) {
 	path := filepath.Join(dir, metaFile)
 	b, err := os.ReadFile(path)
@@ -54,7 +54,7 @@ func readMeta(dir string) (m snapshotMeta, err error) {
 		return m, &damage{path, err.Error()}
 	}
 	sum, err := os.ReadFile(filepath.Join(dir, sumFile))
-	if err == nil && string(sum) != checksum(b) {
+	if err == nil && len(sum) > 0 && string(sum) != checksum(b) {
 		return m, &damage{path, "its checksum is not that in " + sumFile}
 	}
 	m.dir = dir

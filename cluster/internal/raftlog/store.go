@@ -132,12 +132,13 @@ func openDir(dir string, disk faults.Disk, log *slog.Logger) (s *stores, v *vote
 		l.keepBound()
 		return nil, v, errors.Join(err, l.Close())
 	}
-	s = &stores{forgetful: v.number(keyCluster) != 0 && l.last() == 0}
+	s = &stores{
+		forgetful: end != nil || hasAmnesia(dir) || v.number(keyCluster) != 0 && l.mayLackSegment(),
+	}
 	switch {
 	case errors.Is(end, errTorn):
-		log.Warn("the last entry of the replicated log was incomplete and is removed; no data is lost", "dir", l.dir, "after", l.last())
+		log.Warn("the last entry of the replicated log was incomplete and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
 	case end != nil:
-		s.forgetful = true
 		log.Error("the last entry of the replicated log is damaged and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
 	}
 	fit := newFitness(dir, on)

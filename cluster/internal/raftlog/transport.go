@@ -31,10 +31,11 @@ var errNoVote = errors.New("this node has restarted without its log, or with les
 //   - It tries to reach a lost follower all the time. After a long absence, raft alone would pause
 //     for up to 10 s, and a node that returns would have to wait for that.
 //   - It prevents that a node which has lost its votes votes or becomes a candidate.
+//   - It handles requests that overlap the snapshot of this node; see snapshotLog.
 type transport struct {
 	*raft.NetworkTransport
 	layer    *streamLayer
-	logs     raft.LogStore
+	logs     *snapshotLog
 	consumer chan raft.RPC
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -49,7 +50,7 @@ type transport struct {
 	follows func(term uint64) bool
 	// voter returns a voter of raft's configuration; see admits.
 	voter func() raft.ServerID
-	// notInstalled is why the last snapshot of the leader could not be installed; see watchInstall.
+	// notInstalled is why the last snapshot of the leader could not be installed.
 	notInstalled atomic.Pointer[error]
 
 	mu        sync.Mutex
@@ -74,7 +75,7 @@ type follower struct {
 	restoring uint64
 }
 
-func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs raft.LogStore,
+func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs *snapshotLog,
 	leads func(uint64, raft.ServerID) bool, follows func(uint64) bool,
 	voter func() raft.ServerID,
 ) *transport {
@@ -102,8 +103,11 @@ func (t *transport) consume() {
 				rpc.Respond(nil, errNoVote)
 				continue
 			}
-			if _, ok := rpc.Command.(*raft.InstallSnapshotRequest); ok {
-				t.watchInstall(&rpc)
+			switch req := rpc.Command.(type) {
+			case *raft.AppendEntriesRequest:
+				t.logs.fit(req)
+			case *raft.InstallSnapshotRequest:
+				t.prepareInstall(&rpc, req)
 			}
 			select {
 			case t.consumer <- rpc:
