@@ -13,6 +13,7 @@ linters:
     - durationcheck
     - errcheck
     - errorlint
+    - exhaustive
     - fatcontext
     - govet
     - ineffassign
@@ -51,6 +52,9 @@ linters:
       check-blank: false
     errorlint:
       errorf: true
+    exhaustive:
+      # Only the switches with the comment //exhaustive:enforce, such as those over a session's phase.
+      explicit-exhaustive-switch: true
     gocritic:
       enabled-tags:
         - diagnostic

@@ -59,6 +59,7 @@ func (p phase) arrives() bool { return p == phaseGathering || p == phaseSettling
 
 // follows reports whether a session may change from the phase from to p.
 func (p phase) follows(from phase) bool {
+	//exhaustive:enforce
 	switch p {
 	case phaseHome:
 		return from == phaseHome || from == phaseSettling || from == phaseAdopting ||
