@@ -22,7 +22,12 @@ import (
 // kinds returns the faults that can happen to a target, or those of them that CHAOS_KINDS contains.
 func kinds(p nemesis.Target, redis bool) []nemesis.Kind {
 	all := slices.Concat(nemesis.Kinds(), nemesis.DiskKinds())
-	if redis {
+	switch {
+	case p.Nodes() == 1:
+		all = nemesis.LonelyKinds()
+	case p.Nodes() == 2:
+		all = nemesis.PairKinds()
+	case redis:
 		all = append(all, nemesis.StoreKinds()...)
 	}
 	chosen := strings.Split(os.Getenv("CHAOS_KINDS"), ",")
@@ -31,7 +36,11 @@ func kinds(p nemesis.Target, redis bool) []nemesis.Kind {
 	})
 }
 
-// chaosOfProcesses lets clients work with three processes while it causes faults. The nodes are in
+// nodesOf returns with how many nodes a seed begins. Of seven seeds, one has a single node, and one
+// has two.
+func nodesOf(seed uint64) int { return [...]int{3, 1, 3, 3, 2, 3, 3}[seed%7] }
+
+// chaosOfProcesses lets clients work with processes while it causes faults. The nodes are in
 // network namespaces if the test has the necessary privileges. Otherwise, or if CHAOS_PROXIES is
 // set, there are proxies between them.
 func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration) {
@@ -40,7 +49,7 @@ func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration
 	if os.Getenv("CHAOS_PROXIES") == "" {
 		s = programtest.StartSwitch(t, outside+1, seed)
 	}
-	var more []string
+	more := []string{"-raft-snapshot-bytes", fmt.Sprint(nemesis.SnapshotBytes(seed))}
 	var store *redisServer
 	if redis {
 		store = newRedis(t, s)
@@ -48,11 +57,11 @@ func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration
 	}
 	var p nemesis.Target
 	if s != nil {
-		spaced := startSpaced(t, s, 3, more...)
+		spaced := startSpaced(t, s, nodesOf(seed), more...)
 		spaced.redisServer = store
 		p = spaced
 	} else {
-		proxied := startProxied(t, 3, more...)
+		proxied := startProxied(t, nodesOf(seed), more...)
 		proxied.redisServer = store
 		p = proxied
 	}
@@ -92,10 +101,10 @@ func newRedis(t *testing.T, s *programtest.Switch) *redisServer {
 	return r
 }
 
-// TestChaos checks the guarantees for clients of three processes while there are faults: SIGKILL,
+// TestChaos checks the guarantees for clients of processes while there are faults: SIGKILL,
 // SIGTERM and SIGSTOP, links that are interrupted, slow, lossy or reset, restarts after
-// milliseconds, deleted data and new nodes. The sessions are in the replicated log, or in a Redis
-// server that all nodes share.
+// milliseconds, deleted or damaged data, and new nodes. The sessions are in the replicated log, or
+// in a Redis server that all nodes share.
 //
 // By default it uses fixed seeds. CHAOS_SEED selects one seed. With CHAOS_TIME it uses new seeds
 // for the given duration. CHAOS_STORE, which is files or Redis, selects where the sessions are.

@@ -98,7 +98,7 @@ func clusterConfig(ctx context.Context, a *program.App) (cluster.Config, error) 
 		BindIP: c.BindAddr, AdvertiseIP: advertise, GossipPort: c.BindPort, RaftPort: c.RaftPort,
 		AdvertiseGossipPort: c.AdvertisePort, PeerPort: c.GRPCPort, RaftOverGRPC: c.GRPCEnable,
 		ServerReference: serverReference(a.TCPAddress()), Attributes: a.Attributes(reached),
-		Voters: c.Voters, Logger: a.Log,
+		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
 	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
 		cfg.Logger = program.AtLeast(a.Log, slog.LevelInfo)

@@ -85,9 +85,9 @@ func (p *processes) Pause(node int) { p.member(node).Signal(p.t, syscall.SIGSTOP
 func (p *processes) Resume(node int) { p.member(node).Signal(p.t, syscall.SIGCONT) }
 
 // Wipe deletes the data of a node.
-func (p *processes) Wipe(node int) {
-	require.NoError(p.t, os.RemoveAll(filepath.Join(p.data, p.Name(node))))
-}
+func (p *processes) Wipe(node int) { require.NoError(p.t, os.RemoveAll(p.Dir(node))) }
+
+func (p *processes) Dir(node int) string { return filepath.Join(p.data, p.Name(node)) }
 
 // run starts a node. If the test fails, its output is kept.
 func (p *processes) run(m *member, command func(path string, args ...string) *exec.Cmd) {

@@ -25,6 +25,7 @@ type proxied struct {
 var (
 	_ nemesis.Target  = (*proxied)(nil)
 	_ nemesis.Leaders = (*proxied)(nil)
+	_ nemesis.Files   = (*proxied)(nil)
 	_ nemesis.Wiper   = (*proxied)(nil)
 )
 

@@ -27,6 +27,7 @@ var (
 	_ nemesis.Target   = (*spaced)(nil)
 	_ nemesis.Leaders  = (*spaced)(nil)
 	_ nemesis.Wiper    = (*spaced)(nil)
+	_ nemesis.Files    = (*spaced)(nil)
 	_ nemesis.Lossy    = (*spaced)(nil)
 	_ nemesis.Replacer = (*spaced)(nil)
 )

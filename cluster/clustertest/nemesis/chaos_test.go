@@ -24,8 +24,7 @@ func chaos(t *testing.T, h house, seed uint64, lasts time.Duration, o history.Op
 ) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		with, store := h.with()
-		opts := append([]clustertest.Option{clustertest.WithSeed(seed)}, with...)
+		opts, store := h.options(seed)
 		if name := os.Getenv("CHAOS_LOG"); name != "" {
 			f, err := os.Create(name)
 			require.NoError(t, err)

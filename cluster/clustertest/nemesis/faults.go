@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"testing"
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/history"
@@ -11,6 +12,7 @@ import (
 
 // faults does to a cluster what a schedule says.
 type faults struct {
+	t    testing.TB
 	c    Target
 	rec  *history.Recorder
 	herd *herd

@@ -12,72 +12,49 @@ import (
 
 // house is how a cluster keeps what it has.
 type house struct {
-	nodes int
-	kinds []nemesis.Kind // the faults that it must survive
-	with  func() ([]clustertest.Option, *clustertest.SharedStorage)
+	nodes, voters int
+	onDisk        bool           // the replicated log is on disks, and not in memory
+	shared        bool           // sessions are in a store that all nodes share
+	kinds         []nemesis.Kind // the faults that it must survive
 }
 
 func join(lists ...[]nemesis.Kind) []nemesis.Kind { return slices.Concat(lists...) }
 
-func without(kinds []nemesis.Kind, some ...nemesis.Kind) []nemesis.Kind {
-	return slices.DeleteFunc(slices.Clone(kinds), func(k nemesis.Kind) bool {
-		return slices.Contains(some, k)
-	})
-}
-
-// withoutReplacement are the kinds that do not change who the nodes are.
-func withoutReplacement(kinds []nemesis.Kind) []nemesis.Kind {
-	return without(kinds, nemesis.Replace, nemesis.ReplaceAll, nemesis.Resize)
-}
-
 var houses = map[string]house{
-	// Sessions are in the nodes' agreed order, which is in memory.
-	"memory": {nodes: 3, kinds: nemesis.Kinds(), with: in(together(3, 3))},
-	// The same, and the order is on disk.
-	"disk": {
-		nodes: 3, kinds: join(nemesis.Kinds(), nemesis.DiskKinds()),
-		with: in(clustertest.WithDisk(), together(3, 3)),
-	},
-	// Sessions are in a store that all nodes share.
+	"memory": {nodes: 3, voters: 3, kinds: nemesis.Kinds()},
+	"disk":   {nodes: 3, voters: 3, onDisk: true, kinds: join(nemesis.Kinds(), nemesis.DiskKinds())},
 	"shared": {
-		nodes: 3, kinds: join(nemesis.Kinds(), nemesis.StoreKinds()),
-		with: withShared(together(3, 3)),
+		nodes: 3, voters: 3, shared: true, kinds: join(nemesis.Kinds(), nemesis.StoreKinds()),
 	},
-	// The same, and what the nodes agree on is on disk.
 	"shared-disk": {
-		nodes: 3, kinds: join(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds()),
-		with: withShared(clustertest.WithDisk(), together(3, 3)),
+		nodes: 3, voters: 3, onDisk: true, shared: true,
+		kinds: join(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds()),
 	},
-	// Five nodes, of which three vote.
-	"five": {
-		nodes: 5, kinds: join(nemesis.Kinds(), nemesis.DiskKinds()),
-		with: in(clustertest.WithDisk(), together(5, 3)),
-	},
+	"five": {nodes: 5, voters: 3, onDisk: true, kinds: join(nemesis.Kinds(), nemesis.DiskKinds())},
 	// Two nodes, and one alone. Without a majority nobody serves.
-	"two": {
-		nodes: 2, kinds: withoutReplacement(join(nemesis.Kinds(), nemesis.DiskKinds())),
-		with: in(clustertest.WithDisk(), together(2, 2)),
-	},
-	"one": {nodes: 1, kinds: nemesis.LonelyKinds(), with: in(clustertest.WithDisk())},
+	"two": {nodes: 2, voters: 2, onDisk: true, kinds: nemesis.PairKinds()},
+	"one": {nodes: 1, onDisk: true, kinds: nemesis.LonelyKinds()},
 }
 
-// together has nodes begin their cluster together. One that has Bootstrap, has lost what it knew, and
-// is cut off, would begin another.
-func together(nodes, voters int) clustertest.Option {
-	return clustertest.WithConfig(func(_ int, c *cluster.Config) {
-		c.Bootstrap, c.ExpectNodes, c.Voters = false, nodes, voters
-	})
-}
-
-func in(o ...clustertest.Option) func() ([]clustertest.Option, *clustertest.SharedStorage) {
-	return func() ([]clustertest.Option, *clustertest.SharedStorage) { return o, nil }
-}
-
-func withShared(o ...clustertest.Option) func() ([]clustertest.Option, *clustertest.SharedStorage) {
-	return func() ([]clustertest.Option, *clustertest.SharedStorage) {
-		s := clustertest.NewSharedStorage()
-		return append(slices.Clone(o), clustertest.WithSharedStorage(s)), s
+// options returns the options of a cluster for a seed, and its shared store, if it has one.
+func (h house) options(seed uint64) (opts []clustertest.Option, store *clustertest.SharedStorage) {
+	opts = append(opts, clustertest.WithSeed(seed), clustertest.WithConfig(
+		func(_ int, c *cluster.Config) {
+			c.SnapshotBytes = nemesis.SnapshotBytes(seed)
+			if h.nodes > 1 {
+				// A node with Bootstrap that has lost its data and is cut off would begin another
+				// cluster.
+				c.Bootstrap, c.ExpectNodes, c.Voters = false, h.nodes, h.voters
+			}
+		}))
+	if h.onDisk {
+		opts = append(opts, clustertest.WithDisk())
 	}
+	if h.shared {
+		store = clustertest.NewSharedStorage()
+		opts = append(opts, clustertest.WithSharedStorage(store))
+	}
+	return opts, store
 }
 
 // chosen returns the kinds of faults that are tried with h: all, or those that CHAOS_KINDS names.

@@ -54,6 +54,9 @@ const (
 	// Wipe kills a node, or stops it, and takes away all that it has stored before it is
 	// started again.
 	Wipe Kind = "wipe"
+	// Damage kills a node, or stops it, and damages one of its files before it is started again.
+	// The file gets a wrong bit or a sector of zeros, or is cut, emptied or deleted.
+	Damage Kind = "damage"
 	// Replace puts a new node with another name in the place of one, ReplaceAll in that of
 	// each, one after another. The old ones say Farewell, one of three.
 	Replace    Kind = "replace"
@@ -85,11 +88,19 @@ func Kinds() []Kind {
 }
 
 // DiskKinds returns those that a cluster on disk must survive as well.
-func DiskKinds() []Kind { return []Kind{KillTwo, KillAll, SlowDisk, FullDisk, Wipe} }
+func DiskKinds() []Kind { return []Kind{KillTwo, KillAll, SlowDisk, FullDisk, Wipe, Damage} }
 
 // StoreKinds returns those that a cluster with a shared store must survive as well.
 func StoreKinds() []Kind {
 	return []Kind{StoreCrash, StoreStall, StoreEmpty, StoreFull, StoreApart, LoseAll}
+}
+
+// PairKinds returns those that two nodes must survive, on disk. They stay the same two. Damage is
+// not among the kinds: without a majority of other nodes, a damaged node waits for its operator.
+func PairKinds() []Kind {
+	return slices.DeleteFunc(slices.Concat(Kinds(), DiskKinds()), func(k Kind) bool {
+		return k == Replace || k == ReplaceAll || k == Resize || k == Damage
+	})
 }
 
 // LonelyKinds returns those that one node alone must survive, on disk. While it is down
@@ -116,6 +127,8 @@ func Possible(t Target, kinds []Kind) []Kind {
 			_, able = t.(Speeds)
 		case Wipe, LoseAll:
 			_, able = t.(Wiper)
+		case Damage:
+			_, able = t.(Files)
 		case Replace, ReplaceAll, Resize:
 			_, able = t.(Replacer)
 		case StoreCrash, StoreStall, StoreEmpty, StoreFull:

@@ -21,6 +21,8 @@ func (f *faults) restarts(ctx context.Context, s Step, a int, detail string) boo
 		f.crashLoop(ctx, s, a, detail)
 	case Wipe:
 		f.wipe(ctx, s, a, detail)
+	case Damage:
+		f.damage(ctx, s, a, detail)
 	default:
 		return false
 	}
@@ -94,13 +96,18 @@ func (f *faults) loseAll() {
 	}
 }
 
-func (f *faults) wipe(ctx context.Context, s Step, a int, detail string) {
-	if s.For%2 == 0 {
+// killOrStop kills a node in half of the steps, and stops it gracefully in the others.
+func (f *faults) killOrStop(s Step, a int, detail string) {
+	if s.For.Milliseconds()%2 == 0 {
 		f.kill(a, detail)
-	} else {
-		f.note(Wipe, detail, a)
-		f.c.Stop(a)
+		return
 	}
+	f.note(Stop, detail, a)
+	f.c.Stop(a)
+}
+
+func (f *faults) wipe(ctx context.Context, s Step, a int, detail string) {
+	f.killOrStop(s, a, detail)
 	sleep(ctx, s.For)
 	f.note(Wipe, "", a)
 	f.c.(Wiper).Wipe(a)

@@ -92,7 +92,7 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 		t.Errorf("seed %d: the clients could not begin: %v", o.Seed, err)
 		return rec.History()
 	}
-	f := &faults{c: c, rec: rec, herd: &w.herd}
+	f := &faults{t: t, c: c, rec: rec, herd: &w.herd}
 	sleep(ctx, o.Lasts/4)
 	w.troubled.Store(len(o.Kinds) > 0)
 	schedules := schedulesOf(o, c.Nodes())

@@ -15,9 +15,8 @@ type Step struct {
 	Nodes []int // concerned, in the order in which the kind speaks of them
 	For   time.Duration
 	// Size is how much, for kinds that have a measure: the delay in milliseconds, the speed in KiB a
-	// second, the share
-	// that is lost in percent, how many times in a row, the seconds that a clock is ahead,
-	// or, negative, behind.
+	// second, the share that is lost in percent, how many times in a row, the seconds that a clock
+	// is ahead, or, negative, behind. For Damage it is the seed that chooses the file and the damage.
 	Size int
 }
 
@@ -92,6 +91,8 @@ func (s *Step) measure(rng *rand.Rand) {
 		if rng.IntN(2) == 0 {
 			s.Size = -s.Size
 		}
+	case Damage:
+		s.Size = rng.IntN(1_000_000)
 	case Loss:
 		s.Size = 10 + rng.IntN(60)
 	case PacketLoss:

@@ -31,6 +31,7 @@ var (
 	_ Lossy    = (*simulated)(nil)
 	_ Speeds   = (*simulated)(nil)
 	_ Wiper    = (*simulated)(nil)
+	_ Files    = (*simulated)(nil)
 	_ Replacer = (*simulated)(nil)
 	_ Stores   = (*simulated)(nil)
 )
@@ -91,6 +92,7 @@ func (s *simulated) Resume(node int)       { s.c.Resume(s.at(node)) }
 func (s *simulated) Cut(from, to int)      { s.c.Cut(s.at(from), s.at(to)) }
 func (s *simulated) Heal()                 { s.c.Heal() }
 func (s *simulated) Wipe(node int)         { s.c.Wipe(s.at(node)) }
+func (s *simulated) Dir(node int) string   { return s.c.Dir(s.at(node)) }
 
 func (s *simulated) Partition(groups ...[]int) {
 	there := make([][]int, len(groups))

@@ -72,6 +72,12 @@ type Wiper interface {
 	Wipe(node int)
 }
 
+// Files is what a Target has whose nodes' files can be changed, as the kind Damage does.
+type Files interface {
+	// Dir returns the directory with the data of a node that is down.
+	Dir(node int) string
+}
+
 // Farewell is how a node goes that does not come back. Each is graceful.
 type Farewell int
 
