@@ -96,8 +96,11 @@ func (n *clusterNode) publishOrphans() {
 			}, message: m, delay: delay, epoch: o.Epoch,
 		}
 		n.mu.Lock()
-		if n.wills[key] != nil {
+		if known := n.wills[key]; known != nil {
 			n.mu.Unlock()
+			if o.Due { // reclaimed is not called for a snapshot, or while this node is down
+				n.wg.Go(known.publish)
+			}
 			continue
 		}
 		n.wills[key] = w

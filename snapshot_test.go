@@ -3,10 +3,13 @@ package shoal
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
@@ -56,4 +59,33 @@ func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
 	source := newAgreed(t).n
 	source.keeper.reach(7)
 	require.Equal(t, uint64(7), restoredFrom(t, source).keeper.reached())
+}
+
+// A snapshot does not tell which sessions have had the messages that this node was sending. So the
+// node does not send them again to the heirs of a lost node.
+func TestMessagesFromBeforeASnapshotAreOver(t *testing.T) {
+	require.True(t, restoredFrom(t, newAgreed(t).n).isOver(&outgoing{chosen: 5}))
+}
+
+// The client of a delayed will has begun a new session, and this node learns that only from a
+// snapshot. It publishes the will at once [MQTT-3.1.2-8].
+func TestWillBecomesDueInASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newPublishing(t)
+		defer n.wg.Wait()
+		defer n.cancel()
+		w := &will{message: Message{TopicName: "w", QoS: 1}, delay: time.Hour}
+		for _, waits := range []bool{true, false} {
+			n.state.ChangeForTest(func(f fsm.Facts) {
+				f.Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
+					Epoch: 4, Node: "self", Adopted: true, Will: encodeWill(w, 60), Waits: waits,
+				}}}
+			})
+			require.Empty(t, n.take())
+			n.publishOrphans()
+			n.publishOrphans()
+			synctest.Wait()
+		}
+		require.Len(t, n.take(), 1)
+	})
 }

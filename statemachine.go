@@ -3,6 +3,7 @@ package shoal
 import (
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/dedup"
@@ -175,6 +176,8 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 		// announces the node again, and it inherits its sessions as after a restart.
 		n.givenUp()
 	}
+	// The snapshot does not tell who has had the messages that this node was sending; see isOver.
+	n.since.Store(math.MaxUint64)
 	n.keeper.pause()
 	n.b.retained.clear()
 	n.b.bans.clear()

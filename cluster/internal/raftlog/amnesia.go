@@ -22,22 +22,27 @@ func hasAmnesia(dir string) bool {
 	return err == nil
 }
 
-// suspendVote keeps this node from voting until resumeVote, also after a restart.
+// noteAmnesia creates the amnesiaFile in dir.
+func noteAmnesia(dir string) error {
+	return errors.Join(writeDurably(filepath.Join(dir, amnesiaFile), nil), syncDir(dir))
+}
+
+// suspendVote keeps this node from voting for now, also after a restart; see watchAmnesia.
 func (l *Log) suspendVote() {
 	l.transport.noVotes.Store(true)
 	if l.cfg.Dir == "" {
 		return
 	}
-	path := filepath.Join(l.cfg.Dir, amnesiaFile)
-	if err := errors.Join(writeDurably(path, nil), syncDir(l.cfg.Dir)); err != nil {
+	if err := noteAmnesia(l.cfg.Dir); err != nil {
 		l.cfg.Logger.Warn("cannot record that this node has not caught up; do not restart it before it serves clients",
-			"file", path, "error", err)
+			"dir", l.cfg.Dir, "error", err)
 	}
 }
 
-// resumeVote lets this node vote.
+// resumeVote lets this node vote, because it has all entries that were committed.
 func (l *Log) resumeVote() {
-	if l.transport.noVotes.Swap(false) && l.cfg.Dir != "" {
+	l.transport.noVotes.Store(false)
+	if l.cfg.Dir != "" {
 		// If the file remains, the next run votes at most amnesiaWait later than it could.
 		_ = os.Remove(filepath.Join(l.cfg.Dir, amnesiaFile))
 	}
@@ -69,7 +74,7 @@ func (l *Log) watchAmnesia(ctx context.Context) {
 			return
 		}
 	}
-	l.resumeVote()
+	l.transport.noVotes.Store(false)
 	if l.stores.rebuilding {
 		if err := rebuilt(l.cfg.Dir); err != nil {
 			l.cfg.Logger.Error("this node has copied all data, but cannot remove the file that says it has not; remove it by hand", "file", rebuildFile, "error", err)

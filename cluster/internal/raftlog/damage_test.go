@@ -100,6 +100,8 @@ func TestDamageAfterKill(t *testing.T) {
 		s, err := openTestStores(t, damaged, &said)
 		require.NoError(t, err, what)
 		check(s, said.String(), damaged)
+		require.True(t, !s.forgetful || s.rebuilding || hasAmnesia(damaged),
+			"%s: the next start would not know", what)
 		require.NoError(t, s.close())
 		require.NoError(t, os.RemoveAll(damaged))
 	}

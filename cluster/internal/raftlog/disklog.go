@@ -73,6 +73,8 @@ type logBound interface {
 	// raise records a greater index. lower records that later entries may be missing.
 	raise(index uint64) error
 	lower(index uint64) error
+	// doubt records that the log may have had more entries than it has now.
+	doubt() error
 }
 
 // openDiskLog opens or creates the log in a directory. end reports that the last entry was
@@ -109,6 +111,11 @@ func (l *diskLog) open() (end error, err error) {
 			return nil, err
 		}
 		l.segments = append(l.segments, s)
+	}
+	if end != nil && l.bound != nil { // check removes the evidence
+		if err := l.bound.doubt(); err != nil {
+			return nil, err
+		}
 	}
 	return end, l.check(end != nil)
 }

@@ -71,6 +71,7 @@ func startFollower(t *testing.T, dir string) *scriptedLeader {
 	r, err := raft.NewRaft(c, &l.state, logs, s.stable, s.snapshots, tr)
 	require.NoError(t, err)
 	node.started.Store(r)
+	tr.start()
 	t.Cleanup(func() {
 		out.CloseStreams()
 		require.NoError(t, out.Close())
@@ -172,4 +173,13 @@ func TestFormerLeaderIsRefusedAfterASnapshot(t *testing.T) {
 		require.False(t, l.append(2, "XX", 4))
 		l.requireState("abc")
 	})
+}
+
+// A node takes a snapshot of its own just after that of the leader has emptied its log.
+func TestEmptyLogIsCompacted(t *testing.T) {
+	l := &snapshotLog{LogStore: raft.NewInmemStore()}
+	require.NoError(t, l.DeleteRange(l.first(), 7))
+	last, err := l.LastIndex()
+	require.NoError(t, err)
+	require.Zero(t, last)
 }

@@ -31,7 +31,8 @@ func (l *Log) stayUp(ctx context.Context) {
 			return
 		}
 		switch {
-		case isUp && m.node.Incarnation == self.Incarnation && !l.outdated.Load():
+		case isUp && m.node.Incarnation == self.Incarnation &&
+			l.outdated.Load() != self.Incarnation:
 			select {
 			case <-changed:
 				continue

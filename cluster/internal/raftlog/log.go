@@ -45,7 +45,7 @@ type Log struct {
 	// wanted is the incarnation of this process. incarnation is the same while the node is up, and
 	// otherwise 0.
 	wanted       atomic.Uint64
-	outdated     atomic.Bool // a snapshot has replaced the state during this incarnation
+	outdated     atomic.Uint64 // the incarnation that was up in the last restored snapshot
 	incarnation  atomic.Uint64
 	leaving      atomic.Bool
 	forGood      atomic.Bool            // Close removes this node from the cluster
@@ -162,6 +162,7 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 			l.transport.Close(), l.stores.close())
 	}
 	l.started.Store(l.raft)
+	l.transport.start()
 	return fresh, nil
 }
 
@@ -262,7 +263,6 @@ func (l *Log) ownUp(incarnation uint64) {
 	if incarnation != l.wanted.Load() {
 		return // from an earlier run of this node, while the log is replayed
 	}
-	l.outdated.Store(false)
 	l.incarnation.Store(incarnation)
 	l.resumeVote() // the node has everything that was committed before
 	l.transport.notInstalled.Store(nil)
@@ -285,7 +285,9 @@ func (l *Log) ownDown(incarnation uint64) {
 func (l *Log) restored(own *member) {
 	if l.incarnation.Swap(0) != 0 {
 		l.lease.drop()
-		l.outdated.Store(true)
+	}
+	if own != nil { // this node may know only from the snapshot that it was up
+		l.outdated.Store(own.node.Incarnation)
 		l.fsm.change(func() {}) // wakes stayUp
 	}
 	l.batcher.restored(own)

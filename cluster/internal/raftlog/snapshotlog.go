@@ -40,6 +40,15 @@ func (l *snapshotLog) GetLog(index uint64, out *raft.Log) error {
 	return err
 }
 
+// DeleteRange implements raft.LogStore. raft deletes from the index 0 if it compacts an empty log,
+// and its store in memory would then have a wrong last index for ever.
+func (l *snapshotLog) DeleteRange(from, to uint64) error {
+	if from == 0 {
+		return nil
+	}
+	return l.LogStore.DeleteRange(from, to)
+}
+
 // first returns the index of the first entry, 0 if the log is empty.
 func (l *snapshotLog) first() uint64 {
 	first, _ := l.FirstIndex() // both stores have it in memory

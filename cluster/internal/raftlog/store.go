@@ -132,9 +132,7 @@ func openDir(dir string, disk faults.Disk, log *slog.Logger) (s *stores, v *vote
 		l.keepBound()
 		return nil, v, errors.Join(err, l.Close())
 	}
-	s = &stores{
-		forgetful: end != nil || hasAmnesia(dir) || v.number(keyCluster) != 0 && l.mayLackSegment(),
-	}
+	s = &stores{forgetful: hasAmnesia(dir) || v.number(keyCluster) != 0 && l.mayLackSegment()}
 	switch {
 	case errors.Is(end, errTorn):
 		log.Warn("the last entry of the replicated log was incomplete and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())

@@ -80,15 +80,16 @@ func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs *snapshotL
 	voter func() raft.ServerID,
 ) *transport {
 	ctx, cancel := context.WithCancel(context.Background())
-	t := &transport{
+	return &transport{
 		NetworkTransport: nt, layer: layer, logs: logs, consumer: make(chan raft.RPC), ctx: ctx,
 		cancel: cancel,
 		founds: layer.id.founds, leads: leads, follows: follows, voter: voter,
 		followers: make(map[raft.ServerID]*follower),
 	}
-	t.wg.Go(t.consume)
-	return t
 }
+
+// start begins to pass requests on to raft, which must have restored its snapshot.
+func (t *transport) start() { t.wg.Go(t.consume) }
 
 // Consumer implements raft.Transport.
 func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }

@@ -196,3 +196,6 @@ func (v *votes) lower(index uint64) error {
 	}
 	return v.set(keyLogEnd, binary.BigEndian.AppendUint64(nil, index))
 }
+
+// doubt implements logBound.
+func (v *votes) doubt() error { return noteAmnesia(v.dir) }
