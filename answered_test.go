@@ -82,6 +82,7 @@ func TestAcknowledgedByTheGroupIsKnownToAllNodes(t *testing.T) {
 	restored := newSending(t, "y")
 	restored.up.Store(false)
 	require.NoError(t, (*stateMachine)(restored.clusterNode).Restore(&snapshot))
+	restored.since.Store(0) // as after its NodeUp; before that, the node sends nothing
 	restored.handsOn(2)
 }
 

@@ -74,19 +74,20 @@ func (p *proposers) check(t *testing.T, log []string) {
 // converge waits until all nodes have the same log, and returns it.
 func (w *world) converge(names ...string) []string {
 	w.t.Helper()
+	var log []string
 	eventually(w.t, 20*time.Second, "the same log everywhere", func() bool {
 		first := w.nodes[names[0]]
+		applied := first.Status().AppliedIndex
+		log = first.machine.log()
 		for _, name := range names[1:] {
-			if w.nodes[name].Status().AppliedIndex != first.Status().AppliedIndex {
+			other := w.nodes[name].machine.log() // it may still grow
+			if w.nodes[name].Status().AppliedIndex != applied || len(other) != len(log) {
 				return false
 			}
+			require.Equal(w.t, log, other, "log of %s", name)
 		}
 		return true
 	})
-	log := w.nodes[names[0]].machine.log()
-	for _, name := range names[1:] {
-		require.Equal(w.t, log, w.nodes[name].machine.log(), "log of %s", name)
-	}
 	return log
 }
 
