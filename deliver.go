@@ -307,7 +307,7 @@ func (s *session) take(sc *scratch, e core.Entry, filter string) (taken bool) {
 		if r.inherited != 0 {
 			s.early = append(s.early, collected{Entry: e})
 		} else {
-			s.collected = append(s.collected, collected{Entry: e, filter: filter, origin: r.origin})
+			s.collect(e, filter, r.origin)
 		}
 		r.store = true // during an adoption, the journal waits for its end
 		return true

@@ -240,7 +240,7 @@ func (s *session) takesFirst(sc *scratch, e *core.Entry, filter string) bool {
 	case e.Share != "": // recorded for the group; see tookForGroup
 	case !lasts: // but it may have had the message on an earlier connection
 		return !sc.r.seen && !delivered.Has(e.Msg.Publisher, e.Msg.Origin, to)
-	case !delivered.Take(e.Msg.Publisher, e.Msg.Origin, to, sc.r.inherited != 0):
+	case !s.recordDelivery(e.Msg, to, sc.r.inherited != 0):
 		return false
 	case s.b.cluster.state.ForgetIfOver(e.Msg.Publisher, e.Msg.Origin):
 		return false // the will ended after noteArrival

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/record"
@@ -51,15 +52,19 @@ func TestDoubtKeepsTheExchange(t *testing.T) {
 // publisher repeats a message that the session has, the session does not get it again.
 func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 	for name, arrives := range map[string]func(*session){
-		"has come":     func(s *session) { s.phase = phaseSettling },
+		"has come": func(s *session) {
+			known := &s.b.cluster.state.Delivered
+			s.phase = phaseSettling
+			s.history = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
+		},
 		"is kept here": func(s *session) { s.expiry = 60; s.setDurable(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
 			m := n.member("m", "t")
-			arrives(m)
 			origin := core.Origin{PacketID: 7, At: 3}
 			n.state.Delivered.Agree("p", &origin, dedup.Recipient{Kind: dedup.Session, Name: "m"})
+			arrives(m)
 			for number, at := range []uint64{5, 6} {
 				o := core.Origin{PacketID: 7, At: at}
 				if number == 0 {

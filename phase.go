@@ -87,7 +87,7 @@ func (s *session) enter(next phase) bool {
 		}
 		return false
 	}
-	s.phase, s.since = next, time.Now()
+	s.phase, s.since, s.history = next, time.Now(), nil
 	return true
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -47,10 +48,10 @@ type session struct {
 	away    time.Time
 	subs    map[string]*subscription
 	will    *will
-	// offered is set when another node has fetched the subscriptions, and collects new messages
-	// for the session as well.
-	timer     *time.Timer
-	collected []collected // messages that arrived while phase.collects
+	timer   *time.Timer
+
+	collected []collected    // messages that arrived while phase.collects
+	history   *dedup.History // from the previous home; nil unless the phase is phaseSettling
 	// another node has fetched the subscriptions, and collects new messages as well
 	offered bool
 	// repetitions are the IDs of messages that were dropped since then because the session

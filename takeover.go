@@ -356,9 +356,11 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 	if !s.enter(phaseSettling) {
 		return errOutclaimed
 	}
+	s.history = known
 	for i := range s.collected {
 		c := &s.collected[i]
-		if _, twice := had[c.Msg.ID]; !twice && !known.Has(c.Msg.Publisher, c.origin, c.filter) {
+		_, twice := had[c.Msg.ID]
+		if !twice && !known.Has(c.Msg.Publisher, c.origin, c.filter, c.free) {
 			s.core.Push(c.Entry)
 		}
 	}

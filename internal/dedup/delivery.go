@@ -125,11 +125,16 @@ func (l *deliveries) remove(d *delivery) {
 	}
 }
 
-// find returns the delivery to a recipient, nil if there is none. An agreed delivery to a session
-// counts for all filters of the session.
+// covers reports whether d is a delivery to a recipient. An agreed delivery to a session counts for
+// all filters of the session.
+func (d *delivery) covers(to Recipient) bool {
+	return d.id() == to.id() && (d.Filter == to.Filter || d.agreed)
+}
+
+// find returns the first delivery to a recipient, nil if there is none.
 func (ex *exchange) find(to Recipient) *delivery {
 	for _, d := range ex.deliveries.of(to.id()) {
-		if d.id() == to.id() && (d.Filter == to.Filter || d.agreed) {
+		if d.covers(to) {
 			return d
 		}
 	}

@@ -33,10 +33,17 @@ func (e *ended) add(publisher string, key Key, moment uint64) {
 
 // has reports whether the exchange of a message is over.
 func (e *ended) has(publisher string, o *session.Origin) bool {
+	return o.At < e.last(publisher, o)
+}
+
+// last returns the moment of the last end of an exchange with the Key of a message, or 0.
+func (e *ended) last(publisher string, o *session.Origin) uint64 {
 	if len(e.now) == 0 {
-		return false
+		return 0
 	}
 	id, all := endedKey{publisher, KeyOf(o)}, endedKey{publisher, Key{}}
-	return o.At < max(e.now[id], e.before[id]) ||
-		(o.Will == 0 && o.At < max(e.now[all], e.before[all]))
+	if o.Will != 0 {
+		return max(e.now[id], e.before[id])
+	}
+	return max(e.now[id], e.before[id], e.now[all], e.before[all])
 }

@@ -25,17 +25,47 @@ type historyKey struct {
 	filter    string
 }
 
-// Has reports whether the session has had a message because of a filter. o may be nil.
-func (h *History) Has(publisher string, o *session.Origin, filter string) bool {
-	if o == nil {
+// Has reports whether the session has had a message because of a filter. h and o may be nil. A
+// History does not learn of the ends of exchanges, so Has needs free: the result of FreeSince at
+// the time when the message arrived.
+func (h *History) Has(publisher string, o *session.Origin, filter string, free uint64) bool {
+	if h == nil || o == nil {
 		return false
 	}
-	key := historyKey{publisher: publisher, exchange: KeyOf(o)}
-	if Repeats(o, h.agreed[key]) {
+	repeats := func(at uint64) bool { return at >= free && Repeats(o, at) }
+	return repeats(h.agreed[historyKey{publisher, KeyOf(o), ""}]) ||
+		repeats(h.byFilter[historyKey{publisher, KeyOf(o), filter}])
+}
+
+// FreeSince returns the moment at which the previous exchange with the packet identifier of a
+// message ended, or 0 if that is not known.
+func (x *Registry) FreeSince(publisher string, o *session.Origin) uint64 {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if end := x.ended.last(publisher, o); end <= o.At {
+		return end
+	}
+	return 0 // the exchange of the message is over itself
+}
+
+// TakeArriving is Take for a session that is moving to this node. It returns false only if this
+// node has given the session another transmission. What the last home has received does not count:
+// it may have come after the session was handed over, and Retract removes it only when the move is
+// agreed. The History says what came before.
+func (x *Registry) TakeArriving(publisher string, o *session.Origin, to Recipient) (first bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.ended.has(publisher, o) {
 		return true
 	}
-	key.filter = filter
-	return Repeats(o, h.byFilter[key])
+	ex := x.exchange(publisher, KeyOf(o))
+	for _, d := range ex.deliveries.of(to.id()) {
+		if d.local && d.covers(to) && Repeats(o, d.at) {
+			return o.At == d.at
+		}
+	}
+	x.add(&delivery{Recipient: to, ex: ex, at: o.At, local: true})
+	return true
 }
 
 // AppendHistory appends the History of a session that moves to another node.
@@ -70,11 +100,11 @@ func (x *Registry) ReadHistory(r *codec.Reader, clientID string) *History {
 		}
 		key := historyKey{publisher: publisher, exchange: KeyOf(o)}
 		if agreed {
-			h.agreed[key] = o.At
+			h.agreed[key] = max(h.agreed[key], o.At)
 			continue
 		}
 		key.filter = filter
-		h.byFilter[key] = o.At
+		h.byFilter[key] = max(h.byFilter[key], o.At)
 		x.Take(publisher, o, Recipient{Kind: Session, Name: clientID, Filter: filter}, true)
 	}
 	return h

@@ -133,10 +133,11 @@ func (x *Registry) Agree(publisher string, o *session.Origin, to Recipient) {
 		return
 	}
 	ex := x.exchange(publisher, KeyOf(o))
-	if old := ex.find(to); old == nil {
-		x.add(&delivery{Recipient: to, ex: ex, at: o.At, agreed: true})
-	} else if old.at <= o.At {
+	switch old := ex.find(to); {
+	case old != nil && old.at <= o.At:
 		old.at, old.Seq, old.agreed = o.At, to.Seq, true
+	case old == nil, to.Kind == Session && !old.agreed: // ForgetLocalOf may remove old
+		x.add(&delivery{Recipient: to, ex: ex, at: o.At, agreed: true})
 	}
 }
 

@@ -140,9 +140,9 @@ func TestHistoryGoesWithTheSession(t *testing.T) {
 		{"agreed", "g", true},
 		{"p", "f", false},
 	} {
-		require.Equal(t, tc.has, h.Has(tc.publisher, o, tc.filter), "%v", tc)
+		require.Equal(t, tc.has, h.Has(tc.publisher, o, tc.filter, 0), "%v", tc)
 	}
-	require.False(t, h.Has("local", nil, "f"))
+	require.False(t, h.Has("local", nil, "f", 0))
 	require.True(t, next.HasLocally("local", o, Recipient{Kind: Session, Name: "s", Filter: "f"}))
 	require.False(t, next.Has("agreed", o, to("s")), "all nodes know that, or it is over")
 }
