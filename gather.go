@@ -79,8 +79,8 @@ func (n *clusterNode) gather(ctx context.Context) error {
 func (n *clusterNode) gatherFrom(ctx context.Context, node string) error {
 	for {
 		last, err := n.askFlush(ctx, node)
-		arrived := err == nil && last.number == 0
-		if err == nil && !arrived {
+		arrived := false
+		if err == nil {
 			arrived, err = n.awaitArrival(ctx, node, last)
 		}
 		if arrived || !n.isMember(node) {
@@ -116,9 +116,9 @@ func (n *clusterNode) askFlush(ctx context.Context, node string) (last batchID, 
 // awaitArrival returns true when a batch from another node has arrived, and all earlier ones. It
 // returns false if they may have gone back to their sender, which then sends them again.
 func (n *clusterNode) awaitArrival(ctx context.Context, node string, id batchID) (bool, error) {
-	// A node that has restarted counts its batches anew.
-	if err := n.adoptions.awaitTaken(ctx, id.step); err != nil {
-		return false, err
+	// A node that has restarted counts its batches anew, and those of its last run may be lost.
+	if err := n.adoptions.awaitTaken(ctx, id.step); err != nil || id.number == 0 {
+		return err == nil, err
 	}
 	isCurrent := func(id batchID) bool {
 		return n.state.IsCurrent(node, id.step) && n.state.IsCurrent(n.self.Name, id.step)
@@ -164,6 +164,9 @@ func (n *clusterNode) flushTo(ctx context.Context, node string, step uint64) (ba
 		return batchID{}, err
 	}
 	taken := n.adoptions.taken.Load()
+	if !n.up.Load() || taken < n.since.Load() {
+		return batchID{}, errNotUp // the answer must name a step of this run
+	}
 	last, err := n.peer(node).sendAll(ctx)
 	return batchID{taken, last}, err
 }

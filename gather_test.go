@@ -103,3 +103,29 @@ func TestNodeThatLeavesGathersNothing(t *testing.T) {
 		n.cancel()
 	})
 }
+
+// Guarantee 8: x has restarted, and has nothing to send. What its last run had sent may never
+// arrive, so this node must know of the restart before it hands a session over.
+func TestSessionWaitsUntilARestartIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, x := newSending(t, "x"), newSending(t)
+		defer n.cancel()
+		defer x.cancel()
+		n.adoptions.reach(8)
+		x.adoptions.reach(8)
+		x.up.Store(false)
+		n.c = answering{n.c, (*stateMachine)(x.clusterNode).Serve}
+		gathered := make(chan error, 1)
+		go func() { gathered <- n.gather(t.Context()) }()
+		for _, next := range []func(){
+			func() { x.since.Store(9); x.up.Store(true) },
+			func() { x.adoptions.reach(9) },
+			func() { n.adoptions.reach(9) },
+		} {
+			time.Sleep(time.Second)
+			require.Empty(t, gathered)
+			next()
+		}
+		require.NoError(t, <-gathered)
+	})
+}
