@@ -43,7 +43,7 @@ func (s *session) recordDelivery(m *core.Message, to dedup.Recipient, again bool
 		delivered.TakeArriving(m.Publisher, m.Origin, to)
 }
 
-// repetitionsLimit bounds session.repetitions. A session moves within seconds, so there are few.
+// repetitionsLimit bounds session.repetitions. If it is reached, the move begins again.
 const repetitionsLimit = 4096
 
 // repetition records that a message was dropped because the session has had it. The caller holds

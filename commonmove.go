@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -16,8 +17,8 @@ import (
 // From a live node, a session is fetched as described in takeover.go. The old home stores
 // everything before it sends the session. When the replicated log names the new home, that node
 // writes the whole session again, in one commit and with a greater Fence, so that late writes of
-// the old home have no effect. Messages that arrive for the session between the proposal and this
-// commit are acknowledged after the commit.
+// the old home have no effect. Messages that the new home has collected are stored by the old home
+// before the move is proposed. Later ones are acknowledged after the commit of the new home.
 //
 // From a lost node, a session is read from the store. The heir first raises the Fence of its
 // Space, and then reads it.
@@ -26,7 +27,7 @@ import (
 // session. If the session has moved to a live node, that node has the messages, or waits for them
 // as well, so this node acknowledges them. If a node was lost, it does not.
 
-// move is the move of a session to this node, from the proposal until the session is in the
+// move is the move of a session to this node, from its arrival until the session is in the
 // store.
 type move struct {
 	mu    sync.Mutex
@@ -76,6 +77,34 @@ var errUndecided = &Error{
 	Reason:     "the cluster has not agreed in time; connect again",
 }
 
+// storeAtHome lets the old home store the messages that this node has collected and accepted. They
+// may still be on their way to the old home, which would drop them after the move. If this node
+// were then lost before its commit, nobody would have them.
+func (n *clusterNode) storeAtHome(ctx context.Context, s *session, home string) error {
+	s.mu.Lock()
+	s.move = new(move)
+	hasMore := s.core.Last() > s.brought
+	s.mu.Unlock()
+	if !hasMore {
+		return nil
+	}
+	_, err := n.callHome(ctx, s.clientID, home, request(callStore))
+	return err // if the home was lost, the replicated log refuses the move
+}
+
+// serveStore answers callStore.
+func (n *clusterNode) serveStore(ctx context.Context) ([]byte, error) {
+	if !n.up.Load() {
+		return nil, errNotUp
+	}
+	if err := n.gather(ctx); err != nil {
+		return nil, err
+	}
+	// If the store fails, the messages are refused, and the session may move nevertheless.
+	_ = n.b.journal.flush(ctx, DurabilityQuorum)
+	return record.New(), ctx.Err()
+}
+
 // settleCommon is settleHere for nodes that share a store.
 func (n *clusterNode) settleCommon(ctx context.Context, s *session, m fsm.Move) error {
 	if s != nil {
@@ -84,10 +113,7 @@ func (n *clusterNode) settleCommon(ctx context.Context, s *session, m fsm.Move) 
 			s.mu.Unlock()
 			return errOutclaimed
 		}
-		s.move = new(move)
 		s.mu.Unlock()
-	}
-	if s != nil {
 		m.From = s.brought // no Tail, because the entries are in the store
 	}
 	done := make(chan error, 1)

@@ -226,6 +226,9 @@ func (s *session) deliverQueued(sc *scratch, sub *subscription, e core.Entry,
 	if !admitted {
 		return refused
 	}
+	if s.move != nil && sc.r.durability != DurabilityMemory {
+		s.move.await(&sc.r)
+	}
 	if taken = s.hasHad(sc, &e, filter); taken {
 		sc.r.store = sc.r.store || s.keeps(&e) || s.phase.collects()
 	} else {
@@ -300,9 +303,6 @@ func (s *session) hasHad(sc *scratch, e *core.Entry, filter string) bool {
 // messages. The caller holds s.mu.
 func (s *session) take(sc *scratch, e core.Entry, filter string) (taken bool) {
 	r := &sc.r
-	if s.move != nil && r.durability != DurabilityMemory {
-		s.move.await(r)
-	}
 	if s.phase.collects() {
 		if r.inherited != 0 {
 			s.early = append(s.early, collected{Entry: e})

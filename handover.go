@@ -59,6 +59,8 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		return n.serveHeard(ctx, node, r)
 	case callSync:
 		return n.serveSync(ctx, r)
+	case callStore:
+		return n.serveStore(ctx)
 	case callFlush:
 		return n.serveFlush(ctx, node, r)
 	default:
@@ -253,6 +255,9 @@ func (s *session) handOver(step, kept uint64) ([]byte, error) {
 	defer s.mu.Unlock()
 	if s.conn != nil || s.phase.arrives() || !s.isSettled() || !s.enter(phaseDeparting) {
 		return nil, errElsewhere
+	}
+	if len(s.repetitions) >= repetitionsLimit {
+		return answer(answerAgain), nil
 	}
 	b := codec.AppendUint(answer(answerSession), step)
 	b = codec.AppendUint(b, kept)

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/record"
-	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -32,7 +30,8 @@ import (
 // If a third node is lost between steps 2 and 4, some of its messages may not have reached the
 // old node. They are sent again, but would then be queued behind newer messages of the same
 // publisher that the new node has collected. The new node therefore drops what it has collected
-// and returns to step 2.
+// and returns to step 2. It does the same if the old node has restarted, since that node no longer
+// knows which repetitions it has dropped.
 //
 // If the new node is lost before step 4, the old node still has the session.
 
@@ -47,6 +46,7 @@ const (
 	callOwn                   // ask whether a session of the program is connected
 	callHeard                 // wait until the receiver has heard of refused messages
 	callSync                  // see syncRounds
+	callStore                 // store all messages that were routed to the receiver
 )
 
 // Answers to callOffer and callFetch begin with the version of the encoding and one of these.
@@ -55,6 +55,7 @@ const (
 	answerSession                // the requested data follows
 	answerOutclaimed             // the client has connected again since, to yet another node
 	answerAway                   // the shared store fails, and does not have the whole session
+	answerAgain                  // the move must begin again; see repetitionsLimit
 )
 
 func request(kind byte) []byte { return append(record.New(), kind) }
@@ -187,192 +188,4 @@ func asError(v any) error {
 		return errOutclaimed
 	}
 	return err
-}
-
-// bring fetches a session from its home. It returns the name of that node and the session, which
-// is nil if it has ended. If the node was lost meanwhile, bring returns the present home instead,
-// and no session.
-func (n *clusterNode) bring(ctx context.Context, id string, c fsm.Claimed,
-	cleanStart bool,
-) (home string, s *session, err error) {
-	if err := n.c.Barrier(ctx); err != nil { // so that the home has applied the claim
-		return "", nil, err
-	}
-	ask := func(kind byte) (*codec.Reader, error) {
-		req := codec.AppendUint(codec.AppendString(request(kind), id), c.Epoch)
-		// If the home has inherited the session, it must have applied that first.
-		req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.inheritedIn(id))
-		req = codec.AppendBool(req, n.b.journal.common != nil && n.reachesStore())
-		b, err := n.callHome(ctx, id, c.Home, req)
-		if err != nil || b == nil {
-			return nil, err
-		}
-		return record.Open(b)
-	}
-	offer, err := ask(callOffer)
-	if err != nil {
-		return "", nil, err
-	}
-	if offer == nil {
-		return n.homeNow(id, c)
-	}
-	switch offer.Byte() {
-	case answerOutclaimed:
-		return "", nil, errOutclaimed
-	case answerNone:
-		return n.homeNow(id, c)
-	case answerAway:
-		return "", nil, errStoreAway
-	}
-	// Messages for the same filters may be on their way to this node already, because it has
-	// other subscribers, or had this client's session until recently. The old connection may have
-	// delivered them before it was fenced. So they must arrive before this session begins to
-	// collect.
-	if err := n.gather(ctx); err != nil {
-		return "", nil, err
-	}
-	if n.state.IsHome(n.self.Name, id) { // the home was lost meanwhile, and this node is the heir
-		return n.homeNow(id, c)
-	}
-	began := n.adoptions.taken.Load()
-	s, subs, err := n.prepare(id, offer)
-	if err != nil {
-		n.discard(s)
-		return "", nil, err
-	}
-	if err := n.routes.settle(ctx, subs); err != nil {
-		n.discard(s)
-		return "", nil, err
-	}
-	whole, err := ask(callFetch)
-	if err != nil {
-		n.discard(s)
-		return "", nil, err
-	}
-	if whole == nil { // the home was lost meanwhile
-		n.discard(s)
-		return n.homeNow(id, c)
-	}
-	switch whole.Byte() {
-	case answerSession:
-		step := whole.Uint()
-		if err = n.adoptions.awaitStep(ctx, step); err != nil {
-			break
-		}
-		if step > began && s.hasCollected() {
-			n.discard(s) // the home has everything that was collected here
-			return n.bring(ctx, id, c, cleanStart)
-		}
-		if err = n.gather(ctx); err == nil {
-			// Messages that came with the session may also be on their way here.
-			if err = n.install(s, whole); err == nil {
-				return c.Home, s, nil
-			}
-		}
-	case answerOutclaimed:
-		err = errOutclaimed
-	case answerAway:
-		err = errStoreAway
-	}
-	n.discard(s)
-	return c.Home, nil, err
-}
-
-// prepare creates a session that collects, with the subscriptions that its home has sent.
-func (n *clusterNode) prepare(id string, offer *codec.Reader) (*session, []*subscription, error) {
-	b := n.b
-	s := b.newSession(id)
-	s.belongTo(b.cluster.state.CreatorOf(id))
-	s.expiry = offer.Uint32()
-	s.enter(phaseGathering)
-	var subs []*subscription
-	for range offer.Count() {
-		sub, err := b.readSubscription(offer)
-		if err != nil {
-			return s, nil, err
-		}
-		if sub == nil {
-			continue
-		}
-		sub.s = s
-		subs = append(subs, sub)
-	}
-	if old := b.sessions.get(id); old != nil { // from an earlier move
-		old.abandon()
-	}
-	s.enrol()
-	b.sessions.put(s)
-	for _, sub := range subs {
-		if _, err := s.subscribe(sub); err != nil {
-			return s, nil, err
-		}
-	}
-	return s, subs, offer.Err()
-}
-
-// hasCollected reports whether messages have arrived for a session that is being moved here.
-func (s *session) hasCollected() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.collected) > 0
-}
-
-// install puts the messages from the session's home in front of those that were collected here.
-func (n *clusterNode) install(s *session, whole *codec.Reader) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.brought = whole.Uint()
-	var entries []core.Entry
-	for range whole.Count() {
-		entries = append(entries, record.ReadEntry(whole))
-	}
-	if whole.Err() != nil {
-		return whole.Err()
-	}
-	n.state.Share(s.clientID, entries)
-	had := make(map[msgID]struct{})
-	for _, e := range entries {
-		had[e.Msg.ID] = struct{}{}
-		s.core.Resume(e)
-	}
-	s.core.Skip(whole.Uint())
-	if n.b.journal.common != nil { // the shared store has all of them
-		s.brought = s.core.Last()
-	}
-	for range whole.Count() {
-		s.core.ResumeReceived(uint16(whole.Uint()))
-	}
-	known := n.state.Delivered.ReadHistory(whole, s.clientID)
-	for range whole.Count() {
-		had[msgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
-	}
-	if n.b.journal.common != nil {
-		stored := s.brought
-		if whole.More() && whole.Bool() { // the last home could not write to the store
-			stored = 0
-		}
-		s.core.Hold(true, stored)
-	}
-	if !s.enter(phaseSettling) {
-		return errOutclaimed
-	}
-	s.history = known
-	for i := range s.collected {
-		c := &s.collected[i]
-		_, twice := had[c.Msg.ID]
-		if !twice && !known.Has(c.Msg.Publisher, c.origin, c.filter, c.free) {
-			s.core.Push(c.Entry)
-		}
-	}
-	s.collected = nil
-	return whole.Err()
-}
-
-// discard deletes a session that could not be moved here. The cluster is not told, since the
-// session is still at its home.
-func (n *clusterNode) discard(s *session) {
-	if s != nil {
-		s.moveEnds(packets.Success) // the home has everything that arrived here
-		s.abandon()
-	}
 }
