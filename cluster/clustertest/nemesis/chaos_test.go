@@ -35,6 +35,7 @@ func chaos(t *testing.T, h house, seed uint64, lasts time.Duration, o history.Op
 		c := clustertest.New(t, h.nodes, opts...)
 		happened := nemesis.Run(t, c, nemesis.Options{
 			Seed: seed, Kinds: kinds, Lasts: lasts, Store: store, Overlap: seed%2 == 1,
+			Roaming: h.roaming, Latency: h.roaming || os.Getenv("CHAOS_LATENCY") != "",
 		})
 		nemesis.Verify(t, happened, t.Name(), o)
 	})
@@ -137,6 +138,19 @@ func TestChaosOfNarrowLinks(t *testing.T) {
 		for range len(kinds) / 3 {
 			kinds = append(kinds, nemesis.Narrow)
 		}
+		chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
+	})
+}
+
+// TestChaosOfRoamingSessions has faults between the steps with which sessions move.
+func TestChaosOfRoamingSessions(t *testing.T) {
+	seeds(t, 1, func(t *testing.T, seed uint64) {
+		h := houses[[]string{"memory", "shared", "five", "shared-disk", "disk"}[seed%5]]
+		kinds := h.chosen()
+		for range len(kinds) / 2 {
+			kinds = append(kinds, nemesis.Fade)
+		}
+		h.roaming = true
 		chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
 	})
 }

@@ -183,6 +183,9 @@ func (c *client) subscribe(l *link) {
 
 // nextID returns a packet identifier that is free. The caller holds c.mu.
 func (c *client) nextID() uint16 {
+	if c.like.reusesIDs {
+		c.lastID = 0
+	}
 	for {
 		c.lastID++
 		if c.lastID >= probeID {

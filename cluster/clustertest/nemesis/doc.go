@@ -42,6 +42,8 @@
 // CHAOS_KINDS names the kinds of faults, with commas between. TestEachFault tries each kind with
 // one of the clusters in houses_test.go, or with all of them if CHAOS_ALL is set.
 //
+// CHAOS_LATENCY=1 sets Options.Latency in all tests.
+//
 // CHAOS_LOG names a file for the nodes' logs, CHAOS_DIR the directory that the clients'
 // history is left in, for cluster/history/check. CHAOS_PACE stretches the time between two acts
 // of a client: 0.1 is ten times the load. .ci/run runs seeds that are new for half a

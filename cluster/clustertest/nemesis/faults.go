@@ -61,6 +61,8 @@ func (f *faults) do(ctx context.Context, s Step) {
 		f.kill(a, detail)
 		sleep(ctx, s.For)
 		f.restart(a)
+	case Fade:
+		f.fade(ctx, s, a, b, detail)
 	case Stop:
 		f.note(Stop, detail, a)
 		f.c.Stop(a)

@@ -15,6 +15,7 @@ type house struct {
 	nodes, voters int
 	onDisk        bool           // the replicated log is on disks, and not in memory
 	shared        bool           // sessions are in a store that all nodes share
+	roaming       bool           // see nemesis.Options
 	kinds         []nemesis.Kind // the faults that it must survive
 }
 

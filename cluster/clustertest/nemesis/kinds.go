@@ -44,6 +44,10 @@ const (
 	CrashLoop    Kind = "crash-loop"
 	KillLeader   Kind = "kill-leader"
 
+	// Fade kills a node whose last messages have reached only some of the others. Kinds does not
+	// have it, because it is meant for Options.Roaming.
+	Fade Kind = "fade"
+
 	// PauseLeader is Pause of the leader; PauseAll is Pause of all nodes at the same time.
 	PauseLeader Kind = "pause-leader"
 	PauseAll    Kind = "pause-all"

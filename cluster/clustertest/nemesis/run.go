@@ -28,6 +28,11 @@ type Options struct {
 	// Overlap lets faults of links happen at the same time as faults of nodes. Otherwise one
 	// fault happens after another.
 	Overlap bool
+	// Roaming replaces the usual clients by publishers of QoS 2 and many subscribers that move
+	// between the nodes all the time. There are no wills.
+	Roaming bool
+	// Latency gives each link between the nodes its own latency of up to 60 ms.
+	Latency bool
 	// Wills is how long after the work wills may still come. Default 40 s, so that the
 	// checker takes those for lost that have not.
 	Wills time.Duration
@@ -74,7 +79,7 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 	if o.Pace == 0 {
 		o.Pace = paceOf(t, os.Getenv("CHAOS_PACE"))
 	}
-	if o.Wills == 0 {
+	if o.Wills == 0 && !o.Roaming {
 		o.Wills = 40 * time.Second
 	}
 	rec := history.NewRecorder()
@@ -85,6 +90,15 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 			keep(t, rec.History(), fmt.Sprintf("%s-unfinished", t.Name()))
 		}
 	}()
+	f := &faults{t: t, c: c, rec: rec, herd: &w.herd}
+	if o.Latency {
+		f.spreadLatencies(o.Seed)
+	}
+	if o.Roaming {
+		w.populateRoaming()
+	} else {
+		w.populate()
+	}
 	err := w.start(ctx)
 	defer w.end()
 	if err != nil {
@@ -92,7 +106,6 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 		t.Errorf("seed %d: the clients could not begin: %v", o.Seed, err)
 		return rec.History()
 	}
-	f := &faults{t: t, c: c, rec: rec, herd: &w.herd}
 	sleep(ctx, o.Lasts/4)
 	w.troubled.Store(len(o.Kinds) > 0)
 	schedules := schedulesOf(o, c.Nodes())

@@ -76,6 +76,9 @@ func (s *Step) measure(rng *rand.Rand) {
 	case CrashLoop:
 		s.Size = 3 + rng.IntN(8)
 		s.For = between(rng, quickest, quick)
+	case Fade:
+		s.Size = 50 + rng.IntN(1000)
+		s.For = between(rng, quickest, 2*quick)
 	case Slow:
 		s.Size = 1 + rng.IntN(400)
 	case Narrow:

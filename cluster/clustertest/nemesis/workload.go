@@ -31,6 +31,8 @@ type profile struct {
 	// connection lives
 	patience time.Duration
 	fickle   bool // unsubscribes now and then
+	// takes the lowest packet identifier that is free, instead of the next one
+	reusesIDs bool
 }
 
 type topic struct {
@@ -168,7 +170,6 @@ func (w *workload) populate() {
 
 // start begins the work. It returns when all clients have connected and subscribed.
 func (w *workload) start(ctx context.Context) error {
-	w.populate()
 	ctx, w.stop = context.WithCancel(ctx)
 	for _, c := range w.clients {
 		w.wg.Go(func() { c.run(ctx) })
