@@ -83,7 +83,7 @@ func (k *Session) progress(c *Changes) {
 		k.sent(c.Sent)
 	}
 	for _, odd := range c.Odd {
-		if i, ok := FindEntry(k.Entries, odd.Seq); ok {
+		if i, ok := k.findLive(odd.Seq); ok {
 			e := &k.Entries[i]
 			e.PacketID = odd.PacketID
 			switch {
@@ -95,7 +95,7 @@ func (k *Session) progress(c *Changes) {
 		}
 	}
 	for _, seq := range c.Released {
-		if i, ok := FindEntry(k.Entries, seq); ok {
+		if i, ok := k.findLive(seq); ok {
 			k.Entries[i].State = session.Released
 		}
 	}

@@ -94,6 +94,12 @@ func FindEntry(entries []session.Entry, seq uint64) (int, bool) {
 	return i, i < len(entries) && entries[i].Seq == seq
 }
 
+// findLive finds an entry that has not ended.
+func (k *Session) findLive(seq uint64) (int, bool) {
+	i, ok := FindEntry(k.Entries, seq)
+	return i, ok && k.Entries[i].State != session.Done
+}
+
 // SetSubscription sets an encoded subscription, or removes it if encoded is empty.
 func (k *Session) SetSubscription(filter string, encoded []byte) {
 	if len(encoded) == 0 {
@@ -141,7 +147,7 @@ func (k *Session) sent(seq uint64) {
 
 // end records that an entry has ended.
 func (k *Session) end(seq uint64) {
-	if i, ok := FindEntry(k.Entries, seq); ok && k.Entries[i].State != session.Done {
+	if i, ok := k.findLive(seq); ok {
 		k.Entries[i] = session.Entry{Seq: seq, State: session.Done}
 		k.ended++
 	}
