@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/pb"
 	"github.com/dgraph-io/badger/v4/table"
 	"github.com/dgraph-io/badger/v4/y"
+	"google.golang.org/protobuf/proto"
 )
 
 // badger deletes tables that are not in its manifest. After a crash there may be such tables: the
@@ -30,9 +33,13 @@ func checkUnlisted(dir string, listed map[uint64]badger.TableManifest, newest ui
 	if err != nil {
 		return err
 	}
+	replaced, err := replacedTables(dir)
+	if err != nil {
+		return err
+	}
 	for _, path := range tables {
 		id, ok := table.ParseFileID(path)
-		if _, isListed := listed[id]; !ok || isListed {
+		if _, isListed := listed[id]; !ok || isListed || replaced[id] {
 			continue
 		}
 		version, err := checkTable(path)
@@ -45,6 +52,34 @@ func checkUnlisted(dir string, listed map[uint64]badger.TableManifest, newest ui
 		}
 	}
 	return nil
+}
+
+// replacedTables returns the tables whose deletion is recorded in the manifest. Such a table may be
+// newer than all others, if it ends with deletions of keys, which a compaction does not keep.
+func replacedTables(dir string) (map[uint64]bool, error) {
+	data, err := os.ReadFile(filepath.Join(dir, badger.ManifestFilename))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	// The file and each record have a header. That of a record has its length, and a checksum that
+	// listTables has verified.
+	const header = 8
+	replaced := make(map[uint64]bool)
+	for data = data[min(header, len(data)):]; len(data) >= header; {
+		end := header + uint64(binary.BigEndian.Uint32(data))
+		if end > uint64(len(data)) {
+			break // it was incomplete when the process crashed
+		}
+		var set pb.ManifestChangeSet
+		if err := proto.Unmarshal(data[header:end], &set); err != nil {
+			return nil, err
+		}
+		for _, c := range set.GetChanges() {
+			replaced[c.GetId()] = c.GetOp() == pb.ManifestChange_DELETE
+		}
+		data = data[end:]
+	}
+	return replaced, nil
 }
 
 // oldestInLogs returns the oldest version of a key in the logs, or the largest number if there is

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	db "github.com/dgraph-io/badger/v4"
+	"github.com/dgraph-io/badger/v4/options"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/storage/badger"
@@ -40,6 +42,30 @@ func TestTablesThatTheManifestDoesNotListAreNotRemoved(t *testing.T) {
 			require.ErrorContains(t, err, "whose content is nowhere else")
 		})
 	}
+}
+
+// The process is killed after a compaction was recorded, and before its input was deleted. The
+// input ends with a deletion, so it is newer than the result.
+func TestInputOfACompactionIsNoDamage(t *testing.T) {
+	dir, killed := t.TempDir(), t.TempDir()
+	require.NoError(t, opened(t, dir).Close())
+	opts := db.DefaultOptions(dir).WithLogger(nil).WithCompression(options.None)
+	raw, err := db.Open(opts)
+	require.NoError(t, err)
+	require.NoError(t, raw.Update(func(x *db.Txn) error { return x.Delete([]byte("gone")) }))
+	require.NoError(t, raw.Close())
+	require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))
+	input, err := filepath.Glob(filepath.Join(killed, "*.sst"))
+	require.NoError(t, err)
+	for range input { // one compaction takes only tables that overlap
+		raw, err = db.Open(opts.WithCompactL0OnClose(true))
+		require.NoError(t, err)
+		require.NoError(t, raw.Close())
+	}
+	for _, path := range input {
+		require.NoError(t, os.Link(path, filepath.Join(dir, filepath.Base(path))))
+	}
+	require.NoError(t, opened(t, dir).Close())
 }
 
 // dirWithATable returns the directory of a store that is open, and has a table whose content is no
