@@ -174,7 +174,7 @@ func TestDupAfterAConnectionDuringALoss(t *testing.T) {
 					20*time.Millisecond)
 				sub = mqtt.Connect(t, c, r.Other, id, mqtt.Expiry(600))
 				require.True(t, sub.Ack.SessionPresent)
-				require.False(t, sub.Receive().Dup)
+				require.False(t, sub.Next().Dup)
 				c.Kill(r.Other)
 				sub = mqtt.Connect(t, c, r.Leader, id, mqtt.Expiry(600))
 				require.True(t, sub.Ack.SessionPresent)
