@@ -177,49 +177,6 @@ func (r *replication) release() {
 	}
 }
 
-// admit returns when there is room for more changes, or when ctx ends.
-func (r *replication) admit(ctx context.Context) { _ = r.enter(ctx, 0) }
-
-// enter waits until there is room for more changes, and then reserves it. giveBack returns it.
-func (r *replication) enter(ctx context.Context, bytes int) error {
-	for {
-		if now := r.bytes.Load(); now < replicationHigh {
-			if r.bytes.CompareAndSwap(now, now+int64(bytes)) {
-				return nil
-			}
-			continue
-		}
-		r.mu.Lock()
-		if r.bytes.Load() < replicationHigh {
-			r.mu.Unlock()
-			continue
-		}
-		if r.room == nil {
-			r.room = make(chan struct{})
-		}
-		room := r.room
-		r.mu.Unlock()
-		select {
-		case <-room:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// reserve reserves room for another kind of command. giveBack returns it.
-func (r *replication) reserve(bytes int) { r.bytes.Add(int64(bytes)) }
-
-func (r *replication) giveBack(bytes int) {
-	r.bytes.Add(-int64(bytes))
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.room != nil {
-		close(r.room)
-		r.room = nil
-	}
-}
-
 // refuses returns false: no messages are refused, since they wait until there is a leader.
 func (r *replication) refuses() bool { return false }
 
@@ -295,6 +252,10 @@ func (r *replication) propose() {
 		switch {
 		case s.phase == phaseLost:
 			lost = true
+		case c != nil && s.phase == phaseSettling:
+			own := fsm.EncoderAfterMove()
+			r.add(own, g, s, c)
+			r.send(g, own.Take())
 		case c != nil && s.phase != phaseMoved: // otherwise the new home has the changes
 			r.add(enc, g, s, c)
 		}

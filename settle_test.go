@@ -194,3 +194,21 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 	require.Same(t, m, shared[0])
 	require.Same(t, m, shared[1])
 }
+
+// Guarantee 4: a move fails because the last home is lost, and this node is the heir. What the node
+// has collected behind its proposal must not reach the kept session, which has the same messages
+// under other numbers.
+func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
+	a := newAgreed(t)
+	c := applying{commands: new([][]byte), done: new([]func(any, error))}
+	a.n.c = c
+	a.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 9, Settled: 4}
+	a.KeepForTest("m")
+	s := a.n.b.newSession("m")
+	s.expiry, s.phase, s.epoch = 60, phaseSettling, 9
+	s.setDurable(true)
+	s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
+	a.n.b.journal.replication.propose()
+	require.Positive(t, c.apply(a.n))
+	require.Empty(t, a.Numbers("m", 9))
+}

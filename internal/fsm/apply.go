@@ -7,14 +7,17 @@ import (
 )
 
 // applyChanges applies the Changes that a node has proposed for its sessions. It ignores Changes of
-// sessions that have left the node since they were proposed, even if the session has come back.
-func (s *State) applyChanges(node string, r *codec.Reader) error {
+// sessions that have left the node since they were proposed, even if the session has come back. For
+// afterMove, see EncoderAfterMove.
+func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error {
 	d := decoder{r: r}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for d.next() {
 		c := &d.changes
-		if o := s.owners[c.ClientID]; o != nil && o.Home == node && c.Epoch >= o.Settled {
+		o := s.owners[c.ClientID]
+		if o != nil && o.Home == node && c.Epoch >= o.Settled &&
+			(!afterMove || c.Epoch == o.Settled) {
 			s.change(o, c)
 		}
 	}

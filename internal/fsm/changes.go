@@ -78,6 +78,12 @@ type Encoder struct {
 	msgs map[*session.Message]uint64
 }
 
+// EncoderAfterMove returns an Encoder for one command with Changes of sessions whose Move has no
+// result yet. These Changes count only if the Move has succeeded. If it has failed because the last
+// home was lost, the proposing node may have inherited the session, and so be its home as well. But
+// then it continues the kept session, which uses the same numbers for other entries.
+func EncoderAfterMove() *Encoder { return &Encoder{buf: command(kindChangesAfterMove)} }
+
 // Len returns how many bytes the command has so far.
 func (e *Encoder) Len() int { return len(e.buf) }
 

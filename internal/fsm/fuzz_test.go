@@ -17,7 +17,7 @@ func FuzzCommands(f *testing.F) {
 	for _, line := range []string{
 		"claim a client clean by=ann will=3", "move a client 1 a whole from=1 2:two 3:three",
 		"change a client 1 1:one ended=1 away filter=f", "release a client 1", "routes a 1 f=1/1/1",
-		"begins a client 1", "accept a client 1",
+		"begins a client 1", "accept a client 1", "settling a client 1 5:five",
 	} {
 		cmd, err := commandOf(strings.Fields(line))
 		require.NoError(f, err)

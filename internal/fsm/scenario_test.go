@@ -28,6 +28,7 @@ var update = flag.Bool("update", false, "write what scenarios bring into their f
 //	claim NODE CLIENT [clean] [by=NAME] [will=DELAY] [follows=EPOCH]
 //	move NODE CLIENT EPOCH HOME whole|none|discarded [from=SEQ] [SEQ:PAYLOAD …]
 //	change NODE CLIENT EPOCH [SEQ:PAYLOAD …] [ended=SEQ] [away] [filter=F] [over]
+//	settling NODE CLIENT EPOCH …        change, before the node has the result of its move
 //	release NODE CLIENT EPOCH           the session has ended
 //	accept NODE CLIENT EPOCH            the node accepts the CONNECT
 //	begins NODE CLIENT EPOCH            the node begins to publish the will
@@ -218,6 +219,10 @@ func commandOf(args []string) ([]byte, error) {
 		return m.Command(), nil
 	case "change":
 		var e Encoder
+		e.Add(changesOf(rest))
+		return e.Take(), nil
+	case "settling":
+		e := EncoderAfterMove()
 		e.Add(changesOf(rest))
 		return e.Take(), nil
 	case "accept":

@@ -108,6 +108,7 @@ const (
 	kindWills
 	kindBeginWill
 	kindAccept
+	kindChangesAfterMove
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -144,7 +145,9 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	case kindSessions:
 		return s.applySessions(node, r)
 	case kindChanges:
-		return s.applyChanges(node, r)
+		return s.applyChanges(node, r, false)
+	case kindChangesAfterMove:
+		return s.applyChanges(node, r, true)
 	case kindBan:
 		return s.node.Ban(index, r)
 	case kindStore:
