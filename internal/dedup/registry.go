@@ -134,6 +134,9 @@ func (x *Registry) Agree(publisher string, o *session.Origin, to Recipient) {
 	}
 	ex := x.exchange(publisher, KeyOf(o))
 	switch old := ex.find(to); {
+	case old != nil && to.Kind == Session && !old.agreed && old.at != o.At && Repeats(o, old.at):
+		// The two homes of a moving session have different transmissions.
+		x.add(&delivery{Recipient: to, ex: ex, at: o.At, agreed: true})
 	case old != nil && old.at <= o.At:
 		old.at, old.Seq, old.agreed = o.At, to.Seq, true
 	case old == nil, to.Kind == Session && !old.agreed: // ForgetLocalOf may remove old

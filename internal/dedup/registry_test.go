@@ -232,3 +232,14 @@ func TestFewEndsAreRemembered(t *testing.T) {
 	}
 	require.True(t, x.ended.has(fmt.Sprint("p", 9*endedLimit), &session.Origin{PacketID: 7, At: 10}))
 }
+
+// TestTwoHomesHaveDifferentTransmissions checks that the next home of a moving session remembers
+// the first transmission when it learns that the last home has got the second one.
+func TestTwoHomesHaveDifferentTransmissions(t *testing.T) {
+	first := &session.Origin{PacketID: 7, At: 3}
+	second := &session.Origin{PacketID: 7, At: 6, Again: 5}
+	x, s := newRegistry(), to("s")
+	require.True(t, x.TakeArriving("p", first, s))
+	x.Agree("p", second, s)
+	require.False(t, x.TakeArriving("p", second, s))
+}
