@@ -134,3 +134,27 @@ func TestShared(t *testing.T) {
 		}, nil},
 	}, history.Options{})
 }
+
+// The broker does not read from a client while its SUBSCRIBE waits, so it notices late that the
+// client has gone. It hands the messages of that member on, behind later ones.
+func TestOrderInAGroupAfterAMemberHasGone(t *testing.T) {
+	const group = "$share/g/t"
+	gone := func(subscribing bool, since time.Duration) func(*script) {
+		return func(s *script) {
+			a, b := s.keeper("a", group), s.keeper("b", group)
+			if subscribing {
+				a.asks("other", 1)
+			}
+			a.drop()
+			s.wait(since)
+			s.pub().pub1("m").pub1("n")
+			b.got("n", 1).got("m", 1)
+		}
+	}
+	run(t, []scenario{
+		{"just before", gone(false, 50*time.Millisecond), nil},
+		{"earlier", gone(false, 500*time.Millisecond), one(history.Disorder)},
+		{"earlier, without its SUBACK", gone(true, 500*time.Millisecond), nil},
+		{"long before, without its SUBACK", gone(true, 2*time.Second), one(history.Disorder)},
+	}, history.Options{})
+}

@@ -22,8 +22,9 @@ func (c *client) act(ctx context.Context, l *link) *link {
 	c.subscribe(l)
 	impatient := c.like.patience > 0 && len(c.inflight) > 0 &&
 		time.Since(c.inflight[0].since) > c.like.patience
+	awaitsFirstSubAck := len(c.asked) > 0 && !c.w.begun.Load()
 	c.mu.Unlock()
-	if settling {
+	if settling || awaitsFirstSubAck {
 		return nil
 	}
 	if called := c.w.herd.calls.Load(); called != c.herded {

@@ -54,6 +54,7 @@ type workload struct {
 	pace   float64 // a longer one is a quieter workload
 
 	clients  []*client
+	begun    atomic.Bool  // all clients have subscribed once
 	settling atomic.Bool  // nothing new is published and nobody moves any more
 	arrived  atomic.Int64 // PUBLISH packets
 	// faults happen: what has not arrived may be lost with a connection whose end its client
@@ -188,6 +189,7 @@ func (w *workload) start(ctx context.Context) error {
 			t.Stop()
 		}
 	})
+	defer w.begun.Store(true)
 	return w.await(ctx, time.Minute, func() string { return w.missing(false) })
 }
 
