@@ -57,10 +57,22 @@ func (a *acceptance) finish(code packets.ReasonCode) {
 
 // giveBack gives back one, and reports whether it was the last. The caller then completes a.
 func (a *acceptance) giveBack(code packets.ReasonCode) bool {
+	a.fail(code)
+	return a.left.Add(-1) == 0
+}
+
+// fail records a failure, if code is one, without changing the count.
+func (a *acceptance) fail(code packets.ReasonCode) {
 	if code.IsError() {
 		a.code.CompareAndSwap(0, uint32(code))
 	}
-	return a.left.Add(-1) == 0
+}
+
+// include makes a wait for part, and begins part. A failure that is known already counts at once.
+func (a *acceptance) include(part *acceptance) {
+	a.fail(part.result())
+	a.add()
+	part.begin(a.finish)
 }
 
 func (a *acceptance) result() packets.ReasonCode { return packets.ReasonCode(a.code.Load()) }

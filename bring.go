@@ -1,7 +1,9 @@
 package shoal
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
@@ -18,96 +20,105 @@ import (
 func (n *clusterNode) bring(ctx context.Context, id string, c fsm.Claimed,
 	cleanStart bool,
 ) (home string, s *session, err error) {
-	if err := n.c.Barrier(ctx); err != nil { // so that the home has applied the claim
-		return "", nil, err
-	}
-	ask := func(kind byte) (*codec.Reader, error) {
-		req := codec.AppendUint(codec.AppendString(request(kind), id), c.Epoch)
-		// If the home has inherited the session, it must have applied that first.
-		req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.inheritedIn(id))
-		req = codec.AppendBool(req, n.b.journal.common != nil && n.reachesStore())
-		b, err := n.callHome(ctx, id, c.Home, req)
-		if err != nil || b == nil {
-			return nil, err
+	for {
+		if s, err = n.fetch(ctx, id, c, cleanStart); err == nil {
+			return c.Home, s, nil
 		}
-		return record.Open(b)
+		n.discard(s)
+		switch {
+		case errors.Is(err, errNotThere):
+			return n.homeNow(id, c)
+		case !errors.Is(err, errMoveAgain):
+			return "", nil, err
+		}
+	}
+}
+
+var (
+	errNotThere  = errors.New("shoal: the session has ended, or its home was lost")
+	errMoveAgain = errors.New("shoal: the move of the session must begin again")
+)
+
+// fetch is one attempt of bring. After an error, the caller discards the session.
+func (n *clusterNode) fetch(ctx context.Context, id string, c fsm.Claimed,
+	cleanStart bool,
+) (*session, error) {
+	if err := n.c.Barrier(ctx); err != nil { // so that the home has applied the claim
+		return nil, err
 	}
 	began := n.adoptions.taken.Load()
-	offer, err := ask(callOffer)
+	offer, err := n.askHome(ctx, callOffer, id, c, cleanStart)
 	if err != nil {
-		return "", nil, err
-	}
-	if offer == nil {
-		return n.homeNow(id, c)
-	}
-	switch offer.Byte() {
-	case answerOutclaimed:
-		return "", nil, errOutclaimed
-	case answerNone:
-		return n.homeNow(id, c)
-	case answerAway:
-		return "", nil, errStoreAway
+		return nil, err
 	}
 	// Messages for the same filters may be on their way to this node already, because it has
 	// other subscribers, or had this client's session until recently. The old connection may have
 	// delivered them before it was fenced. So they must arrive before this session begins to
 	// collect.
 	if err := n.gather(ctx); err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	if n.state.IsHome(n.self.Name, id) { // the home was lost meanwhile, and this node is the heir
-		return n.homeNow(id, c)
+		return nil, errNotThere
 	}
 	s, subs, err := n.prepare(id, offer)
-	if err != nil {
-		n.discard(s)
-		return "", nil, err
+	if err == nil {
+		err = n.routes.settle(ctx, subs)
 	}
-	if err := n.routes.settle(ctx, subs); err != nil {
-		n.discard(s)
-		return "", nil, err
+	var whole *codec.Reader
+	if err == nil {
+		whole, err = n.askHome(ctx, callFetch, id, c, cleanStart)
 	}
-	whole, err := ask(callFetch)
-	if err != nil {
-		n.discard(s)
-		return "", nil, err
+	if err == nil {
+		err = n.complete(ctx, s, c.Home, whole, began)
 	}
-	if whole == nil { // the home was lost meanwhile
-		n.discard(s)
-		return n.homeNow(id, c)
-	}
-	switch whole.Byte() {
-	case answerSession:
-		step := whole.Uint()
-		if err = n.adoptions.awaitStep(ctx, step); err != nil {
-			break
-		}
-		if step > began && s.hasCollected() {
-			n.discard(s) // the home has everything that was collected here
-			return n.bring(ctx, id, c, cleanStart)
-		}
-		if err = n.complete(ctx, s, c.Home, whole); err == nil {
-			return c.Home, s, nil
-		}
-	case answerAgain:
-		n.discard(s)
-		return n.bring(ctx, id, c, cleanStart)
-	case answerOutclaimed:
-		err = errOutclaimed
-	case answerAway:
-		err = errStoreAway
-	}
-	n.discard(s)
-	return c.Home, nil, err
+	return s, err
 }
 
-// complete does step 4, up to the proposal of the move.
+// askHome sends callOffer or callFetch, and returns what follows answerSession.
+func (n *clusterNode) askHome(ctx context.Context, kind byte, id string, c fsm.Claimed,
+	cleanStart bool,
+) (*codec.Reader, error) {
+	req := codec.AppendUint(codec.AppendString(request(kind), id), c.Epoch)
+	// If the home has inherited the session, it must have applied that first.
+	req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.inheritedIn(id))
+	req = codec.AppendBool(req, n.b.journal.common != nil && n.reachesStore())
+	b, err := n.callHome(ctx, id, c.Home, req)
+	if err != nil || b == nil {
+		return nil, cmp.Or(err, errNotThere)
+	}
+	r, err := record.Open(b)
+	if err != nil {
+		return nil, err
+	}
+	switch r.Byte() {
+	case answerSession:
+		return r, nil
+	case answerAgain:
+		return nil, errMoveAgain
+	case answerOutclaimed:
+		return nil, errOutclaimed
+	case answerAway:
+		return nil, errStoreAway
+	}
+	return nil, errNotThere
+}
+
+// complete does step 4, up to the proposal of the move. began is the last step of the replicated
+// log that this node had applied before step 2.
 func (n *clusterNode) complete(ctx context.Context, s *session, home string,
-	whole *codec.Reader,
+	whole *codec.Reader, began uint64,
 ) error {
+	step := whole.Uint()
+	if err := n.adoptions.awaitStep(ctx, step); err != nil {
+		return err
+	}
 	// Messages that came with the session may also be on their way here.
 	if err := n.gather(ctx); err != nil {
 		return err
+	}
+	if step > began && s.hasCollected() {
+		return errMoveAgain // the home has everything that was collected here
 	}
 	if err := n.install(s, whole); err != nil || n.b.journal.common == nil {
 		return err

@@ -30,7 +30,7 @@ func bringFromX(n *sending, asked func(kind byte, old *session)) (s *session, ki
 		asked(kind, old)
 		switch kind {
 		case callOffer:
-			old.offered, old.repetitions = true, nil
+			old.offered, old.repetitions = new(offering), nil
 			return codec.AppendUint(codec.AppendUint(answer(answerSession), 60), 0), nil
 		case callFetch:
 			if first {
@@ -105,4 +105,39 @@ func TestRepetitionWaitsForTheMove(t *testing.T) {
 	m.repeat(6)
 	require.Len(t, m.s.move.waits, 2)
 	m.s.moveEnds(packets.Success)
+}
+
+// Guarantee 8: a batch of a lost node is still being received when the session arrives. Earlier
+// messages of that node may be missing, so the move begins again.
+func TestMoveBeginsAgainAfterALateBatchOfALostNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMoving(t)
+		m.here.state.Leave(1, "x")
+		m.here.adoptions.reach(1)
+		m.handOver()
+		whole, err := record.Open(m.whole)
+		require.NoError(t, err)
+		whole.Byte()
+		receiving := m.here.gate.enter()
+		result := make(chan error, 1)
+		go func() { result <- m.here.complete(t.Context(), m.s, "y", whole, 0) }()
+		synctest.Wait()
+		m.s.collect(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}}, "", nil)
+		m.here.gate.leave(receiving)
+		require.ErrorIs(t, <-result, errMoveAgain)
+	})
+}
+
+// Guarantee 2: if the cluster removes the next home just before it proposes the move, the messages
+// that wait for the move are refused. Otherwise they would wait for ever.
+func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
+	m := newMoving(t)
+	m.handOver()
+	m.install()
+	m.s.move = new(move)
+	m.repeat(5)
+	a := m.s.move.waits[0]
+	m.s.disown(phaseLost)
+	require.ErrorIs(t, m.here.settleCommon(t.Context(), m.s, fsm.Move{}), errOutclaimed)
+	require.Equal(t, packets.ServerUnavailable, a.result())
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/series"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,7 +30,7 @@ import (
 //	takeover.go       sessions that move here (moveturns.go, callhome.go, settle.go)
 //	handover.go       sessions that move to other nodes
 //	gather.go         messages that are on their way while a session moves
-//	replication.go    replication of persistent sessions (changes.go)
+//	replication.go    replication of persistent sessions (changes.go, replicationroom.go)
 //	adoption.go       sessions of lost nodes (held.go, had.go, strays.go)
 //	reroute.go        messages that were on their way to a lost node (distribution.go)
 //	exactlyonce.go    QoS 2 messages published again after a node was lost (internal/dedup)
@@ -43,6 +44,7 @@ import (
 //
 //	commonlog.go      writes to that store (commonsession.go, commonnotes.go)
 //	commonmove.go     sessions that move to another node (stalespaces.go)
+//	brokenseries.go   the order of messages behind one that was refused (internal/series)
 //	coldstart.go      what a new cluster takes over from the store
 //	keeper.go         the node that writes retained messages and bans (askkeeper.go)
 type clusterNode struct {
@@ -69,6 +71,7 @@ type clusterNode struct {
 	keeper     keeper
 	unaccepted unaccepted // QoS 2 messages that other nodes have not accepted yet
 	refusals   refusals   // of which other nodes may not have heard yet
+	broken     series.Broken
 	arrivals   arrivals
 	hads       hads
 	passed     recent[passedKey]

@@ -49,7 +49,7 @@ const repetitionsLimit = 4096
 // repetition records that a message was dropped because the session has had it. The caller holds
 // s.mu.
 func (s *session) repetition(id msgID) {
-	if s.offered && s.phase != phaseGathering && len(s.repetitions) < repetitionsLimit {
+	if s.offered != nil && s.phase != phaseGathering && len(s.repetitions) < repetitionsLimit {
 		s.repetitions = append(s.repetitions, id)
 	}
 }

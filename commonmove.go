@@ -111,6 +111,7 @@ func (n *clusterNode) settleCommon(ctx context.Context, s *session, m fsm.Move) 
 		s.mu.Lock()
 		if !s.phase.lives() {
 			s.mu.Unlock()
+			s.moveEnds(packets.ServerUnavailable)
 			return errOutclaimed
 		}
 		s.mu.Unlock()

@@ -77,6 +77,7 @@ type conn struct {
 	// or a message was refused that the client will send again. It is the reason code with which
 	// the connection ends when another message arrives, or untilAnswered.
 	fenced atomic.Uint32
+	series uint64 // see package series; only the reader uses it
 
 	// stopped is closed when the connection no longer uses the session.
 	stopped chan struct{}
@@ -141,11 +142,15 @@ func (c *conn) run() {
 	c.dropAcks()
 	c.endReauthentication()
 	c.leaveLimits() // before anybody can know that the client may connect again
+	var voided <-chan struct{}
 	if c.established {
-		c.detach()
+		voided = c.detach()
 	}
 	c.leaveSubscribes()
 	close(c.stopped)
+	if end.err == nil {
+		awaitVoid(voided)
+	}
 	c.goodbye(end)
 	if c.established {
 		c.observeDisconnect(end)

@@ -37,6 +37,14 @@ func (c *conn) refused(slot *ackSlot, code packets.ReasonCode) {
 	}
 }
 
+// fenceUntilAllAnswered makes passFence wait for all answers that are pending now.
+func (c *conn) fenceUntilAllAnswered() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acks.hold(len(c.acks.waiting()))
+	c.fenced.CompareAndSwap(0, untilAnswered)
+}
+
 // isOpen reports whether the connection accepts messages now or later. If not, it ends with the
 // first result.
 func (c *conn) isOpen() (ended, bool) {

@@ -252,8 +252,7 @@ func (s *session) admit(sc *scratch, e *core.Entry) (admitted, refused bool) {
 	case e.Share != "" && s.travels():
 		sc.leaving = true
 		return false, false
-	case s.keeps(e) && !sc.r.groupsOnly && (sc.store.refuses || s.b.journal.refuses()):
-		// a message that is handed on may already be acknowledged, and cannot be refused
+	case s.refuses(sc, e):
 		sc.r.refuse(packets.ImplementationSpecificError)
 		s.b.drop(DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,

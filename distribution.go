@@ -111,6 +111,10 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 	r.p, r.publisher, r.borrowed, r.nano, r.id, r.expires = &f.p, f.publisher, true, sc.nano, f.id,
 		f.expires
 	r.durability, r.origin = f.durability, f.origin
+	if r.series, r.broken = f.series, n.broken.Has(f.series); r.broken {
+		// The lost node may have refused the message for a session that has moved away since.
+		m.wait.fail(packets.ServerUnavailable)
+	}
 	r.hadBy = n.unaccepted.sessionsWith(f.id)
 	r.inherited, r.sent = m.lost, m.o.chosen
 	if f.inherited != 0 {
@@ -123,7 +127,7 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 		if to == n.self.Name {
 			d.own = append(d.own, heldMessage{
 				msg: r.message(), lost: r.inherited, sent: r.sent, wait: m.wait,
-				returned: true, hadBy: r.hadBy,
+				returned: true, hadBy: r.hadBy, series: f.series,
 			})
 			continue
 		}

@@ -56,7 +56,7 @@ func (n *clusterNode) route(sc *scratch) (matched bool) {
 		matched = true
 		a := sc.r.acceptance()
 		a.add()
-		n.adoptions.hold(heldMessage{msg: sc.r.message(), lost: step, wait: a})
+		n.adoptions.hold(heldMessage{msg: sc.r.message(), series: sc.r.series, lost: step, wait: a})
 	}
 	return matched
 }
@@ -124,6 +124,8 @@ const (
 	forwardDoubtful   = 1 << 9
 	forwardHadBy      = 1 << 10 // has the ClientIDs of sessions that have already had it
 	forwardWasLost    = 1 << 11 // see routing.wasLost
+	forwardSeries     = 1 << 12
+	forwardBroken     = 1 << 13 // see routing.broken
 )
 
 // send appends the message to the next batch for the node.
@@ -200,6 +202,9 @@ func appendForward(b []byte, r *routing, groups []string) []byte {
 	}
 	b = codec.AppendUint(b, r.id.Origin)
 	b = codec.AppendUint(b, r.id.Number)
+	if r.series.Number != 0 {
+		b = codec.AppendUint(b, r.series.Number)
+	}
 	b = codec.AppendString(b, r.p.TopicName)
 	b = codec.AppendString(b, r.publisher)
 	if r.expires != 0 {
@@ -246,6 +251,12 @@ func (r *routing) forwardFlags() uint64 {
 	}
 	if r.wasLost {
 		flags |= forwardWasLost
+	}
+	if r.series.Number != 0 {
+		flags |= forwardSeries
+	}
+	if r.broken {
+		flags |= forwardBroken
 	}
 	return flags
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/record"
@@ -39,7 +40,7 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 			return answer(answerAway), nil
 		}
 		if kind == callOffer {
-			return n.offer(ctx, id, epoch, cleanStart)
+			return n.offer(ctx, id, epoch, cleanStart, stores)
 		}
 		return n.handOver(ctx, id, epoch, stores)
 	case callPass:
@@ -59,6 +60,8 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		return n.serveHeard(ctx, node, r)
 	case callSync:
 		return n.serveSync(ctx, r)
+	case callBroken:
+		return n.serveBroken(r)
 	case callStore:
 		return n.serveStore(ctx)
 	case callFlush:
@@ -79,9 +82,9 @@ func (n *clusterNode) outclaimed(id string, epoch uint64) bool {
 }
 
 // offer ends the client's connection on this node, and returns the subscriptions of its session.
-// On a clean start it ends the session.
+// On a clean start it ends the session. For stores, see handOver.
 func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
-	cleanStart bool,
+	cleanStart, stores bool,
 ) ([]byte, error) {
 	release, err := n.b.sessions.claim(id, ctx.Done())
 	if err != nil {
@@ -117,12 +120,24 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 		}
 		return answer(answerNone), err
 	}
+	if !stores && n.b.journal.refuses() {
+		return answer(answerAway), nil
+	}
+	b, err := s.offer()
+	if err != nil {
+		return nil, err
+	}
+	return b, n.tellBroken(ctx)
+}
+
+// offer returns the answer to callOffer.
+func (s *session) offer() ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return nil, errElsewhere
 	}
-	s.offered, s.repetitions = true, nil
+	s.offered, s.repetitions = &offering{time.Now(), s.b.cluster.broken.Now()}, nil
 	b := codec.AppendUint(answer(answerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(len(s.subs)))
 	for _, sub := range s.subs {
@@ -202,9 +217,9 @@ func (n *clusterNode) handOver(ctx context.Context, id string, epoch uint64,
 		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
 			return nil, err
 		}
-		return s.handOver(step, kept)
+		return s.handOverUnsplit(ctx, step, kept)
 	}
-	b, err := s.handOver(step, 0)
+	b, err := s.handOverUnsplit(ctx, step, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -244,6 +259,29 @@ func (s *session) last() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.core.Last()
+}
+
+// handOverUnsplit is handOver, but fails if the answer may have only some of the copies that a
+// session gets of one message with WithDeliveryPerSubscription. The next home would drop all
+// copies that it has collected.
+func (s *session) handOverUnsplit(ctx context.Context, step, kept uint64) ([]byte, error) {
+	before := s.last()
+	b, err := s.handOver(step, kept)
+	if err != nil || !s.b.cfg.perSubscription {
+		return b, err
+	}
+	after := s.last()
+	err = s.b.cluster.gate.pass(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	handed := make(map[msgID]bool)
+	s.core.Entries(func(e *core.Entry) {
+		if e.Seq > before && handed[e.Msg.ID] {
+			err = errElsewhere
+		}
+		handed[e.Msg.ID] = e.Seq <= after
+	})
+	return b, err
 }
 
 // handOver returns the answer to callFetch. step is the log index of the last node that had come or

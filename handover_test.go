@@ -2,6 +2,7 @@ package shoal
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -29,4 +30,28 @@ func TestSessionStaysWhileItHandsOn(t *testing.T) {
 	_, err = m.handOver(0, 1)
 	require.NoError(t, err)
 	require.Equal(t, phaseDeparting, m.phase)
+}
+
+// Guarantee 4: with WithDeliveryPerSubscription, a session is not handed over between two copies of
+// one message. The next home would drop both copies that it has collected.
+func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		n.b.cfg.perSubscription = true
+		m := n.member("m", "t")
+		e := core.Entry{Msg: &core.Message{ID: msgID{Origin: 4, Number: 1}, QoS: 1}, QoS: 1}
+		routing := n.gate.enter()
+		m.core.Push(e)
+		result := make(chan error, 1)
+		go func() {
+			_, err := m.handOverUnsplit(t.Context(), 0, 0)
+			result <- err
+		}()
+		synctest.Wait()
+		m.core.Push(e)
+		n.gate.leave(routing)
+		require.ErrorIs(t, <-result, errElsewhere)
+		_, err := m.handOverUnsplit(t.Context(), 0, 0)
+		require.NoError(t, err)
+	})
 }

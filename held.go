@@ -3,6 +3,7 @@ package shoal
 import (
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -11,10 +12,11 @@ import (
 
 // heldMessage is one of these messages.
 type heldMessage struct {
-	msg  *core.Message
-	lost uint64 // for sessions adopted at this log index
-	sent uint64 // see routing.sent
-	wait *acceptance
+	msg    *core.Message
+	series series.ID
+	lost   uint64 // for sessions adopted at this log index
+	sent   uint64 // see routing.sent
+	wait   *acceptance
 	// hadBy are the ClientIDs of sessions that have already had the message; see routing.
 	hadBy []string
 	// group is the shared group that the message is for; "" if it is for other subscriptions.
@@ -129,7 +131,7 @@ func (n *clusterNode) deliverInherited(h heldMessage) {
 	p := publishOfMessage(h.msg)
 	r := &sc.r
 	r.again(&p, h.msg, sc.nano)
-	r.origin, r.doubtful = h.msg.Origin, h.doubtful
+	r.origin, r.doubtful, r.series = h.msg.Origin, h.doubtful, h.series
 	if h.group != "" {
 		if !n.routeGroup(sc, h.group) {
 			n.b.drop(DroppedEvent{

@@ -232,11 +232,17 @@ func (n *clusterNode) reclaimed(id string, epoch uint64, due bool) {
 	}
 }
 
-// willDone tells the cluster that a will was published or is void.
-func (n *clusterNode) willDone(id string, epoch uint64) {
+// willDone tells the cluster that a will was published or is void. The channel is closed when the
+// proposal has a result.
+func (n *clusterNode) willDone(id string, epoch uint64) <-chan struct{} {
 	n.forgetWill(willKey{id, epoch})
 	n.lastWords.add()
-	n.c.ProposeAsync(fsm.WillDoneCommand(id, epoch), func(any, error) { n.lastWords.done() })
+	done := make(chan struct{})
+	n.c.ProposeAsync(fsm.WillDoneCommand(id, epoch), func(any, error) {
+		n.lastWords.done()
+		close(done)
+	})
+	return done
 }
 
 // dueWillTime is how long a CONNECT waits for the wills of earlier connections.

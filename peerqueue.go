@@ -159,6 +159,7 @@ func (p *peerQueue) accepted(o *outgoing, number uint64, err error) {
 
 // refuse settles a batch whose messages nobody gets.
 func (p *peerQueue) refuse(o *outgoing, code packets.ReasonCode) {
+	p.n.breakSeries(o.buf)
 	p.settle(o)
 	finishBatch(o.waits, code)
 }

@@ -269,10 +269,10 @@ func (c *conn) acceptPublish(sc *scratch, p *packets.Publish) (ended, bool) {
 		return c.refusedPublish(sc, p, code)
 	}
 	sc.r.begin(p, c.clientID, s, sc)
-	if c.b.cannotKeep(sc) { // before passFence, which may wait for the same store
+	if c.b.cannotKeep(sc) { // before joinSeries, which may wait for the same store
 		return c.refuseUnkept(sc, p)
 	}
-	if end, ok := c.passFence(sc); !ok { // the client sends it again on its next connection
+	if end, ok := c.joinSeries(sc); !ok { // the client sends it again on its next connection
 		return end, false
 	}
 	if sc.forsaken {

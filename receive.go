@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -47,14 +48,15 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	if err != nil || n.wasGivenUpSince(step) {
 		return
 	}
+	tenure := n.tenure.Load()
+	gate := n.gate.enter() // first, so that whoever has seen the loss of the node waits for this
 	if !n.state.IsCurrent(node, step) {
+		n.gate.leave(gate)
 		accepted(errGivenUp)
 		return
 	}
 	sc := n.b.scratch()
 	sc.store = store
-	tenure := n.tenure.Load()
-	gate := n.gate.enter()
 	received := uint64(0)
 	for r.More() {
 		n.receiveOne(sc, r, whole, step)
@@ -69,8 +71,8 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 		n.refusals.add(node, id) // before later messages are accepted
 	}
 	if n.tenure.Load() != tenure && n.wasGivenUpSince(step) {
-		whole.add() // sessions that have got the messages may no longer belong to this node
-		whole.finish(packets.ServerUnavailable)
+		// Sessions that have got the messages may no longer belong to this node.
+		whole.fail(packets.ServerUnavailable)
 	}
 	if r.Err() != nil {
 		n.b.log.Error("messages from another node are damaged", "node", node, "error", r.Err())
@@ -116,6 +118,7 @@ type forwarded struct {
 	durability Durability
 	p          packets.Publish
 	id         msgID
+	series     series.ID
 	publisher  string
 	expires    int64
 	groups     []string
@@ -134,6 +137,9 @@ func (f *forwarded) read(rd *codec.Reader, now int64) {
 		f.inherited, f.sent = rd.Uint(), rd.Uint()
 	}
 	f.id = msgID{Origin: rd.Uint(), Number: rd.Uint()}
+	if f.flags&forwardSeries != 0 {
+		f.series = series.ID{Origin: f.id.Origin, Number: rd.Uint()}
+	}
 	f.p.TopicName = rd.StringRef()
 	f.publisher = rd.StringRef()
 	var interval packets.Optional[uint32]
@@ -170,7 +176,10 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 	r.reset()
 	r.p, r.publisher, r.borrowed, r.nano, r.id, r.expires = p, f.publisher, true, sc.nano, f.id,
 		f.expires
-	r.durability, r.step = f.durability, step
+	r.durability, r.step, r.series = f.durability, step, f.series
+	if f.flags&forwardBroken != 0 {
+		n.broken.Add(f.series)
+	}
 	r.inherited, r.sent, r.hadBy = f.inherited, f.sent, f.hadBy
 	r.groupsOnly, r.origin = f.flags&forwardGroupsOnly != 0, f.origin
 	r.doubtful = f.flags&forwardDoubtful != 0
@@ -179,8 +188,8 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 		x = n.adoptions.unread.Load()
 	}
 	if code := n.refuseUnread(x, p.TopicName, r.qos(), groups, r.groupsOnly); code.IsError() {
-		whole.add()
-		whole.finish(code)
+		n.broken.Add(f.series)
+		whole.fail(code)
 		r.p = nil
 		return
 	}
@@ -210,14 +219,8 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 	if whole.delay = max(whole.delay, r.delay); r.far {
 		sc.drain = max(sc.drain, r.delay)
 	}
-	if a := r.wait; a != nil {
-		if code := a.result(); code.IsError() { // known before the message is settled
-			whole.add()
-			whole.finish(code)
-		}
-		whole.add()
-		a.then = whole.finish
-		a.finish(packets.Success)
+	if r.wait != nil {
+		whole.include(r.wait)
 	}
 	r.p = nil
 }

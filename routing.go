@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -17,6 +18,7 @@ type routing struct {
 	publisher string   // ClientID
 	from      *session // for No Local; nil if the publisher has no session on this node
 	id        core.ID
+	series    series.ID // zero unless the nodes share a store
 	nano      int64
 	expires   int64
 
@@ -87,6 +89,8 @@ type routing struct {
 	groupsOnly bool
 	// wasLost: the message had been sent to a node that was lost, for the same group.
 	wasLost bool
+	// broken: the message goes to an heir, who may not know that its series is broken.
+	broken bool
 }
 
 // begin prepares r for a new message. The caller must not change p until route has returned.
@@ -196,11 +200,7 @@ func (r *routing) holdBack(delay time.Duration, far bool) {
 }
 
 // refuse records that the message was not accepted, so that the publisher gets an error.
-func (r *routing) refuse(code packets.ReasonCode) {
-	a := r.acceptance()
-	a.add()
-	a.finish(code) // the count of the router remains
-}
+func (r *routing) refuse(code packets.ReasonCode) { r.acceptance().fail(code) }
 
 // frame returns the encoded PUBLISH of QoS 0 that most subscribers get, encoded once for each
 // version. It returns nil if the packet cannot be shared.

@@ -52,8 +52,7 @@ type session struct {
 
 	collected []collected    // messages that arrived while phase.collects
 	history   *dedup.History // from the previous home; nil unless the phase is phaseSettling
-	// another node has fetched the subscriptions, and collects new messages as well
-	offered bool
+	offered   *offering      // nil if no other node has asked for the session
 	// repetitions are the IDs of messages that were dropped since then because the session
 	// already had them.
 	repetitions []msgID
@@ -190,13 +189,14 @@ func (s *session) send(c *conn, now int64) {
 	s.askLater(c)
 }
 
-// detach separates the session from a connection that has ended.
-func (c *conn) detach() {
+// detach separates the session from a connection that has ended. If that makes a will void, it
+// returns the result of will.void.
+func (c *conn) detach() (voided <-chan struct{}) {
 	s := c.s
 	s.mu.Lock()
 	if s.conn != c {
 		s.mu.Unlock()
-		return // the client connected again, and evictConn has done the rest
+		return nil // the client connected again, and evictConn has done the rest
 	}
 	now := s.b.now()
 	s.conn = nil
@@ -205,7 +205,7 @@ func (c *conn) detach() {
 	s.core.Detach()
 	s.away = now
 	if s.will != nil && (!c.will || c.keepsQuiet()) {
-		s.will.void() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
+		voided = s.will.void() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
 		s.will = nil
 	}
 	over := s.expiry == 0
@@ -230,6 +230,7 @@ func (c *conn) detach() {
 		w.connectionEnded(over)
 	}
 	cleanUp()
+	return voided
 }
 
 // startExpiry ends the session after d, unless the client connects before. The caller holds s.mu.

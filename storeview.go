@@ -17,11 +17,15 @@ func (n *clusterNode) lookAtStore(node string, step uint64) (v storeView, err er
 	if common == nil {
 		return v, nil
 	}
-	if step > n.adoptions.done.Load() {
-		v.unread = n.adoptions.unread.Load()
-	}
 	if v.refuses = common.refuses(); !v.refuses {
 		err = n.refusals.awaitHeard(n, node)
+	}
+	// Sessions that have been read meanwhile may not exist yet.
+	for err == nil && step > n.adoptions.done.Load() {
+		if v.unread = n.adoptions.unread.Load(); v.unread != nil {
+			break
+		}
+		err = n.adoptions.awaitReadableStep(n.life, step)
 	}
 	return v, err
 }

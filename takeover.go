@@ -37,16 +37,17 @@ import (
 
 // Requests between nodes. Each begins with the version of the encoding and one of these.
 const (
-	callOffer byte = iota + 1 // fetch the subscriptions of a session
-	callFetch                 // fetch the whole session
-	callFlush                 // send all messages that were routed to the caller
-	callPass                  // give a message to a member of a shared group
-	callKept                  // wait until the shared store has all retained messages and bans
-	callHas                   // ask whether a shared group has had a message
-	callOwn                   // ask whether a session of the program is connected
-	callHeard                 // wait until the receiver has heard of refused messages
-	callSync                  // see syncRounds
-	callStore                 // store all messages that were routed to the receiver
+	callOffer  byte = iota + 1 // fetch the subscriptions of a session
+	callFetch                  // fetch the whole session
+	callFlush                  // send all messages that were routed to the caller
+	callPass                   // give a message to a member of a shared group
+	callKept                   // wait until the shared store has all retained messages and bans
+	callHas                    // ask whether a shared group has had a message
+	callOwn                    // ask whether a session of the program is connected
+	callHeard                  // wait until the receiver has heard of refused messages
+	callSync                   // see syncRounds
+	callStore                  // store all messages that were routed to the receiver
+	callBroken                 // learn of broken series; see tellBroken
 )
 
 // Answers to callOffer and callFetch begin with the version of the encoding and one of these.

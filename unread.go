@@ -77,7 +77,11 @@ func (q *adoptions) refused(h *heldMessage) packets.ReasonCode {
 	if h.group != "" {
 		groups = []string{h.group}
 	}
-	return q.n.refuseUnread(q.unread.Load(), h.msg.TopicName, h.msg.QoS, groups, h.group != "")
+	code := q.n.refuseUnread(q.unread.Load(), h.msg.TopicName, h.msg.QoS, groups, h.group != "")
+	if code.IsError() {
+		q.n.broken.Add(h.series)
+	}
+	return code
 }
 
 // refuseUnread returns an error code if the message is for a session in x, and otherwise Success. x

@@ -93,14 +93,28 @@ func (w *will) replaced() {
 	}
 }
 
-// void makes the will void because the client has sent DISCONNECT.
-func (w *will) void() {
+// void makes the will void because the client has sent DISCONNECT. The channel is closed when the
+// cluster has answered. It is nil if the cluster need not be told.
+func (w *will) void() <-chan struct{} {
 	if !w.cancel() {
-		return
+		return nil
 	}
 	w.withdraw()
-	if w.b.cluster != nil {
-		w.b.cluster.willDone(w.client.ClientID, w.epoch)
+	if w.b.cluster == nil {
+		return nil
+	}
+	return w.b.cluster.willDone(w.client.ClientID, w.epoch)
+}
+
+// awaitVoid waits up to a second for the result of void. A client that waits until the broker
+// closes the connection then knows that the loss of this node will not publish its will.
+func awaitVoid(voided <-chan struct{}) {
+	if voided == nil {
+		return
+	}
+	select {
+	case <-voided:
+	case <-time.After(time.Second):
 	}
 }
 

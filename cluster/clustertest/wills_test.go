@@ -97,3 +97,19 @@ func TestWillsOfAQuickRestart(t *testing.T) {
 		sub.Silent(time.Minute)
 	}, clustertest.WithDisk())
 }
+
+// [MQTT-3.14.4-3]: when the broker closes the connection after a DISCONNECT, the other nodes know
+// that the will is void, even if the links between the nodes are slow.
+func TestWillIsVoidWhenTheConnectionIsClosed(t *testing.T) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Clean)
+		sub.Subscribe(1, "will")
+		leaves := mqtt.Connect(t, c, r.Other, "leaves", mqtt.Clean, mqtt.Will("will", "x", 1, 0))
+		c.Cut(r.Other, r.Leader)
+		time.AfterFunc(100*time.Millisecond, c.Heal)
+		leaves.Leave()
+		c.Kill(r.Other)
+		sub.Silent(10 * time.Second)
+	})
+}

@@ -1,0 +1,112 @@
+package shoal
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/series"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// How nodes that share a store use package series. A session that moves must not get a message at
+// its next home that follows one which its last home has refused. So the last home tells all nodes
+// its broken series when it offers the session, and breaks no further series for that session.
+
+// offering is the last time that another node has fetched the subscriptions of a session. That node
+// collects new messages as well.
+type offering struct {
+	at     time.Time
+	broken series.Mark
+}
+
+// joinSeries is passFence, and then adds the message in sc.r to the series of its connection.
+func (c *conn) joinSeries(sc *scratch) (ended, bool) {
+	end, ok := c.passFence(sc)
+	if !ok || c.b.journal == nil || c.b.journal.common == nil {
+		return end, ok
+	}
+	if c.b.cluster.broken.Has(series.ID{Origin: sc.r.id.Origin, Number: c.series}) {
+		sc.flush()
+		c.fenceUntilAllAnswered()
+		if end, ok = c.passFence(sc); !ok {
+			return end, false
+		}
+		c.mu.Lock()
+		if !c.acks.isHeld() { // passFence does not wait while the store fails here
+			c.series = 0
+		}
+		c.mu.Unlock()
+	}
+	if c.series == 0 {
+		c.series = sc.r.id.Number
+	}
+	sc.r.series = series.ID{Origin: sc.r.id.Origin, Number: c.series}
+	return c.isOpen()
+}
+
+// refuses reports whether the session refuses the message in sc.r because the store fails, or has
+// failed for an earlier message. The caller holds s.mu.
+func (s *session) refuses(sc *scratch, e *core.Entry) bool {
+	n, id := s.b.cluster, sc.r.series
+	switch {
+	case sc.r.groupsOnly:
+		return false // a message that is handed on may already be acknowledged
+	case n == nil || s.b.journal.common == nil:
+		return s.keeps(e) && s.b.journal.refuses()
+	case s.offered != nil && s.conn == nil && time.Since(s.offered.at) < moveTimeout &&
+		!s.b.journal.common.full():
+		// While the store fails, the publisher gets an error nevertheless.
+		return n.broken.HadAt(id, s.offered.broken)
+	case s.keeps(e) && (sc.store.refuses || s.b.journal.refuses()):
+		n.broken.Add(id)
+	case !n.broken.Has(id) || (!s.keeps(e) && s.expiry == 0):
+		return false
+	}
+	if s.offered != nil {
+		s.offered.broken = n.broken.Now()
+	}
+	return true
+}
+
+// breakSeries breaks the series of all messages in a batch that another node has refused.
+func (n *clusterNode) breakSeries(batch []byte) {
+	_, rd, err := openBatch(batch)
+	for err == nil && rd.More() {
+		var f forwarded
+		f.read(rd, 0)
+		n.broken.Add(f.series)
+	}
+}
+
+// tellBroken returns when all nodes know the series that are broken here.
+func (n *clusterNode) tellBroken(ctx context.Context) error {
+	return n.broken.Tell(func(ids []series.ID) (err error) {
+		req := request(callBroken)
+		for _, id := range ids {
+			req = codec.AppendUint(codec.AppendUint(req, id.Origin), id.Number)
+		}
+		nodes := n.members()
+		done := make(chan error, len(nodes))
+		for _, node := range nodes {
+			go func() {
+				_, err := n.callWhile(ctx, node, req, func() bool { return n.isMember(node) })
+				done <- err
+			}()
+		}
+		for range nodes {
+			err = errors.Join(err, <-done)
+		}
+		return err
+	})
+}
+
+// serveBroken answers callBroken.
+func (n *clusterNode) serveBroken(r *codec.Reader) ([]byte, error) {
+	for r.More() {
+		n.broken.Add(series.ID{Origin: r.Uint(), Number: r.Uint()})
+	}
+	return record.New(), r.Err()
+}

@@ -1,0 +1,112 @@
+package series
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/session"
+)
+
+// ID identifies a series: it is the ID of its first message. An ID with the Number 0 stands for no
+// series, and is never broken.
+type ID = session.ID
+
+// Mark is a position in the order in which a node has learned of broken series.
+type Mark uint64
+
+const (
+	// keptFor is longer than a message can be on its way between two nodes.
+	keptFor = time.Minute
+	// limit is the number of series above which the oldest is forgotten early.
+	limit = 1 << 16
+)
+
+// Broken has the broken series of which a node knows. The zero Broken is ready for use, by any
+// goroutine.
+type Broken struct {
+	some atomic.Bool // to skip the lock when there are none
+
+	mu         sync.Mutex
+	marks      map[ID]Mark
+	list       []entry // the oldest first
+	last, told Mark
+}
+
+type entry struct {
+	id ID
+	at time.Time
+}
+
+// Add records that a series is broken.
+func (b *Broken) Add(id ID) {
+	if id.Number == 0 {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.marks[id] != 0 {
+		return
+	}
+	if b.marks == nil {
+		b.marks = make(map[ID]Mark)
+	}
+	b.last++
+	b.marks[id], b.list = b.last, append(b.list, entry{id, time.Now()})
+	b.some.Store(true)
+	b.forget()
+}
+
+// forget removes the series that are too old or too many. The caller holds b.mu.
+func (b *Broken) forget() {
+	for len(b.list) > limit || (len(b.list) > 0 && time.Since(b.list[0].at) > keptFor) {
+		delete(b.marks, b.list[0].id)
+		b.list = b.list[1:]
+	}
+	if len(b.list) == 0 {
+		b.marks, b.list = nil, nil
+		b.some.Store(false)
+	}
+}
+
+// Has reports whether a series is broken.
+func (b *Broken) Has(id ID) bool { return b.some.Load() && b.HadAt(id, ^Mark(0)) }
+
+// HadAt reports whether a series was already broken at a Mark.
+func (b *Broken) HadAt(id ID, m Mark) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.forget()
+	at := b.marks[id]
+	return at != 0 && at <= m
+}
+
+// Now returns the present Mark.
+func (b *Broken) Now() Mark {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.last
+}
+
+// Tell calls send with the series that no earlier call has sent successfully, if there are any, and
+// returns its error.
+func (b *Broken) Tell(send func([]ID) error) error {
+	b.mu.Lock()
+	b.forget()
+	through := b.last
+	var ids []ID
+	for _, e := range b.list[max(0, len(b.list)-int(b.last-b.told)):] {
+		ids = append(ids, e.id)
+	}
+	b.mu.Unlock()
+	if len(ids) == 0 {
+		return nil
+	}
+	if err := send(ids); err != nil {
+		return err
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.told = max(b.told, through)
+	return nil
+}

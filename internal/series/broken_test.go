@@ -1,0 +1,57 @@
+package series
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func numbered(n uint64) ID { return ID{Origin: 1, Number: n} }
+
+func TestMarkHidesSeriesThatBreakLater(t *testing.T) {
+	var b Broken
+	b.Add(ID{Origin: 1})
+	require.False(t, b.Has(ID{Origin: 1}), "no series")
+	b.Add(numbered(1))
+	mark := b.Now()
+	b.Add(numbered(2))
+	b.Add(numbered(1))
+	require.True(t, b.HadAt(numbered(1), mark))
+	require.False(t, b.HadAt(numbered(2), mark))
+	require.True(t, b.Has(numbered(2)))
+	require.False(t, b.Has(numbered(3)))
+}
+
+func TestBrokenSeriesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Broken
+		for n := range uint64(limit + 1) {
+			b.Add(numbered(n + 1))
+		}
+		require.False(t, b.Has(numbered(1)))
+		time.Sleep(keptFor)
+		require.True(t, b.Has(numbered(2)))
+		time.Sleep(time.Second)
+		require.False(t, b.Has(numbered(2)))
+		require.Empty(t, b.marks)
+		require.NoError(t, b.Tell(func([]ID) error { return errors.New("there is nothing to tell") }))
+	})
+}
+
+func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
+	var b Broken
+	tell := func(result error) (told []ID) {
+		require.Equal(t, result, b.Tell(func(ids []ID) error { told = ids; return result }))
+		return told
+	}
+	b.Add(numbered(1))
+	require.Equal(t, []ID{numbered(1)}, tell(errors.New("no answer")))
+	b.Add(numbered(2))
+	require.Equal(t, []ID{numbered(1), numbered(2)}, tell(nil))
+	require.Empty(t, tell(nil))
+	b.Add(numbered(3))
+	require.Equal(t, []ID{numbered(3)}, tell(nil))
+}

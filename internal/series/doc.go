@@ -1,0 +1,11 @@
+// Package series keeps the order of a publisher's messages when one of them is refused.
+//
+// A publisher has many messages on their way at once. If a node refuses one of them, because the
+// shared store fails, the publisher sends it again. If a subscriber had got a later one meanwhile,
+// the order would be wrong [MQTT-4.6.0-5].
+//
+// So the messages of a connection form a series, and each message names its series. A refusal
+// breaks the series, and persistent sessions get no further message of a broken series. When the
+// publisher's node learns of that, it waits until all messages of the connection are answered, and
+// then begins a new series.
+package series
