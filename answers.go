@@ -215,6 +215,10 @@ func (c *conn) repeatPubRec(id uint16, token any) {
 		slot.pending = p
 	}
 	c.answer(slot)
+	if slot.pending != nil && c.hasSeries() {
+		// The message belongs to an earlier series, and may be refused when this one is not.
+		c.fenceUntilAllAnswered()
+	}
 }
 
 // awaitAcks stops reading while more acknowledgements are pending than the Receive Maximum

@@ -22,10 +22,13 @@ type offering struct {
 	broken series.Mark
 }
 
+// hasSeries reports whether the messages of the connection belong to series.
+func (c *conn) hasSeries() bool { return c.b.journal != nil && c.b.journal.common != nil }
+
 // joinSeries is passFence, and then adds the message in sc.r to the series of its connection.
 func (c *conn) joinSeries(sc *scratch) (ended, bool) {
 	end, ok := c.passFence(sc)
-	if !ok || c.b.journal == nil || c.b.journal.common == nil {
+	if !ok || !c.hasSeries() {
 		return end, ok
 	}
 	if c.b.cluster.broken.Has(series.ID{Origin: sc.r.id.Origin, Number: c.series}) {

@@ -7,5 +7,6 @@
 // So the messages of a connection form a series, and each message names its series. A refusal
 // breaks the series, and persistent sessions get no further message of a broken series. When the
 // publisher's node learns of that, it waits until all messages of the connection are answered, and
-// then begins a new series.
+// then begins a new series. A new connection begins one too. If its client repeats a QoS 2 message
+// that is still on its way in an earlier series, later messages wait until that one is answered.
 package series

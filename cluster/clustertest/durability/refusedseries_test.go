@@ -1,6 +1,7 @@
 package durability_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -49,5 +50,45 @@ func TestNextHomeAcceptsNothingBehindARefusal(t *testing.T) {
 			require.Equal(t, payload, string(x.Receive().Payload))
 		}
 		x.Silent(time.Second)
+	})
+}
+
+// [MQTT-4.6.0-5]: a QoS 2 message is on its way to a lost node when its series breaks, so the heir
+// refuses it. The publisher has connected again meanwhile, and has sent a second message behind the
+// repetition of the first one. The subscriber gets the first one first.
+func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
+		r := bubble.RolesOf(t, c)
+		lost := r.Publisher
+		for topic, node := range map[string]int{"t": lost, "u": r.Other} {
+			sub := mqtt.Connect(t, c, node, topic, mqtt.Expiry(3600))
+			sub.Subscribe(2, topic)
+			sub.Leave()
+		}
+		pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(3600))
+		send := func(topic string, qos packets.QoS, id uint16, dup bool) {
+			pub.Send(&packets.Publish{
+				TopicName: topic, QoS: qos, PacketID: id, Dup: dup, Payload: fmt.Append(nil, id),
+			})
+			time.Sleep(50 * time.Millisecond)
+		}
+		s.Hold(c.Node(r.Other).Name)
+		require.True(t, pub.Post("u", "", 1, false).IsError()) // after 5 s
+		c.Kill(lost)
+		send("t", 2, 501, false)
+		send("u", 1, 600, false) // refused at once
+		s.Resume()
+		pub = mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(3600))
+		send("t", 2, 501, true)
+		send("t", 2, 502, false)
+		pub.Closed()
+		pub = mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(3600))
+		send("t", 2, 501, true)
+		send("t", 2, 502, true)
+		sub := mqtt.Connect(t, c, r.Leader, "t", mqtt.Expiry(3600))
+		for _, payload := range []string{"501", "502"} {
+			require.Equal(t, payload, string(sub.Receive().Payload))
+		}
+		sub.Silent(time.Second)
 	})
 }
