@@ -352,8 +352,8 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 		}
 	}
 	s.enrol()
-	if !b.sessions.putAfter(old, s) || fenceOf(n.state.Owner(s.clientID)).Epoch > s.fence.Epoch {
-		s.abandon() // the client has a new session, or a move has been agreed since
+	if !b.sessions.putAfter(old, s) {
+		s.abandon() // the client has a new session
 	}
 	return s
 }

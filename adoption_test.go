@@ -80,19 +80,6 @@ func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a node restarts after it has handed a session over, and the move is agreed before
-// the node has created its sessions again. A copy of that session would take messages of its groups.
-func TestSessionThatHasMovedIsNotInherited(t *testing.T) {
-	n := newSending(t, "x")
-	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "x", Epoch: 2, Settled: 2}
-	s := n.makeInherited(&inherited{
-		ClientID: "m", Kept: &fsm.Session{Expiry: 60},
-		Owner: fsm.Owner{Node: "x", Home: "self", Epoch: 2, Settled: 1, Since: 3},
-	})
-	require.True(t, s.isElsewhere())
-	require.Nil(t, n.b.sessions.get("m"))
-}
-
 // Guarantee 8: the store works again, and the inherited sessions are read while a batch waits. The
 // batch also waits until these sessions exist.
 func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {

@@ -14,24 +14,35 @@ import (
 
 // The new node's part of the steps 2 to 4 in takeover.go.
 
-// bring fetches a session from its home. It returns the name of that node and the session, which
-// is nil if it has ended. If the node was lost meanwhile, bring returns the present home instead,
-// and no session.
-func (n *clusterNode) bring(ctx context.Context, id string, c fsm.Claimed,
-	cleanStart bool,
-) (home string, s *session, err error) {
-	for {
-		if s, err = n.fetch(ctx, id, c, cleanStart); err == nil {
-			return c.Home, s, nil
+// bring fetches the session for a move from its home, or from the heir if that node is lost. It
+// sets m.Home and m.Since to what it has found. The session is nil if it has ended, or if this node
+// is its home.
+func (n *clusterNode) bring(ctx context.Context, m *fsm.Move, cleanStart bool) (*session, error) {
+	for m.Home != "" && m.Home != n.self.Name {
+		release, err := n.moveTurns.take(ctx, m.Home)
+		if err != nil {
+			return nil, err
+		}
+		m.Since = n.inheritedIn(m.ClientID)
+		s, err := n.fetch(ctx, m.ClientID, m.Claimed, cleanStart)
+		release()
+		o := n.state.Owner(m.ClientID)
+		restarted := o != nil && o.Home == m.Home && o.Since != m.Since
+		if err == nil && !restarted {
+			return s, nil
 		}
 		n.discard(s)
 		switch {
-		case errors.Is(err, errNotThere):
-			return n.homeNow(id, c)
-		case !errors.Is(err, errMoveAgain):
-			return "", nil, err
+		case err != nil && !errors.Is(err, errNotThere) && !errors.Is(err, errMoveAgain):
+			return nil, err
+		case o == nil || o.Epoch != m.Epoch:
+			return nil, errOutclaimed
+		case errors.Is(err, errNotThere) && o.Home == m.Home && !restarted:
+			return nil, nil
 		}
+		m.Home = o.Home
 	}
+	return nil, nil
 }
 
 var (

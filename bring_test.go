@@ -43,7 +43,8 @@ func bringFromX(n *sending, asked func(kind byte, old *session)) (s *session, ki
 		}
 		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
 	}}}
-	_, s, err := n.bring(n.t.Context(), "m", fsm.Claimed{Epoch: 2, Home: "x"}, false)
+	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Home: "x"}}
+	s, err := n.bring(n.t.Context(), &m, false)
 	require.NoError(n.t, err)
 	return s, kinds
 }

@@ -59,7 +59,7 @@ func (s *session) refuses(sc *scratch, e *core.Entry) bool {
 		return false // a message that is handed on may already be acknowledged
 	case n == nil || s.b.journal.common == nil:
 		return s.keeps(e) && s.b.journal.refuses()
-	case s.offered != nil && s.conn == nil && time.Since(s.offered.at) < moveTimeout &&
+	case s.offered != nil && s.conn == nil && n.mayBeAgreed(s.offered.at) &&
 		!s.b.journal.common.full():
 		// While the store fails, the publisher gets an error nevertheless.
 		return n.broken.HadAt(id, s.offered.broken)

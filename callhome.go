@@ -5,20 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/shoalmq/shoal/internal/fsm"
 )
-
-// homeNow returns the present home of a session, "" if there is none, for a caller whose last
-// known home may have been lost. The session returned is always nil, which suits the results of
-// bring.
-func (n *clusterNode) homeNow(id string, c fsm.Claimed) (home string, s *session, err error) {
-	o := n.state.Owner(id)
-	if o == nil || o.Epoch != c.Epoch {
-		return "", nil, errOutclaimed
-	}
-	return o.Home, nil, nil
-}
 
 // inheritedIn returns the log index at which the session's home inherited it from a lost node, 0
 // if it did not.

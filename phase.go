@@ -93,8 +93,15 @@ func (s *session) enter(next phase) bool {
 
 // travels reports whether the session is being moved, from this node or to it. Such a session
 // gets no messages of its shared groups: the old node has already sent its queue, and if the move
-// fails, the new node cannot return what it got. A move from here that has taken longer than
-// moveTimeout counts as failed. The caller holds s.mu.
+// fails, the new node cannot return what it got. The caller holds s.mu.
 func (s *session) travels() bool {
-	return s.phase.arrives() || (s.phase == phaseDeparting && time.Since(s.since) < moveTimeout)
+	return s.phase.arrives() || (s.phase == phaseDeparting && s.b.cluster.mayBeAgreed(s.since))
+}
+
+// mayBeAgreed reports whether the replicated log may still get a move that began at a given time.
+// A move has failed when this node has had its lease for moveTimeout since. Without a leader, the
+// proposal of the other node waits for any length of time.
+func (n *clusterNode) mayBeAgreed(began time.Time) bool {
+	return time.Since(began) < moveTimeout || !n.c.Serving() ||
+		time.Since(time.Unix(0, n.leased.Load())) < moveTimeout
 }

@@ -91,6 +91,22 @@ func TestPhaseAdmits(t *testing.T) {
 	}
 }
 
+// Guarantee 7: there is no leader for a long time after a session was handed over. The move may be
+// agreed as soon as there is one, and would delete what the session has got for its groups.
+func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		s := n.b.newSession("client")
+		s.enter(phaseDeparting)
+		time.Sleep(2 * moveTimeout)
+		require.False(t, s.travels())
+		(*stateMachine)(n.clusterNode).ServingChanged(true)
+		require.True(t, s.travels())
+		time.Sleep(moveTimeout)
+		require.False(t, s.travels())
+	})
+}
+
 // A subscription ends after a message was routed to it, and before the session has the message. The
 // session gets the message only if it has another subscription for it.
 func TestMessageThatCameTooLateForASubscription(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/dedup"
@@ -106,6 +107,7 @@ func (n *clusterNode) isSelf(node Node) bool {
 // ServingChanged implements StateMachine.
 func (sm *stateMachine) ServingChanged(serving bool) {
 	n := (*clusterNode)(sm)
+	n.leased.Store(time.Now().UnixNano())
 	if serving {
 		n.b.log.Info("serving clients", "node", n.self.Name)
 	} else if n.b.running() == nil {

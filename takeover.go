@@ -31,7 +31,7 @@ import (
 // old node. They are sent again, but would then be queued behind newer messages of the same
 // publisher that the new node has collected. The new node therefore drops what it has collected
 // and returns to step 2. It does the same if the old node has restarted, since that node no longer
-// knows which repetitions it has dropped.
+// knows of the move. The replicated log refuses the move if the restart comes later still.
 //
 // If the new node is lost before step 4, the old node still has the session.
 
@@ -81,23 +81,11 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	if w != nil {
 		w.epoch = c.Epoch
 	}
-	for c.Home != "" && c.Home != n.self.Name {
-		release, err := n.moveTurns.take(ctx, c.Home)
-		if err != nil {
-			return 0, nil, err
-		}
-		home, brought, err := n.bring(ctx, id, c, cleanStart)
-		release()
-		if err != nil {
-			return 0, nil, err
-		}
-		if home == c.Home {
-			s = brought
-			break
-		}
-		c.Home = home // that node was lost, and its heir has the session
+	m := fsm.Move{ClientID: id, Claimed: c, What: fsm.Whole, Expiry: expiry}
+	if s, err = n.bring(ctx, &m, cleanStart); err != nil {
+		return 0, nil, err
 	}
-	if c.Home == n.self.Name {
+	if m.Home == n.self.Name {
 		s, err := n.stillHere(ctx, id, cleanStart)
 		return c.Epoch, s, err
 	}
@@ -105,7 +93,6 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	if n.b.journal.common != nil {
 		settle = n.settleCommon
 	}
-	m := fsm.Move{ClientID: id, Claimed: c, What: fsm.Whole, Expiry: expiry}
 	if s == nil {
 		m.What = fsm.None
 		if cleanStart {

@@ -109,6 +109,8 @@ type Move struct {
 	Claimed         // the result of the claim
 	What     Moving // what has happened to the session of the last home
 	Expiry   uint32 // Session Expiry Interval
+	// Since is Owner.Since from before the last home was asked for the session.
+	Since uint64
 	// From is the number of the last entry that the last home knows to be agreed. Tail replaces all
 	// entries after it.
 	From uint64
@@ -127,11 +129,12 @@ const (
 
 // Command returns the command. Its result is a bool: whether the proposing node is now the home of
 // the session. It is false if a node has claimed the client since, if the proposing node has been
-// lost since, or if the last home has been lost, so that its heir has the session. It is also false
-// if What is None although the session is kept.
+// lost since, or if the last home has been lost, so that its heir has the session. The heir may be
+// the next run of the same node: it does not know of the move, and takes messages of shared groups.
+// The result is also false if What is None although the session is kept.
 func (m *Move) Command() []byte {
 	cmd := codec.AppendUint(codec.AppendString(command(kindMove), m.ClientID), m.Epoch)
-	cmd = append(codec.AppendString(cmd, m.Home), byte(m.What))
+	cmd = codec.AppendUint(append(codec.AppendString(cmd, m.Home), byte(m.What)), m.Since)
 	e := Encoder{buf: codec.AppendUint(codec.AppendUint(cmd, uint64(m.Expiry)), m.From)}
 	e.entries(m.Tail)
 	return e.buf
@@ -139,7 +142,7 @@ func (m *Move) Command() []byte {
 
 func (s *State) applyMove(node string, r *codec.Reader) any {
 	m := Move{ClientID: r.String(), Claimed: Claimed{r.Uint(), r.String()}, What: Moving(r.Byte())}
-	m.Expiry, m.From = r.Uint32(), r.Uint()
+	m.Since, m.Expiry, m.From = r.Uint(), r.Uint32(), r.Uint()
 	d := decoder{r: r}
 	for range r.Count() {
 		m.Tail = append(m.Tail, d.entry())
@@ -150,7 +153,7 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 	s.mu.Lock()
 	o := s.owners[m.ClientID]
 	if o == nil || o.Epoch != m.Epoch || o.Node != node || o.Home != m.Home ||
-		(m.What == None && s.kept[m.ClientID] != nil) {
+		(m.Home != "" && o.Since > m.Since) || (m.What == None && s.kept[m.ClientID] != nil) {
 		s.mu.Unlock()
 		return false
 	}

@@ -102,7 +102,8 @@ func (s *scenario) choose(c byte) []string {
 	case 3, 4:
 		line = fmt.Sprintf("claim %s %s will=%d", node, client, c>>3&1)
 	case 5, 6, 7:
-		line = fmt.Sprintf("move %s %s %d %s whole from=%d 9:nine", node, client, epoch, at, c&7)
+		line = fmt.Sprintf("move %s %s %d %s whole from=%d since=%d 9:nine", node, client, epoch,
+			at, c&7, s.step)
 	case 8, 9, 10:
 		line = fmt.Sprintf("change %s %s %d %d:%d filter=t/%d", node, client, epoch, 10+c&7, c, c&1)
 	case 11:

@@ -26,7 +26,7 @@ var update = flag.Bool("update", false, "write what scenarios bring into their f
 //	up NODE                             the node takes part, perhaps again
 //	down NODE ADOPTER                   the node is lost
 //	claim NODE CLIENT [clean] [by=NAME] [will=DELAY] [follows=EPOCH]
-//	move NODE CLIENT EPOCH HOME whole|none|discarded [from=SEQ] [SEQ:PAYLOAD …]
+//	move NODE CLIENT EPOCH HOME whole|none|discarded [from=SEQ] [since=STEP] [SEQ:PAYLOAD …]
 //	change NODE CLIENT EPOCH [SEQ:PAYLOAD …] [ended=SEQ] [away] [filter=F] [over]
 //	settling NODE CLIENT EPOCH …        change, before the node has the result of its move
 //	release NODE CLIENT EPOCH           the session has ended
@@ -212,6 +212,8 @@ func commandOf(args []string) ([]byte, error) {
 		for _, arg := range rest[4:] {
 			if e, is := entryOf(arg); is {
 				m.Tail = append(m.Tail, e)
+			} else if step, is := strings.CutPrefix(arg, "since="); is {
+				m.Since = number(step)
 			} else {
 				m.From = number(strings.TrimPrefix(arg, "from="))
 			}
