@@ -184,6 +184,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old 
 		b.evict(ctx, left, true)
 	}
 	s = b.newSession(id)
+	s.beginNumbers()
 	if !s.enrolNew(m) {
 		return nil, false, errTooManySessions
 	}

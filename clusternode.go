@@ -60,6 +60,8 @@ type clusterNode struct {
 	// node has retained, except for those in retaining.
 	lastRetained atomic.Uint64
 	applied      appliedCommands
+	// lastNumber is the greatest number of an entry in a session that has ended; see beginNumbers.
+	lastNumber atomic.Uint64
 	// moments gives each exchange with a publisher a time that all nodes can compare.
 	moments *dedup.Clock
 

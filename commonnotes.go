@@ -32,6 +32,30 @@ func (s *session) noteOver(packetID uint16) []byte {
 	return fsm.NoteOver(s.clientID, packetID, s.b.cluster.moments.Next())
 }
 
+// beginNumbers makes the numbers of a new session's entries greater than those of the client's last
+// session here. The replicated log may hear of the end of that session late, or never if this node
+// is lost. Its notes would then count for new entries with the same numbers; see fsm.Session.Noted.
+func (s *session) beginNumbers() {
+	n := s.b.cluster
+	if n == nil || s.b.journal.common == nil {
+		return
+	}
+	s.core.BeginAfter(n.lastNumber.Load())
+	if in := n.state.Kept(n.self.Name, s.clientID); in != nil {
+		s.core.BeginAfter(in.Kept.Noted) // the last session may have been only in the store
+	}
+}
+
+// endNumbers records the numbers that a session has used. The caller holds s.mu.
+func (s *session) endNumbers() {
+	for n := s.b.cluster; n != nil; {
+		last := n.lastNumber.Load()
+		if last >= s.core.Last() || n.lastNumber.CompareAndSwap(last, s.core.Last()) {
+			return
+		}
+	}
+}
+
 // note proposes notes, in the order of the calls.
 func (n *clusterNode) note(notes [][]byte, wait *acceptance) {
 	cmd := fsm.NotesCommand()

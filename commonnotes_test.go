@@ -251,3 +251,16 @@ func TestHomeForgetsWhatItHandedOver(t *testing.T) {
 	a.n.wg.Wait()
 	require.False(t, a.Delivered.Has("pub", o, h))
 }
+
+// The notes of a session that has ended may still be on their way to the replicated log.
+func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
+	n := newSending(t)
+	shareStore(n.clusterNode)
+	old := n.b.newSession("m")
+	old.core.Skip(70_000)
+	old.end()
+	s, _, err := n.b.takeSession(t.Context(), "m", fsm.Creator{}, nil, true)
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, s.core.Last(), uint64(70_000))
+	require.EqualValues(t, 1, core.IDOf(s.core.Last()+1))
+}

@@ -321,6 +321,7 @@ func (s *session) markEnded() (cleanUp func()) {
 	}
 	moved := !s.enter(phaseOver) // another node has the session
 	s.cleared = make(chan struct{})
+	s.endNumbers()
 	s.discharge()
 	s.stopExpiry()
 	subs := slices.Collect(maps.Values(s.subs))

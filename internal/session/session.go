@@ -251,6 +251,9 @@ func (s *Session) Last() uint64 { return s.seq }
 // Skip makes the numbers of later entries greater than seq.
 func (s *Session) Skip(seq uint64) { s.seq = max(s.seq, seq) }
 
+// BeginAfter is Skip for a new session, whose packet identifiers still begin with 1.
+func (s *Session) BeginAfter(seq uint64) { s.Skip((seq + ids - 1) / ids * ids) }
+
 // assign gives e a packet identifier that is not in use [MQTT-2.2.1-4]. The identifier follows
 // from the number of the entry. So after a crash, a session that was stored before the PUBLISH
 // was sent gives the message the same identifier again, and the client recognises it.

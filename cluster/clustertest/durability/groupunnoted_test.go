@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Guarantee 7: a node has stored a QoS 2 message for members of shared groups, and is lost before
@@ -49,5 +50,36 @@ func TestGroupMessageOfWhichOnlyTheStoreKnows(t *testing.T) {
 			}
 			require.Equal(t, 1, times, "times that group %d has the message", i)
 		}
+	})
+}
+
+// Guarantee 7: a member begins a new session on its node, which is lost before the replicated log
+// has the end of the old session. The notes of the old session must not count for the entries of
+// the new one, or the group gets a message again that its publisher repeats.
+func TestNotesOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
+	const group = "$share/g/t"
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+		r := bubble.RolesOf(t, c)
+		other := mqtt.Connect(t, c, r.Leader, "other", mqtt.Expiry(600))
+		other.Subscribe(2, group)
+		first := mqtt.Connect(t, c, r.Publisher, "first", mqtt.Clean)
+		first.Subscribe(1, group)
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+		require.Equal(t, packets.Success, pub.Post("t", "noted", 2, false))
+		first.Receive()
+		bubble.DelayAll(c, 50*time.Millisecond)
+		first = mqtt.Connect(t, c, r.Publisher, "first", mqtt.Clean)
+		c.Partition([]int{r.Publisher}, []int{r.Leader, r.Other})
+		first.Send(&packets.Subscribe{
+			PacketID: 1, Subscriptions: []packets.Subscription{{TopicFilter: group, QoS: 1}},
+		})
+		time.Sleep(10 * time.Millisecond)
+		x := begin(pub, "pub", "t")
+		require.Equal(t, uint16(1), first.Next().PacketID)
+		time.Sleep(10 * time.Millisecond)
+		c.Kill(r.Publisher)
+		require.Equal(t, "once", string(other.Receive().Payload))
+		x.again(t, c, r.Leader, true)
+		other.Silent(time.Second)
 	})
 }
