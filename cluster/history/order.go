@@ -121,24 +121,18 @@ func (c *checker) passedOn(s *session, late, early *delivery) bool {
 // connection.
 const noticed = 100 * time.Millisecond
 
-// noticing returns how long the broker may need to notice that a client has closed a connection. It
-// does not read from the client while a SUBSCRIBE waits for the other nodes.
-func noticing(s *session, k *conn) time.Duration {
-	for _, sub := range s.subs {
-		if sub.acked == none && sub.sent > k.connack && sub.sent < k.closed {
-			return time.Second
-		}
-	}
-	return noticed
-}
+// spread is how long all nodes may need to learn that a member of a group has gone. Its node does
+// not read from it while a SUBSCRIBE waits, and tells the others through the replicated log. Until
+// then, they send messages for the group there, which are passed on behind later ones.
+const spread = time.Second
 
 // justClosed reports whether a member of a group lost its connection so shortly before an event
-// that the broker may have noticed it only afterwards.
+// that a node may have learned of it only afterwards.
 func (c *checker) justClosed(group string, event int) bool {
 	for _, s := range c.sessions {
 		for _, k := range s.conns {
 			if k.closed < event && k.closed != none && s.memberOf(group) &&
-				c.h[k.closed].At >= c.h[event].At-noticing(s, k) {
+				c.h[k.closed].At >= c.h[event].At-spread {
 				return true
 			}
 		}

@@ -135,16 +135,12 @@ func TestShared(t *testing.T) {
 	}, history.Options{})
 }
 
-// The broker does not read from a client while its SUBSCRIBE waits, so it notices late that the
-// client has gone. It hands the messages of that member on, behind later ones.
+// Messages for a member that has just gone are passed on to another one, behind later messages.
 func TestOrderInAGroupAfterAMemberHasGone(t *testing.T) {
 	const group = "$share/g/t"
-	gone := func(subscribing bool, since time.Duration) func(*script) {
+	gone := func(since time.Duration) func(*script) {
 		return func(s *script) {
 			a, b := s.keeper("a", group), s.keeper("b", group)
-			if subscribing {
-				a.asks("other", 1)
-			}
 			a.drop()
 			s.wait(since)
 			s.pub().pub1("m").pub1("n")
@@ -152,9 +148,7 @@ func TestOrderInAGroupAfterAMemberHasGone(t *testing.T) {
 		}
 	}
 	run(t, []scenario{
-		{"just before", gone(false, 50*time.Millisecond), nil},
-		{"earlier", gone(false, 500*time.Millisecond), one(history.Disorder)},
-		{"earlier, without its SUBACK", gone(true, 500*time.Millisecond), nil},
-		{"long before, without its SUBACK", gone(true, 2*time.Second), one(history.Disorder)},
+		{"just before", gone(500 * time.Millisecond), nil},
+		{"long before", gone(2 * time.Second), one(history.Disorder)},
 	}, history.Options{})
 }
