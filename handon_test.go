@@ -71,6 +71,7 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 		"sent":                         {core.Entry{State: core.Sent}, true},
 		"perhaps sent by another node": {core.Entry{State: core.Queued, Doubtful: true}, true},
 		"perhaps sent at QoS 1 before": {core.Entry{State: core.Queued, QoS: 2}, true},
+		"perhaps handed on before":     {core.Entry{State: core.Queued, Handed: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
