@@ -22,6 +22,12 @@ type offering struct {
 	broken series.Mark
 }
 
+// currentSeries is the series of a connection. Only the reader uses it.
+type currentSeries struct {
+	number uint64 // see series.ID
+	used   int64  // when the last message joined it, in Unix nanoseconds
+}
+
 // hasSeries reports whether the messages of the connection belong to series.
 func (c *conn) hasSeries() bool { return c.b.journal != nil && c.b.journal.common != nil }
 
@@ -31,7 +37,10 @@ func (c *conn) joinSeries(sc *scratch) (ended, bool) {
 	if !ok || !c.hasSeries() {
 		return end, ok
 	}
-	if c.b.cluster.broken.Has(series.ID{Origin: sc.r.id.Origin, Number: c.series}) {
+	// After a long pause, this node may have forgotten that the series is broken, but not others.
+	paused := c.series.number != 0 && sc.nano-c.series.used >= int64(series.KeptFor)
+	id := series.ID{Origin: sc.r.id.Origin, Number: c.series.number}
+	if paused || c.b.cluster.broken.Has(id) {
 		sc.flush()
 		c.fenceUntilAllAnswered()
 		if end, ok = c.passFence(sc); !ok {
@@ -39,14 +48,15 @@ func (c *conn) joinSeries(sc *scratch) (ended, bool) {
 		}
 		c.mu.Lock()
 		if !c.acks.isHeld() { // passFence does not wait while the store fails here
-			c.series = 0
+			c.series.number = 0
 		}
 		c.mu.Unlock()
 	}
-	if c.series == 0 {
-		c.series = sc.r.id.Number
+	if c.series.number == 0 {
+		c.series.number = sc.r.id.Number
 	}
-	sc.r.series = series.ID{Origin: sc.r.id.Origin, Number: c.series}
+	c.series.used = sc.nano
+	sc.r.series = series.ID{Origin: sc.r.id.Origin, Number: c.series.number}
 	return c.isOpen()
 }
 
@@ -86,7 +96,7 @@ func (n *clusterNode) breakSeries(batch []byte) {
 
 // tellBroken returns when all nodes know the series that are broken here.
 func (n *clusterNode) tellBroken(ctx context.Context) error {
-	return n.broken.Tell(func(ids []series.ID) (err error) {
+	return n.broken.Tell(ctx, func(ids []series.ID) (err error) {
 		req := request(callBroken)
 		for _, id := range ids {
 			req = codec.AppendUint(codec.AppendUint(req, id.Origin), id.Number)

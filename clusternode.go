@@ -97,7 +97,8 @@ type clusterNode struct {
 	// tenure changes whenever the node stops serving clients: when it loses its lease, when the
 	// cluster removes it, and when its state is replaced.
 	tenure atomic.Uint64
-	// leased is when the node last got or lost its lease, in Unix nanoseconds.
+	// leased is when the node got its lease, in Unix nanoseconds; the greatest value after it has
+	// lost it.
 	leased atomic.Int64
 	// leaving is set when the node begins to leave the cluster.
 	leaving atomic.Bool

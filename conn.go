@@ -77,7 +77,7 @@ type conn struct {
 	// or a message was refused that the client will send again. It is the reason code with which
 	// the connection ends when another message arrives, or untilAnswered.
 	fenced atomic.Uint32
-	series uint64 // see package series; only the reader uses it
+	series currentSeries
 
 	// stopped is closed when the connection no longer uses the session.
 	stopped chan struct{}

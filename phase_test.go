@@ -97,13 +97,23 @@ func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		s := n.b.newSession("client")
+		travels := func() bool {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return s.travels()
+		}
+		s.mu.Lock()
 		s.enter(phaseDeparting)
+		s.startExpiry(time.Second)
+		s.mu.Unlock()
+		(*stateMachine)(n.clusterNode).ServingChanged(false)
 		time.Sleep(2 * moveTimeout)
-		require.False(t, s.travels())
+		require.True(t, travels())
 		(*stateMachine)(n.clusterNode).ServingChanged(true)
-		require.True(t, s.travels())
+		require.True(t, travels())
 		time.Sleep(moveTimeout)
-		require.False(t, s.travels())
+		require.False(t, travels())
+		s.end()
 	})
 }
 

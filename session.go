@@ -254,7 +254,9 @@ func (s *session) startExpiry(d time.Duration) {
 		}
 		if s.phase == phaseDeparting {
 			// If the move to the other node fails, the next CONNECT still finds the session here.
-			s.enter(phaseHome)
+			if !s.travels() {
+				s.enter(phaseHome)
+			}
 			s.startExpiry(moveTimeout)
 			s.mu.Unlock()
 			return

@@ -107,13 +107,14 @@ func (n *clusterNode) isSelf(node Node) bool {
 // ServingChanged implements StateMachine.
 func (sm *stateMachine) ServingChanged(serving bool) {
 	n := (*clusterNode)(sm)
-	n.leased.Store(time.Now().UnixNano())
 	if serving {
+		n.leased.Store(time.Now().UnixNano())
 		n.b.log.Info("serving clients", "node", n.self.Name)
 	} else if n.b.running() == nil {
 		n.b.log.Warn("not serving clients: no lease from the cluster's leader", "node", n.self.Name)
 	}
 	if !serving {
+		n.leased.Store(math.MaxInt64)
 		n.tenure.Add(1)
 	}
 	n.lapse(serving)

@@ -1,6 +1,7 @@
 package series
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,8 +17,9 @@ type ID = session.ID
 type Mark uint64
 
 const (
-	// keptFor is longer than a message can be on its way between two nodes.
-	keptFor = time.Minute
+	// KeptFor is how long a node remembers a broken series. That is longer than a message can be on
+	// its way between two nodes.
+	KeptFor = time.Minute
 	// limit is the number of series above which the oldest is forgotten early.
 	limit = 1 << 16
 )
@@ -27,10 +29,13 @@ const (
 type Broken struct {
 	some atomic.Bool // to skip the lock when there are none
 
-	mu         sync.Mutex
-	marks      map[ID]Mark
-	list       []entry // the oldest first
-	last, told Mark
+	mu    sync.Mutex
+	marks map[ID]Mark
+	list  []entry // the oldest first
+	last  Mark
+
+	turn chan struct{} // has an element while Tell runs
+	told Mark          // guarded by turn
 }
 
 type entry struct {
@@ -59,7 +64,7 @@ func (b *Broken) Add(id ID) {
 
 // forget removes the series that are too old or too many. The caller holds b.mu.
 func (b *Broken) forget() {
-	for len(b.list) > limit || (len(b.list) > 0 && time.Since(b.list[0].at) > keptFor) {
+	for len(b.list) > limit || (len(b.list) > 0 && time.Since(b.list[0].at) > KeptFor) {
 		delete(b.marks, b.list[0].id)
 		b.list = b.list[1:]
 	}
@@ -88,25 +93,41 @@ func (b *Broken) Now() Mark {
 	return b.last
 }
 
-// Tell calls send with the series that no earlier call has sent successfully, if there are any, and
-// returns its error.
-func (b *Broken) Tell(send func([]ID) error) error {
+// Tell returns when send has succeeded for all series that are broken now, in this call or in
+// another one. Calls take turns, because thousands of sessions may move at the same time.
+func (b *Broken) Tell(ctx context.Context, send func([]ID) error) error {
 	b.mu.Lock()
+	if b.turn == nil {
+		b.turn = make(chan struct{}, 1)
+	}
+	needed := b.last
+	b.mu.Unlock()
+	select {
+	case b.turn <- struct{}{}:
+		defer func() { <-b.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if b.told >= needed {
+		return nil
+	}
+	ids, through := b.untold()
+	if len(ids) > 0 {
+		if err := send(ids); err != nil {
+			return err
+		}
+	}
+	b.told = through
+	return nil
+}
+
+// untold returns the series that Tell has not sent, and the present Mark. The caller has the turn.
+func (b *Broken) untold() (ids []ID, through Mark) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	b.forget()
-	through := b.last
-	var ids []ID
 	for _, e := range b.list[max(0, len(b.list)-int(b.last-b.told)):] {
 		ids = append(ids, e.id)
 	}
-	b.mu.Unlock()
-	if len(ids) == 0 {
-		return nil
-	}
-	if err := send(ids); err != nil {
-		return err
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.told = max(b.told, through)
-	return nil
+	return ids, b.last
 }

@@ -2,6 +2,8 @@ package series
 
 import (
 	"errors"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,19 +34,20 @@ func TestBrokenSeriesAreBounded(t *testing.T) {
 			b.Add(numbered(n + 1))
 		}
 		require.False(t, b.Has(numbered(1)))
-		time.Sleep(keptFor)
+		time.Sleep(KeptFor)
 		require.True(t, b.Has(numbered(2)))
 		time.Sleep(time.Second)
 		require.False(t, b.Has(numbered(2)))
 		require.Empty(t, b.marks)
-		require.NoError(t, b.Tell(func([]ID) error { return errors.New("there is nothing to tell") }))
+		require.NoError(t, b.Tell(t.Context(), func([]ID) error { return errors.New("none") }))
 	})
 }
 
 func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
 	var b Broken
 	tell := func(result error) (told []ID) {
-		require.Equal(t, result, b.Tell(func(ids []ID) error { told = ids; return result }))
+		send := func(ids []ID) error { told = ids; return result }
+		require.Equal(t, result, b.Tell(t.Context(), send))
 		return told
 	}
 	b.Add(numbered(1))
@@ -54,4 +57,27 @@ func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
 	require.Empty(t, tell(nil))
 	b.Add(numbered(3))
 	require.Equal(t, []ID{numbered(3)}, tell(nil))
+}
+
+func TestManyCallersSendEachSeriesOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Broken
+		var sent atomic.Int64
+		var callers sync.WaitGroup
+		b.Add(numbered(1))
+		for range 10 {
+			callers.Go(func() {
+				_ = b.Tell(t.Context(), func([]ID) error {
+					time.Sleep(time.Second)
+					b.Add(numbered(uint64(sent.Add(1)) + 1)) // nobody waits for this one
+					return nil
+				})
+				if sent.Load() == 0 {
+					t.Error("Tell has returned before the series was sent")
+				}
+			})
+		}
+		callers.Wait()
+		require.EqualValues(t, 1, sent.Load())
+	})
 }

@@ -92,3 +92,22 @@ func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 		sub.Silent(time.Second)
 	})
 }
+
+// A node learns of a broken series later than the node of its publisher, and so forgets it later.
+// It must not refuse a message for that reason when the store has long been working again.
+func TestPublisherBeginsANewSeriesAfterALongPause(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
+		x := mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600))
+		x.Subscribe(1, "t")
+		x.Leave()
+		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
+		s.Hold(c.Node(1).Name)
+		require.True(t, pub.Post("t", "waits", 1, false).IsError())
+		require.True(t, pub.Post("t", "refused", 1, false).IsError())
+		s.Resume()
+		time.Sleep(40 * time.Second)
+		mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600)) // node 1 tells node 2 of the series
+		time.Sleep(30 * time.Second)
+		require.Equal(t, packets.Success, pub.Post("t", "later", 1, false))
+	})
+}
