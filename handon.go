@@ -175,8 +175,8 @@ func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 		r.origin = e.Msg.Origin
 	}
 	// The client may have reconnected to another node, and get the message again. A member with
-	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may have
-	// given the message to another member although this one was not connected.
+	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may
+	// have given the message to another member although this one was not connected.
 	r.doubtful = e.Doubtful || e.Handed || e.State == core.Sent || e.QoS == 2
 	given := false
 	if b.cluster != nil {

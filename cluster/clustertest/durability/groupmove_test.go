@@ -17,7 +17,8 @@ import (
 // node. It creates the session again, and that copy gets a message of the group. The move must not
 // delete this message.
 func TestHomeOfAMemberRestartsDuringTheMove(t *testing.T) {
-	for after := 480 * time.Millisecond; after < 640*time.Millisecond; after += 20*time.Millisecond {
+	for i := range 8 { // around the moment at which the session is sent
+		after := time.Duration(480+20*i) * time.Millisecond
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
