@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/series"
 	"github.com/shoalmq/shoal/packets"
@@ -42,7 +43,9 @@ func (h *failingHome) takes(number uint64) bool {
 		id: msgID{Origin: 4, Number: h.last}, series: series.ID{Origin: 4, Number: number},
 	}
 	before := h.s.core.Len()
-	(*stateMachine)(h.clusterNode).Receive("x", appendForward(newBatch(), r, nil), func(error) {})
+	batch := appendForward(newBatch(), r, nil)
+	stampBatch(batch, batchID{h.adoptions.taken.Load(), h.last})
+	(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
 	return h.s.core.Len() > before
 }
 
@@ -102,4 +105,27 @@ func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 		require.Len(t, codes, 2)
 		require.True(t, codes[1].IsError())
 	})
+}
+
+// [MQTT-4.6.0-5]: a message that is refused for sessions which cannot be read breaks its series.
+func TestUnreadSessionsBreakASeries(t *testing.T) {
+	h := newFailingHome(t)
+	works := storeFailures["it could not read sessions"](h.sending)
+	require.False(t, h.takes(1))
+	works()
+	require.False(t, h.takes(1))
+	require.True(t, h.takes(2))
+}
+
+// An offered session takes messages that it cannot store. So it is not offered if the next home
+// cannot store them either.
+func TestSessionIsNotOfferedWhileNeitherHomeCanStore(t *testing.T) {
+	h := newFailingHome(t)
+	h.b.sessions.put(h.s)
+	h.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+	h.storeIs(storeRefuses)
+	got, err := h.offer(t.Context(), "m", 2, false, false)
+	require.NoError(t, err)
+	require.Equal(t, answer(answerAway), got)
+	require.False(t, h.takes(1))
 }

@@ -264,3 +264,14 @@ func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 	require.GreaterOrEqual(t, s.core.Last(), uint64(70_000))
 	require.EqualValues(t, 1, core.IDOf(s.core.Last()+1))
 }
+
+// The last session of the client was only in the store, and the replicated log has its notes.
+func TestNewSessionHasGreaterNumbersThanTheNotes(t *testing.T) {
+	n := newSending(t)
+	shareStore(n.clusterNode)
+	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 2}
+	n.state.KeepForTest("m").Noted = 5
+	s, _, err := n.b.takeSession(t.Context(), "m", fsm.Creator{}, nil, true)
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, s.core.Last(), uint64(5))
+}
