@@ -116,7 +116,7 @@ type clusterNode struct {
 	peers   map[string]*peerQueue
 	live    map[string]Node      // the nodes that discovery sees
 	lonely  time.Time            // since when discovery sees no other node; zero otherwise
-	wills   map[willKey]*will    // adopted, or delayed
+	wills   map[willKey]*will    // adopted, delayed, or done; see willDone
 	passing map[string][]passing // by shared group
 	givings map[uint64]*giving   // by passing.attempt
 	lapsed  *time.Timer          // runs while there is no lease; see lapse

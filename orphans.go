@@ -232,17 +232,45 @@ func (n *clusterNode) reclaimed(id string, epoch uint64, due bool) {
 	}
 }
 
+// willDonePause is the pause before a node tells the cluster again that a will is done.
+const willDonePause = 100 * time.Millisecond
+
 // willDone tells the cluster that a will was published or is void. The channel is closed when the
-// proposal has a result.
+// cluster knows that, or when this node stops trying because it leaves.
+//
+// Until then, n.wills has a will in its place that is done. So this node does not publish the will
+// if it inherits it from its earlier incarnation [MQTT-3.14.4-3].
 func (n *clusterNode) willDone(id string, epoch uint64) <-chan struct{} {
-	n.forgetWill(willKey{id, epoch})
+	k := willKey{id, epoch}
+	n.mu.Lock()
+	n.wills[k] = &will{done: true}
+	n.mu.Unlock()
 	n.lastWords.add()
 	done := make(chan struct{})
-	n.c.ProposeAsync(fsm.WillDoneCommand(id, epoch), func(any, error) {
+	n.proposeWillDone(k, func() {
+		n.forgetWill(k)
 		n.lastWords.done()
 		close(done)
 	})
 	return done
+}
+
+// proposeWillDone repeats its proposal until it is applied or this node leaves, and calls then.
+func (n *clusterNode) proposeWillDone(k willKey, then func()) {
+	n.c.ProposeAsync(fsm.WillDoneCommand(k.clientID, k.epoch), func(_ any, err error) {
+		if err == nil || errors.Is(err, ErrResultUnknown) || n.isLeaving() {
+			then()
+			return
+		}
+		n.wg.Go(func() {
+			select {
+			case <-time.After(willDonePause):
+				n.proposeWillDone(k, then)
+			case <-n.life.Done():
+				then()
+			}
+		})
+	})
 }
 
 // dueWillTime is how long a CONNECT waits for the wills of earlier connections.

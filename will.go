@@ -94,7 +94,7 @@ func (w *will) replaced() {
 }
 
 // void makes the will void because the client has sent DISCONNECT. The channel is closed when the
-// cluster has answered. It is nil if the cluster need not be told.
+// cluster knows that. It is nil if the cluster need not be told.
 func (w *will) void() <-chan struct{} {
 	if !w.cancel() {
 		return nil
