@@ -64,7 +64,9 @@
 // A removed node may return at any time. If the cluster has enough voters, it becomes a spare.
 //
 // Without a majority, no node serves clients, but no data is lost. Status.Missing lists the
-// voters that are away. The cluster continues when enough of them are back with their Dir.
+// voters that are away. The cluster continues when enough of them are back with their Dir. A
+// voter that is back without its data counts after ten seconds if all voters are there, and
+// otherwise after a minute, since a missing voter may have data that nobody else has.
 //
 // # Disks
 //

@@ -92,7 +92,10 @@ func TestNodeWithoutMajoritySaysWhoIsMissing(t *testing.T) {
 		require.Equal(t, []string{"c02", "c03"}, s.Missing)
 		require.Contains(t, s.Reason,
 			"2 of 3 voters are needed, and 1 can be seen; missing: [c02 c03]")
-		w.start("c02")
+		w.start("c02") // without its log
+		time.Sleep(50 * time.Second)
+		require.Contains(t, w.nodes["c01"].Status().Reason,
+			"waits up to a minute for these missing ones: [c03]")
 		w.formed("c01", "c02")
 		require.Empty(t, w.nodes["c01"].Status().Reason)
 	})

@@ -9,12 +9,34 @@ import (
 )
 
 const (
-	// amnesiaWait is how long a node that has lost its log waits for a leader before it votes.
+	// amnesiaWait is how long a node that has lost its log waits for a leader before it votes for a
+	// candidate to which all voters consent.
 	amnesiaWait = 10 * time.Second
+	// absentVoterWait is how long such a node waits for a leader before it votes for any candidate.
+	// Entries are lost then if only a voter that is still away has them.
+	absentVoterWait = time.Minute
 	// amnesiaFile is an empty file. It exists while the log may lack entries that the node has
 	// acknowledged. Without it, the log would seem complete after another restart.
 	amnesiaFile = "catching-up"
 )
+
+// votingRight says for whom a node may vote.
+type votingRight uint32
+
+const (
+	votesAlways      votingRight = iota
+	votesIfUnanimous             // see consent.go
+	votesNever
+)
+
+// right returns for whom this node may vote now.
+func (t *transport) right() votingRight {
+	right := votingRight(t.suffrage.Load())
+	if right != votesAlways && t.founds() {
+		return votesAlways
+	}
+	return right
+}
 
 // hasAmnesia reports whether the node with the files in dir had not caught up when it ended.
 func hasAmnesia(dir string) bool {
@@ -29,7 +51,7 @@ func noteAmnesia(dir string) error {
 
 // suspendVote keeps this node from voting for now, also after a restart; see watchAmnesia.
 func (l *Log) suspendVote() {
-	l.transport.noVotes.Store(true)
+	l.transport.suffrage.Store(uint32(votesNever))
 	if l.cfg.Dir == "" {
 		return
 	}
@@ -41,17 +63,17 @@ func (l *Log) suspendVote() {
 
 // resumeVote lets this node vote, because it has all entries that were committed.
 func (l *Log) resumeVote() {
-	l.transport.noVotes.Store(false)
+	l.transport.suffrage.Store(uint32(votesAlways))
 	if l.cfg.Dir != "" {
-		// If the file remains, the next run votes at most amnesiaWait later than it could.
+		// If the file remains, the next run votes later than it could.
 		_ = os.Remove(filepath.Join(l.cfg.Dir, amnesiaFile))
 	}
 }
 
-// watchAmnesia lets a node that has lost its log vote again when it has caught up, or after
-// amnesiaWait without a leader. A node that is being rebuilt votes only when it has caught up. A
-// node has caught up when it applies its own NodeUp, since this follows everything that was
-// committed before.
+// watchAmnesia lets a node that has lost its log vote again when it has caught up, or step by step
+// while there is no leader. A node that is being rebuilt votes only when it has caught up. A node
+// has caught up when it applies its own NodeUp, since this follows everything that was committed
+// before.
 func (l *Log) watchAmnesia(ctx context.Context) {
 	var watch stopwatch
 	var alone time.Duration
@@ -65,8 +87,11 @@ func (l *Log) watchAmnesia(ctx context.Context) {
 		if _, id := l.raft.LeaderWithID(); id != "" {
 			alone = 0
 		}
-		if alone >= amnesiaWait && !l.stores.rebuilding {
+		if alone >= absentVoterWait && !l.stores.rebuilding {
 			break
+		}
+		if alone >= amnesiaWait && !l.stores.rebuilding {
+			l.transport.suffrage.CompareAndSwap(uint32(votesNever), uint32(votesIfUnanimous))
 		}
 		select {
 		case <-t.C:
@@ -74,7 +99,7 @@ func (l *Log) watchAmnesia(ctx context.Context) {
 			return
 		}
 	}
-	l.transport.noVotes.Store(false)
+	l.transport.suffrage.Store(uint32(votesAlways))
 	if l.stores.rebuilding {
 		if err := rebuilt(l.cfg.Dir); err != nil {
 			l.cfg.Logger.Error("this node has copied all data, but cannot remove the file that says it has not; remove it by hand", "file", rebuildFile, "error", err)

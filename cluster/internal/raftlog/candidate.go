@@ -7,9 +7,9 @@ import (
 )
 
 // candidates is for a node that has lost its log. Such a node may have acknowledged entries that it
-// no longer has, and so cannot tell which candidate has them. While it does not vote, it notes the
-// newest log with which another node has asked for a vote. When it votes again because there is no
-// leader, it refuses older logs, for as long as the node with the newest one may still ask.
+// no longer has, and so cannot tell which candidate has them. While its vote is restricted, it notes
+// the newest log with which another node has asked for a vote. It refuses older logs, for as long as
+// the node with the newest one may still ask.
 type candidates struct {
 	term, index uint64
 	seen        time.Time
@@ -43,10 +43,11 @@ func (t *transport) admits(command any, seen *candidates) bool {
 	switch req := command.(type) {
 	case *raft.RequestVoteRequest:
 		req.ID = nil
-		return t.votesFor(req.LastLogTerm, req.LastLogIndex, seen)
+		return t.votesFor(req.LastLogTerm, req.LastLogIndex, seen) &&
+			(!isContested(req) || t.right() == votesAlways)
 	case *raft.RequestPreVoteRequest:
-		if id := t.voter(); id != "" {
-			req.ID = []byte(id)
+		if voters := t.voters(); len(voters) > 0 {
+			req.ID = []byte(voters[0])
 		}
 		return t.votesFor(req.LastLogTerm, req.LastLogIndex, seen)
 	}
@@ -56,23 +57,23 @@ func (t *transport) admits(command any, seen *candidates) bool {
 // votesFor reports whether this node may vote for a candidate whose last entry has this term and
 // index.
 func (t *transport) votesFor(term, index uint64, seen *candidates) bool {
-	if t.isMute() {
+	right := t.right()
+	if right != votesAlways {
 		seen.note(term, index)
-		return false
 	}
-	return !seen.refuses(term, index)
+	return right != votesNever && !seen.refuses(term, index)
 }
 
-// knownVoter returns a voter of the latest configuration that this node has, "" if there is none.
-func (l *Log) knownVoter() raft.ServerID {
+// knownVoters returns the voters of the latest configuration that this node has.
+func (l *Log) knownVoters() (voters []raft.ServerID) {
 	r := l.started.Load()
 	if r == nil {
-		return ""
+		return nil
 	}
 	for _, s := range r.GetConfiguration().Configuration().Servers {
 		if s.Suffrage == raft.Voter {
-			return s.ID
+			voters = append(voters, s.ID)
 		}
 	}
-	return ""
+	return voters
 }

@@ -48,7 +48,7 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 			}
 			l := new(Log)
 			l.started.Store(r)
-			tr := &transport{voter: l.knownVoter}
+			tr := &transport{voters: l.knownVoters}
 			before := &raft.RequestPreVoteRequest{
 				RPCHeader: header, Term: 5, LastLogTerm: 1, LastLogIndex: c.log,
 			}
@@ -76,7 +76,8 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 func TestNodeWithoutALogVotesForTheNewestOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr, seen := &transport{
-			voter: func() raft.ServerID { return "a" }, founds: func() bool { return false },
+			voters: func() []raft.ServerID { return []raft.ServerID{"a"} },
+			founds: func() bool { return false },
 		}, new(candidates)
 		admits := func(term, index uint64) bool {
 			before := &raft.RequestPreVoteRequest{LastLogTerm: term, LastLogIndex: index}
@@ -86,10 +87,10 @@ func TestNodeWithoutALogVotesForTheNewestOne(t *testing.T) {
 			return admitted
 		}
 		require.True(t, admits(0, 0))
-		tr.noVotes.Store(true)
+		tr.suffrage.Store(uint32(votesNever))
 		require.False(t, admits(3, 9))
 		require.False(t, admits(2, 20))
-		tr.noVotes.Store(false)
+		tr.suffrage.Store(uint32(votesAlways))
 		require.False(t, admits(2, 20))
 		require.False(t, admits(3, 8))
 		require.True(t, admits(3, 9))
@@ -110,7 +111,7 @@ func TestRaftGetsOnlyVotesThatAreAdmitted(t *testing.T) {
 		NetworkTransport: here, consumer: make(chan raft.RPC), ctx: ctx,
 		founds: func() bool { return false },
 	}
-	tr.noVotes.Store(true)
+	tr.suffrage.Store(uint32(votesNever))
 	tr.wg.Go(tr.consume)
 	var answer raft.RequestVoteResponse
 	ask := func() error {
@@ -119,7 +120,7 @@ func TestRaftGetsOnlyVotesThatAreAdmitted(t *testing.T) {
 		}, &answer)
 	}
 	require.ErrorContains(t, ask(), errNoVote.Error())
-	tr.noVotes.Store(false)
+	tr.suffrage.Store(uint32(votesAlways))
 	tr.wg.Go(func() {
 		rpc := <-tr.consumer
 		req, ok := rpc.Command.(*raft.RequestVoteRequest)

@@ -56,7 +56,8 @@ cluster, and does not vote until that is complete. Then it removes this file.
 
 If the cluster has no majority without this node, and the nodes that are missing cannot be brought
 back: stop this node, delete this file, and start the node again. It then votes after it has seen
-no leader for ten seconds. Data that only this node and a lost node had is lost in that case.
+no leader for ten seconds, or for a minute if another voter is missing. Data that only this node and
+a lost node had is lost in that case.
 `
 
 // setAside moves the files of a node in dir aside, and writes what is needed for rebuilding. v is

@@ -54,10 +54,11 @@
 // addresses. The caller says which node it calls, because another node may have the address by now.
 //
 // A node without a Dir loses its log and its votes when it restarts. It therefore does not vote
-// until it has caught up, or until it has seen no leader for amnesiaWait. After that time, it is
-// more important that the other nodes can form a majority than what a second fault in this time
-// could lose. It then refuses a candidate whose log is older than that of another one which
-// has also asked.
+// until it has caught up, or until it has seen no leader for amnesiaWait. After that time, it votes
+// for a candidate to which all voters consent, so that no entry is lost which one of them has
+// (consent.go). After absentVoterWait, it is more important that the nodes can form a majority than
+// what a voter that is still away may have. The node then only refuses a candidate whose log is
+// older than that of another one which has also asked.
 //
 // A node also votes for a candidate that is not a voter according to its own log, because it may
 // not have heard yet that the candidate has become one (candidate.go).
@@ -97,7 +98,7 @@
 //
 // An entry that cannot be read while the node runs stops the node until it is restarted. After a
 // crash, a last entry that is complete but wrong may be damage or the result of a loss of power. It
-// is removed, and the node votes when it has caught up, or has seen no leader for amnesiaWait. The
+// is removed, and the node votes like one without a Dir until it has caught up (see Voters). The
 // same holds after an incomplete entry, since the file may have lost its end, and if the last
 // segment is full, since the next one may have been deleted (amnesia.go).
 //

@@ -65,7 +65,7 @@ func startFollower(t *testing.T, dir string) *scriptedLeader {
 	logs := &snapshotLog{s.logs, node.appliedByRaft}
 	layer := &streamLayer{id: new(identity)}
 	layer.ctx, layer.cancel = context.WithCancel(t.Context())
-	tr := newTransport(in, layer, logs, node.leads, node.follows, node.knownVoter)
+	tr := newTransport(in, layer, logs, node.leads, node.follows, node.knownVoters)
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger = "c01", hclog.NewNullLogger()
 	r, err := raft.NewRaft(c, &l.state, logs, s.stable, s.snapshots, tr)

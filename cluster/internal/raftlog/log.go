@@ -139,7 +139,8 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 		Stream:                layer,
 		MaxPool:               pooledConns,
 		Timeout:               rpcTimeout,
-	}), layer, logs, l.leads, l.follows, l.knownVoter)
+	}), layer, logs, l.leads, l.follows, l.knownVoters)
+	l.transport.consents.lasts = consentTime(l.cfg.ElectionTimeout)
 	fresh = !existing && !l.stores.rebuilding
 	if fresh || l.stores.rebuilding || l.stores.forgetful {
 		l.suspendVote()
@@ -196,7 +197,7 @@ func (l *Log) run(elected chan bool, fresh bool) {
 	if l.stores.fitness != nil {
 		l.wg.Go(func() { l.watchDisk(l.ctx) })
 	}
-	if l.transport.noVotes.Load() {
+	if l.transport.suffrage.Load() == uint32(votesNever) {
 		l.wg.Go(func() { l.watchAmnesia(l.ctx) })
 	}
 	if fresh {

@@ -40,16 +40,17 @@ type transport struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	noVotes  atomic.Bool
+	suffrage atomic.Uint32 // a votingRight
+	consents consents
 	// founds reports whether this node has promised to begin its cluster. It cannot have voted in a
-	// cluster that did not exist when the node started, so it votes regardless of noVotes.
+	// cluster that did not exist when the node started, so it votes regardless of suffrage.
 	founds func() bool
 	// leads reports whether this node is the leader in term, and id is one of its servers.
 	leads func(term uint64, id raft.ServerID) bool
 	// follows reports whether this node is a follower in term.
 	follows func(term uint64) bool
-	// voter returns a voter of raft's configuration; see admits.
-	voter func() raft.ServerID
+	// voters returns the voters of raft's configuration.
+	voters func() []raft.ServerID
 	// notInstalled is why the last snapshot of the leader could not be installed.
 	notInstalled atomic.Pointer[error]
 
@@ -77,13 +78,13 @@ type follower struct {
 
 func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs *snapshotLog,
 	leads func(uint64, raft.ServerID) bool, follows func(uint64) bool,
-	voter func() raft.ServerID,
+	voters func() []raft.ServerID,
 ) *transport {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &transport{
 		NetworkTransport: nt, layer: layer, logs: logs, consumer: make(chan raft.RPC), ctx: ctx,
 		cancel: cancel,
-		founds: layer.id.founds, leads: leads, follows: follows, voter: voter,
+		founds: layer.id.founds, leads: leads, follows: follows, voters: voters,
 		followers: make(map[raft.ServerID]*follower),
 	}
 }
@@ -121,29 +122,6 @@ func (t *transport) consume() {
 		}
 	}
 }
-
-// RequestVote implements raft.Transport.
-func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
-	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
-) error {
-	if t.isMute() {
-		return errNoVote
-	}
-	return t.NetworkTransport.RequestVote(id, addr, req, resp)
-}
-
-// RequestPreVote implements raft.WithPreVote.
-func (t *transport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress,
-	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
-) error {
-	if t.isMute() {
-		return errNoVote
-	}
-	return t.NetworkTransport.RequestPreVote(id, addr, req, resp)
-}
-
-// isMute reports whether this node must not vote.
-func (t *transport) isMute() bool { return t.noVotes.Load() && !t.founds() }
 
 // stop ends all calls that wait for other nodes, so that raft can stop.
 func (t *transport) stop() {

@@ -1,0 +1,101 @@
+package raftlog
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A node that has lost its log may have acknowledged an entry that only one other node has now. Its
+// vote could elect a candidate without that entry. This cannot happen if all voters consent to the
+// candidate, because each of them then has a log that is no newer. A candidate learns who consents
+// from the preliminary votes, and tells the others in its request if a voter does not.
+
+// contested is in the field Candidate of a request for a vote if not all voters consent. raft does
+// not read this field, since the header has the address of the candidate.
+const contested = "contested"
+
+// consentTime returns how long a preliminary vote counts as consent. raft asks for votes as soon as
+// a majority consents, so the consent of the slowest voter must last until the next round, which
+// begins within twice the election timeout.
+func consentTime(electionTimeout time.Duration) time.Duration {
+	return max(amnesiaWait/2, 3*electionTimeout)
+}
+
+var errContested = errors.New("this node may lack entries that it had acknowledged, and not all voters consent")
+
+// consents has the voters that consent to this node as the leader, and when they last did.
+type consents struct {
+	lasts time.Duration // see consentTime
+
+	mu   sync.Mutex
+	last map[raft.ServerID]time.Time
+}
+
+// note records the result of a request for a preliminary vote. A voter that must not vote yet does
+// not consent: it may have lost only the end of its log.
+func (c *consents) note(voter raft.ServerID, resp *raft.RequestPreVoteResponse, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.last, func(id raft.ServerID, at time.Time) bool {
+		return id == voter || time.Since(at) >= c.lasts
+	})
+	if err == nil && resp.Granted {
+		if c.last == nil {
+			c.last = make(map[raft.ServerID]time.Time)
+		}
+		c.last[voter] = time.Now()
+	}
+}
+
+// areUnanimous reports whether all voters besides this node consent.
+func (c *consents) areUnanimous(voters []raft.ServerID, self raft.ServerID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, id := range voters {
+		if at, ok := c.last[id]; id != self && (!ok || time.Since(at) >= c.lasts) {
+			return false
+		}
+	}
+	return true
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *transport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress,
+	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
+	if t.right() == votesNever {
+		return errNoVote
+	}
+	err := t.NetworkTransport.RequestPreVote(id, addr, req, resp)
+	t.consents.note(id, resp, err)
+	return err
+}
+
+// RequestVote implements raft.Transport. A candidate votes for itself, so it asks nobody if it
+// could not give its vote to another candidate.
+func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
+	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
+	switch right := t.right(); {
+	case right == votesNever:
+		return errNoVote
+	case t.consents.areUnanimous(t.voters(), raft.ServerID(req.ID)):
+	case right == votesIfUnanimous:
+		return errContested
+	default:
+		marked := *req // raft sends the same request to all voters
+		marked.Candidate = []byte(contested)
+		req = &marked
+	}
+	return t.NetworkTransport.RequestVote(id, addr, req, resp)
+}
+
+// isContested reports whether the candidate says that not all voters consent.
+func isContested(req *raft.RequestVoteRequest) bool {
+	return bytes.Equal(req.Candidate, []byte(contested))
+}
