@@ -7,9 +7,9 @@ import (
 )
 
 // candidates is for a node that has lost its log. Such a node may have acknowledged entries that it
-// no longer has, and so cannot tell which candidate has them. While its vote is restricted, it notes
-// the newest log with which another node has asked for a vote. It refuses older logs, for as long as
-// the node with the newest one may still ask.
+// no longer has, and so cannot tell which candidate has them. While its vote is restricted, it
+// notes the newest log with which another node has asked for a vote. It refuses older logs, for as
+// long as the node with the newest one may still ask.
 type candidates struct {
 	term, index uint64
 	seen        time.Time

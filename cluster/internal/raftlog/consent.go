@@ -16,7 +16,7 @@ import (
 // from the preliminary votes, and tells the others in its request if a voter does not.
 
 // contested is in the field Candidate of a request for a vote if not all voters consent. raft does
-// not read this field, since the header has the address of the candidate.
+// not read this deprecated field, since the header has the address of the candidate.
 const contested = "contested"
 
 // consentTime returns how long a preliminary vote counts as consent. raft asks for votes as soon as
@@ -88,8 +88,8 @@ func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
 	case right == votesIfUnanimous:
 		return errContested
 	default:
-		marked := *req // raft sends the same request to all voters
-		marked.Candidate = []byte(contested)
+		marked := *req                       // raft sends the same request to all voters
+		marked.Candidate = []byte(contested) //nolint:staticcheck // see contested
 		req = &marked
 	}
 	return t.NetworkTransport.RequestVote(id, addr, req, resp)
@@ -97,5 +97,5 @@ func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
 
 // isContested reports whether the candidate says that not all voters consent.
 func isContested(req *raft.RequestVoteRequest) bool {
-	return bytes.Equal(req.Candidate, []byte(contested))
+	return bytes.Equal(req.Candidate, []byte(contested)) //nolint:staticcheck // see contested
 }
