@@ -3,6 +3,7 @@ package shoal
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -35,6 +36,10 @@ func TestUnsubscribeWhileAMessageIsRouted(t *testing.T) {
 // A member of a shared group disconnects while it is chosen for a message. Its session takes the
 // message, which must then go to another member that is connected.
 func TestMemberLeavesWhileItIsChosen(t *testing.T) {
+	synctest.Test(t, testMemberLeavesWhileItIsChosen)
+}
+
+func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	b, err := New(WithAnonymous())
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
@@ -54,6 +59,7 @@ func TestMemberLeavesWhileItIsChosen(t *testing.T) {
 		require.NoError(t, err)
 		online(sub.s, true)
 	}
+	synctest.Wait() // wakeGroups has seen the new members, and will not hand the message on
 	sc := b.scratchFor(&Message{TopicName: "t", QoS: 1}, "")
 	first := b.groups.get(name).pick(chooser{}) // as in deliverShared
 	online(first.s, false)                      // as in detach

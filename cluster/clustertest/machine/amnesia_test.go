@@ -47,10 +47,13 @@ func TestNodeWithoutALogVotesInTheEnd(t *testing.T) {
 				require.False(t, pub.Post("t", "kept", 1, true).IsError())
 				c.Kill(1)
 				c.Kill(2)
+				time.Sleep(3 * time.Second) // node 0 is no leader any more
 				for i := range back {
 					c.StartAgain(1 + i)
 				}
-				time.Sleep(within)
+				time.Sleep(within - 10*time.Second)
+				require.False(t, c.Node(1).Status().Serving)
+				time.Sleep(10 * time.Second)
 				require.True(t, c.Node(1).Status().Serving)
 				sub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
 				sub.Subscribe(1, "t")

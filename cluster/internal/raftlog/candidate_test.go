@@ -97,6 +97,9 @@ func TestNodeWithoutALogVotesForTheNewestOne(t *testing.T) {
 		require.True(t, admits(4, 1))
 		time.Sleep(amnesiaWait)
 		require.True(t, admits(2, 20))
+		tr.suffrage.Store(uint32(votesIfUnanimous))
+		require.True(t, admits(5, 1))
+		require.False(t, admits(4, 9))
 	})
 }
 

@@ -26,11 +26,12 @@ func consentTime(electionTimeout time.Duration) time.Duration {
 	return max(amnesiaWait/2, 3*electionTimeout)
 }
 
-var errContested = errors.New("this node may lack entries that it had acknowledged, and not all voters consent")
+var errContested = errors.New(
+	"this node may lack entries that it had acknowledged, and not all voters consent")
 
 // consents has the voters that consent to this node as the leader, and when they last did.
 type consents struct {
-	lasts time.Duration // see consentTime
+	validFor time.Duration
 
 	mu   sync.Mutex
 	last map[raft.ServerID]time.Time
@@ -42,7 +43,7 @@ func (c *consents) note(voter raft.ServerID, resp *raft.RequestPreVoteResponse, 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.last, func(id raft.ServerID, at time.Time) bool {
-		return id == voter || time.Since(at) >= c.lasts
+		return id == voter || time.Since(at) >= c.validFor
 	})
 	if err == nil && resp.Granted {
 		if c.last == nil {
@@ -57,7 +58,7 @@ func (c *consents) areUnanimous(voters []raft.ServerID, self raft.ServerID) bool
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range voters {
-		if at, ok := c.last[id]; id != self && (!ok || time.Since(at) >= c.lasts) {
+		if at, ok := c.last[id]; id != self && (!ok || time.Since(at) >= c.validFor) {
 			return false
 		}
 	}

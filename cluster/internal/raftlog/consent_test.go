@@ -27,7 +27,7 @@ func TestConsentIsTheLastRecentAnswerOfEachVoter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := consents{lasts: consentTime(timeout)}
+				c := consents{validFor: consentTime(timeout)}
 				voters := []raft.ServerID{"self", "a", "b"}
 				yes := &raft.RequestPreVoteResponse{Granted: true}
 				c.note("a", yes, nil)
@@ -47,7 +47,7 @@ func TestCandidateThatMayLackEntriesNeedsAllVoters(t *testing.T) {
 		voters: func() []raft.ServerID { return []raft.ServerID{"self", "a", "b"} },
 		founds: func() bool { return false },
 	}
-	tr.consents.lasts = time.Hour
+	tr.consents.validFor = time.Hour
 	tr.suffrage.Store(uint32(votesIfUnanimous))
 	tr.consents.note("a", &raft.RequestPreVoteResponse{Granted: true}, nil)
 	req := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte("self")}}

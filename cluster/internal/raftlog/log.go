@@ -140,7 +140,7 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 		MaxPool:               pooledConns,
 		Timeout:               rpcTimeout,
 	}), layer, logs, l.leads, l.follows, l.knownVoters)
-	l.transport.consents.lasts = consentTime(l.cfg.ElectionTimeout)
+	l.transport.consents.validFor = consentTime(l.cfg.ElectionTimeout)
 	fresh = !existing && !l.stores.rebuilding
 	if fresh || l.stores.rebuilding || l.stores.forgetful {
 		l.suspendVote()

@@ -105,7 +105,8 @@ func (l *Log) outlook(ctx context.Context) string {
 	case l.stores.rebuilding:
 		return fmt.Sprintf("there is no majority: %s; the data of this node was damaged, so it cannot vote until other nodes have sent it again; see the file %s", v, rebuildFile)
 	case len(v.Missing) > 0 && len(v.Names)-len(v.Missing) >= v.Majority:
-		return fmt.Sprintf("there is no leader; if a voter has lost its log, it waits up to a minute for these missing ones: %v; start them again, with their data", v.Missing)
+		return fmt.Sprintf("there is no leader; if a voter has lost its log, it waits up to "+
+			"a minute for these missing ones: %v; start them again, with their data", v.Missing)
 	}
 	return fmt.Sprintf("there is no majority: %s; start them again, with their data", v)
 }
