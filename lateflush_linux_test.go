@@ -63,5 +63,6 @@ func TestDeferredAnswersLeaveTogether(t *testing.T) {
 		require.True(t, ok)
 		require.EqualValues(t, i+1, ack.PacketID)
 	}
-	require.Less(t, reads.n-before, n/10)
+	// The number of writes depends on the scheduler: up to n/5 with the race detector.
+	require.Less(t, reads.n-before, n/4)
 }
