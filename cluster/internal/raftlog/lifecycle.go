@@ -7,8 +7,6 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 )
 
@@ -118,49 +116,4 @@ func (l *Log) serveNodeUp(ctx context.Context, body []byte) error {
 		return err
 	}
 	return l.applyHere(encodeNodeUp(n))
-}
-
-// Yield gives up the leadership if this node has it. If it becomes the leader again, it remains the
-// leader. Otherwise the leadership would go round in circles when all nodes are about to stop.
-func (l *Log) Yield(ctx context.Context) error {
-	if l.raft.State() != raft.Leader || !l.hasOtherVoters() {
-		return nil
-	}
-	transferred := make(chan error, 1)
-	l.wg.Go(func() {
-		transferred <- l.gate.do(func() error {
-			if next, ok := l.successor(); ok {
-				return l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()
-			}
-			return l.raft.LeadershipTransfer().Error()
-		})
-	})
-	select {
-	case err := <-transferred:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// successor returns the voter that has applied most, of those that are there. raft itself might
-// choose one that has just stopped, and has the whole log too.
-func (l *Log) successor() (next raft.Server, ok bool) {
-	r := l.reign.Load()
-	servers, err := l.servers()
-	if r == nil || err != nil {
-		return next, false
-	}
-	most := uint64(0)
-	for _, s := range servers {
-		name := string(s.ID)
-		if s.Suffrage != raft.Voter || name == l.cfg.Self.Name || r.standing(name) != fit {
-			continue
-		}
-		m, _, _, _ := l.fsm.member(name)
-		if applied := r.appliedBy(name, m.node.Incarnation); !ok || applied > most {
-			next, ok, most = s, true, applied
-		}
-	}
-	return next, ok
 }

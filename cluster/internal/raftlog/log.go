@@ -54,6 +54,7 @@ type Log struct {
 	renewNow     chan struct{}          // capacity 1
 	peersChanged chan struct{}          // capacity 1
 	voting       chan struct{}          // capacity 1: full while a node becomes a voter
+	yielding     chan timedOut          // capacity 1: empty while the leadership is transferred
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -81,8 +82,10 @@ func Start(cfg Config) (*Log, error) {
 		renewNow:     make(chan struct{}, 1),
 		peersChanged: make(chan struct{}, 1),
 		voting:       make(chan struct{}, 1),
+		yielding:     make(chan timedOut, 1),
 		changed:      make(chan struct{}),
 	}
+	l.yielding <- timedOut{}
 	l.pact.began = time.Now()
 	l.wanted.Store(cfg.Self.Incarnation)
 	l.ctx, l.cancel = context.WithCancel(context.Background())

@@ -1,0 +1,111 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+var errNoSuccessor = errors.New("no voter that could take over has answered in time in this term")
+
+// timedOut has the voters to which a transfer of the leadership has timed out in a term.
+//
+// Such a voter is not asked again in that term, because of a fault in hashicorp/raft 1.8.0. A
+// transfer that times out can leave a request in a channel of the goroutine that replicates to the
+// voter. The next transfer then waits for room in this channel, also after the term has ended. From
+// then on, raft refuses every entry whenever this node is the leader.
+type timedOut struct {
+	term   uint64
+	voters []raft.ServerID
+}
+
+// in returns the voters of a term.
+func (t timedOut) in(term uint64) []raft.ServerID {
+	if t.term != term {
+		return nil
+	}
+	return t.voters
+}
+
+// Yield gives up the leadership if this node has it. If it becomes the leader again, it remains the
+// leader. Otherwise the leadership would go round in circles when all nodes are about to stop.
+func (l *Log) Yield(ctx context.Context) error {
+	var failed timedOut
+	select {
+	case failed = <-l.yielding:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if l.raft.State() != raft.Leader || !l.hasOtherVoters() {
+		l.yielding <- failed
+		return nil
+	}
+	transferred := make(chan error, 1)
+	l.wg.Go(func() {
+		failed, err := l.transfer(failed)
+		l.yielding <- failed
+		transferred <- err
+	})
+	select {
+	case err := <-transferred:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// transfer asks a successor to take over. It returns failed, with the successor if that timed out.
+func (l *Log) transfer(failed timedOut) (timedOut, error) {
+	next, err := l.successor(failed.in(l.raft.CurrentTerm()))
+	if err != nil {
+		return failed, err
+	}
+	began := time.Now()
+	err = l.gate.do(func() error {
+		return l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()
+	})
+	// raft has no sentinel for the timeout.
+	if err != nil && time.Since(began) >= l.cfg.ElectionTimeout {
+		term := l.raft.CurrentTerm()
+		failed = timedOut{term: term, voters: append(failed.in(term), next.ID)}
+	}
+	return failed, err
+}
+
+// successor returns the voter that has applied most, of those that are there and are not excluded.
+// raft itself might choose one that has just stopped, and has the whole log too. If no voter is
+// known to be there, as just after an election, any other one is tried.
+func (l *Log) successor(excluded []raft.ServerID) (next raft.Server, err error) {
+	servers, err := l.servers()
+	if err != nil {
+		return next, err
+	}
+	voters := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || string(s.ID) == l.cfg.Self.Name
+	})
+	r := l.reign.Load()
+	there := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool {
+		return r == nil || r.standing(string(s.ID)) != fit
+	})
+	if len(there) > 0 {
+		voters = there
+	}
+	most, err := uint64(0), errNoSuccessor
+	for _, s := range voters {
+		if slices.Contains(excluded, s.ID) {
+			continue
+		}
+		var applied uint64
+		if r != nil {
+			m, _, _, _ := l.fsm.member(string(s.ID))
+			applied = r.appliedBy(string(s.ID), m.node.Incarnation)
+		}
+		if err != nil || applied > most {
+			next, most, err = s, applied, nil
+		}
+	}
+	return next, err
+}
