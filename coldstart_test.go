@@ -73,6 +73,9 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 		go func() { _, _ = n.restoreCommonSessions(n.life) }()
 		synctest.Wait()
 		require.Equal(t, 1, n.b.sessions.get("m").core.Len())
+		n.b.sessions.get("m").core.Entries(func(e *core.Entry) {
+			require.Nil(t, e.Msg.Origin, "the moments of the last cluster mean nothing in this one")
+		})
 		require.Nil(t, n.state.Kept("self", "m"))
 		log.commit(t.Context())
 		synctest.Wait()

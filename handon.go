@@ -174,6 +174,11 @@ func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 		// They hear of it from the next member.
 		r.origin = e.Msg.Origin
 	}
+	if r.origin == nil {
+		// All nodes know that the group has had the message, or its exchange is over. Where the
+		// message waits or is passed on, nobody must record the exchange again.
+		r.msg = e.Msg.WithoutOrigin()
+	}
 	// The client may have reconnected to another node, and get the message again. A member with
 	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may
 	// have given the message to another member although this one was not connected.

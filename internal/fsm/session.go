@@ -79,11 +79,14 @@ func (k *Session) suspend() {
 }
 
 // ForgetExchanges records that no publisher sends one of the messages again, because the exchanges
-// with the publishers are not known any more. It reports whether that changes anything.
+// with the publishers are not known any more. It removes their origins, whose moments a new cluster
+// would compare with its own. It reports whether that changes anything.
 func (k *Session) ForgetExchanges() (changed bool) {
 	for i := range k.Entries {
-		changed = changed || k.Entries[i].Fresh
-		k.Entries[i].Fresh = false
+		e := &k.Entries[i]
+		bare := e.Msg.WithoutOrigin()
+		changed = changed || e.Fresh || bare != e.Msg
+		e.Fresh, e.Msg = false, bare
 	}
 	return changed
 }

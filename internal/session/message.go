@@ -52,6 +52,16 @@ type Message struct {
 	Durability byte
 }
 
+// WithoutOrigin returns m if it has no Origin, and otherwise a copy without one. m may be nil.
+func (m *Message) WithoutOrigin() *Message {
+	if m == nil || m.Origin == nil {
+		return m
+	}
+	bare := *m
+	bare.Origin = nil
+	return &bare
+}
+
 // perMessage is the approximate memory that a queued message needs in addition to its topic and
 // payload, in bytes.
 const perMessage = 128
