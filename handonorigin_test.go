@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -37,4 +39,24 @@ func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
 			require.Same(t, o, old.Origin, "other sessions share the message")
 		})
 	}
+}
+
+// Guarantee 7: the publisher uses the packet identifier of a queued message again, and only this
+// node knows so far that the group has the new message. The old message is handed on without its
+// origin. Otherwise it would count as one that a member has, as soon as all nodes know of the new
+// one, and nobody would get it after a node was lost.
+func TestOldMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
+	const group = "$share/g/t"
+	n := newSending(t, "x")
+	n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+	old, next := &core.Origin{PacketID: 7, At: 3}, &core.Origin{PacketID: 7, At: 100}
+	n.state.Delivered.End("pub", dedup.KeyOf(old), 50)
+	n.state.Delivered.Take("pub", next, dedup.GroupOf(group), true)
+	n.b.handOn([]core.Entry{{
+		QoS: 2, Share: group, Fresh: true,
+		Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: old},
+	}}, func(*core.Entry, bool, packets.ReasonCode) {})
+	batches := n.take()
+	require.Len(t, batches, 1)
+	require.Nil(t, firstOfBatch(t, batches[0].buf).origin)
 }

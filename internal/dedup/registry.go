@@ -159,12 +159,13 @@ func (x *Registry) HasAgreed(publisher string, o *session.Origin, who Recipient)
 	return d != nil && d.agreed
 }
 
-// HasLocally reports whether a recipient has had a message, and only this node knows of it.
+// HasLocally reports whether a recipient has had a message, and only this node knows of it. It
+// returns false if the exchange is over, since a delivery then belongs to a later one.
 func (x *Registry) HasLocally(publisher string, o *session.Origin, who Recipient) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	d := x.find(publisher, o, who)
-	return d != nil && !d.agreed
+	return d != nil && !d.agreed && !x.ended.has(publisher, o)
 }
 
 // find returns the delivery of a message to a recipient, nil if there was none. The caller holds
