@@ -164,7 +164,11 @@ func (c *Cluster) AwaitServing(i int) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if err := c.nodes[i].Broker().Ready(ctx); err != nil {
+	b := c.nodes[i].Broker()
+	if b == nil {
+		c.t.Fatalf("clustertest: node %s is not running", c.nodes[i].Name)
+	}
+	if err := b.Ready(ctx); err != nil {
 		c.t.Fatalf("clustertest: node %s does not serve after a minute: %v", c.nodes[i].Name, err)
 	}
 }

@@ -1,6 +1,8 @@
 package clustertest
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -34,7 +36,7 @@ func (c *Cluster) Dir(i int) string {
 // leaveFolder copies the data of a node that was killed, so that the node can start again at once.
 // The broker that was killed still exists in this process, and keeps its files locked for two
 // seconds or more. If the node waited for that, the others would have declared it lost before it
-// returned. The old files do not change any more, so the copy is complete.
+// returned. The contents of the old files do not change any more, so the copy is complete.
 func (c *Cluster) leaveFolder(n *Node) {
 	if n.dead == nil || c.dir == "" {
 		return
@@ -47,7 +49,22 @@ func (c *Cluster) leaveFolder(n *Node) {
 	if _, err := os.Stat(old); os.IsNotExist(err) {
 		return
 	}
-	if err := os.CopyFS(c.folder(n), os.DirFS(old)); err != nil {
+	if err := copyAll(c.folder(n), os.DirFS(old)); err != nil {
 		c.t.Fatalf("clustertest: node %s: %v", n.Name, err)
 	}
+}
+
+// copyAll copies a file system into a new directory. It begins again if a file disappears
+// meanwhile: a broker that was killed cannot write, but may still remove a temporary file.
+func copyAll(dir string, from fs.FS) (err error) {
+	const attempts = 10
+	for range attempts {
+		if err = os.CopyFS(dir, from); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
+	}
+	return err
 }
