@@ -18,9 +18,8 @@ const mostPending = 4096
 // batches, so that none of them matters if it is lost. A new stream also repeats the refusals that
 // the sender may not have heard on the last one.
 func (e *epoch) sendAcks(ctx context.Context,
-	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], anyOrder bool,
+	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], stream uint64, anyOrder bool,
 ) {
-	stream := e.beginAcks()
 	for {
 		select {
 		case <-e.wake:
@@ -36,13 +35,17 @@ func (e *epoch) sendAcks(ctx context.Context,
 	}
 }
 
-// beginAcks returns the number of a new stream. Earlier streams send nothing more.
-func (e *epoch) beginAcks() (stream uint64) {
+// beginStream returns the number of a new stream, and that of the last batch that was received.
+// Earlier streams send and receive nothing more. The sender has the results of the batches up to
+// heard.
+func (e *epoch) beginStream(heard uint64) (stream, received uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.refused.heard(heard)
 	e.refused.repeat()
 	e.streams++
-	return e.streams
+	e.poke()
+	return e.streams, e.batches.Last()
 }
 
 // ack returns the next acknowledgement for a stream, or nil if there is a newer stream: what the

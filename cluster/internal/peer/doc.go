@@ -9,7 +9,8 @@
 // node, and acknowledges them when they are accepted. The sender keeps a batch until then. After a
 // broken connection, it sends a Hello with the name of its sequence, and the answer tells it which
 // batches have arrived. So no batch is lost, repeated or reordered. A receiver that has restarted
-// gets all batches again that its last run has not acknowledged.
+// gets all batches again that its last run has not acknowledged. Acknowledgements continue while
+// Handler.Receive waits, also on a new stream, so Receive may wait until the sender has one.
 //
 // A link exists from the NodeUp of the other node to its NodeDown. Batches in the queue at the
 // NodeDown fail with ErrNodeLost. If a NodeUp with a new incarnation follows without a NodeDown,

@@ -24,7 +24,7 @@ type inbound struct {
 	turn chan struct{} // capacity 1: held by the stream that passes on batches
 
 	mu    sync.Mutex
-	kick  chan struct{} // closed to end the stream that has the turn
+	kick  chan struct{} // closed to end the newest stream
 	epoch *epoch
 	// before is the last epoch of another process with the node's name. A process that was replaced
 	// may be back, and both then connect in turns. Without before, each turn would begin an epoch,
@@ -42,7 +42,7 @@ type epoch struct {
 	batches progress.Progress // a batch finishes when it was accepted or refused
 	refused refusals
 	held    []*peerpb.Held
-	streams uint64 // the number of streams so far on which acknowledgements were sent
+	streams uint64 // the number of streams so far, and of the newest one
 }
 
 func (m *Mesh) inboundOf(node string) *inbound {
@@ -78,42 +78,29 @@ func (v service) Link(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack]) erro
 		return status.Errorf(codes.FailedPrecondition, "this is node %q, not %q", m.cfg.Self, h.To)
 	}
 	in := m.inboundOf(h.From)
-	kicked := in.kickOut()
-	select {
-	case in.turn <- struct{}{}:
-	case <-kicked:
-		return status.Error(codes.Aborted, "replaced by a newer stream")
-	case <-s.Context().Done():
-		return s.Context().Err()
-	case <-m.ctx.Done():
-		return m.ctx.Err()
-	}
-	e, received, err := in.enter(h)
+	st, err := in.enter(h)
 	if err != nil {
-		<-in.turn
 		return err
 	}
-	if err := s.Send(&peerpb.Ack{Version: agreed, Received: received}); err != nil {
-		<-in.turn
+	if err := s.Send(&peerpb.Ack{Version: agreed, Received: st.received}); err != nil {
 		return err
 	}
-	// The receiving goroutine keeps the turn until it has returned from Receive, even if this
-	// handler returns first.
+	// Acknowledgements do not wait for the turn. An earlier stream may still be in Receive, which
+	// may wait until the sender has an acknowledgement that was lost with that stream.
 	ctx, cancel := context.WithCancel(s.Context())
 	defer cancel()
 	ended := make(chan error, 1)
 	acks := make(chan struct{})
-	m.wg.Go(func() { defer close(acks); e.sendAcks(ctx, s, h.AnyOrder) })
+	m.wg.Go(func() { defer close(acks); st.epoch.sendAcks(ctx, s, st.number, h.AnyOrder) })
 	m.wg.Go(func() {
-		err := m.receive(s, h.From, e)
+		err := in.inTurn(ctx, func() error { return m.receive(s, h.From, st) })
 		cancel()
 		<-acks
-		<-in.turn
 		ended <- err
 	})
 	select {
 	case err = <-ended:
-	case <-kicked:
+	case <-st.kicked:
 		err = status.Error(codes.Aborted, "replaced by a newer stream")
 	case <-m.ctx.Done():
 		err = status.Error(codes.Unavailable, "the node is shutting down")
@@ -121,20 +108,28 @@ func (v service) Link(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack]) erro
 	return err
 }
 
-// kickOut ends the stream that has the turn. It returns the channel that ends the next one.
-func (in *inbound) kickOut() <-chan struct{} {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	if in.kick != nil {
-		close(in.kick)
+// inTurn calls receive when no other stream passes on batches. A stream keeps the turn until it has
+// returned from Receive, even if its handler returns first.
+func (in *inbound) inTurn(ctx context.Context, receive func() error) error {
+	select {
+	case in.turn <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	in.kick = make(chan struct{})
-	return in.kick
+	defer func() { <-in.turn }()
+	return receive()
 }
 
-// enter finds or begins the sequence in a Hello. It also returns the number of the last batch that
-// was received.
-func (in *inbound) enter(h *peerpb.Hello) (*epoch, uint64, error) {
+// stream is one stream of an epoch.
+type stream struct {
+	epoch    *epoch
+	number   uint64          // see epoch.streams
+	received uint64          // the last batch that earlier streams have passed on
+	kicked   <-chan struct{} // closed when the node has begun a newer stream
+}
+
+// enter finds or begins the sequence in a Hello, and ends the node's previous stream.
+func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.epoch != nil && in.epoch.boot != h.Boot {
@@ -142,10 +137,10 @@ func (in *inbound) enter(h *peerpb.Hello) (*epoch, uint64, error) {
 	}
 	e := in.epoch
 	if e != nil && e.boot == h.Boot && h.Link < e.link {
-		return nil, 0, status.Error(codes.Aborted, "a later link has begun")
+		return stream{}, status.Error(codes.Aborted, "a later link has begun")
 	}
 	if h.First == 0 {
-		return nil, 0, status.Error(codes.InvalidArgument, "sequence numbers begin at 1")
+		return stream{}, status.Error(codes.InvalidArgument, "sequence numbers begin at 1")
 	}
 	if e == nil || e.boot != h.Boot || e.link != h.Link {
 		e = &epoch{
@@ -154,17 +149,20 @@ func (in *inbound) enter(h *peerpb.Hello) (*epoch, uint64, error) {
 		}
 		in.epoch = e
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.refused.heard(h.First - 1)
-	e.poke()
-	return e, e.batches.Last(), nil
+	if in.kick != nil {
+		close(in.kick)
+	}
+	in.kick = make(chan struct{})
+	st := stream{epoch: e, kicked: in.kick}
+	st.number, st.received = e.beginStream(h.First - 1)
+	return st, nil
 }
 
 // receive passes batches to the handler until the stream ends.
 func (m *Mesh) receive(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], node string,
-	e *epoch,
+	st stream,
 ) error {
+	e := st.epoch
 	for {
 		f, err := s.Recv()
 		if err != nil {
@@ -172,7 +170,7 @@ func (m *Mesh) receive(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], nod
 		}
 		for i, b := range f.Batches {
 			seq := f.First + uint64(i)
-			if !e.begin(seq, len(b)) {
+			if !e.begin(st.number, seq, len(b)) {
 				continue
 			}
 			m.cfg.Handler.Receive(node, b, func(err error) { e.finish(seq, err) })
@@ -181,12 +179,13 @@ func (m *Mesh) receive(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], nod
 	}
 }
 
-// begin records that a batch of some size was received. It returns false for a duplicate. There are
-// gaps between batches if an earlier process of this node has finished those between.
-func (e *epoch) begin(seq uint64, size int) bool {
+// begin records that a batch of some size was received on a stream. It returns false for a
+// duplicate, and if there is a newer stream, on which the sender repeats the batch. There are gaps
+// between batches if an earlier process of this node has finished those between.
+func (e *epoch) begin(stream, seq uint64, size int) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if seq <= e.batches.Last() {
+	if stream != e.streams || seq <= e.batches.Last() {
 		return false
 	}
 	e.batches.Skip(seq - 1)

@@ -14,9 +14,9 @@ import (
 // batches are refused.
 func TestAcknowledgementsLookAtNewRefusalsOnly(t *testing.T) {
 	e := &epoch{wake: make(chan struct{}, 1), batches: progress.After(0)}
-	stream := e.beginAcks()
+	stream, _ := e.beginStream(0)
 	for seq := uint64(1); seq <= 100; seq++ {
-		e.begin(seq, 1)
+		e.begin(stream, seq, 1)
 		if seq != 50 {
 			e.finish(seq, errors.New("no room"))
 		}
@@ -25,7 +25,8 @@ func TestAcknowledgementsLookAtNewRefusalsOnly(t *testing.T) {
 	require.Empty(t, e.refused.untold)
 	e.finish(50, errors.New("no room"))
 	require.Len(t, e.ack(stream, true).Refused, 1)
-	next := e.beginAcks()
+	next, _ := e.beginStream(0)
 	require.Nil(t, e.ack(stream, true), "the old stream must not take what the new one has to say")
 	require.Len(t, e.ack(next, true).Refused, 100)
+	require.False(t, e.begin(stream, 101, 1), "the sender repeats this batch on the new stream")
 }
