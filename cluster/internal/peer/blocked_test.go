@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
 )
 
 // refusing refuses the batch "refused". It does not return from the batch "waits" before heard is
@@ -76,4 +77,25 @@ func TestRefusalIsHeardWhileReceiveWaits(t *testing.T) {
 		}
 		require.Empty(t, r.got)
 	})
+}
+
+// A Hello that is refused changes nothing. Otherwise a third process with the node's name would
+// displace the sequence of the present one, whose batches would then be received again.
+func TestRefusedHelloChangesNothing(t *testing.T) {
+	in := new(inbound)
+	enter := func(boot, link uint64) (stream, error) {
+		return in.enter(&peerpb.Hello{Boot: boot, Link: link, First: 1})
+	}
+	_, err := enter(1, 2)
+	require.NoError(t, err)
+	present, err := enter(2, 1)
+	require.NoError(t, err)
+	_, err = enter(1, 1)
+	require.Error(t, err)
+	require.Same(t, present.epoch, in.epoch)
+	select {
+	case <-present.kicked:
+		t.Error("the present stream was ended")
+	default:
+	}
 }

@@ -132,10 +132,10 @@ type stream struct {
 func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.epoch != nil && in.epoch.boot != h.Boot {
-		in.epoch, in.before = in.before, in.epoch
+	e, before := in.epoch, in.before
+	if e != nil && e.boot != h.Boot {
+		e, before = before, e
 	}
-	e := in.epoch
 	if e != nil && e.boot == h.Boot && h.Link < e.link {
 		return stream{}, status.Error(codes.Aborted, "a later link has begun")
 	}
@@ -147,8 +147,8 @@ func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 			boot: h.Boot, link: h.Link, wake: make(chan struct{}, 1),
 			batches: progress.After(h.First - 1),
 		}
-		in.epoch = e
 	}
+	in.epoch, in.before = e, before
 	if in.kick != nil {
 		close(in.kick)
 	}
