@@ -38,7 +38,12 @@ func exchange(t *testing.T, from, to int) {
 	pub.Publish("walk/later", 1, false, "kept")
 	moved := programtest.Connect(t, from, walker, true)
 	require.True(t, moved.SessionPresent)
-	moved.Receive("walk/later", "kept")
+	m := moved.Next()
+	if m.Topic() == "walk/on" { // sub was closed before it had acknowledged the message
+		require.True(t, m.Duplicate())
+		m = moved.Next()
+	}
+	require.Equal(t, "walk/later kept", m.Topic()+" "+string(m.Payload()))
 	moved.Close()
 	pub.Close()
 }
