@@ -229,7 +229,8 @@ type StateMachine interface {
 
 	// Receive accepts a batch that another node has sent with Forward. It is called in the
 	// order of the Forward calls, on one goroutine for each sending node. The state machine
-	// keeps batch.
+	// keeps batch. Receive blocks while this node has no lease, at the longest until the node is
+	// given up or the broker stops. So the renewal of the lease must not wait for it.
 	//
 	// It calls accepted once, perhaps later and on another goroutine: with nil when every
 	// matching session has the messages of the batch, or with a *HeldBack if their publishers

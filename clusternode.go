@@ -24,7 +24,7 @@ import (
 //	routes.go         TopicFilters that this node has subscribers for; those of other nodes are in
 //	remoteroutes.go
 //	forward.go        messages to other nodes, which wait in peerqueue.go
-//	receive.go        messages from other nodes
+//	receive.go        messages from other nodes, which may have to wait (withoutlease.go)
 //	clustershare.go   shared groups with members on several nodes
 //	passon.go         messages for a shared group that the members here cannot take (passedhere.go)
 //	takeover.go       sessions that move here (moveturns.go, callhome.go, settle.go)

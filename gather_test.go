@@ -54,12 +54,12 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 				n := newSending(t, "x")
 				n.adoptions.reach(8)
 				named := c.named
-				n.c = calling{asked: new([]string), answer: func(string) ([]byte, error) {
+				n.c = calling{n.c, func(string) ([]byte, error) {
 					last := named[0]
 					named = named[1:]
 					b := codec.AppendUint(record.New(), last.step)
 					return codec.AppendUint(b, last.number), nil
-				}}
+				}, new([]string)}
 				arrive := func(list []batchID) {
 					for _, id := range list {
 						b := newBatch()

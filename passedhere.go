@@ -26,6 +26,9 @@ func (n *clusterNode) takePassed(ctx context.Context, node string,
 	if err := n.adoptions.awaitReadableStep(ctx, step); err != nil {
 		return nil, err
 	}
+	if err := n.awaitLease(ctx, step); err != nil {
+		return nil, err
+	}
 	if !n.state.IsCurrent(node, from) || !n.state.IsCurrent(n.self.Name, step) {
 		return nil, errGivenUp
 	}

@@ -44,6 +44,9 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 		accepted(err)
 		return
 	}
+	if n.awaitLease(n.life, step) != nil {
+		return // the sender gives the messages to the heirs; see wasGivenUpSince
+	}
 	store, err := n.lookAtStore(node, step)
 	if err != nil || n.wasGivenUpSince(step) {
 		return

@@ -1,0 +1,41 @@
+package shoal
+
+import (
+	"context"
+	"time"
+)
+
+// When the lease of this node has ended, the cluster may declare the node lost, and accept its
+// clients on other nodes. A node that has not applied the loss yet still sends messages here. The
+// old connections must not get them (guarantee 3). So a message from another node is routed only if
+// this node has had its lease at some moment after the message arrived. Such a message was
+// published before any client was accepted elsewhere, however long its delivery takes.
+
+// leaseRecheck is how often awaitLease looks at the lease. ServingChanged is not called for a lease
+// that was renewed before the Replicator had noticed its end.
+const leaseRecheck = 50 * time.Millisecond
+
+// awaitLease returns nil as soon as this node has a lease. It returns an error if the node leaves,
+// or if the cluster has removed it since step.
+//
+// awaitServing would wait too long: a node that joins accepts messages for the sessions that it has
+// inherited before it serves clients.
+func (n *clusterNode) awaitLease(ctx context.Context, step uint64) error {
+	for !n.c.Serving() {
+		n.mu.Lock()
+		changed := n.changed
+		n.mu.Unlock()
+		if n.wasGivenUpSince(step) {
+			return errGivenUp
+		}
+		select {
+		case <-changed:
+		case <-time.After(leaseRecheck):
+		case <-n.adoptions.end:
+			return ErrClosed
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
