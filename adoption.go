@@ -40,7 +40,8 @@ type adoption struct {
 	sessions []inherited
 	filters  []string // routes that this node may have inherited too
 	// begun is closed when the inherited routes lead to this node; nil if they already do.
-	begun chan struct{}
+	begun      chan struct{}
+	membership uint64 // of this node; see givenup.go
 }
 
 // adoptions carries out the adoptions one after another. A step is a log index at which a node
@@ -267,6 +268,7 @@ func (n *clusterNode) adopt(a *adoption) {
 	made := make([]*session, 0, len(a.sessions))
 	for i := range a.sessions {
 		made = append(made, n.makeInherited(&a.sessions[i]))
+		made[i].membership.Store(a.membership)
 	}
 	n.adoptions.haveMade()
 	if a.lost != n.self.Name {

@@ -209,7 +209,8 @@ type StateMachine interface {
 	// has restarted. The new incarnation takes over the sessions of the earlier one.
 	//
 	// A node may be called with its own NodeDown, after the cluster could not reach it for a
-	// while. Its sessions then belong to other nodes.
+	// while. Its sessions then belong to other nodes. None of the commands that it has proposed
+	// until that call returns is applied afterwards.
 	//
 	// Forward fails with ErrNodeLost only after the call of NodeDown, or of NodeUp with a new
 	// incarnation, has returned.

@@ -32,6 +32,7 @@ import (
 //	gather.go         messages that are on their way while a session moves
 //	replication.go    replication of persistent sessions (changes.go, replicationroom.go)
 //	adoption.go       sessions of lost nodes (held.go, had.go, strays.go)
+//	givenup.go        what must not be proposed after the cluster has given this node up
 //	reroute.go        messages that were on their way to a lost node (distribution.go)
 //	exactlyonce.go    QoS 2 messages published again after a node was lost (internal/dedup)
 //	unaccepted.go     sessions that have had a QoS 2 message that another node has not yet accepted
@@ -87,6 +88,8 @@ type clusterNode struct {
 	// sessions that wait to hand them on.
 	handingOn tally
 	moveTurns moveTurns
+
+	memberships memberships
 
 	// up is set while this node is a member of the cluster. It is changed on Apply's goroutine.
 	// Commands that are applied before are history, and have no effect on clients.

@@ -286,7 +286,7 @@ func (n *clusterNode) retain(r *routing) {
 	log.reserve(len(cmd))
 	entered := n.retaining.enter()
 	if r.p.QoS == 0 {
-		n.c.ProposeAsync(cmd, func(_ any, err error) {
+		n.proposeAsMember(cmd, false, func(_ any, err error) {
 			n.isRetained(entered)
 			log.giveBack(len(cmd))
 			if err != nil && !errors.Is(err, ErrResultUnknown) {
@@ -300,11 +300,7 @@ func (n *clusterNode) retain(r *routing) {
 	}
 	a := r.acceptance()
 	a.add()
-	propose := n.c.ProposeAsync
-	if r.durability == DurabilityFsync {
-		propose = n.c.ProposeStable
-	}
-	propose(cmd, func(result any, err error) {
+	n.proposeAsMember(cmd, r.durability == DurabilityFsync, func(result any, err error) {
 		n.isRetained(entered)
 		log.giveBack(len(cmd))
 		if err != nil && !errors.Is(err, ErrResultUnknown) {

@@ -24,6 +24,7 @@ func (n *clusterNode) inherit(step uint64, lost, adopter string) {
 		filters := slices.Collect(maps.Keys(mine))
 		n.adoptions.add(&adoption{
 			index: step, lost: lost, sessions: estate.Sessions, filters: filters, begun: begun,
+			membership: n.memberships.present.Load(),
 		})
 		if lost != adopter {
 			n.remote.hold(step, n.self.Name, filters)
@@ -41,7 +42,8 @@ func (n *clusterNode) rejoin(step uint64, node string) {
 	if len(estate.Sessions) > 0 && n.up.Load() {
 		n.adoptions.add(&adoption{
 			index: step, lost: node, sessions: estate.Sessions,
-			filters: slices.Collect(maps.Keys(estate.Routes[node])),
+			membership: n.memberships.present.Load(),
+			filters:    slices.Collect(maps.Keys(estate.Routes[node])),
 		})
 	}
 	n.step(step)

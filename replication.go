@@ -235,10 +235,17 @@ func (r *replication) propose() {
 	g := &changeGroup{left: 1, stable: r.stable, waiters: r.waiters, changed: r.dirty}
 	r.dirty, r.waiters, r.stable = nil, nil, false
 	r.last = g
-	behind := r.behind
+	mustSync := g.stable && r.behind
 	r.mu.Unlock()
+	var err error
+	r.n.memberships.hold(func() { err = r.sendGroup(g, mustSync) })
+	r.done(g, err)
+}
+
+// sendGroup encodes the changes of a group and gives them to the Replicator. If mustSync is set, it
+// proposes a command even if nothing has changed. It returns errLost if it has left out sessions.
+func (r *replication) sendGroup(g *changeGroup, mustSync bool) (err error) {
 	enc := new(fsm.Encoder)
-	lost := false // at least one session was lost to another node
 	for _, s := range g.changed {
 		s.mu.Lock()
 		c := s.changes
@@ -250,8 +257,8 @@ func (r *replication) propose() {
 			r.send(g, enc.Take())
 		}
 		switch {
-		case s.phase == phaseLost:
-			lost = true
+		case s.phase == phaseLost || s.isOutdated():
+			err = errLost
 		case c != nil && s.phase == phaseSettling:
 			own := fsm.EncoderAfterMove()
 			r.add(own, g, s, c)
@@ -262,17 +269,13 @@ func (r *replication) propose() {
 		s.mu.Unlock()
 	}
 	cmd := enc.Take()
-	if cmd == nil && g.stable && behind {
+	if cmd == nil && mustSync {
 		cmd = fsm.NoChangesCommand() // makes a majority write the earlier entries to disk
 	}
 	if cmd != nil {
 		r.send(g, cmd)
 	}
-	var err error
-	if lost {
-		err = errLost
-	}
-	r.done(g, err)
+	return err
 }
 
 // errLost is the error for changes of sessions that other nodes have inherited, because the

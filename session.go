@@ -28,6 +28,8 @@ type session struct {
 	// several is set while the session has more than one subscription, so that one message can
 	// match several of them.
 	several atomic.Bool
+	// membership is that of the node to which the session belongs; see givenup.go.
+	membership atomic.Uint64
 
 	mu    sync.Mutex // taken before conn.mu; never held across I/O or user code
 	core  *core.Session
@@ -159,6 +161,9 @@ func (b *Broker) newSession(id string) *session {
 	limits := b.limits.Load()
 	s := &session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
 	s.core = core.New(&limits.core, (*sessionLog)(s), &b.rings)
+	if b.cluster != nil {
+		s.membership.Store(b.cluster.memberships.present.Load())
+	}
 	return s
 }
 
@@ -374,7 +379,7 @@ func (s *session) clear(held uint64, stored, moved bool) {
 		return
 	}
 	if s.b.cluster != nil {
-		s.b.cluster.sessionEnded(s.clientID, held)
+		s.proposeEnd(held)
 	}
 	if isOwn(s.clientID) {
 		return

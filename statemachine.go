@@ -87,6 +87,7 @@ func (n *clusterNode) givenUp() {
 	n.up.Store(false)
 	n.announced.Store(false)
 	n.tenure.Add(1)
+	n.memberships.end()
 	n.stir()
 	for _, s := range n.b.sessions.all() {
 		// This comes before the connections end, because this node may no longer hand on the

@@ -139,7 +139,7 @@ func (n *clusterNode) atHome(ctx context.Context, id string) (*session, error) {
 func (s *session) isElsewhere() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.phase == phaseMoved || s.phase == phaseLost
+	return s.phase == phaseMoved || s.phase == phaseLost || s.isOutdated()
 }
 
 // isOver reports whether the session has ended on this node.
