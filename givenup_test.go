@@ -1,8 +1,8 @@
 package shoal
 
 import (
+	"runtime"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -27,15 +27,21 @@ func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 	n.lastingSession("m")
 	go n.b.journal.replication.propose()
 	<-entered
+	require.False(t, n.memberships.proposing.TryLock(), "the proposal does not hold the membership")
 	go func() {
 		(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
 		close(down)
 	}()
-	select {
-	case <-down:
-		t.Error("NodeDown has returned, so the changes count for the next incarnation")
-	case <-time.After(200 * time.Millisecond): // virtual time would stop for the mutex
+	for lock := &n.memberships.proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
+		lock.RUnlock()
+		select {
+		case <-down:
+			close(resume)
+			t.Fatal("NodeDown has returned, so the changes count for the next incarnation")
+		default:
+		}
 	}
+	require.Zero(t, n.memberships.present.Load())
 	close(resume)
 	<-down
 }
@@ -127,5 +133,30 @@ func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
 		n.retain(&sc.r)
 		require.Empty(t, *p.proposed)
 		require.True(t, qos == 0 || sc.r.wait.result().IsError())
+	}
+}
+
+// Guarantee 5: sessions that a node inherits or creates after it has joined again are replicated.
+func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.wg.Wait()
+	defer n.cancel()
+	sm := (*stateMachine)(n.clusterNode)
+	n.givenUp()
+	n.up.Store(true)
+	for id, home := range map[string]string{"own": "self", "of x": "x"} {
+		n.state.Facts().Owners[id] = &fsm.Owner{Node: home, Home: home, Epoch: 3, Settled: 3}
+		n.state.KeepForTest(id).Expiry = 60
+	}
+	n.rejoin(7, "self")
+	sm.NodeDown(8, Node{Name: "x"}, "self")
+	for _, a := range n.adoptions.queue[1:] { // the first one discards the earlier sessions
+		n.adopt(a)
+	}
+	n.lastingSession("new")
+	for _, id := range []string{"own", "of x", "new"} {
+		s := n.b.sessions.get(id)
+		require.False(t, s.isOutdated(), id)
+		s.stopExpiry()
 	}
 }
