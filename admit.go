@@ -122,10 +122,12 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Conn
 	c.s, c.will = s, w != nil
 	c.setRights(c.clearance.epoch, c.who.Load())
 	s.keepOn()
+	s.holdForGroups()
 	c.appendPacket(ack)
 	s.core.Attach(core.Conn{
 		Taker:             c.taker(s),
 		Ask:               len(b.hooks.deliver) > 0,
+		Contest:           b.cluster != nil,
 		Version:           p.ProtocolVersion,
 		ReceiveMaximum:    min(int(p.Properties.ReceiveMaximum.Or(65535)), int(c.limits.InFlight)),
 		Mount:             c.mount,

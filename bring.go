@@ -192,6 +192,8 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 	had := make(map[msgID]struct{})
 	for _, e := range entries {
 		had[e.Msg.ID] = struct{}{}
+		// If the last home is lost before the sender has its answer, another member gets a copy.
+		e.Handed = e.Handed || (e.Share != "" && e.QoS == 2)
 		s.core.Resume(e)
 	}
 	s.core.Skip(whole.Uint())

@@ -77,10 +77,8 @@ type clusterNode struct {
 	broken     series.Broken
 	arrivals   arrivals
 	hads       hads
-	passed     recent[passedKey]
-	attempts   recent[uint64]    // that have succeeded; see passing.attempt
-	answered   recent[passedKey] // see noteAnswered
-	handed     recent[passedKey] // QoS 2 messages that were handed on, according to the log
+	attempts   recent[uint64]       // that have succeeded; see passing.attempt
+	answered   recent[groupMessage] // see noteAnswered
 	// lastWords counts wills that are being published, or of which the cluster does not know yet
 	// that they were.
 	lastWords tally

@@ -112,6 +112,12 @@ func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
 // restoreCommon restores everything that is in the store.
 func (n *clusterNode) restoreCommon(ctx context.Context) error {
 	began := time.Now()
+	// The awards come first, because a session must know its own before it hands messages on.
+	if _, err := n.restoreAgreed(ctx, spaceAwards, func(r *codec.Reader) []byte {
+		return fsm.AwardCommand(fsm.ReadAward(r).Append(nil))
+	}); err != nil {
+		return fmt.Errorf("shoal: restore awards: %w", err)
+	}
 	sessions, err := n.restoreCommonSessions(ctx)
 	if err != nil {
 		return fmt.Errorf("shoal: restore sessions: %w", err)

@@ -255,7 +255,6 @@ func (n *clusterNode) loadInherited(a *adoption) {
 		}
 	}
 	a.sessions = list
-	n.recallAnswered(list)
 }
 
 // loadPatiently reads one session. It gives up when the store has not sent anything for

@@ -26,6 +26,17 @@ func (s *session) noteEntries() (notes []byte) {
 	return notes
 }
 
+// hasUnnoted reports whether the session has a message of a shared group that its publisher may
+// send again, and of which only this node knows. Such a session must not move. If this node were
+// lost, the group would get the message twice. If the next home were lost, this node would still
+// say that the group has it.
+func (s *session) hasUnnoted() (has bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.core.Entries(func(e *core.Entry) { has = has || (e.Share != "" && s.b.knownHereAlone(e)) })
+	return has
+}
+
 // noteOver returns the note that the client may now use a packet identifier for another message.
 // The caller holds s.mu.
 func (s *session) noteOver(packetID uint16) []byte {

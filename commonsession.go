@@ -48,6 +48,20 @@ func (j *commonLog) writeNotes(s *session) {
 	j.write(sessionSpace(s.clientID), s.fence, s.noteEntries(), s.metaOp())
 }
 
+// holdForGroups makes QoS 2 messages wait until the store knows that the client is connected, if
+// one of them belongs to a shared group. A new cluster would otherwise hand on a message that the
+// client has got [MQTT-4.8.2-5]. The caller holds s.mu.
+func (s *session) holdForGroups() {
+	if !s.durable || s.b.journal.common == nil {
+		return
+	}
+	s.core.Entries(func(e *core.Entry) {
+		if e.Share != "" && e.QoS == 2 && shareable(e) {
+			s.core.Hold(true, 0)
+		}
+	})
+}
+
 // errTakenOver is the result of load if another node has already taken the session over.
 var errTakenOver = errors.New("shoal: another node already has this session of the store")
 

@@ -277,7 +277,7 @@ func (s *session) admit(sc *scratch, e *core.Entry) (admitted, refused bool) {
 // The caller holds s.mu.
 func (s *session) hasHad(sc *scratch, e *core.Entry, filter string) bool {
 	r := &sc.r
-	if r.groupsOnly && (s.core.HasShared(e.Msg.ID, e.Share) || s.b.cluster.wasAnswered(e)) {
+	if r.groupsOnly && (s.core.HasShared(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
 		// a node that was lost before it could report the result had given it to this member
 		return true
 	}

@@ -123,7 +123,6 @@ const (
 	forwardOrigin     = 1 << 8
 	forwardDoubtful   = 1 << 9
 	forwardHadBy      = 1 << 10 // has the ClientIDs of sessions that have already had it
-	forwardWasLost    = 1 << 11 // see routing.wasLost
 	forwardSeries     = 1 << 12
 	forwardBroken     = 1 << 13 // see routing.broken
 )
@@ -248,9 +247,6 @@ func (r *routing) forwardFlags() uint64 {
 	}
 	if len(r.hadBy) > 0 {
 		flags |= forwardHadBy
-	}
-	if r.wasLost {
-		flags |= forwardWasLost
 	}
 	if r.series.Number != 0 {
 		flags |= forwardSeries

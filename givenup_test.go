@@ -160,3 +160,11 @@ func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 		s.stopExpiry()
 	}
 }
+
+// proposer is a cluster that calls a function with each proposed command.
+type proposer struct {
+	idle
+	propose func(cmd []byte)
+}
+
+func (p proposer) ProposeAsync(cmd []byte, _ func(any, error)) { p.propose(cmd) }

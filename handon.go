@@ -14,6 +14,7 @@ import (
 // acknowledged it (guarantee 7). If the member disconnects, or its session ends, the message is
 // handed on: another member gets it first, and only when that one has accepted it does the first
 // session drop it. So a crash in between loses nothing, but both members may get a QoS 1 message.
+// For QoS 2, see award.go.
 
 // redispatch hands on the messages of shared groups that a disconnected client has not
 // acknowledged, to members that are online. A message that nobody else can take stays in the
@@ -47,6 +48,26 @@ func (s *session) redispatch() {
 // handOn gives lent entries to other members of their groups. removed is the result of nodeRemoved
 // from before they were lent.
 func (s *session) handOn(lent []core.Entry, removed func() bool) {
+	contested := s.contestedOf(lent)
+	if len(contested) == 0 {
+		s.give(lent, removed)
+		return
+	}
+	// The messages of QoS 2 stay in their order, and the others do not wait for them.
+	var now, later []core.Entry
+	for _, e := range lent {
+		if e.QoS == 2 {
+			later = append(later, e)
+		} else {
+			now = append(now, e)
+		}
+	}
+	s.forfeit(contested, removed, func() { s.give(later, removed) })
+	s.give(now, removed)
+}
+
+// give is handOn for entries that have no award.
+func (s *session) give(lent []core.Entry, removed func() bool) {
 	s.b.handOn(lent, func(e *core.Entry, given bool, code packets.ReasonCode) {
 		s.handedOn(e, given, code, removed)
 	})
@@ -60,7 +81,7 @@ func (s *session) handedOn(e *core.Entry, given bool, code packets.ReasonCode,
 ) {
 	s.mu.Lock()
 	switch {
-	case given && !code.IsError():
+	case given && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.core.Given(e.Seq)
 	case s.phase.lives():
 		s.core.TakeBack(e.Seq)
@@ -72,7 +93,7 @@ func (s *session) handedOn(e *core.Entry, given bool, code packets.ReasonCode,
 		s.mu.Unlock()
 		s.b.cluster.wg.Go(func() {
 			s.b.cluster.lull(storeRetry)
-			s.handOn([]core.Entry{*e}, removed)
+			s.give([]core.Entry{*e}, removed)
 		})
 		return
 	default:
@@ -90,40 +111,6 @@ func (s *session) handedOn(e *core.Entry, given bool, code packets.ReasonCode,
 	if c != nil {
 		c.flush()
 	}
-}
-
-// withdrawHandedBack removes duplicates from an adopted session: a group's message can be in it
-// twice, if the session lent the message to another member and then got it back, or got it anew,
-// and the node was lost before the first entry was removed. The first entry is the one to remove:
-// at QoS 2 it was never sent, even if it counts as doubtful because the client was connected. A
-// message that a member has acknowledged is removed as well: it came from this session, or is there
-// because a node was lost. The same is true if another member has got it from this session. The
-// caller holds s.mu.
-func (s *session) withdrawHandedBack() {
-	type groupMessage struct {
-		id    msgID
-		share string
-	}
-	last := make(map[groupMessage]uint64)
-	s.core.Entries(func(e *core.Entry) {
-		if e.Share != "" {
-			last[groupMessage{e.Msg.ID, e.Share}] = e.Seq
-		}
-	})
-	if len(last) == 0 {
-		return
-	}
-	twice := s.core.Lend(func(e *core.Entry) bool {
-		return e.Share != "" && (shareable(e) || e.State == core.Queued) &&
-			(e.Seq < last[groupMessage{e.Msg.ID, e.Share}] || s.b.cluster.wasAnswered(e) ||
-				(!e.Handed && s.b.cluster.handed.has(passedKey{e.Msg.ID, e.Share})))
-	})
-	for i := range twice {
-		s.core.Given(twice[i].Seq)
-	}
-	s.core.Entries(func(e *core.Entry) {
-		e.Handed = e.Share != "" // the lost node may have handed it on to another member
-	})
 }
 
 // handOn routes each entry to its shared group again, and then calls done, perhaps later and on
@@ -156,19 +143,16 @@ func (b *Broker) handOn(list []core.Entry,
 func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 	then func(given bool, code packets.ReasonCode),
 ) {
-	if b.cluster != nil && b.cluster.wasAnswered(e) {
+	if b.cluster != nil && b.cluster.isSurplus(e) {
 		then(true, packets.Success)
 		return
-	}
-	if b.cluster != nil && before == nil {
-		b.cluster.leavesAgain(passedKey{e.Msg.ID, e.Share})
 	}
 	r := &sc.r
 	p := publishOfMessage(e.Msg)
 	r.again(&p, e.Msg, sc.nano)
 	switch {
 	case before != nil:
-		r.origin, r.wasLost = before.origin, true
+		r.origin = before.origin
 	case b.knownHereAlone(e):
 		// The session has ended before all nodes knew of the message, and was not noted any more.
 		// They hear of it from the next member.
@@ -225,9 +209,6 @@ func (n *clusterNode) repick(o *outgoing) {
 				continue
 			}
 			wait := picks[i].wait
-			if n.wasPassedHere(passedKey{e.Msg.ID, g}, func() *acceptance { return wait }) {
-				continue // the lost node passed it on to a member on this node
-			}
 			wait.add()
 			n.b.handOnOne(sc, &e, &picks[i], func(given bool, code packets.ReasonCode) {
 				if !given && !code.IsError() {

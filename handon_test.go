@@ -236,36 +236,35 @@ func TestHandedOnAndLost(t *testing.T) {
 	}
 }
 
-// Guarantee 7: a node passed a message on to a member here, who left it to a member on another
-// node. If that one leaves as well, the message may come back to this node. Only a message that had
-// been sent to a lost node may already be here.
+// Guarantee 7: a node passed a message on to a member here, who has taken it to another node, and
+// handed it on from there to a node that is lost. When the message comes here again, the group gets
+// it, unless the member still has it.
 func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
 	const group = "$share/g/t"
-	for name, c := range map[string]struct {
-		before *pick
-		want   int
-	}{
-		"handed on":           {nil, 1},
-		"sent to a lost node": {new(pick), 0},
-	} {
+	for name, left := range map[string]bool{"it has left": true, "it is still here": false} {
 		t.Run(name, func(t *testing.T) {
-			from := newSending(t, "x")
-			from.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 			e := core.Entry{
 				Msg: &core.Message{ID: msgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 1},
 				QoS: 1, Share: group, Doubtful: true,
 			}
+			n := newSending(t, "x")
+			m := n.member("m", group)
+			_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+				passRequest(0, &passing{group: group, msg: e.Msg, attempt: 1}))
+			require.NoError(t, err)
+			if left {
+				require.Len(t, withdraw(m), 1)
+			}
+			from := newSending(t, "x")
+			from.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 			sc := from.b.scratch()
-			from.b.handOnOne(sc, &e, c.before, func(bool, packets.ReasonCode) {})
+			from.b.handOnOne(sc, &e, new(pick), func(bool, packets.ReasonCode) {})
 			sc.release()
 			batches := from.take()
 			require.Len(t, batches, 1)
-			n := newSending(t, "x")
-			m := n.member("m", group)
-			n.passed.add(passedKey{e.Msg.ID, group})
 			(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf,
 				func(err error) { require.NoError(t, err) })
-			require.Equal(t, c.want, m.core.Len())
+			require.Equal(t, 1, m.core.Len())
 		})
 	}
 }
@@ -290,7 +289,7 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 			})
 			acknowledged := &core.Message{ID: msgID{Origin: 5, Number: 8}, TopicName: "t", QoS: 2}
 			m.core.Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: group})
-			n.answered.add(passedKey{acknowledged.ID, group})
+			n.answered.add(groupMessage{acknowledged.ID, group})
 			m.withdrawHandedBack()
 			var left []uint64
 			m.core.Entries(func(e *core.Entry) { left = append(left, e.Seq) })

@@ -77,31 +77,3 @@ func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
 		})
 	}
 }
-
-// Guarantee 7: according to the log, another member got a QoS 2 message that was handed on from an
-// inherited session. The heir removes the message, unless the session had taken it back since.
-func TestHeirRemovesWhatWasHandedOn(t *testing.T) {
-	const group = "$share/g/t"
-	for want, name := range []string{"handed on", "taken back"} {
-		t.Run(name, func(t *testing.T) {
-			n := newSending(t, "x")
-			m := n.member("m", group)
-			e := core.Entry{QoS: 2, Share: group, Msg: &core.Message{
-				ID: msgID{Origin: 4, Number: 1}, TopicName: "t", QoS: 2,
-			}}
-			m.core.Push(e)
-			if name == "taken back" {
-				m.core.Lend(func(*core.Entry) bool { return true })
-				m.core.TakeBack(1)
-			}
-			in := &inherited{ClientID: "m", Kept: &fsm.Session{Expiry: 60}}
-			m.core.Entries(func(e *core.Entry) { in.Kept.Add(*e) })
-			e.Handed = true
-			(*follower)(n.clusterNode).SessionTook("x", "other", &e)
-			heir := n.makeInherited(in)
-			heir.adoptionEnds()
-			heir.stopExpiry()
-			require.Equal(t, want, heir.core.Len())
-		})
-	}
-}

@@ -227,7 +227,7 @@ func (n *clusterNode) handOver(ctx context.Context, id string, epoch uint64,
 	// the store. If only this node cannot write there, the new home writes all of the session at
 	// once.
 	if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-		if !stores || !n.b.journal.common.refuses() {
+		if !stores || !n.b.journal.common.refuses() || s.hasUnnoted() {
 			n.b.log.Warn("a session cannot move to another node, because the store does not answer", "client_id", id,
 				"error", err)
 			return answer(answerAway), nil

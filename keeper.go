@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/record"
 )
 
-// Retained messages, wills and bans do not belong to a session. All nodes have them in memory, in
+// Retained messages, wills, awards and bans belong to no session. All nodes have them in memory, in
 // the order of the replicated log. If the nodes share a store, one node, the keeper, also writes
 // them there in that order, so that a new cluster can restore them. The replicated log chooses the
 // keeper. Each keeper has a greater Fence than the previous one, and first brings the store up to
@@ -21,6 +21,7 @@ import (
 // written the message, and a client with a will gets its CONNACK when the keeper has written that.
 //
 //	Space "client-wills"  key ClientID → the client's wills that are not over; see package fsm
+//	Space "awards"        see award.go
 
 const spaceClientWills = "client-wills"
 
@@ -178,7 +179,7 @@ func (k *keeper) run() {
 	}
 }
 
-// levelAll writes all retained messages, wills and bans to the store, as far as they differ.
+// levelAll writes the retained messages, wills, awards and bans that differ to the store.
 func (k *keeper) levelAll(ctx context.Context) error {
 	k.mu.Lock()
 	fence, missed := k.fence, k.missed
@@ -188,6 +189,7 @@ func (k *keeper) levelAll(ctx context.Context) error {
 		spaceRetained:    fence,
 		spaceBans:        fence,
 		spaceClientWills: fence,
+		spaceAwards:      fence,
 	})
 	cancel()
 	if err != nil {
@@ -209,6 +211,9 @@ func (k *keeper) levelAll(ctx context.Context) error {
 	}
 	err = k.levelSpace(ctx, spaceClientWills, fence, k.n.state.ClientsWithWills(), k.wills)
 	if err != nil {
+		return err
+	}
+	if err := k.levelSpace(ctx, spaceAwards, fence, k.awarded(), k.award); err != nil {
 		return err
 	}
 	var keys []string

@@ -52,50 +52,8 @@ func (n *clusterNode) takePassed(ctx context.Context, node string,
 	return answer(passTaken), nil
 }
 
-// passedKey identifies a message for a shared group. A node remembers the messages that were
-// passed on to it: if the node that passed one on is lost before it has answered the sender, the
-// sender chooses a member again, which may be on this node.
-type passedKey struct {
-	id    msgID
-	group string
-}
-
-// wasPassedHere reports whether another node has passed a message on to a member on this node. If
-// the store does not have it yet, wait gets one more count until then.
-func (n *clusterNode) wasPassedHere(key passedKey, wait func() *acceptance) bool {
-	n.mu.Lock()
-	var given *giving
-	for _, g := range n.givings {
-		if g.key == key {
-			given = g
-		}
-	}
-	n.mu.Unlock()
-	if given == nil {
-		return n.passed.has(key)
-	}
-	a := wait()
-	a.add()
-	n.wg.Go(func() { a.finish(given.wait(n.life)) })
-	return true
-}
-
-// leavesAgain is called when this node hands a message on that may have been passed on to it. It no
-// longer counts as passed here, not even if the store has yet to confirm that.
-func (n *clusterNode) leavesAgain(key passedKey) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, g := range n.givings {
-		if g.key == key {
-			g.key = passedKey{}
-		}
-	}
-	n.passed.forget(key)
-}
-
 // giving is a message that a member of a group on this node gets, until its store has it.
 type giving struct {
-	key  passedKey // empty if the message has left this node again; guarded by clusterNode.mu
 	done chan struct{}
 	code packets.ReasonCode
 }
@@ -137,9 +95,9 @@ func (n *clusterNode) giveToGroup(group string, m *core.Message, doubtful bool,
 	r := &sc.r
 	r.again(&p, m, sc.nano)
 	r.origin, r.groupsOnly, r.doubtful = m.Origin, true, doubtful
-	given = &giving{key: passedKey{m.ID, group}, done: make(chan struct{})}
+	given = &giving{done: make(chan struct{})}
 	n.mu.Lock()
-	n.givings[attempt] = given // before deliverShared, which may hand the message on at once
+	n.givings[attempt] = given
 	n.mu.Unlock()
 	taken := n.b.deliverShared(sc, g)
 	n.b.awaitStored(r)
@@ -167,9 +125,6 @@ func (n *clusterNode) givingEnds(attempt uint64, g *giving, code packets.ReasonC
 	n.mu.Lock()
 	if !code.IsError() {
 		n.attempts.add(attempt)
-		if g.key != (passedKey{}) {
-			n.passed.add(g.key)
-		}
 	}
 	delete(n.givings, attempt)
 	n.mu.Unlock()

@@ -61,6 +61,7 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			require.Equal(t, answer(passTaken), b)
 			require.Len(t, withdraw(m), request.comes)
 		}
+		m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: group, Handed: true})
 		return m
 	}
 	t.Run("by another node", func(t *testing.T) {
@@ -68,11 +69,11 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 		m := pass(t, n)
 		for _, c := range []struct {
 			number uint64
-			comes  int
-		}{{2, 0}, {3, 1}} {
+			has    int
+		}{{2, 1}, {3, 2}} {
 			r := &routing{
 				p:  &packets.Publish{TopicName: "t", QoS: 1},
-				id: msgID{Origin: 4, Number: c.number}, groupsOnly: true, wasLost: true,
+				id: msgID{Origin: 4, Number: c.number}, groupsOnly: true,
 			}
 			accepted := false
 			(*stateMachine)(n.clusterNode).Receive("y",
@@ -81,7 +82,7 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 					accepted = true
 				})
 			require.True(t, accepted)
-			require.Equal(t, c.comes, m.core.Len())
+			require.Equal(t, c.has, m.core.Len())
 		}
 	})
 	t.Run("by this node", func(t *testing.T) {
@@ -102,7 +103,7 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			n.take()[0].fail()
 			synctest.Wait()
 			require.True(t, answered)
-			require.Zero(t, m.core.Len())
+			require.Equal(t, 1, m.core.Len())
 			n.cancel()
 			n.wg.Wait()
 		})

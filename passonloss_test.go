@@ -14,10 +14,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 7: a message had been passed on to member m on this node (so it is in n.passed for a
-// minute). m disconnects, and this node hands the message on to a member on x. x is lost before it
-// has accepted the message. The message must stay in the group. The control is the same without the
-// passing.
+// Guarantee 7: a message had been passed on to member m on this node. m disconnects, and this node
+// hands the message on to a member on x. x is lost before it has accepted the message. The message
+// must stay in the group. The control is the same without the passing.
 func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 	const group = "$share/g/t"
 	for name, passedOn := range map[string]bool{"control": false, "passed on here before": true} {
@@ -143,7 +142,8 @@ func TestPassedOnToALostNode(t *testing.T) {
 }
 
 // Guarantee 7: y passes a QoS 2 message on to m1 or m2 on this node, whose store fails for some
-// seconds. y is lost meanwhile, and x, which had sent the message to y, sends it here.
+// seconds. y is lost meanwhile, and x, which had sent the message to y, sends it here. Only one
+// member gets it.
 func TestPassedOnButNotYetStored(t *testing.T) {
 	const group = "$share/g/t"
 	for name, held := range map[string]bool{"control": false, "the store fails": true} {
@@ -153,6 +153,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				var members []*session
 				for _, id := range []string{"m1", "m2"} {
 					m := n.member(id, group)
+					m.subs[group].qos = 2
 					m.expiry, m.durable = 60, true
 					members = append(members, m)
 				}
@@ -188,8 +189,12 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				synctest.Wait()
 				log.commit(t.Context())
 				synctest.Wait()
-				require.Equal(t, 1, members[0].core.Len()+members[1].core.Len(),
-					"the group has the message twice")
+				for _, m := range members {
+					m.core.Entries(func(e *core.Entry) {
+						require.True(t, e.Contested(), "a copy is sent without an award")
+					})
+				}
+				require.Positive(t, members[0].core.Len()+members[1].core.Len())
 				n.cancel()
 				from.cancel()
 				n.wg.Wait()

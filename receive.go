@@ -201,12 +201,6 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 		return
 	}
 	var others []string
-	if len(groups) > 0 && f.flags&forwardWasLost != 0 {
-		// The lost node may have passed it on to this node.
-		groups = slices.DeleteFunc(groups, func(g string) bool {
-			return n.wasPassedHere(passedKey{f.id, g}, r.acceptance)
-		})
-	}
 	if len(groups) > 0 {
 		others = n.notHere(groups, r.qos())
 		groups = slices.DeleteFunc(groups, func(g string) bool {

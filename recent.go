@@ -1,7 +1,6 @@
 package shoal
 
 import (
-	"slices"
 	"sync"
 	"time"
 )
@@ -37,25 +36,9 @@ func (r *recent[K]) add(key K) {
 	r.until[key] = now.Add(rerouteTime)
 }
 
-// forget makes has return false for a key, until it is added again.
-func (r *recent[K]) forget(key K) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if _, known := r.until[key]; known {
-		r.until[key] = time.Time{} // the key remains in order
-	}
-}
-
 func (r *recent[K]) has(key K) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	until, known := r.until[key]
 	return known && time.Now().Before(until)
-}
-
-// all returns the keys, the oldest first.
-func (r *recent[K]) all() []K {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Clone(r.order)
 }

@@ -87,8 +87,6 @@ type routing struct {
 	// groupsOnly: the message is handed on within a shared group that had it before. Nobody else
 	// gets it.
 	groupsOnly bool
-	// wasLost: the message had been sent to a node that was lost, for the same group.
-	wasLost bool
 	// broken: the message goes to an heir, who may not know that its series is broken.
 	broken bool
 }

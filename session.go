@@ -191,6 +191,7 @@ func (s *session) send(c *conn, now int64) {
 		c.stalled = c.out.Len() >= s.limits.OutboxBytes
 	}
 	c.mu.Unlock()
+	s.bid()
 	s.askLater(c)
 }
 

@@ -42,7 +42,7 @@ func (l *sessionLog) Completed(packetID uint16) {
 func (l *sessionLog) Ended(e *core.Entry, why core.Why) {
 	(*session)(l).weigh()
 	if l.b.cluster != nil {
-		(*session)(l).noteAnswered(e, why) // before the store forgets the entry
+		(*session)(l).noteAnswered(e, why)
 	}
 	if e.Seq != 0 && (*session)(l).keeps(e) {
 		l.b.journal.entryEnded((*session)(l), e)

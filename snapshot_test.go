@@ -43,17 +43,6 @@ func TestSnapshotHasTheEndsOfExchanges(t *testing.T) {
 	}
 }
 
-// An heir must know that another member of a shared group has got a message, or it hands the
-// message on a second time.
-func TestSnapshotHasWhatWasHandedOn(t *testing.T) {
-	source := newAgreed(t).n
-	e := &core.Entry{
-		Msg: &core.Message{ID: msgID{Origin: 1, Number: 2}}, Share: "$share/g/t", Handed: true,
-	}
-	(*follower)(source).SessionTook("other", "member", e)
-	require.True(t, restoredFrom(t, source).handed.has(passedKey{e.Msg.ID, e.Share}))
-}
-
 // A publisher may wait for a retained message that the keeper has only from a snapshot.
 func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
 	source := newAgreed(t).n

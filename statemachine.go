@@ -147,9 +147,9 @@ func (n *clusterNode) announceAll() {
 const (
 	snapRetained byte = iota + 1
 	snapBan
-	snapAnswered // see noteAnswered
-	snapHanded   // see withdrawHandedBack
-	snapKept     // see keeper.index
+	_ // no longer used
+	_
+	snapKept // see keeper.index
 )
 
 // Snapshot implements StateMachine.
@@ -160,12 +160,6 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	}
 	for _, ban := range sm.b.bans.whole() {
 		records = append(records, appendBan([]byte{snapBan}, &ban))
-	}
-	for _, key := range sm.answered.all() {
-		records = append(records, appendPassedKey([]byte{snapAnswered}, key))
-	}
-	for _, key := range sm.handed.all() {
-		records = append(records, appendPassedKey([]byte{snapHanded}, key))
 	}
 	records = append(records, codec.AppendUint([]byte{snapKept}, sm.keeper.reached()))
 	return sm.state.Snapshot(records), nil
@@ -204,14 +198,6 @@ func (n *clusterNode) restoreRecord(r *codec.Reader) error {
 	case snapBan:
 		if ban := readBan(r); r.Err() == nil {
 			n.b.bans.put(ban)
-		}
-	case snapAnswered:
-		if key := readPassedKey(r); r.Err() == nil {
-			n.answered.add(key)
-		}
-	case snapHanded:
-		if key := readPassedKey(r); r.Err() == nil {
-			n.handed.add(key)
 		}
 	case snapKept:
 		n.keeper.reach(r.Uint())
@@ -257,9 +243,6 @@ func (f *follower) SessionMoved(clientID, from, _ string) {
 
 // SessionTook implements fsm.Node.
 func (f *follower) SessionTook(home, clientID string, e *core.Entry) {
-	if e.Handed && e.Share != "" {
-		f.handed.add(passedKey{e.Msg.ID, e.Share})
-	}
 	if e.Share != "" && home == f.self.Name {
 		return // this node may be handing the message on from this session
 	}
@@ -270,9 +253,6 @@ func (f *follower) SessionTook(home, clientID string, e *core.Entry) {
 func (f *follower) SessionLacks(clientID string, behind uint64) {
 	f.unaccepted.lacks(clientID, behind)
 }
-
-// GroupAnswered implements fsm.Node.
-func (f *follower) GroupAnswered(id msgID, share string) { f.answered.add(passedKey{id, share}) }
 
 // StoreChanged implements fsm.Node.
 func (f *follower) StoreChanged() { f.keeper.turn() }

@@ -9,7 +9,8 @@
 //   - which node serves a client, and which node has its session (Owner);
 //   - the sessions that outlive their connections, with their queues (Session), unless the nodes
 //     share a store that has them;
-//   - who has had which QoS 2 message that its publisher may send again (package dedup).
+//   - who has had which QoS 2 message that its publisher may send again (package dedup);
+//   - which member of a shared group gets a QoS 2 message of which there may be copies (Award).
 //
 // All nodes also agree on retained messages and bans. A Node implements these, since a broker
 // without a cluster needs them too.

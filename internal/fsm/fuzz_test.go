@@ -18,6 +18,7 @@ func FuzzCommands(f *testing.F) {
 		"claim a client clean by=ann will=3", "move a client 1 a whole from=1 2:two 3:three",
 		"change a client 1 1:one ended=1 away filter=f", "release a client 1", "routes a 1 f=1/1/1",
 		"begins a client 1", "accept a client 1", "settling a client 1 5:five",
+		"bid a client 1 0 1:7 2:8", "forfeit a client 1:7",
 	} {
 		cmd, err := commandOf(strings.Fields(line))
 		require.NoError(f, err)
@@ -25,7 +26,7 @@ func FuzzCommands(f *testing.F) {
 	}
 	e := session.Entry{Seq: 3, Fresh: true, Msg: &session.Message{Origin: &session.Origin{At: 1}}}
 	f.Add(append(NotesCommand(), append(NoteHad("client", 1, 0, &e), NoteOver("p", 7, 9)...)...))
-	f.Add(append(NotesCommand(), NoteAnswered(session.ID{Origin: 1, Number: 2}, "$share/g/t")...))
+	f.Add(AwardCommand(awardOf("client", 1, 2).Append(nil)))
 	f.Add(StoreCommand(StoreBegin, 7))
 	f.Add(WillsCommand([]byte("\x06client\x01\x00\x02\x01\x00")))
 	f.Fuzz(func(t *testing.T, cmd []byte) {
@@ -117,6 +118,11 @@ func (s *scenario) choose(c byte) []string {
 		line = fmt.Sprintf("published %s %d", client, epoch)
 		if c&2 != 0 {
 			line = fmt.Sprintf("begins %s %s %d", node, client, epoch)
+		}
+	case 14:
+		line = fmt.Sprintf("forfeit %s %s 1:%d", node, client, c&1)
+		if o := s.state.Owner(client); o != nil && c&8 != 0 {
+			line = fmt.Sprintf("bid %s %s %d %d 1:%d", node, client, o.Settled, o.Since, c&1)
 		}
 	default:
 		line = fmt.Sprintf("routes %s %d t/%d=1/0/0 $share/g/t=%d/1/1", node, s.step, c&1, c&3)

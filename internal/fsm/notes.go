@@ -19,11 +19,10 @@ import (
 
 // The kinds of notes.
 const (
-	noteHad      byte = iota + 1 // a session has an entry whose message may be sent again
-	noteOver                     // an exchange is over
-	noteHere                     // see NoteHere
-	noteTaken                    // a session has another entry of QoS 2
-	noteAnswered                 // see NoteAnswered
+	noteHad   byte = iota + 1 // a session has an entry whose message may be sent again
+	noteOver                  // an exchange is over
+	noteHere                  // see NoteHere
+	noteTaken                 // a session has another entry of QoS 2
 )
 
 // NotesCommand begins a command to which notes are appended.
@@ -64,13 +63,6 @@ func NoteOver(clientID string, packetID uint16, moment uint64) []byte {
 // would then send it to the session's heir, and the client would get it twice.
 func NoteHere() []byte { return []byte{noteHere} }
 
-// NoteAnswered returns the note that a member of a shared group has acknowledged a message that
-// another member may have as well.
-func NoteAnswered(id session.ID, share string) []byte {
-	b := codec.AppendUint(codec.AppendUint([]byte{noteAnswered}, id.Origin), id.Number)
-	return codec.AppendString(b, share)
-}
-
 func (s *State) applyNotes(node string, r *codec.Reader) error {
 	for r.More() {
 		switch kind := r.Byte(); kind {
@@ -98,12 +90,6 @@ func (s *State) applyNotes(node string, r *codec.Reader) error {
 				return r.Err()
 			}
 			s.Delivered.End(publisher, dedup.Key{PacketID: packetID}, moment)
-		case noteAnswered:
-			id, share := session.ID{Origin: r.Uint(), Number: r.Uint()}, r.String()
-			if r.Err() != nil {
-				return r.Err()
-			}
-			s.node.GroupAnswered(id, share)
 		case noteHere:
 		default:
 			r.Fail()

@@ -34,6 +34,9 @@ var update = flag.Bool("update", false, "write what scenarios bring into their f
 //	begins NODE CLIENT EPOCH            the node begins to publish the will
 //	published CLIENT EPOCH              the will was published
 //	routes NODE STEP FILTER=ALL/ONLINE/KEEP …
+//	bid NODE CLIENT SETTLED SINCE SEQ:MESSAGE …
+//	forfeit NODE CLIENT SEQ:MESSAGE …
+//	holds CLIENT SEQ:MESSAGE            whether the entry has the award
 //	show
 func TestScenarios(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -118,9 +121,11 @@ func (s *scenario) SessionLacks(clientID string, behind uint64) {
 	s.tell("the session of %s has no messages behind %d", clientID, behind)
 }
 
-func (s *scenario) GroupAnswered(id session.ID, share string) {
-	s.tell("a member of %s has acknowledged message %d", share, id.Number)
+func (s *scenario) AwardsChanged(_ uint64, messages []Digest) {
+	s.tell("%d awards have changed", len(messages))
 }
+
+func (s *scenario) AwardsAged() { s.tell("the awards have aged") }
 
 func (s *scenario) StoreChanged()                    {}
 func (s *scenario) Retain(uint64, *codec.Reader) any { return nil }
@@ -136,6 +141,10 @@ func (s *scenario) do(args []string) []string {
 		s.down(args[1], args[2])
 	case "published":
 		result = s.state.Apply(s.step, "", WillDoneCommand(args[1], number(args[2])))
+	case "holds":
+		a := awardsOf(args[1], args[2:])[0]
+		holder, _ := s.state.Holder(a.Message)
+		result = holder == a.Holder
 	case "show":
 		return s.state.describe()
 	default:
@@ -227,6 +236,11 @@ func commandOf(args []string) ([]byte, error) {
 		e := EncoderAfterMove()
 		e.Add(changesOf(rest))
 		return e.Take(), nil
+	case "bid":
+		o := &Owner{Settled: number(rest[1]), Since: number(rest[2])}
+		return BidCommand(rest[0], o, awardsOf(rest[0], rest[3:])), nil
+	case "forfeit":
+		return ForfeitCommand(awardsOf(rest[0], rest[1:])), nil
 	case "accept":
 		return AcceptCommand(rest[0], number(rest[1])), nil
 	case "begins":

@@ -23,6 +23,8 @@ const (
 	snapDelivered
 	snapOther // a record of the Node
 	snapEnded // the end of an exchange
+	snapAward
+	snapAwardCount
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
@@ -33,6 +35,7 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 	c := State{
 		epoch: s.epoch, step: s.step, store: s.store, members: maps.Clone(s.members),
 		losses: maps.Clone(s.losses), owners: maps.Clone(s.owners), kept: maps.Clone(s.kept),
+		awards: awards{maps.Clone(s.awards.byMessage), s.awards.count},
 	}
 	var routes []*Route
 	for _, m := range s.routes {
@@ -85,6 +88,7 @@ func (s *State) writeFacts(out *streamWriter, routes []*Route) {
 		out.put(codec.AppendUint(codec.AppendString(b, m.Reference), m.Inherited))
 	}
 	out.put(s.store.append([]byte{snapStore}))
+	s.awards.write(out)
 }
 
 func (s *State) writeSessions(out *streamWriter) {
@@ -207,6 +211,10 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		s.members[name] = Member{Since: r.Uint(), Reference: r.String(), Inherited: r.Uint()}
 	case snapStore:
 		s.store = readStore(r)
+	case snapAward:
+		s.awards.restore(r)
+	case snapAwardCount:
+		s.awards.count = r.Uint()
 	case snapSession:
 		rest.session = s.keep(r.String())
 		rest.session.readHead(r)

@@ -35,9 +35,12 @@ type Node interface {
 	// home got them after it had handed the session over. It is called like SessionTook, and
 	// before that if the new home has the same messages.
 	SessionLacks(clientID string, behind uint64)
-	// GroupAnswered tells that a member of a shared group has acknowledged a message; see
-	// NoteAnswered.
-	GroupAnswered(id session.ID, share string)
+	// AwardsChanged tells that Holder has changed for messages. index is the command's place in
+	// the replicated log.
+	AwardsChanged(index uint64, messages []Digest)
+	// AwardsAged tells that a new round of awards has begun. The present awards are forgotten
+	// within the next rounds.
+	AwardsAged()
 	// StoreChanged tells that Store has changed.
 	StoreChanged()
 	// Retain and Ban apply the commands for which the Node has the state.
@@ -62,6 +65,7 @@ type State struct {
 	owners   map[string]*Owner            // by ClientID; an Owner is replaced, never changed
 	rewilled []string                     // clients whose Wills the present command has changed
 	kept     map[string]*Session          // by ClientID
+	awards   awards
 	store    Store
 	epoch    uint64 // the last that was given to a claim
 	step     uint64 // the last step in which nodes came or were lost
@@ -84,6 +88,7 @@ func (s *State) reset() {
 	s.groups = make(map[string]map[string]*Route)
 	s.owners = make(map[string]*Owner)
 	s.kept = make(map[string]*Session)
+	s.awards = awards{byMessage: make(map[Digest]granted)}
 	s.store = Store{}
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
@@ -109,6 +114,9 @@ const (
 	kindBeginWill
 	kindAccept
 	kindChangesAfterMove
+	kindBid
+	kindForfeit
+	kindAward
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -160,6 +168,12 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 		return s.applyBeginWill(node, r)
 	case kindAccept:
 		return s.applyAccept(node, r)
+	case kindBid:
+		return s.applyBid(index, node, r)
+	case kindForfeit:
+		return s.applyForfeit(index, r)
+	case kindAward:
+		return s.applyAwards(index, r)
 	default:
 		return fmt.Errorf("shoal: unknown command %d", k)
 	}

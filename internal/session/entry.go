@@ -30,8 +30,8 @@ type Entry struct {
 	Retain   bool // the RETAIN flag to send
 	State    State
 	Doubtful bool // Doubtful is set for a Queued entry that a lost node may already have sent.
-	// Handed is set if another member of the shared group had the message before, and may still
-	// have it.
+	// Handed is set if another member of the shared group may have the message too: it was handed
+	// on, or the session has come from another node.
 	Handed bool
 	// Fresh is set while the publisher may still publish the message again, because the exchange
 	// of QoS 2 is not complete.

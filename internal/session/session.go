@@ -40,6 +40,8 @@ type Conn struct {
 	Taker Taker
 	// Ask makes every message wait for Answer before it is sent for the first time.
 	Ask bool
+	// Contest makes contested messages wait for Decide before they are sent for the first time.
+	Contest bool
 }
 
 // Taker receives messages without encoding, when the client is the program itself. Its methods
@@ -80,6 +82,7 @@ type Session struct {
 	// next entry waits only for Answer.
 	answered uint64
 	asks     bool
+	contest  contest // for Conn.Contest
 
 	lent     []Entry // lent entries, by number; see Lend
 	returned int     // number of entries in lent that have been returned
@@ -181,7 +184,7 @@ func (s *Session) TakerHasRoom(e *Entry) bool { return s.takerHasRoom(e) }
 // [MQTT-4.4.0-1]. The caller must call it when messages were pushed or acknowledged, or when the
 // outbox has room again.
 func (s *Session) Pump(out *outbox.Buffer, now int64) {
-	s.asks = false
+	s.asks, s.contest.wanted = false, false
 	for s.attached && s.next < s.out.n {
 		e := s.out.at(s.next)
 		switch e.State {
@@ -203,6 +206,10 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 			continue
 		}
 		if first && s.held && e.QoS == 2 && e.Seq > s.kept {
+			return
+		}
+		if s.conn.Contest && e.Contested() && e.Seq > s.contest.won {
+			s.contest.wanted = true
 			return
 		}
 		if first && s.conn.Ask && e.Seq > s.answered {

@@ -17,6 +17,12 @@ import (
 // any other node knows. The publisher's node gives the message to other members. The heirs find it
 // in the store, and must not give it to the first members as well.
 func TestGroupMessageOfWhichOnlyTheStoreKnows(t *testing.T) {
+	t.Run("persistent publisher", func(t *testing.T) { onlyTheStoreKnows(t, mqtt.Expiry(600)) })
+	t.Run("other publisher", func(t *testing.T) { onlyTheStoreKnows(t, mqtt.Clean) })
+}
+
+func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
+	t.Helper()
 	const groups = 4 // so that each of the other nodes is an heir
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
@@ -29,7 +35,7 @@ func TestGroupMessageOfWhichOnlyTheStoreKnows(t *testing.T) {
 			other.Leave() // so that the message is for the first member
 			connect(r.Other, "first", i).Subscribe(2, fmt.Sprintf("$share/g%d/t", i))
 		}
-		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", publisher)
 		time.Sleep(time.Second)
 		c.Cut(r.Other, r.Leader)
 		c.Cut(r.Other, r.Publisher)

@@ -1,0 +1,219 @@
+package shoal
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const awardGroup = "$share/g/t"
+
+// contested returns the entry seq with a copy of the message number.
+func contested(seq, number uint64) core.Entry {
+	return core.Entry{
+		Seq: seq, QoS: 2, Share: awardGroup, Handed: true,
+		Msg: &core.Message{ID: msgID{Origin: 1, Number: number}, TopicName: "t", QoS: 2},
+	}
+}
+
+// award makes the replicated log award a message to the entry of a client.
+func (s *sending) award(clientID string, e core.Entry) {
+	s.t.Helper()
+	cmd := fsm.AwardCommand(fsm.AwardFor(clientID, &e).Append(nil))
+	require.Nil(s.t, s.state.Apply(1, "x", cmd))
+}
+
+// Guarantee 7: the messages of an inherited session may have copies. The heir keeps one that the
+// session has won, even if a member with QoS 1 has acknowledged it, since it may have been sent.
+func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
+	n := newSending(t, "x")
+	in := &inherited{ClientID: "m", Kept: &fsm.Session{Expiry: 60}}
+	for i := range uint64(2) {
+		e := contested(i+1, i+1)
+		n.answered.add(groupMessage{e.Msg.ID, e.Share})
+		in.Kept.Add(e)
+	}
+	n.award("m", contested(1, 1))
+	heir := n.makeInherited(in)
+	heir.adoptionEnds()
+	heir.stopExpiry()
+	require.Equal(t, []uint64{1}, numbers(heir))
+}
+
+// Guarantee 7: a session moves here with a QoS 2 message of its group. Its last home may be lost
+// before the sender of the message has an answer, which then gives it to another member.
+func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
+	from, n := newSending(t, "x"), newSending(t, "x")
+	old, e := from.member("m", awardGroup), contested(0, 1)
+	e.Handed = false
+	old.core.Push(e)
+	whole, err := old.handOver(0, 0)
+	require.NoError(t, err)
+	r, err := record.Open(whole)
+	require.NoError(t, err)
+	r.Byte()
+	r.Uint()
+
+	m := n.b.newSession("m")
+	m.enter(phaseGathering)
+	require.NoError(t, n.install(m, r))
+	require.Equal(t, 1, m.core.Len())
+	m.core.Entries(func(e *core.Entry) { require.True(t, e.Contested()) })
+}
+
+// Guarantee 7: a message is handed on in a batch that fails, but a member has acknowledged it. The
+// session does not take it back.
+func TestAcknowledgedMessageIsNotTakenBack(t *testing.T) {
+	n := newSending(t, "x")
+	m := n.member("m", awardGroup)
+	m.core.Push(contested(0, 1))
+	m.core.Push(contested(0, 2))
+	lent := m.core.Lend(func(*core.Entry) bool { return true })
+	n.answered.add(groupMessage{lent[0].Msg.ID, awardGroup})
+	for i := range lent {
+		m.handedOn(&lent[i], true, packets.ServerUnavailable, n.b.nodeRemoved())
+	}
+	require.Equal(t, []uint64{2}, numbers(m))
+}
+
+// Guarantee 7: a member that is away for long does not keep a copy until its award is forgotten. A
+// copy stays while its bid is on its way, which may win after a forfeit.
+func TestCopyDoesNotOutliveItsAward(t *testing.T) {
+	n := newSending(t, "x")
+	m := n.member("m", awardGroup)
+	require.True(t, n.b.sessions.putAfter(nil, m))
+	m.core.Push(contested(0, 4))
+	m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, Contest: true})
+	m.core.Pump(&outbox.Buffer{Pool: &n.b.pool}, 0)
+	require.Len(t, m.core.Bid(), 1)
+	n.award("other", contested(1, 4))
+	for i := range uint64(3) {
+		m.core.Push(contested(0, i+1))
+	}
+	n.award("m", contested(2, 1))
+	for i := range uint64(fsm.AwardsPerRound) {
+		n.award("other", contested(2, 2+10*i))
+	}
+	n.wg.Wait()
+	require.Equal(t, []uint64{4, 1, 3}, numbers(m))
+}
+
+// Guarantee 7: the last session of a client has had a message. Its new session must not take a
+// copy, whose entry would have the same number, and so the award.
+func TestNextSessionOfTheWinnerTakesNoCopy(t *testing.T) {
+	n := newSending(t, "x")
+	n.award("m", contested(1, 1))
+	m := n.member("m", awardGroup)
+	for i := range uint64(2) {
+		r := &routing{
+			p:  &packets.Publish{TopicName: "t", QoS: 2},
+			id: msgID{Origin: 1, Number: i + 1}, groupsOnly: true,
+		}
+		(*stateMachine)(n.clusterNode).Receive("x",
+			appendForward(newBatch(), r, []string{awardGroup}), func(err error) {
+				require.NoError(t, err)
+			})
+	}
+	require.Equal(t, []uint64{2}, numbers(m))
+}
+
+// steered is a cluster whose commands and barriers wait for the test.
+type steered struct {
+	idle
+	commands chan func(s *fsm.State)
+	barrier  chan struct{}
+}
+
+func (c steered) ProposeAsync(cmd []byte, done func(any, error)) {
+	c.commands <- func(s *fsm.State) { done(s.Apply(1, "self", cmd), nil) }
+}
+
+func (c steered) Barrier(context.Context) error {
+	<-c.barrier
+	return nil
+}
+
+// Guarantee 7: a member leaves while its bid is on its way. The message is handed on only when all
+// nodes know that it has no award, since they would otherwise take it for a surplus copy.
+func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		c := steered{n.c.(idle), make(chan func(*fsm.State), 2), make(chan struct{})}
+		n.c = c
+		n.wg.Go(n.barriers.run)
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
+		n.state.SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
+		m, e := n.member("m", awardGroup), contested(1, 1)
+		m.core.Push(e)
+		m.core.Push(core.Entry{QoS: 1, Share: awardGroup, Msg: &core.Message{QoS: 1}})
+		n.connect(m)
+		m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, Contest: true})
+		m.pump(0)
+		m.conn = nil
+		m.core.Detach()
+		m.redispatch()
+		synctest.Wait()
+		require.Len(t, n.take(), 1, "the message of QoS 1 does not wait")
+		require.Len(t, c.commands, 2, "a bid and a forfeit")
+		(<-c.commands)(n.state)
+		require.True(t, n.isAwarded(&e))
+		(<-c.commands)(n.state)
+		require.False(t, n.isAwarded(&e))
+		synctest.Wait()
+		require.Empty(t, n.take())
+		close(c.barrier)
+		synctest.Wait()
+		require.Len(t, n.take(), 1)
+	})
+}
+
+// Guarantee 7: a new cluster knows only the awards that the shared store has. So a message is sent,
+// or handed on, only when the keeper has written the change of its award.
+func TestAwardsWaitForTheSharedStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		c := steered{n.c.(idle), make(chan func(*fsm.State), 1), make(chan struct{})}
+		n.c = c
+		close(c.barrier)
+		shareStore(n.clusterNode)
+		n.wg.Go(n.barriers.run)
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
+		n.state.SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
+		waitsForKeeper := func(count func() int) {
+			t.Helper()
+			(<-c.commands)(n.state)
+			synctest.Wait()
+			require.Zero(t, count())
+			require.Len(t, n.keeper.waits, 1)
+			wait := n.keeper.waits[0]
+			n.keeper.waits = nil
+			require.Equal(t, uint64(1), wait.index)
+			wait.then(nil)
+			synctest.Wait()
+			require.Equal(t, 1, count())
+		}
+		m := n.member("m", awardGroup)
+		m.core.Push(contested(0, 1))
+		m.core.Push(contested(0, 2))
+		n.connect(m)
+		m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, Contest: true})
+		m.pump(0)
+		waitsForKeeper(m.core.InFlight)
+		m.conn = nil
+		m.core.Detach()
+		m.redispatch()
+		waitsForKeeper(func() int { return len(n.take()) })
+	})
+}

@@ -1,0 +1,59 @@
+package fsm
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/session"
+)
+
+// awardOf returns the Award for the entry seq of a client, with the message number.
+func awardOf(clientID string, seq, number uint64) Award {
+	return AwardFor(clientID, &session.Entry{
+		Seq: seq, Share: "$share/g/t", Msg: &session.Message{ID: session.ID{Number: number}},
+	})
+}
+
+// The awards are bounded, and a State from a snapshot forgets the same ones at the same moment.
+func TestAwardsOfOldRoundsAreForgotten(t *testing.T) {
+	s, next := newScenario(), uint64(0)
+	grant := func(count int) (told []string) {
+		var list []Award
+		for range count {
+			list = append(list, awardOf("m", next, next))
+			next++
+		}
+		s.told = nil
+		require.Nil(t, s.state.Apply(1, "a", AwardCommand(appendAwards(nil, list))))
+		return s.told
+	}
+	has := func(number uint64) bool {
+		_, taken := s.state.Holder(awardOf("m", 0, number).Message)
+		return taken
+	}
+	require.Equal(t, []string{"16384 awards have changed"}, grant(AwardsPerRound))
+	require.Contains(t, grant((roundsKept-1)*AwardsPerRound), "the awards have aged")
+	s = restore(t, s)
+	require.True(t, has(0))
+	require.Equal(t, []string{"16385 awards have changed", "the awards have aged"}, grant(1))
+	require.False(t, has(AwardsPerRound-1))
+	require.True(t, has(AwardsPerRound))
+	require.Len(t, s.state.Awarded(), (roundsKept-1)*AwardsPerRound+1)
+}
+
+func TestEachGroupHasItsOwnAward(t *testing.T) {
+	m := &session.Message{ID: session.ID{Origin: 1, Number: 2}}
+	require.NotEqual(t, MessageOf(&session.Entry{Msg: m, Share: "$share/g/t"}),
+		MessageOf(&session.Entry{Msg: m, Share: "$share/h/t"}))
+}
+
+// awardsOf parses "SEQ:MESSAGE …".
+func awardsOf(clientID string, args []string) (list []Award) {
+	for _, arg := range args {
+		seq, message, _ := strings.Cut(arg, ":")
+		list = append(list, awardOf(clientID, number(seq), number(message)))
+	}
+	return list
+}

@@ -1,0 +1,81 @@
+package session
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func (d *desk) pushCopy(payload string) {
+	d.s.Push(Entry{Msg: message(payload), QoS: 2, Share: "$share/g/t", Handed: true})
+	d.pump()
+}
+
+// bid returns the payloads that the session bids for.
+func (d *desk) bid() (list []string) {
+	for _, e := range d.s.Bid() {
+		list = append(list, string(e.Msg.Payload))
+	}
+	return list
+}
+
+func (d *desk) decide(verdicts map[string]Verdict) (all bool) {
+	defer d.pump()
+	return d.s.Decide(func(e *Entry) Verdict { return verdicts[string(e.Msg.Payload)] })
+}
+
+// [MQTT-4.8.2-5]
+func TestContestedMessageIsSentOnlyWhenItIsWon(t *testing.T) {
+	d := newDesk(t, roomy())
+	d.push(2, "before")
+	for _, name := range []string{"won", "lost", "open", "last"} {
+		d.pushCopy(name)
+	}
+	d.push(1, "behind")
+	require.Empty(t, d.bid(), "there is no client")
+	d.attach(Conn{Contest: true})
+	d.expect("before")
+	require.Equal(t, []string{"won", "lost", "open", "last"}, d.bid())
+	require.Empty(t, d.bid(), "one bid at a time")
+	require.False(t, d.decide(map[string]Verdict{"won": Won, "lost": Lost, "last": Won}))
+	d.expect("won")
+	require.Contains(t, d.log.take(), "withdrawn lost")
+
+	require.Equal(t, []string{"open", "last"}, d.bid())
+	d.pushCopy("later")
+	require.True(t, d.decide(map[string]Verdict{"open": Won, "last": Won, "later": Won}))
+	d.expect("open", "last", "behind")
+	require.Equal(t, []string{"later"}, d.bid(), "it was not in the last bid")
+}
+
+// Pump is not called for a connection that is broken.
+func TestWhatIsWonIsNotBidForAgain(t *testing.T) {
+	d := newDesk(t, roomy())
+	d.attach(Conn{Contest: true})
+	d.pushCopy("won")
+	require.Equal(t, []string{"won"}, d.bid())
+	d.s.Decide(func(*Entry) Verdict { return Won })
+	require.Empty(t, d.bid())
+}
+
+func TestOnlyStoredMessagesAreBidFor(t *testing.T) {
+	d := newDesk(t, roomy())
+	d.s.Hold(true, 0)
+	d.attach(Conn{Contest: true})
+	d.pushCopy("stored")
+	d.pushCopy("not stored")
+	require.Empty(t, d.bid())
+	d.s.Stored(1)
+	d.pump()
+	require.Equal(t, []string{"stored"}, d.bid())
+	lent := d.s.Lend(func(*Entry) bool { return true })
+	require.True(t, d.s.WasBid(&lent[0]))
+	require.False(t, d.s.WasBid(&lent[1]))
+}
+
+func TestNothingIsContestedWithoutContest(t *testing.T) {
+	d := newDesk(t, roomy())
+	d.attach(Conn{})
+	d.pushCopy("copy")
+	d.expect("copy")
+}
