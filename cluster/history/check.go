@@ -54,8 +54,9 @@ const (
 	NotSubscribed Rule = "not-subscribed"
 	// Unasked: an acknowledgement was received for something that was not sent on that connection.
 	Unasked Rule = "unasked"
-	// SharedTwice: more than one member of a group got the same message (7), while the cluster was
-	// calm and no member that had the message had left.
+	// SharedTwice: more than one member of a group got the same message (7). For deliveries with
+	// QoS 2 the rule always applies [MQTT-4.8.2-5]. A message that a member got with a lower QoS
+	// may go to another one after a fault, or after a member has left.
 	SharedTwice Rule = "shared-twice"
 	// SharedLost: no member of a group got an acknowledged message of QoS 1 or 2 (7). The rule
 	// applies only if the group certainly had a member all the time, and if no member can have

@@ -56,7 +56,15 @@ func (c *checker) checkSharedTwice(group string, m *message, list []*delivery) {
 	for _, d := range list {
 		to = max(to, d.event)
 	}
-	if c.memberLost(group, from, to) {
+	// A member that was sent a message with QoS 2 keeps it, whatever happens [MQTT-4.8.2-5]. What
+	// a member got with a lower QoS may go to another one.
+	kept := 0
+	for _, d := range list {
+		if d.qos == 2 {
+			kept++
+		}
+	}
+	if kept <= m.exchanges() && c.memberLost(group, from, to) {
 		return
 	}
 	c.found(SharedTwice, list[0].conn.client, m, append(eventsOf(list), from),

@@ -82,6 +82,25 @@ func TestShared(t *testing.T) {
 			a.got("m", 1)
 			b.got("m", 1)
 		}, nil},
+		{"two members with QoS 2, in a fault", func(s *script) {
+			s.fault("partition", "n1")
+			a, b := s.keeper("a", group), s.keeper("b", group)
+			s.pub().pub2("m")
+			a.got("m", 2)
+			b.got("m", 2)
+		}, one(history.SharedTwice)},
+		{"two members with QoS 2, and the session of the first has ended", func(s *script) {
+			a, b := s.visitor("a", group), s.keeper("b", group)
+			s.pub().pub2("m")
+			a.got("m", 2).drop()
+			b.got("m", 2)
+		}, one(history.SharedTwice)},
+		{"two members, and the first one got it with QoS 1 and went away", func(s *script) {
+			a, b := s.as("a", "n1").open(keep).sub(group, 1), s.keeper("b", group)
+			s.pub().pub2("m")
+			a.got("m", 1).drop()
+			b.got("m", 2)
+		}, nil},
 		{"two members, after a fault", func(s *script) {
 			s.fault("partition", "n1")
 			s.calm()

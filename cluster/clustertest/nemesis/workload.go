@@ -75,7 +75,7 @@ func (w *workload) newClient(id string, like profile) *client {
 	}
 }
 
-// populate makes the clients: who they are is the same for all seeds, what they do is not.
+// populate makes the clients. They are nearly the same for all seeds, but act differently.
 func (w *workload) populate() {
 	const long = 3600
 	sub := func(qos packets.QoS, filters ...string) (list []packets.Subscription) {
@@ -152,6 +152,16 @@ func (w *workload) populate() {
 	add("mute", profile{
 		version: packets.V5, clean: true, subs: sub(1, "$share/g/s/#"), moves: 0.1,
 		pause: 2 * time.Second, mute: true,
+	})
+	// A shared group whose members all have QoS 2, so that no message may reach two of them.
+	exact := sub(2, "$share/h/s/#")
+	add("exact0", profile{version: packets.V5, expiry: long, subs: exact, moves: 0.05})
+	add("exact1", profile{
+		version: packets.V5, expiry: long, receiveMaximum: 1, subs: exact, moves: 0.1, lazy: true,
+	})
+	add("exact2", profile{
+		version: packets.V311, clean: w.seed%3 == 0, subs: exact, moves: 0.1,
+		pause: 2 * time.Second,
 	})
 	add("whole", profile{version: packets.V5, expiry: long, subs: sub(2, "s/#")})
 	// Wills.
