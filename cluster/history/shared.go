@@ -1,5 +1,7 @@
 package history
 
+import "slices"
+
 // checkShared checks SharedTwice and SharedLost.
 func (c *checker) checkShared() {
 	groups := make(map[string][]*session)
@@ -112,7 +114,9 @@ func (s *session) keepsUntilEnd(group string, m *message) bool {
 		return true
 	}
 	if s.uncertain < m.firstSent() && s.conns[len(s.conns)-1].expiry == 0 {
-		return true // it had ended before
+		// The session had ended before. Until the broker knows that, it may still send the message,
+		// and must not give it to another member if it has sent it with QoS 2 [MQTT-4.8.2-5].
+		return m.qos == 1 || !s.hasQoS2(group) || s.isEndKnown(m.firstSent())
 	}
 	for _, k := range s.conns {
 		if k.expiry != 0 {
@@ -120,6 +124,22 @@ func (s *session) keepsUntilEnd(group string, m *message) bool {
 		}
 	}
 	return m.qos == 1
+}
+
+func (s *session) hasQoS2(group string) bool {
+	return slices.ContainsFunc(s.subs, func(sub *subscription) bool {
+		return sub.group == group && sub.QoS == 2
+	})
+}
+
+// isEndKnown reports whether the broker certainly knew before an event that the last connection of
+// a session had ended: it had closed the connection, or accepted a later one of the client.
+func (s *session) isEndKnown(event int) bool {
+	last := s.conns[len(s.conns)-1]
+	return (last.by == ByPeer && last.closed < event) ||
+		slices.ContainsFunc(s.owner.conns, func(k *conn) bool {
+			return k.connect > last.connect && k.session != nil && k.connack < event
+		})
 }
 
 // lostNode reports whether a message may have been lost with the node of a member, if that is

@@ -139,6 +139,30 @@ func TestShared(t *testing.T) {
 			v.drop()
 			a.drained()
 		}, nil},
+		{"QoS 2 after a visitor has left, which the broker may not know", func(s *script) {
+			v, a := s.visitor("v", group), s.keeper("a", group)
+			v.drop()
+			s.pub().pub2("m")
+			a.drained()
+		}, nil},
+		{"QoS 2 after the broker has closed the connection of a visitor", func(s *script) {
+			v, a := s.visitor("v", group), s.keeper("a", group)
+			v.lost()
+			s.pub().pub2("m")
+			a.drained()
+		}, one(history.SharedLost)},
+		{"QoS 2 after a visitor has begun another session", func(s *script) {
+			v, a := s.visitor("v", group), s.keeper("a", group)
+			v.drop().open(clean)
+			s.pub().pub2("m")
+			a.drained()
+		}, one(history.SharedLost)},
+		{"QoS 2 after a visitor with QoS 1 has left", func(s *script) {
+			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.keeper("a", group)
+			v.drop()
+			s.pub().pub2("m")
+			a.drained()
+		}, one(history.SharedLost)},
 		{"a member away has it", func(s *script) {
 			b, a := s.keeper("b", group), s.keeper("a", group)
 			s.pub().pub1("m")
