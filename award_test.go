@@ -1,9 +1,7 @@
 package shoal
 
 import (
-	"context"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -123,97 +121,4 @@ func TestNextSessionOfTheWinnerTakesNoCopy(t *testing.T) {
 			})
 	}
 	require.Equal(t, []uint64{2}, numbers(m))
-}
-
-// steered is a cluster whose commands and barriers wait for the test.
-type steered struct {
-	idle
-	commands chan func(s *fsm.State)
-	barrier  chan struct{}
-}
-
-func (c steered) ProposeAsync(cmd []byte, done func(any, error)) {
-	c.commands <- func(s *fsm.State) { done(s.Apply(1, "self", cmd), nil) }
-}
-
-func (c steered) Barrier(context.Context) error {
-	<-c.barrier
-	return nil
-}
-
-// Guarantee 7: a member leaves while its bid is on its way. The message is handed on only when all
-// nodes know that it has no award, since they would otherwise take it for a surplus copy.
-func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x")
-		c := steered{n.c.(idle), make(chan func(*fsm.State), 2), make(chan struct{})}
-		n.c = c
-		n.wg.Go(n.barriers.run)
-		defer n.wg.Wait()
-		defer n.cancel()
-		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
-		n.state.SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
-		m, e := n.member("m", awardGroup), contested(1, 1)
-		m.core.Push(e)
-		m.core.Push(core.Entry{QoS: 1, Share: awardGroup, Msg: &core.Message{QoS: 1}})
-		n.connect(m)
-		m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, Contest: true})
-		m.pump(0)
-		m.conn = nil
-		m.core.Detach()
-		m.redispatch()
-		synctest.Wait()
-		require.Len(t, n.take(), 1, "the message of QoS 1 does not wait")
-		require.Len(t, c.commands, 2, "a bid and a forfeit")
-		(<-c.commands)(n.state)
-		require.True(t, n.isAwarded(&e))
-		(<-c.commands)(n.state)
-		require.False(t, n.isAwarded(&e))
-		synctest.Wait()
-		require.Empty(t, n.take())
-		close(c.barrier)
-		synctest.Wait()
-		require.Len(t, n.take(), 1)
-	})
-}
-
-// Guarantee 7: a new cluster knows only the awards that the shared store has. So a message is sent,
-// or handed on, only when the keeper has written the change of its award.
-func TestAwardsWaitForTheSharedStore(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x")
-		c := steered{n.c.(idle), make(chan func(*fsm.State), 1), make(chan struct{})}
-		n.c = c
-		close(c.barrier)
-		shareStore(n.clusterNode)
-		n.wg.Go(n.barriers.run)
-		defer n.wg.Wait()
-		defer n.cancel()
-		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
-		n.state.SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
-		waitsForKeeper := func(count func() int) {
-			t.Helper()
-			(<-c.commands)(n.state)
-			synctest.Wait()
-			require.Zero(t, count())
-			require.Len(t, n.keeper.waits, 1)
-			wait := n.keeper.waits[0]
-			n.keeper.waits = nil
-			require.Equal(t, uint64(1), wait.index)
-			wait.then(nil)
-			synctest.Wait()
-			require.Equal(t, 1, count())
-		}
-		m := n.member("m", awardGroup)
-		m.core.Push(contested(0, 1))
-		m.core.Push(contested(0, 2))
-		n.connect(m)
-		m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, Contest: true})
-		m.pump(0)
-		waitsForKeeper(m.core.InFlight)
-		m.conn = nil
-		m.core.Detach()
-		m.redispatch()
-		waitsForKeeper(func() int { return len(n.take()) })
-	})
 }

@@ -278,7 +278,7 @@ func (s *session) admit(sc *scratch, e *core.Entry) (admitted, refused bool) {
 func (s *session) hasHad(sc *scratch, e *core.Entry, filter string) bool {
 	r := &sc.r
 	if r.groupsOnly && (s.core.HasShared(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
-		// a node that was lost before it could report the result had given it to this member
+		// this is a second copy: a node was lost before it could report the result
 		return true
 	}
 	if r.mayRepeat && s.core.Has(e.Msg.ID) {

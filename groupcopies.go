@@ -32,7 +32,8 @@ func (n *clusterNode) isSurplus(e *core.Entry) bool {
 // twice, if the session lent the message to another member and then got it back, or got it anew,
 // and the node was lost before the first entry was removed. The first entry is the one to remove:
 // at QoS 2 it was never sent, even if it counts as doubtful because the client was connected. A
-// message that a member on this node has acknowledged is removed as well. The caller holds s.mu.
+// message that a member on this node has acknowledged is removed as well. All other messages of
+// groups are marked as Handed, so that those of QoS 2 need an award. The caller holds s.mu.
 func (s *session) withdrawHandedBack() {
 	last := make(map[groupMessage]uint64)
 	s.core.Entries(func(e *core.Entry) {
