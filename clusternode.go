@@ -31,6 +31,7 @@ import (
 //	handover.go       sessions that move to other nodes
 //	gather.go         messages that are on their way while a session moves
 //	replication.go    replication of persistent sessions (changes.go, replicationroom.go)
+//	unreplicated.go   changes of sessions that the Replicator has not accepted
 //	adoption.go       sessions of lost nodes (held.go, had.go, strays.go)
 //	givenup.go        what must not be proposed after the cluster has given this node up
 //	reroute.go        messages that were on their way to a lost node (distribution.go)

@@ -73,6 +73,7 @@ func (n *clusterNode) note(notes [][]byte, wait *acceptance) {
 	leave := func() {
 		wait.add()
 		n.c.ProposeAsync(cmd, func(_ any, err error) {
+			n.b.journal.replication.noticeClose(err)
 			code := packets.Success
 			// ErrResultUnknown means that it was applied
 			if err != nil && !errors.Is(err, ErrResultUnknown) {

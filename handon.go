@@ -21,13 +21,25 @@ import (
 // session. A message of which the other nodes do not know yet that the group has had it, waits
 // until they do.
 func (s *session) redispatch() {
+	if !s.handOnAgreed() {
+		return
+	}
+	s.b.whenAgreed(func() {
+		// The next wait may end at once, too.
+		if s.handOnAgreed() && s.b.cluster.lull(passPause) {
+			s.redispatch()
+		}
+	})
+}
+
+// handOnAgreed is redispatch without waiting. It reports whether messages have to wait.
+func (s *session) handOnAgreed() (waits bool) {
 	s.mu.Lock()
 	// The session may have left a group since it got messages from it.
 	if s.core.Len() == 0 || s.phase != phaseHome || s.conn != nil || !s.handsOn() {
 		s.mu.Unlock()
-		return
+		return false
 	}
-	waits := false
 	lent := s.core.Lend(func(e *core.Entry) bool {
 		if e.Share == "" || !shareable(e) || !s.b.othersOnline(e.Share) {
 			return false
@@ -38,11 +50,9 @@ func (s *session) redispatch() {
 		}
 		return true
 	})
-	if waits {
-		s.b.whenAgreed(s.redispatch)
-	}
 	s.mu.Unlock()
 	s.handOn(lent, s.b.nodeRemoved())
+	return waits
 }
 
 // handOn gives lent entries to other members of their groups. removed is the result of nodeRemoved

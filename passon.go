@@ -56,7 +56,7 @@ const (
 	passNone   byte = iota // this node has no member of the group
 	passTaken              // a member of the group has the message
 	passMoving             // this node has a member that is moving to another node
-	passFull               // the queues of the members on this node are full
+	passFull               // the members on this node have no room for the message
 )
 
 // passLater queues the message in r to be passed on, behind others for the same group. The queue
@@ -233,11 +233,13 @@ func (p *passing) await(ctx context.Context, g *giving) packets.ReasonCode {
 	return g.wait(ctx)
 }
 
-func (n *clusterNode) lull(d time.Duration) {
+// lull pauses, and reports whether the node still runs.
+func (n *clusterNode) lull(d time.Duration) bool {
 	select {
 	case <-time.After(d):
 	case <-n.life.Done():
 	}
+	return n.life.Err() == nil
 }
 
 // passTo asks a node to give a message to a member of the group. Until the node answers, no other

@@ -29,6 +29,7 @@ type replication struct {
 	stable  bool // at least one of waiters waits for disks
 	// behind is set if the disks of a majority may not have everything that was proposed.
 	behind bool
+	closed error         // the error of a Replicator that was closed
 	parked []waiting     // waits that begin after the adoptions
 	adopts int           // number of adoptions in progress
 	bytes  atomic.Int64  // of messages whose changes are not replicated yet
@@ -44,6 +45,7 @@ type changeGroup struct {
 	stable  bool
 	sent    bool // at least one command was proposed
 	err     error
+	owed    bool // it has failed, and the next group begins with its sessions
 	waiters []*acceptance
 	changed []*session
 	bytes   int // to be given back
@@ -102,8 +104,13 @@ func (r *replication) await(a *acceptance, d Durability) {
 	stable := d == DurabilityFsync
 	r.mu.Lock()
 	nothing := !r.parks() && len(r.dirty) == 0 && r.last == nil && !(stable && r.behind)
+	closed := r.closed != nil
 	r.mu.Unlock()
-	if !nothing {
+	switch {
+	case closed: // run may have ended
+		a.add()
+		a.finish(packets.ServerShuttingDown)
+	case !nothing:
 		a.add()
 		r.enqueue(a, d)
 	}
@@ -197,7 +204,7 @@ func (r *replication) run(ctx context.Context) {
 			r.fail()
 			return
 		}
-		r.propose()
+		g := r.propose()
 		// The next group gathers while this one is on its way.
 		r.mu.Lock()
 		idle, busy := r.idle, r.last != nil
@@ -207,6 +214,9 @@ func (r *replication) run(ctx context.Context) {
 			case <-idle:
 			case <-ctx.Done():
 			}
+		}
+		if g != nil && ctx.Err() == nil && g.err != nil {
+			r.again(g)
 		}
 	}
 }
@@ -225,14 +235,16 @@ func (r *replication) fail() {
 	}
 }
 
-// propose proposes the changes that have gathered.
-func (r *replication) propose() {
+// propose proposes the changes that have gathered, and returns their group, or nil.
+func (r *replication) propose() *changeGroup {
 	r.mu.Lock()
 	if len(r.dirty) == 0 && len(r.waiters) == 0 {
 		r.mu.Unlock()
-		return
+		return nil
 	}
-	g := &changeGroup{left: 1, stable: r.stable, waiters: r.waiters, changed: r.dirty}
+	g := &changeGroup{
+		left: 1, stable: r.stable, err: r.closed, waiters: r.waiters, changed: r.dirty,
+	}
 	r.dirty, r.waiters, r.stable = nil, nil, false
 	r.last = g
 	mustSync := g.stable && r.behind
@@ -240,6 +252,7 @@ func (r *replication) propose() {
 	var err error
 	r.n.memberships.hold(func() { err = r.sendGroup(g, mustSync) })
 	r.done(g, err)
+	return g
 }
 
 // sendGroup encodes the changes of a group and gives them to the Replicator. If mustSync is set, it
@@ -300,9 +313,10 @@ func (r *replication) done(g *changeGroup, err error) {
 	if errors.Is(err, ErrResultUnknown) {
 		err = nil // it was applied
 	}
+	r.noticeClose(err)
 	r.mu.Lock()
 	if err != nil {
-		g.err = err
+		g.err = errors.Join(g.err, err)
 	}
 	g.left--
 	if g.left > 0 {
@@ -313,6 +327,10 @@ func (r *replication) done(g *changeGroup, err error) {
 	g.waiters = nil
 	if r.last == g {
 		r.last = nil
+	}
+	code := packets.Success
+	if g.err != nil {
+		code = r.failed(g)
 	}
 	if g.sent && g.stable && g.err == nil {
 		r.behind = false
@@ -326,37 +344,10 @@ func (r *replication) done(g *changeGroup, err error) {
 	r.idle = make(chan struct{})
 	again := len(r.dirty) > 0 || len(r.waiters) > 0
 	r.mu.Unlock()
-	code := packets.Success
-	if g.err != nil {
-		code = packets.ImplementationSpecificError
-		if errors.Is(g.err, ErrClosed) {
-			code = packets.ServerShuttingDown
-		}
-		r.again(g)
-	}
 	for _, a := range waiters {
 		a.finish(code)
 	}
 	if again {
 		r.signal()
 	}
-}
-
-// again proposes the whole sessions once more, after a pause, if their changes were not accepted.
-// If the cluster has removed this node, its sessions have ended by then.
-func (r *replication) again(g *changeGroup) {
-	if errors.Is(g.err, ErrClosed) || r.n.life.Err() != nil {
-		return
-	}
-	r.n.b.log.Warn("the cluster did not accept changes of sessions; they are sent again",
-		"sessions", len(g.changed), "error", g.err)
-	time.AfterFunc(replicationRetry, func() {
-		for _, s := range g.changed {
-			s.mu.Lock()
-			if s.durable && s.phase.lives() && r.n.life.Err() == nil {
-				r.whole(s)
-			}
-			s.mu.Unlock()
-		}
-	})
 }
