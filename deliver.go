@@ -169,13 +169,15 @@ func (s *session) deliverQoS0(sc *scratch, sub *subscription, retain bool, ids [
 		Msg: r.message(), Retain: retain, SubIDs: ids,
 		Share: share,
 	}, sc.nano):
-		if c.own != nil && share != "" {
-			sc.full = DropQueueFull // another member of the group may take it
-			return false
-		}
 		reason := DropTooLarge
 		if c.own != nil {
 			reason = DropQueueFull
+		}
+		if share != "" { // another member of the group may take it [MQTT-3.1.2-25]
+			if sc.full != DropQueueFull { // deliverShared may still make room in that queue
+				sc.full = reason
+			}
+			return false
 		}
 		s.b.drop(DroppedEvent{
 			ClientID: s.clientID, TopicName: r.message().TopicName,

@@ -172,6 +172,19 @@ func (g *group) count() (m fsm.Members) {
 	return fsm.Members{All: len(g.members), Online: len(g.online), Keep: g.keep}
 }
 
+// hasOnlineBesides reports whether a member is connected that is not in the list.
+func (g *group) hasOnlineBesides(list []*subscription) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	others := len(g.online)
+	for _, m := range list {
+		if m.place.online != 0 {
+			others--
+		}
+	}
+	return others > 0
+}
+
 // deliverShared delivers the message to exactly one member [MQTT-4.8.2-4], and reports whether
 // one has taken it. If not, sc.leaving says that there is a member whose session is moving to
 // another node.
@@ -186,10 +199,15 @@ func (b *Broker) deliverShared(sc *scratch, g *group) bool {
 		return true
 	}
 	others := g.others(c, first)
-	for _, m := range others {
-		if b.deliverMember(sc, m, g.name) {
-			return true
+	for i, m := range others {
+		if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, g.name) {
+			continue
 		}
+		// If all connected members have refused the message, it would be back at once.
+		if b.cluster != nil || g.hasOnlineBesides(append(others[:i+1], first)) {
+			b.handOnIfAbsent(sc, m, g.name)
+		}
+		return true
 	}
 	if sc.full != DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || sc.r.qos() == 0 {
 		return false
@@ -204,28 +222,34 @@ func (b *Broker) deliverShared(sc *scratch, g *group) bool {
 		})
 }
 
-// deliverMember delivers the message to one member. If the member has disconnected since it was
-// chosen, and its session has nevertheless taken the message, the message is handed on, unless
-// another member had no room for it.
-//
-// A message that another member has had already may be back at once: the node to which it goes may
-// have lost its last connected member, and passes it on to this one again. So it waits a moment,
-// until this node knows of that.
+// deliverMember delivers the message to one member.
 func (b *Broker) deliverMember(sc *scratch, m *subscription, group string) bool {
 	if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, group) {
 		return false
 	}
-	if sc.full == "" && !m.connected() && sc.r.qos() > 0 && b.othersOnline(group) {
-		if sc.r.groupsOnly && b.cluster != nil {
-			b.cluster.wg.Go(func() {
-				b.cluster.lull(passPause)
-				m.s.redispatch()
-			})
-			return true
-		}
-		m.s.redispatch()
-	}
+	b.handOnIfAbsent(sc, m, group)
 	return true
+}
+
+// handOnIfAbsent hands on the message that a member has just taken, if the member has disconnected
+// since it was chosen, unless another member had no room for the message.
+//
+// A message that another member has had already may be back at once: the node to which it goes may
+// have lost its last connected member, and passes it on to this one again. So it waits a moment,
+// until this node knows of that.
+func (b *Broker) handOnIfAbsent(sc *scratch, m *subscription, group string) {
+	if sc.full != "" || m.connected() || sc.r.qos() == 0 || !b.othersOnline(group) {
+		return
+	}
+	if !sc.r.groupsOnly || b.cluster == nil {
+		m.s.redispatch()
+		return
+	}
+	b.cluster.wg.Go(func() {
+		if b.cluster.lull(passPause) {
+			m.s.redispatch()
+		}
+	})
 }
 
 // dropForGroup counts and reports that a message for a shared group was dropped, because no

@@ -144,3 +144,31 @@ func TestGroupDropsNothingWhileAMemberHasRoom(t *testing.T) {
 		})
 	}
 }
+
+// TestMessageThatIsTooLargeForTheConnectedMember checks that a message of a shared group waits for
+// an absent member if the connected one cannot receive it [MQTT-3.1.2-25], and that it is reported
+// as dropped only if no member takes it.
+func TestMessageThatIsTooLargeForTheConnectedMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		drops := make(chan shoal.DropReason, 1000)
+		b := start(t, shoal.WithLimits(shoal.Limits{QueuedMessages: 100}),
+			shoal.WithHook(onDrop(func(e shoal.DroppedEvent) { drops <- e.Reason })))
+		p := lasting("small", true)
+		p.Properties.MaximumPacketSize = packets.Some(uint32(100))
+		small, _ := connectWith(t, b, p)
+		small.Subscribe(0, "$share/g/t")
+		large := shoal.Message{TopicName: "t", QoS: 1, Payload: make([]byte, 200)}
+		require.NoError(t, b.Publish(t.Context(), large))
+		require.Equal(t, shoal.DropTooLarge, <-drops)
+
+		other, _ := connectWith(t, b, lasting("other", true))
+		other.Subscribe(1, "$share/g/t")
+		other.Close()
+		synctest.Wait()
+		require.NoError(t, b.Publish(t.Context(), large))
+		other, _ = connectWith(t, b, lasting("other", false))
+		other.ExpectPublish("t", string(large.Payload))
+		synctest.Wait()
+		require.Empty(t, drops)
+	})
+}
