@@ -82,10 +82,11 @@ func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 // sessions do not keep the new ones from being replicated.
 func TestReplicationGoesOnAfterARepetitionWasVoid(t *testing.T) {
 	withRejection(t, ErrNotReplicated, func(t *testing.T, n *sending, c rejecting) {
-		n.lastingSession("old")
+		old := n.lastingSession("old")
 		n.replicate()
 		c.err.Store(nil)
 		n.memberships.end()
+		old.disown(phaseLost)
 		n.lastingSession("new")
 		time.Sleep(5 * replicationRetry)
 		require.NoError(t, n.b.journal.flush(t.Context(), DurabilityQuorum))
@@ -157,6 +158,22 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Changes that were on their way when the node was given up do not delay its next sessions.
+func TestVoidChangesDelayNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		r := n.b.journal.replication
+		n.lastingSession("m")
+		g := r.propose()
+		n.memberships.end()
+		r.done(g, ErrNotReplicated)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		require.NoError(t, n.b.journal.flush(ctx, DurabilityQuorum))
+	})
 }
 
 // countedWaits is a sessionStore that counts its waits, and ends only the first thousand.
