@@ -96,3 +96,17 @@ func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
 	require.Zero(t, second.core.Len())
 	require.Equal(t, 1, third.core.Len())
 }
+
+// Guarantee 7: a member for which a message is too large does not keep a full one from making room.
+func TestFullMemberMakesRoomForWhatIsTooLargeForTheNext(t *testing.T) {
+	b, err := New(WithAnonymous(), WithSharedStrategy(SharedRoundRobin),
+		WithLimits(Limits{QueuedMessages: 2, InFlight: 1, WhenFull: QueueDropOldest}))
+	require.NoError(t, err)
+	full := connectedMember(t, b, "full", 1, 0)
+	connectedMember(t, b, "small", 0, 20)
+	for range 2 {
+		full.core.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
+	}
+	giveToRefusers(t, b)
+	require.Equal(t, uint64(3), full.core.Last())
+}
