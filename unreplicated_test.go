@@ -193,7 +193,8 @@ func (c countedWaits) enqueue(a *acceptance, d Durability) {
 // with the seed 1798302260652691.
 func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 	const group = "$share/g/t"
-	withRejection(t, ErrNotReplicated, func(t *testing.T, n *sending, _ rejecting) {
+	withRejection(t, ErrNotReplicated, func(t *testing.T, n *sending, c rejecting) {
+		c.err.Store(nil) // a refusal would cause a pause of its own
 		waits := new(atomic.Int32)
 		n.b.journal.sessionStore = countedWaits{n.b.journal.sessionStore, waits}
 		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
