@@ -42,7 +42,7 @@ type delivery struct {
 }
 
 // recipientID identifies a recipient. A session may have several deliveries of one message, by
-// different filters.
+// different filters or from different transmissions.
 type recipientID struct {
 	kind RecipientKind
 	name string

@@ -89,7 +89,8 @@ func (ex *exchange) origin(at uint64) *session.Origin {
 
 // ReadHistory reads what AppendHistory wrote. It adds the deliveries that were local to the last
 // home, unless their exchanges are over. The agreed ones are in the Registry already, or their
-// exchanges are over.
+// exchanges are over. It replaces no delivery, since a History does not say whether two
+// transmissions belong to the same exchange.
 func (x *Registry) ReadHistory(r *codec.Reader, clientID string) *History {
 	h := &History{make(map[historyKey]uint64), make(map[historyKey]uint64)}
 	for range r.Count() {
@@ -105,7 +106,7 @@ func (x *Registry) ReadHistory(r *codec.Reader, clientID string) *History {
 		}
 		key.filter = filter
 		h.byFilter[key] = max(h.byFilter[key], o.At)
-		x.Take(publisher, o, Recipient{Kind: Session, Name: clientID, Filter: filter}, true)
+		x.TakeArriving(publisher, o, Recipient{Kind: Session, Name: clientID, Filter: filter})
 	}
 	return h
 }

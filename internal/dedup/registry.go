@@ -109,13 +109,15 @@ func (x *Registry) take(publisher string, o *session.Origin, to Recipient,
 		return true
 	}
 	ex := x.exchange(publisher, KeyOf(o))
+	for _, d := range ex.deliveries.of(to.id()) {
+		if d.covers(to) && Repeats(o, d.at) && (again || o.At != d.at) {
+			return false
+		}
+	}
 	old := ex.find(to)
 	if old == nil {
 		x.add(&delivery{Recipient: to, ex: ex, at: o.At, local: true, agreed: agreed})
 		return true
-	}
-	if Repeats(o, old.at) && (again || o.At != old.at) {
-		return false
 	}
 	if old.agreed && old.at == o.At {
 		old.local = true // the session's last home has it too, and all nodes know that already
@@ -178,8 +180,10 @@ func (x *Registry) find(publisher string, o *session.Origin, who Recipient) *del
 	if ex == nil {
 		return nil
 	}
-	if d := ex.find(who); d != nil && Repeats(o, d.at) {
-		return d
+	for _, d := range ex.deliveries.of(who.id()) {
+		if d.covers(who) && Repeats(o, d.at) {
+			return d
+		}
 	}
 	return nil
 }
