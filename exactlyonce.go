@@ -245,9 +245,7 @@ func (s *session) takesFirst(sc *scratch, e *core.Entry, filter string) bool {
 	case s.b.cluster.state.ForgetIfOver(e.Msg.Publisher, e.Msg.Origin):
 		return false // the will ended after noteArrival
 	}
-	if e.Fresh = lasts; sc.r.origin.Again != 0 && s.b.cluster.state.WasInherited(s.clientID) {
-		// A node sends QoS 1 messages before they are replicated. If the client acknowledges one at
-		// once, no other node ever hears of it. So a node that was lost may have sent this one.
+	if e.Fresh = lasts; sc.r.origin.Again != 0 && s.lostNodeMayHaveSent(e) {
 		e.Doubtful = e.QoS == 1
 	}
 	return true

@@ -117,6 +117,18 @@ func (s *session) passedBy(m *core.Message) bool {
 	return m.Publisher != "" && m.ID.Number <= s.upTo[stream{m.ID.Origin, m.Publisher}]
 }
 
+// lostNodeMayHaveSent reports whether a node that was lost may have sent the client a message of
+// QoS 1 that its publisher repeats. A node sends such messages before they are replicated. If the
+// client acknowledges one at once, no other node ever hears of it.
+//
+// A session that moves takes along which messages it has had, but not those of its shared groups.
+// If the shared store fails, only its last home knows of them, so the loss of any node counts.
+func (s *session) lostNodeMayHaveSent(e *core.Entry) bool {
+	state := s.b.cluster.state
+	return state.WasInherited(s.clientID) ||
+		(e.Share != "" && s.b.journal.common != nil && state.HasLosses())
+}
+
 // hadBefore reports whether an adopted session has already had a message, either from the lost
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *session) hadBefore(r *routing, e *core.Entry) bool {

@@ -152,6 +152,13 @@ func (s *State) findHeirs(l Loss, nodes *[]string) bool {
 	return true
 }
 
+// HasLosses reports whether any node was ever lost, or has left.
+func (s *State) HasLosses() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return len(s.losses) > 0
+}
+
 // Lost returns the nodes that were lost and have not come back, as far as they are remembered.
 func (s *State) Lost() (names []string) {
 	s.mu.RLock()

@@ -89,3 +89,46 @@ func TestNotesOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
 		other.Silent(time.Second)
 	})
 }
+
+// A member acknowledges a message at QoS 1 on a node that cannot reach the store, and moves away.
+// Only that node knows that the group has had the message. When the node has stopped and the
+// publisher repeats the message, the member gets it again, with DUP [MQTT-3.3.1-1].
+func TestMemberMovesBeforeTheNodeStopsThatKnowsOfItsMessage(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
+		r := bubble.RolesOf(t, c)
+		member := mqtt.Connect(t, c, r.Other, "member", mqtt.Expiry(600))
+		member.Subscribe(1, "$share/g/t")
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+		s.Hold(c.Node(r.Other).Name)
+		defer s.Resume()
+		x := begin(pub, "pub", "t")
+		require.False(t, member.Receive().Dup)
+		pub.Closed()
+		member = mqtt.Connect(t, c, r.Leader, "member", mqtt.Expiry(600))
+		s.Resume()
+		time.Sleep(2 * time.Second)
+		c.Stop(r.Other)
+		x.again(t, c, r.Publisher, true)
+		require.True(t, member.Receive().Dup)
+	})
+}
+
+// The DUP flag of a publisher is not passed on [MQTT-3.3.1-3], unless a node was lost that may have
+// sent the message.
+func TestRepetitionComesWithoutDUPIfNoLostNodeMayHaveSentIt(t *testing.T) {
+	for filter, loses := range map[string]bool{"$share/g/t": false, "t": true} {
+		t.Run(filter, func(t *testing.T) {
+			withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+				r := bubble.RolesOf(t, c)
+				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
+				sub.Subscribe(1, filter)
+				if loses {
+					c.Stop(r.Other)
+				}
+				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+				pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Dup: true})
+				require.False(t, sub.Receive().Dup)
+			})
+		})
+	}
+}
