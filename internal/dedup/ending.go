@@ -74,7 +74,9 @@ func (x *Registry) ForgetLocal() {
 	for _, exchanges := range x.byPublisher {
 		for _, ex := range exchanges {
 			ex.at = 0
-			x.drop(ex, func(d *delivery) bool { return !d.agreed })
+			for d := range ex.deliveries.all() {
+				x.forgetLocal(d)
+			}
 			x.tidy(ex)
 		}
 	}
@@ -86,9 +88,16 @@ func (x *Registry) ForgetLocalOf(clientID string) {
 	defer x.mu.Unlock()
 	var next *delivery
 	for d := x.bySession[clientID]; d != nil; d = next {
-		if next = d.next; !d.agreed {
-			x.remove(d)
-			x.tidy(d.ex)
-		}
+		next = d.next
+		x.forgetLocal(d)
+		x.tidy(d.ex)
+	}
+}
+
+// forgetLocal leaves of a delivery only what all nodes know, so that Retract removes it here as on
+// the other nodes. The caller holds x.mu.
+func (x *Registry) forgetLocal(d *delivery) {
+	if d.local = false; !d.agreed {
+		x.remove(d)
 	}
 }

@@ -86,3 +86,21 @@ func TestHistoryComesBeforeTheEndOfTheLastExchange(t *testing.T) {
 		})
 	}
 }
+
+// A node collects a message for a session that then moves to a third node without it. If the first
+// node inherits the session later, it must not take the message for a repetition.
+func TestRetractedDeliveryDoesNotStayWithASessionThatWasDiscarded(t *testing.T) {
+	for name, discard := range map[string]func(x *Registry){
+		"the move fails":       func(x *Registry) { x.ForgetLocalOf("s") },
+		"the node is given up": (*Registry).ForgetLocal,
+	} {
+		t.Run(name, func(t *testing.T) {
+			x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
+			x.TakeArriving("p", o, to("s"))
+			x.Agree("p", o, Recipient{Kind: Session, Name: "s", Seq: 4})
+			discard(x)
+			x.Retract("s", 3)
+			require.True(t, x.Take("p", o, to("s"), true))
+		})
+	}
+}
