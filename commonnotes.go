@@ -3,6 +3,7 @@ package shoal
 import (
 	"errors"
 
+	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -26,14 +27,29 @@ func (s *session) noteEntries() (notes []byte) {
 	return notes
 }
 
-// hasUnnoted reports whether the session has a message of a shared group that its publisher may
-// send again, and of which only this node knows. Such a session must not move. If this node were
-// lost, the group would get the message twice. If the next home were lost, this node would still
-// say that the group has it.
+// hasUnnoted reports whether the session has a message that its publisher may send again, and of
+// which neither a note nor the dedup.History would tell the next home. Such a session must not
+// move. There are two kinds of these messages:
+//
+//   - Messages of shared groups. If this node were lost, the group would get the message twice. If
+//     the next home were lost, this node would still say that the group has it.
+//   - Inherited messages that count as agreed on this node alone; see fsm.State.TakeUnnoted. The
+//     next home would give the session a repetition as well.
 func (s *session) hasUnnoted() (has bool) {
+	n, noted := s.b.cluster, uint64(0)
+	if in := n.state.Kept(n.self.Name, s.clientID); in != nil {
+		noted = in.Kept.Noted
+	}
+	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.core.Entries(func(e *core.Entry) { has = has || (e.Share != "" && s.b.knownHereAlone(e)) })
+	s.core.Entries(func(e *core.Entry) {
+		if e.Share != "" {
+			has = has || s.b.knownHereAlone(e)
+		} else if e.Fresh && e.Seq > noted {
+			has = has || n.state.Delivered.HasAgreed(e.Msg.Publisher, e.Msg.Origin, to)
+		}
+	})
 	return has
 }
 

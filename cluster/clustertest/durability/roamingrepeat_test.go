@@ -23,6 +23,19 @@ type roamer struct {
 	got map[uint16]bool
 }
 
+// roamersOn returns subscribers of the topic "t" that have left a node.
+func roamersOn(t *testing.T, c *clustertest.Cluster, node, n int) []*roamer {
+	t.Helper()
+	roamers := make([]*roamer, n)
+	for i := range roamers {
+		roamers[i] = &roamer{fmt.Sprint("sub", i), make(map[uint16]bool)}
+		sub := mqtt.Connect(t, c, node, roamers[i].id, mqtt.Expiry(600))
+		sub.Subscribe(2, "t")
+		sub.Leave()
+	}
+	return roamers
+}
+
 // visit connects to a node, and answers what comes until the connection is quiet for a time.
 func (r *roamer) visit(t *testing.T, c *clustertest.Cluster, node int, quiet time.Duration) {
 	t.Helper()
@@ -67,13 +80,7 @@ func roamWhileRepeating(t *testing.T, c *clustertest.Cluster, s *clustertest.Sha
 ) {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(seed, 0))
-	roamers := make([]*roamer, 7)
-	for i := range roamers {
-		roamers[i] = &roamer{fmt.Sprint("sub", i), make(map[uint16]bool)}
-		sub := mqtt.Connect(t, c, 0, roamers[i].id, mqtt.Expiry(600))
-		sub.Subscribe(2, "t")
-		sub.Leave()
-	}
+	roamers := roamersOn(t, c, 0, 7)
 	pub := mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(600))
 	s.Hold(c.Node(0).Name)
 	defer s.Resume()
