@@ -87,6 +87,7 @@ func TestSessionWithNotedMessagesLeavesANodeWithoutTheStore(t *testing.T) {
 		s.Hold(c.Node(0).Name)
 		defer s.Resume()
 		require.True(t, pub.Post("t", "refused", 1, false).IsError())
-		require.Equal(t, "once", string(mqtt.Connect(t, c, 2, "sub0", mqtt.Expiry(600)).Next().Payload))
+		sub := mqtt.Connect(t, c, 2, "sub0", mqtt.Expiry(600))
+		require.Equal(t, "once", string(sub.Next().Payload))
 	})
 }
