@@ -132,3 +132,17 @@ func TestRepetitionComesWithoutDUPIfNoLostNodeMayHaveSentIt(t *testing.T) {
 		})
 	}
 }
+
+// Without a shared store, a session moves only when all nodes know which messages it has had. So
+// the loss of another node is no reason to set DUP for a member of a group [MQTT-3.3.1-3].
+func TestLossOfAnotherNodeSetsNoDUPWithoutASharedStore(t *testing.T) {
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		member := mqtt.Connect(t, c, r.Leader, "member", mqtt.Expiry(600))
+		member.Subscribe(1, "$share/g/t")
+		c.Stop(r.Other)
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Dup: true})
+		require.False(t, member.Receive().Dup)
+	})
+}
