@@ -308,6 +308,7 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 	}
 	s := b.newSession(in.ClientID)
 	s.enter(phaseAdopting)
+	s.forgetEarlierDeliveries()
 	s.expiry, s.epoch, s.adopted = in.Kept.Expiry, in.Owner.Epoch, in.Owner.Since
 	if in.Owner.Node != "" && s.epoch > in.Owner.Settled {
 		s.epoch-- // the client is just connecting, and has got nothing with its last claim
@@ -354,9 +355,7 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 		}
 	}
 	s.enrol()
-	if !b.sessions.putAfter(old, s) {
-		s.abandon() // the client has a new session
-	}
+	n.putInherited(old, s)
 	return s
 }
 

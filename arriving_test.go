@@ -96,7 +96,7 @@ func TestArrivingSessionHasOnlyWhatWasHandedOver(t *testing.T) {
 	}
 }
 
-// After a move has failed, the node knows what all others know, since it may inherit the session.
+// If the node inherits a session whose move has failed, it knows what all others know.
 func TestFailedMoveLeavesTheAgreedDeliveries(t *testing.T) {
 	for name, steps := range map[string]func(m *moving){
 		"agreed first":   func(m *moving) { m.agree(m.here); m.repeat(5) },
@@ -106,6 +106,7 @@ func TestFailedMoveLeavesTheAgreedDeliveries(t *testing.T) {
 			m := newMoving(t)
 			steps(m)
 			m.here.discard(m.s)
+			m.here.becomeHeir()
 			require.True(t, m.here.state.Delivered.HasAgreed("p",
 				&core.Origin{PacketID: 7, At: 6, Again: 6},
 				dedup.Recipient{Kind: dedup.Session, Name: "m"}))

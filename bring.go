@@ -69,9 +69,6 @@ func (n *clusterNode) fetch(ctx context.Context, id string, c fsm.Claimed,
 	if err := n.gather(ctx); err != nil {
 		return nil, err
 	}
-	if n.state.IsHome(n.self.Name, id) { // the home was lost meanwhile, and this node is the heir
-		return nil, errNotThere
-	}
 	s, subs, err := n.prepare(id, offer)
 	if err == nil {
 		err = n.routes.settle(ctx, subs)
@@ -156,11 +153,9 @@ func (n *clusterNode) prepare(id string, offer *codec.Reader) (*session, []*subs
 		sub.s = s
 		subs = append(subs, sub)
 	}
-	if old := b.sessions.get(id); old != nil { // from an earlier move
-		old.abandon()
+	if err := n.putArriving(s); err != nil {
+		return s, nil, err
 	}
-	s.enrol()
-	b.sessions.put(s)
 	for _, sub := range subs {
 		if _, err := s.subscribe(sub); err != nil {
 			return s, nil, err
@@ -180,6 +175,9 @@ func (s *session) hasCollected() bool {
 func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !s.phase.lives() { // before ReadHistory; see succession.go
+		return errOutclaimed
+	}
 	s.brought = whole.Uint()
 	var entries []core.Entry
 	for range whole.Count() {
@@ -214,9 +212,7 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 		}
 		s.core.Hold(true, stored)
 	}
-	if !s.enter(phaseSettling) {
-		return errOutclaimed
-	}
+	s.enter(phaseSettling)
 	s.history = known
 	for i := range s.collected {
 		c := &s.collected[i]

@@ -33,6 +33,7 @@ import (
 //	replication.go    replication of persistent sessions (changes.go, replicationroom.go)
 //	unreplicated.go   changes of sessions that the Replicator has not accepted
 //	adoption.go       sessions of lost nodes (held.go, had.go, strays.go)
+//	succession.go     which session stays if one moves here and is inherited at the same time
 //	givenup.go        what must not be proposed after the cluster has given this node up
 //	reroute.go        messages that were on their way to a lost node (distribution.go)
 //	exactlyonce.go    QoS 2 messages published again after a node was lost (internal/dedup)

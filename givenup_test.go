@@ -6,9 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
-	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -170,18 +168,3 @@ type proposer struct {
 }
 
 func (p proposer) ProposeAsync(cmd []byte, _ func(any, error)) { p.propose(cmd) }
-
-// Guarantee 4: the move of a session fails only after the node has inherited the same session. The
-// end of the first one must not make the node forget which messages the second one has had.
-func TestDiscardedSessionLeavesTheDeliveriesOfTheNextAlone(t *testing.T) {
-	n := newSending(t)
-	defer n.cancel()
-	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
-	first := n.lastingSession("m")
-	n.state.Delivered.Take("p", o, to, false)
-	first.abandon()
-	require.True(t, n.state.Delivered.Take("p", o, to, true))
-	n.lastingSession("m")
-	n.discard(first)
-	require.True(t, n.state.Delivered.Has("p", o, to))
-}

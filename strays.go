@@ -43,10 +43,6 @@ func (s *session) abandon() {
 	s.b.journal.replication.drop(s)
 	s.mu.Unlock()
 	s.moveEnds(packets.ServerUnavailable)
-	// If another session has replaced this one, the local deliveries belong to that session.
-	if next := s.b.sessions.get(s.clientID); next == nil || next == s {
-		s.b.cluster.state.Delivered.ForgetLocalOf(s.clientID)
-	}
 	if c != nil {
 		c.kick(kicked{
 			code:   packets.ServerUnavailable,
