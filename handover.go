@@ -150,7 +150,10 @@ func (s *session) offer() ([]byte, error) {
 // the replicated state. On a clean start it does not look there.
 func (n *clusterNode) stillHere(ctx context.Context, id string, cleanStart bool) (*session, error) {
 	// An inherited session must not be created beside that of the new connection, which this node
-	// would then no longer find.
+	// would then no longer find. The replicated state names the heir before the adoption is queued.
+	if err := n.adoptions.awaitTaken(ctx, n.inheritedIn(id)); err != nil {
+		return nil, err
+	}
 	if err := n.adoptions.awaitReadable(ctx); err != nil {
 		return nil, err
 	}

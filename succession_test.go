@@ -1,6 +1,7 @@
 package shoal
 
 import (
+	"context"
 	"strings"
 	"testing"
 
@@ -107,5 +108,24 @@ func TestInheritedSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 			require.Equal(t, !stays, n.b.sessions.get("m") == heir)
 			require.Equal(t, !stays, heir.phase.lives())
 		})
+	}
+}
+
+// Guarantee 5: the replicated state names this node as the heir a moment before the adoption is
+// queued. A CONNECT must wait for the adoption even then. Otherwise the adoption would bring back a
+// session that the client has discarded, or the CONNECT would replace the adopted session.
+func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
+	for _, cleanStart := range []bool{true, false} {
+		n := newSending(t, "x")
+		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Since: 8}
+		n.b.sessions.put(n.b.newSession("m")) // what is left of the move
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // so that every wait is an error
+		_, err := n.stillHere(ctx, "m", cleanStart)
+		require.ErrorIs(t, err, context.Canceled)
+		n.adoptions.reach(8)
+		_, err = n.stillHere(ctx, "m", cleanStart)
+		require.NoError(t, err)
+		n.cancel()
 	}
 }
