@@ -108,7 +108,7 @@ func (c *conn) answerPublish(sc *scratch, slot ackSlot, a *acceptance) {
 	s := c.s
 	if a == nil {
 		s.mu.Lock()
-		if s.conn == c {
+		if s.serves(c) {
 			c.answer(slot)
 			sc.soil(c)
 		}
@@ -127,7 +127,7 @@ func (c *conn) answerPublish(sc *scratch, slot ackSlot, a *acceptance) {
 	case slot.typ == packets.TypePubRec:
 		s.core.SetToken(slot.id, p)
 	}
-	if s.conn == c {
+	if s.serves(c) {
 		c.answer(slot)
 		c.refused(&slot, a.result())
 	}

@@ -123,7 +123,7 @@ func (c *conn) nextAsked(list []core.Entry) []core.Entry {
 	c.mu.Lock()
 	writes := c.broken == nil
 	c.mu.Unlock()
-	if writes && s.conn == c && s.phase.lives() && c.hasRights(s.b.nano()) {
+	if writes && s.serves(c) && c.hasRights(s.b.nano()) {
 		list = append(list, cl.aside[:min(len(cl.aside), askedTogether)]...)
 		list = s.core.AppendAsked(list, askedTogether-len(list))
 	}

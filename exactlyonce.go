@@ -44,7 +44,7 @@ func (c *conn) beginExchange(sc *scratch, p *packets.Publish) (x exchange) {
 	s, id := c.s, p.PacketID
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != c {
+	if !s.serves(c) {
 		return exchange{over: true, end: ended{code: packets.SessionTakenOver, err: errGone}}
 	}
 	if p.QoS == 2 {

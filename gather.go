@@ -164,7 +164,7 @@ func (n *clusterNode) flushTo(ctx context.Context, node string, step uint64) (ba
 		return batchID{}, err
 	}
 	taken := n.adoptions.taken.Load()
-	if !n.up.Load() || taken < n.since.Load() {
+	if !n.hasJoined(taken) {
 		return batchID{}, errNotUp // the answer must name a step of this run
 	}
 	last, err := n.peer(node).sendAll(ctx)

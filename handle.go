@@ -124,8 +124,8 @@ func unexpected(t packets.Type) error {
 func (s *session) acknowledged(sc *scratch, fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != sc.own {
-		return // the client has connected again, so this connection must not acknowledge anything
+	if !s.serves(sc.own) {
+		return // another connection or node has the session, so nothing is acknowledged here
 	}
 	fn()
 	s.pumpSoon(sc)
@@ -136,7 +136,7 @@ func (c *conn) handlePubRel(sc *scratch, id uint16) {
 	s := c.s
 	sc.endRun()
 	s.mu.Lock()
-	if s.conn != c {
+	if !s.serves(c) {
 		s.mu.Unlock()
 		return
 	}

@@ -27,7 +27,7 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		if r.Err() != nil {
 			return nil, r.Err()
 		}
-		if !n.up.Load() {
+		if !n.hasJoined(n.adoptions.taken.Load()) {
 			return nil, errNotUp
 		}
 		if err := n.adoptions.awaitReadableStep(ctx, step); err != nil {
@@ -74,6 +74,10 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 // errNotUp makes the other node repeat its request. This node has just started, and its copy of
 // the replicated state may be old.
 var errNotUp = errors.New("shoal: this node is not up yet")
+
+// hasJoined reports whether this node is a member, and has applied all of the log entry with which
+// it joined. taken is the last step that it has applied.
+func (n *clusterNode) hasJoined(taken uint64) bool { return n.up.Load() && taken >= n.since.Load() }
 
 // outclaimed reports whether there is a later claim of the ClientID.
 func (n *clusterNode) outclaimed(id string, epoch uint64) bool {
@@ -150,11 +154,8 @@ func (s *session) offer() ([]byte, error) {
 // the replicated state. On a clean start it does not look there.
 func (n *clusterNode) stillHere(ctx context.Context, id string, cleanStart bool) (*session, error) {
 	// An inherited session must not be created beside that of the new connection, which this node
-	// would then no longer find. The replicated state names the heir before the adoption is queued.
-	if err := n.adoptions.awaitTaken(ctx, n.inheritedIn(id)); err != nil {
-		return nil, err
-	}
-	if err := n.adoptions.awaitReadable(ctx); err != nil {
+	// would then no longer find.
+	if err := n.awaitInherited(ctx, id); err != nil {
 		return nil, err
 	}
 	if s := n.b.sessions.get(id); s == nil || s.isOver() {

@@ -43,6 +43,9 @@ func (n *clusterNode) takePassed(ctx context.Context, node string,
 	if g == nil {
 		var why byte
 		if g, why = n.giveToGroup(group, m, doubtful, attempt); g == nil {
+			if n.wasGivenUpSince(step) { // the members may have been here a moment ago
+				return nil, errGivenUp
+			}
 			return answer(why), nil
 		}
 	}

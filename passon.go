@@ -165,6 +165,7 @@ func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode
 		n.dropPassed(p, DropQueueFull)
 		return true, packets.Success
 	}
+	step := n.adoptions.taken.Load()
 	mayChange, full, here := n.adoptions.inProgress(), false, false
 	waiting := n.countPassing(p.group)
 	asked := []string{n.self.Name}
@@ -184,7 +185,7 @@ func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode
 				return result == passTaken, code // without passTaken, something has just changed
 			}
 			full = true
-		case mayChange || (full && p.patient):
+		case mayChange || n.adoptions.begun.Load() != step || (full && p.patient):
 			return false, packets.Success
 		case full:
 			n.groupIsFull(p, waiting)

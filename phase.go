@@ -91,6 +91,11 @@ func (s *session) enter(next phase) bool {
 	return true
 }
 
+// serves reports whether the session may answer the packets of a connection. A session that was
+// lost keeps its connection until the kick has ended it. It is no longer durable by then, so it
+// would answer at once what the heir never learns of. The caller holds s.mu.
+func (s *session) serves(c *conn) bool { return s.conn == c && s.phase.lives() }
+
 // travels reports whether the session is being moved, from this node or to it. Such a session
 // gets no messages of its shared groups: the old node has already sent its queue, and if the move
 // fails, the new node cannot return what it got. The caller holds s.mu.

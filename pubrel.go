@@ -80,7 +80,7 @@ func (c *conn) awaitResumed(rel *heldRel) {
 		}
 		time.AfterFunc(resumedRetry, func() {
 			c.s.mu.Lock()
-			current := c.s.conn == c && c.s.phase.lives()
+			current := c.s.serves(c)
 			c.s.mu.Unlock()
 			if current {
 				c.awaitResumed(rel)
@@ -103,7 +103,7 @@ func (s *session) release(c *conn, rel *heldRel, code packets.ReasonCode) {
 		return
 	}
 	s.mu.Lock()
-	current := s.conn == c && s.phase.lives()
+	current := s.serves(c)
 	if current {
 		c.mu.Lock()
 		rel.ready = true

@@ -51,7 +51,6 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	if err != nil || n.wasGivenUpSince(step) {
 		return
 	}
-	tenure := n.tenure.Load()
 	gate := n.gate.enter() // first, so that whoever has seen the loss of the node waits for this
 	if !n.state.IsCurrent(node, step) {
 		n.gate.leave(gate)
@@ -73,7 +72,7 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	if whole.result().IsError() {
 		n.refusals.add(node, id) // before later messages are accepted
 	}
-	if n.tenure.Load() != tenure && n.wasGivenUpSince(step) {
+	if n.wasGivenUpSince(step) {
 		// Sessions that have got the messages may no longer belong to this node.
 		whole.fail(packets.ServerUnavailable)
 	}

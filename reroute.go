@@ -116,8 +116,9 @@ func (r *rerouting) run() {
 		}
 		if len(list) == 0 {
 			r.release()
+			finished := r.finish() // before the next loss, which must start its own run
 			r.steps.Unlock()
-			if r.finish() {
+			if finished {
 				return
 			}
 			continue
@@ -151,7 +152,7 @@ func (r *rerouting) release() {
 	}
 }
 
-// finish ends run, unless something has come back since.
+// finish ends run, unless something has come back since. The caller holds r.steps.
 func (r *rerouting) finish() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

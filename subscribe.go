@@ -310,7 +310,7 @@ func (b *Broker) settle(ctx context.Context, subs []*subscription, d Durability)
 func (s *session) gone(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.conn != c || !s.phase.lives()
+	return !s.serves(c)
 }
 
 // handleUnsubscribe handles an UNSUBSCRIBE.
@@ -349,8 +349,11 @@ func (c *conn) handleUnsubscribe(sc *scratch, p *packets.Unsubscribe) (ended, bo
 
 func (s *session) flushJournal(ctx context.Context, d Durability) error {
 	s.mu.Lock()
-	durable := s.durable
+	durable, lost := s.durable, s.phase == phaseLost
 	s.mu.Unlock()
+	if lost {
+		return errLost
+	}
 	if !durable {
 		return nil
 	}

@@ -1,5 +1,7 @@
 package shoal
 
+import "context"
+
 // A session that comes from another node, by a move or by an inheritance, replaces what this node
 // has of the client. Both may happen at the same time: if the home of a moving session is lost,
 // this node may be the heir. These rules hold in every order of the two:
@@ -41,6 +43,26 @@ func (n *clusterNode) putInherited(old, s *session) {
 		}
 		old.abandon()
 	}
+}
+
+// awaitInherited returns when no adoption will replace the session of a client any more. It returns
+// errStoreAway if the adoption of the session has to wait for the shared store.
+func (n *clusterNode) awaitInherited(ctx context.Context, id string) error {
+	var step uint64
+	if o := n.state.Owner(id); o != nil && o.Home == n.self.Name {
+		step = o.Since
+	}
+	// The replicated state names the heir before the adoption is queued.
+	if err := n.adoptions.awaitTaken(ctx, step); err != nil {
+		return err
+	}
+	if err := n.adoptions.awaitReadable(ctx); err != nil {
+		return err
+	}
+	if step > n.adoptions.done.Load() {
+		return errStoreAway
+	}
+	return nil
 }
 
 // isAtHome reports whether the session is complete on this node, and stays here.

@@ -110,11 +110,8 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 // because the CONNECT that was to move it here was cancelled before the move was agreed, atHome
 // creates it from there.
 func (n *clusterNode) atHome(ctx context.Context, id string) (*session, error) {
-	if err := n.adoptions.awaitReadable(ctx); err != nil {
+	if err := n.awaitInherited(ctx, id); err != nil {
 		return nil, err
-	}
-	if n.waitsForStore(id) {
-		return nil, errStoreAway
 	}
 	if s := n.b.sessions.get(id); s != nil && !s.isElsewhere() {
 		if s.isOver() {

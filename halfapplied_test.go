@@ -1,0 +1,151 @@
+package shoal
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// A goroutine may be suspended between any two statements while another one applies the loss of a
+// node, or completes an adoption. These tests set up what the goroutine finds when it continues.
+
+// Guarantee 5: the node was given up, and the connection has not noticed its kick yet. The heir
+// knows nothing of what the client sends now. After a PUBREL, the client would get the message
+// again as a new one [MQTT-4.3.3-6]. After a PUBCOMP, the heir would take the client's next message
+// with that packet identifier for a repetition.
+func TestLostSessionAnswersNothing(t *testing.T) {
+	for name, handle := range map[string]func(t *testing.T, c *conn, sc *scratch){
+		"PUBREC": func(_ *testing.T, c *conn, sc *scratch) { c.handlePubRec(sc, 1, 0) },
+		"PUBREL": func(_ *testing.T, c *conn, sc *scratch) { c.handlePubRel(sc, 1) },
+		"PUBLISH": func(t *testing.T, c *conn, sc *scratch) {
+			require.True(t, c.beginExchange(sc, &packets.Publish{QoS: 2, PacketID: 1}).over)
+		},
+		"PUBLISH that was routed": func(_ *testing.T, c *conn, sc *scratch) {
+			c.answerPublish(sc, ackSlot{id: 1, typ: packets.TypePubRec}, nil)
+		},
+		"UNSUBSCRIBE": func(t *testing.T, c *conn, _ *scratch) {
+			require.Error(t, c.s.flushJournal(t.Context(), DurabilityQuorum))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newSending(t)
+			defer n.cancel()
+			s := n.lastingSession("m")
+			s.core.Resume(core.Entry{
+				Msg: &core.Message{TopicName: "t"}, QoS: 2, Seq: 1, PacketID: 1, State: core.Sent,
+			})
+			s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 9})
+			c := &conn{b: n.b, s: s, version: packets.V5, limits: s.limits}
+			c.out.Pool, s.conn = &n.b.pool, c
+			s.disown(phaseLost)
+			handle(t, c, &scratch{b: n.b, own: c})
+			require.Zero(t, c.out.Len())
+		})
+	}
+}
+
+// Guarantee 8: the next loss holds the queues again. If it began between their release and the end
+// of run, it would rely on that run, and the queues would be held for ever.
+func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.cancel()
+	r, p := &n.rerouting, n.peer("x")
+	isHeld := func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.held
+	}
+	for { // until run is suspended after the release, and not before it
+		p.hold()
+		r.busy = true
+		var running sync.WaitGroup
+		p.mu.Lock()
+		running.Go(r.run)
+		time.Sleep(time.Millisecond)
+		r.mu.Lock()
+		p.mu.Unlock()
+		time.Sleep(10 * time.Millisecond)
+		released, mayBegin := !isHeld(), r.steps.TryLock()
+		if mayBegin {
+			r.steps.Unlock()
+		}
+		r.mu.Unlock()
+		running.Wait()
+		if released {
+			require.False(t, mayBegin)
+			return
+		}
+	}
+}
+
+// Guarantee 4: a session is inherited, and its adoption has not ended, because the shared store
+// failed. The client gets neither a new session, which the adoption would replace, nor a second
+// copy of the old one.
+func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
+	for _, cleanStart := range []bool{true, false} {
+		n := newSending(t, "x")
+		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Since: 8}
+		n.adoptions.add(&adoption{index: 8})
+		n.adoptions.reach(8)
+		n.adoptions.unread.Store(topics.NewIndex[string]())
+		_, err := n.stillHere(t.Context(), "m", cleanStart)
+		require.ErrorIs(t, err, errStoreAway)
+		_, err = n.stillHere(t.Context(), "another", cleanStart)
+		require.NoError(t, err)
+		n.cancel()
+	}
+}
+
+// Guarantee 4: a node that joins again is up a moment before it inherits its own sessions. It
+// offers none of them until then.
+func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.cancel()
+	n.since.Store(8)
+	req := codec.AppendUint(codec.AppendString(request(callOffer), "m"), 4)
+	req = codec.AppendUint(codec.AppendBool(req, false), 0)
+	_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+	require.ErrorIs(t, err, errNotUp)
+	n.adoptions.reach(8)
+	_, err = (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+	require.NoError(t, err)
+}
+
+// Guarantee 7: while the loss of a node is being applied, a group may seem to have no member. Its
+// message is not dropped then.
+func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.cancel()
+	p := &passing{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}}
+	n.adoptions.begun.Store(8)
+	done, _ := n.passAround(p)
+	require.False(t, done)
+	n.adoptions.reach(8)
+	done, _ = n.passAround(p)
+	require.True(t, done)
+}
+
+// Guarantee 7: an adoption waits for a message that is being handed on. Otherwise the message could
+// find neither the adopted member nor the adoption, and would be dropped.
+func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.cancel()
+	var handing sync.WaitGroup
+	defer handing.Wait()
+	n.adoptions.mu.Lock() // so that the message stops before it looks for an adoption
+	defer n.adoptions.mu.Unlock()
+	e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: "$share/g/t"}
+	handing.Go(func() {
+		n.b.handOn([]core.Entry{e}, func(*core.Entry, bool, packets.ReasonCode) {})
+	})
+	require.Eventually(t, func() bool { return n.gate.active[0].Load() > 0 },
+		5*time.Second, time.Millisecond)
+}
