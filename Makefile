@@ -10,7 +10,7 @@ CHAOSTIME ?= 10m
 BENCH    ?= .
 PKG      ?= ./...
 
-.PHONY: all test race lint fmt bench fuzz chaos chaos-processes hostile cover gen tools kafka
+.PHONY: all test race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
 
 all: lint test
 
@@ -45,7 +45,12 @@ fuzz:
 chaos:
 	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos' -v ./cluster/clustertest/nemesis
 
-# The same against three processes of examples/cluster, in real time, with files and with Redis. As root on Linux each has a host of its own, a network namespace, with
+# The same, while goroutines of the broker are suspended at random; see the command's documentation. The first run compiles Go's runtime anew.
+chaos-pauses:
+	go run ./cluster/clustertest/nemesis/internal/pauses $(BIN)/pauses
+	CHAOS_PAUSES=$(BIN)/pauses/log CHAOS_TIME=$(CHAOSTIME) go test -vet=off -overlay $(BIN)/pauses/overlay.json -count=1 -failfast -timeout 24h -run '^TestChaos' -v ./cluster/clustertest/nemesis
+
+# Random faults against three processes of examples/cluster, in real time, with files and with Redis. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
 	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./examples/cluster
