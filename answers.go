@@ -153,7 +153,7 @@ func (s *session) resolveAll(list []*acceptance) {
 // resolving calls settle with s.mu held, and then sends the acknowledgements that are ready.
 func (s *session) resolving(settle func()) {
 	s.mu.Lock()
-	if !s.phase.lives() { // the client sends the message again to the session's next home
+	if !s.isValid() { // the client sends the message again to the session's next home
 		s.mu.Unlock()
 		return
 	}

@@ -180,7 +180,7 @@ func (s *session) awaitKept() {
 		}
 		s.mu.Lock()
 		s.storing = false
-		if !s.phase.lives() {
+		if !s.isValid() {
 			s.mu.Unlock()
 			return
 		}

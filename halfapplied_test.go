@@ -1,6 +1,8 @@
 package shoal
 
 import (
+	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -38,17 +40,113 @@ func TestLostSessionAnswersNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t)
 			defer n.cancel()
-			s := n.lastingSession("m")
-			s.core.Resume(core.Entry{
-				Msg: &core.Message{TopicName: "t"}, QoS: 2, Seq: 1, PacketID: 1, State: core.Sent,
-			})
-			s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 9})
-			c := &conn{b: n.b, s: s, version: packets.V5, limits: s.limits}
-			c.out.Pool, s.conn = &n.b.pool, c
-			s.disown(phaseLost)
+			c := n.awaitingPubRec()
+			n.givenUp()
 			handle(t, c, &scratch{b: n.b, own: c})
 			require.Zero(t, c.out.Len())
 		})
+	}
+}
+
+// awaitingPubRec returns the connection of a persistent session that has sent a message with QoS 2
+// and the packet identifier 1.
+func (s *sending) awaitingPubRec() *conn {
+	m := s.lastingSession("m")
+	m.core.Resume(core.Entry{
+		Msg: &core.Message{TopicName: "t"}, QoS: 2, Seq: 1, PacketID: 1, State: core.Sent,
+	})
+	m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 9})
+	c := &conn{b: s.b, s: m, version: packets.V5, limits: m.limits}
+	c.out.Pool, m.conn = &s.b.pool, c
+	return c
+}
+
+// Guarantee 5: the membership of the node has ended, so that nothing is proposed for the session
+// any more, but the session is not marked as lost yet. No wait for the journal counts then.
+func TestOutdatedSessionAnswersNothing(t *testing.T) {
+	for name, begin := range map[string]func(c *conn) (end func() bool){
+		"PUBCOMP": func(c *conn) func() bool {
+			c.handlePubRel(&scratch{b: c.b, own: c}, 1)
+			return func() bool {
+				c.b.journal.replication.propose()
+				return len(c.acks.waiting()) == 0
+			}
+		},
+		"PUBREL": func(c *conn) func() bool {
+			rel := new(heldRel)
+			return func() bool {
+				c.s.release(c, rel, packets.Success)
+				return rel.ready
+			}
+		},
+		"UNSUBACK": func(c *conn) func() bool {
+			return func() bool {
+				c.b.journal.replication.propose()
+				return c.s.flushJournal(t.Context(), DurabilityQuorum) == nil
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newSending(t)
+			defer n.cancel()
+			c := n.awaitingPubRec()
+			c.broken = errGone // so that nothing is written
+			isAnswered := begin(c)
+			n.memberships.end()
+			require.False(t, isAnswered())
+		})
+	}
+}
+
+// Guarantee 2: a message waits for an adoption, and the node is given up meanwhile. The next heir
+// does not have the message, so its publisher gets an error.
+func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
+	for name, wait := range map[string]func(n *sending, a *acceptance){
+		"held": func(n *sending, a *acceptance) {
+			a.add()
+			n.adoptions.hold(heldMessage{
+				msg: &core.Message{TopicName: "t", QoS: 1}, lost: 8, wait: a,
+			})
+		},
+		"parked": func(n *sending, a *acceptance) {
+			n.b.journal.replication.await(a, DurabilityQuorum)
+		},
+	} {
+		for _, givenUp := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", givenUp), func(t *testing.T) {
+				n := newSending(t)
+				defer n.cancel()
+				n.adoptions.add(&adoption{index: 8})
+				a := newAcceptance()
+				wait(n, a)
+				var results []bool
+				a.begin(func(code packets.ReasonCode) { results = append(results, code.IsError()) })
+				if givenUp {
+					n.memberships.end()
+				}
+				n.adoptions.queue = nil
+				n.b.journal.replication.unpark()
+				n.adoptions.finish()
+				n.b.journal.replication.propose()
+				require.Equal(t, []bool{givenUp}, results)
+			})
+		}
+	}
+}
+
+// Guarantee 7: a session ends while its node is being given up, so it hands on no messages of its
+// groups. It must stay in the store then, for the heir.
+func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
+	for _, up := range []bool{true, false} {
+		n := newSending(t)
+		s := n.lastingSession("m")
+		n.b.journal.replication.drop(s)
+		n.up.Store(up)
+		s.mu.Lock()
+		s.markEnded()
+		s.mu.Unlock()
+		require.Equal(t, up, s.changes != nil)
+		n.cancel()
 	}
 }
 
@@ -148,4 +246,53 @@ func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
 	})
 	require.Eventually(t, func() bool { return n.gate.active[0].Load() > 0 },
 		5*time.Second, time.Millisecond)
+}
+
+// The connection of a client is still looking for retained messages when its next connection
+// subscribes. The second subscription must get its messages too [MQTT-3.3.1-9]. Until then, the
+// session could not move.
+func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	s := n.member("m", "first")
+	n.subscribeToo(s, "second")
+	n.b.retained.set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"}, "")
+	n.state.Facts().Owners["p"] = &fsm.Owner{Creator: fsm.Creator{Known: true}}
+	replay := func(filter string) {
+		sc := n.b.scratch()
+		defer sc.release()
+		n.b.sendRetained(sc, s.subs[filter], true)
+	}
+	asked := false
+	n.b.cfg.customs.retainedRights = true
+	n.b.authz = allowsAfter(func() {
+		asked = true
+		replay("second")
+	})
+	replay("first")
+	n.b.wg.Wait()
+	require.True(t, asked)
+	require.True(t, s.isSettled())
+}
+
+// allowsAfter is an Authorizer that calls a function before it allows something.
+type allowsAfter func()
+
+func (f allowsAfter) Authorize(context.Context, *AccessRequest) error {
+	f()
+	return nil
+}
+
+// Guarantee 7: a node that comes back adopts its own sessions only when it has applied its return.
+// A session that ended before that would be left to an heir that does not exist.
+func TestAdoptionWaitsUntilTheNodeHasJoined(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	n.state.Facts().Owners["m"] = &fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
+	n.state.KeepForTest("m").Expiry = 60
+	n.rejoin(7, "self")
+	begun := n.adoptions.queue[0].begun
+	require.NotNil(t, begun)
+	<-begun
+	require.Equal(t, uint64(7), n.adoptions.taken.Load())
 }

@@ -171,7 +171,7 @@ func (c *conn) handlePubRel(sc *scratch, id uint16) {
 	s.mu.Unlock()
 	a.begin(func(code packets.ReasonCode) {
 		s.mu.Lock()
-		lives := s.phase.lives()
+		lives := s.isValid()
 		s.mu.Unlock()
 		// In a cluster, the next home does not know that the identifier is free if the session has
 		// left this node. Otherwise the journal tries again.

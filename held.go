@@ -26,6 +26,8 @@ type heldMessage struct {
 	returned bool
 	// doubtful: a member of the group may already have had the message.
 	doubtful bool
+	// membership is that of this node when the message began to wait; see givenup.go.
+	membership uint64
 }
 
 // inOrder puts returned messages first.
@@ -79,6 +81,7 @@ func (q *adoptions) abandon(code packets.ReasonCode) {
 // hold keeps a message until the current adoptions are complete, or delivers it at once if there
 // are none. h.wait is finished when the sessions have the message.
 func (q *adoptions) hold(h heldMessage) {
+	h.membership = q.n.memberships.present.Load()
 	q.mu.Lock()
 	if q.unread.Load() != nil {
 		q.mu.Unlock()
@@ -118,7 +121,7 @@ func (q *adoptions) holdForGroup(sc *scratch, group string) bool {
 	a.add()
 	q.held = append(q.held, heldMessage{
 		msg: r.message(), lost: q.taken.Load(), wait: a,
-		group: group, doubtful: r.doubtful,
+		group: group, doubtful: r.doubtful, membership: q.n.memberships.present.Load(),
 	})
 	return true
 }
@@ -145,6 +148,9 @@ func (n *clusterNode) deliverInherited(h heldMessage) {
 		n.b.routeLocal(sc, nil)
 	}
 	n.b.awaitStored(r)
+	if n.memberships.present.Load() != h.membership { // the next heir does not have the message
+		r.refuse(packets.ServerUnavailable)
+	}
 	if a := r.wait; a != nil {
 		a.then = h.wait.finish
 		a.finish(packets.Success)

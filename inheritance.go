@@ -40,8 +40,10 @@ func (n *clusterNode) rejoin(step uint64, node string) {
 	estate := n.state.Reopen(node)
 	n.state.Lose(step, estate, n.self.Name)
 	if len(estate.Sessions) > 0 && n.up.Load() {
+		begun := make(chan struct{})
+		defer close(begun)
 		n.adoptions.add(&adoption{
-			index: step, lost: node, sessions: estate.Sessions,
+			index: step, lost: node, sessions: estate.Sessions, begun: begun,
 			membership: n.memberships.present.Load(),
 			filters:    slices.Collect(maps.Keys(estate.Routes[node])),
 		})

@@ -91,10 +91,14 @@ func (s *session) enter(next phase) bool {
 	return true
 }
 
+// isValid reports whether the session lives, and this node has not been given up since it got the
+// session. Otherwise no change of the session is stored, and a wait for the journal may succeed at
+// once. So nothing may be sent that the heir must know of. The caller holds s.mu.
+func (s *session) isValid() bool { return s.phase.lives() && !s.isOutdated() }
+
 // serves reports whether the session may answer the packets of a connection. A session that was
-// lost keeps its connection until the kick has ended it. It is no longer durable by then, so it
-// would answer at once what the heir never learns of. The caller holds s.mu.
-func (s *session) serves(c *conn) bool { return s.conn == c && s.phase.lives() }
+// lost keeps its connection until the kick has ended it. The caller holds s.mu.
+func (s *session) serves(c *conn) bool { return s.conn == c && s.isValid() }
 
 // travels reports whether the session is being moved, from this node or to it. Such a session
 // gets no messages of its shared groups: the old node has already sent its queue, and if the move

@@ -19,7 +19,7 @@ func TestPubRelsKeepTheirOrder(t *testing.T) {
 	defer func() { _, _ = one.Close(), other.Close() }()
 	c := newConn(b, one, inProcess)
 	c.writing = true // what leaves stays in the outbox
-	s := &session{conn: c}
+	s := &session{b: b, conn: c}
 	var rels []*heldRel
 	for id := range uint16(4) {
 		rel := &heldRel{packet: packets.AppendAck(nil, packets.TypePubRel, packets.V5, 1+id,

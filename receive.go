@@ -22,7 +22,8 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	}
 	whole, step := newAcceptance(), id.step
 	whole.then = func(code packets.ReasonCode) {
-		if code.IsError() && (n.leaving.Load() || n.wasGivenUpSince(step)) {
+		// If this node was given up, the sessions that have got the messages no longer count.
+		if (code.IsError() && n.leaving.Load()) || n.wasGivenUpSince(step) {
 			return
 		}
 		if code.IsError() {
@@ -71,10 +72,6 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	n.awaitDrain(sc)
 	if whole.result().IsError() {
 		n.refusals.add(node, id) // before later messages are accepted
-	}
-	if n.wasGivenUpSince(step) {
-		// Sessions that have got the messages may no longer belong to this node.
-		whole.fail(packets.ServerUnavailable)
 	}
 	if r.Err() != nil {
 		n.b.log.Error("messages from another node are damaged", "node", node, "error", r.Err())

@@ -88,7 +88,9 @@ func (b *Broker) sendRetained(sc *scratch, sub *subscription, isNew bool) {
 		b.wg.Go(s.replayRest)
 		return
 	}
-	s.endReplay(rp)
+	if s.endReplay(rp) != nil { // the client's next connection has subscribed meanwhile
+		b.wg.Go(s.replayRest)
+	}
 }
 
 // addReplay adds a replay at the end. If there are very many, it removes those of subscriptions

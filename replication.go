@@ -56,6 +56,8 @@ type changeGroup struct {
 type waiting struct {
 	a     *acceptance
 	begin func()
+	// membership is that of this node when the wait was parked; see givenup.go.
+	membership uint64
 }
 
 const (
@@ -126,7 +128,7 @@ func (r *replication) enqueue(a *acceptance, d Durability) {
 	r.mu.Lock()
 	switch {
 	case r.parks():
-		r.parked = append(r.parked, waiting{a, func() { r.enqueue(a, d) }})
+		r.putOff(a, func() { r.enqueue(a, d) })
 	case len(r.dirty) == 0 && r.last != nil && (r.last.stable || !stable):
 		r.last.waiters = append(r.last.waiters, a)
 	default:
@@ -154,8 +156,13 @@ func (r *replication) later(a *acceptance, begin func()) bool {
 		return false
 	}
 	a.add()
-	r.parked = append(r.parked, waiting{a, begin})
+	r.putOff(a, begin)
 	return true
+}
+
+// putOff parks a wait. The caller holds r.mu.
+func (r *replication) putOff(a *acceptance, begin func()) {
+	r.parked = append(r.parked, waiting{a, begin, r.n.memberships.present.Load()})
 }
 
 // parks reports whether new waits last until unpark. They do not if the sessions cannot be read,
@@ -180,7 +187,13 @@ func (r *replication) release() {
 	}
 	r.mu.Unlock()
 	for _, w := range waiters {
+		w.a.add()
 		w.begin()
+		code := packets.Success
+		if w.membership != r.n.memberships.present.Load() { // the changes may have been dropped
+			code = packets.ServerUnavailable
+		}
+		w.a.finish(code)
 	}
 }
 

@@ -337,8 +337,9 @@ func (s *session) markEnded() (cleanUp func()) {
 	if !moved {
 		left = s.lendLeft()
 	}
-	held, removed, settled := s.held, s.b.nodeRemoved(), moved || s.isSettled()
-	stored := s.durable
+	held, removed, stored := s.held, s.b.nodeRemoved(), s.durable
+	moved = moved || (stored && removed()) // then the heir hands the messages on
+	settled := moved || s.isSettled()
 	forget := func() {
 		if s.durable && !moved {
 			s.b.journal.forget(s)

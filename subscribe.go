@@ -349,13 +349,15 @@ func (c *conn) handleUnsubscribe(sc *scratch, p *packets.Unsubscribe) (ended, bo
 
 func (s *session) flushJournal(ctx context.Context, d Durability) error {
 	s.mu.Lock()
-	durable, lost := s.durable, s.phase == phaseLost
+	durable := s.durable
 	s.mu.Unlock()
-	if lost {
+	if durable {
+		if err := s.b.journal.flush(ctx, d); err != nil {
+			return err
+		}
+	}
+	if s.isOutdated() { // see isValid
 		return errLost
 	}
-	if !durable {
-		return nil
-	}
-	return s.b.journal.flush(ctx, d)
+	return nil
 }
