@@ -39,7 +39,7 @@ type adoption struct {
 	discard  bool
 	sessions []inherited
 	filters  []string // routes that this node may have inherited too
-	// begun is closed when the log entry is applied, so that the inherited routes lead here.
+	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun      chan struct{}
 	membership uint64 // of this node; see givenup.go
 }

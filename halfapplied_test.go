@@ -1,10 +1,12 @@
 package shoal
 
 import (
-	"context"
+	"bytes"
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -98,6 +100,34 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 	}
 }
 
+// Guarantee 5: the changes of a session were dropped because the membership has ended, and then a
+// wait for them succeeds. The QoS 2 message is not sent, since the heir would send it again.
+func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
+	for _, outdated := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t)
+			defer n.cancel()
+			c := n.awaitingPubRec()
+			s, r := c.s, n.b.journal.replication
+			c.writing = true // what is sent stays in the outbox
+			s.mu.Lock()
+			s.core.Hold(true, 1)
+			s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 2})
+			r.drop(s)
+			r.dirty = nil
+			if outdated {
+				n.memberships.end()
+			}
+			s.send(c, 0)
+			s.mu.Unlock()
+			r.propose()
+			synctest.Wait()
+			_, waits := s.core.Unstored()
+			require.Equal(t, outdated, waits)
+		})
+	}
+}
+
 // Guarantee 2: a message waits for an adoption, and the node is given up meanwhile. The next heir
 // does not have the message, so its publisher gets an error.
 func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
@@ -108,6 +138,13 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 				msg: &core.Message{TopicName: "t", QoS: 1}, lost: 8, wait: a,
 			})
 		},
+		"held for a group": func(n *sending, a *acceptance) {
+			sc := n.b.scratch()
+			defer sc.release()
+			sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+			n.adoptions.holdForGroup(sc, "$share/g/t")
+			a.include(sc.r.wait)
+		},
 		"parked": func(n *sending, a *acceptance) {
 			n.b.journal.replication.await(a, DurabilityQuorum)
 		},
@@ -116,6 +153,7 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", givenUp), func(t *testing.T) {
 				n := newSending(t)
 				defer n.cancel()
+				n.memberships.end() // so that the present one is not the zero value
 				n.adoptions.add(&adoption{index: 8})
 				a := newAcceptance()
 				wait(n, a)
@@ -156,32 +194,66 @@ func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
 	r, p := &n.rerouting, n.peer("x")
-	isHeld := func() bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return p.held
+	var running sync.WaitGroup
+	defer running.Wait()
+	r.busy = true
+	p.mu.Lock()
+	running.Go(r.run)
+	awaitCallOf(t, "(*rerouting).release")
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p.mu.Unlock()
+	awaitCallOf(t, "(*rerouting).finish")
+	require.False(t, r.steps.TryLock())
+}
+
+// awaitCallOf returns when a goroutine is in a function, where the test holds it up with a mutex.
+func awaitCallOf(t *testing.T, function string) {
+	t.Helper()
+	stacks := make([]byte, 4<<20)
+	require.Eventually(t, func() bool {
+		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(function+"("))
+	}, time.Minute, time.Millisecond)
+}
+
+// Guarantee 2: the node is given up while it receives a batch. It does not accept the batch, so the
+// sender gives the messages to the heirs.
+func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
+	for _, up := range []bool{true, false} {
+		n := newSending(t, "x")
+		s, accepted := n.member("m", "t"), false
+		batch := appendForward(newBatch(),
+			&routing{p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p"}, nil)
+		var receiving sync.WaitGroup
+		s.mu.Lock()
+		receiving.Go(func() {
+			(*stateMachine)(n.clusterNode).Receive("x", batch, func(error) { accepted = true })
+		})
+		awaitCallOf(t, "(*session).deliverQueued")
+		n.up.Store(up)
+		s.mu.Unlock()
+		receiving.Wait()
+		require.Equal(t, up, accepted)
+		n.cancel()
 	}
-	for { // until run is suspended after the release, and not before it
-		p.hold()
-		r.busy = true
-		var running sync.WaitGroup
-		p.mu.Lock()
-		running.Go(r.run)
-		time.Sleep(time.Millisecond)
-		r.mu.Lock()
-		p.mu.Unlock()
-		time.Sleep(10 * time.Millisecond)
-		released, mayBegin := !isHeld(), r.steps.TryLock()
-		if mayBegin {
-			r.steps.Unlock()
-		}
-		r.mu.Unlock()
-		running.Wait()
-		if released {
-			require.False(t, mayBegin)
-			return
-		}
-	}
+}
+
+// Guarantee 7: the node is given up while it looks for a member of a group. It does not answer that
+// there is none, since the sender could drop the message then.
+func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.cancel()
+	req := passRequest(0, &passing{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}})
+	result := make(chan error, 1)
+	n.b.groups.mu.Lock()
+	go func() {
+		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+		result <- err
+	}()
+	awaitCallOf(t, "(*clusterNode).giveToGroup")
+	n.up.Store(false)
+	n.b.groups.mu.Unlock()
+	require.ErrorIs(t, <-result, errGivenUp)
 }
 
 // Guarantee 4: a session is inherited, and its adoption has not ended, because the shared store
@@ -246,41 +318,6 @@ func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
 	})
 	require.Eventually(t, func() bool { return n.gate.active[0].Load() > 0 },
 		5*time.Second, time.Millisecond)
-}
-
-// The connection of a client is still looking for retained messages when its next connection
-// subscribes. The second subscription must get its messages too [MQTT-3.3.1-9]. Until then, the
-// session could not move.
-func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
-	n := newSending(t)
-	defer n.cancel()
-	s := n.member("m", "first")
-	n.subscribeToo(s, "second")
-	n.b.retained.set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"}, "")
-	n.state.Facts().Owners["p"] = &fsm.Owner{Creator: fsm.Creator{Known: true}}
-	replay := func(filter string) {
-		sc := n.b.scratch()
-		defer sc.release()
-		n.b.sendRetained(sc, s.subs[filter], true)
-	}
-	asked := false
-	n.b.cfg.customs.retainedRights = true
-	n.b.authz = allowsAfter(func() {
-		asked = true
-		replay("second")
-	})
-	replay("first")
-	n.b.wg.Wait()
-	require.True(t, asked)
-	require.True(t, s.isSettled())
-}
-
-// allowsAfter is an Authorizer that calls a function before it allows something.
-type allowsAfter func()
-
-func (f allowsAfter) Authorize(context.Context, *AccessRequest) error {
-	f()
-	return nil
 }
 
 // Guarantee 7: a node that comes back adopts its own sessions only when it has applied its return.

@@ -171,11 +171,11 @@ func (c *conn) handlePubRel(sc *scratch, id uint16) {
 	s.mu.Unlock()
 	a.begin(func(code packets.ReasonCode) {
 		s.mu.Lock()
-		lives := s.isValid()
+		valid := s.isValid()
 		s.mu.Unlock()
 		// In a cluster, the next home does not know that the identifier is free if the session has
 		// left this node. Otherwise the journal tries again.
-		if lives && (!code.IsError() || c.b.cluster != nil) {
+		if valid && (!code.IsError() || c.b.cluster != nil) {
 			s.resolve(slot, packets.Success)
 		}
 	})

@@ -128,7 +128,7 @@ func (r *replication) enqueue(a *acceptance, d Durability) {
 	r.mu.Lock()
 	switch {
 	case r.parks():
-		r.putOff(a, func() { r.enqueue(a, d) })
+		r.parkWait(a, func() { r.enqueue(a, d) })
 	case len(r.dirty) == 0 && r.last != nil && (r.last.stable || !stable):
 		r.last.waiters = append(r.last.waiters, a)
 	default:
@@ -156,12 +156,12 @@ func (r *replication) later(a *acceptance, begin func()) bool {
 		return false
 	}
 	a.add()
-	r.putOff(a, begin)
+	r.parkWait(a, begin)
 	return true
 }
 
-// putOff parks a wait. The caller holds r.mu.
-func (r *replication) putOff(a *acceptance, begin func()) {
+// parkWait makes a wait last until release. The caller holds r.mu.
+func (r *replication) parkWait(a *acceptance, begin func()) {
 	r.parked = append(r.parked, waiting{a, begin, r.n.memberships.present.Load()})
 }
 

@@ -129,3 +129,33 @@ func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 		n.cancel()
 	}
 }
+
+// Guarantee 5: the node becomes the heir while a move removes what is left of an earlier one. The
+// moving session must not begin to collect then.
+func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.cancel()
+	old, result := n.b.newSession("m"), make(chan error, 1)
+	n.b.sessions.put(old)
+	old.mu.Lock()
+	go func() { result <- n.putArriving(n.b.newSession("m")) }()
+	awaitCallOf(t, "(*session).abandon")
+	n.state.Enter("y", fsm.Member{}) // locks the State, which Facts does not
+	n.state.Facts().Owners["m"] = &fsm.Owner{Home: "self"}
+	old.mu.Unlock()
+	require.ErrorIs(t, <-result, errMoveAgain)
+}
+
+// Guarantee 5: a moving session was replaced before it could forget the earlier deliveries. They
+// are those of the inherited session by now.
+func TestReplacedSessionForgetsNoDeliveries(t *testing.T) {
+	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
+	n := newSending(t, "x")
+	defer n.cancel()
+	replaced := n.b.newSession("m")
+	n.b.sessions.put(replaced)
+	n.becomeHeir()
+	n.state.Delivered.Take("p", o, to, true)
+	replaced.forgetEarlierDeliveries()
+	require.True(t, n.state.Delivered.Has("p", o, to))
+}
