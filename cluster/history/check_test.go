@@ -173,12 +173,37 @@ func TestDisorder(t *testing.T) {
 			p.drop().open(keep, present).sends("1", 1, dup, id(1)).acked(history.PubAck, id(1))
 			k.got("1", 1)
 		}, nil},
+		{"another member gets it late, and it was sent again", func(s *script) {
+			k, v := sentAgainToGroup(s)
+			v.got("1", 1)
+			k.drained()
+		}, nil},
+		{"another member leaves it to this one, and it was sent again", func(s *script) {
+			k, v := sentAgainToGroup(s)
+			v.drop()
+			k.got("1", 1)
+		}, nil},
+		{"no other member had it, and it was sent again", func(s *script) {
+			k, _ := sentAgainToGroup(s)
+			k.got("1", 1)
+		}, one(history.Disorder)},
 		{"no member went away", func(s *script) {
 			k := s.keeper("k", "$share/g/t")
 			s.pub().pub1("1").pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, one(history.Disorder)},
 	}, history.Options{})
+}
+
+// sentAgainToGroup lets a member of a group get message 2, and then message 1, which its publisher
+// has sent again.
+func sentAgainToGroup(s *script) (member, other *actor) {
+	member, other = s.keeper("k", "$share/g/t"), s.keeper("v", "$share/g/t")
+	p := s.as("p", "n1").open(keep).sends("1", 1, id(1)).sends("2", 1, id(2))
+	member.got("2", 1)
+	p.drop().open(keep, present).sends("1", 1, dup, id(1)).acked(history.PubAck, id(1))
+	member.got("1", 1)
+	return member, other
 }
 
 func TestUnknownAndCorrupted(t *testing.T) {

@@ -86,8 +86,9 @@ func sentAgain(s *session, late, early *delivery) bool {
 	})
 }
 
-// sentAgainToGroup reports whether another member of a shared group had got a late message, and its
-// publisher sent it again after the other one. The group then gets it again, by any of its members.
+// sentAgainToGroup reports whether a late message is the second one that a shared group has got,
+// because its publisher sent it again after the other message. Another member must have got the
+// first one. That member may be slow, or may leave and hand the first one on to this session.
 func (c *checker) sentAgainToGroup(s *session, late, early *delivery) bool {
 	if late.m.qos == 2 || !slices.ContainsFunc(late.m.sends, func(t *transmission) bool {
 		return t.event > early.m.firstSent() && t.event < late.event
@@ -95,10 +96,11 @@ func (c *checker) sentAgainToGroup(s *session, late, early *delivery) bool {
 		return false
 	}
 	return slices.ContainsFunc(s.matching(late.m.topic), func(sub *subscription) bool {
-		return sub.group != "" && slices.ContainsFunc(c.sessions, func(other *session) bool {
-			return other != s && other.memberOf(sub.group) &&
-				slices.ContainsFunc(other.deliveries, func(d *delivery) bool {
-					return d.m == late.m && d.event < late.event
+		return sub.group != "" && slices.ContainsFunc(c.sessions, func(member *session) bool {
+			return member.memberOf(sub.group) &&
+				slices.ContainsFunc(member.deliveries, func(d *delivery) bool {
+					return d.m == late.m && d != late &&
+						(member != s || c.memberLost(sub.group, late.event, d.event))
 				})
 		})
 	})
