@@ -32,7 +32,8 @@ func (k *keeper) askKeeper(ctx context.Context, index uint64) error {
 		if errors.Is(err, errKeeperFails) && now.Keeper != k.n.self.Name && k.n.reachesStore() {
 			k.n.b.log.Warn("another node cannot write to the store; this one now writes retained messages and bans there",
 				"node", k.n.self.Name, "other", now.Keeper)
-			_, _ = k.n.proposeCommon(ctx, fsm.StoreKeep, now.Since) // repeated if it fails
+			// This is repeated if it fails.
+			_, _ = k.n.c.Propose(ctx, fsm.StoreCommand(fsm.StoreKeep, now.Since))
 		}
 		select {
 		case <-time.After(keeperLook):

@@ -32,8 +32,9 @@ import (
 //	gather.go         messages that are on their way while a session moves
 //	replication.go    replication of persistent sessions (changes.go, replicationroom.go)
 //	unreplicated.go   changes of sessions that the Replicator has not accepted
-//	adoption.go       sessions of lost nodes (held.go, had.go, strays.go)
+//	adoption.go       sessions of lost nodes (adopted.go, held.go, had.go, strays.go)
 //	succession.go     which session stays if one moves here and is inherited at the same time
+//	joining.go        what this node does before it serves clients
 //	givenup.go        what must not be proposed after the cluster has given this node up
 //	reroute.go        messages that were on their way to a lost node (distribution.go)
 //	exactlyonce.go    QoS 2 messages published again after a node was lost (internal/dedup)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -16,9 +17,8 @@ import (
 // This is for a new cluster whose shared store has the data of an earlier one: all nodes were
 // restarted, and their replicated log was only in memory, or its disks are gone. The replicated
 // log chooses one node, the restorer. Before any node serves clients, the restorer creates the
-// sessions of the store, so that their routes exist before the first message is published, and
-// proposes the wills, retained messages and bans. Each session later moves to the node to which its
-// client connects.
+// sessions of the store, waits until all nodes know their routes, and proposes the wills, retained
+// messages and bans. Each session later moves to the node to which its client connects.
 //
 // The epochs of the new cluster must be greater than those of the old one, since Fences have
 // them. So the store counts the clusters. This number, the generation, is the upper part of each
@@ -33,31 +33,31 @@ const (
 var generationKey = []byte("generation")
 
 // beginWithStore returns when the data of the store is in the replicated state. It repeats what
-// fails until ctx ends.
-func (n *clusterNode) beginWithStore(ctx context.Context) error {
+// fails until ctx ends, or until the joining is over.
+func (j joining) beginWithStore(ctx context.Context) error {
+	n := j.n
 	for said := false; ; {
-		c, err := n.proposeCommon(ctx, fsm.StoreAsk, 0)
+		c, err := j.proposeCommon(ctx, fsm.StoreAsk, 0)
 		switch {
-		case errors.Is(err, ErrResultUnknown):
-			err = nil // ask again
-		case err != nil:
-			return err
+		case err != nil: // ask again
 		case c.Restored:
 			return nil
 		case c.Restorer == "":
 			var generation uint64
 			if generation, err = n.nextGeneration(ctx); err == nil {
-				_, err = n.proposeCommon(ctx, fsm.StoreBegin, generation)
+				_, err = j.proposeCommon(ctx, fsm.StoreBegin, generation)
 			}
 		case c.Restorer == n.self.Name:
-			if err = n.restoreCommon(ctx); err == nil {
-				_, err = n.proposeCommon(ctx, fsm.StoreDone, 0)
+			if err = j.restoreCommon(ctx); err == nil {
+				_, err = j.proposeCommon(ctx, fsm.StoreDone, 0)
 			}
 		}
-		if ctx.Err() != nil {
+		switch {
+		case ctx.Err() != nil:
 			return ctx.Err()
-		}
-		if err != nil && !said {
+		case j.isOver():
+			return errLost
+		case err != nil && !errors.Is(err, ErrNotReplicated) && !said:
 			n.b.log.Error("cannot read the data in the store; retrying",
 				"node", n.self.Name, "error", err)
 			said = true
@@ -69,10 +69,10 @@ func (n *clusterNode) beginWithStore(ctx context.Context) error {
 	}
 }
 
-func (n *clusterNode) proposeCommon(ctx context.Context, change fsm.StoreChange,
+func (j joining) proposeCommon(ctx context.Context, change fsm.StoreChange,
 	number uint64,
 ) (fsm.Store, error) {
-	result, err := n.c.Propose(ctx, fsm.StoreCommand(change, number))
+	result, err := j.propose(ctx, fsm.StoreCommand(change, number))
 	if err != nil {
 		return fsm.Store{}, err
 	}
@@ -110,25 +110,28 @@ func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
 }
 
 // restoreCommon restores everything that is in the store.
-func (n *clusterNode) restoreCommon(ctx context.Context) error {
-	began := time.Now()
+func (j joining) restoreCommon(ctx context.Context) error {
+	n, began := j.n, time.Now()
 	// The awards come first, because a session must know its own before it hands messages on.
-	if _, err := n.restoreAgreed(ctx, spaceAwards, func(r *codec.Reader) []byte {
+	if _, err := j.restoreAgreed(ctx, spaceAwards, func(r *codec.Reader) []byte {
 		return fsm.AwardCommand(fsm.ReadAward(r).Append(nil))
 	}); err != nil {
 		return fmt.Errorf("shoal: restore awards: %w", err)
 	}
-	sessions, err := n.restoreCommonSessions(ctx)
+	sessions, err := j.restoreCommonSessions(ctx)
 	if err != nil {
 		return fmt.Errorf("shoal: restore sessions: %w", err)
 	}
-	wills, err := n.restoreAgreed(ctx, spaceClientWills, func(r *codec.Reader) []byte {
+	if err := j.announceRoutes(); err != nil {
+		return fmt.Errorf("shoal: announce the restored subscriptions: %w", err)
+	}
+	wills, err := j.restoreAgreed(ctx, spaceClientWills, func(r *codec.Reader) []byte {
 		return fsm.WillsCommand(r.Rest())
 	})
 	if err != nil {
 		return fmt.Errorf("shoal: restore wills: %w", err)
 	}
-	messages, err := n.restoreAgreed(ctx, spaceRetained, func(r *codec.Reader) []byte {
+	messages, err := j.restoreAgreed(ctx, spaceRetained, func(r *codec.Reader) []byte {
 		m := record.ReadMessage(r)
 		if r.Err() != nil || m.Expired(n.b.nano()) {
 			return nil
@@ -141,7 +144,7 @@ func (n *clusterNode) restoreCommon(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: restore retained messages: %w", err)
 	}
-	bans, err := n.restoreAgreed(ctx, spaceBans, func(r *codec.Reader) []byte {
+	bans, err := j.restoreAgreed(ctx, spaceBans, func(r *codec.Reader) []byte {
 		ban := readBan(r)
 		if r.Err() != nil {
 			return nil
@@ -158,7 +161,41 @@ func (n *clusterNode) restoreCommon(ctx context.Context) error {
 }
 
 // restoreCommonSessions makes this node the home of all sessions in the store that have none.
-func (n *clusterNode) restoreCommonSessions(ctx context.Context) (count int, err error) {
+func (j joining) restoreCommonSessions(ctx context.Context) (count int, err error) {
+	n := j.n
+	own, err := j.claimStored(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if err := j.ifMember(func() {
+		n.adoptions.add(&adoption{
+			index: n.adoptions.taken.Load(), lost: n.self.Name, sessions: own,
+			membership: n.memberships.present.Load(), create: n.makeRestored,
+		})
+	}); err != nil {
+		return 0, err
+	}
+	if err := n.adoptions.await(ctx); err != nil {
+		return 0, err
+	}
+	// If this node is lost, an heir must not find the old exchanges in the store.
+	if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+		return 0, err
+	}
+	for i := range own {
+		if j.isOver() {
+			return 0, errLost
+		}
+		if s := n.b.sessions.get(own[i].ClientID); s != nil && s.replicateRestored() {
+			count++
+		}
+	}
+	return count, n.b.journal.flush(ctx, DurabilityQuorum)
+}
+
+// claimStored claims the sessions in the store, and returns those whose home is this node then.
+func (j joining) claimStored(ctx context.Context) (own []inherited, err error) {
+	n := j.n
 	seen := make(map[string]struct{})
 	var ids []string
 	err = n.b.journal.common.store.Spaces(ctx, sessionPrefix, func(space string) error {
@@ -170,61 +207,57 @@ func (n *clusterNode) restoreCommonSessions(ctx context.Context) (count int, err
 		return nil
 	})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	const chunk = 1000
-	for len(ids) > 0 {
-		some := ids[:min(chunk, len(ids))]
-		ids = ids[len(some):]
+	for some := range slices.Chunk(ids, chunk) {
 		cmd := fsm.SessionsCommand()
 		for _, id := range some {
 			cmd = codec.AppendString(cmd, id)
 		}
-		result, err := n.c.Propose(ctx, cmd)
+		result, err := j.propose(ctx, cmd)
 		if err != nil {
-			return count, err
+			return nil, err
 		}
 		if _, ok := result.([]uint64); !ok {
-			return count, asError(result)
+			return nil, asError(result)
 		}
-		a := new(adoption)
 		for _, id := range some {
 			if o := n.state.Owner(id); o != nil && o.Home == n.self.Name {
-				a.sessions = append(a.sessions,
-					inherited{ClientID: id, Owner: *o, Kept: new(fsm.Session)})
+				own = append(own, inherited{ClientID: id, Owner: *o, Kept: new(fsm.Session)})
 			}
 		}
-		n.loadInherited(a)
-		var made []*session
-		for i := range a.sessions {
-			settled := a.sessions[i].Kept.ForgetExchanges()
-			s := n.makeInherited(&a.sessions[i])
-			s.mu.Lock()
-			s.noting = settled // the store needs this change
-			s.mu.Unlock()
-			s.adoptionEnds()
-			made = append(made, s)
-		}
-		// If this node is lost, an heir must not find the old exchanges in the store.
-		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-			return count, err
-		}
-		for _, s := range made {
-			s.mu.Lock()
-			// the replicated log must know that the session exists
-			n.b.journal.replication.whole(s)
-			s.mu.Unlock()
-		}
-		count += len(made)
 	}
-	return count, n.b.journal.flush(ctx, DurabilityQuorum)
+	return own, nil
+}
+
+// makeRestored is makeInherited for a session of an earlier cluster.
+func (n *clusterNode) makeRestored(in *inherited) *session {
+	settled := in.Kept.ForgetExchanges()
+	s := n.makeInherited(in)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.noting = settled // the store needs this change
+	return s
+}
+
+// replicateRestored tells the replicated log that the session exists. It returns false if the
+// session has ended since it was restored.
+func (s *session) replicateRestored() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.phase == phaseHome {
+		s.b.journal.replication.whole(s)
+	}
+	return s.phase == phaseHome
 }
 
 // restoreAgreed proposes a command for each record of a Space, and returns when all are applied.
-func (n *clusterNode) restoreAgreed(ctx context.Context, space string,
+func (j joining) restoreAgreed(ctx context.Context, space string,
 	command func(r *codec.Reader) []byte,
 ) (count int, err error) {
 	const window = 1000
+	n := j.n
 	results := make(chan error, window)
 	outstanding := 0
 	wait := func(left int) {
@@ -252,7 +285,7 @@ func (n *clusterNode) restoreAgreed(ctx context.Context, space string,
 		wait(window - 1)
 		count++
 		outstanding++
-		n.c.ProposeAsync(cmd, func(_ any, err error) { results <- err })
+		j.proposeAsync(cmd, func(_ any, err error) { results <- err })
 		return err
 	})
 	wait(0)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,11 +18,12 @@ type uncertain struct {
 	asked int
 }
 
-func (u *uncertain) Propose(context.Context, []byte) (any, error) {
+func (u *uncertain) ProposeAsync(_ []byte, done func(any, error)) {
 	if u.asked++; u.asked == 1 {
-		return nil, ErrResultUnknown
+		done(nil, ErrResultUnknown)
+		return
 	}
-	return fsm.Store{Restored: true}, nil
+	done(fsm.Store{Restored: true}, nil)
 }
 
 // A node asks whether the data of the shared store is restored, and the result of the command is
@@ -30,7 +32,7 @@ func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newSending(t), new(uncertain)
 		n.c = c
-		require.NoError(t, n.beginWithStore(t.Context()))
+		require.NoError(t, joining{n: n.clusterNode}.beginWithStore(t.Context()))
 		require.Equal(t, 2, c.asked)
 	})
 }
@@ -45,8 +47,15 @@ func (o *oneSession) Spaces(_ context.Context, _ string, fn func(string) error) 
 	return fn(o.ops[0].Space)
 }
 
-func (o *oneSession) Scan(_ context.Context, _ string, _ []byte, fn func(_, _ []byte) error) error {
+func (o *oneSession) Commit(context.Context, []Op) error { return nil }
+
+func (o *oneSession) Scan(_ context.Context, space string, _ []byte,
+	fn func(_, _ []byte) error,
+) error {
 	for _, op := range o.ops {
+		if op.Space != space {
+			continue
+		}
 		if err := fn(op.Key, op.Value); err != nil {
 			return err
 		}
@@ -70,7 +79,8 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 		log.note = func([][]byte, *acceptance) {}
 		shareLog(n.clusterNode, log)
 		go n.b.journal.replication.run(n.life)
-		go func() { _, _ = n.restoreCommonSessions(n.life) }()
+		go n.adoptions.run()
+		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
 		synctest.Wait()
 		require.Equal(t, 1, n.b.sessions.get("m").core.Len())
 		n.b.sessions.get("m").core.Entries(func(e *core.Entry) {
@@ -82,5 +92,135 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 		require.NotNil(t, n.state.Kept("self", "m"))
 		n.b.sessions.get("m").stopExpiry()
 		n.cancel()
+	})
+}
+
+// newRestorer returns a node that has not joined yet, and whose store has one session with a
+// subscription. Nothing announces the routes of the node.
+func newRestorer(t *testing.T, store func(*oneSession) FencedStorage) *sending {
+	t.Helper()
+	n := newSending(t)
+	s := n.member("m", "t")
+	s.expiry, s.durable = neverExpires, true
+	ops := append([]Op{s.metaOp()}, s.wholeOps()...)
+
+	n = newSending(t)
+	n.up.Store(false)
+	n.state.Leave(1, "self")
+	n.c = alone{n.c.(idle), n.state}
+	log := newCommonLog(store(&oneSession{ops: ops}), n.b.log)
+	log.note = func([][]byte, *acceptance) {}
+	shareLog(n.clusterNode, log)
+	n.wg.Go(func() { n.b.journal.replication.run(n.life) })
+	n.wg.Go(n.adoptions.run)
+	n.wg.Go(n.rounds.run)
+	n.wg.Go(func() {
+		for n.lull(time.Millisecond) {
+			log.commit(n.life)
+		}
+	})
+	t.Cleanup(func() {
+		n.cancel()
+		n.wg.Wait()
+	})
+	return n
+}
+
+// Guarantee 2: the other nodes serve clients as soon as the store is restored. Without the routes
+// of the restored sessions, they would acknowledge messages that these sessions never get.
+func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newRestorer(t, func(s *oneSession) FencedStorage { return s })
+		(*stateMachine)(n.clusterNode).NodeUp(2, n.self)
+		time.Sleep(2 * subscribeTimeout)
+		require.NotNil(t, n.state.Kept("self", "m"))
+		require.False(t, n.state.Store().Restored)
+
+		n.wg.Go(n.routes.announce)
+		require.NoError(t, n.awaitServing(t.Context()))
+		require.True(t, n.state.Store().Restored)
+		require.True(t, n.state.HasRoute("self", "t"))
+	})
+}
+
+// stoppingStore is a store that stops answering when a Space is read, until goOn is closed. It has
+// a retained message.
+type stoppingStore struct {
+	*oneSession
+	at   string
+	goOn chan struct{}
+}
+
+func (s stoppingStore) Spaces(ctx context.Context, prefix string, fn func(string) error) error {
+	if prefix == s.at {
+		<-s.goOn
+	}
+	return s.oneSession.Spaces(ctx, prefix, fn)
+}
+
+func (s stoppingStore) Scan(ctx context.Context, space string, from []byte,
+	fn func(_, _ []byte) error,
+) error {
+	if space == s.at {
+		<-s.goOn
+	}
+	if space == spaceRetained {
+		op := retainedOp(&core.Message{TopicName: "r", Payload: []byte("old"), Retain: true})
+		return fn(op.Key, op.Value)
+	}
+	return s.oneSession.Scan(ctx, space, from, fn)
+}
+
+// Guarantees 2 and 6: the restorer is given up while it reads the store, and joins again. Another
+// node has restored the store since. The first one must not go on: it would become the home of
+// sessions for which nobody waits, or replace a newer retained message.
+func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
+	for _, at := range []string{sessionPrefix, sessionPrefix + "m", spaceRetained} {
+		synctest.Test(t, func(t *testing.T) {
+			goOn := make(chan struct{})
+			n := newRestorer(t, func(s *oneSession) FencedStorage {
+				return stoppingStore{s, at, goOn}
+			})
+			sm := (*stateMachine)(n.clusterNode)
+			n.wg.Go(n.routes.announce)
+			sm.NodeUp(2, n.self)
+			time.Sleep(time.Second)
+			sm.NodeDown(3, n.self, "")
+			n.state.Apply(4, "x", fsm.StoreCommand(fsm.StoreBegin, 2))
+			n.state.Apply(5, "x", fsm.StoreCommand(fsm.StoreDone, 0))
+			sm.NodeUp(6, n.self)
+			time.Sleep(time.Second)
+			close(goOn)
+			time.Sleep(time.Second)
+			require.True(t, n.serving(), at)
+			require.Nil(t, n.b.sessions.get("m"), at)
+			require.False(t, n.state.IsHome("self", "m"), at)
+			for range n.b.retained.names.Load().All {
+				require.Fail(t, "the old retained message was restored", at)
+			}
+		})
+	}
+}
+
+// Guarantee 2: a node is given up before the others know its routes, and joins again. It must not
+// serve clients before it has adopted its sessions, even if the earlier announcement succeeds now.
+func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		n.c = alone{n.c.(idle), n.state}
+		sm := (*stateMachine)(n.clusterNode)
+		n.routes.add(&subscription{filter: "t"})
+		n.up.Store(false)
+		n.state.Leave(1, "self")
+		sm.NodeUp(2, n.self)
+		synctest.Wait()
+		sm.NodeDown(3, n.self, "") // nothing carries out the adoptions from here on
+		sm.NodeUp(4, n.self)
+		go n.routes.announce()
+		go n.rounds.run()
+		synctest.Wait()
+		require.True(t, n.state.HasRoute("self", "t"))
+		require.False(t, n.serving())
 	})
 }

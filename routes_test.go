@@ -152,7 +152,7 @@ func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 		l.n.up.Store(true)
 		s.failing(true)
 		l.add(&subscription{filter: "a"})
-		l.n.wg.Go(l.n.announceAll)
+		l.n.wg.Go(joining{n: l.n}.run)
 		time.Sleep(10 * subscribeTimeout)
 		require.False(t, l.n.announced.Load())
 		s.failing(false)

@@ -98,7 +98,8 @@ func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 		log.note = func([][]byte, *acceptance) {}
 		shareLog(n.clusterNode, log)
 		go n.b.journal.replication.run(n.life)
-		go func() { _, _ = n.restoreCommonSessions(n.life) }()
+		go n.adoptions.run()
+		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
 		time.Sleep(4 * storePatience)
 		restored := n.b.sessions.get("m")
 		require.NotNil(t, restored)

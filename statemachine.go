@@ -56,7 +56,7 @@ func (sm *stateMachine) NodeUp(index uint64, node Node) {
 	}
 	n.rerouting.steps.Unlock()
 	if n.isSelf(node) {
-		n.wg.Go(n.announceAll)
+		n.wg.Go(joining{n, index}.run)
 	}
 }
 
@@ -85,9 +85,9 @@ func (sm *stateMachine) NodeDown(index uint64, node Node, adopter string) {
 // have inherited the sessions, or this node inherits them itself when it comes back.
 func (n *clusterNode) givenUp() {
 	n.up.Store(false)
-	n.announced.Store(false)
-	n.tenure.Add(1)
 	n.memberships.end()
+	n.announced.Store(false) // only now, since joining.run may just have set it
+	n.tenure.Add(1)
 	n.stir()
 	for _, s := range n.b.sessions.all() {
 		// This comes before the connections end, because this node may no longer hand on the
@@ -120,27 +120,6 @@ func (sm *stateMachine) ServingChanged(serving bool) {
 	}
 	n.lapse(serving)
 	n.stir()
-}
-
-// announceAll tells the cluster all subscriptions on this node after it has joined. Only then may
-// the node serve clients.
-func (n *clusterNode) announceAll() {
-	if n.adoptions.await(n.life) != nil {
-		return
-	}
-	if n.b.journal.common != nil && n.beginWithStore(n.life) != nil {
-		return
-	}
-	since := n.since.Load()
-	n.routes.touchAll()
-	for n.routes.settleAll(n.life) != nil { // there may be no majority for a long time
-		if n.life.Err() != nil || !n.up.Load() || n.since.Load() != since {
-			return
-		}
-	}
-	n.announced.Store(n.up.Load())
-	n.stir()
-	n.publishOrphans()
 }
 
 // The kinds of records that this package adds to a snapshot.
