@@ -23,7 +23,7 @@ func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
 		sc.r.begin(&p, "publisher", nil, sc)
 		entered := n.gate.enter() // as in Broker.route
 		sc.match()
-		n.b.routeLocal(sc, nil)
+		n.b.routeLocal(sc, false)
 
 		subscribed := appendSubscription(nil, &subscription{filter: "t", qos: 1})
 		n.adoptions.add(&adoption{index: 3, lost: "x", sessions: []inherited{{

@@ -28,7 +28,7 @@ func TestUnsubscribeWhileAMessageIsRouted(t *testing.T) {
 	sc := b.scratchFor(&Message{TopicName: "a/b", QoS: 2}, "")
 	sc.match() // as in route
 	s.unsubscribe("a/+")
-	b.routeLocal(sc, nil)
+	b.routeLocal(sc, b.cluster == nil)
 	sc.releaseMessage()
 	require.Equal(t, 1, s.core.Len())
 }

@@ -2,8 +2,11 @@ package shoal
 
 import (
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/packets"
 )
+
+// A node looks for a member of a shared group in three places: its own sessions, the routes of the
+// other nodes, and the adoptions. A member gets from one of them to another only after the gate was
+// passed. So a search that does not leave n.gate finds a member if there is one.
 
 // pickGroup chooses a member of a shared group for the message, by the group's strategy
 // (guarantee 7). If that member is on another node, pickGroup adds the node to sc.sends.
@@ -69,6 +72,7 @@ func (n *clusterNode) pickNearest(sc *scratch, local *group, name string, here f
 // have had it. It reports whether a member was found, or may be found when sessions have been
 // adopted.
 func (n *clusterNode) routeGroup(sc *scratch, name string) (found bool) {
+	defer n.gate.leave(n.gate.enter())
 	sc.r.groupsOnly, sc.r.chosen = true, n.adoptions.begun.Load()
 	sc.sends = sc.sends[:0]
 	found = n.pickGroup(sc, name) || n.adoptions.holdForGroup(sc, name)
@@ -83,15 +87,19 @@ func (n *clusterNode) groupOnline(name string) bool {
 	return n.pickNode(name, 0) != nil
 }
 
-// notHere returns the groups that other nodes must serve, although their members on this node
-// were chosen for the message: the last member here has left meanwhile, or is offline while
-// another node has one online.
-func (n *clusterNode) notHere(groups []string, qos packets.QoS) (others []string) {
-	for _, name := range groups {
-		here := n.b.groups.get(name).count()
-		if here.Online == 0 && (!here.AnyFor(qos) || n.groupOnline(name)) {
-			others = append(others, name)
+// receiveForGroup gives the message in sc.r to a member of a group, for which another node has
+// chosen this one. It passes the message on if the last member here has left meanwhile, or is
+// offline while another node has one online. It drops the message only for lack of room.
+func (n *clusterNode) receiveForGroup(sc *scratch, name string) {
+	local, qos := n.b.groups.get(name), sc.r.qos()
+	if here := local.count(); here.Online > 0 || (here.AnyFor(qos) && !n.groupOnline(name)) {
+		if n.b.deliverShared(sc, local) {
+			return
+		}
+		if sc.full != "" && !sc.leaving && n.pickNode(name, qos) == nil {
+			n.b.dropForGroup(sc)
+			return
 		}
 	}
-	return others
+	n.passLater(&sc.r, name)
 }

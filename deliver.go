@@ -83,7 +83,8 @@ func (b *Broker) deliver(sc *scratch, sub *subscription, qos packets.QoS, rap bo
 		return false
 	}
 	if qos == 0 && r.origin != nil && r.origin.Will != 0 && r.origin.Again != 0 {
-		return false // the client may have had the will; see beginWill
+		// The client may have had the will; see beginWill. Then its group has had the will, too.
+		return share != "" && sub.connected()
 	}
 	if r.hasExpired() && (qos == 0 || sub.local != nil) { // the queue of a session checks it, too
 		return b.dropExpired(r, sub)

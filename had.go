@@ -121,12 +121,11 @@ func (s *session) passedBy(m *core.Message) bool {
 // QoS 1 that its publisher repeats. A node sends such messages before they are replicated. If the
 // client acknowledges one at once, no other node ever hears of it.
 //
-// A session that moves takes along which messages it has had, but not those of its shared groups.
-// If the shared store fails, only its last home knows of them, so the loss of any node counts.
+// For a shared group, the loss of any node counts: the member that has had the message may still
+// get it from the one that takes it now.
 func (s *session) lostNodeMayHaveSent(e *core.Entry) bool {
 	state := s.b.cluster.state
-	return state.WasInherited(s.clientID) ||
-		(e.Share != "" && s.b.journal.common != nil && state.HasLosses())
+	return state.WasInherited(s.clientID) || (e.Share != "" && state.HasLosses())
 }
 
 // hadBefore reports whether an adopted session has already had a message, either from the lost

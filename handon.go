@@ -179,9 +179,7 @@ func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 	r.doubtful = e.Doubtful || e.Handed || e.State == core.Sent || e.QoS == 2
 	given := false
 	if b.cluster != nil {
-		entered := b.cluster.gate.enter() // an adoption of the next member must not end meanwhile
 		given = b.cluster.routeGroup(sc, e.Share)
-		b.cluster.gate.leave(entered)
 	} else if g := b.groups.get(e.Share); g != nil {
 		given = b.deliverShared(sc, g)
 		r.groupsOnly = true // for awaitStored

@@ -145,7 +145,7 @@ func (n *clusterNode) deliverInherited(h heldMessage) {
 	} else {
 		r.inherited, r.sent, r.heldBack, r.hadBy = h.lost, h.sent, !h.returned, h.hadBy
 		sc.match()
-		n.b.routeLocal(sc, nil)
+		n.b.routeLocal(sc, false)
 	}
 	n.b.awaitStored(r)
 	if n.memberships.present.Load() != h.membership { // the next heir does not have the message

@@ -170,15 +170,18 @@ func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode
 	waiting := n.countPassing(p.group)
 	asked := []string{n.self.Name}
 	for {
+		entered := n.gate.enter()
 		rt := n.state.Pick(p.group, p.msg.QoS, rand.IntN, asked...)
+		var given *giving
+		if !here && (rt == nil || rt.Members.Online == 0) {
+			var why byte
+			given, why = n.giveToGroup(p.group, p.msg, p.doubtful, p.attempt)
+			mayChange, full, here = mayChange || why == passMoving, full || why == passFull, true
+		}
+		n.gate.leave(entered)
 		switch {
-		case !here && (rt == nil || rt.Members.Online == 0):
-			here = true
-			g, why := n.giveToGroup(p.group, p.msg, p.doubtful, p.attempt)
-			if g != nil {
-				return true, p.await(n.life, g)
-			}
-			mayChange, full = mayChange || why == passMoving, full || why == passFull
+		case given != nil:
+			return true, p.await(n.life, given)
 		case rt != nil:
 			asked = append(asked, rt.Node)
 			if result, code := n.passTo(rt.Node, p); result != passFull {

@@ -1,7 +1,6 @@
 package shoal
 
 import (
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/codec"
@@ -196,17 +195,10 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 		r.p = nil
 		return
 	}
-	var others []string
-	if len(groups) > 0 {
-		others = n.notHere(groups, r.qos())
-		groups = slices.DeleteFunc(groups, func(g string) bool {
-			return slices.Contains(others, g)
-		})
-	}
 	sc.match()
-	n.b.routeLocal(sc, groups)
-	for _, g := range append(others, sc.untaken...) {
-		n.passLater(r, g)
+	n.b.routeLocal(sc, false)
+	for _, name := range groups {
+		n.receiveForGroup(sc, name)
 	}
 	n.b.awaitStored(r)
 	if whole.delay = max(whole.delay, r.delay); r.far {

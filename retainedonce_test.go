@@ -20,7 +20,7 @@ func routedSlowly(b *Broker, m Message, meanwhile func()) {
 	b.retain(sc) // as in route
 	meanwhile()
 	sc.match()
-	b.routeLocal(sc, nil)
+	b.routeLocal(sc, b.cluster == nil)
 	sc.releaseMessage()
 }
 

@@ -39,7 +39,7 @@ func (b *Broker) route(sc *scratch) (matched bool) {
 		}
 	}
 	sc.match()
-	matched = b.routeLocal(sc, nil)
+	matched = b.routeLocal(sc, b.cluster == nil)
 	if b.cluster != nil {
 		matched = b.cluster.route(sc) || matched
 	}
@@ -80,12 +80,11 @@ func (b *Broker) awaitStored(r *routing) {
 	}
 }
 
-// routeLocal delivers the message to the targets in sc.matches. In a cluster, picked has the
-// shared groups for which another node has chosen this one; clusterNode.route handles all other
-// groups.
-func (b *Broker) routeLocal(sc *scratch, picked []string) (matched bool) {
+// routeLocal delivers the message to the targets in sc.matches. It leaves out the shared groups
+// unless toGroups is set, because in a cluster their members may be on any node.
+func (b *Broker) routeLocal(sc *scratch, toGroups bool) (matched bool) {
 	r := &sc.r
-	sc.overlap, sc.locals, sc.untaken = sc.overlap[:0], sc.locals[:0], sc.untaken[:0]
+	sc.overlap, sc.locals = sc.overlap[:0], sc.locals[:0]
 	for _, t := range sc.matches {
 		switch t := t.(type) {
 		case *subscription:
@@ -109,14 +108,9 @@ func (b *Broker) routeLocal(sc *scratch, picked []string) (matched bool) {
 			}
 			b.deliverTo(sc, t)
 		case *group:
-			if b.cluster == nil || slices.Contains(picked, t.name) {
+			if toGroups {
 				matched = true
-				if b.deliverShared(sc, t) {
-					continue
-				}
-				if b.cluster != nil && (sc.leaving || b.cluster.pickNode(t.name, r.qos()) != nil) {
-					sc.untaken = append(sc.untaken, t.name)
-				} else {
+				if !b.deliverShared(sc, t) {
 					b.dropForGroup(sc)
 				}
 			}

@@ -30,8 +30,7 @@ type scratch struct {
 	recent  topics.Recent[target]
 	remote  topics.Recent[route]
 	overlap []*subscription
-	untaken []string // shared groups that no member on this node could serve
-	leaving bool     // a member is moving to another node; see deliverShared
+	leaving bool // a member is moving to another node; see deliverShared
 	// crowd lets a member of a shared group take the message although its queue is full.
 	crowd bool
 	// full is why members of a shared group did not take the message, "" if none was asked.

@@ -165,7 +165,7 @@ func (s *sending) publishHere(payload string) {
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
 	sc.r.begin(&p, "publisher", nil, sc)
 	sc.match()
-	s.b.routeLocal(sc, nil)
+	s.b.routeLocal(sc, false)
 }
 
 // One message waits for many sessions, and all of them move. It is in memory once, as before, and

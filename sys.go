@@ -131,13 +131,7 @@ func watchesSys(filter string) bool { return strings.HasPrefix(filter, sysPrefix
 // routeHere routes a message of the broker to the sessions and shared groups of this node.
 func (b *Broker) routeHere(sc *scratch) {
 	sc.match()
-	var groups []string
-	for _, t := range sc.matches {
-		if g, ok := t.(*group); ok {
-			groups = append(groups, g.name)
-		}
-	}
-	b.routeLocal(sc, groups)
+	b.routeLocal(sc, true)
 }
 
 // messages returns the values that match a filter as retained messages. It may be called on any

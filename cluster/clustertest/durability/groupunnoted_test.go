@@ -133,16 +133,19 @@ func TestRepetitionComesWithoutDUPIfNoLostNodeMayHaveSentIt(t *testing.T) {
 	}
 }
 
-// Without a shared store, a session moves only when all nodes know which messages it has had. So
-// the loss of another node is no reason to set DUP for a member of a group [MQTT-3.3.1-3].
-func TestLossOfAnotherNodeSetsNoDUPWithoutASharedStore(t *testing.T) {
+// A lost node may have sent a message to one member of a group. When the publisher repeats the
+// message, another member may get it, and leave it to the first one. So it has DUP, whichever
+// member gets it.
+func TestRepetitionForAGroupHasDUPAfterTheLossOfAnyNode(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		member := mqtt.Connect(t, c, r.Leader, "member", mqtt.Expiry(600))
-		member.Subscribe(1, "$share/g/t")
+		first := mqtt.Connect(t, c, r.Other, "first", mqtt.Expiry(600))
+		first.Subscribe(1, "$share/g/t")
 		c.Stop(r.Other)
+		second := mqtt.Connect(t, c, r.Leader, "second")
+		second.Subscribe(1, "$share/g/t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Dup: true})
-		require.False(t, member.Receive().Dup)
+		require.True(t, second.Receive().Dup)
 	})
 }

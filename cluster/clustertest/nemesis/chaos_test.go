@@ -24,6 +24,9 @@ func chaos(t *testing.T, h house, seed uint64, lasts time.Duration, o history.Op
 ) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		if os.Getenv("CHAOS_PAUSES") != "" { // the function of a timer may still be in a pause
+			t.Cleanup(func() { time.Sleep(time.Minute) })
+		}
 		opts, store := h.options(seed)
 		if name := os.Getenv("CHAOS_LOG"); name != "" {
 			f, err := os.Create(name)
