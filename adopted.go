@@ -37,7 +37,7 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 		if e.State != core.Done && !in.IsForOthers(&e) {
 			e.Doubtful = e.Doubtful || (e.State == core.Queued && e.Seq <= in.Kept.Doubt)
 			s.core.Resume(e)
-			s.inherit(e.Msg.ID)
+			s.inherit(&e)
 			s.hadUpTo(&e)
 		}
 	}
@@ -94,9 +94,9 @@ func (s *session) adoptionEnds() {
 	s.noting = false
 	for i, list := range [][]collected{s.early, s.collected} {
 		for _, e := range list {
-			if !s.core.Has(e.Msg.ID) && (i > 0 || !s.passedBy(e.Msg)) {
+			if !s.core.Has(e.Msg.ID, e.Share) && (i > 0 || !s.passedBy(e.Msg)) {
 				s.core.Push(e.Entry)
-				s.inherit(e.Msg.ID)
+				s.inherit(&e.Entry)
 			}
 		}
 	}

@@ -39,8 +39,7 @@ type adoption struct {
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun      chan struct{}
 	membership uint64 // of this node; see givenup.go
-	// create is called in place of makeInherited, unless it is nil.
-	create func(*inherited) *session
+	restored   bool   // the sessions are those of an earlier cluster; see coldstart.go
 }
 
 // adoptions carries out the adoptions one after another. A step is a log index at which a node
@@ -265,9 +264,9 @@ func (n *clusterNode) adopt(a *adoption) {
 	if n.b.journal.common != nil {
 		n.loadInherited(a)
 	}
-	create := a.create
-	if create == nil {
-		create = n.makeInherited
+	create := n.makeInherited
+	if a.restored {
+		create = n.makeRestored
 	}
 	made := make([]*session, 0, len(a.sessions))
 	for i := range a.sessions {
@@ -291,9 +290,9 @@ func (n *clusterNode) adopt(a *adoption) {
 	}
 	for _, s := range made {
 		s.adoptionEnds()
-		if s.expiry == 0 {
+		if s.expiry == 0 && !a.restored {
 			// The session was to end with its connection. Messages that it had for shared groups
-			// are handed on to other members.
+			// are handed on to other members. A restored session expires when the node serves.
 			n.wg.Go(s.end)
 		}
 	}

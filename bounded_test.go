@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -197,13 +198,13 @@ func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 		s, later := n.b.newSession("s"), n.b.newSession("later")
 		s.mu.Lock()
 		for i := range uint64(1000) {
-			s.inherit(msgID{Number: i})
+			s.inherit(&core.Entry{Msg: &core.Message{ID: msgID{Number: i}}})
 		}
 		s.upTo = map[stream]uint64{{1, "p"}: 3}
 		s.mu.Unlock()
 		time.Sleep(rerouteTime / 2)
 		later.mu.Lock()
-		later.inherit(msgID{Number: 1})
+		later.inherit(&core.Entry{Msg: &core.Message{ID: msgID{Number: 1}}})
 		later.mu.Unlock()
 		had := func(s *session) int {
 			synctest.Wait()

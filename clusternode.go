@@ -106,7 +106,7 @@ type clusterNode struct {
 	leased atomic.Int64
 	// leaving is set when the node begins to leave the cluster.
 	leaving atomic.Bool
-	// announced is set while the cluster knows all subscriptions of this node.
+	// announced is set when the cluster knows all subscriptions of this node since it has joined.
 	announced atomic.Bool
 	// SharedRoundRobin positions, by hash of the group
 	turns     [256]atomic.Uint64
@@ -225,7 +225,7 @@ func (n *clusterNode) setLive(live []Node) {
 
 // serving reports whether this node may accept and acknowledge messages: it has a lease, and the
 // cluster knows its subscriptions.
-func (n *clusterNode) serving() bool { return n.announced.Load() && n.c.Serving() }
+func (n *clusterNode) serving() bool { return n.up.Load() && n.announced.Load() && n.c.Serving() }
 
 // isServingSince reports whether this node has had its lease and its state since it read tenure.
 func (n *clusterNode) isServingSince(tenure uint64) bool {

@@ -6,7 +6,7 @@ import (
 
 // A node looks for a member of a shared group in three places: its own sessions, the routes of the
 // other nodes, and the adoptions. A member gets from one of them to another only after the gate was
-// passed. So a search that does not leave n.gate finds a member if there is one.
+// passed. So a search that does not leave n.gate finds a member that has subscribed before it.
 
 // pickGroup chooses a member of a shared group for the message, by the group's strategy
 // (guarantee 7). If that member is on another node, pickGroup adds the node to sc.sends.

@@ -28,6 +28,10 @@ const (
 	spaceCluster = "cluster"
 	// lookAgain is the time between two checks whether another node has restored the data.
 	lookAgain = 100 * time.Millisecond
+	// The restorer waits for the replicated log after restoredAtOnce sessions or records, and
+	// before the records that it has proposed exceed restoredBytesAtOnce.
+	restoredAtOnce      = 1000
+	restoredBytesAtOnce = 16 << 20
 )
 
 var generationKey = []byte("generation")
@@ -57,7 +61,7 @@ func (j joining) beginWithStore(ctx context.Context) error {
 			return ctx.Err()
 		case j.isOver():
 			return errLost
-		case err != nil && !errors.Is(err, ErrNotReplicated) && !said:
+		case err != nil && !errors.Is(err, ErrResultUnknown) && !said:
 			n.b.log.Error("cannot read the data in the store; retrying",
 				"node", n.self.Name, "error", err)
 			said = true
@@ -170,7 +174,7 @@ func (j joining) restoreCommonSessions(ctx context.Context) (count int, err erro
 	if err := j.ifMember(func() {
 		n.adoptions.add(&adoption{
 			index: n.adoptions.taken.Load(), lost: n.self.Name, sessions: own,
-			membership: n.memberships.present.Load(), create: n.makeRestored,
+			membership: n.memberships.present.Load(), restored: true,
 		})
 	}); err != nil {
 		return 0, err
@@ -182,15 +186,20 @@ func (j joining) restoreCommonSessions(ctx context.Context) (count int, err erro
 	if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
 		return 0, err
 	}
-	for i := range own {
+	for some := range slices.Chunk(own, restoredAtOnce) {
 		if j.isOver() {
 			return 0, errLost
 		}
-		if s := n.b.sessions.get(own[i].ClientID); s != nil && s.replicateRestored() {
-			count++
+		for i := range some {
+			if s := n.b.sessions.get(some[i].ClientID); s != nil && s.replicateRestored() {
+				count++
+			}
+		}
+		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+			return 0, err
 		}
 	}
-	return count, n.b.journal.flush(ctx, DurabilityQuorum)
+	return count, nil
 }
 
 // claimStored claims the sessions in the store, and returns those whose home is this node then.
@@ -209,8 +218,7 @@ func (j joining) claimStored(ctx context.Context) (own []inherited, err error) {
 	if err != nil {
 		return nil, err
 	}
-	const chunk = 1000
-	for some := range slices.Chunk(ids, chunk) {
+	for some := range slices.Chunk(ids, restoredAtOnce) {
 		cmd := fsm.SessionsCommand()
 		for _, id := range some {
 			cmd = codec.AppendString(cmd, id)
@@ -256,12 +264,11 @@ func (s *session) replicateRestored() bool {
 func (j joining) restoreAgreed(ctx context.Context, space string,
 	command func(r *codec.Reader) []byte,
 ) (count int, err error) {
-	const window = 1000
 	n := j.n
-	results := make(chan error, window)
-	outstanding := 0
-	wait := func(left int) {
-		for ; outstanding > left; outstanding-- {
+	results := make(chan error, restoredAtOnce)
+	outstanding, size := 0, 0
+	wait := func() {
+		for size = 0; outstanding > 0; outstanding-- {
 			if e := <-results; e != nil && !errors.Is(e, ErrResultUnknown) {
 				err = errors.Join(err, e)
 			}
@@ -282,12 +289,15 @@ func (j joining) restoreAgreed(ctx context.Context, space string,
 		if cmd == nil {
 			return nil
 		}
-		wait(window - 1)
+		if outstanding == restoredAtOnce || size+len(cmd) > restoredBytesAtOnce {
+			wait()
+		}
 		count++
 		outstanding++
+		size += len(cmd)
 		j.proposeAsync(cmd, func(_ any, err error) { results <- err })
 		return err
 	})
-	wait(0)
+	wait()
 	return count, errors.Join(scanned, err)
 }

@@ -2,12 +2,14 @@ package shoal
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 )
@@ -97,11 +99,11 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 
 // newRestorer returns a node that has not joined yet, and whose store has one session with a
 // subscription. Nothing announces the routes of the node.
-func newRestorer(t *testing.T, store func(*oneSession) FencedStorage) *sending {
+func newRestorer(t *testing.T, expiry uint32, store func(*oneSession) FencedStorage) *sending {
 	t.Helper()
 	n := newSending(t)
 	s := n.member("m", "t")
-	s.expiry, s.durable = neverExpires, true
+	s.expiry, s.durable = expiry, true
 	ops := append([]Op{s.metaOp()}, s.wholeOps()...)
 
 	n = newSending(t)
@@ -130,7 +132,7 @@ func newRestorer(t *testing.T, store func(*oneSession) FencedStorage) *sending {
 // of the restored sessions, they would acknowledge messages that these sessions never get.
 func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newRestorer(t, func(s *oneSession) FencedStorage { return s })
+		n := newRestorer(t, neverExpires, func(s *oneSession) FencedStorage { return s })
 		(*stateMachine)(n.clusterNode).NodeUp(2, n.self)
 		time.Sleep(2 * subscribeTimeout)
 		require.NotNil(t, n.state.Kept("self", "m"))
@@ -178,7 +180,7 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 	for _, at := range []string{sessionPrefix, sessionPrefix + "m", spaceRetained} {
 		synctest.Test(t, func(t *testing.T) {
 			goOn := make(chan struct{})
-			n := newRestorer(t, func(s *oneSession) FencedStorage {
+			n := newRestorer(t, neverExpires, func(s *oneSession) FencedStorage {
 				return stoppingStore{s, at, goOn}
 			})
 			sm := (*stateMachine)(n.clusterNode)
@@ -222,5 +224,73 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 		synctest.Wait()
 		require.True(t, n.state.HasRoute("self", "t"))
 		require.False(t, n.serving())
+	})
+}
+
+type systemTime struct{}
+
+func (systemTime) Now() time.Time { return time.Now() }
+
+// Guarantees 5 and 7: a restored session has ended with its connection. It needs an heir until the
+// node serves clients, because only then can it hand on the messages of its groups. After that the
+// replicated state must learn of its end, for which a will may wait [MQTT-3.1.2-8].
+func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newRestorer(t, 0, func(s *oneSession) FencedStorage { return s })
+		n.b.timekeeper = systemTime{}
+		(*stateMachine)(n.clusterNode).NodeUp(2, n.self)
+		time.Sleep(time.Second)
+		require.NotNil(t, n.state.Kept("self", "m"))
+
+		n.wg.Go(n.routes.announce)
+		time.Sleep(time.Minute)
+		require.Nil(t, n.b.sessions.get("m"))
+		require.Nil(t, n.state.Owner("m"))
+	})
+}
+
+// largeStore is a store with many large retained messages.
+type largeStore struct{ heldStore }
+
+func (*largeStore) Scan(_ context.Context, _ string, _ []byte, fn func(_, _ []byte) error) error {
+	op := retainedOp(&core.Message{TopicName: "r", Payload: make([]byte, 1<<20), Retain: true})
+	for range 100 {
+		if err := fn(op.Key, op.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// boundedLog is a cluster that refuses commands while those that wait have more than 64 MiB.
+type boundedLog struct {
+	idle
+	waiting atomic.Int64
+}
+
+func (l *boundedLog) ProposeAsync(cmd []byte, done func(any, error)) {
+	size := int64(len(cmd))
+	var err error
+	if l.waiting.Add(size) > 64<<20 {
+		err = ErrNotReplicated
+	}
+	time.AfterFunc(time.Second, func() {
+		l.waiting.Add(-size)
+		done(nil, err)
+	})
+}
+
+// The store has more than the replicated log accepts at once. If the restorer proposed it all, it
+// would fail and begin again for ever, and no node would serve clients.
+func TestLargeStoreIsRestoredInParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		n.c = new(boundedLog)
+		shareLog(n.clusterNode, newCommonLog(new(largeStore), n.b.log))
+		count, err := joining{n: n.clusterNode}.restoreAgreed(t.Context(), spaceRetained,
+			func(r *codec.Reader) []byte { return r.Rest() })
+		require.NoError(t, err)
+		require.Equal(t, 100, count)
 	})
 }

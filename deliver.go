@@ -280,11 +280,11 @@ func (s *session) admit(sc *scratch, e *core.Entry) (admitted, refused bool) {
 // The caller holds s.mu.
 func (s *session) hasHad(sc *scratch, e *core.Entry, filter string) bool {
 	r := &sc.r
-	if r.groupsOnly && (s.core.HasShared(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
+	if r.groupsOnly && (s.core.Has(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
 		// this is a second copy: a node was lost before it could report the result
 		return true
 	}
-	if r.mayRepeat && s.core.Has(e.Msg.ID) {
+	if r.mayRepeat && s.core.Has(e.Msg.ID, e.Share) {
 		return true
 	}
 	e.Handed = e.Share != "" && r.groupsOnly
@@ -331,7 +331,7 @@ func (s *session) take(sc *scratch, e core.Entry, filter string) (taken bool) {
 		}
 	}
 	if r.inherited != 0 {
-		s.inherit(e.Msg.ID)
+		s.inherit(&e)
 	}
 	r.store = r.store || s.keeps(&e)
 	if s.core.DropsUnsent() {

@@ -14,9 +14,10 @@ type groupMessage struct {
 }
 
 // noteAnswered remembers that a client has acknowledged a message of its shared group which another
-// member may have as well. The caller holds s.mu.
+// member may have as well. That includes a message that has come with the session, since its last
+// home may be lost before it has accepted the message. The caller holds s.mu.
 func (s *session) noteAnswered(e *core.Entry, why core.Why) {
-	if (e.Doubtful || e.Handed) && e.Share != "" &&
+	if (e.Doubtful || e.Handed || e.Seq <= s.brought) && e.Share != "" &&
 		(why == core.Acknowledged || why == core.Refused) {
 		s.b.cluster.answered.add(groupMessage{e.Msg.ID, e.Share})
 	}

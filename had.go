@@ -77,14 +77,18 @@ const rerouteTime = time.Minute
 
 // inherit records that the session had a message when it was adopted. A copy of the message may
 // arrive from another node after the client has acknowledged it, when the session's queue no
-// longer has it. The caller holds s.mu, or is the only one that knows the session.
-func (s *session) inherit(id msgID) {
+// longer has it. For messages of shared groups, see groupcopies.go. The caller holds s.mu, or is
+// the only one that knows the session.
+func (s *session) inherit(e *core.Entry) {
+	if e.Share != "" {
+		return
+	}
 	if s.had == nil {
 		s.had = make(map[msgID]struct{})
 		s.hadUntil = s.b.now().Add(rerouteTime).UnixNano()
 		s.b.cluster.hads.add(s)
 	}
-	s.had[id] = struct{}{}
+	s.had[e.Msg.ID] = struct{}{}
 }
 
 // stream identifies the messages that one publisher sent through one node. They reach every other
@@ -135,5 +139,5 @@ func (s *session) hadBefore(r *routing, e *core.Entry) bool {
 	if r.inherited == 0 {
 		return had && e.Share == ""
 	}
-	return had || s.passedBy(e.Msg) || s.core.Has(e.Msg.ID)
+	return had || s.passedBy(e.Msg) || s.core.Has(e.Msg.ID, e.Share)
 }

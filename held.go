@@ -83,9 +83,9 @@ func (q *adoptions) abandon(code packets.ReasonCode) {
 func (q *adoptions) hold(h heldMessage) {
 	h.membership = q.n.memberships.present.Load()
 	q.mu.Lock()
-	if q.unread.Load() != nil {
+	if x := q.unread.Load(); x != nil {
 		q.mu.Unlock()
-		h.wait.finish(q.refused(&h))
+		q.holdNoLonger(x, h)
 		return
 	}
 	if q.pending() {

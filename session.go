@@ -338,7 +338,7 @@ func (s *session) markEnded() (cleanUp func()) {
 		left = s.lendLeft()
 	}
 	held, removed, stored := s.held, s.b.nodeRemoved(), s.durable
-	moved = moved || (stored && removed()) // then the heir hands the messages on
+	moved = moved || (stored && (removed() || s.isOutdated())) // the heir hands the messages on
 	settled := moved || s.isSettled()
 	forget := func() {
 		if s.durable && !moved {

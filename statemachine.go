@@ -44,8 +44,8 @@ func (sm *stateMachine) NodeUp(index uint64, node Node) {
 	n := (*clusterNode)(sm)
 	if n.isSelf(node) {
 		n.since.Store(index)
-		n.up.Store(true)
 		n.announced.Store(false)
+		n.up.Store(true)
 	}
 	n.state.AgreeOnSessions(node.Attributes[AttributeSessions])
 	n.rerouting.steps.Lock()
@@ -85,9 +85,8 @@ func (sm *stateMachine) NodeDown(index uint64, node Node, adopter string) {
 // have inherited the sessions, or this node inherits them itself when it comes back.
 func (n *clusterNode) givenUp() {
 	n.up.Store(false)
-	n.memberships.end()
-	n.announced.Store(false) // only now, since joining.run may just have set it
 	n.tenure.Add(1)
+	n.memberships.end()
 	n.stir()
 	for _, s := range n.b.sessions.all() {
 		// This comes before the connections end, because this node may no longer hand on the

@@ -38,8 +38,8 @@ func (q *adoptions) canNotRead(sessions []*fsm.Session) {
 	q.stir()
 	q.mu.Unlock()
 	q.n.b.journal.replication.release()
-	for _, h := range held {
-		h.wait.finish(q.refused(&h))
+	for _, h := range inOrder(held) {
+		q.holdNoLonger(x, h)
 	}
 }
 
@@ -71,17 +71,20 @@ func listSubscriptions(x *unread, k *fsm.Session) {
 	}
 }
 
-// refused returns the result for a message that was to wait for sessions which cannot be read.
-func (q *adoptions) refused(h *heldMessage) packets.ReasonCode {
+// holdNoLonger refuses a message if it is for one of the sessions in x, which cannot be read.
+// Otherwise it delivers the message to the sessions that exist.
+func (q *adoptions) holdNoLonger(x *unread, h heldMessage) {
 	var groups []string
 	if h.group != "" {
 		groups = []string{h.group}
 	}
-	code := q.n.refuseUnread(q.unread.Load(), h.msg.TopicName, h.msg.QoS, groups, h.group != "")
-	if code.IsError() {
-		q.n.broken.Add(h.series)
+	code := q.n.refuseUnread(x, h.msg.TopicName, h.msg.QoS, groups, h.group != "")
+	if !code.IsError() {
+		q.n.deliverInherited(h)
+		return
 	}
-	return code
+	q.n.broken.Add(h.series)
+	h.wait.finish(code)
 }
 
 // refuseUnread returns an error code if the message is for a session in x, and otherwise Success. x

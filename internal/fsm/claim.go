@@ -259,7 +259,7 @@ func (s *State) applySessions(node string, r *codec.Reader) any {
 		}
 		s.epoch++
 		s.replaceOwner(id, &Owner{
-			Node: node, Home: node, Epoch: s.epoch, Settled: s.epoch,
+			Home: node, Epoch: s.epoch, Settled: s.epoch,
 			Due: o.dueNext(true), // an earlier session has ended
 		})
 		epochs = append(epochs, s.epoch)

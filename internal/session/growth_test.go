@@ -25,7 +25,7 @@ func handedOn(n int) func() {
 	return func() {
 		for i := range n {
 			m := &Message{ID: ID{Number: uint64(i)}}
-			if s.HasShared(m.ID, "$share/g/t") || s.Has(m.ID) ||
+			if s.Has(m.ID, "$share/g/t") || s.Has(m.ID, "") ||
 				!s.Push(Entry{Msg: m, QoS: 1, Share: "$share/g/t"}) {
 				panic("it is new")
 			}
@@ -60,9 +60,9 @@ func BenchmarkLent(b *testing.B) {
 func TestNothingIsCountedForAnEmptyQueue(t *testing.T) {
 	s := New(&Limits{QueuedMessages: 9, QueuedBytes: 1 << 30}, silent{}, nil)
 	handed := &Message{ID: ID{Number: 7}}
-	require.False(t, s.Has(handed.ID))
+	require.False(t, s.Has(handed.ID, ""))
 	s.Push(Entry{Msg: handed, QoS: 1})
-	require.True(t, s.Has(handed.ID))
+	require.True(t, s.Has(handed.ID, ""))
 	lent := s.Lend(func(*Entry) bool { return true })
 	require.Nil(t, s.present)
 	s.Given(lent[0].Seq)

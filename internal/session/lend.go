@@ -56,7 +56,7 @@ func (s *Session) TakeBack(seq uint64) {
 	if !ok {
 		return
 	}
-	if e.Share != "" && s.HasShared(e.Msg.ID, e.Share) {
+	if e.Share != "" && s.Has(e.Msg.ID, e.Share) {
 		s.log.Ended(&e, Withdrawn)
 		return
 	}

@@ -207,8 +207,8 @@ func (m *model) check(t *rapid.T) {
 	for n := range m.n {
 		id := ID{Number: uint64(n + 1)}
 		i := slices.IndexFunc(m.queue, func(e *modelEntry) bool { return e.m.ID == id })
-		require.Equal(t, i >= 0, m.s.Has(id))
-		require.Equal(t, i >= 0 && m.queue[i].share == "g", m.s.HasShared(id, "g"))
+		require.Equal(t, i >= 0 && m.queue[i].share == "", m.s.Has(id, ""))
+		require.Equal(t, i >= 0 && m.queue[i].share == "g", m.s.Has(id, "g"))
 	}
 	var ended []string
 	for _, e := range m.log.take() {

@@ -1,7 +1,6 @@
 package session
 
-// presence is a key of present: a message, or a message together with the shared group through
-// which it came.
+// presence is a key of present: a message, and the shared group through which it came.
 type presence struct {
 	id    ID
 	share string
@@ -12,13 +11,9 @@ type presence struct {
 // when the queue is empty.
 type present map[presence]int
 
-// Has reports whether a message is queued or in flight.
-func (s *Session) Has(id ID) bool { return s.contains(presence{id: id}) }
-
-// HasShared reports whether a message that came through a shared group is queued or in flight.
-func (s *Session) HasShared(id ID, share string) bool { return s.contains(presence{id, share}) }
-
-func (s *Session) contains(p presence) bool {
+// Has reports whether a message is queued or in flight that came through a shared group, or through
+// an ordinary subscription if share is "".
+func (s *Session) Has(id ID, share string) bool {
 	if s.live == 0 {
 		return false
 	}
@@ -26,7 +21,7 @@ func (s *Session) contains(p presence) bool {
 		s.present = make(present)
 		s.Entries(s.arrives)
 	}
-	return s.present[p] > 0
+	return s.present[presence{id, share}] > 0
 }
 
 // arrives counts a new entry.
@@ -34,10 +29,7 @@ func (s *Session) arrives(e *Entry) {
 	if s.present == nil {
 		return
 	}
-	s.present[presence{id: e.Msg.ID}]++
-	if e.Share != "" {
-		s.present[presence{e.Msg.ID, e.Share}]++
-	}
+	s.present[presence{e.Msg.ID, e.Share}]++
 }
 
 // leaves counts an entry that is removed. The entry must still have its message.
@@ -45,10 +37,7 @@ func (s *Session) leaves(e *Entry) {
 	if s.present == nil {
 		return
 	}
-	s.present.take(presence{id: e.Msg.ID})
-	if e.Share != "" {
-		s.present.take(presence{e.Msg.ID, e.Share})
-	}
+	s.present.take(presence{e.Msg.ID, e.Share})
 	if len(s.present) == 0 {
 		s.present = nil
 	}

@@ -86,7 +86,7 @@ type Session struct {
 
 	lent     []Entry // lent entries, by number; see Lend
 	returned int     // number of entries in lent that have been returned
-	present  present // nil until Has or HasShared is called
+	present  present // nil until Has is called
 
 	progress pace.Progress // how fast the client acknowledges messages
 
