@@ -290,9 +290,10 @@ func (n *clusterNode) adopt(a *adoption) {
 	}
 	for _, s := range made {
 		s.adoptionEnds()
-		if s.expiry == 0 && !a.restored {
+		if s.expiry == 0 && !n.isColdStart() {
 			// The session was to end with its connection. Messages that it had for shared groups
-			// are handed on to other members. A restored session expires when the node serves.
+			// are handed on to other members. During a cold start, these may not exist yet, and the
+			// session expires when the node serves clients.
 			n.wg.Go(s.end)
 		}
 	}

@@ -36,6 +36,11 @@ const (
 
 var generationKey = []byte("generation")
 
+// isColdStart reports whether the cluster has not restored all data of its shared store yet.
+func (n *clusterNode) isColdStart() bool {
+	return n.b.journal.common != nil && !n.state.Store().Restored
+}
+
 // beginWithStore returns when the data of the store is in the replicated state. It repeats what
 // fails until ctx ends, or until the joining is over.
 func (j joining) beginWithStore(ctx context.Context) error {

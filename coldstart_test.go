@@ -294,3 +294,24 @@ func TestLargeStoreIsRestoredInParts(t *testing.T) {
 		require.Equal(t, 100, count)
 	})
 }
+
+// Guarantee 7: the restorer is lost when the replicated log has only some of the sessions. An heir
+// must not hand on the messages of one of them, since the other members are not restored yet.
+func TestHeirEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
+	for _, restored := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newRestorer(t, 0, func(s *oneSession) FencedStorage { return s })
+			n.b.timekeeper = systemTime{}
+			n.up.Store(true)
+			o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
+			n.state.Facts().Owners["m"], n.state.Facts().Store.Restored = o, restored
+			n.adoptions.add(&adoption{index: 5, lost: "x", sessions: []inherited{
+				{ClientID: "m", Owner: *o, Kept: new(fsm.Session)},
+			}})
+			time.Sleep(time.Minute)
+			s := n.b.sessions.get("m")
+			require.Equal(t, restored, s == nil)
+			n.b.sessions.stopTimers()
+		})
+	}
+}

@@ -102,10 +102,11 @@ type stream struct {
 // order, the lost node had already handled all earlier ones of the stream. If such a message is
 // not in the session, the client has acknowledged it, or it was published before the
 // subscription. Retained messages are not counted, because they are sent at any time after a
-// SUBSCRIBE. The caller is the only one that knows the session.
+// SUBSCRIBE. Nor are those of the program and of bridges, which may publish on several goroutines.
+// The caller is the only one that knows the session.
 func (s *session) hadUpTo(e *core.Entry) {
 	m := e.Msg
-	if e.Share != "" || e.Retain || m.Publisher == "" {
+	if e.Share != "" || e.Retain || m.Publisher == "" || isOwn(m.Publisher) {
 		return
 	}
 	if s.upTo == nil {

@@ -37,7 +37,8 @@ type SubscribeOptions struct {
 	// In a cluster only one subscription with the same Name is active at a time; Subscribe
 	// waits until this one is. When another one takes over, Next returns ErrTakenOver. When
 	// this node leaves the cluster, Next returns ErrNotServing. In both cases, messages that
-	// were not acknowledged are delivered again.
+	// were not acknowledged are delivered again. If the node is lost, those that were acknowledged
+	// last may be delivered again too, even at QoS 2.
 	//
 	// If the session has filters of an earlier subscription that are not among the new ones,
 	// they are removed.

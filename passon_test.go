@@ -214,6 +214,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 		"by another node":        {core.Message{ID: id(4, 6), Publisher: "p"}, true},
 		"behind what was passed": {core.Message{ID: id(5, 4), Publisher: "group"}, true},
 		"behind what was kept":   {core.Message{ID: id(5, 4), Publisher: "retained"}, true},
+		"of a bridge":            {core.Message{ID: id(5, 6), Publisher: bridgePrefix}, true},
 		"of nobody":              {core.Message{ID: id(5, 6)}, true},
 	} {
 		for _, early := range []bool{false, true} {
@@ -225,6 +226,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 			}
 			for seq, e := range []core.Entry{
 				{Msg: &core.Message{ID: id(5, 7), Publisher: "p", TopicName: "t", QoS: 1}},
+				{Msg: &core.Message{ID: id(5, 9), Publisher: bridgePrefix, TopicName: "t", QoS: 1}},
 				{
 					Msg:   &core.Message{ID: id(5, 7), Publisher: "group", TopicName: "t", QoS: 1},
 					Share: "$share/g/t",

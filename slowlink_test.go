@@ -175,3 +175,29 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 		require.False(t, fails)
 	})
 }
+
+// The queue of one session is written at once, and needs longer than storePatience. The commit must
+// get more time. Otherwise the node could store nothing any more. A node that stops does not wait
+// that long.
+func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
+	for _, stops := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			j := newCommonLog(&narrow{bytes: storeChunk / 8}, slog.New(slog.DiscardHandler))
+			j.note = func([][]byte, *acceptance) {}
+			j.write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, storeChunk)})
+			ctx, cancel := context.WithCancel(t.Context())
+			var wg sync.WaitGroup
+			wg.Go(func() { j.run(ctx) })
+			if stops {
+				time.Sleep(9 * storePatience) // the fourth attempt has begun
+			} else {
+				time.Sleep(40 * storePatience)
+			}
+			cancel()
+			began := time.Now()
+			wg.Wait()
+			require.Equal(t, stops, j.bytes > 0)
+			require.LessOrEqual(t, time.Since(began), 2*storePatience)
+		})
+	}
+}

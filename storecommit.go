@@ -80,7 +80,7 @@ func (j *storeLog) commit(life context.Context) (more bool) {
 			patience = storeRetry // nobody waits for a further attempt
 		}
 		hangs := time.AfterFunc(patience, func() { j.hangs(began) })
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(life), j.limit)
+		ctx, cancel := j.contextFor(life, units[0].bytes)
 		var err error
 		then, err = j.put(ctx, units)
 		cancel()
@@ -104,6 +104,21 @@ func (j *storeLog) commit(life context.Context) (more bool) {
 	defer j.mu.Unlock()
 	j.settling = false
 	return len(j.units) > 0
+}
+
+// mostLimits is how many times the time limit a commit may get at most.
+const mostLimits = 32
+
+// contextFor returns the context of a commit whose first unit has a size. A unit cannot be divided.
+// So it gets the time limit once for each chunk that it has, unless the broker stops.
+func (j *storeLog) contextFor(life context.Context, bytes int) (context.Context, func()) {
+	j.mu.Lock()
+	chunks := min(bytes/j.chunk, mostLimits)
+	j.mu.Unlock()
+	if chunks <= 1 || life.Err() != nil {
+		return context.WithTimeout(context.WithoutCancel(life), j.limit)
+	}
+	return context.WithTimeout(life, time.Duration(chunks)*j.limit)
 }
 
 // committed removes units that were committed, and returns their waiters.

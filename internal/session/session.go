@@ -198,6 +198,7 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 		}
 		first := e.State == Queued
 		if first && e.Msg.Expired(now) {
+			s.releaseDoubtful(out, e)
 			s.end(e, Expired) // [MQTT-3.3.2-5]
 			continue
 		}
