@@ -3,6 +3,8 @@ package shoal
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -154,4 +156,48 @@ func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	})
 	givingUp.Wait()
 	require.False(t, n.serving())
+}
+
+// Guarantee 2: an heir was given up, but has not heard of it. The store says that the next heir has
+// the session. A message that was held for the session must not be acknowledged. The adoption ends
+// even if the replicated log never explains this.
+func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		shareLog(n.clusterNode, newCommonLog(&heldStore{stale: []string{sessionSpace("m")}}, n.b.log))
+		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
+		n.state.Facts().Owners["m"] = o
+		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
+		n.adoptions.add(&adoption{
+			index: 5, lost: "x", sessions: []inherited{{ClientID: "m", Owner: *o, Kept: kept}},
+		})
+		a := waitForOne()
+		n.adoptions.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+		go n.adoptions.run()
+		time.Sleep(2 * staleLimit)
+		require.True(t, a.result().IsError())
+		require.False(t, n.adoptions.inProgress())
+	})
+}
+
+// Guarantee 2: a message comes back from a lost node when this node is being given up itself.
+func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	n.up.Store(false)
+	n.memberships.end()
+	a := waitForOne()
+	n.adoptions.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+	require.True(t, a.result().IsError())
+}
+
+// Guarantee 2: the node joins again after a snapshot, which has its last membership. It must not
+// accept a batch of that membership in the moment before the replicated state has the new one.
+func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	n.since.Store(9)
+	require.True(t, n.wasGivenUpSince(8))
+	require.False(t, n.wasGivenUpSince(9))
 }

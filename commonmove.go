@@ -277,13 +277,15 @@ func (n *clusterNode) loadOne(in *inherited, failed func()) bool {
 	if s := n.b.sessions.get(in.ClientID); s != nil && n.goesOn(s) {
 		return false
 	}
-	for said := false; ; said = true {
+	for began, said := time.Now(), false; ; said = true {
 		if n.life.Err() != nil || fenceOf(n.state.Owner(in.ClientID)) != fenceOf(&in.Owner) {
 			return false
 		}
 		kept, err := n.loadPatiently(in, failed)
 		switch {
-		case errors.Is(err, errTakenOver): // this node will hear of it from the replicated log
+		case errors.Is(err, errTakenOver) && time.Since(began) > staleLimit:
+			// Usually the replicated log says much earlier that this node was given up. Until then,
+			// the messages that are held for the session must not be acknowledged.
 			return false
 		case err == nil && kept == nil:
 			n.sessionEnded(in.ClientID, 0)

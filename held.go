@@ -148,8 +148,8 @@ func (n *clusterNode) deliverInherited(h heldMessage) {
 		n.b.routeLocal(sc, false)
 	}
 	n.b.awaitStored(r)
-	if n.memberships.present.Load() != h.membership { // the next heir does not have the message
-		r.refuse(packets.ServerUnavailable)
+	if !n.up.Load() || n.memberships.present.Load() != h.membership {
+		r.refuse(packets.ServerUnavailable) // the next heir does not have the message
 	}
 	if a := r.wait; a != nil {
 		a.then = h.wait.finish

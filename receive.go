@@ -84,7 +84,7 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 // sends every message without an answer to the heirs, in order. A refusal would break the order:
 // the publisher would send the refused message again, behind those that went to the heirs.
 func (n *clusterNode) wasGivenUpSince(step uint64) bool {
-	return !n.up.Load() || !n.state.IsCurrent(n.self.Name, step)
+	return !n.up.Load() || step < n.since.Load() || !n.state.IsCurrent(n.self.Name, step)
 }
 
 // awaitDrain pauses for a moment before it accepts more messages from another node, if a queue is
