@@ -118,12 +118,13 @@ type clusterNode struct {
 	mu      sync.Mutex
 	changed chan struct{} // closed, and replaced, whenever serving may have changed
 	peers   map[string]*peerQueue
-	live    map[string]Node      // the nodes that discovery sees
-	lonely  time.Time            // since when discovery sees no other node; zero otherwise
-	wills   map[willKey]*will    // adopted, delayed, or done; see willDone
-	passing map[string][]passing // by shared group
-	givings map[uint64]*giving   // by passing.attempt
-	lapsed  *time.Timer          // runs while there is no lease; see lapse
+	live    map[string]Node           // the nodes that discovery sees
+	lonely  time.Time                 // since when discovery sees no other node; zero otherwise
+	wills   map[willKey]*will         // adopted, delayed, or done; see willDone
+	paused  map[willKey]chan struct{} // see publishAgain
+	passing map[string][]passing      // by shared group
+	givings map[uint64]*giving        // by passing.attempt
+	lapsed  *time.Timer               // runs while there is no lease; see lapse
 
 	life   context.Context
 	cancel context.CancelFunc
@@ -135,6 +136,7 @@ func newClusterNode(b *Broker, c Cluster) *clusterNode {
 		b: b, c: c, changed: make(chan struct{}), peers: make(map[string]*peerQueue),
 		live: make(map[string]Node), wills: make(map[willKey]*will),
 		passing: make(map[string][]passing), givings: make(map[uint64]*giving),
+		paused: make(map[willKey]chan struct{}),
 	}
 	if t, ok := c.(LogTaker); ok {
 		t.TakeLogger(b.log)

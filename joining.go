@@ -63,12 +63,14 @@ func (j joining) proposeAsync(cmd []byte, done func(any, error)) {
 	}
 }
 
+// outcome is what the Replicator reports for a command.
+type outcome struct {
+	result any
+	err    error
+}
+
 // propose is Replicator.Propose. It fails if the joining is over.
 func (j joining) propose(ctx context.Context, cmd []byte) (any, error) {
-	type outcome struct {
-		result any
-		err    error
-	}
 	done := make(chan outcome, 1)
 	j.proposeAsync(cmd, func(result any, err error) { done <- outcome{result, err} })
 	select {

@@ -111,7 +111,33 @@ func (n *clusterNode) publishOrphans() {
 			n.forgetWill(key)
 			continue
 		}
-		n.wg.Go(func() { w.connectionEnded(o.Due) })
+		n.wg.Go(func() {
+			w.connectionEnded(o.Due)
+			if !o.Due && w.delay > 0 && n.b.journal.common != nil {
+				n.shortenDelay(w)
+			}
+		})
+	}
+}
+
+// shortenDelay counts the delay of an adopted will from the disconnection of its client
+// [MQTT-3.1.3-9]. Only the shared store knows that time, so this waits until the session is read.
+func (n *clusterNode) shortenDelay(w *will) {
+	began := n.b.now()
+	if n.adoptions.await(n.life) != nil {
+		return
+	}
+	s := n.b.sessions.get(w.client.ClientID)
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	away, connected := s.away, s.conn != nil
+	s.mu.Unlock()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !connected && !away.IsZero() && away.Before(began) && w.timer != nil && w.timer.Stop() {
+		w.timer.Reset(away.Add(w.delay).Sub(n.b.now()))
 	}
 }
 
@@ -169,9 +195,15 @@ func (n *clusterNode) publishAgain(w *will) {
 	w.pause = min(max(2*w.pause, willPause), willPauseMost)
 	pause := w.pause
 	w.mu.Unlock()
+	k, ended := willKey{w.client.ClientID, w.epoch}, make(chan struct{})
+	n.mu.Lock()
+	n.paused[k] = ended
+	n.mu.Unlock()
 	n.wg.Go(func() {
 		select {
 		case <-time.After(pause):
+			n.endPause(k)
+		case <-ended:
 		case <-n.life.Done():
 			return
 		}
@@ -179,6 +211,16 @@ func (n *clusterNode) publishAgain(w *will) {
 			w.publishNow()
 		}
 	})
+}
+
+// endPause ends the pause of publishAgain, if a will has one.
+func (n *clusterNode) endPause(k willKey) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if ended := n.paused[k]; ended != nil {
+		close(ended)
+		delete(n.paused, k)
+	}
 }
 
 // forgetWill removes an adopted will from this node.
@@ -217,6 +259,7 @@ func (n *clusterNode) delays(w *will) {
 // has begun a new session, and the will is published. It is called on Apply's goroutine.
 func (n *clusterNode) reclaimed(id string, epoch uint64, due bool) {
 	k := willKey{id, epoch}
+	n.endPause(k) // later, the will could replace what the client retains from now on
 	n.mu.Lock()
 	w := n.wills[k]
 	if !due {

@@ -71,7 +71,7 @@ func TestTenConnectionsASecond(t *testing.T) {
 // Guarantee 5: the delay of a will begins when the client disconnects, also if its node is lost in
 // the meantime. If the client returns to any node in time, the will is never published.
 func TestWillDelayOverLoss(t *testing.T) {
-	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		watch := mqtt.Connect(t, c, 0, "watch", mqtt.Clean)
 		watch.Subscribe(1, "will/#")
 		const delay = 20
