@@ -113,7 +113,7 @@ func (n *clusterNode) publishOrphans() {
 		}
 		n.wg.Go(func() {
 			w.connectionEnded(o.Due)
-			if !o.Due && w.delay > 0 && n.b.journal.common != nil {
+			if !o.Due && o.Away == 0 && w.delay > 0 && n.b.journal.common != nil {
 				n.shortenDelay(w)
 			}
 		})

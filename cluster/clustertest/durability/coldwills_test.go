@@ -60,3 +60,19 @@ func TestConnackWaitsForTheStoredWill(t *testing.T) {
 		require.Equal(t, "guest", string(watch.Receive().Payload))
 	})
 }
+
+// The delay of a will counts from the disconnection of its client, also in the next cluster
+// [MQTT-3.1.3-9].
+func TestWillDelayOverLossOfAll(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "will")
+		mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600), mqtt.Will("will", "x", 1, 60)).Drop()
+		went := time.Now()
+		time.Sleep(25 * time.Second)
+		restartAll(c)
+		watch := mqtt.Connect(t, c, 2, "watch", mqtt.Expiry(3600))
+		watch.Silent(59*time.Second - time.Since(went))
+		require.Equal(t, "x", string(watch.Receive().Payload))
+		require.Less(t, time.Since(went), 62*time.Second)
+	})
+}
