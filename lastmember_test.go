@@ -42,7 +42,9 @@ func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	go (*stateMachine)(n.clusterNode).Receive("x", batch, func(err error) { accepted <- err })
 	awaitCallOf(t, "(*group).count")
 	m.subs[name].over = true
+	n.b.groups.mu.Lock()
 	delete(n.b.groups.byName, name)
+	n.b.groups.mu.Unlock()
 	n.b.index.Remove(g.filter, g)
 	g.mu.Unlock()
 
