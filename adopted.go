@@ -59,7 +59,8 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 		}
 		sub.s = s
 		if _, err := s.subscribe(sub); err != nil {
-			b.log.Error("a subscription is not restored after the loss of its node, because it is not allowed",
+			b.log.Error("a subscription is not restored after the loss of its node, "+
+				"because it is not allowed",
 				"client_id", in.ClientID,
 				"topic", filter, "error", err)
 		}

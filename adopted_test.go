@@ -165,7 +165,8 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		shareLog(n.clusterNode, newCommonLog(&heldStore{stale: []string{sessionSpace("m")}}, n.b.log))
+		store := &heldStore{stale: []string{sessionSpace("m")}}
+		shareLog(n.clusterNode, newCommonLog(store, n.b.log))
 		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
 		n.state.Facts().Owners["m"] = o
 		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
