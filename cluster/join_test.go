@@ -92,6 +92,12 @@ type lines struct {
 	all []string
 }
 
+// withInfo is lines that also has the level Info.
+type withInfo struct{ *lines }
+
+func (w withInfo) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelInfo }
+func (w withInfo) WithAttrs([]slog.Attr) slog.Handler           { return w }
+
 func (l *lines) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
 func (l *lines) WithAttrs([]slog.Attr) slog.Handler               { return l }
 func (l *lines) WithGroup(string) slog.Handler                    { return l }

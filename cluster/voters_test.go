@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"encoding/binary"
+	"log/slog"
 	"slices"
 	"sync"
 	"testing"
@@ -84,5 +85,26 @@ func TestNodeThatIsNeededDoesNotLeaveForGood(t *testing.T) {
 		delete(w.nodes, "c02")
 		w.formed("c01")
 		w.propose("c01", 1)
+	})
+}
+
+// A node that ends by its own will says whether it restarts or leaves.
+func TestNodeSaysWhetherItRestartsOrLeaves(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		said := withInfo{new(lines)}
+		w.tune = func(c *Config) { c.Logger = slog.New(said) }
+		for _, name := range []string{"c01", "c02", "c03"} {
+			w.start(name)
+		}
+		w.formed("c01", "c02", "c03")
+		w.nodes["c03"].LeaveOnClose()
+		for _, name := range []string{"c03", "c02"} {
+			w.nodes[name].stop(t)
+			delete(w.nodes, name)
+		}
+		require.Equal(t, 1, said.count("has left for good"))
+		require.Equal(t, 1, said.count("has left for good node=c03"))
+		require.Equal(t, 1, said.count("stops for a restart"))
+		require.Equal(t, 1, said.count("stays a member of the cluster node=c02"))
 	})
 }

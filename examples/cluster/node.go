@@ -54,11 +54,22 @@ func runNode(ctx context.Context, a *program.App) (err error) {
 		Nodes: func() []admin.Node { return program.Nodes(cl.Status().Nodes) },
 		Ready: func(context.Context) error {
 			if !cl.Serving() {
-				return errors.New("this node has no lease, because it cannot reach a majority of its cluster")
+				return noLease(cl.Status())
 			}
 			return nil
 		},
 	}, func() { a.Log.Info("shoal server started", "node", c.NodeName) })
+}
+
+// noLease says why a node is not ready.
+func noLease(s cluster.Status) error {
+	switch {
+	case s.Reason != "":
+		return fmt.Errorf("this node has no lease: %s", s.Reason)
+	case len(s.Missing) > 0:
+		return fmt.Errorf("this node has no lease; these voters are missing: %v", s.Missing)
+	}
+	return errors.New("this node has no lease from the leader of its cluster")
 }
 
 // newNode creates a node. It does not open any port or write any file.
@@ -99,6 +110,7 @@ func clusterConfig(ctx context.Context, a *program.App) (cluster.Config, error) 
 		AdvertiseGossipPort: c.AdvertisePort, PeerPort: c.GRPCPort, RaftOverGRPC: c.GRPCEnable,
 		ServerReference: serverReference(a.TCPAddress()), Attributes: a.Attributes(reached),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
+		RemoveLostAfter: c.RemoveLostAfter,
 	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
 		cfg.Logger = program.AtLeast(a.Log, slog.LevelInfo)

@@ -70,6 +70,8 @@ type Cluster struct {
 	Voters        int      `key:"voters" default:"5" doc:"maximum number of nodes that vote in raft, an odd number"`
 	TLS           NodeTLS  `key:"tls"`
 	GossipKeyFile string   `key:"gossip-key-file" is:"path" doc:"file with the keys for gossip in base64, one on each line; the first one is used to encrypt, all to decrypt"`
+
+	RemoveLostAfter time.Duration `key:"remove-lost-after" flag:"remove-lost-after" default:"10m" doc:"how long the cluster waits for a lost node before it removes the node and its vote"`
 }
 
 // NodeTLS has the TLS settings for the connections between nodes.

@@ -32,6 +32,10 @@ func (l *Log) LeaveOnClose() { l.forGood.Store(true) }
 // limited time. It returns an error only if the node leaves for good.
 func (l *Log) leave() error {
 	forGood, began := l.forGood.Load(), time.Now()
+	if !forGood && l.identity.get() != 0 {
+		l.cfg.Logger.Info("node stops for a restart, and stays a member of the cluster",
+			"node", l.cfg.Self.Name)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), forGoodTimeout)
 	defer cancel()
 	yielding, stop := context.WithTimeout(ctx, leaveTimeout)

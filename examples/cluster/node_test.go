@@ -1,0 +1,39 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/cluster"
+)
+
+// The answer of /readyz names the missing voters, also before the cluster has found the reason.
+func TestNodeWithoutALeaseNamesTheMissingVoters(t *testing.T) {
+	for want, s := range map[string]cluster.Status{
+		"no lease from the leader": {},
+		"are missing: [c02 c03]":   {Missing: []string{"c02", "c03"}},
+		"no lease: start c02":      {Missing: []string{"c02"}, Reason: "start c02"},
+	} {
+		require.ErrorContains(t, noLease(s), want)
+	}
+}
+
+// The leader removes a lost node after -remove-lost-after, and not only after ten minutes.
+func TestLostNodeIsRemovedAfterTheConfiguredTime(t *testing.T) {
+	t.Parallel()
+	members := newMembers(t, 4, "-remove-lost-after", "1s")
+	startAll(t, members)
+	members[3].Kill()
+	require.Eventually(t, func() bool {
+		return slices.ContainsFunc(members[:3], func(m *member) bool {
+			return strings.Contains(strings.Join(m.Lines(), "\n"), "node removed from the cluster")
+		})
+	}, time.Minute, 50*time.Millisecond)
+	for _, m := range members[:3] {
+		m.Interrupt(t)
+	}
+}
