@@ -43,7 +43,7 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 	}
 	s.core.Skip(max(in.Kept.Top, in.Kept.Noted))
 	b.cluster.state.TakeUnnoted(in)
-	s.noting = b.journal.common != nil && len(in.Unnoted()) > 0
+	s.rewrite = len(in.Unnoted()) > 0
 	for id := range in.Kept.Received {
 		s.core.ResumeReceived(id)
 	}
@@ -75,25 +75,14 @@ func (n *clusterNode) makeInherited(in *inherited) *session {
 func (s *session) adoptionEnds() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	adopting := s.phaseData
 	if !s.enter(phaseHome) {
 		return
 	}
 	s.setDurable(true)
 	s.withdrawHandedBack()
-	doubtful := false
-	s.core.Entries(func(e *core.Entry) { doubtful = doubtful || e.Doubtful })
-	switch common := s.b.journal.common; {
-	case common == nil:
-		s.logMeta()
-	case s.noting || doubtful:
-		// This also stores, for the next heir, which messages are doubtful, and what the notes
-		// added. The next heir must not find a later time of disconnection without that.
-		common.writeWhole(s)
-	default:
-		common.writeNotes(s)
-	}
-	s.noting = false
-	for i, list := range [][]collected{s.early, s.collected} {
+	s.b.journal.homes.adopted(s, adopting.rewrite)
+	for i, list := range [][]collected{adopting.early, adopting.collected} {
 		for _, e := range list {
 			if !s.core.Has(e.Msg.ID, e.Share) && (i > 0 || !s.passedBy(e.Msg)) {
 				s.core.Push(e.Entry)
@@ -101,7 +90,6 @@ func (s *session) adoptionEnds() {
 			}
 		}
 	}
-	s.early, s.collected = nil, nil
 	s.startExpiry(max(0, s.left()))
 	if o := s.b.cluster.state.Owner(s.clientID); o != nil && o.Node != "" && o.Epoch > o.Settled {
 		s.outlastClaim() // the client has been connecting since before the session was here

@@ -261,9 +261,7 @@ func (n *clusterNode) adopt(a *adoption) {
 	if a.begun != nil {
 		<-a.begun
 	}
-	if n.b.journal.common != nil {
-		n.loadInherited(a)
-	}
+	n.b.journal.homes.loadInherited(a)
 	create := n.makeInherited
 	if a.restored {
 		create = n.makeRestored

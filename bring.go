@@ -125,13 +125,13 @@ func (n *clusterNode) complete(ctx context.Context, s *session, home string,
 	if err := n.gather(ctx); err != nil {
 		return err
 	}
-	if step > began && s.hasCollected() {
+	if step > began && s.mayHaveCollected() {
 		return errMoveAgain // the home has everything that was collected here
 	}
-	if err := n.install(s, whole); err != nil || n.b.journal.common == nil {
+	if err := n.install(s, whole); err != nil {
 		return err
 	}
-	return n.storeAtHome(ctx, s, home)
+	return n.b.journal.homes.arrive(ctx, s, home)
 }
 
 // prepare creates a session that collects, with the subscriptions that its home has sent.
@@ -164,11 +164,12 @@ func (n *clusterNode) prepare(id string, offer *codec.Reader) (*session, []*subs
 	return s, subs, offer.Err()
 }
 
-// hasCollected reports whether messages have arrived for a session that is being moved here.
-func (s *session) hasCollected() bool {
+// mayHaveCollected reports whether messages have arrived for a session that is being moved here. A
+// session that has ended no longer knows that.
+func (s *session) mayHaveCollected() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.collected) > 0
+	return len(s.collected) > 0 || !s.phase.lives()
 }
 
 // install puts the messages from the session's home in front of those that were collected here.
@@ -212,16 +213,16 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 		}
 		s.core.Hold(true, stored)
 	}
+	gathered := s.collected
 	s.enter(phaseSettling)
 	s.history = known
-	for i := range s.collected {
-		c := &s.collected[i]
+	for i := range gathered {
+		c := &gathered[i]
 		_, twice := had[c.Msg.ID]
 		if !twice && !known.Has(c.Msg.Publisher, c.origin, c.filter, c.free) {
 			s.core.Push(c.Entry)
 		}
 	}
-	s.collected = nil
 	return whole.Err()
 }
 

@@ -86,7 +86,7 @@ func TestLastHomeStoresWhatWasCollected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
 		defer n.cancel()
-		n.b.journal.common = newCommonLog(nil, n.b.log)
+		shareStore(n.clusterNode)
 		_, kinds := bringFromX(n, func(kind byte, _ *session) {
 			if kind == callStore {
 				require.NotNil(t, n.b.sessions.get("m").move, "later messages wait for this node")
@@ -139,6 +139,7 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	m.repeat(5)
 	a := m.s.move.waits[0]
 	m.s.disown(phaseLost)
-	require.ErrorIs(t, m.here.settleCommon(t.Context(), m.s, fsm.Move{}), errOutclaimed)
+	homes := commonHomes{n: m.here.clusterNode}
+	require.ErrorIs(t, homes.settle(t.Context(), m.s, fsm.Move{}), errOutclaimed)
 	require.Equal(t, packets.ServerUnavailable, a.result())
 }

@@ -48,6 +48,7 @@ import (
 //
 //	commonlog.go      writes to that store (commonsession.go, commonnotes.go)
 //	commonmove.go     sessions that move to another node (stalespaces.go)
+//	commonload.go     sessions that are read from it after the loss of a node
 //	brokenseries.go   the order of messages behind one that was refused (internal/series)
 //	coldstart.go      what a new cluster takes over from the store
 //	keeper.go         the node that writes retained messages and bans (askkeeper.go)
@@ -115,16 +116,16 @@ type clusterNode struct {
 	// referred counts the clients that were sent to other nodes, to distribute them evenly.
 	referred atomic.Uint32
 
-	mu      sync.Mutex
-	changed chan struct{} // closed, and replaced, whenever serving may have changed
-	peers   map[string]*peerQueue
-	live    map[string]Node           // the nodes that discovery sees
-	lonely  time.Time                 // since when discovery sees no other node; zero otherwise
-	wills   map[willKey]*will         // adopted, delayed, or done; see willDone
-	paused  map[willKey]chan struct{} // see publishAgain
-	passing map[string][]passing      // by shared group
-	givings map[uint64]*giving        // by passing.attempt
-	lapsed  *time.Timer               // runs while there is no lease; see lapse
+	mu         sync.Mutex
+	changed    chan struct{} // closed, and replaced, whenever serving may have changed
+	peers      map[string]*peerQueue
+	live       map[string]Node           // the nodes that discovery sees
+	lonely     time.Time                 // since when discovery sees no other node; zero otherwise
+	wills      map[willKey]*will         // adopted, delayed, or done; see willDone
+	willPauses map[willKey]chan struct{} // see publishAgain
+	passing    map[string][]passing      // by shared group
+	givings    map[uint64]*giving        // by passing.attempt
+	lapsed     *time.Timer               // runs while there is no lease; see lapse
 
 	life   context.Context
 	cancel context.CancelFunc
@@ -136,7 +137,7 @@ func newClusterNode(b *Broker, c Cluster) *clusterNode {
 		b: b, c: c, changed: make(chan struct{}), peers: make(map[string]*peerQueue),
 		live: make(map[string]Node), wills: make(map[willKey]*will),
 		passing: make(map[string][]passing), givings: make(map[uint64]*giving),
-		paused: make(map[willKey]chan struct{}),
+		willPauses: make(map[willKey]chan struct{}),
 	}
 	if t, ok := c.(LogTaker); ok {
 		t.TakeLogger(b.log)

@@ -250,7 +250,7 @@ func (n *clusterNode) makeRestored(in *inherited) *session {
 	s := n.makeInherited(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.noting = settled // the store needs this change
+	s.rewrite = s.rewrite || settled // the store needs this change
 	return s
 }
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
+	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/packets"
@@ -20,12 +20,41 @@ import (
 // the old home have no effect. Messages that the new home has collected are stored by the old home
 // before the move is proposed. Later ones are acknowledged after the commit of the new home.
 //
-// From a lost node, a session is read from the store. The heir first raises the Fence of its
-// Space, and then reads it.
+// From a lost node, a session is read from the store; see commonload.go.
 //
 // A node whose write was refused because of a smaller Fence may not know yet that it has lost the
 // session. If the session has moved to a live node, that node has the messages, or waits for them
 // as well, so this node acknowledges them. If a node was lost, it does not.
+
+// commonHomes is homes for sessions in a shared store.
+type commonHomes struct {
+	n   *clusterNode
+	log *commonLog
+}
+
+func (h commonHomes) handOver(ctx context.Context, s *session, step uint64,
+	stores bool,
+) ([]byte, error) {
+	b, err := s.handOverUnsplit(ctx, step, 0)
+	if err != nil {
+		return nil, err
+	}
+	// If the new home is lost before it has written the session, its heir finds the messages in
+	// the store. If only this node cannot write there, the new home writes all of the session at
+	// once.
+	if err := h.n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+		if !stores || !h.log.refuses() || s.hasUnnoted() {
+			h.n.b.log.Warn("a session cannot move to another node, because the store "+
+				"does not answer", "client_id", s.clientID, "error", err)
+			return answer(answerAway), nil
+		}
+		b = codec.AppendBool(b, true) // the store may lack something
+	}
+	if err := h.n.spreadDeliveries(ctx); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
 
 // move is the move of a session to this node, from its arrival until the session is in the
 // store.
@@ -77,10 +106,10 @@ var errUndecided = &Error{
 	Reason:     "the cluster has not agreed in time; connect again",
 }
 
-// storeAtHome lets the old home store the messages that this node has collected and accepted. They
+// arrive lets the old home store the messages that this node has collected and accepted. They
 // may still be on their way to the old home, which would drop them after the move. If this node
 // were then lost before its commit, nobody would have them.
-func (n *clusterNode) storeAtHome(ctx context.Context, s *session, home string) error {
+func (h commonHomes) arrive(ctx context.Context, s *session, home string) error {
 	s.mu.Lock()
 	s.move = new(move)
 	hasMore := s.core.Last() > s.brought
@@ -88,7 +117,7 @@ func (n *clusterNode) storeAtHome(ctx context.Context, s *session, home string) 
 	if !hasMore {
 		return nil
 	}
-	_, err := n.callHome(ctx, s.clientID, home, request(callStore))
+	_, err := h.n.callHome(ctx, s.clientID, home, request(callStore))
 	return err // if the home was lost, the replicated log refuses the move
 }
 
@@ -105,8 +134,7 @@ func (n *clusterNode) serveStore(ctx context.Context) ([]byte, error) {
 	return record.New(), ctx.Err()
 }
 
-// settleCommon is settleHere for nodes that share a store.
-func (n *clusterNode) settleCommon(ctx context.Context, s *session, m fsm.Move) error {
+func (h commonHomes) settle(ctx context.Context, s *session, m fsm.Move) error {
 	if s != nil {
 		s.mu.Lock()
 		if !s.phase.lives() {
@@ -118,8 +146,8 @@ func (n *clusterNode) settleCommon(ctx context.Context, s *session, m fsm.Move) 
 		m.From = s.brought // no Tail, because the entries are in the store
 	}
 	done := make(chan error, 1)
-	n.c.ProposeAsync(m.Command(), func(result any, err error) {
-		done <- n.settled(s, m.ClientID, m.Epoch, result, err)
+	h.n.c.ProposeAsync(m.Command(), func(result any, err error) {
+		done <- h.settled(s, m.ClientID, m.Epoch, result, err)
 	})
 	select {
 	case err := <-done:
@@ -130,7 +158,8 @@ func (n *clusterNode) settleCommon(ctx context.Context, s *session, m fsm.Move) 
 }
 
 // settled handles the result of a move. s is nil if the session is new.
-func (n *clusterNode) settled(s *session, id string, epoch uint64, result any, err error) error {
+func (h commonHomes) settled(s *session, id string, epoch uint64, result any, err error) error {
+	n := h.n
 	o := n.state.Owner(id)
 	moved := n.hasMoved(id, epoch, result, err)
 	if errors.Is(err, ErrResultUnknown) {
@@ -191,142 +220,6 @@ func fenceOf(o *fsm.Owner) Fence {
 		return Fence{}
 	}
 	return Fence{Epoch: o.Settled, Step: o.Since}
-}
-
-// goesOn reports whether this node is still the home of a session and has its latest state, so
-// that the session need not be read.
-func (n *clusterNode) goesOn(s *session) bool {
-	o := n.state.Owner(s.clientID)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return o != nil && o.Home == n.self.Name && fenceOf(o) == s.fence && s.phase.lives()
-}
-
-// loaded replaces the replicated state of a session, which has no messages, by what was read from
-// the store. The client may have connected to a lost home after the last change that the store has.
-func loaded(in *inherited, kept *fsm.Session) {
-	if in.Served > kept.Epoch {
-		kept.Away = 0
-	}
-	if kept.Away == 0 {
-		kept.Doubt = kept.Top
-	}
-	if in.Kept != nil {
-		kept.Noted = in.Kept.Noted
-	}
-	in.Kept = kept
-}
-
-// loaders is the number of sessions that are read at the same time.
-const loaders = 32
-
-// loadInherited reads the sessions of an adoption from the store. While the store fails, it
-// waits. It removes from the list those that are not in the store, because their first CONNECT
-// was never answered, and those that this node already has.
-func (n *clusterNode) loadInherited(a *adoption) {
-	began := time.Now()
-	// kept for canNotRead, since loadOne replaces it
-	agreed := make([]*fsm.Session, len(a.sessions))
-	for i := range a.sessions {
-		agreed[i] = a.sessions[i].Kept
-	}
-	failed := func() {
-		if n.hasWaited(began) {
-			n.adoptions.canNotRead(agreed)
-		}
-	}
-	defer n.adoptions.canRead()
-	made := make([]bool, len(a.sessions))
-	next := make(chan int)
-	var wg sync.WaitGroup
-	for range min(loaders, len(a.sessions)) {
-		wg.Go(func() {
-			for i := range next {
-				made[i] = n.loadOne(&a.sessions[i], failed)
-			}
-		})
-	}
-	for i := range a.sessions {
-		next <- i
-	}
-	close(next)
-	wg.Wait()
-	var list []inherited
-	for i := range a.sessions {
-		if made[i] {
-			list = append(list, a.sessions[i])
-		}
-	}
-	a.sessions = list
-}
-
-// loadPatiently reads one session. It gives up when the store has not sent anything for
-// storePatience. A session with many messages may take longer over a slow link. Nobody should wait
-// for that, so it calls late after each record.
-func (n *clusterNode) loadPatiently(in *inherited, late func()) (*fsm.Session, error) {
-	ctx, cancel := context.WithCancel(n.life)
-	defer cancel()
-	silent := time.AfterFunc(storePatience, cancel)
-	defer silent.Stop()
-	return n.b.journal.common.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {
-		silent.Reset(storePatience)
-		late()
-	})
-}
-
-// loadOne reads one session. It repeats this until the store answers, or the session no longer
-// belongs to this node. It calls failed after each attempt that fails.
-func (n *clusterNode) loadOne(in *inherited, failed func()) bool {
-	if s := n.b.sessions.get(in.ClientID); s != nil && n.goesOn(s) {
-		return false
-	}
-	for began, said := time.Now(), false; ; said = true {
-		if n.life.Err() != nil || fenceOf(n.state.Owner(in.ClientID)) != fenceOf(&in.Owner) {
-			return false
-		}
-		kept, err := n.loadPatiently(in, failed)
-		switch {
-		case errors.Is(err, errTakenOver) && time.Since(began) > staleLimit:
-			// Usually the replicated log says much earlier that this node was given up. Until then,
-			// the messages that are held for the session must not be acknowledged.
-			return false
-		case err == nil && kept == nil:
-			n.sessionEnded(in.ClientID, 0)
-			return false
-		case err == nil:
-			loaded(in, kept)
-			return true
-		}
-		failed()
-		if !said {
-			n.b.log.Error("cannot read a session from the store; retrying",
-				"client_id", in.ClientID, "error", err)
-		}
-		select {
-		case <-time.After(storeRetry):
-		case <-n.life.Done():
-		}
-	}
-}
-
-// atHomeInStore creates a session whose home is this node but which is only in the store, because
-// the CONNECT that was to move it here has timed out.
-func (n *clusterNode) atHomeInStore(ctx context.Context, in *inherited) (*session, error) {
-	// the session may have ended here
-	if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-		return nil, n.storeAway(err)
-	}
-	kept, err := n.b.journal.common.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {})
-	switch {
-	case errors.Is(err, errTakenOver) || (err == nil && kept == nil):
-		return nil, nil
-	case err != nil:
-		return nil, n.storeAway(err)
-	}
-	loaded(in, kept)
-	s := n.makeInherited(in)
-	s.adoptionEnds()
-	return s, nil
 }
 
 // storeAway returns the error for a CONNECT whose session the journal could not read or write.

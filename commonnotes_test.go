@@ -223,7 +223,7 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	}, QoS: 1}}}
 	require.NoError(t, n.install(s, whole))
 	require.Equal(t, 4, s.core.Len())
-	require.ErrorIs(t, n.settleCommon(t.Context(), s,
+	require.ErrorIs(t, n.b.journal.homes.settle(t.Context(), s,
 		fsm.Move{
 			Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole,
 			Expiry: 60,

@@ -41,16 +41,6 @@ func (s *session) isOutdated() bool {
 	return n != nil && s.membership.Load() != n.memberships.present.Load()
 }
 
-// proposeEnd tells the cluster that a session has ended; see sessionEnded.
-func (s *session) proposeEnd(held uint64) {
-	n := s.b.cluster
-	n.memberships.hold(func() {
-		if !s.isOutdated() {
-			n.sessionEnded(s.clientID, held)
-		}
-	})
-}
-
 // proposeAsMember proposes a command that must not wait until this node has joined again. If the
 // node is not a member, proposeAsMember calls done at once with an error.
 func (n *clusterNode) proposeAsMember(cmd []byte, stable bool, done func(any, error)) {

@@ -207,43 +207,16 @@ func (n *clusterNode) handOver(ctx context.Context, id string, epoch uint64,
 		return nil, err
 	}
 	// gather may have ended by a loss that is still being applied. Step is that of the loss then.
-	step := n.state.Step()
-	if n.b.journal.common == nil {
-		if !n.state.Delivered.IsEmpty() {
-			// The new home must know which of these messages the session has had.
-			if err := n.c.Barrier(ctx); err != nil {
-				return nil, err
-			}
-		}
-		// Changes that reach the log after the move have no effect. So the new home proposes all
-		// messages after this one itself.
-		kept := s.last()
-		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-			return nil, err
-		}
-		return s.handOverUnsplit(ctx, step, kept)
+	return n.b.journal.homes.handOver(ctx, s, n.state.Step(), stores)
+}
+
+// spreadDeliveries returns when the next home of a session knows which messages the session has had
+// that their publishers may repeat.
+func (n *clusterNode) spreadDeliveries(ctx context.Context) error {
+	if n.state.Delivered.IsEmpty() {
+		return nil
 	}
-	b, err := s.handOverUnsplit(ctx, step, 0)
-	if err != nil {
-		return nil, err
-	}
-	// If the new home is lost before it has written the session, its heir finds the messages in
-	// the store. If only this node cannot write there, the new home writes all of the session at
-	// once.
-	if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-		if !stores || !n.b.journal.common.refuses() || s.hasUnnoted() {
-			n.b.log.Warn("a session cannot move to another node, because the store does not answer", "client_id", id,
-				"error", err)
-			return answer(answerAway), nil
-		}
-		b = codec.AppendBool(b, true) // the store may lack something
-	}
-	if !n.state.Delivered.IsEmpty() {
-		if err := n.c.Barrier(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return b, nil
+	return n.c.Barrier(ctx)
 }
 
 // depart begins the departure of the session. From now on it gets no messages of shared groups, and

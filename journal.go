@@ -3,6 +3,7 @@ package shoal
 import (
 	"context"
 
+	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -47,12 +48,39 @@ type sessionStore interface {
 	refuses() bool
 }
 
+// homes is the part of a sessionStore that only a cluster has: it gives sessions another home.
+// takeover.go and adoption.go have the steps, which are the same for both implementations:
+// replicatedHomes (settle.go) and commonHomes (commonmove.go).
+type homes interface {
+	// handOver returns the answer to callFetch for a departing session, when the store has all of
+	// it. For step, see session.handOver. stores reports whether the next home can write to the
+	// shared store.
+	handOver(ctx context.Context, s *session, step uint64, stores bool) ([]byte, error)
+	// arrive prepares the move of a session that this node has just fetched from its home.
+	arrive(ctx context.Context, s *session, home string) error
+	// settle proposes this node as the home of a session. s is nil for a new session. If ctx ends
+	// before the proposal is decided, the session stays here until then, because the log may still
+	// accept it.
+	settle(ctx context.Context, s *session, m fsm.Move) error
+
+	// load completes in with what the replicated state does not have of a session whose home is
+	// this node. found is false if the session has ended, or with an error.
+	load(ctx context.Context, in *inherited) (found bool, err error)
+	// loadInherited is load for the sessions of an adoption. While the store fails, it waits. It
+	// removes from the list those that need not be created.
+	loadInherited(a *adoption)
+	// adopted stores that the adoption of a session has ended. For rewrite, see phaseData. The
+	// caller holds s.mu.
+	adopted(s *session, rewrite bool)
+}
+
 // journal is the broker's sessionStore, with its parts for callers that need them.
 //
 // Its users limit how much gathers in it. Connections are not read while more than journalHigh
 // bytes wait (admit), and the program reserves room for the messages that it publishes (enter).
 type journal struct {
 	sessionStore
+	homes       homes        // nil without a cluster
 	own         *storeLog    // nil in a cluster
 	replication *replication // nil without a cluster
 	common      *commonLog   // nil unless the nodes share a store
@@ -64,9 +92,9 @@ func newOwnJournal(own *storeLog) *journal {
 
 // newClusterJournal returns the journal of a node. common is nil if the nodes share no store.
 func newClusterJournal(r *replication, common *commonLog) *journal {
-	j := &journal{sessionStore: r, replication: r, common: common}
+	j := &journal{sessionStore: r, homes: replicatedHomes{r.n}, replication: r, common: common}
 	if common != nil {
-		j.sessionStore = &commonStore{common, r}
+		j.sessionStore, j.homes = &commonStore{common, r}, commonHomes{r.n, common}
 	}
 	return j
 }

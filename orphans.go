@@ -197,7 +197,7 @@ func (n *clusterNode) publishAgain(w *will) {
 	w.mu.Unlock()
 	k, ended := willKey{w.client.ClientID, w.epoch}, make(chan struct{})
 	n.mu.Lock()
-	n.paused[k] = ended
+	n.willPauses[k] = ended
 	n.mu.Unlock()
 	n.wg.Go(func() {
 		select {
@@ -217,9 +217,9 @@ func (n *clusterNode) publishAgain(w *will) {
 func (n *clusterNode) endPause(k willKey) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if ended := n.paused[k]; ended != nil {
+	if ended := n.willPauses[k]; ended != nil {
 		close(ended)
-		delete(n.paused, k)
+		delete(n.willPauses, k)
 	}
 }
 

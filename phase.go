@@ -1,6 +1,10 @@
 package shoal
 
-import "time"
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/dedup"
+)
 
 // phase is the state of a session on this node, between the first CONNECT here and the end of the
 // session. Only enter changes it. The phase decides what happens to a message that arrives for
@@ -39,6 +43,22 @@ const (
 	// phaseOver: the session has ended.
 	phaseOver
 )
+
+// phaseData is what a session has only during its present phase. enter deletes it, so the next
+// phase cannot find anything of it.
+type phaseData struct {
+	since time.Time // the time at which the session entered the phase
+
+	// phaseGathering and phaseAdopting: the messages that have arrived so far.
+	collected []collected
+	// phaseAdopting: the messages that were on their way to the lost node.
+	early []collected
+	// phaseAdopting: the shared store gets the whole session when the adoption ends; see
+	// commonnotes.go.
+	rewrite bool
+	// phaseSettling: which messages the session has had at its previous home.
+	history *dedup.History
+}
 
 // String names the phase for logs and tests.
 func (p phase) String() string {
@@ -87,7 +107,7 @@ func (s *session) enter(next phase) bool {
 		}
 		return false
 	}
-	s.phase, s.since, s.history = next, time.Now(), nil
+	s.phase, s.phaseData = next, phaseData{since: time.Now()}
 	return true
 }
 

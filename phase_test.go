@@ -53,6 +53,23 @@ func TestPhasesFollow(t *testing.T) {
 	}
 }
 
+// No phase finds the data of the one before it.
+func TestDataEndsWithItsPhase(t *testing.T) {
+	n := newAgreed(t).n
+	for _, from := range allPhases() {
+		for _, to := range allPhases() {
+			s := n.b.newSession("client")
+			s.phase, s.phaseData = from, phaseData{
+				collected: make([]collected, 1), early: make([]collected, 1), rewrite: true,
+				history: new(dedup.History),
+			}
+			if s.enter(to) {
+				require.Equal(t, phaseData{since: s.since}, s.phaseData, "%v to %v", from, to)
+			}
+		}
+	}
+}
+
 // This table has what happens to a QoS 1 message in each phase of a session, for its own
 // subscriptions and for shared ones.
 func TestPhaseAdmits(t *testing.T) {

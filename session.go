@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -34,8 +33,8 @@ type session struct {
 	mu    sync.Mutex // taken before conn.mu; never held across I/O or user code
 	core  *core.Session
 	phase phase
-	since time.Time // the time at which the session entered its phase
-	conn  *conn     // nil while the client is disconnected
+	phaseData
+	conn *conn // nil while the client is disconnected
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
 	cleared chan struct{}
@@ -52,9 +51,7 @@ type session struct {
 	will    *will
 	timer   *time.Timer
 
-	collected []collected    // messages that arrived while phase.collects
-	history   *dedup.History // from the previous home; nil unless the phase is phaseSettling
-	offered   *offering      // nil if no other node has asked for the session
+	offered *offering // nil if no other node has asked for the session
 	// repetitions are the IDs of messages that were dropped since then because the session
 	// already had them.
 	repetitions []msgID
@@ -71,7 +68,6 @@ type session struct {
 	// adoptedEarlier are the log indexes at which nodes that were lost later had inherited the
 	// session, in order.
 	adoptedEarlier []uint64
-	early          []collected // messages that were on their way to the lost node
 	// had holds the IDs of the messages that the session had when it was adopted. It is kept
 	// until hadUntil, since copies that were on their way to the lost node may still arrive.
 	had      map[msgID]struct{}
@@ -79,9 +75,6 @@ type session struct {
 	// upTo is kept for the same time. It says, for each stream, which message was the last one
 	// that the lost node had handled; see hadUpTo.
 	upTo map[stream]uint64
-	// noting: the whole session is written to the shared store when its adoption ends; see
-	// commonnotes.go.
-	noting bool
 	// brought is the number of the last entry that came with the session from its previous home,
 	// and that all nodes know.
 	brought uint64

@@ -10,17 +10,38 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
-// The last step of moving a session: the replicated log names this node as its home
-// (takeover.go). If the nodes share a store, commonmove.go does this instead.
+// replicatedHomes is homes for sessions in the replicated log.
+type replicatedHomes struct{ n *clusterNode }
 
-// settleHere proposes this node as the home of the session, with the messages that arrived for it
-// since it left its previous home. s is nil for a new session. If ctx ends before the proposal is
-// decided, the session stays here until then, because the log may still accept it.
-func (n *clusterNode) settleHere(ctx context.Context, s *session, m fsm.Move) error {
+// All nodes have the whole session, so there is nothing to read, or to store before a move.
+
+func (replicatedHomes) arrive(context.Context, *session, string) error { return nil }
+func (replicatedHomes) load(context.Context, *inherited) (bool, error) { return true, nil }
+func (replicatedHomes) loadInherited(*adoption)                        {}
+func (replicatedHomes) adopted(s *session, _ bool)                     { s.logMeta() }
+
+func (h replicatedHomes) handOver(ctx context.Context, s *session, step uint64,
+	_ bool,
+) ([]byte, error) {
+	if err := h.n.spreadDeliveries(ctx); err != nil {
+		return nil, err
+	}
+	// Changes that reach the log after the move have no effect. So the new home proposes all
+	// messages after this one itself.
+	kept := s.last()
+	if err := h.n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+		return nil, err
+	}
+	return s.handOverUnsplit(ctx, step, kept)
+}
+
+// settle also proposes the messages that arrived for the session since it left its previous home.
+func (h replicatedHomes) settle(ctx context.Context, s *session, m fsm.Move) error {
+	n := h.n
 	done := make(chan error, 1)
 	propose := func(cmd []byte) {
 		n.c.ProposeAsync(cmd, func(result any, err error) {
-			done <- n.settledHere(s, m, result, err)
+			done <- h.settled(s, m, result, err)
 		})
 	}
 	if s == nil {
@@ -55,8 +76,9 @@ func (n *clusterNode) settleHere(ctx context.Context, s *session, m fsm.Move) er
 	}
 }
 
-// settledHere handles the result of the proposal that settleHere made.
-func (n *clusterNode) settledHere(s *session, m fsm.Move, result any, err error) error {
+// settled handles the result of the proposal that settle made.
+func (h replicatedHomes) settled(s *session, m fsm.Move, result any, err error) error {
+	n := h.n
 	moved := n.hasMoved(m.ClientID, m.Epoch, result, err)
 	if errors.Is(err, ErrResultUnknown) {
 		err = nil
@@ -115,11 +137,4 @@ func (n *clusterNode) hasMoved(id string, epoch uint64, result any, err error) b
 		return o != nil && o.Home == n.self.Name && o.Settled == epoch
 	}
 	return err == nil && result == true
-}
-
-// sessionEnded tells the cluster that a session has ended. held is the epoch of the last claim
-// for which this node served it, 0 if there was none. A node that has claimed the client since
-// keeps its claim.
-func (n *clusterNode) sessionEnded(id string, held uint64) {
-	n.c.ProposeAsync(fsm.ReleaseCommand(id, held), nil)
 }

@@ -54,7 +54,7 @@ func TestSessionIsReadOverASlowLink(t *testing.T) {
 		n.state.Facts().Owners["m"] = o
 		a := &adoption{sessions: []inherited{{ClientID: "m", Owner: *o, Kept: new(fsm.Session)}}}
 		done := make(chan struct{})
-		go func() { n.loadInherited(a); close(done) }()
+		go func() { n.b.journal.homes.loadInherited(a); close(done) }()
 		time.Sleep(storePatience + time.Second)
 		require.NotNil(t, n.adoptions.unread.Load(), "messages for the session wait for too long")
 		time.Sleep(time.Minute)

@@ -186,7 +186,7 @@ func (n *clusterNode) writeAgain(ctx context.Context) {
 		s.mu.Lock()
 		switch {
 		case s.phase == phaseAdopting:
-			s.noting = true // it is written when the adoption ends
+			s.rewrite = true // it is written when the adoption ends
 			count++
 		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting):
 			j.writeWhole(s)

@@ -90,17 +90,13 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 		s, err := n.stillHere(ctx, id, cleanStart)
 		return c.Epoch, s, err
 	}
-	settle := n.settleHere
-	if n.b.journal.common != nil {
-		settle = n.settleCommon
-	}
 	if s == nil {
 		m.What = fsm.None
 		if cleanStart {
 			m.What = fsm.Discarded
 		}
 	}
-	if err := settle(ctx, s, m); err != nil {
+	if err := n.b.journal.homes.settle(ctx, s, m); err != nil {
 		return 0, nil, err
 	}
 	return c.Epoch, s, nil
@@ -154,8 +150,8 @@ func (n *clusterNode) atHome(ctx context.Context, id string) (*session, error) {
 	if in == nil {
 		return nil, nil
 	}
-	if n.b.journal.common != nil {
-		return n.atHomeInStore(ctx, in)
+	if found, err := n.b.journal.homes.load(ctx, in); !found {
+		return nil, err
 	}
 	s := n.makeInherited(in)
 	s.adoptionEnds()

@@ -20,7 +20,9 @@ type failingProposals struct {
 
 func (f failingProposals) ProposeAsync(cmd []byte, done func(any, error)) {
 	if f.fails.Load() {
-		done(nil, ErrNotReplicated)
+		if done != nil {
+			done(nil, ErrNotReplicated)
+		}
 		return
 	}
 	f.alone.ProposeAsync(cmd, done)

@@ -206,6 +206,11 @@ func ReleaseCommand(clientID string, epoch uint64) []byte {
 	return codec.AppendUint(codec.AppendString(command(kindRelease), clientID), epoch)
 }
 
+// IsReleasedBy reports whether a ReleaseCommand of a node ends the session. o may be nil.
+func (o *Owner) IsReleasedBy(node string, epoch uint64) bool {
+	return o != nil && o.Home == node && (o.Node == "" || (o.Node == node && o.Epoch == epoch))
+}
+
 func (s *State) applyRelease(node string, r *codec.Reader) any {
 	id, epoch := r.String(), r.Uint()
 	if r.Err() != nil {
@@ -213,7 +218,7 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 	}
 	s.mu.Lock()
 	o := s.owners[id]
-	if o == nil || o.Home != node || (o.Node != "" && (o.Node != node || o.Epoch != epoch)) {
+	if !o.IsReleasedBy(node, epoch) {
 		s.mu.Unlock()
 		return nil
 	}
