@@ -30,8 +30,6 @@ func (b *builder) event(i int, e *Event) {
 		switch e.Fault {
 		case FaultKill:
 			b.kills = append(b.kills, i)
-		case FaultPacketLoss:
-			b.lossy = append(b.lossy, i)
 		case FaultLoseAll:
 			b.lostAll = i
 			for _, m := range b.messages {

@@ -273,13 +273,20 @@ func TestRepeated(t *testing.T) {
 			k.got("m", 1)
 			s.fault(history.FaultKill, "n1")
 			k.lost().at("n2").open(keep, present).got("m", 1)
+		}, one(history.Repeated)},
+		{"again with DUP after a node was killed", func(s *script) {
+			k := s.keeper("k", "t")
+			s.pub().pub1("m")
+			k.got("m", 1)
+			s.fault(history.FaultKill, "n1")
+			k.lost().at("n2").open(keep, present).got("m", 1, dup)
 		}, nil},
 		{"again without DUP while packets were lost", func(s *script) {
 			k := s.keeper("k", "t")
 			s.fault(history.FaultPacketLoss, "n1")
 			s.pub().pub1("m")
 			k.got("m", 1).drop().at("n2").open(keep, present).got("m", 1)
-		}, nil},
+		}, one(history.Repeated)},
 		{"again without DUP when packets were lost no more", func(s *script) {
 			k := s.keeper("k", "t")
 			s.fault(history.FaultPacketLoss, "n1")

@@ -47,7 +47,7 @@ const (
 const FaultKill = "kill"
 
 // FaultPacketLoss is the Fault for links between nodes that lose packets. In the meantime, running
-// nodes may be declared lost, and may forget what the other nodes did not know.
+// nodes may be declared lost.
 const FaultPacketLoss = "packet-loss"
 
 // FaultLoseAll is the Fault after all nodes were killed and have lost their data. They have lost

@@ -25,8 +25,7 @@ type model struct {
 	messages map[string]*message
 	order    []*message // in the order in which they were first sent
 	kills    []int
-	lossy    []int // faults after which running nodes may be declared lost, until the next calm
-	lostAll  int   // the last FaultLoseAll, or none
+	lostAll  int // the last FaultLoseAll, or none
 	faults   []int
 	calms    []int
 	quiet    int // the last Quiet, or none
@@ -215,16 +214,6 @@ func (m *model) calm(from, to int) bool {
 	}
 	c, _ := slices.BinarySearch(m.calms, from)
 	return c > 0 && m.calms[c-1] > m.faults[f-1]
-}
-
-// forgotten reports whether a node was killed, or may have been declared lost, between two events.
-func (m *model) forgotten(from, to int) bool {
-	k, _ := slices.BinarySearch(m.kills, from)
-	if k < len(m.kills) && m.kills[k] <= to {
-		return true
-	}
-	l, _ := slices.BinarySearch(m.lossy, to+1)
-	return l > 0 && !m.calm(max(from, m.lossy[l-1]), to)
 }
 
 // shareOf returns the filter without $share and the group, and the whole filter if it is shared.
