@@ -61,7 +61,7 @@ const (
 	// SharedLost: no member of a group got an acknowledged message of QoS 1 or 2 (7). The rule
 	// applies only if the group certainly had a member all the time, and if no member can have
 	// taken messages with it: by unsubscribing, by the end of a persistent session, or, for QoS 2,
-	// by the end of any session [MQTT-4.8.2-5].
+	// by the end of any session that has subscribed with QoS 2 [MQTT-4.8.2-5].
 	SharedLost Rule = "shared-lost"
 	// RetainedStale: a new subscription got a retained message that had certainly been replaced
 	// before (6).

@@ -101,8 +101,8 @@ func (c *checker) checkSharedLost(group string, members []*session, m *message) 
 }
 
 // keepsUntilEnd reports whether a session certainly took no message with it. Either it was drained
-// after the acknowledgement of the message and still exists, or it ends with its connection and has
-// no unfinished QoS 2 message.
+// after the acknowledgement of the message and still exists, or it ends with its connection and
+// cannot have been sent the message with QoS 2.
 func (s *session) keepsUntilEnd(group string, m *message) bool {
 	for _, sub := range s.subs {
 		if sub.group == group && (sub.ended != never || sub.QoS == 0 ||
@@ -123,7 +123,7 @@ func (s *session) keepsUntilEnd(group string, m *message) bool {
 			return false
 		}
 	}
-	return m.qos == 1
+	return m.qos == 1 || !s.hasQoS2(group)
 }
 
 func (s *session) hasQoS2(group string) bool {

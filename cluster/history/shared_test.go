@@ -139,6 +139,12 @@ func TestShared(t *testing.T) {
 			v.drop()
 			a.drained()
 		}, nil},
+		{"QoS 2 of a visitor with QoS 1 that left", func(s *script) {
+			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.keeper("a", group)
+			s.pub().pub2("m")
+			v.drop()
+			a.drained()
+		}, one(history.SharedLost)},
 		{"QoS 2 after a visitor has left, which the broker may not know", func(s *script) {
 			v, a := s.visitor("v", group), s.keeper("a", group)
 			v.drop()
