@@ -73,7 +73,8 @@ const (
 	// messages of one topic (6).
 	RetainedDiffers Rule = "retained-differs"
 	// WillLost: a will was certainly due, but did not reach a session that must get it (5). A will
-	// with a delay is certainly due only if the client does not return, or its session ends.
+	// with a delay is certainly due only if the client has not tried to resume its session until
+	// the cluster had been calm for the delay and 30 s more [MQTT-3.1.3-9].
 	WillLost Rule = "will-lost"
 	// WillTwice: a session got a will twice, by the rules of ExactlyOnce, Repeated and AtMostOnce.
 	WillTwice Rule = "will-twice"

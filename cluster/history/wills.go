@@ -1,6 +1,7 @@
 package history
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -28,18 +29,10 @@ func (c *checker) checkWills() {
 // checkDue holds that a will comes that is surely due.
 func (c *checker) checkDue(m *message) {
 	k := m.will
-	if k.closed == none || (k.disconnect != none && k.disconnectCode == 0) {
+	if !c.mustCome(k) {
 		return
 	}
-	due := c.h[k.closed].At + settleWill
-	if k.will.Delay > 0 {
-		due += time.Duration(k.will.Delay) * time.Second
-		for _, other := range c.clients[k.client].conns {
-			if other.connect > k.connect && !other.clean {
-				return // it may have returned in time
-			}
-		}
-	}
+	due := c.h[k.closed].At + k.willTime()
 	for _, s := range c.sessions {
 		if s.drained == none || s.drained >= s.uncertain || c.h[s.due].At < due {
 			continue
@@ -57,6 +50,48 @@ func (c *checker) checkDue(m *message) {
 				"the will %q of %s to %q was due and never came, though the session had subscribed to %q before", m.name, k.client, m.topic, sub.TopicFilter)
 		}
 	}
+}
+
+// willTime is how long the will may take after the end of the connection, without faults.
+func (k *conn) willTime() time.Duration {
+	return settleWill + time.Duration(k.will.Delay)*time.Second
+}
+
+// mustCome reports whether the will of a connection must be published sooner or later.
+func (m *model) mustCome(k *conn) bool {
+	if k.closed == none || (k.disconnect != none && k.disconnectCode == 0) {
+		return false
+	}
+	return k.will.Delay == 0 || !m.mayHaveReturned(k)
+}
+
+// mayHaveReturned reports whether the client may have resumed its session within the delay of a
+// will [MQTT-3.1.3-9]. A CONNECT counts whatever its answer was, since it may have failed after it
+// had made the will void.
+func (m *model) mayHaveReturned(k *conn) bool {
+	over := m.afterCalm(k.closed, k.willTime())
+	return slices.ContainsFunc(m.clients[k.client].conns, func(other *conn) bool {
+		if other.connect < k.connect { // a CONNECT that the client gave up may still arrive
+			return !other.clean && other.connack == none && other.by != ByPeer
+		}
+		return other != k && !other.clean && m.h[other.connect].At < over
+	})
+}
+
+// afterCalm returns the first time at which the cluster has been calm for d in one piece since an
+// event. During faults, nobody can say when the nodes learn of the end of a connection.
+func (m *model) afterCalm(from int, d time.Duration) time.Duration {
+	for _, i := range append([]int{from}, m.calms...) {
+		if i < from || !m.calm(i, i) && m.h[i].Kind != Calm {
+			continue
+		}
+		end := m.h[i].At + d
+		f, _ := slices.BinarySearch(m.faults, i)
+		if f == len(m.faults) || m.h[m.faults[f]].At > end {
+			return end
+		}
+	}
+	return math.MaxInt64
 }
 
 // aliveAt is the sending of the last packet on the connection that was answered: the will was

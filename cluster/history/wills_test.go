@@ -115,3 +115,40 @@ func TestWills(t *testing.T) {
 		}, one(history.WillTwice)},
 	}, history.Options{})
 }
+
+// [MQTT-3.1.3-9]: only a return within the delay makes a will void.
+func TestDelayedWillAndReturn(t *testing.T) {
+	const late = 41 * time.Second
+	returns := func(meanwhile func(*script)) func(*script) {
+		return func(s *script) {
+			k, w := s.keeper("k", "will"), s.as("w", "n2").open(keep, willOf("w", 10)).drop()
+			meanwhile(s)
+			w.open(keep, present)
+			s.wait(late)
+			k.drained()
+		}
+	}
+	outage := func(before, lasts, after time.Duration) func(*script) {
+		return returns(func(s *script) {
+			s.wait(before)
+			s.fault("partition", "n2")
+			s.wait(lasts)
+			s.calm()
+			s.wait(after)
+		})
+	}
+	run(t, []scenario{
+		{"late", returns(func(s *script) { s.wait(late) }), one(history.WillLost)},
+		{"the broker may have noticed late", returns(func(s *script) { s.wait(late / 2) }), nil},
+		{"soon after a long outage", outage(0, 2*late, time.Second), nil},
+		{"long after an outage", outage(0, time.Second, late), one(history.WillLost)},
+		{"the delay was over before an outage", outage(late, late, 0), one(history.WillLost)},
+		{"an earlier CONNECT may have arrived late", func(s *script) {
+			k := s.keeper("k", "will")
+			w, _ := s.as("w", "n1").begin(keep)
+			w.drop().at("n2").open(keep, willOf("w", 10)).lost()
+			s.wait(late)
+			k.drained()
+		}, nil},
+	}, history.Options{})
+}

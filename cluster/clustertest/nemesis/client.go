@@ -142,10 +142,12 @@ func (c *client) will() *packets.Will {
 		TopicName: "w/" + c.id, QoS: packets.QoS(c.rng.IntN(3)),
 		Payload: c.payload(0),
 	}
-	if c.like.version >= packets.V5 && c.rng.IntN(2) == 0 {
+	if c.like.leaves || c.like.version >= packets.V5 && c.rng.IntN(2) == 0 {
 		w.Properties.WillDelayInterval = packets.Some(uint32(1 + c.rng.IntN(6)))
 	}
-	if c.rng.IntN(4) == 0 {
+	if c.like.leaves {
+		w.QoS = max(w.QoS, 1)
+	} else if c.rng.IntN(4) == 0 {
 		w.TopicName, w.Retain = "r/will", true
 	}
 	return w

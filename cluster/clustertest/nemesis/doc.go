@@ -13,11 +13,12 @@
 // The same for every seed: publishers and subscribers of all QoS, of MQTT 3.1.1 and 5.0, with
 // sessions that last and that end with their connections, a shared group, clients that come
 // back every moment, on a random node, that let their queue grow, acknowledge late,
-// unsubscribe, connect anew while the old connection is still there, have wills; and visitors
-// who read the retained messages. They do what a correct client does: they go on with their
-// session when the broker has it and send again, with DUP, what was not acknowledged. Some do
-// not wait long for an acknowledgement before they connect elsewhere, and one acknowledges
-// nothing at all. What they do and when follows from the seed.
+// unsubscribe, connect anew while the old connection is still there, have wills; leavers with
+// delayed wills who never return; and visitors who read the retained messages.
+// They do what a correct client does: they go on with their session when the broker has it and
+// send again, with DUP, what was not acknowledged. Some do not wait long for an acknowledgement
+// before they connect elsewhere, and one acknowledges nothing at all. What they do and when
+// follows from the seed.
 //
 // # The faults
 //

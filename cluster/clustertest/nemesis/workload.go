@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +23,7 @@ type profile struct {
 	subs           []packets.Subscription
 	topics         []topic // that it publishes to
 	will           bool
+	leaves         bool          // never returns; its will has a delay and QoS 1 or 2
 	think          time.Duration // between two acts, about
 	pause          time.Duration // before it connects again, about
 	moves          float64       // how probable it is that an act ends the connection
@@ -187,6 +189,9 @@ func (w *workload) start(ctx context.Context) error {
 	}
 	visits, cancel := context.WithCancel(ctx)
 	w.visitors = cancel
+	if slices.ContainsFunc(w.clients, func(c *client) bool { return c.like.will }) {
+		w.wg.Go(func() { w.sendLeavers(visits) })
+	}
 	w.wg.Go(func() {
 		rng := rand.New(rand.NewPCG(w.seed, 0x7669736974))
 		for n := 1; visits.Err() == nil; n++ {
