@@ -42,7 +42,7 @@ func (c *checker) checkDue(m *message) {
 			continue
 		}
 		c.Summary.WillsDue++
-		if !slices.ContainsFunc(s.deliveries, func(d *delivery) bool { return d.m == m }) {
+		if !s.got(m) {
 			c.found(WillLost, s.client, m, []int{
 				sub.acked, k.connect, k.connack, k.closed,
 				s.drained,
@@ -50,6 +50,28 @@ func (c *checker) checkDue(m *message) {
 				"the will %q of %s to %q was due and never came, though the session had subscribed to %q before", m.name, k.client, m.topic, sub.TopicFilter)
 		}
 	}
+}
+
+// AwaitsWills reports whether a will that must come has not reached a session that must get it. If
+// none is awaited, a test need not wait for the time after which WillLost applies.
+func AwaitsWills(h History) bool {
+	all := newModel(h, Options{})
+	for _, m := range all.order {
+		k := m.will
+		if k == nil || k.session == nil || m.qos == 0 || !all.mustCome(k) {
+			continue
+		}
+		for _, s := range all.sessions {
+			if s.uncertain == never && s.holds(m, k.aliveAt(), len(h)) != nil && !s.got(m) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (s *session) got(m *message) bool {
+	return slices.ContainsFunc(s.deliveries, func(d *delivery) bool { return d.m == m })
 }
 
 // willTime is how long the will may take after the end of the connection, without faults.

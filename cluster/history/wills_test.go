@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/shoalmq/shoal/cluster/history"
 )
 
@@ -151,4 +153,16 @@ func TestDelayedWillAndReturn(t *testing.T) {
 			k.drained()
 		}, nil},
 	}, history.Options{})
+}
+
+func TestAwaitsWills(t *testing.T) {
+	s := new(script)
+	k, w := s.keeper("k", "will"), s.as("w", "n2").open(keep, willOf("w", 5))
+	s.as("polite", "n2").open(clean, willOf("polite", 0)).bye().lost()
+	s.as("back", "n2").open(keep, willOf("back", 5)).drop().open(keep, present)
+	require.False(t, history.AwaitsWills(s.h))
+	w.drop()
+	require.True(t, history.AwaitsWills(s.h))
+	k.got("w", 1, to("will"))
+	require.False(t, history.AwaitsWills(s.h))
 }

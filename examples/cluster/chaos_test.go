@@ -66,7 +66,7 @@ func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration
 		p = proxied
 	}
 	h := nemesis.RunOn(t, p, nemesis.Options{
-		Seed: seed, Kinds: kinds(p, redis), Lasts: lasts, Wills: time.Second, Overlap: seed%2 == 1,
+		Seed: seed, Kinds: kinds(p, redis), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
 	})
 	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"),
 		history.Options{})

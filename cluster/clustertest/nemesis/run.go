@@ -36,6 +36,8 @@ type Options struct {
 	// Wills is how long after the work wills may still come. Default 40 s, so that the
 	// checker takes those for lost that have not.
 	Wills time.Duration
+	// Hurry ends that time as soon as all wills have come that must, for runs in real time.
+	Hurry bool
 
 	// Store is the one that the nodes share, for the kinds that concern it.
 	Store *clustertest.SharedStorage
@@ -113,7 +115,7 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 	f.recover(schedules)
 	w.troubled.Store(false)
 	sleep(ctx, o.Lasts/4)
-	if err := w.settle(ctx, 2*time.Minute, o.Wills); err != nil {
+	if err := w.settle(ctx, 2*time.Minute, o); err != nil {
 		t.Errorf("seed %d: the cluster is well again, and %v", o.Seed, err)
 	}
 	finished = true

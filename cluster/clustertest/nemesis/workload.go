@@ -256,13 +256,13 @@ func (w *workload) await(ctx context.Context, atMost time.Duration, condition fu
 
 // settle lets everything that was published arrive, with the cluster well again: an error
 // says who waits in vain. Afterwards it marks all connections as drained.
-func (w *workload) settle(ctx context.Context, patience, wills time.Duration) error {
+func (w *workload) settle(ctx context.Context, patience time.Duration, o Options) error {
 	w.settling.Store(true)
 	w.visitors()
 	if err := w.await(ctx, patience, func() string { return w.missing(true) }); err != nil {
 		return err
 	}
-	sleep(ctx, wills)
+	w.awaitWills(ctx, o)
 	if err := w.still(ctx, patience); err != nil {
 		return err
 	}
@@ -279,6 +279,21 @@ func (w *workload) settle(ctx context.Context, patience, wills time.Duration) er
 		c.mu.Unlock()
 	}
 	return nil
+}
+
+// awaitWills gives the wills their time. If one is missing, that is all of o.Wills even in a hurry,
+// so that the checker takes it for lost.
+func (w *workload) awaitWills(ctx context.Context, o Options) {
+	if !o.Hurry {
+		sleep(ctx, o.Wills)
+		return
+	}
+	for began := time.Now(); time.Since(began) < o.Wills && ctx.Err() == nil; {
+		sleep(ctx, time.Second) // also lets the last connections end
+		if !history.AwaitsWills(w.rec.History()) {
+			return
+		}
+	}
 }
 
 // still waits until nothing has arrived for a while.
