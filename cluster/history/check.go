@@ -79,8 +79,9 @@ const (
 	// WillTwice: a session got a will twice, by the rules of ExactlyOnce, Repeated and AtMostOnce.
 	WillTwice Rule = "will-twice"
 	// WillVoid: a will was published although the client had resumed its session within the delay
-	// [MQTT-3.1.3-9], or although the client had sent a DISCONNECT while the cluster was calm, and
-	// the broker had closed the connection because of it [MQTT-3.1.2-10].
+	// [MQTT-3.1.3-9], or although the client had sent a DISCONNECT, and the broker had closed the
+	// connection because of it [MQTT-3.1.2-10]. The latter is excused if the client's own node
+	// failed meanwhile or could not tell the others, or if all nodes lost their data soon after.
 	WillVoid Rule = "will-void"
 	// SessionPresent: a CONNACK has Session Present 1 after a Clean Start [MQTT-3.2.2-2] or for a
 	// client without a session, or 0 although the session must exist (4, 5).

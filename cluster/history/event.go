@@ -46,6 +46,14 @@ const (
 // FaultKill is the Fault for a node that was killed. Checks that excuse lost nodes look for it.
 const FaultKill = "kill"
 
+// These are the Faults for a node that begins to stop gracefully, that will stop when another one
+// has joined in its place, and that is started again.
+const (
+	FaultStop    = "stop"
+	FaultReplace = "replace"
+	FaultStart   = "start"
+)
+
 // FaultPacketLoss is the Fault for links between nodes that lose packets. In the meantime, running
 // nodes may be declared lost.
 const FaultPacketLoss = "packet-loss"

@@ -18,7 +18,7 @@ func (c *checker) checkWills() {
 		if k == nil || k.connack == none || k.session == nil {
 			continue
 		}
-		if why, from := c.void(k); why != "" {
+		if why, from := c.void(m); why != "" {
 			c.checkVoid(m, why, from)
 		} else if m.qos > 0 {
 			c.checkDue(m)
@@ -121,9 +121,10 @@ func (m *model) afterCalm(from int, d time.Duration) time.Duration {
 func (k *conn) aliveAt() int { return max(k.connect, k.served) }
 
 // void says why a will must not be published, and the events that show it; "" if it may be.
-func (c *checker) void(k *conn) (why string, events []int) {
+func (c *checker) void(m *message) (why string, events []int) {
+	k := m.will
 	if k.disconnect != none && k.disconnectCode == 0 && k.closed != none && k.by == ByPeer &&
-		k.disconnected == none && c.calm(k.disconnect, k.closed) {
+		k.disconnected == none && !c.mayMissDisconnect(m) {
 		return "the client had said DISCONNECT", []int{k.disconnect, k.closed}
 	}
 	if k.closed == none || k.will.Delay == 0 {

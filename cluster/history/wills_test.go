@@ -70,7 +70,9 @@ func TestWills(t *testing.T) {
 		{"taken back in a fault", func(s *script) {
 			k, w := s.keeper("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault("partition", "n2")
-			w.bye().lost()
+			w.bye()
+			s.wait(time.Second) // the node could not tell the others
+			w.lost()
 			k.got("w", 1, to("will"))
 		}, nil},
 		{"void by return", func(s *script) {
@@ -165,4 +167,40 @@ func TestAwaitsWills(t *testing.T) {
 	require.True(t, history.AwaitsWills(s.h))
 	k.got("w", 1, to("will"))
 	require.False(t, history.AwaitsWills(s.h))
+}
+
+// [MQTT-3.1.2-10]: a fault excuses a will after a DISCONNECT only if it concerns the client's node.
+func TestWillAfterDisconnect(t *testing.T) {
+	type step = func(*script)
+	nothing := func(*script) {}
+	fault := func(what, node string) step { return func(s *script) { s.fault(what, node) } }
+	comes := func(before, meanwhile, after step) step {
+		return func(s *script) {
+			k, w := s.keeper("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			before(s)
+			w.bye()
+			meanwhile(s)
+			w.lost()
+			after(s)
+			k.got("w", 1, to("will"))
+		}
+	}
+	other, own := fault(history.FaultKill, "n3"), fault(history.FaultKill, "n2")
+	loseAll := fault(history.FaultLoseAll, "")
+	void := one(history.WillVoid)
+	run(t, []scenario{
+		{"another node was killed before", comes(other, nothing, nothing), void},
+		{"another node is killed meanwhile", comes(nothing, other, nothing), void},
+		{"its node is killed meanwhile", comes(nothing, own, nothing), nil},
+		{"its node is killed when the others know", comes(other, nothing, own), void},
+		{"its node is stopping", comes(fault(history.FaultStop, "n2"), nothing, nothing), nil},
+		{"its node closes all connections", comes(other, func(s *script) {
+			s.as("x", "n2").open(clean).lost()
+		}, nothing), nil},
+		{"all nodes lose their data soon", comes(nothing, nothing, loseAll), nil},
+		{"all nodes lose their data much later", comes(other, nothing, func(s *script) {
+			s.wait(time.Minute)
+			loseAll(s)
+		}), void},
+	}, history.Options{})
 }

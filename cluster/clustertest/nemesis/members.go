@@ -43,7 +43,7 @@ func (f *faults) resize(ctx context.Context, a int, how Farewell, pause time.Dur
 	}
 	sleep(ctx, pause)
 	for range 2 {
-		f.note(Resize, "shrink", a)
+		f.note(Stop, "shrink", f.c.Nodes()-1)
 		f.c.(Replacer).Shrink(how)
 	}
 	f.allServe()

@@ -1,0 +1,78 @@
+package history
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// tellTime is how long a node tries to tell the others of a DISCONNECT before it closes the
+	// connection. If it closes the connection earlier, they know.
+	tellTime = time.Second
+	// storeTime is how long a shared store may still have a will that the nodes know to be void.
+	// The node that must remove it may be cut off, and must then be replaced first.
+	storeTime = 15 * time.Second
+	// together is how far apart clients notice that a node has closed all its connections.
+	together = 250 * time.Millisecond
+)
+
+// mayMissDisconnect reports whether the cluster may not know of the DISCONNECT that made a will
+// void, although the connection was closed after it: the client's node was lost, had not read the
+// DISCONNECT, or could not tell the others.
+func (m *model) mayMissDisconnect(will *message) bool {
+	k := will.will
+	closed := m.h[k.closed].At
+	for _, f := range m.faults {
+		if e := &m.h[f]; e.Fault == FaultLoseAll && f > k.disconnect && e.At <= closed+storeTime {
+			return true
+		}
+	}
+	if m.calm(k.disconnect, k.closed) {
+		return false
+	}
+	return closed-m.h[k.disconnect].At >= tellTime || m.nodeFailed(k) || m.closedWithOthers(k) ||
+		m.cameBefore(will, k.closed) // the others had declared the node lost
+}
+
+// nodeFailed reports whether the node of a connection was killed or was stopping when the
+// connection ended, or whether anything else happened to it since the DISCONNECT.
+func (m *model) nodeFailed(k *conn) bool {
+	ends := false
+	for _, f := range m.faults {
+		e := &m.h[f]
+		switch {
+		case f > k.closed || e.Node != k.node:
+		case f > k.disconnect:
+			return true
+		case e.Fault == FaultKill || e.Fault == FaultStop || e.Fault == FaultReplace:
+			ends = true
+		case e.Fault == FaultStart && f < k.connect:
+			ends = false
+		}
+	}
+	return ends
+}
+
+// closedWithOthers reports whether the node closed another connection at the same moment, for which
+// its client had given no reason. A node without a lease closes all connections, whatever it has
+// not read yet, and cannot tell clients of MQTT 3.1.1 why.
+func (m *model) closedWithOthers(k *conn) bool {
+	return slices.ContainsFunc(m.conns, func(o *conn) bool {
+		if o.node != k.node || o.by != ByPeer || o.disconnect != none ||
+			(m.h[o.closed].At-m.h[k.closed].At).Abs() > together {
+			return false
+		}
+		return !slices.ContainsFunc(m.clients[o.client].conns, func(next *conn) bool {
+			return next.connect > o.connect && next.connect < o.closed
+		})
+	})
+}
+
+// cameBefore reports whether any session got a message before an event.
+func (m *model) cameBefore(msg *message, event int) bool {
+	return slices.ContainsFunc(m.sessions, func(s *session) bool {
+		return slices.ContainsFunc(s.deliveries, func(d *delivery) bool {
+			return d.m == msg && d.event < event
+		})
+	})
+}
