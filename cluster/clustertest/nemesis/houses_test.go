@@ -45,7 +45,7 @@ func (h house) options(seed uint64) (opts []clustertest.Option, store *clusterte
 			if h.nodes > 1 {
 				// A node with Bootstrap that has lost its data and is cut off would begin another
 				// cluster.
-				c.Bootstrap, c.ExpectNodes, c.Voters = false, h.nodes, h.voters
+				c.Bootstrap, c.ExpectNodes, c.Voters = false, h.nodes, h.votersOf(seed)
 			}
 		}))
 	if h.onDisk {
@@ -56,6 +56,15 @@ func (h house) options(seed uint64) (opts []clustertest.Option, store *clusterte
 		opts = append(opts, clustertest.WithSharedStorage(store))
 	}
 	return opts, store
+}
+
+// votersOf returns how many nodes vote. With half of the seeds, all do. The lowest three bits of a
+// seed decide other things.
+func (h house) votersOf(seed uint64) int {
+	if seed/8%2 == 1 {
+		return h.nodes
+	}
+	return h.voters
 }
 
 // chosen returns the kinds of faults that are tried with h: all, or those that CHAOS_KINDS names.
