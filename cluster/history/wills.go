@@ -34,7 +34,7 @@ func (c *checker) checkDue(m *message) {
 	}
 	due := c.h[k.closed].At + k.willTime()
 	for _, s := range c.sessions {
-		if s.drained == none || s.drained >= s.uncertain || c.h[s.due].At < due {
+		if s.drained == none || s.drained >= s.uncertain || (c.h[s.due].At < due && !s.got(m)) {
 			continue
 		}
 		sub := s.holds(m, k.aliveAt(), s.drained)
