@@ -243,7 +243,8 @@ type StateMachine interface {
 	// Serve answers a Call of another node. It may be called concurrently.
 	Serve(ctx context.Context, node string, request []byte) ([]byte, error)
 
-	// ServingChanged reports that the lease of this node has begun (true) or ended (false). It
-	// must not block.
+	// ServingChanged reports that the lease of this node has begun (true) or ended (false). Every
+	// end is reported, even if the lease has begun again by then: the broker waits for the next
+	// call after Serving has returned false. ServingChanged must not block.
 	ServingChanged(serving bool)
 }

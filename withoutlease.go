@@ -1,19 +1,12 @@
 package shoal
 
-import (
-	"context"
-	"time"
-)
+import "context"
 
 // When the lease of this node has ended, the cluster may declare the node lost, and accept its
 // clients on other nodes. A node that has not applied the loss yet still sends messages here. The
 // old connections must not get them (guarantee 3). So a message from another node is routed only if
 // this node has had its lease at some moment after the message arrived. Such a message was
 // published before any client was accepted elsewhere, however long its delivery takes.
-
-// leaseRecheck is how often awaitLease looks at the lease. ServingChanged is not called for a lease
-// that was renewed before the Replicator had noticed its end.
-const leaseRecheck = 50 * time.Millisecond
 
 // awaitLease returns nil as soon as this node has a lease. It returns an error if the node leaves,
 // or if the cluster has removed it since step.
@@ -28,9 +21,11 @@ func (n *clusterNode) awaitLease(ctx context.Context, step uint64) error {
 		if n.wasGivenUpSince(step) {
 			return errGivenUp
 		}
+		if n.c.Serving() { // it may have begun before changed was read
+			break
+		}
 		select {
 		case <-changed:
-		case <-time.After(leaseRecheck):
 		case <-n.adoptions.end:
 			return ErrClosed
 		case <-ctx.Done():

@@ -1,6 +1,7 @@
 package shoal
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -46,10 +47,9 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 			lease.Store(true)
 			sm.ServingChanged(true)
 		}, 1},
-		"lease is back before its end was reported": {func(_ *stateMachine, lease *atomic.Bool) {
-			lease.Store(true)
-			time.Sleep(leaseRecheck)
-		}, 1},
+		"node gets a snapshot": {func(sm *stateMachine, _ *atomic.Bool) {
+			_ = sm.Restore(strings.NewReader(""))
+		}, 0},
 		"node is given up": {func(sm *stateMachine, _ *atomic.Bool) {
 			(*clusterNode)(sm).givenUp()
 		}, 0},
@@ -73,7 +73,7 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 						arrive(sm, func(error) { answers.Add(1) })
 						returned.Store(true)
 					}()
-					time.Sleep(time.Minute + leaseRecheck/2)
+					time.Sleep(time.Minute)
 					require.Zero(t, m.last(), "the session got the message without a lease")
 					require.Zero(t, answers.Load())
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,10 @@ type lease struct {
 	base time.Time
 	end  atomic.Int64 // nanoseconds since base; 0 if there is no lease
 	wake chan struct{}
+
+	mu sync.Mutex // held to change end
+	// interrupted is set if the lease was renewed after its end, until run has seen that.
+	interrupted bool
 }
 
 func newLease() *lease { return &lease{base: time.Now(), wake: make(chan struct{}, 1)} }
@@ -31,21 +36,32 @@ func (l *lease) held() bool {
 // extend sets a later end. It never sets an earlier one.
 func (l *lease) extend(until time.Time) {
 	end := int64(until.Sub(l.base))
-	for {
-		old := l.end.Load()
-		if end <= old {
-			return
-		}
-		if l.end.CompareAndSwap(old, end) {
-			break
-		}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	old := l.end.Load()
+	if end <= old {
+		return
 	}
+	l.end.Store(end)
+	// The clock is read after the change, since held may have seen the old end until then.
+	l.interrupted = l.interrupted || int64(time.Since(l.base)) >= old
 	l.poke()
 }
 
 func (l *lease) drop() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	l.end.Store(0)
 	l.poke()
+}
+
+// look reports whether this node has a lease now, and whether it was without one since the last
+// call.
+func (l *lease) look() (held, interrupted bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	interrupted, l.interrupted = l.interrupted, false
+	return l.held(), interrupted
 }
 
 func (l *lease) poke() {
@@ -62,7 +78,12 @@ func (l *lease) run(ctx context.Context, changed func(serving bool)) {
 	defer timer.Stop()
 	told := false
 	for {
-		now := l.held() && ctx.Err() == nil
+		now, interrupted := l.look()
+		now = now && ctx.Err() == nil
+		if told && interrupted { // for example after a pause of the whole process
+			told = false
+			changed(false)
+		}
 		if now != told {
 			told = now
 			changed(now)
