@@ -27,10 +27,18 @@ type lease struct {
 
 func newLease() *lease { return &lease{base: time.Now(), wake: make(chan struct{}, 1)} }
 
-// held reports whether this node has a lease now.
+// held reports whether this node has a lease now. It returns false only if the lease has really
+// ended, so that run reports its return.
 func (l *lease) held() bool {
-	end := l.end.Load()
-	return end > 0 && int64(time.Since(l.base)) < end
+	for {
+		end := l.end.Load()
+		if end > 0 && int64(time.Since(l.base)) < end {
+			return true
+		}
+		if l.end.Load() == end { // otherwise it may have been renewed before the clock was read
+			return false
+		}
+	}
 }
 
 // extend sets a later end. It never sets an earlier one.
