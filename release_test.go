@@ -17,7 +17,11 @@ import (
 func TestRefusedReleaseIsRepeated(t *testing.T) {
 	ended := fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
 	becomes := func(o fsm.Owner) func(*sending) {
-		return func(n *sending) { n.state.Facts().Owners["m"] = &o }
+		return func(n *sending) {
+			n.memberships.proposing.Lock() // Facts has no lock, and a repetition reads under this one
+			defer n.memberships.proposing.Unlock()
+			n.state.Facts().Owners["m"] = &o
+		}
 	}
 	for name, tc := range map[string]struct {
 		meanwhile func(*sending)
@@ -46,6 +50,7 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 				tc.meanwhile(n)
 				log.fails.Store(false)
 				time.Sleep(10 * time.Second)
+				synctest.Wait()
 				require.Equal(t, tc.kept, n.state.Kept("self", "m") != nil)
 			})
 		})

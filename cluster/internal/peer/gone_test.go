@@ -5,6 +5,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -14,13 +15,20 @@ import (
 
 // A node is replaced by one with another name. The others do not call it for ever.
 func TestNodeThatIsGoneIsNotCalled(t *testing.T) {
-	pair(t, func(n *memnet.Network, a, b *Mesh, _ *sink) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New(1)
 		var calls atomic.Int64
-		dial := a.cfg.Dial
-		a.cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			calls.Add(1)
-			return dial(ctx, addr)
-		}
+		host := n.Host("a")
+		a := startWith(t, host, "a", 1, &sink{}, func(c *Config) {
+			c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				calls.Add(1)
+				return host.Dial(ctx, addr)
+			}
+		})
+		b, _ := start(t, n.Host("b"), "b", 2)
+		defer b.Close()
+		defer a.Close()
+		introduce(a, b)
 		require.NoError(t, send(a, "b", "x"))
 		_, err := a.Control(context.Background(), "b", nil)
 		require.NoError(t, err)
@@ -31,6 +39,7 @@ func TestNodeThatIsGoneIsNotCalled(t *testing.T) {
 		a.NodeDown("b")
 		time.Sleep(time.Hour)
 		before := calls.Load()
+		require.Positive(t, before)
 		time.Sleep(time.Hour)
 		require.Equal(t, before, calls.Load())
 	})

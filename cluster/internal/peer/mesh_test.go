@@ -59,14 +59,20 @@ func start(t testing.TB, h *memnet.Host, name string, boot uint64) (*Mesh, *sink
 	return startWith(t, h, name, boot, s), s
 }
 
-func startWith(t testing.TB, h *memnet.Host, name string, boot uint64, handler Handler) *Mesh {
+func startWith(t testing.TB, h *memnet.Host, name string, boot uint64, handler Handler,
+	changes ...func(*Config),
+) *Mesh {
 	t.Helper()
 	l, err := h.Listen(":9946")
 	require.NoError(t, err)
-	m := New(Config{
+	cfg := Config{
 		Self: name, Boot: boot, Listener: l, Dial: h.Dial, Handler: handler,
 		Logger: slog.New(slog.DiscardHandler),
-	})
+	}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	m := New(cfg)
 	m.Start()
 	return m
 }
@@ -77,14 +83,19 @@ func pair(t *testing.T, fn func(net *memnet.Network, a, b *Mesh, sb *sink)) {
 		net := memnet.New(1)
 		a, _ := start(t, net.Host("a"), "a", 1)
 		b, sb := start(t, net.Host("b"), "b", 2)
-		a.SetAddress("b", "b:9946")
-		b.SetAddress("a", "a:9946")
-		a.NodeUp("b")
-		b.NodeUp("a")
+		introduce(a, b)
 		fn(net, a, b, sb)
 		a.Close()
 		b.Close()
 	})
+}
+
+// introduce tells the nodes "a" and "b" of each other.
+func introduce(a, b *Mesh) {
+	a.SetAddress("b", "b:9946")
+	b.SetAddress("a", "a:9946")
+	a.NodeUp("b")
+	b.NodeUp("a")
 }
 
 func send(m *Mesh, to, batch string) error {
