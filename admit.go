@@ -34,10 +34,10 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Conn
 		return errTooManySessions // before the claim
 	}
 	if b.cluster != nil {
+		removed := b.nodeRemoved()
 		defer func() {
-			if err != nil && w != nil && w.epoch != 0 {
-				// the connection was not accepted, so its will is void
-				b.cluster.willDone(p.ClientID, w.epoch)
+			if err != nil && w != nil && w.epoch != 0 && !b.cluster.voidRefused(w, removed) {
+				err = withWillInDoubt(err)
 			}
 		}()
 		claim := fsm.Claim{ClientID: p.ClientID, CleanStart: p.CleanStart, By: c.creator}

@@ -96,6 +96,8 @@ func (c *conn) refuse(err error) ended {
 	var perr *packets.Error
 	var berr *Error
 	switch {
+	case errors.Is(err, errWillInDoubt):
+		return end
 	case errors.As(err, &perr):
 		// After a malformed packet, only an MQTT client gets an answer. The packet shows that it
 		// is one if it is a CONNECT of MQTT 5, or has one of two errors for which MQTT 3.1.1 has

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/record"
@@ -100,36 +99,6 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 		return 0, nil, err
 	}
 	return c.Epoch, s, nil
-}
-
-// proposeClaim proposes a claim. If ctx ends first, the claim may still be applied. Its will is
-// then void, because the connection was never accepted [MQTT-3.1.2-7].
-func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, error) {
-	if claim.Will == nil {
-		return n.c.Propose(ctx, claim.Command())
-	}
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	var decided atomic.Bool // by whichever comes first, the result or the end of ctx
-	done := make(chan outcome, 1)
-	n.c.ProposeAsync(claim.Command(), func(result any, err error) {
-		if !decided.Swap(true) {
-			done <- outcome{result, err}
-		} else if c, ok := result.(fsm.Claimed); ok {
-			n.willDone(claim.ClientID, c.Epoch)
-		}
-	})
-	select {
-	case o := <-done:
-		return o.result, o.err
-	case <-ctx.Done():
-	}
-	if !decided.Swap(true) {
-		return nil, ctx.Err()
-	}
-	o := <-done
-	return o.result, o.err
 }
 
 // atHome returns the session of a client whose home is this node, or nil if it has ended. It

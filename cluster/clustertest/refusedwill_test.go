@@ -1,6 +1,8 @@
 package clustertest_test
 
 import (
+	"io"
+	"sync"
 	"testing"
 	"time"
 
@@ -105,4 +107,71 @@ func connectToDeafNode(t *testing.T, c *clustertest.Cluster, r bubble.Roles) *mq
 	again := mqtt.Dial(t, c, r.Other)
 	again.SendConnect("ill", mqtt.Expiry(600), mqtt.Will("will", "last words", 1, 60))
 	return again
+}
+
+// [MQTT-3.1.2-7]: a client whose CONNECT was refused has no will. A node that loses its cluster
+// during the CONNECT cannot keep the others from publishing the will, so it sends no refusal.
+func TestWillOfARefusedConnectDoesNotCome(t *testing.T) {
+	for name, tc := range map[string]struct {
+		before, after func(*clustertest.Cluster, bubble.Roles)
+		refused       bool
+	}{
+		"the node can tell the others": {refused: true},
+		"the node stops before its claim is agreed": {
+			before: func(c *clustertest.Cluster, r bubble.Roles) {
+				bubble.DelayAll(c, 40*time.Millisecond)
+			},
+			after:   func(c *clustertest.Cluster, r bubble.Roles) { c.Stop(r.Other) },
+			refused: true,
+		},
+		"the node does not hear that its claim is agreed": {
+			before: func(c *clustertest.Cluster, r bubble.Roles) { c.Cut(r.Leader, r.Other) },
+		},
+		"the node is cut off after that": {after: isolate},
+		"the node is back when the will has come": {
+			after: func(c *clustertest.Cluster, r bubble.Roles) {
+				c.Pause(r.Other)
+				time.Sleep(5 * time.Second)
+				c.Resume(r.Other)
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
+				sub.Subscribe(1, "will")
+				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600)).Leave()
+				c.Cut(r.Publisher, r.Other) // the session cannot move, so the CONNECT fails
+				c.Cut(r.Other, r.Publisher)
+				if tc.before != nil {
+					tc.before(c, r)
+				}
+				ill := mqtt.Dial(t, c, r.Other)
+				ill.SendConnect("ill", mqtt.Expiry(600), mqtt.Will("will", "once", 1, 0))
+				time.Sleep(100 * time.Millisecond)
+				var fault sync.WaitGroup
+				if tc.after != nil {
+					fault.Go(func() { tc.after(c, r) })
+				}
+				answer, err := ill.Read(time.Minute)
+				fault.Wait()
+				if !tc.refused {
+					require.ErrorIs(t, err, io.EOF, "the client got %v", answer)
+					mqtt.Once(sub)
+					return
+				}
+				require.NoError(t, err)
+				require.True(t, answer.(*packets.ConnAck).ReasonCode.IsError())
+				if c.Node(r.Other).Broker() != nil {
+					c.Kill(r.Other)
+				}
+				sub.Silent(time.Minute)
+			})
+		})
+	}
+}
+
+func isolate(c *clustertest.Cluster, r bubble.Roles) {
+	c.Partition([]int{r.Other}, []int{r.Leader, r.Publisher})
 }
