@@ -31,12 +31,12 @@ func (b *builder) event(i int, e *Event) {
 		case FaultKill:
 			b.kills = append(b.kills, i)
 		case FaultLoseAll:
-			b.lostAll = i
 			for _, m := range b.messages {
-				if m.will != nil && m.will.closed != none {
+				if m.will != nil && m.will.closed != none && !b.isStoredAsDone(m, e.At) {
 					m.interrupted++
 				}
 			}
+			b.lostAll = i
 		}
 		return
 	case Calm:

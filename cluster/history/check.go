@@ -14,7 +14,8 @@ type Rule string
 const (
 	// MessageLost: a message of QoS 1 or 2 was acknowledged, but did not reach a session that had
 	// subscribed before with QoS 1 or 2 (guarantees 1, 2, 4, 5). The rule applies only to sessions
-	// that certainly existed, with the subscription, until they were drained.
+	// that certainly existed, with the subscription, until they were drained or had got a later
+	// message of the same publisher, topic and QoS.
 	MessageLost Rule = "message-lost"
 	// ExactlyOnce: a session got a QoS 2 message more often than it was published (4). A PUBLISH
 	// that repeats a packet identifier before its release is part of the same delivery. If a
@@ -27,8 +28,10 @@ const (
 	Repeated Rule = "repeated"
 	// AtMostOnce: a session got a QoS 0 message more often than it was published.
 	AtMostOnce Rule = "at-most-once"
-	// DupFlag: DUP was set on the first connection of a session, where no delivery can be a
-	// repetition [MQTT-3.3.1-1].
+	// DupFlag: DUP was set on the first connection of a session, or for a message that is newer than
+	// the connection [MQTT-3.3.1-1]. A member of a group may get DUP if another member has left. A
+	// member or a resumed session may get it with QoS 1 if a publisher has repeated a QoS 2 message
+	// after a fault, and a resumed session also during a fault.
 	DupFlag Rule = "dup-flag"
 	// PacketIdentifier: a packet identifier was used for another QoS 2 message before the client
 	// had released it [MQTT-4.3.3-10].
@@ -55,8 +58,8 @@ const (
 	// Unasked: an acknowledgement was received for something that was not sent on that connection.
 	Unasked Rule = "unasked"
 	// SharedTwice: more than one member of a group got the same message (7). For deliveries with
-	// QoS 2 the rule always applies [MQTT-4.8.2-5]. A message that a member got with a lower QoS
-	// may go to another one after a fault, or after a member has left.
+	// QoS 0 or 2 the rule always applies [MQTT-4.8.2-5]. A message that a member got with QoS 1 may
+	// go to another one when a member leaves. A fault alone does not excuse that.
 	SharedTwice Rule = "shared-twice"
 	// SharedLost: no member of a group got an acknowledged message of QoS 1 or 2 (7). The rule
 	// applies only if the group certainly had a member all the time, and if no member can have
@@ -76,12 +79,16 @@ const (
 	// with a delay is certainly due only if the client has not tried to resume its session until
 	// the cluster had been calm for the delay and 30 s more [MQTT-3.1.3-9].
 	WillLost Rule = "will-lost"
+	// WillEarly: a will came while the broker still answered on its connection, or before its delay
+	// was over although the session went on [MQTT-3.1.2-8].
+	WillEarly Rule = "will-early"
 	// WillTwice: a session got a will twice, by the rules of ExactlyOnce, Repeated and AtMostOnce.
 	WillTwice Rule = "will-twice"
 	// WillVoid: a will was published although the client had resumed its session within the delay
 	// [MQTT-3.1.3-9], or although the client had sent a DISCONNECT, and the broker had closed the
 	// connection because of it [MQTT-3.1.2-10]. The latter is excused if the client's own node
-	// failed meanwhile or could not tell the others, or if all nodes lost their data soon after.
+	// failed meanwhile or could not tell the others, or if all nodes lost their data soon after. Nor
+	// may the will of a refused CONNECT come [MQTT-3.1.2-7], with only the last exception.
 	WillVoid Rule = "will-void"
 	// SessionPresent: a CONNACK has Session Present 1 after a Clean Start [MQTT-3.2.2-2] or for a
 	// client without a session, or 0 although the session must exist (4, 5).

@@ -1,5 +1,7 @@
 package history
 
+import "slices"
+
 // checkDeliveries checks each received message for Unknown, Corrupted, NotSubscribed and
 // PacketIdentifier.
 func (c *checker) checkDeliveries() {
@@ -134,17 +136,33 @@ func (sub *subscription) replacedBefore(s *session, i int) bool {
 	return false
 }
 
+// checkDup checks that no message has DUP which cannot have been sent on an earlier connection.
 func (c *checker) checkDup(s *session, d *delivery) {
-	if !d.dup || d.qos == 0 || d.conn != s.conns[0] || d.conn.present {
+	if !d.dup || d.qos == 0 {
+		return
+	}
+	// A message of QoS 1 that was on its way to a lost node may have been delivered by that node.
+	rerouted := d.qos == 1 && !c.calm(d.m.sentAt(), d.event)
+	if d.conn.present && (d.m.sentAt() < d.conn.connack || rerouted || c.repeatedAfterFault(d)) {
 		return
 	}
 	for _, sub := range s.matching(d.m.topic) {
-		if sub.group != "" {
+		if sub.isShared() &&
+			(c.memberLost(sub.group, d.m.sentAt(), d.event) || c.repeatedAfterFault(d)) {
 			return // another member may have had the message before
 		}
 	}
 	c.found(DupFlag, s.client, d.m, []int{d.conn.connack, d.event},
-		"message %q has DUP set on the first connection of the session", d.m.name)
+		"message %q has DUP set, and cannot have been sent on an earlier connection", d.m.name)
+}
+
+// repeatedAfterFault reports whether a message of QoS 2 was delivered with QoS 1 after its publisher
+// had sent it again. If a node was ever lost, the cluster cannot know who has had such a message.
+func (m *model) repeatedAfterFault(d *delivery) bool {
+	return d.qos == 1 && len(m.faults) > 0 && m.faults[0] < d.event &&
+		slices.ContainsFunc(d.m.sends, func(t *transmission) bool {
+			return t.continues && t.event < d.event
+		})
 }
 
 // checkIdentifiers checks that a packet identifier belongs to the same message until the PUBREL

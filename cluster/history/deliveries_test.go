@@ -229,6 +229,11 @@ func TestExactlyOnce(t *testing.T) {
 			k := s.keeper("k", "t").sub("+", 2)
 			s.pub().pub2("m")
 			k.got2("m").got2("m", id(2))
+		}, one(history.ExactlyOnce)},
+		{"a filter and a group", func(s *script) {
+			k := s.keeper("k", "t").sub("$share/g/t", 2)
+			s.pub().pub2("m")
+			k.got2("m").got2("m", id(2))
 		}, nil},
 		{"read late on the connection before", func(s *script) {
 			k := s.keeper("k", "t")
@@ -340,10 +345,22 @@ func TestDupFlag(t *testing.T) {
 			k.open(keep, present).got("m", 1, dup)
 		}, nil},
 		{"another member may have had it", func(s *script) {
-			k := s.keeper("k", "$share/g/t")
+			k, other := s.keeper("k", "$share/g/t"), s.keeper("o", "$share/g/t")
+			s.pub().pub1("m")
+			other.drop()
+			k.got("m", 1, dup)
+		}, nil},
+		{"the message may have been on its way to a lost node", func(s *script) {
+			k := s.keeper("k", "t").drop().open(keep, present)
+			s.fault("partition", "n2")
 			s.pub().pub1("m")
 			k.got("m", 1, dup)
 		}, nil},
+		{"the message is newer than the connection", func(s *script) {
+			k := s.keeper("k", "t").drop().open(keep, present)
+			s.pub().pub1("m")
+			k.got("m", 1, dup)
+		}, one(history.DupFlag)},
 	}, history.Options{})
 }
 

@@ -2,6 +2,7 @@ package history
 
 import (
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -22,16 +23,22 @@ const (
 func (m *model) mayMissDisconnect(will *message) bool {
 	k := will.will
 	closed := m.h[k.closed].At
-	for _, f := range m.faults {
-		if e := &m.h[f]; e.Fault == FaultLoseAll && f > k.disconnect && e.At <= closed+storeTime {
-			return true
-		}
+	if m.storeMayMiss(k.disconnect, k.closed) {
+		return true
 	}
 	if m.calm(k.disconnect, k.closed) {
 		return false
 	}
 	return closed-m.h[k.disconnect].At >= tellTime || m.nodeFailed(k) || m.closedWithOthers(k) ||
 		m.cameBefore(will, k.closed) // the others had declared the node lost
+}
+
+// storeMayMiss reports whether all nodes lost their data before a shared store certainly knew of a
+// change that the nodes made between two events.
+func (m *model) storeMayMiss(from, to int) bool {
+	return slices.ContainsFunc(m.faults, func(f int) bool {
+		return m.h[f].Fault == FaultLoseAll && f > from && m.h[f].At <= m.h[to].At+storeTime
+	})
 }
 
 // nodeFailed reports whether the node of a connection was killed or was stopping when the
@@ -66,6 +73,16 @@ func (m *model) closedWithOthers(k *conn) bool {
 			return next.connect > o.connect && next.connect < o.closed
 		})
 	})
+}
+
+// isStoredAsDone reports whether a shared store certainly knows at a time that a will was published:
+// a session has got it, and since then all nodes have kept their data for long enough.
+func (m *model) isStoredAsDone(will *message, at time.Duration) bool {
+	by := at - storeTime
+	if will.interrupted > 0 && m.h[m.lostAll].At > by {
+		return false
+	}
+	return m.cameBefore(will, sort.Search(len(m.h), func(i int) bool { return m.h[i].At > by }))
 }
 
 // cameBefore reports whether any session got a message before an event.

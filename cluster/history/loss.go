@@ -3,12 +3,13 @@ package history
 // checkLoss checks MessageLost.
 func (c *checker) checkLoss() {
 	for _, s := range c.sessions {
-		if s.drained == none || s.drained >= s.uncertain {
-			continue
-		}
 		got := make(map[*message]bool, len(s.deliveries))
 		for _, d := range s.deliveries {
 			got[d.m] = true
+		}
+		if s.drained == none || s.drained >= s.uncertain {
+			c.checkGaps(s, got)
+			continue
 		}
 		for _, m := range c.order {
 			ack := m.accepted()
@@ -25,6 +26,37 @@ func (c *checker) checkLoss() {
 				c.found(MessageLost, s.client, m, []int{sub.acked, m.firstSent(), ack, s.drained},
 					"message %q of QoS %d to %q was acknowledged and never came, though the session had subscribed to %q before", m.name, m.qos, m.topic, sub.TopicFilter)
 			}
+		}
+	}
+}
+
+// checkGaps checks MessageLost for a session that was not drained. It must have got a message if it
+// has got one of the same stream that was sent after the acknowledgement.
+func (c *checker) checkGaps(s *session, got map[*message]bool) {
+	latest := make(map[stream]*delivery)
+	streamOf := func(m *message) stream { return stream{m.client, m.topic, m.qos, 0} }
+	for _, d := range s.deliveries {
+		if d.qos > 0 && !d.retain && d.m.will == nil && d.event < s.uncertain {
+			latest[streamOf(d.m)] = d
+		}
+	}
+	if len(latest) == 0 {
+		return
+	}
+	for _, m := range c.order {
+		d, ack := latest[streamOf(m)], m.accepted()
+		if d == nil || m.empty || m.expires || ack == none || ack > d.m.firstSent() {
+			continue
+		}
+		sub := s.holds(m, m.firstSent(), d.event)
+		if sub == nil {
+			continue
+		}
+		c.Summary.MustArrive++
+		if !got[m] {
+			c.found(MessageLost, s.client, m, []int{sub.acked, m.firstSent(), ack, d.event},
+				"message %q was acknowledged and never came, though the later message %q did",
+				m.name, d.m.name)
 		}
 	}
 }

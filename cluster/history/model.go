@@ -100,7 +100,7 @@ type message struct {
 	expires bool
 	will    *conn // the connection of which it is the will
 	// interrupted is how often all nodes have lost their data after the end of that connection, and
-	// may not have known afterwards that they had published the will.
+	// before a shared store certainly knew that the will was published.
 	interrupted int
 	sends       []*transmission
 }
@@ -159,13 +159,14 @@ func (s *session) matching(topic string) (list []*subscription) {
 	return list
 }
 
-// copies returns how many copies of a message the session may get, one for each matching filter.
+// copies returns how many copies of a message the session may get: one for each shared group, and
+// one for all other subscriptions together. [MQTT-3.3.4-2] would allow one for each of those, too.
 func (s *session) copies(topic string) int {
-	filters := make(map[string]struct{})
+	groups := make(map[string]struct{})
 	for _, sub := range s.matching(topic) {
-		filters[sub.TopicFilter] = struct{}{}
+		groups[sub.group] = struct{}{}
 	}
-	return max(1, len(filters))
+	return max(1, len(groups))
 }
 
 // firstSent returns when the message was first sent, never for a will.

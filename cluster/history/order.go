@@ -1,8 +1,8 @@
 package history
 
 import (
+	"cmp"
 	"slices"
-	"time"
 )
 
 // stream identifies messages that have an order: those of one publisher, topic and QoS, with the
@@ -27,7 +27,14 @@ func (c *checker) checkOrder() {
 			at := stream{d.m.client, d.m.topic, d.m.qos, d.qos}
 			streams[at] = append(streams[at], d)
 		}
-		for _, list := range streams {
+		for at, list := range streams {
+			if at.qos == 0 {
+				// A client may still read an old connection while it reads a new one. Messages with
+				// a higher QoS are sent again on the new one, so their first deliveries are in order.
+				slices.SortStableFunc(list, func(a, b *delivery) int {
+					return cmp.Compare(a.conn.connect, b.conn.connect)
+				})
+			}
 			c.checkStream(s, list)
 		}
 	}
@@ -88,11 +95,18 @@ func sentAgain(s *session, late, early *delivery) bool {
 
 // sentAgainToGroup reports whether a late message is the second one that a shared group has got,
 // because its publisher sent it again after the other message. Another member must have got the
-// first one. That member may be slow, or may leave and hand the first one on to this session.
+// first one. That member may be slow, or may leave and hand the first one on to this session. In a
+// fault, the first one may also have been lost on its way to that member, with the publisher's node.
 func (c *checker) sentAgainToGroup(s *session, late, early *delivery) bool {
-	if late.m.qos == 2 || !slices.ContainsFunc(late.m.sends, func(t *transmission) bool {
+	if !slices.ContainsFunc(late.m.sends, func(t *transmission) bool {
 		return t.event > early.m.firstSent() && t.event < late.event
 	}) {
+		return false
+	}
+	if !c.calm(late.m.firstSent(), late.event) {
+		return slices.ContainsFunc(s.matching(late.m.topic), (*subscription).isShared)
+	}
+	if late.m.qos == 2 {
 		return false
 	}
 	return slices.ContainsFunc(s.matching(late.m.topic), func(sub *subscription) bool {
@@ -111,75 +125,9 @@ func (c *checker) sentAgainToGroup(s *session, late, early *delivery) bool {
 func (c *checker) passedOn(s *session, late, early *delivery) bool {
 	from := min(late.m.firstSent(), early.m.firstSent())
 	for _, sub := range s.matching(late.m.topic) {
-		if sub.group != "" && (c.memberLost(sub.group, from, late.event) ||
-			c.justClosed(sub.group, from)) {
+		if sub.group != "" && c.memberLost(sub.group, from, late.event) {
 			return true
 		}
 	}
 	return false
-}
-
-// noticed is how long a broker or a client may need to notice that the other one has closed the
-// connection.
-const noticed = 100 * time.Millisecond
-
-// spread is how long all nodes may need to learn that a member of a group has gone. Its node does
-// not read from it while a SUBSCRIBE waits, and tells the others through the replicated log. Until
-// then, they send messages for the group there, which are passed on behind later ones.
-const spread = time.Second
-
-// justClosed reports whether a member of a group lost its connection so shortly before an event
-// that a node may have learned of it only afterwards.
-func (c *checker) justClosed(group string, event int) bool {
-	for _, s := range c.sessions {
-		for _, k := range s.conns {
-			if k.closed < event && k.closed != none && s.memberOf(group) &&
-				c.h[k.closed].At >= c.h[event].At-spread {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// memberLost reports whether a member of a group lost its connection or left the group between two
-// events, or may have done so because of a fault.
-func (c *checker) memberLost(group string, from, to int) bool {
-	if !c.calm(from, to) {
-		return true
-	}
-	for _, s := range c.sessions {
-		if !s.memberOf(group) {
-			continue
-		}
-		for _, k := range s.owner.conns { // a CONNECT may have ended the session without an answer
-			for _, i := range []int{k.closed, k.disconnect, k.connect} {
-				if i >= from && i <= to {
-					return true
-				}
-			}
-			if k.connect != none && k.connect < from && (k.connack == none ||
-				k.connack >= from) && (k.closed == none || k.closed >= from) {
-				// The client was connecting, and its previous connection was about to end.
-				return true
-			}
-			if k.disconnect != none && k.disconnect < from && (k.closed == none ||
-				k.closed >= from) {
-				return true // the client had disconnected, and its node had not read that yet
-			}
-			if k.by == ByPeer && k.closed > to && c.h[k.closed].At <= c.h[to].At+noticed {
-				return true // the broker had closed the connection, and the client noticed it later
-			}
-		}
-		for _, sub := range s.subs {
-			if sub.group == group && sub.ended >= from && sub.ended <= to {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func (s *session) memberOf(group string) bool {
-	return slices.ContainsFunc(s.subs, func(sub *subscription) bool { return sub.group == group })
 }

@@ -7,17 +7,35 @@ import "strconv"
 func (c *checker) checkRepetitions() {
 	for _, s := range c.sessions {
 		for _, list := range s.live() {
-			c.checkMessage(s, list)
+			m := list[0].m
+			c.checkMessage(s, list, m.exchanges()*s.copies(m.topic))
+		}
+		for _, list := range s.byMessage(true) {
+			c.checkMessage(s, list, s.retainedCopies(list[0].m))
 		}
 	}
 }
 
-// live returns the deliveries of each message that are not retained messages, in the order of the
-// first delivery.
-func (s *session) live() (lists [][]*delivery) {
+// retainedCopies returns how often the session may get a message with RETAIN: once for each matching
+// filter of a SUBSCRIBE, and with Retain As Published also when it is published.
+func (s *session) retainedCopies(m *message) (n int) {
+	for _, sub := range s.matching(m.topic) {
+		if n++; sub.RetainAsPublished {
+			n += m.exchanges()
+		}
+	}
+	return max(1, n)
+}
+
+// live returns the deliveries of each message that are not retained messages.
+func (s *session) live() [][]*delivery { return s.byMessage(false) }
+
+// byMessage returns the deliveries of each message with or without RETAIN, in the order of the first
+// delivery.
+func (s *session) byMessage(retain bool) (lists [][]*delivery) {
 	at := make(map[*message]int)
 	for _, d := range s.deliveries {
-		if d.retain {
+		if d.retain != retain {
 			continue
 		}
 		i, ok := at[d.m]
@@ -31,10 +49,9 @@ func (s *session) live() (lists [][]*delivery) {
 	return lists
 }
 
-// checkMessage checks the deliveries of one message to one session.
-func (c *checker) checkMessage(s *session, list []*delivery) {
+// checkMessage checks the deliveries of one message to one session, which may get it most times.
+func (c *checker) checkMessage(s *session, list []*delivery, most int) {
 	m := list[0].m
-	most := m.exchanges() * s.copies(m.topic)
 	var byQoS [3][]*delivery
 	for _, d := range list {
 		if d.event < s.uncertain && d.qos < len(byQoS) {

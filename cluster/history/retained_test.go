@@ -123,3 +123,18 @@ func TestRetained(t *testing.T) {
 		}, nil},
 	}, history.Options{})
 }
+
+func TestRetainedMessageComesOnceForEachSubscribe(t *testing.T) {
+	twice := func(between func(*actor)) func(*script) {
+		return func(s *script) {
+			s.pub().pub1("1", retain)
+			k := s.keeper("k", "t").got("1", 1, retain)
+			between(k)
+			k.got("1", 1, retain, id(2))
+		}
+	}
+	run(t, []scenario{
+		{"one", twice(func(*actor) {}), one(history.Repeated)},
+		{"two", twice(func(k *actor) { k.sub("t", 2) }), nil},
+	}, history.Options{})
+}

@@ -58,15 +58,19 @@ func (c *checker) checkSharedTwice(group string, m *message, list []*delivery) {
 	for _, d := range list {
 		to = max(to, d.event)
 	}
-	// A member that was sent a message with QoS 2 keeps it, whatever happens [MQTT-4.8.2-5]. What
-	// a member got with a lower QoS may go to another one.
+	// A member that was sent a message with QoS 0 or 2 keeps it, whatever happens [MQTT-4.8.2-5].
+	// What a member got with QoS 1 may go to another one.
 	kept := 0
 	for _, d := range list {
-		if d.qos == 2 {
+		if d.qos != 1 {
 			kept++
 		}
 	}
-	if kept <= m.exchanges() && c.memberLost(group, from, to) {
+	left := slices.ContainsFunc(list, func(d *delivery) bool {
+		return d.qos == 1 && c.leaves(d.conn.session, group, from, to)
+	})
+	// In a fault, both the heir of a member and the sender may pass on what that member never got.
+	if kept <= m.exchanges() && (left || !c.calm(from, to) && c.memberLost(group, from, to)) {
 		return
 	}
 	c.found(SharedTwice, list[0].conn.client, m, append(eventsOf(list), from),

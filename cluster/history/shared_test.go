@@ -8,7 +8,6 @@ import (
 )
 
 func TestShared(t *testing.T) {
-	const group = "$share/g/t"
 	run(t, []scenario{
 		{"one member", func(s *script) {
 			a, b := s.keeper("a", group), s.keeper("b", group)
@@ -64,7 +63,7 @@ func TestShared(t *testing.T) {
 			a, b := s.keeper("a", group), s.keeper("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1)
-			b.got("m", 1, dup)
+			b.got("m", 1)
 			s.wait(time.Second)
 			a.lost()
 		}, one(history.SharedTwice)},
@@ -81,7 +80,7 @@ func TestShared(t *testing.T) {
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
-		}, nil},
+		}, one(history.SharedTwice)},
 		{"two members with QoS 2, in a fault", func(s *script) {
 			s.fault("partition", "n1")
 			a, b := s.keeper("a", group), s.keeper("b", group)
@@ -186,7 +185,6 @@ func TestShared(t *testing.T) {
 
 // Messages for a member that has just gone are passed on to another one, behind later messages.
 func TestOrderInAGroupAfterAMemberHasGone(t *testing.T) {
-	const group = "$share/g/t"
 	gone := func(since time.Duration) func(*script) {
 		return func(s *script) {
 			a, b := s.keeper("a", group), s.keeper("b", group)

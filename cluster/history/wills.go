@@ -15,13 +15,31 @@ const settleWill = 30 * time.Second
 func (c *checker) checkWills() {
 	for _, m := range c.order {
 		k := m.will
-		if k == nil || k.connack == none || k.session == nil {
-			continue
+		if k == nil || k.connack == none {
+			continue // without a CONNACK, the client cannot know whether its CONNECT was accepted
 		}
 		if why, from := c.void(m); why != "" {
 			c.checkVoid(m, why, from)
-		} else if m.qos > 0 {
+		} else if k.session != nil {
+			c.checkEarly(m)
 			c.checkDue(m)
+		}
+	}
+}
+
+// checkEarly holds that a will comes only after the end of its connection, and after its delay
+// unless the session may have ended [MQTT-3.1.2-8].
+func (c *checker) checkEarly(m *message) {
+	k := m.will
+	earliest := k.aliveUntil + time.Duration(min(k.will.Delay, k.expiry))*time.Second
+	for _, s := range c.sessions {
+		for _, d := range s.deliveries {
+			if d.m == m && (d.event < k.served ||
+				c.h[d.event].At < earliest && d.event < k.session.uncertain) {
+				c.found(WillEarly, s.client, m, []int{k.connect, k.served, k.closed, d.event},
+					"the will %q of %s to %q came before it was due", m.name, k.client, m.topic)
+				return
+			}
 		}
 	}
 }
@@ -29,7 +47,7 @@ func (c *checker) checkWills() {
 // checkDue holds that a will comes that is surely due.
 func (c *checker) checkDue(m *message) {
 	k := m.will
-	if !c.mustCome(k) {
+	if m.qos == 0 || !c.mustCome(k) {
 		return
 	}
 	due := c.h[k.closed].At + k.willTime()
@@ -123,6 +141,12 @@ func (k *conn) aliveAt() int { return max(k.connect, k.served) }
 // void says why a will must not be published, and the events that show it; "" if it may be.
 func (c *checker) void(m *message) (why string, events []int) {
 	k := m.will
+	if k.session == nil { // [MQTT-3.1.2-7]
+		if c.storeMayMiss(k.connect, k.connack) {
+			return "", nil
+		}
+		return "its CONNECT was refused", []int{k.connack}
+	}
 	if k.disconnect != none && k.disconnectCode == 0 && k.closed != none && k.by == ByPeer &&
 		k.disconnected == none && !c.mayMissDisconnect(m) {
 		return "the client had said DISCONNECT", []int{k.disconnect, k.closed}

@@ -204,3 +204,63 @@ func TestWillAfterDisconnect(t *testing.T) {
 		}), void},
 	}, history.Options{})
 }
+
+// [MQTT-3.1.2-7]
+func TestWillOfAConnectThatWasNotAccepted(t *testing.T) {
+	comes := func(answered bool, fault string) func(*script) {
+		return func(s *script) {
+			k := s.keeper("k", "will")
+			w, ack := s.as("w", "n2").begin(clean, willOf("w", 0))
+			if ack.Code = 0x88; answered {
+				w.add(ack)
+			}
+			w.lost()
+			s.fault(fault, "n2")
+			k.got("w", 1, to("will"))
+		}
+	}
+	run(t, []scenario{
+		{"refused", comes(true, history.FaultKill), one(history.WillVoid)},
+		{"refused just before all data is lost", comes(true, history.FaultLoseAll), nil},
+		{"not answered", comes(false, history.FaultKill), nil},
+	}, history.Options{})
+}
+
+func TestOldWillIsNotRepeatedAfterTheLossOfAllData(t *testing.T) {
+	run(t, []scenario{{"a minute later", func(s *script) {
+		k := s.keeper("k", "will")
+		s.as("w", "n2").open(clean, willOf("w", 0)).drop()
+		k.got("w", 1, to("will"))
+		s.wait(time.Minute)
+		s.fault(history.FaultLoseAll, "")
+		k.got("w", 1, to("will"), id(2))
+	}, one(history.WillTwice)}}, history.Options{})
+}
+
+// [MQTT-3.1.2-8]
+func TestWillEarly(t *testing.T) {
+	comes := func(delay uint32, before, after func(*script, *actor)) func(*script) {
+		return func(s *script) {
+			k, w := s.keeper("k", "will"), s.as("w", "n2").open(keep, willOf("w", delay))
+			before(s, w)
+			k.got("w", 1, to("will"))
+			after(s, w)
+		}
+	}
+	nothing := func(*script, *actor) {}
+	gone := func(d time.Duration) func(*script, *actor) {
+		return func(s *script, w *actor) { w.drop(); s.wait(d) }
+	}
+	early := one(history.WillEarly)
+	run(t, []scenario{
+		{"the client notices later", comes(0, nothing, gone(0)), nil},
+		{"the client is answered later", comes(0, nothing, func(_ *script, w *actor) {
+			w.ping()
+		}), early},
+		{"within the delay", comes(10, gone(9*time.Second), nothing), early},
+		{"after the delay", comes(10, gone(10*time.Second), nothing), nil},
+		{"the session has ended", comes(10, func(_ *script, w *actor) {
+			w.drop().begin(clean)
+		}, nothing), nil},
+	}, history.Options{})
+}

@@ -233,11 +233,8 @@ func (c *client) live(ctx context.Context, l *link) {
 func (c *client) handle(l *link, p packets.Packet) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if m, ok := p.(*packets.Publish); ok {
+	if _, ok := p.(*packets.Publish); ok {
 		c.w.arrived.Add(1)
-		if l.old && m.QoS == 0 {
-			return // nobody knows in which order two connections are read
-		}
 	}
 	if c.w.tamper != nil {
 		c.w.tamper(c.id, p, l.rec.Received)

@@ -90,8 +90,8 @@ func (w *workload) populate() {
 		for q := range packets.QoS(3) {
 			list = append(list, topic{name: fmt.Sprintf("p/%s/%d", id, q), qos: q})
 		}
-		list = append(list, topic{name: "p/" + id + "/2", qos: 2}, topic{name: "s/" + id, qos: 1},
-			topic{name: "s/" + id, qos: 2})
+		list = append(list, topic{name: "p/" + id + "/2", qos: 2}, topic{name: "s/" + id, qos: 0},
+			topic{name: "s/" + id, qos: 1}, topic{name: "s/" + id, qos: 2})
 		return append(list, topic{"r/one", 1, true}, topic{"r/two", 2, true})
 	}
 	add := func(id string, like profile) {
@@ -165,6 +165,10 @@ func (w *workload) populate() {
 		version: packets.V311, clean: w.seed%3 == 0, subs: exact, moves: 0.1,
 		pause: 2 * time.Second,
 	})
+	// A shared group whose members stay, so that only a fault can make one of them leave.
+	for _, id := range []string{"loyal0", "loyal1"} {
+		add(id, profile{version: packets.V5, expiry: long, subs: sub(1, "$share/l/s/#")})
+	}
 	add("whole", profile{version: packets.V5, expiry: long, subs: sub(2, "s/#")})
 	// Wills.
 	add("will0", profile{
