@@ -11,10 +11,10 @@ import (
 )
 
 // A client whose CONNECT is refused has no will [MQTT-3.1.2-7]. But the claim of the ClientID gives
-// the will to the cluster, and other nodes publish it if they give this node up. So the CONNACK that
-// refuses is sent only when the will is certainly void. Otherwise the node closes the connection
-// without a CONNACK, as section 3.1.4 allows. The client then sees the same as if the node had
-// accepted the CONNECT and had been lost.
+// the will to the cluster, and other nodes publish it if they give this node up. So the CONNACK
+// that refuses is sent only when the will is certainly void. Otherwise the node closes the
+// connection without a CONNACK, as section 3.1.4 allows. The client then sees the same as if the
+// node had accepted the CONNECT and had been lost.
 
 var errWillInDoubt = errors.New("no CONNACK is sent, because other nodes may publish the will")
 
@@ -59,9 +59,9 @@ func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, 
 	return o.result, o.err
 }
 
-// voidRefused makes the will of a refused CONNECT void. It waits up to a second, and reports whether
-// no node has published the will or will do so. removed is the result of nodeRemoved from before the
-// claim.
+// voidRefused makes the will of a refused CONNECT void. It waits up to a second, and reports
+// whether no node has published the will or will do so. removed is the result of nodeRemoved from
+// before the claim.
 func (n *clusterNode) voidRefused(w *will, removed func() bool) bool {
 	awaitVoid(n.willDone(w.client.ClientID, w.epoch))
 	return n.state.IsWillOver(w.client.ClientID, w.epoch) && !removed()

@@ -28,10 +28,10 @@ const (
 	Repeated Rule = "repeated"
 	// AtMostOnce: a session got a QoS 0 message more often than it was published.
 	AtMostOnce Rule = "at-most-once"
-	// DupFlag: DUP was set on the first connection of a session, or for a message that is newer than
-	// the connection [MQTT-3.3.1-1]. A member of a group may get DUP if another member has left. A
-	// member or a resumed session may get it with QoS 1 if a publisher has repeated a QoS 2 message
-	// after a fault, and a resumed session also during a fault.
+	// DupFlag: DUP was set on the first connection of a session, or for a message that is newer
+	// than the connection [MQTT-3.3.1-1]. A member of a group may get DUP if another member has
+	// left. A member or a resumed session may get it with QoS 1 if a publisher has repeated a QoS 2
+	// message after a fault, and a resumed session also during a fault.
 	DupFlag Rule = "dup-flag"
 	// PacketIdentifier: a packet identifier was used for another QoS 2 message before the client
 	// had released it [MQTT-4.3.3-10].
@@ -87,8 +87,8 @@ const (
 	// WillVoid: a will was published although the client had resumed its session within the delay
 	// [MQTT-3.1.3-9], or although the client had sent a DISCONNECT, and the broker had closed the
 	// connection because of it [MQTT-3.1.2-10]. The latter is excused if the client's own node
-	// failed meanwhile or could not tell the others, or if all nodes lost their data soon after. Nor
-	// may the will of a refused CONNECT come [MQTT-3.1.2-7], with only the last exception.
+	// failed meanwhile or could not tell the others, or if all nodes lost their data soon after.
+	// Nor may the will of a refused CONNECT come [MQTT-3.1.2-7], with only the last exception.
 	WillVoid Rule = "will-void"
 	// SessionPresent: a CONNACK has Session Present 1 after a Clean Start [MQTT-3.2.2-2] or for a
 	// client without a session, or 0 although the session must exist (4, 5).

@@ -156,8 +156,9 @@ func (c *checker) checkDup(s *session, d *delivery) {
 		"message %q has DUP set, and cannot have been sent on an earlier connection", d.m.name)
 }
 
-// repeatedAfterFault reports whether a message of QoS 2 was delivered with QoS 1 after its publisher
-// had sent it again. If a node was ever lost, the cluster cannot know who has had such a message.
+// repeatedAfterFault reports whether a message of QoS 2 was delivered with QoS 1 after its
+// publisher had sent it again. If a node was ever lost, the cluster cannot know who has had such a
+// message.
 func (m *model) repeatedAfterFault(d *delivery) bool {
 	return d.qos == 1 && len(m.faults) > 0 && m.faults[0] < d.event &&
 		slices.ContainsFunc(d.m.sends, func(t *transmission) bool {

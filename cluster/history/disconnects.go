@@ -75,8 +75,8 @@ func (m *model) closedWithOthers(k *conn) bool {
 	})
 }
 
-// isStoredAsDone reports whether a shared store certainly knows at a time that a will was published:
-// a session has got it, and since then all nodes have kept their data for long enough.
+// isStoredAsDone reports whether a shared store certainly knows at a time that a will was
+// published: a session has got it, and since then all nodes have kept their data for long enough.
 func (m *model) isStoredAsDone(will *message, at time.Duration) bool {
 	by := at - storeTime
 	if will.interrupted > 0 && m.h[m.lostAll].At > by {

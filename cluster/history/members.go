@@ -13,8 +13,9 @@ const (
 	// connection, if there is no fault.
 	noticed = 100 * time.Millisecond
 	// spread is how long all nodes may need to learn that a member of a group has gone, if there is
-	// no fault. Its node does not read from it while a SUBSCRIBE waits, and tells the others through
-	// the replicated log. Until then, they send messages for the group there, which are passed on.
+	// no fault. Its node does not read from it while a SUBSCRIBE waits, and tells the others
+	// through the replicated log. Until then, they send messages for the group there, which are
+	// passed on.
 	spread = time.Second
 )
 

@@ -30,7 +30,8 @@ func (c *checker) checkOrder() {
 		for at, list := range streams {
 			if at.qos == 0 {
 				// A client may still read an old connection while it reads a new one. Messages with
-				// a higher QoS are sent again on the new one, so their first deliveries are in order.
+				// a higher QoS are sent again on the new one, so their first deliveries are in
+				// order.
 				slices.SortStableFunc(list, func(a, b *delivery) int {
 					return cmp.Compare(a.conn.connect, b.conn.connect)
 				})
@@ -96,7 +97,8 @@ func sentAgain(s *session, late, early *delivery) bool {
 // sentAgainToGroup reports whether a late message is the second one that a shared group has got,
 // because its publisher sent it again after the other message. Another member must have got the
 // first one. That member may be slow, or may leave and hand the first one on to this session. In a
-// fault, the first one may also have been lost on its way to that member, with the publisher's node.
+// fault, the first one may also have been lost on its way to that member, with the publisher's
+// node.
 func (c *checker) sentAgainToGroup(s *session, late, early *delivery) bool {
 	if !slices.ContainsFunc(late.m.sends, func(t *transmission) bool {
 		return t.event > early.m.firstSent() && t.event < late.event

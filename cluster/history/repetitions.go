@@ -16,8 +16,8 @@ func (c *checker) checkRepetitions() {
 	}
 }
 
-// retainedCopies returns how often the session may get a message with RETAIN: once for each matching
-// filter of a SUBSCRIBE, and with Retain As Published also when it is published.
+// retainedCopies returns how often the session may get a message with RETAIN: once for each
+// matching filter of a SUBSCRIBE, and with Retain As Published also when it is published.
 func (s *session) retainedCopies(m *message) (n int) {
 	for _, sub := range s.matching(m.topic) {
 		if n++; sub.RetainAsPublished {
@@ -30,8 +30,8 @@ func (s *session) retainedCopies(m *message) (n int) {
 // live returns the deliveries of each message that are not retained messages.
 func (s *session) live() [][]*delivery { return s.byMessage(false) }
 
-// byMessage returns the deliveries of each message with or without RETAIN, in the order of the first
-// delivery.
+// byMessage returns the deliveries of each message with or without RETAIN, in the order of the
+// first delivery.
 func (s *session) byMessage(retain bool) (lists [][]*delivery) {
 	at := make(map[*message]int)
 	for _, d := range s.deliveries {
