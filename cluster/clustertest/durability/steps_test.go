@@ -35,6 +35,9 @@ func atEveryStep(t *testing.T, run func(t *testing.T, step int) (ended bool)) {
 	t.Helper()
 	all := true // -run may leave steps out
 	for step := range mostSteps {
+		if testing.Short() && step%3 != 2 {
+			continue // all steps take two minutes with the race detector
+		}
 		ran, ended := false, false
 		passed := t.Run(fmt.Sprint("step ", step), func(t *testing.T) {
 			ran = true
