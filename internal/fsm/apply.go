@@ -35,7 +35,8 @@ func (s *State) change(o *Owner, c *Changes) {
 	if c.Forget {
 		if old := s.kept[id]; old != nil {
 			delete(s.kept, id)
-			s.keep(id).Noted = old.Noted
+			k := s.keep(id)
+			k.Noted, k.claimed = old.Noted, old.claimed
 		}
 	}
 	k := s.changeable(id)
@@ -65,11 +66,11 @@ func (s *State) change(o *Owner, c *Changes) {
 // apply applies the changes of the session's properties and subscriptions.
 func (k *Session) apply(c *Changes) {
 	if m := c.Meta; m != nil {
-		k.Expiry, k.Away = m.Expiry, m.Away
+		k.Expiry = m.Expiry
 		if m.Away == 0 {
-			k.claimed = max(k.claimed, c.Epoch)
-		} else if c.Epoch >= k.claimed {
-			k.claimed = 0
+			k.claimed, k.Away = max(k.claimed, c.Epoch), 0
+		} else if c.Epoch >= k.claimed { // otherwise the client has connected again since
+			k.claimed, k.Away = 0, m.Away
 		}
 		if m.Creator.Known || !k.Creator.Known {
 			k.Creator = m.Creator

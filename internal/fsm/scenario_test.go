@@ -27,7 +27,7 @@ var update = flag.Bool("update", false, "write what scenarios bring into their f
 //	down NODE ADOPTER                   the node is lost
 //	claim NODE CLIENT [clean] [by=NAME] [will=DELAY] [follows=EPOCH]
 //	move NODE CLIENT EPOCH HOME whole|none|discarded [from=SEQ] [since=STEP] [SEQ:PAYLOAD …]
-//	change NODE CLIENT EPOCH [SEQ:PAYLOAD …] [ended=SEQ] [away] [filter=F] [over]
+//	change NODE CLIENT EPOCH [SEQ:PAYLOAD …] [ended=SEQ] [away] [filter=F] [forget] [over]
 //	settling NODE CLIENT EPOCH …        change, before the node has the result of its move
 //	release NODE CLIENT EPOCH           the session has ended
 //	accept NODE CLIENT EPOCH            the node accepts the CONNECT
@@ -278,6 +278,8 @@ func changesOf(args []string) *Changes {
 			c.Subscriptions = map[string][]byte{value: []byte("subscription")}
 		case name == "away":
 			c.Meta = &Meta{Expiry: 60, Away: 1000}
+		case name == "forget":
+			c.Forget = true
 		case name == "over":
 			c.Over = 1
 		}

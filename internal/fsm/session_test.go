@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/codec"
@@ -113,4 +114,22 @@ func TestWhoeverSeesALossSeesItsStep(t *testing.T) {
 	s.Leave(9, "a")
 	require.False(t, s.IsMember("a"))
 	require.Equal(t, uint64(9), s.Step())
+}
+
+// [MQTT-3.1.3-9]: the end of a connection is applied after the client has claimed its session
+// again, and the home is lost before it can say that the client is connected. The delay of the new
+// will does not count from that end, and the home may have sent the queued messages.
+func TestEndOfAnEarlierConnectionDoesNotCount(t *testing.T) {
+	for _, end := range []string{"away", "away forget 2:two"} {
+		s := newScenario()
+		for _, line := range []string{
+			"up a", "claim a client", "move a client 1 - none", "change a client 1 2:two",
+			"claim a client", "change a client 1 " + end,
+		} {
+			s.do(strings.Fields(line))
+		}
+		s.down("a", "self")
+		assert.Zero(t, s.state.kept["client"].Away, end)
+		assert.Equal(t, uint64(2), s.state.kept["client"].Doubt, end)
+	}
 }
