@@ -80,7 +80,8 @@ const (
 	// the cluster had been calm for the delay and 30 s more [MQTT-3.1.3-9].
 	WillLost Rule = "will-lost"
 	// WillEarly: a will came while the broker still answered on its connection, or before its delay
-	// was over although the session went on [MQTT-3.1.2-8].
+	// was over although the session went on [MQTT-3.1.2-8]. The delay is not checked if all nodes
+	// lost their data just after the CONNECT, or stopped together after a clock was set wrong.
 	WillEarly Rule = "will-early"
 	// WillTwice: a session got a will twice, by the rules of ExactlyOnce, Repeated and AtMostOnce.
 	WillTwice Rule = "will-twice"

@@ -58,6 +58,9 @@ const (
 // nodes may be declared lost.
 const FaultPacketLoss = "packet-loss"
 
+// FaultClock is the Fault for a node whose clock is set wrong.
+const FaultClock = "clock"
+
 // FaultLoseAll is the Fault after all nodes were killed and have lost their data. They have lost
 // which exchanges of QoS 2 with publishers were not finished.
 const FaultLoseAll = "lose-all"

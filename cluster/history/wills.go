@@ -35,13 +35,28 @@ func (c *checker) checkEarly(m *message) {
 	for _, s := range c.sessions {
 		for _, d := range s.deliveries {
 			if d.m == m && (d.event < k.served ||
-				c.h[d.event].At < earliest && d.event < k.session.uncertain) {
+				c.h[d.event].At < earliest && !c.mayEndDelay(k, d.event)) {
 				c.found(WillEarly, s.client, m, []int{k.connect, k.served, k.closed, d.event},
 					"the will %q of %s to %q came before it was due", m.name, k.client, m.topic)
 				return
 			}
 		}
 	}
+}
+
+// mayEndDelay reports whether the delay of a will may have ended early by an event. The session may
+// have ended, a shared store may not have known of the connection, or all nodes have stopped and
+// have measured that time with wrong clocks.
+func (m *model) mayEndDelay(k *conn, event int) bool {
+	if event >= k.session.uncertain || m.storeMayMiss(k.connect, k.connack) {
+		return true
+	}
+	clock := slices.IndexFunc(m.h, func(e Event) bool { return e.Fault == FaultClock })
+	return clock != none && slices.ContainsFunc(m.kills, func(kill int) bool {
+		outlives := func(o *conn) bool { return o.connect < kill && o.served > kill }
+		return kill > max(clock, k.connect) && kill < event &&
+			!slices.ContainsFunc(m.conns, outlives)
+	})
 }
 
 // checkDue holds that a will comes that is surely due.

@@ -251,6 +251,11 @@ func TestWillEarly(t *testing.T) {
 	gone := func(d time.Duration) func(*script, *actor) {
 		return func(s *script, w *actor) { w.drop(); s.wait(d) }
 	}
+	wrongClock := func(s *script, w *actor) {
+		s.fault(history.FaultClock, "n2")
+		s.fault(history.FaultKill, "n2")
+		w.lost()
+	}
 	early := one(history.WillEarly)
 	run(t, []scenario{
 		{"the client notices later", comes(0, nothing, gone(0)), nil},
@@ -259,6 +264,16 @@ func TestWillEarly(t *testing.T) {
 		}), early},
 		{"within the delay", comes(10, gone(9*time.Second), nothing), early},
 		{"after the delay", comes(10, gone(10*time.Second), nothing), nil},
+		{"all data is lost just after the CONNECT", comes(10, func(s *script, w *actor) {
+			s.fault(history.FaultLoseAll, "")
+			w.lost()
+		}, nothing), nil},
+		{"all nodes stop with a wrong clock", comes(10, wrongClock, nothing), nil},
+		{"one node stops with a wrong clock", comes(10, func(s *script, w *actor) {
+			other := s.pub()
+			wrongClock(s, w)
+			other.ping()
+		}, nothing), early},
 		{"the session has ended", comes(10, func(_ *script, w *actor) {
 			w.drop().begin(clean)
 		}, nothing), nil},

@@ -154,7 +154,7 @@ func (s *State) loseOne(step uint64, e *Estate, self, id string, o *Owner) {
 			served := k.claimed
 			k.suspend()
 			if now.Node == heir {
-				k.claimed = now.Epoch // the heir serves the client without another claim
+				k.claimed, k.Away = now.Epoch, 0 // it serves the client without another claim
 			}
 			now.Home = heir
 			now.inheritedIn(step)

@@ -70,6 +70,7 @@ func TestMessagesOfAnHeirThatTheClientHadChosenAreInDoubt(t *testing.T) {
 	s.do(strings.Fields("change b client 1 away"))
 	s.down("b", "self")
 	require.Equal(t, uint64(2), s.state.kept["client"].Doubt)
+	require.Zero(t, s.state.kept["client"].Away, "the delay of its will would count from then")
 }
 
 // Guarantee 3: two nodes claim a session one after another. The first one can no longer move it.
