@@ -203,7 +203,10 @@ func (n *clusterNode) publishAgain(w *will) {
 		select {
 		case <-time.After(pause):
 			n.endPause(k)
-		case <-ended:
+		case <-ended: // otherwise a client that connects often would soon have the longest pause
+			w.mu.Lock()
+			w.pause = 0
+			w.mu.Unlock()
 		case <-n.life.Done():
 			return
 		}
