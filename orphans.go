@@ -203,7 +203,7 @@ func (n *clusterNode) publishAgain(w *will) {
 		select {
 		case <-time.After(pause):
 			n.endPause(k)
-		case <-ended: // otherwise a client that connects often would soon have the longest pause
+		case <-ended: // this pause has not passed, so the next one is not longer
 			w.mu.Lock()
 			w.pause = 0
 			w.mu.Unlock()

@@ -40,7 +40,7 @@ const (
 	// (8). Only first deliveries count. A message is before another one if it was acknowledged
 	// before the other was sent, or if it was sent first on each connection on which the other was
 	// sent. Refused messages have no order. Neither have messages that a shared subscription gives
-	// to another member when one leaves.
+	// to another member when one leaves, or that their publisher repeats during a fault.
 	Disorder Rule = "disorder"
 	// TwoConnections: the broker still answered or delivered on a connection after it had accepted
 	// a later connection of the same client (3). This is certain if the request or the message was
@@ -58,7 +58,7 @@ const (
 	// Unasked: an acknowledgement was received for something that was not sent on that connection.
 	Unasked Rule = "unasked"
 	// SharedTwice: more than one member of a group got the same message (7). For deliveries with
-	// QoS 0 or 2 the rule always applies [MQTT-4.8.2-5]. A message that a member got with QoS 1 may
+	// QoS 2 [MQTT-4.8.2-5] or 0 the rule always applies. A message that a member got with QoS 1 may
 	// go to another one when a member leaves. A fault alone does not excuse that.
 	SharedTwice Rule = "shared-twice"
 	// SharedLost: no member of a group got an acknowledged message of QoS 1 or 2 (7). The rule

@@ -19,6 +19,8 @@
 //   - A SUBSCRIBE or UNSUBSCRIBE without an answer may have changed the session.
 //   - A session may have ended when its Session Expiry Interval can have passed since the last sign
 //     of life of its connection.
+//   - If a member of a shared group loses its connection during a fault, the nodes may learn of it
+//     at any time until the cluster has been calm for a second.
 //   - An acknowledgement from a client may have been lost with its connection. The QoS 1 message is
 //     then delivered again with DUP.
 //

@@ -49,7 +49,7 @@ func (s *session) byMessage(retain bool) (lists [][]*delivery) {
 	return lists
 }
 
-// checkMessage checks the deliveries of one message to one session, which may get it most times.
+// checkMessage checks the deliveries of one message to one session. most is how many it may get.
 func (c *checker) checkMessage(s *session, list []*delivery, most int) {
 	m := list[0].m
 	var byQoS [3][]*delivery

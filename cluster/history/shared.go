@@ -58,8 +58,8 @@ func (c *checker) checkSharedTwice(group string, m *message, list []*delivery) {
 	for _, d := range list {
 		to = max(to, d.event)
 	}
-	// A member that was sent a message with QoS 0 or 2 keeps it, whatever happens [MQTT-4.8.2-5].
-	// What a member got with QoS 1 may go to another one.
+	// A member that was sent a message with QoS 2 keeps it, whatever happens [MQTT-4.8.2-5], and
+	// one with QoS 0 is sent only once. What a member got with QoS 1 may go to another one.
 	kept := 0
 	for _, d := range list {
 		if d.qos != 1 {

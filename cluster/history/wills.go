@@ -27,7 +27,7 @@ func (c *checker) checkWills() {
 	}
 }
 
-// checkEarly holds that a will comes only after the end of its connection, and after its delay
+// checkEarly checks that a will comes only after the end of its connection, and after its delay
 // unless the session may have ended [MQTT-3.1.2-8].
 func (c *checker) checkEarly(m *message) {
 	k := m.will

@@ -11,7 +11,7 @@
 // # The clients
 //
 // The same for every seed: publishers and subscribers of all QoS, of MQTT 3.1.1 and 5.0, with
-// sessions that last and that end with their connections, a shared group, clients that come
+// sessions that last and that end with their connections, shared groups, clients that come
 // back every moment, on a random node, that let their queue grow, acknowledge late,
 // unsubscribe, connect anew while the old connection is still there, have wills; leavers with
 // delayed wills who never return; and visitors who read the retained messages.
