@@ -231,3 +231,30 @@ func TestPassedOnToARestartedNode(t *testing.T) {
 		n.wg.Wait()
 	})
 }
+
+// Guarantee 7: this node passes a message on to x, which is lost before it has answered. A member
+// there may have had the message, so at QoS 0 no other member gets it (section 4.3.1).
+func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
+	const group = "$share/g/t"
+	for qos, want := range [][]string{{"x"}, {"x", "z"}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t, "x", "y", "z")
+			defer n.wg.Wait()
+			defer n.cancel()
+			n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			var asked []string
+			n.c = calling{n.c, func(node string) ([]byte, error) {
+				if node != "x" {
+					return answer(passTaken), nil
+				}
+				(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
+				n.state.SetRoute("z", group, fsm.Members{All: 1, Online: 1})
+				return nil, errors.New("x is lost")
+			}, &asked}
+			msg := &core.Message{TopicName: "t", QoS: packets.QoS(qos)}
+			p := &passing{msg: msg, group: group, until: time.Now().Add(passPatience)}
+			require.Equal(t, packets.Success, n.passOne(p))
+			require.Equal(t, want, asked, "QoS %d", qos)
+		})
+	}
+}

@@ -57,9 +57,10 @@ const (
 	NotSubscribed Rule = "not-subscribed"
 	// Unasked: an acknowledgement was received for something that was not sent on that connection.
 	Unasked Rule = "unasked"
-	// SharedTwice: more than one member of a group got the same message (7). For deliveries with
-	// QoS 2 [MQTT-4.8.2-5] or 0 the rule always applies. A message that a member got with QoS 1 may
-	// go to another one when a member leaves. A fault alone does not excuse that.
+	// SharedTwice: more than one member of a group got the same message (7). The rule always
+	// applies to deliveries with QoS 2 [MQTT-4.8.2-5], and to messages that were published with QoS
+	// 0. Other messages may go to another member when one leaves. A fault alone does not excuse
+	// that.
 	SharedTwice Rule = "shared-twice"
 	// SharedLost: no member of a group got an acknowledged message of QoS 1 or 2 (7). The rule
 	// applies only if the group certainly had a member all the time, and if no member can have

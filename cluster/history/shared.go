@@ -59,15 +59,15 @@ func (c *checker) checkSharedTwice(group string, m *message, list []*delivery) {
 		to = max(to, d.event)
 	}
 	// A member that was sent a message with QoS 2 keeps it, whatever happens [MQTT-4.8.2-5], and
-	// one with QoS 0 is sent only once. What a member got with QoS 1 may go to another one.
+	// one that was published with QoS 0 is sent only once. Other ones may go to another member.
 	kept := 0
 	for _, d := range list {
-		if d.qos != 1 {
+		if d.qos == 2 || m.qos == 0 {
 			kept++
 		}
 	}
 	left := slices.ContainsFunc(list, func(d *delivery) bool {
-		return d.qos == 1 && c.leaves(d.conn.session, group, from, to)
+		return d.qos < 2 && c.leaves(d.conn.session, group, from, to)
 	})
 	// In a fault, both the heir of a member and the sender may pass on what that member never got.
 	if kept <= m.exchanges() && (left || !c.calm(from, to) && c.memberLost(group, from, to)) {
