@@ -256,11 +256,10 @@ func (n *clusterNode) passTo(node string, p *passing) (result byte, code packets
 		switch {
 		case answered:
 			return result, packets.Success
+		case p.msg.QoS == 0: // at most once, and a member there may have had it
+			n.dropPassed(p, DropSessionEnded)
+			return passTaken, packets.Success
 		case !n.isMember(node) || n.state.IsLostSince(node, step): // it may have joined again
-			if p.msg.QoS == 0 { // at most once, and a member there may have had it
-				n.dropPassed(p, DropSessionEnded)
-				return passTaken, packets.Success
-			}
 			p.doubtful = true
 			return passNone, packets.Success
 		case p.over() || n.life.Err() != nil || !n.state.IsCurrent(n.self.Name, p.step):

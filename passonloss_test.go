@@ -258,3 +258,22 @@ func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
 		})
 	}
 }
+
+// Guarantee 7: the answer of a node that lives is lost. It may not know that it has had the
+// request, for example because its lease ended meanwhile, so a request for QoS 0 is not repeated.
+func TestRequestForQoS0IsNotRepeated(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		var asked []string
+		n.c = calling{n.c, func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked}
+		n.passOne(&passing{
+			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(passPatience),
+		})
+		require.Equal(t, 1, len(asked))
+		require.Equal(t, uint64(1), n.b.Metrics().Dropped[DropSessionEnded])
+	})
+}
