@@ -273,7 +273,7 @@ func TestRequestForQoS0IsNotRepeated(t *testing.T) {
 		n.passOne(&passing{
 			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(passPatience),
 		})
-		require.Equal(t, 1, len(asked))
+		require.Len(t, asked, 1)
 		require.Equal(t, uint64(1), n.b.Metrics().Dropped[DropSessionEnded])
 	})
 }
