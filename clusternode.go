@@ -32,7 +32,8 @@ import (
 //	gather.go         messages that are on their way while a session moves
 //	replication.go    replication of persistent sessions (changes.go, replicationroom.go)
 //	unreplicated.go   changes of sessions that the Replicator has not accepted
-//	adoption.go       sessions of lost nodes (adopted.go, held.go, had.go, strays.go)
+//	adoption.go       sessions of lost nodes (adopted.go, held.go, had.go, earlier.go,
+//	                  strays.go)
 //	succession.go     which session stays if one moves here and is inherited at the same time
 //	joining.go        what this node does before it serves clients
 //	givenup.go        what must not be proposed after the cluster has given this node up
@@ -80,6 +81,7 @@ type clusterNode struct {
 	refusals   refusals   // of which other nodes may not have heard yet
 	broken     series.Broken
 	arrivals   arrivals
+	handled    handledBatches
 	hads       hads
 	attempts   recent[uint64]       // that have succeeded; see passing.attempt
 	answered   recent[groupMessage] // see noteAnswered

@@ -38,7 +38,7 @@ func (b *Broker) deliverMerged(sc *scratch, subs []*subscription) {
 	var rap bool
 	var ids []uint32
 	for _, sub := range subs {
-		if sub.noLocal && sub.s == sc.r.from {
+		if (sub.noLocal && sub.s == sc.r.from) || sc.r.isEarlierThan(sub) {
 			continue
 		}
 		if first == nil {
@@ -71,7 +71,7 @@ func (b *Broker) deliver(sc *scratch, sub *subscription, qos packets.QoS, rap bo
 	if sub.noLocal && sub.s == r.from && r.from != nil {
 		return false // [MQTT-3.8.3-3]
 	}
-	if r.inherited != 0 && !r.isFor(sub.s) {
+	if r.inherited != 0 && (!r.isFor(sub.s) || r.isEarlierThan(sub)) {
 		return false // the session has already had the message, or must not get this copy
 	}
 	qos = b.cfg.customs.outgoing(qos, r.qos()) // [MQTT-3.8.4-8]

@@ -120,6 +120,7 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 	if f.inherited != 0 {
 		r.inherited, r.sent = f.inherited, f.sent
 	}
+	r.firstBatch = cmp.Or(f.firstBatch, serialOf(m.o.buf).Number)
 	for range len(m.heirs) - 1 {
 		m.wait.add()
 	}
@@ -127,7 +128,7 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 		if to == n.self.Name {
 			d.own = append(d.own, heldMessage{
 				msg: r.message(), lost: r.inherited, sent: r.sent, wait: m.wait,
-				returned: true, hadBy: r.hadBy, series: f.series,
+				returned: true, hadBy: r.hadBy, series: f.series, firstBatch: r.firstBatch,
 			})
 			continue
 		}

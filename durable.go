@@ -236,6 +236,7 @@ const (
 	subNoLocal = 1 << (2 + iota) // the lower two bits are the QoS
 	subRetainAsPublished
 	subHandlingShift = 4
+	subHasEarlier    = 1 << 6
 )
 
 func appendSubscription(b []byte, sub *subscription) []byte {
@@ -246,11 +247,17 @@ func appendSubscription(b []byte, sub *subscription) []byte {
 	if sub.retainAsPublished {
 		flags |= subRetainAsPublished
 	}
+	if sub.earlier != nil {
+		flags |= subHasEarlier
+	}
 	b = append(b, flags)
 	b = codec.AppendString(b, sub.filter)
 	b = codec.AppendUint(b, uint64(len(sub.ids)))
 	for _, id := range sub.ids {
 		b = codec.AppendUint(b, uint64(id))
+	}
+	if sub.earlier != nil {
+		b = sub.earlier.appendTo(b)
 	}
 	return b
 }
@@ -268,6 +275,10 @@ func (b *Broker) readSubscription(r *codec.Reader) (*subscription, error) {
 	for range r.Count() {
 		ids = append(ids, r.Uint32())
 	}
+	var earlier *earlierBatches
+	if flags&subHasEarlier != 0 {
+		earlier = readEarlierBatches(r)
+	}
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
@@ -278,5 +289,6 @@ func (b *Broker) readSubscription(r *codec.Reader) (*subscription, error) {
 			"topic", p.TopicFilter, "error", err)
 		return nil, nil
 	}
+	sub.earlier = earlier
 	return sub, nil
 }

@@ -77,10 +77,16 @@ func (n *clusterNode) matchRoutes(sc *scratch) []route {
 // newBatch begins a batch.
 func newBatch() []byte { return appendBatchHeader(nil) }
 
-// appendBatchHeader appends the version of a batch, and room for the batchID that stampBatch
-// writes.
+// The header of a batch has its version, its batchID and its serial.
+const (
+	batchSerialAt   = 17
+	batchHeaderSize = batchSerialAt + 16
+)
+
+// appendBatchHeader appends the version of a batch, and room for what stampBatch and setSerial
+// write.
 func appendBatchHeader(b []byte) []byte {
-	return codec.AppendFixed64(codec.AppendFixed64(record.Append(b), 0), 0)
+	return append(record.Append(b), make([]byte, batchHeaderSize-1)...)
 }
 
 // stampBatch writes the ID of a batch into it. The version before it takes one byte.
@@ -95,7 +101,24 @@ func openBatch(b []byte) (batchID, *codec.Reader, error) {
 	if err != nil {
 		return batchID{}, nil, err
 	}
-	return batchID{r.Fixed64(), r.Fixed64()}, r, nil
+	id := batchID{r.Fixed64(), r.Fixed64()}
+	_, _ = r.Fixed64(), r.Fixed64() // see serialOf
+	return id, r, nil
+}
+
+// setSerial writes the serial of a batch into it.
+func setSerial(b []byte, s serial) {
+	binary.BigEndian.PutUint64(b[batchSerialAt:], s.Origin)
+	binary.BigEndian.PutUint64(b[batchSerialAt+8:], s.Number)
+}
+
+// serialOf returns the serial of a batch. It is zero if the batch was never sent, or is damaged.
+func serialOf(b []byte) serial {
+	if len(b) < batchHeaderSize {
+		return serial{}
+	}
+	r := codec.NewReader(b[batchSerialAt:])
+	return serial{Origin: r.Fixed64(), Number: r.Fixed64()}
 }
 
 // send is a node that gets the message, and the shared groups for which it was chosen.
@@ -198,6 +221,7 @@ func appendForward(b []byte, r *routing, groups []string) []byte {
 	b = append(codec.AppendUint(b, flags), byte(r.durability))
 	if r.inherited != 0 {
 		b = codec.AppendUint(codec.AppendUint(b, r.inherited), r.sent)
+		b = codec.AppendUint(b, r.firstBatch)
 	}
 	b = codec.AppendUint(b, r.id.Origin)
 	b = codec.AppendUint(b, r.id.Number)

@@ -16,7 +16,9 @@ type heldMessage struct {
 	series series.ID
 	lost   uint64 // for sessions adopted at this log index
 	sent   uint64 // see routing.sent
-	wait   *acceptance
+	// firstBatch is routing.firstBatch.
+	firstBatch uint64
+	wait       *acceptance
 	// hadBy are the ClientIDs of sessions that have already had the message; see routing.
 	hadBy []string
 	// group is the shared group that the message is for; "" if it is for other subscriptions.
@@ -144,6 +146,7 @@ func (n *clusterNode) deliverInherited(h heldMessage) {
 		}
 	} else {
 		r.inherited, r.sent, r.heldBack, r.hadBy = h.lost, h.sent, !h.returned, h.hadBy
+		r.firstBatch = h.firstBatch
 		sc.match()
 		n.b.routeLocal(sc, false)
 	}

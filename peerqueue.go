@@ -113,6 +113,7 @@ func (p *peerQueue) hand(o *outgoing) {
 	if !p.n.isOver(o) {
 		number := p.sent.Last() + 1
 		stampBatch(o.buf, batchID{o.chosen, number})
+		setSerial(o.buf, p.n.b.newID())
 		if p.n.c.Forward(p.node, o.buf, func(err error) { p.accepted(o, number, err) }) {
 			p.sent.Begin()
 			return

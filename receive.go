@@ -65,6 +65,7 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 		received++
 	}
 	n.b.metrics.fromNodes.Add(received)
+	n.handled.add(node, serialOf(batch))
 	n.gate.leave(gate)
 	n.arrivals.add(node, id)
 	sc.came = forwarded{} // it refers to the batch
@@ -123,6 +124,7 @@ type forwarded struct {
 	hadBy      []string // see routing
 	inherited  uint64
 	sent       uint64 // see routing
+	firstBatch uint64 // see routing
 	origin     *core.Origin
 }
 
@@ -132,7 +134,7 @@ func (f *forwarded) read(rd *codec.Reader, now int64) {
 	f.flags, f.durability = rd.Uint(), Durability(rd.Byte())
 	f.p.QoS, f.p.Retain = packets.QoS(f.flags&3), f.flags&record.FlagRetain != 0
 	if f.flags&forwardInherited != 0 {
-		f.inherited, f.sent = rd.Uint(), rd.Uint()
+		f.inherited, f.sent, f.firstBatch = rd.Uint(), rd.Uint(), rd.Uint()
 	}
 	f.id = msgID{Origin: rd.Uint(), Number: rd.Uint()}
 	if f.flags&forwardSeries != 0 {
@@ -178,7 +180,7 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 	if f.flags&forwardBroken != 0 {
 		n.broken.Add(f.series)
 	}
-	r.inherited, r.sent, r.hadBy = f.inherited, f.sent, f.hadBy
+	r.inherited, r.sent, r.firstBatch, r.hadBy = f.inherited, f.sent, f.firstBatch, f.hadBy
 	r.groupsOnly, r.origin = f.flags&forwardGroupsOnly != 0, f.origin
 	r.doubtful = f.flags&forwardDoubtful != 0
 	x := sc.store.unread

@@ -72,6 +72,9 @@ type routing struct {
 	// sent is set with inherited: the last log index that the sender had begun to apply when it
 	// chose the lost node for the message.
 	sent uint64
+	// firstBatch is set with inherited: the Number in the serial of the first batch in which the
+	// message was sent, or 0 if it has not been sent before; see earlier.go.
+	firstBatch uint64
 	// hadBy are the ClientIDs of the sessions that have already had an inherited message, in
 	// order.
 	hadBy []string

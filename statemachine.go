@@ -70,6 +70,7 @@ func (sm *stateMachine) NodeDown(index uint64, node Node, adopter string) {
 	n.state.Leave(index, node.Name)
 	n.inherit(index, node.Name, adopter)
 	n.rerouting.steps.Unlock()
+	n.handled.forget(node.Name)
 	if n.up.Load() {
 		n.wg.Go(func() {
 			// While a restarted node replays the log, wills seem to be waiting that were

@@ -26,6 +26,8 @@ type subscription struct {
 	over              bool       // it has ended, and was not replaced; guarded by s.mu
 	// either is nil unless the subscription is new, and gets retained messages.
 	either atomic.Pointer[eitherWay]
+	// earlier is nil unless the session is persistent, and the broker is a node of a cluster.
+	earlier *earlierBatches
 }
 
 func (*subscription) isTarget() {}
@@ -103,6 +105,7 @@ func (s *session) subscribe(sub *subscription) (isNew bool, err error) {
 	case old != nil:
 		sub.either.Store(old.either.Load()) // its retained messages are still sent
 	}
+	s.noteEarlier(sub, old)
 	s.b.addSubscription(sub, old)
 	if old == nil && sub.shared {
 		s.shares++
