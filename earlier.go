@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // When a node is lost, its heirs get all messages whose acceptance had not reached their senders.
@@ -67,19 +68,47 @@ func (s *session) noteEarlier(sub, old *subscription) {
 	case old != nil:
 		sub.earlier = old.earlier
 	case s.conn != nil && s.durable && !sub.shared && s.b.cluster != nil:
-		sub.earlier = s.b.cluster.handled.all()
+		sub.earlier = s.withoutOverlap(sub, s.b.cluster.handled.all())
 	}
+}
+
+// maxOverlapChecks limits the work for one SUBSCRIBE. In a session with more subscriptions, a new
+// one excludes no message. So it may get one late, but loses none.
+const maxOverlapChecks = 64
+
+// withoutOverlap removes from e the batches that the session gets through a subscription that
+// overlaps sub, since the client may replace that one by sub. The caller holds s.mu.
+func (s *session) withoutOverlap(sub *subscription, e *earlierBatches) *earlierBatches {
+	if e == nil || len(s.subs) > maxOverlapChecks {
+		return nil
+	}
+	for _, other := range s.subs {
+		if other == sub || other.shared || !topics.Overlap(other.match, sub.match) {
+			continue
+		}
+		for i, last := range *e {
+			(*e)[i].Number = min(last.Number, other.earlier.lastOf(last.Origin))
+		}
+	}
+	return e
+}
+
+// lastOf returns the Number of the last earlier batch with this Origin, or 0. e may be nil.
+func (e *earlierBatches) lastOf(origin uint64) uint64 {
+	if e != nil {
+		for _, last := range *e {
+			if last.Origin == origin {
+				return last.Number
+			}
+		}
+	}
+	return 0
 }
 
 // isEarlierThan reports whether the message had been sent to a lost node before the subscription
 // existed.
 func (r *routing) isEarlierThan(sub *subscription) bool {
-	if r.firstBatch == 0 || sub.earlier == nil {
-		return false
-	}
-	return slices.ContainsFunc(*sub.earlier, func(last serial) bool {
-		return r.id.Origin == last.Origin && r.firstBatch <= last.Number
-	})
+	return r.firstBatch != 0 && r.firstBatch <= sub.earlier.lastOf(r.id.Origin)
 }
 
 func (e *earlierBatches) appendTo(b []byte) []byte {
