@@ -60,13 +60,17 @@ func (m *model) nodeFailed(k *conn) bool {
 	return ends
 }
 
-// closedWithOthers reports whether the node closed another connection at the same moment, for which
-// its client had given no reason. A node without a lease closes all connections, whatever it has
-// not read yet, and cannot tell clients of MQTT 3.1.1 why.
+// closedWithOthers reports whether the node closed another connection at the same moment, or since
+// the DISCONNECT, for which its client had given no reason. A node without a lease closes all
+// connections, whatever it has not read yet, and cannot tell clients of MQTT 3.1.1 why. If it has
+// read the DISCONNECT, the others may have declared it lost before they learn of the DISCONNECT.
 func (m *model) closedWithOthers(k *conn) bool {
 	return slices.ContainsFunc(m.conns, func(o *conn) bool {
-		if o.node != k.node || o.by != ByPeer || o.disconnect != none ||
-			(m.h[o.closed].At-m.h[k.closed].At).Abs() > together {
+		if o.node != k.node || o.by != ByPeer || o.disconnect != none {
+			return false
+		}
+		meanwhile := o.closed > k.disconnect && o.closed < k.closed
+		if !meanwhile && (m.h[o.closed].At-m.h[k.closed].At).Abs() > together {
 			return false
 		}
 		return !slices.ContainsFunc(m.clients[o.client].conns, func(next *conn) bool {

@@ -197,6 +197,15 @@ func TestWillAfterDisconnect(t *testing.T) {
 		{"its node closes all connections", comes(other, func(s *script) {
 			s.as("x", "n2").open(clean).lost()
 		}, nothing), nil},
+		{"its node closes all other connections first", comes(other, func(s *script) {
+			s.as("x", "n2").open(clean).lost()
+			s.wait(400 * time.Millisecond)
+		}, nothing), nil},
+		{"its node had closed another connection earlier", comes(func(s *script) {
+			other(s)
+			s.as("x", "n2").open(clean).lost()
+			s.wait(400 * time.Millisecond)
+		}, nothing, nothing), void},
 		{"all nodes lose their data soon", comes(nothing, nothing, loseAll), nil},
 		{"all nodes lose their data much later", comes(other, nothing, func(s *script) {
 			s.wait(time.Minute)
