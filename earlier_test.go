@@ -51,23 +51,23 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 	}
 	before, after := upTo(4, 1), upTo(4, 9)
 	for name, test := range map[string]struct {
-		old       subscription
+		old       *subscription
 		unrelated int
 		comes     bool
 	}{
-		"old filter matches":    {subscription{filter: "#", earlier: before}, 0, true},
-		"without serials":       {subscription{filter: "#"}, 0, true},
-		"with those of another": {subscription{filter: "#", earlier: upTo(3, 9)}, 0, true},
-		"among a few":           {subscription{filter: "#", earlier: before}, 5, true},
-		"among very many":       {subscription{filter: "#", earlier: before}, 500, true},
-		"made after it":         {subscription{filter: "#", earlier: after}, 0, false},
-		"does not match":        {subscription{filter: "other", earlier: before}, 0, false},
+		"old filter matches":    {&subscription{filter: "#", earlier: before}, 0, true},
+		"without serials":       {&subscription{filter: "#"}, 0, true},
+		"with those of another": {&subscription{filter: "#", earlier: upTo(3, 9)}, 0, true},
+		"among a few":           {&subscription{filter: "#", earlier: before}, 5, true},
+		"among very many":       {&subscription{filter: "#", earlier: before}, 500, true},
+		"made after it":         {&subscription{filter: "#", earlier: after}, 0, false},
+		"does not match":        {&subscription{filter: "other", earlier: before}, 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
 			n.step(5)
 			test.old.qos = 1
-			subs := map[string][]byte{test.old.filter: appendSubscription(nil, &test.old)}
+			subs := map[string][]byte{test.old.filter: appendSubscription(nil, test.old)}
 			for i := range test.unrelated {
 				filter := fmt.Sprint("unrelated/", i)
 				subs[filter] = appendSubscription(nil, &subscription{filter: filter})
