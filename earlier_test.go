@@ -62,6 +62,7 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 		"among very many":       {&subscription{filter: "#", earlier: before}, 500, true},
 		"made after it":         {&subscription{filter: "#", earlier: after}, 0, false},
 		"does not match":        {&subscription{filter: "other", earlier: before}, 0, false},
+		"too many to check":     {&subscription{filter: "other", earlier: before}, 500, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
