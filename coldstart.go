@@ -247,6 +247,7 @@ func (j joining) claimStored(ctx context.Context) (own []inherited, err error) {
 // makeRestored is makeInherited for a session of an earlier cluster.
 func (n *clusterNode) makeRestored(in *inherited) *session {
 	settled := in.Kept.ForgetExchanges()
+	in.Kept.ForgetConnections()
 	s := n.makeInherited(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()

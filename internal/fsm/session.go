@@ -91,6 +91,18 @@ func (k *Session) ForgetExchanges() (changed bool) {
 	return changed
 }
 
+// ForgetConnections records that the client may have had a connection that nobody knows of any
+// more, and has got the queued messages on it [MQTT-3.3.1-1]. The QoS 2 messages of shared groups
+// are excepted, since they are not sent before the store knows of the connection.
+func (k *Session) ForgetConnections() {
+	for i := range k.Entries {
+		e := &k.Entries[i]
+		if e.State == session.Queued && (e.QoS == 1 || (e.QoS == 2 && e.Share == "")) {
+			e.Doubtful = true
+		}
+	}
+}
+
 // FindEntry finds an entry by its number.
 func FindEntry(entries []session.Entry, seq uint64) (int, bool) {
 	i := sort.Search(len(entries), func(i int) bool { return entries[i].Seq >= seq })
