@@ -175,15 +175,21 @@ func (b *Broker) endDelay(ctx context.Context, s *session, epoch uint64) error {
 func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old *session,
 	cleanStart bool,
 ) (s *session, present bool, err error) {
-	if old != nil && !b.evict(ctx, old, cleanStart) {
-		return old, true, nil
-	}
-	if old != nil && old.isElsewhere() {
-		return nil, false, errOutclaimed
+	if old != nil {
+		switch over, err := b.evict(ctx, old, cleanStart); {
+		case err != nil:
+			return nil, false, err
+		case !over:
+			return old, true, nil
+		case old.isElsewhere():
+			return nil, false, errOutclaimed
+		}
 	}
 	if left := b.sessions.get(id); left != nil && left != old { // from an earlier move
 		left.abandon()
-		b.evict(ctx, left, true)
+		if _, err := b.evict(ctx, left, true); err != nil {
+			return nil, false, err
+		}
 	}
 	s = b.newSession(id)
 	s.beginNumbers()
@@ -197,16 +203,19 @@ func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old 
 // evict ends the session's connection, if there is one, after its reader has handled the packets
 // that have arrived (see hearout.go). It also ends the session if discard is set or the session
 // was to end with the connection, and reports whether the session has ended. When evict returns,
-// the old connection no longer uses the session.
-func (b *Broker) evict(ctx context.Context, s *session, discard bool) (over bool) {
+// the old connection no longer uses the session. Its error is that of awaitCleared.
+func (b *Broker) evict(ctx context.Context, s *session, discard bool) (over bool, err error) {
 	s.mu.Lock()
 	c := s.conn
 	s.mu.Unlock()
-	return b.evictConn(ctx, s, c, discard)
+	if !b.evictConn(ctx, s, c, discard) {
+		return false, nil
+	}
+	return true, s.awaitCleared(ctx) // otherwise a message could match it, and count as delivered
 }
 
-// evictConn is evict for the connection c, which may be nil. If the session has another
-// connection by now, that one stays.
+// evictConn is evict for the connection c, which may be nil, except that it does not wait for the
+// end of the session. If the session has another connection by now, that one stays.
 func (b *Broker) evictConn(ctx context.Context, s *session, c *conn, discard bool) (over bool) {
 	if c != nil {
 		c.hearOut(ctx)
@@ -220,7 +229,6 @@ func (b *Broker) evictConn(ctx context.Context, s *session, c *conn, discard boo
 	cut, w := s.leaving, s.will // the session keeps the will, since the new CONNECT may be refused
 	if s.cleared != nil {
 		s.mu.Unlock()
-		s.awaitCleared(ctx) // otherwise a message could match it, and count as delivered
 		return true
 	}
 	over = discard || s.expiry == 0

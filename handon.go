@@ -233,14 +233,13 @@ func (n *clusterNode) repick(o *outgoing) {
 	}
 }
 
-// leftPatience is how long a client that connects again waits until other members have the messages
-// of shared groups that its ended session has left. After that they are still handed on, but no
-// longer stored.
+// leftPatience is how long the end of a session blocks its caller. The end then continues on
+// another goroutine.
 const leftPatience = 5 * time.Second
 
 // giveLeft hands on left, the messages of shared groups that an ended session has left. It calls
-// then when other members have them, and those that the session had lent before, or within
-// leftPatience after the client has connected again. giveLeft itself returns within leftPatience.
+// then when other members have them, and those that the session had lent before. Until then, the
+// client gets no new session; see awaitCleared. giveLeft itself returns within leftPatience.
 func (s *session) giveLeft(left []core.Entry, then func()) {
 	removed := s.b.nodeRemoved()
 	give := func() { s.handOn(left, removed) }
@@ -253,30 +252,33 @@ func (s *session) giveLeft(left []core.Entry, then func()) {
 	if n != nil {
 		life = n.life
 	}
-	if s.isGiven(life) {
+	if s.isGiven(life, removed) {
 		then()
 		return
 	}
 	n.wg.Go(func() {
-		for !s.isGiven(life) {
+		for !s.isGiven(life, removed) {
 		}
 		then()
 	})
 }
 
 // isGiven waits up to leftPatience, and reports whether there is nothing more to wait for.
-func (s *session) isGiven(life context.Context) bool {
+func (s *session) isGiven(life context.Context, removed func() bool) bool {
 	ctx, cancel := context.WithTimeout(life, leftPatience)
 	defer cancel()
-	return s.awaitExchanges(ctx) == nil || life.Err() != nil || !s.isLastOfClient()
-}
-
-// isLastOfClient reports whether the client has not connected again since this session ended.
-func (s *session) isLastOfClient() bool {
+	if s.awaitExchanges(ctx) == nil || life.Err() != nil || removed() {
+		return true
+	}
+	n := s.b.cluster
+	if n == nil {
+		return true // the journal stores the other members' messages before it deletes the session
+	}
 	s.mu.Lock()
-	epoch := s.epoch
+	epoch, lent := s.epoch, s.core.Lent()
 	s.mu.Unlock()
-	return s.b.cluster != nil && !s.b.cluster.outclaimed(s.clientID, epoch)
+	// The unanswered messages of the client itself do not delay its next session any longer.
+	return lent == 0 && n.outclaimed(s.clientID, epoch)
 }
 
 // lendLeft lends the entries of a session that ends which other members of shared groups may get,

@@ -102,7 +102,12 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	if err != nil {
 		return nil, err
 	}
-	over := s == nil || n.b.evict(ctx, s, cleanStart)
+	over := true
+	if s != nil {
+		if over, err = n.b.evict(ctx, s, cleanStart); err != nil {
+			return nil, err
+		}
+	}
 	// The client's last retained messages, including those of QoS 0, must be in the replicated
 	// log before it is connected to the other node.
 	agreed, cancel := context.WithTimeout(ctx, hearOutTime)
@@ -160,7 +165,9 @@ func (n *clusterNode) stillHere(ctx context.Context, id string, cleanStart bool)
 	}
 	if s := n.b.sessions.get(id); s == nil || s.isOver() {
 		if s != nil {
-			s.awaitCleared(ctx) // the new session replaces what the log has of this one
+			if err := s.awaitCleared(ctx); err != nil {
+				return nil, err
+			}
 		}
 		if cleanStart {
 			return nil, nil

@@ -111,7 +111,7 @@ func (n *clusterNode) atHome(ctx context.Context, id string) (*session, error) {
 	}
 	if s := n.b.sessions.get(id); s != nil && !s.isElsewhere() {
 		if s.isOver() {
-			s = nil
+			return nil, s.awaitCleared(ctx)
 		}
 		return s, nil
 	}
@@ -142,11 +142,15 @@ func (s *session) isOver() bool {
 	return s.cleared != nil
 }
 
-// awaitCleared waits until the end of a session is complete. isOver must be true.
-func (s *session) awaitCleared(ctx context.Context) {
+// awaitCleared waits until the end of a session is complete. isOver must be true. If it fails, the
+// client must not get a new session on any node: that would replace the stored session, whose
+// messages for shared groups no other member may have yet.
+func (s *session) awaitCleared(ctx context.Context) error {
 	select {
 	case <-s.cleared:
+		return nil
 	case <-ctx.Done():
+		return errStillEnding
 	}
 }
 
@@ -169,4 +173,10 @@ func asError(v any) error {
 		return errOutclaimed
 	}
 	return err
+}
+
+// errStillEnding refuses a CONNECT while the end of the client's last session is not complete.
+var errStillEnding = &Error{
+	ReasonCode: packets.ServerUnavailable,
+	Reason:     "the last session of the client is still ending; connect again later",
 }

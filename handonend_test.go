@@ -1,0 +1,78 @@
+package shoal
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+)
+
+// Guarantee 7: a member's session ends, x does not accept its message for a long time, and the
+// client connects again. The new session would replace the record that has the only stored copy of
+// the message. So the client is refused until x has accepted the message.
+func TestNewSessionWaitsUntilTheGroupHasWhatTheLastOneLeft(t *testing.T) {
+	connects := map[string]func(context.Context, *sending) error{
+		"to another node": func(ctx context.Context, n *sending) error {
+			_, err := n.offer(ctx, "m", 4, true, false)
+			return err
+		},
+		"to this node": func(ctx context.Context, n *sending) error {
+			old, err := n.stillHere(ctx, "m", true)
+			if err == nil {
+				_, _, err = n.b.takeSession(ctx, "m", fsm.Creator{}, old, true)
+			}
+			return err
+		},
+		"while the session ends": func(ctx context.Context, n *sending) error {
+			_, _, err := n.b.takeSession(ctx, "m", fsm.Creator{}, n.b.sessions.get("m"), true)
+			return err
+		},
+	}
+	for where, connect := range connects {
+		for how, ended := range map[string]bool{"has ended": true, "clean start": false} {
+			t.Run(where+"/"+how, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { connectWhileHandingOn(t, ended, connect) })
+			})
+		}
+	}
+}
+
+func connectWhileHandingOn(t *testing.T, ended bool,
+	connect func(context.Context, *sending) error,
+) {
+	n := newSending(t, "x")
+	defer n.wg.Wait()
+	defer n.cancel()
+	m := n.keptMember(fsm.Members{All: 1, Online: 1})
+	n.b.sessions.put(m)
+	if ended {
+		m.end()
+	}
+	n.state.Facts().Owners["m"].Epoch = 4
+	attempt := func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*leftPatience)
+		defer cancel()
+		return connect(ctx, n)
+	}
+	isStored := func() bool {
+		n.b.journal.replication.propose()
+		return n.state.Facts().Sessions["m"] != nil
+	}
+
+	err := attempt()
+	time.Sleep(time.Minute)
+	require.True(t, isStored(), "if this node is lost now, nobody has the message")
+	require.ErrorIs(t, err, errStillEnding)
+	require.Same(t, m, n.b.sessions.get("m"))
+
+	sent := n.take()
+	require.Len(t, sent, 1)
+	sent[0].done(nil)
+	synctest.Wait()
+	require.False(t, isStored())
+	require.NoError(t, attempt())
+}
