@@ -70,21 +70,23 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Conn
 		s.end()
 		return errStoreAway // the journal has no room for new sessions while the store fails
 	}
-	if err := b.keepFirst(ctx, s, epoch, e, present); err != nil {
+	store := b.journal.steps()
+	if err := store.keepFirst(ctx, s, epoch, e.SessionExpiryInterval, present); err != nil {
 		return err
 	}
 	if present {
 		c.resumeRights(ctx, s)
 	}
-	b.keepConnected(ctx, s)
+	store.keepConnected(ctx, s)
 	if err := b.endDelay(ctx, s, epoch); err != nil {
 		if !present {
 			s.end()
 		}
 		return err
 	}
-	b.keepWithWill(s, e.SessionExpiryInterval, w)
-	b.keepWill(ctx, w, c.durability)
+	if w != nil {
+		store.keepWill(ctx, s, e.SessionExpiryInterval, w, c.durability)
+	}
 	defer func() {
 		if err != nil && w != nil {
 			w.withdraw()
@@ -122,7 +124,7 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Conn
 	c.s, c.will = s, w != nil
 	c.setRights(c.clearance.epoch, c.who.Load())
 	s.keepOn()
-	s.holdForGroups()
+	store.attached(s)
 	c.appendPacket(ack)
 	s.core.Attach(core.Conn{
 		Taker:             c.taker(s),
@@ -192,7 +194,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old 
 		}
 	}
 	s = b.newSession(id)
-	s.beginNumbers()
+	b.journal.steps().created(s)
 	if !s.enrolNew(m) {
 		return nil, false, errTooManySessions
 	}

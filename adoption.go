@@ -288,7 +288,7 @@ func (n *clusterNode) adopt(a *adoption) {
 	}
 	for _, s := range made {
 		s.adoptionEnds()
-		if s.expiry == 0 && !n.isColdStart() {
+		if s.expiry == 0 && !n.b.journal.homes.isColdStart() {
 			// The session was to end with its connection. Messages that it had for shared groups
 			// are handed on to other members. During a cold start, these may not exist yet, and the
 			// session expires when the node serves clients.

@@ -38,7 +38,7 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 		s.adoptionEnds()
 		s.stopExpiry()
 		l := keptLoader{entries: make(map[uint64]*core.Entry)}
-		for _, u := range n.b.journal.common.units {
+		for _, u := range n.commonLog.units {
 			for _, op := range u.ops {
 				require.NoError(t, l.read(op.Key, op.Value))
 			}
@@ -90,7 +90,7 @@ func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 		n.adoptions.reach(3)
 		looked := make(chan error, 1)
 		go func() {
-			_, err := n.lookAtStore("x", 3)
+			_, err := n.b.journal.homes.lookAtStore("x", 3)
 			looked <- err
 		}()
 		synctest.Wait()

@@ -92,7 +92,7 @@ func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
 func shareStore(n *clusterNode) { shareLog(n, newCommonLog(nil, n.b.log)) }
 
 func shareLog(n *clusterNode, common *commonLog) {
-	n.b.journal = newClusterJournal(newReplication(n, true), common)
+	n.commonLog, n.b.journal = common, newClusterJournal(newReplication(n, true), common)
 	n.state.Facts().Store.Sessions = SessionsInStore
 }
 
@@ -318,7 +318,7 @@ func TestNarrowReplication(t *testing.T) {
 	require.Equal(t, uint32(60), k.Expiry)
 	require.Empty(t, k.Entries)
 	require.Contains(t, k.Subscriptions, "t", "they decide what the session's heir is sent")
-	require.Len(t, n.b.journal.common.units, 4, "all of it goes to the store")
+	require.Len(t, n.commonLog.units, 4, "all of it goes to the store")
 }
 
 // A node restarts after its clock was set back, so that its earlier run has a greater incarnation.

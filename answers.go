@@ -195,8 +195,7 @@ func (s *session) settleExchange(p *pendingAnswer, slot ackSlot, code packets.Re
 	case !code.IsError():
 		s.core.SetToken(slot.id, nil)
 		return
-	case code == errCannotKeep.ReasonCode && s.isLasting() && s.b.journal.own != nil:
-		s.answerWhenKept(slot)
+	case code == errCannotKeep.ReasonCode && s.isLasting() && s.b.journal.answersWhenKept(s, slot):
 		return
 	}
 	s.core.Release(slot.id)
@@ -215,7 +214,7 @@ func (c *conn) repeatPubRec(id uint16, token any) {
 		slot.pending = p
 	}
 	c.answer(slot)
-	if slot.pending != nil && c.hasSeries() {
+	if slot.pending != nil && c.b.journal.steps().hasSeries() {
 		// The message belongs to an earlier series, and may be refused when this one is not.
 		c.fenceUntilAllAnswered()
 	}

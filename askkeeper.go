@@ -29,7 +29,8 @@ func (k *keeper) askKeeper(ctx context.Context, index uint64) error {
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, errKeeperFails) && now.Keeper != k.n.self.Name && k.n.reachesStore() {
+		if errors.Is(err, errKeeperFails) && now.Keeper != k.n.self.Name &&
+			k.n.b.journal.homes.canWrite() {
 			k.n.b.log.Warn("another node cannot write to the store; this one now writes retained messages and bans there",
 				"node", k.n.self.Name, "other", now.Keeper)
 			// This is repeated if it fails.
@@ -66,7 +67,7 @@ func (k *keeper) serveKept(ctx context.Context, index uint64) ([]byte, error) {
 }
 
 // fails reports whether this node cannot write to the store.
-func (k *keeper) fails() bool { return k.stuck.Load() || k.n.b.journal.common.refuses() }
+func (k *keeper) fails() bool { return k.stuck.Load() || k.n.commonLog.refuses() }
 
 // written returns when this node, as the keeper, has written the changes up to a log index.
 func (k *keeper) written(ctx context.Context, index uint64) error {
@@ -98,7 +99,7 @@ func (k *keeper) written(ctx context.Context, index uint64) error {
 // flush returns when all changes so far are written. It fails if this node is no longer the
 // keeper.
 func (k *keeper) flush(ctx context.Context, fence Fence) error {
-	if err := k.n.b.journal.common.flush(ctx); err != nil {
+	if err := k.n.commonLog.flush(ctx); err != nil {
 		return err
 	}
 	k.mu.Lock()
@@ -114,7 +115,7 @@ func (k *keeper) flush(ctx context.Context, fence Fence) error {
 // has applied. While the store fails, the client does not wait: the keeper writes the will when the
 // store works again.
 func (n *clusterNode) awaitWill(ctx context.Context) {
-	if n.b.journal.common.health.fails() {
+	if n.commonLog.health.fails() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, storePatience)

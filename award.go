@@ -160,7 +160,7 @@ func (s *session) forfeitOnce(entries []core.Entry) error {
 
 // awaitAwardsKept returns when a shared store has the awards as this node knows them.
 func (n *clusterNode) awaitAwardsKept() error {
-	if n.b.journal.common == nil {
+	if n.commonLog == nil {
 		return nil
 	}
 	kept := make(chan error, 1)
@@ -183,7 +183,7 @@ func (n *clusterNode) resultOf(result <-chan error) error {
 
 // AwardsChanged implements fsm.Node.
 func (f *follower) AwardsChanged(index uint64, messages []fsm.Digest) {
-	if f.b.journal.common == nil {
+	if f.commonLog == nil {
 		return
 	}
 	f.keeper.keep(func() (ops []Op) {

@@ -73,7 +73,7 @@ func (b *Broker) changeBan(ctx context.Context, ban Ban, lift bool) (found bool,
 		if err := b.cluster.c.Barrier(ctx); err != nil { // until all nodes know the ban
 			return found, err
 		}
-		if b.journal.common != nil {
+		if b.cluster.commonLog != nil {
 			return found, b.cluster.keeper.askKeeper(ctx, 0)
 		}
 		return found, nil
@@ -100,7 +100,7 @@ func (b *Broker) applyBan(ban Ban, lift bool, now time.Time) (found bool, err er
 	if b.cluster != nil {
 		b.cluster.keeper.keep(change)
 	} else if ops := change(); err == nil && b.journal != nil {
-		b.journal.own.write(ops...)
+		b.ownLog.write(ops...)
 	}
 	if err != nil {
 		return false, err

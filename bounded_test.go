@@ -72,7 +72,7 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			j := b.journal.own
+			j := b.ownLog
 			j.mu.Lock()
 			defer j.mu.Unlock()
 			require.LessOrEqual(t, j.bytes, journalHigh+4<<20)

@@ -90,7 +90,7 @@ func (n *clusterNode) askHome(ctx context.Context, kind byte, id string, c fsm.C
 	req := codec.AppendUint(codec.AppendString(request(kind), id), c.Epoch)
 	// If the home has inherited the session, it must have applied that first.
 	req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.inheritedIn(id))
-	req = codec.AppendBool(req, n.b.journal.common != nil && n.reachesStore())
+	req = codec.AppendBool(req, n.b.journal.homes.canWrite())
 	b, err := n.callHome(ctx, id, c.Home, req)
 	if err != nil || b == nil {
 		return nil, cmp.Or(err, errNotThere)
@@ -196,9 +196,6 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 		s.core.Resume(e)
 	}
 	s.core.Skip(whole.Uint())
-	if n.b.journal.common != nil { // the shared store has all of them
-		s.brought = s.core.Last()
-	}
 	for range whole.Count() {
 		s.core.ResumeReceived(uint16(whole.Uint()))
 	}
@@ -206,13 +203,7 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 	for range whole.Count() {
 		had[msgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
 	}
-	if n.b.journal.common != nil {
-		stored := s.brought
-		if whole.More() && whole.Bool() { // the last home could not write to the store
-			stored = 0
-		}
-		s.core.Hold(true, stored)
-	}
+	n.b.journal.homes.fetched(s, whole)
 	gathered := s.collected
 	s.enter(phaseSettling)
 	s.history = known

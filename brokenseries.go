@@ -28,13 +28,12 @@ type currentSeries struct {
 	used   int64  // when the last message joined it, in Unix nanoseconds
 }
 
-// hasSeries reports whether the messages of the connection belong to series.
-func (c *conn) hasSeries() bool { return c.b.journal != nil && c.b.journal.common != nil }
+func (c *commonStore) hasSeries() bool { return true }
 
 // joinSeries is passFence, and then adds the message in sc.r to the series of its connection.
 func (c *conn) joinSeries(sc *scratch) (ended, bool) {
 	end, ok := c.passFence(sc)
-	if !ok || !c.hasSeries() {
+	if !ok || !c.b.journal.steps().hasSeries() {
 		return end, ok
 	}
 	// After a long pause, this node may have forgotten that the series is broken, but not others.
@@ -63,17 +62,17 @@ func (c *conn) joinSeries(sc *scratch) (ended, bool) {
 // refuses reports whether the session refuses the message in sc.r because the store fails, or has
 // failed for an earlier message. The caller holds s.mu.
 func (s *session) refuses(sc *scratch, e *core.Entry) bool {
+	// A message that is handed on may already be acknowledged.
+	return s.b.journal != nil && !sc.r.groupsOnly && s.b.journal.refusesEntry(s, sc, e)
+}
+
+func (c *commonStore) refusesEntry(s *session, sc *scratch, e *core.Entry) bool {
 	n, id := s.b.cluster, sc.r.series
 	switch {
-	case sc.r.groupsOnly:
-		return false // a message that is handed on may already be acknowledged
-	case n == nil || s.b.journal.common == nil:
-		return s.keeps(e) && s.b.journal.refuses()
-	case s.offered != nil && s.conn == nil && n.mayBeAgreed(s.offered.at) &&
-		!s.b.journal.common.full():
+	case s.offered != nil && s.conn == nil && n.mayBeAgreed(s.offered.at) && !c.log.full():
 		// While the store fails, the publisher gets an error nevertheless.
 		return n.broken.HadAt(id, s.offered.broken)
-	case s.keeps(e) && (sc.store.refuses || s.b.journal.refuses()):
+	case s.keeps(e) && (sc.store.refuses || c.refuses()):
 		n.broken.Add(id)
 	case !n.broken.Has(id) || (!s.keeps(e) && s.expiry == 0):
 		return false

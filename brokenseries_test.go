@@ -33,7 +33,7 @@ func newFailingHome(t *testing.T) *failingHome {
 	return h
 }
 
-func (h *failingHome) storeIs(p storePhase) { h.b.journal.common.health.phase.Store(uint32(p)) }
+func (h *failingHome) storeIs(p storePhase) { h.commonLog.health.phase.Store(uint32(p)) }
 
 // takes reports whether the session takes the next message of a series.
 func (h *failingHome) takes(number uint64) bool {

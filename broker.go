@@ -61,14 +61,17 @@ type Broker struct {
 	// are started.
 	bridging    sync.WaitGroup
 	stopBridges context.CancelFunc
-	journal     *journal     // nil if nothing is stored
-	cluster     *clusterNode // nil without a cluster
-	metrics     metrics
-	sys         *sysTree          // nil if the $SYS tree is turned off
-	dropEvents  chan DroppedEvent // nil without a DropObserver
-	authzEpoch  atomic.Uint32     // changes with every change of rights
-	recheck     chan struct{}     // requests a check of rights; see rights.go
-	late        lateFlush
+	journal     *journal // nil if nothing is stored
+	// ownLog writes retained messages, bans and wills to the Storage of a broker without a cluster.
+	// It is nil if there is none. Sessions are written through the journal.
+	ownLog     *storeLog
+	cluster    *clusterNode // nil without a cluster
+	metrics    metrics
+	sys        *sysTree          // nil if the $SYS tree is turned off
+	dropEvents chan DroppedEvent // nil without a DropObserver
+	authzEpoch atomic.Uint32     // changes with every change of rights
+	recheck    chan struct{}     // requests a check of rights; see rights.go
+	late       lateFlush
 	// acknowledgements that are delayed because of full queues
 	heldBack *pace.Wheel[*acceptance]
 
@@ -178,9 +181,11 @@ func New(opts ...Option) (*Broker, error) {
 			common = newCommonLog(shared, b.log)
 			common.stale, common.note = b.cluster.gone, b.cluster.note
 		}
+		b.cluster.commonLog = common
 		b.journal = newClusterJournal(newReplication(b.cluster, common != nil), common)
 	case b.cfg.storage != nil:
-		b.journal = newOwnJournal(newStoreLog(b.cfg.storage, b.log))
+		b.ownLog = newStoreLog(b.cfg.storage, b.log)
+		b.journal = newOwnJournal(b.ownLog)
 	}
 	return b, nil
 }

@@ -54,19 +54,23 @@ import (
 //	coldstart.go      what a new cluster takes over from the store
 //	keeper.go         the node that writes retained messages and bans (askkeeper.go)
 type clusterNode struct {
-	b      *Broker
-	c      Cluster
-	self   Node
-	state  *fsm.State
-	remote remoteRoutes
-	gate   gate
+	b     *Broker
+	c     Cluster
+	self  Node
+	state *fsm.State
+	// commonLog writes to the store that all nodes share; nil if there is none. The keeper and the
+	// cold start use it. Sessions are written through the journal.
+	commonLog *commonLog
+	remote    remoteRoutes
+	gate      gate
 	// retaining counts retained messages that are not in the replicated log yet.
 	retaining gate
 	// lastRetained is a number of commands, with which a node has applied all messages that this
 	// node has retained, except for those in retaining.
 	lastRetained atomic.Uint64
 	applied      appliedCommands
-	// lastNumber is the greatest number of an entry in a session that has ended; see beginNumbers.
+	// lastNumber is the greatest number of an entry in a session that has ended; see
+	// commonStore.created.
 	lastNumber atomic.Uint64
 	// moments gives each exchange with a publisher a time that all nodes can compare.
 	moments *dedup.Clock
@@ -114,7 +118,7 @@ type clusterNode struct {
 	// SharedRoundRobin positions, by hash of the group
 	turns     [256]atomic.Uint64
 	congested atomic.Int32 // number of nodes that accept messages too slowly
-	signed    atomic.Int64 // Unix nanoseconds; see reachesStore
+	signed    atomic.Int64 // Unix nanoseconds; see commonHomes.canWrite
 	// referred counts the clients that were sent to other nodes, to distribute them evenly.
 	referred atomic.Uint32
 
@@ -181,7 +185,7 @@ func (n *clusterNode) start(ctx context.Context) error {
 	n.wg.Go(n.routes.announce)
 	n.wg.Go(n.barriers.run)
 	n.wg.Go(n.rounds.run)
-	if n.b.journal.common != nil {
+	if n.commonLog != nil {
 		n.wg.Go(n.keeper.run)
 		n.wg.Go(n.keeper.runWaits)
 		n.wg.Go(n.watchStore)

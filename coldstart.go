@@ -37,13 +37,11 @@ const (
 var generationKey = []byte("generation")
 
 // isColdStart reports whether the cluster has not restored all data of its shared store yet.
-func (n *clusterNode) isColdStart() bool {
-	return n.b.journal.common != nil && !n.state.Store().Restored
-}
+func (h commonHomes) isColdStart() bool { return !h.n.state.Store().Restored }
 
-// beginWithStore returns when the data of the store is in the replicated state. It repeats what
+// begin returns when the data of the store is in the replicated state. It repeats what
 // fails until ctx ends, or until the joining is over.
-func (j joining) beginWithStore(ctx context.Context) error {
+func (commonHomes) begin(ctx context.Context, j joining) error {
 	n := j.n
 	for said := false; ; {
 		c, err := j.proposeCommon(ctx, fsm.StoreAsk, 0)
@@ -95,7 +93,7 @@ func (j joining) proposeCommon(ctx context.Context, change fsm.StoreChange,
 // nextGeneration returns the next generation and stores it. If two nodes do this at the same
 // time, the replicated log accepts only one of them.
 func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
-	store := n.b.journal.common.store
+	store := n.commonLog.store
 	var last uint64
 	err := store.Scan(ctx, spaceCluster, generationKey, func(key, value []byte) error {
 		if !bytes.Equal(key, generationKey) {
@@ -212,7 +210,7 @@ func (j joining) claimStored(ctx context.Context) (own []inherited, err error) {
 	n := j.n
 	seen := make(map[string]struct{})
 	var ids []string
-	err = n.b.journal.common.store.Spaces(ctx, sessionPrefix, func(space string) error {
+	err = n.commonLog.store.Spaces(ctx, sessionPrefix, func(space string) error {
 		id := space[len(sessionPrefix):]
 		if _, twice := seen[id]; !twice {
 			seen[id] = struct{}{}
@@ -280,7 +278,7 @@ func (j joining) restoreAgreed(ctx context.Context, space string,
 			}
 		}
 	}
-	scanned := n.b.journal.common.store.Scan(ctx, space, nil, func(key, value []byte) error {
+	scanned := n.commonLog.store.Scan(ctx, space, nil, func(key, value []byte) error {
 		r, e := record.Open(append([]byte(nil), value...))
 		var cmd []byte
 		if e == nil {

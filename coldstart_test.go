@@ -34,7 +34,7 @@ func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newSending(t), new(uncertain)
 		n.c = c
-		require.NoError(t, joining{n: n.clusterNode}.beginWithStore(t.Context()))
+		require.NoError(t, commonHomes{}.begin(t.Context(), joining{n: n.clusterNode}))
 		require.Equal(t, 2, c.asked)
 	})
 }

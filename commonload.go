@@ -88,7 +88,7 @@ func (n *clusterNode) loadPatiently(in *inherited, late func()) (*fsm.Session, e
 	defer cancel()
 	silent := time.AfterFunc(storePatience, cancel)
 	defer silent.Stop()
-	return n.b.journal.common.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {
+	return n.commonLog.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {
 		silent.Reset(storePatience)
 		late()
 	})
@@ -134,14 +134,14 @@ func (n *clusterNode) loadOne(in *inherited, failed func()) bool {
 func (h commonHomes) load(ctx context.Context, in *inherited) (bool, error) {
 	// the session may have ended here
 	if err := h.n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-		return false, h.n.storeAway(err)
+		return false, h.storeAway(err)
 	}
 	kept, err := h.log.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {})
 	switch {
 	case errors.Is(err, errTakenOver) || (err == nil && kept == nil):
 		return false, nil
 	case err != nil:
-		return false, h.n.storeAway(err)
+		return false, h.storeAway(err)
 	}
 	loaded(in, kept)
 	return true, nil

@@ -56,6 +56,15 @@ func (h commonHomes) handOver(ctx context.Context, s *session, step uint64,
 	return b, nil
 }
 
+func (commonHomes) fetched(s *session, rest *codec.Reader) {
+	s.brought = s.core.Last() // the shared store has all of them
+	stored := s.brought
+	if rest.More() && rest.Bool() { // the last home could not write to the store
+		stored = 0
+	}
+	s.core.Hold(true, stored)
+}
+
 // move is the move of a session to this node, from its arrival until the session is in the
 // store.
 type move struct {
@@ -169,7 +178,7 @@ func (h commonHomes) settled(s *session, id string, epoch uint64, result any, er
 	case moved && s == nil:
 		return nil
 	case moved:
-		n.moveIn(s, o, epoch)
+		h.moveIn(s, o, epoch)
 		return nil
 	}
 	if s != nil {
@@ -187,7 +196,7 @@ func (h commonHomes) settled(s *session, id string, epoch uint64, result any, er
 }
 
 // moveIn stores a session whose home is now this node. o is its present owner.
-func (n *clusterNode) moveIn(s *session, o *fsm.Owner, epoch uint64) {
+func (h commonHomes) moveIn(s *session, o *fsm.Owner, epoch uint64) {
 	s.mu.Lock()
 	m := s.move
 	s.move = nil
@@ -202,13 +211,13 @@ func (n *clusterNode) moveIn(s *session, o *fsm.Owner, epoch uint64) {
 	}
 	s.epoch, s.held, s.fence = epoch, epoch, fenceOf(o)
 	s.durable = true
-	n.b.journal.common.writeWhole(s)
+	h.log.writeWhole(s)
 	if s.conn == nil && s.timer == nil {
 		s.awaitConnect() // it may have timed out
 	}
 	s.mu.Unlock()
 	for _, a := range m.end() {
-		n.b.journal.common.enqueue(a)
+		h.log.enqueue(a)
 	}
 }
 
@@ -222,13 +231,7 @@ func fenceOf(o *fsm.Owner) Fence {
 	return Fence{Epoch: o.Settled, Step: o.Since}
 }
 
-// storeAway returns the error for a CONNECT whose session the journal could not read or write.
-func (n *clusterNode) storeAway(err error) error {
-	if n.b.journal.common == nil {
-		return err
-	}
-	return fmt.Errorf("%w: %w", errStoreAway, err)
-}
+func (commonHomes) storeAway(err error) error { return fmt.Errorf("%w: %w", errStoreAway, err) }
 
 // errStoreAway refuses the CONNECT of a persistent session while the store fails.
 var errStoreAway = &Error{
@@ -239,22 +242,22 @@ var errStoreAway = &Error{
 // keepFirst stores a new persistent session before its CONNECT is answered. If this node is lost,
 // the heir then finds the new session in the store, and nothing of an earlier one. The caller has
 // the claim on the ClientID.
-func (b *Broker) keepFirst(ctx context.Context, s *session, epoch uint64, e *ConnectEvent,
+func (c *commonStore) keepFirst(ctx context.Context, s *session, epoch uint64, expiry uint32,
 	present bool,
 ) error {
-	if b.journal == nil || b.journal.common == nil || e.SessionExpiryInterval == 0 {
+	if expiry == 0 {
 		return nil
 	}
+	b := s.b
 	s.mu.Lock()
 	isNew := !s.durable && s.phase.lives()
 	if isNew {
-		s.epoch, s.fence, s.expiry = epoch, fenceOf(b.cluster.state.Owner(s.clientID)),
-			e.SessionExpiryInterval
+		s.epoch, s.fence, s.expiry = epoch, fenceOf(b.cluster.state.Owner(s.clientID)), expiry
 		s.setDurable(true)
-		s.b.journal.whole(s)
+		c.whole(s)
 	}
 	s.mu.Unlock()
-	if !isNew && !b.journal.common.health.fails() {
+	if !isNew && !c.log.health.fails() {
 		return nil
 	}
 	if err := b.journal.flush(ctx, DurabilityQuorum); err != nil {

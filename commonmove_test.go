@@ -24,7 +24,8 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	m.core.Resume(core.Entry{Msg: msg, QoS: 2})
 	m.core.Hold(true, m.core.Last())
 	m.core.Push(core.Entry{Msg: msg, QoS: 2})
-	n.moveIn(m, &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Settled: 4}, 4)
+	owner := &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Settled: 4}
+	commonHomes{n.clusterNode, log}.moveIn(m, owner, 4)
 	n.connect(m)
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -59,14 +59,11 @@ func (s *session) noteOver(packetID uint16) []byte {
 	return fsm.NoteOver(s.clientID, packetID, s.b.cluster.moments.Next())
 }
 
-// beginNumbers makes the numbers of a new session's entries greater than those of the client's last
+// created makes the numbers of a new session's entries greater than those of the client's last
 // session here. The replicated log may hear of the end of that session late, or never if this node
 // is lost. Its notes would then count for new entries with the same numbers; see fsm.Session.Noted.
-func (s *session) beginNumbers() {
+func (c *commonStore) created(s *session) {
 	n := s.b.cluster
-	if n == nil || s.b.journal.common == nil {
-		return
-	}
 	s.core.BeginAfter(n.lastNumber.Load())
 	if in := n.state.Kept(n.self.Name, s.clientID); in != nil {
 		s.core.BeginAfter(in.Kept.Noted) // the last session may have been only in the store

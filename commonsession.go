@@ -48,11 +48,11 @@ func (j *commonLog) writeNotes(s *session) {
 	j.write(sessionSpace(s.clientID), s.fence, s.noteEntries(), s.metaOp())
 }
 
-// holdForGroups makes QoS 2 messages wait until the store knows that the client is connected, if
+// attached makes QoS 2 messages wait until the store knows that the client is connected, if
 // one of them belongs to a shared group. A new cluster would otherwise hand on a message that the
 // client has got [MQTT-4.8.2-5]. The caller holds s.mu.
-func (s *session) holdForGroups() {
-	if !s.durable || s.b.journal.common == nil {
+func (c *commonStore) attached(s *session) {
+	if !s.durable {
 		return
 	}
 	s.core.Entries(func(e *core.Entry) {

@@ -11,6 +11,7 @@ import (
 // The replicated log also has, for each session, that it exists, its subscriptions, so that
 // messages for its heir can be routed (inheritance.go), and the notes of commonnotes.go.
 type commonStore struct {
+	noSteps
 	log    *commonLog
 	agreed *replication
 }
@@ -117,3 +118,20 @@ func (c *commonStore) giveBack(bytes int) {
 }
 
 func (c *commonStore) refuses() bool { return c.log.refuses() }
+
+func (c *commonStore) storeLog() *storeLog { return &c.log.storeLog }
+
+func (c *commonStore) firstShare(s *session) {
+	s.fence = fenceOf(s.b.cluster.state.Owner(s.clientID))
+}
+
+// releasedAgain deletes the packet identifier. The store may still have it, if a lost node had
+// released it without telling the cluster.
+func (c *commonStore) releasedAgain(s *session, packetID uint16) { c.completed(s, packetID) }
+
+// keepWill waits for the keeper, which writes the wills of all clients.
+func (c *commonStore) keepWill(ctx context.Context, s *session, _ uint32, _ *will, d Durability) {
+	if d != DurabilityMemory {
+		s.b.cluster.awaitWill(ctx)
+	}
+}

@@ -136,9 +136,7 @@ func (s *session) keeps(e *core.Entry) bool { return s.durable && (s.expiry > 0 
 // s.mu.
 func (s *session) keepShares() {
 	if s.b.journal != nil && !s.durable && s.phase == phaseHome {
-		if s.b.journal.common != nil {
-			s.fence = fenceOf(s.b.cluster.state.Owner(s.clientID))
-		}
+		s.b.journal.firstShare(s)
 		s.setDurable(true)
 		s.b.journal.whole(s)
 	}

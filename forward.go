@@ -332,7 +332,7 @@ func (n *clusterNode) retain(r *routing) {
 				a.finish(packets.ImplementationSpecificError)
 				return
 			}
-			if n.b.journal.common != nil {
+			if n.commonLog != nil {
 				index, _ := result.(uint64)
 				n.awaitKept(a, index)
 				return

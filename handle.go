@@ -144,10 +144,8 @@ func (c *conn) handlePubRel(sc *scratch, id uint16) {
 	switch {
 	case s.core.Release(id):
 		s.core.Finish()
-	case s.isLasting() && c.b.journal.common != nil:
-		// The store may still have the identifier, if a lost node had released it without telling
-		// the cluster.
-		c.b.journal.completed(s, id)
+	case s.isLasting():
+		c.b.journal.releasedAgain(s, id)
 		slot.code = packets.PacketIdentifierNotFound
 	default:
 		slot.code = packets.PacketIdentifierNotFound

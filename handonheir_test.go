@@ -45,6 +45,9 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 					return len(proposed)
 				}
 				before := count()
+				if !removed {
+					n.take()[0].done(nil) // x accepts the message
+				}
 				time.Sleep(2 * leftPatience)
 				synctest.Wait()
 				n.b.journal.replication.propose()

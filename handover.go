@@ -174,7 +174,7 @@ func (n *clusterNode) stillHere(ctx context.Context, id string, cleanStart bool)
 		}
 		// The session may have ended a moment ago, and still be in the replicated state.
 		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-			return nil, n.storeAway(err)
+			return nil, n.b.journal.homes.storeAway(err)
 		}
 	}
 	return n.atHome(ctx, id)

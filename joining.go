@@ -19,7 +19,7 @@ func (j joining) run() {
 	if n.adoptions.await(n.life) != nil {
 		return
 	}
-	if n.b.journal.common != nil && j.beginWithStore(n.life) != nil {
+	if n.b.journal.homes.begin(n.life, j) != nil {
 		return
 	}
 	if j.announceRoutes() != nil || j.ifMember(func() { n.announced.Store(true) }) != nil {

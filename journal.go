@@ -3,6 +3,7 @@ package shoal
 import (
 	"context"
 
+	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -18,6 +19,8 @@ import (
 // Changes are recorded under the session's lock, in order, and without waiting. A caller that
 // must know that its change is stored waits for everything that was recorded before.
 type sessionStore interface {
+	sessionSteps
+
 	// the Session Expiry Interval has changed, or the client has connected or disconnected
 	meta(s *session)
 	whole(s *session) // stores the complete session in place of what was stored of it
@@ -46,6 +49,11 @@ type sessionStore interface {
 	giveBack(bytes int)
 	// refuses reports whether messages for persistent sessions are refused at present.
 	refuses() bool
+	// awaitTaker makes a message that is handed on within a shared group wait until the member
+	// that has taken it is stored, also while the store fails.
+	awaitTaker(r *routing)
+	// storeLog returns the log that writes to a Storage, or nil if there is no Storage.
+	storeLog() *storeLog
 }
 
 // homes is the part of a sessionStore that only a cluster has: it gives sessions another home.
@@ -56,6 +64,11 @@ type homes interface {
 	// it. For step, see session.handOver. stores reports whether the next home can write to the
 	// shared store.
 	handOver(ctx context.Context, s *session, step uint64, stores bool) ([]byte, error)
+	// canWrite reports whether this node can write to a shared store at present.
+	canWrite() bool
+	// fetched reads the end of the answer of handOver, when the session has its entries. The
+	// caller holds s.mu.
+	fetched(s *session, rest *codec.Reader)
 	// arrive prepares the move of a session that this node has just fetched from its home.
 	arrive(ctx context.Context, s *session, home string) error
 	// settle proposes this node as the home of a session. s is nil for a new session. If ctx ends
@@ -72,29 +85,39 @@ type homes interface {
 	// adopted stores that the adoption of a session has ended. For rewrite, see phaseData. The
 	// caller holds s.mu.
 	adopted(s *session, rewrite bool)
+	// willAdopted follows the adoption of a will whose delay has begun now, because the replicated
+	// state does not know when its client has disconnected.
+	willAdopted(w *will)
+
+	// begin returns when the replicated state has the sessions of an earlier cluster, which the
+	// store may have. isColdStart reports whether it does not have all of them yet.
+	begin(ctx context.Context, j joining) error
+	isColdStart() bool
+	// lookAtStore returns the view for a batch that a node sent in a step of the replicated log.
+	lookAtStore(node string, step uint64) (storeView, error)
+	// storeAway returns the error for a CONNECT whose session could not be read or written.
+	storeAway(err error) error
 }
 
-// journal is the broker's sessionStore, with its parts for callers that need them.
+// journal is the broker's sessionStore. Code that handles sessions does not know which one it is.
 //
 // Its users limit how much gathers in it. Connections are not read while more than journalHigh
 // bytes wait (admit), and the program reserves room for the messages that it publishes (enter).
 type journal struct {
 	sessionStore
 	homes       homes        // nil without a cluster
-	own         *storeLog    // nil in a cluster
 	replication *replication // nil without a cluster
-	common      *commonLog   // nil unless the nodes share a store
 }
 
 func newOwnJournal(own *storeLog) *journal {
-	return &journal{sessionStore: &ownStore{own}, own: own}
+	return &journal{sessionStore: &ownStore{log: own}}
 }
 
 // newClusterJournal returns the journal of a node. common is nil if the nodes share no store.
 func newClusterJournal(r *replication, common *commonLog) *journal {
-	j := &journal{sessionStore: r, homes: replicatedHomes{r.n}, replication: r, common: common}
+	j := &journal{sessionStore: r, homes: replicatedHomes{r.n}, replication: r}
 	if common != nil {
-		j.sessionStore, j.homes = &commonStore{common, r}, commonHomes{r.n, common}
+		j.sessionStore, j.homes = &commonStore{log: common, agreed: r}, commonHomes{r.n, common}
 	}
 	return j
 }

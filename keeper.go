@@ -71,7 +71,7 @@ func (k *keeper) init(n *clusterNode) {
 
 // turn checks whether this node is the keeper. It is called on Apply's goroutine.
 func (k *keeper) turn() {
-	if k.n.b.journal.common == nil {
+	if k.n.commonLog == nil {
 		return
 	}
 	var fence Fence
@@ -117,7 +117,7 @@ func (k *keeper) write(ops []Op) {
 	if k.fence == (Fence{}) || len(ops) == 0 {
 		return
 	}
-	log := k.n.b.journal.common
+	log := k.n.commonLog
 	if log.full() {
 		k.missed++
 		k.levelAgain()
@@ -185,7 +185,7 @@ func (k *keeper) levelAll(ctx context.Context) error {
 	fence, missed := k.fence, k.missed
 	k.mu.Unlock()
 	first, cancel := context.WithTimeout(ctx, storePatience)
-	stale, err := k.n.b.journal.common.store.CommitFenced(first, nil, map[string]Fence{
+	stale, err := k.n.commonLog.store.CommitFenced(first, nil, map[string]Fence{
 		spaceRetained:    fence,
 		spaceBans:        fence,
 		spaceClientWills: fence,
@@ -255,7 +255,7 @@ func (k *keeper) levelSpace(ctx context.Context, space string, fence Fence, keys
 	now func(key string) []byte,
 ) error {
 	level := func(key string, there []byte) {
-		k.n.b.journal.common.admit(ctx)
+		k.n.commonLog.admit(ctx)
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if want := now(key); k.fence == fence && !bytes.Equal(want, there) {
@@ -263,7 +263,7 @@ func (k *keeper) levelSpace(ctx context.Context, space string, fence Fence, keys
 		}
 	}
 	seen := make(map[string]struct{})
-	err := k.n.b.journal.common.store.Scan(ctx, space, nil, func(key, value []byte) error {
+	err := k.n.commonLog.store.Scan(ctx, space, nil, func(key, value []byte) error {
 		seen[string(key)] = struct{}{}
 		level(string(key), value)
 		return nil

@@ -38,7 +38,7 @@ func (s *emptyStore) Scan(context.Context, string, []byte, func(key, value []byt
 func keeping(t testing.TB, store FencedStorage, bans int) *keeper {
 	n := newAgreed(t).n
 	shareLog(n, newCommonLog(store, n.b.log))
-	n.b.journal.common.note = func([][]byte, *acceptance) {}
+	n.commonLog.note = func([][]byte, *acceptance) {}
 	k := &n.keeper
 	k.fence = Fence{Epoch: 1, Step: 1}
 	for i := range bans {
@@ -68,7 +68,7 @@ func TestKeeperLevelGrowsWithWhatThereIs(t *testing.T) {
 		k := keeping(t, new(emptyStore), bans)
 		return func() {
 			require.NoError(t, k.level(t.Context()))
-			require.Len(t, k.n.b.journal.common.units, bans)
+			require.Len(t, k.n.commonLog.units, bans)
 		}
 	})
 }
@@ -80,7 +80,7 @@ func TestKeeperWritesAreBounded(t *testing.T) {
 		store := new(emptyStore)
 		store.away.Store(true)
 		k := keeping(t, store, 3)
-		j := k.n.b.journal.common
+		j := k.n.commonLog
 		var cancel context.CancelFunc
 		k.n.life, cancel = context.WithCancel(t.Context())
 		k.ready = true

@@ -113,16 +113,17 @@ func (n *clusterNode) publishOrphans() {
 		}
 		n.wg.Go(func() {
 			w.connectionEnded(o.Due)
-			if !o.Due && o.Away == 0 && w.delay > 0 && n.b.journal.common != nil {
-				n.shortenDelay(w)
+			if !o.Due && o.Away == 0 && w.delay > 0 {
+				n.b.journal.homes.willAdopted(w)
 			}
 		})
 	}
 }
 
-// shortenDelay counts the delay of an adopted will from the disconnection of its client
+// willAdopted counts the delay of an adopted will from the disconnection of its client
 // [MQTT-3.1.3-9]. Only the shared store knows that time, so this waits until the session is read.
-func (n *clusterNode) shortenDelay(w *will) {
+func (h commonHomes) willAdopted(w *will) {
+	n := h.n
 	began := n.b.now()
 	if n.adoptions.await(n.life) != nil {
 		return

@@ -10,7 +10,10 @@ import (
 
 // ownStore stores the sessions of a broker without a cluster in its Storage. durable.go describes
 // the records.
-type ownStore struct{ log *storeLog }
+type ownStore struct {
+	noSteps
+	log *storeLog
+}
 
 var _ sessionStore = (*ownStore)(nil)
 
@@ -25,11 +28,8 @@ func (o *ownStore) meta(s *session) {
 // If the broker crashes after it has sent them, it marks them as duplicates after the restart
 // [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
 // until it works again: after a crash, the broker could otherwise hand them on to another member.
-func (b *Broker) keepConnected(ctx context.Context, s *session) {
-	if b.journal == nil || b.journal.own == nil {
-		return
-	}
-	fails := b.journal.own.health.fails()
+func (o *ownStore) keepConnected(ctx context.Context, s *session) {
+	fails := o.log.health.fails()
 	s.mu.Lock()
 	waits := false
 	if s.durable {
@@ -42,7 +42,7 @@ func (b *Broker) keepConnected(ctx context.Context, s *session) {
 		s.away = away
 	}
 	s.mu.Unlock()
-	if !waits || (!fails && b.journal.flush(ctx, DurabilityQuorum) == nil) {
+	if !waits || (!fails && s.b.journal.flush(ctx, DurabilityQuorum) == nil) {
 		return
 	}
 	s.mu.Lock()
@@ -55,27 +55,36 @@ func (b *Broker) keepConnected(ctx context.Context, s *session) {
 // keepWithWill stores a new persistent session before the will of its client. If the broker crashed
 // with only the will in the store, it would publish the will without its delay, as after the end of
 // a session.
-func (b *Broker) keepWithWill(s *session, expiry uint32, w *will) {
-	if w == nil || w.delay == 0 || expiry == 0 || b.journal == nil || b.journal.own == nil {
-		return
-	}
+func (o *ownStore) keepWithWill(s *session, expiry uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.durable && s.phase.lives() {
 		s.expiry = expiry
 		s.setDurable(true)
-		b.journal.whole(s)
+		o.whole(s)
 	}
 }
 
 // awaitForgotten returns when the store has forgotten a session that has ended. After a crash, the
 // client could otherwise find it in place of its next one.
-func (b *Broker) awaitForgotten() {
-	if b.journal.own != nil {
-		// an error means that the store fails, or that the broker stops
-		_ = b.journal.flush(b.life, DurabilityQuorum)
-	}
+func (o *ownStore) awaitForgotten(ctx context.Context) {
+	// an error means that the store fails, or that the broker stops
+	_ = flush(ctx, func(a *acceptance) { o.await(a, DurabilityQuorum) })
 }
+
+func (o *ownStore) beginExchange(s *session) bool {
+	lasts := s.lasts()
+	if lasts {
+		o.log.beginExchange()
+	}
+	return lasts
+}
+
+func (o *ownStore) endExchange() { o.log.endExchange() }
+
+func (o *ownStore) awaitTaker(r *routing) { o.awaitPatient(r.acceptance(), r.durability) }
+
+func (o *ownStore) storeLog() *storeLog { return o.log }
 
 func (o *ownStore) whole(s *session) {
 	ops := append([]Op{{Space: sessionSpace(s.clientID)}}, s.wholeOps()...)

@@ -156,7 +156,7 @@ func TestMessageThatCameTooLateForASubscription(t *testing.T) {
 var storeFailures = map[string]func(n *sending) (works func()){
 	"it could not write": func(n *sending) (works func()) {
 		n.step(9)
-		h := &n.b.journal.common.health
+		h := &n.commonLog.health
 		h.since = time.Now()
 		h.phase.Store(uint32(storeRefuses))
 		return func() { h.works() }
@@ -256,7 +256,7 @@ func TestBatchIsRefusedToItsEnd(t *testing.T) {
 			works := refuse(n)
 			sc := n.b.scratch()
 			var err error
-			sc.store, err = n.lookAtStore("x", 9)
+			sc.store, err = n.b.journal.homes.lookAtStore("x", 9)
 			require.NoError(t, err)
 			for range 2 {
 				r := &routing{
@@ -300,10 +300,10 @@ func TestRefusedMessageMayComeAgain(t *testing.T) {
 		}
 		return code
 	}
-	n.b.journal.common.health.phase.Store(uint32(storeRefuses))
+	n.commonLog.health.phase.Store(uint32(storeRefuses))
 	require.Equal(t, packets.ImplementationSpecificError, deliver(0))
 	require.Zero(t, s.core.Len())
-	n.b.journal.common.health.phase.Store(uint32(storeWorks))
+	n.commonLog.health.phase.Store(uint32(storeWorks))
 	require.Equal(t, packets.Success, deliver(n.moments.Next()))
 	require.Equal(t, 1, s.core.Len())
 	require.Equal(t, packets.Success, deliver(n.moments.Next()))
@@ -322,7 +322,7 @@ func TestRefusedMessageMayComeAgainToAGroup(t *testing.T) {
 		Origin: &core.Origin{PacketID: 7, At: n.moments.Next()},
 	}
 	for _, phase := range []storePhase{storeRefuses, storeWorks} {
-		n.b.journal.common.health.phase.Store(uint32(phase))
+		n.commonLog.health.phase.Store(uint32(phase))
 		sc := n.b.scratch()
 		pk := publishOfMessage(m)
 		sc.r.again(&pk, m, sc.nano)

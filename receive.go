@@ -47,7 +47,7 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	if n.awaitLease(n.life, step) != nil {
 		return // the sender gives the messages to the heirs; see wasGivenUpSince
 	}
-	store, err := n.lookAtStore(node, step)
+	store, err := n.b.journal.homes.lookAtStore(node, step)
 	if err != nil || n.wasGivenUpSince(step) {
 		return
 	}

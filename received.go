@@ -2,9 +2,8 @@ package shoal
 
 // routeAndReceive routes a QoS 2 message and records its packet identifier.
 func (c *conn) routeAndReceive(sc *scratch, id uint16) (matched bool) {
-	if j := c.b.journal; j != nil && j.own != nil && c.s.lasts() {
-		j.own.beginExchange()
-		defer j.own.endExchange()
+	if store := c.b.journal.steps(); store.beginExchange(c.s) {
+		defer store.endExchange()
 	}
 	matched = sc.b.route(sc)
 	sc.endRun()

@@ -30,15 +30,10 @@ var errSubscriptionUnkept = &Error{
 
 // storeLog returns the log with which the journal writes to a store, nil if there is no store.
 func (j *journal) storeLog() *storeLog {
-	switch {
-	case j == nil:
+	if j == nil {
 		return nil
-	case j.own != nil:
-		return j.own
-	case j.common != nil:
-		return &j.common.storeLog
 	}
-	return nil
+	return j.sessionStore.storeLog()
 }
 
 // cannotKeep reports whether the store fails and the message in sc.r must be stored.
@@ -95,9 +90,9 @@ func (c *conn) refuseUnkept(sc *scratch, p *packets.Publish) (ended, bool) {
 	return c.refusedPublish(sc, p, errCannotKeep.ReasonCode)
 }
 
-// answerWhenKept handles a QoS 2 message that the client sends again after it could not be
+// answersWhenKept handles a QoS 2 message that the client sends again after it could not be
 // stored: the message is answered when the store works. The caller holds s.mu.
-func (s *session) answerWhenKept(slot ackSlot) {
+func (o *ownStore) answersWhenKept(s *session, slot ackSlot) bool {
 	again := new(pendingAnswer)
 	slot.pending = again
 	s.core.SetToken(slot.id, again)
@@ -111,7 +106,8 @@ func (s *session) answerWhenKept(slot ackSlot) {
 			s.resolve(slot, code)
 		}
 	}
-	s.b.journal.own.enqueuePatient(a)
+	o.log.enqueuePatient(a)
+	return true
 }
 
 // dropUnkept reports a refused message of the program, or a refused will.

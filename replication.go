@@ -18,6 +18,7 @@ import (
 // proposed, the next one gathers, and a message that is acknowledged in that time is not
 // replicated at all. changes.go has the changes of a session, and package fsm applies them.
 type replication struct {
+	noSteps
 	n *clusterNode
 	// narrow is set if the nodes share a store. The replicated log then records only that a
 	// session exists, and the store has its messages.
@@ -199,6 +200,10 @@ func (r *replication) release() {
 
 // refuses returns false: no messages are refused, since they wait until there is a leader.
 func (r *replication) refuses() bool { return false }
+
+func (r *replication) storeLog() *storeLog { return nil }
+
+func (r *replication) awaitTaker(to *routing) { r.await(to.acceptance(), to.durability) }
 
 // drop deletes the changes of a session that another node has now. The caller holds s.mu.
 func (r *replication) drop(s *session) {

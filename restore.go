@@ -25,7 +25,7 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	}
 	if o, ok := b.cfg.storage.(Opener); ok {
 		err := o.Open(ctx)
-		if err != nil && (b.journal.common == nil || !isAway(err)) {
+		if err != nil && (b.cluster == nil || !isAway(err)) {
 			return fmt.Errorf("shoal: open storage: %w", err)
 		}
 		if err != nil {
@@ -35,9 +35,9 @@ func (b *Broker) openStorage(ctx context.Context) error {
 		}
 	}
 	b.logAdvice()
-	if b.journal.common != nil {
+	if b.cluster != nil {
 		// The data belongs to all nodes; see coldstart.go and adoption.go.
-		b.runJournal(b.journal.common.run)
+		b.runJournal(b.cluster.commonLog.run)
 		return nil
 	}
 	if err := b.restoreRetained(ctx); err != nil {
@@ -52,7 +52,7 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	if err := b.restoreWills(ctx); err != nil {
 		return fmt.Errorf("shoal: restore wills: %w", err)
 	}
-	b.runJournal(b.journal.own.run)
+	b.runJournal(b.ownLog.run)
 	return nil
 }
 
@@ -211,7 +211,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *session, wasConnected bo
 	s.enter(phaseHome)
 	s.setDurable(true)
 	if wasConnected { // the next restart must find when the session was left, and what may be sent
-		b.journal.own.write(changed...)
+		b.ownLog.write(changed...)
 		s.logMeta()
 	}
 	return nil
@@ -230,7 +230,7 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 	now := b.nano()
 	defer func() {
 		b.retained.mu.Lock()
-		b.retained.write = b.journal.own.write
+		b.retained.write = b.ownLog.write
 		b.retained.mu.Unlock()
 	}()
 	return b.cfg.storage.Scan(ctx, spaceRetained, nil, func(key, value []byte) error {
@@ -245,7 +245,7 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 		case !m.Expired(now):
 			b.retained.restore(m, "")
 		case b.timely():
-			b.journal.own.write(Op{Space: spaceRetained, Key: bytes.Clone(key)})
+			b.ownLog.write(Op{Space: spaceRetained, Key: bytes.Clone(key)})
 		}
 		return nil
 	})

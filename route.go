@@ -74,7 +74,7 @@ func (b *Broker) awaitStored(r *routing) {
 	switch {
 	case !r.store || r.p.QoS == 0: // whatever an interceptor has made of the QoS
 	case r.groupsOnly:
-		b.awaitTaker(r)
+		b.journal.awaitTaker(r)
 	default:
 		b.journal.await(r.acceptance(), r.durability)
 	}

@@ -366,7 +366,7 @@ func (s *session) markEnded() (cleanUp func()) {
 // journal had the session, and moved whether another node has it.
 func (s *session) clear(held uint64, stored, moved bool) {
 	if stored {
-		s.b.awaitForgotten()
+		s.b.journal.awaitForgotten(s.b.life)
 	}
 	s.b.sessions.remove(s)
 	close(s.cleared)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 )
@@ -19,6 +20,14 @@ func (replicatedHomes) arrive(context.Context, *session, string) error { return 
 func (replicatedHomes) load(context.Context, *inherited) (bool, error) { return true, nil }
 func (replicatedHomes) loadInherited(*adoption)                        {}
 func (replicatedHomes) adopted(s *session, _ bool)                     { s.logMeta() }
+func (replicatedHomes) canWrite() bool                                 { return false }
+func (replicatedHomes) fetched(*session, *codec.Reader)                {}
+func (replicatedHomes) willAdopted(*will)                              {}
+func (replicatedHomes) begin(context.Context, joining) error           { return nil }
+func (replicatedHomes) isColdStart() bool                              { return false }
+func (replicatedHomes) storeAway(err error) error                      { return err }
+
+func (replicatedHomes) lookAtStore(string, uint64) (storeView, error) { return storeView{}, nil }
 
 func (h replicatedHomes) handOver(ctx context.Context, s *session, step uint64,
 	_ bool,

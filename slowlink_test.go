@@ -128,7 +128,7 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 				store.ops[i].Value = value
 				store.ops = append(store.ops, Op{Key: []byte{}, Value: value})
 				shareLog(n.clusterNode, newCommonLog(store, n.b.log))
-				kept, err := n.b.journal.common.load(t.Context(), "m", Fence{}, func() {})
+				kept, err := n.commonLog.load(t.Context(), "m", Fence{}, func() {})
 				require.NoError(t, err)
 				require.Len(t, kept.Entries, 3-min(i, 1))
 				require.GreaterOrEqual(t, kept.Expiry, uint32(60))

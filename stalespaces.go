@@ -78,14 +78,13 @@ func (n *clusterNode) hasGone(id string, fence Fence) (code packets.ReasonCode, 
 	return packets.Success, false
 }
 
-// awaitTaker makes a message that is handed on within a shared group wait until the journal has it,
-// also while the store fails. With a shared store, the journal reports an error to all who wait if
-// any session was lost that this node has written. The member that has taken the message may be
-// another one. If the error were passed on then, the group would get the message a second time.
-func (b *Broker) awaitTaker(r *routing) {
+// awaitTaker waits for the taker alone. The log reports an error to all who wait if any session was
+// lost that this node has written. The member that has taken the message may be another one. If the
+// error were passed on then, the group would get the message a second time.
+func (c *commonStore) awaitTaker(r *routing) {
 	a, taker := r.acceptance(), r.taker
-	if taker == nil || b.journal.common == nil {
-		b.journal.awaitPatient(a, r.durability)
+	if taker == nil {
+		c.awaitPatient(a, r.durability)
 		return
 	}
 	taker.mu.Lock()
@@ -93,10 +92,10 @@ func (b *Broker) awaitTaker(r *routing) {
 	taker.mu.Unlock()
 	a.add()
 	stored := newAcceptance()
-	b.journal.awaitPatient(stored, r.durability)
+	c.awaitPatient(stored, r.durability)
 	stored.begin(func(code packets.ReasonCode) {
 		if code == packets.ServerUnavailable {
-			code, _ = b.cluster.hasGone(taker.clientID, fence)
+			code, _ = taker.b.cluster.hasGone(taker.clientID, fence)
 		}
 		a.finish(code)
 	})

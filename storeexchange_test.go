@@ -81,7 +81,7 @@ func TestPublishIsAnExchange(t *testing.T) {
 		client("sub").Subscribe(2, "t")
 		pub := client("pub")
 		synctest.Wait()
-		j := b.journal.own
+		j := b.ownLog
 		j.mu.Lock()
 		j.exchanges.cut = make(chan struct{})
 		j.mu.Unlock()

@@ -12,12 +12,9 @@ type storeView struct {
 // lookAtStore returns the view for a batch that a node sent in a step of the replicated log. If the
 // store works again, lookAtStore waits until the node has heard of all refusals. It returns
 // ErrClosed if this node leaves the cluster before that.
-func (n *clusterNode) lookAtStore(node string, step uint64) (v storeView, err error) {
-	common := n.b.journal.common
-	if common == nil {
-		return v, nil
-	}
-	if v.refuses = common.refuses(); !v.refuses {
+func (h commonHomes) lookAtStore(node string, step uint64) (v storeView, err error) {
+	n := h.n
+	if v.refuses = h.log.refuses(); !v.refuses {
 		err = n.refusals.awaitHeard(n, node)
 	}
 	// Sessions that have been read meanwhile may not exist yet.

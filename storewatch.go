@@ -95,7 +95,7 @@ func (w *storeWatch) look() {
 			"node", w.n.self.Name)
 	}
 	w.number++
-	store := w.n.b.journal.common.store
+	store := w.n.commonLog.store
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(record.New(), w.run),
 		w.number)
 	ops := []Op{{Space: w.space, Key: signKey, Value: value}}
@@ -125,15 +125,14 @@ func (w *storeWatch) look() {
 	}
 }
 
-// reachesStore reports whether this node has just written to the store.
-func (n *clusterNode) reachesStore() bool {
-	return !n.b.journal.common.health.fails() &&
-		time.Since(time.Unix(0, n.signed.Load())) < 3*signLook
+// canWrite reports whether this node has just written to the store.
+func (h commonHomes) canWrite() bool {
+	return !h.log.health.fails() && time.Since(time.Unix(0, h.n.signed.Load())) < 3*signLook
 }
 
 // restarted reports whether a server of the store has begun a new run since the last call.
 func (w *storeWatch) restarted(ctx context.Context) (is bool) {
-	teller, ok := w.n.b.journal.common.store.(RunTeller)
+	teller, ok := w.n.commonLog.store.(RunTeller)
 	if !ok {
 		return false
 	}
@@ -157,7 +156,7 @@ func (w *storeWatch) restarted(ctx context.Context) (is bool) {
 // one.
 func (w *storeWatch) there(ctx context.Context) (there bool, err error) {
 	marked, signed := false, false
-	err = w.n.b.journal.common.store.Scan(ctx, w.space, nil, func(key, value []byte) error {
+	err = w.n.commonLog.store.Scan(ctx, w.space, nil, func(key, value []byte) error {
 		r, err := record.Open(value)
 		if err != nil {
 			return err
@@ -177,7 +176,7 @@ func (w *storeWatch) there(ctx context.Context) (there bool, err error) {
 // writeAgain writes the data of this node to a store that has lost it. The journal never has more
 // than a part of that data, whether the store works or not.
 func (n *clusterNode) writeAgain(ctx context.Context) {
-	j := n.b.journal.common
+	j := n.commonLog
 	count := 0
 	for _, s := range n.b.sessions.all() {
 		if j.awaitRoom(ctx) != nil {

@@ -91,7 +91,7 @@ func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 	for _, p := range []phase{phaseHome, phaseDeparting, phaseAdopting} {
 		t.Run(p.String(), func(t *testing.T) {
 			k := keeping(t, new(emptyStore), 0)
-			j := k.n.b.journal.common
+			j := k.n.commonLog
 			s := k.n.b.newSession("x")
 			s.phase, s.durable, s.expiry, s.away = p, p != phaseAdopting, 60, k.n.b.now()
 			s.core.Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
@@ -119,7 +119,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 		store := new(emptyStore)
 		store.away.Store(true)
 		n := keeping(t, store, 0).n
-		j := n.b.journal.common
+		j := n.commonLog
 		const sessions, size = 200, 1 << 20
 		m := &core.Message{TopicName: "t", Payload: make([]byte, size)}
 		for i := range sessions {

@@ -127,5 +127,5 @@ func (n *clusterNode) waitsForStore(id string) bool {
 // hasWaited reports whether reading has taken so long since a given time that nobody should wait
 // for it any longer.
 func (n *clusterNode) hasWaited(since time.Time) bool {
-	return time.Since(since) >= storePatience || n.b.journal.common.refuses()
+	return time.Since(since) >= storePatience || n.b.journal.refuses()
 }

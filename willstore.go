@@ -69,22 +69,23 @@ func (w *will) op(due int64) Op {
 
 // keepWill stores a will before its CONNECT is answered. While the store fails, the CONNECT does
 // not wait: the will is stored when the store works again, or not at all if the journal is full.
-func (b *Broker) keepWill(ctx context.Context, w *will, d Durability) {
-	if w != nil && b.journal != nil && b.journal.common != nil && d != DurabilityMemory {
-		b.cluster.awaitWill(ctx)
+func (o *ownStore) keepWill(ctx context.Context, s *session, expiry uint32, w *will, d Durability) {
+	if w.delay > 0 && expiry > 0 {
+		o.keepWithWill(s, expiry)
 	}
-	if w == nil || b.journal == nil || b.journal.own == nil || b.journal.own.full() {
+	if o.log.full() {
 		return
 	}
+	b := s.b
 	b.wills.mu.Lock()
 	b.wills.last++
 	number := b.wills.last
 	b.wills.mu.Unlock()
 	w.mu.Lock()
 	w.stored = number
-	b.journal.own.write(w.op(0))
+	o.log.write(w.op(0))
 	w.mu.Unlock()
-	if !b.journal.own.health.fails() {
+	if !o.log.health.fails() {
 		_ = b.journal.flush(ctx, d) // an error means that the store has begun to fail
 	}
 }
@@ -92,7 +93,7 @@ func (b *Broker) keepWill(ctx context.Context, w *will, d Durability) {
 // keepAnew stores a will again after it has changed. The caller holds w.mu.
 func (w *will) keepAnew(due int64) {
 	if w.stored != 0 && !w.done {
-		w.b.journal.own.write(w.op(due))
+		w.b.ownLog.write(w.op(due))
 	}
 }
 
@@ -106,7 +107,7 @@ func (w *will) withdraw() {
 		}
 		return
 	}
-	w.b.journal.own.write(Op{Space: spaceWills, Key: willNumber(w.stored)})
+	w.b.ownLog.write(Op{Space: spaceWills, Key: willNumber(w.stored)})
 	w.b.wills.forget(w)
 	w.stored = 0
 }
@@ -201,7 +202,7 @@ func (w *will) accepted(code packets.ReasonCode) {
 				w.withdraw()
 			}
 		}
-		w.b.journal.own.enqueuePatient(a)
+		w.b.ownLog.enqueuePatient(a)
 	}
 }
 
