@@ -156,7 +156,7 @@ func (r *replication) add(enc *fsm.Encoder, g *changeGroup, s *session, c *sessi
 // changesOf returns the changes of a session as they are proposed. The caller holds s.mu.
 func (r *replication) changesOf(s *session, c *sessionChanges) *fsm.Changes {
 	switch {
-	case c.whole && (!s.durable || s.cleared != nil):
+	case c.whole && !s.durable: // a session that has ended is durable until its messages are given
 		*c = sessionChanges{Changes: fsm.Changes{Over: r.n.moments.Next()}}
 	case c.whole && r.narrow:
 		*c = sessionChanges{

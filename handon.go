@@ -2,8 +2,6 @@ package shoal
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/dedup"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -103,7 +101,7 @@ func (s *session) handedOn(e *core.Entry, given bool, code packets.ReasonCode,
 		s.mu.Unlock()
 		s.b.cluster.wg.Go(func() {
 			s.b.cluster.lull(storeRetry)
-			s.give([]core.Entry{*e}, removed)
+			s.giveAgain(e, removed)
 		})
 		return
 	default:
@@ -158,6 +156,27 @@ func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 		return
 	}
 	r := &sc.r
+	b.prepareHandOn(sc, e, before)
+	given := false
+	if b.cluster != nil {
+		given = b.cluster.routeGroup(sc, e.Share)
+	} else if g := b.groups.get(e.Share); g != nil {
+		given = b.deliverShared(sc, g)
+		r.groupsOnly = true // for awaitStored
+	}
+	b.awaitStored(r)
+	a := r.wait
+	if a == nil {
+		then(given, packets.Success)
+		return
+	}
+	a.then = func(code packets.ReasonCode) { then(given, code) }
+	a.finish(packets.Success)
+}
+
+// prepareHandOn makes sc.r the routing of an entry. For before, see handOnOne.
+func (b *Broker) prepareHandOn(sc *scratch, e *core.Entry, before *pick) {
+	r := &sc.r
 	p := publishOfMessage(e.Msg)
 	r.again(&p, e.Msg, sc.nano)
 	switch {
@@ -177,21 +196,6 @@ func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may
 	// have given the message to another member although this one was not connected.
 	r.doubtful = e.Doubtful || e.Handed || e.State == core.Sent || e.QoS == 2
-	given := false
-	if b.cluster != nil {
-		given = b.cluster.routeGroup(sc, e.Share)
-	} else if g := b.groups.get(e.Share); g != nil {
-		given = b.deliverShared(sc, g)
-		r.groupsOnly = true // for awaitStored
-	}
-	b.awaitStored(r)
-	a := r.wait
-	if a == nil {
-		then(given, packets.Success)
-		return
-	}
-	a.then = func(code packets.ReasonCode) { then(given, code) }
-	a.finish(packets.Success)
 }
 
 // repick gives messages for shared groups to other members, after the node that had been chosen
@@ -231,73 +235,6 @@ func (n *clusterNode) repick(o *outgoing) {
 			})
 		}
 	}
-}
-
-// leftPatience is how long the end of a session blocks its caller. The end then continues on
-// another goroutine.
-const leftPatience = 5 * time.Second
-
-// giveLeft hands on left, the messages of shared groups that an ended session has left. It calls
-// then when other members have them, and those that the session had lent before. Until then, the
-// client gets no new session; see awaitCleared. giveLeft itself returns within leftPatience.
-func (s *session) giveLeft(left []core.Entry, then func()) {
-	removed := s.b.nodeRemoved()
-	give := func() { s.handOn(left, removed) }
-	if slices.ContainsFunc(left, func(e core.Entry) bool { return s.b.knownHereAlone(&e) }) {
-		s.b.whenAgreed(give)
-	} else {
-		give()
-	}
-	n, life := s.b.cluster, s.b.life
-	if n != nil {
-		life = n.life
-	}
-	if s.isGiven(life, removed) {
-		then()
-		return
-	}
-	n.wg.Go(func() {
-		for !s.isGiven(life, removed) {
-		}
-		then()
-	})
-}
-
-// isGiven waits up to leftPatience, and reports whether there is nothing more to wait for.
-func (s *session) isGiven(life context.Context, removed func() bool) bool {
-	ctx, cancel := context.WithTimeout(life, leftPatience)
-	defer cancel()
-	if s.awaitExchanges(ctx) == nil || life.Err() != nil || removed() {
-		return true
-	}
-	n := s.b.cluster
-	if n == nil {
-		return true // the journal stores the other members' messages before it deletes the session
-	}
-	s.mu.Lock()
-	epoch, lent := s.epoch, s.core.Lent()
-	s.mu.Unlock()
-	// The unanswered messages of the client itself do not delay its next session any longer.
-	return lent == 0 && n.outclaimed(s.clientID, epoch)
-}
-
-// lendLeft lends the entries of a session that ends which other members of shared groups may get,
-// and reports the others as dropped. QoS 2 messages that may have been sent to the client must not
-// go to another member [MQTT-4.8.2-5]. The caller holds s.mu.
-func (s *session) lendLeft() []core.Entry {
-	goesOn := func(e *core.Entry) bool { return e.Share != "" && shareable(e) }
-	s.core.Entries(func(e *core.Entry) {
-		if !goesOn(e) {
-			s.b.drop(DroppedEvent{
-				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-				Reason: DropSessionEnded,
-			})
-		}
-	})
-	if !s.handsOn() {
-		return nil
-	}
-	return s.core.Lend(goesOn)
 }
 
 // shareable reports whether another member of the group may get an entry. It may not get a QoS 2

@@ -76,3 +76,43 @@ func connectWhileHandingOn(t *testing.T, ended bool,
 	require.False(t, isStored())
 	require.NoError(t, attempt())
 }
+
+// Guarantee 7: a session ends before the replicated log has got its latest changes, which replace
+// all of it. The log must still have the message that x has not accepted.
+func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		m := n.keptMember(fsm.Members{All: 1, Online: 1})
+		m.expiry = 0 // as the CONNECT of a client does that resumes the session for the last time
+		m.keepOn()
+		m.end()
+		n.b.journal.replication.propose()
+		stored := n.state.Facts().Sessions["m"]
+		require.NotNil(t, stored)
+		require.Len(t, stored.Entries, 1)
+	})
+}
+
+// The cluster removes this node just after a session has ended, and the node joins again. The
+// session is now its heir's, so its client must not wait for this node any longer.
+func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.step(4)
+		m := n.keptMember(fsm.Members{All: 1, Online: 1})
+		m.mu.Lock()
+		cleanUp := m.markEnded()
+		m.mu.Unlock()
+		n.state.Leave(5, "self")
+		n.state.Enter("self", fsm.Member{Since: 6})
+		n.step(6)
+		cleanUp()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, m.awaitCleared(ctx))
+	})
+}

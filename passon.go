@@ -36,6 +36,8 @@ type passing struct {
 	// patient: the sender is handing on a message that the group had before. It waits until the
 	// result is certain, even after the deadline.
 	patient bool
+	// mayDrop: the message is dropped if all queues are full, although it is patient.
+	mayDrop bool
 	// full: while the message was waiting, all queues of the group were full.
 	full bool
 	// attempt identifies the requests for this message, which are repeated if an answer is lost.
@@ -61,7 +63,10 @@ const (
 
 // passLater queues the message in r to be passed on, behind others for the same group. The queue
 // needs no limit of its own, since publishers wait for the acknowledgement of these messages.
-func (n *clusterNode) passLater(r *routing, group string) {
+func (n *clusterNode) passLater(r *routing, group string) { n.queuePassing(n.passingOf(r, group)) }
+
+// passingOf returns the passing of the message in r. The caller must queue it.
+func (n *clusterNode) passingOf(r *routing, group string) passing {
 	a := r.acceptance()
 	a.add()
 	n.handingOn.add()
@@ -71,16 +76,20 @@ func (n *clusterNode) passLater(r *routing, group string) {
 		// there has it.
 		exact = n.unaccepted.add(r.id, r.qos(), r.origin)
 	}
-	n.mu.Lock()
-	list, busy := n.passing[group]
-	n.passing[group] = append(list, passing{
+	return passing{
 		msg: r.message(), group: group, wait: a, origin: r.origin, exact: exact,
 		until: time.Now().Add(passPatience), step: n.adoptions.taken.Load(), doubtful: r.doubtful,
 		patient: r.groupsOnly, attempt: rand.Uint64(),
-	})
+	}
+}
+
+func (n *clusterNode) queuePassing(p passing) {
+	n.mu.Lock()
+	list, busy := n.passing[p.group]
+	n.passing[p.group] = append(list, p)
 	n.mu.Unlock()
 	if !busy {
-		n.wg.Go(func() { n.passOn(group) })
+		n.wg.Go(func() { n.passOn(p.group) })
 	}
 }
 
@@ -161,7 +170,7 @@ func (n *clusterNode) passOne(p *passing) packets.ReasonCode {
 // to one of them. done means that passOne is finished and returns code. If all queues are full, or
 // there is no member, the message is dropped; one that is handed on stays in its session instead.
 func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode) {
-	if p.full && !p.patient {
+	if p.full && !p.waitsForRoom() {
 		n.dropPassed(p, DropQueueFull)
 		return true, packets.Success
 	}
@@ -188,7 +197,7 @@ func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode
 				return result == passTaken, code // without passTaken, something has just changed
 			}
 			full = true
-		case mayChange || n.adoptions.begun.Load() != step || (full && p.patient):
+		case mayChange || n.adoptions.begun.Load() != step || (full && p.waitsForRoom()):
 			return false, packets.Success
 		case full:
 			n.groupIsFull(p, waiting)
@@ -223,6 +232,8 @@ func (n *clusterNode) groupIsFull(p *passing, waiting int) {
 		list[i].full = m.QoS == p.msg.QoS && m.Cost() >= p.msg.Cost()
 	}
 }
+
+func (p *passing) waitsForRoom() bool { return p.patient && !p.mayDrop }
 
 // over reports whether the sender no longer waits for the result.
 func (p *passing) over() bool { return !p.patient && time.Now().After(p.until) }

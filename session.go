@@ -350,7 +350,7 @@ func (s *session) markEnded() (cleanUp func()) {
 			s.clear(held, stored, moved)
 			return
 		}
-		s.giveLeft(left, func() {
+		s.giveLeft(left, removed, func() {
 			// The store keeps the session until now: if this node is lost or stops before, its heir
 			// hands its messages on. The heir may be this node, when it has joined again.
 			moved = removed() || s.b.cluster != nil && s.b.cluster.life.Err() != nil

@@ -187,7 +187,8 @@ func (n *clusterNode) writeAgain(ctx context.Context) {
 		case s.phase == phaseAdopting:
 			s.rewrite = true // it is written when the adoption ends
 			count++
-		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting):
+		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting ||
+			s.phase == phaseOver):
 			j.writeWhole(s)
 			count++
 		}

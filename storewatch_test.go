@@ -85,10 +85,10 @@ func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
 	require.False(t, k.ready, "the node does not write its data again")
 }
 
-// The store loses its data while a session is moving to another node, or being adopted. If the
-// session stays, the store must have all of it.
+// The store loses its data while a session is moving to another node, being adopted, or handing on
+// its messages after its end. If the session stays, the store must have all of it.
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
-	for _, p := range []phase{phaseHome, phaseDeparting, phaseAdopting} {
+	for _, p := range []phase{phaseHome, phaseDeparting, phaseAdopting, phaseOver} {
 		t.Run(p.String(), func(t *testing.T) {
 			k := keeping(t, new(emptyStore), 0)
 			j := k.n.commonLog

@@ -105,3 +105,41 @@ func TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor(t *testing.T) {
 		})}
 	}))
 }
+
+// Guarantees 7 and 11: the session of a member ends with an unacknowledged message, and the other
+// members, on two nodes, are away and have full queues. The message waits for room, but its client
+// must be able to return. The message is then dropped with a reason.
+func TestFullGroupDoesNotLockAMemberOut(t *testing.T) {
+	drops := make(chan shoal.DroppedEvent, 10)
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Clean)
+		for i, node := range []int{r.Other, r.Leader} {
+			m := mqtt.Connect(t, c, node, fmt.Sprint("away", i), mqtt.Expiry(3600))
+			m.Subscribe(1, "$share/g/jobs", "filler")
+			m.Drop()
+		}
+		time.Sleep(time.Second) // that they are away is told in the background
+		require.Equal(t, packets.Success, pub.Post("filler", "m", 1, false))
+		worker := mqtt.Connect(t, c, r.Publisher, "worker", mqtt.Clean)
+		worker.Subscribe(1, "$share/g/jobs")
+		time.Sleep(time.Second)
+		require.Equal(t, packets.Success, pub.Post("jobs", "left", 1, false))
+		worker.Next()
+		worker.Drop()
+		time.Sleep(21 * time.Second)
+		require.Empty(t, drops)
+
+		began := time.Now()
+		mqtt.Connect(t, c, r.Other, "worker", mqtt.Clean)
+		require.Less(t, time.Since(began), 6*time.Second)
+		drop := <-drops
+		require.Equal(t, "jobs", drop.TopicName)
+		require.Equal(t, shoal.DropQueueFull, drop.Reason)
+	}, clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{
+			shoal.WithAnonymous(), shoal.WithHook(dropHook(drops)),
+			shoal.WithLimits(shoal.Limits{QueuedMessages: 1}),
+		}
+	}))
+}

@@ -2,6 +2,7 @@ package durability_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -105,4 +106,47 @@ func breakHandOn(t *testing.T, h *handing, step int, fault func(*handing)) (ende
 	require.Equal(t, []int{1, 0}, []int{a["sent 2"], b["sent 2"]}, "first %v, second %v", a, b)
 	require.True(t, firstIdle && secondIdle, "a session is gone, or an exchange is not complete")
 	return ended
+}
+
+// Guarantee 7, "Give before you withdraw": the session of a member ends while its node cannot reach
+// the other member, and its client connects again. Then its node is killed. The new session must
+// not have replaced the stored one, which has the only copy of the message.
+func TestReturningMemberDoesNotEraseWhatItHasLeft(t *testing.T) {
+	for where, shared := range map[string]bool{"agreed order": false, "shared store": true} {
+		for to, same := range map[string]bool{"same node": true, "other node": false} {
+			t.Run(where+"/"+to, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					returnWhileHandingOn(t, newHanding(t, shared), same)
+				})
+			})
+		}
+	}
+}
+
+func returnWhileHandingOn(t *testing.T, h *handing, toSameNode bool) {
+	leaver := mqtt.Connect(t, h.Cluster, h.giver, "first", mqtt.Clean)
+	leaver.Subscribe(1, "$share/g/t")
+	pub := mqtt.Connect(t, h.Cluster, h.leader, "pub", mqtt.Clean)
+	require.Equal(t, packets.Success, pub.Post("t", "left", 1, false))
+	leaver.Next()
+	second := mqtt.Connect(t, h.Cluster, h.receiver, "second", mqtt.Expiry(3600))
+	second.Subscribe(1, "$share/g/t")
+	time.Sleep(time.Second) // who is connected is told in the background
+
+	h.Cut(h.giver, h.receiver)
+	h.Cut(h.receiver, h.giver)
+	leaver.Drop()
+	node := h.leader
+	if toSameNode {
+		node = h.giver
+	}
+	mqtt.Dial(t, h.Cluster, node).SendConnect("first", mqtt.Clean)
+	time.Sleep(12 * time.Second) // less than it takes until the leader relays the connection
+	second.Silent(time.Second)
+	h.kill(h.giver)
+	h.Network().ResetStreams(h.Node(h.giver).Host(), h.Node(h.receiver).Host())
+	h.Heal()
+
+	require.Equal(t, "left", string(second.Receive().Payload))
+	mqtt.Connect(t, h.Cluster, h.leader, "first", mqtt.Clean)
 }
