@@ -25,7 +25,7 @@ func (n *clusterNode) goesOn(s *session) bool {
 // loaded replaces the replicated state of a session, which has no messages, by what was read from
 // the store. The client may have connected to a lost home after the last change that the store has.
 func loaded(in *inherited, kept *fsm.Session) {
-	if in.Served > kept.Epoch {
+	if in.Served > kept.Epoch && !kept.HasEnded() {
 		kept.Away = 0
 	}
 	if kept.Away == 0 {

@@ -148,6 +148,7 @@ const (
 	forwardHadBy      = 1 << 10 // has the ClientIDs of sessions that have already had it
 	forwardSeries     = 1 << 12
 	forwardBroken     = 1 << 13 // see routing.broken
+	forwardMayDrop    = 1 << 14
 )
 
 // send appends the message to the next batch for the node.
@@ -262,6 +263,9 @@ func (r *routing) forwardFlags() uint64 {
 	}
 	if r.groupsOnly {
 		flags |= forwardGroupsOnly
+	}
+	if r.mayDrop {
+		flags |= forwardMayDrop
 	}
 	if r.inherited != 0 {
 		flags |= forwardInherited

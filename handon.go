@@ -155,12 +155,18 @@ func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
 		then(true, packets.Success)
 		return
 	}
-	r := &sc.r
 	b.prepareHandOn(sc, e, before)
-	given := false
+	b.routeHandOn(sc, e.Share, then)
+}
+
+// routeHandOn routes the message of prepareHandOn to a group. For then, see handOnOne.
+func (b *Broker) routeHandOn(sc *scratch, group string,
+	then func(given bool, code packets.ReasonCode),
+) {
+	r, given := &sc.r, false
 	if b.cluster != nil {
-		given = b.cluster.routeGroup(sc, e.Share)
-	} else if g := b.groups.get(e.Share); g != nil {
+		given = b.cluster.routeGroup(sc, group)
+	} else if g := b.groups.get(group); g != nil {
 		given = b.deliverShared(sc, g)
 		r.groupsOnly = true // for awaitStored
 	}

@@ -60,6 +60,10 @@ func (s *session) isGiven(life context.Context, removed func() bool) bool {
 	return lent == 0 && s.clientHasReturned()
 }
 
+// isEnding reports whether the session has ended, and this node still has to keep it in the store.
+// The caller holds s.mu.
+func (s *session) isEnding() bool { return s.phase == phaseOver && s.durable && !s.isOutdated() }
+
 // clientHasReturned reports whether the client has sent a CONNECT since its session ended. It is
 // called only in a cluster.
 func (s *session) clientHasReturned() bool {
@@ -81,11 +85,12 @@ func (s *session) giveAgain(e *core.Entry, removed func() bool) {
 	sc := s.b.scratch()
 	defer sc.release()
 	s.b.prepareHandOn(sc, e, nil)
-	sc.r.groupsOnly = true
-	p := n.passingOf(&sc.r, e.Share)
-	p.mayDrop = true
-	n.queuePassing(p)
-	p.wait.begin(func(code packets.ReasonCode) { s.handedOn(e, true, code, removed) })
+	sc.r.mayDrop = true
+	n.handingOn.add()
+	s.b.routeHandOn(sc, e.Share, func(given bool, code packets.ReasonCode) {
+		s.handedOn(e, given, code, removed)
+		n.handingOn.done()
+	})
 }
 
 // lendLeft lends the entries of a session that ends which other members of shared groups may get,

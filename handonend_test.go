@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Guarantee 7: a member's session ends, x does not accept its message for a long time, and the
@@ -114,5 +116,58 @@ func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		require.NoError(t, m.awaitCleared(ctx))
+	})
+}
+
+// Guarantee 7: the replicated log refuses the last changes of a session that has ended, and x has
+// not accepted its message. The changes are proposed again.
+func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
+	withRejection(t, ErrNotReplicated, func(t *testing.T, n *sending, c rejecting) {
+		m := n.lastingSession("m")
+		m.mu.Lock()
+		m.enter(phaseOver)
+		m.mu.Unlock()
+		n.replicate()
+		c.err.Store(nil)
+		time.Sleep(2 * replicationRetry)
+		require.Equal(t, int32(1), c.accepted.Load())
+	})
+}
+
+// The heir of a removed node has the sessions that had ended there, and may have deleted them.
+func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
+	n := keeping(t, new(emptyStore), 0).n
+	s := n.b.newSession("m")
+	s.phase, s.durable = phaseOver, true
+	n.b.sessions.put(s)
+	n.memberships.end()
+	n.writeAgain(t.Context())
+	require.Empty(t, n.commonLog.units)
+}
+
+// Many messages of an ended session were refused, and its client has returned. They are sent again
+// without waiting for each other, so that the client waits for one round trip only.
+func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		m := n.keptMember(fsm.Members{All: 1, Online: 1})
+		for i := range uint64(100) {
+			msg := &core.Message{TopicName: "t", QoS: 1, ID: msgID{Number: i + 1}}
+			m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
+		}
+		m.end()
+		n.state.Facts().Owners["m"].Epoch = 4
+		for _, err := range []error{&Error{ReasonCode: packets.ServerUnavailable}, nil} {
+			for sent := n.take(); len(sent) > 0; sent = n.take() {
+				for _, batch := range sent {
+					batch.done(err)
+				}
+				synctest.Wait()
+			}
+			time.Sleep(2 * storeRetry)
+		}
+		require.Zero(t, m.core.Lent())
 	})
 }

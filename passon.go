@@ -36,8 +36,7 @@ type passing struct {
 	// patient: the sender is handing on a message that the group had before. It waits until the
 	// result is certain, even after the deadline.
 	patient bool
-	// mayDrop: the message is dropped if all queues are full, although it is patient.
-	mayDrop bool
+	mayDrop bool // see routing.mayDrop
 	// full: while the message was waiting, all queues of the group were full.
 	full bool
 	// attempt identifies the requests for this message, which are repeated if an answer is lost.
@@ -63,10 +62,7 @@ const (
 
 // passLater queues the message in r to be passed on, behind others for the same group. The queue
 // needs no limit of its own, since publishers wait for the acknowledgement of these messages.
-func (n *clusterNode) passLater(r *routing, group string) { n.queuePassing(n.passingOf(r, group)) }
-
-// passingOf returns the passing of the message in r. The caller must queue it.
-func (n *clusterNode) passingOf(r *routing, group string) passing {
+func (n *clusterNode) passLater(r *routing, group string) {
 	a := r.acceptance()
 	a.add()
 	n.handingOn.add()
@@ -76,20 +72,16 @@ func (n *clusterNode) passingOf(r *routing, group string) passing {
 		// there has it.
 		exact = n.unaccepted.add(r.id, r.qos(), r.origin)
 	}
-	return passing{
+	n.mu.Lock()
+	list, busy := n.passing[group]
+	n.passing[group] = append(list, passing{
 		msg: r.message(), group: group, wait: a, origin: r.origin, exact: exact,
 		until: time.Now().Add(passPatience), step: n.adoptions.taken.Load(), doubtful: r.doubtful,
-		patient: r.groupsOnly, attempt: rand.Uint64(),
-	}
-}
-
-func (n *clusterNode) queuePassing(p passing) {
-	n.mu.Lock()
-	list, busy := n.passing[p.group]
-	n.passing[p.group] = append(list, p)
+		patient: r.groupsOnly, mayDrop: r.mayDrop, attempt: rand.Uint64(),
+	})
 	n.mu.Unlock()
 	if !busy {
-		n.wg.Go(func() { n.passOn(p.group) })
+		n.wg.Go(func() { n.passOn(group) })
 	}
 }
 

@@ -182,6 +182,7 @@ func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptanc
 	}
 	r.inherited, r.sent, r.firstBatch, r.hadBy = f.inherited, f.sent, f.firstBatch, f.hadBy
 	r.groupsOnly, r.origin = f.flags&forwardGroupsOnly != 0, f.origin
+	r.mayDrop = f.flags&forwardMayDrop != 0
 	r.doubtful = f.flags&forwardDoubtful != 0
 	x := sc.store.unread
 	if x == nil && step > n.adoptions.done.Load() {

@@ -90,6 +90,9 @@ type routing struct {
 	// groupsOnly: the message is handed on within a shared group that had it before. Nobody else
 	// gets it.
 	groupsOnly bool
+	// mayDrop: although the message is handed on, it is dropped if all queues of the group are
+	// full; see giveAgain.
+	mayDrop bool
 	// broken: the message goes to an heir, who may not know that its series is broken.
 	broken bool
 }

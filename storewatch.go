@@ -187,8 +187,7 @@ func (n *clusterNode) writeAgain(ctx context.Context) {
 		case s.phase == phaseAdopting:
 			s.rewrite = true // it is written when the adoption ends
 			count++
-		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting ||
-			s.phase == phaseOver):
+		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting), s.isEnding():
 			j.writeWhole(s)
 			count++
 		}

@@ -56,7 +56,7 @@ func (r *replication) again(g *changeGroup) {
 	repeat := func() {
 		for _, s := range g.changed {
 			s.mu.Lock()
-			if s.durable && s.phase.lives() && r.n.life.Err() == nil {
+			if (s.durable && s.phase.lives() || s.isEnding()) && r.n.life.Err() == nil {
 				r.whole(s)
 			}
 			s.mu.Unlock()

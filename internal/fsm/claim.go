@@ -80,7 +80,7 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 	now.Creator.Queue = by.Queue
 	s.replaceOwner(id, now)
 	if old.Home == node { // otherwise the session must move before anything is sent to the client
-		if k := s.changeable(id); k != nil {
+		if k := s.changeable(id); k != nil && !k.HasEnded() {
 			k.claimed, k.Away = now.Epoch, 0
 		}
 	}

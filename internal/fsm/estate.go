@@ -153,7 +153,7 @@ func (s *State) loseOne(step uint64, e *Estate, self, id string, o *Owner) {
 		if k := s.changeable(id); k != nil {
 			served := k.claimed
 			k.suspend()
-			if now.Node == heir {
+			if now.Node == heir && !k.HasEnded() {
 				k.claimed, k.Away = now.Epoch, 0 // it serves the client without another claim
 			}
 			now.Home = heir

@@ -70,6 +70,10 @@ func (k *Session) share() *Session {
 	return k
 }
 
+// HasEnded reports whether the session has ended with its connection. It is still kept for the
+// messages that it hands on, and no later connection of its client gets these from it.
+func (k *Session) HasEnded() bool { return k.Expiry == 0 && k.Away != 0 }
+
 // suspend records that the home of the session was lost. If the client was connected, the home may
 // have sent all queued messages.
 func (k *Session) suspend() {

@@ -110,7 +110,7 @@ func breakHandOn(t *testing.T, h *handing, step int, fault func(*handing)) (ende
 
 // Guarantee 7, "Give before you withdraw": the session of a member ends while its node cannot reach
 // the other member, and its client connects again. Then its node is killed. The new session must
-// not have replaced the stored one, which has the only copy of the message.
+// not have replaced the stored one, which has the only copy of its messages.
 func TestReturningMemberDoesNotEraseWhatItHasLeft(t *testing.T) {
 	for where, shared := range map[string]bool{"agreed order": false, "shared store": true} {
 		for to, same := range map[string]bool{"same node": true, "other node": false} {
@@ -124,29 +124,33 @@ func TestReturningMemberDoesNotEraseWhatItHasLeft(t *testing.T) {
 }
 
 func returnWhileHandingOn(t *testing.T, h *handing, toSameNode bool) {
-	leaver := mqtt.Connect(t, h.Cluster, h.giver, "first", mqtt.Clean)
-	leaver.Subscribe(1, "$share/g/t")
+	leaver := mqtt.Connect(t, h.Cluster, h.giver, "first", mqtt.Clean,
+		func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(1)) })
+	leaver.Subscribe(2, "$share/g/t")
 	pub := mqtt.Connect(t, h.Cluster, h.leader, "pub", mqtt.Clean)
-	require.Equal(t, packets.Success, pub.Post("t", "left", 1, false))
+	require.Equal(t, packets.Success, pub.Post("t", "sent", 1, false))
+	require.Equal(t, packets.Success, pub.Post("t", "queued", 2, false))
 	leaver.Next()
 	second := mqtt.Connect(t, h.Cluster, h.receiver, "second", mqtt.Expiry(3600))
-	second.Subscribe(1, "$share/g/t")
+	second.Subscribe(2, "$share/g/t")
 	time.Sleep(time.Second) // who is connected is told in the background
 
 	h.Cut(h.giver, h.receiver)
 	h.Cut(h.receiver, h.giver)
 	leaver.Drop()
+	time.Sleep(time.Second)
 	node := h.leader
 	if toSameNode {
 		node = h.giver
 	}
 	mqtt.Dial(t, h.Cluster, node).SendConnect("first", mqtt.Clean)
-	time.Sleep(12 * time.Second) // less than it takes until the leader relays the connection
+	time.Sleep(11 * time.Second) // less than it takes until the leader relays the connection
 	second.Silent(time.Second)
 	h.kill(h.giver)
 	h.Network().ResetStreams(h.Node(h.giver).Host(), h.Node(h.receiver).Host())
 	h.Heal()
 
-	require.Equal(t, "left", string(second.Receive().Payload))
+	got := []string{string(second.Receive().Payload), string(second.Receive().Payload)}
+	require.ElementsMatch(t, []string{"sent", "queued"}, got)
 	mqtt.Connect(t, h.Cluster, h.leader, "first", mqtt.Clean)
 }
