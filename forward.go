@@ -158,7 +158,7 @@ func (p *peerQueue) send(sc *scratch, groups []string) {
 	p.mu.Lock()
 	// Messages that may wait long for the receiver's store are sent in batches of their own, so
 	// that other messages do not wait with them.
-	if o := p.batch; o != nil && (o.patient != r.groupsOnly || o.chosen != r.chosen) {
+	if o := p.batch; o != nil && !o.suits(r) {
 		p.endBatch()
 		p.handUnheld()
 	}
@@ -171,7 +171,7 @@ func (p *peerQueue) send(sc *scratch, groups []string) {
 	if first {
 		p.batch = &outgoing{
 			buf: appendBatchHeader(p.spare.buf), waits: p.spare.waits, patient: r.groupsOnly,
-			chosen: r.chosen,
+			mayDrop: r.mayDrop, chosen: r.chosen,
 		}
 		p.spare = spareBatch{}
 	}

@@ -171,3 +171,16 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 		require.Zero(t, m.core.Lent())
 	})
 }
+
+// A batch has one result. A message whose client waits must not fail with one that waits for room.
+func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
+	n := newSending(t, "x")
+	sc := n.b.scratch()
+	for _, mayDrop := range []bool{false, true} {
+		n.b.prepareHandOn(sc, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
+		sc.r.groupsOnly, sc.r.mayDrop = true, mayDrop
+		n.peer("x").send(sc, []string{refusedGroup})
+	}
+	sc.release()
+	require.Len(t, n.take(), 2)
+}

@@ -15,9 +15,15 @@ type outgoing struct {
 	// patient: the messages are handed on within a shared group, and may wait long for a store;
 	// see awaitStored.
 	patient bool
+	mayDrop bool // see routing.mayDrop
 	// chosen is the last log index that this node had begun to apply when it chose the recipients
 	// of the messages.
 	chosen uint64
+}
+
+// suits reports whether the message in r may join the batch, which has one result for all.
+func (o *outgoing) suits(r *routing) bool {
+	return o.patient == r.groupsOnly && o.mayDrop == r.mayDrop && o.chosen == r.chosen
 }
 
 type pick struct {
