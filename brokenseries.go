@@ -93,6 +93,15 @@ func (n *clusterNode) breakSeries(batch []byte) {
 	}
 }
 
+// learnBroken returns when this node knows the series that the last home of an inherited session
+// had broken before it was lost. The messages that were on their way to that home tell of them.
+func (n *clusterNode) learnBroken(ctx context.Context, s *session) error {
+	if s.adopted == 0 || !n.b.journal.steps().hasSeries() {
+		return nil
+	}
+	return n.gather(ctx) // the adoption has waited for this node's own messages
+}
+
 // tellBroken returns when all nodes know the series that are broken here.
 func (n *clusterNode) tellBroken(ctx context.Context) error {
 	return n.broken.Tell(ctx, func(ids []series.ID) (err error) {

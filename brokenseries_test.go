@@ -1,7 +1,9 @@
 package shoal
 
 import (
+	"bytes"
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,6 +107,38 @@ func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 		require.Len(t, codes, 2)
 		require.True(t, codes[1].IsError())
 	})
+}
+
+// [MQTT-4.6.0-5]: a node has refused a message and is lost. The next message of the series is still
+// on its way to the heir when another node asks for the session. The session must not get it.
+func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
+	h := newFailingHome(t)
+	h.s.adopted = 9
+	h.adoptions.reach(9)
+	h.b.sessions.put(h.s)
+	h.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+	settleRoutes(h.sending)
+	arrive := sync.OnceFunc(func() {
+		batch := appendForward(newBatch(), &routing{
+			p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p", inherited: 9,
+			id: msgID{Origin: 4, Number: 100}, series: series.ID{Origin: 4, Number: 1}, broken: true,
+		}, nil)
+		stampBatch(batch, batchID{9, 1})
+		(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
+	})
+	h.c = answering{h.c, func(_ context.Context, _ string, req []byte) ([]byte, error) {
+		if bytes.HasPrefix(req, request(callFlush)) {
+			arrive()
+		}
+		return append(record.New(), 0, 0), nil // all batches are answered
+	}}
+	_, err := h.offer(t.Context(), "m", 2, false, true)
+	require.NoError(t, err)
+	arrive()
+	require.Zero(t, h.s.core.Len())
+	h.last = 1
+	require.False(t, h.takes(1))
+	require.True(t, h.takes(2))
 }
 
 // [MQTT-4.6.0-5]: a message that is refused for sessions which cannot be read breaks its series.

@@ -114,6 +114,7 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			old.expiry, old.durable = 60, true
 			home.b.sessions.put(old)
 			home.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+			settleRoutes(home)
 			_, err := home.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)
 			s.phase = phaseGathering

@@ -132,11 +132,37 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	if !stores && n.b.journal.refuses() {
 		return answer(answerAway), nil
 	}
+	return n.offerInOrder(ctx, s)
+}
+
+// offerInOrder returns the answer to callOffer when the next home can begin to collect messages
+// without changing their order [MQTT-4.6.0-5].
+func (n *clusterNode) offerInOrder(ctx context.Context, s *session) ([]byte, error) {
+	if err := n.learnBroken(ctx, s); err != nil {
+		return nil, err
+	}
 	b, err := s.offer()
 	if err != nil {
 		return nil, err
 	}
+	// A SUBSCRIBE may have got no SUBACK. Without its route, the next home would collect messages
+	// that this node never gets, and put them behind later ones.
+	if err := n.routes.settle(ctx, s.unsharedSubscriptions()); err != nil {
+		return nil, err
+	}
 	return b, n.tellBroken(ctx)
+}
+
+// unsharedSubscriptions returns the subscriptions whose messages the next home collects.
+func (s *session) unsharedSubscriptions() (subs []*subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.subs {
+		if !sub.shared {
+			subs = append(subs, sub)
+		}
+	}
+	return subs
 }
 
 // offer returns the answer to callOffer.

@@ -16,9 +16,10 @@ import (
 //  1. The new node claims the ClientID in the replicated log. When the old node applies the
 //     claim, it fences the old connection, which then neither delivers nor acknowledges. The
 //     old session still collects messages.
-//  2. The new node fetches the session's subscriptions. It waits until all messages that were
-//     already sent to it have arrived. Then it subscribes, and waits until every node routes
-//     messages for the session to it as well. From now on it collects them.
+//  2. The new node fetches the session's subscriptions. The old node answers when every node
+//     routes their messages to it. The new node waits until all messages that were already sent
+//     to it have arrived. Then it subscribes, and waits until every node routes messages for the
+//     session to it as well. From now on it collects them.
 //  3. The new node fetches the session. Before the old node answers, it waits for every
 //     message that other nodes routed to it before step 2. So the session that it sends has
 //     all of them, in order.
