@@ -8,11 +8,13 @@ import (
 
 const (
 	// tellTime is how long a node tries to tell the others of a DISCONNECT before it closes the
-	// connection. If it closes the connection earlier, they know.
+	// connection. If it closes the connection earlier, they know, or have declared the node lost.
 	tellTime = time.Second
 	// storeTime is how long a shared store may still have a will that the nodes know to be void.
 	// The node that must remove it may be cut off, and must then be replaced first.
 	storeTime = 15 * time.Second
+	// lostTime is how long a node is cut off at least before the others declare it lost.
+	lostTime = time.Second
 	// together is how far apart clients notice that a node has closed all its connections.
 	together = 250 * time.Millisecond
 )
@@ -30,7 +32,7 @@ func (m *model) mayMissDisconnect(will *message) bool {
 		return false
 	}
 	return closed-m.h[k.disconnect].At >= tellTime || m.nodeFailed(k) || m.closedWithOthers(k) ||
-		m.cameBefore(will, k.closed) // the others had declared the node lost
+		m.cameBefore(will, k.closed) || m.wasCutOff(k) // the others had declared the node lost
 }
 
 // storeMayMiss reports whether all nodes lost their data before a shared store certainly knew of a
@@ -58,6 +60,23 @@ func (m *model) nodeFailed(k *conn) bool {
 		}
 	}
 	return ends
+}
+
+// wasCutOff reports whether the client sent its DISCONNECT to a node that was cut off from all
+// others, and since so long before the end of the connection that they may have declared the node
+// lost. They have then published the will, although a subscriber may see it only later.
+func (m *model) wasCutOff(k *conn) bool {
+	cut := none
+	for _, f := range m.faults {
+		switch e := &m.h[f]; {
+		case f > k.disconnect:
+		case e.Fault == FaultHeal:
+			cut = none
+		case e.Node == k.node && (e.Fault == FaultPartition || e.Fault == FaultFlaky):
+			cut = f
+		}
+	}
+	return cut != none && m.h[k.closed].At-m.h[cut].At >= lostTime
 }
 
 // closedWithOthers reports whether the node closed another connection at the same moment, or since

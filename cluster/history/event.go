@@ -54,6 +54,14 @@ const (
 	FaultStart   = "start"
 )
 
+// These are the Faults for a node that is cut off from all others, once or as one of several times
+// in a row, and for the end of that.
+const (
+	FaultPartition = "partition"
+	FaultFlaky     = "flaky"
+	FaultHeal      = "heal"
+)
+
 // FaultPacketLoss is the Fault for links between nodes that lose packets. In the meantime, running
 // nodes may be declared lost.
 const FaultPacketLoss = "packet-loss"

@@ -187,6 +187,12 @@ func TestWillAfterDisconnect(t *testing.T) {
 	}
 	other, own := fault(history.FaultKill, "n3"), fault(history.FaultKill, "n2")
 	loseAll := fault(history.FaultLoseAll, "")
+	cut := func(node string, lasts time.Duration) step {
+		return func(s *script) {
+			s.fault(history.FaultPartition, node)
+			s.wait(lasts)
+		}
+	}
 	void := one(history.WillVoid)
 	run(t, []scenario{
 		{"another node was killed before", comes(other, nothing, nothing), void},
@@ -205,6 +211,13 @@ func TestWillAfterDisconnect(t *testing.T) {
 			other(s)
 			s.as("x", "n2").open(clean).lost()
 			s.wait(400 * time.Millisecond)
+		}, nothing, nothing), void},
+		{"its node is cut off for long", comes(cut("n2", time.Second), nothing, nothing), nil},
+		{"its node has just been cut off", comes(cut("n2", 0), nothing, nothing), void},
+		{"another node has been cut off", comes(cut("n3", time.Second), nothing, nothing), void},
+		{"its node was cut off earlier", comes(func(s *script) {
+			cut("n2", time.Second)(s)
+			s.fault(history.FaultHeal, "")
 		}, nothing, nothing), void},
 		{"all nodes lose their data soon", comes(nothing, nothing, loseAll), nil},
 		{"all nodes lose their data much later", comes(other, nothing, func(s *script) {

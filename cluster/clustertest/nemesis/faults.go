@@ -124,7 +124,7 @@ func (f *faults) do(ctx context.Context, s Step) {
 		f.c.(Lossy).PacketLoss(float64(s.Size) / 100)
 		sleep(ctx, s.For)
 		f.c.(Lossy).PacketLoss(0)
-		f.rec.Fault("heal", "", "")
+		f.rec.Fault(history.FaultHeal, "", "")
 	case Loss:
 		f.note(Loss, detail, a)
 		f.c.Loss(float64(s.Size) / 100)
@@ -167,7 +167,7 @@ func (f *faults) do(ctx context.Context, s Step) {
 
 func (f *faults) heal(ctx context.Context, after time.Duration) {
 	sleep(ctx, after)
-	f.rec.Fault("heal", "", "")
+	f.rec.Fault(history.FaultHeal, "", "")
 	f.c.Heal()
 }
 
