@@ -143,7 +143,7 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 		}
 		o.buf = appendForward(o.buf, r, nil)
 		o.waits = append(o.waits, m.wait)
-		o.remember(n, f.id, f.p.QoS, f.origin)
+		o.remember(n, r)
 	}
 }
 

@@ -189,7 +189,7 @@ func (p *peerQueue) send(sc *scratch, groups []string) {
 		a := r.acceptance()
 		a.add()
 		o.waits = append(o.waits, a)
-		m := o.remember(p.n, r.id, qos, r.origin)
+		m := o.remember(p.n, r)
 		if len(groups) > 0 && qos > 0 {
 			o.picks = append(o.picks, pick{
 				groups: slices.Clone(groups), msg: r.message(), wait: a,

@@ -1,9 +1,6 @@
 package shoal
 
-import (
-	core "github.com/shoalmq/shoal/internal/session"
-	"github.com/shoalmq/shoal/packets"
-)
+import core "github.com/shoalmq/shoal/internal/session"
 
 // outgoing is one batch of messages.
 type outgoing struct {
@@ -37,11 +34,9 @@ type pick struct {
 	exact  *unacceptedMessage // nil if the message needs no entry in unaccepted
 }
 
-// remember adds a message to unaccepted until the batch is accepted.
-func (o *outgoing) remember(n *clusterNode, id msgID, qos packets.QoS,
-	from *core.Origin,
-) *unacceptedMessage {
-	m := n.unaccepted.add(id, qos, from)
+// remember adds the message in r to unaccepted until the batch is accepted.
+func (o *outgoing) remember(n *clusterNode, r *routing) *unacceptedMessage {
+	m := n.unaccepted.add(r)
 	if m != nil {
 		o.exact = append(o.exact, m)
 	}

@@ -66,12 +66,7 @@ func (n *clusterNode) passLater(r *routing, group string) {
 	a := r.acceptance()
 	a.add()
 	n.handingOn.add()
-	var exact *unacceptedMessage
-	if !r.groupsOnly || r.step == 0 {
-		// If another node is handing the message on, this node may only now hear that the session
-		// there has it.
-		exact = n.unaccepted.add(r.id, r.qos(), r.origin)
-	}
+	exact := n.unaccepted.add(r)
 	n.mu.Lock()
 	list, busy := n.passing[group]
 	n.passing[group] = append(list, passing{

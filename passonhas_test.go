@@ -92,7 +92,7 @@ func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
 			if asked++; asked > 1 {
 				return answer(passTaken), nil
 			}
-			(*follower)(n.clusterNode).SessionTook("x", "m", &core.Entry{
+			(*follower)(n.clusterNode).SessionTook("m", &core.Entry{
 				QoS: 2, Share: group, Msg: &core.Message{ID: r.id},
 			})
 			return answer(passNone), nil

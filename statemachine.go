@@ -221,10 +221,7 @@ func (f *follower) SessionMoved(clientID, from, _ string) {
 }
 
 // SessionTook implements fsm.Node.
-func (f *follower) SessionTook(home, clientID string, e *core.Entry) {
-	if e.Share != "" && home == f.self.Name {
-		return // this node may be handing the message on from this session
-	}
+func (f *follower) SessionTook(clientID string, e *core.Entry) {
 	f.unaccepted.taken(clientID, e)
 }
 

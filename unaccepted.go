@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	core "github.com/shoalmq/shoal/internal/session"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // unaccepted has the QoS 2 messages that this node has sent to other nodes and that are not
@@ -18,7 +17,10 @@ import (
 // the message by then, which the heirs could not know, so this node tells them who must not get
 // it again.
 //
-// Messages with an Origin are not in here: package dedup knows who has had those.
+// Messages with an Origin are not in here: package dedup knows who has had those. Nor are messages
+// that are handed on within a shared group. The member of which the replicated log tells may be one
+// that has given the message away since. So such a message is always handed on again after a loss,
+// and its award keeps a second member from getting it; see award.go.
 type unaccepted struct {
 	some atomic.Int64 // number of messages, to skip the lock when there are none
 
@@ -39,12 +41,13 @@ type holder struct {
 	seq      uint64
 }
 
-// add records that one more batch has the message. It returns nil for messages that need not be
+// add records that one more batch has the message in r. It returns nil for messages that are not
 // remembered.
-func (u *unaccepted) add(id msgID, qos packets.QoS, o *core.Origin) *unacceptedMessage {
-	if qos < 2 || o != nil {
+func (u *unaccepted) add(r *routing) *unacceptedMessage {
+	if r.qos() < 2 || r.origin != nil || r.groupsOnly {
 		return nil
 	}
+	id := r.id
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	m := u.byID[id]

@@ -103,7 +103,7 @@ func (s *State) applyNotes(node string, r *codec.Reader) error {
 // the entry is noted again. The caller holds s.mu.
 func (s *State) noteEntry(clientID string, e *session.Entry) {
 	if e.QoS == 2 {
-		s.node.SessionTook(s.owners[clientID].Home, clientID, e)
+		s.node.SessionTook(clientID, e)
 	}
 	if !e.Fresh || e.Msg.Origin == nil {
 		return

@@ -113,7 +113,7 @@ func (s *scenario) SessionMoved(clientID, from, to string) {
 	s.tell("the session of %s has moved from %q to %s", clientID, from, to)
 }
 
-func (s *scenario) SessionTook(_, clientID string, e *session.Entry) {
+func (s *scenario) SessionTook(clientID string, e *session.Entry) {
 	s.tell("the session of %s has message %d", clientID, e.Seq)
 }
 

@@ -28,9 +28,9 @@ type Node interface {
 	WillsChanged(index uint64, clientID string)
 	// SessionMoved tells that a session has moved from one node to another.
 	SessionMoved(clientID, from, to string)
-	// SessionTook tells that a session has an entry of QoS 2. home is the session's node. Unlike
-	// the other methods it is called with the State locked: it must not ask the State for anything.
-	SessionTook(home, clientID string, e *session.Entry)
+	// SessionTook tells that a session has an entry of QoS 2. Unlike the other methods it is
+	// called with the State locked: it must not ask the State for anything.
+	SessionTook(clientID string, e *session.Entry)
 	// SessionLacks tells that a session has moved without its entries behind a number: its last
 	// home got them after it had handed the session over. It is called like SessionTook, and
 	// before that if the new home has the same messages.
