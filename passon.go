@@ -140,7 +140,7 @@ func (n *clusterNode) passOne(p *passing) packets.ReasonCode {
 			return packets.ServerUnavailable
 		}
 		if n.state.Delivered.HasAgreed(m.Publisher, p.origin, dedup.GroupOf(group)) ||
-			n.unaccepted.isWith(p.exact, group) {
+			n.unaccepted.isWith(p.exact, group) || n.isAwarded(&core.Entry{Msg: m, Share: group}) {
 			return packets.Success // a member has it from a node that was lost
 		}
 		if done, code := n.passAround(p); done {

@@ -20,7 +20,7 @@ import (
 // Messages with an Origin are not in here: package dedup knows who has had those. Nor are messages
 // that are handed on within a shared group. The member of which the replicated log tells may be one
 // that has given the message away since. So such a message is always handed on again after a loss,
-// and its award keeps a second member from getting it; see award.go.
+// and its award keeps a second member with QoS 2 from getting it; see award.go.
 type unaccepted struct {
 	some atomic.Int64 // number of messages, to skip the lock when there are none
 

@@ -153,12 +153,13 @@ func (x *Registry) Has(publisher string, o *session.Origin, who Recipient) bool 
 	return x.find(publisher, o, who) != nil
 }
 
-// HasAgreed reports whether all nodes know that a recipient has had a message. o may be nil.
+// HasAgreed reports whether all nodes know that a recipient has had a message. o may be nil. It
+// returns false if the exchange is over, since a delivery then belongs to a later one.
 func (x *Registry) HasAgreed(publisher string, o *session.Origin, who Recipient) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	d := x.find(publisher, o, who)
-	return d != nil && d.agreed
+	return d != nil && d.agreed && !x.ended.has(publisher, o)
 }
 
 // HasLocally reports whether a recipient has had a message, and only this node knows of it. It
