@@ -174,8 +174,8 @@ type Config struct {
 	Voters int
 	// SnapshotEntries and SnapshotBytes say how much the log may grow before the node takes a
 	// snapshot. The limit that is reached first applies. While another node catches up, the log of
-	// the leader may grow by twice the sum of SnapshotBytes and the size of a snapshot. Defaults
-	// DefaultSnapshotEntries and DefaultSnapshotBytes.
+	// the leader may grow by twice the sum of SnapshotBytes and the size of a snapshot, or by
+	// 32 MiB if that is more. Defaults DefaultSnapshotEntries and DefaultSnapshotBytes.
 	SnapshotEntries, SnapshotBytes uint64
 }
 

@@ -67,6 +67,14 @@ func (t *transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress,
 	return t.NetworkTransport.InstallSnapshot(id, addr, req, resp, data)
 }
 
+// A follower that gets a snapshot starts again and disconnects its clients. That must not happen
+// because a few entries are still on their way, however small SnapshotBytes is. So the log may grow
+// by burstBytes while the leader waits for a follower that has answered within promptAnswer.
+const (
+	burstBytes   = 32 << 20
+	promptAnswer = time.Second
+)
+
 // isAwaited reports whether a follower that answers heartbeats still needs entries up to an index.
 // The leader must not delete them: the follower would need the next snapshot too, and while it
 // restored that one, the leader would delete the entries after it.
@@ -80,8 +88,11 @@ func (t *transport) isAwaited(index, grown, room uint64) bool {
 	defer t.mu.Unlock()
 	for _, f := range t.followers {
 		f.mu.Lock()
-		is := f.matched.PrevLogEntry < index && time.Since(f.confirmed) < rpcTimeout &&
-			grown < 2*(f.restoring+room)
+		silent, limit := time.Since(f.confirmed), 2*(f.restoring+room)
+		if silent < promptAnswer {
+			limit = max(limit, burstBytes)
+		}
+		is := f.matched.PrevLogEntry < index && silent < rpcTimeout && grown < limit
 		f.mu.Unlock()
 		if is {
 			return true

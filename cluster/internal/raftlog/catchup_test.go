@@ -105,3 +105,23 @@ func TestEntriesAreKeptForAFollowerThatCatchesUp(t *testing.T) {
 		})
 	}
 }
+
+// A burst that is much larger than SnapshotBytes does not force a snapshot on a healthy follower.
+func TestEntriesOfABurstAreKeptForAPromptFollower(t *testing.T) {
+	const needed, room = 100, 1000
+	for name, tc := range map[string]struct {
+		grown  uint64
+		silent time.Duration
+		want   bool
+	}{
+		"answers promptly": {burstBytes - 1, 0, true},
+		"answers late":     {burstBytes - 1, promptAnswer, false},
+		"is too slow":      {burstBytes, 0, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := &follower{confirmed: time.Now().Add(-tc.silent)}
+			tr := &transport{followers: map[raft.ServerID]*follower{"c02": f}}
+			require.Equal(t, tc.want, tr.isAwaited(needed, tc.grown, room))
+		})
+	}
+}

@@ -131,7 +131,8 @@
 // A snapshot is taken after SnapshotEntries entries or SnapshotBytes bytes of log, and then most of
 // the entries that it contains are deleted. While another node catches up, the leader takes no
 // snapshot that would delete entries which the node still needs, unless the log has grown by twice
-// the sum of SnapshotBytes and the size of the snapshot that the node was sent (catchup.go).
+// the sum of SnapshotBytes and the size of the snapshot that the node was sent (catchup.go). For a
+// node that answers promptly, the log may always grow by 32 MiB.
 //
 // Entries and snapshots begin with a version byte, and a snapshot contains the level of the
 // cluster. Restore replaces the state of the running state machine. If the entry with a proposal
