@@ -213,6 +213,10 @@ func TestWillAfterDisconnect(t *testing.T) {
 			s.wait(400 * time.Millisecond)
 		}, nothing, nothing), void},
 		{"its node is cut off for long", comes(cut("n2", time.Second), nothing, nothing), nil},
+		{"its node is cut off again and again", comes(func(s *script) {
+			s.fault(history.FaultFlaky, "n2")
+			s.wait(time.Second)
+		}, nothing, nothing), nil},
 		{"its node has just been cut off", comes(cut("n2", 0), nothing, nothing), void},
 		{"another node has been cut off", comes(cut("n3", time.Second), nothing, nothing), void},
 		{"its node was cut off earlier", comes(func(s *script) {
