@@ -22,12 +22,13 @@ import (
 // kinds returns the faults that can happen to a target, or those of them that CHAOS_KINDS contains.
 func kinds(p nemesis.Target, redis bool) []nemesis.Kind {
 	all := slices.Concat(nemesis.Kinds(), nemesis.DiskKinds())
-	switch {
-	case p.Nodes() == 1:
+	switch p.Nodes() {
+	case 1:
 		all = nemesis.LonelyKinds()
-	case p.Nodes() == 2:
+	case 2:
 		all = nemesis.PairKinds()
-	case redis:
+	}
+	if redis {
 		all = append(all, nemesis.StoreKinds()...)
 	}
 	chosen := strings.Split(os.Getenv("CHAOS_KINDS"), ",")
