@@ -31,7 +31,8 @@ const (
 	// DupFlag: DUP was set on the first connection of a session, or for a message that is newer
 	// than the connection [MQTT-3.3.1-1]. A member of a group may get DUP if another member has
 	// left. A member or a resumed session may get it with QoS 1 if a publisher has repeated a QoS 2
-	// message after a fault, and a resumed session also during a fault.
+	// message after a fault, and a resumed session also if the message was published during a
+	// fault or less than a second after it.
 	DupFlag Rule = "dup-flag"
 	// PacketIdentifier: a packet identifier was used for another QoS 2 message before the client
 	// had released it [MQTT-4.3.3-10].

@@ -142,7 +142,7 @@ func (c *checker) checkDup(s *session, d *delivery) {
 		return
 	}
 	// A message of QoS 1 that was on its way to a lost node may have been delivered by that node.
-	rerouted := d.qos == 1 && !c.calm(d.m.sentAt(), d.event)
+	rerouted := d.qos == 1 && (!c.calm(d.m.sentAt(), d.event) || c.followsFault(d.m.sentAt()))
 	if d.conn.present && (d.m.sentAt() < d.conn.connack || rerouted || c.repeatedAfterFault(d)) {
 		return
 	}
@@ -154,6 +154,14 @@ func (c *checker) checkDup(s *session, d *delivery) {
 	}
 	c.found(DupFlag, s.client, d.m, []int{d.conn.connack, d.event},
 		"message %q has DUP set, and cannot have been sent on an earlier connection", d.m.name)
+}
+
+// followsFault reports whether an event came so soon after the end of a fault that a node may not
+// have known of a lost node yet. A node serves clients also while its log is behind the leader's.
+func (m *model) followsFault(event int) bool {
+	c, _ := slices.BinarySearch(m.calms, event)
+	return c > 0 && len(m.faults) > 0 && m.faults[0] < m.calms[c-1] &&
+		m.h[event].At-m.h[m.calms[c-1]].At < spread
 }
 
 // repeatedAfterFault reports whether a message of QoS 2 was delivered with QoS 1 after its

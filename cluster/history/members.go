@@ -15,7 +15,7 @@ const (
 	// spread is how long all nodes may need to learn that a member of a group has gone, if there is
 	// no fault. Its node does not read from it while a SUBSCRIBE waits, and tells the others
 	// through the replicated log. Until then, they send messages for the group there, which are
-	// passed on.
+	// passed on. The loss of a node becomes known through the same log.
 	spread = time.Second
 )
 
