@@ -159,9 +159,8 @@ func (c *checker) checkDup(s *session, d *delivery) {
 // followsFault reports whether an event came so soon after the end of a fault that a node may not
 // have known of a lost node yet. A node serves clients also while its log is behind the leader's.
 func (m *model) followsFault(event int) bool {
-	c, _ := slices.BinarySearch(m.calms, event)
-	return c > 0 && len(m.faults) > 0 && m.faults[0] < m.calms[c-1] &&
-		m.h[event].At-m.h[m.calms[c-1]].At < spread
+	f, _ := slices.BinarySearch(m.faults, event)
+	return f > 0 && !m.isKnown(m.faults[f-1], event)
 }
 
 // repeatedAfterFault reports whether a message of QoS 2 was delivered with QoS 1 after its

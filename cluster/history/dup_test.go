@@ -31,6 +31,16 @@ func TestDupJustAfterAFault(t *testing.T) {
 		{"a node may not know of the loss", publishAfter(true, 900*time.Millisecond, 1), nil},
 		{"all nodes know of it", publishAfter(true, time.Second, 1), one(history.DupFlag)},
 		{"there was no fault", publishAfter(false, 0, 1), one(history.DupFlag)},
+		{"the fault comes later", func(s *script) {
+			publishAfter(false, 0, 1)(s)
+			s.fault("kill", "n2")
+		}, one(history.DupFlag)},
+		{"only the last fault is recent", func(s *script) {
+			s.fault("kill", "n3")
+			s.calm()
+			s.wait(time.Minute)
+			publishAfter(true, 0, 1)(s)
+		}, nil},
 		{"QoS 2", publishAfter(true, 0, 2), one(history.DupFlag)},
 	}, history.Options{})
 }

@@ -70,7 +70,7 @@ func (m *model) ends(k *conn, from, to int) bool {
 	return k.connect <= to && k.served < to && !m.calm(to, to)
 }
 
-// isKnown reports whether all nodes certainly knew at an event what a client had seen at another.
+// isKnown reports whether all nodes certainly knew at an event what had happened at another.
 func (m *model) isKnown(seen, event int) bool {
 	return seen != none && seen < event && m.afterCalm(seen, spread) < m.h[event].At
 }
