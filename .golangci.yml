@@ -123,7 +123,7 @@ linters:
     presets:
       - std-error-handling
     rules:
-      - path: (_test\.go|internal/behaviour/.*|\w+test/.*)$
+      - path: (_test\.go|\w+test/.*)$
         linters: [noctx, unparam, errorlint, lll]
       - path: _test\.go
         linters: [revive]

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 	"github.com/shoalmq/shoal/internal/listen"
 )
 
@@ -52,7 +52,9 @@ func (e one) Dial(t testing.TB, _ int) net.Conn {
 
 // TestBehaviour runs all cases with one broker in virtual time.
 func TestBehaviour(t *testing.T) {
-	behaviour.Run(t, func(t *testing.T, c *behaviour.Case, body func(*testing.T, behaviour.Env)) {
+	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+		body func(*testing.T, behaviourtest.Env),
+	) {
 		synctest.Test(t, func(t *testing.T) { body(t, one{startWith(t, c.BrokerOptions()...)}) })
 	})
 }
@@ -60,7 +62,9 @@ func TestBehaviour(t *testing.T) {
 // TestBehaviourTCP runs all cases over TCP. Cases about time use a network in memory with virtual
 // time.
 func TestBehaviourTCP(t *testing.T) {
-	behaviour.Run(t, func(t *testing.T, c *behaviour.Case, body func(*testing.T, behaviour.Env)) {
+	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+		body func(*testing.T, behaviourtest.Env),
+	) {
 		if c.Timed {
 			synctest.Test(t, func(t *testing.T) {
 				l, dial := inMemory(t)
@@ -80,7 +84,9 @@ func TestBehaviourTCP(t *testing.T) {
 
 // TestBehaviourWebSocket runs all cases over WebSocket, on the same networks.
 func TestBehaviourWebSocket(t *testing.T) {
-	behaviour.Run(t, func(t *testing.T, c *behaviour.Case, body func(*testing.T, behaviour.Env)) {
+	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+		body func(*testing.T, behaviourtest.Env),
+	) {
 		if c.Timed {
 			synctest.Test(t, func(t *testing.T) {
 				l, dial := inMemory(t)

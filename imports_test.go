@@ -24,7 +24,7 @@ import (
 //	listen                                   root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource;
 //	                                         bridge/… also what all bridges write: bridge/document
-//	…test, internal/behaviour, realclients   anything; only tests and packages of this row import them
+//	…test                                    anything; only tests and packages of this row import them
 //	examples                                 anything; nothing imports them
 
 const module = "github.com/shoalmq/shoal"
@@ -74,14 +74,9 @@ func rowOf(name string) row {
 		return rowVocabulary
 	case "storage", "auth", "bridge", "cluster", "admin", "listen":
 		return rowDriver
-	case "realclients":
-		return rowTest
 	case "examples":
 		return rowExamples
 	case "internal":
-		if name == "internal/behaviour" {
-			return rowTest
-		}
 		return rowInternal
 	}
 	return rowUnknown

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 	"github.com/shoalmq/shoal/internal/listen"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -78,7 +78,7 @@ func TestPathsOfWebSocketListeners(t *testing.T) {
 func TestWebSocketFrames(t *testing.T) {
 	b := start(t, shoal.WithListen("ws://127.0.0.1:0"))
 	addr := b.Addrs()[0].String()
-	behaviour.WebSocketFrames(t, func(t *testing.T, protocols ...string) *websocket.Conn {
+	behaviourtest.WebSocketFrames(t, func(t *testing.T, protocols ...string) *websocket.Conn {
 		ws, _, err := listen.DialFrames(t.Context(), "ws://"+addr+"/mqtt",
 			func(ctx context.Context) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", addr)

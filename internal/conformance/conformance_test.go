@@ -22,7 +22,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 )
 
 var update = flag.Bool("update", false, "write the last column of the tables")
@@ -30,7 +30,7 @@ var update = flag.Bool("update", false, "write the last column of the tables")
 // specification is one of the two specifications.
 type specification struct {
 	name   string // of its files
-	prefix string // of its statements in behaviour.Case.Clauses
+	prefix string // of its statements in behaviourtest.Case.Clauses
 }
 
 var specifications = []specification{{"mqtt-5.0", ""}, {"mqtt-3.1.1", "3.1.1:"}}
@@ -104,7 +104,7 @@ func TestStatements(t *testing.T) {
 	require.Len(t, specifications[0].ids(t), 251)
 	require.Len(t, specifications[1].ids(t), 117)
 	holding := make(map[string][]string)
-	for _, c := range behaviour.Cases() {
+	for _, c := range behaviourtest.Cases() {
 		for _, clause := range c.Clauses {
 			require.NotContains(t, holding[clause], c.Name, "%s is named twice", clause)
 			holding[clause] = append(holding[clause], c.Name)
@@ -145,7 +145,7 @@ func TestStatements(t *testing.T) {
 	require.Empty(t, holding, "cases name statements that do not exist")
 }
 
-// harnesses has the tests that run all cases, by directory. behaviour.Run checks that each case
+// harnesses has the tests that run all cases, by directory. behaviourtest.Run checks that each case
 // runs to its end.
 var harnesses = map[string][]string{
 	".": {
@@ -164,8 +164,8 @@ func TestCasesRun(t *testing.T) {
 		for _, name := range names {
 			fn := tests[name]
 			require.NotNil(t, fn, "%s has no %s, or not in every build", dir, name)
-			require.True(t, calls(fn, "Run", "behaviour"), "%s in %s does not run the table", name,
-				dir)
+			require.True(t, calls(fn, "Run", "behaviourtest"),
+				"%s in %s does not run the table", name, dir)
 			for _, skip := range []string{"Skip", "Skipf", "SkipNow", "Short"} {
 				require.False(t, calls(fn, skip, ""), "%s in %s may not run", name, dir)
 			}

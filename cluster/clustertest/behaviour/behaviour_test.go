@@ -8,9 +8,11 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/three"
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 )
 
 // These are the same cases as for a single broker, with each client connected to another one of
 // three nodes, because clients must not be able to distinguish a cluster from a single broker.
-func TestBehaviour(t *testing.T) { behaviour.Run(t, three.Harness((*clustertest.Cluster).Dial)) }
+func TestBehaviour(t *testing.T) {
+	behaviourtest.Run(t, three.Harness((*clustertest.Cluster).Dial))
+}

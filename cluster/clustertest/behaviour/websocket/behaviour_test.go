@@ -6,10 +6,10 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/three"
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 )
 
 func TestBehaviourWebSocket(t *testing.T) {
-	behaviour.Run(t, three.Harness((*clustertest.Cluster).DialWebSocket,
+	behaviourtest.Run(t, three.Harness((*clustertest.Cluster).DialWebSocket,
 		clustertest.WithWebSocket()))
 }

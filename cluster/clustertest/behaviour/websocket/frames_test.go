@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 	"github.com/shoalmq/shoal/internal/listen"
 )
 
@@ -21,7 +21,7 @@ func TestWebSocketFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.WithWebSocket())
 		clients := 0
-		behaviour.WebSocketFrames(t, func(t *testing.T, protocols ...string) *websocket.Conn {
+		behaviourtest.WebSocketFrames(t, func(t *testing.T, protocols ...string) *websocket.Conn {
 			clients++
 			at, err := url.Parse(c.WebSocketURL(clients % 3))
 			require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
-	"github.com/shoalmq/shoal/internal/behaviour"
+	"github.com/shoalmq/shoal/internal/behaviourtest"
 )
 
 // Dialer connects to node i of a cluster.
@@ -19,8 +19,8 @@ type Dialer func(c *clustertest.Cluster, t testing.TB, i int) net.Conn
 
 // Harness runs each case in a bubble, on a new cluster, with each client of the case on the
 // next node.
-func Harness(dial Dialer, opts ...clustertest.Option) behaviour.Harness {
-	return func(t *testing.T, c *behaviour.Case, body func(t *testing.T, env behaviour.Env)) {
+func Harness(dial Dialer, opts ...clustertest.Option) behaviourtest.Harness {
+	return func(t *testing.T, c *behaviourtest.Case, body func(*testing.T, behaviourtest.Env)) {
 		synctest.Test(t, func(t *testing.T) {
 			options := append([]clustertest.Option{clustertest.WithBroker(func(int) []shoal.Option {
 				return c.BrokerOptions()
