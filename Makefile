@@ -57,7 +57,7 @@ chaos-processes:
 
 # A hundred thousand connections that misbehave, beside one that does not.
 hostile:
-	go test -count=1 -run '^TestHostileConnections$$' -v -timeout 30m . -hostile 100000
+	go test -count=1 -run '^TestHostileConnections$$' -v -timeout 30m ./internal/brokertest -hostile 100000
 
 # The jars of Apache Kafka's server, for tests. It needs Maven and Java.
 kafka:
