@@ -1,6 +1,7 @@
 # Tools are pinned here and installed into bin/ by `make tools`, once.
 GOLANGCI_LINT := v2.12.2
 GOFUMPT       := v0.12.0
+APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
 
@@ -10,7 +11,7 @@ CHAOSTIME ?= 10m
 BENCH    ?= .
 PKG      ?= ./...
 
-.PHONY: all test race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
+.PHONY: all api api-record test race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
 
 all: lint test
 
@@ -27,6 +28,14 @@ lint: tools
 
 fmt: tools
 	$(BIN)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
+
+# Fails for an incompatible change of the API, the flags or the configuration keys since a release.
+api: $(BIN)/apidiff-$(APIDIFF)
+	go run ./internal/compattest/api -apidiff $(BIN)/apidiff
+
+# Writes the descriptions of RELEASE, a commit, that `make api` compares with.
+api-record: $(BIN)/apidiff-$(APIDIFF)
+	go run ./internal/compattest/api -apidiff $(BIN)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
 
 bench:
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)
@@ -87,4 +96,8 @@ $(BIN)/golangci-lint-$(GOLANGCI_LINT):
 
 $(BIN)/gofumpt-$(GOFUMPT):
 	GOBIN=$(BIN) go install mvdan.cc/gofumpt@$(GOFUMPT)
+	touch $@
+
+$(BIN)/apidiff-$(APIDIFF):
+	GOBIN=$(BIN) go install golang.org/x/exp/cmd/apidiff@$(APIDIFF)
 	touch $@
