@@ -170,6 +170,9 @@ func TestServerGoesAway(t *testing.T) {
 
 func TestKilledServerLosesNothing(t *testing.T) {
 	t.Parallel()
-	server := testservers.Redis(t)
+	// Redis 7.0 repairs a transaction that a kill has torn only up to its last complete command,
+	// and leaves the MULTI in the file. If a rewrite begins another file next and is killed as
+	// well, Redis refuses to start: "the truncated file is not the last file".
+	server := testservers.Redis(t, "--auto-aof-rewrite-percentage", "0")
 	storagetest.CrashServer(t, redis.Open("redis://"+server.Addr()), server.Kill, server.Start)
 }
