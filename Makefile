@@ -11,7 +11,7 @@ CHAOSTIME ?= 10m
 BENCH    ?= .
 PKG      ?= ./...
 
-.PHONY: all api api-record test race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
+.PHONY: all api api-record upgrade test race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
 
 all: lint test
 
@@ -36,6 +36,10 @@ api: $(BIN)/apidiff-$(APIDIFF)
 # Writes the descriptions of RELEASE, a commit, that `make api` compares with.
 api-record: $(BIN)/apidiff-$(APIDIFF)
 	go run ./internal/compattest/api -apidiff $(BIN)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
+
+# Replaces three processes of the latest release one by one under load, and goes back again.
+upgrade:
+	go test -count=1 -timeout 15m -run '^TestUpgrade$$' -v ./internal/compattest -upgrade
 
 bench:
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)

@@ -6,6 +6,7 @@
 //	api.zip.zst     the exported API, as apidiff writes it
 //	settings.txt    the flags and configuration keys of the programs
 //	exceptions.txt  the accepted incompatible changes, each below a comment with its reason
+//	*.tar.zst       data sets that the release has stored; record.sh writes them
 //
 // docs/testing.md says how to run the checks and how to add a release.
 package compattest

@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Writes the data sets of a release to testdata/COMMIT: it copies TestRecord into the source tree of
+# that commit and runs it there. It needs redis-server.
+set -euo pipefail
+commit=${1:?usage: record.sh COMMIT}
+here=$(cd "$(dirname "$0")" && pwd)
+tree=$(mktemp -d)
+trap 'rm -rf "$tree"' EXIT
+
+git -C "$here/../.." archive "$commit" | tar -x -C "$tree"
+rm -rf "$tree/internal/compattest"
+mkdir -p "$tree/internal/compattest" "$here/testdata/$commit"
+cd "$here"
+cp doc.go compress.go releases.txt content_test.go stored_test.go "$tree/internal/compattest"
+cd "$tree"
+SHOAL_REQUIRE_SERVERS=1 go test ./internal/compattest -count=1 -run '^TestRecord$' -v \
+	-record "$here/testdata/$commit"
