@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 
 	"github.com/shoalmq/shoal/internal/revocation"
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // lists are the revocation lists that were read from files.
@@ -41,7 +41,7 @@ func (l *lists) readFiles() ([][]byte, error) {
 	files := make([][]byte, len(l.cfg.CRLs))
 	for i, path := range l.cfg.CRLs {
 		var err error
-		if files[i], err = os.ReadFile(path); err != nil {
+		if files[i], err = textfile.ReadPEM(path); err != nil {
 			return nil, fmt.Errorf("cert: Config.CRLs[%d]: %w", i, err)
 		}
 	}

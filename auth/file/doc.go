@@ -31,7 +31,9 @@
 //
 // Unknown and duplicate keys, invalid rules, and passwords that are not hashes are errors,
 // which contain the line, the column and the field. All errors in a file are reported together.
-// Aliases of YAML are not supported.
+// Aliases and tags of YAML are not supported, and a file has one document. Switches may also be
+// yes, no, on and off. All files may be in UTF-8 or UTF-16, with any line ends. Errors never contain
+// a password or a hash.
 //
 // # Changes
 //
@@ -49,7 +51,9 @@
 // mosquitto. As there, "topic" lines before the first "user" line apply only to anonymous
 // clients, "pattern" lines apply to all clients, and deny wins. There is one difference:
 // mosquitto accepts all subscriptions and drops messages that a client may not read, while
-// Shoal accepts a subscription only if a "read" rule covers it.
+// Shoal accepts a subscription only if a "read" rule covers it. Lines that would silently
+// match nothing are errors: a name or a topic in quotes, and a comment behind a user name. Rules
+// for a user who is not in the password_file give a warning.
 //
 // [NewLedger] reads the ledger of mochi and comqtt, and the blacklist.yml of comqtt.
 package file

@@ -8,6 +8,10 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/shoalmq/shoal/internal/redact"
+	"github.com/shoalmq/shoal/internal/textfile"
+	"github.com/shoalmq/shoal/internal/yamlfile"
 )
 
 // maxProblems is the maximum number of errors that are reported for one file.
@@ -40,15 +44,12 @@ func (d *document) err() error {
 
 // parse returns the mapping at the top of the file, or nil if the file is empty or invalid.
 func (d *document) parse(data []byte) *yaml.Node {
-	var n yaml.Node
-	if err := yaml.Unmarshal(data, &n); err != nil {
-		d.problems = append(d.problems, fmt.Errorf("%s: %w", d.path, err))
+	root, err := yamlfile.Parse(d.path, data)
+	if err != nil {
+		d.problems = append(d.problems, err)
 		return nil
 	}
-	if len(n.Content) == 0 {
-		return nil
-	}
-	return n.Content[0]
+	return root
 }
 
 // field has a function for each key of a mapping that reads its value.
@@ -67,7 +68,7 @@ func (d *document) mapping(n *yaml.Node, path string, fields field) {
 			d.wrong(k, path, "unknown key; there are %s", strings.Join(names, ", "))
 			return
 		}
-		if !isNull(v) {
+		if !yamlfile.IsNull(v) {
 			read(v, path)
 		}
 	})
@@ -77,7 +78,7 @@ func (d *document) mapping(n *yaml.Node, path string, fields field) {
 func (d *document) each(n *yaml.Node, path string,
 	fn func(key string, k, v *yaml.Node, path string),
 ) {
-	if isNull(n) {
+	if yamlfile.IsNull(n) {
 		return
 	}
 	if n.Kind != yaml.MappingNode {
@@ -87,7 +88,7 @@ func (d *document) each(n *yaml.Node, path string,
 	seen := make(map[string]bool)
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		k, v := n.Content[i], n.Content[i+1]
-		inner := strings.TrimPrefix(path+"."+k.Value, ".")
+		inner := strings.TrimPrefix(path+"."+shown(k, v), ".")
 		switch {
 		case k.Kind != yaml.ScalarNode || k.Tag == "!!merge":
 			d.wrong(k, name(path), "a key must be a text")
@@ -98,6 +99,23 @@ func (d *document) each(n *yaml.Node, path string,
 			fn(k.Value, k, v, inner)
 		}
 	}
+}
+
+// shown returns a key for errors. A key without a value may be "password:secret" without a space.
+func shown(k, v *yaml.Node) string {
+	if yamlfile.IsNull(v) {
+		return redact.Word(k.Value)
+	}
+	return k.Value
+}
+
+// oneOrMore reads a list, or a single value in place of a list with one entry.
+func (d *document) oneOrMore(n *yaml.Node, path string, fn func(n *yaml.Node, path string)) {
+	if n.Kind == yaml.ScalarNode {
+		fn(n, path)
+		return
+	}
+	d.sequence(n, path, fn)
 }
 
 // sequence reads a list.
@@ -134,7 +152,8 @@ func (d *document) texts(to *[]string) func(*yaml.Node, string) {
 
 func (d *document) boolean(to *bool) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
-		if n.Kind != yaml.ScalarNode || n.Tag != "!!bool" || n.Decode(to) != nil {
+		var ok bool
+		if *to, ok = textfile.Switch(n.Value); !ok || n.Kind != yaml.ScalarNode {
 			d.wrong(n, path, "must be true or false")
 		}
 	}
@@ -142,14 +161,16 @@ func (d *document) boolean(to *bool) func(*yaml.Node, string) {
 
 func (d *document) integer(n *yaml.Node, path string) (value int, ok bool) {
 	value, err := strconv.Atoi(n.Value)
-	if n.Kind != yaml.ScalarNode || err != nil {
+	switch {
+	case n.Kind != yaml.ScalarNode:
 		d.wrong(n, path, "must be a number, not %s", kind(n))
-		return 0, false
+	case err != nil:
+		d.wrong(n, path, "must be a number, not %q", redact.Word(n.Value))
+	default:
+		return value, true
 	}
-	return value, true
+	return 0, false
 }
-
-func isNull(n *yaml.Node) bool { return n == nil || n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
 func name(path string) string {
 	if path == "" {
@@ -167,5 +188,5 @@ func kind(n *yaml.Node) string {
 	case yaml.AliasNode:
 		return "an alias (*name); write it out"
 	}
-	return strconv.Quote(n.Value)
+	return "a text" // which is not shown, because it may be a password
 }

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"os"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // Config is the configuration of an [Authenticator]: either Path, or the files of mosquitto.
@@ -177,40 +177,27 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		if m, err = parseMosquittoACL(p, []byte(data[p])); err != nil {
 			return nil, err
 		}
+		for name, line := range m.lines {
+			if users[name] == nil { // mosquitto accepts this, for users of other sources
+				f.log.Warn("the rules of a user have no effect, because the password file does "+
+					"not have this name", "user", name, "file", p, "line", line)
+			}
+		}
 	}
 	return withMosquittoACL(users, m, f.cfg.Anonymous)
 }
-
-// maxSize is the maximum size of a file in bytes.
-const maxSize = 64 << 20
 
 // readAll returns the contents of files by their paths.
 func readAll(paths []string) (map[string]string, error) {
 	data := make(map[string]string, len(paths))
 	for _, p := range paths {
-		text, err := readFile(p)
+		text, err := textfile.ReadBytes(p)
 		if err != nil {
 			return nil, fmt.Errorf("file: %w", err)
 		}
-		data[p] = text
+		data[p] = string(text)
 	}
 	return data, nil
-}
-
-func readFile(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = f.Close() }() // errors do not matter after reading
-	text, err := io.ReadAll(io.LimitReader(f, maxSize+1))
-	if err != nil {
-		return "", err
-	}
-	if len(text) > maxSize {
-		return "", fmt.Errorf("%s: it is larger than %d MiB", path, maxSize>>20)
-	}
-	return string(text), nil
 }
 
 func same(a, b map[string]string) bool {

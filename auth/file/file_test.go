@@ -133,7 +133,7 @@ func TestErrorsSayWhere(t *testing.T) {
 			"', attributes: {a: [b]}}}": "users.ann.attributes.a: must be a text, not a list",
 		"users: {ann: {password: '" + h +
 			"', mount-point: 'a/+'}}": "users.ann.mount-point: a mount point is",
-		"a: b: c": "yaml: mapping values are not allowed",
+		"a: b: c": ":1: mapping values are not allowed",
 		"users:\n  ann: {disabled: 7}\n  bob: {password: x, colour: red}": "4 errors",
 	} {
 		path := write(t, "", text)

@@ -33,11 +33,12 @@ type LedgerConfig struct {
 //
 // Both files have rules for clients whose ClientID, user name and remote address (with its
 // port) match patterns. An empty pattern and "*" match everything, and "10.0.*" matches
-// everything that begins with "10.0.".
+// everything that begins with "10.0.". An address without a port or "*" could never match, and is
+// an error.
 //
 //   - auth rules: the first rule that matches accepts or refuses the client. A ledger also
 //     compares the password, examines its users before its rules, and refuses clients that no
-//     rule matches. A blacklist does not compare passwords.
+//     rule matches. A blacklist does not compare passwords and has no users; both are errors.
 //   - acl rules: the first rule that matches the client and has a filter for the topic decides.
 //     A rule without filters allows everything. In a ledger, a filter that allows wins over
 //     other filters of the same rule, and topics that no rule mentions are allowed. In a

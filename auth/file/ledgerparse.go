@@ -6,11 +6,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // ledger has the contents of a ledger or of a blacklist.yml.
@@ -18,6 +21,8 @@ type ledger struct {
 	users map[string]*ledgerUser
 	auth  []ledgerAuth
 	acl   []ledgerACL
+
+	blacklist bool
 }
 
 // match is a pattern. An empty one and "*" match everything. "abc*" matches all longer texts that
@@ -80,17 +85,17 @@ type ledgerUser struct {
 
 // parseLedger parses YAML, or JSON if the first byte is a brace.
 func parseLedger(path string, data []byte, blacklist bool) (*ledger, error) {
-	l := new(ledger)
+	l := &ledger{blacklist: blacklist}
 	var err error
-	if data = bytes.TrimSpace(data); bytes.HasPrefix(data, []byte("{")) {
-		err = l.readJSON(path, data)
+	if text := textfile.Decode(data); strings.HasPrefix(strings.TrimSpace(text), "{") {
+		err = l.readJSON(path, []byte(text))
 	} else {
 		err = l.readYAML(path, data)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return l, l.compile(path, blacklist)
+	return l, l.compile(path)
 }
 
 func (l *ledger) readJSON(path string, data []byte) error {
@@ -102,12 +107,9 @@ func (l *ledger) readJSON(path string, data []byte) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&doc); err != nil {
-		before := data[:min(int(d.InputOffset()), len(data))]
-		line := bytes.Count(before, []byte("\n")) + 1
-		column := len(before) - bytes.LastIndexByte(before, '\n')
-		return fmt.Errorf("%s:%d:%d: %w", path, line, column, err)
+		return fmt.Errorf("%s:%d: %w", path, lineOfError(data, err), err)
 	}
-	if d.More() {
+	if len(bytes.TrimSpace(data[d.InputOffset():])) > 0 {
 		return fmt.Errorf("%s: something follows the object", path)
 	}
 	for name, u := range doc.Users {
@@ -115,22 +117,137 @@ func (l *ledger) readJSON(path string, data []byte) error {
 			return fmt.Errorf("%s: users.%s is null", path, name)
 		}
 	}
+	d = json.NewDecoder(bytes.NewReader(data))
+	if err := checkJSON(d, ""); err != nil {
+		return fmt.Errorf("%s:%d: %w", path, lineAt(data, d.InputOffset()), err)
+	}
 	l.users, l.auth, l.acl = doc.Users, doc.Auth, doc.ACL
+	var errs []error
+	check := func(field string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %s: %w", path, field, err))
+		}
+	}
+	for name, u := range l.users {
+		check("users."+name, l.checkUser(u))
+	}
+	for i := range l.auth {
+		check(fmt.Sprintf("auth[%d]", i), l.checkAuth(&l.auth[i]))
+	}
+	for i := range l.acl {
+		check(fmt.Sprintf("acl[%d]", i), l.acl[i].checkRemote())
+	}
+	return errors.Join(errs...)
+}
+
+func lineAt(data []byte, offset int64) int {
+	return bytes.Count(data[:min(offset, int64(len(data)))], []byte("\n")) + 1
+}
+
+// lineOfError returns the line to which an error of package json refers.
+func lineOfError(data []byte, err error) int {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return lineAt(data, syntax.Offset)
+	}
+	if wrongType, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return lineAt(data, wrongType.Offset)
+	}
+	if key, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
+		return lineAt(data, int64(max(0, bytes.Index(data, []byte(key)))))
+	}
+	return lineAt(data, int64(len(data)))
+}
+
+// checkJSON reads the next value, which is valid JSON and belongs to key. It refuses what package
+// json accepts silently: keys that occur twice, and null in a list, which would match all clients.
+func checkJSON(d *json.Decoder, key string) error {
+	token, err := d.Token()
+	switch {
+	case err != nil:
+		return err
+	case token == nil && key == "[]":
+		return errors.New("this entry of the list is empty; fill it in or remove it")
+	case token != json.Delim('{') && token != json.Delim('['):
+		return nil
+	}
+	// Package json ignores the case of fields, but not that of user names and filters.
+	names := key == "users" || key == "filters" || key == "acl"
+	seen := make(map[string]bool)
+	for d.More() {
+		inner := "[]"
+		if token == json.Delim('{') {
+			next, err := d.Token()
+			if err != nil {
+				return err
+			}
+			if inner, _ = next.(string); !names {
+				inner = strings.ToLower(inner)
+			}
+			if seen[inner] {
+				return fmt.Errorf("the key %q is there twice", next)
+			}
+			seen[inner] = true
+		}
+		if err := checkJSON(d, inner); err != nil {
+			return err
+		}
+	}
+	_, err = d.Token() // the closing bracket
+	return err
+}
+
+// checkUser returns an error if the entry of a user would have no effect.
+func (l *ledger) checkUser(u *ledgerUser) error {
+	switch {
+	case l.blacklist:
+		return errors.New("a blacklist has no users; write rules with username under auth and acl")
+	case u.Disallow && u.Password == "":
+		return errors.New("disallow has no effect without a password; set password to '*'")
+	}
+	return nil
+}
+
+// checkAuth returns an error if a part of a rule would have no effect.
+func (l *ledger) checkAuth(a *ledgerAuth) error {
+	if l.blacklist && !a.Password.any() {
+		return errors.New("a blacklist does not compare passwords, so this rule would apply with " +
+			"any password; remove the password, or move the user to the datasource")
+	}
+	return a.checkRemote()
+}
+
+// checkRemote refuses an address or a network that could never match, because the address of a
+// client is compared as text and with its port.
+func (c *ledgerClient) checkRemote() error {
+	if ip, err := netip.ParseAddr(string(c.Remote)); err == nil {
+		return fmt.Errorf("remote is compared with the address and the port; write %q",
+			net.JoinHostPort(ip.String(), "*"))
+	}
+	if _, err := netip.ParsePrefix(string(c.Remote)); err == nil {
+		return errors.New(`remote cannot be a network; write the start of its addresses, ` +
+			`as in "192.0.2.*"`)
+	}
 	return nil
 }
 
 func (l *ledger) readYAML(path string, data []byte) error {
 	d := &document{path: path}
 	l.users = make(map[string]*ledgerUser)
+	check := func(n *yaml.Node, path string, err error) {
+		if err != nil {
+			d.wrong(n, path, "%v", err)
+		}
+	}
 	root := d.parse(data)
 	d.mapping(root, "", field{
 		"users": func(n *yaml.Node, path string) {
-			d.each(n, path, func(key string, _, v *yaml.Node, path string) {
+			d.each(n, path, func(key string, k, v *yaml.Node, path string) {
 				u := new(ledgerUser)
 				d.mapping(v, path, field{
 					"username": d.text(&u.Username), "password": d.text((*string)(&u.Password)),
 					"acl": d.numbers(&u.ACL), "disallow": d.boolean(&u.Disallow),
 				})
+				check(k, path, l.checkUser(u))
 				l.users[key] = u
 			})
 		},
@@ -141,6 +258,7 @@ func (l *ledger) readYAML(path string, data []byte) error {
 				fields["password"], fields["allow"] = d.text((*string)(&a.Password)),
 					d.boolean(&a.Allow)
 				d.mapping(n, path, fields)
+				check(n, path, l.checkAuth(&a))
 				l.auth = append(l.auth, a)
 			})
 		},
@@ -150,6 +268,7 @@ func (l *ledger) readYAML(path string, data []byte) error {
 				fields := d.clientFields(&a.ledgerClient)
 				fields["filters"] = d.numbers(&a.Filters)
 				d.mapping(n, path, fields)
+				check(n, path, a.checkRemote())
 				l.acl = append(l.acl, a)
 			})
 		},
@@ -190,7 +309,7 @@ func escaped(filter string) string { return strings.ReplaceAll(filter, "%", "%%"
 
 // compile converts the filters to lists of rules. In a blacklist and for users, the longest filter
 // that matches decides. In the rules of a ledger, filters that allow come before those that deny.
-func (l *ledger) compile(path string, blacklist bool) error {
+func (l *ledger) compile(path string) error {
 	var errs []error
 	numbers := func(filters map[string]int, granting bool) *acl.Access {
 		order := acl.LongestWins
@@ -217,7 +336,7 @@ func (l *ledger) compile(path string, blacklist bool) error {
 		u.access = numbers(u.ACL, false)
 	}
 	for i := range l.acl {
-		l.acl[i].access = numbers(l.acl[i].Filters, !blacklist)
+		l.acl[i].access = numbers(l.acl[i].Filters, !l.blacklist)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("%s: %w", path, err)

@@ -44,7 +44,7 @@ topic write up/+
 
 // TestFilesOfMosquittoPasswd reads files of mosquitto_passwd 2.0.11 with the password "päss word".
 func TestFilesOfMosquittoPasswd(t *testing.T) {
-	acl := write(t, "", "topic read public/#\npattern readwrite d/%c/%u/100%\npattern deny no/%u\nuser bob\ntopic my topic\ntopic write a/%u\n")
+	acl := write(t, "", "topic read public/#\npattern readwrite d/%c/%u/100%\npattern deny no/%u\nuser bob\ntopic readwrite my topic\ntopic write a/%u\n")
 	a := open(t, file.Config{
 		MosquittoPasswords: "testdata/mosquitto_passwd", MosquittoACL: acl,
 		Anonymous: true,
@@ -96,7 +96,7 @@ func TestMosquittoFilesHaveLineNumbers(t *testing.T) {
 	for text, want := range map[string]string{
 		"user":                         ":1: user wants a name",
 		"topic read":                   ":1: a topic is missing",
-		"# x\nallow all":               `:2: the line begins with "allow"`,
+		"# x\nallow all":               `:2: the line must begin with user, topic or pattern`,
 		"topic read a/#/b":             ":1: acl: rule 1",
 		"pattern a#\ntopic write b/#c": ":2: acl",
 	} {
@@ -110,7 +110,7 @@ func TestMosquittoFilesHaveLineNumbers(t *testing.T) {
 
 func FuzzMosquitto(f *testing.F) {
 	f.Add([]byte("ann:$7$101$AA==$AA=="),
-		[]byte("topic read public/#\npattern readwrite d/%c/%u/100%\nuser bob\ntopic my topic\n"))
+		[]byte("topic read public/#\npattern readwrite d/%c/%u/100%\nuser bob\ntopic readwrite my topic\n"))
 	f.Fuzz(func(t *testing.T, passwords, rules []byte) {
 		_ = file.ParseMosquitto(passwords, rules)
 	})

@@ -2,6 +2,7 @@ package file
 
 import (
 	"context"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // contents has the users and rules of the files. It is never changed.
@@ -92,7 +94,7 @@ func parseUsers(path string, data []byte) (*contents, error) {
 }
 
 func (d *draft) readOrder(n *yaml.Node, path string) {
-	order, err := acl.ParseOrder(n.Value)
+	order, err := acl.ParseOrder(strings.ToLower(redact.Word(n.Value)))
 	if err != nil {
 		d.wrong(n, path, "%v", err)
 	}
@@ -108,7 +110,7 @@ func (d *document) readRules(to *[]acl.Rule) func(*yaml.Node, string) {
 				"allow": d.text(&s.Allow), "deny": d.text(&s.Deny), "topic": d.text(&s.Topic),
 				"topics": d.texts(&s.Topics),
 				"qos": func(n *yaml.Node, path string) {
-					d.sequence(n, path, func(n *yaml.Node, path string) {
+					d.oneOrMore(n, path, func(n *yaml.Node, path string) {
 						if q, ok := d.integer(n, path); ok {
 							s.QoS = append(s.QoS, q)
 						}
@@ -122,6 +124,7 @@ func (d *document) readRules(to *[]acl.Rule) func(*yaml.Node, string) {
 			if len(d.problems)+d.more > before {
 				return
 			}
+			s.Allow, s.Deny = strings.ToLower(s.Allow), strings.ToLower(s.Deny)
 			rules, err := s.Rules()
 			if err != nil {
 				d.wrong(n, path, "%v", err)
@@ -156,7 +159,14 @@ func (d *draft) readUsers(n *yaml.Node, path string) {
 				}
 			},
 			"disabled": d.boolean(&u.user.Disabled), "superuser": d.boolean(&u.user.Superuser),
-			"groups": d.texts(&u.groups), "rules": d.readRules(&u.rules),
+			"rules": d.readRules(&u.rules),
+			"groups": func(n *yaml.Node, path string) {
+				d.oneOrMore(n, path, func(n *yaml.Node, path string) {
+					var group string
+					d.text(&group)(n, path)
+					u.groups = append(u.groups, group)
+				})
+			},
 			"attributes": func(n *yaml.Node, path string) {
 				u.user.Attributes = make(map[string]string)
 				d.each(n, path, func(key string, _, v *yaml.Node, path string) {
@@ -188,7 +198,7 @@ func (d *draft) contents() *contents {
 	for name, u := range d.users {
 		known := &user{user: u.user, rules: c.unknown}
 		if u.user.Hash == "" {
-			d.wrong(u.at, "users."+name+".password", "is missing; every user has one")
+			d.wrong(u.at, "users."+redact.Word(name)+".password", "is missing; every user has one")
 		}
 		rules := u.rules
 		for _, g := range u.groups {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/redisurl"
 )
 
 // Config is the configuration for [New].
@@ -41,9 +42,9 @@ func New(cfg Config) (*source.Authenticator, error) {
 	if cfg.URL == "" {
 		return nil, errors.New("redis: Config.URL is empty; write it as redis://user:password@host:6379/0")
 	}
-	option, err := rueidis.ParseURL(cfg.URL)
-	if err != nil { // the original error may contain the password
-		return nil, errors.New("redis: Config.URL cannot be read; write it as redis://user:password@host:6379/0")
+	option, err := redisurl.Parse(cfg.URL)
+	if err != nil {
+		return nil, fmt.Errorf("redis: Config.URL cannot be read; %w", err)
 	}
 	option.DisableCache = true // package source has a cache
 	if cfg.TLS != nil {

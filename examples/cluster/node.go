@@ -3,14 +3,12 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"strconv"
 	"strings"
 
@@ -19,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/examples/internal/program"
 	"github.com/shoalmq/shoal/internal/config"
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // runNode runs one node of a cluster until ctx ends, and then shuts it down.
@@ -132,17 +131,13 @@ func nodeTLS(t *config.NodeTLS) (*tls.Config, error) {
 	if t.Cert == "" {
 		return nil, nil
 	}
-	pair, err := tls.LoadX509KeyPair(t.Cert, t.Key)
+	pair, err := textfile.ReadKeyPair(t.Cert, t.Key)
 	if err != nil {
 		return nil, err
 	}
-	pem, err := os.ReadFile(t.CA)
+	roots, _, err := textfile.ReadAuthorities(t.CA)
 	if err != nil {
 		return nil, err
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s has no certificate in PEM format", t.CA)
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair},
@@ -154,16 +149,19 @@ func gossipKeys(path string) (keys [][]byte, err error) {
 	if path == "" {
 		return nil, nil
 	}
-	content, err := os.ReadFile(path)
+	content, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
-	for line := range strings.FieldsSeq(string(content)) {
+	for line := range strings.FieldsSeq(content) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil {
 			return nil, fmt.Errorf("%s: key %d is not base64: %w", path, len(keys)+1, err)
 		}
 		keys = append(keys, key)
+	}
+	if len(keys) == 0 {
+		return nil, fmt.Errorf("%s has no key, so gossip would not be encrypted", path)
 	}
 	return keys, nil
 }

@@ -1,10 +1,11 @@
 package config
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"os"
 	"reflect"
+	"strings"
 )
 
 // AuthRedis has the keys of comqtt's auth-redis.yml.
@@ -33,7 +34,7 @@ type SQLSource struct {
 	Port          int    `key:"port" doc:"port of the database (default 3306 or 5432)"`
 	Schema        string `key:"schema" default:"comqtt" doc:"name of the database"`
 	Charset       string `key:"charset" doc:"character set of the connection, for MySQL"`
-	SSLMode       string `key:"sslmode" doc:"TLS mode of the connection, for PostgreSQL: disable, require, verify-ca or verify-full"`
+	SSLMode       string `key:"sslmode" is:"word" doc:"TLS mode of the connection, for PostgreSQL: disable, require, verify-ca or verify-full"`
 	LoginName     string `key:"login-name" doc:"user name for the database"`
 	LoginPassword string `key:"login-password" is:"secret" doc:"password for the database"`
 	PasswordFile  string `key:"login-password-file" is:"path" doc:"file with the password"`
@@ -67,8 +68,8 @@ type AuthHTTP struct {
 	TLSCert     string `key:"tls-cert" is:"path" doc:"client certificate"`
 	TLSKey      string `key:"tls-key" is:"path" doc:"key of the certificate"`
 	TLSCA       string `key:"tls-ca" is:"path" doc:"certificates of the authorities that sign the service's certificate"`
-	Method      string `key:"method" default:"post" doc:"HTTP method of the requests: get or post"`
-	ContentType string `key:"content-type" default:"application/json" doc:"format of the requests: application/json or application/x-www-form-urlencoded"`
+	Method      string `key:"method" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
+	ContentType string `key:"content-type" default:"application/json" is:"word" doc:"format of the requests: application/json or application/x-www-form-urlencoded"`
 	AuthURL     string `key:"auth-url" doc:"URL for logins; the response 1 accepts the client"`
 	ACLURL      string `key:"acl-url" doc:"URL for rules; the response is an object with topic filters and access numbers"`
 	ReviewURL   string `key:"review-url" doc:"URL that is asked every auth.recheck whether a connected client may stay, without its password; the response 1 means yes"`
@@ -80,37 +81,28 @@ var deadAuthKeys = map[string]string{
 	"acl.pubsub":    "see acl.publish",
 }
 
-// ranged is a number in a file, with the smallest and the largest value that it may have.
-type ranged struct {
-	key      string
-	value    int
-	from, to int
-}
-
 // readOther reads a file whose path is in the main file. As in the main file, unknown keys are
-// errors.
-func (l *Loaded) readOther(path string, env map[string]string, into any) error {
+// errors. It returns a validator for the values.
+func (l *Loaded) readOther(path string, into any) (*validator, error) {
 	setDefaults(reflect.ValueOf(into).Elem())
-	d := &decoder{dead: deadAuthKeys, env: func(name string) (string, bool) {
-		v, ok := env[name]
-		return v, ok
-	}}
+	d := &decoder{dead: deadAuthKeys, origins: make(map[string]string), env: os.LookupEnv}
 	err := d.decodeFile(path, into)
 	l.Dead = append(l.Dead, d.notes...)
 	if err != nil {
-		return err
+		return nil, &UsageError{err}
 	}
-	var errs []error
-	for _, leaf := range leaves(into) {
-		if leaf.is == "path" && leaf.value.String() != "" {
-			found, err := l.find(leaf.value.String())
-			if err != nil {
-				errs = append(errs, fmt.Errorf("%s: %s: %w", path, leaf.path, err))
+	v := &validator{l: l, leaves: leaves(into), origins: d.origins}
+	v.givenBy = func(key string) string {
+		return key + " in " + cmp.Or(d.origins[key], path)
+	}
+	for _, leaf := range v.leaves {
+		if leaf.is == "path" {
+			if err := l.findLeaf(leaf); err != nil {
+				v.bad(leaf.path, "%v", err)
 			}
-			leaf.value.SetString(found)
 		}
 	}
-	return errors.Join(errs...)
+	return v, v.usageError()
 }
 
 // The values of Auth.Datasource.
@@ -130,49 +122,67 @@ func (l *Loaded) Datasource() (any, error) {
 	if l.Auth.Way == 0 {
 		return nil, nil
 	}
-	env := environment(os.Environ())
-	var file any
-	var checks func() []ranged
+	var file interface{ validate(v *validator) }
 	switch l.Auth.Datasource {
 	case DatasourceRedis:
-		f := new(AuthRedis)
-		file, checks = f, func() []ranged {
-			return []ranged{
-				{"auth-mode", f.AuthMode, 0, 2},
-				{"acl-mode", f.ACLMode, 0, 2},
-				{"password-hash", f.PasswordHash, 0, 8},
-			}
-		}
+		file = new(AuthRedis)
 	case DatasourceMySQL, DatasourcePostgres:
-		f := new(AuthSQL)
-		file, checks = f, func() []ranged {
-			return []ranged{
-				{"auth-mode", f.AuthMode, 0, 2},
-				{"acl-mode", f.ACLMode, 0, 2},
-				{"auth.password-hash", f.Auth.PasswordHash, 0, 8},
-			}
-		}
+		file = new(AuthSQL)
 	case DatasourceHTTP:
-		f := new(AuthHTTP)
-		file, checks = f, func() []ranged {
-			return []ranged{{"auth-mode", f.AuthMode, 0, 2}, {"acl-mode", f.ACLMode, 0, 2}}
-		}
+		file = new(AuthHTTP)
 	default:
 		return nil, nil
 	}
-	if err := l.readOther(l.Auth.ConfPath, env, file); err != nil {
-		return nil, &UsageError{err}
+	v, err := l.readOther(l.Auth.ConfPath, file)
+	if err != nil {
+		return nil, err
 	}
-	return file, check(l.Auth.ConfPath, checks())
+	file.validate(v)
+	return file, v.usageError()
 }
 
-func check(path string, values []ranged) error {
-	var errs []error
-	for _, v := range values {
-		if v.value < v.from || v.value > v.to {
-			errs = append(errs, usagef("%s: %s: %d is not one of %d to %d", path, v.key, v.value,
-				v.from, v.to))
-		}
+func (f *AuthRedis) validate(v *validator) {
+	v.modes(f.AuthMode, f.ACLMode, "acl-prefix")
+	v.oneOf("password-hash", f.PasswordHash, 0, 8)
+	o := &f.RedisOptions
+	v.hostPort("redis-options.addr", o.Addr)
+	v.secret("redis-options.password", &o.Password, "redis-options.password-file", o.PasswordFile)
+}
+
+func (f *AuthSQL) validate(v *validator) {
+	v.modes(f.AuthMode, f.ACLMode, "acl.table", "acl.user-column", "acl.topic-column",
+		"acl.access-column")
+	v.oneOf("auth.password-hash", f.Auth.PasswordHash, 0, 8)
+	v.oneOf("dsn.port", f.DSN.Port, 0, 65535)
+	v.secret("dsn.login-password", &f.DSN.LoginPassword, "dsn.login-password-file",
+		f.DSN.PasswordFile)
+	mode := f.DSN.SSLMode
+	if v.l.Auth.Datasource == DatasourceMySQL && mode != "" && mode != "disable" {
+		v.bad("dsn.sslmode", "it is only for PostgreSQL, and the connection to MySQL would have "+
+			"no TLS; remove it")
 	}
-	return errors.Join(errs...)
+}
+
+func (f *AuthHTTP) validate(v *validator) {
+	v.modes(f.AuthMode, f.ACLMode, "acl-url")
+	v.word("method", f.Method, "get", "post")
+	f.ContentType, _, _ = strings.Cut(f.ContentType, ";") // the charset is always UTF-8
+	v.word("content-type", f.ContentType, "application/json", "application/x-www-form-urlencoded")
+	v.pair("tls-cert", f.TLSCert, "tls-key", f.TLSKey)
+	v.needs("tls-enable", f.TLSEnable || f.TLSCA != "", "true", "tls-cert")
+}
+
+// modes checks auth-mode and acl-mode, which let everybody do everything if they are 0. rules are
+// the keys that say where the rules are.
+func (v *validator) modes(authMode, aclMode int, rules ...string) {
+	v.oneOf("auth-mode", authMode, 0, 2)
+	v.oneOf("acl-mode", aclMode, 0, 2)
+	switch {
+	case !v.given("auth-mode"):
+		v.errs = append(v.errs, fmt.Errorf("%s: auth-mode is missing; set it to 1 to find users by "+
+			"user name, to 2 for the client ID, or to 0 to let everyone connect", v.l.Auth.ConfPath))
+	case authMode == 0:
+		v.warn("auth-mode", "it is 0, so everyone may connect")
+	}
+	v.needs("acl-mode", aclMode != 0, "1 or 2", rules...)
 }

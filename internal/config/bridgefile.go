@@ -1,9 +1,7 @@
 package config
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 )
@@ -32,9 +30,9 @@ type KafkaOptions struct {
 	Async        bool     `key:"async" doc:"acknowledge a message before its event is stored"`
 	RequiredAcks int      `key:"required-acks" doc:"which replicas must have a record: 0 none (records can be lost), 1 the leader, -1 all in-sync replicas"`
 	Compression  int      `key:"compression" doc:"compression: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd"`
-	WriteTimeout int      `key:"write-timeout" default:"10" doc:"maximum duration of a request in seconds"`
+	WriteTimeout int      `key:"write-timeout" default:"10" is:"seconds" doc:"maximum duration of a request in seconds"`
 
-	Format       string        `key:"format" default:"comqtt" doc:"format of the events: comqtt or json"`
+	Format       string        `key:"format" default:"comqtt" is:"word" doc:"format of the events: comqtt or json"`
 	ClientID     string        `key:"client-id" default:"shoal"`
 	Linger       time.Duration `key:"linger" default:"5ms" doc:"how long a batch waits for more messages"`
 	TLSEnable    bool          `key:"tls-enable"`
@@ -56,16 +54,16 @@ type KafkaRules struct {
 // KafkaOut is a rule for messages to Kafka.
 type KafkaOut struct {
 	Filters []string `key:"filters" doc:"topic filters of the messages"`
-	Topic   string   `key:"topic" doc:"topic in Kafka, which may contain ${topic}, ${1} for the first level, and ${client}"`
-	Key     string   `key:"key" doc:"key of the record, with the same placeholders; - means no key (default ${topic})"`
-	Format  string   `key:"format" doc:"format of the record: raw or json (default raw)"`
+	Topic   string   `key:"topic" is:"template" doc:"topic in Kafka, which may contain ${topic}, ${1} for the first level, and ${client}"`
+	Key     string   `key:"key" is:"template" doc:"key of the record, with the same placeholders; - means no key (default ${topic})"`
+	Format  string   `key:"format" is:"word" doc:"format of the record: raw or json (default raw)"`
 }
 
 // KafkaIn is a rule for records from Kafka.
 type KafkaIn struct {
 	Topics    []string `key:"topics" doc:"topics in Kafka"`
 	Group     string   `key:"group" doc:"consumer group"`
-	Topic     string   `key:"topic" doc:"topic in MQTT, which may contain ${topic}, ${key} and ${header:NAME}"`
+	Topic     string   `key:"topic" is:"template" doc:"topic in MQTT, which may contain ${topic}, ${key} and ${header:NAME}"`
 	QoS       int      `key:"qos" doc:"QoS of the messages: 1 or 2 (default 1)"`
 	Retain    bool     `key:"retain"`
 	FromStart bool     `key:"from-start" doc:"let a new consumer group begin with the oldest record"`
@@ -85,49 +83,31 @@ func (l *Loaded) Bridge() (any, error) {
 
 func (l *Loaded) bridgeKafka() (*BridgeKafka, error) {
 	f := new(BridgeKafka)
-	if err := l.readOther(l.BridgePath, environment(os.Environ()), f); err != nil {
-		return nil, &UsageError{err}
+	v, err := l.readOther(l.BridgePath, f)
+	if err != nil {
+		return nil, err
 	}
+	const o = "kafka-options."
 	k := &f.Kafka
-	if err := readSecret(k.PasswordFile, &k.Password); err != nil {
-		return nil, &UsageError{fmt.Errorf("%s: kafka-options.sasl-password-file: %w", l.BridgePath,
-			err)}
+	k.SASL = strings.ToUpper(k.SASL)
+	v.secret(o+"sasl-password", &k.Password, o+"sasl-password-file", k.PasswordFile)
+	v.oneOf(o+"balancer", k.Balancer, 0, 4)
+	v.oneOf(o+"required-acks", k.RequiredAcks, -1, 1)
+	v.oneOf(o+"compression", k.Compression, 0, 4)
+	v.oneOf(o+"write-timeout", k.WriteTimeout, 0, 3600)
+	v.word(o+"format", k.Format, "comqtt", "json")
+	v.pair(o+"tls-cert", k.TLSCert, o+"tls-key", k.TLSKey)
+	v.needs(o+"tls-enable", k.TLSEnable, "true", o+"tls-ca", o+"tls-cert")
+	v.needs(o+"sasl-mechanism", k.SASL != "", "PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
+		o+"sasl-user", o+"sasl-password", o+"sasl-password-file")
+	if k.Topic == "" && len(f.Rules.Topics)+len(f.Rules.Filters) > 0 {
+		v.warn(o+"topic", "it is empty, so no events are sent and rules has no effect")
 	}
-	values := []ranged{
-		{"kafka-options.balancer", k.Balancer, 0, 4},
-		{"kafka-options.required-acks", k.RequiredAcks, -1, 1},
-		{"kafka-options.compression", k.Compression, 0, 4},
-		{"kafka-options.write-timeout", k.WriteTimeout, 0, 3600},
-	}
-	errs := []error{oneOfWords(l.BridgePath, "kafka-options.format", k.Format, "comqtt", "json")}
 	for i := range f.Out {
-		errs = append(errs, oneOfWords(l.BridgePath, fmt.Sprintf("out[%d].format", i),
-			f.Out[i].Format, "", "raw", "json"))
+		v.word(fmt.Sprintf("out[%d].format", i), f.Out[i].Format, "", "raw", "json")
 	}
 	for i := range f.In {
-		values = append(values, ranged{fmt.Sprintf("in[%d].qos", i), f.In[i].QoS, 0, 2})
+		v.oneOf(fmt.Sprintf("in[%d].qos", i), f.In[i].QoS, 0, 2)
 	}
-	return f, errors.Join(append(errs, check(l.BridgePath, values))...)
-}
-
-// readSecret reads a secret from the file at path. If path is empty, it does nothing.
-func readSecret(path string, into *string) error {
-	if path == "" {
-		return nil
-	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	*into = strings.TrimRight(string(text), "\r\n")
-	return nil
-}
-
-func oneOfWords(path, key, value string, words ...string) error {
-	for _, w := range words {
-		if value == w {
-			return nil
-		}
-	}
-	return usagef("%s: %s: %q is not one of %q", path, key, value, words)
+	return f, v.usageError()
 }

@@ -1,11 +1,11 @@
 package config
 
 import (
-	"fmt"
 	"net/http"
-	"os"
 	"strings"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // BridgeWebhook has the keys of the file for the bridge that sends messages and events to a URL.
@@ -18,12 +18,12 @@ type BridgeWebhook struct {
 
 	Filters      []string `key:"filters" doc:"topic filters of the messages that are sent"`
 	QoS          int      `key:"qos" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
-	Events       []string `key:"events" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended (default: none)"`
+	Events       []string `key:"events" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended (default: none)"`
 	EventFilters []string `key:"event-filters" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Spread       bool     `key:"spread" doc:"let all nodes send requests; the order is then kept per node"`
 
 	Batch        int           `key:"batch" default:"100" doc:"maximum number of messages and events in a request"`
-	BatchBytes   int           `key:"batch-bytes" default:"1048576" doc:"maximum size of the payloads in a request in bytes"`
+	BatchBytes   int           `key:"batch-bytes" default:"1048576" is:"bytes" doc:"maximum size of the payloads in a request in bytes"`
 	Linger       time.Duration `key:"linger" default:"0s" doc:"how long a batch waits for more messages"`
 	Timeout      time.Duration `key:"timeout" default:"10s" doc:"maximum duration of a request"`
 	RetryFirst   time.Duration `key:"retry-first" default:"500ms" doc:"pause before a failed request is sent again; it doubles with each attempt"`
@@ -36,30 +36,32 @@ type BridgeWebhook struct {
 
 func (l *Loaded) bridgeWebhook() (*BridgeWebhook, error) {
 	w := new(BridgeWebhook)
-	if err := l.readOther(l.BridgePath, environment(os.Environ()), w); err != nil {
-		return nil, &UsageError{err}
+	v, err := l.readOther(l.BridgePath, w)
+	if err != nil {
+		return nil, err
 	}
-	if err := readSecret(w.SecretFile, &w.Secret); err != nil {
-		return nil, &UsageError{fmt.Errorf("%s: secret-file: %w", l.BridgePath, err)}
-	}
-	var more string
-	if err := readSecret(w.HeadersFile, &more); err != nil {
-		return nil, &UsageError{fmt.Errorf("%s: headers-file: %w", l.BridgePath, err)}
-	}
-	w.Headers = append(w.Headers, strings.FieldsFunc(more, func(r rune) bool {
-		return r == '\n' || r == '\r'
-	})...)
-	for i, line := range w.Headers {
-		if name, _, ok := strings.Cut(line, ":"); !ok || name == "" {
-			return nil, usagef("%s: headers: header %d is not of the form \"Name: value\"",
-				l.BridgePath, i+1)
+	v.secret("secret", &w.Secret, "secret-file", w.SecretFile)
+	if w.HeadersFile != "" {
+		more, err := textfile.Read(w.HeadersFile)
+		if err != nil {
+			v.bad("headers-file", "%v", err)
+		}
+		for line := range strings.Lines(more) {
+			if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+				w.Headers = append(w.Headers, line)
+			}
 		}
 	}
-	return w, check(l.BridgePath, []ranged{
-		{"qos", w.QoS, 1, 2},
-		{"batch", w.Batch, 1, 10_000},
-		{"batch-bytes", w.BatchBytes, 1, 64 << 20},
-	})
+	for i, line := range w.Headers {
+		if name, _, ok := strings.Cut(line, ":"); !ok || name == "" {
+			v.bad("headers", "header %d is not of the form \"Name: value\"", i+1)
+		}
+	}
+	v.oneOf("qos", w.QoS, 1, 2)
+	v.oneOf("batch", w.Batch, 1, 10_000)
+	v.oneOf("batch-bytes", w.BatchBytes, 1, 64<<20)
+	v.pair("tls-cert", w.TLSCert, "tls-key", w.TLSKey)
+	return w, v.usageError()
 }
 
 // Header returns Headers as an http.Header.

@@ -2,9 +2,12 @@ package config
 
 import (
 	"fmt"
-	"math"
-	"strconv"
+	"math/big"
+	"regexp"
+	"slices"
 	"strings"
+
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // MemoryAuto is the value of limits.memory with which the program uses the limit of the Go runtime.
@@ -16,19 +19,25 @@ func (l *Loaded) MemoryBytes() int64 {
 	return n
 }
 
-// parseBytes parses a number of bytes in the format of GOMEMLIMIT: a whole number, optionally
-// followed by B, KiB, MiB, GiB or TiB.
+var size = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?(?:([kmgt])(i?))?b?$`)
+
+// parseBytes parses a number of bytes with an optional unit in any case. kB, MB, GB and TB are
+// powers of 1000, and KiB, MiB, GiB and TiB are powers of 1024. The B may be omitted.
 func parseBytes(text string) (int64, error) {
-	number, unit := strings.TrimSuffix(strings.TrimSpace(text), "B"), int64(1)
-	for i, suffix := range []string{"Ki", "Mi", "Gi", "Ti"} {
-		if rest, ok := strings.CutSuffix(number, suffix); ok && strings.HasSuffix(text, "B") {
-			number, unit = rest, 1<<(10*(i+1))
+	if m := size.FindStringSubmatch(strings.ToLower(withoutUnderscores(text))); m != nil {
+		n, _ := new(big.Rat).SetString(m[1]) // the pattern has matched
+		base := big.NewRat(1000, 1)
+		if m[3] != "" {
+			base = big.NewRat(1024, 1)
+		}
+		for range slices.Index([]string{"", "k", "m", "g", "t"}, m[2]) {
+			n.Mul(n, base)
+		}
+		whole := new(big.Int).Quo(n.Num(), n.Denom())
+		if whole.IsInt64() && (n.IsInt() || m[2] != "") {
+			return whole.Int64(), nil
 		}
 	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil || n < 0 || n > math.MaxInt64/unit {
-		return 0, fmt.Errorf("%q is neither a number of bytes, such as 512MiB, nor %s", text,
-			MemoryAuto)
-	}
-	return n * unit, nil
+	return 0, fmt.Errorf("%q is not a size; write a number of bytes that is not negative, or one "+
+		"with a unit, such as 64MB or 512MiB", redact.Word(text))
 }

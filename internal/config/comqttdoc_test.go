@@ -120,7 +120,7 @@ func requireFlag(t *testing.T, f field) {
 	p := Program{Name: "x", Cluster: f.flag != "quic"}
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "users"), nil, 0o600))
-	args := []string{"-auth-ds=1", "-auth-path=" + filepath.Join(dir, "users")}
+	args := []string{"-auth-way=1", "-auth-ds=1", "-auth-path=" + filepath.Join(dir, "users")}
 	if f.flag == "auth-path" {
 		value = filepath.Join(dir, "users")
 	}

@@ -8,15 +8,16 @@ import "time"
 //	flag     the flag on the command line
 //	default  the default, in the format of a flag
 //	is       the kind of value: path (a file that must exist), optional-path, dir (a file or
-//	         directory that the program creates) or secret
+//	         directory that the program creates), secret, url (it may contain a secret), word (its
+//	         case is ignored), bytes, seconds, address (empty means none) or template
 //	only     the program that has this setting: cluster or single (default: both)
 //	doc      the description in -h, in the schema and in docs/from-comqtt.md
 type Config struct {
 	DataDir      string         `key:"data-dir" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or -storage-way is set; otherwise the data is temporary and is deleted when the program ends)"`
 	StorageWay   int            `key:"storage-way" flag:"storage-way" default:"1" doc:"where sessions and retained messages are stored: 0 in memory, 1 on disk (bolt; in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
 	StoragePath  string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"file for bolt, or directory for badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
-	StorageURL   string         `key:"storage-url" flag:"storage" is:"secret" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
-	Durability   string         `key:"durability" flag:"durability" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
+	StorageURL   string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
+	Durability   string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
 	DrainTimeout time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
 	Leave        bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
 	BridgeWay    int            `key:"bridge-way" doc:"0 no bridge, 1 Kafka, 2 a webhook"`
@@ -62,8 +63,8 @@ type Cluster struct {
 	RaftDir       string   `key:"raft-dir" flag:"raft-dir" is:"dir" doc:"directory of the replicated log (default DATA-DIR/NODE-NAME/raft)"`
 	RaftBootstrap bool     `key:"raft-bootstrap" flag:"raft-bootstrap" doc:"create a new cluster if there is none to join; set this on exactly one node"`
 	RaftExpect    int      `key:"raft-expect" flag:"raft-expect" doc:"instead of -raft-bootstrap: create a new cluster as soon as this number of nodes see each other; set the same number on all of them"`
-	RaftLogLevel  string   `key:"raft-log-level" flag:"raft-log-level" default:"error" doc:"set this and the log level to debug to log the messages of raft and gossip"`
-	SnapshotBytes uint32   `key:"raft-snapshot-bytes" flag:"raft-snapshot-bytes" doc:"growth of the replicated log in bytes after which the node takes a snapshot and deletes old entries; 0 means the default, 64 MiB"`
+	RaftLogLevel  string   `key:"raft-log-level" flag:"raft-log-level" default:"error" is:"word" doc:"set this and the log level to debug to log the messages of raft and gossip"`
+	SnapshotBytes uint32   `key:"raft-snapshot-bytes" flag:"raft-snapshot-bytes" is:"bytes" doc:"growth of the replicated log in bytes after which the node takes a snapshot and deletes old entries; 0 means the default, 64 MiB"`
 	GRPCEnable    bool     `key:"grpc-enable" flag:"grpc-enable" doc:"send the traffic of raft through the gRPC port as well; -raft-port is then not opened"`
 	GRPCPort      int      `key:"grpc-port" flag:"grpc-port" doc:"port for gRPC, with which the nodes send messages to each other (default: the gossip port + 10000, which is 17946)"`
 	Proxy         string   `key:"proxy" flag:"node-proxy" doc:"address of an HTTP proxy for the connections to other nodes; the UDP packets of gossip do not use it"`
@@ -84,9 +85,9 @@ type NodeTLS struct {
 
 // MQTT has the listeners for clients and the capabilities of the broker.
 type MQTT struct {
-	TCP       string   `key:"tcp" flag:"tcp" default:":1883" doc:"address for MQTT clients over TCP, or over TLS if mqtt.tls has a certificate; empty: no listener"`
-	WS        string   `key:"ws" flag:"ws" default:":1882" doc:"address for MQTT clients over WebSocket, on any path; empty: no listener"`
-	HTTP      string   `key:"http" flag:"http" default:":8080" doc:"address of the info listener, an HTTP server with /livez, /readyz, /metrics, /api/v1/… and a status page; empty: no listener"`
+	TCP       string   `key:"tcp" flag:"tcp" default:":1883" is:"address" doc:"address for MQTT clients over TCP, or over TLS if mqtt.tls has a certificate; empty: no listener"`
+	WS        string   `key:"ws" flag:"ws" default:":1882" is:"address" doc:"address for MQTT clients over WebSocket, on any path; empty: no listener"`
+	HTTP      string   `key:"http" flag:"http" default:":8080" is:"address" doc:"address of the info listener, an HTTP server with /livez, /readyz, /metrics, /api/v1/… and a status page; empty: no listener"`
 	WSOrigins []string `key:"ws-origins" doc:"web pages that may connect by WebSocket, such as *.example.org (default: all)"`
 	WSProxies []string `key:"ws-trusted-proxies" doc:"addresses or networks of HTTP proxies whose header X-Forwarded-For is used as the address of a WebSocket client"`
 	QUIC      string   `key:"quic" flag:"quic" doc:"address for MQTT clients over QUIC; if mqtt.tls has no certificate, one for localhost is generated (default: no listener)"`
@@ -121,15 +122,15 @@ type Listener struct {
 
 // Options are options of the broker, with the keys of comqtt's files.
 type Options struct {
-	SysTopicResendInterval int          `key:"sys-topic-resend-interval" default:"10" doc:"interval in seconds at which the topics of $SYS are published"`
+	SysTopicResendInterval int          `key:"sys-topic-resend-interval" default:"10" is:"seconds" doc:"interval in seconds at which the topics of $SYS are published"`
 	Capabilities           Capabilities `key:"capabilities"`
 }
 
 // Capabilities says which features of MQTT clients may use. A key that is missing in the file has
 // its default, even if the file has other keys of this section.
 type Capabilities struct {
-	MaximumSessionExpiryInterval uint32 `key:"maximum-session-expiry-interval" default:"4294967295" doc:"maximum Session Expiry Interval in seconds"`
-	MaximumPacketSize            uint32 `key:"maximum-packet-size" doc:"maximum size of a packet in bytes; 0 means the default"`
+	MaximumSessionExpiryInterval uint32 `key:"maximum-session-expiry-interval" default:"4294967295" is:"seconds" doc:"maximum Session Expiry Interval in seconds"`
+	MaximumPacketSize            uint32 `key:"maximum-packet-size" is:"bytes" doc:"maximum size of a packet in bytes; 0 means the default"`
 	ReceiveMaximum               uint16 `key:"receive-maximum" default:"1024" doc:"maximum number of unacknowledged QoS 1 and 2 messages from a client"`
 	TopicAliasMaximum            uint16 `key:"topic-alias-maximum" default:"1024" doc:"maximum number of topic aliases of a client; 0 disables them"`
 	MaximumQoS                   int    `key:"maximum-qos" default:"2" doc:"maximum QoS of messages: 0, 1 or 2"`
@@ -143,19 +144,19 @@ type Capabilities struct {
 // Limits has the limits for each client. Zero means the default of the broker.
 type Limits struct {
 	InFlight           uint16        `key:"in-flight" doc:"maximum number of unacknowledged QoS 1 and 2 messages to a client"`
-	InFlightBytes      int           `key:"in-flight-bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
+	InFlightBytes      int           `key:"in-flight-bytes" is:"bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
 	QueuedMessages     int           `key:"queued-messages" doc:"maximum number of messages in the queue of a client"`
-	QueuedBytes        int           `key:"queued-bytes" doc:"maximum size of the queue of a client in bytes"`
-	WhenFull           string        `key:"when-full" default:"wait" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads), drop-newest or drop-oldest"`
+	QueuedBytes        int           `key:"queued-bytes" is:"bytes" doc:"maximum size of the queue of a client in bytes"`
+	WhenFull           string        `key:"when-full" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads), drop-newest or drop-oldest"`
 	ConnectTimeout     time.Duration `key:"connect-timeout" doc:"time after which a connection without a CONNECT is closed"`
 	WriteTimeout       time.Duration `key:"write-timeout" doc:"time after which a connection is closed if the client reads nothing"`
-	KeepAliveMaximum   uint16        `key:"keep-alive-maximum" doc:"maximum Keep Alive in seconds"`
+	KeepAliveMaximum   uint16        `key:"keep-alive-maximum" is:"seconds" doc:"maximum Keep Alive in seconds"`
 	Subscriptions      int           `key:"subscriptions" doc:"maximum number of subscriptions of a session"`
 	Connections        int           `key:"connections" doc:"maximum number of connections to this node"`
 	ConnectionsPerIP   int           `key:"connections-per-ip" doc:"maximum number of connections from one IP address"`
 	PublishesPerClient float64       `key:"publishes-per-client" doc:"maximum number of messages per second from a connection"`
 	TopicLevels        int           `key:"topic-levels" doc:"maximum number of levels of a topic or a filter"`
-	TopicLength        int           `key:"topic-length" doc:"maximum length of a topic or a filter in bytes"`
+	TopicLength        int           `key:"topic-length" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`
 	UserProperties     int           `key:"user-properties" doc:"maximum number of User Properties in a packet"`
 	Memory             string        `key:"memory" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; auto means nine tenths of the container's memory, 0 no limit"`
 	Total              Total         `key:"total"`
@@ -167,9 +168,9 @@ type Limits struct {
 type Total struct {
 	Sessions         int `key:"sessions" doc:"maximum number of sessions, including those of disconnected clients; 0 means no limit"`
 	Subscriptions    int `key:"subscriptions" doc:"maximum number of subscriptions in all sessions; 0 means no limit"`
-	QueuedBytes      int `key:"queued-bytes" doc:"maximum size of all queues together in bytes; 0 means no limit"`
+	QueuedBytes      int `key:"queued-bytes" is:"bytes" doc:"maximum size of all queues together in bytes; 0 means no limit"`
 	RetainedMessages int `key:"retained-messages" doc:"maximum number of retained messages; 0 means no limit"`
-	RetainedBytes    int `key:"retained-bytes" doc:"maximum size of all retained messages in bytes (topics and payloads); 0 means no limit"`
+	RetainedBytes    int `key:"retained-bytes" is:"bytes" doc:"maximum size of all retained messages in bytes (topics and payloads); 0 means no limit"`
 }
 
 // Customs has options for clients that expect the behaviour of another broker.
@@ -198,9 +199,9 @@ type RedisOptions struct {
 // Log has the settings of the log.
 type Log struct {
 	Enable     bool   `key:"enable" flag:"log-enable" default:"true" doc:"write a log"`
-	Format     string `key:"format" flag:"log-format" doc:"text or 0, json or 1, or console (default: console, and text in files)"`
+	Format     string `key:"format" flag:"log-format" is:"word" doc:"text or 0, json or 1, or console (default: console, and text in files)"`
 	Output     int    `key:"output" flag:"log-output" doc:"0 console, 1 file, 2 both (default: 2 if a log file is set, otherwise 0)"`
-	Level      string `key:"level" flag:"log-level" default:"info" doc:"debug, info, warn or error, or the number of a level in log/slog (-4, 0, 4 or 8)"`
+	Level      string `key:"level" flag:"log-level" default:"info" is:"word" doc:"debug, info, warn or error, or the number of a level in log/slog (-4, 0, 4 or 8)"`
 	Filename   string `key:"filename" flag:"log-file" default:"./logs/shoal.log" is:"dir" doc:"log file"`
 	MaxSize    int    `key:"maxsize" default:"100" doc:"size in megabytes at which a log file is rotated"`
 	MaxAge     int    `key:"max-age" key2:"maxage" doc:"how many days rotated files are kept; 0 means for ever"`

@@ -62,12 +62,12 @@ func TestMistakesInFiles(t *testing.T) {
 		{"redis: {options: {password-file: /nowhere/x}}\n", "there is no file /nowhere/x"},
 		{"mqtt: {tls: {server-cert: a.pem}}\n", "there is no file a.pem"},
 		{"auth: {way: 1}\n", "nobody could connect"},
-		{"listeners: [{address: 'ftp://x'}]\n", `listeners[0].address: "ftp://x" is not a URL`},
+		{"listeners: [{address: 'ftp://x'}]\n", `yml:1: "ftp://x" is not a URL`},
 		{
 			"listeners: [{addresss: 'tcp://:1'}]\n",
 			`there is no key "listeners[0].addresss"; did you mean "listeners[0].address"?`,
 		},
-		{"mqtt:\n\ttcp: x\n", "found character that cannot start any token"},
+		{"mqtt:\n\ttcp: x\n", ":2: the line is indented with a tab"},
 		{"limits: {connect-timeout: 5}\n", `"5" is not a time such as 30s`},
 		{"log: {level: loud}\n", `"loud" is neither debug, info, warn or error`},
 		{"mqtt: {tcp: '', ws: ''}\n", "-tcp and -ws are both empty"},
@@ -239,9 +239,9 @@ func TestWebhookFile(t *testing.T) {
 	for text, want := range map[string]string{
 		"ulr: x":                    `:1:1: there is no key "ulr"; did you mean "url"`,
 		"headers: [x]":              `header 1 is not of the form "Name: value"`,
-		"qos: 0":                    "qos: 0 is not one of 1 to 2",
-		"batch: 0":                  "batch: 0 is not one of 1 to 10000",
-		"secret-file: /nonexistent": "secret-file: ",
+		"qos: 0":                    "yml:1: 0 is not one of 1 to 2",
+		"batch: 0":                  "yml:1: 0 is not one of 1 to 10000",
+		"secret-file: /nonexistent": "secret-file in ",
 	} {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		_, err = l.Bridge()

@@ -3,13 +3,16 @@ package config
 import (
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/shoalmq/shoal/internal/redact"
+	"github.com/shoalmq/shoal/internal/textfile"
+	"github.com/shoalmq/shoal/internal/yamlfile"
 )
 
 // Problem is a mistake in a file.
@@ -35,28 +38,22 @@ type decoder struct {
 	problems []error
 	notes    []DeadKey         // the dead keys that the file contains
 	origins  map[string]string // the position of each value, by the path of its key
+	lines    map[string]int    // the line of each key, by its current name
+	main     bool              // this is the main file
 }
 
 // decodeFile reads the YAML file at path into the struct that into points to.
 func (d *decoder) decodeFile(path string, into any) error {
-	f, err := os.Open(path)
+	data, err := textfile.ReadBytes(path)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // it is only read
-	d.file = path
-	return d.decode(f, into)
-}
-
-func (d *decoder) decode(r io.Reader, into any) error {
-	var doc yaml.Node
-	switch err := yaml.NewDecoder(r).Decode(&doc); {
-	case errors.Is(err, io.EOF): // nothing but comments
-		return nil
-	case err != nil:
-		return &Problem{File: d.file, Text: strings.TrimPrefix(err.Error(), "yaml: ")}
+	root, err := yamlfile.Parse(path, data)
+	if err != nil {
+		return err
 	}
-	d.section(doc.Content[0], reflect.ValueOf(into).Elem(), "")
+	d.file, d.lines = path, make(map[string]int)
+	d.section(root, reflect.ValueOf(into).Elem(), "")
 	return errors.Join(d.problems...)
 }
 
@@ -67,27 +64,36 @@ func (d *decoder) problem(n *yaml.Node, format string, args ...any) {
 	})
 }
 
-func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
+// resolve returns the node to which an alias refers, or n if it is no alias.
+func resolve(n *yaml.Node) *yaml.Node {
+	if n.Kind == yaml.AliasNode {
+		return n.Alias
+	}
+	return n
+}
 
 // section decodes a mapping into the struct v. path is the path of its key, "" for the whole file.
 func (d *decoder) section(n *yaml.Node, v reflect.Value, path string) {
-	if isNull(n) {
+	if yamlfile.IsNull(n) {
 		return
 	}
 	if n.Kind != yaml.MappingNode {
 		d.problem(n, "%s is not a list of keys with values", named(path))
 		return
 	}
-	seen := make(map[string]int)
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, value := n.Content[i], n.Content[i+1]
-		if line := seen[key.Value]; line > 0 {
-			d.problem(key, "the key %q is already in line %d", join(path, key.Value), line)
-			continue
-		}
-		seen[key.Value] = key.Line
-		d.entry(key, value, v, path)
+		d.entry(n.Content[i], resolve(n.Content[i+1]), v, path)
 	}
+}
+
+// first reports whether key is the first one in the file that sets path, under any of its names.
+func (d *decoder) first(key *yaml.Node, path string) bool {
+	if line := d.lines[path]; line > 0 {
+		d.problem(key, "the key %q is already in line %d", path, line)
+		return false
+	}
+	d.lines[path] = key.Line
+	return true
 }
 
 func named(path string) string {
@@ -104,7 +110,9 @@ func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
 		return
 	}
 	if to, ok := movedKeys[whole]; ok && path == "" && v.Type() == reflect.TypeFor[Config]() {
-		d.moved(value, v, to)
+		if d.first(key, to) {
+			d.moved(value, v, to)
+		}
 		return
 	}
 	fields := fieldsOf(v.Type(), path)
@@ -114,21 +122,25 @@ func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
 			d.section(value, reflect.ValueOf(&struct{}{}).Elem(), whole)
 			return
 		}
-		d.problem(key, "there is no key %q%s", whole, d.suggestion(key.Value, fields, path))
+		d.problem(key, "there is no key %q%s", join(path, redact.Word(key.Value)),
+			d.suggestion(key.Value, fields, path))
 		return
 	}
-	d.field(value, v.Field(fields[at].index), fields[at])
+	if d.first(key, fields[at].path) {
+		d.field(value, v.Field(fields[at].index), fields[at])
+	}
 }
 
 func (d *decoder) field(n *yaml.Node, v reflect.Value, f field) {
 	switch {
-	case isNull(n):
+	case yamlfile.IsNull(n) && f.is == "address":
+		v.SetString("")
+		d.note(n, f)
+	case yamlfile.IsNull(n):
 	case f.section:
 		d.section(n, v, f.path)
 	case f.list:
 		d.sections(n, v, f)
-	case v.Kind() == reflect.Map:
-		d.mapping(n, v, f)
 	default:
 		d.value(n, v, f)
 	}
@@ -137,7 +149,7 @@ func (d *decoder) field(n *yaml.Node, v reflect.Value, f field) {
 // moved decodes the value of an older key into the field of the key to.
 func (d *decoder) moved(n *yaml.Node, v reflect.Value, to string) {
 	for _, l := range leavesOf(v, "", "") {
-		if l.path == to && !isNull(n) {
+		if l.path == to && !yamlfile.IsNull(n) {
 			d.value(n, l.value, l.field)
 		}
 	}
@@ -161,38 +173,24 @@ func (d *decoder) sections(n *yaml.Node, v reflect.Value, f field) {
 	for i, item := range n.Content {
 		element := reflect.New(v.Type().Elem()).Elem()
 		setDefaults(element)
-		d.section(item, element, fmt.Sprintf("%s[%d]", f.path, i))
+		d.section(resolve(item), element, fmt.Sprintf("%s[%d]", f.path, i))
 		v.Set(reflect.Append(v, element))
 	}
 	d.note(n, f)
 }
 
-// mapping decodes a mapping with arbitrary keys into a map.
-func (d *decoder) mapping(n *yaml.Node, v reflect.Value, f field) {
-	if n.Kind != yaml.MappingNode {
-		d.problem(n, "%s is not a list of keys with values", f.path)
-		return
-	}
-	v.Set(reflect.MakeMap(v.Type()))
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		value := reflect.New(v.Type().Elem()).Elem()
-		d.value(n.Content[i+1], value, f)
-		v.SetMapIndex(reflect.ValueOf(n.Content[i].Value), value)
-	}
-}
-
 // value decodes a scalar, or a list of scalars.
 func (d *decoder) value(n *yaml.Node, v reflect.Value, f field) {
-	if n.Kind == yaml.AliasNode {
-		n = n.Alias
-	}
 	switch {
 	case n.Kind == yaml.SequenceNode && v.Kind() == reflect.Slice:
 		list := reflect.MakeSlice(v.Type(), 0, len(n.Content))
 		for _, item := range n.Content {
-			text, ok := d.expand(item, f)
+			text, ok := d.expand(resolve(item), f)
 			if !ok {
 				return
+			}
+			if f.is == "word" {
+				text = strings.ToLower(text)
 			}
 			list = reflect.Append(list, reflect.ValueOf(text))
 		}
@@ -202,7 +200,7 @@ func (d *decoder) value(n *yaml.Node, v reflect.Value, f field) {
 		if !ok {
 			return
 		}
-		if err := setText(v, text); err != nil {
+		if err := f.set(v, text); err != nil {
 			d.problem(n, "%s: %v", f.path, err)
 			return
 		}
@@ -214,10 +212,14 @@ func (d *decoder) value(n *yaml.Node, v reflect.Value, f field) {
 }
 
 func (d *decoder) note(n *yaml.Node, f field) {
-	if d.origins != nil {
-		d.origins[f.path] = fmt.Sprintf("%s:%d", d.file, n.Line)
-	}
+	d.origins[f.path] = fmt.Sprintf("%s:%d", d.file, n.Line)
 }
+
+// templateName matches the names that the templates of the bridge to Kafka know.
+var templateName = regexp.MustCompile(`^(topic|client|key|\d+|header:.+)$`)
+
+// variableName matches what is clearly the name of a variable, and not a part of a secret.
+var variableName = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
 
 // expand returns the text of a scalar, in which ${NAME} is replaced by the environment variable
 // NAME, and $${ by ${. It returns false if there was a problem.
@@ -241,7 +243,13 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 		}
 		name, behind, closed := strings.Cut(after, "}")
 		value, set := d.env(name)
+		if !set && f.is == "template" && templateName.MatchString(name) {
+			value, set = "${"+name+"}", true
+		}
 		if !closed || !set {
+			if !closed || !variableName.MatchString(name) && (f.is == "secret" || f.is == "url") {
+				name = "…"
+			}
 			d.problem(n, "%s: the environment variable in %q is not set; to write ${ itself, use $${",
 				f.path, "${"+name+"}")
 			return "", false
@@ -257,11 +265,17 @@ func (d *decoder) suggestion(key string, fields []field, path string) string {
 	for _, f := range fields {
 		names = append(names, f.keys...)
 	}
-	if best := nearest(key, names); best != "" {
+	if key == "<<" {
+		return "; merge keys are not supported, write the keys out"
+	}
+	if name, _, ok := strings.Cut(key, ":"); ok && slices.Contains(names, name) {
+		return "; put a space behind the colon"
+	}
+	if best := nearest(strings.ToLower(key), names); best != "" {
 		return fmt.Sprintf("; did you mean %q?", join(path, best))
 	}
 	for _, l := range leavesOf(reflect.ValueOf(&Config{}).Elem(), "", "") {
-		if l.key == key && d.origins != nil {
+		if l.key == key && d.main {
 			return fmt.Sprintf("; did you mean %q, in another place?", l.path)
 		}
 	}

@@ -3,9 +3,7 @@ package config
 import (
 	"fmt"
 	"reflect"
-	"strconv"
 	"strings"
-	"time"
 )
 
 // field describes a field of a settings struct: a key with a value, or a section with further keys.
@@ -15,7 +13,7 @@ type field struct {
 	keys    []string // key, and its older names
 	flag    string
 	def     string
-	is      string // path, optional-path, dir, secret or ""
+	is      string // the kind of value; see Config
 	only    string
 	doc     string
 	index   int
@@ -80,7 +78,7 @@ func leavesOf(v reflect.Value, path, only string) (all []leaf) {
 func setDefaults(v reflect.Value) {
 	for _, l := range leavesOf(v, "", "") {
 		if l.def != "" {
-			if err := setText(l.value, l.def); err != nil {
+			if err := l.set(l.value, l.def); err != nil {
 				// The tests load all defaults.
 				panic(fmt.Sprintf("config: the default of %s: %v", l.path, err))
 			}
@@ -88,58 +86,7 @@ func setDefaults(v reflect.Value) {
 	}
 }
 
-// setText parses the text of a flag, an environment variable or a scalar in a file, and sets v.
-func setText(v reflect.Value, text string) error {
-	if v.Type() == reflect.TypeFor[time.Duration]() {
-		d, err := time.ParseDuration(text)
-		if err != nil || d < 0 {
-			return fmt.Errorf("%q is not a time such as 30s or 5m", text)
-		}
-		v.SetInt(int64(d))
-		return nil
-	}
-	switch v.Kind() {
-	case reflect.String:
-		v.SetString(text)
-	case reflect.Bool:
-		b, err := strconv.ParseBool(text)
-		if err != nil {
-			return fmt.Errorf("%q is neither true nor false", text)
-		}
-		v.SetBool(b)
-	case reflect.Int:
-		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			return fmt.Errorf("%q is not a whole number", text)
-		}
-		v.SetInt(n)
-	case reflect.Uint16, reflect.Uint32:
-		n, err := strconv.ParseUint(text, 10, v.Type().Bits())
-		if err != nil {
-			return fmt.Errorf("%q is not a whole number from 0 to %d", text,
-				uint64(1)<<v.Type().Bits()-1)
-		}
-		v.SetUint(n)
-	case reflect.Float64:
-		n, err := strconv.ParseFloat(text, 64)
-		if err != nil || n < 0 {
-			return fmt.Errorf("%q is not a number", text)
-		}
-		v.SetFloat(n)
-	case reflect.Slice:
-		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
-		for part := range strings.SplitSeq(text, ",") {
-			if part = strings.TrimSpace(part); part != "" {
-				v.Set(reflect.Append(v, reflect.ValueOf(part)))
-			}
-		}
-	default:
-		return fmt.Errorf("a %s has no text form", v.Type())
-	}
-	return nil
-}
-
-// text returns the value in the format that setText parses.
+// text returns the value in the format that set parses.
 func text(v reflect.Value) string {
 	if v.Kind() == reflect.Slice {
 		var parts []string

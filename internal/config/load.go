@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -87,7 +86,7 @@ func Load(p Program, args, environ []string, out io.Writer) (*Loaded, error) {
 	if err := l.applyFlags(given); err != nil {
 		return nil, &UsageError{err}
 	}
-	if err := errors.Join(l.findPaths(), l.readSecrets()); err != nil {
+	if err := l.findPaths(); err != nil {
 		return nil, &UsageError{err}
 	}
 	if err := l.validate(); err != nil {
@@ -109,15 +108,21 @@ func (l *Loaded) readFile(env map[string]string) error {
 	if l.File == "" {
 		return nil
 	}
+	var err error
+	if l.File, err = expandHome(l.File); err != nil {
+		return fmt.Errorf("-conf: %w", err)
+	}
 	dead := maps.Clone(deadKeys)
 	if !l.Program.Cluster { // both programs can use the same file
 		dead["cluster"] = "this program is a single broker"
+	} else {
+		dead["storage-path"] = "the data of a node is in cluster.raft-dir"
 	}
-	d := &decoder{dead: dead, origins: l.origins, env: func(name string) (string, bool) {
+	d := &decoder{main: true, dead: dead, origins: l.origins, env: func(name string) (string, bool) {
 		v, ok := env[name]
 		return v, ok
 	}}
-	err := d.decodeFile(l.File, &l.Config)
+	err = d.decodeFile(l.File, &l.Config)
 	l.Dead = append(l.Dead, d.notes...)
 	if err != nil {
 		return fmt.Errorf("-conf: %w", err)
@@ -140,7 +145,7 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		if !ok || !l.Program.has(leaf.only) {
 			continue
 		}
-		if err := setText(leaf.value, value); err != nil {
+		if err := leaf.set(leaf.value, value); err != nil {
 			errs = append(errs, fmt.Errorf("environment variable %s: %w", name, err))
 		}
 		l.origins[leaf.path] = name
@@ -164,21 +169,39 @@ func (l *Loaded) Given(path string) bool { return l.origins[path] != "" }
 // GivenBy returns the origin of a key's value for messages: the flag, the environment variable, or
 // the position in the file. For a default it returns the flag, or the key if there is no flag.
 func (l *Loaded) GivenBy(path string) string {
+	switch origin := l.origins[path]; {
+	case precedence(origin) > fromFile:
+		return origin
+	case origin != "":
+		return path + " in " + origin
+	}
 	for _, leaf := range leaves(&l.Config) {
-		if leaf.path != path {
-			continue
-		}
-		origin := l.origins[path]
-		switch {
-		case strings.HasPrefix(origin, "-"), strings.HasPrefix(origin, "SHOAL_"):
-			return origin
-		case origin != "":
-			return path + " in " + origin
-		case leaf.flag != "":
+		if leaf.path == path && leaf.flag != "" {
 			return "-" + leaf.flag
 		}
 	}
 	return path
+}
+
+// The sources of values. Each one overrides those before it.
+const (
+	fromDefault = iota
+	fromFile
+	fromEnvironment
+	fromFlag
+)
+
+// precedence returns the source of a value with the given origin.
+func precedence(origin string) int {
+	switch {
+	case origin == "":
+		return fromDefault
+	case strings.Contains(origin, ":"): // before the line
+		return fromFile
+	case strings.HasPrefix(origin, "-"):
+		return fromFlag
+	}
+	return fromEnvironment
 }
 
 // flagValue stores the text of a flag in given. applyFlags parses it after the file and the
@@ -252,7 +275,7 @@ func (l *Loaded) applyFlags(given map[string]string) error {
 		if !ok || leaf.flag == "" {
 			continue
 		}
-		if err := setText(leaf.value, value); err != nil {
+		if err := leaf.set(leaf.value, value); err != nil {
 			errs = append(errs, fmt.Errorf("-%s: %w", leaf.flag, err))
 		}
 		l.origins[leaf.path] = "-" + leaf.flag
@@ -260,33 +283,6 @@ func (l *Loaded) applyFlags(given map[string]string) error {
 	for name, reason := range deadFlags {
 		if _, ok := given[name]; ok {
 			l.Dead = append(l.Dead, DeadKey{"-" + name, "the command line", reason})
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// readSecrets reads the files that contain a secret, and sets the secret to their contents.
-func (l *Loaded) readSecrets() error {
-	var errs []error
-	for _, s := range []struct {
-		file string
-		to   *string
-		path string
-	}{
-		{l.Redis.Options.PasswordFile, &l.Redis.Options.Password, "redis.options.password-file"},
-		{l.MQTT.Info.TokenFile, &l.MQTT.Info.Token, "mqtt.info.token-file"},
-		{l.DashboardCfg.SecretFile, &l.MQTT.Info.Token, "dashboard.secret-file"},
-	} {
-		if s.file == "" {
-			continue
-		}
-		content, err := os.ReadFile(s.file)
-		if err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", s.path, err))
-		}
-		*s.to = strings.TrimRight(string(content), "\r\n")
-		if err == nil && *s.to == "" {
-			errs = append(errs, fmt.Errorf("%s: %s is empty", s.path, s.file))
 		}
 	}
 	return errors.Join(errs...)

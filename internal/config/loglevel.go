@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"log/slog"
 	"strconv"
+
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // LogLevel returns the level of the log. A number in log.level is a level of slog, as in current
@@ -22,9 +24,13 @@ func (l *Loaded) LogLevel() (slog.Level, error) {
 		}
 		return slog.Level(n), nil
 	}
+	if l.Log.Level == "warning" {
+		return slog.LevelWarn, nil
+	}
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(l.Log.Level)); err != nil {
-		return 0, fmt.Errorf("%q is neither debug, info, warn or error, nor a number", l.Log.Level)
+		return 0, fmt.Errorf("%q is neither debug, info, warn or error, nor a number",
+			redact.Word(l.Log.Level))
 	}
 	return level, nil
 }

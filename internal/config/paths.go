@@ -21,7 +21,8 @@ func (l *Loaded) findPaths() error {
 	var errs []error
 	find := func(all []leaf) {
 		for _, leaf := range all {
-			if leaf.is != "path" && leaf.is != "optional-path" || l.unused(leaf.path) {
+			if leaf.is != "path" && leaf.is != "optional-path" && leaf.is != "dir" ||
+				l.unused(leaf.path) {
 				continue
 			}
 			if err := l.findLeaf(leaf); err != nil {
@@ -49,7 +50,10 @@ func (l *Loaded) findLeaf(f leaf) error {
 		if file.String() == "" {
 			continue
 		}
-		found, err := l.find(file.String())
+		found, err := expandHome(file.String())
+		if err == nil && f.is != "dir" {
+			found, err = l.find(found)
+		}
 		if err != nil && f.is == "optional-path" {
 			l.Notes = append(l.Notes, fmt.Sprintf("%s: %v; it is ignored", l.GivenBy(f.path), err))
 			found, err = "", nil
@@ -72,7 +76,9 @@ func (l *Loaded) unused(path string) bool {
 		return l.Auth.Way == 0 || l.Auth.Datasource == 0
 	case "auth.blacklist-path":
 		return l.Auth.Way == 0
-	case "dashboard.users-file", "dashboard.secret-file":
+	case "dashboard.secret-file":
+		return l.MQTT.HTTP == ""
+	case "dashboard.users-file":
 		return !l.Dashboard || l.MQTT.HTTP == ""
 	}
 	return false
@@ -95,4 +101,22 @@ func (l *Loaded) find(path string) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("there is no file %s", strings.Join(tried, ", nor "))
+}
+
+// expandHome replaces a leading ~ by the home directory. A shell does this only for some arguments,
+// and never in files.
+func expandHome(path string) (string, error) {
+	rest, ok := strings.CutPrefix(path, "~")
+	if !ok {
+		return path, nil
+	}
+	if rest != "" && !os.IsPathSeparator(rest[0]) {
+		return "", fmt.Errorf("%s: only ~/ is replaced by a home directory; write the whole path, "+
+			"or ./%[1]s if the name begins with ~", path)
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w; write the whole path", path, err)
+	}
+	return filepath.Join(home, rest), nil
 }

@@ -3,8 +3,9 @@ package config
 import (
 	"fmt"
 	"io"
-	"net/url"
 	"reflect"
+
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // Print writes all settings with their origins. Secrets are masked. effective has the values in
@@ -23,8 +24,11 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 		if v, ok := effective[leaf.path]; ok {
 			value = v
 		}
-		if leaf.is == "secret" {
-			value = mask(value)
+		switch {
+		case leaf.is == "secret" && value != "":
+			value = "(secret)"
+		case leaf.is == "url":
+			value = redact.URL(value)
 		}
 		origin := l.origins[leaf.path]
 		if origin == "" {
@@ -35,19 +39,6 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 		}
 	}
 	return nil
-}
-
-const masked = "(secret)"
-
-// mask replaces a secret. In a URL it replaces only the password.
-func mask(value string) string {
-	if value == "" {
-		return ""
-	}
-	if u, err := url.Parse(value); err == nil && u.Scheme != "" && u.Host != "" {
-		return u.Redacted()
-	}
-	return masked
 }
 
 // Changed returns the keys whose values differ between a and b.

@@ -110,7 +110,7 @@ func schemaOfField(f field) object {
 	}
 	switch {
 	case f.kind == reflect.TypeFor[time.Duration]():
-		s["type"], s["pattern"] = []string{"string", "null"}, `^([0-9.]+(ns|us|ms|s|m|h))+$|\$\{`
+		s["type"], s["pattern"] = []string{"string", "null"}, `^([0-9.]+ ?(ns|us|ms|s|m|h|d) ?)+$|\$\{`
 	case f.kind.Kind() == reflect.Slice:
 		s["type"], s["items"] = []string{"array", "string", "null"}, object{"type": "string"}
 	case f.kind.Kind() == reflect.Bool:

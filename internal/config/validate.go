@@ -8,11 +8,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/shoalmq/shoal/internal/redact"
+	"github.com/shoalmq/shoal/internal/redisurl"
 )
 
-// validate checks all values, without any I/O.
+// validate checks all values, and reads the files with secrets.
 func (l *Loaded) validate() error {
-	v := &validator{l: l}
+	v := &validator{l: l, leaves: leaves(&l.Config), origins: l.origins, givenBy: l.GivenBy}
 	v.oneOf("storage-way", l.StorageWay, 0, 3)
 	v.oneOf("bridge-way", l.BridgeWay, BridgeNone, BridgeToWebhook)
 	v.oneOf("auth.way", l.Auth.Way, 0, 2)
@@ -26,20 +29,23 @@ func (l *Loaded) validate() error {
 	v.word("log.format", l.Log.Format, "", "0", "1", "text", "json", "console")
 	v.word("limits.when-full", l.Limits.WhenFull, "", "wait", "drop-newest", "drop-oldest")
 	v.word("durability", l.Durability, "", "memory", "quorum", "fsync")
-	v.word("cluster.raft-log-level", strings.ToLower(l.Cluster.RaftLogLevel), "", "debug", "info",
-		"warn", "error")
+	v.word("cluster.raft-log-level", l.Cluster.RaftLogLevel, "", "debug", "info", "warn", "error")
 	if _, err := l.LogLevel(); err != nil {
 		v.bad("log.level", "%v", err)
 	}
-	if _, err := parseBytes(l.Limits.Memory); err != nil && l.Limits.Memory != MemoryAuto {
-		v.bad("limits.memory", "%v", err)
-	}
+	v.memory()
+	v.notNegative()
 	if l.Limits.PerTenant != (Total{}) && l.Limits.TenantSeparator == "" {
 		v.bad("limits.tenant-separator",
 			"is missing; limits.per-tenant needs it to know the tenant of a user")
 	}
-	v.url()
+	v.secrets()
+	v.redis()
 	v.auth()
+	v.needs("bridge-way", l.BridgeWay != BridgeNone, "1 or 2", "bridge-path")
+	if l.BridgeWay != BridgeNone && l.BridgePath == "" {
+		v.bad("bridge-way", "the configuration file of the bridge is missing; set bridge-path")
+	}
 	v.listeners()
 	if l.Program.Cluster && l.IsNode() {
 		v.cluster()
@@ -47,37 +53,59 @@ func (l *Loaded) validate() error {
 	return errors.Join(v.errs...)
 }
 
-type validator struct {
-	l    *Loaded
-	errs []error
-}
+// leastMemory is the smallest memory limit. The process needs about as much without any client.
+const leastMemory = 16 << 20
 
-func (v *validator) bad(path, format string, args ...any) {
-	v.errs = append(v.errs, fmt.Errorf("%s: %s", v.l.GivenBy(path), fmt.Sprintf(format, args...)))
-}
-
-func (v *validator) oneOf(path string, n, from, to int) {
-	if n < from || n > to {
-		v.bad(path, "%d is not one of %d to %d", n, from, to)
+func (v *validator) memory() {
+	text := &v.l.Limits.Memory
+	if strings.EqualFold(*text, MemoryAuto) {
+		*text = MemoryAuto
+		return
+	}
+	switch n, err := parseBytes(*text); {
+	case err != nil:
+		v.bad("limits.memory", "%v, or %s", err, MemoryAuto)
+	case n > 0 && n < leastMemory:
+		v.bad("limits.memory", "with %d bytes all clients would be refused; write at least 16MiB, "+
+			"with a unit, as in 512MiB", n)
 	}
 }
 
-func (v *validator) word(path, word string, words ...string) {
-	if !slices.Contains(words, word) {
-		v.bad(path, "%q is not one of %s", word, strings.Join(slices.DeleteFunc(words,
-			func(w string) bool { return w == "" }), ", "))
+// notNegative checks the limits and the sizes of the log.
+func (v *validator) notNegative() {
+	for _, leaf := range leaves(&v.l.Config) {
+		if (strings.HasPrefix(leaf.path, "limits.") || strings.HasPrefix(leaf.path, "log.max")) &&
+			leaf.value.CanInt() && leaf.value.Int() < 0 {
+			v.bad(leaf.path, "it must not be negative; write 0 or remove it to get the default")
+		}
 	}
 }
 
-func (v *validator) url() {
+func (v *validator) secrets() {
+	o, info := &v.l.Redis.Options, &v.l.MQTT.Info
+	v.secret("redis.options.password", &o.Password, "redis.options.password-file", o.PasswordFile)
+	switch other := v.l.DashboardCfg.SecretFile; {
+	case other == "" || v.l.unused("dashboard.secret-file"):
+		v.secret("mqtt.info.token", &info.Token, "mqtt.info.token-file", info.TokenFile)
+	case info.TokenFile != "":
+		v.bad("dashboard.secret-file", "%s is set too; set only one of them",
+			v.givenBy("mqtt.info.token-file"))
+	default:
+		v.secret("mqtt.info.token", &info.Token, "dashboard.secret-file", other)
+	}
+}
+
+func (v *validator) redis() {
 	l := v.l
+	v.hostPort("redis.options.addr", l.Redis.Options.Addr)
+	if v.given("redis.options.addr") && (l.StorageURL != "" || !v.given("storage-way")) {
+		v.warn("redis.options.addr", "it has no effect; it needs storage-way 3 without storage-url")
+	}
 	if l.StorageURL == "" {
 		return
 	}
-	scheme, _, ok := strings.Cut(l.StorageURL, "://")
-	if !ok || !slices.Contains([]string{"redis", "rediss", "unix"}, scheme) {
-		v.bad("storage-url",
-			"%q is not the URL of a Redis server, such as redis://127.0.0.1:6379/0", l.StorageURL)
+	if _, err := redisurl.Parse(l.StorageURL); err != nil {
+		v.bad("storage-url", "%q is not the URL of a Redis server; %v", redact.URL(l.StorageURL), err)
 	}
 	if l.Given("storage-way") && l.StorageWay != 3 {
 		v.bad("storage-way", "%d contradicts %s, which implies 3; set only one of them",
@@ -87,6 +115,7 @@ func (v *validator) url() {
 
 func (v *validator) auth() {
 	a := v.l.Auth
+	v.needs("auth.way", a.Way != 0, "1", "auth.datasource", "auth.conf-path", "auth.blacklist-path")
 	switch {
 	case a.Way == 0:
 	case a.Datasource == 0 && a.BlacklistPath == "":
@@ -95,6 +124,8 @@ func (v *validator) auth() {
 			v.l.GivenBy("auth.way"), a.Way)
 	case a.Datasource != 0 && a.ConfPath == "":
 		v.bad("auth.conf-path", "the configuration file of the datasource is missing")
+	case a.Datasource == 0:
+		v.needs("auth.datasource", false, "one of 1 to 5", "auth.conf-path")
 	}
 }
 
@@ -125,8 +156,12 @@ func (v *validator) listeners() {
 		}, scheme) {
 			v.bad(path+".address",
 				"%q is not a URL; it must begin with tcp://, tls://, ws://, wss://, unix:// or quic://",
-				listener.Address)
+				redact.URL(listener.Address))
 			continue
+		}
+		if listener.TLS.ServerCert != "" && !slices.Contains([]string{"tls", "wss", "quic"}, scheme) {
+			v.bad(path+".address", "%s:// has no TLS, so the certificate would not be used; "+
+				"write tls:// or wss://, or remove the section tls", scheme)
 		}
 		v.tls(path+".tls", listener.TLS, slices.Contains([]string{"tls", "wss"}, scheme) &&
 			l.MQTT.TLS.ServerCert == "")

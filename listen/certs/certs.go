@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // Files are the names of the files for a listener's TLS configuration. The format is PEM,
@@ -78,7 +80,7 @@ func (c *Certificates) Reload() (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	pair, err := tls.LoadX509KeyPair(c.files.Cert, c.files.Key)
+	pair, err := textfile.ReadKeyPair(c.files.Cert, c.files.Key)
 	if err != nil {
 		return false, fmt.Errorf("certs: %s and %s: %w", c.files.Cert, c.files.Key, err)
 	}
@@ -87,7 +89,7 @@ func (c *Certificates) Reload() (changed bool, err error) {
 		NextProtos: []string{"mqtt", "http/1.1"},
 	}
 	for _, path := range c.files.Others {
-		other, err := tls.LoadX509KeyPair(path, path)
+		other, err := textfile.ReadKeyPair(path, path)
 		if err != nil {
 			return false, fmt.Errorf("certs: %s, which needs a certificate and its key: %w", path, err)
 		}

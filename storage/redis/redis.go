@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/redisurl"
 )
 
 // ErrNotOpen is returned by Commit and Scan before Store.Open.
@@ -98,9 +99,9 @@ const (
 // Open implements shoal.Opener. It connects to the server. If the server has just started and
 // is still loading its data, Open waits.
 func (s *Store) Open(ctx context.Context) error {
-	option, err := rueidis.ParseURL(s.url)
+	option, err := redisurl.Parse(s.url)
 	if err != nil {
-		return fmt.Errorf("redis: the URL cannot be read; write it as redis://user:password@host:6379/0: %w", err)
+		return fmt.Errorf("redis: the URL cannot be read; %w", err)
 	}
 	option.DisableCache = true // entries are read only once
 	for _, change := range s.changes {

@@ -37,6 +37,7 @@ type App struct {
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
 	auth      *authentication
+	infoUsers map[string]*password.Hash // who may read the info listener
 	listeners *listeners
 	bridge    shoal.Bridge   // nil if there is none
 	inherited []net.Listener // sockets that systemd has opened
@@ -82,7 +83,7 @@ func hashPassword(s Streams) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if line = trimNewline(line); line == "" {
+	if line = trimNewline(strings.TrimPrefix(line, "\ufeff")); line == "" {
 		return Usagef("-hash-password: there is no password on standard input; " +
 			"try: echo secret | … -hash-password")
 	}
@@ -128,6 +129,9 @@ func (a *App) tryCreate(create Create) (b *shoal.Broker, err error) {
 // prepare creates the authenticator, the bridge and the listeners, and reads their files. It does
 // not bind any port.
 func (a *App) prepare() (err error) {
+	if a.infoUsers, err = dashboardUsers(a.Loaded); err != nil {
+		return &UsageError{Err: err}
+	}
 	if a.auth, err = newAuthentication(a.Loaded, a.Log); err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package program
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 
@@ -27,6 +25,8 @@ import (
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/auth/sqlsource"
 	"github.com/shoalmq/shoal/internal/config"
+	"github.com/shoalmq/shoal/internal/redact"
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // authentication is the authenticator of the program. Authenticator is nil if all clients are
@@ -110,7 +110,7 @@ func (a *authentication) datasource(l *config.Loaded, log *slog.Logger) error {
 			f.DSN.Port)
 	case *config.AuthHTTP:
 		s, err = httpSource(f, base)
-		a.what = "the service at " + f.AuthURL
+		a.what = "the service at " + redact.URL(f.AuthURL)
 	}
 	if err != nil {
 		return &UsageError{Err: fmt.Errorf("%s: %w", l.Auth.ConfPath, err)}
@@ -187,13 +187,6 @@ func sqlSource(f *config.AuthSQL, isMySQL bool, base source.Config) (*source.Aut
 		return nil, err
 	}
 	d := &f.DSN
-	if d.PasswordFile != "" {
-		content, err := os.ReadFile(d.PasswordFile)
-		if err != nil {
-			return nil, err
-		}
-		d.LoginPassword = trimNewline(string(content))
-	}
 	tables := sqlsource.Tables{
 		Users: f.Auth.Table, UserName: f.Auth.UserColumn, Password: f.Auth.PasswordColumn,
 		Allow: f.Auth.AllowColumn,
@@ -241,20 +234,16 @@ func setDefault[T comparable](v *T, d T) {
 func clientTLS(cert, key, ca string) (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
+		pair, err := textfile.ReadKeyPair(cert, key)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%s and %s: %w", cert, key, err)
 		}
 		c.Certificates = []tls.Certificate{pair}
 	}
 	if ca != "" {
-		pem, err := os.ReadFile(ca)
-		if err != nil {
+		var err error
+		if c.RootCAs, _, err = textfile.ReadAuthorities(ca); err != nil {
 			return nil, err
-		}
-		c.RootCAs = x509.NewCertPool()
-		if !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("%s has no certificate in PEM format", ca)
 		}
 	}
 	return c, nil

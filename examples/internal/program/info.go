@@ -16,6 +16,8 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/config"
+	"github.com/shoalmq/shoal/internal/textfile"
 )
 
 // infoServers has the HTTP servers for the info listener and for profiles.
@@ -49,11 +51,7 @@ func (a *App) startInfo(cfg admin.Config) (*infoServers, error) {
 		return i, nil
 	}
 	cfg.Token, cfg.NoPage = a.MQTT.Info.Token, !a.Dashboard
-	users, err := dashboardUsers(a.DashboardCfg.UsersFile)
-	if err != nil {
-		return i, err
-	}
-	if len(users) > 0 {
+	if users := a.infoUsers; len(users) > 0 {
 		cfg.User = func(name, pw string) bool {
 			return users[name] != nil && users[name].Verify([]byte(pw))
 		}
@@ -104,12 +102,17 @@ func (i *infoServers) stop(ctx context.Context) {
 const shippedHash = "$2a$10$o8uup1NqG7xPsKyBeoILq.7aBHE/KNdNccMtSTwpf2dsHH4VfkXVO"
 
 // dashboardUsers reads the users with the role admin from a dashboard-users.json of comqtt. It
-// omits the user with the password that everybody knows.
-func dashboardUsers(path string) (map[string]*password.Hash, error) {
-	if path == "" {
+// omits the user with the password that everybody knows, and adds a warning for each user that it
+// omits.
+func dashboardUsers(l *config.Loaded) (map[string]*password.Hash, error) {
+	path := l.DashboardCfg.UsersFile
+	if path == "" || l.MQTT.HTTP == "" {
 		return nil, nil
 	}
-	content, err := os.ReadFile(path)
+	content, err := textfile.Read(path)
+	if !l.Dashboard && errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -118,13 +121,21 @@ func dashboardUsers(path string) (map[string]*password.Hash, error) {
 		Hash     string `json:"hash"`
 		Role     string `json:"role"`
 	}
-	if err := json.Unmarshal(content, &list); err != nil {
+	if err := json.Unmarshal([]byte(content), &list); err != nil {
+		if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
+			path += fmt.Sprint(":", strings.Count(content[:syntax.Offset], "\n")+1)
+		}
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	users := make(map[string]*password.Hash)
 	for _, u := range list {
-		if u.Hash == shippedHash || u.Role != "admin" {
+		if u.Hash == shippedHash || !strings.EqualFold(u.Role, "admin") {
+			l.Notes = append(l.Notes, fmt.Sprintf("%s: user %q cannot log in: that needs the role "+
+				"admin, and another password than the one that comqtt ships", path, u.Username))
 			continue
+		}
+		if users[u.Username] != nil {
+			return nil, fmt.Errorf("%s: user %q is there twice", path, u.Username)
 		}
 		hash, err := password.Parse(u.Hash)
 		if err != nil {

@@ -44,7 +44,7 @@ func TestLogIsRotated(t *testing.T) {
 // that everybody knows the password of.
 func TestDashboardUsers(t *testing.T) {
 	shipped := "../../../internal/config/testdata/comqtt/dashboard-users.json"
-	users, err := dashboardUsers(shipped)
+	users, err := dashboardUsers(withUsers(shipped))
 	require.NoError(t, err)
 	require.Empty(t, users, "admin's password is admin")
 	scheme, err := password.ParseScheme("bcrypt")
@@ -57,7 +57,7 @@ func TestDashboardUsers(t *testing.T) {
 	changed := strings.Replace(string(content), shippedHash, secret, 1)
 	require.NotEqual(t, string(content), changed)
 	require.NoError(t, os.WriteFile(path, []byte(changed), 0o600))
-	users, err = dashboardUsers(path)
+	users, err = dashboardUsers(withUsers(path))
 	require.NoError(t, err)
 	require.Contains(t, users, "admin")
 	require.True(t, users["admin"].Verify([]byte("better")))
@@ -76,4 +76,11 @@ func TestOlderLogFlags(t *testing.T) {
 	log.Warn("said")
 	require.Regexp(t, `^{"time":"[^"]+","level":"WARN","msg":"said"}\n$`, said.String())
 	require.NoError(t, log.close())
+}
+
+// withUsers returns settings with a file of users for the info listener.
+func withUsers(path string) *config.Loaded {
+	l := new(config.Loaded)
+	l.Dashboard, l.MQTT.HTTP, l.DashboardCfg.UsersFile = true, ":8080", path
+	return l
 }

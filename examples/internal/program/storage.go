@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/config"
+	"github.com/shoalmq/shoal/internal/redact"
 	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/bolt"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -46,10 +47,7 @@ var fileIn = map[int]string{storeBolt: "mqtt.db", storeBadger: "badger"}
 func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
 	prefix := redis.WithPrefix(l.Redis.Prefix + ":")
 	if l.StorageURL != "" {
-		where := l.StorageURL
-		if u, err := url.Parse(where); err == nil {
-			where = u.Redacted()
-		}
+		where := redact.URL(l.StorageURL)
 		if l.Given("redis.prefix") {
 			return redis.Open(l.StorageURL, prefix), where
 		}

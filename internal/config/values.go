@@ -1,0 +1,125 @@
+package config
+
+import (
+	"fmt"
+	"math"
+	"reflect"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/redact"
+	"github.com/shoalmq/shoal/internal/textfile"
+)
+
+// set parses the text of a flag, an environment variable or a scalar in a file, and sets v.
+func (f field) set(v reflect.Value, text string) error {
+	if f.is == "word" {
+		text = strings.ToLower(strings.TrimSpace(text))
+	}
+	if v.Kind() == reflect.String {
+		v.SetString(text)
+		return nil
+	}
+	text = strings.TrimSpace(text)
+	switch {
+	case v.Type() == reflect.TypeFor[time.Duration]():
+		d, err := parseDuration(text)
+		v.SetInt(int64(d))
+		return err
+	case v.CanInt(), v.CanUint():
+		return f.setInteger(v, text)
+	case v.Kind() == reflect.Bool:
+		on, ok := textfile.Switch(text)
+		if !ok {
+			var err error
+			if on, err = strconv.ParseBool(text); err != nil {
+				return fmt.Errorf("%q is neither true nor false", redact.Word(text))
+			}
+		}
+		v.SetBool(on)
+	case v.CanFloat():
+		n, err := strconv.ParseFloat(text, 64)
+		if err != nil || n < 0 || math.IsNaN(n) || math.IsInf(n, 0) {
+			return fmt.Errorf("%q is not a number of 0 or more, such as 2.5", redact.Word(text))
+		}
+		v.SetFloat(n)
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 0, 0))
+		for part := range strings.SplitSeq(text, ",") {
+			if part = strings.TrimSpace(part); part != "" {
+				v.Set(reflect.Append(v, reflect.ValueOf(part)))
+			}
+		}
+	default:
+		return fmt.Errorf("a %s has no text form", v.Type())
+	}
+	return nil
+}
+
+// setInteger sets a number. Sizes and numbers of seconds may have a unit.
+func (f field) setInteger(v reflect.Value, text string) error {
+	n, err := strconv.ParseInt(withoutUnderscores(text), 10, 64)
+	switch {
+	case err == nil:
+	case f.is == "bytes":
+		if n, err = parseBytes(text); err != nil {
+			return err
+		}
+	case f.is == "seconds":
+		d, err := parseDuration(text)
+		if err != nil || d%time.Second != 0 {
+			return fmt.Errorf("%q is not a whole number of seconds, such as 90 or 5m",
+				redact.Word(text))
+		}
+		n = int64(d / time.Second)
+	default:
+		return fmt.Errorf("%q is not a whole number", redact.Word(text))
+	}
+	switch {
+	case v.CanInt() && v.OverflowInt(n):
+		return fmt.Errorf("%q is more than %d, the maximum on this machine", text, math.MaxInt)
+	case v.CanInt():
+		v.SetInt(n)
+	case n < 0 || v.OverflowUint(uint64(n)):
+		return fmt.Errorf("%q is not a whole number from 0 to %d", text,
+			uint64(1)<<v.Type().Bits()-1)
+	default:
+		v.SetUint(uint64(n))
+	}
+	return nil
+}
+
+var digitGroup = regexp.MustCompile(`_(\d{3})`)
+
+// withoutUnderscores converts 10_000 to 10000.
+func withoutUnderscores(text string) string { return digitGroup.ReplaceAllString(text, "$1") }
+
+var (
+	durationPart = regexp.MustCompile(`([\d.]+) ?([a-zµ]+) ?`)
+	// durationUnits has further names of the units of time.ParseDuration, without a plural s.
+	durationUnits = map[string]string{
+		"sec": "s", "second": "s", "min": "m", "minute": "m", "hour": "h",
+	}
+)
+
+// parseDuration parses the format of time.ParseDuration, also with spaces, days and longer names of
+// units, as in "1d 12h" and "5 minutes".
+func parseDuration(text string) (time.Duration, error) {
+	d, err := time.ParseDuration(durationPart.ReplaceAllStringFunc(text, func(part string) string {
+		m := durationPart.FindStringSubmatch(part)
+		number, unit := m[1], strings.TrimSuffix(m[2], "s")
+		if days, err := strconv.ParseFloat(number, 64); err == nil && (m[2] == "d" || unit == "day") {
+			return strconv.FormatFloat(24*days, 'f', -1, 64) + "h"
+		}
+		if short, ok := durationUnits[unit]; ok {
+			return number + short
+		}
+		return number + m[2]
+	}))
+	if err != nil || d < 0 {
+		return 0, fmt.Errorf("%q is not a time such as 30s, 5m or 1d", redact.Word(text))
+	}
+	return d, nil
+}

@@ -1,0 +1,43 @@
+// Package redact removes passwords, hashes and tokens from text for errors and logs.
+package redact
+
+import (
+	"regexp"
+	"strings"
+)
+
+const hidden = "xxxxx"
+
+var (
+	scheme    = regexp.MustCompile(`^[a-zA-Z][a-zA-Z0-9+.-]*://`)
+	parameter = regexp.MustCompile(`(?i)([?&][^=&]*(?:pass|secret|token|key|sig|code|auth)[^=&]*=)[^&]*`)
+)
+
+// URL hides the credentials in a URL, and the parameters whose names suggest a secret. It does not
+// parse the URL, because a password with a slash or a number sign is what makes parsing fail.
+func URL(text string) string {
+	prefix := scheme.FindString(text)
+	rest := parameter.ReplaceAllString(text[len(prefix):], "${1}"+hidden)
+	if !strings.Contains(text, "@") {
+		return prefix + rest
+	}
+	at := strings.LastIndexByte(rest, '@')
+	if at < 0 { // it was in a hidden parameter, or that parameter is part of a password
+		return prefix + hidden
+	}
+	user, _, hasPassword := strings.Cut(rest[:at], ":")
+	if !hasPassword { // a user name alone is often a token
+		return prefix + hidden + rest[at:]
+	}
+	return prefix + user + ":" + hidden + rest[at:]
+}
+
+// Word shortens a key or a value that was not understood to its start. A secret gets into such
+// text by a missing space or a wrong indentation, as in "password:secret", and then follows a
+// separator.
+func Word(text string) string {
+	if i := strings.IndexAny(text, ":=$"); i >= 0 && i+1 < len(text) {
+		return text[:i+1] + "…"
+	}
+	return text
+}
