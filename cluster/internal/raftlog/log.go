@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,8 +13,60 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/logbridge"
 )
+
+// Peers connects a Log to the other nodes.
+type Peers interface {
+	// Control sends a request to the Log of another node; see Log.Control.
+	Control(ctx context.Context, node string, request []byte) ([]byte, error)
+	// NodeUp and NodeDown are called on Apply's goroutine before the state machine is told.
+	NodeUp(node shoal.Node)
+	NodeDown(node string)
+}
+
+// Config is the configuration of a Log. All fields except Dir, Bootstrap and ExpectNodes must be
+// set.
+type Config struct {
+	Self      shoal.Node
+	Dir       string // empty if the log is in memory
+	Disk      faults.Disk
+	Wall      time.Time // the time of the wall clock
+	Bootstrap bool
+	// ExpectNodes is the number of nodes that begin a cluster together, unless it is 0.
+	ExpectNodes int
+	// Unfound returns the configured addresses at which no node was found. It may be nil.
+	Unfound func() []string
+	// WrongPort returns what is wrong with these addresses, if they have another port of a running
+	// node. It may be nil.
+	WrongPort func(ctx context.Context) string
+	// Join is the address with which others join this node by gossip, or "".
+	Join   string
+	Peers  Peers
+	SM     shoal.StateMachine
+	Logger *slog.Logger
+
+	// Addr is the address at which other nodes reach the raft of this one. Accept and CloseListener
+	// accept their connections. Dial connects to the Addr of another node.
+	Addr          string
+	Accept        func() (net.Conn, error)
+	CloseListener func() error
+	Dial          func(ctx context.Context, addr string) (net.Conn, error)
+
+	// Renamed is called when Self has a new incarnation.
+	Renamed func()
+
+	LeaseDuration    time.Duration
+	HeartbeatTimeout time.Duration
+	ElectionTimeout  time.Duration
+	RemoveLostAfter  time.Duration
+	Voters           int // the greatest number of voters
+	Levels           level.Range
+	SnapshotEntries  uint64
+	SnapshotBytes    uint64
+}
 
 const (
 	proposeTimeout = 10 * time.Second
@@ -213,24 +267,6 @@ func (l *Log) run(elected chan bool, fresh bool) {
 	}
 }
 
-// leads reports whether this node is the leader in a term, and has a server in its configuration.
-func (l *Log) leads(term uint64, id raft.ServerID) bool {
-	r := l.started.Load()
-	if r == nil || r.State() != raft.Leader || r.CurrentTerm() != term {
-		return false
-	}
-	future := r.GetConfiguration()
-	if future.Error() != nil {
-		return false
-	}
-	for _, s := range future.Configuration().Servers {
-		if s.ID == id {
-			return true
-		}
-	}
-	return false
-}
-
 // watchLeader wakes everything that waits for another leader.
 func (l *Log) watchLeader(ctx context.Context, observations <-chan raft.Observation) {
 	for {
@@ -381,4 +417,29 @@ func (l *Log) State() State {
 		s.Nodes = append(s.Nodes, m.node)
 	}
 	return s
+}
+
+// Rivalled reports that another node has the name of this one, or has it no longer. In the
+// meantime, this node keeps apart from raft.
+func (l *Log) Rivalled(is bool) {
+	l.layer.rivalled.Store(is)
+	if is {
+		l.layer.closeThose(func(*dialled) bool { return true })
+	}
+}
+
+// address returns the address at which raft reaches a node. If gossip has not reported the node
+// yet, this is the address in raft's configuration. Another node may have that one by now.
+func (l *Log) address(name string) (string, error) {
+	if addr := l.book.lastAddress(name); addr != "" {
+		return addr, nil
+	}
+	if r := l.started.Load(); r != nil {
+		for _, s := range r.GetConfiguration().Configuration().Servers {
+			if string(s.ID) == name {
+				return string(s.Address), nil
+			}
+		}
+	}
+	return "", fmt.Errorf("the address of node %s is not known", name)
 }

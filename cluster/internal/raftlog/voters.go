@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -229,4 +230,185 @@ func (l *Log) hasOtherVoters() bool {
 		}
 	}
 	return false
+}
+
+// unfitPatience is how long a node may be visible without being up before another node may take its
+// vote.
+const unfitPatience = 10 * time.Second
+
+// absence measures how long a server has not been up, as the leader sees it.
+type absence struct {
+	watch stopwatch
+	total time.Duration
+}
+
+// standing returns the standing of one server.
+func (r *reign) standing(name string) standing {
+	l := r.log
+	_, isUp, _, _ := l.fsm.member(name)
+	_, seen := l.book.live()[name]
+	left := l.hasLeft(name)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if isUp || name == l.cfg.Self.Name {
+		delete(r.absences, name)
+		if seen || name == l.cfg.Self.Name {
+			return fit
+		}
+		return present
+	}
+	a := r.absences[name]
+	if a == nil {
+		a = &absence{}
+		r.absences[name] = a
+	}
+	a.total += a.watch.tick(2 * reconcileInterval)
+	after := l.cfg.RemoveLostAfter
+	switch {
+	case seen && !left:
+		if a.total < unfitPatience {
+			return present
+		}
+		return gone
+	case after < 0:
+		return gone
+	case left, a.total >= after:
+		return released
+	}
+	return gone
+}
+
+// absentFor reports whether a node has been away for at least this long. A negative duration means
+// for ever.
+func (r *reign) absentFor(name string, long time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	a := r.absences[name]
+	return a != nil && long >= 0 && a.total >= long
+}
+
+// hasLeft reports whether a node has announced that it leaves, and has not started again since. A
+// new start has another incarnation, which is smaller if the node's clock was set back.
+func (l *Log) hasLeft(name string) bool {
+	as, seen := l.fsm.leftAs(name), l.book.incarnation(name)
+	return as != 0 && (seen == 0 || seen == as)
+}
+
+// standing is the leader's judgement of a server in raft's configuration.
+type standing byte
+
+const (
+	fit      standing = iota // up and seen: it can vote
+	present                  // either seen or up: it is starting or stopping, and keeps its vote
+	gone                     // away: another node may take its vote
+	released                 // away for so long that it may lose its vote without a replacement
+)
+
+// seat is a server of raft's configuration.
+type seat struct {
+	name  string
+	voter bool
+	standing
+}
+
+// change is one step from one configuration to the next. The zero value changes nothing.
+type change struct {
+	name    string
+	promote bool // the node gets a vote; otherwise it loses its vote
+	replace bool // another node will get the vote that this one loses
+}
+
+// ballot decides which nodes vote. The rules are:
+//
+//   - At most most nodes vote. If there are three or more voters, their number is odd, because a
+//     fourth voter would not allow the loss of one more node.
+//   - If a voter is gone, a fit node without a vote replaces it at once. The vote of the lost node
+//     is removed first, since this does not need a larger majority than before.
+//   - A released vote is removed without a replacement if the cluster then survives the loss of one
+//     more node. This is so for one of an even number of voters, and for two of an odd number. The
+//     remaining voters are always a majority of most.
+//   - A node that is not gone never loses its vote.
+type ballot struct {
+	seats []seat
+	most  int
+}
+
+// next returns the next step.
+func (b ballot) next() change {
+	// numbers of voters that are there, and of voters that have been away for a short time
+	var staying, awaited int
+	var spares, leavers []string
+	lapsed := 0
+	for _, s := range b.seats {
+		switch {
+		case !s.voter && s.standing == fit:
+			spares = append(spares, s.name)
+		case !s.voter:
+		case s.standing == released:
+			leavers = append([]string{s.name}, leavers...)
+			lapsed++
+		case s.standing == gone:
+			leavers = append(leavers, s.name)
+			awaited++
+		default:
+			staying++
+		}
+	}
+	voters := staying + len(leavers)
+	wanted := min(b.most, staying+len(spares)+awaited)
+	if wanted > 2 {
+		wanted -= 1 - wanted%2
+	}
+	free := max(wanted-staying, 0)
+	taken := min(free, len(spares))
+	surplus := len(leavers) - (free - taken)
+	lapsing := min(surplus, lapsed)
+	switch {
+	case surplus > 0 && taken > 0:
+		return change{name: leavers[0], replace: true}
+	case taken > 0:
+		return change{name: spares[0], promote: true}
+	case lapsing > voters%2 && voters-1-voters%2 >= b.most/2+1:
+		return change{name: leavers[0]}
+	}
+	return change{}
+}
+
+// Voters are the voters as one node sees them.
+type Voters struct {
+	Names    []string
+	Missing  []string // those of Names that this node cannot see
+	Majority int      // how many of Names must agree
+}
+
+// enough reports whether a majority can be seen. It is false if the voters are not known.
+func (v Voters) enough() bool {
+	return v.Majority > 0 && len(v.Names)-len(v.Missing) >= v.Majority
+}
+
+// String returns a sentence about what is missing.
+func (v Voters) String() string {
+	return fmt.Sprintf("%d of %d voters are needed, and %d can be seen; missing: %v", v.Majority,
+		len(v.Names), len(v.Names)-len(v.Missing), v.Missing)
+}
+
+// votersNow returns the voters, in the order of their names.
+func (l *Log) votersNow() (v Voters) {
+	servers, _ := l.servers() // there are none after Close
+	live := l.book.live()
+	for _, s := range servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		v.Names = append(v.Names, string(s.ID))
+		if _, seen := live[string(s.ID)]; !seen && string(s.ID) != l.cfg.Self.Name {
+			v.Missing = append(v.Missing, string(s.ID))
+		}
+	}
+	slices.Sort(v.Names)
+	slices.Sort(v.Missing)
+	if len(v.Names) > 0 {
+		v.Majority = len(v.Names)/2 + 1
+	}
+	return v
 }

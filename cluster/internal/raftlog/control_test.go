@@ -1,0 +1,26 @@
+package raftlog
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func FuzzControl(f *testing.F) {
+	f.Add([]byte{controlVersion, opRenew, 1, 'a', 1, 1})
+	f.Add([]byte{controlVersion, opNodeUp, 1})
+	f.Add([]byte{controlVersion, opLeave})
+	f.Fuzz(func(t *testing.T, req []byte) {
+		if len(req) > 1 && (req[1] == opPropose || req[1] == opState || req[1] == opReached) {
+			return // these touch raft, or wait
+		}
+		m, _ := newTestFSM()
+		l := &Log{fsm: m, book: newAddressBook()}
+		l.cfg.Logger = slog.New(slog.DiscardHandler)
+		_, err := l.Control(t.Context(), "x", req)
+		if len(req) < 2 || req[1] != opMisfit {
+			require.Error(t, err)
+		}
+	})
+}

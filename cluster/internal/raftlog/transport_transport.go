@@ -1,0 +1,191 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// rpcTimeout limits the duration of one request of raft. For a snapshot, it grows with the
+	// size.
+	rpcTimeout = 5 * time.Second
+	// appendRetryMin and appendRetryMax are the shortest and the longest pause between attempts to
+	// reach a follower.
+	appendRetryMin = 20 * time.Millisecond
+	appendRetryMax = 500 * time.Millisecond
+	dialTimeout    = time.Second
+)
+
+var errNoVote = errors.New("this node has restarted without its log, or with less than it had, and does not vote before it has caught up")
+
+// transport is raft's network transport with these additions:
+//
+//   - It records when a quorum has last answered, which determines the leader's own lease.
+//   - It tells followers early what is committed.
+//   - It tries to reach a lost follower all the time. After a long absence, raft alone would pause
+//     for up to 10 s, and a node that returns would have to wait for that.
+//   - It prevents that a node which has lost its votes votes or becomes a candidate.
+//   - It handles requests that overlap the snapshot of this node; see snapshotLog.
+type transport struct {
+	*raft.NetworkTransport
+	layer    *streamLayer
+	logs     *snapshotLog
+	consumer chan raft.RPC
+	ctx      context.Context
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
+	suffrage atomic.Uint32 // a votingRight
+	consents consents
+	// founds reports whether this node has promised to begin its cluster. It cannot have voted in a
+	// cluster that did not exist when the node started, so it votes regardless of suffrage.
+	founds func() bool
+	// leads reports whether this node is the leader in term, and id is one of its servers.
+	leads func(term uint64, id raft.ServerID) bool
+	// follows reports whether this node is a follower in term.
+	follows func(term uint64) bool
+	// voters returns the voters of raft's configuration.
+	voters func() []raft.ServerID
+	// notInstalled is why the last snapshot of the leader could not be installed.
+	notInstalled atomic.Pointer[error]
+
+	mu        sync.Mutex
+	closed    bool
+	followers map[raft.ServerID]*follower
+}
+
+func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs *snapshotLog,
+	leads func(uint64, raft.ServerID) bool, follows func(uint64) bool,
+	voters func() []raft.ServerID,
+) *transport {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &transport{
+		NetworkTransport: nt, layer: layer, logs: logs, consumer: make(chan raft.RPC), ctx: ctx,
+		cancel: cancel,
+		founds: layer.id.founds, leads: leads, follows: follows, voters: voters,
+		followers: make(map[raft.ServerID]*follower),
+	}
+}
+
+// start begins to pass requests on to raft, which must have restored its snapshot.
+func (t *transport) start() { t.wg.Go(t.consume) }
+
+// Consumer implements raft.Transport.
+func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }
+
+// consume passes requests on to raft, except for votes that this node must not cast.
+func (t *transport) consume() {
+	var seen candidates
+	for {
+		select {
+		case rpc := <-t.NetworkTransport.Consumer():
+			if !t.admits(rpc.Command, &seen) {
+				rpc.Respond(nil, errNoVote)
+				continue
+			}
+			switch req := rpc.Command.(type) {
+			case *raft.AppendEntriesRequest:
+				t.logs.fit(req)
+			case *raft.InstallSnapshotRequest:
+				t.prepareInstall(&rpc, req)
+			}
+			select {
+			case t.consumer <- rpc:
+			case <-t.ctx.Done():
+				rpc.Respond(nil, raft.ErrTransportShutdown)
+				return
+			}
+		case <-t.ctx.Done():
+			return
+		}
+	}
+}
+
+// stop ends all calls that wait for other nodes, so that raft can stop.
+func (t *transport) stop() {
+	t.mu.Lock()
+	t.closed = true
+	t.mu.Unlock()
+	t.cancel()
+	t.layer.hangUp()
+}
+
+// Close implements raft.WithClose. raft calls it after it has stopped.
+func (t *transport) Close() error {
+	t.stop()
+	err := t.NetworkTransport.Close()
+	t.NetworkTransport.CloseStreams()
+	t.wg.Wait()
+	return err
+}
+
+// SetHeartbeatHandler implements raft.Transport. raft handles heartbeats on the goroutine of their
+// connection, so that they do not wait for its disk. A heartbeat that changes the state of raft is
+// handled in turn with the other requests instead: raft writes the new term to the disk before it
+// notes the leader, and may have become a candidate when a disk that blocked works again. It would
+// then be a candidate that knows a leader, and refuse its vote to every other one.
+func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) { t.heartbeat(rpc, handle) })
+}
+
+func (t *transport) heartbeat(rpc raft.RPC, handle func(raft.RPC)) {
+	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && t.follows(req.Term) {
+		handle(rpc)
+		return
+	}
+	select {
+	case t.consumer <- rpc:
+	case <-t.ctx.Done():
+		rpc.Respond(nil, raft.ErrTransportShutdown)
+	}
+}
+
+// leads reports whether this node is the leader in a term, and has a server in its configuration.
+func (l *Log) leads(term uint64, id raft.ServerID) bool {
+	r := l.started.Load()
+	if r == nil || r.State() != raft.Leader || r.CurrentTerm() != term {
+		return false
+	}
+	future := r.GetConfiguration()
+	if future.Error() != nil {
+		return false
+	}
+	for _, s := range future.Configuration().Servers {
+		if s.ID == id {
+			return true
+		}
+	}
+	return false
+}
+
+// follows reports whether this node is a follower in term.
+func (l *Log) follows(term uint64) bool {
+	r := l.started.Load()
+	return r != nil && r.State() == raft.Follower && r.CurrentTerm() == term
+}
+
+// knownVoters returns the voters of the latest configuration that this node has.
+func (l *Log) knownVoters() (voters []raft.ServerID) {
+	r := l.started.Load()
+	if r == nil {
+		return nil
+	}
+	for _, s := range r.GetConfiguration().Configuration().Servers {
+		if s.Suffrage == raft.Voter {
+			voters = append(voters, s.ID)
+		}
+	}
+	return voters
+}
+
+// appliedByRaft is snapshotLog.applied. It returns 0 while raft starts.
+func (l *Log) appliedByRaft() uint64 {
+	if r := l.started.Load(); r != nil {
+		return r.AppliedIndex()
+	}
+	return 0
+}

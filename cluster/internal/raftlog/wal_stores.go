@@ -1,0 +1,221 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/gofrs/flock"
+	"github.com/hashicorp/raft"
+
+	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/cluster/internal/logbridge"
+)
+
+const (
+	cachedEntries     = 64
+	retainedSnapshots = 2
+	lockTimeout       = 500 * time.Millisecond
+	logDir            = "log"
+	lockFile          = "lock"
+)
+
+// stores are the stores for raft's log, votes and snapshots.
+type stores struct {
+	logs      raft.LogStore
+	stable    raft.StableStore
+	snapshots raft.SnapshotStore
+	fitness   *fitness     // nil in memory
+	closer    func() error // nil in memory
+	// rebuilding is set if the node must copy everything from the others before it votes. forgetful
+	// is set if the end of its log may be missing.
+	rebuilding, forgetful bool
+}
+
+// letGo ends all waiting for a disk that does not work. The node must not send anything after that.
+func (s *stores) letGo() {
+	if s.fitness != nil {
+		close(s.fitness.closing)
+	}
+}
+
+func (s *stores) close() error {
+	if s.closer == nil {
+		return nil
+	}
+	return s.closer()
+}
+
+// hasData reports whether a node has data of a cluster. raft stores the first term before the first
+// entry. A node that was killed in between has begun no cluster, and must do it again.
+func (s *stores) hasData() (bool, error) {
+	if term, err := s.stable.GetUint64([]byte(keyCurrentTerm)); err == nil && term == 1 {
+		last, err := s.logs.LastIndex()
+		return last > 0, err
+	}
+	return raft.HasExistingState(s.logs, s.stable, s.snapshots)
+}
+
+// openStores opens the stores of a node below dir, or in memory if dir is empty. It moves damaged
+// data aside.
+func openStores(dir, node string, disk faults.Disk, log *slog.Logger) (*stores, error) {
+	if dir == "" {
+		mem := raft.NewInmemStore()
+		return &stores{logs: mem, stable: mem, snapshots: newMemorySnapshots()}, nil
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, fmt.Errorf("raft's directory: %w", err)
+	}
+	unlock, err := lockDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := claimDir(dir, node); err != nil {
+		return nil, errors.Join(err, unlock())
+	}
+	s, v, err := openDir(dir, disk, log)
+	if d := asDamage(err); d != nil {
+		log.Error("the data of this node is damaged; the node moves it aside and copies everything from the other nodes, and does not vote until that is complete",
+			"file", d.file, "damage", d.what, "aside", filepath.Join(dir, asideDir))
+		if err = setAside(dir, node, v, d); err == nil {
+			s, _, err = openDir(dir, disk, log)
+		}
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("opening raft's data in %s: %w", dir, err), unlock())
+	}
+	stores := s.closer
+	s.closer = func() error { return errors.Join(stores(), unlock()) }
+	s.rebuilding = rebuilding(dir)
+	return s, nil
+}
+
+// lockDir prevents that another process uses dir.
+func lockDir(dir string) (unlock func() error, err error) {
+	lock := flock.New(filepath.Join(dir, lockFile))
+	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
+	defer cancel()
+	switch ok, err := lock.TryLockContext(ctx, lockTimeout/10); {
+	case ok:
+		return lock.Unlock, nil
+	case err == nil, errors.Is(err, context.DeadlineExceeded):
+		return nil, fmt.Errorf("raft's directory %s is in use by another process; give every node a Dir of its own", dir)
+	default:
+		return nil, fmt.Errorf("raft's directory %s: %w", dir, err)
+	}
+}
+
+// openDir opens the stores in dir, which this process has locked. v has the votes if they can be
+// read, even if openDir returns an error for something else.
+func openDir(dir string, disk faults.Disk, log *slog.Logger) (s *stores, v *votes, err error) {
+	v, found, err := openVotes(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	on := newMedium(disk)
+	l, end, err := openDiskLog(filepath.Join(dir, logDir), on, v)
+	if err != nil {
+		return nil, v, err
+	}
+	snapshots, err := openSnapshots(dir, disk, logbridge.HC(log))
+	if err == nil {
+		err = takeOver(dir, v, l)
+	}
+	if err == nil {
+		err = checkWhole(dir, found, v, l, snapshots, log)
+	}
+	if err != nil {
+		l.keepBound()
+		return nil, v, errors.Join(err, l.Close())
+	}
+	s = &stores{forgetful: hasAmnesia(dir) || v.number(keyCluster) != 0 && l.mayLackSegment()}
+	switch {
+	case errors.Is(end, errTorn):
+		log.Warn("the last entry of the replicated log was incomplete and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
+	case end != nil:
+		log.Error("the last entry of the replicated log is damaged and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
+	}
+	fit := newFitness(dir, on)
+	fit.broken = l.writable
+	cache, err := raft.NewLogCache(cachedEntries, &guardedLog{l, fit})
+	if err != nil {
+		return nil, v, errors.Join(err, l.Close())
+	}
+	s.logs, s.stable, s.snapshots, s.fitness, s.closer = cache, &patientVotes{v, disk, fit},
+		snapshots, fit, l.Close
+	return s, v, nil
+}
+
+// checkWhole checks that votes, log and snapshots exist and belong together. It moves damaged
+// snapshots aside if the rest is complete without them.
+func checkWhole(dir string, foundVotes bool, v *votes, l *diskLog, snapshots raft.SnapshotStore,
+	log *slog.Logger,
+) error {
+	newest, bad, err := checkSnapshots(dir, snapshots)
+	if err != nil {
+		return err
+	}
+	last := l.last()
+	for _, b := range bad {
+		if b.index > max(last, newest) || l.first > newest+1 {
+			return b.damage
+		}
+	}
+	if !foundVotes && len(v.values) == 0 && (last > 0 || newest > 0) {
+		return &damage{v.path(), "it is missing, and with it for whom this node has voted"}
+	}
+	if last > 0 && l.first > newest+1 {
+		return &damage{l.dir, fmt.Sprintf("entries %d to %d are missing: neither the log nor a snapshot has them", newest+1, l.first-1)}
+	}
+	if end := v.number(keyLogEnd); max(last, newest) < end {
+		return &damage{l.dir, fmt.Sprintf("it ends after entry %d, and went up to %d when it was closed", max(last, newest), end)}
+	}
+	for _, b := range bad {
+		log.Error("a snapshot is damaged and is moved aside; this node still has all its data",
+			"file", b.file, "damage", b.what)
+		if err := os.RemoveAll(filepath.Join(dir, asideDir)); err != nil {
+			return err
+		}
+		if err := moveAside(dir, snapshotsDir, filepath.Base(b.dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ownerFile contains the name of the node to which a data directory belongs, after a checksum.
+const ownerFile = "node"
+
+// claimDir prevents that a node uses the data of another one, because it would then vote twice. The
+// caller has locked dir. If the file is missing or damaged, claimDir creates it.
+func claimDir(dir, name string) error {
+	path := filepath.Join(dir, ownerFile)
+	content, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("raft's directory %s: %w", dir, err)
+	}
+	_, owner, _ := strings.Cut(strings.TrimSuffix(string(content), "\n"), " ")
+	switch {
+	case owner == "" || string(content) != ownerLine(owner):
+		err = os.WriteFile(path, []byte(ownerLine(name)), 0o644)
+	case owner != name:
+		return fmt.Errorf("raft's directory %s has the data of node %s, and this is node %s; give every node a Dir of its own", dir, owner, name)
+	default:
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("raft's directory %s: %w", dir, err)
+	}
+	return nil
+}
+
+func ownerLine(name string) string {
+	return fmt.Sprintf("%08x %s\n", crc32.ChecksumIEEE([]byte(name)), name)
+}
