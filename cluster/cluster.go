@@ -211,9 +211,9 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 	rc := raftlog.Config{
 		Dir: c.cfg.Dir, Disk: faults.DiskOf(c.cfg.Network), Wall: faults.Wall(c.cfg.Network),
 		Bootstrap: c.cfg.Bootstrap, ExpectNodes: c.cfg.ExpectNodes, SM: sm, Logger: c.cfg.Logger,
-		Peers:   &peers{self: self.Name, mesh: mesh, book: &c.book, seen: c.finder.roster},
-		Renamed: c.finder.renamed,
-		Unfound: c.finder.unfound, WrongPort: c.wrongPort, Join: join,
+		Peers:            &peers{self: self.Name, mesh: mesh, book: &c.book, seen: c.finder.roster},
+		OnNewIncarnation: c.finder.renamed,
+		Unreached:        c.finder.unfound, WrongPort: c.wrongPort, Join: join,
 		Dial:          c.dialRaft(mesh),
 		LeaseDuration: c.cfg.LeaseDuration, HeartbeatTimeout: c.cfg.HeartbeatTimeout,
 		ElectionTimeout: c.cfg.ElectionTimeout,

@@ -42,7 +42,7 @@ func newFinder(c *Cluster) (f finder) {
 	}
 	f.roster = roster.New(roster.Config{
 		Source: source, Describe: describe, Logger: cfg.Logger,
-		Rivalled: func(is bool) { c.running.Load().log.Rivalled(is) },
+		Rivalled: func(is bool) { c.running.Load().log.SetNameConflict(is) },
 	})
 	return f
 }

@@ -97,7 +97,7 @@ func (l *Log) awaitNode(ctx context.Context, m member, index uint64) {
 	})
 	ask := append([]byte{controlVersion, opReached}, binary.AppendUvarint(nil, index)...)
 	for ctx.Err() == nil {
-		if l.asked(ctx, m, ask) || l.leaderKnows(ctx, m, index) {
+		if l.confirmsIndex(ctx, m, ask) || l.leaderKnows(ctx, m, index) {
 			return
 		}
 		select {
@@ -107,7 +107,7 @@ func (l *Log) awaitNode(ctx context.Context, m member, index uint64) {
 	}
 }
 
-func (l *Log) asked(ctx context.Context, m member, ask []byte) bool {
+func (l *Log) confirmsIndex(ctx context.Context, m member, ask []byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, reachedTimeout)
 	defer cancel()
 	_, err := l.cfg.Peers.Control(ctx, m.node.Name, ask)

@@ -28,7 +28,7 @@ var (
 		shoal.ErrCommandTooLarge, MaxCommand)
 	errPending = fmt.Errorf("%w: more than %d bytes of commands wait already",
 		shoal.ErrNotReplicated, pendingBytes)
-	errGivenUp = fmt.Errorf("%w: the cluster has given this node up meanwhile",
+	errEvicted = fmt.Errorf("%w: the cluster has given this node up meanwhile",
 		shoal.ErrNotReplicated)
 	errSkipped = fmt.Errorf("%w: %w: it came in a snapshot", shoal.ErrNotReplicated,
 		shoal.ErrResultUnknown)
@@ -47,7 +47,7 @@ type batch struct {
 	head      batchHead
 	proposals []proposal
 	entry     []byte
-	settled   chan struct{}
+	done      chan struct{}
 }
 
 // batcher combines proposals to log entries, and submits one at a time.
@@ -89,12 +89,12 @@ func (b *batcher) enqueue(p proposal) error {
 	b.queue = append(b.queue, p)
 	b.bytes += cost
 	if len(b.queue) == 1 {
-		b.poke()
+		b.notify()
 	}
 	return nil
 }
 
-func (b *batcher) poke() {
+func (b *batcher) notify() {
 	select {
 	case b.wake <- struct{}{}:
 	default:
@@ -114,7 +114,7 @@ func (b *batcher) run(ctx context.Context) {
 			if bt == nil {
 				break
 			}
-			if !b.settle(ctx, bt) {
+			if !b.submitUntilApplied(ctx, bt) {
 				return
 			}
 		}
@@ -140,7 +140,7 @@ func (b *batcher) next() *batch {
 			count: uint64(n),
 		},
 		proposals: b.queue[:n:n],
-		settled:   make(chan struct{}),
+		done:      make(chan struct{}),
 	}
 	if b.queue = b.queue[n:]; len(b.queue) == 0 {
 		b.queue = nil
@@ -158,16 +158,16 @@ func (b *batcher) next() *batch {
 	return bt
 }
 
-// settle submits a batch until it was applied or skipped on this node. It returns false if ctx
+// submitUntilApplied submits a batch until it was applied or skipped on this node. It returns false if ctx
 // ended first.
-func (b *batcher) settle(ctx context.Context, bt *batch) bool {
+func (b *batcher) submitUntilApplied(ctx context.Context, bt *batch) bool {
 	for pause := retryMin; ; pause = min(2*pause, retryMax) {
 		retry := b.retry()
 		err := b.submitUntil(ctx, retry, bt.entry)
 		if err == nil {
 			// The batch is committed, and will be applied.
 			select {
-			case <-bt.settled:
+			case <-bt.done:
 				return true
 			case <-ctx.Done():
 				return false
@@ -176,7 +176,7 @@ func (b *batcher) settle(ctx context.Context, bt *batch) bool {
 		b.log.Debug("proposing again", "error", err)
 		t := time.NewTimer(pause)
 		select {
-		case <-bt.settled:
+		case <-bt.done:
 		case <-t.C:
 		case <-retry:
 			// Wait a moment, because the new leader may not know yet that it leads.
@@ -188,7 +188,7 @@ func (b *batcher) settle(ctx context.Context, bt *batch) bool {
 		}
 		t.Stop()
 		select {
-		case <-bt.settled:
+		case <-bt.done:
 			return true
 		case <-ctx.Done():
 			return false
@@ -221,7 +221,7 @@ func (b *batcher) applied(h batchHead, results []any, ok bool) {
 	}
 	var err error
 	if !ok {
-		err = errGivenUp
+		err = errEvicted
 	}
 	b.finishCurrent(results, err)
 }
@@ -232,7 +232,7 @@ func (b *batcher) finishCurrent(results []any, err error) {
 	b.current = nil
 	b.release(bt.proposals)
 	b.completer.add(completion{bt.proposals, results, err})
-	close(bt.settled)
+	close(bt.done)
 }
 
 func (b *batcher) release(ps []proposal) {
@@ -247,7 +247,7 @@ func (b *batcher) up(incarnation uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.incarnation, b.seq = incarnation, 0
-	b.poke()
+	b.notify()
 }
 
 // down is called on Apply's goroutine when this node is down. All waiting commands fail, because
@@ -256,7 +256,7 @@ func (b *batcher) down() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.incarnation = 0
-	b.failAll(errGivenUp)
+	b.failAll(errEvicted)
 }
 
 // restored is called on Apply's goroutine after a snapshot has replaced the state.
@@ -271,7 +271,7 @@ func (b *batcher) restored(own *member) {
 		b.finishCurrent(nil, errSkipped)
 	}
 	b.incarnation = 0
-	b.failAll(errGivenUp)
+	b.failAll(errEvicted)
 }
 
 // failAll fails all waiting commands. b.mu must be held.

@@ -19,29 +19,29 @@ const (
 	// bootstrapWait is how long the first node of a cluster looks for members of an existing one.
 	// The nodes of an existing cluster contact nodes that they have lost every half second.
 	bootstrapWait = 1500 * time.Millisecond
-	// bootstrapPatience is how long it looks for the nodes that it was told to join. These may be a
+	// bootstrapJoinWait is how long it looks for the nodes that it was told to join. These may be a
 	// cluster that this node cannot reach at the moment.
-	bootstrapPatience = 10 * time.Second
+	bootstrapJoinWait = 10 * time.Second
 	bootstrapPoll     = 50 * time.Millisecond
 )
 
-// state is a node's answer to opState.
-type state struct {
+// nodeState is a node's answer to opState.
+type nodeState struct {
 	kind    byte
-	cluster uint64 // identity of its cluster, or 0
-	expects uint64 // with stateExpects: how many nodes must begin the cluster together
-	leaving bool   // the node is about to stop
-	size    size   // size of its cluster; zero if an earlier version answers
+	cluster uint64      // identity of its cluster, or 0
+	expects uint64      // with stateExpects: how many nodes must begin the cluster together
+	leaving bool        // the node is about to stop
+	size    clusterSize // size of its cluster; zero if an earlier version answers
 }
 
 // serveState answers opState.
 func (l *Log) serveState() []byte {
 	kind := byte(stateFresh)
-	id := l.identity.get()
+	id := l.identity.Get()
 	switch {
-	case id != 0, l.identity.invited():
+	case id != 0, l.identity.Invited():
 		kind = stateMember
-	case l.stores.rebuilding:
+	case l.stores.Rebuilding:
 	case l.cfg.Bootstrap:
 		kind = stateBootstrap
 	case l.cfg.ExpectNodes > 0:
@@ -53,34 +53,34 @@ func (l *Log) serveState() []byte {
 	if l.leaving.Load() {
 		leaving = 1
 	}
-	own := l.size()
+	own := l.clusterSize()
 	return binary.AppendUvarint(binary.AppendUvarint(append(answer, leaving), own.voters),
 		own.entries)
 }
 
 // stateOf asks another node for its state.
-func (l *Log) stateOf(ctx context.Context, name string) (state, error) {
+func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 	answer, err := l.cfg.Peers.Control(ctx, name, []byte{controlVersion, opState})
 	if err != nil {
-		return state{}, err
+		return nodeState{}, err
 	}
 	if len(answer) < 9 {
-		return state{}, errRequest
+		return nodeState{}, errRequest
 	}
 	expects, rest, err := nodecodec.Uvarint(answer[9:])
 	if err != nil {
-		return state{}, errRequest
+		return nodeState{}, errRequest
 	}
-	s := state{kind: answer[0], cluster: binary.BigEndian.Uint64(answer[1:]), expects: expects}
+	s := nodeState{kind: answer[0], cluster: binary.BigEndian.Uint64(answer[1:]), expects: expects}
 	if len(rest) == 0 {
 		return s, nil
 	}
 	s.leaving = rest[0] == 1
 	if s.size.voters, rest, err = nodecodec.Uvarint(rest[1:]); err != nil {
-		return state{}, errRequest
+		return nodeState{}, errRequest
 	}
 	if s.size.entries, _, err = nodecodec.Uvarint(rest); err != nil {
-		return state{}, errRequest
+		return nodeState{}, errRequest
 	}
 	return s, nil
 }
@@ -92,12 +92,12 @@ func (l *Log) bootstrap(ctx context.Context) {
 	var looked time.Duration
 	t := time.NewTicker(bootstrapPoll)
 	defer t.Stop()
-	for l.identity.get() == 0 {
+	for l.identity.Get() == 0 {
 		looked += watch.tick(2 * bootstrapPoll)
-		enough := looked >= bootstrapPatience || looked >= bootstrapWait && len(l.unfound()) == 0
-		allAsked, yield := l.lookAround(ctx)
-		if allAsked && !yield && !l.layer.rivalled.Load() && enough {
-			l.begin(ctx, newIdentity(), []string{l.cfg.Self.Name})
+		enough := looked >= bootstrapJoinWait || looked >= bootstrapWait && len(l.unreached()) == 0
+		allAsked, yield := l.queryOthers(ctx)
+		if allAsked && !yield && !l.layer.nameConflict.Load() && enough {
+			l.createCluster(ctx, newIdentity(), []string{l.cfg.Self.Name})
 		}
 		select {
 		case <-t.C:
@@ -109,19 +109,19 @@ func (l *Log) bootstrap(ctx context.Context) {
 
 func newIdentity() uint64 { return rand.Uint64() | 1 }
 
-// begin begins a cluster of the given nodes, which include this one.
-func (l *Log) begin(ctx context.Context, id uint64, names []string) {
+// createCluster begins a cluster of the given nodes, which include this one.
+func (l *Log) createCluster(ctx context.Context, id uint64, names []string) {
 	servers, err := l.founders(names, l.transport.LocalAddr())
 	if err != nil {
 		l.cfg.Logger.Debug("the cluster was not created yet", "error", err)
 		return
 	}
-	if err := l.identity.enter(id); err != nil {
+	if err := l.identity.Enter(id); err != nil {
 		return // a cluster has just called this node
 	}
-	err = l.gate.do(func() error {
-		defer l.identity.exit()
-		if err := l.identity.forgetVotes(); err != nil {
+	err = l.inFlight.do(func() error {
+		defer l.identity.Exit()
+		if err := l.identity.ResetVotes(); err != nil {
 			return err
 		}
 		return l.raft.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
@@ -155,13 +155,13 @@ func (l *Log) founders(names []string, own raft.ServerAddress) ([]raft.Server, e
 	return servers, nil
 }
 
-// lookAround asks the live nodes for their states. yield reports that one of them has a cluster, or
+// queryOthers asks the live nodes for their states. yield reports that one of them has a cluster, or
 // must begin one before this node, or that a cluster has called this node.
-func (l *Log) lookAround(ctx context.Context) (allAsked, yield bool) {
+func (l *Log) queryOthers(ctx context.Context) (allAsked, yield bool) {
 	ctx, cancel := context.WithTimeout(ctx, bootstrapWait)
 	defer cancel()
-	allAsked, yield = true, l.identity.invited()
-	for name := range l.book.live() {
+	allAsked, yield = true, l.identity.Invited()
+	for name := range l.addresses.Live() {
 		if name == l.cfg.Self.Name {
 			continue
 		}
@@ -184,17 +184,17 @@ func (l *Log) lookAround(ctx context.Context) (allAsked, yield bool) {
 // have promised.
 
 const (
-	// promiseFor is how long a node that has promised refuses other promises. promiseUse is how
+	// promiseLifetime is how long a node that has promised refuses other promises. promiseUsable is how
 	// long a promise may be used.
-	promiseFor = 1500 * time.Millisecond
-	promiseUse = time.Second
+	promiseLifetime = 1500 * time.Millisecond
+	promiseUsable   = time.Second
 )
 
 var errNoPromise = errors.New("it does not promise to begin a cluster with this node")
 
-// pact is the last promise of this node.
-type pact struct {
-	began time.Time
+// promiseState is the last promise of this node.
+type promiseState struct {
+	startedAt time.Time
 
 	mu    sync.Mutex
 	with  string
@@ -203,27 +203,27 @@ type pact struct {
 
 // promise reports whether this node can promise to begin a cluster with another one, and records
 // the promise.
-func (p *pact) promise(with string) bool {
+func (p *promiseState) promise(with string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	// A node may have made another promise just before it restarted.
-	if now.Sub(p.began) < promiseFor || with != p.with && now.Before(p.until) {
+	if now.Sub(p.startedAt) < promiseLifetime || with != p.with && now.Before(p.until) {
 		return false
 	}
-	p.with, p.until = with, now.Add(promiseFor)
+	p.with, p.until = with, now.Add(promiseLifetime)
 	return true
 }
 
-// expect takes part in beginning a cluster until there is one.
-func (l *Log) expect(ctx context.Context) {
+// bootstrapExpected takes part in beginning a cluster until there is one.
+func (l *Log) bootstrapExpected(ctx context.Context) {
 	t := time.NewTicker(bootstrapPoll)
 	defer t.Stop()
 	differing := make(map[string]bool)
-	for l.identity.get() == 0 {
-		if names := l.company(ctx, differing); len(names) > 0 && names[0] == l.cfg.Self.Name &&
-			!l.layer.rivalled.Load() {
-			if err := l.beginWith(ctx, names); err != nil && ctx.Err() == nil {
+	for l.identity.Get() == 0 {
+		if names := l.readyFounders(ctx, differing); len(names) > 0 && names[0] == l.cfg.Self.Name &&
+			!l.layer.nameConflict.Load() {
+			if err := l.createClusterWith(ctx, names); err != nil && ctx.Err() == nil {
 				l.cfg.Logger.Debug("the cluster was not created yet", "error", err)
 			}
 		}
@@ -235,12 +235,12 @@ func (l *Log) expect(ctx context.Context) {
 	}
 }
 
-// company returns the nodes that can begin a cluster together, in the order of their names. It
+// readyFounders returns the nodes that can begin a cluster together, in the order of their names. It
 // returns none if there are too few, or if there is a cluster already.
-func (l *Log) company(ctx context.Context, differing map[string]bool) []string {
+func (l *Log) readyFounders(ctx context.Context, differing map[string]bool) []string {
 	var names []string
-	live := l.book.live()
-	if len(live) < l.cfg.ExpectNodes || l.identity.invited() {
+	live := l.addresses.Live()
+	if len(live) < l.cfg.ExpectNodes || l.identity.Invited() {
 		return nil
 	}
 	states := l.statesOfOthers(ctx)
@@ -270,10 +270,10 @@ func (l *Log) company(ctx context.Context, differing map[string]bool) []string {
 	return names[:l.cfg.ExpectNodes]
 }
 
-// beginWith begins a cluster if all nodes promise.
-func (l *Log) beginWith(ctx context.Context, names []string) error {
+// createClusterWith begins a cluster if all nodes promise.
+func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 	asked := time.Now()
-	if !l.pact.promise(l.cfg.Self.Name) {
+	if !l.promised.promise(l.cfg.Self.Name) {
 		return errNoPromise
 	}
 	id := newIdentity()
@@ -290,10 +290,10 @@ func (l *Log) beginWith(ctx context.Context, names []string) error {
 			return err
 		}
 	}
-	if time.Since(asked) > promiseUse {
+	if time.Since(asked) > promiseUsable {
 		return errNoPromise
 	}
-	l.begin(ctx, id, names)
+	l.createCluster(ctx, id, names)
 	return nil
 }
 
@@ -307,7 +307,7 @@ func (l *Log) servePromise(from string, body []byte) error {
 	if err != nil {
 		return errRequest
 	}
-	live := l.book.live()
+	live := l.addresses.Live()
 	own := false
 	for i := range count {
 		var name string
@@ -319,10 +319,10 @@ func (l *Log) servePromise(from string, body []byte) error {
 			return errNoPromise
 		}
 	}
-	if l.stores.rebuilding || !own || count != uint64(l.cfg.ExpectNodes) || l.identity.get() != 0 ||
-		l.identity.invited() || l.layer.rivalled.Load() || !l.pact.promise(from) {
+	if l.stores.Rebuilding || !own || count != uint64(l.cfg.ExpectNodes) || l.identity.Get() != 0 ||
+		l.identity.Invited() || l.layer.nameConflict.Load() || !l.promised.promise(from) {
 		return errNoPromise
 	}
-	l.identity.promise(id)
+	l.identity.Promise(id)
 	return nil
 }

@@ -15,15 +15,15 @@ import (
 // longer than the other node may use it. After a start the node waits for the same time, because it
 // may have made a promise before.
 func TestPromise(t *testing.T) {
-	require.Greater(t, promiseFor, promiseUse)
+	require.Greater(t, promiseLifetime, promiseUsable)
 	synctest.Test(t, func(t *testing.T) {
-		p := pact{began: time.Now()}
+		p := promiseState{startedAt: time.Now()}
 		require.False(t, p.promise("c01"))
-		time.Sleep(promiseFor)
+		time.Sleep(promiseLifetime)
 		require.True(t, p.promise("c01"))
 		require.True(t, p.promise("c01"))
 		require.False(t, p.promise("c02"))
-		time.Sleep(promiseFor - time.Millisecond)
+		time.Sleep(promiseLifetime - time.Millisecond)
 		require.False(t, p.promise("c02"))
 		time.Sleep(time.Millisecond)
 		require.True(t, p.promise("c02"))
@@ -33,13 +33,13 @@ func TestPromise(t *testing.T) {
 
 // A node promises its support for a new cluster, and disappears for a moment just before the
 // cluster begins. It is a member nevertheless. Without its address the cluster could never begin.
-func TestClusterBeginsWithANodeThatHasJustDisappeared(t *testing.T) {
+func TestClusterIsCreatedWithANodeThatHasJustDisappeared(t *testing.T) {
 	node := func(name string) shoal.Node {
 		return shoal.Node{Name: name, Attributes: map[string]string{AttributeRaft: "at " + name}}
 	}
-	l := &Log{cfg: Config{Self: node("c01"), Voters: 3}, book: newAddressBook()}
-	l.book.setLive([]shoal.Node{node("c01"), node("c02")})
-	l.book.setLive([]shoal.Node{node("c01")})
+	l := &Log{cfg: Config{Self: node("c01"), Voters: 3}, addresses: NewAddressBook()}
+	l.addresses.SetLive([]shoal.Node{node("c01"), node("c02")})
+	l.addresses.SetLive([]shoal.Node{node("c01")})
 	servers, err := l.founders([]string{"c01", "c02"}, "own")
 	require.NoError(t, err)
 	require.Equal(t, []raft.Server{{ID: "c01", Address: "own"}, {ID: "c02", Address: "at c02"}},

@@ -21,9 +21,9 @@ import (
 // So the common time survives the nodes that began it. A node whose wall clock is wrong has the
 // right time before it serves clients.
 type clock struct {
-	base    time.Time    // has a monotonic reading
-	offset  atomic.Int64 // the time at base, in Unix nanoseconds
-	settled atomic.Bool  // another node has told the time, or there is none
+	base   time.Time    // has a monotonic reading
+	offset atomic.Int64 // the time at base, in Unix nanoseconds
+	synced atomic.Bool  // another node has told the time, or there is none
 
 	mu    sync.Mutex // held while the clock changes
 	began int64      // when this common time began, by the common time itself
@@ -35,9 +35,9 @@ const sameTime = time.Second
 
 // reading is what a clock shows.
 type reading struct {
-	at      int64         // Unix nanoseconds
-	age     time.Duration // how long this common time has existed
-	settled bool
+	at     int64         // Unix nanoseconds
+	age    time.Duration // how long this common time has existed
+	synced bool
 }
 
 func newClock(wall time.Time) *clock {
@@ -53,17 +53,17 @@ func (c *clock) read() reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
-	return reading{now, time.Duration(now - c.began), c.settled.Load()}
+	return reading{now, time.Duration(now - c.began), c.synced.Load()}
 }
 
 // older reports whether a reading is of a common time that is older than that of this clock.
 func (c *clock) older(r reading) bool { return r.age > c.read().age+sameTime }
 
-// heard adjusts the clock to a reading of another one, which was taken after sent, unless the other
+// adjust adjusts the clock to a reading of another one, which was taken after sent, unless the other
 // time is younger. The true value is only known up to the delay of the message, and the clock is
 // changed no more than necessary.
-func (c *clock) heard(r reading, sent time.Time) {
-	c.settled.Store(true)
+func (c *clock) adjust(r reading, sent time.Time) {
+	c.synced.Store(true)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	took := time.Since(sent)
@@ -79,14 +79,14 @@ func (c *clock) heard(r reading, sent time.Time) {
 	c.began = r.at - int64(r.age)
 }
 
-// vote sets a clock when no node knows a common time, because all have just started. It uses the
+// useMedian sets a clock when no node knows a common time, because all have just started. It uses the
 // median of the wall clocks. ahead has the differences of the other nodes' clocks to this one. Of
 // two clocks, nobody can tell which is wrong. It uses the earlier one, so that nothing expires too
 // early. age is the greatest age of all these times, so that all nodes adopt this one.
-func (c *clock) vote(ahead []int64, age time.Duration) {
+func (c *clock) useMedian(ahead []int64, age time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.settled.Load() {
+	if c.synced.Load() {
 		return
 	}
 	all := append(slices.Clone(ahead), 0)
@@ -95,12 +95,12 @@ func (c *clock) vote(ahead []int64, age time.Duration) {
 	c.offset.Add(median)
 	c.began += median
 	c.began = min(c.began, c.now()-int64(age))
-	c.settled.Store(true)
+	c.synced.Store(true)
 }
 
 func appendReading(b []byte, r reading) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.at)), uint64(r.age))
-	if r.settled {
+	if r.synced {
 		return append(b, 1)
 	}
 	return append(b, 0)
@@ -121,11 +121,11 @@ func readReading(b []byte) (r reading, err error) {
 // Now returns the common time of the cluster.
 func (l *Log) Now() time.Time { return time.Unix(0, l.clock.now()) }
 
-// settleTime lets a new leader that has just started ask the other nodes for the common time. It
+// syncTime lets a new leader that has just started ask the other nodes for the common time. It
 // waits as long as one of them may still have a lease. If all nodes have just started, it uses the
 // median of their wall clocks.
-func (l *Log) settleTime(ctx context.Context) {
-	if l.clock.settled.Load() {
+func (l *Log) syncTime(ctx context.Context) {
+	if l.clock.synced.Load() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.cfg.LeaseDuration)
@@ -134,7 +134,7 @@ func (l *Log) settleTime(ctx context.Context) {
 	var mu sync.Mutex
 	var ahead []int64
 	var age time.Duration
-	for _, name := range l.timeWitnesses() {
+	for _, name := range l.timeSources() {
 		wg.Go(func() {
 			r, err := l.askTime(ctx, name)
 			for ; err != nil && ctx.Err() == nil; r, err = l.askTime(ctx, name) {
@@ -152,13 +152,13 @@ func (l *Log) settleTime(ctx context.Context) {
 		})
 	}
 	wg.Wait()
-	l.clock.vote(ahead, age)
+	l.clock.useMedian(ahead, age)
 }
 
-// timeWitnesses returns the other nodes that may know the time: those that were up according to the
+// timeSources returns the other nodes that may know the time: those that were up according to the
 // replicated log, and those that gossip has found. In a new cluster no other node is up yet.
-func (l *Log) timeWitnesses() []string {
-	names := l.book.others(l.cfg.Self.Name)
+func (l *Log) timeSources() []string {
+	names := l.addresses.Others(l.cfg.Self.Name)
 	for _, m := range l.fsm.members() {
 		if m.node.Name != l.cfg.Self.Name {
 			names = append(names, m.node.Name)
@@ -171,7 +171,7 @@ func (l *Log) timeWitnesses() []string {
 // serveTime answers a node that asks for the time. A leader that does not know the time yet says
 // so.
 func (l *Log) serveTime() ([]byte, error) {
-	if l.reign.Load() != nil && !l.clock.settled.Load() {
+	if l.term.Load() != nil && !l.clock.synced.Load() {
 		return nil, errNotReady
 	}
 	return appendReading(nil, l.clock.read()), nil
@@ -179,7 +179,7 @@ func (l *Log) serveTime() ([]byte, error) {
 
 // knowsTime reports whether this node knows the common time. If it does not, it asks the leader.
 func (l *Log) knowsTime(ctx context.Context) bool {
-	if l.clock.settled.Load() {
+	if l.clock.synced.Load() {
 		return true
 	}
 	_, id := l.raft.LeaderWithID()
@@ -202,14 +202,14 @@ func (l *Log) askTime(ctx context.Context, node string) (r reading, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r, err = readReading(answer); err == nil && r.settled {
-		l.clock.heard(r, sent)
+	if r, err = readReading(answer); err == nil && r.synced {
+		l.clock.adjust(r, sent)
 	}
 	return r, err
 }
 
-// hearRenewal adopts the time of a node that asks for a lease, if it is older.
-func (l *Log) hearRenewal(ctx context.Context, node string, r reading) {
+// adoptOlderTime adopts the time of a node that asks for a lease, if it is older.
+func (l *Log) adoptOlderTime(ctx context.Context, node string, r reading) {
 	if l.clock.older(r) {
 		if _, err := l.askTime(ctx, node); err != nil {
 			l.cfg.Logger.Debug("the cluster's time not heard", "node", node, "error", err)

@@ -11,7 +11,7 @@ import (
 // A node adopts the common time from a node that has known it for longer, and ignores that of a
 // node that has known it for a shorter time. If both times are possible within the delay of the
 // message, the node keeps its own.
-func TestClockHears(t *testing.T) {
+func TestClockAdoptsTheOlderTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		wall := time.Now()
 		old := newClock(wall)
@@ -26,7 +26,7 @@ func TestClockHears(t *testing.T) {
 			r := with.read()
 			time.Sleep(back)
 			require.NotZero(t, r.at)
-			c.heard(r, sent)
+			c.adjust(r, sent)
 		}
 		exchange(young, old, 20*time.Millisecond, 0)
 		require.InDelta(t, old.now(), young.now(), float64(10*time.Millisecond))
@@ -51,7 +51,7 @@ func TestClockHears(t *testing.T) {
 
 // If all nodes have just started, they agree on a time that a majority of their clocks supports, so
 // that one wrong clock does not make sessions and messages expire early.
-func TestNodesThatHaveAllJustStartedVoteOnTheTime(t *testing.T) {
+func TestNodesThatHaveAllJustStartedUseTheMedianTime(t *testing.T) {
 	for _, test := range []struct {
 		ahead []time.Duration // of this node's clock
 		want  time.Duration
@@ -69,9 +69,9 @@ func TestNodesThatHaveAllJustStartedVoteOnTheTime(t *testing.T) {
 			for i, d := range test.ahead {
 				ahead[i] = int64(d)
 			}
-			c.vote(ahead, time.Minute)
+			c.useMedian(ahead, time.Minute)
 			require.Equal(t, test.want, time.Duration(c.now()-time.Now().UnixNano()))
-			require.True(t, c.read().settled)
+			require.True(t, c.read().synced)
 			require.Equal(t, time.Minute, c.read().age)
 		})
 	}

@@ -33,7 +33,7 @@ const (
 	opState
 	// Identity and nodes of a cluster that the caller is about to begin. The answer is empty.
 	opPromise
-	opMisfit // a level: the cluster has this level, which the receiver does not support
+	opUnsupportedLevel // a level: the cluster has this level, which the receiver does not support
 	// A name, to the leader: the node must be removed. The answer is empty, or a byte if the node
 	// is running.
 	opRemove
@@ -88,8 +88,8 @@ func (l *Log) Control(ctx context.Context, from string, req []byte) ([]byte, err
 		return l.serveState(), nil
 	case opPromise:
 		return nil, l.servePromise(from, body)
-	case opMisfit:
-		return nil, l.serveMisfit(body)
+	case opUnsupportedLevel:
+		return nil, l.serveUnsupportedLevel(body)
 	case opRemove:
 		return l.serveRemove(body)
 	case opTime:
@@ -132,7 +132,7 @@ func (l *Log) applyHere(entry []byte) error {
 	if l.raft.State() != raft.Leader {
 		return errNotLeader
 	}
-	return l.gate.do(func() error { return l.raft.Apply(entry, enqueueTimeout).Error() })
+	return l.inFlight.do(func() error { return l.raft.Apply(entry, enqueueTimeout).Error() })
 }
 
 func appendIncarnation(b []byte, name string, incarnation uint64) []byte {
@@ -152,7 +152,7 @@ func readIncarnation(b []byte) (name string, incarnation uint64, rest []byte, er
 // Self returns the current description of this node.
 func (l *Log) Self() shoal.Node {
 	self := l.cfg.Self
-	self.Incarnation = l.wanted.Load()
+	self.Incarnation = l.ownIncarnation.Load()
 	return self
 }
 

@@ -16,10 +16,10 @@ func FuzzControl(f *testing.F) {
 			return // these touch raft, or wait
 		}
 		m, _ := newTestFSM()
-		l := &Log{fsm: m, book: newAddressBook()}
+		l := &Log{fsm: m, addresses: NewAddressBook()}
 		l.cfg.Logger = slog.New(slog.DiscardHandler)
 		_, err := l.Control(t.Context(), "x", req)
-		if len(req) < 2 || req[1] != opMisfit {
+		if len(req) < 2 || req[1] != opUnsupportedLevel {
 			require.Error(t, err)
 		}
 	})

@@ -15,17 +15,17 @@ import (
 )
 
 const (
-	// outlookAfter is how long a node does not serve clients before it logs the reason.
-	// outlookAgain is the time until it logs the reason again.
-	outlookAfter = 5 * time.Second
-	outlookAgain = 5 * time.Minute
-	// outlookLasts is how many checks in a row must find a new reason before it is logged, because
+	// reasonAfter is how long a node does not serve clients before it logs the reason.
+	// reasonRepeat is the time until it logs the reason again.
+	reasonAfter  = 5 * time.Second
+	reasonRepeat = 5 * time.Minute
+	// reasonStableChecks is how many checks in a row must find a new reason before it is logged, because
 	// the reason changes quickly while nodes connect to each other.
-	outlookLasts = 3
+	reasonStableChecks = 3
 )
 
-// watchOutlook logs why this node does not serve clients.
-func (l *Log) watchOutlook(ctx context.Context) {
+// watchNotServing logs why this node does not serve clients.
+func (l *Log) watchNotServing(ctx context.Context) {
 	var watch stopwatch
 	var idle, again time.Duration
 	said, latest, looks := "", "", 0
@@ -44,59 +44,59 @@ func (l *Log) watchOutlook(ctx context.Context) {
 			continue
 		}
 		idle, again = idle+elapsed, again+elapsed
-		if idle < outlookAfter {
+		if idle < reasonAfter {
 			continue
 		}
-		why := l.outlook(ctx)
+		why := l.whyNotServing(ctx)
 		l.reason.Store(&why)
 		if why != latest {
 			latest, looks = why, 0
 		}
 		looks++
-		isNews := why != said && (said == "" || looks >= outlookLasts)
-		if why == "" || !isNews && again < outlookAgain {
+		isNews := why != said && (said == "" || looks >= reasonStableChecks)
+		if why == "" || !isNews && again < reasonRepeat {
 			continue
 		}
 		said, again = why, 0
-		v := l.votersNow()
+		v := l.currentVoters()
 		l.cfg.Logger.Warn("this node does not serve clients", "node", l.cfg.Self.Name, "reason", why,
-			"sees", l.book.others(l.cfg.Self.Name), "voters", v.Names, "missing", v.Missing,
+			"sees", l.addresses.Others(l.cfg.Self.Name), "voters", v.Names, "missing", v.Missing,
 			"needed", v.Majority)
 	}
 }
 
-// outlook returns the reason why this node does not serve clients, and what to do about it. It
+// whyNotServing returns the reason why this node does not serve clients, and what to do about it. It
 // returns "" if another message has said it already.
-func (l *Log) outlook(ctx context.Context) string {
+func (l *Log) whyNotServing(ctx context.Context) string {
 	_, leader := l.raft.LeaderWithID()
-	if l.layer.rivalled.Load() || l.fsm.stopped.Load() || l.misfit.Load() != 0 ||
-		l.stores.fitness.trouble() != nil {
+	if l.layer.nameConflict.Load() || l.fsm.stopped.Load() || l.unsupportedLevel.Load() != 0 ||
+		l.stores.Health.Fault() != nil {
 		return ""
 	}
-	if why := l.transport.notInstalled.Load(); why != nil && leader != "" {
+	if why := l.transport.installErr.Load(); why != nil && leader != "" {
 		return fmt.Sprintf("this node cannot take over the data that the leader, node %s, sends: %v", leader, *why)
 	}
 	states := l.statesOfOthers(ctx)
 	if closed := l.closedPort(slices.Sorted(maps.Keys(states))); closed != "" {
 		return closed
 	}
-	if silent := l.silent(states, string(leader)); silent != "" {
+	if silent := l.silentPeer(states, string(leader)); silent != "" {
 		return silent
 	}
 	switch {
-	case l.logless() && l.stores.rebuilding:
-		return "the data of this node was damaged, and it waits for other nodes to send it again: start the other nodes; see also the file " + rebuildFile
-	case l.logless():
-		return l.outlookOfNone(ctx, states)
+	case l.hasNoLog() && l.stores.Rebuilding:
+		return "the data of this node was damaged, and it waits for other nodes to send it again: start the other nodes; see also the file " + RebuildFile
+	case l.hasNoLog():
+		return l.whyNoCluster(ctx, states)
 	case string(leader) == l.cfg.Self.Name:
 		return "this node is the leader, and still applies the replicated log"
 	case leader != "":
 		return fmt.Sprintf("the leader, node %s, has not admitted this node yet, because this node has not caught up or cannot reach the leader", leader)
 	}
-	if strange := l.strangersIn(states); strange != "" {
-		return strange
+	if foreign := l.findForeignCluster(states); foreign != "" {
+		return foreign
 	}
-	v := l.votersNow()
+	v := l.currentVoters()
 	silent := slices.DeleteFunc(slices.Clone(v.Names), func(name string) bool {
 		_, answers := states[name]
 		return answers || name == l.cfg.Self.Name
@@ -106,8 +106,8 @@ func (l *Log) outlook(ctx context.Context) string {
 		return fmt.Sprintf("there is no leader, and these voters do not answer: %v; start them again, with their data, or check the network between the nodes", silent)
 	case len(v.Missing) == 0 && len(v.Names) > 0:
 		return "all voters answer, but have not elected a leader yet"
-	case l.stores.rebuilding:
-		return fmt.Sprintf("there is no majority: %s; the data of this node was damaged, so it cannot vote until other nodes have sent it again; see the file %s", v, rebuildFile)
+	case l.stores.Rebuilding:
+		return fmt.Sprintf("there is no majority: %s; the data of this node was damaged, so it cannot vote until other nodes have sent it again; see the file %s", v, RebuildFile)
 	case len(v.Missing) > 0 && len(v.Names)-len(v.Missing) >= v.Majority:
 		return fmt.Sprintf("there is no leader; if a voter has lost its log, it waits up to "+
 			"a minute for these missing ones: %v; start them again, with their data", v.Missing)
@@ -115,8 +115,8 @@ func (l *Log) outlook(ctx context.Context) string {
 	return fmt.Sprintf("there is no majority: %s; start them again, with their data", v)
 }
 
-// outlookOfNone is outlook for a node that does not belong to a cluster yet.
-func (l *Log) outlookOfNone(ctx context.Context, states map[string]state) string {
+// whyNoCluster is outlook for a node that does not belong to a cluster yet.
+func (l *Log) whyNoCluster(ctx context.Context, states map[string]nodeState) string {
 	names := slices.Sorted(maps.Keys(states))
 	of := func(kind byte) string {
 		for _, name := range names {
@@ -132,50 +132,50 @@ func (l *Log) outlookOfNone(ctx context.Context, states map[string]state) string
 		}
 	}
 	missing := l.cfg.ExpectNodes - 1 - len(names)
-	unfound := strings.Join(l.unfound(), ", ")
+	unreached := strings.Join(l.unreached(), ", ")
 	switch {
 	case of(stateMember) != "":
 		return fmt.Sprintf("node %s is part of a cluster whose leader has not admitted this node yet", of(stateMember))
-	case l.identity.get() != 0: // it has its votes, and creates no other cluster
+	case l.identity.Get() != 0: // it has its votes, and creates no other cluster
 		return "the log of this node is lost, and it waits for other nodes of its cluster to send it again: start them, or, if none of them has data either, stop this node and empty its Dir"
-	case missing > 0 && unfound != "":
-		return fmt.Sprintf("ExpectNodes is %d, and %d of these nodes cannot be seen: start them, or check that all nodes can reach each other; this node is still looking for %s", l.cfg.ExpectNodes, missing, unfound)
+	case missing > 0 && unreached != "":
+		return fmt.Sprintf("ExpectNodes is %d, and %d of these nodes cannot be seen: start them, or check that all nodes can reach each other; this node is still looking for %s", l.cfg.ExpectNodes, missing, unreached)
 	case missing > 0:
 		return fmt.Sprintf("ExpectNodes is %d, and %d of these nodes cannot be seen: start them, or check that all nodes can reach each other", l.cfg.ExpectNodes, missing)
 	case l.cfg.ExpectNodes > 0:
 		return fmt.Sprintf("ExpectNodes is %d, and that many nodes see each other, but they have not created a cluster: check that all have the same ExpectNodes and an empty Dir", l.cfg.ExpectNodes)
-	case l.cfg.Bootstrap && unfound != "":
-		return "it will create a cluster if there is none, and is still looking for " + unfound
+	case l.cfg.Bootstrap && unreached != "":
+		return "it will create a cluster if there is none, and is still looking for " + unreached
 	case l.cfg.Bootstrap:
 		return "it will create a cluster when all nodes that it sees have answered that there is none"
 	case of(stateBootstrap) != "":
 		return fmt.Sprintf("node %s is about to create a cluster", of(stateBootstrap))
 	case of(stateExpects) != "":
 		return fmt.Sprintf("node %s waits for more nodes with ExpectNodes, and this one has none: set the same ExpectNodes on this node, or start the others", of(stateExpects))
-	case len(names) == 0 && unfound != "":
-		return fmt.Sprintf("it sees no other node, and is still looking for %s: start that node, or correct its address; or, if there is no cluster yet, set Bootstrap on exactly one node", unfound)
+	case len(names) == 0 && unreached != "":
+		return fmt.Sprintf("it sees no other node, and is still looking for %s: start that node, or correct its address; or, if there is no cluster yet, set Bootstrap on exactly one node", unreached)
 	case len(names) == 0:
 		return "it sees no other node: add the address of a running node to Join, or, if there is no cluster yet, set Bootstrap on exactly one node"
 	}
 	return "there is no cluster yet, and no node may create one: set Bootstrap on exactly one node, or the same ExpectNodes on all"
 }
 
-// unfound returns the configured addresses at which no node was found.
-func (l *Log) unfound() []string {
-	if l.cfg.Unfound == nil {
+// unreached returns the configured addresses at which no node was found.
+func (l *Log) unreached() []string {
+	if l.cfg.Unreached == nil {
 		return nil
 	}
-	return l.cfg.Unfound()
+	return l.cfg.Unreached()
 }
 
 // statesOfOthers returns the states of all live nodes that answer.
-func (l *Log) statesOfOthers(ctx context.Context) map[string]state {
+func (l *Log) statesOfOthers(ctx context.Context) map[string]nodeState {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	states := make(map[string]state)
+	states := make(map[string]nodeState)
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	for _, name := range l.book.others(l.cfg.Self.Name) {
+	for _, name := range l.addresses.Others(l.cfg.Self.Name) {
 		wg.Go(func() {
 			s, err := l.stateOf(ctx, name)
 			if err != nil {
@@ -193,8 +193,8 @@ func (l *Log) statesOfOthers(ctx context.Context) map[string]state {
 // Gossip, raft and gRPC have ports of their own. If a firewall blocks only one of the last two, the
 // nodes see each other, but form no cluster.
 
-// portPatience is how many checks in a row must fail before a closed port is logged.
-const portPatience = 3
+// closedPortChecks is how many checks in a row must fail before a closed port is logged.
+const closedPortChecks = 3
 
 // closedPort returns which of some nodes this one cannot reach with raft, "" if it can reach all.
 func (l *Log) closedPort(names []string) string {
@@ -215,12 +215,12 @@ func (l *Log) closedPort(names []string) string {
 	return cmp.Or(found...)
 }
 
-// silent returns which node this one sees, but gets no answer from, "" if there is none. For a node
+// silentPeer returns which node this one sees, but gets no answer from, "" if there is none. For a node
 // with a log, only the leader matters. states are those of the nodes that have answered.
-func (l *Log) silent(states map[string]state, leader string) string {
-	for _, name := range l.book.others(l.cfg.Self.Name) {
-		if _, answers := states[name]; !answers && (name == leader || l.logless()) {
-			return fmt.Sprintf("node %s does not answer at its PeerPort, %s: check that it runs, and that the port is open in the firewalls between the nodes", name, l.book.attributes(name)[AttributePeer])
+func (l *Log) silentPeer(states map[string]nodeState, leader string) string {
+	for _, name := range l.addresses.Others(l.cfg.Self.Name) {
+		if _, answers := states[name]; !answers && (name == leader || l.hasNoLog()) {
+			return fmt.Sprintf("node %s does not answer at its PeerPort, %s: check that it runs, and that the port is open in the firewalls between the nodes", name, l.addresses.Attributes(name)[AttributePeer])
 		}
 	}
 	return ""
@@ -228,13 +228,13 @@ func (l *Log) silent(states map[string]state, leader string) string {
 
 // checkPort logs once if this node cannot reach the raft of one that is not up. That node cannot
 // know the reason why it gets no log.
-func (r *reign) checkPort(name string) {
+func (r *leaderTerm) checkPort(name string) {
 	closed := r.log.closedPort([]string{name})
 	if closed == "" {
 		delete(r.unreached, name)
 		return
 	}
-	if r.unreached[name]++; r.unreached[name] == portPatience {
+	if r.unreached[name]++; r.unreached[name] == closedPortChecks {
 		r.log.cfg.Logger.Warn("another node cannot join its cluster", "node", name,
 			"reason", closed)
 	}
@@ -245,12 +245,12 @@ func (r *reign) checkPort(name string) {
 // The nodes of both sides log which one: the cluster with fewer voters, or, if these are equal,
 // with fewer log entries.
 
-// size is the size of a cluster.
-type size struct{ voters, entries uint64 }
+// clusterSize is the size of a cluster.
+type clusterSize struct{ voters, entries uint64 }
 
-// than returns a positive number if s is the cluster to be kept, a negative one if it is other, and
+// compare returns a positive number if s is the cluster to be kept, a negative one if it is other, and
 // 0 if they are equal.
-func (s size) than(other size) int {
+func (s clusterSize) compare(other clusterSize) int {
 	switch {
 	case s.voters != other.voters:
 		return compare(s.voters, other.voters)
@@ -269,61 +269,61 @@ func compare(a, b uint64) int {
 	return 0
 }
 
-// size returns the size of this node's cluster, as far as the node knows it.
-func (l *Log) size() size {
-	return size{uint64(len(l.votersNow().Names)), l.raft.LastIndex()}
+// clusterSize returns the size of this node's cluster, as far as the node knows it.
+func (l *Log) clusterSize() clusterSize {
+	return clusterSize{uint64(len(l.currentVoters().Names)), l.raft.LastIndex()}
 }
 
-// strange returns what to do about a node that belongs to another cluster, "" if it does not.
-func (l *Log) strange(name string, s state) string {
-	own := l.identity.get()
+// foreignClusterRemedy returns what to do about a node that belongs to another cluster, "" if it does not.
+func (l *Log) foreignClusterRemedy(name string, s nodeState) string {
+	own := l.identity.Get()
 	if s.cluster == 0 || own == 0 || s.cluster == own {
 		return ""
 	}
 	// Two clusters may also meet that have nothing to do with each other, for example if one gets
 	// an address that a node of the other one had.
 	const start = "without Bootstrap and with an empty Dir. If both are wanted, delete nothing, and give each its own GossipKeys"
-	mine := l.size()
+	mine := l.clusterSize()
 	sizes := fmt.Sprintf("%d voters and %d entries against %d and %d", mine.voters, mine.entries,
 		s.size.voters, s.size.entries)
-	switch mine.than(s.size) {
+	switch mine.compare(s.size) {
 	case 1:
 		return fmt.Sprintf("keep this cluster, which has more (%s): stop node %s and the nodes of its cluster, and start them again %s", sizes, name, start)
 	case -1:
-		return fmt.Sprintf("keep the cluster of node %s, since this one has less (%s): stop the nodes of this cluster, %v, and start them again %s", name, sizes, l.votersNow().Names, start)
+		return fmt.Sprintf("keep the cluster of node %s, since this one has less (%s): stop the nodes of this cluster, %v, and start them again %s", name, sizes, l.currentVoters().Names, start)
 	}
 	return fmt.Sprintf("neither has more (%s), so choose one: stop the nodes of the other one, and start them again %s", sizes, start)
 }
 
-// strangersIn returns what to do about a node of another cluster, "" if there is none.
-func (l *Log) strangersIn(states map[string]state) string {
+// findForeignCluster returns what to do about a node of another cluster, "" if there is none.
+func (l *Log) findForeignCluster(states map[string]nodeState) string {
 	for _, name := range slices.Sorted(maps.Keys(states)) {
-		if what := l.strange(name, states[name]); what != "" {
+		if what := l.foreignClusterRemedy(name, states[name]); what != "" {
 			return "node " + name + " belongs to another cluster; " + what
 		}
 	}
 	return ""
 }
 
-var errStranger = errors.New("the node belongs to another cluster")
+var errForeignCluster = errors.New("the node belongs to another cluster")
 
-// meet asks a node that is not a member for its cluster, and logs once if that is another one.
-func (r *reign) meet(ctx context.Context, name string) error {
+// checkCluster asks a node that is not a member for its cluster, and logs once if that is another one.
+func (r *leaderTerm) checkCluster(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	s, err := r.log.stateOf(ctx, name)
 	if err != nil {
 		return err
 	}
-	what := r.log.strange(name, s)
+	what := r.log.foreignClusterRemedy(name, s)
 	if what == "" {
-		delete(r.strangers, name)
+		delete(r.foreign, name)
 		r.checkPort(name)
 		return nil
 	}
-	if !r.strangers[name] {
+	if !r.foreign[name] {
 		r.log.cfg.Logger.Error("two clusters see each other", "node", name, "remedy", what)
 	}
-	r.strangers[name] = true
-	return errStranger
+	r.foreign[name] = true
+	return errForeignCluster
 }

@@ -54,7 +54,7 @@
 // addresses. The caller says which node it calls, because another node may have the address by now.
 //
 // A node without a Dir loses its log and its votes when it restarts. It therefore does not vote
-// until it has caught up, or until it has seen no leader for amnesiaWait. After that time, it votes
+// until it has caught up, or until it has seen no leader for LostLogWait. After that time, it votes
 // for a candidate to which all voters consent, so that no entry is lost which one of them has
 // (consent.go). After absentVoterWait, it is more important that the nodes can form a majority than
 // what a voter that is still away may have. The node then only refuses a candidate whose log is
@@ -70,7 +70,7 @@
 // each raft connection begins with it.
 //
 // A node belongs to a cluster when it has a log. A node that a cluster has called, but not sent its
-// log, waits for it for amnesiaWait. After that, it may begin another cluster (identity.go). So a
+// log, waits for it for LostLogWait. After that, it may begin another cluster (identity.go). So a
 // cluster without a Dir begins anew after all of its nodes have restarted.
 //
 // # The log on disk

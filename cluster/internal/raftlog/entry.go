@@ -111,14 +111,14 @@ func decodeNodeUp(b []byte) (shoal.Node, error) {
 type nodeDown struct {
 	name        string
 	incarnation uint64
-	adopter     string
+	successor   string
 	left        bool // the node itself has announced that it leaves
 }
 
 func encodeNodeDown(d nodeDown) []byte {
 	b := nodecodec.AppendString([]byte{entryVersion, kindNodeDown}, d.name)
 	b = binary.AppendUvarint(b, d.incarnation)
-	b = nodecodec.AppendString(b, d.adopter)
+	b = nodecodec.AppendString(b, d.successor)
 	if d.left {
 		return append(b, 1)
 	}
@@ -132,7 +132,7 @@ func decodeNodeDown(b []byte) (d nodeDown, err error) {
 	if d.incarnation, b, err = nodecodec.Uvarint(b); err != nil {
 		return d, errMalformed
 	}
-	if d.adopter, b, err = nodecodec.String(b); err != nil || len(b) > 1 {
+	if d.successor, b, err = nodecodec.String(b); err != nil || len(b) > 1 {
 		return d, errMalformed
 	}
 	d.left = len(b) == 1 && b[0] == 1 // earlier versions do not write it

@@ -39,9 +39,9 @@ type fsm struct {
 	watch       indexWatch
 	lastApplied uint64
 	levels      level.Range
-	// isPresent reports whether this node is up. What happened before is history, and is logged
+	// isUp reports whether this node is up. What happened before is history, and is logged
 	// at Debug.
-	isPresent func() bool
+	isUp      func() bool
 	hasJoined bool // this node has been up since it was started
 	// stopped is set after an entry that this program does not support.
 	stopped  atomic.Bool
@@ -250,7 +250,7 @@ func (f *fsm) applyNodeUp(index uint64, data []byte) error {
 
 // logOthers logs the members that this node finds when it joins for the first time.
 func (f *fsm) logOthers() {
-	if f.hasJoined || !f.isPresent() {
+	if f.hasJoined || !f.isUp() {
 		return
 	}
 	f.hasJoined = true
@@ -263,7 +263,7 @@ func (f *fsm) logOthers() {
 
 // eventLevel returns the level at which a change of the members is logged.
 func (f *fsm) eventLevel() slog.Level {
-	if f.isPresent() {
+	if f.isUp() {
 		return slog.LevelInfo
 	}
 	return slog.LevelDebug
@@ -290,15 +290,15 @@ func (f *fsm) applyNodeDown(index uint64, data []byte) error {
 		}
 	})
 	attrs := []any{"node", d.name, "incarnation", d.incarnation}
-	if d.adopter != "" && d.adopter != d.name {
-		attrs = append(attrs, "adopter", d.adopter)
+	if d.successor != "" && d.successor != d.name {
+		attrs = append(attrs, "adopter", d.successor)
 	}
 	if d.left {
 		f.log.Log(context.Background(), f.eventLevel(), "node left", attrs...)
 	} else {
 		f.log.Log(context.Background(), f.eventLevel(), "node lost", attrs...)
 	}
-	f.sm.NodeDown(index, m.node, d.adopter)
+	f.sm.NodeDown(index, m.node, d.successor)
 	if d.name == f.self { // after the broker has given up the sessions whose changes it proposes
 		f.onOwnDown(d.incarnation)
 	}

@@ -27,8 +27,8 @@ func (r *recorder) Apply(_ uint64, node string, cmd []byte) any {
 	return len(r.applied)
 }
 func (r *recorder) NodeUp(_ uint64, n shoal.Node) { r.events = append(r.events, "up "+n.Name) }
-func (r *recorder) NodeDown(_ uint64, n shoal.Node, adopter string) {
-	r.events = append(r.events, "down "+n.Name+" "+adopter)
+func (r *recorder) NodeDown(_ uint64, n shoal.Node, successor string) {
+	r.events = append(r.events, "down "+n.Name+" "+successor)
 }
 
 func (r *recorder) Snapshot() (func(io.Writer) error, error) {
@@ -69,7 +69,7 @@ func newTestFSM() (*fsm, *recorder) {
 	f := newFSM("self", level.Own(), r, noPeers{}, slog.New(slog.DiscardHandler))
 	f.onOwnBatch = func(batchHead, []any, bool) {}
 	f.onOwnUp, f.onOwnDown = func(uint64) {}, func(uint64) {}
-	f.isPresent = func() bool { return true }
+	f.isUp = func() bool { return true }
 	f.onRestore = func(*member) {}
 	f.onStop = func() {}
 	f.onApplied = func(uint64, int) {}
@@ -105,9 +105,9 @@ func TestBatchesAreAppliedOnce(t *testing.T) {
 	f.apply(11, batchOf("a", 5, 4, "late"))
 	f.apply(12, batchOf("a", 6, 1, "new"))
 	require.Equal(t, []string{"a:x", "a:y", "a:z", "a:new"}, r.applied)
-	f.apply(13, encodeNodeDown(nodeDown{name: "a", incarnation: 5, adopter: "b", left: true}))
-	f.apply(14, encodeNodeDown(nodeDown{name: "a", incarnation: 6, adopter: "b", left: true}))
-	f.apply(15, encodeNodeDown(nodeDown{name: "a", incarnation: 6, adopter: "b", left: true}))
+	f.apply(13, encodeNodeDown(nodeDown{name: "a", incarnation: 5, successor: "b", left: true}))
+	f.apply(14, encodeNodeDown(nodeDown{name: "a", incarnation: 6, successor: "b", left: true}))
+	f.apply(15, encodeNodeDown(nodeDown{name: "a", incarnation: 6, successor: "b", left: true}))
 	f.apply(16, encodeNodeUp(shoal.Node{Name: "a", Incarnation: 6}))
 	f.apply(17, batchOf("a", 6, 2, "gone"))
 	require.Equal(t, []string{"up a", "up a", "down a b"}, r.events)
@@ -199,7 +199,7 @@ func TestLaterLevelStops(t *testing.T) {
 
 func FuzzApply(f *testing.F) {
 	f.Add(encodeNodeUp(shoal.Node{Name: "a", Incarnation: 1}))
-	f.Add(encodeNodeDown(nodeDown{name: "a", incarnation: 1, adopter: "b", left: true}))
+	f.Add(encodeNodeDown(nodeDown{name: "a", incarnation: 1, successor: "b", left: true}))
 	f.Add(batchOf("a", 1, 1, "x", "y"))
 	f.Add([]byte{entryVersion + 1, 0})
 	f.Add(appendBatchHead(nil, batchHead{node: "a", incarnation: 1, first: 1, count: 1 << 62}))

@@ -5,27 +5,27 @@ import (
 	"time"
 )
 
-// gate counts the calls that wait for raft, and refuses new ones after it is shut.
+// inFlight counts the calls that wait for raft, and refuses new ones after it is shut.
 //
 // When raft stops, it does not answer futures that it has already passed to the goroutine of the
 // state machine, so a caller would wait for ever. Therefore raft is stopped only when no caller
 // waits. Without a majority, the futures fail as soon as the leader notices this, after a heartbeat
 // timeout. If the state machine is too busy to answer in time, the calls are abandoned, and a
 // goroutine remains for each.
-type gate struct {
-	mu    sync.Mutex
-	count int
-	shut  chan struct{} // closed when the gate is shut and no caller waits; nil before it is shut
-	over  chan struct{} // closed when raft has stopped
+type inFlight struct {
+	mu      sync.Mutex
+	count   int
+	drained chan struct{} // closed when the gate is shut and no caller waits; nil before it is shut
+	stopped chan struct{} // closed when raft has stopped
 }
 
-func newGate() gate { return gate{over: make(chan struct{})} }
+func newInFlight() inFlight { return inFlight{stopped: make(chan struct{})} }
 
 // do calls fn on another goroutine, unless the gate is shut. It returns when fn has returned, or
 // when raft has stopped.
-func (g *gate) do(fn func() error) error {
+func (g *inFlight) do(fn func() error) error {
 	g.mu.Lock()
-	if g.shut != nil {
+	if g.drained != nil {
 		g.mu.Unlock()
 		return errClosed
 	}
@@ -36,33 +36,33 @@ func (g *gate) do(fn func() error) error {
 		answer <- fn()
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.count--; g.count == 0 && g.shut != nil {
-			close(g.shut)
+		if g.count--; g.count == 0 && g.drained != nil {
+			close(g.drained)
 		}
 	}()
 	select {
 	case err := <-answer:
 		return err
-	case <-g.over:
+	case <-g.stopped:
 		return errClosed
 	}
 }
 
 // abandon ends all remaining calls after raft has stopped.
-func (g *gate) abandon() { close(g.over) }
+func (g *inFlight) abandon() { close(g.stopped) }
 
 // close shuts the gate, and waits for a limited time until no caller waits.
-func (g *gate) close(limit time.Duration) {
+func (g *inFlight) close(limit time.Duration) {
 	g.mu.Lock()
-	g.shut = make(chan struct{})
+	g.drained = make(chan struct{})
 	if g.count == 0 {
-		close(g.shut)
+		close(g.drained)
 	}
 	g.mu.Unlock()
 	t := time.NewTimer(limit)
 	defer t.Stop()
 	select {
-	case <-g.shut:
+	case <-g.drained:
 	case <-t.C:
 	}
 }

@@ -11,9 +11,9 @@ import (
 
 // When the node stops, calls of raft that are in progress may finish within a time limit. New
 // calls, and those that have not finished by then, return an error.
-func TestGate(t *testing.T) {
+func TestInFlightCallsAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate()
+		g := newInFlight()
 		broken := errors.New("broken")
 		require.ErrorIs(t, g.do(func() error { return broken }), broken)
 		raft, never := make(chan struct{}), make(chan struct{})

@@ -13,8 +13,8 @@ import (
 const (
 	nodeUpTimeout = 2 * time.Second
 	nodeUpPause   = 50 * time.Millisecond
-	// nearlyLevel is how many entries a node may be behind the leader when it becomes up.
-	nearlyLevel = 256
+	// maxJoinLag is how many entries a node may be behind the leader when it becomes up.
+	maxJoinLag = 256
 )
 
 var errCatchingUp = errors.New("it has not caught up yet")
@@ -40,8 +40,8 @@ func (l *Log) stayUp(ctx context.Context) {
 		case last >= self.Incarnation:
 			// The node was declared lost, or its clock went back since it was last here.
 			self.Incarnation = nextIncarnation(last, l.Now())
-			l.wanted.Store(self.Incarnation)
-			l.cfg.Renamed()
+			l.ownIncarnation.Store(self.Incarnation)
+			l.cfg.OnNewIncarnation()
 		}
 		if err := l.fsm.sm.Admits(self); err != nil {
 			if !told {
@@ -93,23 +93,23 @@ func (l *Log) serveNodeUp(ctx context.Context, body []byte) error {
 	if err != nil {
 		return errRequest
 	}
-	r := l.reign.Load()
+	r := l.term.Load()
 	if r == nil {
 		return errNotLeader
 	}
-	if l.book.mistaken(n.Name, n.Attributes[AttributePeer]) {
-		return errNamesake
+	if l.addresses.IsDuplicate(n.Name, n.Attributes[AttributePeer]) {
+		return ErrNameConflict
 	}
-	if err := r.fits(n); err != nil {
+	if err := r.checkLevel(n); err != nil {
 		return err
 	}
 	if err := l.fsm.sm.Admits(n); err != nil {
-		if _, told := r.misfits.LoadOrStore(n.Name, true); !told {
+		if _, told := r.refused.LoadOrStore(n.Name, true); !told {
 			l.cfg.Logger.Error("a node is refused", "node", n.Name, "error", err)
 		}
 		return err
 	}
-	if applied+nearlyLevel < l.fsm.watch.applied.Load() {
+	if applied+maxJoinLag < l.fsm.watch.applied.Load() {
 		return errCatchingUp
 	}
 	if err := r.admit(ctx, n.Name); err != nil {

@@ -9,19 +9,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// reign is one term in which this node is the leader, with the leases that it grants and the nodes
+// leaderTerm is one term in which this node is the leader, with the leases that it grants and the nodes
 // that it declares lost.
-type reign struct {
-	log  *Log
-	term uint64
-	// ownEnd returns when the leader's own lease ends.
-	ownEnd func() (time.Time, error)
-	// strangers are the nodes of other clusters that have been reported. unreached has the nodes
+type leaderTerm struct {
+	log    *Log
+	number uint64
+	// ownLeaseEnd returns when the leader's own lease ends.
+	ownLeaseEnd func() (time.Time, error)
+	// foreign are the nodes of other clusters that have been reported. unreached has the nodes
 	// whose raft this one could not reach, and how often. Only reconcileVoters' goroutine uses
 	// them.
-	strangers map[string]bool
+	foreign   map[string]bool
 	unreached map[string]int
-	misfits   sync.Map // names of the nodes whose level has been reported
+	refused   sync.Map // names of the nodes whose level has been reported
 
 	mu       sync.Mutex
 	ready    bool
@@ -36,21 +36,21 @@ type grant struct {
 	until       time.Time // end of the lease
 	// silent is how long the leader has waited for the next renewal, without the time for which its
 	// own process was suspended.
-	silent    time.Duration
-	condemned bool // its NodeDown has been proposed, and it gets no lease any more
-	left      bool // the node has announced that it leaves
-	applied   uint64
+	silent  time.Duration
+	revoked bool // its NodeDown has been proposed, and it gets no lease any more
+	left    bool // the node has announced that it leaves
+	applied uint64
 }
 
 var (
-	errNotUp     = errors.New("it is not up")
-	errCondemned = errors.New("it is being given up")
-	errBehind    = errors.New("it has not applied its own NodeUp")
-	errNoQuorum  = errors.New("the leader has no lease of its own")
+	errNotUp    = errors.New("it is not up")
+	errRevoked  = errors.New("it is being given up")
+	errBehind   = errors.New("it has not applied its own NodeUp")
+	errNoQuorum = errors.New("the leader has no lease of its own")
 )
 
-// reigns begins and ends reigns when raft's leader changes.
-func (l *Log) reigns(ctx context.Context, elected <-chan bool) {
+// runLeaderTerms begins and ends reigns when raft's leader changes.
+func (l *Log) runLeaderTerms(ctx context.Context, elected <-chan bool) {
 	end := func() {}
 	defer func() { end() }()
 	for {
@@ -59,7 +59,7 @@ func (l *Log) reigns(ctx context.Context, elected <-chan bool) {
 			end()
 			end = func() {}
 			if leads {
-				end = l.beginReign(ctx)
+				end = l.beginLeaderTerm(ctx)
 			}
 		case <-ctx.Done():
 			return
@@ -67,49 +67,49 @@ func (l *Log) reigns(ctx context.Context, elected <-chan bool) {
 	}
 }
 
-func newReign(l *Log, term uint64) *reign {
-	r := &reign{
-		log: l, term: term, strangers: make(map[string]bool), unreached: make(map[string]int),
+func newLeaderTerm(l *Log, term uint64) *leaderTerm {
+	r := &leaderTerm{
+		log: l, number: term, foreign: make(map[string]bool), unreached: make(map[string]int),
 		granted: make(map[string]*grant), absences: make(map[string]*absence),
 	}
-	r.ownEnd = r.confirmedUntil
+	r.ownLeaseEnd = r.confirmedUntil
 	return r
 }
 
-// beginReign starts a reign, and returns the function that ends it.
-func (l *Log) beginReign(ctx context.Context) (end func()) {
-	r := newReign(l, l.raft.CurrentTerm())
-	l.reign.Store(r)
+// beginLeaderTerm starts a reign, and returns the function that ends it.
+func (l *Log) beginLeaderTerm(ctx context.Context) (end func()) {
+	r := newLeaderTerm(l, l.raft.CurrentTerm())
+	l.term.Store(r)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { r.run(ctx) })
 	wg.Go(func() { r.reconcileVoters(ctx) })
 	return func() {
-		l.reign.Store(nil)
+		l.term.Store(nil)
 		cancel()
 		wg.Wait()
 	}
 }
 
 // run waits until all entries of earlier leaders are applied, and then manages the leases.
-func (r *reign) run(ctx context.Context) {
-	for r.log.gate.do(func() error { return r.log.raft.Barrier(enqueueTimeout).Error() }) != nil {
+func (r *leaderTerm) run(ctx context.Context) {
+	for r.log.inFlight.do(func() error { return r.log.raft.Barrier(enqueueTimeout).Error() }) != nil {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(retryMin):
 		}
 	}
-	r.log.settleTime(ctx) // now it is known which nodes are up
+	r.log.syncTime(ctx) // now it is known which nodes are up
 	r.mu.Lock()
 	r.ready = true
 	r.mu.Unlock()
-	r.log.pokeRenew()
+	r.log.renewSoon()
 	t := time.NewTicker(r.period())
 	defer t.Stop()
 	for {
 		_, _, _, changed := r.log.fsm.member("")
-		for _, d := range r.overdue() {
+		for _, d := range r.expired() {
 			if err := r.log.applyHere(encodeNodeDown(d)); err != nil {
 				r.log.cfg.Logger.Debug("giving up a node", "node", d.name, "error", err)
 			}
@@ -124,14 +124,14 @@ func (r *reign) run(ctx context.Context) {
 }
 
 // period is the time between two checks of the leases.
-func (r *reign) period() time.Duration { return r.log.cfg.LeaseDuration / (2 * renewals) }
+func (r *leaderTerm) period() time.Duration { return r.log.cfg.LeaseDuration / (2 * renewals) }
 
 // margin is added to each lease before a node is declared lost, because the clocks of two nodes may
 // run at different speeds.
-func (r *reign) margin() time.Duration { return r.log.cfg.LeaseDuration / 20 }
+func (r *leaderTerm) margin() time.Duration { return r.log.cfg.LeaseDuration / 20 }
 
-// of returns the grant of a node that is up. The caller holds r.mu.
-func (r *reign) of(m member) *grant {
+// grantOf returns the grant of a node that is up. The caller holds r.mu.
+func (r *leaderTerm) grantOf(m member) *grant {
 	g := r.granted[m.node.Name]
 	if g == nil || g.incarnation != m.node.Incarnation {
 		// The node may still have a lease from the previous leader, or has just come up and needs
@@ -142,47 +142,47 @@ func (r *reign) of(m member) *grant {
 	return g
 }
 
-// overdue returns the nodes that are now declared lost, and grants them no lease any more. It
+// expired returns the nodes that are now declared lost, and grants them no lease any more. It
 // returns none unless a majority has confirmed this leader. Each node has had the duration of a
 // whole lease to ask, while this process was running.
-func (r *reign) overdue() []nodeDown {
+func (r *leaderTerm) expired() []nodeDown {
 	members := r.log.fsm.members()
-	end, err := r.ownEnd()
+	end, err := r.ownLeaseEnd()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
 	confirmed := err == nil && now.Before(end)
 	elapsed := r.awake.tick(2 * r.period())
-	var adopters []string
+	var candidates []string
 	var lost []member
 	for _, m := range members {
-		g := r.of(m)
+		g := r.grantOf(m)
 		g.silent += elapsed
 		if !confirmed {
 			g.silent = 0
 		}
-		if g.condemned || g.silent >= r.log.cfg.LeaseDuration &&
+		if g.revoked || g.silent >= r.log.cfg.LeaseDuration &&
 			now.After(g.until.Add(r.margin())) {
-			g.condemned = true
+			g.revoked = true
 			lost = append(lost, m)
 		} else {
-			adopters = append(adopters, m.node.Name)
+			candidates = append(candidates, m.node.Name)
 		}
 	}
 	downs := make([]nodeDown, 0, len(lost))
 	for _, m := range lost {
 		downs = append(downs, nodeDown{
 			name: m.node.Name, incarnation: m.node.Incarnation,
-			adopter: adopter(adopters, m.node.Name, r.log.cfg.Self.Name),
-			left:    r.of(m).left,
+			successor: chooseSuccessor(candidates, m.node.Name, r.log.cfg.Self.Name),
+			left:      r.grantOf(m).left,
 		})
 	}
 	return downs
 }
 
-// adopter returns the next node after the lost one in the order of the names, so that several
+// chooseSuccessor returns the next node after the lost one in the order of the names, so that several
 // losses affect different nodes.
-func adopter(live []string, lost, otherwise string) string {
+func chooseSuccessor(live []string, lost, otherwise string) string {
 	for _, name := range live {
 		if name > lost {
 			return name
@@ -196,14 +196,14 @@ func adopter(live []string, lost, otherwise string) string {
 	return otherwise
 }
 
-// confirmedUntil implements ownEnd: the lease ends one LeaseDuration after a moment at which a
+// confirmedUntil implements ownLeaseEnd: the lease ends one LeaseDuration after a moment at which a
 // majority has confirmed this node as the leader.
-func (r *reign) confirmedUntil() (time.Time, error) {
+func (r *leaderTerm) confirmedUntil() (time.Time, error) {
 	future := r.log.raft.GetConfiguration()
 	if err := future.Error(); err != nil {
 		return time.Time{}, err
 	}
-	at, ok := r.log.transport.confirmed(r.term, raft.ServerID(r.log.cfg.Self.Name),
+	at, ok := r.log.transport.QuorumConfirmed(r.number, raft.ServerID(r.log.cfg.Self.Name),
 		future.Configuration().Servers)
 	if !ok {
 		return time.Time{}, errNoQuorum
@@ -212,8 +212,8 @@ func (r *reign) confirmedUntil() (time.Time, error) {
 }
 
 // grant answers a renewal with the duration of the lease from now.
-func (r *reign) grant(name string, incarnation, applied uint64) (time.Duration, error) {
-	end, err := r.ownEnd()
+func (r *leaderTerm) grant(name string, incarnation, applied uint64) (time.Duration, error) {
+	end, err := r.ownLeaseEnd()
 	if err != nil {
 		return 0, err
 	}
@@ -226,9 +226,9 @@ func (r *reign) grant(name string, incarnation, applied uint64) (time.Duration, 
 	if !isUp || m.node.Incarnation != incarnation {
 		return 0, errNotUp
 	}
-	g := r.of(m)
-	if g.condemned {
-		return 0, errCondemned
+	g := r.grantOf(m)
+	if g.revoked {
+		return 0, errRevoked
 	}
 	g.applied = max(g.applied, applied)
 	if applied < m.index {
@@ -246,7 +246,7 @@ func (r *reign) grant(name string, incarnation, applied uint64) (time.Duration, 
 }
 
 // appliedBy returns the applied index that a node last reported, or 0.
-func (r *reign) appliedBy(name string, incarnation uint64) uint64 {
+func (r *leaderTerm) appliedBy(name string, incarnation uint64) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if g := r.granted[name]; g != nil && g.incarnation == incarnation {
@@ -255,9 +255,9 @@ func (r *reign) appliedBy(name string, incarnation uint64) uint64 {
 	return 0
 }
 
-// condemn makes sure that an incarnation, which has announced that it leaves, gets no lease any
+// beginLeave makes sure that an incarnation, which has announced that it leaves, gets no lease any
 // more. It returns the entry that removes it. The check of the leases may propose the same.
-func (r *reign) condemn(name string, incarnation uint64) (nodeDown, error) {
+func (r *leaderTerm) beginLeave(name string, incarnation uint64) (nodeDown, error) {
 	m, isUp, _, _ := r.log.fsm.member(name)
 	members := r.log.fsm.members()
 	r.mu.Lock()
@@ -269,13 +269,13 @@ func (r *reign) condemn(name string, incarnation uint64) (nodeDown, error) {
 	if !isUp || m.node.Incarnation != incarnation {
 		return d, nil // it may have been declared lost just before it left
 	}
-	r.of(m).condemned, r.of(m).left = true, true
+	r.grantOf(m).revoked, r.grantOf(m).left = true, true
 	var live []string
 	for _, m := range members {
-		if !r.of(m).condemned {
+		if !r.grantOf(m).revoked {
 			live = append(live, m.node.Name)
 		}
 	}
-	d.adopter = adopter(live, name, name)
+	d.successor = chooseSuccessor(live, name, name)
 	return d, nil
 }

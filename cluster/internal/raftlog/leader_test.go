@@ -12,17 +12,17 @@ import (
 
 const testLease = 1300 * time.Millisecond
 
-// testReign returns a leader c01 of the nodes c01, c02 and c03, without raft. It has a majority
+// testLeaderTerm returns a leader c01 of the nodes c01, c02 and c03, without raft. It has a majority
 // while *quorum is true.
-func testReign(quorum *bool) *reign {
+func testLeaderTerm(quorum *bool) *leaderTerm {
 	f, _ := newTestFSM()
 	for i, name := range []string{"c01", "c02", "c03"} {
 		f.apply(uint64(i+1), encodeNodeUp(shoal.Node{Name: name, Incarnation: 1}))
 	}
 	l := &Log{cfg: Config{Self: shoal.Node{Name: "c01"}, LeaseDuration: testLease}, fsm: f}
-	r := newReign(l, 1)
+	r := newLeaderTerm(l, 1)
 	r.ready = true
-	r.ownEnd = func() (time.Time, error) {
+	r.ownLeaseEnd = func() (time.Time, error) {
 		if !*quorum {
 			return time.Time{}, errNoQuorum
 		}
@@ -31,9 +31,9 @@ func testReign(quorum *bool) *reign {
 	return r
 }
 
-// live lets time pass while the nodes in asking renew their leases. It returns the nodes that are
+// runLeases lets time pass while the nodes in asking renew their leases. It returns the nodes that are
 // declared lost, and after what time.
-func live(t *testing.T, r *reign, long time.Duration,
+func runLeases(t *testing.T, r *leaderTerm, long time.Duration,
 	asking ...string,
 ) (lost []string, after time.Duration) {
 	t.Helper()
@@ -42,7 +42,7 @@ func live(t *testing.T, r *reign, long time.Duration,
 			_, err := r.grant(name, 1, 3)
 			require.NoError(t, err)
 		}
-		for _, d := range r.overdue() {
+		for _, d := range r.expired() {
 			lost = append(lost, d.name)
 		}
 		if len(lost) > 0 {
@@ -54,7 +54,7 @@ func live(t *testing.T, r *reign, long time.Duration,
 
 // A leader that was suspended does not know which nodes tried to renew their leases in the
 // meantime. It declares no node lost until a full lease has passed since it woke up.
-func TestLeaderThatStoodStillGivesNobodyUp(t *testing.T) {
+func TestSuspendedLeaderEvictsNobody(t *testing.T) {
 	for _, stall := range []time.Duration{
 		200 * time.Millisecond, testLease, 5 * time.Second,
 		time.Hour,
@@ -62,12 +62,12 @@ func TestLeaderThatStoodStillGivesNobodyUp(t *testing.T) {
 		t.Run(stall.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				quorum := true
-				r := testReign(&quorum)
-				lost, _ := live(t, r, 10*time.Second, "c01", "c02", "c03")
+				r := testLeaderTerm(&quorum)
+				lost, _ := runLeases(t, r, 10*time.Second, "c01", "c02", "c03")
 				require.Empty(t, lost)
 				time.Sleep(stall)
-				require.Empty(t, r.overdue(), "in the moment in which it wakes")
-				lost, after := live(t, r, 10*time.Second, "c01", "c02")
+				require.Empty(t, r.expired(), "in the moment in which it wakes")
+				lost, after := runLeases(t, r, 10*time.Second, "c01", "c02")
 				require.Equal(t, []string{"c03"}, lost)
 				require.Greater(t, after, testLease-2*r.period()-min(stall, 2*r.period()))
 				require.Less(t, after, testLease+testLease/4)
@@ -78,14 +78,14 @@ func TestLeaderThatStoodStillGivesNobodyUp(t *testing.T) {
 
 // A leader is suspended again and again for a short time. Nodes that renew their leases in between
 // are not declared lost, and the others are.
-func TestLeaderThatStumbles(t *testing.T) {
+func TestLeaderThatIsSuspendedRepeatedly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quorum := true
-		r := testReign(&quorum)
+		r := testLeaderTerm(&quorum)
 		lost := make(map[string]bool)
 		for range 20 {
 			time.Sleep(testLease - r.period())
-			for _, d := range r.overdue() {
+			for _, d := range r.expired() {
 				lost[d.name] = true
 			}
 			_, err := r.grant("c02", 1, 3)
@@ -97,18 +97,18 @@ func TestLeaderThatStumbles(t *testing.T) {
 
 // A leader without a majority declares no node lost. When it has a majority again, each node has
 // the time of a full lease to renew.
-func TestLeaderWithoutQuorumGivesNobodyUp(t *testing.T) {
+func TestLeaderWithoutQuorumEvictsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quorum := true
-		r := testReign(&quorum)
-		lost, _ := live(t, r, time.Second, "c01", "c02", "c03")
+		r := testLeaderTerm(&quorum)
+		lost, _ := runLeases(t, r, time.Second, "c01", "c02", "c03")
 		require.Empty(t, lost)
 		quorum = false
-		lost, _ = live(t, r, 10*time.Second)
+		lost, _ = runLeases(t, r, 10*time.Second)
 		require.Empty(t, lost)
 		quorum = true
-		require.Empty(t, r.overdue(), "they have had no chance to ask yet")
-		lost, after := live(t, r, 10*time.Second, "c01", "c03")
+		require.Empty(t, r.expired(), "they have had no chance to ask yet")
+		lost, after := runLeases(t, r, 10*time.Second, "c01", "c03")
 		require.Equal(t, []string{"c02"}, lost)
 		require.Greater(t, after, testLease-2*r.period())
 	})
@@ -116,33 +116,33 @@ func TestLeaderWithoutQuorumGivesNobodyUp(t *testing.T) {
 
 // A node announces that it leaves, and the check of the leases removes it before the answer to the
 // announcement does. The cluster must still know that it has left, since it then needs fewer votes.
-func TestNodeThatLeavesIsNotTakenForLost(t *testing.T) {
+func TestNodeThatLeavesIsNotRecordedAsFailed(t *testing.T) {
 	quorum := true
-	r := testReign(&quorum)
+	r := testLeaderTerm(&quorum)
 	f := r.log.fsm
-	_, err := r.condemn("c03", 1)
+	_, err := r.beginLeave("c03", 1)
 	require.NoError(t, err)
-	downs := r.overdue()
+	downs := r.expired()
 	require.Len(t, downs, 1)
 	f.apply(4, encodeNodeDown(downs[0]))
 	require.Equal(t, uint64(1), f.leftAs("c03"))
 
-	f.apply(5, encodeNodeDown(nodeDown{name: "c02", incarnation: 1, adopter: "c01"}))
+	f.apply(5, encodeNodeDown(nodeDown{name: "c02", incarnation: 1, successor: "c01"}))
 	require.Zero(t, f.leftAs("c02"))
-	late, err := r.condemn("c02", 1)
+	late, err := r.beginLeave("c02", 1)
 	require.NoError(t, err)
 	f.apply(6, encodeNodeDown(late))
 	require.Equal(t, uint64(1), f.leftAs("c02"), "it was declared lost just before it left")
-	late, err = r.condemn("c01", 9)
+	late, err = r.beginLeave("c01", 9)
 	require.NoError(t, err)
-	f.apply(7, encodeNodeDown(nodeDown{name: "c01", incarnation: 1, adopter: "c02"}))
+	f.apply(7, encodeNodeDown(nodeDown{name: "c01", incarnation: 1, successor: "c02"}))
 	f.apply(7, encodeNodeDown(late))
 	require.Equal(t, uint64(9), f.leftAs("c01"), "it was about to come back in this incarnation")
 	f.apply(7, encodeNodeUp(shoal.Node{Name: "c02", Incarnation: 2}))
-	late, err = r.condemn("c02", 1)
+	late, err = r.beginLeave("c02", 1)
 	require.NoError(t, err)
 	f.apply(8, encodeNodeDown(late))
-	f.apply(9, encodeNodeDown(nodeDown{name: "c02", incarnation: 2, adopter: "c01"}))
+	f.apply(9, encodeNodeDown(nodeDown{name: "c02", incarnation: 2, successor: "c01"}))
 	f.apply(10, encodeNodeDown(late))
 	require.Zero(t, f.leftAs("c02"), "it has come back since")
 }

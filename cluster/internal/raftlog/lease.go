@@ -53,26 +53,26 @@ func (l *lease) extend(until time.Time) {
 	l.end.Store(end)
 	// The clock is read after the change, since held may have seen the old end until then.
 	l.interrupted = l.interrupted || int64(time.Since(l.base)) >= old
-	l.poke()
+	l.notify()
 }
 
 func (l *lease) drop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.end.Store(0)
-	l.poke()
+	l.notify()
 }
 
-// look reports whether this node has a lease now, and whether it was without one since the last
+// poll reports whether this node has a lease now, and whether it was without one since the last
 // call.
-func (l *lease) look() (held, interrupted bool) {
+func (l *lease) poll() (held, interrupted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	interrupted, l.interrupted = l.interrupted, false
 	return l.held(), interrupted
 }
 
-func (l *lease) poke() {
+func (l *lease) notify() {
 	select {
 	case l.wake <- struct{}{}:
 	default:
@@ -86,7 +86,7 @@ func (l *lease) run(ctx context.Context, changed func(serving bool)) {
 	defer timer.Stop()
 	told := false
 	for {
-		now, interrupted := l.look()
+		now, interrupted := l.poll()
 		now = now && ctx.Err() == nil
 		if told && interrupted { // for example after a pause of the whole process
 			told = false
@@ -122,7 +122,7 @@ func (l *Log) renew(ctx context.Context) {
 	defer t.Stop()
 	for {
 		changed := l.leaderChanged()
-		if inc := l.incarnation.Load(); inc != 0 && l.stores.fitness.trouble() == nil {
+		if inc := l.incarnation.Load(); inc != 0 && l.stores.Health.Fault() == nil {
 			if err := l.renewOnce(ctx, inc); err != nil && ctx.Err() == nil {
 				l.cfg.Logger.Debug("lease not renewed", "error", err)
 			}
@@ -137,7 +137,7 @@ func (l *Log) renew(ctx context.Context) {
 	}
 }
 
-func (l *Log) pokeRenew() {
+func (l *Log) renewSoon() {
 	select {
 	case l.renewNow <- struct{}{}:
 	default:
@@ -158,7 +158,7 @@ func (l *Log) renewOnce(ctx context.Context, incarnation uint64) error {
 		return errRequest
 	}
 	if r, err := readReading(rest); err == nil {
-		l.clock.heard(r, sent)
+		l.clock.adjust(r, sent)
 	}
 	if l.leaving.Load() || l.incarnation.Load() != incarnation {
 		return nil
@@ -180,9 +180,9 @@ func (l *Log) serveRenew(ctx context.Context, body []byte) ([]byte, error) {
 		return nil, errRequest
 	}
 	if r, err := readReading(rest); err == nil {
-		l.hearRenewal(ctx, name, r)
+		l.adoptOlderTime(ctx, name, r)
 	}
-	r := l.reign.Load()
+	r := l.term.Load()
 	if r == nil {
 		return nil, errNotLeader
 	}
@@ -198,7 +198,7 @@ func (l *Log) serveApplied(body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := l.reign.Load()
+	r := l.term.Load()
 	if r == nil {
 		return nil, errNotLeader
 	}

@@ -15,10 +15,10 @@ const (
 	// leaveTimeout is the time limit for a node that stops while no majority can be seen. In a
 	// cluster whose nodes all stop, the last ones do not wait long.
 	leaveTimeout = 2 * time.Second
-	// forGoodTimeout is the time limit for a node that leaves for good, or that sees a majority,
+	// permanentLeaveTimeout is the time limit for a node that leaves for good, or that sees a majority,
 	// which will soon have a leader. If the others do not hear that the node stops, it keeps its
 	// vote, and they may need it for a majority.
-	forGoodTimeout = 10 * time.Second
+	permanentLeaveTimeout = 10 * time.Second
 )
 
 var (
@@ -27,17 +27,17 @@ var (
 )
 
 // LeaveOnClose makes Close remove this node from the cluster.
-func (l *Log) LeaveOnClose() { l.forGood.Store(true) }
+func (l *Log) LeaveOnClose() { l.permanentLeave.Store(true) }
 
 // leave gives up the leadership and announces that this node leaves, as far as possible in a
 // limited time. It returns an error only if the node leaves for good.
 func (l *Log) leave() error {
-	forGood, began := l.forGood.Load(), time.Now()
-	if !forGood && l.identity.get() != 0 {
+	permanent, began := l.permanentLeave.Load(), time.Now()
+	if !permanent && l.identity.Get() != 0 {
 		l.cfg.Logger.Info("node stops for a restart, and stays a member of the cluster",
 			"node", l.cfg.Self.Name)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), forGoodTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), permanentLeaveTimeout)
 	defer cancel()
 	yielding, stop := context.WithTimeout(ctx, leaveTimeout)
 	if err := l.Yield(yielding); err != nil {
@@ -46,40 +46,40 @@ func (l *Log) leave() error {
 	stop()
 	var why error // the last one that says more than that an attempt took too long
 	for {
-		err := l.leaveOnce(ctx, forGood)
+		err := l.leaveOnce(ctx, permanent)
 		if why == nil || !errors.Is(err, context.DeadlineExceeded) {
 			why = err
 		}
 		switch {
-		case err == nil && forGood:
+		case err == nil && permanent:
 			l.cfg.Logger.Info("node has left for good", "node", l.cfg.Self.Name)
 			return nil
-		case err == nil, l.identity.get() == 0:
+		case err == nil, l.identity.Get() == 0:
 			return nil
 		case errors.Is(err, errLast):
 			return err
-		case !forGood && time.Since(began) > leaveTimeout && !l.votersNow().enough():
+		case !permanent && time.Since(began) > leaveTimeout && !l.currentVoters().hasQuorum():
 			return nil
 		}
 		l.cfg.Logger.Debug("leaving", "error", err)
 		select {
 		case <-time.After(nodeUpPause):
 		case <-ctx.Done():
-			if forGood {
-				return fmt.Errorf("%w: %w", errNotLeft, l.lacking(why))
+			if permanent {
+				return fmt.Errorf("%w: %w", errNotLeft, l.withMissingVoters(why))
 			}
 			return nil
 		}
 	}
 }
 
-func (l *Log) leaveOnce(ctx context.Context, forGood bool) error {
-	incarnation := l.wanted.Load()
+func (l *Log) leaveOnce(ctx context.Context, permanent bool) error {
+	incarnation := l.ownIncarnation.Load()
 	if m, isUp, _, _ := l.fsm.member(l.cfg.Self.Name); isUp {
 		incarnation = m.node.Incarnation
 	}
 	body := appendIncarnation(nil, l.cfg.Self.Name, incarnation)
-	if forGood {
+	if permanent {
 		body = append(body, 1)
 	}
 	_, err := l.toLeader(ctx, time.Second, opLeave, body)
@@ -93,46 +93,46 @@ func (l *Log) serveLeave(ctx context.Context, body []byte) error {
 	if err != nil {
 		return err
 	}
-	forGood := len(rest) > 0 && rest[0] == 1
-	r := l.reign.Load()
+	permanent := len(rest) > 0 && rest[0] == 1
+	r := l.term.Load()
 	if r == nil {
 		return errNotLeader
 	}
-	d, err := r.condemn(name, incarnation)
+	d, err := r.beginLeave(name, incarnation)
 	if err != nil {
 		return err
 	}
 	if err := l.applyHere(encodeNodeDown(d)); err != nil {
 		return err
 	}
-	if err := l.alone(ctx, func(servers []raft.Server) error {
-		return r.release(servers, name, forGood)
+	if err := l.withVoterLock(ctx, func(servers []raft.Server) error {
+		return r.release(servers, name, permanent)
 	}); err != nil {
 		return err
 	}
 	// If the others can then lose one more node, this node loses its vote before it is gone.
-	return r.vote(ctx, "")
+	return r.adjustVoters(ctx, "")
 }
 
 // release removes a node that leaves for good. If a node that stops is one of two voters, release
 // takes its vote, because the other one could not reach a majority. It does neither if the voters
 // that remain and are there would not be a majority. They could not even confirm the change, and
 // the node would not be asked for its vote when it returns.
-func (r *reign) release(servers []raft.Server, name string, forGood bool) error {
+func (r *leaderTerm) release(servers []raft.Server, name string, permanent bool) error {
 	l := r.log
 	for _, s := range servers {
 		if string(s.ID) != name {
 			continue
 		}
 		voter, others := s.Suffrage == raft.Voter, countVoters(servers)-1
-		away := r.away(servers, name)
+		away := r.absentVoters(servers, name)
 		needed := voter && others-len(away) < others/2+1
 		switch {
-		case forGood && voter && others == 0:
+		case permanent && voter && others == 0:
 			return errLast
-		case forGood && needed:
+		case permanent && needed:
 			return fmt.Errorf("without this node, the other voters have no majority while %v are away: start this node again, and remove those first", away)
-		case forGood:
+		case permanent:
 			l.cfg.Logger.Info("node leaves for good", "node", name)
 			return l.removeServer(s.ID)
 		case voter && others == 1 && !needed:
@@ -143,20 +143,20 @@ func (r *reign) release(servers []raft.Server, name string, forGood bool) error 
 	return nil
 }
 
-// away returns the voters that are not there, apart from one node.
-func (r *reign) away(servers []raft.Server, except string) (names []string) {
+// absentVoters returns the voters that are not there, apart from one node.
+func (r *leaderTerm) absentVoters(servers []raft.Server, except string) (names []string) {
 	for _, s := range servers {
 		if name := string(s.ID); s.Suffrage == raft.Voter && name != except &&
-			r.standing(name) != fit {
+			r.availability(name) != available {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// lacking adds to an error which voters are missing for a majority, if there are any.
-func (l *Log) lacking(err error) error {
-	if v := l.votersNow(); len(v.Missing) > 0 {
+// withMissingVoters adds to an error which voters are missing for a majority, if there are any.
+func (l *Log) withMissingVoters(err error) error {
+	if v := l.currentVoters(); len(v.Missing) > 0 {
 		return fmt.Errorf("%w; %s", err, v)
 	}
 	return err
@@ -181,21 +181,21 @@ func (l *Log) Remove(ctx context.Context, name string) error {
 		switch {
 		case err == nil && len(answer) == 0:
 			return nil
-		case err == nil && l.answers(ctx, name):
+		case err == nil && l.isRunning(ctx, name):
 			return errRunning
 		case err == nil:
-			err = errNotGone
+			err = errNotEvicted
 		}
 		select {
 		case <-changed:
 		case <-time.After(removePause):
 		case <-ctx.Done():
-			return errors.Join(ctx.Err(), l.lacking(err))
+			return errors.Join(ctx.Err(), l.withMissingVoters(err))
 		}
 	}
 }
 
-var errNotGone = errors.New("it does not answer, and the others have not given it up yet")
+var errNotEvicted = errors.New("it does not answer, and the others have not given it up yet")
 
 // askLeaderToRemove gives up when the leader changes, because a leader that was suspended does not
 // answer.
@@ -214,8 +214,8 @@ func (l *Log) askLeaderToRemove(ctx context.Context, changed <-chan struct{},
 	return l.toLeader(ctx, removeTimeout, opRemove, nodecodec.AppendString(nil, name))
 }
 
-// answers reports whether a node is running and not about to stop.
-func (l *Log) answers(ctx context.Context, name string) bool {
+// isRunning reports whether a node is running and not about to stop.
+func (l *Log) isRunning(ctx context.Context, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	s, err := l.stateOf(ctx, name)
@@ -228,10 +228,10 @@ func (l *Log) serveRemove(body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, errRequest
 	}
-	if l.reign.Load() == nil {
+	if l.term.Load() == nil {
 		return nil, errNotLeader
 	}
-	_, seen := l.book.live()[name]
+	_, seen := l.addresses.Live()[name]
 	if _, isUp, _, _ := l.fsm.member(name); isUp || seen && !l.hasLeft(name) {
 		return []byte{1}, nil
 	}

@@ -69,8 +69,8 @@ func (l *Log) stopped() {
 	l.batcher.down()
 }
 
-// raise increases the level if all servers support a later one.
-func (r *reign) raise(servers []raft.Server) error {
+// raiseLevel increases the level if all servers support a later one.
+func (r *leaderTerm) raiseLevel(servers []raft.Server) error {
 	f := r.log.fsm
 	f.mu.Lock()
 	lowest, now := f.levels.Newest, f.level
@@ -87,28 +87,28 @@ func (r *reign) raise(servers []raft.Server) error {
 	return r.log.applyHere(encodeLevel(lowest))
 }
 
-// fits checks whether a node can be a member of the cluster. If it cannot, fits reports this once.
-func (r *reign) fits(n shoal.Node) error {
+// checkLevel checks whether a node can be a member of the cluster. If it cannot, fits reports this once.
+func (r *leaderTerm) checkLevel(n shoal.Node) error {
 	announced := n.Attributes[AttributeLevels]
 	speaks, err := level.Parse(announced)
 	now := r.log.fsm.currentLevel()
 	if err == nil && speaks.Speaks(now) {
 		return nil
 	}
-	if _, told := r.misfits.LoadOrStore(n.Name, true); !told {
+	if _, told := r.refused.LoadOrStore(n.Name, true); !told {
 		r.log.cfg.Logger.Error("a node is refused, because its version of the program does not support the format of the cluster; start a version that supports the level",
 			"node", n.Name, "level", now, "supports", announced)
 	}
 	return fmt.Errorf("%w, %d: it speaks %s", errLevel, now, announced)
 }
 
-// serveMisfit is called when a leader reports that this node cannot be a member of the cluster.
-func (l *Log) serveMisfit(body []byte) error {
+// serveUnsupportedLevel is called when a leader reports that this node cannot be a member of the cluster.
+func (l *Log) serveUnsupportedLevel(body []byte) error {
 	at, _, err := nodecodec.Uvarint(body)
 	if err != nil {
 		return errRequest
 	}
-	if l.misfit.CompareAndSwap(0, at) {
+	if l.unsupportedLevel.CompareAndSwap(0, at) {
 		l.cfg.Logger.Error("the cluster refuses this node, because its version of the program does not support the format of the cluster; start a version that supports the level",
 			"node", l.cfg.Self.Name, "level", at, "supports", l.fsm.levels.String())
 	}

@@ -37,8 +37,8 @@ type Config struct {
 	Bootstrap bool
 	// ExpectNodes is the number of nodes that begin a cluster together, unless it is 0.
 	ExpectNodes int
-	// Unfound returns the configured addresses at which no node was found. It may be nil.
-	Unfound func() []string
+	// Unreached returns the configured addresses at which no node was found. It may be nil.
+	Unreached func() []string
 	// WrongPort returns what is wrong with these addresses, if they have another port of a running
 	// node. It may be nil.
 	WrongPort func(ctx context.Context) string
@@ -55,8 +55,8 @@ type Config struct {
 	CloseListener func() error
 	Dial          func(ctx context.Context, addr string) (net.Conn, error)
 
-	// Renamed is called when Self has a new incarnation.
-	Renamed func()
+	// OnNewIncarnation is called when Self has a new incarnation.
+	OnNewIncarnation func()
 
 	LeaseDuration    time.Duration
 	HeartbeatTimeout time.Duration
@@ -69,11 +69,11 @@ type Config struct {
 }
 
 const (
-	proposeTimeout = 10 * time.Second
-	commitTimeout  = 300 * time.Millisecond
-	stopTimeout    = 5 * time.Second
-	maxAppend      = 16 // entries in one request, of up to 1 MiB each
-	pooledConns    = 4
+	proposeTimeout   = 10 * time.Second
+	commitTimeout    = 300 * time.Millisecond
+	stopTimeout      = 5 * time.Second
+	MaxAppendEntries = 16 // entries in one request, of up to 1 MiB each
+	pooledConns      = 4
 )
 
 // Log is the replicated log on one node.
@@ -81,34 +81,34 @@ type Log struct {
 	cfg       Config
 	raft      *raft.Raft
 	started   atomic.Pointer[raft.Raft] // raft, for functions that raft calls while it starts
-	transport *transport
+	transport *Transport
 	layer     *streamLayer
-	stores    *stores
-	identity  *identity
+	stores    *Stores
+	identity  *Identity
 	fsm       *fsm
 	batcher   *batcher
 	completer *completer
 	lease     *lease
-	book      *addressBook
+	addresses *AddressBook
 	barriers  barriers
-	grown     compaction
-	gate      gate
+	logGrowth logGrowth
+	inFlight  inFlight
 	clock     *clock
-	pact      pact
-	reign     atomic.Pointer[reign] // nil unless this node is the leader
-	// wanted is the incarnation of this process. incarnation is the same while the node is up, and
+	promised  promiseState
+	term      atomic.Pointer[leaderTerm] // nil unless this node is the leader
+	// ownIncarnation is the incarnation of this process. incarnation is the same while the node is up, and
 	// otherwise 0.
-	wanted       atomic.Uint64
-	outdated     atomic.Uint64 // the incarnation that was up in the last restored snapshot
-	incarnation  atomic.Uint64
-	leaving      atomic.Bool
-	forGood      atomic.Bool            // Close removes this node from the cluster
-	misfit       atomic.Uint64          // the level of a cluster that has refused this node
-	reason       atomic.Pointer[string] // why this node has not served for some time
-	renewNow     chan struct{}          // capacity 1
-	peersChanged chan struct{}          // capacity 1
-	voting       chan struct{}          // capacity 1: full while a node becomes a voter
-	yielding     chan timedOut          // capacity 1: empty while the leadership is transferred
+	ownIncarnation   atomic.Uint64
+	outdated         atomic.Uint64 // the incarnation that was up in the last restored snapshot
+	incarnation      atomic.Uint64
+	leaving          atomic.Bool
+	permanentLeave   atomic.Bool            // Close removes this node from the cluster
+	unsupportedLevel atomic.Uint64          // the level of a cluster that has refused this node
+	reason           atomic.Pointer[string] // why this node has not served for some time
+	renewNow         chan struct{}          // capacity 1
+	peersChanged     chan struct{}          // capacity 1
+	voterLock        chan struct{}          // capacity 1: full while a node becomes a voter
+	transferLock     chan failedTransfers   // capacity 1: empty while the leadership is transferred
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -127,21 +127,21 @@ type Log struct {
 func Start(cfg Config) (*Log, error) {
 	l := &Log{
 		cfg:          cfg,
-		gate:         newGate(),
+		inFlight:     newInFlight(),
 		clock:        newClock(cfg.Wall),
 		lease:        newLease(),
-		book:         newAddressBook(),
+		addresses:    NewAddressBook(),
 		completer:    &completer{wake: make(chan struct{}, 1)},
 		barriers:     barriers{wake: make(chan struct{}, 1)},
 		renewNow:     make(chan struct{}, 1),
 		peersChanged: make(chan struct{}, 1),
-		voting:       make(chan struct{}, 1),
-		yielding:     make(chan timedOut, 1),
+		voterLock:    make(chan struct{}, 1),
+		transferLock: make(chan failedTransfers, 1),
 		changed:      make(chan struct{}),
 	}
-	l.yielding <- timedOut{}
-	l.pact.began = time.Now()
-	l.wanted.Store(cfg.Self.Incarnation)
+	l.transferLock <- failedTransfers{}
+	l.promised.startedAt = time.Now()
+	l.ownIncarnation.Store(cfg.Self.Incarnation)
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.batcher = &batcher{
 		level: l.Level, self: cfg.Self.Name, submit: l.submit, retry: l.leaderChanged,
@@ -151,7 +151,7 @@ func Start(cfg Config) (*Log, error) {
 	l.fsm.onStop = l.stopped
 	l.fsm.onOwnBatch = l.batcher.applied
 	l.fsm.onOwnUp = l.ownUp
-	l.fsm.isPresent = func() bool { return l.incarnation.Load() != 0 }
+	l.fsm.isUp = func() bool { return l.incarnation.Load() != 0 }
 	l.fsm.onOwnDown = l.ownDown
 	l.fsm.onRestore = l.restored
 	l.fsm.onApplied = l.applied
@@ -168,28 +168,28 @@ func Start(cfg Config) (*Log, error) {
 // openRaft opens the stores and starts raft. fresh reports that the stores were empty.
 func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	hc := logbridge.HC(l.cfg.Logger)
-	if l.stores, err = openStores(l.cfg.Dir, l.cfg.Self.Name, l.cfg.Disk,
+	if l.stores, err = Open(l.cfg.Dir, l.cfg.Self.Name, l.cfg.Disk,
 		l.cfg.Logger); err != nil {
 		return false, err
 	}
-	existing, err := l.stores.hasData()
+	existing, err := l.stores.HasData()
 	if err != nil {
-		return false, errors.Join(fmt.Errorf("reading raft's state: %w", err), l.stores.close())
+		return false, errors.Join(fmt.Errorf("reading raft's state: %w", err), l.stores.Close())
 	}
-	l.identity = &identity{stable: l.stores.stable, logless: l.logless}
+	l.identity = &Identity{stable: l.stores.Stable, hasNoLog: l.hasNoLog}
 	if existing {
 		if err := l.identity.load(); err != nil {
-			return false, errors.Join(err, l.stores.close())
+			return false, errors.Join(err, l.stores.Close())
 		}
 	}
 	layer := &streamLayer{
-		self: l.cfg.Self, book: l.book, id: l.identity, addr: raft.ServerAddress(l.cfg.Addr),
+		self: l.cfg.Self, addresses: l.addresses, id: l.identity, addr: raft.ServerAddress(l.cfg.Addr),
 		accept: l.cfg.Accept, close: l.cfg.CloseListener, find: l.address,
-		dial: l.cfg.Dial, conns: make(map[*dialled]struct{}),
+		dial: l.cfg.Dial, conns: make(map[*outboundConn]struct{}),
 	}
 	l.layer = layer
 	layer.ctx, layer.cancel = context.WithCancel(context.Background())
-	logs := &snapshotLog{l.stores.logs, l.appliedByRaft}
+	logs := &snapshotLog{l.stores.Logs, l.appliedByRaft}
 	l.transport = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: byName{},
 		Logger:                hc,
@@ -197,9 +197,9 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 		MaxPool:               pooledConns,
 		Timeout:               rpcTimeout,
 	}), layer, logs, l.leads, l.follows, l.knownVoters)
-	l.transport.consents.validFor = consentTime(l.cfg.ElectionTimeout)
-	fresh = !existing && !l.stores.rebuilding
-	if fresh || l.stores.rebuilding || l.stores.forgetful {
+	l.transport.preVotes.validFor = preVoteLifetime(l.cfg.ElectionTimeout)
+	fresh = !existing && !l.stores.Rebuilding
+	if fresh || l.stores.Rebuilding || l.stores.MayLackEntries {
 		l.suspendVote()
 	}
 	rc := raft.DefaultConfig()
@@ -209,23 +209,23 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	rc.ElectionTimeout = l.cfg.ElectionTimeout
 	rc.LeaderLeaseTimeout = l.cfg.HeartbeatTimeout
 	rc.CommitTimeout = commitTimeout
-	rc.MaxAppendEntries = maxAppend
+	rc.MaxAppendEntries = MaxAppendEntries
 	rc.SnapshotThreshold = never
 	rc.ShutdownOnRemove = false
 	rc.NotifyCh = elected
 	rc.NoLegacyTelemetry = true
-	l.raft, err = raft.NewRaft(rc, l.fsm, logs, l.stores.stable, l.stores.snapshots, l.transport)
+	l.raft, err = raft.NewRaft(rc, l.fsm, logs, l.stores.Stable, l.stores.Snapshots, l.transport)
 	if err != nil {
 		return false, errors.Join(fmt.Errorf("starting raft: %w", err), l.fsm.unreadable,
-			l.transport.Close(), l.stores.close())
+			l.transport.Close(), l.stores.Close())
 	}
 	l.started.Store(l.raft)
 	l.transport.start()
 	return fresh, nil
 }
 
-// logless reports whether this node has neither a log nor a snapshot.
-func (l *Log) logless() bool {
+// hasNoLog reports whether this node has neither a log nor a snapshot.
+func (l *Log) hasNoLog() bool {
 	r := l.started.Load()
 	return r != nil && r.LastIndex() == 0
 }
@@ -244,25 +244,25 @@ func (l *Log) run(elected chan bool, fresh bool) {
 	go func() { defer close(l.completerDone); l.completer.run(completerCtx) }()
 	for _, f := range []func(context.Context){
 		func(ctx context.Context) { l.watchLeader(ctx, observations) },
-		func(ctx context.Context) { l.reigns(ctx, elected) },
+		func(ctx context.Context) { l.runLeaderTerms(ctx, elected) },
 		func(ctx context.Context) { l.lease.run(ctx, l.cfg.SM.ServingChanged) },
-		l.batcher.run, l.renew, l.runBarriers, l.compact, l.watchOutlook,
+		l.batcher.run, l.renew, l.runBarriers, l.compact, l.watchNotServing,
 	} {
 		l.wg.Go(func() { f(l.ctx) })
 	}
 	l.wg.Go(func() { l.stayUp(upCtx) })
-	if l.stores.fitness != nil {
+	if l.stores.Health != nil {
 		l.wg.Go(func() { l.watchDisk(l.ctx) })
 	}
-	if l.transport.suffrage.Load() == uint32(votesNever) {
-		l.wg.Go(func() { l.watchAmnesia(l.ctx) })
+	if l.transport.votingRight.Load() == uint32(VotesNever) {
+		l.wg.Go(func() { l.watchCatchUp(l.ctx) })
 	}
 	if fresh {
 		if l.cfg.Bootstrap {
 			l.wg.Go(func() { l.bootstrap(upCtx) })
 		}
 		if l.cfg.ExpectNodes > 0 {
-			l.wg.Go(func() { l.expect(upCtx) })
+			l.wg.Go(func() { l.bootstrapExpected(upCtx) })
 		}
 	}
 }
@@ -300,14 +300,14 @@ func (l *Log) leaderChanged() <-chan struct{} {
 // The following functions are called on Apply's goroutine.
 
 func (l *Log) ownUp(incarnation uint64) {
-	if incarnation != l.wanted.Load() {
+	if incarnation != l.ownIncarnation.Load() {
 		return // from an earlier run of this node, while the log is replayed
 	}
 	l.incarnation.Store(incarnation)
 	l.resumeVote() // the node has everything that was committed before
-	l.transport.notInstalled.Store(nil)
+	l.transport.installErr.Store(nil)
 	l.batcher.up(incarnation)
-	l.pokeRenew()
+	l.renewSoon()
 }
 
 func (l *Log) ownDown(incarnation uint64) {
@@ -334,9 +334,9 @@ func (l *Log) restored(own *member) {
 }
 
 func (l *Log) applied(index uint64, size int) {
-	l.grown.grew(size)
-	if l.reign.Load() != nil {
-		l.transport.committed(index)
+	l.logGrowth.add(size)
+	if l.term.Load() != nil {
+		l.transport.Committed(index)
 	}
 }
 
@@ -356,7 +356,7 @@ func (l *Log) ProposeStable(cmd []byte, done func(any, error)) {
 }
 
 // Close gives up the lease and the leadership, announces that this node leaves, and stops raft. It
-// takes at most stopTimeout, in addition to twice leaveTimeout, or to forGoodTimeout if the node
+// takes at most stopTimeout, in addition to twice leaveTimeout, or to permanentLeaveTimeout if the node
 // leaves for good. It must be called only once.
 func (l *Log) Close() error {
 	l.leaving.Store(true)
@@ -364,14 +364,14 @@ func (l *Log) Close() error {
 	l.upCancel()
 	left := l.leave()
 	l.batcher.close()
-	l.gate.close(leaveTimeout)
+	l.inFlight.close(leaveTimeout)
 	stopped := make(chan error, 1)
 	go func() {
-		l.layer.keepApart(true)
-		l.transport.stop() // otherwise raft would wait for nodes that do not answer
-		l.stores.letGo()
+		l.layer.isolate(true)
+		l.transport.Stop() // otherwise raft would wait for nodes that do not answer
+		l.stores.Abandon()
 		err := l.raft.Shutdown().Error()
-		stopped <- errors.Join(err, l.transport.Close(), l.stores.close())
+		stopped <- errors.Join(err, l.transport.Close(), l.stores.Close())
 	}()
 	var err error
 	select {
@@ -382,7 +382,7 @@ func (l *Log) Close() error {
 		err = errors.New("raftlog: raft did not stop in time")
 	}
 	l.cancel()
-	l.gate.abandon()
+	l.inFlight.abandon()
 	l.wg.Wait()
 	l.completerCancel()
 	<-l.completerDone
@@ -405,12 +405,12 @@ func (l *Log) State() State {
 	_, id := l.raft.LeaderWithID()
 	s := State{
 		Leader: string(id), Level: l.Level(), Applied: l.fsm.watch.applied.Load(),
-		Voters: l.votersNow(), Seen: l.book.others(""),
+		Voters: l.currentVoters(), Seen: l.addresses.Others(""),
 	}
 	if why := l.reason.Load(); why != nil {
 		s.Reason = *why
 	}
-	if l.layer.rivalled.Load() {
+	if l.layer.nameConflict.Load() {
 		s.Reason = "another node has the same name: stop one of them, and give it its own name"
 	}
 	for _, m := range l.fsm.members() {
@@ -419,19 +419,19 @@ func (l *Log) State() State {
 	return s
 }
 
-// Rivalled reports that another node has the name of this one, or has it no longer. In the
+// SetNameConflict reports that another node has the name of this one, or has it no longer. In the
 // meantime, this node keeps apart from raft.
-func (l *Log) Rivalled(is bool) {
-	l.layer.rivalled.Store(is)
+func (l *Log) SetNameConflict(is bool) {
+	l.layer.nameConflict.Store(is)
 	if is {
-		l.layer.closeThose(func(*dialled) bool { return true })
+		l.layer.closeIf(func(*outboundConn) bool { return true })
 	}
 }
 
 // address returns the address at which raft reaches a node. If gossip has not reported the node
 // yet, this is the address in raft's configuration. Another node may have that one by now.
 func (l *Log) address(name string) (string, error) {
-	if addr := l.book.lastAddress(name); addr != "" {
+	if addr := l.addresses.LastAddress(name); addr != "" {
 		return addr, nil
 	}
 	if r := l.started.Load(); r != nil {

@@ -27,16 +27,16 @@ const snapshotVersion = 2
 const maxSnapshotHead = 64 << 20
 
 var (
-	errSnapshot  = errors.New("raftlog: malformed snapshot")
-	errOvertaken = errors.New("raftlog: the leader has sent a later snapshot in the meantime")
+	errSnapshot   = errors.New("raftlog: malformed snapshot")
+	errSuperseded = errors.New("raftlog: the leader has sent a later snapshot in the meantime")
 )
 
 // snapshot is the state at one index.
 type snapshot struct {
 	head  []byte
 	write func(io.Writer) error
-	// isOvertaken reports whether the node has got a later state from a snapshot of the leader.
-	isOvertaken func() bool
+	// isSuperseded reports whether the node has got a later state from a snapshot of the leader.
+	isSuperseded func() bool
 }
 
 // Snapshot implements raft.FSM.
@@ -52,7 +52,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	restores := f.restores.Load()
 	return &snapshot{
 		head: f.appendHead(nil), write: write,
-		isOvertaken: func() bool { return f.restores.Load() != restores },
+		isSuperseded: func() bool { return f.restores.Load() != restores },
 	}, nil
 }
 
@@ -149,8 +149,8 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 // the entries that follow.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	err := s.writeTo(sink)
-	if err == nil && s.isOvertaken() {
-		err = errOvertaken
+	if err == nil && s.isSuperseded() {
+		err = errSuperseded
 	}
 	if err != nil {
 		return errors.Join(err, sink.Cancel())
@@ -246,12 +246,12 @@ const (
 	snapshotPause = 10 * time.Second
 )
 
-// compaction counts how much the log has grown since the last snapshot.
-type compaction struct {
+// logGrowth counts how much the log has grown since the last snapshot.
+type logGrowth struct {
 	entries, bytes atomic.Uint64
 }
 
-func (c *compaction) grew(bytes int) {
+func (c *logGrowth) add(bytes int) {
 	c.entries.Add(1)
 	c.bytes.Add(uint64(bytes))
 }
@@ -268,7 +268,7 @@ func (l *Log) compact(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		entries, bytes := l.grown.entries.Load(), l.grown.bytes.Load()
+		entries, bytes := l.logGrowth.entries.Load(), l.logGrowth.bytes.Load()
 		if entries < l.cfg.SnapshotEntries && bytes < l.cfg.SnapshotBytes || entries == 0 ||
 			time.Since(failed) < snapshotPause {
 			continue
@@ -277,7 +277,7 @@ func (l *Log) compact(ctx context.Context) {
 		// the snapshot.
 		rc := l.raft.ReloadableConfig()
 		rc.TrailingLogs = min(max(l.cfg.SnapshotBytes/(bytes/entries+1), trailingMin), trailingMax)
-		if last := l.raft.LastIndex(); last > rc.TrailingLogs && l.transport.isAwaited(
+		if last := l.raft.LastIndex(); last > rc.TrailingLogs && l.transport.FollowerNeeds(
 			last-rc.TrailingLogs, bytes+entries*entryMemory, l.cfg.SnapshotBytes) {
 			continue
 		}
@@ -285,9 +285,9 @@ func (l *Log) compact(ctx context.Context) {
 			l.cfg.Logger.Error("raft refuses its configuration", "error", err)
 		}
 		restores := l.fsm.restores.Load()
-		err := l.gate.do(func() error { return l.raft.Snapshot().Error() })
-		isOvertaken := l.fsm.restores.Load() != restores // see errOvertaken
-		if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !isOvertaken &&
+		err := l.inFlight.do(func() error { return l.raft.Snapshot().Error() })
+		isSuperseded := l.fsm.restores.Load() != restores // see errSuperseded
+		if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && !isSuperseded &&
 			ctx.Err() == nil && !l.leaving.Load() {
 			// raft also refuses while a change of the voters is the last entry of the log.
 			l.cfg.Logger.Warn("no snapshot of the replicated log was written; trying again",
@@ -295,8 +295,8 @@ func (l *Log) compact(ctx context.Context) {
 			failed = time.Now()
 			continue
 		}
-		l.grown.entries.Add(-entries)
-		l.grown.bytes.Add(-bytes)
+		l.logGrowth.entries.Add(-entries)
+		l.logGrowth.bytes.Add(-bytes)
 	}
 }
 

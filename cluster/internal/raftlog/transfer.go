@@ -9,21 +9,21 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-var errNoSuccessor = errors.New("no voter that could take over has answered in time in this term")
+var errNoTransferTarget = errors.New("no voter that could take over has answered in time in this term")
 
-// timedOut has the voters to which a transfer of the leadership has timed out in a term.
+// failedTransfers has the voters to which a transfer of the leadership has timed out in a term.
 //
 // Such a voter is not asked again in that term, because of a fault in hashicorp/raft 1.8.0. A
 // transfer that times out can leave a request in a channel of the goroutine that replicates to the
 // voter. The next transfer then waits for room in this channel, also after the term has ended. From
 // then on, raft refuses every entry whenever this node is the leader.
-type timedOut struct {
+type failedTransfers struct {
 	term   uint64
 	voters []raft.ServerID
 }
 
 // in returns the voters of a term.
-func (t timedOut) in(term uint64) []raft.ServerID {
+func (t failedTransfers) in(term uint64) []raft.ServerID {
 	if t.term != term {
 		return nil
 	}
@@ -33,20 +33,20 @@ func (t timedOut) in(term uint64) []raft.ServerID {
 // Yield gives up the leadership if this node has it. If it becomes the leader again, it remains the
 // leader. Otherwise the leadership would go round in circles when all nodes are about to stop.
 func (l *Log) Yield(ctx context.Context) error {
-	var failed timedOut
+	var failed failedTransfers
 	select {
-	case failed = <-l.yielding:
+	case failed = <-l.transferLock:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	if l.raft.State() != raft.Leader || !l.hasOtherVoters() {
-		l.yielding <- failed
+		l.transferLock <- failed
 		return nil
 	}
 	transferred := make(chan error, 1)
 	l.wg.Go(func() {
 		failed, err := l.transfer(failed)
-		l.yielding <- failed
+		l.transferLock <- failed
 		transferred <- err
 	})
 	select {
@@ -58,27 +58,27 @@ func (l *Log) Yield(ctx context.Context) error {
 }
 
 // transfer asks a successor to take over. It returns failed, with the successor if that timed out.
-func (l *Log) transfer(failed timedOut) (timedOut, error) {
-	next, err := l.successor(failed.in(l.raft.CurrentTerm()))
+func (l *Log) transfer(failed failedTransfers) (failedTransfers, error) {
+	next, err := l.transferTarget(failed.in(l.raft.CurrentTerm()))
 	if err != nil {
 		return failed, err
 	}
 	began := time.Now()
-	err = l.gate.do(func() error {
+	err = l.inFlight.do(func() error {
 		return l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()
 	})
 	// raft has no sentinel for the timeout.
 	if err != nil && time.Since(began) >= l.cfg.ElectionTimeout {
 		term := l.raft.CurrentTerm()
-		failed = timedOut{term: term, voters: append(failed.in(term), next.ID)}
+		failed = failedTransfers{term: term, voters: append(failed.in(term), next.ID)}
 	}
 	return failed, err
 }
 
-// successor returns the voter that has applied most, of those that are there and are not excluded.
+// transferTarget returns the voter that has applied most, of those that are there and are not excluded.
 // raft itself might choose one that has just stopped, and has the whole log too. If no voter is
 // known to be there, as just after an election, any other one is tried.
-func (l *Log) successor(excluded []raft.ServerID) (next raft.Server, err error) {
+func (l *Log) transferTarget(excluded []raft.ServerID) (next raft.Server, err error) {
 	servers, err := l.servers()
 	if err != nil {
 		return next, err
@@ -86,14 +86,14 @@ func (l *Log) successor(excluded []raft.ServerID) (next raft.Server, err error) 
 	voters := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
 		return s.Suffrage != raft.Voter || string(s.ID) == l.cfg.Self.Name
 	})
-	r := l.reign.Load()
+	r := l.term.Load()
 	there := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool {
-		return r == nil || r.standing(string(s.ID)) != fit
+		return r == nil || r.availability(string(s.ID)) != available
 	})
 	if len(there) > 0 {
 		voters = there
 	}
-	most, err := uint64(0), errNoSuccessor
+	most, err := uint64(0), errNoTransferTarget
 	for _, s := range voters {
 		if slices.Contains(excluded, s.ID) {
 			continue

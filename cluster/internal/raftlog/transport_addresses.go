@@ -20,9 +20,9 @@ const (
 	AttributeLevels = "levels"
 )
 
-// addressBook has the addresses at which raft reaches the nodes. It remembers the address of a node
+// AddressBook has the addresses at which raft reaches the nodes. It remembers the address of a node
 // that is away.
-type addressBook struct {
+type AddressBook struct {
 	changes atomic.Uint64 // number of changes
 
 	mu    sync.Mutex
@@ -30,12 +30,12 @@ type addressBook struct {
 	known map[string]string
 }
 
-func newAddressBook() *addressBook {
-	return &addressBook{alive: make(map[string]shoal.Node), known: make(map[string]string)}
+func NewAddressBook() *AddressBook {
+	return &AddressBook{alive: make(map[string]shoal.Node), known: make(map[string]string)}
 }
 
-// setLive sets the live nodes. It returns the names of those that have a new address.
-func (b *addressBook) setLive(nodes []shoal.Node) (moved []string) {
+// SetLive sets the live nodes. It returns the names of those that have a new address.
+func (b *AddressBook) SetLive(nodes []shoal.Node) (moved []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	clear(b.alive)
@@ -52,31 +52,31 @@ func (b *addressBook) setLive(nodes []shoal.Node) (moved []string) {
 	return moved
 }
 
-// mistaken reports whether the node with links at an address is not the one with this name.
-func (b *addressBook) mistaken(name, peerAddr string) bool {
+// IsDuplicate reports whether the node with links at an address is not the one with this name.
+func (b *AddressBook) IsDuplicate(name, peerAddr string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	addr := b.alive[name].Attributes[AttributePeer]
 	return addr != "" && peerAddr != addr
 }
 
-// attributes returns the attributes of a live node.
-func (b *addressBook) attributes(name string) map[string]string {
+// Attributes returns the attributes of a live node.
+func (b *AddressBook) Attributes(name string) map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.alive[name].Attributes
 }
 
-// incarnation returns the incarnation of a live node, 0 if there is none.
-func (b *addressBook) incarnation(name string) uint64 {
+// Incarnation returns the incarnation of a live node, 0 if there is none.
+func (b *AddressBook) Incarnation(name string) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.alive[name].Incarnation
 }
 
-// others returns the names of the live nodes except self.
-func (b *addressBook) others(self string) (names []string) {
-	for name := range b.live() {
+// Others returns the names of the live nodes except self.
+func (b *AddressBook) Others(self string) (names []string) {
+	for name := range b.Live() {
 		if name != self {
 			names = append(names, name)
 		}
@@ -85,8 +85,8 @@ func (b *addressBook) others(self string) (names []string) {
 	return names
 }
 
-// live returns the addresses of the live nodes by name.
-func (b *addressBook) live() map[string]string {
+// Live returns the addresses of the live nodes by name.
+func (b *AddressBook) Live() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	m := make(map[string]string, len(b.alive))
@@ -96,8 +96,8 @@ func (b *addressBook) live() map[string]string {
 	return m
 }
 
-// lastAddress returns the last address of a node that is known from gossip, "" if there is none.
-func (b *addressBook) lastAddress(name string) string {
+// LastAddress returns the last address of a node that is known from gossip, "" if there is none.
+func (b *AddressBook) LastAddress(name string) string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.known[name]

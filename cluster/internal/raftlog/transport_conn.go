@@ -24,17 +24,17 @@ const preamble = "SHOALRAFT2"
 
 var (
 	errPreamble     = errors.New("raftlog: this is not another node's raft")
-	errNamesake     = errors.New("raftlog: another node has the name")
-	errNotMeant     = errors.New("raftlog: the call is for another node, which had this address before")
-	errApart        = errors.New("raftlog: this node's disk does not take raft's log")
+	ErrNameConflict = errors.New("raftlog: another node has the name")
+	errWrongNode    = errors.New("raftlog: the call is for another node, which had this address before")
+	errIsolated     = errors.New("raftlog: this node's disk does not take raft's log")
 	errOtherCluster = errors.New("raftlog: the node belongs to another cluster; a node that is to change clusters needs an empty Dir")
 )
 
-// accepted is a connection from another node. It reads and checks the preamble before anything
+// inboundConn is a connection from another node. It reads and checks the preamble before anything
 // else, and checks the caller again when the live nodes have changed. raft reads the next request
 // when it has handled the last one, so this node is in the caller's cluster from the end of one
 // Read to the beginning of the next one.
-type accepted struct {
+type inboundConn struct {
 	net.Conn
 	layer *streamLayer
 	// Only the goroutine that reads uses the following fields.
@@ -42,20 +42,20 @@ type accepted struct {
 	name, peerAddr string // name and address of the caller
 	cluster        uint64 // identity of its cluster
 	changes        uint64
-	asking         bool // the caller has sent a part of a request, or all of it
+	inRequest      bool // the caller has sent a part of a request, or all of it
 
 	entered atomic.Bool
 }
 
-func (a *accepted) Read(b []byte) (int, error) {
+func (a *inboundConn) Read(b []byte) (int, error) {
 	a.exit()
 	if !a.checked {
-		if err := a.check(); err != nil {
+		if err := a.readPreamble(); err != nil {
 			return 0, errors.Join(err, a.Close())
 		}
 		a.checked = true
 	}
-	n, err := a.readOn(b)
+	n, err := a.readWithDeadline(b)
 	if err != nil {
 		return 0, err
 	}
@@ -65,12 +65,12 @@ func (a *accepted) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// readOn waits for a new request for as long as it takes, but only for rpcTimeout for the rest of
+// readWithDeadline waits for a new request for as long as it takes, but only for rpcTimeout for the rest of
 // one. raft does nothing else while it receives a snapshot, not even vote, and the leader that
 // sends it may stand still.
-func (a *accepted) readOn(b []byte) (int, error) {
+func (a *inboundConn) readWithDeadline(b []byte) (int, error) {
 	var limit time.Time
-	if a.asking {
+	if a.inRequest {
 		limit = time.Now().Add(rpcTimeout)
 	}
 	err := a.SetReadDeadline(limit)
@@ -78,52 +78,52 @@ func (a *accepted) readOn(b []byte) (int, error) {
 		return 0, err
 	}
 	n, err := a.Conn.Read(b)
-	if err != nil && a.asking {
+	if err != nil && a.inRequest {
 		_ = a.Close() // raft would wait for the rest once more
 	}
-	a.asking = true
+	a.inRequest = true
 	return n, err
 }
 
 // enter checks whether raft may get what was read.
-func (a *accepted) enter() error {
-	if a.layer.apart.Load() {
-		return errApart
+func (a *inboundConn) enter() error {
+	if a.layer.isolated.Load() {
+		return errIsolated
 	}
-	if now := a.layer.book.changes.Load(); now != a.changes {
+	if now := a.layer.addresses.changes.Load(); now != a.changes {
 		a.changes = now
-		if a.layer.book.mistaken(a.name, a.peerAddr) {
-			return errNamesake
+		if a.layer.addresses.IsDuplicate(a.name, a.peerAddr) {
+			return ErrNameConflict
 		}
 	}
-	if err := a.layer.id.enter(a.cluster); err != nil {
+	if err := a.layer.id.Enter(a.cluster); err != nil {
 		return err
 	}
 	a.entered.Store(true)
 	return nil
 }
 
-func (a *accepted) exit() {
+func (a *inboundConn) exit() {
 	if a.entered.Swap(false) {
-		a.layer.id.exit()
+		a.layer.id.Exit()
 	}
 }
 
-func (a *accepted) Close() error {
+func (a *inboundConn) Close() error {
 	a.exit()
 	return a.Conn.Close()
 }
 
 // Write implements net.Conn. raft answers a request before it reads the next one.
-func (a *accepted) Write(b []byte) (int, error) {
-	a.asking = false
-	if a.layer.apart.Load() {
-		return 0, errors.Join(errApart, a.Close())
+func (a *inboundConn) Write(b []byte) (int, error) {
+	a.inRequest = false
+	if a.layer.isolated.Load() {
+		return 0, errors.Join(errIsolated, a.Close())
 	}
 	return a.Conn.Write(b)
 }
 
-func (a *accepted) check() error {
+func (a *inboundConn) readPreamble() error {
 	if err := a.SetReadDeadline(time.Now().Add(rpcTimeout)); err != nil {
 		return err
 	}
@@ -150,12 +150,12 @@ func (a *accepted) check() error {
 		case err != nil:
 			return errPreamble
 		case callee != a.layer.self.Name:
-			return errNotMeant
+			return errWrongNode
 		}
 	}
-	a.changes = a.layer.book.changes.Load()
-	if a.layer.rivalled.Load() || a.layer.book.mistaken(a.name, a.peerAddr) {
-		return errNamesake
+	a.changes = a.layer.addresses.changes.Load()
+	if a.layer.nameConflict.Load() || a.layer.addresses.IsDuplicate(a.name, a.peerAddr) {
+		return ErrNameConflict
 	}
 	a.cluster = binary.BigEndian.Uint64(head[len(preamble):])
 	return a.SetReadDeadline(time.Time{})
@@ -164,24 +164,24 @@ func (a *accepted) check() error {
 // streamLayer connects raft's transport to the network. It remembers the connections that it has
 // opened, so that Close can end calls that are blocked on them.
 type streamLayer struct {
-	addr   raft.ServerAddress
-	self   shoal.Node
-	id     *identity
-	book   *addressBook
-	accept func() (net.Conn, error)
-	close  func() error
-	find   func(name string) (addr string, err error)
-	dial   func(ctx context.Context, addr string) (net.Conn, error)
-	ctx    context.Context // its end cancels connection attempts
-	cancel context.CancelFunc
-	// rivalled is set while another node has the same name, so that neither is mistaken for the
+	addr      raft.ServerAddress
+	self      shoal.Node
+	id        *Identity
+	addresses *AddressBook
+	accept    func() (net.Conn, error)
+	close     func() error
+	find      func(name string) (addr string, err error)
+	dial      func(ctx context.Context, addr string) (net.Conn, error)
+	ctx       context.Context // its end cancels connection attempts
+	cancel    context.CancelFunc
+	// nameConflict is set while another node has the same name, so that neither is mistaken for the
 	// other.
-	rivalled atomic.Bool
-	// apart is set while this node keeps apart from raft, and neither sends nor receives.
-	apart atomic.Bool
+	nameConflict atomic.Bool
+	// isolated is set while this node keeps apart from raft, and neither sends nor receives.
+	isolated atomic.Bool
 
 	mu    sync.Mutex
-	conns map[*dialled]struct{}
+	conns map[*outboundConn]struct{}
 }
 
 func (s *streamLayer) Close() error   { return s.close() }
@@ -193,16 +193,16 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &accepted{Conn: c, layer: s}, nil
+	return &inboundConn{Conn: c, layer: s}, nil
 }
 
 // Dial implements raft.StreamLayer. It connects to the node with a name; see byName.
 func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	if s.rivalled.Load() {
-		return nil, errNamesake
+	if s.nameConflict.Load() {
+		return nil, ErrNameConflict
 	}
-	if s.apart.Load() {
-		return nil, errApart
+	if s.isolated.Load() {
+		return nil, errIsolated
 	}
 	addr, err := s.find(string(name))
 	if err != nil {
@@ -214,7 +214,7 @@ func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.
 	if err != nil {
 		return nil, err
 	}
-	hello := binary.BigEndian.AppendUint64([]byte(preamble), s.id.get())
+	hello := binary.BigEndian.AppendUint64([]byte(preamble), s.id.Get())
 	who := nodecodec.AppendString(nodecodec.AppendString(nil, s.self.Name),
 		s.self.Attributes[AttributePeer])
 	who = nodecodec.AppendString(who, string(name))
@@ -222,7 +222,7 @@ func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.
 	if _, err := c.Write(hello); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	d := &dialled{Conn: c, layer: s, name: string(name)}
+	d := &outboundConn{Conn: c, layer: s, name: string(name)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
@@ -232,28 +232,28 @@ func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.
 	return d, nil
 }
 
-// hangUp closes the connections that were opened, and prevents new ones.
-func (s *streamLayer) hangUp() {
+// closeAll closes the connections that were opened, and prevents new ones.
+func (s *streamLayer) closeAll() {
 	s.cancel()
-	s.closeThose(func(*dialled) bool { return true })
+	s.closeIf(func(*outboundConn) bool { return true })
 }
 
-// keepApart begins or ends the time in which nothing is sent or received.
-func (s *streamLayer) keepApart(is bool) {
-	s.apart.Store(is)
+// isolate begins or ends the time in which nothing is sent or received.
+func (s *streamLayer) isolate(is bool) {
+	s.isolated.Store(is)
 	if is {
-		s.closeThose(func(*dialled) bool { return true })
+		s.closeIf(func(*outboundConn) bool { return true })
 	}
 }
 
-// hangUpOn closes the connections that were opened to a node.
-func (s *streamLayer) hangUpOn(name string) {
-	s.closeThose(func(d *dialled) bool { return d.name == name })
+// closeTo closes the connections that were opened to a node.
+func (s *streamLayer) closeTo(name string) {
+	s.closeIf(func(d *outboundConn) bool { return d.name == name })
 }
 
-func (s *streamLayer) closeThose(which func(*dialled) bool) {
+func (s *streamLayer) closeIf(which func(*outboundConn) bool) {
 	s.mu.Lock()
-	conns := make([]*dialled, 0, len(s.conns))
+	conns := make([]*outboundConn, 0, len(s.conns))
 	for d := range s.conns {
 		if which(d) {
 			conns = append(conns, d)
@@ -265,10 +265,10 @@ func (s *streamLayer) closeThose(which func(*dialled) bool) {
 	}
 }
 
-// dialled is a connection that this node has opened. raft limits the duration of each request,
+// outboundConn is a connection that this node has opened. raft limits the duration of each request,
 // whatever its size. Over a slow network, a large request would fail again and again, and nothing
 // after it would ever be replicated. So the other node has rpcTimeout for each part of it.
-type dialled struct {
+type outboundConn struct {
 	net.Conn
 	layer *streamLayer
 	name  string
@@ -280,26 +280,26 @@ type dialled struct {
 // requestPart is the size of such a part. raft expects the same speed for snapshots.
 const requestPart = raft.DefaultTimeoutScale
 
-func (d *dialled) SetDeadline(t time.Time) error {
+func (d *outboundConn) SetDeadline(t time.Time) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.until = t
 	return d.Conn.SetDeadline(t)
 }
 
-func (d *dialled) Write(b []byte) (n int, err error) {
+func (d *outboundConn) Write(b []byte) (n int, err error) {
 	for err == nil && n < len(b) {
 		var k int
 		k, err = d.Conn.Write(b[n:min(n+requestPart, len(b))])
 		if n += k; err == nil {
-			err = d.prolong()
+			err = d.extendDeadline()
 		}
 	}
 	return n, err
 }
 
-// prolong sets the deadline after a part was written, unless it is later already.
-func (d *dialled) prolong() error {
+// extendDeadline sets the deadline after a part was written, unless it is later already.
+func (d *outboundConn) extendDeadline() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := time.Now().Add(rpcTimeout)
@@ -309,7 +309,7 @@ func (d *dialled) prolong() error {
 	return d.Conn.SetDeadline(t)
 }
 
-func (d *dialled) Close() error {
+func (d *outboundConn) Close() error {
 	d.layer.mu.Lock()
 	delete(d.layer.conns, d)
 	d.layer.mu.Unlock()

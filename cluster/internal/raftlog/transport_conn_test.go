@@ -33,11 +33,11 @@ func connection(t *testing.T, from, to *streamLayer) net.Conn {
 
 func testLayer(name, peerAddr string) *streamLayer {
 	s := &streamLayer{
-		self:  shoal.Node{Name: name, Attributes: map[string]string{AttributePeer: peerAddr}},
-		book:  newAddressBook(),
-		id:    &identity{stable: raft.NewInmemStore(), id: 7, kept: true},
-		find:  func(name string) (string, error) { return name, nil },
-		conns: make(map[*dialled]struct{}),
+		self:      shoal.Node{Name: name, Attributes: map[string]string{AttributePeer: peerAddr}},
+		addresses: NewAddressBook(),
+		id:        &Identity{stable: raft.NewInmemStore(), id: 7, loaded: true},
+		find:      func(name string) (string, error) { return name, nil },
+		conns:     make(map[*outboundConn]struct{}),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -45,48 +45,48 @@ func testLayer(name, peerAddr string) *streamLayer {
 
 // raft accepts no data from a node that has the name of another one. This also applies to open
 // connections, as soon as the node with that name is known.
-func TestConnectionOfANamesake(t *testing.T) {
+func TestConnectionFromADuplicateName(t *testing.T) {
 	first := shoal.Node{Name: "c02", Attributes: map[string]string{AttributePeer: "first"}}
 	buf := make([]byte, 1)
 	for _, known := range []bool{true, false} {
 		at := testLayer("c01", "one")
 		c := connection(t, testLayer("c02", "second"), at)
 		if known {
-			at.book.setLive([]shoal.Node{first})
+			at.addresses.SetLive([]shoal.Node{first})
 			_, err := c.Read(buf)
-			require.ErrorIs(t, err, errNamesake)
+			require.ErrorIs(t, err, ErrNameConflict)
 			continue
 		}
-		require.NoError(t, c.(*accepted).check())
-		c.(*accepted).checked = true
-		at.book.setLive([]shoal.Node{first})
+		require.NoError(t, c.(*inboundConn).readPreamble())
+		c.(*inboundConn).checked = true
+		at.addresses.SetLive([]shoal.Node{first})
 		_, err := c.Read(buf)
-		require.ErrorIs(t, err, errNamesake)
+		require.ErrorIs(t, err, ErrNameConflict)
 	}
 	// The one that has the name is heard, also while nobody has seen it yet.
 	for _, known := range []bool{true, false} {
 		at := testLayer("c01", "one")
 		c := connection(t, testLayer("c02", "first"), at)
 		if known {
-			at.book.setLive([]shoal.Node{first})
+			at.addresses.SetLive([]shoal.Node{first})
 		}
 		_, err := c.Read(buf)
 		require.NoError(t, err)
 	}
 	// And a node that is not the one of its name says nothing, and hears nothing.
 	mute := testLayer("c02", "second")
-	mute.rivalled.Store(true)
+	mute.nameConflict.Store(true)
 	_, err := mute.Dial("there", rpcTimeout)
-	require.ErrorIs(t, err, errNamesake)
+	require.ErrorIs(t, err, ErrNameConflict)
 	c := connection(t, testLayer("c01", "one"), mute)
 	_, err = c.Read(buf)
-	require.ErrorIs(t, err, errNamesake)
+	require.ErrorIs(t, err, ErrNameConflict)
 }
 
 // A node refuses connections that are for another node, which had its address before. Earlier
 // versions do not say whom they call, and are heard.
 func TestConnectionForAnotherNode(t *testing.T) {
-	for callee, want := range map[string]error{"c01": nil, "c03": errNotMeant, "": nil} {
+	for callee, want := range map[string]error{"c01": nil, "c03": errWrongNode, "": nil} {
 		at := testLayer("c01", "one")
 		a, b := net.Pipe()
 		at.accept = func() (net.Conn, error) { return b, nil }

@@ -10,47 +10,47 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// votingRight says for whom a node may vote.
-type votingRight uint32
+// VotingRight says for whom a node may vote.
+type VotingRight uint32
 
 const (
-	votesAlways      votingRight = iota
-	votesIfUnanimous             // see consent.go
-	votesNever
+	VotesAlways      VotingRight = iota
+	VotesIfUnanimous             // see consent.go
+	VotesNever
 )
 
-// right returns for whom this node may vote now.
-func (t *transport) right() votingRight {
-	right := votingRight(t.suffrage.Load())
-	if right != votesAlways && t.founds() {
-		return votesAlways
+// effectiveRight returns for whom this node may vote now.
+func (t *Transport) effectiveRight() VotingRight {
+	right := VotingRight(t.votingRight.Load())
+	if right != VotesAlways && t.isFounder() {
+		return VotesAlways
 	}
 	return right
 }
 
-// candidates is for a node that has lost its log. Such a node may have acknowledged entries that it
+// newestCandidate is for a node that has lost its log. Such a node may have acknowledged entries that it
 // no longer has, and so cannot tell which candidate has them. While its vote is restricted, it
 // notes the newest log with which another node has asked for a vote. It refuses older logs, for as
 // long as the node with the newest one may still ask.
-type candidates struct {
+type newestCandidate struct {
 	term, index uint64
 	seen        time.Time
 }
 
-// note notes the log of a candidate.
-func (c *candidates) note(term, index uint64) {
+// record notes the log of a candidate.
+func (c *newestCandidate) record(term, index uint64) {
 	if !c.refuses(term, index) {
 		c.term, c.index, c.seen = term, index, time.Now()
 	}
 }
 
-// refuses reports whether a newer log than this one was seen within amnesiaWait.
-func (c *candidates) refuses(term, index uint64) bool {
+// refuses reports whether a newer log than this one was seen within LostLogWait.
+func (c *newestCandidate) refuses(term, index uint64) bool {
 	older := term < c.term || (term == c.term && index < c.index)
-	return older && time.Since(c.seen) < amnesiaWait
+	return older && time.Since(c.seen) < LostLogWait
 }
 
-// admits reports whether raft may handle a request. Requests for a vote are refused by a node that
+// filterVoteRequest reports whether raft may handle a request. Requests for a vote are refused by a node that
 // must not vote now. It changes the others, so that raft decides them by the logs and terms alone.
 //
 // raft refuses a candidate that is not a voter in the configuration of this node. But this node may
@@ -61,29 +61,29 @@ func (c *candidates) refuses(term, index uint64) bool {
 //
 // raft accepts a request for a vote without an ID, but not one for a preliminary vote. That one
 // gets the ID of a voter that this node knows. The ID has no other purpose there.
-func (t *transport) admits(command any, seen *candidates) bool {
+func (t *Transport) filterVoteRequest(command any, seen *newestCandidate) bool {
 	switch req := command.(type) {
 	case *raft.RequestVoteRequest:
 		req.ID = nil
-		return t.votesFor(req.LastLogTerm, req.LastLogIndex, seen) &&
-			(!isContested(req) || t.right() == votesAlways)
+		return t.mayVoteFor(req.LastLogTerm, req.LastLogIndex, seen) &&
+			(!isContested(req) || t.effectiveRight() == VotesAlways)
 	case *raft.RequestPreVoteRequest:
 		if voters := t.voters(); len(voters) > 0 {
 			req.ID = []byte(voters[0])
 		}
-		return t.votesFor(req.LastLogTerm, req.LastLogIndex, seen)
+		return t.mayVoteFor(req.LastLogTerm, req.LastLogIndex, seen)
 	}
 	return true
 }
 
-// votesFor reports whether this node may vote for a candidate whose last entry has this term and
+// mayVoteFor reports whether this node may vote for a candidate whose last entry has this term and
 // index.
-func (t *transport) votesFor(term, index uint64, seen *candidates) bool {
-	right := t.right()
-	if right != votesAlways {
-		seen.note(term, index)
+func (t *Transport) mayVoteFor(term, index uint64, seen *newestCandidate) bool {
+	right := t.effectiveRight()
+	if right != VotesAlways {
+		seen.record(term, index)
 	}
-	return right != votesNever && !seen.refuses(term, index)
+	return right != VotesNever && !seen.refuses(term, index)
 }
 
 // A node that has lost its log may have acknowledged an entry that only one other node has now. Its
@@ -95,27 +95,27 @@ func (t *transport) votesFor(term, index uint64, seen *candidates) bool {
 // not read this deprecated field, since the header has the address of the candidate.
 const contested = "contested"
 
-// consentTime returns how long a preliminary vote counts as consent. raft asks for votes as soon as
+// preVoteLifetime returns how long a preliminary vote counts as consent. raft asks for votes as soon as
 // a majority consents, so the consent of the slowest voter must last until the next round, which
 // begins within twice the election timeout.
-func consentTime(electionTimeout time.Duration) time.Duration {
-	return max(amnesiaWait/2, 3*electionTimeout)
+func preVoteLifetime(electionTimeout time.Duration) time.Duration {
+	return max(LostLogWait/2, 3*electionTimeout)
 }
 
 var errContested = errors.New(
 	"this node may lack entries that it had acknowledged, and not all voters consent")
 
-// consents has the voters that consent to this node as the leader, and when they last did.
-type consents struct {
+// preVotes has the voters that consent to this node as the leader, and when they last did.
+type preVotes struct {
 	validFor time.Duration
 
 	mu   sync.Mutex
 	last map[raft.ServerID]time.Time
 }
 
-// note records the result of a request for a preliminary vote. A voter that must not vote yet does
+// record records the result of a request for a preliminary vote. A voter that must not vote yet does
 // not consent: it may have lost only the end of its log.
-func (c *consents) note(voter raft.ServerID, resp *raft.RequestPreVoteResponse, err error) {
+func (c *preVotes) record(voter raft.ServerID, resp *raft.RequestPreVoteResponse, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.last, func(id raft.ServerID, at time.Time) bool {
@@ -130,7 +130,7 @@ func (c *consents) note(voter raft.ServerID, resp *raft.RequestPreVoteResponse, 
 }
 
 // areUnanimous reports whether all voters besides this node consent.
-func (c *consents) areUnanimous(voters []raft.ServerID, self raft.ServerID) bool {
+func (c *preVotes) areUnanimous(voters []raft.ServerID, self raft.ServerID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range voters {
@@ -142,27 +142,27 @@ func (c *consents) areUnanimous(voters []raft.ServerID, self raft.ServerID) bool
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *transport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress,
+func (t *Transport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
-	if t.right() == votesNever {
+	if t.effectiveRight() == VotesNever {
 		return errNoVote
 	}
 	err := t.NetworkTransport.RequestPreVote(id, addr, req, resp)
-	t.consents.note(id, resp, err)
+	t.preVotes.record(id, resp, err)
 	return err
 }
 
 // RequestVote implements raft.Transport. A candidate votes for itself, so it asks nobody if it
 // could not give its vote to another candidate.
-func (t *transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
+func (t *Transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
-	switch right := t.right(); {
-	case right == votesNever:
+	switch right := t.effectiveRight(); {
+	case right == VotesNever:
 		return errNoVote
-	case t.consents.areUnanimous(t.voters(), raft.ServerID(req.ID)):
-	case right == votesIfUnanimous:
+	case t.preVotes.areUnanimous(t.voters(), raft.ServerID(req.ID)):
+	case right == VotesIfUnanimous:
 		return errContested
 	default:
 		marked := *req                       // raft sends the same request to all voters

@@ -48,7 +48,7 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 			}
 			l := new(Log)
 			l.started.Store(r)
-			tr := &transport{voters: l.knownVoters}
+			tr := &Transport{voters: l.knownVoters}
 			before := &raft.RequestPreVoteRequest{
 				RPCHeader: header, Term: 5, LastLogTerm: 1, LastLogIndex: c.log,
 			}
@@ -56,8 +56,8 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 				RPCHeader: header, Term: 5, LastLogTerm: 1, LastLogIndex: c.log,
 			}
 			if c.admit {
-				require.True(t, tr.admits(before, new(candidates)))
-				require.True(t, tr.admits(vote, new(candidates)))
+				require.True(t, tr.filterVoteRequest(before, new(newestCandidate)))
+				require.True(t, tr.filterVoteRequest(vote, new(newestCandidate)))
 			}
 			var first raft.RequestPreVoteResponse
 			require.NoError(t, candidate.RequestPreVote("local", "local", before, &first))
@@ -73,31 +73,31 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 // log is older than that of another one, which may have entries that were committed with its help.
 // Only if the other one has not asked for long, somebody has to lead the cluster without it. See
 // TestChaosWithSharedStore with the seed 1798048173792643.
-func TestNodeWithoutALogVotesForTheNewestOne(t *testing.T) {
+func TestNodeWithoutALogVotesForTheNewestCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr, seen := &transport{
-			voters: func() []raft.ServerID { return []raft.ServerID{"a"} },
-			founds: func() bool { return false },
-		}, new(candidates)
+		tr, seen := &Transport{
+			voters:    func() []raft.ServerID { return []raft.ServerID{"a"} },
+			isFounder: func() bool { return false },
+		}, new(newestCandidate)
 		admits := func(term, index uint64) bool {
 			before := &raft.RequestPreVoteRequest{LastLogTerm: term, LastLogIndex: index}
 			vote := &raft.RequestVoteRequest{LastLogTerm: term, LastLogIndex: index}
-			admitted := tr.admits(before, seen)
-			require.Equal(t, admitted, tr.admits(vote, seen))
+			admitted := tr.filterVoteRequest(before, seen)
+			require.Equal(t, admitted, tr.filterVoteRequest(vote, seen))
 			return admitted
 		}
 		require.True(t, admits(0, 0))
-		tr.suffrage.Store(uint32(votesNever))
+		tr.votingRight.Store(uint32(VotesNever))
 		require.False(t, admits(3, 9))
 		require.False(t, admits(2, 20))
-		tr.suffrage.Store(uint32(votesAlways))
+		tr.votingRight.Store(uint32(VotesAlways))
 		require.False(t, admits(2, 20))
 		require.False(t, admits(3, 8))
 		require.True(t, admits(3, 9))
 		require.True(t, admits(4, 1))
-		time.Sleep(amnesiaWait)
+		time.Sleep(LostLogWait)
 		require.True(t, admits(2, 20))
-		tr.suffrage.Store(uint32(votesIfUnanimous))
+		tr.votingRight.Store(uint32(VotesIfUnanimous))
 		require.True(t, admits(5, 1))
 		require.False(t, admits(4, 9))
 	})
@@ -110,11 +110,11 @@ func TestRaftGetsOnlyVotesThatAreAdmitted(t *testing.T) {
 	here, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	tr := &transport{
+	tr := &Transport{
 		NetworkTransport: here, consumer: make(chan raft.RPC), ctx: ctx,
-		founds: func() bool { return false },
+		isFounder: func() bool { return false },
 	}
-	tr.suffrage.Store(uint32(votesNever))
+	tr.votingRight.Store(uint32(VotesNever))
 	tr.wg.Go(tr.consume)
 	var answer raft.RequestVoteResponse
 	ask := func() error {
@@ -123,7 +123,7 @@ func TestRaftGetsOnlyVotesThatAreAdmitted(t *testing.T) {
 		}, &answer)
 	}
 	require.ErrorContains(t, ask(), errNoVote.Error())
-	tr.suffrage.Store(uint32(votesAlways))
+	tr.votingRight.Store(uint32(VotesAlways))
 	tr.wg.Go(func() {
 		rpc := <-tr.consumer
 		req, ok := rpc.Command.(*raft.RequestVoteRequest)
@@ -137,7 +137,7 @@ func TestRaftGetsOnlyVotesThatAreAdmitted(t *testing.T) {
 	require.NoError(t, here.Close())
 }
 
-func TestConsentIsTheLastRecentAnswerOfEachVoter(t *testing.T) {
+func TestPreVoteIsTheLastRecentAnswerOfEachVoter(t *testing.T) {
 	const timeout = 5 * time.Second
 	for name, tt := range map[string]struct {
 		granted bool
@@ -154,13 +154,13 @@ func TestConsentIsTheLastRecentAnswerOfEachVoter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := consents{validFor: consentTime(timeout)}
+				c := preVotes{validFor: preVoteLifetime(timeout)}
 				voters := []raft.ServerID{"self", "a", "b"}
 				yes := &raft.RequestPreVoteResponse{Granted: true}
-				c.note("a", yes, nil)
+				c.record("a", yes, nil)
 				require.False(t, c.areUnanimous(voters, "self"))
-				c.note("b", yes, nil)
-				c.note("b", &raft.RequestPreVoteResponse{Granted: tt.granted}, tt.err)
+				c.record("b", yes, nil)
+				c.record("b", &raft.RequestPreVoteResponse{Granted: tt.granted}, tt.err)
 				time.Sleep(tt.ago)
 				require.Equal(t, tt.want, c.areUnanimous(voters, "self"))
 			})
@@ -170,13 +170,13 @@ func TestConsentIsTheLastRecentAnswerOfEachVoter(t *testing.T) {
 
 // A candidate that may lack entries does not count its own vote while a voter is missing.
 func TestCandidateThatMayLackEntriesNeedsAllVoters(t *testing.T) {
-	tr := &transport{
-		voters: func() []raft.ServerID { return []raft.ServerID{"self", "a", "b"} },
-		founds: func() bool { return false },
+	tr := &Transport{
+		voters:    func() []raft.ServerID { return []raft.ServerID{"self", "a", "b"} },
+		isFounder: func() bool { return false },
 	}
-	tr.consents.validFor = time.Hour
-	tr.suffrage.Store(uint32(votesIfUnanimous))
-	tr.consents.note("a", &raft.RequestPreVoteResponse{Granted: true}, nil)
+	tr.preVotes.validFor = time.Hour
+	tr.votingRight.Store(uint32(VotesIfUnanimous))
+	tr.preVotes.record("a", &raft.RequestPreVoteResponse{Granted: true}, nil)
 	req := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte("self")}}
 	require.ErrorIs(t, tr.RequestVote("a", "a", req, new(raft.RequestVoteResponse)), errContested)
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// keyCluster is the key for the identity of the cluster in the stable store.
-const keyCluster = "shoal-cluster"
+// KeyCluster is the key for the identity of the cluster in the stable store.
+const KeyCluster = "shoal-cluster"
 
-// identity is the identity of the cluster to which this node belongs: a random number that the
+// Identity is the identity of the cluster to which this node belongs: a random number that the
 // first node has chosen. If two clusters were begun by mistake, it prevents that they overwrite
 // each other's logs.
 //
@@ -20,50 +20,50 @@ const keyCluster = "shoal-cluster"
 // the first one may be gone: when all nodes without a Dir restart, the last one of the old cluster
 // still calls the first ones that are back. The identity does not change while raft handles a
 // request, so that the log never gets entries of two clusters.
-type identity struct {
+type Identity struct {
 	stable raft.StableStore
-	// logless reports whether this node has no log and no snapshot.
-	logless func() bool
+	// hasNoLog reports whether this node has no log and no snapshot.
+	hasNoLog func() bool
 
 	// entering is held during enter, which may wait for the disk. Everything else needs only mu.
 	entering sync.Mutex
 
 	mu       sync.Mutex
 	id       uint64
-	kept     bool // this node had the identity when it started
+	loaded   bool // this node had the identity when it started
 	promised uint64
 	users    int       // callers of enter that have not called exit yet
 	called   time.Time // the last call of enter
 }
 
-// promise records the identity that a new cluster will have.
-func (i *identity) promise(id uint64) {
+// Promise records the identity that a new cluster will have.
+func (i *Identity) Promise(id uint64) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.promised = id
 }
 
-// founds reports whether this node has promised to begin its cluster.
-func (i *identity) founds() bool {
+// isFounder reports whether this node has promised to begin its cluster.
+func (i *Identity) isFounder() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.id != 0 && i.id == i.promised
 }
 
 // load reads the identity of a node that has data.
-func (i *identity) load() error {
-	id, err := i.stable.GetUint64([]byte(keyCluster))
+func (i *Identity) load() error {
+	id, err := i.stable.GetUint64([]byte(KeyCluster))
 	if err != nil {
 		return fmt.Errorf("reading the identity of the cluster: %w", err)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.id, i.kept = id, true
+	i.id, i.loaded = id, true
 	return nil
 }
 
-// get returns the identity, or 0 for a node that does not belong to a cluster yet.
-func (i *identity) get() uint64 {
+// Get returns the identity, or 0 for a node that does not belong to a cluster yet.
+func (i *Identity) Get() uint64 {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.isOpen() {
@@ -73,19 +73,19 @@ func (i *identity) get() uint64 {
 }
 
 // isOpen reports whether this node may still belong to any cluster. The caller holds mu.
-func (i *identity) isOpen() bool { return i.id == 0 || !i.kept && i.logless() }
+func (i *Identity) isOpen() bool { return i.id == 0 || !i.loaded && i.hasNoLog() }
 
-// invited reports whether a cluster has called this node within amnesiaWait. This node then waits
+// Invited reports whether a cluster has called this node within LostLogWait. This node then waits
 // for the log of that cluster, and begins no other one.
-func (i *identity) invited() bool {
+func (i *Identity) Invited() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.id != 0 && time.Since(i.called) < amnesiaWait
+	return i.id != 0 && time.Since(i.called) < LostLogWait
 }
 
-// enter is called before raft does something for a cluster. It returns an error if this node
+// Enter is called before raft does something for a cluster. It returns an error if this node
 // belongs to another one. Otherwise the node belongs to no other cluster until exit is called.
-func (i *identity) enter(id uint64) error {
+func (i *Identity) Enter(id uint64) error {
 	i.entering.Lock()
 	defer i.entering.Unlock()
 	i.mu.Lock()
@@ -98,7 +98,7 @@ func (i *identity) enter(id uint64) error {
 	case !isFree:
 		return errOtherCluster
 	default:
-		if err := i.stable.SetUint64([]byte(keyCluster), id); err != nil {
+		if err := i.stable.SetUint64([]byte(KeyCluster), id); err != nil {
 			return fmt.Errorf("keeping the identity of the cluster: %w", err)
 		}
 	}
@@ -110,15 +110,15 @@ func (i *identity) enter(id uint64) error {
 	return nil
 }
 
-func (i *identity) exit() {
+func (i *Identity) Exit() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.users--
 }
 
-// forgetVotes removes the term and the vote of a cluster that is gone. raft begins no cluster while
+// ResetVotes removes the term and the vote of a cluster that is gone. raft begins no cluster while
 // it has a term. The caller has entered the new cluster.
-func (i *identity) forgetVotes() error {
+func (i *Identity) ResetVotes() error {
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm"} { // as raft names them
 		if err := i.stable.SetUint64([]byte(key), 0); err != nil {
 			return fmt.Errorf("removing the votes for an earlier cluster: %w", err)

@@ -14,42 +14,42 @@ import (
 func TestNodeWithoutALogChangesClusters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logless := true
-		i := &identity{stable: raft.NewInmemStore(), logless: func() bool { return logless }}
-		require.False(t, i.invited())
-		require.ErrorIs(t, i.enter(0), errPreamble)
-		i.promise(2)
-		require.NoError(t, i.enter(1))
-		require.Zero(t, i.get())
-		require.ErrorIs(t, i.enter(2), errOtherCluster)
-		require.NoError(t, i.enter(1))
-		i.exit()
-		require.ErrorIs(t, i.enter(2), errOtherCluster, "the first request is not answered yet")
-		i.exit()
-		require.NoError(t, i.enter(2))
-		require.True(t, i.founds())
-		i.exit()
-		require.NoError(t, i.enter(1))
-		require.False(t, i.founds(),
+		i := &Identity{stable: raft.NewInmemStore(), hasNoLog: func() bool { return logless }}
+		require.False(t, i.Invited())
+		require.ErrorIs(t, i.Enter(0), errPreamble)
+		i.Promise(2)
+		require.NoError(t, i.Enter(1))
+		require.Zero(t, i.Get())
+		require.ErrorIs(t, i.Enter(2), errOtherCluster)
+		require.NoError(t, i.Enter(1))
+		i.Exit()
+		require.ErrorIs(t, i.Enter(2), errOtherCluster, "the first request is not answered yet")
+		i.Exit()
+		require.NoError(t, i.Enter(2))
+		require.True(t, i.isFounder())
+		i.Exit()
+		require.NoError(t, i.Enter(1))
+		require.False(t, i.isFounder(),
 			"this node may have voted in cluster 1 before it lost its data")
-		i.exit()
+		i.Exit()
 
-		require.True(t, i.invited())
-		time.Sleep(amnesiaWait)
-		require.False(t, i.invited())
+		require.True(t, i.Invited())
+		time.Sleep(LostLogWait)
+		require.False(t, i.Invited())
 
 		logless = false
-		require.EqualValues(t, 1, i.get())
-		require.ErrorIs(t, i.enter(2), errOtherCluster)
-		require.NoError(t, i.enter(1))
+		require.EqualValues(t, 1, i.Get())
+		require.ErrorIs(t, i.Enter(2), errOtherCluster)
+		require.NoError(t, i.Enter(1))
 	})
 }
 
 // A node that has had its identity before it started keeps it, even if its log is lost.
 func TestNodeWithDataKeepsItsCluster(t *testing.T) {
 	stable := raft.NewInmemStore()
-	require.NoError(t, stable.SetUint64([]byte(keyCluster), 1))
-	i := &identity{stable: stable, logless: func() bool { return true }}
+	require.NoError(t, stable.SetUint64([]byte(KeyCluster), 1))
+	i := &Identity{stable: stable, hasNoLog: func() bool { return true }}
 	require.NoError(t, i.load())
-	require.EqualValues(t, 1, i.get())
-	require.ErrorIs(t, i.enter(2), errOtherCluster)
+	require.EqualValues(t, 1, i.Get())
+	require.ErrorIs(t, i.Enter(2), errOtherCluster)
 }

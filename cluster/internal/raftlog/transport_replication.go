@@ -15,26 +15,26 @@ type follower struct {
 	id   raft.ServerID
 	wake chan struct{} // capacity 1
 
-	mu        sync.Mutex
-	addr      raft.ServerAddress
-	term      uint64    // term to which the following fields belong, except committed
-	confirmed time.Time // when the last request was sent that the follower has answered in term
-	told      uint64    // the last commit index that the follower was sent in term
-	committed uint64
+	mu         sync.Mutex
+	addr       raft.ServerAddress
+	term       uint64    // term to which the following fields belong, except committed
+	confirmed  time.Time // when the last request was sent that the follower has answered in term
+	sentCommit uint64    // the last commit index that the follower was sent in term
+	committed  uint64
 	// matched is an empty append after the last entry that the follower has confirmed in term.
 	matched raft.AppendEntriesRequest
-	// restoring is the size of the last snapshot that the follower was sent.
-	restoring uint64
+	// snapshotSize is the size of the last snapshot that the follower was sent.
+	snapshotSize uint64
 }
 
-func (t *transport) follower(id raft.ServerID, addr raft.ServerAddress) *follower {
+func (t *Transport) follower(id raft.ServerID, addr raft.ServerAddress) *follower {
 	t.mu.Lock()
 	f := t.followers[id]
 	if f == nil {
 		f = &follower{id: id, wake: make(chan struct{}, 1)}
 		t.followers[id] = f
 		if !t.closed {
-			t.wg.Go(func() { t.tellCommitted(f) })
+			t.wg.Go(func() { t.sendCommitIndex(f) })
 		}
 	}
 	t.mu.Unlock()
@@ -45,26 +45,26 @@ func (t *transport) follower(id raft.ServerID, addr raft.ServerAddress) *followe
 }
 
 // AppendEntries implements raft.Transport.
-func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress,
+func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	f := t.follower(id, addr)
 	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0
 	if !heartbeat {
 		limitSize(req)
-		f.sending(req)
+		f.recordSend(req)
 	}
 	for pause := appendRetryMin; ; pause = min(2*pause, appendRetryMax) {
 		sent := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, addr, req, resp)
 		if err == nil {
-			f.answered(sent, req, resp)
+			f.recordAnswer(sent, req, resp)
 			if !heartbeat {
-				f.matches(req, resp)
+				f.recordMatch(req, resp)
 			}
 			return nil
 		}
-		if heartbeat || !t.leads(req.Term, id) {
+		if heartbeat || !t.isLeader(req.Term, id) {
 			return err
 		}
 		select {
@@ -72,14 +72,14 @@ func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress,
 		case <-t.ctx.Done():
 			return err
 		}
-		if !t.leads(req.Term, id) {
+		if !t.isLeader(req.Term, id) {
 			return err
 		}
 	}
 }
 
 // AppendEntriesPipeline implements raft.Transport.
-func (t *transport) AppendEntriesPipeline(id raft.ServerID,
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID,
 	addr raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
 	p, err := t.NetworkTransport.AppendEntriesPipeline(id, addr)
@@ -95,23 +95,23 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID,
 	if t.closed {
 		return nil, errors.Join(raft.ErrTransportShutdown, p.Close())
 	}
-	t.wg.Go(q.passOn)
+	t.wg.Go(q.relayAnswers)
 	return q, nil
 }
 
-// sending records the commit index in a request.
-func (f *follower) sending(req *raft.AppendEntriesRequest) {
+// recordSend records the commit index in a request.
+func (f *follower) recordSend(req *raft.AppendEntriesRequest) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.enter(req.Term)
+	f.enterTerm(req.Term)
 	index, _ := lastEntry(req)
-	f.told = max(f.told, min(req.LeaderCommitIndex, index))
+	f.sentCommit = max(f.sentCommit, min(req.LeaderCommitIndex, index))
 }
 
-// enter discards what belongs to an earlier term. The caller holds f.mu.
-func (f *follower) enter(term uint64) {
+// enterTerm discards what belongs to an earlier term. The caller holds f.mu.
+func (f *follower) enterTerm(term uint64) {
 	if f.term < term {
-		f.term, f.confirmed, f.told, f.matched = term, time.Time{}, 0, raft.AppendEntriesRequest{}
+		f.term, f.confirmed, f.sentCommit, f.matched = term, time.Time{}, 0, raft.AppendEntriesRequest{}
 	}
 }
 
@@ -123,34 +123,34 @@ func lastEntry(req *raft.AppendEntriesRequest) (index, term uint64) {
 	return req.PrevLogEntry, req.PrevLogTerm
 }
 
-// matches records that the follower has the entries of a request.
-func (f *follower) matches(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+// recordMatch records that the follower has the entries of a request.
+func (f *follower) recordMatch(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	if !resp.Success || resp.Term != req.Term {
 		return
 	}
 	index, term := lastEntry(req)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.enter(req.Term)
+	f.enterTerm(req.Term)
 	if f.term != req.Term || index <= f.matched.PrevLogEntry {
 		return
 	}
 	f.matched = raft.AppendEntriesRequest{
 		RPCHeader: req.RPCHeader, Term: req.Term, PrevLogEntry: index, PrevLogTerm: term,
 	}
-	f.pokeIfNews()
+	f.notifyIfAdvanced()
 }
 
-// news returns the commit index for the follower, and whether it is necessary to send it. The
+// nextCommit returns the commit index for the follower, and whether it is necessary to send it. The
 // caller holds f.mu.
-func (f *follower) news() (index uint64, worth bool) {
+func (f *follower) nextCommit() (index uint64, advanced bool) {
 	index = min(f.committed, f.matched.PrevLogEntry)
-	return index, index > f.told
+	return index, index > f.sentCommit
 }
 
-// pokeIfNews wakes tellCommitted if there is a new commit index. The caller holds f.mu.
-func (f *follower) pokeIfNews() {
-	if _, worth := f.news(); worth {
+// notifyIfAdvanced wakes sendCommitIndex if there is a new commit index. The caller holds f.mu.
+func (f *follower) notifyIfAdvanced() {
+	if _, advanced := f.nextCommit(); advanced {
 		select {
 		case f.wake <- struct{}{}:
 		default:
@@ -158,7 +158,7 @@ func (f *follower) pokeIfNews() {
 	}
 }
 
-func (f *follower) answered(sent time.Time, req *raft.AppendEntriesRequest,
+func (f *follower) recordAnswer(sent time.Time, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) {
 	if !resp.Success || resp.Term != req.Term {
@@ -166,15 +166,15 @@ func (f *follower) answered(sent time.Time, req *raft.AppendEntriesRequest,
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.enter(req.Term)
+	f.enterTerm(req.Term)
 	if f.term == req.Term && sent.After(f.confirmed) {
 		f.confirmed = sent
 	}
 }
 
-// confirmed returns a time after which a quorum of voters has confirmed the leader of the term. ok
+// QuorumConfirmed returns a time after which a quorum of voters has confirmed the leader of the term. ok
 // is false if there is none yet.
-func (t *transport) confirmed(term uint64, self raft.ServerID,
+func (t *Transport) QuorumConfirmed(term uint64, self raft.ServerID,
 	servers []raft.Server,
 ) (at time.Time, ok bool) {
 	var times []time.Time
@@ -208,21 +208,21 @@ func (t *transport) confirmed(term uint64, self raft.ServerID,
 	return times[quorum-1], true
 }
 
-// committed is called on the leader when it has applied an entry.
-func (t *transport) committed(index uint64) {
+// Committed is called on the leader when it has applied an entry.
+func (t *Transport) Committed(index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, f := range t.followers {
 		f.mu.Lock()
 		f.committed = index
-		f.pokeIfNews()
+		f.notifyIfAdvanced()
 		f.mu.Unlock()
 	}
 }
 
-// tellCommitted sends empty appends with the commit index to one follower, up to the last entry
+// sendCommitIndex sends empty appends with the commit index to one follower, up to the last entry
 // that the follower has confirmed.
-func (t *transport) tellCommitted(f *follower) {
+func (t *Transport) sendCommitIndex(f *follower) {
 	for {
 		select {
 		case <-f.wake:
@@ -231,19 +231,19 @@ func (t *transport) tellCommitted(f *follower) {
 		}
 		f.mu.Lock()
 		req, addr := f.matched, f.addr
-		index, worth := f.news()
-		if worth {
-			f.told = index
+		index, advanced := f.nextCommit()
+		if advanced {
+			f.sentCommit = index
 		}
 		f.mu.Unlock()
 		req.LeaderCommitIndex = index
-		if !worth || !t.leads(req.Term, f.id) {
+		if !advanced || !t.isLeader(req.Term, f.id) {
 			continue
 		}
 		sent := time.Now()
 		var resp raft.AppendEntriesResponse
 		if t.NetworkTransport.AppendEntries(f.id, addr, &req, &resp) == nil {
-			f.answered(sent, &req, &resp)
+			f.recordAnswer(sent, &req, &resp)
 		}
 	}
 }
@@ -262,8 +262,8 @@ type pipeline struct {
 	once     sync.Once
 }
 
-// passOn passes answers on until Close.
-func (p *pipeline) passOn() {
+// relayAnswers passes answers on until Close.
+func (p *pipeline) relayAnswers() {
 	var waiting []raft.AppendFuture
 	for {
 		var out chan raft.AppendFuture
@@ -274,7 +274,7 @@ func (p *pipeline) passOn() {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
 			if f.Error() == nil {
-				p.follower.matches(f.Request(), f.Response())
+				p.follower.recordMatch(f.Request(), f.Response())
 			}
 			waiting = append(waiting, f)
 		case out <- next:
@@ -298,16 +298,16 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	limitSize(req)
-	takeAlong(p.logs, req)
+	extendRequest(p.logs, req)
 	future, err := p.AppendPipeline.AppendEntries(req, resp)
 	if err == nil {
-		p.follower.sending(req)
+		p.follower.recordSend(req)
 	}
 	return future, err
 }
 
 // raft sends a request to a follower each time it is notified, but it is notified only once for all
-// entries that arrive in the meantime. One request has at most maxAppend entries. So a follower
+// entries that arrive in the meantime. One request has at most MaxAppendEntries entries. So a follower
 // that is further behind after a burst of entries would remain behind, and would get only one
 // request for each CommitTimeout. To avoid this, the transport adds more entries to a request that
 // is full. raft then continues after the last entry that was sent.
@@ -321,17 +321,17 @@ const (
 func limitSize(req *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range req.Entries {
-		if size += len(e.Data); size > (maxAppend+1)*batchBytes && i > 0 {
+		if size += len(e.Data); size > (MaxAppendEntries+1)*batchBytes && i > 0 {
 			req.Entries = req.Entries[:i]
 			return
 		}
 	}
 }
 
-// takeAlong adds to a full request the entries that follow in the log.
-func takeAlong(logs raft.LogStore, req *raft.AppendEntriesRequest) {
+// extendRequest adds to a full request the entries that follow in the log.
+func extendRequest(logs raft.LogStore, req *raft.AppendEntriesRequest) {
 	n := len(req.Entries)
-	if n < maxAppend {
+	if n < MaxAppendEntries {
 		return
 	}
 	size := 0
@@ -355,13 +355,13 @@ func takeAlong(logs raft.LogStore, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// InstallSnapshot implements raft.Transport. It records the size of the snapshot; see isAwaited.
-func (t *transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress,
+// InstallSnapshot implements raft.Transport. It records the size of the snapshot; see FollowerNeeds.
+func (t *Transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
 	f := t.follower(id, addr)
 	f.mu.Lock()
-	f.restoring = uint64(req.Size)
+	f.snapshotSize = uint64(req.Size)
 	f.mu.Unlock()
 	return t.NetworkTransport.InstallSnapshot(id, addr, req, resp, data)
 }
@@ -374,7 +374,7 @@ const (
 	promptAnswer = time.Second
 )
 
-// isAwaited reports whether a follower that answers heartbeats still needs entries up to an index.
+// FollowerNeeds reports whether a follower that answers heartbeats still needs entries up to an index.
 // The leader must not delete them: the follower would need the next snapshot too, and while it
 // restored that one, the leader would delete the entries after it.
 //
@@ -382,12 +382,12 @@ const (
 // with the load receives and restores a snapshot while the log grows by at most twice its size.
 // room is added for small snapshots. If the log has grown by more, the follower is too slow, and
 // the leader does not wait for it.
-func (t *transport) isAwaited(index, grown, room uint64) bool {
+func (t *Transport) FollowerNeeds(index, grown, room uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, f := range t.followers {
 		f.mu.Lock()
-		silent, limit := time.Since(f.confirmed), 2*(f.restoring+room)
+		silent, limit := time.Since(f.confirmed), 2*(f.snapshotSize+room)
 		if silent < promptAnswer {
 			limit = max(limit, burstBytes)
 		}

@@ -11,7 +11,7 @@ import (
 // If a request to a follower is full, the leader adds the entries that follow, up to a limit, so
 // that the follower catches up faster. It adds no entries of another term. Other requests are not
 // changed.
-func TestTakeAlong(t *testing.T) {
+func TestExtendRequest(t *testing.T) {
 	logs := func(n uint64, size int, termOf func(i uint64) uint64) raft.LogStore {
 		s := raft.NewInmemStore()
 		for i := uint64(1); i <= n; i++ {
@@ -37,19 +37,19 @@ func TestTakeAlong(t *testing.T) {
 		n    int
 		want int
 	}{
-		"not full":        {logs(100, 10, same), maxAppend - 1, maxAppend - 1},
-		"full":            {logs(100, 10, same), maxAppend, 100},
-		"nothing follows": {logs(maxAppend, 10, same), maxAppend, maxAppend},
-		"too many":        {logs(catchUpEntries+100, 1, same), maxAppend, catchUpEntries},
-		"too large":       {logs(100, 100<<10, same), maxAppend, catchUpBytes / (100 << 10)},
-		"large already":   {logs(40, 1<<20, same), maxAppend, maxAppend},
+		"not full":        {logs(100, 10, same), MaxAppendEntries - 1, MaxAppendEntries - 1},
+		"full":            {logs(100, 10, same), MaxAppendEntries, 100},
+		"nothing follows": {logs(MaxAppendEntries, 10, same), MaxAppendEntries, MaxAppendEntries},
+		"too many":        {logs(catchUpEntries+100, 1, same), MaxAppendEntries, catchUpEntries},
+		"too large":       {logs(100, 100<<10, same), MaxAppendEntries, catchUpBytes / (100 << 10)},
+		"large already":   {logs(40, 1<<20, same), MaxAppendEntries, MaxAppendEntries},
 		"the next leader's end": {logs(100, 10, func(i uint64) uint64 {
 			return 3 + i/50
-		}), maxAppend, 49},
+		}), MaxAppendEntries, 49},
 	} {
 		t.Run(name, func(t *testing.T) {
 			req := request(tc.logs, 1, tc.n)
-			takeAlong(tc.logs, req)
+			extendRequest(tc.logs, req)
 			require.Len(t, req.Entries, tc.want)
 			for i, e := range req.Entries {
 				require.Equal(t, uint64(i+1), e.Index)
@@ -58,21 +58,21 @@ func TestTakeAlong(t *testing.T) {
 	}
 	compacted := logs(100, 10, same)
 	require.NoError(t, compacted.DeleteRange(1, 50)) // while the request was on its way
-	req := &raft.AppendEntriesRequest{Term: 3, Entries: make([]*raft.Log, maxAppend)}
+	req := &raft.AppendEntriesRequest{Term: 3, Entries: make([]*raft.Log, MaxAppendEntries)}
 	for i := range req.Entries {
 		req.Entries[i] = &raft.Log{Index: uint64(i + 1), Term: 3}
 	}
-	takeAlong(compacted, req)
-	require.Len(t, req.Entries, maxAppend)
+	extendRequest(compacted, req)
+	require.Len(t, req.Entries, MaxAppendEntries)
 }
 
 // raft puts 16 entries into a request, whatever their size. With large ones, a follower that was
 // away would need the memory for all of them at once.
 func TestRequestHasFewLargeEntries(t *testing.T) {
-	for size, want := range map[int]int{1: maxAppend, 1 << 20: maxAppend, 5 << 20: 3, 50 << 20: 1} {
+	for size, want := range map[int]int{1: MaxAppendEntries, 1 << 20: MaxAppendEntries, 5 << 20: 3, 50 << 20: 1} {
 		req := &raft.AppendEntriesRequest{}
 		data := make([]byte, size)
-		for i := range maxAppend {
+		for i := range MaxAppendEntries {
 			req.Entries = append(req.Entries, &raft.Log{Index: uint64(i + 1), Data: data})
 		}
 		limitSize(req)
@@ -98,10 +98,10 @@ func TestEntriesAreKeptForAFollowerThatCatchesUp(t *testing.T) {
 		"is too slow":         {0, 1000, time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := &follower{restoring: tc.restoring, confirmed: time.Now().Add(-tc.silent)}
+			f := &follower{snapshotSize: tc.restoring, confirmed: time.Now().Add(-tc.silent)}
 			f.matched.PrevLogEntry = tc.matched
-			tr := &transport{followers: map[raft.ServerID]*follower{"c02": f}}
-			require.Equal(t, tc.want, tr.isAwaited(needed, grown, room))
+			tr := &Transport{followers: map[raft.ServerID]*follower{"c02": f}}
+			require.Equal(t, tc.want, tr.FollowerNeeds(needed, grown, room))
 		})
 	}
 }
@@ -120,8 +120,8 @@ func TestEntriesOfABurstAreKeptForAPromptFollower(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &follower{confirmed: time.Now().Add(-tc.silent)}
-			tr := &transport{followers: map[raft.ServerID]*follower{"c02": f}}
-			require.Equal(t, tc.want, tr.isAwaited(needed, tc.grown, room))
+			tr := &Transport{followers: map[raft.ServerID]*follower{"c02": f}}
+			require.Equal(t, tc.want, tr.FollowerNeeds(needed, tc.grown, room))
 		})
 	}
 }

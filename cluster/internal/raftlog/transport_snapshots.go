@@ -73,9 +73,9 @@ func (l *snapshotLog) has(index, term uint64) bool {
 	return index <= l.compacted()
 }
 
-// fit removes from a request what this node has in its snapshot. It also limits the commit index to
+// trimRequest removes from a request what this node has in its snapshot. It also limits the commit index to
 // the entries of the request, because later entries of this node may differ from the leader's.
-func (l *snapshotLog) fit(req *raft.AppendEntriesRequest) {
+func (l *snapshotLog) trimRequest(req *raft.AppendEntriesRequest) {
 	last, _ := lastEntry(req)
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, last)
 	compacted := l.compacted()
@@ -90,13 +90,13 @@ func (l *snapshotLog) fit(req *raft.AppendEntriesRequest) {
 
 // prepareInstall prepares a request with a snapshot for raft. If this node has all entries of the
 // snapshot, it confirms the snapshot without installing it; see snapshotLog.
-func (t *transport) prepareInstall(rpc *raft.RPC, req *raft.InstallSnapshotRequest) {
-	t.notInstalled.Store(nil)
+func (t *Transport) prepareInstall(rpc *raft.RPC, req *raft.InstallSnapshotRequest) {
+	t.installErr.Store(nil)
 	t.awaitEarlierRequests(req.RPCHeader)
 	if !t.logs.has(req.LastLogIndex, req.LastLogTerm) {
 		t.beforeAnswer(rpc, func(r raft.RPCResponse) {
 			if r.Error != nil { // raft tells only the leader, for example that the disk is full
-				t.notInstalled.Store(&r.Error)
+				t.installErr.Store(&r.Error)
 			}
 		})
 		return
@@ -112,7 +112,7 @@ func (t *transport) prepareInstall(rpc *raft.RPC, req *raft.InstallSnapshotReque
 
 // awaitEarlierRequests returns when raft has handled all requests that it was given. raft takes one
 // request at a time, so it is enough that raft takes one more, which changes nothing.
-func (t *transport) awaitEarlierRequests(header raft.RPCHeader) {
+func (t *Transport) awaitEarlierRequests(header raft.RPCHeader) {
 	select {
 	case t.consumer <- raft.RPC{
 		Command:  &raft.RequestPreVoteRequest{RPCHeader: header},
@@ -123,7 +123,7 @@ func (t *transport) awaitEarlierRequests(header raft.RPCHeader) {
 }
 
 // beforeAnswer calls fn with the answer of raft to a request, before the answer is sent.
-func (t *transport) beforeAnswer(rpc *raft.RPC, fn func(raft.RPCResponse)) {
+func (t *Transport) beforeAnswer(rpc *raft.RPC, fn func(raft.RPCResponse)) {
 	answer, to := make(chan raft.RPCResponse, 1), rpc.RespChan
 	rpc.RespChan = answer
 	t.wg.Go(func() {

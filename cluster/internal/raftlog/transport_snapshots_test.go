@@ -60,15 +60,15 @@ func startFollower(t *testing.T, dir string) *scriptedLeader {
 	require.NoError(t, err)
 	in, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Minute, io.Discard)
 	require.NoError(t, err)
-	l := &scriptedLeader{t: t, term: 1, out: out, to: in.LocalAddr(), logs: s.logs}
+	l := &scriptedLeader{t: t, term: 1, out: out, to: in.LocalAddr(), logs: s.Logs}
 	node := new(Log)
-	logs := &snapshotLog{s.logs, node.appliedByRaft}
-	layer := &streamLayer{id: new(identity)}
+	logs := &snapshotLog{s.Logs, node.appliedByRaft}
+	layer := &streamLayer{id: new(Identity)}
 	layer.ctx, layer.cancel = context.WithCancel(t.Context())
 	tr := newTransport(in, layer, logs, node.leads, node.follows, node.knownVoters)
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger = "c01", hclog.NewNullLogger()
-	r, err := raft.NewRaft(c, &l.state, logs, s.stable, s.snapshots, tr)
+	r, err := raft.NewRaft(c, &l.state, logs, s.Stable, s.Snapshots, tr)
 	require.NoError(t, err)
 	node.started.Store(r)
 	tr.start()
@@ -76,7 +76,7 @@ func startFollower(t *testing.T, dir string) *scriptedLeader {
 		out.CloseStreams()
 		require.NoError(t, out.Close())
 		require.NoError(t, r.Shutdown().Error())
-		require.NoError(t, s.close())
+		require.NoError(t, s.Close())
 	})
 	return l
 }

@@ -23,7 +23,7 @@ const (
 
 var errNoVote = errors.New("this node has restarted without its log, or with less than it had, and does not vote before it has caught up")
 
-// transport is raft's network transport with these additions:
+// Transport is raft's network transport with these additions:
 //
 //   - It records when a quorum has last answered, which determines the leader's own lease.
 //   - It tells followers early what is committed.
@@ -31,27 +31,27 @@ var errNoVote = errors.New("this node has restarted without its log, or with les
 //     for up to 10 s, and a node that returns would have to wait for that.
 //   - It prevents that a node which has lost its votes votes or becomes a candidate.
 //   - It handles requests that overlap the snapshot of this node; see snapshotLog.
-type transport struct {
+type Transport struct {
 	*raft.NetworkTransport
-	layer    *streamLayer
-	logs     *snapshotLog
-	consumer chan raft.RPC
-	ctx      context.Context
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
-	suffrage atomic.Uint32 // a votingRight
-	consents consents
-	// founds reports whether this node has promised to begin its cluster. It cannot have voted in a
+	layer       *streamLayer
+	logs        *snapshotLog
+	consumer    chan raft.RPC
+	ctx         context.Context
+	cancel      context.CancelFunc
+	wg          sync.WaitGroup
+	votingRight atomic.Uint32 // a VotingRight
+	preVotes    preVotes
+	// isFounder reports whether this node has promised to begin its cluster. It cannot have voted in a
 	// cluster that did not exist when the node started, so it votes regardless of suffrage.
-	founds func() bool
-	// leads reports whether this node is the leader in term, and id is one of its servers.
-	leads func(term uint64, id raft.ServerID) bool
-	// follows reports whether this node is a follower in term.
-	follows func(term uint64) bool
+	isFounder func() bool
+	// isLeader reports whether this node is the leader in term, and id is one of its servers.
+	isLeader func(term uint64, id raft.ServerID) bool
+	// isFollower reports whether this node is a follower in term.
+	isFollower func(term uint64) bool
 	// voters returns the voters of raft's configuration.
 	voters func() []raft.ServerID
-	// notInstalled is why the last snapshot of the leader could not be installed.
-	notInstalled atomic.Pointer[error]
+	// installErr is why the last snapshot of the leader could not be installed.
+	installErr atomic.Pointer[error]
 
 	mu        sync.Mutex
 	closed    bool
@@ -61,35 +61,35 @@ type transport struct {
 func newTransport(nt *raft.NetworkTransport, layer *streamLayer, logs *snapshotLog,
 	leads func(uint64, raft.ServerID) bool, follows func(uint64) bool,
 	voters func() []raft.ServerID,
-) *transport {
+) *Transport {
 	ctx, cancel := context.WithCancel(context.Background())
-	return &transport{
+	return &Transport{
 		NetworkTransport: nt, layer: layer, logs: logs, consumer: make(chan raft.RPC), ctx: ctx,
-		cancel: cancel,
-		founds: layer.id.founds, leads: leads, follows: follows, voters: voters,
+		cancel:    cancel,
+		isFounder: layer.id.isFounder, isLeader: leads, isFollower: follows, voters: voters,
 		followers: make(map[raft.ServerID]*follower),
 	}
 }
 
 // start begins to pass requests on to raft, which must have restored its snapshot.
-func (t *transport) start() { t.wg.Go(t.consume) }
+func (t *Transport) start() { t.wg.Go(t.consume) }
 
 // Consumer implements raft.Transport.
-func (t *transport) Consumer() <-chan raft.RPC { return t.consumer }
+func (t *Transport) Consumer() <-chan raft.RPC { return t.consumer }
 
 // consume passes requests on to raft, except for votes that this node must not cast.
-func (t *transport) consume() {
-	var seen candidates
+func (t *Transport) consume() {
+	var seen newestCandidate
 	for {
 		select {
 		case rpc := <-t.NetworkTransport.Consumer():
-			if !t.admits(rpc.Command, &seen) {
+			if !t.filterVoteRequest(rpc.Command, &seen) {
 				rpc.Respond(nil, errNoVote)
 				continue
 			}
 			switch req := rpc.Command.(type) {
 			case *raft.AppendEntriesRequest:
-				t.logs.fit(req)
+				t.logs.trimRequest(req)
 			case *raft.InstallSnapshotRequest:
 				t.prepareInstall(&rpc, req)
 			}
@@ -105,18 +105,18 @@ func (t *transport) consume() {
 	}
 }
 
-// stop ends all calls that wait for other nodes, so that raft can stop.
-func (t *transport) stop() {
+// Stop ends all calls that wait for other nodes, so that raft can stop.
+func (t *Transport) Stop() {
 	t.mu.Lock()
 	t.closed = true
 	t.mu.Unlock()
 	t.cancel()
-	t.layer.hangUp()
+	t.layer.closeAll()
 }
 
 // Close implements raft.WithClose. raft calls it after it has stopped.
-func (t *transport) Close() error {
-	t.stop()
+func (t *Transport) Close() error {
+	t.Stop()
 	err := t.NetworkTransport.Close()
 	t.NetworkTransport.CloseStreams()
 	t.wg.Wait()
@@ -128,12 +128,12 @@ func (t *transport) Close() error {
 // handled in turn with the other requests instead: raft writes the new term to the disk before it
 // notes the leader, and may have become a candidate when a disk that blocked works again. It would
 // then be a candidate that knows a leader, and refuse its vote to every other one.
-func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+func (t *Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) { t.heartbeat(rpc, handle) })
 }
 
-func (t *transport) heartbeat(rpc raft.RPC, handle func(raft.RPC)) {
-	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && t.follows(req.Term) {
+func (t *Transport) heartbeat(rpc raft.RPC, handle func(raft.RPC)) {
+	if req, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && t.isFollower(req.Term) {
 		handle(rpc)
 		return
 	}

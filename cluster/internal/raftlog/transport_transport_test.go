@@ -11,9 +11,9 @@ import (
 // heartbeat changes nothing.
 func TestHeartbeatOfANewTermWaitsItsTurn(t *testing.T) {
 	for term, atOnce := range map[uint64]bool{4: true, 5: false} {
-		tr := &transport{
+		tr := &Transport{
 			consumer: make(chan raft.RPC, 1), ctx: t.Context(),
-			follows: func(term uint64) bool { return term == 4 },
+			isFollower: func(term uint64) bool { return term == 4 },
 		}
 		handled := 0
 		tr.heartbeat(raft.RPC{Command: &raft.AppendEntriesRequest{Term: term}},

@@ -22,8 +22,8 @@ var errNotServer = errors.New("raft does not know it yet")
 
 // SetPeers implements Replicator.SetPeers.
 func (l *Log) SetPeers(live []shoal.Node) {
-	for _, name := range l.book.setLive(live) {
-		l.layer.hangUpOn(name)
+	for _, name := range l.addresses.SetLive(live) {
+		l.layer.closeTo(name)
 	}
 	select {
 	case l.peersChanged <- struct{}{}:
@@ -32,7 +32,7 @@ func (l *Log) SetPeers(live []shoal.Node) {
 }
 
 // reconcileVoters adapts raft's configuration to the live nodes while this node is the leader.
-func (r *reign) reconcileVoters(ctx context.Context) {
+func (r *leaderTerm) reconcileVoters(ctx context.Context) {
 	l := r.log
 	t := time.NewTicker(reconcileInterval)
 	defer t.Stop()
@@ -52,7 +52,7 @@ func (r *reign) reconcileVoters(ctx context.Context) {
 }
 
 // reconcile adapts it once.
-func (r *reign) reconcile(ctx context.Context) error {
+func (r *leaderTerm) reconcile(ctx context.Context) error {
 	l := r.log
 	servers, err := l.servers()
 	if err != nil {
@@ -62,14 +62,14 @@ func (r *reign) reconcile(ctx context.Context) error {
 	var errs []error
 	for _, s := range servers {
 		known[s.ID] = true
-		if s.Suffrage != raft.Voter && r.standing(string(s.ID)) == released &&
+		if s.Suffrage != raft.Voter && r.availability(string(s.ID)) == longAbsent &&
 			r.absentFor(string(s.ID), l.cfg.RemoveLostAfter) {
 			l.cfg.Logger.Info("node removed from the cluster", "node", string(s.ID),
 				"absent", l.cfg.RemoveLostAfter)
 			errs = append(errs, l.removeServer(s.ID))
 		}
 	}
-	for name, addr := range l.book.live() {
+	for name, addr := range l.addresses.Live() {
 		// The first address of a node remains in the configuration, because the address book has
 		// the current one. Also, raft 1.8.0 has a data race between replicating to a server and
 		// changing its address.
@@ -77,24 +77,24 @@ func (r *reign) reconcile(ctx context.Context) error {
 			continue
 		}
 		if !known[raft.ServerID(name)] {
-			errs = append(errs, r.invite(ctx, name, addr))
+			errs = append(errs, r.addServer(ctx, name, addr))
 		} else if _, isUp, _, _ := l.fsm.member(name); !isUp && name != l.cfg.Self.Name {
-			errs = append(errs, r.meet(ctx, name))
+			errs = append(errs, r.checkCluster(ctx, name))
 		}
 	}
-	errs = append(errs, r.vote(ctx, ""), r.raise(servers))
+	errs = append(errs, r.adjustVoters(ctx, ""), r.raiseLevel(servers))
 	return errors.Join(errs...)
 }
 
-// alone calls fn with raft's servers, and prevents that another node becomes a voter in the
+// withVoterLock calls fn with raft's servers, and prevents that another node becomes a voter in the
 // meantime. Otherwise several nodes that come up together could all take the same free place.
-func (l *Log) alone(ctx context.Context, fn func(servers []raft.Server) error) error {
+func (l *Log) withVoterLock(ctx context.Context, fn func(servers []raft.Server) error) error {
 	select {
-	case l.voting <- struct{}{}:
+	case l.voterLock <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-l.voting }()
+	defer func() { <-l.voterLock }()
 	servers, err := l.servers()
 	if err != nil {
 		return err
@@ -102,16 +102,16 @@ func (l *Log) alone(ctx context.Context, fn func(servers []raft.Server) error) e
 	return fn(servers)
 }
 
-// vote changes one vote after another until the ballot has no more changes. A node that is about to
+// adjustVoters changes one vote after another until the ballot has no more changes. A node that is about to
 // come up is considered to be up.
-func (r *reign) vote(ctx context.Context, coming string) error {
-	return r.log.alone(ctx, func(servers []raft.Server) error {
+func (r *leaderTerm) adjustVoters(ctx context.Context, coming string) error {
+	return r.log.withVoterLock(ctx, func(servers []raft.Server) error {
 		for range 2 * len(servers) {
-			c := r.ballot(servers, coming).next()
+			c := r.voterSelection(servers, coming).next()
 			if c.name == "" {
 				return nil
 			}
-			if err := r.apply(c, servers); err != nil {
+			if err := r.applyVoterChange(c, servers); err != nil {
 				return err
 			}
 			var err error
@@ -123,20 +123,20 @@ func (r *reign) vote(ctx context.Context, coming string) error {
 	})
 }
 
-func (r *reign) ballot(servers []raft.Server, coming string) ballot {
-	b := ballot{most: r.log.cfg.Voters}
+func (r *leaderTerm) voterSelection(servers []raft.Server, coming string) voterSelection {
+	b := voterSelection{maxVoters: r.log.cfg.Voters}
 	for _, s := range servers {
-		how := fit
+		how := available
 		if name := string(s.ID); name != coming {
-			how = r.standing(name)
+			how = r.availability(name)
 		}
-		b.seats = append(b.seats, seat{string(s.ID), s.Suffrage == raft.Voter, how})
+		b.servers = append(b.servers, serverState{string(s.ID), s.Suffrage == raft.Voter, how})
 	}
 	return b
 }
 
-// apply makes one change.
-func (r *reign) apply(c change, servers []raft.Server) error {
+// applyVoterChange makes one change.
+func (r *leaderTerm) applyVoterChange(c voterChange, servers []raft.Server) error {
 	l := r.log
 	for _, s := range servers {
 		switch {
@@ -165,15 +165,15 @@ func countVoters(servers []raft.Server) (n int) {
 	return n
 }
 
-// invite adds a node that is new, unless it belongs to another cluster.
-func (r *reign) invite(ctx context.Context, name, addr string) error {
-	if err := r.meet(ctx, name); err != nil {
+// addServer adds a node that is new, unless it belongs to another cluster.
+func (r *leaderTerm) addServer(ctx context.Context, name, addr string) error {
+	if err := r.checkCluster(ctx, name); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	if err := r.fits(shoal.Node{Name: name, Attributes: r.log.book.attributes(name)}); err != nil {
-		level := binary.AppendUvarint([]byte{controlVersion, opMisfit},
+	if err := r.checkLevel(shoal.Node{Name: name, Attributes: r.log.addresses.Attributes(name)}); err != nil {
+		level := binary.AppendUvarint([]byte{controlVersion, opUnsupportedLevel},
 			uint64(r.log.fsm.currentLevel()))
 		_, told := r.log.cfg.Peers.Control(ctx, name, level)
 		return errors.Join(err, told)
@@ -182,7 +182,7 @@ func (r *reign) invite(ctx context.Context, name, addr string) error {
 }
 
 // admit lets a node come up that has caught up. It becomes a voter if there are too few.
-func (r *reign) admit(ctx context.Context, name string) error {
+func (r *leaderTerm) admit(ctx context.Context, name string) error {
 	servers, err := r.log.servers()
 	if err != nil {
 		return err
@@ -190,25 +190,25 @@ func (r *reign) admit(ctx context.Context, name string) error {
 	if !slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == name }) {
 		return errNotServer
 	}
-	return r.vote(ctx, name)
+	return r.adjustVoters(ctx, name)
 }
 
 func (l *Log) addVoter(id raft.ServerID, addr raft.ServerAddress) error {
-	return l.gate.do(func() error { return l.raft.AddVoter(id, addr, 0, enqueueTimeout).Error() })
+	return l.inFlight.do(func() error { return l.raft.AddVoter(id, addr, 0, enqueueTimeout).Error() })
 }
 
 func (l *Log) addNonvoter(id raft.ServerID, addr raft.ServerAddress) error {
-	return l.gate.do(func() error {
+	return l.inFlight.do(func() error {
 		return l.raft.AddNonvoter(id, addr, 0, enqueueTimeout).Error()
 	})
 }
 
 func (l *Log) demoteVoter(id raft.ServerID) error {
-	return l.gate.do(func() error { return l.raft.DemoteVoter(id, 0, enqueueTimeout).Error() })
+	return l.inFlight.do(func() error { return l.raft.DemoteVoter(id, 0, enqueueTimeout).Error() })
 }
 
 func (l *Log) removeServer(id raft.ServerID) error {
-	return l.gate.do(func() error { return l.raft.RemoveServer(id, 0, enqueueTimeout).Error() })
+	return l.inFlight.do(func() error { return l.raft.RemoveServer(id, 0, enqueueTimeout).Error() })
 }
 
 func (l *Log) servers() ([]raft.Server, error) {
@@ -232,9 +232,9 @@ func (l *Log) hasOtherVoters() bool {
 	return false
 }
 
-// unfitPatience is how long a node may be visible without being up before another node may take its
+// joinGrace is how long a node may be visible without being up before another node may take its
 // vote.
-const unfitPatience = 10 * time.Second
+const joinGrace = 10 * time.Second
 
 // absence measures how long a server has not been up, as the leader sees it.
 type absence struct {
@@ -242,20 +242,20 @@ type absence struct {
 	total time.Duration
 }
 
-// standing returns the standing of one server.
-func (r *reign) standing(name string) standing {
+// availability returns the standing of one server.
+func (r *leaderTerm) availability(name string) availability {
 	l := r.log
 	_, isUp, _, _ := l.fsm.member(name)
-	_, seen := l.book.live()[name]
+	_, seen := l.addresses.Live()[name]
 	left := l.hasLeft(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if isUp || name == l.cfg.Self.Name {
 		delete(r.absences, name)
 		if seen || name == l.cfg.Self.Name {
-			return fit
+			return available
 		}
-		return present
+		return changing
 	}
 	a := r.absences[name]
 	if a == nil {
@@ -266,21 +266,21 @@ func (r *reign) standing(name string) standing {
 	after := l.cfg.RemoveLostAfter
 	switch {
 	case seen && !left:
-		if a.total < unfitPatience {
-			return present
+		if a.total < joinGrace {
+			return changing
 		}
-		return gone
+		return absent
 	case after < 0:
-		return gone
+		return absent
 	case left, a.total >= after:
-		return released
+		return longAbsent
 	}
-	return gone
+	return absent
 }
 
 // absentFor reports whether a node has been away for at least this long. A negative duration means
 // for ever.
-func (r *reign) absentFor(name string, long time.Duration) bool {
+func (r *leaderTerm) absentFor(name string, long time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a := r.absences[name]
@@ -290,35 +290,35 @@ func (r *reign) absentFor(name string, long time.Duration) bool {
 // hasLeft reports whether a node has announced that it leaves, and has not started again since. A
 // new start has another incarnation, which is smaller if the node's clock was set back.
 func (l *Log) hasLeft(name string) bool {
-	as, seen := l.fsm.leftAs(name), l.book.incarnation(name)
+	as, seen := l.fsm.leftAs(name), l.addresses.Incarnation(name)
 	return as != 0 && (seen == 0 || seen == as)
 }
 
-// standing is the leader's judgement of a server in raft's configuration.
-type standing byte
+// availability is the leader's judgement of a server in raft's configuration.
+type availability byte
 
 const (
-	fit      standing = iota // up and seen: it can vote
-	present                  // either seen or up: it is starting or stopping, and keeps its vote
-	gone                     // away: another node may take its vote
-	released                 // away for so long that it may lose its vote without a replacement
+	available  availability = iota // up and seen: it can vote
+	changing                       // either seen or up: it is starting or stopping, and keeps its vote
+	absent                         // away: another node may take its vote
+	longAbsent                     // away for so long that it may lose its vote without a replacement
 )
 
-// seat is a server of raft's configuration.
-type seat struct {
+// serverState is a server of raft's configuration.
+type serverState struct {
 	name  string
 	voter bool
-	standing
+	availability
 }
 
-// change is one step from one configuration to the next. The zero value changes nothing.
-type change struct {
+// voterChange is one step from one configuration to the next. The zero value changes nothing.
+type voterChange struct {
 	name    string
 	promote bool // the node gets a vote; otherwise it loses its vote
 	replace bool // another node will get the vote that this one loses
 }
 
-// ballot decides which nodes vote. The rules are:
+// voterSelection decides which nodes vote. The rules are:
 //
 //   - At most most nodes vote. If there are three or more voters, their number is odd, because a
 //     fourth voter would not allow the loss of one more node.
@@ -328,26 +328,26 @@ type change struct {
 //     more node. This is so for one of an even number of voters, and for two of an odd number. The
 //     remaining voters are always a majority of most.
 //   - A node that is not gone never loses its vote.
-type ballot struct {
-	seats []seat
-	most  int
+type voterSelection struct {
+	servers   []serverState
+	maxVoters int
 }
 
 // next returns the next step.
-func (b ballot) next() change {
+func (b voterSelection) next() voterChange {
 	// numbers of voters that are there, and of voters that have been away for a short time
 	var staying, awaited int
 	var spares, leavers []string
 	lapsed := 0
-	for _, s := range b.seats {
+	for _, s := range b.servers {
 		switch {
-		case !s.voter && s.standing == fit:
+		case !s.voter && s.availability == available:
 			spares = append(spares, s.name)
 		case !s.voter:
-		case s.standing == released:
+		case s.availability == longAbsent:
 			leavers = append([]string{s.name}, leavers...)
 			lapsed++
-		case s.standing == gone:
+		case s.availability == absent:
 			leavers = append(leavers, s.name)
 			awaited++
 		default:
@@ -355,7 +355,7 @@ func (b ballot) next() change {
 		}
 	}
 	voters := staying + len(leavers)
-	wanted := min(b.most, staying+len(spares)+awaited)
+	wanted := min(b.maxVoters, staying+len(spares)+awaited)
 	if wanted > 2 {
 		wanted -= 1 - wanted%2
 	}
@@ -365,13 +365,13 @@ func (b ballot) next() change {
 	lapsing := min(surplus, lapsed)
 	switch {
 	case surplus > 0 && taken > 0:
-		return change{name: leavers[0], replace: true}
+		return voterChange{name: leavers[0], replace: true}
 	case taken > 0:
-		return change{name: spares[0], promote: true}
-	case lapsing > voters%2 && voters-1-voters%2 >= b.most/2+1:
-		return change{name: leavers[0]}
+		return voterChange{name: spares[0], promote: true}
+	case lapsing > voters%2 && voters-1-voters%2 >= b.maxVoters/2+1:
+		return voterChange{name: leavers[0]}
 	}
-	return change{}
+	return voterChange{}
 }
 
 // Voters are the voters as one node sees them.
@@ -381,8 +381,8 @@ type Voters struct {
 	Majority int      // how many of Names must agree
 }
 
-// enough reports whether a majority can be seen. It is false if the voters are not known.
-func (v Voters) enough() bool {
+// hasQuorum reports whether a majority can be seen. It is false if the voters are not known.
+func (v Voters) hasQuorum() bool {
 	return v.Majority > 0 && len(v.Names)-len(v.Missing) >= v.Majority
 }
 
@@ -392,10 +392,10 @@ func (v Voters) String() string {
 		len(v.Names), len(v.Names)-len(v.Missing), v.Missing)
 }
 
-// votersNow returns the voters, in the order of their names.
-func (l *Log) votersNow() (v Voters) {
+// currentVoters returns the voters, in the order of their names.
+func (l *Log) currentVoters() (v Voters) {
 	servers, _ := l.servers() // there are none after Close
-	live := l.book.live()
+	live := l.addresses.Live()
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {
 			continue

@@ -9,40 +9,40 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// parseBallot reads seats such as "a:fit b:gone c:fit-". A node with a minus sign has no vote.
-func parseBallot(most int, text string) ballot {
-	b := ballot{most: most}
+// parseSelection reads seats such as "a:fit b:gone c:fit-". A node with a minus sign has no vote.
+func parseSelection(most int, text string) voterSelection {
+	b := voterSelection{maxVoters: most}
 	for _, f := range strings.Fields(text) {
 		name, how, _ := strings.Cut(f, ":")
 		how, spare := strings.CutSuffix(how, "-")
-		s := map[string]standing{
-			"fit": fit, "present": present, "gone": gone,
-			"released": released,
+		s := map[string]availability{
+			"fit": available, "present": changing, "gone": absent,
+			"released": longAbsent,
 		}[how]
-		b.seats = append(b.seats, seat{name, !spare, s})
+		b.servers = append(b.servers, serverState{name, !spare, s})
 	}
 	return b
 }
 
-// settle applies changes until there are no more, and returns the voters.
-func (b ballot) settle(t *testing.T) string {
+// converge applies changes until there are no more, and returns the voters.
+func (b voterSelection) converge(t *testing.T) string {
 	t.Helper()
-	for range 3 * len(b.seats) {
+	for range 3 * len(b.servers) {
 		c := b.next()
-		if c == (change{}) {
+		if c == (voterChange{}) {
 			var voters []string
-			for _, s := range b.seats {
+			for _, s := range b.servers {
 				if s.voter {
 					voters = append(voters, s.name)
 				}
 			}
 			return strings.Join(voters, " ")
 		}
-		for i := range b.seats {
-			if b.seats[i].name == c.name {
-				require.NotEqual(t, c.promote, b.seats[i].voter,
+		for i := range b.servers {
+			if b.servers[i].name == c.name {
+				require.NotEqual(t, c.promote, b.servers[i].voter,
 					"a step that changes nothing: %+v of %+v", c, b)
-				b.seats[i].voter = c.promote
+				b.servers[i].voter = c.promote
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func (b ballot) settle(t *testing.T) string {
 	return ""
 }
 
-func TestBallot(t *testing.T) {
+func TestVoterSelection(t *testing.T) {
 	for _, tt := range []struct {
 		what  string
 		most  int
@@ -93,44 +93,44 @@ func TestBallot(t *testing.T) {
 		{"back, and another one is gone", 5, "a:fit- b:gone c:fit d:fit", "a c d"},
 	} {
 		t.Run(tt.what, func(t *testing.T) {
-			require.Equal(t, tt.want, parseBallot(tt.most, tt.seats).settle(t))
+			require.Equal(t, tt.want, parseSelection(tt.most, tt.seats).converge(t))
 		})
 	}
 }
 
 // Voters are replaced one at a time. If the nodes that are fit have a majority before, they have
 // one after each change. The changes come to an end.
-func TestBallotKeepsAMajority(t *testing.T) {
+func TestVoterSelectionKeepsAMajority(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 20000 {
-		b := ballot{most: 1 + rng.IntN(7)}
+		b := voterSelection{maxVoters: 1 + rng.IntN(7)}
 		for i := range 1 + rng.IntN(8) {
-			b.seats = append(b.seats, seat{fmt.Sprint(i), rng.IntN(2) == 0, standing(rng.IntN(4))})
+			b.servers = append(b.servers, serverState{fmt.Sprint(i), rng.IntN(2) == 0, availability(rng.IntN(4))})
 		}
-		if !b.decides() {
+		if !b.hasQuorum() {
 			continue
 		}
 		start := fmt.Sprintf("%+v", b)
-		for c := b.next(); c != (change{}); c = b.next() {
-			for i := range b.seats {
-				if b.seats[i].name == c.name {
-					require.NotEqual(t, c.promote, b.seats[i].voter)
-					require.Equal(t, b.seats[i].standing == fit, c.promote, start)
-					b.seats[i].voter = c.promote
+		for c := b.next(); c != (voterChange{}); c = b.next() {
+			for i := range b.servers {
+				if b.servers[i].name == c.name {
+					require.NotEqual(t, c.promote, b.servers[i].voter)
+					require.Equal(t, b.servers[i].availability == available, c.promote, start)
+					b.servers[i].voter = c.promote
 				}
 			}
-			require.True(t, b.decides(), "%s: no majority after %+v: %+v", start, c, b)
+			require.True(t, b.hasQuorum(), "%s: no majority after %+v: %+v", start, c, b)
 		}
 	}
 }
 
-// decides reports whether the nodes that are fit have a majority.
-func (b ballot) decides() bool {
+// hasQuorum reports whether the nodes that are fit have a majority.
+func (b voterSelection) hasQuorum() bool {
 	voters, fits := 0, 0
-	for _, s := range b.seats {
+	for _, s := range b.servers {
 		if s.voter {
 			voters++
-			if s.standing == fit {
+			if s.availability == available {
 				fits++
 			}
 		}

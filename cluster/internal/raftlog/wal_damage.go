@@ -19,31 +19,31 @@ import (
 // A node that is the only voter does not do this, because no other node could send it the data.
 
 const (
-	// asideDir is the directory for damaged files. It contains those of the last damage.
-	asideDir = "damaged"
-	// rebuildFile exists while a node is being rebuilt, also after a restart. Its text explains
+	// damagedDir is the directory for damaged files. It contains those of the last damage.
+	damagedDir = "damaged"
+	// RebuildFile exists while a node is being rebuilt, also after a restart. Its text explains
 	// this to the operator.
-	rebuildFile = "REBUILD"
+	RebuildFile = "REBUILD"
 )
 
-// damage is the error for a file that does not contain what was written.
-type damage struct{ file, what string }
+// damageError is the error for a file that does not contain what was written.
+type damageError struct{ file, what string }
 
-func (d *damage) Error() string { return fmt.Sprintf("%s is damaged: %s", d.file, d.what) }
+func (d *damageError) Error() string { return fmt.Sprintf("%s is damaged: %s", d.file, d.what) }
 
 // ErrDamaged is the error of a node that cannot start because its data is damaged, and no other
 // node can send the data again.
 var ErrDamaged = errors.New("raftlog: damaged data, and no other node has it")
 
-// rebuilding reports whether the node with the files in dir is being rebuilt.
-func rebuilding(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, rebuildFile))
+// isRebuilding reports whether the node with the files in dir is being rebuilt.
+func isRebuilding(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, RebuildFile))
 	return err == nil
 }
 
-// rebuilt records that the node has been rebuilt.
-func rebuilt(dir string) error {
-	if err := os.Remove(filepath.Join(dir, rebuildFile)); err != nil {
+// MarkRebuilt records that the node has been rebuilt.
+func MarkRebuilt(dir string) error {
+	if err := os.Remove(filepath.Join(dir, RebuildFile)); err != nil {
 		return err
 	}
 	return syncDir(dir)
@@ -60,25 +60,25 @@ no leader for ten seconds, or for a minute if another voter is missing. Data tha
 a lost node had is lost in that case.
 `
 
-// setAside moves the files of a node in dir aside, and writes what is needed for rebuilding. v is
+// quarantine moves the files of a node in dir aside, and writes what is needed for rebuilding. v is
 // nil if the votes are damaged.
-func setAside(dir, node string, v *votes, d *damage) error {
+func quarantine(dir, node string, v *votes, d *damageError) error {
 	if isSoleVoter(dir, node) {
 		return fmt.Errorf("%w: %w; restore %s from a backup, or empty it to begin with nothing",
 			ErrDamaged, d, dir)
 	}
 	text := fmt.Sprintf(rebuildText, d)
-	if err := writeDurably(filepath.Join(dir, rebuildFile), []byte(text)); err != nil {
+	if err := writeDurably(filepath.Join(dir, RebuildFile), []byte(text)); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(filepath.Join(dir, asideDir)); err != nil {
+	if err := os.RemoveAll(filepath.Join(dir, damagedDir)); err != nil {
 		return err
 	}
-	for _, name := range []string{logDir, snapshotsDir, votesFile, oldVotesFile} {
+	for _, name := range []string{logDir, snapshotsDir, votesFile, boltFile} {
 		if name == votesFile && v != nil {
 			continue
 		}
-		if err := moveAside(dir, name); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := moveToDamaged(dir, name); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
@@ -90,10 +90,10 @@ func setAside(dir, node string, v *votes, d *damage) error {
 	return syncDir(dir)
 }
 
-// moveAside moves a file to the directory for damaged files. name has the elements of its path in
+// moveToDamaged moves a file to the directory for damaged files. name has the elements of its path in
 // dir.
-func moveAside(dir string, name ...string) error {
-	from, to := dir, filepath.Join(dir, asideDir)
+func moveToDamaged(dir string, name ...string) error {
+	from, to := dir, filepath.Join(dir, damagedDir)
 	for i, n := range name {
 		if err := os.MkdirAll(to, 0o755); err != nil {
 			return err
@@ -162,19 +162,19 @@ func decodeConfiguration(b []byte, otherwise raft.Configuration) (c raft.Configu
 }
 
 // asDamage returns the damage in an error, nil if there is none.
-func asDamage(err error) *damage {
-	var d *damage
+func asDamage(err error) *damageError {
+	var d *damageError
 	errors.As(err, &d)
 	return d
 }
 
-// hasAmnesia reports whether the node with the files in dir had not caught up when it ended.
-func hasAmnesia(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, amnesiaFile))
+// isCatchingUp reports whether the node with the files in dir had not caught up when it ended.
+func isCatchingUp(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, catchingUpFile))
 	return err == nil
 }
 
-// noteAmnesia creates the amnesiaFile in dir.
-func noteAmnesia(dir string) error {
-	return errors.Join(writeDurably(filepath.Join(dir, amnesiaFile), nil), syncDir(dir))
+// MarkCatchingUp creates the catchingUpFile in dir.
+func MarkCatchingUp(dir string) error {
+	return errors.Join(writeDurably(filepath.Join(dir, catchingUpFile), nil), syncDir(dir))
 }

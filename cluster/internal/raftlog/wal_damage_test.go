@@ -57,18 +57,18 @@ func TestDamageIsNoticed(t *testing.T) {
 				case filepath.Base(file) == sumFile &&
 					(change.do == nil || len(change.do(bytes.Clone(whole))) == 0):
 					// as if the node had been killed before it was written
-					requireWhole(t, s, 40, change.what)
+					requireData(t, s, 40, change.what)
 				case change.do == nil && file == oldest: // the snapshot has all of it
-					requireWhole(t, s, 40, change.what)
+					requireData(t, s, 40, change.what)
 				case strings.HasPrefix(file, filepath.Join(snapshotsDir, "7-10-")):
 					require.Contains(t, said.String(), "a snapshot is damaged", change.what)
-					requireWhole(t, s, 40, change.what)
-				case strings.HasPrefix(file, snapshotsDir) && !s.rebuilding:
+					requireData(t, s, 40, change.what)
+				case strings.HasPrefix(file, snapshotsDir) && !s.Rebuilding:
 					require.Fail(t, "the newest snapshot is damaged, and not missed", change.what)
 				default:
 					requireRebuilding(t, damaged, s, said.String(), file, change.what)
 				}
-				require.NoError(t, s.close())
+				require.NoError(t, s.Close())
 				require.NoError(t, os.RemoveAll(damaged))
 			}
 		})
@@ -95,7 +95,7 @@ func TestDamageAfterKill(t *testing.T) {
 	lastBegins := ends[len(ends)-2]
 	rng := rand.New(rand.NewPCG(3, 4))
 	base := quickDir(t)
-	try := func(what string, b []byte, check func(s *stores, said, dir string)) {
+	try := func(what string, b []byte, check func(s *Stores, said, dir string)) {
 		t.Helper()
 		damaged := filepath.Join(base, "one")
 		require.NoError(t, os.CopyFS(damaged, os.DirFS(dir)))
@@ -104,9 +104,9 @@ func TestDamageAfterKill(t *testing.T) {
 		s, err := openTestStores(t, damaged, &said)
 		require.NoError(t, err, what)
 		check(s, said.String(), damaged)
-		require.True(t, !s.forgetful || s.rebuilding || hasAmnesia(damaged),
+		require.True(t, !s.MayLackEntries || s.Rebuilding || isCatchingUp(damaged),
 			"%s: the next start would not know", what)
-		require.NoError(t, s.close())
+		require.NoError(t, s.Close())
 		require.NoError(t, os.RemoveAll(damaged))
 	}
 	for at := int(segmentHeader); at < len(whole); at++ {
@@ -119,28 +119,28 @@ func TestDamageAfterKill(t *testing.T) {
 			}
 			atEnd = atEnd || end == at
 		}
-		try(what, whole[:at:at], func(s *stores, said, _ string) {
-			require.False(t, s.rebuilding, what)
+		try(what, whole[:at:at], func(s *Stores, said, _ string) {
+			require.False(t, s.Rebuilding, what)
 			require.Equal(t, !atEnd, strings.Contains(said, "was incomplete and is removed"), what)
-			require.Equal(t, !atEnd, s.forgetful, what)
+			require.Equal(t, !atEnd, s.MayLackEntries, what)
 			if last > 20 {
-				requireWhole(t, s, last, what)
+				requireData(t, s, last, what)
 			}
 		})
 		b := bytes.Clone(whole)
 		b[at] ^= 1 << rng.IntN(8)
 		what = fmt.Sprint("flipped at ", at)
-		try(what, b, func(s *stores, said, dir string) {
+		try(what, b, func(s *Stores, said, dir string) {
 			switch {
 			case at < lastBegins:
 				requireRebuilding(t, dir, s, said, file, what)
 			case at < lastBegins+4: // its length
-				require.True(t, s.forgetful, what)
-				requireWhole(t, s, 39, what)
+				require.True(t, s.MayLackEntries, what)
+				requireData(t, s, 39, what)
 			default:
-				require.True(t, s.forgetful, what)
+				require.True(t, s.MayLackEntries, what)
 				require.Contains(t, said, "level=ERROR", what)
-				requireWhole(t, s, 39, what)
+				requireData(t, s, 39, what)
 			}
 		})
 	}
@@ -173,21 +173,21 @@ func TestMissingData(t *testing.T) {
 				var said bytes.Buffer
 				s, err := openTestStores(t, dir, &said)
 				require.NoError(t, err)
-				require.True(t, s.rebuilding)
+				require.True(t, s.Rebuilding)
 				if tt.said != "" {
 					require.Contains(t, said.String(), tt.said)
 				}
 				tt.said = ""
-				require.NoError(t, s.close())
+				require.NoError(t, s.Close())
 			}
-			text, err := os.ReadFile(filepath.Join(dir, rebuildFile))
+			text, err := os.ReadFile(filepath.Join(dir, RebuildFile))
 			require.NoError(t, err)
 			require.Contains(t, string(text), dir)
-			require.NoError(t, rebuilt(dir))
+			require.NoError(t, MarkRebuilt(dir))
 			s, err := openTestStores(t, dir, nil)
 			require.NoError(t, err)
-			require.False(t, s.rebuilding)
-			require.NoError(t, s.close())
+			require.False(t, s.Rebuilding)
+			require.NoError(t, s.Close())
 		})
 	}
 }
@@ -203,7 +203,7 @@ func TestDamageOfTheOnlyVoter(t *testing.T) {
 		require.ErrorContains(t, err, votesFile)
 		require.ErrorContains(t, err, "backup")
 	}
-	require.NoDirExists(t, filepath.Join(dir, asideDir))
+	require.NoDirExists(t, filepath.Join(dir, damagedDir))
 }
 
 // A node of two was stopped, and the other one continued alone. If the data of the stopped one is
@@ -215,8 +215,8 @@ func TestDamageWhileAnotherNodeIsTheOnlyVoter(t *testing.T) {
 	require.NoError(t, os.Truncate(filepath.Join(dir, votesFile), 3))
 	s, err := openTestStores(t, dir, nil)
 	require.NoError(t, err)
-	require.True(t, s.rebuilding)
-	require.NoError(t, s.close())
+	require.True(t, s.Rebuilding)
+	require.NoError(t, s.Close())
 }
 
 // A new leader may replace the last entries of a log, which makes it shorter. The node must not
@@ -225,22 +225,22 @@ func TestLogEndAfterCut(t *testing.T) {
 	dir := testData(t, true, voters("c01", "c02", "c03"))
 	s, err := openTestStores(t, dir, nil)
 	require.NoError(t, err)
-	require.NoError(t, s.logs.DeleteRange(31, 40))
+	require.NoError(t, s.Logs.DeleteRange(31, 40))
 	copied := t.TempDir() // it is killed here
 	require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
-	require.NoError(t, s.close())
+	require.NoError(t, s.Close())
 	for _, d := range []string{copied, dir} {
 		s, err = openTestStores(t, d, nil)
 		require.NoError(t, err)
-		require.False(t, s.rebuilding || s.forgetful)
-		requireWhole(t, s, 30, d)
-		require.NoError(t, s.close())
+		require.False(t, s.Rebuilding || s.MayLackEntries)
+		requireData(t, s, 30, d)
+		require.NoError(t, s.Close())
 	}
 }
 
 // If the only file of the log is lost after a kill, the snapshot does not tell how far the log
 // went. The node may have acknowledged what was in it, so it votes only after it has caught up.
-func TestNodeWithOnlyASnapshotIsForgetful(t *testing.T) {
+func TestNodeWithOnlyASnapshotMayLackEntries(t *testing.T) {
 	dir := testData(t, false, voters("c01", "c02", "c03"))
 	v, _, err := openVotes(dir)
 	require.NoError(t, err)
@@ -248,37 +248,37 @@ func TestNodeWithOnlyASnapshotIsForgetful(t *testing.T) {
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, logDir)))
 	s, err := openTestStores(t, dir, nil)
 	require.NoError(t, err)
-	require.False(t, s.rebuilding)
-	require.True(t, s.forgetful)
-	require.NoError(t, s.close())
+	require.False(t, s.Rebuilding)
+	require.True(t, s.MayLackEntries)
+	require.NoError(t, s.Close())
 }
 
 // The same holds if the last of several files is lost.
-func TestNodeWithoutItsLastSegmentIsForgetful(t *testing.T) {
+func TestNodeWithoutItsLastSegmentMayLackEntries(t *testing.T) {
 	dir := testData(t, true, voters("c01", "c02", "c03"))
 	s, err := openTestStores(t, dir, nil)
 	require.NoError(t, err)
-	require.NoError(t, s.logs.StoreLog(entryAt(41, testTerm, strings.Repeat("x", segmentBytes))))
-	require.NoError(t, s.logs.StoreLog(entryAt(42, testTerm, "x")))
+	require.NoError(t, s.Logs.StoreLog(entryAt(41, testTerm, strings.Repeat("x", segmentBytes))))
+	require.NoError(t, s.Logs.StoreLog(entryAt(42, testTerm, "x")))
 	killed := t.TempDir()
 	require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))
-	require.NoError(t, s.close())
+	require.NoError(t, s.Close())
 	require.NoError(t, os.Remove(filepath.Join(killed, logDir, fmt.Sprintf("%020d.log", 42))))
 	s, err = openTestStores(t, killed, nil)
 	require.NoError(t, err)
-	require.True(t, s.forgetful)
-	require.NoError(t, s.close())
+	require.True(t, s.MayLackEntries)
+	require.NoError(t, s.Close())
 }
 
 const testTerm = 7
 
-func openTestStores(t testing.TB, dir string, log *bytes.Buffer) (*stores, error) {
+func openTestStores(t testing.TB, dir string, log *bytes.Buffer) (*Stores, error) {
 	t.Helper()
 	w := io.Discard
 	if log != nil {
 		w = log
 	}
-	return openStores(dir, "c01", faults.SoundDisk{}, slog.New(slog.NewTextHandler(w, nil)))
+	return Open(dir, "c01", faults.SoundDisk{}, slog.New(slog.NewTextHandler(w, nil)))
 }
 
 func voters(names ...string) raft.Configuration {
@@ -300,10 +300,10 @@ func testData(t testing.TB, closed bool, c raft.Configuration) string {
 	v, _, err := openVotes(dir)
 	require.NoError(t, err)
 	require.NoError(t, v.SetUint64([]byte(keyCurrentTerm), testTerm))
-	require.NoError(t, v.SetUint64([]byte(keyCluster), 99))
-	l, _, err := openDiskLog(filepath.Join(dir, logDir), testMedium(), v)
+	require.NoError(t, v.SetUint64([]byte(KeyCluster), 99))
+	l, _, err := openDiskLog(filepath.Join(dir, logDir), testFileOps(), v)
 	require.NoError(t, err)
-	l.full = 150
+	l.segmentSize = 150
 	snapshots, err := openSnapshots(dir, faults.SoundDisk{}, hclog.NewNullLogger())
 	require.NoError(t, err)
 	for i := uint64(1); i <= 40; i++ {
@@ -357,27 +357,27 @@ func dataFiles(t testing.TB, dir string) (files []string) {
 	return files
 }
 
-// requireWhole checks that a node has the data of testData up to an entry.
-func requireWhole(t testing.TB, s *stores, last uint64, what string) {
+// requireData checks that a node has the data of testData up to an entry.
+func requireData(t testing.TB, s *Stores, last uint64, what string) {
 	t.Helper()
-	term, err := s.stable.GetUint64([]byte(keyCurrentTerm))
+	term, err := s.Stable.GetUint64([]byte(keyCurrentTerm))
 	require.NoError(t, err, what)
 	require.Equal(t, uint64(testTerm), term, what)
-	end, err := s.logs.LastIndex()
+	end, err := s.Logs.LastIndex()
 	require.NoError(t, err, what)
 	require.Equal(t, last, end, what)
 	for i := uint64(21); i <= last; i++ {
 		var e raft.Log
-		require.NoError(t, s.logs.GetLog(i, &e), what)
+		require.NoError(t, s.Logs.GetLog(i, &e), what)
 		if e.Type == raft.LogCommand {
 			require.Equal(t, fmt.Sprint("entry ", i), string(e.Data), what)
 		}
 		require.Equal(t, uint64(testTerm), e.Term, what)
 	}
-	all, err := s.snapshots.List()
+	all, err := s.Snapshots.List()
 	require.NoError(t, err, what)
 	require.Equal(t, uint64(20), all[0].Index, what)
-	_, r, err := s.snapshots.Open(all[0].ID)
+	_, r, err := s.Snapshots.Open(all[0].ID)
 	require.NoError(t, err, what)
 	state, err := io.ReadAll(r)
 	require.NoError(t, err, what)
@@ -387,19 +387,19 @@ func requireWhole(t testing.TB, s *stores, last uint64, what string) {
 
 // requireRebuilding checks that a node has discarded its data except for what it must remember, and
 // that its log names the damaged file.
-func requireRebuilding(t testing.TB, dir string, s *stores, said, file, what string) {
+func requireRebuilding(t testing.TB, dir string, s *Stores, said, file, what string) {
 	t.Helper()
-	require.True(t, s.rebuilding, what)
-	last, err := s.logs.LastIndex()
+	require.True(t, s.Rebuilding, what)
+	last, err := s.Logs.LastIndex()
 	require.NoError(t, err, what)
 	require.Zero(t, last, what)
-	all, err := s.snapshots.List()
+	all, err := s.Snapshots.List()
 	require.NoError(t, err, what)
 	require.Empty(t, all, what)
 	require.Contains(t, said, "is damaged", what)
-	require.DirExists(t, filepath.Join(dir, asideDir), what)
+	require.DirExists(t, filepath.Join(dir, damagedDir), what)
 	if file != votesFile {
-		id, err := s.stable.GetUint64([]byte(keyCluster))
+		id, err := s.Stable.GetUint64([]byte(KeyCluster))
 		require.NoError(t, err, what)
 		require.Equal(t, uint64(99), id, what)
 	}

@@ -27,35 +27,35 @@ func (d *fullDisk) Write(size int) (int, error) {
 
 func (d *fullDisk) Sync() error { return nil }
 
-func openGuarded(t *testing.T, d faults.Disk) *guardedLog {
+func openMonitored(t *testing.T, d faults.Disk) *monitoredLog {
 	t.Helper()
 	dir := t.TempDir()
-	on := newMedium(d)
-	l, _, err := openDiskLog(filepath.Join(dir, logDir), on, nil)
+	fs := newFileOps(d)
+	l, _, err := openDiskLog(filepath.Join(dir, logDir), fs, nil)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
-	f := newFitness(dir, on)
+	f := newHealth(dir, fs)
 	f.broken = l.writable
-	return &guardedLog{l, f}
+	return &monitoredLog{l, f}
 }
 
 // If the disk is full, StoreLogs returns an error and the entries are not in the log. They are
 // accepted when there is room again. Until a test write succeeds, the node reports the trouble.
-func TestFullLogRefuses(t *testing.T) {
+func TestFullDiskRefusesEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := new(fullDisk)
-		l := openGuarded(t, d)
+		l := openMonitored(t, d)
 		require.NoError(t, l.StoreLogs(entriesAt(1, 5)))
 		d.full.Store(true)
 		require.ErrorIs(t, l.StoreLogs(entriesAt(6, 2)), syscall.ENOSPC)
 		requireLog(t, l.diskLog, entriesAt(1, 5), nil)
-		require.ErrorIs(t, l.fitness.trouble(), syscall.ENOSPC)
-		l.fitness.retry()
-		require.ErrorIs(t, l.fitness.trouble(), syscall.ENOSPC)
+		require.ErrorIs(t, l.health.Fault(), syscall.ENOSPC)
+		l.health.recheck()
+		require.ErrorIs(t, l.health.Fault(), syscall.ENOSPC)
 		d.full.Store(false)
-		l.fitness.retry()
-		require.NoError(t, l.fitness.trouble())
-		require.NoFileExists(t, filepath.Join(l.fitness.dir, probeFile))
+		l.health.recheck()
+		require.NoError(t, l.health.Fault())
+		require.NoFileExists(t, filepath.Join(l.health.dir, probeFile))
 		require.NoError(t, l.StoreLogs(entriesAt(6, 2)))
 		requireLog(t, l.diskLog, entriesAt(1, 7), nil)
 	})
@@ -68,7 +68,7 @@ func TestReplacedEntriesWaitForRoom(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := new(fullDisk)
-				l := openGuarded(t, d)
+				l := openMonitored(t, d)
 				require.NoError(t, l.StoreLogs(entriesAt(1, 5)))
 				d.full.Store(true)
 				require.NoError(t, l.DeleteRange(from, 5))
@@ -80,7 +80,7 @@ func TestReplacedEntriesWaitForRoom(t *testing.T) {
 					require.Fail(t, "it did not wait", "%v", err)
 				default:
 				}
-				require.Error(t, l.fitness.trouble())
+				require.Error(t, l.health.Fault())
 				d.full.Store(false)
 				require.NoError(t, <-stored)
 				requireLog(t, l.diskLog, entriesAt(1, from+8), nil)
@@ -93,45 +93,45 @@ func TestReplacedEntriesWaitForRoom(t *testing.T) {
 }
 
 // After an I/O error the log stays unusable, even if the disk has room.
-func TestBrokenLogStaysInTrouble(t *testing.T) {
+func TestBrokenLogStaysBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := openGuarded(t, faults.SoundDisk{})
+		l := openMonitored(t, faults.SoundDisk{})
 		require.NoError(t, l.StoreLogs(entriesAt(1, 2)))
-		l.on.flush = func(*os.File) error { return syscall.EIO }
+		l.fs.flush = func(*os.File) error { return syscall.EIO }
 		stable := entryAt(3, 1, string(appendBatchHead(nil,
 			batchHead{node: "a", first: 1, count: 1, stable: true})))
 		require.ErrorIs(t, l.StoreLogs([]*raft.Log{stable}), syscall.EIO)
-		l.fitness.retry()
-		require.Error(t, l.fitness.trouble())
+		l.health.recheck()
+		require.Error(t, l.health.Fault())
 	})
 }
 
 // If a write takes long because the process was suspended, the disk is not reported as slow. If it
 // takes long while the process runs, the disk is reported.
-func TestStallOfTheProcessIsNoneOfTheDisk(t *testing.T) {
+func TestSuspendedProcessIsNotASlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFitness("", medium{})
+		f := newHealth("", fileOps{})
 		over := make(chan struct{})
-		go func() { _ = f.during(1, func() error { <-over; return nil }) }() // nil
+		go func() { _ = f.track(1, func() error { <-over; return nil }) }() // nil
 		synctest.Wait()
-		require.NoError(t, f.trouble())
+		require.NoError(t, f.Fault())
 		time.Sleep(time.Hour)
-		require.NoError(t, f.trouble())
+		require.NoError(t, f.Fault())
 		began := time.Now()
-		for f.trouble() == nil {
+		for f.Fault() == nil {
 			time.Sleep(probeInterval)
 		}
 		require.InDelta(t, stallLimit, time.Since(began), float64(2*probeInterval))
 		close(over)
 		synctest.Wait()
-		require.NoError(t, f.trouble())
+		require.NoError(t, f.Fault())
 	})
 }
 
 // If an entry cannot be read while raft is running, the process does not end. The read waits, and
 // the node reports the trouble.
 func TestUnreadableEntry(t *testing.T) {
-	l := openGuarded(t, faults.SoundDisk{})
+	l := openMonitored(t, faults.SoundDisk{})
 	require.NoError(t, l.StoreLogs(entriesAt(1, 3)))
 	f, err := os.OpenFile(l.tail().path, os.O_RDWR, 0)
 	require.NoError(t, err)
@@ -142,16 +142,16 @@ func TestUnreadableEntry(t *testing.T) {
 	read := make(chan error)
 	var e raft.Log
 	go func() { read <- l.GetLog(2, &e) }()
-	for l.fitness.trouble() == nil {
+	for l.health.Fault() == nil {
 		select {
 		case err := <-read:
 			t.Fatal("it was read: ", err)
 		default:
 		}
 	}
-	l.fitness.retry()
-	require.Error(t, l.fitness.trouble(), "it does not get well by itself")
-	close(l.fitness.closing)
+	l.health.recheck()
+	require.Error(t, l.health.Fault(), "it does not get well by itself")
+	close(l.health.closing)
 	require.NoError(t, <-read)
 	require.Equal(t, raft.LogNoop, e.Type)
 }

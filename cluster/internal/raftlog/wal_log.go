@@ -31,26 +31,26 @@ import (
 // always waits too, and sometimes refuses to read its own segment after a restart. tidwall/wal has
 // no checksums, so that it cannot tell how much of the end of its log has reached the disk.
 type diskLog struct {
-	dir  string
-	full int64 // size of a segment after which the next one begins
+	dir         string
+	segmentSize int64 // size of a segment after which the next one begins
 
-	on    medium
+	fs    fileOps
 	bound logBound // nil if there is none
 
 	// write is held while the log changes, which may wait for the disk. A goroutine that waited for
 	// a sync.Mutex meanwhile would stop the virtual time of a test.
 	write *lock.Mutex
 
-	mu       sync.RWMutex
-	segments []*segment // without gaps between them
-	first    uint64     // 0 while the log is empty
-	behind   bool       // the last segment may have entries that are not on the disk
-	written  uint64     // number of writes
-	broken   error      // why nothing can be written any more
-	timer    *time.Timer
-	owes     bool // entries were removed from the end, and no others were stored since
-	closed   bool
-	syncs    sync.WaitGroup
+	mu        sync.RWMutex
+	segments  []*segment // without gaps between them
+	first     uint64     // 0 while the log is empty
+	dirty     bool       // the last segment may have entries that are not on the disk
+	written   uint64     // number of writes
+	broken    error      // why nothing can be written any more
+	timer     *time.Timer
+	replacing bool // entries were removed from the end, and no others were stored since
+	closed    bool
+	syncs     sync.WaitGroup
 }
 
 const (
@@ -73,15 +73,15 @@ type logBound interface {
 	// raise records a greater index. lower records that later entries may be missing.
 	raise(index uint64) error
 	lower(index uint64) error
-	// doubt records that the log may have had more entries than it has now.
-	doubt() error
+	// markIncomplete records that the log may have had more entries than it has now.
+	markIncomplete() error
 }
 
 // openDiskLog opens or creates the log in a directory. end reports that the last entry was
-// incomplete or wrong, and has been removed; it is errTorn, errSpoilt or nil. All other faults are
+// incomplete or wrong, and has been removed; it is errTorn, errChecksum or nil. All other faults are
 // returned as a damage.
-func openDiskLog(dir string, on medium, bound logBound) (l *diskLog, end error, err error) {
-	l = &diskLog{dir: dir, full: segmentBytes, on: on, bound: bound, write: lock.New()}
+func openDiskLog(dir string, fs fileOps, bound logBound) (l *diskLog, end error, err error) {
+	l = &diskLog{dir: dir, segmentSize: segmentBytes, fs: fs, bound: bound, write: lock.New()}
 	if end, err = l.open(); err != nil {
 		l.broken = err // prevents writes
 		return nil, nil, errors.Join(err, l.Close())
@@ -99,13 +99,13 @@ func (l *diskLog) open() (end error, err error) {
 	}
 	for i, name := range files {
 		first, _ := segmentIndex(name)
-		s, err := openSegment(filepath.Join(l.dir, name), first, l.on)
+		s, err := openSegment(filepath.Join(l.dir, name), first, l.fs)
 		switch {
 		case err == nil:
-		case isEnd(err) && i == len(files)-1:
+		case isBadTail(err) && i == len(files)-1:
 			end = err
-		case isEnd(err):
-			return nil, errors.Join(&damage{s.path, err.Error() +
+		case isBadTail(err):
+			return nil, errors.Join(&damageError{s.path, err.Error() +
 				", although more segments follow"}, s.file.Close())
 		default:
 			return nil, err
@@ -113,7 +113,7 @@ func (l *diskLog) open() (end error, err error) {
 		l.segments = append(l.segments, s)
 	}
 	if end != nil && l.bound != nil { // check removes the evidence
-		if err := l.bound.doubt(); err != nil {
+		if err := l.bound.markIncomplete(); err != nil {
 			return nil, err
 		}
 	}
@@ -139,7 +139,7 @@ func segmentFiles(dir string) (names []string, err error) {
 func (l *diskLog) check(cut bool) error {
 	for i := 1; i < len(l.segments); i++ {
 		if s, before := l.segments[i], l.segments[i-1]; s.first != before.last()+1 {
-			return &damage{s.path, fmt.Sprintf("it should begin after entry %d: files are missing",
+			return &damageError{s.path, fmt.Sprintf("it should begin after entry %d: files are missing",
 				before.last())}
 		}
 	}
@@ -150,16 +150,16 @@ func (l *diskLog) check(cut bool) error {
 			if err := s.remove(); err != nil {
 				return err
 			}
-		} else if err := s.cut(s.last() + 1); err != nil {
+		} else if err := s.truncate(s.last() + 1); err != nil {
 			return err
 		}
 	}
-	l.settle()
+	l.updateFirst()
 	return nil
 }
 
-// settle updates first. The caller holds mu, or no other goroutine has the log yet.
-func (l *diskLog) settle() {
+// updateFirst updates first. The caller holds mu, or no other goroutine has the log yet.
+func (l *diskLog) updateFirst() {
 	if l.last() == 0 {
 		l.first = 0
 		return
@@ -185,7 +185,7 @@ func (l *diskLog) tail() *segment {
 }
 
 // mayLackSegment reports whether the log would look the same if its last segment had been lost.
-func (l *diskLog) mayLackSegment() bool { return l.last() == 0 || l.tail().size() >= l.full }
+func (l *diskLog) mayLackSegment() bool { return l.last() == 0 || l.tail().size() >= l.segmentSize }
 
 // FirstIndex implements raft.LogStore.
 func (l *diskLog) FirstIndex() (uint64, error) {
@@ -226,8 +226,8 @@ func (l *diskLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// getAlone is GetLog, but waits until no write is in progress.
-func (l *diskLog) getAlone(index uint64, out *raft.Log) error {
+// getExclusive is GetLog, but waits until no write is in progress.
+func (l *diskLog) getExclusive(index uint64, out *raft.Log) error {
 	l.write.Lock()
 	defer l.write.Unlock()
 	return l.GetLog(index, out)
@@ -252,14 +252,14 @@ func (l *diskLog) StoreLogs(logs []*raft.Log) error {
 		return fmt.Errorf("raftlog: entry %d is to be stored, and there are entries up to %d",
 			logs[0].Index, last)
 	default: // raft has a snapshot with the entries in between
-		if err := l.empty(); err != nil {
+		if err := l.clear(); err != nil {
 			return err
 		}
 	}
 	s := l.tail()
-	if s == nil || s.size() >= l.full || len(s.ends) == 0 && s.first != logs[0].Index {
+	if s == nil || s.size() >= l.segmentSize || len(s.ends) == 0 && s.first != logs[0].Index {
 		var err error
-		if s, err = l.extend(logs[0].Index); err != nil {
+		if s, err = l.addSegment(logs[0].Index); err != nil {
 			return err
 		}
 	}
@@ -285,10 +285,10 @@ func (l *diskLog) append(s *segment, logs []*raft.Log) error {
 		return err
 	}
 	s.ends = grown.ends
-	l.behind = true
-	l.owes = false
+	l.dirty = true
+	l.replacing = false
 	l.written++
-	l.settle()
+	l.updateFirst()
 	if l.timer == nil && !l.closed {
 		l.syncs.Add(1)
 		l.timer = time.AfterFunc(syncDelay, l.syncLater)
@@ -296,8 +296,8 @@ func (l *diskLog) append(s *segment, logs []*raft.Log) error {
 	return nil
 }
 
-// extend begins a new segment. The caller holds write.
-func (l *diskLog) extend(first uint64) (*segment, error) {
+// addSegment begins a new segment. The caller holds write.
+func (l *diskLog) addSegment(first uint64) (*segment, error) {
 	if tail := l.tail(); tail != nil {
 		if err := l.sync(tail); err != nil {
 			return nil, err
@@ -306,7 +306,7 @@ func (l *diskLog) extend(first uint64) (*segment, error) {
 			return nil, err
 		}
 	}
-	s, err := createSegment(l.dir, first, l.on)
+	s, err := createSegment(l.dir, first, l.fs)
 	if err != nil {
 		return nil, err
 	}
@@ -355,12 +355,12 @@ func (l *diskLog) Close() error {
 // sync waits until the last segment is on the disk. The caller holds write.
 func (l *diskLog) sync(s *segment) error {
 	l.mu.RLock()
-	behind := l.behind
+	behind := l.dirty
 	l.mu.RUnlock()
 	if !behind {
 		return nil
 	}
-	err := l.on.flush(s.file)
+	err := l.fs.flush(s.file)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.synced(err)
@@ -374,7 +374,7 @@ func (l *diskLog) synced(err error) {
 		l.broken = errors.Join(err, errBroken)
 		return
 	}
-	l.behind = false
+	l.dirty = false
 }
 
 // syncLater syncs entries for which nothing has waited, after syncDelay.
@@ -382,12 +382,12 @@ func (l *diskLog) syncLater() {
 	defer l.syncs.Done()
 	l.mu.Lock()
 	l.timer = nil
-	s, written, behind := l.tail(), l.written, l.behind
+	s, written, behind := l.tail(), l.written, l.dirty
 	l.mu.Unlock()
 	if s == nil || !behind {
 		return
 	}
-	err := l.on.flush(s.file)
+	err := l.fs.flush(s.file)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -402,8 +402,8 @@ func (l *diskLog) syncLater() {
 	}
 }
 
-// keepBound prevents that Close records the end of the log, because the log has lost entries.
-func (l *diskLog) keepBound() { l.bound = nil }
+// freezeBound prevents that Close records the end of the log, because the log has lost entries.
+func (l *diskLog) freezeBound() { l.bound = nil }
 
 // raiseBound records the end of the log, which must be on the disk. The caller holds write.
 func (l *diskLog) raiseBound() error {
@@ -421,16 +421,16 @@ func (l *diskLog) lowerBound(last uint64) error {
 	return l.bound.lower(last)
 }
 
-// owing reports whether raft assumes that entries are stored which are not. This is so after it has
+// isReplacing reports whether raft assumes that entries are stored which are not. This is so after it has
 // removed entries from the end to replace them.
-func (l *diskLog) owing() bool {
+func (l *diskLog) isReplacing() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.owes
+	return l.replacing
 }
 
-// breakBy prevents all further writes.
-func (l *diskLog) breakBy(err error) {
+// markBroken prevents all further writes.
+func (l *diskLog) markBroken(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.broken == nil {
@@ -478,24 +478,24 @@ func (l *diskLog) DeleteRange(from, to uint64) error {
 	case last == 0 || from > to || to < l.first || from > last:
 		return nil
 	case from <= l.first && to >= last:
-		return l.empty()
+		return l.clear()
 	case from <= l.first:
 		return l.trim(to + 1)
 	case to >= last:
-		return l.cut(from)
+		return l.truncate(from)
 	}
 	return fmt.Errorf("raftlog: entries %d to %d are in the middle of the log", from, to)
 }
 
-// empty removes all segments, the oldest first, so that a crash leaves no gap. The caller holds
+// clear removes all segments, the oldest first, so that a crash leaves no gap. The caller holds
 // write.
-func (l *diskLog) empty() error {
+func (l *diskLog) clear() error {
 	if err := l.lowerBound(0); err != nil {
 		return err
 	}
 	l.mu.Lock()
 	segments := l.segments
-	l.segments, l.first, l.behind, l.owes = nil, 0, false, true
+	l.segments, l.first, l.dirty, l.replacing = nil, 0, false, true
 	l.mu.Unlock()
 	return l.removeAll(segments)
 }
@@ -506,7 +506,7 @@ func (l *diskLog) removeAll(segments []*segment) error {
 			return err
 		}
 	}
-	return l.on.flushDir(l.dir)
+	return l.fs.flushDir(l.dir)
 }
 
 // trim removes the entries before first. The caller holds write.
@@ -526,8 +526,8 @@ func (l *diskLog) trim(first uint64) error {
 	return l.removeAll(superfluous)
 }
 
-// cut removes the entries from an index on, the newest first. The caller holds write.
-func (l *diskLog) cut(from uint64) error {
+// truncate removes the entries from an index on, the newest first. The caller holds write.
+func (l *diskLog) truncate(from uint64) error {
 	if err := l.lowerBound(from - 1); err != nil {
 		return err
 	}
@@ -544,7 +544,7 @@ func (l *diskLog) cut(from uint64) error {
 	slices.Reverse(superfluous)
 	err := l.removeAll(superfluous)
 	if err == nil {
-		err = shorter.cut(from)
+		err = shorter.truncate(from)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -552,7 +552,7 @@ func (l *diskLog) cut(from uint64) error {
 		l.broken = errors.Join(err, errBroken)
 		return l.broken
 	}
-	l.owes = true
+	l.replacing = true
 	s.ends = slices.Clip(shorter.ends) // readers may still use the old slice
 	l.written++
 	return nil

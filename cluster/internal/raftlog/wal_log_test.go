@@ -22,17 +22,17 @@ import (
 	"github.com/shoalmq/shoal/internal/codec"
 )
 
-// testMedium does not wait for the disk.
-func testMedium() medium {
-	m := newMedium(faults.SoundDisk{})
+// testFileOps does not wait for the disk.
+func testFileOps() fileOps {
+	m := newFileOps(faults.SoundDisk{})
 	m.flush = func(*os.File) error { return nil }
 	return m
 }
 
 func openTestLog(t require.TestingT, dir string) (*diskLog, error) {
-	l, end, err := openDiskLog(dir, testMedium(), nil)
+	l, end, err := openDiskLog(dir, testFileOps(), nil)
 	require.NoError(t, err)
-	l.full = 200
+	l.segmentSize = 200
 	return l, end
 }
 
@@ -172,7 +172,7 @@ func TestDiskLogModel(t *testing.T) {
 func TestDiskLogTornEnd(t *testing.T) {
 	dir := t.TempDir()
 	l, _ := openTestLog(t, dir)
-	l.full = segmentBytes
+	l.segmentSize = segmentBytes
 	require.NoError(t, l.StoreLogs(entriesAt(1, 3)))
 	from, to := l.tail().bounds(3)
 	path := l.tail().path
@@ -197,8 +197,8 @@ func TestDiskLogTornEnd(t *testing.T) {
 	for name, b := range damaged {
 		require.NoError(t, os.WriteFile(path, b, 0o600))
 		l, end := openTestLog(t, dir)
-		require.True(t, isEnd(end), name)
-		require.Equal(t, spoilt[name], errors.Is(end, errSpoilt), name)
+		require.True(t, isBadTail(end), name)
+		require.Equal(t, spoilt[name], errors.Is(end, errChecksum), name)
 		requireLog(t, l, entriesAt(1, 2), nil)
 		again := entryAt(3, 2, "another third")
 		require.NoError(t, l.StoreLog(again))
@@ -256,7 +256,7 @@ func TestDiskLogDamage(t *testing.T) {
 			require.Greater(t, len(paths), 3)
 			require.NoError(t, l.Close())
 			damage(t, paths)
-			_, _, err := openDiskLog(dir, newMedium(faults.SoundDisk{}), nil)
+			_, _, err := openDiskLog(dir, newFileOps(faults.SoundDisk{}), nil)
 			require.NotNil(t, asDamage(err))
 			require.Contains(t, asDamage(err).file, segmentSuffix, "which file it is")
 		})
@@ -296,7 +296,7 @@ func FuzzSegment(f *testing.F) {
 func BenchmarkStoreLogs(b *testing.B) {
 	for name, stable := range map[string]bool{"quorum": false, "fsync": true} {
 		b.Run(name, func(b *testing.B) {
-			l, _, err := openDiskLog(b.TempDir(), newMedium(faults.SoundDisk{}), nil)
+			l, _, err := openDiskLog(b.TempDir(), newFileOps(faults.SoundDisk{}), nil)
 			require.NoError(b, err)
 			data := appendBatchHead(nil, batchHead{node: "a", first: 1, count: 1, stable: stable})
 			data = append(data, make([]byte, 15<<10)...)
@@ -328,7 +328,7 @@ func TestDiskLogWaitsForDisk(t *testing.T) {
 		l, _ := openTestLog(t, t.TempDir())
 		var mu sync.Mutex
 		flushed := int64(0) // the size of the file when the disk was last waited for
-		l.on.flush = func(f *os.File) error {
+		l.fs.flush = func(f *os.File) error {
 			mu.Lock()
 			defer mu.Unlock()
 			info, err := f.Stat()
@@ -390,7 +390,7 @@ func TestDiskLogFlushFails(t *testing.T) {
 		for name, wait := range map[string]bool{"waited for": true, "later": false} {
 			l, _ := openTestLog(t, t.TempDir())
 			broken := errors.New("broken disk")
-			l.on.flush = func(f *os.File) error {
+			l.fs.flush = func(f *os.File) error {
 				if filepath.Ext(f.Name()) == segmentSuffix {
 					return broken
 				}

@@ -14,17 +14,17 @@ import (
 )
 
 // An earlier version stored the votes in a bbolt file, and the one before that also the log.
-const oldVotesFile = "raft.db"
+const boltFile = "raft.db"
 
 var (
-	oldBucketLog    = []byte("log")
-	oldBucketStable = []byte("stable")
+	boltBucketLog    = []byte("log")
+	boltBucketStable = []byte("stable")
 )
 
-// takeOver moves what an earlier version has stored in dir to the present files. It may be
+// migrateBolt moves what an earlier version has stored in dir to the present files. It may be
 // interrupted at any moment, and then called again.
-func takeOver(dir string, v *votes, to *diskLog) error {
-	path := filepath.Join(dir, oldVotesFile)
+func migrateBolt(dir string, v *votes, to *diskLog) error {
+	path := filepath.Join(dir, boltFile)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -33,10 +33,10 @@ func takeOver(dir string, v *votes, to *diskLog) error {
 		return fmt.Errorf("opening %s of an earlier version: %w", path, err)
 	}
 	err = db.View(func(tx *bbolt.Tx) error {
-		if err := moveOldLog(tx.Bucket(oldBucketLog), to); err != nil {
+		if err := migrateBoltLog(tx.Bucket(boltBucketLog), to); err != nil {
 			return err
 		}
-		stable := tx.Bucket(oldBucketStable)
+		stable := tx.Bucket(boltBucketStable)
 		if stable == nil {
 			return nil
 		}
@@ -48,7 +48,7 @@ func takeOver(dir string, v *votes, to *diskLog) error {
 	return os.Remove(path)
 }
 
-func moveOldLog(b *bbolt.Bucket, to *diskLog) error {
+func migrateBoltLog(b *bbolt.Bucket, to *diskLog) error {
 	if b == nil {
 		return nil
 	}

@@ -15,20 +15,20 @@ import (
 
 // The votes and the log of an earlier version are converted once, also if the conversion was
 // interrupted.
-func TestTakeOver(t *testing.T) {
+func TestMigrateFromBolt(t *testing.T) {
 	for name, already := range map[string]uint64{"at once": 0, "interrupted": 2} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			db, err := bbolt.Open(filepath.Join(dir, oldVotesFile), 0o600, nil)
+			db, err := bbolt.Open(filepath.Join(dir, boltFile), 0o600, nil)
 			require.NoError(t, err)
 			require.NoError(t, db.Update(func(tx *bbolt.Tx) error {
-				b, err := tx.CreateBucket(oldBucketLog)
+				b, err := tx.CreateBucket(boltBucketLog)
 				require.NoError(t, err)
 				for _, e := range entriesAt(1, 3) {
 					require.NoError(t, b.Put(codec.AppendFixed64(nil, e.Index),
 						appendLogRecord(nil, e)))
 				}
-				b, err = tx.CreateBucket(oldBucketStable)
+				b, err = tx.CreateBucket(boltBucketStable)
 				require.NoError(t, err)
 				return b.Put([]byte(keyCurrentTerm), codec.AppendFixed64(nil, 17))
 			}))
@@ -37,19 +37,19 @@ func TestTakeOver(t *testing.T) {
 			require.NoError(t, l.StoreLogs(entriesAt(1, already)))
 			require.NoError(t, l.Close())
 			for range 2 {
-				s, err := openStores(dir, "c01", faults.SoundDisk{}, slog.New(slog.DiscardHandler))
+				s, err := Open(dir, "c01", faults.SoundDisk{}, slog.New(slog.DiscardHandler))
 				require.NoError(t, err)
-				require.False(t, s.rebuilding || s.forgetful)
+				require.False(t, s.Rebuilding || s.MayLackEntries)
 				for _, want := range entriesAt(1, 3) {
 					got := new(raft.Log)
-					require.NoError(t, s.logs.GetLog(want.Index, got))
+					require.NoError(t, s.Logs.GetLog(want.Index, got))
 					require.Equal(t, want.Data, got.Data)
 				}
-				term, err := s.stable.GetUint64([]byte(keyCurrentTerm))
+				term, err := s.Stable.GetUint64([]byte(keyCurrentTerm))
 				require.NoError(t, err)
 				require.Equal(t, uint64(17), term)
-				require.NoError(t, s.close())
-				require.NoFileExists(t, filepath.Join(dir, oldVotesFile))
+				require.NoError(t, s.Close())
+				require.NoFileExists(t, filepath.Join(dir, boltFile))
 			}
 		})
 	}

@@ -29,7 +29,7 @@ type segment struct {
 	path  string
 	first uint64
 	ends  []int64 // position at which each entry ends
-	on    medium
+	fs    fileOps
 }
 
 const (
@@ -45,28 +45,28 @@ var (
 	// errTorn means that the last entry is incomplete. A crash has interrupted its write, or
 	// the file has lost its end. In the second case, the node may have acknowledged the entry.
 	errTorn = errors.New("incomplete entry")
-	// errSpoilt means that the last entry has its full length but the wrong contents. The reason
+	// errChecksum means that the last entry has its full length but the wrong contents. The reason
 	// may be that the machine lost its power before the entry was on the disk, or damage. The node
 	// may have acknowledged the entry.
-	errSpoilt = errors.New("the last entry has a wrong checksum")
+	errChecksum = errors.New("the last entry has a wrong checksum")
 )
 
 // MakeTable caches the table
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 // createSegment creates an empty segment. It replaces a file that a crash has left.
-func createSegment(dir string, first uint64, on medium) (*segment, error) {
+func createSegment(dir string, first uint64, fs fileOps) (*segment, error) {
 	s := &segment{
-		on: on, path: filepath.Join(dir, fmt.Sprintf("%020d%s", first, segmentSuffix)),
+		fs: fs, path: filepath.Join(dir, fmt.Sprintf("%020d%s", first, segmentSuffix)),
 		first: first,
 	}
 	var err error
 	if s.file, err = os.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
 		return nil, err
 	}
-	err = on.write(s.file, binary.BigEndian.AppendUint64([]byte(segmentMagic), first), 0)
+	err = fs.write(s.file, binary.BigEndian.AppendUint64([]byte(segmentMagic), first), 0)
 	if err == nil {
-		err = on.flushDir(dir)
+		err = fs.flushDir(dir)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.remove())
@@ -82,26 +82,26 @@ func segmentIndex(name string) (uint64, bool) {
 }
 
 // openSegment opens a segment and finds its entries. If only the end is wrong, the error is errTorn
-// or errSpoilt, and the segment has the entries before that.
-func openSegment(path string, first uint64, on medium) (*segment, error) {
+// or errChecksum, and the segment has the entries before that.
+func openSegment(path string, first uint64, fs fileOps) (*segment, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
 	}
-	s := &segment{file: f, path: path, first: first, on: on}
+	s := &segment{file: f, path: path, first: first, fs: fs}
 	data, err := io.ReadAll(f)
 	if err == nil {
 		err = s.scan(data)
 	}
-	if err != nil && !isEnd(err) {
+	if err != nil && !isBadTail(err) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return s, err
 }
 
-// isEnd reports whether an error of openSegment is about the end of the segment, which can be
+// isBadTail reports whether an error of openSegment is about the end of the segment, which can be
 // removed.
-func isEnd(err error) bool { return errors.Is(err, errTorn) || errors.Is(err, errSpoilt) }
+func isBadTail(err error) bool { return errors.Is(err, errTorn) || errors.Is(err, errChecksum) }
 
 func (s *segment) scan(data []byte) error {
 	switch {
@@ -109,13 +109,13 @@ func (s *segment) scan(data []byte) error {
 		return errTorn
 	case string(data[:len(segmentMagic)]) != segmentMagic ||
 		binary.BigEndian.Uint64(data[len(segmentMagic):]) != s.first:
-		return &damage{s.path, "its head is not that of the segment that it is named after"}
+		return &damageError{s.path, "its head is not that of the segment that it is named after"}
 	}
 	at := int(segmentHeader)
 	for at < len(data) {
 		n, err := checkRecord(data[at:])
 		if err != nil {
-			return s.flaw(data, at, err)
+			return s.classifyBadRecord(data, at, err)
 		}
 		at += n
 		s.ends = append(s.ends, int64(at))
@@ -123,10 +123,10 @@ func (s *segment) scan(data []byte) error {
 	return nil
 }
 
-// flaw distinguishes a wrong end from damage, after which there is another valid entry.
-func (s *segment) flaw(data []byte, at int, err error) error {
+// classifyBadRecord distinguishes a wrong end from damage, after which there is another valid entry.
+func (s *segment) classifyBadRecord(data []byte, at int, err error) error {
 	if next := findRecord(data[at+1:]); next >= 0 {
-		return &damage{s.path, fmt.Sprintf("entry %d, at byte %d, has a wrong checksum, although valid entries follow", s.last()+1, at)}
+		return &damageError{s.path, fmt.Sprintf("entry %d, at byte %d, has a wrong checksum, although valid entries follow", s.last()+1, at)}
 	}
 	if allZero(data[at:]) {
 		return errTorn
@@ -144,7 +144,7 @@ func allZero(b []byte) bool {
 }
 
 // checkRecord returns the size of the record at the beginning of b. The error is errTorn if the
-// record is longer than b, and errSpoilt if its contents are wrong.
+// record is longer than b, and errChecksum if its contents are wrong.
 func checkRecord(b []byte) (int, error) {
 	if len(b) < recordHeader {
 		return 0, errTorn
@@ -152,13 +152,13 @@ func checkRecord(b []byte) (int, error) {
 	size := int(binary.BigEndian.Uint32(b))
 	switch {
 	case size == 0 || size > maxRecord:
-		return 0, errSpoilt
+		return 0, errChecksum
 	case size > len(b)-recordHeader:
 		return 0, errTorn
 	}
 	body := b[recordHeader : recordHeader+size]
 	if crc32.Checksum(body, castagnoli()) != binary.BigEndian.Uint32(b[4:]) {
-		return 0, errSpoilt
+		return 0, errChecksum
 	}
 	return recordHeader + size, nil
 }
@@ -253,7 +253,7 @@ func (s *segment) append(logs []*raft.Log) error {
 		buf = appendRecord(buf, log)
 		ends = append(ends, at+int64(len(buf)))
 	}
-	if err := s.on.write(s.file, buf, at); err != nil {
+	if err := s.fs.write(s.file, buf, at); err != nil {
 		if cut := s.file.Truncate(at); cut != nil {
 			return errors.Join(err, cut, errBroken)
 		}
@@ -263,8 +263,8 @@ func (s *segment) append(logs []*raft.Log) error {
 	return nil
 }
 
-// cut removes the entries from an index on, and waits for the disk.
-func (s *segment) cut(from uint64) error {
+// truncate removes the entries from an index on, and waits for the disk.
+func (s *segment) truncate(from uint64) error {
 	ends := s.ends[:from-s.first]
 	size := segmentHeader
 	if len(ends) > 0 {
@@ -274,7 +274,7 @@ func (s *segment) cut(from uint64) error {
 		return err
 	}
 	s.ends = ends
-	return s.on.flush(s.file)
+	return s.fs.flush(s.file)
 }
 
 func (s *segment) remove() error { return errors.Join(s.file.Close(), os.Remove(s.path)) }
@@ -323,16 +323,16 @@ func clone(b []byte) []byte {
 	return append([]byte{}, b...)
 }
 
-// medium writes the files of the log: through the operating system, or with faults in tests.
-type medium struct {
+// fileOps writes the files of the log: through the operating system, or with faults in tests.
+type fileOps struct {
 	write func(f *os.File, b []byte, at int64) error
 	// flush waits until everything that was written to a file is on the disk.
 	flush func(f *os.File) error
 }
 
-// newMedium returns a medium for the operating system's files, on a disk that may have faults.
-func newMedium(disk faults.Disk) medium {
-	return medium{
+// newFileOps returns a medium for the operating system's files, on a disk that may have faults.
+func newFileOps(disk faults.Disk) fileOps {
+	return fileOps{
 		write: func(f *os.File, b []byte, at int64) error {
 			room, err := disk.Write(len(b))
 			if err != nil {
@@ -352,7 +352,7 @@ func newMedium(disk faults.Disk) medium {
 }
 
 // flushDir waits until the entries of a directory are on the disk.
-func (m medium) flushDir(path string) error {
+func (m fileOps) flushDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
 		return err

@@ -22,8 +22,8 @@ import (
 
 // These are the names that raft's store uses for its directory, and for incomplete snapshots in it.
 const (
-	snapshotsDir    = "snapshots"
-	unfinishedSnaps = ".tmp"
+	snapshotsDir = "snapshots"
+	tempSuffix   = ".tmp"
 )
 
 // snapshotFiles stores snapshots in files. In addition to raft's own store, it deletes snapshots
@@ -59,7 +59,7 @@ func (f *snapshotFiles) sweep() error {
 	}
 	var errs []error
 	for _, d := range found {
-		id, unfinished := strings.CutSuffix(d.Name(), unfinishedSnaps)
+		id, unfinished := strings.CutSuffix(d.Name(), tempSuffix)
 		f.mu.Lock()
 		open := f.open[id]
 		f.mu.Unlock()
@@ -112,7 +112,7 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 func (s *snapshotSink) Close() error {
 	err := s.SnapshotSink.Close()
 	if err == nil {
-		err = sumMeta(filepath.Join(s.files.dir, s.ID()))
+		err = writeMetaSum(filepath.Join(s.files.dir, s.ID()))
 	}
 	return s.end(err)
 }
@@ -124,7 +124,7 @@ func (s *snapshotSink) end(err error) error {
 	s.files.mu.Lock()
 	delete(s.files.open, s.ID())
 	s.files.mu.Unlock()
-	return errors.Join(err, os.RemoveAll(filepath.Join(s.files.dir, s.ID()+unfinishedSnaps)))
+	return errors.Join(err, os.RemoveAll(filepath.Join(s.files.dir, s.ID()+tempSuffix)))
 }
 
 // raft's own store of snapshots has a checksum for the data of the state machine, but none for its
@@ -143,8 +143,8 @@ type snapshotMeta struct {
 	dir string
 }
 
-// sumMeta writes the checksum of a snapshot's metadata.
-func sumMeta(dir string) error {
+// writeMetaSum writes the checksum of a snapshot's metadata.
+func writeMetaSum(dir string) error {
 	b, err := os.ReadFile(filepath.Join(dir, metaFile))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil // there is a later snapshot, and raft has removed this one
@@ -163,25 +163,25 @@ func readMeta(dir string) (m snapshotMeta, err error) {
 	path := filepath.Join(dir, metaFile)
 	b, err := os.ReadFile(path)
 	if err != nil {
-		return m, &damage{path, err.Error()}
+		return m, &damageError{path, err.Error()}
 	}
 	sum, err := os.ReadFile(filepath.Join(dir, sumFile))
 	if err == nil && len(sum) > 0 && string(sum) != checksum(b) {
-		return m, &damage{path, "its checksum is not that in " + sumFile}
+		return m, &damageError{path, "its checksum is not that in " + sumFile}
 	}
 	m.dir = dir
 	if err := json.Unmarshal(b, &m.SnapshotMeta); err != nil {
-		return m, &damage{path, err.Error()}
+		return m, &damageError{path, err.Error()}
 	}
 	if m.ID != filepath.Base(dir) {
-		return m, &damage{path, "it is about snapshot " + m.ID}
+		return m, &damageError{path, "it is about snapshot " + m.ID}
 	}
 	return m, nil
 }
 
 // badSnapshot is a damaged snapshot.
 type badSnapshot struct {
-	*damage
+	*damageError
 	dir   string
 	index uint64 // index of its last entry, according to its name
 }
@@ -191,7 +191,7 @@ type badSnapshot struct {
 func snapshotMetas(dir string) (metas []snapshotMeta, bad []badSnapshot) {
 	found, _ := os.ReadDir(filepath.Join(dir, snapshotsDir)) // the directory may not exist yet
 	for _, f := range found {
-		if !f.IsDir() || strings.HasSuffix(f.Name(), unfinishedSnaps) {
+		if !f.IsDir() || strings.HasSuffix(f.Name(), tempSuffix) {
 			continue
 		}
 		at := filepath.Join(dir, snapshotsDir, f.Name())
@@ -237,7 +237,7 @@ func checkSnapshots(dir string,
 	for _, m := range metas {
 		_, r, err := store.Open(m.ID)
 		if err != nil {
-			bad = append(bad, badSnapshot{&damage{m.dir, err.Error()}, m.dir, m.Index})
+			bad = append(bad, badSnapshot{&damageError{m.dir, err.Error()}, m.dir, m.Index})
 			continue
 		}
 		if err := r.Close(); err != nil {

@@ -36,11 +36,11 @@ func (u *unreadable) Restore(r io.ReadCloser) error {
 func TestNodeDoesNotBeginWithAnOlderSnapshot(t *testing.T) {
 	s, err := openTestStores(t, testData(t, true, voters("c01", "c02", "c03")), nil)
 	require.NoError(t, err)
-	defer func() { require.NoError(t, s.close()) }()
+	defer func() { require.NoError(t, s.Close()) }()
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger = "c01", hclog.NewNullLogger()
 	_, trans := raft.NewInmemTransport("")
-	_, err = raft.NewRaft(c, &unreadable{state: "state at 20"}, s.logs, s.stable, s.snapshots, trans)
+	_, err = raft.NewRaft(c, &unreadable{state: "state at 20"}, s.Logs, s.Stable, s.Snapshots, trans)
 	require.ErrorContains(t, err, "failed to load any existing snapshots")
 }
 
@@ -56,7 +56,7 @@ type leakySink struct{ raft.SnapshotSink }
 func (l *leaky) Create(raft.SnapshotVersion, uint64, uint64, raft.Configuration, uint64,
 	raft.Transport,
 ) (raft.SnapshotSink, error) {
-	return &leakySink{}, os.MkdirAll(filepath.Join(l.dir, "1-2-3"+unfinishedSnaps), 0o755)
+	return &leakySink{}, os.MkdirAll(filepath.Join(l.dir, "1-2-3"+tempSuffix), 0o755)
 }
 
 func (*leakySink) ID() string { return "1-2-3" }
@@ -69,11 +69,11 @@ func (*leakySink) Close() error { return syscall.ENOSPC }
 
 // Incomplete snapshots are deleted, whether the disk was full or the node was killed. Otherwise
 // they would keep the disk full.
-func TestSnapshotLeavesNothing(t *testing.T) {
+func TestIncompleteSnapshotsAreDeleted(t *testing.T) {
 	for name, end := range map[string]func(raft.SnapshotSink) error{"cancelled": raft.SnapshotSink.Cancel, "not closed": raft.SnapshotSink.Close} {
 		t.Run(name, func(t *testing.T) {
 			base := t.TempDir()
-			left := filepath.Join(base, snapshotsDir, "1-1-1"+unfinishedSnaps)
+			left := filepath.Join(base, snapshotsDir, "1-1-1"+tempSuffix)
 			require.NoError(t, os.MkdirAll(left, 0o755))
 			require.NoError(t, os.WriteFile(filepath.Join(left, "state.bin"), []byte("half"),
 				0o600))
@@ -84,34 +84,34 @@ func TestSnapshotLeavesNothing(t *testing.T) {
 			sink, err := f.Create(1, 2, 1, raft.Configuration{}, 0, nil)
 			require.NoError(t, err)
 			require.NoError(t, f.sweep())
-			require.DirExists(t, filepath.Join(f.dir, "1-2-3"+unfinishedSnaps),
+			require.DirExists(t, filepath.Join(f.dir, "1-2-3"+tempSuffix),
 				"it is being written")
 			_, err = sink.Write([]byte("state"))
 			require.ErrorIs(t, err, syscall.ENOSPC)
 			require.ErrorIs(t, end(sink), syscall.ENOSPC)
-			require.NoDirExists(t, filepath.Join(f.dir, "1-2-3"+unfinishedSnaps))
+			require.NoDirExists(t, filepath.Join(f.dir, "1-2-3"+tempSuffix))
 		})
 	}
 }
 
 // A snapshot in memory is sent to other nodes only when it is complete. Until then, and if it is
 // never completed, they get the previous one.
-func TestSnapshotInMemoryIsWhole(t *testing.T) {
-	s, err := openStores("", "c01", faults.SoundDisk{}, slog.New(slog.DiscardHandler))
+func TestOnlyCompleteSnapshotsInMemoryAreListed(t *testing.T) {
+	s, err := Open("", "c01", faults.SoundDisk{}, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	_, network := raft.NewInmemTransport("")
 	begin := func(index uint64) raft.SnapshotSink {
-		sink, err := s.snapshots.Create(1, index, 1, raft.Configuration{}, 1, network)
+		sink, err := s.Snapshots.Create(1, index, 1, raft.Configuration{}, 1, network)
 		require.NoError(t, err)
 		_, err = io.WriteString(sink, "all")
 		require.NoError(t, err)
 		return sink
 	}
 	newest := func() (index uint64) {
-		all, err := s.snapshots.List()
+		all, err := s.Snapshots.List()
 		require.NoError(t, err)
 		for _, m := range all {
-			_, r, err := s.snapshots.Open(m.ID)
+			_, r, err := s.Snapshots.Open(m.ID)
 			require.NoError(t, err)
 			b, err := io.ReadAll(r)
 			require.NoError(t, err)

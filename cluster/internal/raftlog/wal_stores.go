@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -27,48 +26,48 @@ const (
 	lockFile          = "lock"
 )
 
-// stores are the stores for raft's log, votes and snapshots.
-type stores struct {
-	logs      raft.LogStore
-	stable    raft.StableStore
-	snapshots raft.SnapshotStore
-	fitness   *fitness     // nil in memory
+// Stores are the stores for raft's log, votes and snapshots.
+type Stores struct {
+	Logs      raft.LogStore
+	Stable    raft.StableStore
+	Snapshots raft.SnapshotStore
+	Health    *Health      // nil in memory
 	closer    func() error // nil in memory
-	// rebuilding is set if the node must copy everything from the others before it votes. forgetful
+	// Rebuilding is set if the node must copy everything from the others before it votes. MayLackEntries
 	// is set if the end of its log may be missing.
-	rebuilding, forgetful bool
+	Rebuilding, MayLackEntries bool
 }
 
-// letGo ends all waiting for a disk that does not work. The node must not send anything after that.
-func (s *stores) letGo() {
-	if s.fitness != nil {
-		close(s.fitness.closing)
+// Abandon ends all waiting for a disk that does not work. The node must not send anything after that.
+func (s *Stores) Abandon() {
+	if s.Health != nil {
+		close(s.Health.closing)
 	}
 }
 
-func (s *stores) close() error {
+func (s *Stores) Close() error {
 	if s.closer == nil {
 		return nil
 	}
 	return s.closer()
 }
 
-// hasData reports whether a node has data of a cluster. raft stores the first term before the first
+// HasData reports whether a node has data of a cluster. raft stores the first term before the first
 // entry. A node that was killed in between has begun no cluster, and must do it again.
-func (s *stores) hasData() (bool, error) {
-	if term, err := s.stable.GetUint64([]byte(keyCurrentTerm)); err == nil && term == 1 {
-		last, err := s.logs.LastIndex()
+func (s *Stores) HasData() (bool, error) {
+	if term, err := s.Stable.GetUint64([]byte(keyCurrentTerm)); err == nil && term == 1 {
+		last, err := s.Logs.LastIndex()
 		return last > 0, err
 	}
-	return raft.HasExistingState(s.logs, s.stable, s.snapshots)
+	return raft.HasExistingState(s.Logs, s.Stable, s.Snapshots)
 }
 
-// openStores opens the stores of a node below dir, or in memory if dir is empty. It moves damaged
+// Open opens the stores of a node below dir, or in memory if dir is empty. It moves damaged
 // data aside.
-func openStores(dir, node string, disk faults.Disk, log *slog.Logger) (*stores, error) {
+func Open(dir, node string, disk faults.Disk, log *slog.Logger) (*Stores, error) {
 	if dir == "" {
 		mem := raft.NewInmemStore()
-		return &stores{logs: mem, stable: mem, snapshots: newMemorySnapshots()}, nil
+		return &Stores{Logs: mem, Stable: mem, Snapshots: newMemorySnapshots()}, nil
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("raft's directory: %w", err)
@@ -83,8 +82,8 @@ func openStores(dir, node string, disk faults.Disk, log *slog.Logger) (*stores, 
 	s, v, err := openDir(dir, disk, log)
 	if d := asDamage(err); d != nil {
 		log.Error("the data of this node is damaged; the node moves it aside and copies everything from the other nodes, and does not vote until that is complete",
-			"file", d.file, "damage", d.what, "aside", filepath.Join(dir, asideDir))
-		if err = setAside(dir, node, v, d); err == nil {
+			"file", d.file, "damage", d.what, "aside", filepath.Join(dir, damagedDir))
+		if err = quarantine(dir, node, v, d); err == nil {
 			s, _, err = openDir(dir, disk, log)
 		}
 	}
@@ -93,7 +92,7 @@ func openStores(dir, node string, disk faults.Disk, log *slog.Logger) (*stores, 
 	}
 	stores := s.closer
 	s.closer = func() error { return errors.Join(stores(), unlock()) }
-	s.rebuilding = rebuilding(dir)
+	s.Rebuilding = isRebuilding(dir)
 	return s, nil
 }
 
@@ -114,48 +113,48 @@ func lockDir(dir string) (unlock func() error, err error) {
 
 // openDir opens the stores in dir, which this process has locked. v has the votes if they can be
 // read, even if openDir returns an error for something else.
-func openDir(dir string, disk faults.Disk, log *slog.Logger) (s *stores, v *votes, err error) {
+func openDir(dir string, disk faults.Disk, log *slog.Logger) (s *Stores, v *votes, err error) {
 	v, found, err := openVotes(dir)
 	if err != nil {
 		return nil, nil, err
 	}
-	on := newMedium(disk)
-	l, end, err := openDiskLog(filepath.Join(dir, logDir), on, v)
+	fs := newFileOps(disk)
+	l, end, err := openDiskLog(filepath.Join(dir, logDir), fs, v)
 	if err != nil {
 		return nil, v, err
 	}
 	snapshots, err := openSnapshots(dir, disk, logbridge.HC(log))
 	if err == nil {
-		err = takeOver(dir, v, l)
+		err = migrateBolt(dir, v, l)
 	}
 	if err == nil {
-		err = checkWhole(dir, found, v, l, snapshots, log)
+		err = checkComplete(dir, found, v, l, snapshots, log)
 	}
 	if err != nil {
-		l.keepBound()
+		l.freezeBound()
 		return nil, v, errors.Join(err, l.Close())
 	}
-	s = &stores{forgetful: hasAmnesia(dir) || v.number(keyCluster) != 0 && l.mayLackSegment()}
+	s = &Stores{MayLackEntries: isCatchingUp(dir) || v.number(KeyCluster) != 0 && l.mayLackSegment()}
 	switch {
 	case errors.Is(end, errTorn):
 		log.Warn("the last entry of the replicated log was incomplete and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
 	case end != nil:
 		log.Error("the last entry of the replicated log is damaged and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
 	}
-	fit := newFitness(dir, on)
-	fit.broken = l.writable
-	cache, err := raft.NewLogCache(cachedEntries, &guardedLog{l, fit})
+	health := newHealth(dir, fs)
+	health.broken = l.writable
+	cache, err := raft.NewLogCache(cachedEntries, &monitoredLog{l, health})
 	if err != nil {
 		return nil, v, errors.Join(err, l.Close())
 	}
-	s.logs, s.stable, s.snapshots, s.fitness, s.closer = cache, &patientVotes{v, disk, fit},
-		snapshots, fit, l.Close
+	s.Logs, s.Stable, s.Snapshots, s.Health, s.closer = cache, &retryingVotes{v, disk, health},
+		snapshots, health, l.Close
 	return s, v, nil
 }
 
-// checkWhole checks that votes, log and snapshots exist and belong together. It moves damaged
+// checkComplete checks that votes, log and snapshots exist and belong together. It moves damaged
 // snapshots aside if the rest is complete without them.
-func checkWhole(dir string, foundVotes bool, v *votes, l *diskLog, snapshots raft.SnapshotStore,
+func checkComplete(dir string, foundVotes bool, v *votes, l *diskLog, snapshots raft.SnapshotStore,
 	log *slog.Logger,
 ) error {
 	newest, bad, err := checkSnapshots(dir, snapshots)
@@ -165,25 +164,25 @@ func checkWhole(dir string, foundVotes bool, v *votes, l *diskLog, snapshots raf
 	last := l.last()
 	for _, b := range bad {
 		if b.index > max(last, newest) || l.first > newest+1 {
-			return b.damage
+			return b.damageError
 		}
 	}
 	if !foundVotes && len(v.values) == 0 && (last > 0 || newest > 0) {
-		return &damage{v.path(), "it is missing, and with it for whom this node has voted"}
+		return &damageError{v.path(), "it is missing, and with it for whom this node has voted"}
 	}
 	if last > 0 && l.first > newest+1 {
-		return &damage{l.dir, fmt.Sprintf("entries %d to %d are missing: neither the log nor a snapshot has them", newest+1, l.first-1)}
+		return &damageError{l.dir, fmt.Sprintf("entries %d to %d are missing: neither the log nor a snapshot has them", newest+1, l.first-1)}
 	}
 	if end := v.number(keyLogEnd); max(last, newest) < end {
-		return &damage{l.dir, fmt.Sprintf("it ends after entry %d, and went up to %d when it was closed", max(last, newest), end)}
+		return &damageError{l.dir, fmt.Sprintf("it ends after entry %d, and went up to %d when it was closed", max(last, newest), end)}
 	}
 	for _, b := range bad {
 		log.Error("a snapshot is damaged and is moved aside; this node still has all its data",
 			"file", b.file, "damage", b.what)
-		if err := os.RemoveAll(filepath.Join(dir, asideDir)); err != nil {
+		if err := os.RemoveAll(filepath.Join(dir, damagedDir)); err != nil {
 			return err
 		}
-		if err := moveAside(dir, snapshotsDir, filepath.Base(b.dir)); err != nil {
+		if err := moveToDamaged(dir, snapshotsDir, filepath.Base(b.dir)); err != nil {
 			return err
 		}
 	}
@@ -198,7 +197,7 @@ const ownerFile = "node"
 func claimDir(dir, name string) error {
 	path := filepath.Join(dir, ownerFile)
 	content, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("raft's directory %s: %w", dir, err)
 	}
 	_, owner, _ := strings.Cut(strings.TrimSuffix(string(content), "\n"), " ")

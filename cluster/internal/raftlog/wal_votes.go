@@ -57,7 +57,7 @@ func openVotes(dir string) (v *votes, found bool, err error) {
 		return nil, false, err
 	}
 	if v.values, err = decodeVotes(b); err != nil {
-		return nil, true, &damage{v.path(), err.Error()}
+		return nil, true, &damageError{v.path(), err.Error()}
 	}
 	return v, true, nil
 }
@@ -198,27 +198,27 @@ func (v *votes) lower(index uint64) error {
 	return v.set(keyLogEnd, binary.BigEndian.AppendUint64(nil, index))
 }
 
-// doubt implements logBound.
-func (v *votes) doubt() error { return noteAmnesia(v.dir) }
+// markIncomplete implements logBound.
+func (v *votes) markIncomplete() error { return MarkCatchingUp(v.dir) }
 
-// patientVotes is a store for votes that waits until the disk works. raft panics if it cannot store
+// retryingVotes is a store for votes that waits until the disk works. raft panics if it cannot store
 // a new term. It is better that the node stops at this point until it can.
-type patientVotes struct {
+type retryingVotes struct {
 	*votes
-	disk    faults.Disk
-	fitness *fitness
+	disk   faults.Disk
+	health *Health
 }
 
-var _ raft.StableStore = (*patientVotes)(nil)
+var _ raft.StableStore = (*retryingVotes)(nil)
 
 // Set implements raft.StableStore.
-func (v *patientVotes) Set(key, value []byte) error {
+func (v *retryingVotes) Set(key, value []byte) error {
 	if old, err := v.Get(key); err == nil && bytes.Equal(old, value) {
 		return nil // raft begins with this call, and a node may start while its disk is full
 	}
 	for {
-		err := v.fitness.during(len(value), func() error { return v.put(key, value) })
-		if err == nil || v.fitness.pause() {
+		err := v.health.track(len(value), func() error { return v.put(key, value) })
+		if err == nil || v.health.sleep() {
 			if err == nil {
 				return nil
 			}
@@ -232,7 +232,7 @@ func (v *patientVotes) Set(key, value []byte) error {
 }
 
 // put stores a value if the disk works.
-func (v *patientVotes) put(key, value []byte) error {
+func (v *retryingVotes) put(key, value []byte) error {
 	if _, err := v.disk.Write(len(value)); err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func (v *patientVotes) put(key, value []byte) error {
 }
 
 // SetUint64 implements raft.StableStore.
-func (v *patientVotes) SetUint64(key []byte, value uint64) error {
+func (v *retryingVotes) SetUint64(key []byte, value uint64) error {
 	return v.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
