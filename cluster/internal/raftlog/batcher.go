@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/cluster/internal/wal"
 )
 
 const (
-	batchBytes    = 1 << 20
+	batchBytes    = transport.EntryBytes
 	batchCommands = 4096
 	// pendingBytes limits the size of the commands that wait to be applied. A single command may be
 	// larger.
@@ -22,6 +24,9 @@ const (
 	retryMin        = 10 * time.Millisecond
 	retryMax        = 200 * time.Millisecond
 )
+
+// The log on disk must have room for the largest command. Otherwise this does not compile.
+const _ uint = wal.MaxRecord - 2*MaxCommand
 
 var (
 	errTooLarge = fmt.Errorf("%w: %w: more than %d bytes", shoal.ErrNotReplicated,

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 )
 
 const (
@@ -88,15 +89,15 @@ func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 // bootstrap begins a cluster, unless there is one already. If several nodes are configured to begin
 // it, the first of them by name does.
 func (l *Log) bootstrap(ctx context.Context) {
-	var watch stopwatch
+	var watch stopwatch.Stopwatch
 	var looked time.Duration
 	t := time.NewTicker(bootstrapPoll)
 	defer t.Stop()
 	for l.identity.Get() == 0 {
-		looked += watch.tick(2 * bootstrapPoll)
+		looked += watch.Tick(2 * bootstrapPoll)
 		enough := looked >= bootstrapJoinWait || looked >= bootstrapWait && len(l.unreached()) == 0
 		allAsked, yield := l.queryOthers(ctx)
-		if allAsked && !yield && !l.layer.nameConflict.Load() && enough {
+		if allAsked && !yield && !l.transport.HasNameConflict() && enough {
 			l.createCluster(ctx, newIdentity(), []string{l.cfg.Self.Name})
 		}
 		select {
@@ -222,7 +223,7 @@ func (l *Log) bootstrapExpected(ctx context.Context) {
 	differing := make(map[string]bool)
 	for l.identity.Get() == 0 {
 		if names := l.readyFounders(ctx, differing); len(names) > 0 && names[0] == l.cfg.Self.Name &&
-			!l.layer.nameConflict.Load() {
+			!l.transport.HasNameConflict() {
 			if err := l.createClusterWith(ctx, names); err != nil && ctx.Err() == nil {
 				l.cfg.Logger.Debug("the cluster was not created yet", "error", err)
 			}
@@ -320,7 +321,7 @@ func (l *Log) servePromise(from string, body []byte) error {
 		}
 	}
 	if l.stores.Rebuilding || !own || count != uint64(l.cfg.ExpectNodes) || l.identity.Get() != 0 ||
-		l.identity.Invited() || l.layer.nameConflict.Load() || !l.promised.promise(from) {
+		l.identity.Invited() || l.transport.HasNameConflict() || !l.promised.promise(from) {
 		return errNoPromise
 	}
 	l.identity.Promise(id)

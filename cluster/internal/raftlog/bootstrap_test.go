@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/transport"
 )
 
 // With ExpectNodes, a node promises its support to one other node at a time. The promise lasts
@@ -37,7 +38,7 @@ func TestClusterIsCreatedWithANodeThatHasJustDisappeared(t *testing.T) {
 	node := func(name string) shoal.Node {
 		return shoal.Node{Name: name, Attributes: map[string]string{AttributeRaft: "at " + name}}
 	}
-	l := &Log{cfg: Config{Self: node("c01"), Voters: 3}, addresses: NewAddressBook()}
+	l := &Log{cfg: Config{Self: node("c01"), Voters: 3}, addresses: transport.NewAddressBook()}
 	l.addresses.SetLive([]shoal.Node{node("c01"), node("c02")})
 	l.addresses.SetLive([]shoal.Node{node("c01")})
 	servers, err := l.founders([]string{"c01", "c02"}, "own")

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/cluster/internal/transport"
 )
 
 func FuzzControl(f *testing.F) {
@@ -16,7 +18,7 @@ func FuzzControl(f *testing.F) {
 			return // these touch raft, or wait
 		}
 		m, _ := newTestFSM()
-		l := &Log{fsm: m, addresses: NewAddressBook()}
+		l := &Log{fsm: m, addresses: transport.NewAddressBook()}
 		l.cfg.Logger = slog.New(slog.DiscardHandler)
 		_, err := l.Control(t.Context(), "x", req)
 		if len(req) < 2 || req[1] != opUnsupportedLevel {

@@ -11,7 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
+	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/cluster/internal/wal"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 
 // watchNotServing logs why this node does not serve clients.
 func (l *Log) watchNotServing(ctx context.Context) {
-	var watch stopwatch
+	var watch stopwatch.Stopwatch
 	var idle, again time.Duration
 	said, latest, looks := "", "", 0
 	t := time.NewTicker(time.Second)
@@ -37,7 +38,7 @@ func (l *Log) watchNotServing(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		elapsed := watch.tick(2 * time.Second)
+		elapsed := watch.Tick(2 * time.Second)
 		if l.Serving() || l.leaving.Load() {
 			idle, said = 0, ""
 			l.reason.Store(nil)
@@ -69,12 +70,12 @@ func (l *Log) watchNotServing(ctx context.Context) {
 // returns "" if another message has said it already.
 func (l *Log) whyNotServing(ctx context.Context) string {
 	_, leader := l.raft.LeaderWithID()
-	if l.layer.nameConflict.Load() || l.fsm.stopped.Load() || l.unsupportedLevel.Load() != 0 ||
+	if l.transport.HasNameConflict() || l.fsm.stopped.Load() || l.unsupportedLevel.Load() != 0 ||
 		l.stores.Health.Fault() != nil {
 		return ""
 	}
-	if why := l.transport.installErr.Load(); why != nil && leader != "" {
-		return fmt.Sprintf("this node cannot take over the data that the leader, node %s, sends: %v", leader, *why)
+	if why := l.transport.InstallError(); why != nil && leader != "" {
+		return fmt.Sprintf("this node cannot take over the data that the leader, node %s, sends: %v", leader, why)
 	}
 	states := l.statesOfOthers(ctx)
 	if closed := l.closedPort(slices.Sorted(maps.Keys(states))); closed != "" {
@@ -85,7 +86,7 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 	}
 	switch {
 	case l.hasNoLog() && l.stores.Rebuilding:
-		return "the data of this node was damaged, and it waits for other nodes to send it again: start the other nodes; see also the file " + RebuildFile
+		return "the data of this node was damaged, and it waits for other nodes to send it again: start the other nodes; see also the file " + wal.RebuildFile
 	case l.hasNoLog():
 		return l.whyNoCluster(ctx, states)
 	case string(leader) == l.cfg.Self.Name:
@@ -107,7 +108,7 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 	case len(v.Missing) == 0 && len(v.Names) > 0:
 		return "all voters answer, but have not elected a leader yet"
 	case l.stores.Rebuilding:
-		return fmt.Sprintf("there is no majority: %s; the data of this node was damaged, so it cannot vote until other nodes have sent it again; see the file %s", v, RebuildFile)
+		return fmt.Sprintf("there is no majority: %s; the data of this node was damaged, so it cannot vote until other nodes have sent it again; see the file %s", v, wal.RebuildFile)
 	case len(v.Missing) > 0 && len(v.Names)-len(v.Missing) >= v.Majority:
 		return fmt.Sprintf("there is no leader; if a voter has lost its log, it waits up to "+
 			"a minute for these missing ones: %v; start them again, with their data", v.Missing)
@@ -202,12 +203,11 @@ func (l *Log) closedPort(names []string) string {
 	var wg sync.WaitGroup
 	for i, name := range names {
 		wg.Go(func() {
-			c, err := l.layer.Dial(raft.ServerAddress(name), dialTimeout)
+			err := l.transport.Probe(name)
 			if err == nil {
-				_ = c.Close()
 				return
 			}
-			addr, _ := l.address(name) // Dial has found it, or err says that there is none
+			addr, _ := l.address(name) // Probe has found it, or err says that there is none
 			found[i] = fmt.Sprintf("cannot reach the RaftPort of node %s at %s: %v; open it in the firewalls between the nodes, or set RaftOverGRPC", name, addr, err)
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/cluster/internal/transport"
 )
 
 const (
@@ -98,7 +99,7 @@ func (l *Log) serveNodeUp(ctx context.Context, body []byte) error {
 		return errNotLeader
 	}
 	if l.addresses.IsDuplicate(n.Name, n.Attributes[AttributePeer]) {
-		return ErrNameConflict
+		return transport.ErrNameConflict
 	}
 	if err := r.checkLevel(n); err != nil {
 		return err

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 )
 
 // leaderTerm is one term in which this node is the leader, with the leases that it grants and the nodes
@@ -26,7 +28,7 @@ type leaderTerm struct {
 	mu       sync.Mutex
 	ready    bool
 	granted  map[string]*grant
-	awake    stopwatch
+	awake    stopwatch.Stopwatch
 	absences map[string]*absence
 }
 
@@ -152,7 +154,7 @@ func (r *leaderTerm) expired() []nodeDown {
 	defer r.mu.Unlock()
 	now := time.Now()
 	confirmed := err == nil && now.Before(end)
-	elapsed := r.awake.tick(2 * r.period())
+	elapsed := r.awake.Tick(2 * r.period())
 	var candidates []string
 	var lost []member
 	for _, m := range members {

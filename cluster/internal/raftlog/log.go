@@ -16,6 +16,16 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/faults"
 	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/logbridge"
+	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/cluster/internal/wal"
+)
+
+// These are the attributes of a node that the others need: the addresses of its raft and of its
+// links, and the format levels that it supports.
+const (
+	AttributeRaft   = transport.AttributeRaft
+	AttributePeer   = transport.AttributePeer
+	AttributeLevels = "levels"
 )
 
 // Peers connects a Log to the other nodes.
@@ -69,11 +79,9 @@ type Config struct {
 }
 
 const (
-	proposeTimeout   = 10 * time.Second
-	commitTimeout    = 300 * time.Millisecond
-	stopTimeout      = 5 * time.Second
-	MaxAppendEntries = 16 // entries in one request, of up to 1 MiB each
-	pooledConns      = 4
+	proposeTimeout = 10 * time.Second
+	commitTimeout  = 300 * time.Millisecond
+	stopTimeout    = 5 * time.Second
 )
 
 // Log is the replicated log on one node.
@@ -81,15 +89,14 @@ type Log struct {
 	cfg       Config
 	raft      *raft.Raft
 	started   atomic.Pointer[raft.Raft] // raft, for functions that raft calls while it starts
-	transport *Transport
-	layer     *streamLayer
-	stores    *Stores
-	identity  *Identity
+	transport *transport.Transport
+	stores    *wal.Stores
+	identity  *transport.Identity
 	fsm       *fsm
 	batcher   *batcher
 	completer *completer
 	lease     *lease
-	addresses *AddressBook
+	addresses *transport.AddressBook
 	barriers  barriers
 	logGrowth logGrowth
 	inFlight  inFlight
@@ -130,7 +137,7 @@ func Start(cfg Config) (*Log, error) {
 		inFlight:     newInFlight(),
 		clock:        newClock(cfg.Wall),
 		lease:        newLease(),
-		addresses:    NewAddressBook(),
+		addresses:    transport.NewAddressBook(),
 		completer:    &completer{wake: make(chan struct{}, 1)},
 		barriers:     barriers{wake: make(chan struct{}, 1)},
 		renewNow:     make(chan struct{}, 1),
@@ -168,36 +175,28 @@ func Start(cfg Config) (*Log, error) {
 // openRaft opens the stores and starts raft. fresh reports that the stores were empty.
 func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	hc := logbridge.HC(l.cfg.Logger)
-	if l.stores, err = Open(l.cfg.Dir, l.cfg.Self.Name, l.cfg.Disk,
-		l.cfg.Logger); err != nil {
+	l.stores, err = wal.Open(wal.Config{
+		Dir: l.cfg.Dir, Node: l.cfg.Self.Name, Disk: l.cfg.Disk, NeedsSync: needsDisk,
+		Logger: l.cfg.Logger,
+	})
+	if err != nil {
 		return false, err
 	}
 	existing, err := l.stores.HasData()
 	if err != nil {
 		return false, errors.Join(fmt.Errorf("reading raft's state: %w", err), l.stores.Close())
 	}
-	l.identity = &Identity{stable: l.stores.Stable, hasNoLog: l.hasNoLog}
+	l.identity = transport.NewIdentity(l.stores.Stable, l.hasNoLog)
 	if existing {
-		if err := l.identity.load(); err != nil {
+		if err := l.identity.Load(); err != nil {
 			return false, errors.Join(err, l.stores.Close())
 		}
 	}
-	layer := &streamLayer{
-		self: l.cfg.Self, addresses: l.addresses, id: l.identity, addr: raft.ServerAddress(l.cfg.Addr),
-		accept: l.cfg.Accept, close: l.cfg.CloseListener, find: l.address,
-		dial: l.cfg.Dial, conns: make(map[*outboundConn]struct{}),
-	}
-	l.layer = layer
-	layer.ctx, layer.cancel = context.WithCancel(context.Background())
-	logs := &snapshotLog{l.stores.Logs, l.appliedByRaft}
-	l.transport = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: byName{},
-		Logger:                hc,
-		Stream:                layer,
-		MaxPool:               pooledConns,
-		Timeout:               rpcTimeout,
-	}), layer, logs, l.leads, l.follows, l.knownVoters)
-	l.transport.preVotes.validFor = preVoteLifetime(l.cfg.ElectionTimeout)
+	l.transport = transport.New(transport.Config{
+		Self: l.cfg.Self, Identity: l.identity, Addresses: l.addresses, Logs: l.stores.Logs,
+		Addr: l.cfg.Addr, Accept: l.cfg.Accept, CloseListener: l.cfg.CloseListener,
+		Find: l.address, Dial: l.cfg.Dial, ElectionTimeout: l.cfg.ElectionTimeout, Logger: hc,
+	})
 	fresh = !existing && !l.stores.Rebuilding
 	if fresh || l.stores.Rebuilding || l.stores.MayLackEntries {
 		l.suspendVote()
@@ -209,18 +208,19 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	rc.ElectionTimeout = l.cfg.ElectionTimeout
 	rc.LeaderLeaseTimeout = l.cfg.HeartbeatTimeout
 	rc.CommitTimeout = commitTimeout
-	rc.MaxAppendEntries = MaxAppendEntries
+	rc.MaxAppendEntries = transport.MaxAppendEntries
 	rc.SnapshotThreshold = never
 	rc.ShutdownOnRemove = false
 	rc.NotifyCh = elected
 	rc.NoLegacyTelemetry = true
-	l.raft, err = raft.NewRaft(rc, l.fsm, logs, l.stores.Stable, l.stores.Snapshots, l.transport)
+	l.raft, err = raft.NewRaft(rc, l.fsm, l.transport.Logs(), l.stores.Stable, l.stores.Snapshots,
+		l.transport)
 	if err != nil {
 		return false, errors.Join(fmt.Errorf("starting raft: %w", err), l.fsm.unreadable,
 			l.transport.Close(), l.stores.Close())
 	}
 	l.started.Store(l.raft)
-	l.transport.start()
+	l.transport.Start(l.raft)
 	return fresh, nil
 }
 
@@ -252,9 +252,9 @@ func (l *Log) run(elected chan bool, fresh bool) {
 	}
 	l.wg.Go(func() { l.stayUp(upCtx) })
 	if l.stores.Health != nil {
-		l.wg.Go(func() { l.watchDisk(l.ctx) })
+		l.wg.Go(func() { l.stores.Health.Watch(l.ctx, l.diskChanged) })
 	}
-	if l.transport.votingRight.Load() == uint32(VotesNever) {
+	if l.transport.VotingRight() == transport.VotesNever {
 		l.wg.Go(func() { l.watchCatchUp(l.ctx) })
 	}
 	if fresh {
@@ -305,7 +305,7 @@ func (l *Log) ownUp(incarnation uint64) {
 	}
 	l.incarnation.Store(incarnation)
 	l.resumeVote() // the node has everything that was committed before
-	l.transport.installErr.Store(nil)
+	l.transport.ClearInstallError()
 	l.batcher.up(incarnation)
 	l.renewSoon()
 }
@@ -367,7 +367,7 @@ func (l *Log) Close() error {
 	l.inFlight.close(leaveTimeout)
 	stopped := make(chan error, 1)
 	go func() {
-		l.layer.isolate(true)
+		l.transport.Isolate(true)
 		l.transport.Stop() // otherwise raft would wait for nodes that do not answer
 		l.stores.Abandon()
 		err := l.raft.Shutdown().Error()
@@ -410,22 +410,13 @@ func (l *Log) State() State {
 	if why := l.reason.Load(); why != nil {
 		s.Reason = *why
 	}
-	if l.layer.nameConflict.Load() {
+	if l.transport.HasNameConflict() {
 		s.Reason = "another node has the same name: stop one of them, and give it its own name"
 	}
 	for _, m := range l.fsm.members() {
 		s.Nodes = append(s.Nodes, m.node)
 	}
 	return s
-}
-
-// SetNameConflict reports that another node has the name of this one, or has it no longer. In the
-// meantime, this node keeps apart from raft.
-func (l *Log) SetNameConflict(is bool) {
-	l.layer.nameConflict.Store(is)
-	if is {
-		l.layer.closeIf(func(*outboundConn) bool { return true })
-	}
 }
 
 // address returns the address at which raft reaches a node. If gossip has not reported the node
@@ -443,3 +434,7 @@ func (l *Log) address(name string) (string, error) {
 	}
 	return "", fmt.Errorf("the address of node %s is not known", name)
 }
+
+// SetNameConflict records whether another node holds the name of this one. While it does, this node
+// is isolated from raft.
+func (l *Log) SetNameConflict(on bool) { l.transport.SetNameConflict(on) }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 )
 
 const (
@@ -23,7 +24,7 @@ var errNotServer = errors.New("raft does not know it yet")
 // SetPeers implements Replicator.SetPeers.
 func (l *Log) SetPeers(live []shoal.Node) {
 	for _, name := range l.addresses.SetLive(live) {
-		l.layer.closeTo(name)
+		l.transport.Disconnect(name)
 	}
 	select {
 	case l.peersChanged <- struct{}{}:
@@ -238,7 +239,7 @@ const joinGrace = 10 * time.Second
 
 // absence measures how long a server has not been up, as the leader sees it.
 type absence struct {
-	watch stopwatch
+	watch stopwatch.Stopwatch
 	total time.Duration
 }
 
@@ -262,7 +263,7 @@ func (r *leaderTerm) availability(name string) availability {
 		a = &absence{}
 		r.absences[name] = a
 	}
-	a.total += a.watch.tick(2 * reconcileInterval)
+	a.total += a.watch.Tick(2 * reconcileInterval)
 	after := l.cfg.RemoveLostAfter
 	switch {
 	case seen && !left:
