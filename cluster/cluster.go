@@ -43,20 +43,20 @@ type Cluster struct {
 	cfg Config
 	// ownLogger is set if Config has a Logger.
 	ownLogger bool
-	invalid   error
+	configErr error
 	self      shoal.Node // as Self returns it
 	finder    finder
 
-	started chan struct{} // closed when Start has succeeded
-	closed  chan struct{} // closed when Close begins
-	running atomic.Pointer[running]
-	book    addresses
-	forGood atomic.Bool // Close leaves the cluster
+	started      chan struct{} // closed when Start has succeeded
+	closed       chan struct{} // closed when Close begins
+	running      atomic.Pointer[running]
+	addresses    peerAddresses
+	leaveOnClose atomic.Bool // Close leaves the cluster
 
-	startMu sync.Mutex // held during Start, and while Close begins
-	starts  int
-	stopped chan struct{} // closed when Close is over
-	closing error         // the result of Close
+	startMu  sync.Mutex // held during Start, and while Close begins
+	starts   int
+	stopped  chan struct{} // closed when Close is over
+	closeErr error         // the result of Close
 }
 
 var (
@@ -82,12 +82,12 @@ func New(cfg Config) *Cluster {
 	cfg = cfg.withDefaults()
 	c := &Cluster{
 		cfg: cfg, ownLogger: ownLogger,
-		invalid: cfg.validate(),
-		self:    cfg.node(raftlog.NewIncarnation(faults.Wall(cfg.Network))),
-		started: make(chan struct{}),
-		closed:  make(chan struct{}),
-		stopped: make(chan struct{}),
-		book:    addresses{live: make(map[string]string)},
+		configErr: cfg.validate(),
+		self:      cfg.node(raftlog.NewIncarnation(faults.Wall(cfg.Network))),
+		started:   make(chan struct{}),
+		closed:    make(chan struct{}),
+		stopped:   make(chan struct{}),
+		addresses: peerAddresses{live: make(map[string]string)},
 	}
 	c.finder = newFinder(c)
 	return c
@@ -111,7 +111,7 @@ func (c *Cluster) Self() (shoal.Node, error) {
 		n = r.log.Self()
 	}
 	n.Attributes = maps.Clone(n.Attributes)
-	return n, c.invalid
+	return n, c.configErr
 }
 
 // Addr returns the address at which other nodes reach this one: for Config.Join, or, with
@@ -146,8 +146,8 @@ func (c *Cluster) Run(ctx context.Context, _ shoal.Node, update func(live []shoa
 
 // Start implements shoal.Replicator.
 func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMachine) error {
-	if c.invalid != nil {
-		return c.invalid
+	if c.configErr != nil {
+		return c.configErr
 	}
 	c.startMu.Lock()
 	defer c.startMu.Unlock()
@@ -211,9 +211,9 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 	rc := raftlog.Config{
 		Dir: c.cfg.Dir, Disk: faults.DiskOf(c.cfg.Network), Wall: faults.Wall(c.cfg.Network),
 		Bootstrap: c.cfg.Bootstrap, ExpectNodes: c.cfg.ExpectNodes, SM: sm, Logger: c.cfg.Logger,
-		Peers:            &peers{self: self.Name, mesh: mesh, book: &c.book, seen: c.finder.roster},
-		OnNewIncarnation: c.finder.renamed,
-		Unreached:        c.finder.unfound, WrongPort: c.wrongPort, Join: join,
+		Peers:            &peers{self: self.Name, mesh: mesh, addresses: &c.addresses, roster: c.finder.roster},
+		OnNewIncarnation: c.finder.announceIncarnation,
+		Unreached:        c.finder.unreached, WrongPort: c.wrongPort, Join: join,
 		Dial:          c.dialRaft(mesh),
 		LeaseDuration: c.cfg.LeaseDuration, HeartbeatTimeout: c.cfg.HeartbeatTimeout,
 		ElectionTimeout: c.cfg.ElectionTimeout,
@@ -260,12 +260,12 @@ func (c *Cluster) listen(port, advertised int) (net.Listener, string, error) {
 		if err != nil {
 			return nil, "", errors.Join(err, l.Close())
 		}
-		ip, told := ap.Addr().String(), int(ap.Port())
+		ip, announced := ap.Addr().String(), int(ap.Port())
 		setUnlessZero(&ip, c.cfg.AdvertiseIP)
-		setUnlessZero(&told, advertised)
-		addr = net.JoinHostPort(ip, strconv.Itoa(told))
+		setUnlessZero(&announced, advertised)
+		addr = net.JoinHostPort(ip, strconv.Itoa(announced))
 	}
-	return c.secured(l), addr, nil
+	return c.withTLS(l), addr, nil
 }
 
 // dialRaft returns a function that connects to the raft address that another node has
@@ -317,24 +317,24 @@ func (c *Cluster) Remove(ctx context.Context, node string) error {
 // within a few seconds. In that case, call [Cluster.Remove] on another node. A node cannot leave
 // while others are away and the rest would have no majority without it: remove those first. The
 // last node of a cluster cannot leave it.
-func (c *Cluster) LeaveOnClose() { c.forGood.Store(true) }
+func (c *Cluster) LeaveOnClose() { c.leaveOnClose.Store(true) }
 
 // Close implements shoal.Replicator. It returns within a few seconds. Further calls wait for
 // the first one and return its error. The caller must also end the context of Run.
 func (c *Cluster) Close() error {
 	if c.beginClose() {
 		if r := c.running.Load(); r != nil {
-			if c.forGood.Load() {
+			if c.leaveOnClose.Load() {
 				r.log.LeaveOnClose()
 			}
-			c.closing = r.log.Close()
+			c.closeErr = r.log.Close()
 			r.mesh.Close()
 		}
-		c.closing = errors.Join(c.closing, c.finder.close())
+		c.closeErr = errors.Join(c.closeErr, c.finder.close())
 		close(c.stopped)
 	}
 	<-c.stopped
-	return c.closing
+	return c.closeErr
 }
 
 // beginClose returns true for the first call. It waits for a Start that is in progress.

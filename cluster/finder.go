@@ -13,7 +13,7 @@ import (
 // lists. Both report live processes, from which the roster determines the live nodes.
 type finder struct {
 	gossip *gossip.Gossip // nil with Config.Discovery
-	survey *survey.Survey // nil without Config.Discovery
+	probe  *survey.Prober // nil without Config.Discovery
 	roster *roster.Roster
 }
 
@@ -30,7 +30,7 @@ func newFinder(c *Cluster) (f finder) {
 		})
 		source = f.gossip
 	} else {
-		f.survey = survey.New(survey.Config{
+		f.probe = survey.New(survey.Config{
 			Source: cfg.Discovery, Logger: cfg.Logger,
 			Ask: func(ctx context.Context, addr string) (shoal.Node, error) {
 				n, _, err := c.describe(ctx, addr)
@@ -38,11 +38,11 @@ func newFinder(c *Cluster) (f finder) {
 			},
 			Forget: func(addr string) { c.running.Load().mesh.Forget(addr) },
 		})
-		source = f.survey
+		source = f.probe
 	}
 	f.roster = roster.New(roster.Config{
 		Source: source, Describe: describe, Logger: cfg.Logger,
-		Rivalled: func(is bool) { c.running.Load().log.SetNameConflict(is) },
+		OnNameConflict: func(is bool) { c.running.Load().log.SetNameConflict(is) },
 	})
 	return f
 }
@@ -58,20 +58,20 @@ func (f finder) listen() (addr string, err error) {
 	return addr, nil
 }
 
-// renamed announces that this node has a new incarnation.
-func (f finder) renamed() {
+// announceIncarnation announces that this node has a new incarnation.
+func (f finder) announceIncarnation() {
 	if f.gossip != nil {
 		f.gossip.Announce()
 	}
 	f.roster.Refresh()
 }
 
-// unfound returns the configured addresses at which this node has not found another one.
-func (f finder) unfound() []string {
+// unreached returns the configured addresses at which this node has not found another one.
+func (f finder) unreached() []string {
 	if f.gossip != nil {
-		return f.gossip.Unfound()
+		return f.gossip.Unreached()
 	}
-	return f.survey.Unfound()
+	return f.probe.Unreached()
 }
 
 func (f finder) close() error {

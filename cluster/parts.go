@@ -11,13 +11,13 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/roster"
 )
 
-// addresses are the addresses of the nodes, as the discovery reports them.
-type addresses struct {
+// peerAddresses are the addresses of the nodes, as the discovery reports them.
+type peerAddresses struct {
 	mu   sync.Mutex
 	live map[string]string
 }
 
-func (a *addresses) setLive(live []shoal.Node) {
+func (a *peerAddresses) setLive(live []shoal.Node) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	clear(a.live)
@@ -26,7 +26,7 @@ func (a *addresses) setLive(live []shoal.Node) {
 	}
 }
 
-func (a *addresses) of(node string) string {
+func (a *peerAddresses) of(node string) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.live[node]
@@ -34,10 +34,10 @@ func (a *addresses) of(node string) string {
 
 // peers is the mesh as package raftlog uses it.
 type peers struct {
-	self string
-	mesh *peer.Mesh
-	book *addresses
-	seen *roster.Roster
+	self      string
+	mesh      *peer.Mesh
+	addresses *peerAddresses
+	roster    *roster.Roster
 }
 
 func (p *peers) Control(ctx context.Context, node string, request []byte) ([]byte, error) {
@@ -47,11 +47,11 @@ func (p *peers) Control(ctx context.Context, node string, request []byte) ([]byt
 // NodeUp opens the link to a node. While the log is replayed, the address in the log may be old, so
 // the address of the discovery has precedence.
 func (p *peers) NodeUp(n shoal.Node) {
-	p.seen.NodeUp(n)
+	p.roster.NodeUp(n)
 	if n.Name == p.self {
 		return
 	}
-	addr := p.book.of(n.Name)
+	addr := p.addresses.of(n.Name)
 	if addr == "" {
 		addr = n.Attributes[AttributePeer]
 	}
@@ -60,7 +60,7 @@ func (p *peers) NodeUp(n shoal.Node) {
 }
 
 func (p *peers) NodeDown(node string) {
-	p.seen.NodeDown(node)
+	p.roster.NodeDown(node)
 	if node != p.self {
 		p.mesh.NodeDown(node)
 	}

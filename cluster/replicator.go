@@ -14,7 +14,7 @@ func (c *Cluster) SetPeers(live []shoal.Node) {
 	if r == nil {
 		return
 	}
-	c.book.setLive(live)
+	c.addresses.setLive(live)
 	for _, n := range live {
 		if addr := n.Attributes[AttributePeer]; addr != "" && n.Name != r.self.Name {
 			r.mesh.SetAddress(n.Name, addr)

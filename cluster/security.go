@@ -64,9 +64,9 @@ func (c *Cluster) SetGossipKeys(keys [][]byte) error {
 	return nil
 }
 
-// secured returns l. With TLS, it returns a listener for those connections of l that have shown a
+// withTLS returns l. With TLS, it returns a listener for those connections of l that have shown a
 // valid certificate.
-func (c *Cluster) secured(l net.Listener) net.Listener {
+func (c *Cluster) withTLS(l net.Listener) net.Listener {
 	if c.cfg.TLS == nil {
 		return l
 	}

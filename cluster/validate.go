@@ -46,7 +46,7 @@ func (c Config) validate() error {
 		bad("AdvertiseIP", "%q is not an IP address that others can reach", c.AdvertiseIP)
 	}
 	c.validatePorts(bad)
-	c.validateReach(bad)
+	c.validateReachable(bad)
 	for _, gossips := range []struct {
 		field string
 		set   bool
@@ -114,17 +114,17 @@ func (c Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// validateReach returns an error if Join names other machines, but those cannot reach this
+// validateReachable returns an error if Join names other machines, but those cannot reach this
 // node.
-func (c Config) validateReach(bad func(field, format string, args ...any)) {
+func (c Config) validateReachable(bad func(field, format string, args ...any)) {
 	if _, own := c.Network.(network.Real); !own {
 		return // the addresses of another Network may have another meaning
 	}
-	told := c.AdvertiseIP
-	if told == "" {
-		told = c.BindIP
+	announced := c.AdvertiseIP
+	if announced == "" {
+		announced = c.BindIP
 	}
-	ip, err := netip.ParseAddr(told)
+	ip, err := netip.ParseAddr(announced)
 	if err != nil || !ip.IsLoopback() {
 		return
 	}
@@ -135,7 +135,7 @@ func (c Config) validateReach(bad func(field, format string, args ...any)) {
 		}
 		if other, err := netip.ParseAddr(host); err == nil && !other.IsLoopback() {
 			bad("BindIP", "is %s, which other machines cannot reach, and Join has the address of another machine, %s: set BindIP to an address of this machine in the same network,"+
-				" or to 0.0.0.0 with AdvertiseIP", told, host)
+				" or to 0.0.0.0 with AdvertiseIP", announced, host)
 			return
 		}
 	}

@@ -21,17 +21,17 @@ const wrongPortTimeout = 500 * time.Millisecond
 func (c *Cluster) wrongPort(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, wrongPortTimeout)
 	defer cancel()
-	unfound := c.finder.unfound()
-	hints := make([]string, len(unfound))
+	unreached := c.finder.unreached()
+	hints := make([]string, len(unreached))
 	var wg sync.WaitGroup
-	for i, addr := range unfound {
+	for i, addr := range unreached {
 		host, p, _ := net.SplitHostPort(addr)
 		port, err := strconv.Atoi(p)
 		if err != nil { // it is not an address; see survey.Unfound
 			continue
 		}
 		peerPorts := []int{port, port + peerAboveGossip - raftAboveGossip}
-		if c.finder.survey != nil {
+		if c.finder.probe != nil {
 			peerPorts[0] = port + peerAboveGossip
 		}
 		for _, peerPort := range peerPorts {
@@ -59,7 +59,7 @@ func (c *Cluster) hintFor(ctx context.Context, configured, host string, peerPort
 	switch {
 	case err != nil || node.Name == c.cfg.Name:
 		return ""
-	case c.finder.survey != nil:
+	case c.finder.probe != nil:
 		return fmt.Sprintf("Config.Discovery lists %s, but the address of node %s is that of its PeerPort, %s",
 			configured, node.Name, addr)
 	case join == "" || join == configured:

@@ -23,21 +23,21 @@ func (d *delegate) LocalState(bool) []byte { return nil }
 func (d *delegate) MergeRemoteState([]byte, bool) {}
 
 // NotifyJoin, NotifyUpdate and NotifyLeave are called with memberlist's lock held.
-func (d *delegate) NotifyJoin(n *memberlist.Node) { (*Gossip)(d).see(n) }
+func (d *delegate) NotifyJoin(n *memberlist.Node) { (*Gossip)(d).recordMember(n) }
 
-func (d *delegate) NotifyUpdate(n *memberlist.Node) { (*Gossip)(d).see(n) }
+func (d *delegate) NotifyUpdate(n *memberlist.Node) { (*Gossip)(d).recordMember(n) }
 
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	g := (*Gossip)(d)
 	g.foundMu.Lock()
 	delete(g.found, n.Name)
 	g.foundMu.Unlock()
-	g.poke()
+	g.notify()
 }
 
-func (g *Gossip) see(n *memberlist.Node) {
+func (g *Gossip) recordMember(n *memberlist.Node) {
 	g.foundMu.Lock()
 	g.found[n.Name] = memberInfo{meta: slices.Clone(n.Meta), addr: n.Address()}
 	g.foundMu.Unlock()
-	g.poke()
+	g.notify()
 }

@@ -27,10 +27,10 @@ const (
 	pushPull      = 10 * time.Second
 	// forgetAfter is how long the address of a lost node is contacted.
 	forgetAfter = 24 * time.Hour
-	// lonelyAfter is how long a node finds no other one before it logs that. lonelyAgain is the
+	// warnAloneAfter is how long a node finds no other one before it logs that. warnAloneAgain is the
 	// time until it logs it again.
-	lonelyAfter = 10 * time.Second
-	lonelyAgain = 5 * time.Minute
+	warnAloneAfter = 10 * time.Second
+	warnAloneAgain = 5 * time.Minute
 )
 
 // MaxMeta is the maximum size of a node's description in gossip, in bytes.
@@ -68,8 +68,8 @@ type Gossip struct {
 
 	foundMu sync.Mutex            // memberlist reports members while mu is held
 	found   map[string]memberInfo // by the name in memberlist
-	// unfound are the addresses in Join at which there is no member.
-	unfound []string
+	// unreached are the addresses in Join at which there is no member.
+	unreached []string
 
 	reported map[string]bool // members whose description cannot be read; only for watch
 }
@@ -85,7 +85,7 @@ type memberInfo struct {
 func New(cfg Config) *Gossip {
 	return &Gossip{
 		cfg: cfg, changed: make(chan struct{}, 1), found: make(map[string]memberInfo),
-		unfound: slices.Clone(cfg.Join), reported: make(map[string]bool),
+		unreached: slices.Clone(cfg.Join), reported: make(map[string]bool),
 	}
 }
 
@@ -112,11 +112,11 @@ func (g *Gossip) Listen() (string, error) {
 	return g.transport.advertise.String(), nil
 }
 
-// Unfound returns the addresses in Config.Join at which there is no member.
-func (g *Gossip) Unfound() []string {
+// Unreached returns the addresses in Config.Join at which there is no member.
+func (g *Gossip) Unreached() []string {
 	g.foundMu.Lock()
 	defer g.foundMu.Unlock()
-	return slices.Clone(g.unfound)
+	return slices.Clone(g.unreached)
 }
 
 // Close closes the port if Run was not called.
@@ -141,7 +141,7 @@ func (g *Gossip) Announce() {
 		// which would be for ever if this node is leaving.
 		_ = m.UpdateNode(time.Nanosecond)
 	}
-	g.poke()
+	g.notify()
 }
 
 // Run implements shoal.Discovery with one exception: if several processes have the same name, it
@@ -156,7 +156,7 @@ func (g *Gossip) Run(ctx context.Context, self shoal.Node, update func(live []sh
 	if g.cfg.Describe == nil {
 		g.cfg.Describe = func() shoal.Node { return self }
 	}
-	m, err := g.begin(self)
+	m, err := g.start(self)
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func (g *Gossip) Run(ctx context.Context, self shoal.Node, update func(live []sh
 	return m.Shutdown()
 }
 
-func (g *Gossip) begin(self shoal.Node) (*memberlist.Memberlist, error) {
+func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.members != nil {
@@ -185,7 +185,7 @@ func (g *Gossip) begin(self shoal.Node) (*memberlist.Memberlist, error) {
 	c.Transport = g.transport
 	c.AdvertisePort = int(g.transport.advertise.Port())
 	c.BindPort = c.AdvertisePort
-	c.Logger = newChatter(g.cfg.Logger)
+	c.Logger = newMemberlistLog(g.cfg.Logger)
 	c.Delegate = (*delegate)(g)
 	c.Events = (*delegate)(g)
 	c.TCPTimeout = dialTimeout
@@ -208,7 +208,7 @@ func (g *Gossip) begin(self shoal.Node) (*memberlist.Memberlist, error) {
 	return m, nil
 }
 
-func (g *Gossip) poke() {
+func (g *Gossip) notify() {
 	select {
 	case g.changed <- struct{}{}:
 	default:
@@ -217,19 +217,19 @@ func (g *Gossip) poke() {
 
 // watch reports the live processes whenever they may have changed.
 func (g *Gossip) watch(ctx context.Context, update func([]shoal.Node)) {
-	lonely := time.NewTimer(lonelyAfter)
-	defer lonely.Stop()
+	alone := time.NewTimer(warnAloneAfter)
+	defer alone.Stop()
 	for {
 		live := g.live()
 		update(live)
 		select {
 		case <-g.changed:
-		case <-lonely.C:
+		case <-alone.C:
 			if len(live) == 1 && len(g.cfg.Join) > 0 {
 				g.cfg.Logger.Warn("no other node found yet; still looking",
 					"node", live[0].Name, "join", g.cfg.Join)
 			}
-			lonely.Reset(lonelyAgain)
+			alone.Reset(warnAloneAgain)
 		case <-ctx.Done():
 			return
 		}
@@ -246,7 +246,7 @@ func (g *Gossip) live() []shoal.Node {
 	for member, info := range g.memberInfos() {
 		n, _, err := nodecodec.Decode(info.meta)
 		if err != nil {
-			g.odd(member, err)
+			g.logUnreadable(member, err)
 			continue
 		}
 		at := place{n.Name, info.addr}
@@ -266,8 +266,8 @@ func (g *Gossip) live() []shoal.Node {
 	return live
 }
 
-// odd logs, once for each member, that its description cannot be read. Only watch calls it.
-func (g *Gossip) odd(member string, err error) {
+// logUnreadable logs, once for each member, that its description cannot be read. Only watch calls it.
+func (g *Gossip) logUnreadable(member string, err error) {
 	if !g.reported[member] {
 		g.reported[member] = true
 		g.cfg.Logger.Error("cannot read the description of another node; check that the versions of the nodes are compatible", "member", member, "error", err)
@@ -284,7 +284,7 @@ func (g *Gossip) join(ctx context.Context, m *memberlist.Memberlist) {
 				if _, err := m.Join([]string{addr}); err != nil {
 					g.cfg.Logger.Debug("joining", "addr", addr, "error", err)
 				} else {
-					g.poke()
+					g.notify()
 				}
 			})
 		}
@@ -314,13 +314,13 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 			missing = append(missing, addr)
 		}
 	}
-	var unfound []string
+	var unreached []string
 	for _, seed := range g.cfg.Join {
 		addrs := g.resolve(ctx, seed)
 		if len(addrs) == 0 || slices.ContainsFunc(addrs, func(addr string) bool {
 			return !here[addr]
 		}) {
-			unfound = append(unfound, seed)
+			unreached = append(unreached, seed)
 		}
 		for _, addr := range addrs {
 			if !here[addr] && !slices.Contains(missing, addr) {
@@ -329,7 +329,7 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 		}
 	}
 	g.foundMu.Lock()
-	g.unfound = unfound
+	g.unreached = unreached
 	g.foundMu.Unlock()
 	slices.Sort(missing)
 	return missing

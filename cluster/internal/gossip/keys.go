@@ -65,24 +65,24 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 	return nil
 }
 
-// tellEvery is the shortest time between two log lines about gossip that cannot be decrypted.
-const tellEvery = 10 * time.Second
+// warnInterval is the shortest time between two log lines about gossip that cannot be decrypted.
+const warnInterval = 10 * time.Second
 
-// chatter writes memberlist's log at Debug. In addition, it logs at a higher level, but not often,
+// memberlistLog writes memberlist's log at Debug. In addition, it logs at a higher level, but not often,
 // that a node gossips without the right keys.
-type chatter struct {
+type memberlistLog struct {
 	log  *slog.Logger
 	next *log.Logger
 	last atomic.Int64
 }
 
-func newChatter(l *slog.Logger) *log.Logger {
-	return log.New(&chatter{log: l, next: logbridge.Std(l)}, "", 0)
+func newMemberlistLog(l *slog.Logger) *log.Logger {
+	return log.New(&memberlistLog{log: l, next: logbridge.Std(l)}, "", 0)
 }
 
-func (c *chatter) Write(p []byte) (int, error) {
+func (c *memberlistLog) Write(p []byte) (int, error) {
 	now, last := time.Now().UnixNano(), c.last.Load()
-	if bytes.Contains(p, []byte("crypt")) && (last == 0 || now-last >= int64(tellEvery)) &&
+	if bytes.Contains(p, []byte("crypt")) && (last == 0 || now-last >= int64(warnInterval)) &&
 		c.last.CompareAndSwap(last, now) {
 		c.log.Warn("refused gossip from a node with a wrong key",
 			"remedy", "give all nodes the same GossipKeys", "detail", string(bytes.TrimSpace(p)))

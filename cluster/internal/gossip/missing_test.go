@@ -17,5 +17,5 @@ func TestMemberIsFoundHoweverItsAddressIsWritten(t *testing.T) {
 	})
 	g.found["c01"] = memberInfo{addr: "[2001:db8::a]:7946"}
 	require.Equal(t, []string{"10.0.0.1:7946"}, g.missing(t.Context(), map[string]time.Time{}))
-	require.Equal(t, []string{"10.0.0.1:7946"}, g.Unfound())
+	require.Equal(t, []string{"10.0.0.1:7946"}, g.Unreached())
 }

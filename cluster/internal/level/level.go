@@ -23,20 +23,20 @@ const Max = 255
 // Own is the range that this program supports.
 func Own() Range { return Range{Oldest: 1, Newest: 1} }
 
-// Speaker is an optional interface of a cluster's Network, for tests of upgrades in which a program
+// Override is an optional interface of a cluster's Network, for tests of upgrades in which a program
 // claims to support other levels. Only this module can refer to it.
-type Speaker interface{ Levels() Range }
+type Override interface{ Levels() Range }
 
 // Of returns the range that a node with this Network supports.
 func Of(network any) Range {
-	if s, ok := network.(Speaker); ok {
+	if s, ok := network.(Override); ok {
 		return s.Levels()
 	}
 	return Own()
 }
 
-// Speaks reports whether l is in the range.
-func (r Range) Speaks(l int) bool { return r.Oldest <= l && l <= r.Newest }
+// Supports reports whether l is in the range.
+func (r Range) Supports(l int) bool { return r.Oldest <= l && l <= r.Newest }
 
 // String returns the form that Parse reads.
 func (r Range) String() string { return fmt.Sprintf("%d-%d", r.Oldest, r.Newest) }

@@ -22,7 +22,7 @@ func TestParse(t *testing.T) {
 		_, err := Parse(s)
 		require.Error(t, err, s)
 	}
-	require.True(t, Range{1, 2}.Speaks(2))
-	require.False(t, Range{1, 2}.Speaks(3))
-	require.False(t, Range{2, 3}.Speaks(1))
+	require.True(t, Range{1, 2}.Supports(2))
+	require.False(t, Range{1, 2}.Supports(3))
+	require.False(t, Range{2, 3}.Supports(1))
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
 )
 
-// mostPending is the largest number of batches that an acknowledgement names as not finished. Later
+// maxPending is the largest number of batches that an acknowledgement names as not finished. Later
 // batches are not acknowledged before one of these is.
-const mostPending = 4096
+const maxPending = 4096
 
 // sendAcks tells the sender which batches are finished. Each acknowledgement says this of all
 // batches, so that none of them matters if it is lost. A new stream also repeats the refusals that
@@ -29,7 +29,7 @@ func (e *epoch) sendAcks(ctx context.Context,
 		runtime.Gosched() // the next batches may be accepted meanwhile
 		ack := e.ack(stream, anyOrder)
 		if ack == nil || s.Send(ack) != nil {
-			e.poke() // wakes the next stream
+			e.notify() // wakes the next stream
 			return
 		}
 	}
@@ -38,13 +38,13 @@ func (e *epoch) sendAcks(ctx context.Context,
 // beginStream returns the number of a new stream, and that of the last batch that was received.
 // Earlier streams send and receive nothing more. The sender has the results of the batches up to
 // heard.
-func (e *epoch) beginStream(heard uint64) (stream, received uint64) {
+func (e *epoch) beginStream(confirmed uint64) (stream, received uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.refused.heard(heard)
-	e.refused.repeat()
+	e.refused.confirm(confirmed)
+	e.refused.resendAll()
 	e.streams++
-	e.poke()
+	e.notify()
 	return e.streams, e.batches.Last()
 }
 
@@ -62,7 +62,7 @@ func (e *epoch) ack(stream uint64, anyOrder bool) *peerpb.Ack {
 		ack.Through, ack.Pending = e.finished()
 	}
 	through := max(ack.Accepted, ack.Through)
-	ack.Refused = e.refused.tell(through)
+	ack.Refused = e.refused.takeUnsent(through)
 	e.held = slices.DeleteFunc(e.held, func(h *peerpb.Held) bool {
 		now := h.Sequence <= through
 		if now {
@@ -79,8 +79,8 @@ func (e *epoch) ack(stream uint64, anyOrder bool) *peerpb.Ack {
 // nothing if there are no earlier ones. The caller holds e.mu.
 func (e *epoch) finished() (through uint64, pending []uint64) {
 	through, pending = e.batches.Last(), e.batches.Open()
-	if len(pending) > mostPending {
-		through, pending = pending[mostPending]-1, pending[:mostPending]
+	if len(pending) > maxPending {
+		through, pending = pending[maxPending]-1, pending[:maxPending]
 	}
 	for len(pending) > 0 && pending[len(pending)-1] == through {
 		through, pending = through-1, pending[:len(pending)-1]

@@ -10,7 +10,7 @@ import (
 // remains until Forget.
 func (m *Mesh) Ask(ctx context.Context, addr string, request []byte) ([]byte, error) {
 	m.mu.Lock()
-	r := m.strangers[addr]
+	r := m.unnamed[addr]
 	if m.closed {
 		m.mu.Unlock()
 		return nil, shoal.ErrClosed
@@ -18,7 +18,7 @@ func (m *Mesh) Ask(ctx context.Context, addr string, request []byte) ([]byte, er
 	if r == nil {
 		r = newRemote(m, "at "+addr)
 		r.addr = addr
-		m.strangers[addr] = r
+		m.unnamed[addr] = r
 	}
 	m.mu.Unlock()
 	client, err := r.controlClient()
@@ -34,8 +34,8 @@ const anyNode = ""
 // Forget closes the connection of Ask to an address.
 func (m *Mesh) Forget(addr string) {
 	m.mu.Lock()
-	r := m.strangers[addr]
-	delete(m.strangers, addr)
+	r := m.unnamed[addr]
+	delete(m.unnamed, addr)
 	m.mu.Unlock()
 	if r != nil {
 		r.setDown(shoal.ErrClosed)

@@ -36,7 +36,7 @@ func (r *refusing) Receive(_ string, batch []byte, accepted func(error)) {
 // The stream breaks with an acknowledgement on its way, while Receive waits until the sender has
 // that acknowledgement. The next stream repeats it, although Receive has not returned. The other
 // batches then arrive once and in order.
-func TestRefusalIsHeardWhileReceiveWaits(t *testing.T) {
+func TestRefusalArrivesWhileReceiveWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
 		a, _ := start(t, net.Host("a"), "a", 1)
@@ -94,7 +94,7 @@ func TestRefusedHelloChangesNothing(t *testing.T) {
 	require.Error(t, err)
 	require.Same(t, present.epoch, in.epoch)
 	select {
-	case <-present.kicked:
+	case <-present.replaced:
 		t.Error("the present stream was ended")
 	default:
 	}

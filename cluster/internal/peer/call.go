@@ -97,7 +97,7 @@ func (m *Mesh) callLevel() int {
 func (v service) Call(ctx context.Context, req *peerpb.CallRequest) (*peerpb.CallResponse, error) {
 	m := v.Mesh
 	switch {
-	case !req.Control && !m.cfg.Levels.Speaks(int(req.Version)):
+	case !req.Control && !m.cfg.Levels.Supports(int(req.Version)):
 		// Cluster requests have their own version.
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"this node speaks levels %s of the call protocol, not %d", m.cfg.Levels, req.Version)

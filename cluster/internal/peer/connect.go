@@ -42,8 +42,8 @@ func (a *attempts) begin(dial func(context.Context) (net.Conn, error)) {
 	}()
 }
 
-// decides reports whether the result of an attempt is that of all.
-func (a *attempts) decides(d outcome) bool {
+// isFinal reports whether the result of an attempt is that of all.
+func (a *attempts) isFinal(d outcome) bool {
 	a.running--
 	return d.err == nil || a.running == 0
 }
@@ -58,11 +58,11 @@ func (a *attempts) end() {
 	}
 }
 
-// dialAgain connects to addr. While that takes long, it begins new attempts, and returns the first
+// dialWithRetries connects to addr. While that takes long, it begins new attempts, and returns the first
 // connection. A slow link needs one attempt that lasts. An interrupted link needs a new attempt
 // when it works again, because the system repeats the first packet of an old one less and less
 // often.
-func dialAgain(ctx context.Context, dial func(context.Context, string) (net.Conn, error),
+func dialWithRetries(ctx context.Context, dial func(context.Context, string) (net.Conn, error),
 	addr string,
 ) (net.Conn, error) {
 	all := newAttempts(ctx)
@@ -74,7 +74,7 @@ func dialAgain(ctx context.Context, dial func(context.Context, string) (net.Conn
 	for {
 		select {
 		case d := <-all.results:
-			if all.decides(d) {
+			if all.isFinal(d) {
 				return d.conn, d.err
 			}
 		case <-again.C:

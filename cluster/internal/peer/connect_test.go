@@ -84,7 +84,7 @@ func TestConnectAgainWhileAnAttemptHangs(t *testing.T) {
 				defer cancel()
 				began := time.Now()
 				d := &dials{next: c.next}
-				conn, err := dialAgain(ctx, d.dial, "b:9946")
+				conn, err := dialWithRetries(ctx, d.dial, "b:9946")
 				require.ErrorIs(t, err, c.want)
 				require.Equal(t, c.want == nil, conn != nil)
 				require.Equal(t, c.took, time.Since(began))

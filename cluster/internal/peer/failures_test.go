@@ -12,7 +12,7 @@ import (
 
 // Guarantee 8: what is forwarded to a node about the moment in which it is lost comes back in
 // the order in which it was forwarded.
-func TestLostBatchesComeBackInOrder(t *testing.T) {
+func TestBatchesForAFailedNodeFailInOrder(t *testing.T) {
 	pair(t, func(net *memnet.Network, a, _ *Mesh, _ *sink) {
 		require.NoError(t, send(a, "b", "x"))
 		net.Isolate("b")

@@ -14,22 +14,22 @@ import (
 	"github.com/shoalmq/shoal/internal/progress"
 )
 
-// longestHeld is the longest time in milliseconds for which one node can ask another to delay
+// maxHeldMillis is the longest time in milliseconds for which one node can ask another to delay
 // publishers.
-const longestHeld = 60_000
+const maxHeldMillis = 60_000
 
 // inbound is the receiving end of a node's link. It outlives streams and NodeDown, so that a node
 // that was declared lost by mistake continues the same sequence.
 type inbound struct {
 	turn chan struct{} // capacity 1: held by the stream that passes on batches
 
-	mu    sync.Mutex
-	kick  chan struct{} // closed to end the newest stream
-	epoch *epoch
-	// before is the last epoch of another process with the node's name. A process that was replaced
+	mu      sync.Mutex
+	replace chan struct{} // closed to end the newest stream
+	epoch   *epoch
+	// previous is the last epoch of another process with the node's name. A process that was replaced
 	// may be back, and both then connect in turns. Without before, each turn would begin an epoch,
 	// and batches that wait for acceptance would be received again.
-	before *epoch
+	previous *epoch
 }
 
 // epoch is one sequence of batches. It records which batches were received, and which were accepted
@@ -71,7 +71,7 @@ func (v service) Link(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack]) erro
 	switch {
 	case h == nil || h.From == "":
 		return status.Error(codes.InvalidArgument, "the first frame must be a hello")
-	case !m.cfg.Levels.Speaks(int(agreed)):
+	case !m.cfg.Levels.Supports(int(agreed)):
 		return status.Errorf(codes.FailedPrecondition,
 			"this node speaks levels %s of the link protocol, not %d", m.cfg.Levels, h.Version)
 	case h.To != m.cfg.Self:
@@ -100,7 +100,7 @@ func (v service) Link(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack]) erro
 	})
 	select {
 	case err = <-ended:
-	case <-st.kicked:
+	case <-st.replaced:
 		err = status.Error(codes.Aborted, "replaced by a newer stream")
 	case <-m.ctx.Done():
 		err = status.Error(codes.Unavailable, "the node is shutting down")
@@ -125,14 +125,14 @@ type stream struct {
 	epoch    *epoch
 	number   uint64          // see epoch.streams
 	received uint64          // the last batch that earlier streams have passed on
-	kicked   <-chan struct{} // closed when the node has begun a newer stream
+	replaced <-chan struct{} // closed when the node has begun a newer stream
 }
 
 // enter finds or begins the sequence in a Hello, and ends the node's previous stream.
 func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	e, before := in.epoch, in.before
+	e, before := in.epoch, in.previous
 	if e != nil && e.boot != h.Boot {
 		e, before = before, e
 	}
@@ -148,12 +148,12 @@ func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 			batches: progress.After(h.First - 1),
 		}
 	}
-	in.epoch, in.before = e, before
-	if in.kick != nil {
-		close(in.kick)
+	in.epoch, in.previous = e, before
+	if in.replace != nil {
+		close(in.replace)
 	}
-	in.kick = make(chan struct{})
-	st := stream{epoch: e, kicked: in.kick}
+	in.replace = make(chan struct{})
+	st := stream{epoch: e, replaced: in.replace}
 	st.number, st.received = e.beginStream(h.First - 1)
 	return st, nil
 }
@@ -206,14 +206,14 @@ func (e *epoch) finish(seq uint64, err error) {
 	switch {
 	case err == nil:
 	case errors.As(err, &held):
-		e.held = append(e.held, &peerpb.Held{Sequence: seq, Milliseconds: uint32(min(max(1, held.For.Milliseconds()), longestHeld))}) //nolint:gosec // it fits
+		e.held = append(e.held, &peerpb.Held{Sequence: seq, Milliseconds: uint32(min(max(1, held.For.Milliseconds()), maxHeldMillis))}) //nolint:gosec // it fits
 	default:
 		e.refused.add(seq, err.Error())
 	}
-	e.poke()
+	e.notify()
 }
 
-func (e *epoch) poke() {
+func (e *epoch) notify() {
 	select {
 	case e.wake <- struct{}{}:
 	default:

@@ -23,8 +23,8 @@ const (
 	helloTimeout  = 5 * time.Second
 	backoffMin    = 50 * time.Millisecond
 	backoffMax    = time.Second
-	// unreachedAfter is how long a node that is up cannot be reached before that is logged.
-	unreachedAfter = 10 * time.Second
+	// logUnreachableAfter is how long a node that is up cannot be reached before that is logged.
+	logUnreachableAfter = 10 * time.Second
 )
 
 // link is the sending end of the ordered stream to a node.
@@ -33,11 +33,11 @@ type link struct {
 	number uint64
 	ctx    context.Context // ends when the node is lost, with the reason as its cause
 	wake   chan struct{}   // capacity 1
-	// unreached runs while there is no stream. Only the goroutine of run uses it.
-	unreached *time.Timer
+	// unreachableTimer runs while there is no stream. Only the goroutine of run uses it.
+	unreachableTimer *time.Timer
 
 	mu       sync.Mutex
-	over     bool
+	ended    bool
 	last     uint64 // sequence number of the last batch
 	items    []item // batches that are not acknowledged, in order
 	sent     int    // items[:sent] were sent
@@ -57,18 +57,18 @@ func newLink(ctx context.Context, r *remote, number uint64) *link {
 // push queues a batch. It returns false if the link has ended.
 func (l *link) push(batch []byte, done func(error)) bool {
 	l.mu.Lock()
-	if l.over {
+	if l.ended {
 		l.mu.Unlock()
 		return false
 	}
 	l.last++
 	l.items = append(l.items, item{l.last, batch, done})
 	l.mu.Unlock()
-	l.poke()
+	l.notify()
 	return true
 }
 
-func (l *link) poke() {
+func (l *link) notify() {
 	select {
 	case l.wake <- struct{}{}:
 	default:
@@ -77,8 +77,8 @@ func (l *link) poke() {
 
 // run keeps a stream open until the node is lost, and then fails the remaining batches.
 func (l *link) run() {
-	l.unreached = time.AfterFunc(unreachedAfter, l.tellUnreached)
-	defer l.unreached.Stop()
+	l.unreachableTimer = time.AfterFunc(logUnreachableAfter, l.logUnreachable)
+	defer l.unreachableTimer.Stop()
 	pause := backoffMin
 	for l.ctx.Err() == nil {
 		began, err := l.stream()
@@ -87,7 +87,7 @@ func (l *link) run() {
 		}
 		if began {
 			pause = backoffMin
-			l.unreached.Reset(unreachedAfter)
+			l.unreachableTimer.Reset(logUnreachableAfter)
 		}
 		l.remote.mesh.cfg.Logger.Debug("link interrupted", "node", l.remote.name, "error", err)
 		select {
@@ -98,7 +98,7 @@ func (l *link) run() {
 	}
 	var fail func()
 	l.mu.Lock()
-	l.over = true
+	l.ended = true
 	rest := make([]failure, len(l.items))
 	for i, it := range l.items {
 		rest[i] = failure{it.done, context.Cause(l.ctx)}
@@ -112,8 +112,8 @@ func (l *link) run() {
 	}
 }
 
-// tellUnreached logs that the other node is up, but cannot be reached from here.
-func (l *link) tellUnreached() {
+// logUnreachable logs that the other node is up, but cannot be reached from here.
+func (l *link) logUnreachable() {
 	l.remote.mu.Lock()
 	addr := l.remote.addr
 	l.remote.mu.Unlock()
@@ -137,7 +137,7 @@ func (l *link) stream() (began bool, err error) {
 	if err := l.hello(s, cancel); err != nil {
 		return false, err
 	}
-	l.unreached.Stop()
+	l.unreachableTimer.Stop()
 	acksDone := make(chan error, 1)
 	go func() {
 		acksDone <- l.readAcks(s)
@@ -172,7 +172,7 @@ func (l *link) hello(s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack],
 	if err != nil {
 		return fmt.Errorf("waiting for the answer to hello: %w", err)
 	}
-	if !cfg.Levels.Speaks(int(ack.Version)) {
+	if !cfg.Levels.Supports(int(ack.Version)) {
 		return fmt.Errorf("node %s speaks level %d of the link protocol, this node %s",
 			l.remote.name, ack.Version, cfg.Levels)
 	}
@@ -191,7 +191,7 @@ func (l *link) resume(received uint64) error {
 	for _, it := range l.items[:sent] {
 		l.inFlight += len(it.batch)
 	}
-	l.poke()
+	l.notify()
 	return nil
 }
 
@@ -268,7 +268,7 @@ func (l *link) readAcks(s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack]) er
 				outcomes = make(map[uint64]error)
 			}
 			outcomes[h.Sequence] = &shoal.HeldBack{For: time.Duration(min(h.Milliseconds,
-				longestHeld)) * time.Millisecond}
+				maxHeldMillis)) * time.Millisecond}
 		}
 		items, err := l.acknowledge(ack)
 		if err != nil {
@@ -284,7 +284,7 @@ func (l *link) readAcks(s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack]) er
 func (l *link) acknowledge(ack *peerpb.Ack) ([]item, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.over {
+	if l.ended {
 		return nil, nil
 	}
 	n := l.after(max(ack.Accepted, ack.Through))
@@ -307,7 +307,7 @@ func (l *link) acknowledge(ack *peerpb.Ack) ([]item, error) {
 	}
 	l.sent -= len(items)
 	if l.sent < len(l.items) { // it may have waited for inFlightBytes
-		l.poke()
+		l.notify()
 	}
 	return items, nil
 }

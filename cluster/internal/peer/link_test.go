@@ -9,7 +9,7 @@ import (
 )
 
 // After a frame was sent, the link no longer refers to its batches, which may be large.
-func TestSentFrameIsForgotten(t *testing.T) {
+func TestSentFrameIsReleased(t *testing.T) {
 	l := newLink(t.Context(), nil, 1)
 	for range 3 {
 		l.push(make([]byte, 10), nil)

@@ -72,9 +72,9 @@ type Mesh struct {
 	mu      sync.Mutex
 	closed  bool
 	remotes map[string]*remote
-	// strangers are nodes of which only the address is known; see Ask.
-	strangers map[string]*remote
-	inbound   map[string]*inbound
+	// unnamed are nodes of which only the address is known; see Ask.
+	unnamed map[string]*remote
+	inbound map[string]*inbound
 }
 
 // New returns a Mesh. Call Start before other nodes connect.
@@ -101,7 +101,7 @@ func New(cfg Config) *Mesh {
 		remotes: make(map[string]*remote),
 		inbound: make(map[string]*inbound),
 
-		strangers: make(map[string]*remote),
+		unnamed: make(map[string]*remote),
 	}
 }
 
@@ -139,7 +139,7 @@ func (m *Mesh) Start() {
 func (m *Mesh) Close() {
 	m.mu.Lock()
 	m.closed = true
-	remotes := slices.AppendSeq(slices.Collect(maps.Values(m.remotes)), maps.Values(m.strangers))
+	remotes := slices.AppendSeq(slices.Collect(maps.Values(m.remotes)), maps.Values(m.unnamed))
 	m.mu.Unlock()
 	m.cancel()
 	for _, r := range remotes {

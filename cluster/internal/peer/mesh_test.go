@@ -124,7 +124,7 @@ func TestIdleLinkIsHealthy(t *testing.T) {
 }
 
 // A connection that is dead without a word is found by its keep-alive pings.
-func TestDeadLinkIsFound(t *testing.T) {
+func TestDeadLinkIsDetected(t *testing.T) {
 	pair(t, func(net *memnet.Network, a, b *Mesh, sb *sink) {
 		require.NoError(t, send(a, "b", "x"))
 		net.Isolate("b")

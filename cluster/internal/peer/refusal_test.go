@@ -23,7 +23,7 @@ func (u *undecided) Receive(_ string, _ []byte, accepted func(error)) { u.answer
 // A node refuses very many batches at once, for example because its store has failed. The sender
 // hears of each of them, even if the link breaks at this moment. Otherwise it would acknowledge
 // messages that nobody has.
-func TestEachRefusalIsHeard(t *testing.T) {
+func TestEachRefusalReachesTheSender(t *testing.T) {
 	for _, breaks := range []bool{false, true} {
 		t.Run(fmt.Sprint("link breaks: ", breaks), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

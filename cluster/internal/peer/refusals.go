@@ -14,7 +14,7 @@ import (
 type refusals struct {
 	received uint64 // size of all batches so far, in bytes
 	list     []refusal
-	untold   []refusal // those of which the present stream has not told the sender, in no order
+	unsent   []refusal // those of which the present stream has not told the sender, in no order
 }
 
 type refusal struct {
@@ -34,11 +34,11 @@ func (r *refusals) after(seq uint64) int {
 func (r *refusals) add(seq uint64, reason string) {
 	f := refusal{seq: seq, received: r.received, reason: reason}
 	r.list = slices.Insert(r.list, r.after(seq), f)
-	r.untold = append(r.untold, f)
+	r.unsent = append(r.unsent, f)
 }
 
-// heard forgets the refusals up to seq, because the sender knows them.
-func (r *refusals) heard(seq uint64) { r.list = slices.Clone(r.list[r.after(seq):]) }
+// confirm forgets the refusals up to seq, because the sender knows them.
+func (r *refusals) confirm(seq uint64) { r.list = slices.Clone(r.list[r.after(seq):]) }
 
 // arrived records that a batch of some size has arrived.
 func (r *refusals) arrived(size int) {
@@ -53,12 +53,12 @@ func (r *refusals) arrived(size int) {
 	}
 }
 
-// repeat makes tell return all refusals again, on a new stream.
-func (r *refusals) repeat() { r.untold = slices.Clone(r.list) }
+// resendAll makes tell return all refusals again, on a new stream.
+func (r *refusals) resendAll() { r.unsent = slices.Clone(r.list) }
 
-// tell returns the refusals up to a batch of which the stream has not told the sender yet.
-func (r *refusals) tell(through uint64) (out []*peerpb.Refusal) {
-	r.untold = slices.DeleteFunc(r.untold, func(f refusal) bool {
+// takeUnsent returns the refusals up to a batch of which the stream has not told the sender yet.
+func (r *refusals) takeUnsent(through uint64) (out []*peerpb.Refusal) {
+	r.unsent = slices.DeleteFunc(r.unsent, func(f refusal) bool {
 		if f.seq <= through {
 			out = append(out, &peerpb.Refusal{Sequence: f.seq, Reason: f.reason})
 		}

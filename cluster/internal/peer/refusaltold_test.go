@@ -22,7 +22,7 @@ func TestAcknowledgementsLookAtNewRefusalsOnly(t *testing.T) {
 		}
 	}
 	require.Len(t, e.ack(stream, true).Refused, 99)
-	require.Empty(t, e.refused.untold)
+	require.Empty(t, e.refused.unsent)
 	e.finish(50, errors.New("no room"))
 	require.Len(t, e.ack(stream, true).Refused, 1)
 	next, _ := e.beginStream(0)

@@ -27,11 +27,11 @@ import (
 const (
 	// relayAfter is how long a node cannot be reached until a relay is used.
 	relayAfter = 3 * time.Second
-	// relayPatience limits an attempt to connect through one relay.
-	relayPatience = 3 * time.Second
-	// directAgain is how often a node with a relayed connection is called directly. If it answers,
+	// relayTimeout limits an attempt to connect through one relay.
+	relayTimeout = 3 * time.Second
+	// directRetryInterval is how often a node with a relayed connection is called directly. If it answers,
 	// the relayed connection ends, and gRPC connects again.
-	directAgain = 10 * time.Second
+	directRetryInterval = 10 * time.Second
 
 	// relayTo is the metadata of a tunnel with the name of the node to which it leads.
 	relayTo = "shoal-relay-to"
@@ -42,10 +42,10 @@ var errNoRelay = errors.New("peer: no other node reaches it either")
 // dialOrRelay connects to the node, through a relay if it cannot be reached directly.
 func (r *remote) dialOrRelay(ctx context.Context) (net.Conn, error) {
 	r.mu.Lock()
-	if r.unreached.IsZero() {
-		r.unreached = time.Now()
+	if r.unreachableSince.IsZero() {
+		r.unreachableSince = time.Now()
 	}
-	relays := time.NewTimer(relayAfter - time.Since(r.unreached))
+	relays := time.NewTimer(relayAfter - time.Since(r.unreachableSince))
 	r.mu.Unlock()
 	defer relays.Stop()
 
@@ -61,7 +61,7 @@ func (r *remote) dialOrRelay(ctx context.Context) (net.Conn, error) {
 	for {
 		select {
 		case d := <-all.results:
-			if all.decides(d) {
+			if all.isFinal(d) {
 				return d.conn, d.err
 			}
 		case <-relays.C:
@@ -74,7 +74,7 @@ func (r *remote) dialOrRelay(ctx context.Context) (net.Conn, error) {
 func (r *remote) reached() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unreached = time.Time{}
+	r.unreachableSince = time.Time{}
 }
 
 // relay connects to the node through any other node.
@@ -83,7 +83,7 @@ func (r *remote) relay(ctx context.Context) (net.Conn, error) {
 		return nil, errNoRelay
 	}
 	for _, via := range r.mesh.relays(r) {
-		ctx, cancel := context.WithTimeout(ctx, relayPatience)
+		ctx, cancel := context.WithTimeout(ctx, relayTimeout)
 		c, err := r.mesh.relayedBy(ctx, via, r.name)
 		cancel()
 		if err == nil {
@@ -149,7 +149,7 @@ func (m *Mesh) relayFrom(s grpc.BidiStreamingServer[peerpb.Bytes, peerpb.Bytes],
 	if r == nil {
 		return status.Error(codes.NotFound, "the node is not known here")
 	}
-	ctx, cancel := context.WithTimeout(s.Context(), relayPatience)
+	ctx, cancel := context.WithTimeout(s.Context(), relayTimeout)
 	defer cancel()
 	c, err := r.dial(ctx)
 	if err != nil {
@@ -179,7 +179,7 @@ func (c *relayedConn) Close() error {
 func (r *remote) untilReached(conn net.Conn) net.Conn {
 	c := &relayedConn{Conn: conn, closed: make(chan struct{})}
 	watch := func() {
-		again := time.NewTicker(directAgain)
+		again := time.NewTicker(directRetryInterval)
 		defer again.Stop()
 		for {
 			select {
@@ -189,7 +189,7 @@ func (r *remote) untilReached(conn net.Conn) net.Conn {
 				return
 			case <-again.C:
 			}
-			ctx, cancel := context.WithTimeout(r.mesh.ctx, relayPatience)
+			ctx, cancel := context.WithTimeout(r.mesh.ctx, relayTimeout)
 			direct, err := r.dial(ctx)
 			cancel()
 			if err == nil {

@@ -61,7 +61,7 @@ func TestRelay(t *testing.T) {
 		require.Len(t, sb.got, 102, "in order, each once, after the first of a and c")
 
 		net.Heal()
-		time.Sleep(2 * directAgain)
+		time.Sleep(2 * directRetryInterval)
 		net.Cut("a", "c")
 		began = time.Now()
 		require.NoError(t, send(a, "b", "direct"))

@@ -30,22 +30,22 @@ type remote struct {
 
 	failures failures
 
-	mu            sync.Mutex
-	addr          string
-	unreached     time.Time // since when the node cannot be reached directly; zero if it can
-	links         uint64
-	link          *link // nil while the node is not up
-	before        *link // batches of the previous link that must fail first
-	lost          context.Context
-	lose          context.CancelCauseFunc
-	data, control *grpc.ClientConn
-	tunnels       map[*grpc.ClientConn]struct{}
+	mu               sync.Mutex
+	addr             string
+	unreachableSince time.Time // since when the node cannot be reached directly; zero if it can
+	links            uint64
+	link             *link // nil while the node is not up
+	previous         *link // batches of the previous link that must fail first
+	upCtx            context.Context
+	cancelUp         context.CancelCauseFunc
+	data, control    *grpc.ClientConn
+	tunnels          map[*grpc.ClientConn]struct{}
 }
 
 func newRemote(m *Mesh, name string) *remote {
 	r := &remote{mesh: m, name: name, tunnels: make(map[*grpc.ClientConn]struct{})}
-	r.lost, r.lose = context.WithCancelCause(context.Background())
-	r.lose(shoal.ErrNodeLost)
+	r.upCtx, r.cancelUp = context.WithCancelCause(context.Background())
+	r.cancelUp(shoal.ErrNodeLost)
 	return r
 }
 
@@ -63,7 +63,7 @@ func (r *remote) setUp() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.link == nil {
-		r.unreached = time.Time{}
+		r.unreachableSince = time.Time{}
 		r.links++
 		lost, lose := context.WithCancelCause(context.Background())
 		l := newLink(lost, r, r.links)
@@ -71,7 +71,7 @@ func (r *remote) setUp() {
 			lose(shoal.ErrClosed)
 			return
 		}
-		r.link, r.lost, r.lose = l, lost, lose
+		r.link, r.upCtx, r.cancelUp = l, lost, lose
 	}
 }
 
@@ -79,8 +79,8 @@ func (r *remote) setDown(why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.link != nil {
-		r.link, r.before = nil, r.link
-		r.lose(why)
+		r.link, r.previous = nil, r.link
+		r.cancelUp(why)
 	}
 }
 
@@ -89,7 +89,7 @@ func (r *remote) forward(batch []byte, done func(error)) bool {
 	r.mu.Lock()
 	l := r.link
 	if l == nil {
-		l = r.before
+		l = r.previous
 	}
 	r.mu.Unlock()
 	if l != nil && l.push(batch, done) {
@@ -103,7 +103,7 @@ func (r *remote) forward(batch []byte, done func(error)) bool {
 func (r *remote) upContext() context.Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.lost
+	return r.upCtx
 }
 
 // disconnect closes all connections.
@@ -203,5 +203,5 @@ func (r *remote) dial(ctx context.Context) (net.Conn, error) {
 	if addr == "" {
 		return nil, errNoAddress
 	}
-	return dialAgain(ctx, r.mesh.cfg.Dial, addr)
+	return dialWithRetries(ctx, r.mesh.cfg.Dial, addr)
 }

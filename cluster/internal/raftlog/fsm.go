@@ -138,7 +138,7 @@ func (f *fsm) apply(index uint64, data []byte) {
 		return
 	case len(data) < 2:
 		err = errMalformed
-	case data[0] != entryVersion && !f.levels.Speaks(int(data[0])):
+	case data[0] != entryVersion && !f.levels.Supports(int(data[0])):
 		f.stop(index, int(data[0]))
 		return
 	case data[1] == kindBatch, data[1] == kindStableBatch:
@@ -203,11 +203,11 @@ func (f *fsm) applyNodeUp(index uint64, data []byte) error {
 	if err != nil {
 		return err
 	}
-	speaks, err := level.Parse(n.Attributes[AttributeLevels])
+	supported, err := level.Parse(n.Attributes[AttributeLevels])
 	if err != nil {
 		return err
 	}
-	if !speaks.Speaks(f.level) {
+	if !supported.Supports(f.level) {
 		f.change(func() {}) // the leader did not know the present level when it admitted the node
 		return nil
 	}
@@ -225,7 +225,7 @@ func (f *fsm) applyNodeUp(index uint64, data []byte) error {
 	f.change(func() {
 		f.up[n.Name] = &member{node: n, index: index}
 		f.last[n.Name] = n.Incarnation
-		f.newest[n.Name] = speaks.Newest
+		f.newest[n.Name] = supported.Newest
 		delete(f.left, n.Name)
 	})
 	if n.Name == f.self {

@@ -23,7 +23,7 @@ var errCatchingUp = errors.New("it has not caught up yet")
 // stayUp proposes a NodeUp for this node whenever it is not up.
 func (l *Log) stayUp(ctx context.Context) {
 	self := l.cfg.Self
-	told := false // it was reported that the cluster does not admit this node
+	logged := false // it was reported that the cluster does not admit this node
 	for {
 		m, isUp, last, changed := l.fsm.member(self.Name)
 		if l.fsm.stopped.Load() {
@@ -45,10 +45,10 @@ func (l *Log) stayUp(ctx context.Context) {
 			l.cfg.OnNewIncarnation()
 		}
 		if err := l.fsm.sm.Admits(self); err != nil {
-			if !told {
+			if !logged {
 				l.cfg.Logger.Error("this node cannot join its cluster, and does not serve clients",
 					"node", self.Name, "error", err)
-				told = true
+				logged = true
 			}
 			select {
 			case <-changed:
@@ -105,7 +105,7 @@ func (l *Log) serveNodeUp(ctx context.Context, body []byte) error {
 		return err
 	}
 	if err := l.fsm.sm.Admits(n); err != nil {
-		if _, told := r.refused.LoadOrStore(n.Name, true); !told {
+		if _, logged := r.refused.LoadOrStore(n.Name, true); !logged {
 			l.cfg.Logger.Error("a node is refused", "node", n.Name, "error", err)
 		}
 		return err

@@ -84,16 +84,16 @@ func (l *lease) notify() {
 func (l *lease) run(ctx context.Context, changed func(serving bool)) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	told := false
+	logged := false
 	for {
 		now, interrupted := l.poll()
 		now = now && ctx.Err() == nil
-		if told && interrupted { // for example after a pause of the whole process
-			told = false
+		if logged && interrupted { // for example after a pause of the whole process
+			logged = false
 			changed(false)
 		}
-		if now != told {
-			told = now
+		if now != logged {
+			logged = now
 			changed(now)
 		}
 		if ctx.Err() != nil {

@@ -24,11 +24,11 @@ func TestEveryEndOfTheLeaseIsReported(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l, resume := newLease(), make(chan struct{})
-				var told []bool
+				var logged []bool
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				go l.run(ctx, func(serving bool) {
-					told = append(told, serving)
+					logged = append(logged, serving)
 					<-resume
 				})
 				l.extend(time.Now().Add(time.Second))
@@ -38,7 +38,7 @@ func TestEveryEndOfTheLeaseIsReported(t *testing.T) {
 				l.extend(time.Now().Add(time.Second))
 				close(resume)
 				synctest.Wait()
-				require.Equal(t, tc.want, told)
+				require.Equal(t, tc.want, logged)
 			})
 		})
 	}

@@ -53,7 +53,7 @@ func (f *fsm) applyLevel(index uint64, data []byte) error {
 	if at <= f.level {
 		return nil // the level never decreases
 	}
-	if !f.levels.Speaks(at) {
+	if !f.levels.Supports(at) {
 		f.stop(index, at)
 		return nil
 	}
@@ -90,12 +90,12 @@ func (r *leaderTerm) raiseLevel(servers []raft.Server) error {
 // checkLevel checks whether a node can be a member of the cluster. If it cannot, fits reports this once.
 func (r *leaderTerm) checkLevel(n shoal.Node) error {
 	announced := n.Attributes[AttributeLevels]
-	speaks, err := level.Parse(announced)
+	supported, err := level.Parse(announced)
 	now := r.log.fsm.currentLevel()
-	if err == nil && speaks.Speaks(now) {
+	if err == nil && supported.Supports(now) {
 		return nil
 	}
-	if _, told := r.refused.LoadOrStore(n.Name, true); !told {
+	if _, logged := r.refused.LoadOrStore(n.Name, true); !logged {
 		r.log.cfg.Logger.Error("a node is refused, because its version of the program does not support the format of the cluster; start a version that supports the level",
 			"node", n.Name, "level", now, "supports", announced)
 	}

@@ -203,7 +203,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 	f.restores.Add(1)
 	r := bufio.NewReaderSize(rc, 64<<10)
 	h, err := readHead(r)
-	if err == nil && !f.levels.Speaks(h.level) {
+	if err == nil && !f.levels.Supports(h.level) {
 		err = fmt.Errorf("%w, %d: it speaks %s; start a version of the program that does", errLevel,
 			h.level, f.levels)
 	}

@@ -176,8 +176,8 @@ func (r *leaderTerm) addServer(ctx context.Context, name, addr string) error {
 	if err := r.checkLevel(shoal.Node{Name: name, Attributes: r.log.addresses.Attributes(name)}); err != nil {
 		level := binary.AppendUvarint([]byte{controlVersion, opUnsupportedLevel},
 			uint64(r.log.fsm.currentLevel()))
-		_, told := r.log.cfg.Peers.Control(ctx, name, level)
-		return errors.Join(err, told)
+		_, logged := r.log.cfg.Peers.Control(ctx, name, level)
+		return errors.Join(err, logged)
 	}
 	return r.log.addNonvoter(raft.ServerID(name), raft.ServerAddress(addr))
 }

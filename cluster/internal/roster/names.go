@@ -38,11 +38,11 @@ func newCandidate(n shoal.Node) *candidate {
 type names struct {
 	mu   sync.Mutex
 	up   map[string]uint64 // incarnations that are up
-	lost map[string]uint64
+	down map[string]uint64
 }
 
 func newNames() names {
-	return names{up: make(map[string]uint64), lost: make(map[string]uint64)}
+	return names{up: make(map[string]uint64), down: make(map[string]uint64)}
 }
 
 // NodeUp records that a process is up in the replicated log, so that the name belongs to it.
@@ -56,7 +56,7 @@ func (r *Roster) NodeUp(n shoal.Node) {
 // NodeDown records that a node was declared lost or has left, so that its name is free.
 func (r *Roster) NodeDown(name string) {
 	r.names.mu.Lock()
-	r.names.lost[name] = max(r.names.lost[name], r.names.up[name])
+	r.names.down[name] = max(r.names.down[name], r.names.up[name])
 	delete(r.names.up, name)
 	r.names.mu.Unlock()
 	r.Refresh()
@@ -87,53 +87,53 @@ func (n *names) before(name string, a, b *candidate) bool {
 	if up := n.up[name]; up != 0 && (x == up || y == up) {
 		return x == up
 	}
-	if lost := n.lost[name]; (x <= lost) != (y <= lost) {
+	if lost := n.down[name]; (x <= lost) != (y <= lost) {
 		return x > lost
 	}
 	return x < y
 }
 
-// seriousAfter is how long two processes must have the same name before this is reported as a
+// reportConflictAfter is how long two processes must have the same name before this is reported as a
 // mistake.
-const seriousAfter = 10 * time.Second
+const reportConflictAfter = 10 * time.Second
 
-// rivalry watches another process with the name of this node.
-type rivalry struct {
-	r     *Roster
-	addr  string // address of the other process
-	since time.Time
-	said  bool
-	held  bool
+// nameConflict watches another process with the name of this node.
+type nameConflict struct {
+	r          *Roster
+	addr       string // address of the other process
+	since      time.Time
+	reported   bool
+	otherHolds bool
 }
 
-// look records the other process, nil if there is none. It returns a channel that delivers when
+// update records the other process, nil if there is none. It returns a channel that delivers when
 // look must be called again.
-func (v *rivalry) look(rival *candidate) <-chan time.Time {
-	held := rival != nil && rival.holds
-	if held != v.held {
-		v.held = held
-		if v.r.cfg.Rivalled != nil {
-			v.r.cfg.Rivalled(held)
+func (v *nameConflict) update(other *candidate) <-chan time.Time {
+	held := other != nil && other.holds
+	if held != v.otherHolds {
+		v.otherHolds = held
+		if v.r.cfg.OnNameConflict != nil {
+			v.r.cfg.OnNameConflict(held)
 		}
 		if held {
 			v.r.cfg.Logger.Warn("another node has the same name; this one waits until the other is gone",
-				"node", rival.node.Name, "other", rival.addr)
+				"node", other.node.Name, "other", other.addr)
 		}
 	}
-	if rival == nil {
-		*v = rivalry{r: v.r}
+	if other == nil {
+		*v = nameConflict{r: v.r}
 		return nil
 	}
-	if v.addr != rival.addr {
-		v.addr, v.since, v.said = rival.addr, time.Now(), false
+	if v.addr != other.addr {
+		v.addr, v.since, v.reported = other.addr, time.Now(), false
 	}
-	wait := seriousAfter - time.Since(v.since)
-	if v.said {
+	wait := reportConflictAfter - time.Since(v.since)
+	if v.reported {
 		return nil
 	}
 	if wait <= 0 {
-		v.said = true
-		args := []any{"node", rival.node.Name, "other", rival.addr}
+		v.reported = true
+		args := []any{"node", other.node.Name, "other", other.addr}
 		if held {
 			v.r.cfg.Logger.Error("two nodes have the same name, and this one cannot join: stop it, and give it its own name", args...)
 		} else {

@@ -18,10 +18,10 @@ type Config struct {
 	// Describe returns the current description of this node. Default: the node that is passed to
 	// Run.
 	Describe func() shoal.Node
-	// Rivalled is called when another process gets the name of this node, and when that process is
+	// OnNameConflict is called when another process gets the name of this node, and when that process is
 	// gone.
-	Rivalled func(bool)
-	Logger   *slog.Logger
+	OnNameConflict func(bool)
+	Logger         *slog.Logger
 }
 
 // Roster is a shoal.Discovery that reports one live process for each name.
@@ -59,9 +59,9 @@ func (r *Roster) Run(ctx context.Context, self shoal.Node, update func(live []sh
 		})
 	}()
 	var last map[string]shoal.Node
-	rivals := rivalry{r: r}
+	conflict := nameConflict{r: r}
 	for {
-		live, rival := r.live(self)
+		live, other := r.live(self)
 		if last == nil || !maps.EqualFunc(live, last, equal) {
 			r.report(last, live)
 			last = live
@@ -73,7 +73,7 @@ func (r *Roster) Run(ctx context.Context, self shoal.Node, update func(live []sh
 		}
 		select {
 		case <-r.changed:
-		case <-rivals.look(rival):
+		case <-conflict.update(other):
 		case err := <-ended:
 			return err
 		case <-ctx.Done():
@@ -84,7 +84,7 @@ func (r *Roster) Run(ctx context.Context, self shoal.Node, update func(live []sh
 
 // live returns the live nodes, which include this one. rival is another process with the name of
 // this node, nil if there is none.
-func (r *Roster) live(self shoal.Node) (live map[string]shoal.Node, rival *candidate) {
+func (r *Roster) live(self shoal.Node) (live map[string]shoal.Node, other *candidate) {
 	if r.cfg.Describe != nil {
 		self = r.cfg.Describe()
 	}
@@ -107,13 +107,13 @@ func (r *Roster) live(self shoal.Node) (live map[string]shoal.Node, rival *candi
 		}
 		live[name] = self
 		for _, c := range candidates {
-			if c != own && (rival == nil || c == holder) {
+			if c != own && (other == nil || c == holder) {
 				c.holds = c == holder
-				rival = c
+				other = c
 			}
 		}
 	}
-	return live, rival
+	return live, other
 }
 
 func (r *Roster) report(last, live map[string]shoal.Node) {

@@ -14,11 +14,11 @@ import (
 
 const (
 	handshakeTimeout = 5 * time.Second
-	// handshakes is the maximum number of TLS handshakes at a time. More connections wait to be
+	// maxHandshakes is the maximum number of TLS handshakes at a time. More connections wait to be
 	// accepted.
-	handshakes = 64
-	// tellEvery is the shortest time between two log lines about refused connections.
-	tellEvery = 10 * time.Second
+	maxHandshakes = 64
+	// warnInterval is the shortest time between two log lines about refused connections.
+	warnInterval = 10 * time.Second
 )
 
 // ServerConfig returns the configuration of the accepting side. A caller must show a certificate
@@ -43,14 +43,14 @@ func ServerConfig(cfg *tls.Config) *tls.Config {
 	return server
 }
 
-// teller limits how often refused connections are logged. The zero value is ready for use.
-type teller struct{ last atomic.Int64 }
+// warnLimiter limits how often refused connections are logged. The zero value is ready for use.
+type warnLimiter struct{ last atomic.Int64 }
 
-// level returns Warn at most once every tellEvery, and otherwise Debug.
-func (t *teller) level() slog.Level {
+// level returns Warn at most once every warnInterval, and otherwise Debug.
+func (t *warnLimiter) level() slog.Level {
 	now := time.Now().UnixNano()
 	last := t.last.Load()
-	if (last == 0 || now-last >= int64(tellEvery)) && t.last.CompareAndSwap(last, now) {
+	if (last == 0 || now-last >= int64(warnInterval)) && t.last.CompareAndSwap(last, now) {
 		return slog.LevelWarn
 	}
 	return slog.LevelDebug
@@ -61,7 +61,7 @@ func (t *teller) level() slog.Level {
 func Dialer(cfg *tls.Config, log *slog.Logger,
 	next func(ctx context.Context, addr string) (net.Conn, error)) func(context.Context,
 	string) (net.Conn, error) {
-	refused := new(teller)
+	refused := new(warnLimiter)
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		raw, err := next(ctx, addr)
 		if err != nil {
@@ -85,7 +85,7 @@ type listener struct {
 	net.Listener
 	cfg     *tls.Config
 	log     *slog.Logger
-	refused teller
+	refused warnLimiter
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -98,7 +98,7 @@ type listener struct {
 // come from ServerConfig. Close closes l and waits for handshakes in progress.
 func Listen(l net.Listener, cfg *tls.Config, log *slog.Logger) net.Listener {
 	s := &listener{
-		Listener: l, cfg: cfg, log: log, places: make(chan struct{}, handshakes),
+		Listener: l, cfg: cfg, log: log, places: make(chan struct{}, maxHandshakes),
 		conns: make(chan net.Conn),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -117,7 +117,7 @@ func (s *listener) run() {
 		if err == nil {
 			s.wg.Go(func() {
 				defer func() { <-s.places }()
-				s.shake(c)
+				s.handshake(c)
 			})
 			continue
 		}
@@ -134,7 +134,7 @@ func (s *listener) run() {
 	}
 }
 
-func (s *listener) shake(raw net.Conn) {
+func (s *listener) handshake(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(s.ctx, handshakeTimeout)
 	defer cancel()
 	c := tls.Server(raw, s.cfg)

@@ -12,16 +12,16 @@ import (
 )
 
 const (
-	askEvery   = 500 * time.Millisecond
-	askTimeout = 500 * time.Millisecond
-	// mayMiss is how many requests in a row a live node may leave unanswered.
-	mayMiss = 4
+	askInterval = 500 * time.Millisecond
+	askTimeout  = 500 * time.Millisecond
+	// maxMisses is how many requests in a row a live node may leave unanswered.
+	maxMisses = 4
 	// restartAfter is the time until a Discovery that has ended is started again.
 	restartAfter = 5 * time.Second
 )
 
-// notTold is the result of Unfound before the Discovery has listed any addresses.
-const notTold = "the nodes that Config.Discovery has not listed yet"
+// notListed is the result of Unfound before the Discovery has listed any addresses.
+const notListed = "the nodes that Config.Discovery has not listed yet"
 
 // Config is the configuration of a Survey.
 type Config struct {
@@ -33,30 +33,30 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Survey is a shoal.Discovery that reports the nodes which answer.
-type Survey struct {
+// Prober is a shoal.Discovery that reports the nodes which answer.
+type Prober struct {
 	cfg     Config
 	changed chan struct{} // capacity 1
 
-	mu      sync.Mutex
-	listed  []string // addresses
-	unfound []string
+	mu        sync.Mutex
+	listed    []string // addresses
+	unreached []string
 }
 
 // New returns a Survey.
-func New(cfg Config) *Survey {
-	return &Survey{cfg: cfg, changed: make(chan struct{}, 1), unfound: []string{notTold}}
+func New(cfg Config) *Prober {
+	return &Prober{cfg: cfg, changed: make(chan struct{}, 1), unreached: []string{notListed}}
 }
 
-// Unfound returns the listed addresses at which no node answers.
-func (s *Survey) Unfound() []string {
+// Unreached returns the listed addresses at which no node answers.
+func (s *Prober) Unreached() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Clone(s.unfound)
+	return slices.Clone(s.unreached)
 }
 
-// place is an address, with the node that has answered there.
-type place struct {
+// target is an address, with the node that has answered there.
+type target struct {
 	node   shoal.Node
 	known  bool // a node has answered
 	missed int  // number of requests since the last answer
@@ -64,16 +64,16 @@ type place struct {
 
 // Run implements shoal.Discovery with one exception: it may report several nodes with the same
 // name. Package roster chooses one.
-func (s *Survey) Run(ctx context.Context, self shoal.Node, update func([]shoal.Node)) error {
+func (s *Prober) Run(ctx context.Context, self shoal.Node, update func([]shoal.Node)) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { s.read(ctx, self) })
+	wg.Go(func() { s.runSource(ctx, self) })
 	own := self.Attributes[roster.AttributePeer]
-	places := make(map[string]*place)
-	t := time.NewTicker(askEvery)
+	targets := make(map[string]*target)
+	t := time.NewTicker(askInterval)
 	defer t.Stop()
 	for {
-		update(s.round(ctx, self, own, places))
+		update(s.round(ctx, self, own, targets))
 		select {
 		case <-t.C:
 		case <-s.changed:
@@ -83,8 +83,8 @@ func (s *Survey) Run(ctx context.Context, self shoal.Node, update func([]shoal.N
 	}
 }
 
-// read runs Source, and starts it again if it ends too early.
-func (s *Survey) read(ctx context.Context, self shoal.Node) {
+// runSource runs Source, and starts it again if it ends too early.
+func (s *Prober) runSource(ctx context.Context, self shoal.Node) {
 	for {
 		err := s.cfg.Source.Run(ctx, self, s.list)
 		if ctx.Err() != nil {
@@ -101,7 +101,7 @@ func (s *Survey) read(ctx context.Context, self shoal.Node) {
 }
 
 // list records the nodes that Source lists.
-func (s *Survey) list(nodes []shoal.Node) {
+func (s *Prober) list(nodes []shoal.Node) {
 	addrs := make([]string, 0, len(nodes))
 	for _, n := range nodes {
 		if addr := n.Attributes[roster.AttributePeer]; addr != "" {
@@ -119,15 +119,15 @@ func (s *Survey) list(nodes []shoal.Node) {
 }
 
 // round asks all nodes once, and returns those that are live.
-func (s *Survey) round(ctx context.Context, self shoal.Node, own string,
-	places map[string]*place,
+func (s *Prober) round(ctx context.Context, self shoal.Node, own string,
+	targets map[string]*target,
 ) []shoal.Node {
 	s.mu.Lock()
 	listed := s.listed
 	s.mu.Unlock()
-	for addr := range places {
+	for addr := range targets {
 		if !slices.Contains(listed, addr) {
-			delete(places, addr)
+			delete(targets, addr)
 			s.cfg.Forget(addr)
 		}
 	}
@@ -136,43 +136,43 @@ func (s *Survey) round(ctx context.Context, self shoal.Node, own string,
 		if addr == own {
 			continue
 		}
-		p := places[addr]
+		p := targets[addr]
 		if p == nil {
-			p = &place{}
-			places[addr] = p
+			p = &target{}
+			targets[addr] = p
 		}
 		wg.Go(func() { s.ask(ctx, addr, p) })
 	}
 	wg.Wait()
 	live := []shoal.Node{self}
-	var unfound []string
+	var unreached []string
 	for _, addr := range listed {
-		switch p := places[addr]; {
+		switch p := targets[addr]; {
 		case p == nil: // the address of this node
 		case p.known:
 			live = append(live, p.node)
 		default:
-			unfound = append(unfound, addr)
+			unreached = append(unreached, addr)
 		}
 	}
 	s.mu.Lock()
 	if listed != nil {
-		s.unfound = unfound
+		s.unreached = unreached
 	}
 	s.mu.Unlock()
 	return live
 }
 
-func (s *Survey) ask(ctx context.Context, addr string, p *place) {
+func (s *Prober) ask(ctx context.Context, addr string, p *target) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	n, err := s.cfg.Ask(ctx, addr)
 	switch {
 	case err == nil:
-		*p = place{node: n, known: true}
+		*p = target{node: n, known: true}
 	default:
 		s.cfg.Logger.Debug("no node answers", "addr", addr, "error", err)
-		if p.missed++; p.missed > mayMiss {
+		if p.missed++; p.missed > maxMisses {
 			p.known = false
 		}
 	}

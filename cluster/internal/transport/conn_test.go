@@ -74,11 +74,11 @@ func TestConnectionFromADuplicateName(t *testing.T) {
 		require.NoError(t, err)
 	}
 	// And a node that is not the one of its name says nothing, and hears nothing.
-	mute := testLayer("c02", "second")
-	mute.nameConflict.Store(true)
-	_, err := mute.Dial("there", rpcTimeout)
+	duplicate := testLayer("c02", "second")
+	duplicate.nameConflict.Store(true)
+	_, err := duplicate.Dial("there", rpcTimeout)
 	require.ErrorIs(t, err, ErrNameConflict)
-	c := connection(t, testLayer("c01", "one"), mute)
+	c := connection(t, testLayer("c01", "one"), duplicate)
 	_, err = c.Read(buf)
 	require.ErrorIs(t, err, ErrNameConflict)
 }
