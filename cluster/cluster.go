@@ -211,7 +211,9 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 	rc := raftlog.Config{
 		Dir: c.cfg.Dir, Disk: faults.DiskOf(c.cfg.Network), Wall: faults.Wall(c.cfg.Network),
 		Bootstrap: c.cfg.Bootstrap, ExpectNodes: c.cfg.ExpectNodes, SM: sm, Logger: c.cfg.Logger,
-		Peers:            &peers{self: self.Name, mesh: mesh, addresses: &c.addresses, roster: c.finder.roster},
+		Peers: &peers{
+			self: self.Name, mesh: mesh, addresses: &c.addresses, roster: c.finder.roster,
+		},
 		OnNewIncarnation: c.finder.announceIncarnation,
 		Unreached:        c.finder.unreached, WrongPort: c.wrongPort, Join: join,
 		Dial:          c.dialRaft(mesh),

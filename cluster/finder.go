@@ -5,15 +5,15 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/gossip"
+	"github.com/shoalmq/shoal/cluster/internal/probe"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
-	"github.com/shoalmq/shoal/cluster/internal/survey"
 )
 
 // finder finds the other nodes, either by gossip, or by asking the addresses that Config.Discovery
 // lists. Both report live processes, from which the roster determines the live nodes.
 type finder struct {
 	gossip *gossip.Gossip // nil with Config.Discovery
-	probe  *survey.Prober // nil without Config.Discovery
+	probe  *probe.Prober  // nil without Config.Discovery
 	roster *roster.Roster
 }
 
@@ -30,7 +30,7 @@ func newFinder(c *Cluster) (f finder) {
 		})
 		source = f.gossip
 	} else {
-		f.probe = survey.New(survey.Config{
+		f.probe = probe.New(probe.Config{
 			Source: cfg.Discovery, Logger: cfg.Logger,
 			Ask: func(ctx context.Context, addr string) (shoal.Node, error) {
 				n, _, err := c.describe(ctx, addr)
@@ -58,7 +58,7 @@ func (f finder) listen() (addr string, err error) {
 	return addr, nil
 }
 
-// announceIncarnation announces that this node has a new incarnation.
+// announceIncarnation tells the other nodes that this one has a new incarnation.
 func (f finder) announceIncarnation() {
 	if f.gossip != nil {
 		f.gossip.Announce()

@@ -15,9 +15,9 @@ import (
 // wrongPortTimeout limits how long wrongPort waits for an answer.
 const wrongPortTimeout = 500 * time.Millisecond
 
-// wrongPort returns which address this node should have been given, if one of the configured
-// addresses has another port of a running node. Otherwise it returns "". It finds the node if this
-// has the default distances between its ports.
+// wrongPort checks whether an unreached address in the configuration is the wrong port of a running
+// node, for example its RaftPort in Join. It returns a hint with the right address, or "". It
+// assumes the default distances between the ports.
 func (c *Cluster) wrongPort(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, wrongPortTimeout)
 	defer cancel()
@@ -27,7 +27,7 @@ func (c *Cluster) wrongPort(ctx context.Context) string {
 	for i, addr := range unreached {
 		host, p, _ := net.SplitHostPort(addr)
 		port, err := strconv.Atoi(p)
-		if err != nil { // it is not an address; see survey.Unfound
+		if err != nil { // it is not an address; see probe.Unfound
 			continue
 		}
 		peerPorts := []int{port, port + peerAboveGossip - raftAboveGossip}

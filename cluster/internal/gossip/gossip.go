@@ -25,10 +25,10 @@ const (
 	dialTimeout   = time.Second
 	lookupTimeout = 2 * time.Second
 	pushPull      = 10 * time.Second
-	// forgetAfter is how long the address of a lost node is contacted.
+	// forgetAfter is how long the address of a node that has disappeared is contacted.
 	forgetAfter = 24 * time.Hour
-	// warnAloneAfter is how long a node finds no other one before it logs that. warnAloneAgain is the
-	// time until it logs it again.
+	// warnAloneAfter is how long a node finds no other one before it logs that. warnAloneAgain is
+	// the time until it logs it again.
 	warnAloneAfter = 10 * time.Second
 	warnAloneAgain = 5 * time.Minute
 )
@@ -266,7 +266,8 @@ func (g *Gossip) live() []shoal.Node {
 	return live
 }
 
-// logUnreadable logs, once for each member, that its description cannot be read. Only watch calls it.
+// logUnreadable logs, once for each member, that its description cannot be read. Only watch calls
+// it.
 func (g *Gossip) logUnreadable(member string, err error) {
 	if !g.reported[member] {
 		g.reported[member] = true

@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { leaktest.Main(m) }
 
-// A node that leaves may be about to announce something. Nobody is to hear of that any more,
-// and it does not wait for it.
+// A node that leaves may be about to announce a new description. It does not wait until that has
+// been sent.
 func TestAnnounceWhileLeaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
@@ -49,4 +49,16 @@ func TestAnnounceWhileLeaving(t *testing.T) {
 		stopB()
 		time.Sleep(time.Minute) // memberlist does not wait for a probe that is under way
 	})
+}
+
+// An IPv6 address may be written in several ways. A node must find the member at each, or it would
+// contact that member twice a second for ever, and report that it is missing.
+func TestMemberIsFoundHoweverItsAddressIsWritten(t *testing.T) {
+	g := New(Config{
+		Join:   []string{"[2001:DB8::0A]:7946", "[2001:db8:0:0::a]:7946", "10.0.0.1:7946"},
+		Logger: slog.New(slog.DiscardHandler),
+	})
+	g.found["c01"] = memberInfo{addr: "[2001:db8::a]:7946"}
+	require.Equal(t, []string{"10.0.0.1:7946"}, g.missing(t.Context(), map[string]time.Time{}))
+	require.Equal(t, []string{"10.0.0.1:7946"}, g.Unreached())
 }

@@ -68,8 +68,8 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 // warnInterval is the shortest time between two log lines about gossip that cannot be decrypted.
 const warnInterval = 10 * time.Second
 
-// memberlistLog writes memberlist's log at Debug. In addition, it logs at a higher level, but not often,
-// that a node gossips without the right keys.
+// memberlistLog writes memberlist's log at Debug. In addition, it logs at a higher level, but not
+// often, that a node gossips without the right keys.
 type memberlistLog struct {
 	log  *slog.Logger
 	next *log.Logger

@@ -23,8 +23,8 @@ const Max = 255
 // Own is the range that this program supports.
 func Own() Range { return Range{Oldest: 1, Newest: 1} }
 
-// Override is an optional interface of a cluster's Network, for tests of upgrades in which a program
-// claims to support other levels. Only this module can refer to it.
+// Override is an optional interface of a cluster's Network, for tests of upgrades in which a
+// program claims to support other levels. Only this module can refer to it.
 type Override interface{ Levels() Range }
 
 // Of returns the range that a node with this Network supports.

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
 )
 
-// The short way writes and reads what the protobuf library does.
+// The own codec for frames writes and reads the same bytes as the protobuf library.
 func TestFrameIsProtobuf(t *testing.T) {
 	frames := []*peerpb.Frame{
 		{},

@@ -42,7 +42,7 @@ func (a *attempts) begin(dial func(context.Context) (net.Conn, error)) {
 	}()
 }
 
-// isFinal reports whether the result of an attempt is that of all.
+// isFinal counts the end of an attempt, and reports whether it succeeded or was the last one.
 func (a *attempts) isFinal(d outcome) bool {
 	a.running--
 	return d.err == nil || a.running == 0
@@ -58,10 +58,10 @@ func (a *attempts) end() {
 	}
 }
 
-// dialWithRetries connects to addr. While that takes long, it begins new attempts, and returns the first
-// connection. A slow link needs one attempt that lasts. An interrupted link needs a new attempt
-// when it works again, because the system repeats the first packet of an old one less and less
-// often.
+// dialWithRetries connects to addr. While that takes long, it begins new attempts, and returns the
+// first connection. A slow link needs one attempt that lasts. An interrupted link needs a new
+// attempt when it works again, because the system repeats the first packet of an old one less and
+// less often.
 func dialWithRetries(ctx context.Context, dial func(context.Context, string) (net.Conn, error),
 	addr string,
 ) (net.Conn, error) {

@@ -1,8 +1,11 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"runtime"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -19,16 +22,16 @@ import (
 const maxHeldMillis = 60_000
 
 // inbound is the receiving end of a node's link. It outlives streams and NodeDown, so that a node
-// that was declared lost by mistake continues the same sequence.
+// that was evicted by mistake continues the same sequence.
 type inbound struct {
 	turn chan struct{} // capacity 1: held by the stream that passes on batches
 
 	mu      sync.Mutex
 	replace chan struct{} // closed to end the newest stream
 	epoch   *epoch
-	// previous is the last epoch of another process with the node's name. A process that was replaced
-	// may be back, and both then connect in turns. Without before, each turn would begin an epoch,
-	// and batches that wait for acceptance would be received again.
+	// previous is the last epoch of another process with the node's name. A process that was
+	// replaced may be back, and both then connect in turns. Without previous, each turn would begin
+	// an epoch, and batches that wait for acceptance would be received again.
 	previous *epoch
 }
 
@@ -218,4 +221,145 @@ func (e *epoch) notify() {
 	case e.wake <- struct{}{}:
 	default:
 	}
+}
+
+// maxPending is the largest number of batches that an acknowledgement names as not finished. Later
+// batches are not acknowledged before one of these is.
+const maxPending = 4096
+
+// sendAcks tells the sender which batches are finished. Each acknowledgement says this of all
+// batches, so that none of them matters if it is lost. A new stream also repeats the refusals that
+// the sender may not have received on the last one.
+func (e *epoch) sendAcks(ctx context.Context,
+	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], stream uint64, anyOrder bool,
+) {
+	for {
+		select {
+		case <-e.wake:
+		case <-ctx.Done():
+			return
+		}
+		runtime.Gosched() // the next batches may be accepted meanwhile
+		ack := e.ack(stream, anyOrder)
+		if ack == nil || s.Send(ack) != nil {
+			e.notify() // wakes the next stream
+			return
+		}
+	}
+}
+
+// beginStream returns the number of a new stream, and that of the last batch that was received.
+// Earlier streams send and receive nothing more. The sender has the results of the batches up to
+// confirmed.
+func (e *epoch) beginStream(confirmed uint64) (stream, received uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.refused.confirm(confirmed)
+	e.refused.resendAll()
+	e.streams++
+	e.notify()
+	return e.streams, e.batches.Last()
+}
+
+// ack returns the next acknowledgement for a stream, or nil if there is a newer stream: what the
+// old one was told might not arrive. A sender that does not support any order gets the result of a
+// batch when all earlier ones are finished.
+func (e *epoch) ack(stream uint64, anyOrder bool) *peerpb.Ack {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if stream != e.streams {
+		return nil
+	}
+	ack := &peerpb.Ack{Accepted: e.batches.Through()}
+	if anyOrder {
+		ack.Through, ack.Pending = e.finished()
+	}
+	through := max(ack.Accepted, ack.Through)
+	ack.Refused = e.refused.takeUnsent(through)
+	e.held = slices.DeleteFunc(e.held, func(h *peerpb.Held) bool {
+		now := h.Sequence <= through
+		if now {
+			// This is sent only once. If it is lost, the publishers get their answers without a
+			// delay.
+			ack.Held = append(ack.Held, h)
+		}
+		return now
+	})
+	return ack
+}
+
+// finished returns the last batch that is finished, and the earlier ones that are not. It returns
+// nothing if there are no earlier ones. The caller holds e.mu.
+func (e *epoch) finished() (through uint64, pending []uint64) {
+	through, pending = e.batches.Last(), e.batches.Open()
+	if len(pending) > maxPending {
+		through, pending = pending[maxPending]-1, pending[:maxPending]
+	}
+	for len(pending) > 0 && pending[len(pending)-1] == through {
+		through, pending = through-1, pending[:len(pending)-1]
+	}
+	if len(pending) == 0 {
+		return 0, nil
+	}
+	return through, slices.Clone(pending)
+}
+
+// refusals has the refused batches of an epoch, in the order of their numbers. An acknowledgement
+// is lost if its stream breaks, and the next one would make the sender believe that the batches
+// were accepted. So a refusal is kept, and sent again on the next stream, until the sender must
+// have received it: when it says so, or when it has sent more than may be in flight.
+type refusals struct {
+	received uint64 // size of all batches so far, in bytes
+	list     []refusal
+	unsent   []refusal // those not yet sent on the present stream, in no order
+}
+
+type refusal struct {
+	seq      uint64
+	received uint64 // value of refusals.received when the batch was refused
+	reason   string
+}
+
+// after returns the position of the first refusal whose number is greater than seq.
+func (r *refusals) after(seq uint64) int {
+	at, _ := slices.BinarySearchFunc(r.list, seq+1, func(f refusal, seq uint64) int {
+		return cmp.Compare(f.seq, seq)
+	})
+	return at
+}
+
+func (r *refusals) add(seq uint64, reason string) {
+	f := refusal{seq: seq, received: r.received, reason: reason}
+	r.list = slices.Insert(r.list, r.after(seq), f)
+	r.unsent = append(r.unsent, f)
+}
+
+// confirm forgets the refusals up to seq, because the sender knows them.
+func (r *refusals) confirm(seq uint64) { r.list = slices.Clone(r.list[r.after(seq):]) }
+
+// arrived records that a batch of some size has arrived.
+func (r *refusals) arrived(size int) {
+	r.received += uint64(size)
+	n := 0
+	for n < len(r.list) && r.received-r.list[n].received > inFlightBytes {
+		n++
+	}
+	// The next growth of the slice releases the front of the array.
+	if r.list = r.list[n:]; len(r.list) == 0 {
+		r.list = nil
+	}
+}
+
+// resendAll makes takeUnsent return all refusals again, on a new stream.
+func (r *refusals) resendAll() { r.unsent = slices.Clone(r.list) }
+
+// takeUnsent returns the refusals up to a batch that were not sent on this stream yet.
+func (r *refusals) takeUnsent(through uint64) (out []*peerpb.Refusal) {
+	r.unsent = slices.DeleteFunc(r.unsent, func(f refusal) bool {
+		if f.seq <= through {
+			out = append(out, &peerpb.Refusal{Sequence: f.seq, Reason: f.reason})
+		}
+		return f.seq <= through
+	})
+	return out
 }

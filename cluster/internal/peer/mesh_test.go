@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/internal/leaktest"
 )
 
@@ -104,7 +107,7 @@ func send(m *Mesh, to, batch string) error {
 	return <-done
 }
 
-// C15: nothing is sent for an hour, and the link and calls are as quick as before.
+// Nothing is sent for an hour, and the link and calls are as quick as before.
 func TestIdleLinkIsHealthy(t *testing.T) {
 	pair(t, func(_ *memnet.Network, a, b *Mesh, _ *sink) {
 		require.NoError(t, send(a, "b", "x"))
@@ -123,7 +126,7 @@ func TestIdleLinkIsHealthy(t *testing.T) {
 	})
 }
 
-// A connection that is dead without a word is found by its keep-alive pings.
+// Keep-alive pings detect a connection that has died without being closed.
 func TestDeadLinkIsDetected(t *testing.T) {
 	pair(t, func(net *memnet.Network, a, b *Mesh, sb *sink) {
 		require.NoError(t, send(a, "b", "x"))
@@ -184,7 +187,7 @@ func TestTunnelEndsWhenItsNodeMoves(t *testing.T) {
 	})
 }
 
-// A node under another's address does not take what is meant for the other.
+// A node that now has the address of another one refuses what is meant for that one.
 func TestWrongNodeRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)
@@ -205,7 +208,7 @@ func TestWrongNodeRefuses(t *testing.T) {
 	})
 }
 
-// A slow receiver holds back what is on the way, not the caller.
+// A slow receiver delays the batches, but does not block the caller of Forward.
 func TestForwardNeverBlocks(t *testing.T) {
 	pair(t, func(net *memnet.Network, a, b *Mesh, sb *sink) {
 		net.Isolate("b")
@@ -294,4 +297,90 @@ func forwardAll(b *testing.B, x *Mesh, messages int) {
 		})
 	}
 	wg.Wait()
+}
+
+// Two nodes whose levels overlap understand each other, whichever of them is newer; those
+// whose levels do not are told so.
+func TestLevels(t *testing.T) {
+	for _, tc := range []struct {
+		a, b    level.Range
+		cluster int
+		fit     bool
+	}{
+		{level.Range{Oldest: 1, Newest: 2}, level.Range{Oldest: 1, Newest: 1}, 1, true},
+		{level.Range{Oldest: 1, Newest: 1}, level.Range{Oldest: 1, Newest: 2}, 1, true},
+		{level.Range{Oldest: 1, Newest: 2}, level.Range{Oldest: 2, Newest: 3}, 2, true},
+		{level.Range{Oldest: 2, Newest: 3}, level.Range{Oldest: 1, Newest: 1}, 2, false},
+		{level.Range{Oldest: 1, Newest: 1}, level.Range{Oldest: 2, Newest: 3}, 2, false},
+	} {
+		t.Run(tc.a.String()+" and "+tc.b.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := memnet.New(1)
+				begin := func(name string, boot uint64, levels level.Range) (*Mesh, *sink) {
+					h := net.Host(name)
+					l, err := h.Listen(":9946")
+					require.NoError(t, err)
+					s := &sink{}
+					m := New(Config{
+						Self: name, Boot: boot, Listener: l, Dial: h.Dial, Handler: s,
+						Logger: slog.New(slog.DiscardHandler),
+						Levels: levels, Level: func() int { return tc.cluster },
+					})
+					m.Start()
+					return m, s
+				}
+				a, _ := begin("a", 1, tc.a)
+				b, sb := begin("b", 2, tc.b)
+				defer a.Close()
+				defer b.Close()
+				a.SetAddress("b", "b:9946")
+				a.NodeUp("b")
+				done := make(chan error, 1)
+				require.True(t, a.Forward("b", []byte("x"), func(err error) { done <- err }))
+				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+				defer cancel()
+				_, err := a.Call(ctx, "b", []byte("y"))
+				if tc.fit {
+					require.NoError(t, err)
+					require.NoError(t, <-done)
+					return
+				}
+				require.ErrorContains(t, err, "speaks levels "+tc.b.String())
+				time.Sleep(time.Minute)
+				require.Empty(t, sb.got)
+			})
+		})
+	}
+}
+
+// A node is replaced by one with another name. The others do not call it for ever.
+func TestNodeThatIsGoneIsNotCalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := memnet.New(1)
+		var calls atomic.Int64
+		host := n.Host("a")
+		a := startWith(t, host, "a", 1, &sink{}, func(c *Config) {
+			c.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+				calls.Add(1)
+				return host.Dial(ctx, addr)
+			}
+		})
+		b, _ := start(t, n.Host("b"), "b", 2)
+		defer b.Close()
+		defer a.Close()
+		introduce(a, b)
+		require.NoError(t, send(a, "b", "x"))
+		_, err := a.Control(context.Background(), "b", nil)
+		require.NoError(t, err)
+		n.Kill("b")
+		time.Sleep(2 * time.Second)
+		_, err = a.Control(context.Background(), "b", nil)
+		require.Error(t, err)
+		a.NodeDown("b")
+		time.Sleep(time.Hour)
+		before := calls.Load()
+		require.Positive(t, before)
+		time.Sleep(time.Hour)
+		require.Equal(t, before, calls.Load())
+	})
 }

@@ -22,15 +22,15 @@ import (
 // Two nodes may be unable to reach each other although both reach the rest of the cluster. Then a
 // third node, the relay, copies the bytes of their connection. TLS remains between the two nodes.
 // Only the connection for the broker is relayed: a node that the leader cannot reach directly is
-// lost, as it gets no entries of the replicated log.
+// evicted, as it gets no entries of the replicated log.
 
 const (
 	// relayAfter is how long a node cannot be reached until a relay is used.
 	relayAfter = 3 * time.Second
 	// relayTimeout limits an attempt to connect through one relay.
 	relayTimeout = 3 * time.Second
-	// directRetryInterval is how often a node with a relayed connection is called directly. If it answers,
-	// the relayed connection ends, and gRPC connects again.
+	// directRetryInterval is how often a node with a relayed connection is called directly. If it
+	// answers, the relayed connection ends, and gRPC connects again.
 	directRetryInterval = 10 * time.Second
 
 	// relayTo is the metadata of a tunnel with the name of the node to which it leads.

@@ -163,8 +163,8 @@ func (b *batcher) next() *batch {
 	return bt
 }
 
-// submitUntilApplied submits a batch until it was applied or skipped on this node. It returns false if ctx
-// ended first.
+// submitUntilApplied submits a batch until it was applied or skipped on this node. It returns false
+// if ctx ended first.
 func (b *batcher) submitUntilApplied(ctx context.Context, bt *batch) bool {
 	for pause := retryMin; ; pause = min(2*pause, retryMax) {
 		retry := b.retry()

@@ -30,7 +30,7 @@ const (
 type nodeState struct {
 	kind    byte
 	cluster uint64      // identity of its cluster, or 0
-	expects uint64      // with stateExpects: how many nodes must begin the cluster together
+	expects uint64      // with stateExpects: how many nodes must create the cluster together
 	leaving bool        // the node is about to stop
 	size    clusterSize // size of its cluster; zero if an earlier version answers
 }
@@ -86,8 +86,8 @@ func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 	return s, nil
 }
 
-// bootstrap begins a cluster, unless there is one already. If several nodes are configured to begin
-// it, the first of them by name does.
+// bootstrap creates a cluster, unless there is one already. If several nodes are configured to
+// create it, the first of them by name does.
 func (l *Log) bootstrap(ctx context.Context) {
 	var watch stopwatch.Stopwatch
 	var looked time.Duration
@@ -110,7 +110,7 @@ func (l *Log) bootstrap(ctx context.Context) {
 
 func newIdentity() uint64 { return rand.Uint64() | 1 }
 
-// createCluster begins a cluster of the given nodes, which include this one.
+// createCluster creates a cluster of the given nodes, which include this one.
 func (l *Log) createCluster(ctx context.Context, id uint64, names []string) {
 	servers, err := l.founders(names, l.transport.LocalAddr())
 	if err != nil {
@@ -156,8 +156,8 @@ func (l *Log) founders(names []string, own raft.ServerAddress) ([]raft.Server, e
 	return servers, nil
 }
 
-// queryOthers asks the live nodes for their states. yield reports that one of them has a cluster, or
-// must begin one before this node, or that a cluster has called this node.
+// queryOthers asks the live nodes for their states. yield reports that one of them has a cluster,
+// or must create one before this node, or that a cluster has called this node.
 func (l *Log) queryOthers(ctx context.Context) (allAsked, yield bool) {
 	ctx, cancel := context.WithTimeout(ctx, bootstrapWait)
 	defer cancel()
@@ -177,23 +177,23 @@ func (l *Log) queryOthers(ctx context.Context) (allAsked, yield bool) {
 	return allAsked, yield
 }
 
-// With ExpectNodes, several nodes begin a cluster together. They do so when that many nodes see
+// With ExpectNodes, several nodes create a cluster together. They do so when that many nodes see
 // each other, and none of them has data or knows of a cluster. The first node by name asks the
-// others for a promise to begin the cluster with it, and with no other node for some time. If all
-// of them promise, it begins the cluster with all of them as voters. Otherwise it begins nothing.
-// So a node is never part of two beginnings, and each cluster has its majority among nodes that
+// others for a promise to create the cluster with it, and with no other node for some time. If all
+// of them promise, it creates the cluster with all of them as voters. Otherwise it creates none. So
+// a node never helps to create two clusters, and each cluster has its majority among nodes that
 // have promised.
 
 const (
-	// promiseLifetime is how long a node that has promised refuses other promises. promiseUsable is how
-	// long a promise may be used.
+	// promiseLifetime is how long a node that has promised refuses other promises. promiseUsable is
+	// how long a promise may be used.
 	promiseLifetime = 1500 * time.Millisecond
 	promiseUsable   = time.Second
 )
 
 var errNoPromise = errors.New("it does not promise to begin a cluster with this node")
 
-// promiseState is the last promise of this node.
+// promiseState is the last promise of this node to create a cluster with another one.
 type promiseState struct {
 	startedAt time.Time
 
@@ -202,7 +202,7 @@ type promiseState struct {
 	until time.Time
 }
 
-// promise reports whether this node can promise to begin a cluster with another one, and records
+// promise reports whether this node can promise to create a cluster with another one, and records
 // the promise.
 func (p *promiseState) promise(with string) bool {
 	p.mu.Lock()
@@ -216,14 +216,14 @@ func (p *promiseState) promise(with string) bool {
 	return true
 }
 
-// bootstrapExpected takes part in beginning a cluster until there is one.
+// bootstrapExpected takes part in creating a cluster until there is one.
 func (l *Log) bootstrapExpected(ctx context.Context) {
 	t := time.NewTicker(bootstrapPoll)
 	defer t.Stop()
 	differing := make(map[string]bool)
 	for l.identity.Get() == 0 {
-		if names := l.readyFounders(ctx, differing); len(names) > 0 && names[0] == l.cfg.Self.Name &&
-			!l.transport.HasNameConflict() {
+		names := l.readyFounders(ctx, differing)
+		if len(names) > 0 && names[0] == l.cfg.Self.Name && !l.transport.HasNameConflict() {
 			if err := l.createClusterWith(ctx, names); err != nil && ctx.Err() == nil {
 				l.cfg.Logger.Debug("the cluster was not created yet", "error", err)
 			}
@@ -236,8 +236,8 @@ func (l *Log) bootstrapExpected(ctx context.Context) {
 	}
 }
 
-// readyFounders returns the nodes that can begin a cluster together, in the order of their names. It
-// returns none if there are too few, or if there is a cluster already.
+// readyFounders returns the nodes that can create a cluster together, in the order of their names.
+// It returns none if there are too few, or if there is a cluster already.
 func (l *Log) readyFounders(ctx context.Context, differing map[string]bool) []string {
 	var names []string
 	live := l.addresses.Live()
@@ -271,7 +271,7 @@ func (l *Log) readyFounders(ctx context.Context, differing map[string]bool) []st
 	return names[:l.cfg.ExpectNodes]
 }
 
-// createClusterWith begins a cluster if all nodes promise.
+// createClusterWith creates a cluster if all nodes promise.
 func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 	asked := time.Now()
 	if !l.promised.promise(l.cfg.Self.Name) {
@@ -298,7 +298,7 @@ func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 	return nil
 }
 
-// servePromise answers a node that wants to begin a cluster.
+// servePromise answers a node that wants to create a cluster.
 func (l *Log) servePromise(from string, body []byte) error {
 	if len(body) < 8 {
 		return errRequest

@@ -33,7 +33,8 @@ func TestPromise(t *testing.T) {
 }
 
 // A node promises its support for a new cluster, and disappears for a moment just before the
-// cluster begins. It is a member nevertheless. Without its address the cluster could never begin.
+// cluster is created. It is a member nevertheless. Without its address the cluster could never be
+// created.
 func TestClusterIsCreatedWithANodeThatHasJustDisappeared(t *testing.T) {
 	node := func(name string) shoal.Node {
 		return shoal.Node{Name: name, Attributes: map[string]string{AttributeRaft: "at " + name}}

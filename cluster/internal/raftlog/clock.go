@@ -59,7 +59,7 @@ func (c *clock) read() reading {
 // older reports whether a reading is of a common time that is older than that of this clock.
 func (c *clock) older(r reading) bool { return r.age > c.read().age+sameTime }
 
-// adjust adjusts the clock to a reading of another one, which was taken after sent, unless the other
+// adjust sets the clock to a reading of another one, which was taken after sent, unless the other
 // time is younger. The true value is only known up to the delay of the message, and the clock is
 // changed no more than necessary.
 func (c *clock) adjust(r reading, sent time.Time) {
@@ -79,10 +79,10 @@ func (c *clock) adjust(r reading, sent time.Time) {
 	c.began = r.at - int64(r.age)
 }
 
-// useMedian sets a clock when no node knows a common time, because all have just started. It uses the
-// median of the wall clocks. ahead has the differences of the other nodes' clocks to this one. Of
-// two clocks, nobody can tell which is wrong. It uses the earlier one, so that nothing expires too
-// early. age is the greatest age of all these times, so that all nodes adopt this one.
+// useMedian sets a clock when no node knows a common time, because all have just started. It uses
+// the median of the wall clocks. ahead has the differences of the other nodes' clocks to this one.
+// Of two clocks, nobody can tell which is wrong. It uses the earlier one, so that nothing expires
+// too early. age is the greatest age of all these times, so that all nodes adopt this one.
 func (c *clock) useMedian(ahead []int64, age time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,7 +183,7 @@ func (l *Log) knowsTime(ctx context.Context) bool {
 		return true
 	}
 	_, id := l.raft.LeaderWithID()
-	if id == "" || string(id) == l.cfg.Self.Name { // the leader hears the time from others
+	if id == "" || string(id) == l.cfg.Self.Name { // the leader gets the time in syncTime
 		return false
 	}
 	_, err := l.askTime(ctx, string(id))

@@ -21,7 +21,7 @@ const (
 	// An entry, to the leader. The answer is empty and means that the entry is committed.
 	opPropose = iota + 1
 	opNodeUp  // applied index and node, to the leader
-	opLeave   // name, incarnation and, if the node leaves for good, a 1, to the leader
+	opLeave   // name, incarnation and, if the node leaves permanently, a 1, to the leader
 	// Name, incarnation, applied index, and a reading of the node's clock, to the leader. The
 	// answer is the duration of the lease in nanoseconds, and a reading of the leader's clock.
 	opRenew
@@ -29,9 +29,9 @@ const (
 	// Name and incarnation, to the leader. The answer is the last applied index of that node that
 	// the leader knows.
 	opApplied
-	// Empty. The answer is the state of the node; see state.
+	// Empty. The answer is the state of the node; see nodeState.
 	opState
-	// Identity and nodes of a cluster that the caller is about to begin. The answer is empty.
+	// Identity and nodes of a cluster that the caller is about to create. The answer is empty.
 	opPromise
 	opUnsupportedLevel // a level: the cluster has this level, which the receiver does not support
 	// A name, to the leader: the node must be removed. The answer is empty, or a byte if the node

@@ -20,8 +20,8 @@ const (
 	// reasonRepeat is the time until it logs the reason again.
 	reasonAfter  = 5 * time.Second
 	reasonRepeat = 5 * time.Minute
-	// reasonStableChecks is how many checks in a row must find a new reason before it is logged, because
-	// the reason changes quickly while nodes connect to each other.
+	// reasonStableChecks is how many checks in a row must find a new reason before it is logged,
+	// because the reason changes quickly while nodes connect to each other.
 	reasonStableChecks = 3
 )
 
@@ -66,8 +66,8 @@ func (l *Log) watchNotServing(ctx context.Context) {
 	}
 }
 
-// whyNotServing returns the reason why this node does not serve clients, and what to do about it. It
-// returns "" if another message has said it already.
+// whyNotServing returns the reason why this node does not serve clients, and what to do about it.
+// It returns "" if another message has said it already.
 func (l *Log) whyNotServing(ctx context.Context) string {
 	_, leader := l.raft.LeaderWithID()
 	if l.transport.HasNameConflict() || l.fsm.stopped.Load() || l.unsupportedLevel.Load() != 0 ||
@@ -116,7 +116,7 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 	return fmt.Sprintf("there is no majority: %s; start them again, with their data", v)
 }
 
-// whyNoCluster is outlook for a node that does not belong to a cluster yet.
+// whyNoCluster is whyNotServing for a node that does not belong to a cluster yet.
 func (l *Log) whyNoCluster(ctx context.Context, states map[string]nodeState) string {
 	names := slices.Sorted(maps.Keys(states))
 	of := func(kind byte) string {
@@ -197,7 +197,7 @@ func (l *Log) statesOfOthers(ctx context.Context) map[string]nodeState {
 // closedPortChecks is how many checks in a row must fail before a closed port is logged.
 const closedPortChecks = 3
 
-// closedPort returns which of some nodes this one cannot reach with raft, "" if it can reach all.
+// closedPort describes one of the nodes whose RaftPort this one cannot reach, or returns "".
 func (l *Log) closedPort(names []string) string {
 	found := make([]string, len(names))
 	var wg sync.WaitGroup
@@ -215,8 +215,8 @@ func (l *Log) closedPort(names []string) string {
 	return cmp.Or(found...)
 }
 
-// silentPeer returns which node this one sees, but gets no answer from, "" if there is none. For a node
-// with a log, only the leader matters. states are those of the nodes that have answered.
+// silentPeer describes a node that the discovery reports, but that does not answer, or returns "".
+// For a node with a log, only the leader matters. states are those of the nodes that have answered.
 func (l *Log) silentPeer(states map[string]nodeState, leader string) string {
 	for _, name := range l.addresses.Others(l.cfg.Self.Name) {
 		if _, answers := states[name]; !answers && (name == leader || l.hasNoLog()) {
@@ -240,33 +240,17 @@ func (r *leaderTerm) checkPort(name string) {
 	}
 }
 
-// Two clusters that were begun by mistake never mix, because each raft connection begins with the
-// identity of its cluster. When their nodes see each other, one of the clusters must be given up.
-// The nodes of both sides log which one: the cluster with fewer voters, or, if these are equal,
-// with fewer log entries.
+// Two clusters that were created by mistake never mix, because each raft connection begins with the
+// identity of its cluster. When their nodes see each other, the operator must abandon one. The
+// nodes of both sides log which one: the cluster with fewer voters, or, if these are equal, with
+// fewer log entries.
 
 // clusterSize is the size of a cluster.
 type clusterSize struct{ voters, entries uint64 }
 
-// compare returns a positive number if s is the cluster to be kept, a negative one if it is other, and
-// 0 if they are equal.
+// compare returns 1 if s is the cluster to be kept, -1 if it is other, and 0 if they are equal.
 func (s clusterSize) compare(other clusterSize) int {
-	switch {
-	case s.voters != other.voters:
-		return compare(s.voters, other.voters)
-	default:
-		return compare(s.entries, other.entries)
-	}
-}
-
-func compare(a, b uint64) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
+	return cmp.Or(cmp.Compare(s.voters, other.voters), cmp.Compare(s.entries, other.entries))
 }
 
 // clusterSize returns the size of this node's cluster, as far as the node knows it.
@@ -274,7 +258,8 @@ func (l *Log) clusterSize() clusterSize {
 	return clusterSize{uint64(len(l.currentVoters().Names)), l.raft.LastIndex()}
 }
 
-// foreignClusterRemedy returns what to do about a node that belongs to another cluster, "" if it does not.
+// foreignClusterRemedy returns what to do about a node that belongs to another cluster, "" if it
+// does not.
 func (l *Log) foreignClusterRemedy(name string, s nodeState) string {
 	own := l.identity.Get()
 	if s.cluster == 0 || own == 0 || s.cluster == own {
@@ -307,7 +292,8 @@ func (l *Log) findForeignCluster(states map[string]nodeState) string {
 
 var errForeignCluster = errors.New("the node belongs to another cluster")
 
-// checkCluster asks a node that is not a member for its cluster, and logs once if that is another one.
+// checkCluster asks a node that is not a member for its cluster, and logs once if that is another
+// one.
 func (r *leaderTerm) checkCluster(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()

@@ -39,8 +39,8 @@ type fsm struct {
 	watch       indexWatch
 	lastApplied uint64
 	levels      level.Range
-	// isUp reports whether this node is up. What happened before is history, and is logged
-	// at Debug.
+	// isUp reports whether this node is up. Until then it replays old entries, and logs the changes
+	// of membership at Debug.
 	isUp      func() bool
 	hasJoined bool // this node has been up since it was started
 	// stopped is set after an entry that this program does not support.
@@ -219,7 +219,7 @@ func (f *fsm) applyNodeUp(index uint64, data []byte) error {
 	}
 	if f.sm.Admits(n) != nil {
 		f.change(func() {}) // the leader did not know this when it admitted the node
-		return nil          //nolint:nilerr // the node is refused, and the entry is well
+		return nil          //nolint:nilerr // the node is refused, but the entry is valid
 	}
 	old := f.up[n.Name]
 	f.change(func() {
@@ -276,8 +276,8 @@ func (f *fsm) applyNodeDown(index uint64, data []byte) error {
 	}
 	m := f.up[d.name]
 	if last, known := f.last[d.name]; m == nil && d.left && known && last <= d.incarnation {
-		// It was declared lost before, and may have chosen the incarnation in which it would have
-		// come back.
+		// It was evicted before, and may have chosen the incarnation in which it would have come
+		// back.
 		f.change(func() { f.left[d.name] = d.incarnation })
 	}
 	if m == nil || m.node.Incarnation != d.incarnation {
@@ -299,7 +299,7 @@ func (f *fsm) applyNodeDown(index uint64, data []byte) error {
 		f.log.Log(context.Background(), f.eventLevel(), "node lost", attrs...)
 	}
 	f.sm.NodeDown(index, m.node, d.successor)
-	if d.name == f.self { // after the broker has given up the sessions whose changes it proposes
+	if d.name == f.self { // after the broker has dropped the sessions for which it proposes changes
 		f.onOwnDown(d.incarnation)
 	}
 	f.peers.NodeDown(d.name)

@@ -172,7 +172,7 @@ func TestLaterLevelStops(t *testing.T) {
 			require.ErrorIs(t, err, errLevel)
 		})
 	}
-	// One that speaks it goes on, and a snapshot of it says so.
+	// A node that supports the level continues, and its snapshot has the level.
 	f, r := newTestFSM()
 	f.levels.Newest = 2
 	f.apply(1, encodeNodeUp(up))

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// inFlight counts the calls that wait for raft, and refuses new ones after it is shut.
+// inFlight counts the calls that wait for raft, and refuses new ones after close.
 //
 // When raft stops, it does not answer futures that it has already passed to the goroutine of the
 // state machine, so a caller would wait for ever. Therefore raft is stopped only when no caller
@@ -15,13 +15,13 @@ import (
 type inFlight struct {
 	mu      sync.Mutex
 	count   int
-	drained chan struct{} // closed when the gate is shut and no caller waits; nil before it is shut
+	drained chan struct{} // nil before close; closed when no caller waits any more
 	stopped chan struct{} // closed when raft has stopped
 }
 
 func newInFlight() inFlight { return inFlight{stopped: make(chan struct{})} }
 
-// do calls fn on another goroutine, unless the gate is shut. It returns when fn has returned, or
+// do calls fn on another goroutine, unless close was called. It returns when fn has returned, or
 // when raft has stopped.
 func (g *inFlight) do(fn func() error) error {
 	g.mu.Lock()
@@ -51,7 +51,7 @@ func (g *inFlight) do(fn func() error) error {
 // abandon ends all remaining calls after raft has stopped.
 func (g *inFlight) abandon() { close(g.stopped) }
 
-// close shuts the gate, and waits for a limited time until no caller waits.
+// close refuses new calls, and waits for a limited time until no caller waits.
 func (g *inFlight) close(limit time.Duration) {
 	g.mu.Lock()
 	g.drained = make(chan struct{})

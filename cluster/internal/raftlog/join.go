@@ -39,7 +39,7 @@ func (l *Log) stayUp(ctx context.Context) {
 				return
 			}
 		case last >= self.Incarnation:
-			// The node was declared lost, or its clock went back since it was last here.
+			// The node was evicted, or its clock went back since it was last here.
 			self.Incarnation = nextIncarnation(last, l.Now())
 			l.ownIncarnation.Store(self.Incarnation)
 			l.cfg.OnNewIncarnation()

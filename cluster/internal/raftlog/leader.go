@@ -11,8 +11,8 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 )
 
-// leaderTerm is one term in which this node is the leader, with the leases that it grants and the nodes
-// that it declares lost.
+// leaderTerm is one term in which this node is the leader, with the leases that it grants and the
+// nodes that it evicts.
 type leaderTerm struct {
 	log    *Log
 	number uint64
@@ -51,7 +51,7 @@ var (
 	errNoQuorum = errors.New("the leader has no lease of its own")
 )
 
-// runLeaderTerms begins and ends reigns when raft's leader changes.
+// runLeaderTerms begins a leaderTerm when this node is elected, and ends it when it steps down.
 func (l *Log) runLeaderTerms(ctx context.Context, elected <-chan bool) {
 	end := func() {}
 	defer func() { end() }()
@@ -78,7 +78,7 @@ func newLeaderTerm(l *Log, term uint64) *leaderTerm {
 	return r
 }
 
-// beginLeaderTerm starts a reign, and returns the function that ends it.
+// beginLeaderTerm starts the work of a leader, and returns the function that ends it.
 func (l *Log) beginLeaderTerm(ctx context.Context) (end func()) {
 	r := newLeaderTerm(l, l.raft.CurrentTerm())
 	l.term.Store(r)
@@ -95,7 +95,8 @@ func (l *Log) beginLeaderTerm(ctx context.Context) (end func()) {
 
 // run waits until all entries of earlier leaders are applied, and then manages the leases.
 func (r *leaderTerm) run(ctx context.Context) {
-	for r.log.inFlight.do(func() error { return r.log.raft.Barrier(enqueueTimeout).Error() }) != nil {
+	barrier := func() error { return r.log.raft.Barrier(enqueueTimeout).Error() }
+	for r.log.inFlight.do(barrier) != nil {
 		select {
 		case <-ctx.Done():
 			return
@@ -128,8 +129,8 @@ func (r *leaderTerm) run(ctx context.Context) {
 // period is the time between two checks of the leases.
 func (r *leaderTerm) period() time.Duration { return r.log.cfg.LeaseDuration / (2 * renewals) }
 
-// margin is added to each lease before a node is declared lost, because the clocks of two nodes may
-// run at different speeds.
+// margin is added to each lease before a node is evicted, because the clocks of two nodes may run
+// at different speeds.
 func (r *leaderTerm) margin() time.Duration { return r.log.cfg.LeaseDuration / 20 }
 
 // grantOf returns the grant of a node that is up. The caller holds r.mu.
@@ -144,9 +145,9 @@ func (r *leaderTerm) grantOf(m member) *grant {
 	return g
 }
 
-// expired returns the nodes that are now declared lost, and grants them no lease any more. It
-// returns none unless a majority has confirmed this leader. Each node has had the duration of a
-// whole lease to ask, while this process was running.
+// expired returns the entries that evict the nodes whose leases have expired, and revokes these
+// leases. It returns none unless a majority has confirmed this leader. A lease expires only after
+// the node has had its whole duration to ask, while this process was running.
 func (r *leaderTerm) expired() []nodeDown {
 	members := r.log.fsm.members()
 	end, err := r.ownLeaseEnd()
@@ -182,8 +183,8 @@ func (r *leaderTerm) expired() []nodeDown {
 	return downs
 }
 
-// chooseSuccessor returns the next node after the lost one in the order of the names, so that several
-// losses affect different nodes.
+// chooseSuccessor returns the node that takes over the sessions of a failed one: the next in the
+// order of the names, so that several failures affect different nodes.
 func chooseSuccessor(live []string, lost, otherwise string) string {
 	for _, name := range live {
 		if name > lost {
@@ -269,7 +270,7 @@ func (r *leaderTerm) beginLeave(name string, incarnation uint64) (nodeDown, erro
 	}
 	d := nodeDown{name: name, incarnation: incarnation, left: true}
 	if !isUp || m.node.Incarnation != incarnation {
-		return d, nil // it may have been declared lost just before it left
+		return d, nil // it may have been evicted just before it left
 	}
 	r.grantOf(m).revoked, r.grantOf(m).left = true, true
 	var live []string

@@ -12,8 +12,8 @@ import (
 
 const testLease = 1300 * time.Millisecond
 
-// testLeaderTerm returns a leader c01 of the nodes c01, c02 and c03, without raft. It has a majority
-// while *quorum is true.
+// testLeaderTerm returns a leader c01 of the nodes c01, c02 and c03, without raft. It has a
+// majority while *quorum is true.
 func testLeaderTerm(quorum *bool) *leaderTerm {
 	f, _ := newTestFSM()
 	for i, name := range []string{"c01", "c02", "c03"} {
@@ -31,8 +31,8 @@ func testLeaderTerm(quorum *bool) *leaderTerm {
 	return r
 }
 
-// runLeases lets time pass while the nodes in asking renew their leases. It returns the nodes that are
-// declared lost, and after what time.
+// runLeases lets time pass while the nodes in asking renew their leases. It returns the nodes that
+// are evicted, and after what time.
 func runLeases(t *testing.T, r *leaderTerm, long time.Duration,
 	asking ...string,
 ) (lost []string, after time.Duration) {
@@ -53,7 +53,7 @@ func runLeases(t *testing.T, r *leaderTerm, long time.Duration,
 }
 
 // A leader that was suspended does not know which nodes tried to renew their leases in the
-// meantime. It declares no node lost until a full lease has passed since it woke up.
+// meantime. It evicts no node until a full lease has passed since it woke up.
 func TestSuspendedLeaderEvictsNobody(t *testing.T) {
 	for _, stall := range []time.Duration{
 		200 * time.Millisecond, testLease, 5 * time.Second,
@@ -77,7 +77,7 @@ func TestSuspendedLeaderEvictsNobody(t *testing.T) {
 }
 
 // A leader is suspended again and again for a short time. Nodes that renew their leases in between
-// are not declared lost, and the others are.
+// are not evicted, and the others are.
 func TestLeaderThatIsSuspendedRepeatedly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quorum := true
@@ -95,8 +95,8 @@ func TestLeaderThatIsSuspendedRepeatedly(t *testing.T) {
 	})
 }
 
-// A leader without a majority declares no node lost. When it has a majority again, each node has
-// the time of a full lease to renew.
+// A leader without a majority evicts no node. When it has a majority again, each node has the time
+// of a full lease to renew.
 func TestLeaderWithoutQuorumEvictsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quorum := true

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// After a pause of the process, the lease may be renewed before run has seen its end. Whoever has
+// After a pause of the process, the lease may be renewed before run has seen its end. Code that has
 // found the node without a lease meanwhile waits for the report that it has one again. Without the
-// report a will was never published.
+// report, a will would never be published.
 func TestEveryEndOfTheLeaseIsReported(t *testing.T) {
 	for name, tc := range map[string]struct {
 		unseen func(*lease)

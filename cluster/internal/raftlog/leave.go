@@ -15,9 +15,9 @@ const (
 	// leaveTimeout is the time limit for a node that stops while no majority can be seen. In a
 	// cluster whose nodes all stop, the last ones do not wait long.
 	leaveTimeout = 2 * time.Second
-	// permanentLeaveTimeout is the time limit for a node that leaves for good, or that sees a majority,
-	// which will soon have a leader. If the others do not hear that the node stops, it keeps its
-	// vote, and they may need it for a majority.
+	// permanentLeaveTimeout is the time limit for a node that leaves permanently, or that sees a
+	// majority, which will soon have a leader. If the others do not hear that the node stops, it
+	// keeps its vote, and they may need it for a majority.
 	permanentLeaveTimeout = 10 * time.Second
 )
 
@@ -29,8 +29,8 @@ var (
 // LeaveOnClose makes Close remove this node from the cluster.
 func (l *Log) LeaveOnClose() { l.permanentLeave.Store(true) }
 
-// leave gives up the leadership and announces that this node leaves, as far as possible in a
-// limited time. It returns an error only if the node leaves for good.
+// leave transfers the leadership and announces that this node leaves, as far as possible in a
+// limited time. It returns an error only if the node leaves permanently.
 func (l *Log) leave() error {
 	permanent, began := l.permanentLeave.Load(), time.Now()
 	if !permanent && l.identity.Get() != 0 {
@@ -114,10 +114,10 @@ func (l *Log) serveLeave(ctx context.Context, body []byte) error {
 	return r.adjustVoters(ctx, "")
 }
 
-// release removes a node that leaves for good. If a node that stops is one of two voters, release
-// takes its vote, because the other one could not reach a majority. It does neither if the voters
-// that remain and are there would not be a majority. They could not even confirm the change, and
-// the node would not be asked for its vote when it returns.
+// release removes a node that leaves permanently. If a node that stops is one of two voters,
+// release takes its vote, because the other one could not reach a majority. It does neither if the
+// voters that remain and are there would not be a majority. They could not even confirm the change,
+// and the node would not be asked for its vote when it returns.
 func (r *leaderTerm) release(servers []raft.Server, name string, permanent bool) error {
 	l := r.log
 	for _, s := range servers {
@@ -197,8 +197,8 @@ func (l *Log) Remove(ctx context.Context, name string) error {
 
 var errNotEvicted = errors.New("it does not answer, and the others have not given it up yet")
 
-// askLeaderToRemove gives up when the leader changes, because a leader that was suspended does not
-// answer.
+// askLeaderToRemove sends one request, and cancels it when the leader changes, because a leader
+// that was suspended does not answer.
 func (l *Log) askLeaderToRemove(ctx context.Context, changed <-chan struct{},
 	name string,
 ) ([]byte, error) {

@@ -87,7 +87,8 @@ func (r *leaderTerm) raiseLevel(servers []raft.Server) error {
 	return r.log.applyHere(encodeLevel(lowest))
 }
 
-// checkLevel checks whether a node can be a member of the cluster. If it cannot, fits reports this once.
+// checkLevel checks whether a node can be a member of the cluster. If it cannot, fits reports this
+// once.
 func (r *leaderTerm) checkLevel(n shoal.Node) error {
 	announced := n.Attributes[AttributeLevels]
 	supported, err := level.Parse(announced)
@@ -102,7 +103,8 @@ func (r *leaderTerm) checkLevel(n shoal.Node) error {
 	return fmt.Errorf("%w, %d: it speaks %s", errLevel, now, announced)
 }
 
-// serveUnsupportedLevel is called when a leader reports that this node cannot be a member of the cluster.
+// serveUnsupportedLevel is called when a leader reports that this node cannot be a member of the
+// cluster.
 func (l *Log) serveUnsupportedLevel(body []byte) error {
 	at, _, err := nodecodec.Uvarint(body)
 	if err != nil {

@@ -45,7 +45,7 @@ type Config struct {
 	Disk      faults.Disk
 	Wall      time.Time // the time of the wall clock
 	Bootstrap bool
-	// ExpectNodes is the number of nodes that begin a cluster together, unless it is 0.
+	// ExpectNodes is the number of nodes that create a cluster together, unless it is 0.
 	ExpectNodes int
 	// Unreached returns the configured addresses at which no node was found. It may be nil.
 	Unreached func() []string
@@ -103,8 +103,8 @@ type Log struct {
 	clock     *clock
 	promised  promiseState
 	term      atomic.Pointer[leaderTerm] // nil unless this node is the leader
-	// ownIncarnation is the incarnation of this process. incarnation is the same while the node is up, and
-	// otherwise 0.
+	// ownIncarnation is the incarnation of this process. incarnation is the same while the node is
+	// up, and otherwise 0.
 	ownIncarnation   atomic.Uint64
 	outdated         atomic.Uint64 // the incarnation that was up in the last restored snapshot
 	incarnation      atomic.Uint64
@@ -355,9 +355,9 @@ func (l *Log) ProposeStable(cmd []byte, done func(any, error)) {
 	l.batcher.proposeAsync(proposal{cmd: cmd, done: done, stable: true})
 }
 
-// Close gives up the lease and the leadership, announces that this node leaves, and stops raft. It
-// takes at most stopTimeout, in addition to twice leaveTimeout, or to permanentLeaveTimeout if the node
-// leaves for good. It must be called only once.
+// Close drops the lease, transfers the leadership, announces that this node leaves, and stops raft.
+// It takes at most stopTimeout, in addition to twice leaveTimeout, or to permanentLeaveTimeout if
+// the node leaves permanently. It must be called only once.
 func (l *Log) Close() error {
 	l.leaving.Store(true)
 	l.lease.drop()

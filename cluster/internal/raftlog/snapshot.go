@@ -144,9 +144,9 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 }
 
 // Persist implements raft.FSMSnapshot. It writes the data of the state machine as a stream. It
-// fails if the snapshot is overtaken, because raft would take it for the latest one. As the leader,
-// the node would then send the same snapshot to a new node again and again, since it has not got
-// the entries that follow.
+// fails if the node has installed a later snapshot in the meantime, because raft would take this
+// one for the latest. As the leader, the node would then send the same snapshot to a new node again
+// and again, since it has not got the entries that follow.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	err := s.writeTo(sink)
 	if err == nil && s.isSuperseded() {
@@ -215,7 +215,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 	old := f.up
 	f.change(func() { f.up, f.last, f.newest, f.level = h.up, h.last, h.newest, h.level })
 	err = f.sm.Restore(r)
-	// after the broker has given up the sessions whose changes it proposes
+	// after the broker has dropped the sessions for which it proposes changes
 	f.onRestore(h.up[f.self])
 	if err != nil {
 		return fmt.Errorf("restoring a snapshot: %w", err)

@@ -30,8 +30,9 @@ func (t failedTransfers) in(term uint64) []raft.ServerID {
 	return t.voters
 }
 
-// Yield gives up the leadership if this node has it. If it becomes the leader again, it remains the
-// leader. Otherwise the leadership would go round in circles when all nodes are about to stop.
+// Yield transfers the leadership to another voter if this node has it. If it becomes the leader
+// again, it remains the leader. Otherwise the leadership would go round in circles when all nodes
+// are about to stop.
 func (l *Log) Yield(ctx context.Context) error {
 	var failed failedTransfers
 	select {
@@ -57,7 +58,8 @@ func (l *Log) Yield(ctx context.Context) error {
 	}
 }
 
-// transfer asks a successor to take over. It returns failed, with the successor if that timed out.
+// transfer asks another voter to become the leader. It returns failed, with that voter added if the
+// transfer timed out.
 func (l *Log) transfer(failed failedTransfers) (failedTransfers, error) {
 	next, err := l.transferTarget(failed.in(l.raft.CurrentTerm()))
 	if err != nil {
@@ -75,9 +77,9 @@ func (l *Log) transfer(failed failedTransfers) (failedTransfers, error) {
 	return failed, err
 }
 
-// transferTarget returns the voter that has applied most, of those that are there and are not excluded.
-// raft itself might choose one that has just stopped, and has the whole log too. If no voter is
-// known to be there, as just after an election, any other one is tried.
+// transferTarget returns the voter that has applied most, of those that are there and are not
+// excluded. raft itself might choose one that has just stopped, and has the whole log too. If no
+// voter is known to be there, as just after an election, any other one is tried.
 func (l *Log) transferTarget(excluded []raft.ServerID) (next raft.Server, err error) {
 	servers, err := l.servers()
 	if err != nil {

@@ -52,7 +52,7 @@ func (r *leaderTerm) reconcileVoters(ctx context.Context) {
 	}
 }
 
-// reconcile adapts it once.
+// reconcile adds and removes servers, adjusts the voters and raises the level, once.
 func (r *leaderTerm) reconcile(ctx context.Context) error {
 	l := r.log
 	servers, err := l.servers()
@@ -87,7 +87,7 @@ func (r *leaderTerm) reconcile(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// withVoterLock calls fn with raft's servers, and prevents that another node becomes a voter in the
+// withVoterLock calls fn with raft's servers, and lets no other node become a voter in the
 // meantime. Otherwise several nodes that come up together could all take the same free place.
 func (l *Log) withVoterLock(ctx context.Context, fn func(servers []raft.Server) error) error {
 	select {
@@ -103,8 +103,8 @@ func (l *Log) withVoterLock(ctx context.Context, fn func(servers []raft.Server) 
 	return fn(servers)
 }
 
-// adjustVoters changes one vote after another until the ballot has no more changes. A node that is about to
-// come up is considered to be up.
+// adjustVoters changes one vote after another until voterSelection has no more changes. A node that
+// is about to come up is considered to be up.
 func (r *leaderTerm) adjustVoters(ctx context.Context, coming string) error {
 	return r.log.withVoterLock(ctx, func(servers []raft.Server) error {
 		for range 2 * len(servers) {
@@ -136,7 +136,7 @@ func (r *leaderTerm) voterSelection(servers []raft.Server, coming string) voterS
 	return b
 }
 
-// applyVoterChange makes one change.
+// applyVoterChange promotes or demotes one server.
 func (r *leaderTerm) applyVoterChange(c voterChange, servers []raft.Server) error {
 	l := r.log
 	for _, s := range servers {
@@ -173,7 +173,8 @@ func (r *leaderTerm) addServer(ctx context.Context, name, addr string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	if err := r.checkLevel(shoal.Node{Name: name, Attributes: r.log.addresses.Attributes(name)}); err != nil {
+	node := shoal.Node{Name: name, Attributes: r.log.addresses.Attributes(name)}
+	if err := r.checkLevel(node); err != nil {
 		level := binary.AppendUvarint([]byte{controlVersion, opUnsupportedLevel},
 			uint64(r.log.fsm.currentLevel()))
 		_, logged := r.log.cfg.Peers.Control(ctx, name, level)
@@ -195,7 +196,9 @@ func (r *leaderTerm) admit(ctx context.Context, name string) error {
 }
 
 func (l *Log) addVoter(id raft.ServerID, addr raft.ServerAddress) error {
-	return l.inFlight.do(func() error { return l.raft.AddVoter(id, addr, 0, enqueueTimeout).Error() })
+	return l.inFlight.do(func() error {
+		return l.raft.AddVoter(id, addr, 0, enqueueTimeout).Error()
+	})
 }
 
 func (l *Log) addNonvoter(id raft.ServerID, addr raft.ServerAddress) error {
@@ -243,7 +246,7 @@ type absence struct {
 	total time.Duration
 }
 
-// availability returns the standing of one server.
+// availability returns the availability of one server.
 func (r *leaderTerm) availability(name string) availability {
 	l := r.log
 	_, isUp, _, _ := l.fsm.member(name)
@@ -295,14 +298,14 @@ func (l *Log) hasLeft(name string) bool {
 	return as != 0 && (seen == 0 || seen == as)
 }
 
-// availability is the leader's judgement of a server in raft's configuration.
+// availability says whether a server in raft's configuration can vote, as the leader sees it.
 type availability byte
 
 const (
 	available  availability = iota // up and seen: it can vote
-	changing                       // either seen or up: it is starting or stopping, and keeps its vote
+	changing                       // seen or up, so starting or stopping: it keeps its vote
 	absent                         // away: another node may take its vote
-	longAbsent                     // away for so long that it may lose its vote without a replacement
+	longAbsent                     // away for long: it may lose its vote without a replacement
 )
 
 // serverState is a server of raft's configuration.
@@ -321,14 +324,14 @@ type voterChange struct {
 
 // voterSelection decides which nodes vote. The rules are:
 //
-//   - At most most nodes vote. If there are three or more voters, their number is odd, because a
-//     fourth voter would not allow the loss of one more node.
-//   - If a voter is gone, a fit node without a vote replaces it at once. The vote of the lost node
-//     is removed first, since this does not need a larger majority than before.
-//   - A released vote is removed without a replacement if the cluster then survives the loss of one
-//     more node. This is so for one of an even number of voters, and for two of an odd number. The
-//     remaining voters are always a majority of most.
-//   - A node that is not gone never loses its vote.
+//   - At most maxVoters nodes vote. If there are three or more voters, their number is odd, because
+//     a fourth voter would not allow the loss of one more node.
+//   - If a voter is absent, an available node without a vote replaces it at once. The vote of the
+//     absent node is removed first, since this does not need a larger majority than before.
+//   - The vote of a longAbsent node is removed without a replacement if the cluster then survives
+//     the loss of one more node. This is so for one of an even number of voters, and for two of an
+//     odd number. The remaining voters are always a majority of maxVoters.
+//   - A node that is not absent never loses its vote.
 type voterSelection struct {
 	servers   []serverState
 	maxVoters int

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// parseSelection reads seats such as "a:fit b:gone c:fit-". A node with a minus sign has no vote.
+// parseSelection reads servers such as "a:fit b:gone c:fit-". A node with a minus sign has no vote.
 func parseSelection(most int, text string) voterSelection {
 	b := voterSelection{maxVoters: most}
 	for _, f := range strings.Fields(text) {
@@ -98,8 +98,8 @@ func TestVoterSelection(t *testing.T) {
 	}
 }
 
-// Voters are replaced one at a time. If the nodes that are fit have a majority before, they have
-// one after each change. The changes come to an end.
+// Voters are replaced one at a time. If the available nodes have a majority before, they have one
+// after each change. The changes come to an end.
 func TestVoterSelectionKeepsAMajority(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 20000 {
@@ -124,7 +124,7 @@ func TestVoterSelectionKeepsAMajority(t *testing.T) {
 	}
 }
 
-// hasQuorum reports whether the nodes that are fit have a majority.
+// hasQuorum reports whether the available nodes have a majority.
 func (b voterSelection) hasQuorum() bool {
 	voters, fits := 0, 0
 	for _, s := range b.servers {

@@ -13,7 +13,7 @@ import (
 // the same name by mistake. All nodes must choose the same process, and in the second case this
 // must be the one that was there first. So the name belongs to the process that is up in the
 // replicated log, as long as it is visible, and otherwise to the oldest process that was not
-// declared lost. A node that was restarted at another address therefore waits a few seconds.
+// evicted. A node that was restarted at another address therefore waits a few seconds.
 
 // AttributePeer is the attribute with the address of a node's links. No two processes have the
 // same.
@@ -53,7 +53,7 @@ func (r *Roster) NodeUp(n shoal.Node) {
 	r.Refresh()
 }
 
-// NodeDown records that a node was declared lost or has left, so that its name is free.
+// NodeDown records that a node was evicted or has left, so that its name is free.
 func (r *Roster) NodeDown(name string) {
 	r.names.mu.Lock()
 	r.names.down[name] = max(r.names.down[name], r.names.up[name])
@@ -93,8 +93,8 @@ func (n *names) before(name string, a, b *candidate) bool {
 	return x < y
 }
 
-// reportConflictAfter is how long two processes must have the same name before this is reported as a
-// mistake.
+// reportConflictAfter is how long two processes must have the same name before this is reported as
+// a mistake.
 const reportConflictAfter = 10 * time.Second
 
 // nameConflict watches another process with the name of this node.
@@ -107,7 +107,7 @@ type nameConflict struct {
 }
 
 // update records the other process, nil if there is none. It returns a channel that delivers when
-// look must be called again.
+// update must be called again.
 func (v *nameConflict) update(other *candidate) <-chan time.Time {
 	held := other != nil && other.holds
 	if held != v.otherHolds {

@@ -18,8 +18,8 @@ type Config struct {
 	// Describe returns the current description of this node. Default: the node that is passed to
 	// Run.
 	Describe func() shoal.Node
-	// OnNameConflict is called when another process gets the name of this node, and when that process is
-	// gone.
+	// OnNameConflict is called when another process gets the name of this node, and when that
+	// process is gone.
 	OnNameConflict func(bool)
 	Logger         *slog.Logger
 }
@@ -82,7 +82,7 @@ func (r *Roster) Run(ctx context.Context, self shoal.Node, update func(live []sh
 	}
 }
 
-// live returns the live nodes, which include this one. rival is another process with the name of
+// live returns the live nodes, which include this one. other is another process with the name of
 // this node, nil if there is none.
 func (r *Roster) live(self shoal.Node) (live map[string]shoal.Node, other *candidate) {
 	if r.cfg.Describe != nil {

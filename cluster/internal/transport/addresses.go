@@ -51,7 +51,7 @@ func (b *AddressBook) SetLive(nodes []shoal.Node) (moved []string) {
 	return moved
 }
 
-// IsDuplicate reports whether the node with links at an address is not the one with this name.
+// IsDuplicate reports whether the name belongs to a live node with another address than peerAddr.
 func (b *AddressBook) IsDuplicate(name, peerAddr string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -22,9 +22,11 @@ import (
 // versions do not send the last one.
 const preamble = "SHOALRAFT2"
 
+// ErrNameConflict means that another node holds the name of the caller or of this node.
+var ErrNameConflict = errors.New("raftlog: another node has the name")
+
 var (
 	errPreamble     = errors.New("raftlog: this is not another node's raft")
-	ErrNameConflict = errors.New("raftlog: another node has the name")
 	errWrongNode    = errors.New("raftlog: the call is for another node, which had this address before")
 	errIsolated     = errors.New("raftlog: this node's disk does not take raft's log")
 	errOtherCluster = errors.New("raftlog: the node belongs to another cluster; a node that is to change clusters needs an empty Dir")
@@ -65,9 +67,9 @@ func (a *inboundConn) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// readWithDeadline waits for a new request for as long as it takes, but only for rpcTimeout for the rest of
-// one. raft does nothing else while it receives a snapshot, not even vote, and the leader that
-// sends it may stand still.
+// readWithDeadline waits for a new request without a timeout, but only for rpcTimeout for the rest
+// of one. raft does nothing else while it receives a snapshot, not even vote, and the leader that
+// sends it may be suspended.
 func (a *inboundConn) readWithDeadline(b []byte) (int, error) {
 	var limit time.Time
 	if a.inRequest {
@@ -204,7 +206,7 @@ type streamLayer struct {
 	// nameConflict is set while another node has the same name, so that neither is mistaken for the
 	// other.
 	nameConflict atomic.Bool
-	// isolated is set while this node keeps apart from raft, and neither sends nor receives.
+	// isolated is set while this node neither sends nor receives.
 	isolated atomic.Bool
 
 	mu    sync.Mutex

@@ -43,7 +43,7 @@ func testLayer(name, peerAddr string) *streamLayer {
 	return s
 }
 
-// raft accepts no data from a node that has the name of another one. This also applies to open
+// raft accepts no data from a second node with the same name. This also applies to open
 // connections, as soon as the node with that name is known.
 func TestConnectionFromADuplicateName(t *testing.T) {
 	first := shoal.Node{Name: "c02", Attributes: map[string]string{AttributePeer: "first"}}
@@ -63,7 +63,7 @@ func TestConnectionFromADuplicateName(t *testing.T) {
 		_, err := c.Read(buf)
 		require.ErrorIs(t, err, ErrNameConflict)
 	}
-	// The one that has the name is heard, also while nobody has seen it yet.
+	// The node that holds the name is accepted, also before the discovery has reported it.
 	for _, known := range []bool{true, false} {
 		at := testLayer("c01", "one")
 		c := connection(t, testLayer("c02", "first"), at)
@@ -73,7 +73,7 @@ func TestConnectionFromADuplicateName(t *testing.T) {
 		_, err := c.Read(buf)
 		require.NoError(t, err)
 	}
-	// And a node that is not the one of its name says nothing, and hears nothing.
+	// A node whose name another one holds neither sends nor receives.
 	duplicate := testLayer("c02", "second")
 	duplicate.nameConflict.Store(true)
 	_, err := duplicate.Dial("there", rpcTimeout)
@@ -84,7 +84,7 @@ func TestConnectionFromADuplicateName(t *testing.T) {
 }
 
 // A node refuses connections that are for another node, which had its address before. Earlier
-// versions do not say whom they call, and are heard.
+// versions do not say whom they call, and are accepted.
 func TestConnectionForAnotherNode(t *testing.T) {
 	for callee, want := range map[string]error{"c01": nil, "c03": errWrongNode, "": nil} {
 		at := testLayer("c01", "one")

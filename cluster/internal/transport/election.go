@@ -44,16 +44,16 @@ func (t *Transport) effectiveRight() VotingRight {
 	return right
 }
 
-// newestCandidate is for a node that has lost its log. Such a node may have acknowledged entries that it
-// no longer has, and so cannot tell which candidate has them. While its vote is restricted, it
-// notes the newest log with which another node has asked for a vote. It refuses older logs, for as
-// long as the node with the newest one may still ask.
+// newestCandidate is the newest log with which another node has asked for a vote. Only a node that
+// has lost its own log needs it. Such a node may have acknowledged entries that it no longer has,
+// and so cannot tell which candidate has them. While its vote is restricted, it records the
+// candidates, and it refuses older logs for as long as the node with the newest one may still ask.
 type newestCandidate struct {
 	term, index uint64
 	seen        time.Time
 }
 
-// record notes the log of a candidate.
+// record remembers the log of a candidate, unless a newer one is known.
 func (c *newestCandidate) record(term, index uint64) {
 	if !c.refuses(term, index) {
 		c.term, c.index, c.seen = term, index, time.Now()
@@ -66,8 +66,9 @@ func (c *newestCandidate) refuses(term, index uint64) bool {
 	return older && time.Since(c.seen) < LostLogWait
 }
 
-// filterVoteRequest reports whether raft may handle a request. Requests for a vote are refused by a node that
-// must not vote now. It changes the others, so that raft decides them by the logs and terms alone.
+// filterVoteRequest reports whether raft may handle a request. It returns false for a request for a
+// vote that this node must not cast now. It changes other requests for a vote, so that raft decides
+// them by the logs and terms alone.
 //
 // raft refuses a candidate that is not a voter in the configuration of this node. But this node may
 // lack the entry with which the candidate became a voter, or with which this node did. If its vote
@@ -75,8 +76,8 @@ func (c *newestCandidate) refuses(term, index uint64) bool {
 // has lost its vote is refused in any case, because its log is older. See section 4.2.2 of the
 // dissertation on raft: servers answer requests of servers that are not in their configuration.
 //
-// raft accepts a request for a vote without an ID, but not one for a preliminary vote. That one
-// gets the ID of a voter that this node knows. The ID has no other purpose there.
+// raft accepts a request for a vote without an ID, but not one for a pre-vote. That one gets the ID
+// of a voter that this node knows. The ID has no other purpose there.
 func (t *Transport) filterVoteRequest(command any, seen *newestCandidate) bool {
 	switch req := command.(type) {
 	case *raft.RequestVoteRequest:
@@ -103,16 +104,17 @@ func (t *Transport) mayVoteFor(term, index uint64, seen *newestCandidate) bool {
 }
 
 // A node that has lost its log may have acknowledged an entry that only one other node has now. Its
-// vote could elect a candidate without that entry. This cannot happen if all voters consent to the
-// candidate, because each of them then has a log that is no newer. A candidate learns who consents
-// from the preliminary votes, and tells the others in its request if a voter does not.
+// vote could elect a candidate without that entry. This cannot happen if the candidate has the
+// pre-votes of all voters, because each of them then has a log that is no newer. A candidate that
+// lacks a pre-vote says so in its request for a vote.
 
-// contested is in the field Candidate of a request for a vote if not all voters consent. raft does
-// not read this deprecated field, since the header has the address of the candidate.
+// contested is in the field Candidate of a request for a vote if the candidate lacks the pre-vote
+// of a voter. raft does not read this deprecated field, since the header has the address of the
+// candidate.
 const contested = "contested"
 
-// preVoteLifetime returns how long a preliminary vote counts as consent. raft asks for votes as soon as
-// a majority consents, so the consent of the slowest voter must last until the next round, which
+// preVoteLifetime returns how long a pre-vote counts. raft asks for votes as soon as it has the
+// pre-votes of a majority, so that of the slowest voter must last until the next round, which
 // begins within twice the election timeout.
 func preVoteLifetime(electionTimeout time.Duration) time.Duration {
 	return max(LostLogWait/2, 3*electionTimeout)
@@ -121,7 +123,7 @@ func preVoteLifetime(electionTimeout time.Duration) time.Duration {
 var errContested = errors.New(
 	"this node may lack entries that it had acknowledged, and not all voters consent")
 
-// preVotes has the voters that consent to this node as the leader, and when they last did.
+// preVotes records which voters have granted this node a pre-vote, and when.
 type preVotes struct {
 	validFor time.Duration
 
@@ -129,8 +131,8 @@ type preVotes struct {
 	last map[raft.ServerID]time.Time
 }
 
-// record records the result of a request for a preliminary vote. A voter that must not vote yet does
-// not consent: it may have lost only the end of its log.
+// record stores the answer to a request for a pre-vote. A voter that must not vote yet does not
+// count as having granted one: it may have lost only the end of its log.
 func (c *preVotes) record(voter raft.ServerID, resp *raft.RequestPreVoteResponse, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,7 +147,7 @@ func (c *preVotes) record(voter raft.ServerID, resp *raft.RequestPreVoteResponse
 	}
 }
 
-// areUnanimous reports whether all voters besides this node consent.
+// areUnanimous reports whether all voters besides this node have recently granted a pre-vote.
 func (c *preVotes) areUnanimous(voters []raft.ServerID, self raft.ServerID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -188,7 +190,7 @@ func (t *Transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
 	return t.NetworkTransport.RequestVote(id, addr, req, resp)
 }
 
-// isContested reports whether the candidate says that not all voters consent.
+// isContested reports whether the candidate says that it lacks the pre-vote of a voter.
 func isContested(req *raft.RequestVoteRequest) bool {
 	return bytes.Equal(req.Candidate, []byte(contested)) //nolint:staticcheck // see contested
 }

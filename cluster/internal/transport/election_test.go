@@ -12,8 +12,8 @@ import (
 )
 
 // A node has not heard yet that "candidate" has become a voter. It votes for it nevertheless,
-// unless the candidate's log is older. raft alone would refuse. See TestChaosOfFive with the seed
-// 1798043931952805: five nodes were replaced one after the other, and no leader could be elected.
+// unless the candidate's log is older. raft alone would refuse. Otherwise no leader could be
+// elected after five nodes were replaced one after the other.
 func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 	for name, c := range map[string]struct {
 		admit   bool
@@ -71,8 +71,7 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 
 // A node that has lost its log votes again because there is no leader. It refuses a candidate whose
 // log is older than that of another one, which may have entries that were committed with its help.
-// Only if the other one has not asked for long, somebody has to lead the cluster without it. See
-// TestChaosWithSharedStore with the seed 1798048173792643.
+// It votes for the older log only when the other candidate has not asked for a long time.
 func TestNodeWithoutALogVotesForTheNewestCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr, seen := &Transport{
@@ -103,7 +102,7 @@ func TestNodeWithoutALogVotesForTheNewestCandidate(t *testing.T) {
 	})
 }
 
-// All requests of other nodes go through admits before raft gets them.
+// All requests of other nodes go through filterVoteRequest before raft gets them.
 func TestRaftGetsOnlyVotesThatAreAdmitted(t *testing.T) {
 	there, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, time.Second, io.Discard)
 	require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 )
 
 // Identity is the identity of the cluster to which this node belongs: a random number that the
-// first node has chosen. If two clusters were begun by mistake, it prevents that they overwrite
+// first node has chosen. If two clusters were created by mistake, it keeps them from overwriting
 // each other's logs.
 //
 // A node gets the identity with the first connection from a cluster, and belongs to the cluster
@@ -48,7 +48,7 @@ func (i *Identity) Promise(id uint64) {
 	i.promised = id
 }
 
-// isFounder reports whether this node has promised to begin its cluster.
+// isFounder reports whether this node has promised to help create its cluster.
 func (i *Identity) isFounder() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -81,7 +81,7 @@ func (i *Identity) Get() uint64 {
 func (i *Identity) isOpen() bool { return i.id == 0 || !i.loaded && i.hasNoLog() }
 
 // Invited reports whether a cluster has called this node within LostLogWait. This node then waits
-// for the log of that cluster, and begins no other one.
+// for the log of that cluster, and creates no other one.
 func (i *Identity) Invited() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -122,8 +122,8 @@ func (i *Identity) Exit() {
 	i.users--
 }
 
-// ResetVotes removes the term and the vote of a cluster that is gone. raft begins no cluster while
-// it has a term. The caller has entered the new cluster.
+// ResetVotes removes the term and the vote of a cluster that is gone. raft bootstraps no cluster
+// while it has a term. The caller has entered the new cluster.
 func (i *Identity) ResetVotes() error {
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm"} { // as raft names them
 		if err := i.stable.SetUint64([]byte(key), 0); err != nil {

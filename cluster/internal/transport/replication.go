@@ -111,7 +111,8 @@ func (f *follower) recordSend(req *raft.AppendEntriesRequest) {
 // enterTerm discards what belongs to an earlier term. The caller holds f.mu.
 func (f *follower) enterTerm(term uint64) {
 	if f.term < term {
-		f.term, f.confirmed, f.sentCommit, f.matched = term, time.Time{}, 0, raft.AppendEntriesRequest{}
+		f.term, f.confirmed, f.sentCommit = term, time.Time{}, 0
+		f.matched = raft.AppendEntriesRequest{}
 	}
 }
 
@@ -141,8 +142,8 @@ func (f *follower) recordMatch(req *raft.AppendEntriesRequest, resp *raft.Append
 	f.notifyIfAdvanced()
 }
 
-// nextCommit returns the commit index for the follower, and whether it is necessary to send it. The
-// caller holds f.mu.
+// nextCommit returns the commit index for the follower, and whether it is greater than the last one
+// that was sent. The caller holds f.mu.
 func (f *follower) nextCommit() (index uint64, advanced bool) {
 	index = min(f.committed, f.matched.PrevLogEntry)
 	return index, index > f.sentCommit
@@ -172,8 +173,8 @@ func (f *follower) recordAnswer(sent time.Time, req *raft.AppendEntriesRequest,
 	}
 }
 
-// QuorumConfirmed returns a time after which a quorum of voters has confirmed the leader of the term. ok
-// is false if there is none yet.
+// QuorumConfirmed returns a time after which a quorum of voters has confirmed the leader of the
+// term. ok is false if there is none yet.
 func (t *Transport) QuorumConfirmed(term uint64, self raft.ServerID,
 	servers []raft.Server,
 ) (at time.Time, ok bool) {
@@ -208,7 +209,8 @@ func (t *Transport) QuorumConfirmed(term uint64, self raft.ServerID,
 	return times[quorum-1], true
 }
 
-// Committed is called on the leader when it has applied an entry.
+// Committed makes the leader send a new commit index to the followers. Call it for each applied
+// entry.
 func (t *Transport) Committed(index uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -307,10 +309,10 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest,
 }
 
 // raft sends a request to a follower each time it is notified, but it is notified only once for all
-// entries that arrive in the meantime. One request has at most MaxAppendEntries entries. So a follower
-// that is further behind after a burst of entries would remain behind, and would get only one
-// request for each CommitTimeout. To avoid this, the transport adds more entries to a request that
-// is full. raft then continues after the last entry that was sent.
+// entries that arrive in the meantime. One request has at most MaxAppendEntries entries. So a
+// follower that is further behind after a burst of entries would remain behind, and would get only
+// one request for each CommitTimeout. To avoid this, the transport adds more entries to a request
+// that is full. raft then continues after the last entry that was sent.
 const (
 	catchUpEntries = 4096
 	catchUpBytes   = 4 << 20
@@ -355,7 +357,8 @@ func extendRequest(logs raft.LogStore, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// InstallSnapshot implements raft.Transport. It records the size of the snapshot; see FollowerNeeds.
+// InstallSnapshot implements raft.Transport. It records the size of the snapshot; see
+// FollowerNeeds.
 func (t *Transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
@@ -374,9 +377,9 @@ const (
 	promptAnswer = time.Second
 )
 
-// FollowerNeeds reports whether a follower that answers heartbeats still needs entries up to an index.
-// The leader must not delete them: the follower would need the next snapshot too, and while it
-// restored that one, the leader would delete the entries after it.
+// FollowerNeeds reports whether a follower that answers heartbeats still needs entries up to an
+// index. The leader must not delete them: the follower would need the next snapshot too, and while
+// it restored that one, the leader would delete the entries after it.
 //
 // grown is by how many bytes the log has grown since the last snapshot. A follower that can keep up
 // with the load receives and restores a snapshot while the log grows by at most twice its size.

@@ -10,7 +10,7 @@ import (
 // after it, where hashicorp/raft differs from section 7 of the paper on raft in three ways:
 //
 //   - A follower refuses entries if it has their predecessor only in a snapshot, unless that is its
-//     very last entry. The leader then sends the snapshot again. See fit.
+//     very last entry. The leader then sends the snapshot again. See trimRequest.
 //   - A follower installs a snapshot although it has all of its entries, and so deletes later ones
 //     that it has acknowledged. See has.
 //   - After a snapshot has replaced a longer log, a follower assumes that it still has the end of
@@ -73,8 +73,9 @@ func (l *snapshotLog) has(index, term uint64) bool {
 	return index <= l.compacted()
 }
 
-// trimRequest removes from a request what this node has in its snapshot. It also limits the commit index to
-// the entries of the request, because later entries of this node may differ from the leader's.
+// trimRequest removes from a request what this node has in its snapshot. It also limits the commit
+// index to the entries of the request, because later entries of this node may differ from the
+// leader's.
 func (l *snapshotLog) trimRequest(req *raft.AppendEntriesRequest) {
 	last, _ := lastEntry(req)
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, last)

@@ -143,7 +143,7 @@ func TestEntriesAfterASnapshotComeTwice(t *testing.T) {
 	})
 }
 
-// The leader has given up a request with a snapshot, but the request still arrives. The follower
+// The leader has abandoned a request with a snapshot, but the request still arrives. The follower
 // keeps the entries that it has acknowledged since.
 func TestLateSnapshotRemovesNoEntries(t *testing.T) {
 	withFollower(t, func(t *testing.T, l *scriptedLeader) {

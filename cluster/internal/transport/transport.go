@@ -29,7 +29,8 @@ const (
 const (
 	// MaxAppendEntries is the value that raft's configuration must have in the field of this name.
 	MaxAppendEntries = 16
-	// EntryBytes is the usual limit for the size of an entry. Requests with larger entries are split.
+	// EntryBytes is the usual limit for the size of an entry. Requests with larger entries are
+	// split.
 	EntryBytes = 1 << 20
 )
 
@@ -59,9 +60,9 @@ var errNoVote = errors.New("this node has restarted without its log, or with les
 //
 //   - It records when a quorum has last answered, which determines the leader's own lease.
 //   - It tells followers early what is committed.
-//   - It tries to reach a lost follower all the time. After a long absence, raft alone would pause
-//     for up to 10 s, and a node that returns would have to wait for that.
-//   - It prevents that a node which has lost its votes votes or becomes a candidate.
+//   - It keeps trying to reach a follower that does not answer. After a long absence, raft alone
+//     would pause for up to 10 s, and a node that returns would have to wait for that.
+//   - It keeps a node that has lost its log from voting and from becoming a candidate.
 //   - It handles requests that overlap the snapshot of this node; see snapshotLog.
 type Transport struct {
 	*raft.NetworkTransport
@@ -74,8 +75,9 @@ type Transport struct {
 	wg          sync.WaitGroup
 	votingRight atomic.Uint32 // a VotingRight
 	preVotes    preVotes
-	// isFounder reports whether this node has promised to begin its cluster. It cannot have voted in a
-	// cluster that did not exist when the node started, so it votes regardless of suffrage.
+	// isFounder reports whether this node has promised to help create its cluster. It cannot have
+	// voted in a cluster that did not exist when the node started, so it votes regardless of
+	// votingRight.
 	isFounder func() bool
 	// isLeader reports whether this node is the leader in term, and id is one of its servers.
 	isLeader func(term uint64, id raft.ServerID) bool

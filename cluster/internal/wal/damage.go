@@ -44,7 +44,7 @@ func isRebuilding(dir string) bool {
 	return err == nil
 }
 
-// MarkRebuilt records that the node has been rebuilt.
+// MarkRebuilt records in dir that the node has copied all data again.
 func MarkRebuilt(dir string) error {
 	if err := os.Remove(filepath.Join(dir, RebuildFile)); err != nil {
 		return err
@@ -93,8 +93,8 @@ func quarantine(dir, node string, v *votes, d *damageError) error {
 	return syncDir(dir)
 }
 
-// moveToDamaged moves a file to the directory for damaged files. name has the elements of its path in
-// dir.
+// moveToDamaged moves a file to the directory for damaged files. name has the elements of its path
+// in dir.
 func moveToDamaged(dir string, name ...string) error {
 	from, to := dir, filepath.Join(dir, damagedDir)
 	for i, n := range name {
@@ -177,7 +177,8 @@ func isCatchingUp(dir string) bool {
 	return err == nil
 }
 
-// MarkCatchingUp creates the catchingUpFile in dir.
+// MarkCatchingUp records in dir that the log may lack acknowledged entries, so that the next Open
+// sets MayLackEntries too.
 func MarkCatchingUp(dir string) error {
 	return errors.Join(writeDurably(filepath.Join(dir, catchingUpFile), nil), syncDir(dir))
 }

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// stallLimit is how long a write may take before the node keeps apart from raft. A large write
-	// may take stallPerByte longer for each byte, so a disk with 1 MB/s is slow, but works.
+	// stallLimit is how long a write may take before it counts as a fault. A large write may take
+	// stallPerByte longer for each byte, so a disk with 1 MB/s is slow, but works.
 	stallLimit   = 5 * time.Second
 	stallPerByte = time.Microsecond
 	// probeInterval is how often a node checks whether a write takes too long, and whether a disk
@@ -27,9 +27,8 @@ const (
 	probeFile     = "probe.tmp"
 )
 
-// Health records whether the disk works. A node whose disk is full, or does not respond, keeps
-// apart from raft, as if it were lost: another node becomes the leader, and others serve its
-// clients, because it asks for no lease. It returns by itself when its disk works again.
+// Health records whether the disk works. The disk is faulty while it is full or a write has
+// stalled, and after an error that leaves its state unknown.
 type Health struct {
 	dir  string
 	fs   fileOps
@@ -82,7 +81,7 @@ func (h *Health) track(size int, fn func() error) error {
 	return err
 }
 
-// Fault returns the current fault of the disk, nil if there is none.
+// Fault returns the current fault of the disk, or nil. A nil Health has none.
 func (h *Health) Fault() error {
 	if h == nil {
 		return nil // in memory
@@ -134,7 +133,7 @@ func (h *Health) probe(size int) error {
 	return errors.Join(err, file.Close(), os.Remove(file.Name()))
 }
 
-// monitoredLog is a diskLog that reports its faults to a fitness.
+// monitoredLog is a diskLog that reports its faults to a Health.
 type monitoredLog struct {
 	*diskLog
 	health *Health
@@ -143,8 +142,8 @@ type monitoredLog struct {
 var _ raft.LogStore = (*monitoredLog)(nil)
 
 // GetLog implements raft.LogStore. raft panics if it cannot read an entry that it is about to
-// apply. To prevent this, a node whose disk has lost an entry keeps apart and applies nothing more.
-// It finds the damage when it is restarted.
+// apply. To prevent this, GetLog reports a fault and blocks until raft is about to stop. The node
+// finds the damage when it is restarted.
 func (l *monitoredLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.diskLog.GetLog(index, out)
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
@@ -188,7 +187,7 @@ func (l *monitoredLog) DeleteRange(from, to uint64) error {
 	return l.health.track(0, func() error { return l.diskLog.DeleteRange(from, to) })
 }
 
-// sleep waits before the next attempt. It returns false if raft is about to stop.
+// sleep waits for probeInterval. It returns false if raft is about to stop.
 func (h *Health) sleep() bool {
 	select {
 	case <-time.After(probeInterval):

@@ -40,7 +40,7 @@ func openMonitored(t *testing.T, d faults.Disk) *monitoredLog {
 }
 
 // If the disk is full, StoreLogs returns an error and the entries are not in the log. They are
-// accepted when there is room again. Until a test write succeeds, the node reports the trouble.
+// accepted when there is room again. Until a test write succeeds, the node reports the fault.
 func TestFullDiskRefusesEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := new(fullDisk)
@@ -128,7 +128,7 @@ func TestSuspendedProcessIsNotASlowDisk(t *testing.T) {
 }
 
 // If an entry cannot be read while raft is running, the process does not end. The read waits, and
-// the node reports the trouble.
+// the node reports the fault.
 func TestUnreadableEntry(t *testing.T) {
 	l := openMonitored(t, faults.SoundDisk{})
 	require.NoError(t, l.StoreLogs(entriesAt(1, 3)))

@@ -19,9 +19,9 @@ import (
 // diskLog stores raft's log in segments, which are files that grow at their end.
 //
 // StoreLogs writes entries to the operating system, which keeps them when the process is killed.
-// Only for some entries (Config.NeedsSync) does it wait until they, and all entries before them, are on
-// the disk. Other entries are on the disk after syncDelay, and may be lost if the machine loses its
-// power before that. This is the difference between the durabilities quorum and fsync.
+// Only for some entries (Config.NeedsSync) does it wait until they, and all entries before them,
+// are on the disk. Other entries are on the disk after syncDelay, and may be lost if the machine
+// loses its power before that. This is the difference between the durabilities quorum and fsync.
 //
 // raft appends and replaces entries on one goroutine, deletes those that a snapshot has on another,
 // and reads on others.
@@ -55,8 +55,8 @@ type diskLog struct {
 }
 
 const (
-	// segmentBytes is the default of diskLog.full. After a snapshot, old entries are deleted only
-	// in whole segments.
+	// segmentBytes is the default of diskLog.segmentSize. After a snapshot, old entries are deleted
+	// only in whole segments.
 	segmentBytes = 16 << 20
 	// syncDelay is the time after which entries are on the disk if nothing waits for them.
 	syncDelay = 50 * time.Millisecond
@@ -79,8 +79,8 @@ type logBound interface {
 }
 
 // openDiskLog opens or creates the log in a directory. end reports that the last entry was
-// incomplete or wrong, and has been removed; it is errTorn, errChecksum or nil. All other faults are
-// returned as a damage.
+// incomplete or wrong, and has been removed; it is errTorn, errChecksum or nil. All other faults
+// are returned as a damageError.
 func openDiskLog(dir string, fs fileOps, bound logBound, needsSync func(*raft.Log) bool,
 ) (l *diskLog, end error, err error) {
 	l = &diskLog{
@@ -139,8 +139,8 @@ func segmentFiles(dir string) (names []string, err error) {
 	return names, nil
 }
 
-// check returns an error if there is a gap between segments. With cut, it removes the damaged end
-// of the last one.
+// check returns an error if there is a gap between segments. If cut is set, it removes the damaged
+// end of the last one.
 func (l *diskLog) check(cut bool) error {
 	for i := 1; i < len(l.segments); i++ {
 		if s, before := l.segments[i], l.segments[i-1]; s.first != before.last()+1 {
@@ -407,7 +407,7 @@ func (l *diskLog) syncLater() {
 	}
 }
 
-// freezeBound prevents that Close records the end of the log, because the log has lost entries.
+// freezeBound keeps Close from recording the end of the log, because the log has lost entries.
 func (l *diskLog) freezeBound() { l.bound = nil }
 
 // raiseBound records the end of the log, which must be on the disk. The caller holds write.
@@ -426,8 +426,8 @@ func (l *diskLog) lowerBound(last uint64) error {
 	return l.bound.lower(last)
 }
 
-// isReplacing reports whether raft assumes that entries are stored which are not. This is so after it has
-// removed entries from the end to replace them.
+// isReplacing reports whether raft assumes that entries are stored which are not. This is so after
+// it has removed entries from the end to replace them.
 func (l *diskLog) isReplacing() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -466,7 +466,7 @@ func (l *diskLog) Sync() error {
 	return nil
 }
 
-// This file removes entries from a diskLog: from the beginning if a snapshot has them, from the end
+// The following functions remove entries: from the beginning if a snapshot has them, from the end
 // if the new leader has other entries, or all of them.
 
 // DeleteRange implements raft.LogStore. It removes entries from the beginning or the end, or all of

@@ -51,7 +51,7 @@ var (
 	errChecksum = errors.New("the last entry has a wrong checksum")
 )
 
-// MakeTable caches the table
+// castagnoli returns the table for CRC-32C. MakeTable caches it.
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 // createSegment creates an empty segment. It replaces a file that a crash has left.
@@ -123,7 +123,8 @@ func (s *segment) scan(data []byte) error {
 	return nil
 }
 
-// classifyBadRecord distinguishes a wrong end from damage, after which there is another valid entry.
+// classifyBadRecord returns the error for a bad record at a position. It is damage if a valid
+// record follows, and otherwise an interrupted write at the end.
 func (s *segment) classifyBadRecord(data []byte, at int, err error) error {
 	if next := findRecord(data[at+1:]); next >= 0 {
 		return &damageError{s.path, fmt.Sprintf("entry %d, at byte %d, has a wrong checksum, although valid entries follow", s.last()+1, at)}
@@ -330,7 +331,8 @@ type fileOps struct {
 	flush func(f *os.File) error
 }
 
-// newFileOps returns a medium for the operating system's files, on a disk that may have faults.
+// newFileOps returns the operations for the operating system's files, on a disk that may have
+// faults.
 func newFileOps(disk faults.Disk) fileOps {
 	return fileOps{
 		write: func(f *os.File, b []byte, at int64) error {

@@ -43,12 +43,13 @@ type Stores struct {
 	Snapshots raft.SnapshotStore
 	Health    *Health      // nil in memory
 	closer    func() error // nil in memory
-	// Rebuilding is set if the node must copy everything from the others before it votes. MayLackEntries
-	// is set if the end of its log may be missing.
+	// Rebuilding is set if the node must copy everything from the others before it votes.
+	// MayLackEntries is set if the end of its log may be missing.
 	Rebuilding, MayLackEntries bool
 }
 
-// Abandon ends all waiting for a disk that does not work. The node must not send anything after that.
+// Abandon makes all calls return that wait for a faulty disk. The node must not send anything after
+// that.
 func (s *Stores) Abandon() {
 	if s.Health != nil {
 		close(s.Health.closing)
@@ -64,7 +65,7 @@ func (s *Stores) Close() error {
 }
 
 // HasData reports whether a node has data of a cluster. raft stores the first term before the first
-// entry. A node that was killed in between has begun no cluster, and must do it again.
+// entry. A node that was killed in between has created no cluster, and must try again.
 func (s *Stores) HasData() (bool, error) {
 	if term, err := s.Stable.GetUint64([]byte(keyCurrentTerm)); err == nil && term == 1 {
 		last, err := s.Logs.LastIndex()
@@ -73,8 +74,7 @@ func (s *Stores) HasData() (bool, error) {
 	return raft.HasExistingState(s.Logs, s.Stable, s.Snapshots)
 }
 
-// Open opens the stores of a node below dir, or in memory if dir is empty. It moves damaged
-// data aside.
+// Open locks the directory of a node, and opens and checks its stores. It moves damaged data aside.
 func Open(cfg Config) (*Stores, error) {
 	dir, node, log := cfg.Dir, cfg.Node, cfg.Logger
 	if dir == "" {
@@ -108,7 +108,7 @@ func Open(cfg Config) (*Stores, error) {
 	return s, nil
 }
 
-// lockDir prevents that another process uses dir.
+// lockDir keeps other processes from using dir.
 func lockDir(dir string) (unlock func() error, err error) {
 	lock := flock.New(filepath.Join(dir, lockFile))
 	ctx, cancel := context.WithTimeout(context.Background(), lockTimeout)
@@ -147,7 +147,9 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 		l.freezeBound()
 		return nil, v, errors.Join(err, l.Close())
 	}
-	s = &Stores{MayLackEntries: isCatchingUp(dir) || v.number(KeyCluster) != 0 && l.mayLackSegment()}
+	s = &Stores{
+		MayLackEntries: isCatchingUp(dir) || v.number(KeyCluster) != 0 && l.mayLackSegment(),
+	}
 	switch {
 	case errors.Is(end, errTorn):
 		log.Warn("the last entry of the replicated log was incomplete and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
@@ -205,7 +207,7 @@ func checkComplete(dir string, foundVotes bool, v *votes, l *diskLog, snapshots 
 // ownerFile contains the name of the node to which a data directory belongs, after a checksum.
 const ownerFile = "node"
 
-// claimDir prevents that a node uses the data of another one, because it would then vote twice. The
+// claimDir keeps a node from using the data of another one, because it would then vote twice. The
 // caller has locked dir. If the file is missing or damaged, claimDir creates it.
 func claimDir(dir, name string) error {
 	path := filepath.Join(dir, ownerFile)

@@ -203,8 +203,8 @@ func (v *votes) lower(index uint64) error {
 // markIncomplete implements logBound.
 func (v *votes) markIncomplete() error { return MarkCatchingUp(v.dir) }
 
-// retryingVotes is a store for votes that waits until the disk works. raft panics if it cannot store
-// a new term. It is better that the node stops at this point until it can.
+// retryingVotes is a store for votes that waits until the disk works. raft panics if it cannot
+// store a new term. So Set blocks until it can.
 type retryingVotes struct {
 	*votes
 	disk   faults.Disk

@@ -1,4 +1,4 @@
-package survey
+package probe
 
 import (
 	"context"
@@ -23,7 +23,7 @@ const (
 // notListed is the result of Unfound before the Discovery has listed any addresses.
 const notListed = "the nodes that Config.Discovery has not listed yet"
 
-// Config is the configuration of a Survey.
+// Config is the configuration of a Prober.
 type Config struct {
 	// Source lists the nodes. Only the addresses of their links are used.
 	Source shoal.Discovery
@@ -43,16 +43,16 @@ type Prober struct {
 	unreached []string
 }
 
-// New returns a Survey.
+// New returns a Prober.
 func New(cfg Config) *Prober {
 	return &Prober{cfg: cfg, changed: make(chan struct{}, 1), unreached: []string{notListed}}
 }
 
 // Unreached returns the listed addresses at which no node answers.
-func (s *Prober) Unreached() []string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.unreached)
+func (pr *Prober) Unreached() []string {
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	return slices.Clone(pr.unreached)
 }
 
 // target is an address, with the node that has answered there.
@@ -64,19 +64,19 @@ type target struct {
 
 // Run implements shoal.Discovery with one exception: it may report several nodes with the same
 // name. Package roster chooses one.
-func (s *Prober) Run(ctx context.Context, self shoal.Node, update func([]shoal.Node)) error {
+func (pr *Prober) Run(ctx context.Context, self shoal.Node, update func([]shoal.Node)) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { s.runSource(ctx, self) })
+	wg.Go(func() { pr.runSource(ctx, self) })
 	own := self.Attributes[roster.AttributePeer]
 	targets := make(map[string]*target)
 	t := time.NewTicker(askInterval)
 	defer t.Stop()
 	for {
-		update(s.round(ctx, self, own, targets))
+		update(pr.round(ctx, self, own, targets))
 		select {
 		case <-t.C:
-		case <-s.changed:
+		case <-pr.changed:
 		case <-ctx.Done():
 			return nil
 		}
@@ -84,13 +84,13 @@ func (s *Prober) Run(ctx context.Context, self shoal.Node, update func([]shoal.N
 }
 
 // runSource runs Source, and starts it again if it ends too early.
-func (s *Prober) runSource(ctx context.Context, self shoal.Node) {
+func (pr *Prober) runSource(ctx context.Context, self shoal.Node) {
 	for {
-		err := s.cfg.Source.Run(ctx, self, s.list)
+		err := pr.cfg.Source.Run(ctx, self, pr.list)
 		if ctx.Err() != nil {
 			return
 		}
-		s.cfg.Logger.Error("Config.Discovery has ended and will be restarted; until then, the nodes that it listed last are used",
+		pr.cfg.Logger.Error("Config.Discovery has ended and will be restarted; until then, the nodes that it listed last are used",
 			"node", self.Name, "error", err, "after", restartAfter)
 		select {
 		case <-time.After(restartAfter):
@@ -101,7 +101,7 @@ func (s *Prober) runSource(ctx context.Context, self shoal.Node) {
 }
 
 // list records the nodes that Source lists.
-func (s *Prober) list(nodes []shoal.Node) {
+func (pr *Prober) list(nodes []shoal.Node) {
 	addrs := make([]string, 0, len(nodes))
 	for _, n := range nodes {
 		if addr := n.Attributes[roster.AttributePeer]; addr != "" {
@@ -109,26 +109,26 @@ func (s *Prober) list(nodes []shoal.Node) {
 		}
 	}
 	slices.Sort(addrs)
-	s.mu.Lock()
-	s.listed = slices.Compact(addrs)
-	s.mu.Unlock()
+	pr.mu.Lock()
+	pr.listed = slices.Compact(addrs)
+	pr.mu.Unlock()
 	select {
-	case s.changed <- struct{}{}:
+	case pr.changed <- struct{}{}:
 	default:
 	}
 }
 
 // round asks all nodes once, and returns those that are live.
-func (s *Prober) round(ctx context.Context, self shoal.Node, own string,
+func (pr *Prober) round(ctx context.Context, self shoal.Node, own string,
 	targets map[string]*target,
 ) []shoal.Node {
-	s.mu.Lock()
-	listed := s.listed
-	s.mu.Unlock()
+	pr.mu.Lock()
+	listed := pr.listed
+	pr.mu.Unlock()
 	for addr := range targets {
 		if !slices.Contains(listed, addr) {
 			delete(targets, addr)
-			s.cfg.Forget(addr)
+			pr.cfg.Forget(addr)
 		}
 	}
 	var wg sync.WaitGroup
@@ -141,7 +141,7 @@ func (s *Prober) round(ctx context.Context, self shoal.Node, own string,
 			p = &target{}
 			targets[addr] = p
 		}
-		wg.Go(func() { s.ask(ctx, addr, p) })
+		wg.Go(func() { pr.ask(ctx, addr, p) })
 	}
 	wg.Wait()
 	live := []shoal.Node{self}
@@ -155,23 +155,23 @@ func (s *Prober) round(ctx context.Context, self shoal.Node, own string,
 			unreached = append(unreached, addr)
 		}
 	}
-	s.mu.Lock()
+	pr.mu.Lock()
 	if listed != nil {
-		s.unreached = unreached
+		pr.unreached = unreached
 	}
-	s.mu.Unlock()
+	pr.mu.Unlock()
 	return live
 }
 
-func (s *Prober) ask(ctx context.Context, addr string, p *target) {
+func (pr *Prober) ask(ctx context.Context, addr string, p *target) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	n, err := s.cfg.Ask(ctx, addr)
+	n, err := pr.cfg.Ask(ctx, addr)
 	switch {
 	case err == nil:
 		*p = target{node: n, known: true}
 	default:
-		s.cfg.Logger.Debug("no node answers", "addr", addr, "error", err)
+		pr.cfg.Logger.Debug("no node answers", "addr", addr, "error", err)
 		if p.missed++; p.missed > maxMisses {
 			p.known = false
 		}
