@@ -65,50 +65,71 @@ func TestDocumentedListenersAreValid(t *testing.T) {
 	require.Greater(t, found, 3)
 }
 
-// testReference is how the guarantees' page names a test: `folder.TestName`.
-var testReference = regexp.MustCompile("`([a-z/]+)\\.(Test\\w+)`")
-
-// Every test that the pages on the guarantees and on comqtt name exists.
+// Every test that a page names as `folder.TestName` or `TestName` exists.
 func TestDocsNameTests(t *testing.T) {
-	for _, name := range []string{"docs/guarantees.md", "docs/from-comqtt.md"} {
-		page, err := os.ReadFile(name)
-		require.NoError(t, err)
-		references := testReference.FindAllStringSubmatch(string(page), -1)
-		require.Greater(t, len(references), 50)
-		for _, ref := range references {
-			files, err := filepath.Glob(filepath.Join(filepath.FromSlash(ref[1]), "*_test.go"))
-			require.NoError(t, err)
-			found := false
-			for _, file := range files {
-				source, err := os.ReadFile(file)
-				require.NoError(t, err)
-				found = found || strings.Contains(string(source), "\nfunc "+ref[2]+"(")
-			}
-			require.True(t, found, "%s: %s has no %s", name, ref[1], ref[2])
-		}
-	}
-}
-
-// Every test that the page on violations names exists.
-func TestViolationsNameTests(t *testing.T) {
-	page, err := os.ReadFile("docs/violations.md")
-	require.NoError(t, err)
-	tests := make(map[string]bool)
+	exists := make(map[string]bool)
+	function := regexp.MustCompile(`\nfunc (Test\w+)`)
 	require.NoError(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
 		source, err := os.ReadFile(path)
-		for _, m := range regexp.MustCompile(`\nfunc (Test\w+)`).FindAllSubmatch(source, -1) {
-			tests[string(m[1])] = true
+		for _, m := range function.FindAllStringSubmatch(string(source), -1) {
+			exists[m[1]] = true
+			exists[filepath.ToSlash(filepath.Dir(path))+"."+m[1]] = true
 		}
 		return err
 	}))
-	names := regexp.MustCompile("`(Test\\w+)`").FindAllStringSubmatch(string(page), -1)
-	require.Greater(t, len(names), 50)
-	for _, m := range names {
-		require.True(t, tests[m[1]], m[1])
+	reference := regexp.MustCompile("`((?:[a-z/]+\\.)?Test\\w+)`")
+	found := 0
+	for page, text := range manual(t) {
+		for _, m := range reference.FindAllStringSubmatch(text, -1) {
+			require.True(t, exists[m[1]], "%s: there is no %s", page, m[1])
+			found++
+		}
 	}
+	require.Greater(t, found, 50)
+}
+
+// Every link to a heading of a page finds that heading.
+func TestDocsLinkToHeadings(t *testing.T) {
+	pages := manual(t)
+	heading := regexp.MustCompile(`(?m)^#+ (.*)$`)
+	punctuation := regexp.MustCompile(`[^\w -]`)
+	anchors := make(map[string]bool)
+	for page, text := range pages {
+		for _, m := range heading.FindAllStringSubmatch(text, -1) {
+			words := punctuation.ReplaceAllString(strings.ToLower(m[1]), "")
+			anchors[page+"#"+strings.ReplaceAll(words, " ", "-")] = true
+		}
+	}
+	link := regexp.MustCompile(`\]\(([^):#]*)(#[^)]+)\)`)
+	found := 0
+	for page, text := range pages {
+		for _, m := range link.FindAllStringSubmatch(text, -1) {
+			target := page
+			if m[1] != "" {
+				target = filepath.Join(filepath.Dir(page), m[1])
+			}
+			require.True(t, anchors[target+m[2]], "%s: there is no %s%s", page, target, m[2])
+			found++
+		}
+	}
+	require.Positive(t, found)
+}
+
+// manual returns the text of the README, the changelog and each page in docs, by path.
+func manual(t *testing.T) map[string]string {
+	t.Helper()
+	paths, err := filepath.Glob("docs/*.md")
+	require.NoError(t, err)
+	pages := make(map[string]string)
+	for _, path := range append(paths, "README.md", "CHANGELOG.md") {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		pages[path] = string(text)
+	}
+	return pages
 }
 
 // Every file that the page on the architecture names exists.
