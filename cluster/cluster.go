@@ -293,7 +293,7 @@ func withAddresses(attributes map[string]string, from shoal.Node) map[string]str
 	return a
 }
 
-// Remove removes a lost node from the cluster at once, instead of after Config.RemoveLostAfter,
+// Remove removes a failed node from the cluster at once, instead of after Config.RemoveLostAfter,
 // so that it no longer counts for the majority. The node must not be running; Remove returns an
 // error if it answers. If it starts again later, it can join like any other node.
 //
@@ -312,8 +312,8 @@ func (c *Cluster) Remove(ctx context.Context, node string) error {
 }
 
 // LeaveOnClose makes the next shutdown permanent: this node gives up its vote and leaves the
-// cluster for good. Without it, the cluster expects a node that was shut down to return soon. A
-// node that has left may still be started again later. LeaveOnClose may be called before Start.
+// cluster. Without it, the cluster expects a node that was shut down to return soon. A node that
+// has left may still be started again later. LeaveOnClose may be called before Start.
 //
 // [shoal.Broker.Shutdown] then returns an error if the cluster does not confirm the removal
 // within a few seconds. In that case, call [Cluster.Remove] on another node. A node cannot leave

@@ -149,28 +149,28 @@ type Config struct {
 	// Network opens the connections to other nodes. The default uses the sockets of the
 	// operating system.
 	Network Network
-	// Logger receives the log of the cluster: a line at level Info when a node joins or is
-	// lost, and when the leader changes. The messages of raft and memberlist have level Debug.
-	// The default is the logger of the broker.
+	// Logger receives the log of the cluster: a line at level Info when a node joins or fails, and
+	// when the leader changes. The messages of raft and memberlist have level Debug. The default is
+	// the logger of the broker.
 	Logger *slog.Logger
 
-	// LeaseDuration is how long a node continues to serve clients without contact to the
-	// leader. It also determines how soon other nodes take over from a lost node. It must be
-	// the same on all nodes. Default DefaultLeaseDuration.
+	// LeaseDuration is how long a node continues to serve clients without contact to the leader. It
+	// also determines how soon other nodes take over from a failed node. It must be the same on all
+	// nodes. Default DefaultLeaseDuration.
 	LeaseDuration time.Duration
 	// HeartbeatTimeout and ElectionTimeout are the timeouts of raft. Defaults
 	// DefaultHeartbeatTimeout and DefaultElectionTimeout.
 	HeartbeatTimeout, ElectionTimeout time.Duration
-	// RemoveLostAfter is how long the cluster waits for a lost node before it removes the node
-	// and, if possible, its vote; see the section Voters of the package documentation. A
-	// negative value means for ever. Other nodes take over its sessions, and a spare its vote,
-	// long before that. A removed node may return, with or without its data. The time starts
-	// again when the leader changes. Default DefaultRemoveLostAfter.
+	// RemoveLostAfter is how long the cluster waits for a failed node before it removes the node
+	// and, if possible, its vote; see the section Voters of the package documentation. A negative
+	// value means for ever. Other nodes take over its sessions, and a spare its vote, long before
+	// that. A removed node may return, with or without its data. The time starts again when the
+	// leader changes. Default DefaultRemoveLostAfter.
 	RemoveLostAfter time.Duration
 	// Voters is the maximum number of nodes that vote, an odd number. Further nodes are spares:
-	// they serve clients as well, and replace voters that stop or are lost. With five voters,
-	// the cluster survives the loss of two nodes at once. More voters make all changes slower.
-	// It should be the same on all nodes. Default DefaultVoters.
+	// they serve clients as well, and replace voters that stop or fail. With five voters, the
+	// cluster survives the loss of two nodes at once. More voters make all changes slower. It
+	// should be the same on all nodes. Default DefaultVoters.
 	Voters int
 	// SnapshotEntries and SnapshotBytes say how much the log may grow before the node takes a
 	// snapshot. The limit that is reached first applies. While another node catches up, the log of

@@ -40,8 +40,8 @@
 //
 // With gossip, a node needs the address of one other node, in Config.Join. [Config].Discovery
 // replaces gossip by a static list, by DNS (both are in package [discovery]), or by your own
-// [shoal.Discovery]. A Discovery only supplies addresses. This package handles restarts,
-// duplicate names and lost nodes in all cases.
+// [shoal.Discovery]. A Discovery only supplies addresses. This package handles restarts, duplicate
+// names and failed nodes in all cases.
 //
 // # Voters
 //
@@ -49,16 +49,16 @@
 // majority of its voters (Status.Voters): with three voters it survives the loss of one, with
 // five the loss of two. The other nodes are spares. They serve clients like voters do.
 //
-//   - When a voter stops or is lost, a spare replaces it within seconds. To replace a machine,
-//     start the new node, wait until it serves, and stop the old one.
+//   - When a voter stops or fails, a spare replaces it within seconds. To replace a machine, start
+//     the new node, wait until it serves, and stop the old one.
 //   - If there is no spare, a voter that is away remains a voter, because it is expected to
 //     return. A cluster of two nodes is an exception: when one of them is stopped, the other
 //     continues alone. If both are stopped, the cluster needs the one that was stopped last.
-//   - Nodes that stay away lose their vote if that allows the cluster to survive one more loss.
-//     For example, two of five voters lose their vote, or one of four. This happens at once for
-//     nodes that were stopped, and after Config.RemoveLostAfter for nodes that were lost. A
-//     majority of Config.Voters always remains.
-//   - To remove a node for good, call [Cluster.LeaveOnClose] before [shoal.Broker.Shutdown]. If
+//   - Nodes that stay away lose their vote if that allows the cluster to survive one more loss. For
+//     example, two of five voters lose their vote, or one of four. This happens at once for nodes
+//     that were stopped, and after Config.RemoveLostAfter for nodes that have failed. A majority of
+//     Config.Voters always remains.
+//   - To remove a node permanently, call [Cluster.LeaveOnClose] before [shoal.Broker.Shutdown]. If
 //     it is already gone, call [Cluster.Remove] on another node.
 //
 // A removed node may return at any time. If the cluster has enough voters, it becomes a spare.

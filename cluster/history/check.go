@@ -23,8 +23,8 @@ const (
 	// it has if it continues an exchange after all nodes have lost their data.
 	ExactlyOnce Rule = "exactly-once"
 	// Repeated: a QoS 1 message was delivered on one connection more often than it was published
-	// [MQTT-4.4.0-1], or again on a later connection without DUP [MQTT-3.3.1-1]. The loss of a
-	// node excuses neither: its heir must set DUP on all that the node may have sent.
+	// [MQTT-4.4.0-1], or again on a later connection without DUP [MQTT-3.3.1-1]. The loss of a node
+	// excuses neither: its successor must set DUP on all that the node may have sent.
 	Repeated Rule = "repeated"
 	// AtMostOnce: a session got a QoS 0 message more often than it was published.
 	AtMostOnce Rule = "at-most-once"

@@ -49,12 +49,12 @@ func run(t *testing.T, scenarios []scenario, o history.Options) {
 func TestDisorder(t *testing.T) {
 	run(t, []scenario{
 		{"in order", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("1").pub1("2")
 			k.got("1", 1).got("2", 1)
 		}, nil},
 		{"first sent while unsubscribed, and sent again", func(s *script) {
-			k, p := s.keeper("k", "t").unsub("t"), s.as("p", "n1").open(keep).sends("1", 1)
+			k, p := s.persistent("k", "t").unsub("t"), s.as("p", "n1").open(keep).sends("1", 1)
 			k.sub("t", 1)
 			p.sends("2", 1)
 			k.got("2", 1)
@@ -62,14 +62,14 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1, id(2))
 		}, nil},
 		{"first sent while subscribed, and sent again", func(s *script) {
-			k, p := s.keeper("k", "t"), s.as("p", "n1").open(keep).sends("1", 1)
+			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("1", 1)
 			p.sends("2", 1)
 			k.got("2", 1)
 			p.drop().open(keep, present).sends("1", 1, dup, id(1)).sends("2", 1, dup, id(2))
 			k.got("1", 1, id(2))
 		}, one(history.Disorder)},
 		{"first sent just before an UNSUBSCRIBE, and sent again", func(s *script) {
-			k, p := s.keeper("k", "t"), s.as("p", "n1").open(keep).sends("1", 1)
+			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("1", 1)
 			k.unsub("t").sub("t", 1)
 			p.sends("2", 1)
 			k.got("2", 1)
@@ -77,13 +77,13 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1, id(2))
 		}, nil},
 		{"out of order", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("1").pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, one(history.Disorder)},
 		{"subscribed in between, and sent again", func(s *script) {
 			p := s.as("pub", "n1").open(keep).sends("1", 1, id(1))
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			p.sends("2", 1, id(2))
 			k.got("2", 1)
 			p.drop().open(keep, present).sends("1", 1, dup, id(1)).acked(history.PubAck,
@@ -91,7 +91,7 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1, id(2)).got("2", 1, id(3))
 		}, nil},
 		{"subscribed before, and sent again", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			p := s.as("pub", "n1").open(keep).sends("1", 1, id(1)).sends("2", 1, id(2))
 			k.got("2", 1)
 			p.drop().open(keep, present).sends("1", 1, dup, id(1)).acked(history.PubAck,
@@ -99,74 +99,74 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1, id(2)).got("2", 1, id(3))
 		}, one(history.Disorder)},
 		{"out of order, QoS 0", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().sends("1", 0).sends("2", 0)
 			k.got("2", 0).got("1", 0)
 		}, one(history.Disorder)},
 		{"one too late among many", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("1").pub1("2").pub1("3").pub1("4")
 			k.got("1", 1).got("3", 1).got("4", 1).got("2", 1)
 		}, one(history.Disorder)},
 		{"repetitions are not first", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("1").pub1("2")
 			k.got("1", 1).got("2", 1).drop().open(keep, present).got("1", 1, dup).got("2", 1, dup)
 		}, nil},
 		{"other topics", func(s *script) {
-			k := s.keeper("k", "+")
+			k := s.persistent("k", "+")
 			s.pub().pub1("1").pub1("2", to("u"))
 			k.got("2", 1, to("u")).got("1", 1)
 		}, nil},
 		{"other QoS", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("1").sends("2", 0)
 			k.got("2", 0).got("1", 1)
 		}, nil},
 		{"other publishers", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("1")
 			s.as("q", "n2").open(clean).pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"refused and sent again", func(s *script) {
-			k, p := s.keeper("k", "t"), s.pub().sends("1", 1).acked(history.PubAck, code(0x97))
+			k, p := s.persistent("k", "t"), s.pub().sends("1", 1).acked(history.PubAck, code(0x97))
 			p.pub1("2").pub1("1")
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"given up, and the next one over another connection", func(s *script) {
-			k, p := s.keeper("k", "t"), s.pub().sends("1", 1).drop()
+			k, p := s.persistent("k", "t"), s.pub().sends("1", 1).drop()
 			p.open(clean).pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"both sent again", func(s *script) {
-			k, p := s.keeper("k", "t"), s.as("p", "n1").open(keep).sends("1", 1).sends("2",
+			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("1", 1).sends("2",
 				1).lost()
 			p.at("n2").open(keep, present).pub1("1", dup).pub1("2", dup)
 			k.got("2", 1).got("1", 1)
 		}, one(history.Disorder)},
 		{"a member went away", func(s *script) {
-			k, v := s.keeper("k", "$share/g/t"), s.visitor("v", "$share/g/t")
+			k, v := s.persistent("k", "$share/g/t"), s.transient("v", "$share/g/t")
 			s.pub().pub1("1").pub1("2")
 			k.got("2", 1)
 			v.drop()
 			k.got("1", 1)
 		}, nil},
 		{"a member went away a moment before", func(s *script) {
-			k, v := s.keeper("k", "$share/g/t"), s.visitor("v", "$share/g/t")
+			k, v := s.persistent("k", "$share/g/t"), s.transient("v", "$share/g/t")
 			v.drop()
 			s.pub().pub1("1").pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"a member went away long before", func(s *script) {
-			k, v := s.keeper("k", "$share/g/t"), s.visitor("v", "$share/g/t")
+			k, v := s.persistent("k", "$share/g/t"), s.transient("v", "$share/g/t")
 			v.drop()
 			s.wait(time.Second)
 			s.pub().pub1("1").pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, one(history.Disorder)},
 		{"another member had it, and it was sent again", func(s *script) {
-			k, v := s.keeper("k", "$share/g/t"), s.keeper("v", "$share/g/t")
+			k, v := s.persistent("k", "$share/g/t"), s.persistent("v", "$share/g/t")
 			p := s.as("p", "n1").open(keep).sends("1", 1, id(1)).sends("2", 1, id(2))
 			v.got("1", 1)
 			k.got("2", 1)
@@ -188,7 +188,7 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1)
 		}, one(history.Disorder)},
 		{"no member went away", func(s *script) {
-			k := s.keeper("k", "$share/g/t")
+			k := s.persistent("k", "$share/g/t")
 			s.pub().pub1("1").pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, one(history.Disorder)},
@@ -198,7 +198,7 @@ func TestDisorder(t *testing.T) {
 // sentAgainToGroup lets a member of a group get message 2, and then message 1, which its publisher
 // has sent again.
 func sentAgainToGroup(s *script) (member, other *actor) {
-	member, other = s.keeper("k", "$share/g/t"), s.keeper("v", "$share/g/t")
+	member, other = s.persistent("k", "$share/g/t"), s.persistent("v", "$share/g/t")
 	p := s.as("p", "n1").open(keep).sends("1", 1, id(1)).sends("2", 1, id(2))
 	member.got("2", 1)
 	p.drop().open(keep, present).sends("1", 1, dup, id(1)).acked(history.PubAck, id(1))
@@ -208,36 +208,36 @@ func sentAgainToGroup(s *script) (member, other *actor) {
 
 func TestUnknownAndCorrupted(t *testing.T) {
 	run(t, []scenario{
-		{"never sent", func(s *script) { s.keeper("k", "t").got("m", 1) }, one(history.Unknown)},
+		{"never sent", func(s *script) { s.persistent("k", "t").got("m", 1) }, one(history.Unknown)},
 		{"sent later", func(s *script) {
-			s.keeper("k", "t").got("m", 1)
+			s.persistent("k", "t").got("m", 1)
 			s.pub().pub1("m")
 		}, one(history.Unknown)},
 		{"sent elsewhere", func(s *script) {
-			k := s.keeper("k", "+")
+			k := s.persistent("k", "+")
 			s.pub().pub1("m", to("u"))
 			k.got("m", 1)
 		}, one(history.Unknown)},
 		{"with a higher QoS", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().sends("m", 0)
 			k.got("m", 1)
 		}, one(history.Unknown)},
 		{"with a lower QoS", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub2("m")
 			k.got("m", 1)
 		}, nil},
 		{"empty, sent", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("", empty, retain)
 			k.got("", 1, empty)
 		}, nil},
 		{"empty, never sent", func(s *script) {
-			s.keeper("k", "t").got("", 1, empty)
+			s.persistent("k", "t").got("", 1, empty)
 		}, one(history.Unknown)},
 		{"corrupt", func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().pub1("m")
 			k.got("m", 1, func(e *history.Event) { e.Corrupt = "flipped" })
 		}, one(history.Corrupted)},
@@ -246,7 +246,7 @@ func TestUnknownAndCorrupted(t *testing.T) {
 
 func TestWithout(t *testing.T) {
 	s := &script{}
-	k := s.keeper("k", "t")
+	k := s.persistent("k", "t")
 	s.pub().pub1("m")
 	k.drained()
 	require.Len(t, history.Check(s.h, history.Options{}).Violations, 1)
@@ -257,7 +257,7 @@ func TestWithout(t *testing.T) {
 // A summary says that there was something to check.
 func TestSummary(t *testing.T) {
 	s := &script{}
-	k := s.keeper("k", "#")
+	k := s.persistent("k", "#")
 	p := s.pub().pub1("1", retain)
 	s.as("w", "n2").open(clean, willOf("w", 0)).drop()
 	p.pub2("2")

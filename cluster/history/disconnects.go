@@ -10,8 +10,8 @@ const (
 	// tellTime is how long a node tries to tell the others of a DISCONNECT before it closes the
 	// connection. If it closes the connection earlier, they know, or have declared the node lost.
 	tellTime = time.Second
-	// storeTime is how long a shared store may still have a will that the nodes know to be void.
-	// The node that must remove it may be cut off, and must then be replaced first.
+	// storeTime is how long a shared store may still have a will that the nodes know to be
+	// cancelled. The node that must remove it may be cut off, and must then be replaced first.
 	storeTime = 15 * time.Second
 	// lostTime is how long a node is cut off at least before the others declare it lost.
 	lostTime = time.Second
@@ -20,8 +20,8 @@ const (
 )
 
 // mayMissDisconnect reports whether the cluster may not know of the DISCONNECT that made a will
-// void, although the connection was closed after it: the client's node was lost, had not read the
-// DISCONNECT, or could not tell the others.
+// cancelled, although the connection was closed after it: the client's node was lost, had not read
+// the DISCONNECT, or could not tell the others.
 func (m *model) mayMissDisconnect(will *message) bool {
 	k := will.will
 	closed := m.h[k.closed].At

@@ -8,11 +8,11 @@ import (
 )
 
 // A node can serve clients before it has learned that another one was lost. Until then, it sends
-// messages to the lost node, and later to the heirs, with DUP.
+// messages to the lost node, and later to the successors, with DUP.
 func TestDupJustAfterAFault(t *testing.T) {
 	publishAfter := func(fault bool, calm time.Duration, qos int) func(*script) {
 		return func(s *script) {
-			k := s.keeper("k", "t").drop()
+			k := s.persistent("k", "t").drop()
 			if fault {
 				s.fault("kill", "n2")
 			}

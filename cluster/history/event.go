@@ -63,7 +63,7 @@ const (
 )
 
 // FaultPacketLoss is the Fault for links between nodes that lose packets. In the meantime, running
-// nodes may be declared lost.
+// nodes may be evicted.
 const FaultPacketLoss = "packet-loss"
 
 // FaultClock is the Fault for a node whose clock is set wrong.

@@ -158,7 +158,7 @@ func TestReadNamesTheLine(t *testing.T) {
 // should have had it, and the faults meanwhile.
 func TestStory(t *testing.T) {
 	s := &script{}
-	k := s.keeper("k", "t")
+	k := s.persistent("k", "t")
 	p := s.pub().sends("lost", 1)
 	s.fault("partition", "n2")
 	p.acked(history.PubAck)
@@ -189,7 +189,7 @@ func TestStory(t *testing.T) {
 // Whatever a file says, reading and checking it ends, and what it finds can be printed.
 func FuzzCheck(f *testing.F) {
 	s := &script{}
-	k := s.keeper("k", "$share/g/t").sub("will", 1)
+	k := s.persistent("k", "$share/g/t").sub("will", 1)
 	s.as("w", "n2").open(clean, willOf("w", 5)).drop()
 	s.fault(history.FaultKill, "n1")
 	p := s.pub().pub1("1", retain).pub2("2")

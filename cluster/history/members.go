@@ -66,7 +66,7 @@ func (m *model) ends(k *conn, from, to int) bool {
 	if k.by == ByPeer && m.h[k.closed].At <= m.h[to].At+noticed {
 		return true
 	}
-	// The other nodes may have given up the client's node, which has answered nothing since.
+	// The other nodes may have evicted the client's node, which has answered nothing since.
 	return k.connect <= to && k.served < to && !m.calm(to, to)
 }
 

@@ -49,7 +49,7 @@ func TestOnlyAMemberThatLeavesExcusesAGroup(t *testing.T) {
 				want = nil
 			}
 			list = append(list, scenario{name + "/" + string(rule), func(s *script) {
-				a, b, c := s.keeper("a", group), s.keeper("b", group), s.keeper("c", group)
+				a, b, c := s.persistent("a", group), s.persistent("b", group), s.persistent("c", group)
 				tc.before(s, a)
 				s.pub().pub1("m").pub1("n")
 				symptom(b, c)
@@ -62,7 +62,7 @@ func TestOnlyAMemberThatLeavesExcusesAGroup(t *testing.T) {
 
 func TestGroupNeverGetsQoS0Twice(t *testing.T) {
 	run(t, []scenario{{"the first member leaves", func(s *script) {
-		a, b := s.keeper("a", group), s.keeper("b", group)
+		a, b := s.persistent("a", group), s.persistent("b", group)
 		s.pub().sends("m", 0)
 		a.got("m", 0).drop()
 		b.got("m", 0)
@@ -72,7 +72,7 @@ func TestGroupNeverGetsQoS0Twice(t *testing.T) {
 func TestDUPForAGroupAfterARepetition(t *testing.T) {
 	repeats := func(meanwhile func(*script), qos int) func(*script) {
 		return func(s *script) {
-			a := s.keeper("a", group)
+			a := s.persistent("a", group)
 			p := s.as("p", "n2").open(keep).sends("m", 2)
 			meanwhile(s)
 			p.lost().open(keep, present).sends("m", 2, dup, id(1))

@@ -10,7 +10,7 @@ import (
 func TestOrderOfQoS0OnTwoConnections(t *testing.T) {
 	reads := func(onNew, onOld string) func(*script) {
 		return func(s *script) {
-			k := s.keeper("k", "t")
+			k := s.persistent("k", "t")
 			s.pub().sends("m", 0).sends("n", 0)
 			k.open(keep, present).got(onNew, 0)
 			k.got(onOld, 0)
@@ -27,7 +27,7 @@ func TestOrderOfQoS0OnTwoConnections(t *testing.T) {
 func TestGapInAStream(t *testing.T) {
 	gets := func(names ...string) func(*script) {
 		return func(s *script) {
-			v := s.visitor("v", "t")
+			v := s.transient("v", "t")
 			s.pub().pub1("1").pub1("2").pub1("3")
 			for _, name := range names {
 				v.got(name, 1)
@@ -45,7 +45,7 @@ func TestGapInAStream(t *testing.T) {
 func TestOrderInAGroupAfterARepetition(t *testing.T) {
 	repeats := func(filter string) func(*script) {
 		return func(s *script) {
-			k := s.keeper("k", filter)
+			k := s.persistent("k", filter)
 			p := s.as("p", "n2").open(keep).sends("m", 2).sends("n", 2)
 			k.got2("n")
 			s.fault(history.FaultKill, "n2")

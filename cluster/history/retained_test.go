@@ -128,7 +128,7 @@ func TestRetainedMessageComesOnceForEachSubscribe(t *testing.T) {
 	twice := func(between func(*actor)) func(*script) {
 		return func(s *script) {
 			s.pub().pub1("1", retain)
-			k := s.keeper("k", "t").got("1", 1, retain)
+			k := s.persistent("k", "t").got("1", 1, retain)
 			between(k)
 			k.got("1", 1, retain, id(2))
 		}

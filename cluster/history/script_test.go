@@ -29,11 +29,11 @@ func (s *script) as(client, node string) *actor {
 	return &actor{s: s, client: client, node: node}
 }
 func (s *script) pub() *actor { return s.as("pub", "n1").open(clean) }
-func (s *script) keeper(id, filter string) *actor {
+func (s *script) persistent(id, filter string) *actor {
 	return s.as(id, "n1").open(keep).sub(filter, 2)
 }
 
-func (s *script) visitor(id, filter string) *actor {
+func (s *script) transient(id, filter string) *actor {
 	return s.as(id, "n1").open(clean).sub(filter, 2)
 }
 

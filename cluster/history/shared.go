@@ -69,7 +69,8 @@ func (c *checker) checkSharedTwice(group string, m *message, list []*delivery) {
 	left := slices.ContainsFunc(list, func(d *delivery) bool {
 		return d.qos < 2 && c.leaves(d.conn.session, group, from, to)
 	})
-	// In a fault, both the heir of a member and the sender may pass on what that member never got.
+	// In a fault, both the successor of a member and the sender may redeliver what that member
+	// never got.
 	if kept <= m.exchanges() && (left || !c.calm(from, to) && c.memberLost(group, from, to)) {
 		return
 	}
@@ -82,7 +83,7 @@ func (c *checker) checkSharedLost(group string, members []*session, m *message) 
 	if m.qos == 0 || ack == none || m.expires {
 		return
 	}
-	var lasting *session
+	var persistent *session
 	var by *subscription
 	for _, s := range members {
 		if !s.onlyBy(group, m.topic) || !s.keepsUntilEnd(group, m) || c.lostNode(s, m) {
@@ -91,15 +92,16 @@ func (c *checker) checkSharedLost(group string, members []*session, m *message) 
 		for _, sub := range s.matching(m.topic) {
 			if sub.acked != none && sub.acked < m.firstSent() && sub.granted > 0 &&
 				sub.ended == never && s.due > ack && s.uncertain > s.drained {
-				lasting, by = s, sub
+				persistent, by = s, sub
 			}
 		}
 	}
-	if lasting == nil {
+	if persistent == nil {
 		return
 	}
 	c.Summary.MustArrive++
-	c.found(SharedLost, lasting.client, m, []int{by.acked, m.firstSent(), ack, lasting.drained},
+	c.found(SharedLost, persistent.client, m,
+		[]int{by.acked, m.firstSent(), ack, persistent.drained},
 		"message %q of QoS %d to %q was acknowledged and came to no member of %q", m.name, m.qos,
 		m.topic, group)
 }

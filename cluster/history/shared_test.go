@@ -10,25 +10,25 @@ import (
 func TestShared(t *testing.T) {
 	run(t, []scenario{
 		{"one member", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m").pub1("n")
 			a.got("m", 1).drained()
 			b.got("n", 1).drained()
 		}, nil},
 		{"two members", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
 		}, one(history.SharedTwice)},
 		{"two members of two groups", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", "$share/h/t")
+			a, b := s.persistent("a", group), s.persistent("b", "$share/h/t")
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
 		}, nil},
 		{"two members, and the first went away", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1).drop()
 			b.got("m", 1, dup)
@@ -36,7 +36,7 @@ func TestShared(t *testing.T) {
 		{
 			"two members, and the first had taken its leave, which its node had not read",
 			func(s *script) {
-				a, b := s.keeper("a", group), s.keeper("b", group)
+				a, b := s.persistent("a", group), s.persistent("b", group)
 				a.bye()
 				s.pub().pub1("m")
 				a.got("m", 1)
@@ -44,7 +44,7 @@ func TestShared(t *testing.T) {
 			}, nil,
 		},
 		{"two members, and the first connects again, without an answer", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.begin(clean)
 			a.got("m", 1)
@@ -53,14 +53,14 @@ func TestShared(t *testing.T) {
 		{"two members, and the first one notices late that the broker has closed its connection", func(
 			s *script,
 		) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1, dup)
 			a.lost()
 		}, nil},
 		{"two members, and the first one is gone long afterwards", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
@@ -68,34 +68,34 @@ func TestShared(t *testing.T) {
 			a.lost()
 		}, one(history.SharedTwice)},
 		{"two members, and a third had taken its leave before, and was gone", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
-			s.keeper("c", group).bye().drop()
+			a, b := s.persistent("a", group), s.persistent("b", group)
+			s.persistent("c", group).bye().drop()
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
 		}, one(history.SharedTwice)},
 		{"two members, in a fault", func(s *script) {
 			s.fault("partition", "n1")
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
 		}, one(history.SharedTwice)},
 		{"two members with QoS 2, in a fault", func(s *script) {
 			s.fault("partition", "n1")
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub2("m")
 			a.got("m", 2)
 			b.got("m", 2)
 		}, one(history.SharedTwice)},
 		{"two members with QoS 2, and the session of the first has ended", func(s *script) {
-			a, b := s.visitor("a", group), s.keeper("b", group)
+			a, b := s.transient("a", group), s.persistent("b", group)
 			s.pub().pub2("m")
 			a.got("m", 2).drop()
 			b.got("m", 2)
 		}, one(history.SharedTwice)},
 		{"two members, and the first one got it with QoS 1 and went away", func(s *script) {
-			a, b := s.as("a", "n1").open(keep).sub(group, 1), s.keeper("b", group)
+			a, b := s.as("a", "n1").open(keep).sub(group, 1), s.persistent("b", group)
 			s.pub().pub2("m")
 			a.got("m", 1).drop()
 			b.got("m", 2)
@@ -103,79 +103,79 @@ func TestShared(t *testing.T) {
 		{"two members, after a fault", func(s *script) {
 			s.fault("partition", "n1")
 			s.calm()
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
 		}, one(history.SharedTwice)},
 		{"two members, one with a subscription of its own", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group).sub("+", 1)
+			a, b := s.persistent("a", group), s.persistent("b", group).sub("+", 1)
 			s.pub().pub1("m")
 			a.got("m", 1)
 			b.got("m", 1)
 		}, nil},
 		{"sent twice", func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			p := s.pub().sends("m", 1).drop()
 			p.open(clean).pub1("m", dup)
 			a.got("m", 1)
 			b.got("m", 1)
 		}, nil},
 		{"no member", func(s *script) {
-			a := s.keeper("a", group)
+			a := s.persistent("a", group)
 			s.pub().pub1("m")
 			a.drained()
 		}, one(history.SharedLost)},
 		{"no member, after a visitor left", func(s *script) {
-			v, a := s.visitor("v", group), s.keeper("a", group)
+			v, a := s.transient("v", group), s.persistent("a", group)
 			s.pub().pub1("m")
 			v.drop()
 			a.drained()
 		}, one(history.SharedLost)},
 		{"QoS 2 of a visitor that left", func(s *script) {
-			v, a := s.visitor("v", group), s.keeper("a", group)
+			v, a := s.transient("v", group), s.persistent("a", group)
 			s.pub().pub2("m")
 			v.drop()
 			a.drained()
 		}, nil},
 		{"QoS 2 of a visitor with QoS 1 that left", func(s *script) {
-			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.keeper("a", group)
+			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.persistent("a", group)
 			s.pub().pub2("m")
 			v.drop()
 			a.drained()
 		}, one(history.SharedLost)},
 		{"QoS 2 after a visitor has left, which the broker may not know", func(s *script) {
-			v, a := s.visitor("v", group), s.keeper("a", group)
+			v, a := s.transient("v", group), s.persistent("a", group)
 			v.drop()
 			s.pub().pub2("m")
 			a.drained()
 		}, nil},
 		{"QoS 2 after the broker has closed the connection of a visitor", func(s *script) {
-			v, a := s.visitor("v", group), s.keeper("a", group)
+			v, a := s.transient("v", group), s.persistent("a", group)
 			v.lost()
 			s.pub().pub2("m")
 			a.drained()
 		}, one(history.SharedLost)},
 		{"QoS 2 after a visitor has begun another session", func(s *script) {
-			v, a := s.visitor("v", group), s.keeper("a", group)
+			v, a := s.transient("v", group), s.persistent("a", group)
 			v.drop().open(clean)
 			s.pub().pub2("m")
 			a.drained()
 		}, one(history.SharedLost)},
 		{"QoS 2 after a visitor with QoS 1 has left", func(s *script) {
-			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.keeper("a", group)
+			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.persistent("a", group)
 			v.drop()
 			s.pub().pub2("m")
 			a.drained()
 		}, one(history.SharedLost)},
 		{"a member away has it", func(s *script) {
-			b, a := s.keeper("b", group), s.keeper("a", group)
+			b, a := s.persistent("b", group), s.persistent("a", group)
 			s.pub().pub1("m")
 			b.drop()
 			a.drained()
 		}, nil},
 		{"a member took it along", func(s *script) {
-			b, a := s.keeper("b", group), s.keeper("a", group)
+			b, a := s.persistent("b", group), s.persistent("a", group)
 			s.pub().pub1("m")
 			b.unsub(group).drained()
 			a.drained()
@@ -187,7 +187,7 @@ func TestShared(t *testing.T) {
 func TestOrderInAGroupAfterAMemberHasGone(t *testing.T) {
 	gone := func(since time.Duration) func(*script) {
 		return func(s *script) {
-			a, b := s.keeper("a", group), s.keeper("b", group)
+			a, b := s.persistent("a", group), s.persistent("b", group)
 			a.drop()
 			s.wait(since)
 			s.pub().pub1("m").pub1("n")

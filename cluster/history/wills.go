@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// settleWill is how long before the drain a will must have been due, beyond its delay: the
+// willGrace is how long before the drain a will must have been due, beyond its delay: the
 // broker may learn late that a connection is gone.
-const settleWill = 30 * time.Second
+const willGrace = 30 * time.Second
 
 // checkWills holds that wills are published when they are due: WillLost, and not otherwise:
 // WillVoid.
@@ -18,7 +18,7 @@ func (c *checker) checkWills() {
 		if k == nil || k.connack == none {
 			continue // without a CONNACK, the client cannot know whether its CONNECT was accepted
 		}
-		if why, from := c.void(m); why != "" {
+		if why, from := c.whyCancelled(m); why != "" {
 			c.checkVoid(m, why, from)
 		} else if k.session != nil {
 			c.checkEarly(m)
@@ -109,7 +109,7 @@ func (s *session) got(m *message) bool {
 
 // willTime is how long the will may take after the end of the connection, without faults.
 func (k *conn) willTime() time.Duration {
-	return settleWill + time.Duration(k.will.Delay)*time.Second
+	return willGrace + time.Duration(k.will.Delay)*time.Second
 }
 
 // mustCome reports whether the will of a connection must be published sooner or later.
@@ -122,7 +122,7 @@ func (m *model) mustCome(k *conn) bool {
 
 // mayHaveReturned reports whether the client may have resumed its session within the delay of a
 // will [MQTT-3.1.3-9]. A CONNECT counts whatever its answer was, since it may have failed after it
-// had made the will void.
+// had cancelled the will.
 func (m *model) mayHaveReturned(k *conn) bool {
 	over := m.afterCalm(k.closed, k.willTime())
 	return slices.ContainsFunc(m.clients[k.client].conns, func(other *conn) bool {
@@ -153,8 +153,8 @@ func (m *model) afterCalm(from int, d time.Duration) time.Duration {
 // not published before.
 func (k *conn) aliveAt() int { return max(k.connect, k.served) }
 
-// void says why a will must not be published, and the events that show it; "" if it may be.
-func (c *checker) void(m *message) (why string, events []int) {
+// whyCancelled says why a will must not be published, and the events that show it; "" if it may be.
+func (c *checker) whyCancelled(m *message) (why string, events []int) {
 	k := m.will
 	if k.session == nil { // [MQTT-3.1.2-7]
 		if c.storeMayMiss(k.connect, k.connack) {

@@ -13,62 +13,62 @@ func TestWills(t *testing.T) {
 	const more = 40 * time.Second
 	run(t, []scenario{
 		{"published", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).drop()
 			s.wait(more)
 			k.got("w", 1, to("will")).drained()
 		}, nil},
 		{"not published", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).drop()
 			s.wait(more)
 			k.drained()
 		}, one(history.WillLost)},
 		{"not published, its node was killed", func(s *script) {
-			k, w := s.keeper("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault(history.FaultKill, "n2")
 			w.lost()
 			s.wait(more)
 			k.drained()
 		}, one(history.WillLost)},
 		{"not published yet", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(keep, willOf("w", 60)).drop()
 			s.wait(more)
 			k.drained()
 		}, nil},
 		{"not published after its delay", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(keep, willOf("w", 60)).drop()
 			s.wait(2 * more)
 			s.wait(more)
 			k.drained()
 		}, one(history.WillLost)},
 		{"not accepted for certain", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			w, _ := s.as("w", "n2").begin(clean, willOf("w", 0))
 			w.drop()
 			s.wait(more)
 			k.drained()
 		}, nil},
 		{"taken back", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).bye().lost()
 			s.wait(more)
 			k.drained()
 		}, nil},
 		{"published though taken back", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).bye().lost()
 			k.got("w", 1, to("will"))
 		}, one(history.WillVoid)},
 		{"taken back, maybe in vain", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).bye().drop()
 			k.got("w", 1, to("will"))
 		}, nil},
 		{"taken back in a fault", func(s *script) {
-			k, w := s.keeper("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault("partition", "n2")
 			w.bye()
 			s.wait(time.Second) // the node could not tell the others
@@ -76,56 +76,56 @@ func TestWills(t *testing.T) {
 			k.got("w", 1, to("will"))
 		}, nil},
 		{"void by return", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(keep, willOf("w", 60)).drop().open(keep, present)
 			s.wait(2 * more)
 			s.wait(more)
 			k.drained()
 		}, nil},
 		{"published after the return", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(keep, willOf("w", 60)).drop().open(keep, present)
 			k.got("w", 1, to("will"))
 		}, one(history.WillVoid)},
 		{"published, and the return was late", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			w := s.as("w", "n2").open(keep, willOf("w", 10))
 			s.wait(11 * time.Second) // the connection may have been gone since its CONNECT
 			w.drop().open(keep, present)
 			k.got("w", 1, to("will"))
 		}, nil},
 		{"published, and the session was over", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(keep, willOf("w", 60)).drop().open(clean, keep)
 			k.got("w", 1, to("will"))
 		}, nil},
 		{"again after all nodes have lost their data", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).drop()
 			k.got("w", 1, to("will"))
 			s.fault(history.FaultLoseAll, "")
 			k.got("w", 1, to("will"), id(2))
 		}, nil},
 		{"twice after all nodes have lost their data", func(s *script) {
-			k, w := s.keeper("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault(history.FaultLoseAll, "")
 			w.lost()
 			k.got("w", 1, to("will")).got("w", 1, to("will"), id(2))
 		}, one(history.WillTwice)},
 		{"twice", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			s.as("w", "n2").open(clean, willOf("w", 0)).drop()
 			k.got("w", 1, to("will")).got("w", 1, to("will"), id(2))
 		}, one(history.WillTwice)},
 	}, history.Options{})
 }
 
-// [MQTT-3.1.3-9]: only a return within the delay makes a will void.
+// [MQTT-3.1.3-9]: only a return within the delay cancels a will.
 func TestDelayedWillAndReturn(t *testing.T) {
 	const late = 41 * time.Second
 	returns := func(meanwhile func(*script)) func(*script) {
 		return func(s *script) {
-			k, w := s.keeper("k", "will"), s.as("w", "n2").open(keep, willOf("w", 10)).drop()
+			k, w := s.persistent("k", "will"), s.as("w", "n2").open(keep, willOf("w", 10)).drop()
 			meanwhile(s)
 			w.open(keep, present)
 			s.wait(late)
@@ -148,7 +148,7 @@ func TestDelayedWillAndReturn(t *testing.T) {
 		{"long after an outage", outage(0, time.Second, late), one(history.WillLost)},
 		{"the delay was over before an outage", outage(late, late, 0), one(history.WillLost)},
 		{"an earlier CONNECT may have arrived late", func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			w, _ := s.as("w", "n1").begin(keep)
 			w.drop().at("n2").open(keep, willOf("w", 10)).lost()
 			s.wait(late)
@@ -159,7 +159,7 @@ func TestDelayedWillAndReturn(t *testing.T) {
 
 func TestAwaitsWills(t *testing.T) {
 	s := new(script)
-	k, w := s.keeper("k", "will"), s.as("w", "n2").open(keep, willOf("w", 5))
+	k, w := s.persistent("k", "will"), s.as("w", "n2").open(keep, willOf("w", 5))
 	s.as("polite", "n2").open(clean, willOf("polite", 0)).bye().lost()
 	s.as("back", "n2").open(keep, willOf("back", 5)).drop().open(keep, present)
 	require.False(t, history.AwaitsWills(s.h))
@@ -176,7 +176,7 @@ func TestWillAfterDisconnect(t *testing.T) {
 	fault := func(what, node string) step { return func(s *script) { s.fault(what, node) } }
 	comes := func(before, meanwhile, after step) step {
 		return func(s *script) {
-			k, w := s.keeper("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
 			before(s)
 			w.bye()
 			meanwhile(s)
@@ -193,12 +193,12 @@ func TestWillAfterDisconnect(t *testing.T) {
 			s.wait(lasts)
 		}
 	}
-	void := one(history.WillVoid)
+	cancelled := one(history.WillVoid)
 	run(t, []scenario{
-		{"another node was killed before", comes(other, nothing, nothing), void},
-		{"another node is killed meanwhile", comes(nothing, other, nothing), void},
+		{"another node was killed before", comes(other, nothing, nothing), cancelled},
+		{"another node is killed meanwhile", comes(nothing, other, nothing), cancelled},
 		{"its node is killed meanwhile", comes(nothing, own, nothing), nil},
-		{"its node is killed when the others know", comes(other, nothing, own), void},
+		{"its node is killed when the others know", comes(other, nothing, own), cancelled},
 		{"its node is stopping", comes(fault(history.FaultStop, "n2"), nothing, nothing), nil},
 		{"its node closes all connections", comes(other, func(s *script) {
 			s.as("x", "n2").open(clean).lost()
@@ -211,23 +211,23 @@ func TestWillAfterDisconnect(t *testing.T) {
 			other(s)
 			s.as("x", "n2").open(clean).lost()
 			s.wait(400 * time.Millisecond)
-		}, nothing, nothing), void},
+		}, nothing, nothing), cancelled},
 		{"its node is cut off for long", comes(cut("n2", time.Second), nothing, nothing), nil},
 		{"its node is cut off again and again", comes(func(s *script) {
 			s.fault(history.FaultFlaky, "n2")
 			s.wait(time.Second)
 		}, nothing, nothing), nil},
-		{"its node has just been cut off", comes(cut("n2", 0), nothing, nothing), void},
-		{"another node has been cut off", comes(cut("n3", time.Second), nothing, nothing), void},
+		{"its node has just been cut off", comes(cut("n2", 0), nothing, nothing), cancelled},
+		{"another node has been cut off", comes(cut("n3", time.Second), nothing, nothing), cancelled},
 		{"its node was cut off earlier", comes(func(s *script) {
 			cut("n2", time.Second)(s)
 			s.fault(history.FaultHeal, "")
-		}, nothing, nothing), void},
+		}, nothing, nothing), cancelled},
 		{"all nodes lose their data soon", comes(nothing, nothing, loseAll), nil},
 		{"all nodes lose their data much later", comes(other, nothing, func(s *script) {
 			s.wait(time.Minute)
 			loseAll(s)
-		}), void},
+		}), cancelled},
 	}, history.Options{})
 }
 
@@ -235,7 +235,7 @@ func TestWillAfterDisconnect(t *testing.T) {
 func TestWillOfAConnectThatWasNotAccepted(t *testing.T) {
 	comes := func(answered bool, fault string) func(*script) {
 		return func(s *script) {
-			k := s.keeper("k", "will")
+			k := s.persistent("k", "will")
 			w, ack := s.as("w", "n2").begin(clean, willOf("w", 0))
 			if ack.Code = 0x88; answered {
 				w.add(ack)
@@ -254,7 +254,7 @@ func TestWillOfAConnectThatWasNotAccepted(t *testing.T) {
 
 func TestOldWillIsNotRepeatedAfterTheLossOfAllData(t *testing.T) {
 	run(t, []scenario{{"a minute later", func(s *script) {
-		k := s.keeper("k", "will")
+		k := s.persistent("k", "will")
 		s.as("w", "n2").open(clean, willOf("w", 0)).drop()
 		k.got("w", 1, to("will"))
 		s.wait(time.Minute)
@@ -267,7 +267,7 @@ func TestOldWillIsNotRepeatedAfterTheLossOfAllData(t *testing.T) {
 func TestWillEarly(t *testing.T) {
 	comes := func(delay uint32, before, after func(*script, *actor)) func(*script) {
 		return func(s *script) {
-			k, w := s.keeper("k", "will"), s.as("w", "n2").open(keep, willOf("w", delay))
+			k, w := s.persistent("k", "will"), s.as("w", "n2").open(keep, willOf("w", delay))
 			before(s, w)
 			k.got("w", 1, to("will"))
 			after(s, w)

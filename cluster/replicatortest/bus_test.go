@@ -26,12 +26,12 @@ func newBus() *bus {
 
 // entry is a command, or a node that joins or leaves.
 type entry struct {
-	node    shoal.Node
-	up      bool
-	down    bool
-	adopter string
-	cmd     []byte
-	done    func(any, error) // of the node that proposed it
+	node      shoal.Node
+	up        bool
+	down      bool
+	successor string
+	cmd       []byte
+	done      func(any, error) // of the node that proposed it
 }
 
 // replica is a shoal.Replicator that uses a bus. It is the simplest one that passes the tests. Its
@@ -95,7 +95,7 @@ func (r *replica) apply() {
 		case e.up:
 			r.sm.NodeUp(index, e.node)
 		case e.down:
-			r.sm.NodeDown(index, e.node, e.adopter)
+			r.sm.NodeDown(index, e.node, e.successor)
 		default:
 			result = r.sm.Apply(index, e.node.Name, e.cmd)
 		}
@@ -254,11 +254,11 @@ func (r *replica) Close() error {
 	}
 	r.closed = true
 	delete(r.replica, r.self.Name)
-	adopter := "" // the first by name of those that are left
+	successor := "" // the first by name of those that are left
 	if others := slices.Sorted(maps.Keys(r.replica)); len(others) > 0 {
-		adopter = others[0]
+		successor = others[0]
 	}
-	r.append(entry{node: r.self, down: true, adopter: adopter})
+	r.append(entry{node: r.self, down: true, successor: successor})
 	r.fail("", shoal.ErrClosed)
 	r.mu.Unlock()
 	r.wg.Wait()

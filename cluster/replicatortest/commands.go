@@ -78,7 +78,7 @@ func testStable(t *testing.T, all []*node) {
 		if err != nil {
 			t.Errorf("ProposeStable: %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(timeLimit):
 		t.Error("ProposeStable does not call done")
 	}
 	all[1].ProposeStable([]byte("stable, and nobody asks"), nil)

@@ -63,14 +63,14 @@ func testForwardRefused(t *testing.T, all []*node) {
 		if err == nil {
 			t.Error("a batch that was refused counts as accepted")
 		}
-	case <-time.After(patience):
+	case <-time.After(timeLimit):
 		t.Error("done is not called for a batch that was refused")
 	}
 }
 
 func testCall(t *testing.T, all []*node) {
 	from, to := all[0], all[2]
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeLimit)
 	defer cancel()
 	answer, err := from.Call(ctx, to.name, []byte("how are you"))
 	if want := from.name + " asked how are you"; err != nil || string(answer) != want {
@@ -91,7 +91,7 @@ func testCall(t *testing.T, all []*node) {
 }
 
 // When a node leaves, all others see this at the same position in the log, and with the same
-// adopter, which must be running. Batches that are forwarded to the node afterwards fail.
+// successor, which must be running. Batches that are forwarded to the node afterwards fail.
 func testLeave(t *testing.T, all []*node) {
 	gone, rest := all[2], all[:2]
 	gone.stop()
@@ -118,7 +118,7 @@ func testLeave(t *testing.T, all []*node) {
 			if !errors.Is(err, shoal.ErrNodeLost) {
 				t.Errorf("Forward to a node that has left ends with %v, instead of ErrNodeLost", err)
 			}
-		case <-time.After(patience):
+		case <-time.After(timeLimit):
 			t.Error("done is not called for a batch to a node that has left")
 		}
 	}

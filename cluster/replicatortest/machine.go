@@ -67,10 +67,10 @@ func (m *machine) NodeUp(_ uint64, n shoal.Node) {
 	m.state.Events = append(m.state.Events, "up "+n.Name)
 }
 
-func (m *machine) NodeDown(_ uint64, n shoal.Node, adopter string) {
+func (m *machine) NodeDown(_ uint64, n shoal.Node, successor string) {
 	defer m.enter()()
 	m.state.Up = without(m.state.Up, n.Name)
-	m.state.Events = append(m.state.Events, "down "+n.Name+" adopter "+adopter)
+	m.state.Events = append(m.state.Events, "down "+n.Name+" adopter "+successor)
 }
 
 func without(names []string, name string) (rest []string) {

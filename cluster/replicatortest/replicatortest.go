@@ -11,8 +11,8 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// patience is the time limit for everything that the cluster does.
-const patience = 20 * time.Second
+// timeLimit is the time limit for everything that the cluster does.
+const timeLimit = 20 * time.Second
 
 // Run tests a Replicator. The function clusters returns the given number of nodes of a new
 // cluster, as [shoal.WithCluster] takes them. Run starts and closes them. It calls clusters
@@ -106,17 +106,17 @@ func (n *node) stop() {
 // until waits until a condition holds.
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(2 * time.Millisecond) {
+	for end := time.Now().Add(timeLimit); !holds(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("after %v it is not so that %s", patience, what)
+			t.Fatalf("after %v it is not so that %s", timeLimit, what)
 		}
 	}
 }
 
-// soon calls fn, and fails the test if that takes longer than patience.
+// soon calls fn, and fails the test if that takes longer than timeLimit.
 func soon(t *testing.T, what string, fn func(ctx context.Context)) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeLimit)
 	defer cancel()
 	done := make(chan struct{})
 	go func() {
@@ -125,7 +125,7 @@ func soon(t *testing.T, what string, fn func(ctx context.Context)) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(2 * patience):
+	case <-time.After(2 * timeLimit):
 		t.Fatalf("%s does not return", what)
 	}
 }

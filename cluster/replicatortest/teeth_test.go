@@ -23,7 +23,7 @@ type (
 	deaf      struct{ own } // hears of no refusal
 	polite    struct{ own } // takes errors for answers
 	stubborn  struct{ own } // serves after its end
-	selfish   struct{ own } // every node is told that it is the adopter
+	selfish   struct{ own } // every node is told that it is the successor
 	stutterer struct{ own } // one node is told twice who comes
 )
 
@@ -68,12 +68,12 @@ func (r stubborn) Serving() bool {
 // machine changes the calls of the state machine.
 type machine struct {
 	shoal.StateMachine
-	adopter func(name string) string
-	twice   bool
+	successor func(name string) string
+	twice     bool
 }
 
-func (m machine) NodeDown(index uint64, n shoal.Node, adopter string) {
-	m.StateMachine.NodeDown(index, n, m.adopter(adopter))
+func (m machine) NodeDown(index uint64, n shoal.Node, successor string) {
+	m.StateMachine.NodeDown(index, n, m.successor(successor))
 }
 
 func (m machine) NodeUp(index uint64, n shoal.Node) {
@@ -84,8 +84,8 @@ func (m machine) NodeUp(index uint64, n shoal.Node) {
 }
 
 func (r selfish) Start(ctx context.Context, self shoal.Node, sm shoal.StateMachine) error {
-	each := func(string) string { return self.Name } // every node takes itself for the adopter
-	return r.own.Start(ctx, self, machine{StateMachine: sm, adopter: each})
+	each := func(string) string { return self.Name } // every node takes itself for the successor
+	return r.own.Start(ctx, self, machine{StateMachine: sm, successor: each})
 }
 
 func (r stutterer) Start(ctx context.Context, self shoal.Node, sm shoal.StateMachine) error {

@@ -24,7 +24,7 @@ type Option func(*suite)
 func Follows() Option { return func(s *suite) { s.follows = true } }
 
 // Within sets how long a test waits for the Discovery. Default [DefaultPatience].
-func Within(patience time.Duration) Option { return func(s *suite) { s.patience = patience } }
+func Within(patience time.Duration) Option { return func(s *suite) { s.timeout = patience } }
 
 // Run tests a Discovery. Each subtest calls discoveries once with the nodes that it needs, and
 // expects a Discovery for each of them. The nodes have a Name, an Incarnation, and the
@@ -32,7 +32,7 @@ func Within(patience time.Duration) Option { return func(s *suite) { s.patience 
 func Run(t *testing.T, discoveries func(t *testing.T, nodes []shoal.Node) []shoal.Discovery,
 	opts ...Option,
 ) {
-	s := suite{discoveries: discoveries, patience: DefaultPatience}
+	s := suite{discoveries: discoveries, timeout: DefaultPatience}
 	for _, opt := range opts {
 		opt(&s)
 	}
@@ -55,16 +55,16 @@ func Run(t *testing.T, discoveries func(t *testing.T, nodes []shoal.Node) []shoa
 type suite struct {
 	discoveries func(t *testing.T, nodes []shoal.Node) []shoal.Discovery
 	follows     bool
-	patience    time.Duration
+	timeout     time.Duration
 }
 
 // running is the Discovery of one node while it runs.
 type running struct {
-	t        *testing.T
-	patience time.Duration
-	node     shoal.Node
-	stop     context.CancelFunc
-	done     chan struct{} // closed when Run has returned
+	t       *testing.T
+	timeout time.Duration
+	node    shoal.Node
+	stop    context.CancelFunc
+	done    chan struct{} // closed when Run has returned
 
 	mu      sync.Mutex
 	err     error
@@ -97,7 +97,7 @@ func (s suite) start(t *testing.T, n int) []*running {
 	for i, d := range ds {
 		ctx, cancel := context.WithCancel(context.Background())
 		r := &running{
-			t: t, patience: s.patience, node: nodes[i], stop: cancel, done: make(chan struct{}),
+			t: t, timeout: s.timeout, node: nodes[i], stop: cancel, done: make(chan struct{}),
 		}
 		all[i] = r
 		go func() {
@@ -140,9 +140,9 @@ func (r *running) end() {
 	r.stop()
 	select {
 	case <-r.done:
-	case <-time.After(r.patience):
+	case <-time.After(r.timeout):
 		r.t.Errorf("node %s: Run has not returned %v after its context ended", r.node.Name,
-			r.patience)
+			r.timeout)
 	}
 }
 
@@ -167,7 +167,7 @@ func (r *running) sees(others ...*running) bool {
 
 func (r *running) awaits(what string, others ...*running) {
 	r.t.Helper()
-	for end := time.Now().Add(r.patience); !r.sees(others...); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(r.timeout); !r.sees(others...); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			r.fail(what)
 		}

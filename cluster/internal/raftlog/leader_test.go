@@ -132,7 +132,7 @@ func TestNodeThatLeavesIsNotRecordedAsFailed(t *testing.T) {
 	late, err := r.beginLeave("c02", 1)
 	require.NoError(t, err)
 	f.apply(6, encodeNodeDown(late))
-	require.Equal(t, uint64(1), f.leftAs("c02"), "it was declared lost just before it left")
+	require.Equal(t, uint64(1), f.leftAs("c02"), "it was evicted just before it left")
 	late, err = r.beginLeave("c01", 9)
 	require.NoError(t, err)
 	f.apply(7, encodeNodeDown(nodeDown{name: "c01", incarnation: 1, successor: "c02"}))

@@ -46,7 +46,7 @@ func (b voterSelection) converge(t *testing.T) string {
 			}
 		}
 	}
-	require.Fail(t, "it does not settle", "%+v", b)
+	require.Fail(t, "it does not converge", "%+v", b)
 	return ""
 }
 
