@@ -35,8 +35,13 @@
 //
 // result is allow or deny. For a topic it can also be ignore, which leaves the decision to
 // Source.AllowUnmatched. The other fields are optional and only for logins. If the response has
-// rules, the service is not asked for rules later. All other responses are treated as a failure
-// of the service.
+// rules, the service is not asked for rules later.
+//
+// Other status codes from 400 to 499 reject the request: the client is refused with Server
+// unavailable (0x88), whatever Source.WhenDown says. The service counts as down if it cannot be
+// reached, does not answer in time, or answers 503. After any other failure, such as 500 or a closed
+// connection, the request is sent again with "shoal-probe" as name, password and topic. The service
+// counts as down only if that fails too, so that no input of a client can make it seem to be down.
 //
 // By default, the service is asked for all rules of a client at once, and returns a list as in
 // package auth/acl (acl.ParseJSON). With PerTopic, it is asked about each topic. The responses
@@ -62,7 +67,7 @@
 // The response has the format of a response to a login, and replaces it: if it has no attributes
 // or rules, the client does not have them any more. Clients that the service refuses are
 // disconnected with Not authorized (0x87). Here 404 does not refuse a client, since it is also the
-// answer to a wrong URL: it is treated as a failure. While the service fails, all clients stay
+// answer to a wrong URL: the request counts as rejected. While the service fails, all clients stay
 // connected.
 //
 // Without ReviewURL, a client stays connected when its user is removed or gets another password.

@@ -2,6 +2,7 @@ package http
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // service implements source.Source.
@@ -91,13 +93,51 @@ func (s *service) Key(q *source.Query) string {
 // User implements source.Source.
 func (s *service) User(ctx context.Context, q *source.Query) (*source.User, error) {
 	values := loginValues(q)
-	status, body, err := s.ask(ctx, s.cfg.AuthURL, s.cfg.AuthFields, values)
-	u, err := s.user(s.cfg.AuthURL, status, body, err)
+	u, err := confirmed(ctx, values, func(values map[string]string) (*source.User, error) {
+		status, body, err := s.ask(ctx, s.cfg.AuthURL, s.cfg.AuthFields, values)
+		return s.user(s.cfg.AuthURL, status, body, err)
+	})
 	if err == nil && s.cfg.ReviewURL != "" {
 		delete(values, "password")
 		u.Data = values
 	}
 	return u, err
+}
+
+// probe replaces all values of a client in the request that confirms a failure.
+const probe = "shoal-probe"
+
+// errOutage marks the response with which a service says that it is down.
+var errOutage = errors.New("the service is unavailable")
+
+// confirmed calls ask with the values of a client. If that fails, it calls ask again with harmless
+// values. If the service answers then, it is not down, and the client's input may have caused the
+// failure: many services crash or close the connection on a long password.
+func confirmed[V any](ctx context.Context, values map[string]string,
+	ask func(values map[string]string) (V, error),
+) (V, error) {
+	v, err := ask(values)
+	dial, isNet := errors.AsType[*net.OpError](err)
+	if !isFailure(err) || ctx.Err() != nil || errors.Is(err, errOutage) ||
+		isNet && dial.Op == "dial" {
+		return v, err
+	}
+	harmless := maps.Clone(values)
+	for _, name := range []string{
+		"name", "user_name", "client_id", "password", "common_name", "topic",
+	} {
+		harmless[name] = probe
+	}
+	if _, again := ask(harmless); !isFailure(again) {
+		err = fmt.Errorf("%w: %w", source.ErrRejected, err)
+	}
+	return v, err
+}
+
+// isFailure reports whether package source would count err as a failure of the service.
+func isFailure(err error) bool {
+	return err != nil && !errors.Is(err, source.ErrRefused) &&
+		!errors.Is(err, source.ErrMalformed) && !errors.Is(err, source.ErrRejected)
 }
 
 // Review implements source.Reviewer. Without Config.ReviewURL, all clients may stay.
@@ -106,12 +146,14 @@ func (s *service) Review(ctx context.Context, was *source.User) (*source.User, e
 	if !ok {
 		return was, nil
 	}
-	status, body, err := s.ask(ctx, s.cfg.ReviewURL, s.reviewFields, values)
-	if err == nil && status == http.StatusNotFound {
-		// With a wrong URL, all clients would be disconnected at once.
-		err = s.unexpected(s.cfg.ReviewURL, status)
-	}
-	u, err := s.user(s.cfg.ReviewURL, status, body, err)
+	u, err := confirmed(ctx, values, func(values map[string]string) (*source.User, error) {
+		status, body, err := s.ask(ctx, s.cfg.ReviewURL, s.reviewFields, values)
+		if err == nil && status == http.StatusNotFound {
+			// With a wrong URL, all clients would be disconnected at once.
+			err = s.unexpected(s.cfg.ReviewURL, status)
+		}
+		return s.user(s.cfg.ReviewURL, status, body, err)
+	})
 	if err == nil {
 		u.Data = values
 	}
@@ -143,7 +185,8 @@ func (s *service) user(to string, status int, body []byte, err error) (*source.U
 	case "deny":
 		return nil, source.ErrRefused
 	default:
-		return nil, fmt.Errorf("http: %s: result is %q; it must be allow or deny", to, a.Result)
+		return nil, fmt.Errorf("http: %s: result is %q; it must be allow or deny",
+			redact.URL(to), a.Result)
 	}
 	u := &source.User{
 		Verified: true, Name: a.Name, Superuser: a.Superuser,
@@ -158,7 +201,8 @@ func (s *service) user(to string, status int, body []byte, err error) (*source.U
 			u.Rules, err = acl.Compile(s.cfg.Source.Order, rules)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%w: http: %s: rules: %w", source.ErrMalformed, to, err)
+			return nil, fmt.Errorf("%w: http: %s: rules: %w", source.ErrMalformed,
+				redact.URL(to), err)
 		}
 		u.HasRules = true
 	}
@@ -170,8 +214,20 @@ func (s *service) Rules(ctx context.Context, subject *source.Subject) (*acl.List
 	if s.cfg.ACLURL == "" {
 		return nil, nil
 	}
-	status, body, err := s.ask(ctx, s.cfg.ACLURL, s.cfg.ACLFields,
-		map[string]string{"name": subject.Name})
+	var invalid error // of rules that have arrived, which is no failure of the service
+	list, err := confirmed(ctx, map[string]string{"name": subject.Name},
+		func(values map[string]string) (*acl.List, error) {
+			list, err := s.rules(ctx, values)
+			if list != nil {
+				invalid, err = err, nil
+			}
+			return list, err
+		})
+	return list, cmp.Or(err, invalid)
+}
+
+func (s *service) rules(ctx context.Context, values map[string]string) (*acl.List, error) {
+	status, body, err := s.ask(ctx, s.cfg.ACLURL, s.cfg.ACLFields, values)
 	switch {
 	case errors.Is(err, errUnsendable):
 		return nil, nil
@@ -188,7 +244,7 @@ func (s *service) Rules(ctx context.Context, subject *source.Subject) (*acl.List
 	}
 	rules, err := acl.ParseJSON(s.cfg.Source.Order, body)
 	if err != nil { // then Everybody does not allow anything either
-		return acl.Nothing(), fmt.Errorf("http: %s: %w", s.cfg.ACLURL, err)
+		return acl.Nothing(), fmt.Errorf("http: %s: %w", redact.URL(s.cfg.ACLURL), err)
 	}
 	return acl.Compile(s.cfg.Source.Order, rules)
 }
@@ -197,11 +253,15 @@ func (s *service) Rules(ctx context.Context, subject *source.Subject) (*acl.List
 func (j *judge) Judge(ctx context.Context, s *source.Subject,
 	r *shoal.AccessRequest,
 ) (acl.Decision, error) {
-	status, body, err := j.ask(ctx, j.cfg.ACLURL, j.cfg.ACLFields, map[string]string{
+	return confirmed(ctx, map[string]string{
 		"name": s.Name, "user_name": s.UserName, "client_id": s.ClientID, "topic": r.Topic,
 		"action": r.Action.String(),
 		"qos":    strconv.Itoa(int(r.QoS)), "retain": strconv.FormatBool(r.Retain),
-	})
+	}, func(values map[string]string) (acl.Decision, error) { return j.decide(ctx, values) })
+}
+
+func (j *judge) decide(ctx context.Context, values map[string]string) (acl.Decision, error) {
+	status, body, err := j.ask(ctx, j.cfg.ACLURL, j.cfg.ACLFields, values)
 	switch {
 	case errors.Is(err, errUnsendable):
 		return acl.Denied, nil
@@ -224,7 +284,7 @@ func (j *judge) Judge(ctx context.Context, s *source.Subject,
 		return acl.NoMatch, nil
 	}
 	return acl.Denied, fmt.Errorf("http: %s: result is %q; it must be allow, deny or ignore",
-		j.cfg.ACLURL, a.Result)
+		redact.URL(j.cfg.ACLURL), a.Result)
 }
 
 func refused(status int) bool {
@@ -244,13 +304,22 @@ func (s *service) understand(url string, status int, body []byte) (*answer, erro
 	}
 	var a answer
 	if err := json.Unmarshal(body, &a); err != nil {
-		return nil, fmt.Errorf("http: %s: the answer is no JSON object: %w", url, err)
+		return nil, fmt.Errorf("http: %s: the answer is no JSON object: %w", redact.URL(url), err)
 	}
 	return &a, nil
 }
 
+// unexpected returns the error for a status that is no answer.
 func (s *service) unexpected(url string, status int) error {
-	return fmt.Errorf("http: %s: unexpected status %d %s", url, status, http.StatusText(status))
+	err := fmt.Errorf("http: %s: unexpected status %d %s", redact.URL(url), status,
+		http.StatusText(status))
+	switch {
+	case status == http.StatusServiceUnavailable:
+		return fmt.Errorf("%w: %w", err, errOutage)
+	case status >= http.StatusBadRequest && status < http.StatusInternalServerError:
+		return fmt.Errorf("%w: %w", source.ErrRejected, err)
+	}
+	return err
 }
 
 // errUnsendable means that a value from the client cannot be sent in this format.
@@ -270,7 +339,7 @@ func (s *service) ask(
 		if errors.As(err, &at) { // the text of err contains the query, which may include a password
 			err = at.Err
 		}
-		return 0, nil, fmt.Errorf("http: %s %s: %w", s.cfg.Method, to, err)
+		return 0, nil, fmt.Errorf("http: %s %s: %w", s.cfg.Method, redact.URL(to), err)
 	}
 	defer func() { _ = answer.Body.Close() }() // errors do not matter after reading
 	body, err = io.ReadAll(io.LimitReader(answer.Body, maxAnswer+1))
@@ -278,7 +347,7 @@ func (s *service) ask(
 		err = fmt.Errorf("the answer is larger than %d bytes", maxAnswer)
 	}
 	if err != nil {
-		return 0, nil, fmt.Errorf("http: %s %s: %w", s.cfg.Method, to, err)
+		return 0, nil, fmt.Errorf("http: %s %s: %w", s.cfg.Method, redact.URL(to), err)
 	}
 	return answer.StatusCode, body, nil
 }

@@ -27,8 +27,9 @@
 //
 // A JWK set is fetched when the first client presents a token, again after Config.Refresh, and
 // when a token has an unknown key ID, but then at most every ten seconds. If it cannot be
-// fetched, the previous keys are used for Config.KeepKeys. Symmetric keys in the set are
-// ignored.
+// fetched, the previous keys are used for Config.KeepKeys. During that time, logins wait for
+// the server for a second at most. Symmetric keys in the set are ignored, and so are the
+// certificates of keys (x5c, x5t, x5u).
 //
 // If a key is removed from the set, clients whose tokens it has signed are disconnected,
 // provided that Broker.InvalidateAuthorization was passed to OnInvalidate. Set Source.Recheck

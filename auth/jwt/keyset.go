@@ -3,6 +3,7 @@ package jwt
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +13,9 @@ import (
 	"time"
 
 	"github.com/MicahParks/jwkset"
+
+	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 const (
@@ -21,6 +25,8 @@ const (
 	largest  = 1 << 20     // bytes
 	fetching = 10 * time.Second
 	mostKeys = 100
+	// grace is for how long after the start of a request logins wait for it while there are keys.
+	grace = time.Second
 )
 
 // keySet is a JWK set that is fetched from a URL.
@@ -65,7 +71,8 @@ func (s *keySet) close() {
 }
 
 // get returns the keys. It fetches them again if they are older than age, or if none of them is
-// wanted.
+// wanted. While the known keys may be used, it waits only briefly for new ones, and never fails in a
+// way that counts as an outage, since any client can send an unknown key ID.
 func (s *keySet) get(ctx context.Context, age time.Duration,
 	wanted func([]verifier) bool,
 ) ([]verifier, error) {
@@ -76,7 +83,7 @@ func (s *keySet) get(ctx context.Context, age time.Duration,
 		s.mu.Unlock()
 		return keys, nil
 	}
-	wait := between
+	wait := min(between, s.refresh)
 	if s.err != nil {
 		wait = again
 	}
@@ -86,21 +93,42 @@ func (s *keySet) get(ctx context.Context, age time.Duration,
 		go s.fetch(s.attempt)
 	}
 	attempt := s.attempt
+	var late <-chan time.Time
+	if s.usable() {
+		wait := grace - now.Sub(s.tried)
+		if deadline, ok := ctx.Deadline(); ok {
+			wait = min(wait, deadline.Sub(now)/2)
+		}
+		if s.err != nil && wanted(s.keys) {
+			wait = 0
+		}
+		late = time.After(wait)
+	}
 	s.mu.Unlock()
+	pending := false
 	if attempt != nil {
 		select {
 		case <-attempt:
+		case <-late:
+			pending = true
 		case <-ctx.Done():
-			return nil, fmt.Errorf("jwt: %s: %w", s.url, context.Cause(ctx))
+			return nil, fmt.Errorf("jwt: %s: %w", redact.URL(s.url), context.Cause(ctx))
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.keys != nil && (s.err == nil || time.Since(s.fetched) < s.keep) {
+	switch {
+	case pending && !wanted(s.keys):
+		return nil, fmt.Errorf("%w: jwt: the key is unknown, and %s has not answered yet",
+			source.ErrRejected, redact.URL(s.url))
+	case pending, s.usable(), s.keys != nil && s.err == nil:
 		return s.keys, nil
 	}
-	return nil, fmt.Errorf("jwt: %s: %w", s.url, s.err)
+	return nil, fmt.Errorf("jwt: %s: %w", redact.URL(s.url), s.err)
 }
+
+// usable reports whether there are keys that may be used while the set cannot be fetched.
+func (s *keySet) usable() bool { return s.keys != nil && time.Since(s.fetched) < s.keep }
 
 func (s *keySet) fetch(done chan struct{}) {
 	defer s.fetches.Done()
@@ -130,7 +158,7 @@ func (s *keySet) download(ctx context.Context) ([]verifier, error) {
 	}
 	answer, err := s.client.Do(r)
 	if err != nil {
-		return nil, err
+		return nil, errors.Unwrap(err) // err itself contains the URL
 	}
 	defer func() { _ = answer.Body.Close() }() // errors do not matter after reading
 	if answer.StatusCode != http.StatusOK {
@@ -145,15 +173,22 @@ func (s *keySet) download(ctx context.Context) ([]verifier, error) {
 
 // parseKeySet returns the keys in a JWK set that can verify signatures, and ignores all others.
 func parseKeySet(body []byte) ([]verifier, error) {
-	var set jwkset.JWKSMarshal
+	var set struct {
+		Keys []json.RawMessage `json:"keys"`
+	}
 	if err := json.Unmarshal(body, &set); err != nil {
 		return nil, fmt.Errorf("it is no JWK set: %w", err)
 	}
 	var keys []verifier
-	for _, m := range set.Keys {
-		if m.USE != "" && m.USE != jwkset.UseSig || len(keys) == mostKeys {
+	for _, entry := range set.Keys {
+		var m jwkset.JWKMarshal
+		if json.Unmarshal(entry, &m) != nil || m.USE != "" && m.USE != jwkset.UseSig ||
+			len(keys) == mostKeys {
 			continue
 		}
+		// The set is trusted because of its URL, so certificates do not matter. The library would
+		// refuse the key if they are not exactly as in RFC 7517.
+		m.X5C, m.X5T, m.X5TS256, m.X5U = nil, "", "", ""
 		k, err := jwkset.NewJWKFromMarshal(m, jwkset.JWKMarshalOptions{},
 			jwkset.JWKValidateOptions{})
 		if err != nil {

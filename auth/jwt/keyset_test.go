@@ -115,7 +115,7 @@ func TestKeyThatIsGone(t *testing.T) {
 	<-heard
 	require.NoError(t, a.Review(t.Context(), ann))
 	s.put(t, "", &two.PublicKey)
-	require.Eventually(t, func() bool { // the set is fetched every ten seconds at most
+	require.Eventually(t, func() bool {
 		_, _ = a.Authenticate(t.Context(), with("", sign(t, "RS256", two, "", hour("bob"))))
 		return len(heard) > 0
 	}, 60*time.Second, 100*time.Millisecond)

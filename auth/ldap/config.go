@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -24,14 +25,17 @@ type Config struct {
 	// TLS is the TLS configuration for the server. Default: the certificate authorities of the
 	// system.
 	TLS *tls.Config
-	// BindDN and BindPassword are used for searches. Default: anonymous.
+	// BindDN and BindPassword are used for searches. For Active Directory, BindDN can also be
+	// shoal@example.com or EXAMPLE\shoal. Default: anonymous.
 	BindDN, BindPassword string
 	// BaseDN is the subtree with the users. Required.
 	BaseDN string
 	// UserFilter is the filter for the entry of a user. ${name} is replaced by the escaped
 	// name. Default "(uid=${name})".
 	UserFilter string
-	// NameAttribute is the attribute with the name of the principal. Default "uid".
+	// NameAttribute is the attribute with the name of the principal. Default "uid". If an entry
+	// does not have it, the attribute that UserFilter compares with ${name} is used, or else the
+	// name of the login in lower case.
 	NameAttribute string
 	// Attributes maps the names of client attributes to attributes of the entry. If an
 	// attribute of the entry has several values, the first one is used. Default: none.
@@ -58,6 +62,8 @@ type Config struct {
 
 const defaultIdle = 8
 
+var comparedWithName = regexp.MustCompile(`\(([\w.;-]+)=\$\{name\}\)`)
+
 // New creates an Authenticator. It does no I/O.
 func New(cfg Config) (*source.Authenticator, error) {
 	for _, d := range []struct {
@@ -82,7 +88,10 @@ func New(cfg Config) (*source.Authenticator, error) {
 	}
 	d := &directory{
 		cfg: cfg, groups: make(map[string]*acl.List),
-		idle: make(chan *conn, cfg.MaxIdle),
+		idle: make(chan *conn, cfg.MaxIdle), nameAttributes: []string{cfg.NameAttribute},
+	}
+	for _, m := range comparedWithName.FindAllStringSubmatch(cfg.UserFilter, -1) {
+		d.nameAttributes = append(d.nameAttributes, m[1])
 	}
 	for _, name := range slices.Sorted(maps.Keys(cfg.Groups)) {
 		list, err := acl.Compile(cfg.Source.Order, cfg.Groups[name])
@@ -111,6 +120,9 @@ func (c *Config) check() error {
 		"BaseDN": c.BaseDN, "GroupBaseDN": c.GroupBaseDN,
 		"BindDN": c.BindDN,
 	} {
+		if field == "BindDN" && !strings.Contains(dn, "=") {
+			continue // the server decides which other names it knows
+		}
 		if _, err := ldap.ParseDN(dn); err != nil {
 			errs = append(errs, fmt.Errorf("ldap: Config.%s %q: %w", field, dn, err))
 		}

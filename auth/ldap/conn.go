@@ -12,6 +12,7 @@ import (
 	"github.com/go-ldap/ldap/v3"
 
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // conn is a connection, and the identity to which it is bound.
@@ -24,6 +25,22 @@ const (
 	serviceBind = "service"
 	dialTimeout = 5 * time.Second
 )
+
+// confirmed is with for the input of a client. If fn fails although the directory answers a harmless
+// search, the input may be the cause: servers close the connection after a request that is too large.
+func (d *directory) confirmed(ctx context.Context, fn func(*conn) error) error {
+	err := d.with(ctx, fn)
+	if err != nil && !aboutUser(err) && ctx.Err() == nil && d.Check(ctx) == nil {
+		return fmt.Errorf("%w: %w", source.ErrRejected, err)
+	}
+	return err
+}
+
+// aboutUser reports whether an error is the answer to a query for a user.
+func aboutUser(err error) bool {
+	return errors.Is(err, source.ErrUnknownUser) || errors.Is(err, source.ErrRefused) ||
+		errors.Is(err, source.ErrMalformed)
+}
 
 // with calls fn with a connection. If an idle connection has failed in the meantime, it calls fn
 // again with a new one.
@@ -63,8 +80,7 @@ func (d *directory) use(ctx context.Context, c *conn, fn func(*conn) error) erro
 
 // answered reports whether an error is a response of the directory.
 func answered(err error) bool {
-	if errors.Is(err, source.ErrUnknownUser) || errors.Is(err, source.ErrRefused) ||
-		errors.Is(err, source.ErrMalformed) {
+	if aboutUser(err) {
 		return true
 	}
 	var result *ldap.Error
@@ -89,13 +105,13 @@ func (d *directory) dial(ctx context.Context) (*conn, error) {
 	config := d.tls()
 	l, err := ldap.DialURL(d.cfg.URL, ldap.DialWithDialer(dialer), ldap.DialWithTLSConfig(config))
 	if err != nil {
-		return nil, fmt.Errorf("ldap: connect to %s: %w", d.cfg.URL, err)
+		return nil, fmt.Errorf("ldap: connect to %s: %w", redact.URL(d.cfg.URL), err)
 	}
 	if d.cfg.StartTLS {
 		stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // this interrupts the request
 		err := l.StartTLS(config)
 		if !stop() || err != nil {
-			return nil, errors.Join(fmt.Errorf("ldap: StartTLS with %s: %w", d.cfg.URL, err),
+			return nil, errors.Join(fmt.Errorf("ldap: StartTLS with %s: %w", redact.URL(d.cfg.URL), err),
 				context.Cause(ctx), l.Close())
 		}
 	}
@@ -130,7 +146,7 @@ func (d *directory) service(c *conn) error {
 		err = c.Bind(d.cfg.BindDN, d.cfg.BindPassword)
 	}
 	if err != nil {
-		return fmt.Errorf("ldap: %s: bind as Config.BindDN %q: %w", d.cfg.URL, d.cfg.BindDN, err)
+		return fmt.Errorf("ldap: %s: bind as Config.BindDN %q: %w", redact.URL(d.cfg.URL), d.cfg.BindDN, err)
 	}
 	c.as = serviceBind
 	return nil

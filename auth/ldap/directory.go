@@ -7,12 +7,15 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/go-ldap/ldap/v3"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/redact"
 )
 
 // directory implements source.Source.
@@ -20,6 +23,9 @@ type directory struct {
 	cfg    Config
 	groups map[string]*acl.List
 	idle   chan *conn
+	// nameAttributes has Config.NameAttribute, followed by the attributes that Config.UserFilter
+	// compares with the name.
+	nameAttributes []string
 }
 
 var (
@@ -36,7 +42,7 @@ func (d *directory) User(ctx context.Context, q *source.Query) (u *source.User, 
 	if given == "" { // this would be an anonymous bind, which succeeds
 		return nil, source.ErrRefused
 	}
-	err = d.with(ctx, func(c *conn) error {
+	err = d.confirmed(ctx, func(c *conn) error {
 		u, err = d.login(c, q.Name, given)
 		return err
 	})
@@ -47,7 +53,7 @@ func (d *directory) User(ctx context.Context, q *source.Query) (u *source.User, 
 // A changed password cannot be noticed without a new login.
 func (d *directory) Review(ctx context.Context, was *source.User) (u *source.User, err error) {
 	name, _ := was.Data.(string)
-	err = d.with(ctx, func(c *conn) error {
+	err = d.confirmed(ctx, func(c *conn) error {
 		u, _, err = d.user(c, name)
 		return err
 	})
@@ -62,7 +68,7 @@ func (d *directory) user(c *conn, name string) (u *source.User, dn string, err e
 	}
 	u = &source.User{Verified: true, Name: d.name(e, name), Data: name}
 	for attribute, of := range d.cfg.Attributes {
-		if value := e.GetAttributeValue(of); value != "" {
+		if value := e.GetEqualFoldAttributeValue(of); value != "" {
 			if u.Attributes == nil {
 				u.Attributes = make(map[string]string)
 			}
@@ -94,7 +100,7 @@ func (d *directory) login(c *conn, name, given string) (*source.User, error) {
 	case errors.As(err, &result) && refuses(result.ResultCode):
 		return nil, source.ErrRefused
 	}
-	return nil, fmt.Errorf("ldap: %s: bind as a user: %w", d.cfg.URL, err)
+	return nil, fmt.Errorf("ldap: %s: bind as a user: %w", redact.URL(d.cfg.URL), err)
 }
 
 // refuses reports whether the result code of a bind refuses the user. Other codes are failures, or
@@ -136,7 +142,7 @@ func (d *directory) entry(c *conn, template, name string) (*ldap.Entry, error) {
 	if err := d.service(c); err != nil {
 		return nil, err
 	}
-	attributes := []string{d.cfg.NameAttribute}
+	attributes := slices.Clone(d.nameAttributes)
 	for _, of := range d.cfg.Attributes {
 		attributes = append(attributes, of)
 	}
@@ -151,7 +157,7 @@ func (d *directory) entry(c *conn, template, name string) (*ldap.Entry, error) {
 		return nil, fmt.Errorf("%w: ldap: Config.UserFilter finds several entries",
 			source.ErrMalformed)
 	case err != nil:
-		return nil, fmt.Errorf("ldap: %s: search below Config.BaseDN %s: %w", d.cfg.URL,
+		return nil, fmt.Errorf("ldap: %s: search below Config.BaseDN %s: %w", redact.URL(d.cfg.URL),
 			d.cfg.BaseDN, err)
 	case len(found.Entries) == 0:
 		return nil, source.ErrUnknownUser
@@ -159,18 +165,32 @@ func (d *directory) entry(c *conn, template, name string) (*ldap.Entry, error) {
 	return found.Entries[0], nil
 }
 
-// name returns the name in the entry, as it is written there.
+// name returns the name in the entry, as it is written there. A directory finds an entry by many
+// spellings of a name, and all of them must lead to the same principal, or bans would not hold.
 func (d *directory) name(e *ldap.Entry, asked string) string {
-	names := e.GetAttributeValues(d.cfg.NameAttribute)
-	if len(names) == 0 || slices.Contains(names, asked) {
-		return asked
-	}
-	for _, n := range names {
-		if strings.EqualFold(n, asked) {
-			return n
+	for _, attribute := range d.nameAttributes {
+		names := e.GetEqualFoldAttributeValues(attribute)
+		if len(names) == 0 {
+			continue
 		}
+		i := slices.Index(names, asked)
+		if i < 0 {
+			i = slices.IndexFunc(names, func(n string) bool { return fold(n) == fold(asked) })
+		}
+		return names[max(i, 0)]
 	}
-	return names[0]
+	return fold(asked)
+}
+
+// fold removes the differences that directories ignore in names (RFC 4518, section 2).
+func fold(name string) string {
+	visible := strings.Map(func(r rune) rune {
+		if !unicode.IsSpace(r) && unicode.In(r, unicode.Cc, unicode.Cf, unicode.Variation_Selector) {
+			return -1
+		}
+		return r
+	}, name)
+	return strings.Join(strings.Fields(strings.ToLower(norm.NFKC.String(visible))), " ")
 }
 
 // groupsOf returns the names of a user's groups.
@@ -183,12 +203,15 @@ func (d *directory) groupsOf(c *conn, dn, name string) ([]string, error) {
 		filter(d.cfg.GroupFilter, name, dn), []string{d.cfg.GroupAttribute}, nil)
 	found, err := c.Search(r)
 	if err != nil {
-		return nil, fmt.Errorf("ldap: %s: search below Config.GroupBaseDN %s: %w", d.cfg.URL,
+		return nil, fmt.Errorf("ldap: %s: search below Config.GroupBaseDN %s: %w", redact.URL(d.cfg.URL),
 			d.cfg.GroupBaseDN, err)
 	}
 	var groups []string
 	for _, e := range found.Entries {
-		groups = append(groups, e.GetAttributeValues(d.cfg.GroupAttribute)...)
+		// Only one attribute was requested, but the server may use another of its names.
+		for _, a := range e.Attributes {
+			groups = append(groups, a.Values...)
+		}
 	}
 	slices.Sort(groups)
 	return slices.Compact(groups), nil
@@ -199,7 +222,7 @@ func (d *directory) Rules(ctx context.Context, s *source.Subject) (list *acl.Lis
 	if len(d.groups) == 0 || s.Name == "" {
 		return nil, nil
 	}
-	err = d.with(ctx, func(c *conn) error {
+	err = d.confirmed(ctx, func(c *conn) error {
 		e, err := d.entryOf(c, s)
 		if errors.Is(err, source.ErrUnknownUser) {
 			return nil

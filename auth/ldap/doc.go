@@ -14,6 +14,9 @@
 // the entry. Values are escaped in filters. Empty passwords are refused without asking the
 // directory, because it would treat them as an anonymous bind (RFC 4513, section 5.1.2).
 //
+// Names of attributes may be written in any case. If a login fails although the directory answers
+// other searches, the client is refused, and the directory does not count as down.
+//
 // A client has the rules of its groups, in the order of the groups' names, with the
 // placeholders of package auth/acl. Rules for all clients are in Source.Everybody.
 //

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -79,6 +80,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 				return "`" + strings.ReplaceAll(name, "`", "``") + "`"
 			},
 			Placeholder: func(int) string { return "?" },
+			Rejects:     rejects,
 		},
 	})
 	if err != nil {
@@ -92,4 +94,20 @@ func New(cfg Config) (*source.Authenticator, error) {
 		return nil, errors.Join(err, db.Close())
 	}
 	return a, nil
+}
+
+// rejects reports whether an error depends on the name in a query.
+func rejects(err error) bool {
+	e, ok := errors.AsType[*driver.MySQLError](err)
+	if !ok {
+		return errors.Is(err, driver.ErrPktTooLarge)
+	}
+	switch e.Number {
+	case 1153, // the packet is too large
+		1267, 1270, 1271, 3854, 3988, // the name does not fit the character set of a column
+		1300, 1366, 1411: // an invalid string, or an invalid value for a column or a function
+		return true
+	}
+	// The classes of SQLSTATE for too many rows, for data exceptions, and for SIGNAL.
+	return slices.Contains([]string{"21", "22", "45"}, string(e.SQLState[:2]))
 }

@@ -97,6 +97,7 @@ func TestContract(t *testing.T) {
 	t.Run("tables of one's own", func(t *testing.T) { ownTables(t, server) })
 	t.Run("queries of one's own", func(t *testing.T) { ownQueries(t, server) })
 	t.Run("what is missing", func(t *testing.T) { missing(t, server) })
+	t.Run("input is no outage", func(t *testing.T) { inputIsNoOutage(t, server) })
 	t.Run("odd rows", func(t *testing.T) { oddRows(t, server) })
 }
 
@@ -246,3 +247,21 @@ func ExampleNew() {
 }
 
 func dsn(server *testservers.Server) string { return "root@tcp(" + server.Addr() + ")/shoal" }
+
+// inputIsNoOutage checks names that the database cannot compare with a column.
+func inputIsNoOutage(t *testing.T, server *testservers.Server) {
+	do := executor(t, server)
+	do("CREATE TABLE narrow (username VARCHAR(50) CHARACTER SET latin1, password VARCHAR(50), allow SMALLINT)")
+	do("INSERT INTO narrow VALUES ('7', 'right', 1)")
+	a := open(t, mysql.Config{
+		DSN: dsn(server), Tables: sqlsource.Tables{Users: "narrow"},
+		Source: source.Config{WhenDown: source.Allow, NegativeTTL: -1},
+	})
+	defer func() { require.NoError(t, a.Close()) }()
+	for range 6 {
+		_, err := a.Authenticate(t.Context(), user("😀", "x"))
+		require.Error(t, err)
+	}
+	authtest.Login(t, a, user("7", "right"))
+	require.Zero(t, a.Stats().Failures)
+}

@@ -3,11 +3,13 @@ package postgres
 import (
 	"crypto/tls"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/shoalmq/shoal/auth/source"
@@ -76,6 +78,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 				return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 			},
 			Placeholder: func(n int) string { return "$" + strconv.Itoa(n) },
+			Rejects:     rejects,
 		},
 	})
 	if err != nil {
@@ -99,4 +102,11 @@ func verifying(c *tls.Config, host string) *tls.Config {
 	c = c.Clone()
 	c.ServerName = host
 	return c
+}
+
+// rejects reports whether an error depends on the name in a query: by the classes of SQLSTATE for
+// too many rows, data exceptions, violated constraints of a domain, exceeded limits, and RAISE.
+func rejects(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && len(e.Code) == 5 && slices.Contains([]string{"21", "22", "23", "54", "P0"}, e.Code[:2])
 }

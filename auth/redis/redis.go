@@ -200,6 +200,10 @@ func (r *store) Rules(ctx context.Context, s *source.Subject) (*acl.List, error)
 	}
 	key := r.rules + ":" + s.Name
 	fields, err := c.Do(ctx, c.B().Hgetall().Key(key).Build()).AsStrMap()
+	if e, ok := rueidis.IsRedisErr(err); ok && strings.HasPrefix(e.Error(), "WRONGTYPE") {
+		// The name is a part of the key, so a client can choose that of some other value.
+		err = fmt.Errorf("%w: %w", source.ErrRejected, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("redis: HGETALL of a hash %s:…: %w", r.rules, err)
 	}

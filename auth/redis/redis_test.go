@@ -256,3 +256,20 @@ func bench(b *testing.B, run func(*testing.B, func(ttl time.Duration) *source.Au
 		})
 	})
 }
+
+// A client ID that names a key of another type does not make Redis count as down.
+func TestInputIsNoOutage(t *testing.T) {
+	server := testservers.Redis(t)
+	c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{server.Addr()}})
+	require.NoError(t, err)
+	defer c.Close()
+	require.NoError(t, c.Do(t.Context(), c.B().Incr().Key("comqtt:acl:version").Build()).Error())
+	a := open(t, redis.Config{
+		URL:    "redis://" + server.Addr(),
+		Source: source.Config{ACL: source.ByClientID, WhenDown: source.Allow},
+	})
+	defer func() { require.NoError(t, a.Close()) }()
+	require.ErrorIs(t, a.Authorize(t.Context(), &shoal.AccessRequest{
+		ClientID: "version", Action: shoal.ActionPublish, Topic: "a",
+	}), source.ErrRejected)
+}

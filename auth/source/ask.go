@@ -19,7 +19,7 @@ type question[V any] struct {
 }
 
 // ask queries the source after the cache had no valid answer. old is an expired answer, if stale is
-// set. Errors are of type *down, unless ctx has ended.
+// set. Errors are of type *down, unless ctx has ended or the query was rejected.
 func ask[V any](ctx context.Context, a *Authenticator, c *cache[V], q question[V], old V,
 	stale bool,
 ) (V, error) {
@@ -50,6 +50,9 @@ func ask[V any](ctx context.Context, a *Authenticator, c *cache[V], q question[V
 		a.n.stale.Add(1)
 		return old, nil
 	}
+	if errors.Is(err, ErrRejected) {
+		return result, err
+	}
 	return result, &down{fmt.Errorf("%s: cannot be asked: %w", a.cfg.Name, err)}
 }
 
@@ -60,6 +63,10 @@ func askHere[V any](ctx context.Context, a *Authenticator,
 	a.n.questions.Add(1)
 	if err = errClosed; a.life.Err() == nil {
 		v, err = question(ctx)
+	}
+	if errors.Is(err, ErrRejected) {
+		a.rejected(err)
+		return v, err
 	}
 	if err != nil {
 		a.n.failures.Add(1)
@@ -111,10 +118,24 @@ func query[V any](ctx context.Context, a *Authenticator,
 	}
 	a.n.questions.Add(1)
 	v, err = guarded(limited, ask)
-	if err == nil || ctx.Err() == nil { // otherwise the source was not given the time to answer
+	switch {
+	case errors.Is(err, ErrRejected):
+		a.answered(nil)
+		a.rejected(err)
+	case err == nil || ctx.Err() == nil: // otherwise the source was not given the time to answer
 		a.answered(err)
 	}
 	return v, err
+}
+
+// rejected counts a rejected query. It logs one per minute at most, since any client can cause them.
+func (a *Authenticator) rejected(err error) {
+	total := a.n.rejected.Add(1)
+	now, last := time.Now(), a.lastRejection.Load()
+	if (last == nil || now.Sub(*last) >= time.Minute) && a.lastRejection.CompareAndSwap(last, &now) {
+		a.cfg.Logger.Warn("a source of users has rejected a query, and the client is refused",
+			"source", a.cfg.Name, "total", total, "error", fmt.Sprintf("%.500s", err))
+	}
 }
 
 // guarded calls ask, and converts a panic of the source to an error. Otherwise the panic would end

@@ -40,6 +40,8 @@ type Authenticator struct {
 	epoch   atomic.Uint64 // the number of invalidations
 	n       counters
 
+	lastRejection atomic.Pointer[time.Time] // when a rejected query was logged
+
 	life   context.Context
 	cancel context.CancelFunc
 	asking sync.WaitGroup

@@ -55,4 +55,8 @@
 // Config.WhenDown says what happens to clients in the meantime. By default they are refused
 // with Server unavailable (0x88). A client that waits for the source does not delay other
 // clients.
+//
+// A query that fails only because of what a client has sent is no failure; see [ErrRejected]. A
+// timeout is always one, so with [Allow] a flood of logins that overloads the source lets clients
+// in. Limit the rate of connections if you use it.
 package source

@@ -14,8 +14,8 @@ import (
 type Source interface {
 	// User returns the user for a client that wants to connect. The error ErrUnknownUser means
 	// that there is no such user, ErrRefused that the source refuses the client, and
-	// ErrMalformed that the stored data is invalid. All other errors count as failures of the
-	// source.
+	// ErrMalformed that the stored data is invalid. All other errors but ErrRejected count as
+	// failures of the source.
 	User(ctx context.Context, q *Query) (*User, error)
 	// Rules returns the rules for a client. They may depend only on Subject.Name. A nil List
 	// means that there are no rules. If Rules returns both a List and an error, the List is
@@ -57,6 +57,11 @@ var (
 	// ErrMalformed means that the stored data of a user is invalid. The user is refused, and
 	// the reason is logged. It does not count as a failure of the source.
 	ErrMalformed = errors.New("source: malformed user")
+	// ErrRejected means that the [Source] works, but has no answer to this query, for example
+	// because of the length or the characters of what the client has sent. All methods of a Source
+	// may return it. The login or the request is refused with Server unavailable (0x88), whatever
+	// Config.WhenDown says. It is not cached, and does not count as a failure of the source.
+	ErrRejected = errors.New("source: query rejected")
 )
 
 // Query is a query for a user.

@@ -23,11 +23,12 @@ type Stats struct {
 	Entries       int    // answers in the cache
 	Evicted       uint64 // answers that were removed because the cache was full
 	InFlight      int    // queries in progress
+	Rejected      uint64 // queries that have ended with ErrRejected
 }
 
 type counters struct {
 	logins, unknown, badPassword, otherRefusal, revoked, allowed, denied, hits, misses, shared,
-	questions, failures, broken, stale, allowedDown atomic.Uint64
+	questions, failures, broken, stale, allowedDown, rejected atomic.Uint64
 }
 
 // Stats returns the current statistics.
@@ -37,8 +38,8 @@ func (a *Authenticator) Stats() Stats {
 		BadPasswords:  a.n.badPassword.Load(),
 		OtherRefusals: a.n.otherRefusal.Load(), Revoked: a.n.revoked.Load(),
 		Allowed: a.n.allowed.Load(),
-		Denied:  a.n.denied.Load(),
-		Hits:    a.n.hits.Load(), Misses: a.n.misses.Load(), Shared: a.n.shared.Load(),
+		Denied:  a.n.denied.Load(), Rejected: a.n.rejected.Load(),
+		Hits: a.n.hits.Load(), Misses: a.n.misses.Load(), Shared: a.n.shared.Load(),
 		Questions: a.n.questions.Load(), Failures: a.n.failures.Load(), Broken: a.n.broken.Load(),
 		StaleAnswers: a.n.stale.Load(), AllowedDown: a.n.allowedDown.Load(), InFlight: len(a.slots),
 	}

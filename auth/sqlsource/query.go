@@ -13,6 +13,9 @@ type Dialect struct {
 	Quote func(name string) string
 	// Placeholder returns the placeholder for the n-th parameter of a query, starting with 1.
 	Placeholder func(n int) string
+	// Rejects reports whether the parameter of a query may have caused an error, for example with
+	// characters that a column cannot have; see source.ErrRejected. It may be nil.
+	Rejects func(err error) bool
 }
 
 // Tables has the names of tables and columns with users and rules. Empty fields have the

@@ -97,6 +97,11 @@ type row map[string]string
 
 // ask runs a query for a name.
 func (s *Source) ask(ctx context.Context, q *query, name string) (rows []row, err error) {
+	defer func() {
+		if rejects := s.cfg.Dialect.Rejects; err != nil && rejects != nil && rejects(err) {
+			err = fmt.Errorf("%w: %w", source.ErrRejected, err)
+		}
+	}()
 	args := make([]any, q.args)
 	for i := range args {
 		args[i] = name
