@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -68,6 +69,19 @@ type Principal struct {
 	// Attributes is further information about the client, for hooks.
 	Attributes map[string]string
 }
+
+// CheckMountPoint returns an error if [Principal].MountPoint cannot have the given value. A
+// mount point must be a valid TopicName that does not begin with "$". A slash at its end is
+// optional.
+func CheckMountPoint(mount string) error {
+	return engine.CheckMountPoint(mount)
+}
+
+// WithSessionsOfAnyPrincipal allows a client to resume or discard a session that another
+// principal has created with the same ClientID. By default the broker refuses such a client with
+// Not authorized (0x87), also if it becomes the other principal by a re-authentication. With
+// [WithAnonymous] there is no such check, because there are no principals.
+func WithSessionsOfAnyPrincipal() Option { return func(c *config) { c.anyPrincipal = true } }
 
 // Action is the kind of access that an [AccessRequest] is about.
 type Action byte
@@ -132,6 +146,67 @@ type Authorizer interface {
 // client stays connected.
 type Reviewer interface {
 	Review(ctx context.Context, p *Principal) error
+}
+
+// InvalidateAuthorization makes changes of rights effective at once. It discards the cached
+// decisions of the [Authorizer] and checks all connected clients again:
+//
+//   - If there is a [Reviewer], the broker closes the connections of clients that it refuses.
+//   - If the Authorizer refuses an existing subscription, the broker ends it, and drops the
+//     messages that are queued for it, with the reason not_authorized.
+//
+// The method returns before these checks are complete, and an Authorizer may call it. But no
+// client receives a message before it has been checked.
+func (b *Broker) InvalidateAuthorization() {
+	b.engine.InvalidateAuthorization()
+}
+
+// EnhancedAuthenticator authenticates MQTT 5 clients with AUTH packets (section 4.12), for
+// example by a challenge and a response. It is an optional interface of an [Authenticator].
+// Package auth/scram has an implementation.
+//
+// The broker uses it for each client whose CONNECT has an Authentication Method, and does not
+// call Authenticate for that client.
+type EnhancedAuthenticator interface {
+	// AuthenticationMethods returns the names of the supported Authentication Methods. New
+	// calls it once. Clients that use another method are refused with Bad authentication method
+	// (0x8C).
+	AuthenticationMethods() []string
+	// BeginAuthentication starts an exchange with a client that uses one of the methods. It may
+	// keep c until the exchange has ended. ctx ends with the exchange.
+	//
+	// In a re-authentication (section 4.12.1), c is what the client sent in its CONNECT, with
+	// Principal set. The new Principal must have the same Name, unless there is
+	// [WithSessionsOfAnyPrincipal].
+	//
+	// BeginAuthentication and Step are called on the goroutine of the connection. Their errors
+	// have the same meaning as those of Authenticate.
+	BeginAuthentication(ctx context.Context, c *Credentials, method string) (AuthenticationExchange,
+		error)
+}
+
+// AuthenticationExchange is one authentication of one client. It must be complete within
+// Limits.ConnectTimeout.
+type AuthenticationExchange interface {
+	// Step receives the Authentication Data of a CONNECT or an AUTH packet, or nil if the
+	// packet has none, and returns the response. It may keep data.
+	//
+	// An error ends the exchange. An *Error chooses the reason code of the CONNACK or, in a
+	// re-authentication, of the DISCONNECT; any other error becomes Not authorized (0x87). Step
+	// is not called again after an error, or after a step with Done.
+	Step(ctx context.Context, data []byte) (AuthenticationStep, error)
+}
+
+// AuthenticationStep is the response of an [AuthenticationExchange] to the client.
+type AuthenticationStep struct {
+	// Data is the Authentication Data for the client, or nil for none. The broker sends it in
+	// an AUTH packet. If Done is set, it sends it in the CONNACK, or in the AUTH packet that
+	// completes a re-authentication.
+	Data []byte
+	// Done ends the exchange successfully. Principal then describes the client; if it is nil,
+	// the client gets a Principal with its User Name.
+	Done      bool
+	Principal *Principal
 }
 
 // anonymous is an Authenticator that allows everyone.

@@ -2,12 +2,11 @@ package shoal
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -39,6 +38,57 @@ type Bridge interface {
 // WithBridge adds a bridge to another system. It may be used several times.
 func WithBridge(br Bridge) Option { return func(c *config) { c.bridges = append(c.bridges, br) } }
 
+// BridgeState is the state of a bridge on this node.
+type BridgeState string
+
+// The states of a bridge.
+const (
+	BridgeWaiting BridgeState = "waiting" // it has not started
+	BridgeStandby BridgeState = "standby" // another node has its session, so it waits
+	BridgeRunning BridgeState = "running"
+	BridgeFailed  BridgeState = "failed" // Run returned an error and will be called again
+	BridgeStopped BridgeState = "stopped"
+)
+
+// BridgeObserver is called for each change of a bridge's state on this node. It is a hook; see
+// [WithHook].
+type BridgeObserver interface {
+	BridgeChanged(e BridgeEvent)
+}
+
+// BridgeEvent describes the new state of a bridge for a [BridgeObserver].
+type BridgeEvent struct {
+	Bridge string
+	State  BridgeState
+	Err    error // for BridgeFailed
+}
+
+// BridgeStatus describes a bridge on this node; see [Broker.Bridges].
+type BridgeStatus struct {
+	Name     string
+	State    BridgeState
+	Since    time.Time // when State began
+	Err      error     // the last error, or nil
+	Restarts uint64    // how often Run was called again after an error
+	// Queued and QueuedBytes are the number and the size of the messages in the bridge's
+	// session, if the session is on this node. They include messages that are not acknowledged
+	// yet.
+	Queued      int
+	QueuedBytes int
+	Delivered   uint64 // messages that the bridge has received
+	Published   uint64 // messages from the bridge that were accepted
+	Failed      uint64 // messages from the bridge that were not accepted
+}
+
+// Bridges returns the status of the bridges on this node, in the order of their registration.
+func (b *Broker) Bridges() []BridgeStatus {
+	list := make([]BridgeStatus, 0, len(b.bridges.hosts))
+	for _, h := range b.bridges.hosts {
+		list = append(list, h.report())
+	}
+	return list
+}
+
 // BridgeHost is the broker as a [Bridge] sees it. Its methods may be called on any goroutine.
 type BridgeHost struct {
 	b      *Broker
@@ -54,15 +104,7 @@ type BridgeHost struct {
 }
 
 // bridgePrefix is the prefix of the ClientIDs of bridges, and of their topics.
-const bridgePrefix = ownPrefix + "bridge/"
-
-func newBridgeHost(b *Broker, br Bridge) *BridgeHost {
-	h := &BridgeHost{b: b, bridge: br, name: br.Name()}
-	h.id = bridgePrefix + h.name
-	h.log = b.log.With("bridge", h.name)
-	h.status.state, h.status.since = BridgeWaiting, b.began
-	return h
-}
+const bridgePrefix = engine.ReservedPrefix + "bridge/"
 
 // Name returns the name of the bridge.
 func (h *BridgeHost) Name() string { return h.name }
@@ -73,10 +115,7 @@ func (h *BridgeHost) ClientID() string { return h.id }
 
 // Node returns the name of this node, or "" without a cluster.
 func (h *BridgeHost) Node() string {
-	if h.b.cluster == nil {
-		return ""
-	}
-	return h.b.cluster.self.Name
+	return h.b.engine.NodeName()
 }
 
 // Logger returns a logger that adds the name of the bridge.
@@ -100,7 +139,7 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-h.b.life.Done():
+	case <-h.b.engine.Done():
 		return ErrClosed
 	}
 }
@@ -113,26 +152,19 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 // Messages are routed in the order of the calls. The caller must limit how many are
 // outstanding.
 func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(error)) error {
-	wait, err := h.b.publishAs(ctx, h.id, &m)
-	if err != nil {
-		h.failed.Add(1)
-		return err
-	}
-	accepted := func(code packets.ReasonCode) {
-		err := publishResult(code)
+	err := h.b.engine.PublishAsync(ctx, h.id, m.toEngine(), func(code packets.ReasonCode) {
+		err := engine.PublishResult(code)
 		if err != nil {
 			h.failed.Add(1)
 		} else {
 			h.published.Add(1)
 		}
-		then(err)
+		then(publicError(err))
+	})
+	if err != nil {
+		h.failed.Add(1)
 	}
-	if wait == nil {
-		accepted(packets.Success)
-	} else {
-		wait.begin(accepted)
-	}
-	return nil
+	return publicError(err)
 }
 
 // PublishEvent publishes a message with QoS 1 to a topic of the bridge (see
@@ -140,15 +172,7 @@ func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(erro
 // stored, it is dropped and counted.
 func (h *BridgeHost) PublishEvent(m Message) {
 	m.QoS = 1
-	if h.b.running() != nil || !h.b.serving() {
-		h.b.drop(DroppedEvent{
-			ClientID: h.id, TopicName: m.TopicName, QoS: 1,
-			Reason: DropNotServing,
-		})
-		return
-	}
-	// messages that cannot be stored are counted
-	_ = h.b.publish(&m, "", nil, func(packets.ReasonCode) {})
+	h.b.engine.PublishOrDrop(h.id, m.toEngine())
 }
 
 // KeepEvent is PublishEvent, but waits until the message is stored, as [Broker.Publish] does.
@@ -159,7 +183,9 @@ func (h *BridgeHost) KeepEvent(ctx context.Context, m Message) error {
 
 // Drop counts a message from the other system as dropped, because it cannot be published.
 func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) {
-	h.b.drop(DroppedEvent{ClientID: h.id, TopicName: topicName, QoS: qos, Reason: reason})
+	h.b.engine.Drop(engine.DroppedEvent{
+		ClientID: h.id, TopicName: topicName, QoS: qos, Reason: engine.DropReason(reason),
+	})
 }
 
 // BridgeSubscription has the options of [BridgeHost.Subscribe].
@@ -178,8 +204,8 @@ type BridgeSubscription struct {
 	Spread bool
 }
 
-// spreadExpiry is the Session Expiry Interval of a spread bridge's session on one node. If the
-// node is lost and there are others, its messages go to them long before; see handOnLost.
+// spreadExpiry is the Session Expiry Interval of a spread bridge's session on one node. If that
+// node fails, other nodes get its messages long before; see bridges.redeliverFromFailed.
 const spreadExpiry = 7 * 24 * time.Hour
 
 // Subscribe waits until the session of the bridge is free and moves it to this node. The bridge
@@ -213,60 +239,4 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 	h.log.Info("the bridge has taken over its session")
 	h.enter(BridgeRunning, nil)
 	return sub, nil
-}
-
-// publishAs submits a message of the program or of a bridge, after it has waited until the node
-// may publish.
-func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message) (*acceptance, error) {
-	if err := b.checkPublishable(ctx, m); err != nil {
-		return nil, err
-	}
-	if err := b.mayPublish(ctx, m, publisher); err != nil {
-		return nil, err
-	}
-	leave, err := b.enterJournal(ctx, m)
-	if err != nil {
-		return nil, err
-	}
-	defer leave()
-	return b.submit(m, publisher, nil)
-}
-
-// publishResult returns the error for the result of an acceptance.
-func publishResult(code packets.ReasonCode) error {
-	switch {
-	case code == errCannotKeep.ReasonCode:
-		return errCannotKeep
-	case code.IsError():
-		return &Error{ReasonCode: code, Reason: "the message was not accepted everywhere"}
-	}
-	return nil
-}
-
-// addBridges checks the bridges, and registers them as hooks.
-func (b *Broker) addBridges() error {
-	var errs []error
-	names := make(map[string]bool)
-	for _, br := range b.cfg.bridges {
-		if br == nil {
-			errs = append(errs, errors.New("shoal: WithBridge: nil"))
-			continue
-		}
-		name := br.Name()
-		if err := validateName(name); err != nil {
-			errs = append(errs, fmt.Errorf("shoal: WithBridge: %T: Name %q: %w", br, name, err))
-		}
-		if names[name] {
-			errs = append(errs, fmt.Errorf("shoal: WithBridge: two bridges have the Name %q; give each its own", name))
-		}
-		names[name] = true
-		if v, ok := br.(interface{ Validate() error }); ok {
-			if err := v.Validate(); err != nil {
-				errs = append(errs, fmt.Errorf("shoal: WithBridge %q: %w", name, err))
-			}
-		}
-		_, err := b.hooks.add(fmt.Sprintf("WithBridge %q", name), br)
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
 }

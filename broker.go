@@ -4,189 +4,42 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"maps"
-	"math/rand/v2"
-	"net"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/listen"
-	"github.com/shoalmq/shoal/internal/memory"
-	"github.com/shoalmq/shoal/internal/outbox"
-	"github.com/shoalmq/shoal/internal/pace"
-	core "github.com/shoalmq/shoal/internal/session"
-	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
+	"github.com/shoalmq/shoal/internal/engine"
 )
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
 // called concurrently.
 type Broker struct {
-	endpoints []listen.Endpoint
-	cfg       config
-	limits    atomic.Pointer[limitsInForce] // see SetLimits
-	caps      Capabilities
-	log       *slog.Logger
-	auth      Authenticator
-	authz     Authorizer // nil if everything is allowed
-	reviewer  Reviewer   // nil if clients are not checked again
-	enhanced  EnhancedAuthenticator
-	methods   []string // the methods of enhanced
-	hooks     hooks
-
-	pool      outbox.Pool
-	batches   sync.Pool // of *outbox.Batch
-	scratches sync.Pool // of *scratch
-	rings     core.Rings
-
-	index      *topics.Index[target]
-	groups     groups
-	waker      groupWaker
-	retained   retained
-	wills      storedWills
-	bans       bans
-	durability Durability // for messages that do not come from a listener
-	connLimits *connLimits
-	rateLimits atomic.Pointer[rateLimits] // nil without limits
-	flaps      *flaps                     // nil without WithFlapping
-	sessions   sessions
-	totals     totals
-	memory     *memory.Budget // nil without a limit
-	own        ownClients
-	bridges    []*BridgeHost
-	// bridging counts the goroutines of bridges. stopBridges stops them; it is nil before they
-	// are started.
-	bridging    sync.WaitGroup
-	stopBridges context.CancelFunc
-	journal     *journal // nil if nothing is stored
-	// ownLog writes retained messages, bans and wills to the Storage of a broker without a cluster.
-	// It is nil if there is none. Sessions are written through the journal.
-	ownLog     *storeLog
-	cluster    *clusterNode // nil without a cluster
-	metrics    metrics
-	sys        *sysTree          // nil if the $SYS tree is turned off
-	dropEvents chan DroppedEvent // nil without a DropObserver
-	authzEpoch atomic.Uint32     // changes with every change of rights
-	recheck    chan struct{}     // requests a check of rights; see rights.go
-	late       lateFlush
-	// acknowledgements that are delayed because of full queues
-	heldBack *pace.Wheel[*acceptance]
-
-	origin  uint64        // identifies this run of the broker in message IDs
-	numbers atomic.Uint64 // number of the last message
-
-	began      time.Time  // when Start was called
-	timekeeper Timekeeper // nil unless the cluster has a common time
-
-	life context.Context // ends when the broker has drained
-	kill context.CancelFunc
-	wg   sync.WaitGroup // the goroutines that Shutdown waits for
-	// journalEnd stops the journal, after everything that writes to it.
-	journalEnd  context.CancelFunc
-	journalDone chan struct{}
-
-	begun chan struct{} // closed when start has returned
-	hurry chan struct{} // closed when Shutdown begins
-
-	mu        sync.Mutex
-	state     brokerState
-	closing   bool // no connections are accepted any more
-	accepting bool // connections are accepted
-	listeners []*listener
-	conns     map[*conn]struct{}
-	stopped   chan struct{} // closed when Shutdown has finished
-	stopErr   error
+	engine  *engine.Broker
+	cfg     config
+	hooks   hooks
+	bridges bridges
 }
-
-type brokerState byte
-
-const (
-	stateNew brokerState = iota
-	stateRunning
-	stateDraining
-	stateStopped
-)
 
 // New creates a [Broker]. It checks all options and returns all errors joined into one. It does
 // no I/O and starts no goroutine.
 func New(opts ...Option) (*Broker, error) {
-	b := &Broker{
-		conns: make(map[*conn]struct{}), stopped: make(chan struct{}),
-		begun: make(chan struct{}), hurry: make(chan struct{}), recheck: make(chan struct{}, 1),
-	}
-	b.late.wake = make(chan struct{}, 1)
-	b.heldBack = pace.NewWheel[*acceptance]()
+	b := new(Broker)
 	for _, o := range opts {
 		o(&b.cfg)
 	}
 	endpoints, err := b.cfg.validate()
-	errs := []error{err}
-	for _, h := range b.cfg.hooks {
-		found, err := b.hooks.add("WithHook", h)
-		if err == nil && !found {
-			err = fmt.Errorf("shoal: WithHook: %T has no method of a hook interface, such as Connected or InterceptPublish", h)
-		}
-		errs = append(errs, err)
-	}
-	errs = append(errs, b.addBridges())
-	if err := errors.Join(errs...); err != nil {
+	if err := errors.Join(err, b.addHooks(), b.addBridges()); err != nil {
 		return nil, err
 	}
-	b.endpoints = endpoints
-	b.caps = b.cfg.caps
-	b.limits.Store(inForce(b.completeLimits(b.cfg.limits)))
-	if b.log = b.cfg.logger; b.log == nil {
-		b.log = slog.New(slog.DiscardHandler)
+	cfg := b.cfg.toEngine()
+	cfg.Endpoints, cfg.Hooks, cfg.Bridges = endpoints, b.hooks.toEngine(), &b.bridges
+	if cfg.Access, err = accessOf(b.cfg.auth[0]); err != nil {
+		return nil, err
 	}
-	for _, br := range b.cfg.bridges {
-		b.bridges = append(b.bridges, newBridgeHost(b, br))
+	if len(b.cfg.cluster) == 0 {
+		b.engine = engine.New(cfg)
+	} else {
+		b.engine = newNode(cfg, b.cfg.cluster[0])
 	}
-	b.durability = b.cfg.durabilities.of("")
-	b.auth = b.cfg.auth[0]
-	b.authz, _ = b.auth.(Authorizer)
-	b.reviewer, _ = b.auth.(Reviewer)
-	if b.enhanced, _ = b.auth.(EnhancedAuthenticator); b.enhanced != nil {
-		b.methods = slices.Clone(b.enhanced.AuthenticationMethods())
-		if err := checkMethods(b.methods); err != nil {
-			return nil, err
-		}
-	}
-	b.connLimits = newConnLimits(&b.cfg.connLimits)
-	b.rateLimits.Store(newRateLimits(&b.cfg.rateLimits))
-	if f := b.cfg.flapping; f != nil {
-		b.flaps = &flaps{Flapping: *f}
-	}
-	b.sys = newSysTree(b, b.cfg.sysInterval)
-	b.index = topics.NewIndex[target]()
-	b.groups.init()
-	b.waker.init()
-	b.retained.init(b.nano, b.timely)
-	b.sessions.init()
-	b.totals.init(&b.cfg)
-	b.retained.totals = &b.totals
-	b.memory = memory.New(b.cfg.memoryLimit)
-	if len(b.hooks.dropped) > 0 {
-		b.dropEvents = make(chan DroppedEvent, 1024)
-	}
-	clustered := len(b.cfg.cluster) > 0
-	switch {
-	case clustered:
-		b.cluster = newClusterNode(b, b.cfg.cluster[0])
-		b.timekeeper, _ = b.cfg.cluster[0].(Timekeeper)
-		var common *commonLog
-		if shared, ok := b.cfg.storage.(FencedStorage); ok { // validate has refused all others
-			common = newCommonLog(shared, b.log)
-			common.stale, common.note = b.cluster.gone, b.cluster.note
-		}
-		b.cluster.commonLog = common
-		b.journal = newClusterJournal(newReplication(b.cluster, common != nil), common)
-	case b.cfg.storage != nil:
-		b.ownLog = newStoreLog(b.cfg.storage, b.log)
-		b.journal = newOwnJournal(b.ownLog)
-	}
+	b.bridges.init(b)
 	return b, nil
 }
 
@@ -198,85 +51,7 @@ func New(opts ...Option) (*Broker, error) {
 // In a cluster, Start does not wait for other nodes; [Broker.Ready] does. Clients that connect
 // before the node has joined wait, for up to Limits.ConnectTimeout.
 func (b *Broker) Start(ctx context.Context) error {
-	b.mu.Lock()
-	if b.state != stateNew {
-		b.mu.Unlock()
-		return ErrStarted
-	}
-	b.state = stateRunning
-	b.life, b.kill = context.WithCancel(context.Background())
-	b.origin = rand.Uint64()
-	b.began = time.Now()
-	b.mu.Unlock()
-	started := make(chan error, 1)
-	go func() {
-		err := b.start(ctx)
-		close(b.begun)
-		started <- err
-	}()
-	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
-	returned, err := awaitStart(ctx, started)
-	if !returned {
-		cancel()
-	}
-	if err != nil {
-		_ = b.Shutdown(stop) // what matters is why the start failed
-	}
-	return err
-}
-
-// awaitStart returns the result of Broker.start, or, if that has not returned soon after ctx has
-// ended, the error of ctx.
-func awaitStart(ctx context.Context, started <-chan error) (returned bool, err error) {
-	select {
-	case err := <-started:
-		return true, err
-	case <-ctx.Done():
-	}
-	timer := time.NewTimer(cutOffTime)
-	defer timer.Stop()
-	select {
-	case err := <-started:
-		return true, err
-	case <-timer.C:
-		return false, fmt.Errorf("shoal: Start: the storage or the cluster has not answered: %w",
-			ctx.Err())
-	}
-}
-
-func (b *Broker) start(ctx context.Context) error {
-	if err := b.openStorage(ctx); err != nil {
-		return err
-	}
-	b.wg.Go(func() { b.late.run(b.life) })
-	b.wg.Go(b.wakeGroups)
-	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *acceptance) { a.finish(packets.Success) }) })
-	if b.memory != nil {
-		b.wg.Go(func() { b.memory.Run(b.life) })
-	}
-	if b.dropEvents != nil {
-		b.wg.Go(b.reportDrops)
-	}
-	if b.authz != nil || b.reviewer != nil {
-		b.wg.Go(b.recheckRights)
-	}
-	if b.sys != nil {
-		b.sys.started = time.Now()
-		b.wg.Go(b.sys.run)
-	}
-	if err := b.bindListeners(ctx); err != nil {
-		return err
-	}
-	if b.cluster != nil {
-		if err := b.cluster.start(ctx); err != nil {
-			return err
-		}
-	}
-	b.startBridges()
-	b.acceptAll()
-	b.wg.Go(b.publishRestored)
-	return nil
+	return publicError(b.engine.Start(ctx))
 }
 
 // Run starts the broker, waits until ctx ends, and shuts the broker down with a time limit of
@@ -287,7 +62,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	}
 	select {
 	case <-ctx.Done():
-	case <-b.stopped:
+	case <-b.engine.Stopped():
 	}
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
@@ -296,88 +71,63 @@ func (b *Broker) Run(ctx context.Context) error {
 
 // Ready waits until the broker serves clients. In a cluster that is when the node has joined.
 func (b *Broker) Ready(ctx context.Context) error {
-	if err := b.running(); err != nil {
-		return err
-	}
-	if b.cluster == nil {
-		return nil
-	}
-	return b.cluster.awaitServing(ctx)
+	return publicError(b.engine.Ready(ctx))
 }
 
-func (b *Broker) running() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch b.state {
-	case stateNew:
-		return ErrNotStarted
-	case stateRunning:
-		return nil
-	}
-	return ErrClosed
+// DrainOptions are the options of [Broker.Drain]. The zero value has the defaults.
+type DrainOptions struct {
+	// Rate is how many connections the broker closes per second. The other nodes must be able
+	// to handle the reconnects, each with a handshake, an authentication and the move of a
+	// session. The rate is increased if the connections could not all be closed within half of
+	// the time that ctx leaves. Default DefaultDrainRate.
+	Rate int
 }
 
-// serving reports whether this node may accept and acknowledge messages.
-func (b *Broker) serving() bool { return b.cluster == nil || b.cluster.serving() }
+// DefaultDrainRate is the default of DrainOptions.Rate, in connections per second. It is about
+// what one node can take over with TLS on one core.
+const DefaultDrainRate = 1000
 
-// serve serves a connection on a new goroutine. If foreign is set, methods of nc may block.
-func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
-	b.serveConn(newConn(b, nc, listener), foreign)
+// Drain sends all clients to the other nodes of the cluster, so that a following
+// [Broker.Shutdown] interrupts nobody. It closes the listeners, transfers the cluster's
+// leadership to another node, and closes the connections one after another. MQTT 5 clients get
+// the reason code Use another server, with the Server Reference of another node. Each client is
+// served normally until its connection is closed. Drain returns when the last connection has
+// ended.
+//
+// A session moves when its client connects to another node. The remaining sessions move when
+// this node leaves the cluster.
+//
+// If ctx ends first, Drain returns its error. The remaining clients then stay connected, but
+// the broker accepts no new connections until it is restarted. If there is no other node, Drain
+// closes all connections at once.
+//
+// Shutdown calls Drain with the zero DrainOptions and then leaves the cluster, so calling Drain
+// is only necessary to change the options.
+func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
+	if o.Rate < 0 {
+		return fmt.Errorf("shoal: DrainOptions.Rate is %d; use connections per second, or 0 for %d",
+			o.Rate, DefaultDrainRate)
+	}
+	return publicError(b.engine.Drain(ctx, o.Rate))
 }
 
-func (b *Broker) serveConn(c *conn, foreign bool) {
-	nc := c.nc
-	b.mu.Lock()
-	if b.state != stateRunning || b.closing {
-		b.mu.Unlock()
-		_ = nc.Close()
-		return
-	}
-	b.conns[c] = struct{}{}
-	b.wg.Add(1)
-	b.mu.Unlock()
-	begun := true
-	if foreign = foreign && !c.rd.IsSocket(); !foreign {
-		begun = c.begin() // count connections in the order in which they were accepted
-	}
-	go func() {
-		defer b.wg.Done()
-		if begun && (!foreign || c.begin()) {
-			b.metrics.opened(c)
-			c.run()
-			b.metrics.closed(c)
-		} else {
-			close(c.stopped)
-			_ = nc.Close()
-		}
-		b.mu.Lock()
-		delete(b.conns, c)
-		b.mu.Unlock()
-	}()
+// Shutdown stops the broker without losing data. It stops accepting connections, disconnects
+// all clients, stores their sessions and leaves the cluster. When Shutdown returns, the process
+// may exit. In a cluster, Shutdown sends the clients to other nodes, a limited number per
+// second; see [Broker.Drain].
+//
+// If ctx ends first, Shutdown closes the remaining connections and returns the error of ctx
+// within a few seconds. It does not wait for a hook or a storage driver that blocks. The rest
+// of the shutdown follows when that code returns.
+//
+// Further calls wait until the first one has finished, or their ctx ends. A hook may call
+// Shutdown only with a ctx that ends, because Shutdown waits for the hook.
+func (b *Broker) Shutdown(ctx context.Context) error {
+	return publicError(b.engine.Shutdown(ctx))
 }
 
-// kickAll closes all connections. If there are other nodes, it distributes the clients among
-// them.
-func (b *Broker) kickAll(k kicked) {
-	var refs []string
-	if k.reference != "" {
-		refs = b.cluster.serverReferences()
-	}
-	for _, c := range b.allConns() {
-		if len(refs) > 0 {
-			k.reference = b.cluster.nextReference(refs)
-		}
-		c.kick(k)
-	}
-}
-
-func (b *Broker) allConns() []*conn {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Collect(maps.Keys(b.conns))
-}
-
-// newID returns the ID of a message that this node has accepted.
-func (b *Broker) newID() core.ID {
-	return core.ID{Origin: b.origin, Number: b.numbers.Add(1)}
+// Version returns the version of this module in the running program, or "(devel)" if it is
+// unknown.
+func Version() string {
+	return engine.Version()
 }

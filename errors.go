@@ -2,42 +2,42 @@ package shoal
 
 import (
 	"errors"
-	"fmt"
 
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Errors of this package and of drivers match these values with errors.Is.
 var (
 	// ErrClosed means that the broker, or the object that was called, has been closed.
-	ErrClosed = errors.New("shoal: closed")
+	ErrClosed = engine.ErrClosed
 	// ErrNotStarted means that the broker has not been started.
-	ErrNotStarted = errors.New("shoal: the broker is not started; call Start or Run first")
+	ErrNotStarted = engine.ErrNotStarted
 	// ErrStarted means that Start or Run was called a second time.
-	ErrStarted = errors.New("shoal: already started")
+	ErrStarted = engine.ErrStarted
 	// ErrStorageClosed means that Commit or Scan was called after Close.
-	ErrStorageClosed = errors.New("shoal: storage is closed")
+	ErrStorageClosed = engine.ErrStorageClosed
 	// ErrNotReplicated means that a command was not committed to the replicated log.
-	ErrNotReplicated = errors.New("shoal: not replicated")
+	ErrNotReplicated = engine.ErrNotReplicated
 	// ErrCommandTooLarge means that a command exceeds the size limit of the replicated log, so
 	// that repeating it is useless. The error also matches ErrNotReplicated.
-	ErrCommandTooLarge = errors.New("shoal: command too large")
+	ErrCommandTooLarge = engine.ErrCommandTooLarge
 	// ErrResultUnknown means that a command was committed and applied, but its result is
 	// unknown, because this node received it as part of a snapshot. The error also matches
 	// ErrNotReplicated.
-	ErrResultUnknown = errors.New("shoal: applied with unknown result")
+	ErrResultUnknown = engine.ErrResultUnknown
 	// ErrNodeLost means that the cluster has given up the node to which a message was sent.
-	ErrNodeLost = errors.New("shoal: node lost")
+	ErrNodeLost = engine.ErrNodeLost
 	// ErrNotServing means that this node has no lease, because it cannot reach the majority of
 	// its cluster.
-	ErrNotServing = errors.New("shoal: node is not serving: no lease from the cluster")
+	ErrNotServing = engine.ErrNotServing
 	// ErrQueueFull means that a queue has reached its limit.
-	ErrQueueFull = errors.New("shoal: queue full")
+	ErrQueueFull = engine.ErrQueueFull
 	// ErrTakenOver means that another Subscription with the same Name, on this or another node,
 	// has taken over the session. Subscribe again to wait until the session is free.
-	ErrTakenOver = errors.New("shoal: subscription taken over")
+	ErrTakenOver = engine.ErrTakenOver
 	// ErrSlowConsumer means that a client did not read the data that was sent to it in time.
-	ErrSlowConsumer = errors.New("shoal: client reads too slowly")
+	ErrSlowConsumer = engine.ErrSlowConsumer
 )
 
 // Error is an error with an MQTT reason code. Authenticators, authorizers and interceptors
@@ -58,15 +58,7 @@ type Error struct {
 
 // Error implements error.
 func (e *Error) Error() string {
-	switch {
-	case e.Reason != "" && e.Err != nil:
-		return fmt.Sprintf("%s (0x%02X): %s: %v", e.ReasonCode, byte(e.ReasonCode), e.Reason, e.Err)
-	case e.Reason != "":
-		return fmt.Sprintf("%s (0x%02X): %s", e.ReasonCode, byte(e.ReasonCode), e.Reason)
-	case e.Err != nil:
-		return fmt.Sprintf("%s (0x%02X): %v", e.ReasonCode, byte(e.ReasonCode), e.Err)
-	}
-	return fmt.Sprintf("%s (0x%02X)", e.ReasonCode, byte(e.ReasonCode))
+	return (*engine.Error)(e).Error()
 }
 
 // Unwrap returns Err.
@@ -75,35 +67,35 @@ func (e *Error) Unwrap() error { return e.Err }
 // ReasonCodeOf returns the reason code in err, or in an error that err wraps. It returns
 // otherwise if there is none, or if the code is below 0x80 and so does not stand for a failure.
 func ReasonCodeOf(err error, otherwise packets.ReasonCode) packets.ReasonCode {
-	var e *Error
-	if errors.As(err, &e) && e.ReasonCode.IsError() {
-		return e.ReasonCode
-	}
-	var p *packets.Error
-	if errors.As(err, &p) && p.Code.IsError() {
-		return p.Code
-	}
-	return otherwise
+	return engine.ReasonCodeOf(err, otherwise)
 }
 
-// reasonStringOf returns the Reason String for an MQTT 5 client.
-func reasonStringOf(err error) string {
-	var e *Error
-	if errors.As(err, &e) {
-		return e.Reason
+// The internal packages have their own Error and HeldBack, with the same fields. From here on,
+// each matches its counterpart in errors.As, however deeply it is wrapped.
+func init() { engine.RegisterPublic(publicError, asInternal) }
+
+// publicError converts an error that has an internal type. It does not unwrap err.
+func publicError(err error) error {
+	switch e := err.(type) { //nolint:errorlint // wrapped errors convert in errors.As
+	case *engine.Error:
+		return (*Error)(e)
+	case *engine.HeldBack:
+		return (*HeldBack)(e)
 	}
-	var p *packets.Error
-	if errors.As(err, &p) {
-		return p.Error()
-	}
-	return ""
+	return err
 }
 
-// referenceOf returns the Server Reference of err, if code allows one.
-func referenceOf(err error, code packets.ReasonCode) string {
-	var e *Error
-	if (code == packets.UseAnotherServer || code == packets.ServerMoved) && errors.As(err, &e) {
-		return e.ServerReference
+// asInternal is errors.As for a target of an internal type. It finds public errors too.
+func asInternal(err error, target any) (found bool) {
+	switch target := target.(type) {
+	case **engine.Error:
+		e, found := errors.AsType[*Error](err)
+		*target = (*engine.Error)(e)
+		return found
+	case **engine.HeldBack:
+		e, found := errors.AsType[*HeldBack](err)
+		*target = (*engine.HeldBack)(e)
+		return found
 	}
-	return ""
+	return false
 }

@@ -2,9 +2,7 @@ package shoal
 
 import (
 	"context"
-	"errors"
 	"net"
-	"runtime/debug"
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
@@ -194,56 +192,4 @@ type DroppedEvent struct {
 	TopicName string
 	QoS       packets.QoS
 	Reason    DropReason
-}
-
-// hooks has the registered hooks, by event.
-type hooks struct {
-	connect     []ConnectInterceptor
-	subscribe   []SubscribeInterceptor
-	publish     []PublishInterceptor
-	deliver     []DeliverInterceptor
-	will        []WillInterceptor
-	connected   []ConnectObserver
-	disconnect  []DisconnectObserver
-	subscribed  []SubscriptionObserver
-	unsubscribe []UnsubscriptionObserver
-	published   []PublishObserver
-	session     []SessionObserver
-	dropped     []DropObserver
-	bridge      []BridgeObserver
-}
-
-// guard calls a hook that does not run on the goroutine of a connection, or runs after the
-// connection has ended. If the hook panics, guard logs it and returns false.
-func (b *Broker) guard(fn func()) (ok bool) {
-	defer func() {
-		if p := recover(); p != nil {
-			b.log.Error("panic in a hook", "panic", p, "stack", string(debug.Stack()))
-			ok = false
-		}
-	}()
-	fn()
-	return true
-}
-
-// add registers a value for the hooks that it implements, and reports whether there are any. It
-// returns an error if the value has a method that looks like that of another hook.
-//
-// option is the name of the option that has the value.
-func (h *hooks) add(option string, v any) (found bool, err error) {
-	r := registration{option: option, value: v}
-	take(&r, &h.connect)
-	take(&r, &h.subscribe)
-	take(&r, &h.publish)
-	take(&r, &h.deliver)
-	take(&r, &h.will)
-	take(&r, &h.connected)
-	take(&r, &h.disconnect)
-	take(&r, &h.subscribed)
-	take(&r, &h.unsubscribe)
-	take(&r, &h.published)
-	take(&r, &h.session)
-	take(&r, &h.dropped)
-	take(&r, &h.bridge)
-	return r.found, errors.Join(r.errs...)
 }

@@ -1,16 +1,176 @@
 package shoal
 
 import (
-	"context"
+	"errors"
+	"fmt"
+	"math"
 	"os"
-	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/memory"
 	"github.com/shoalmq/shoal/internal/quota"
-	"github.com/shoalmq/shoal/packets"
 )
+
+// Limits are the limits of each client. A zero field means the default.
+type Limits struct {
+	// ReceiveMaximum is the number of QoS 1 and 2 messages that a client may have sent and that
+	// the broker has not acknowledged yet. MQTT 5 clients are told this limit. For MQTT 3
+	// clients, which cannot be told, the broker stops reading from the connection at the limit.
+	// Default 1,024.
+	ReceiveMaximum uint16
+	// MaximumPacketSize is the largest packet that the broker accepts, in bytes. Default 64
+	// MiB. A cluster can lower it, because a message must fit into one entry of the replicated
+	// log: with package cluster the maximum is 58 MiB.
+	MaximumPacketSize uint32
+	// TopicAliasMaximum is the number of topic aliases that an MQTT 5 client may use when it
+	// publishes. Default 1,024.
+	TopicAliasMaximum uint16
+	// OutboundTopicAliases is the number of topic aliases that the broker uses when it sends
+	// messages to an MQTT 5 client. The client's own Topic Alias Maximum can lower it. Default
+	// 64.
+	OutboundTopicAliases uint16
+	// InFlight is the number of QoS 1 and 2 messages that the broker sends to a client before
+	// it waits for acknowledgements. The Receive Maximum of an MQTT 5 client can lower it.
+	// With few, a subscriber of hundreds of publishers cannot keep up with them. Default 16,384.
+	InFlight uint16
+	// InFlightBytes limits the total size of the unacknowledged messages in bytes. One message
+	// may be in flight whatever its size. Default: no limit.
+	InFlightBytes int
+	// SessionExpiryMaximum is the longest Session Expiry Interval that a client can get, in
+	// seconds. Sessions of MQTT 3 clients that connect with Clean Session 0 are kept for this
+	// long after a disconnect. Default: no limit.
+	SessionExpiryMaximum uint32
+	// QueuedMessages and QueuedBytes limit the queue of one client, which includes the messages
+	// in flight. The defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if that is
+	// larger. WhenFull says what happens to a message that does not fit. An empty queue accepts
+	// a message of any size.
+	QueuedMessages int
+	QueuedBytes    int
+	WhenFull       QueuePolicy
+	// OutboxBytes and QoS0Bytes limit the data that waits to be written to a connection. Above
+	// OutboxBytes, QoS 1 and 2 messages stay in the client's queue. Above QoS0Bytes, QoS 0
+	// messages are dropped. Defaults 256 KiB and 4 MiB.
+	OutboxBytes int
+	QoS0Bytes   int
+	// ConnectTimeout is the time in which a new connection must have sent its CONNECT and been
+	// authenticated. Default 10 s.
+	ConnectTimeout time.Duration
+	// WriteTimeout is how long a client may read nothing while data waits for it. Then the
+	// broker closes the connection. Default 30 s.
+	WriteTimeout time.Duration
+	// KeepAliveMaximum is the longest Keep Alive that a client can have, in seconds. An MQTT 5
+	// client that asks for more is told this value as Server Keep Alive. Default: no limit.
+	KeepAliveMaximum uint16
+	// Subscriptions is the number of subscriptions that one session may have. Default 100,000.
+	Subscriptions int
+	// TopicLevels and TopicLength limit TopicNames and TopicFilters: the number of levels, and
+	// the length in bytes. By default only the protocol limits them.
+	//
+	// For topics that exceed a limit, the broker refuses a PUBLISH and a CONNECT with such a
+	// will with Topic Name invalid (0x90), and a subscription with Topic Filter invalid (0x8F).
+	// QoS 0 messages, and all messages of MQTT 3 clients, are dropped with the reason
+	// over_limit.
+	TopicLevels int
+	TopicLength int
+	// UserProperties is the number of User Properties that a CONNECT, a will, a PUBLISH or a
+	// SUBSCRIBE may have. A packet with more is refused with Quota exceeded (0x97). Default
+	// 1,000.
+	UserProperties int
+}
+
+// QueuePolicy says what the broker does with a QoS 1 or 2 message when the queue of a client is
+// full.
+type QueuePolicy uint8
+
+// The queue policies.
+const (
+	// QueueWait slows down the publishers, on all nodes: their acknowledgements are delayed by
+	// up to 2 s, so that they publish as fast as the client reads. During that time the queue
+	// may grow to twice its limit. The broker drops the message instead, with the reason
+	// queue_full, if the client is disconnected, has acknowledged nothing for 2 s, or has been
+	// too slow for 2 s.
+	QueueWait QueuePolicy = iota
+	// QueueDropNewest drops the new message.
+	QueueDropNewest
+	// QueueDropOldest drops the oldest messages in the queue to make room for the new one.
+	QueueDropOldest
+)
+
+// WithLimits sets limits; fields left at zero keep their default.
+func WithLimits(l Limits) Option { return func(c *config) { c.limits = l } }
+
+// Limits returns the limits in force, with their defaults. MaximumPacketSize and the limits for
+// topic aliases may be lower than configured, because of the cluster or of [Capabilities].
+func (b *Broker) Limits() Limits {
+	return publicLimits(b.engine.Limits())
+}
+
+// SetLimits replaces the limits of [WithLimits]. Zero fields mean the default. No client is
+// disconnected. Connected clients keep the limits that the CONNACK told them, and the limits of
+// their queue, until they connect again.
+func (b *Broker) SetLimits(l Limits) error {
+	if err := l.validate(); err != nil {
+		return err
+	}
+	b.engine.SetLimits(l.toEngine())
+	return nil
+}
+
+func (l *Limits) validate() error {
+	var errs []error
+	negative := func(name string, v int64) {
+		if v < 0 {
+			errs = append(errs, fmt.Errorf("shoal: WithLimits: %s is %d; it must not be negative, 0 means the default", name, v))
+		}
+	}
+	negative("QueuedMessages", int64(l.QueuedMessages))
+	negative("QueuedBytes", int64(l.QueuedBytes))
+	negative("InFlightBytes", int64(l.InFlightBytes))
+	negative("OutboxBytes", int64(l.OutboxBytes))
+	negative("QoS0Bytes", int64(l.QoS0Bytes))
+	negative("ConnectTimeout", int64(l.ConnectTimeout))
+	negative("WriteTimeout", int64(l.WriteTimeout))
+	negative("Subscriptions", int64(l.Subscriptions))
+	negative("TopicLevels", int64(l.TopicLevels))
+	negative("TopicLength", int64(l.TopicLength))
+	negative("UserProperties", int64(l.UserProperties))
+	// Only fields that the caller has set are compared with each other, since defaults are
+	// adapted.
+	atLeast := func(name string, v int64, other string, least int64) {
+		if v > 0 && least > 0 && v < least {
+			errs = append(errs, fmt.Errorf("shoal: WithLimits: %s is %d, less than %s, which is %d and so can never be reached; raise the first or lower the second", name, v, other, least))
+		}
+	}
+	atLeast("QueuedBytes", int64(l.QueuedBytes), "MaximumPacketSize", int64(l.MaximumPacketSize))
+	atLeast("QueuedMessages", int64(l.QueuedMessages), "InFlight", int64(l.InFlight))
+	atLeast("QoS0Bytes", int64(l.QoS0Bytes), "OutboxBytes", int64(l.OutboxBytes))
+	return errors.Join(errs...)
+}
+
+// ClientLimits are limits for a single client, which an [Authenticator] returns in
+// [Principal].Limits. A zero field means the limit of the broker.
+//
+// They apply from the CONNECT on. The limits of the queue also apply while the client is
+// disconnected. They are stored with the session, so they survive a restart of the broker and
+// move to other nodes with the session.
+type ClientLimits struct {
+	// Rate is how fast the client may publish. It replaces RateLimits.Client. The rate limits of
+	// the listener apply as well.
+	Rate RateLimit
+	// ReceiveMaximum, InFlight, QueuedMessages, QueuedBytes, Subscriptions and
+	// KeepAliveMaximum are as in Limits, and may be higher or lower.
+	ReceiveMaximum   uint16
+	InFlight         uint16
+	QueuedMessages   int
+	QueuedBytes      int
+	Subscriptions    int
+	KeepAliveMaximum uint16
+	// MaximumPacketSize and SessionExpiryMaximum, in bytes and seconds, can only be lower than
+	// in Limits.
+	MaximumPacketSize    uint32
+	SessionExpiryMaximum uint32
+}
 
 // WithMemoryLimit protects the process from running out of memory. When the process uses about
 // nine tenths of the given number of bytes, the broker refuses new work: CONNECT with Server
@@ -34,167 +194,243 @@ func ContainerMemoryLimit() (bytes int64, file string) {
 	return memory.ContainerLimit(os.DirFS("/"))
 }
 
+// TotalLimits limit what all clients of a broker use together, or all clients of a tenant. A
+// zero field means no limit. In a cluster each node counts its own sessions; retained messages
+// are on all nodes.
+//
+// The limits apply to new data only. Data that is restored at the start, or comes from another
+// node of the cluster, is counted but never refused. Concurrent requests may exceed a limit
+// slightly. [Metrics] has the current values, and counts what was refused.
+type TotalLimits struct {
+	// Sessions limits the number of sessions, including those of disconnected clients. A client
+	// that would need a new session is refused with Quota exceeded (0x97), or Server
+	// unavailable in MQTT 3.
+	Sessions int
+	// Subscriptions limits the number of subscriptions in all sessions. Further ones are
+	// refused with Quota exceeded (0x97).
+	Subscriptions int
+	// QueuedBytes limits the size of all messages in the queues of clients, including those in
+	// flight. Above it, the broker drops messages, with the reason broker_full, for
+	// disconnected clients, and for clients that have more than Limits.InFlight messages in
+	// their queue.
+	QueuedBytes int64
+	// RetainedMessages and RetainedBytes limit the number and the size of retained messages.
+	// Further ones are refused with Quota exceeded (0x97). The broker drops them, with the
+	// reason broker_full, if they have QoS 0 or come from an MQTT 3 client. It publishes a will
+	// without RETAIN if the will cannot be retained.
+	//
+	// A retained message counts for the tenant of its publisher. If the publisher's session has
+	// ended, the message counts for no tenant after a restart.
+	RetainedMessages int
+	RetainedBytes    int64
+}
+
+// WithTotalLimits limits what all clients use together.
+func WithTotalLimits(l TotalLimits) Option { return func(c *config) { c.totals = l } }
+
+// WithTenantLimits limits what the clients of each tenant use together. tenantOf returns the
+// tenant of the Principal with the given Name, or "" if the principal belongs to none. The
+// broker calls it once for each connection, after the authentication, and concurrently. A
+// session stays with the tenant for which it was made. With [WithAnonymous], the Name is the
+// User Name that the client has sent.
+func WithTenantLimits(tenantOf func(principal string) string, each TotalLimits) Option {
+	return func(c *config) { c.tenantOf, c.tenants = tenantOf, &each }
+}
+
+// SetTotalLimits replaces the limits of [WithTotalLimits] with all, and those of
+// [WithTenantLimits] with eachTenant, which must be zero if WithTenantLimits was not used.
+// Existing sessions and messages that exceed the new limits are kept.
+func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) error {
+	err := errors.Join(all.validate("SetTotalLimits"), eachTenant.validate("SetTotalLimits"))
+	if b.cfg.tenantOf == nil && eachTenant != (TotalLimits{}) {
+		err = errors.Join(err, errors.New("shoal: SetTotalLimits: there are no tenants, because WithTenantLimits was not used"))
+	}
+	if err != nil {
+		return err
+	}
+	b.engine.SetTotalLimits(engine.TotalLimits(all), engine.TotalLimits(eachTenant))
+	return nil
+}
+
+func (l *TotalLimits) validate(option string) error {
+	var errs []error
+	for k, n := range (*engine.TotalLimits)(l).Quotas() {
+		if n < 0 {
+			errs = append(errs, fmt.Errorf("shoal: %s: the limit of %s is %d; it must not be negative, 0 means no limit", option, quota.Kind(k), n))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (c *config) validateTotals() error {
+	errs := []error{c.totals.validate("WithTotalLimits")}
+	if c.tenants != nil {
+		errs = append(errs, c.tenants.validate("WithTenantLimits"))
+		if c.tenantOf == nil {
+			errs = append(errs, errors.New("shoal: WithTenantLimits: tenantOf is nil; it must name the tenant of a principal"))
+		}
+	}
+	if c.memoryLimit < 0 {
+		errs = append(errs, fmt.Errorf("shoal: WithMemoryLimit: %d is negative; 0 means no limit",
+			c.memoryLimit))
+	}
+	return errors.Join(errs...)
+}
+
+// ConnectionLimits limit the number of open connections and the rate of new ones. In a cluster
+// each node counts its own connections. By default there are no such limits.
+//
+// The broker refuses a connection that exceeds a limit with a CONNACK, and closes it. The table
+// has the reason codes for MQTT 5; MQTT 3 clients get Server unavailable. At most 256
+// connections are refused this way at a time. The broker closes further ones without a CONNACK.
+//
+//	limit                     Open                      PerSecond
+//	Broker, Listener          Server busy (0x89)        Connection rate exceeded (0x9F)
+//	Address, Principal        Quota exceeded (0x97)     Connection rate exceeded (0x9F)
+type ConnectionLimits struct {
+	// Broker limits all connections together, those of Broker.Dial included.
+	Broker ConnectionLimit
+	// Listener limits the connections of each listener. Listeners overrides it for single
+	// listeners. The key is the URL that was given to WithListen, or the address of a
+	// net.Listener that was given to WithListener. The connections of Broker.Dial,
+	// Broker.ServeConn and Broker.WebSocketHandler belong to the listeners "inprocess",
+	// "served-conn" and "websocket-handler".
+	Listener  ConnectionLimit
+	Listeners map[string]ConnectionLimit
+	// Address limits the connections from each remote IP address. All addresses of one IPv6 /64
+	// network count as one address. Connections without an IP address, such as those of Unix
+	// sockets and of Broker.Dial, are not limited.
+	Address ConnectionLimit
+	// Principal limits the connections of each Principal, by its Name. Clients whose Principal
+	// has no Name are not limited. A client that reconnects while its old connection is still
+	// open does not exceed the limit because of that connection.
+	Principal ConnectionLimit
+}
+
+// ConnectionLimit is one limit of ConnectionLimits. A zero field means no limit.
+type ConnectionLimit struct {
+	Open      int     // connections that are open at the same time
+	PerSecond float64 // new connections per second, on average
+	Burst     int     // new connections at once; default: as many as in one second
+}
+
+// WithConnectionLimits limits the number of open connections and the rate of new ones.
+func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { c.connLimits = l } }
+
+// SetConnectionLimits replaces the limits of [WithConnectionLimits]. Open connections that
+// exceed the new limits stay open. If there was no limit for addresses or for principals
+// before, connections that are already open do not count for the new one.
+func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
+	if err := l.validate(b.cfg.listenerNames()); err != nil {
+		return err
+	}
+	b.engine.SetConnectionLimits(l.toEngine())
+	return nil
+}
+
+// validate checks the limits against the names of the listeners.
+func (l *ConnectionLimits) validate(listeners []string) error {
+	errs := []error{
+		l.Broker.validate("Broker"), l.Listener.validate("Listener"), l.Address.validate("Address"),
+		l.Principal.validate("Principal"),
+	}
+	for name, limit := range l.Listeners {
+		errs = append(errs, limit.validate("Listeners["+name+"]"),
+			knownListener("WithConnectionLimits", name, listeners))
+	}
+	return errors.Join(errs...)
+}
+
+func (l *ConnectionLimit) validate(name string) error {
+	switch {
+	case l.Open < 0 || l.Burst < 0:
+		return fmt.Errorf("shoal: WithConnectionLimits: %s: Open is %d and Burst %d; they must not be negative, 0 means no limit", name, l.Open, l.Burst)
+	case !validRate(l.PerSecond):
+		return fmt.Errorf("shoal: WithConnectionLimits: %s: PerSecond is %v; it must be a number that is not negative, 0 means no limit", name, l.PerSecond)
+	case l.Burst > 0 && l.PerSecond == 0:
+		return fmt.Errorf("shoal: WithConnectionLimits: %s: Burst without PerSecond limits nothing; set both", name)
+	}
+	return nil
+}
+
+// RateLimits limit how fast clients publish. In a cluster each node applies them to its own
+// clients. By default there are no such limits.
+type RateLimits struct {
+	// Client limits each connection.
+	Client RateLimit
+	// Listener limits all connections of a listener together. Listeners overrides it for single
+	// listeners. The keys are those of ConnectionLimits.Listeners.
+	Listener  RateLimit
+	Listeners map[string]RateLimit
+}
+
+// RateLimit is one limit of RateLimits. It counts PUBLISH packets of every QoS. A zero field
+// means no limit.
+type RateLimit struct {
+	MessagesPerSecond float64
+	MessagesBurst     int // messages at once; default: as many as in one second
+	BytesPerSecond    float64
+	// BytesBurst is the number of bytes at once. Default: as many as in one second. A packet
+	// that is larger than the burst is accepted after a pause that is long enough for the whole
+	// burst.
+	BytesBurst int
+	Action     RateAction
+}
+
+// RateAction is what the broker does with a PUBLISH that exceeds a rate limit.
+type RateAction byte
+
+// The actions that a RateLimit can have.
 const (
-	// memoryPatience is how long a publisher waits for free memory before its message is
-	// refused.
-	memoryPatience = 2 * time.Second
-	memoryPause    = 20 * time.Millisecond
-
-	reasonNoMemory = "the server has no memory for more; publish again later"
+	// RateWait stops reading from the connection until the rate allows the message. No message
+	// is lost: a client that goes on sending is slowed down by TCP. The client's other packets
+	// wait as well. The Keep Alive timeout does not apply during the pause.
+	RateWait RateAction = iota
+	// RateRefuse refuses QoS 1 and 2 messages with Quota exceeded (0x97), and drops QoS 0
+	// messages with the reason rate_limited. MQTT 3 cannot refuse a message, so clients of MQTT
+	// 3 are slowed down as with RateWait.
+	RateRefuse
+	// RateDisconnect ends the connection with Message rate too high (0x96).
+	RateDisconnect
 )
 
-var (
-	errNoMemory = &Error{
-		ReasonCode: packets.ServerBusy,
-		Reason:     "the server has no memory for more; connect again later",
-	}
-	errNoMemoryForMore   = &Error{ReasonCode: packets.QuotaExceeded, Reason: reasonNoMemory}
-	errTooManyProperties = &Error{
-		ReasonCode: packets.QuotaExceeded,
-		Reason:     "the packet has more User Properties than the server allows",
-	}
-	errTopicTooLong = &Error{
-		ReasonCode: packets.TopicNameInvalid,
-		Reason:     "the topic has more levels, or bytes, than the server allows",
-	}
-	errFilterTooLong = &Error{
-		ReasonCode: packets.TopicFilterInvalid,
-		Reason:     "the topic filter has more levels, or bytes, than the server allows",
-	}
-	errRetainedFull = &Error{ReasonCode: packets.QuotaExceeded, Reason: reasonRetainedFull}
-)
+// WithRateLimits limits how fast clients publish.
+func WithRateLimits(l RateLimits) Option { return func(c *config) { c.rateLimits = l } }
 
-// topicTooLong reports whether a TopicName or TopicFilter exceeds the Limits.
-func (b *Broker) topicTooLong(topic string) bool {
-	l := b.limits.Load()
-	if len(topic) <= l.TopicLength && (len(topic) < l.TopicLevels ||
-		strings.Count(topic, "/") < l.TopicLevels) {
-		return false
+// SetRateLimits replaces the limits of [WithRateLimits]. Connected clients are subject to the
+// new limits from their next message on. It does not change rates that an [Authenticator] has
+// set for a client.
+func (b *Broker) SetRateLimits(l RateLimits) error {
+	if err := l.validate(b.cfg.listenerNames()); err != nil {
+		return err
 	}
-	b.metrics.tooLong.Add(1)
-	return true
+	b.engine.SetRateLimits(l.toEngine())
+	return nil
 }
 
-func (b *Broker) tooManyProperties(p *packets.Properties) bool {
-	if len(p.UserProperties) <= b.limits.Load().UserProperties {
-		return false
+func (l *RateLimits) validate(listeners []string) error {
+	errs := []error{l.Client.validate("Client"), l.Listener.validate("Listener")}
+	for name, limit := range l.Listeners {
+		errs = append(errs, limit.validate("Listeners["+name+"]"),
+			knownListener("WithRateLimits", name, listeners))
 	}
-	b.metrics.tooManyProperties.Add(1)
-	return true
+	return errors.Join(errs...)
 }
 
-// withinLimits applies the limits of the broker to a PUBLISH, and returns the reason code if one
-// is exceeded.
-func (c *conn) withinLimits(sc *scratch, p *packets.Publish) packets.ReasonCode {
-	b := c.b
-	refuse := func(e *Error, why DropReason) packets.ReasonCode {
-		sc.reason = e.Reason
-		return c.dropPublish(p, why, e.ReasonCode)
-	}
+func (l *RateLimit) validate(name string) error {
 	switch {
-	case b.topicTooLong(p.TopicName):
-		return refuse(errTopicTooLong, DropOverLimit)
-	case b.tooManyProperties(&p.Properties):
-		return refuse(errTooManyProperties, DropOverLimit)
-	case b.memory.Over():
-		sc.flush()
-		if !b.awaitMemory(c.context(), 0) {
-			return refuse(errNoMemoryForMore, DropMemory)
-		}
-	}
-	if !b.mayRetain(p, c.clientID) {
-		return refuse(errRetainedFull, DropBrokerFull)
-	}
-	return packets.Success
-}
-
-// awaitMemory waits up to memoryPatience until n more bytes may be used, and reports whether they
-// may.
-func (b *Broker) awaitMemory(ctx context.Context, n int) bool {
-	ctx, cancel := context.WithTimeout(ctx, memoryPatience)
-	defer cancel()
-	tick := time.NewTicker(memoryPause)
-	defer tick.Stop()
-	for !b.memory.Fits(n) {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			b.metrics.noMemory.Add(1)
-			return false
-		}
-	}
-	return true
-}
-
-// mayReadOn returns false if there is no memory for the rest of a packet that has not arrived
-// completely. The connection must then end, because the packet cannot be refused.
-func (c *conn) mayReadOn() (ended, bool) {
-	n := c.rd.Growth()
-	if n == 0 || c.b.memory.Fits(n) || c.b.awaitMemory(c.context(), n) || c.order.Load() != nil {
-		return ended{}, true
-	}
-	return ended{
-		code: packets.QuotaExceeded, err: errNoMemoryForMore, notify: true, reason: reasonNoMemory,
-	}, false
-}
-
-// mayPublish applies the same limits to a message that the program publishes.
-func (b *Broker) mayPublish(ctx context.Context, m *Message, publisher string) error {
-	refuse := func(e *Error, why DropReason) error {
-		b.drop(DroppedEvent{ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why})
-		return e
-	}
-	p := packets.Publish{TopicName: m.TopicName, Payload: m.Payload, Retain: m.Retain}
-	switch {
-	case b.topicTooLong(m.TopicName):
-		return refuse(errTopicTooLong, DropOverLimit)
-	case b.tooManyProperties(&m.Properties):
-		return refuse(errTooManyProperties, DropOverLimit)
-	case b.memory.Over() && !b.awaitMemory(ctx, 0):
-		return refuse(errNoMemoryForMore, DropMemory)
-	case !b.mayRetain(&p, publisher):
-		return refuse(errRetainedFull, DropBrokerFull)
+	case !validRate(l.MessagesPerSecond) || !validRate(l.BytesPerSecond):
+		return fmt.Errorf("shoal: WithRateLimits: %s: MessagesPerSecond is %v and BytesPerSecond %v; they must be numbers that are not negative, 0 means no limit", name, l.MessagesPerSecond, l.BytesPerSecond)
+	case l.MessagesBurst < 0 || l.BytesBurst < 0:
+		return fmt.Errorf("shoal: WithRateLimits: %s: MessagesBurst is %d and BytesBurst %d; they must not be negative, 0 means one second's", name, l.MessagesBurst, l.BytesBurst)
+	case (l.MessagesBurst > 0 && l.MessagesPerSecond == 0) || (l.BytesBurst > 0 &&
+		l.BytesPerSecond == 0):
+		return fmt.Errorf("shoal: WithRateLimits: %s: a burst without a rate limits nothing; set both", name)
+	case l.Action > RateDisconnect:
+		return fmt.Errorf("shoal: WithRateLimits: %s: Action is %d; use RateWait, RateRefuse or RateDisconnect", name, l.Action)
 	}
 	return nil
 }
 
-// mayTakeOn returns an error if a subscription exceeds the Limits, or if there is no free memory.
-func (c *conn) mayTakeOn(p *packets.Subscription, user []packets.UserProperty) error {
-	switch {
-	case c.b.topicTooLong(p.TopicFilter):
-		return errFilterTooLong
-	case c.b.tooManyProperties(&packets.Properties{UserProperties: user}):
-		return errTooManyProperties
-	case c.b.memory.Over():
-		c.b.metrics.noMemory.Add(1)
-		return errNoMemoryForMore
-	}
-	return nil
-}
-
-// mayMakeSession reports whether there is room for a new session. A client that has a session on
-// another node is always admitted.
-func (b *Broker) mayMakeSession(id string, m fsm.Creator) bool {
-	if b.cluster != nil && b.cluster.state.HasSession(id) {
-		return true
-	}
-	a := b.totals.Open(m.Tenant)
-	defer b.totals.Close(a)
-	if a.Room(quota.Sessions, 1) {
-		return true
-	}
-	a.Refuse(quota.Sessions)
-	return false
-}
-
-// refusedByLimits returns the value of Metrics.Refused.
-func (b *Broker) refusedByLimits() map[string]uint64 {
-	m := map[string]uint64{
-		"memory": b.metrics.noMemory.Load(), "topic": b.metrics.tooLong.Load(),
-		"user_properties": b.metrics.tooManyProperties.Load(),
-	}
-	for k := range quota.Kind(quota.Kinds) {
-		m[k.String()] = b.totals.Whole.Refused(k)
-	}
-	return m
-}
+// validRate reports whether v can be a rate.
+func validRate(v float64) bool { return v >= 0 && !math.IsInf(v, 0) && !math.IsNaN(v) }

@@ -6,22 +6,63 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
-	"syscall"
-	"time"
+	"strings"
 
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/listen"
 )
 
-// listener is a listener that the broker accepts connections from.
-type listener struct {
-	net.Listener
-	name    string // its URL, or the address of a net.Listener of the program
-	foreign bool   // created by the program, so that methods of its connections may block
+// WithListen adds addresses to listen on:
+//
+//	tcp://host:port
+//	tls://host:port
+//	ws://host:port/path
+//	wss://host:port/path
+//	unix:///path
+//
+// An empty host means all interfaces. With port 0 the system chooses a free port;
+// [Broker.Addrs] returns it. The default path of a WebSocket listener is /mqtt; the path /
+// accepts clients on every path. tls and wss need [WithTLSConfig] or [WithListenTLS].
+func WithListen(urls ...string) Option {
+	return func(c *config) { c.listen = append(c.listen, urls...) }
 }
 
-// servedConn is the listener's name for connections of Broker.ServeConn.
-const servedConn = "served-conn"
+// WithListener adds a listener that the program has made. Its connections must carry MQTT and
+// nothing else, and must support deadlines. The broker closes the listener.
+//
+//   - With TLS, [Credentials] contains the TLS state if the connection is a *tls.Conn, or has a
+//     method ConnectionState that returns a [tls.ConnectionState] or a pointer to one. A type
+//     that wraps the connection should therefore embed *tls.Conn and not [net.Conn].
+//   - If the NextProtos of the TLS configuration are set, they must contain "mqtt". Otherwise
+//     clients that request this protocol through ALPN cannot connect.
+//   - If the connection has the method CloseWrite, as TCP and TLS connections do, the broker
+//     calls it before Close, and reads for up to a second. Without it, a client that is still
+//     sending may lose the last packet, which says why the connection ends.
+func WithListener(l net.Listener) Option {
+	return func(c *config) { c.listeners = append(c.listeners, l) }
+}
+
+// WithTLSConfig sets the TLS configuration of tls and wss listeners. Set its ClientAuth to
+// request client certificates. An HTTP server of the program may use the same configuration:
+// the broker sets the protocols that it offers through ALPN itself, "mqtt" on tls listeners and
+// "http/1.1" on wss listeners.
+func WithTLSConfig(t *tls.Config) Option { return func(c *config) { c.tls = t } }
+
+// WithListenTLS is [WithListen] for tls and wss listeners with a TLS configuration of their
+// own. For example, one listener can require client certificates while another does not.
+func WithListenTLS(t *tls.Config, urls ...string) Option {
+	return func(c *config) {
+		c.listen = append(c.listen, urls...)
+		if c.tlsOf == nil {
+			c.tlsOf = make(map[string]*tls.Config)
+		}
+		for _, url := range urls {
+			c.tlsOf[url] = t
+		}
+	}
+}
 
 // Listen adds a listener while the broker runs. url has the same format as in [WithListen], and
 // is the name of the listener in [Credentials] and [ClientInfo]. Listen returns the address of
@@ -31,78 +72,99 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shoal: Listen %q: %w", url, err)
 	}
-	if err := b.running(); err != nil {
-		return nil, err
-	}
-	l, err := b.bind(ctx, e)
-	if err != nil {
-		return nil, err
-	}
-	return l.Addr(), nil
+	return b.engine.Listen(ctx, e)
 }
 
 // ServeListener accepts connections from a listener that the program has created, like
 // [WithListener], but while the broker runs. It returns at once. The broker closes l, even if
 // ServeListener returns an error.
 func (b *Broker) ServeListener(l net.Listener) error {
-	return b.addListener(&listener{Listener: l, name: l.Addr().String(), foreign: true})
+	return b.engine.ServeListener(l)
 }
 
 // CloseListener closes the listener with the given address, which must be one of
 // [Broker.Addrs]. Connections that it has accepted stay open.
 func (b *Broker) CloseListener(addr net.Addr) error {
-	b.mu.Lock()
-	i := slices.IndexFunc(b.listeners, func(l *listener) bool {
-		return l.Addr().Network() == addr.Network() && l.Addr().String() == addr.String()
-	})
-	if i < 0 {
-		b.mu.Unlock()
-		return fmt.Errorf("shoal: CloseListener: the broker does not listen on %s", addr)
-	}
-	l := b.listeners[i]
-	// other goroutines may read the old slice
-	b.listeners = slices.Concat(b.listeners[:i], b.listeners[i+1:])
-	b.mu.Unlock()
-	b.log.Info("listener closed", "address", addr.String(), "listener", l.name)
-	return l.Close()
+	return b.engine.CloseListener(addr)
 }
 
 // ServeConn serves an MQTT connection that the program has accepted. It returns at once. The
 // broker closes the connection, even if ServeConn returns an error. In limits and durabilities,
 // the listener has the name "served-conn".
 func (b *Broker) ServeConn(nc net.Conn) error {
-	if err := b.letsIn(); err != nil {
-		return errors.Join(err, nc.Close())
-	}
-	b.serve(nc, servedConn, true)
-	return nil
-}
-
-// letsIn returns an error if the broker accepts no connections, which is before Start and after
-// it has begun to drain.
-func (b *Broker) letsIn() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch {
-	case b.state == stateNew:
-		return ErrNotStarted
-	case b.state != stateRunning || b.closing:
-		return ErrClosed
-	}
-	return nil
+	return b.engine.ServeConn(nc)
 }
 
 // Addrs returns the addresses of the listeners: those of [WithListen] first, then those of
 // [WithListener], then those that were added while the broker runs.
 func (b *Broker) Addrs() []net.Addr {
-	b.mu.Lock()
-	listeners := b.listeners
-	b.mu.Unlock()
-	addrs := make([]net.Addr, len(listeners))
-	for i, l := range listeners {
-		addrs[i] = l.Addr()
+	return b.engine.Addrs()
+}
+
+// webSocketHandler is the listener's name for connections of Broker.WebSocketHandler.
+const webSocketHandler = "websocket-handler"
+
+// WithWebSocketOrigins restricts which web pages may connect by WebSocket, by the Origin header
+// that browsers send. Pages from the same host are always allowed, as are clients without that
+// header, which are not browsers. Each pattern is one of path.Match, for the host of the page
+// ("*.example.org") or for its scheme and host ("https://app.example.org"). If the page has
+// another port than 80 or 443, the pattern needs it as well ("*.example.org:8443").
+//
+// By default all pages may connect. That is safe as long as MQTT clients authenticate, because
+// browsers add no credentials of their own to MQTT.
+func WithWebSocketOrigins(patterns ...string) Option {
+	return func(c *config) { c.origins = append(c.origins, patterns...) }
+}
+
+// WithTrustedProxies sets the addresses of the HTTP proxies in front of WebSocket listeners and
+// of [Broker.WebSocketHandler]: single addresses such as "192.0.2.1", or networks such as
+// "10.0.0.0/8". For connections from these proxies, the broker takes the client's address from
+// the header X-Forwarded-For. That address is then used as RemoteAddr, and for bans and limits.
+// The broker ignores the header in all other connections.
+//
+// For proxies that use the PROXY protocol, see package listen/proxyproto.
+func WithTrustedProxies(addresses ...string) Option {
+	return func(c *config) { c.proxies = append(c.proxies, addresses...) }
+}
+
+// WebSocketHandler returns a handler that accepts MQTT over WebSocket connections on an HTTP
+// server of the program, under any path. The program may call it before Start. While the broker
+// does not run, the handler responds with status 503.
+//
+//   - The connection must use HTTP/1.1, because HTTP/2 connections cannot be upgraded.
+//   - The handler returns when the connection ends. http.Server.Shutdown does not wait for
+//     upgraded connections; [Broker.Shutdown] closes them.
+//   - The server should have a ReadHeaderTimeout, and is responsible for limiting connections
+//     that have not been upgraded yet. After the upgrade, Limits.ConnectTimeout applies.
+//   - In limits and durabilities, the listener has the name "websocket-handler".
+func (b *Broker) WebSocketHandler() http.Handler {
+	upgrade := listen.Upgrade(b.cfg.webSocketOptions(), func(c net.Conn) bool {
+		if b.engine.Running() != nil {
+			return false
+		}
+		b.engine.Serve(c, webSocketHandler)
+		return true
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if b.engine.Running() != nil {
+			http.Error(w, "the broker does not run", http.StatusServiceUnavailable)
+			return
+		}
+		upgrade.ServeHTTP(w, r)
+	})
+}
+
+// webSocketOptions returns the options of the broker's own WebSocket listeners. The limits before
+// the upgrade are those before the CONNECT.
+func (c *config) webSocketOptions() listen.WebSocketOptions {
+	limits := c.limits.toEngine()
+	limits.SetDefaults()
+	proxies, _ := listen.ParseProxies(c.proxies) // validate has checked it
+	return listen.WebSocketOptions{
+		Origins: c.origins, Proxies: proxies,
+		Timeout: limits.ConnectTimeout, Young: c.connLimits.Broker.Open,
+		YoungPerHost: c.connLimits.Address.Open,
 	}
-	return addrs
 }
 
 // tlsFor returns the TLS configuration of a listener.
@@ -114,94 +176,30 @@ func (c *config) tlsFor(url string) *tls.Config {
 }
 
 // endpoint parses the URL of a listener.
-func (c *config) endpoint(url string) (listen.Endpoint, error) {
+func (c *config) endpoint(url string) (engine.Endpoint, error) {
 	e, err := listen.Parse(url)
 	if err == nil && e.TLS && c.tlsFor(url) == nil {
 		err = errors.New("it needs WithTLSConfig")
 	}
 	e.Options = c.webSocketOptions()
-	return e, err
+	return engine.Endpoint{Endpoint: e, TLSConfig: c.tlsFor(url)}, err
 }
 
-// bindListeners binds the listeners of WithListen and WithListener.
-func (b *Broker) bindListeners(ctx context.Context) error {
-	for _, e := range b.endpoints {
-		if _, err := b.bind(ctx, e); err != nil {
-			return err
+// listenerNames returns the names of the listeners in Credentials, ClientInfo and limits.
+func (c *config) listenerNames() []string {
+	names := append([]string{}, c.listen...)
+	for _, l := range c.listeners {
+		if l != nil {
+			names = append(names, l.Addr().String())
 		}
 	}
-	for _, l := range b.cfg.listeners {
-		if err := b.ServeListener(l); err != nil {
-			return err
-		}
-	}
-	return nil
+	return append(names, engine.InProcess, webSocketHandler, engine.ServedConn)
 }
 
-func (b *Broker) bind(ctx context.Context, e listen.Endpoint) (net.Listener, error) {
-	l, err := e.Listen(ctx, b.cfg.tlsFor(e.URL))
-	if errors.Is(err, syscall.EADDRINUSE) {
-		err = fmt.Errorf("%w; stop the program that uses it, or choose another port", err)
+func knownListener(option, name string, listeners []string) error {
+	if slices.Contains(listeners, name) {
+		return nil
 	}
-	if err != nil {
-		return nil, fmt.Errorf("shoal: WithListen %q: %w", e.URL, err)
-	}
-	return l, b.addListener(&listener{Listener: l, name: e.URL})
-}
-
-// addListener adds a listener, and begins to accept connections if the broker already does.
-func (b *Broker) addListener(l *listener) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	switch {
-	case b.state == stateNew:
-		return errors.Join(ErrNotStarted, l.Close())
-	case b.state != stateRunning || b.closing:
-		return errors.Join(ErrClosed, l.Close())
-	}
-	b.listeners = append(slices.Clip(b.listeners), l) // other goroutines may read the old slice
-	if b.accepting {
-		b.acceptFrom(l)
-	}
-	return nil
-}
-
-// acceptAll begins to accept connections from all listeners.
-func (b *Broker) acceptAll() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.accepting = true
-	for _, l := range b.listeners {
-		b.acceptFrom(l)
-	}
-}
-
-// acceptFrom begins to accept connections from one listener. The caller holds b.mu.
-func (b *Broker) acceptFrom(l *listener) {
-	b.wg.Go(func() { b.accept(l) })
-	b.log.Info("listening", "address", l.Addr().String(), "listener", l.name)
-}
-
-// accept serves the connections of a listener until it is closed.
-func (b *Broker) accept(l *listener) {
-	delay := 5 * time.Millisecond
-	for {
-		nc, err := l.Accept()
-		if err == nil {
-			delay = 5 * time.Millisecond
-			b.serve(nc, l.name, l.foreign)
-			continue
-		}
-		if errors.Is(err, net.ErrClosed) || b.running() != nil {
-			return
-		}
-		// For example, there may be no free file descriptors. Connections that end free some.
-		b.log.Warn("accepting connections failed", "listener", l.name, "error", err)
-		select {
-		case <-time.After(delay):
-			delay = min(2*delay, time.Second)
-		case <-b.life.Done():
-			return
-		}
-	}
+	return fmt.Errorf("shoal: %s: Listeners names %q, which is not a listener; the listeners are: %s", option,
+		name, strings.Join(listeners, ", "))
 }

@@ -1,7 +1,7 @@
 package shoal
 
 import (
-	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -26,7 +26,28 @@ type Message struct {
 	// set in messages that the broker passes to the program.
 	Durability Durability
 
-	delivery *delivery // nil unless the program acknowledges the message
+	delivery *engine.Delivery // nil unless the program acknowledges the message
+}
+
+// Acknowledge tells the session that the program has handled a message, so that it is not
+// delivered again. It is for subscriptions with AcknowledgeByHand. For messages of QoS 0, and
+// for messages that were acknowledged before, it does nothing.
+//
+// Messages may be acknowledged in any order and on any goroutine. If the subscription has ended
+// before, Acknowledge has no effect, and the next subscription with the same Name gets the
+// message again.
+func (m *Message) Acknowledge() {
+	if m.delivery != nil {
+		m.delivery.Finish(packets.Success)
+	}
+}
+
+// Refuse acknowledges a message that the program cannot handle. The message is not delivered
+// again, and counts as dropped with the reason refused.
+func (m *Message) Refuse() {
+	if m.delivery != nil {
+		m.delivery.Finish(packets.ImplementationSpecificError)
+	}
 }
 
 // DropReason says why a message was dropped, in [Metrics] and in a [DroppedEvent].
@@ -70,27 +91,3 @@ const (
 	// the other end of a bridge, are disconnected.
 	DropOffline DropReason = "offline"
 )
-
-// publicMessage converts a message that sessions share into a Message.
-func publicMessage(m *core.Message, now int64) Message {
-	pub := Message{
-		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
-		Publisher: m.Publisher,
-	}
-	if m.Properties != nil {
-		pub.Properties = *m.Properties
-	}
-	pub.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
-	return pub
-}
-
-// publishOf returns the PUBLISH packet for m.
-func publishOf(m *Message) packets.Publish {
-	p := packets.Publish{
-		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
-		Properties: m.Properties,
-	}
-	p.Properties.TopicAlias = packets.Optional[uint16]{} // which belongs to a connection
-	p.Properties.SubscriptionIdentifiers = nil
-	return p
-}

@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net"
+	"strings"
 	"time"
+	"unicode/utf8"
 
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/listen"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // Option configures a [Broker]. [New] checks all options together.
@@ -41,68 +45,11 @@ type config struct {
 	tenants             *TotalLimits // nil without limits for tenants
 	tenantOf            func(principal string) string
 	memoryLimit         int64
-	customs             customs
+	compat              engine.Compatibility
 	origins             []string
 	proxies             []string
 	strategies          map[string]SharedStrategy // by ShareName, "" for all others
 }
-
-// WithListen adds addresses to listen on:
-//
-//	tcp://host:port
-//	tls://host:port
-//	ws://host:port/path
-//	wss://host:port/path
-//	unix:///path
-//
-// An empty host means all interfaces. With port 0 the system chooses a free port;
-// [Broker.Addrs] returns it. The default path of a WebSocket listener is /mqtt; the path /
-// accepts clients on every path. tls and wss need [WithTLSConfig] or [WithListenTLS].
-func WithListen(urls ...string) Option {
-	return func(c *config) { c.listen = append(c.listen, urls...) }
-}
-
-// WithListener adds a listener that the program has made. Its connections must carry MQTT and
-// nothing else, and must support deadlines. The broker closes the listener.
-//
-//   - With TLS, [Credentials] contains the TLS state if the connection is a *tls.Conn, or has a
-//     method ConnectionState that returns a [tls.ConnectionState] or a pointer to one. A type
-//     that wraps the connection should therefore embed *tls.Conn and not [net.Conn].
-//   - If the NextProtos of the TLS configuration are set, they must contain "mqtt". Otherwise
-//     clients that request this protocol through ALPN cannot connect.
-//   - If the connection has the method CloseWrite, as TCP and TLS connections do, the broker
-//     calls it before Close, and reads for up to a second. Without it, a client that is still
-//     sending may lose the last packet, which says why the connection ends.
-func WithListener(l net.Listener) Option {
-	return func(c *config) { c.listeners = append(c.listeners, l) }
-}
-
-// WithTLSConfig sets the TLS configuration of tls and wss listeners. Set its ClientAuth to
-// request client certificates. An HTTP server of the program may use the same configuration:
-// the broker sets the protocols that it offers through ALPN itself, "mqtt" on tls listeners and
-// "http/1.1" on wss listeners.
-func WithTLSConfig(t *tls.Config) Option { return func(c *config) { c.tls = t } }
-
-// WithListenTLS is [WithListen] for tls and wss listeners with a TLS configuration of their
-// own. For example, one listener can require client certificates while another does not.
-func WithListenTLS(t *tls.Config, urls ...string) Option {
-	return func(c *config) {
-		c.listen = append(c.listen, urls...)
-		if c.tlsOf == nil {
-			c.tlsOf = make(map[string]*tls.Config)
-		}
-		for _, url := range urls {
-			c.tlsOf[url] = t
-		}
-	}
-}
-
-// WithStorage stores sessions, wills and retained messages in s, so that they survive a
-// restart. The broker closes s.
-//
-// The nodes of a cluster store this data in the replicated log and need no Storage. They accept
-// only a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
-func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
 
 // WithAuthenticator sets the [Authenticator], which decides who may connect. If a is also an
 // [Authorizer], it decides what clients may publish and subscribe to. A broker needs either
@@ -117,6 +64,13 @@ func WithAnonymous() Option { return WithAuthenticator(anonymous{}) }
 // WithHook registers hooks. The section Hooks of the package documentation describes them.
 func WithHook(h ...any) Option { return func(c *config) { c.hooks = append(c.hooks, h...) } }
 
+// WithStorage stores sessions, wills and retained messages in s, so that they survive a
+// restart. The broker closes s.
+//
+// The nodes of a cluster store this data in the replicated log and need no Storage. They accept
+// only a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
+func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
+
 // WithCluster makes the broker a node of a cluster.
 func WithCluster(cl Cluster) Option { return func(c *config) { c.cluster = append(c.cluster, cl) } }
 
@@ -127,12 +81,6 @@ func WithLogger(l *slog.Logger) Option { return func(c *config) { c.logger = l }
 // changed. The default is 10 s. A negative interval turns these topics off. docs/sys.md lists
 // them.
 func WithSysInterval(d time.Duration) Option { return func(c *config) { c.sysInterval = d } }
-
-// WithLimits sets limits; fields left at zero keep their default.
-func WithLimits(l Limits) Option { return func(c *config) { c.limits = l } }
-
-// WithCapabilities turns off features of the protocol.
-func WithCapabilities(cp Capabilities) Option { return func(c *config) { c.caps = cp } }
 
 // WithResponseInformation sets the Response Information in the CONNACK of MQTT 5 clients that
 // request it. By convention it is the prefix of the topics on which the client may receive
@@ -151,179 +99,150 @@ func WithResponseInformation(fn func(ClientInfo) string) Option {
 // it has matching subscriptions, but at least one.
 func WithDeliveryPerSubscription() Option { return func(c *config) { c.perSubscription = true } }
 
-// QueuePolicy says what the broker does with a QoS 1 or 2 message when the queue of a client is
-// full.
-type QueuePolicy uint8
+// Capabilities turns off features of the protocol. The zero value offers all of them. The
+// CONNACK tells MQTT 5 clients which ones are missing.
+type Capabilities struct {
+	MaximumQoS                packets.Optional[packets.QoS]
+	NoRetain                  bool
+	NoWildcardSubscriptions   bool
+	NoSubscriptionIdentifiers bool
+	NoSharedSubscriptions     bool
+	NoTopicAliases            bool // in both directions; this overrides Limits
+	// MinimumVersion is the oldest protocol version that the broker accepts: packets.V31 (the
+	// default), packets.V311 or packets.V5. Clients with an older version are refused with
+	// Unacceptable protocol version.
+	MinimumVersion packets.Version
+}
 
-// The queue policies.
+// WithCapabilities turns off features of the protocol.
+func WithCapabilities(cp Capabilities) Option { return func(c *config) { c.caps = cp } }
+
+func (c *Capabilities) validate() error {
+	if q, ok := c.MaximumQoS.Get(); ok && q > 2 {
+		return fmt.Errorf("shoal: WithCapabilities: MaximumQoS is %d; it must be 0, 1 or 2", q)
+	}
+	switch c.MinimumVersion {
+	case 0, packets.V31, packets.V311, packets.V5:
+	default:
+		return fmt.Errorf("shoal: WithCapabilities: MinimumVersion is %d; it must be packets.V31, V311 or V5", c.MinimumVersion)
+	}
+	return nil
+}
+
+// SharedStrategy says which member of a shared subscription receives a message. Each message
+// goes to exactly one member. With every strategy, connected members are preferred to
+// disconnected ones.
+type SharedStrategy byte
+
+// The strategies for shared subscriptions.
 const (
-	// QueueWait slows down the publishers, on all nodes: their acknowledgements are delayed by
-	// up to 2 s, so that they publish as fast as the client reads. During that time the queue
-	// may grow to twice its limit. The broker drops the message instead, with the reason
-	// queue_full, if the client is disconnected, has acknowledged nothing for 2 s, or has been
-	// too slow for 2 s.
-	QueueWait QueuePolicy = iota
-	// QueueDropNewest drops the new message.
-	QueueDropNewest
-	// QueueDropOldest drops the oldest messages in the queue to make room for the new one.
-	QueueDropOldest
+	// SharedLocalFirst chooses in turn among the members that are connected to the node on
+	// which the message was published. It uses other nodes only if there is no such member.
+	// This is the default and the fastest strategy, because it avoids the network between the
+	// nodes.
+	SharedLocalFirst SharedStrategy = iota
+	// SharedRoundRobin chooses in turn among all members in the cluster. Each node has its own
+	// turn, so messages that are published on different nodes may go to the same member.
+	SharedRoundRobin
+	// SharedRandom chooses a random member in the cluster.
+	SharedRandom
+	// SharedSticky chooses the same member as long as that is connected.
+	SharedSticky
+	// SharedByClient chooses the same member for all messages of a publisher, so that one
+	// member processes them in order. The choice depends on the publisher's ClientID and
+	// changes when members join or leave.
+	SharedByClient
+	// SharedLeastLoaded chooses the member with the fewest messages in its queue. In a cluster
+	// it first chooses a node at random, weighted by the number of members there, and then the
+	// member with the shortest queue on that node.
+	SharedLeastLoaded
 )
 
-// Limits are the limits of each client. A zero field means the default.
-type Limits struct {
-	// ReceiveMaximum is the number of QoS 1 and 2 messages that a client may have sent and that
-	// the broker has not acknowledged yet. MQTT 5 clients are told this limit. For MQTT 3
-	// clients, which cannot be told, the broker stops reading from the connection at the limit.
-	// Default 1,024.
-	ReceiveMaximum uint16
-	// MaximumPacketSize is the largest packet that the broker accepts, in bytes. Default 64
-	// MiB. A cluster can lower it, because a message must fit into one entry of the replicated
-	// log: with package cluster the maximum is 58 MiB.
-	MaximumPacketSize uint32
-	// TopicAliasMaximum is the number of topic aliases that an MQTT 5 client may use when it
-	// publishes. Default 1,024.
-	TopicAliasMaximum uint16
-	// OutboundTopicAliases is the number of topic aliases that the broker uses when it sends
-	// messages to an MQTT 5 client. The client's own Topic Alias Maximum can lower it. Default
-	// 64.
-	OutboundTopicAliases uint16
-	// InFlight is the number of QoS 1 and 2 messages that the broker sends to a client before
-	// it waits for acknowledgements. The Receive Maximum of an MQTT 5 client can lower it.
-	// With few, a subscriber of hundreds of publishers cannot keep up with them. Default 16,384.
-	InFlight uint16
-	// InFlightBytes limits the total size of the unacknowledged messages in bytes. One message
-	// may be in flight whatever its size. Default: no limit.
-	InFlightBytes int
-	// SessionExpiryMaximum is the longest Session Expiry Interval that a client can get, in
-	// seconds. Sessions of MQTT 3 clients that connect with Clean Session 0 are kept for this
-	// long after a disconnect. Default: no limit.
-	SessionExpiryMaximum uint32
-	// QueuedMessages and QueuedBytes limit the queue of one client, which includes the messages
-	// in flight. The defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if that is
-	// larger. WhenFull says what happens to a message that does not fit. An empty queue accepts
-	// a message of any size.
-	QueuedMessages int
-	QueuedBytes    int
-	WhenFull       QueuePolicy
-	// OutboxBytes and QoS0Bytes limit the data that waits to be written to a connection. Above
-	// OutboxBytes, QoS 1 and 2 messages stay in the client's queue. Above QoS0Bytes, QoS 0
-	// messages are dropped. Defaults 256 KiB and 4 MiB.
-	OutboxBytes int
-	QoS0Bytes   int
-	// ConnectTimeout is the time in which a new connection must have sent its CONNECT and been
-	// authenticated. Default 10 s.
-	ConnectTimeout time.Duration
-	// WriteTimeout is how long a client may read nothing while data waits for it. Then the
-	// broker closes the connection. Default 30 s.
-	WriteTimeout time.Duration
-	// KeepAliveMaximum is the longest Keep Alive that a client can have, in seconds. An MQTT 5
-	// client that asks for more is told this value as Server Keep Alive. Default: no limit.
-	KeepAliveMaximum uint16
-	// Subscriptions is the number of subscriptions that one session may have. Default 100,000.
-	Subscriptions int
-	// TopicLevels and TopicLength limit TopicNames and TopicFilters: the number of levels, and
-	// the length in bytes. By default only the protocol limits them.
-	//
-	// For topics that exceed a limit, the broker refuses a PUBLISH and a CONNECT with such a
-	// will with Topic Name invalid (0x90), and a subscription with Topic Filter invalid (0x8F).
-	// QoS 0 messages, and all messages of MQTT 3 clients, are dropped with the reason
-	// over_limit.
-	TopicLevels int
-	TopicLength int
-	// UserProperties is the number of User Properties that a CONNECT, a will, a PUBLISH or a
-	// SUBSCRIBE may have. A packet with more is refused with Quota exceeded (0x97). Default
-	// 1,000.
-	UserProperties int
-}
-
-// besidesMessage is the room that a command of the replicated log needs in addition to its
-// largest message, for smaller messages and headers.
-const besidesMessage = 2 << 20
-
-// limitTo lowers MaximumPacketSize to the size of a message that fits into one command of the
-// replicated log.
-func (l *Limits) limitTo(c Cluster) {
-	if limiter, ok := c.(CommandLimiter); ok {
-		l.MaximumPacketSize = min(l.MaximumPacketSize,
-			uint32(max(limiter.MaxCommand()-besidesMessage, besidesMessage)))
+// String returns the name of the strategy, such as "round robin".
+func (s SharedStrategy) String() string {
+	if !s.valid() {
+		return fmt.Sprintf("SharedStrategy(%d)", byte(s))
 	}
+	return [...]string{
+		"local first", "round robin", "random", "sticky", "by client",
+		"least loaded",
+	}[s]
 }
 
-func (l *Limits) setDefaults() {
-	set(&l.ReceiveMaximum, 1024)
-	set(&l.MaximumPacketSize, 64<<20)
-	set(&l.TopicAliasMaximum, 1024)
-	set(&l.OutboundTopicAliases, 64)
-	set(&l.InFlight, 16384)
-	set(&l.SessionExpiryMaximum, neverExpires)
-	set(&l.QueuedMessages, 100_000)
-	set(&l.QueuedBytes, max(64<<20, int(l.MaximumPacketSize)))
-	set(&l.OutboxBytes, 256<<10)
-	set(&l.QoS0Bytes, 4<<20)
-	set(&l.ConnectTimeout, 10*time.Second)
-	set(&l.WriteTimeout, 30*time.Second)
-	set(&l.Subscriptions, 100_000)
-	set(&l.TopicLevels, math.MaxUint16+1)
-	set(&l.TopicLength, math.MaxUint16)
-	set(&l.UserProperties, 1000)
-}
+func (s SharedStrategy) valid() bool { return s <= SharedLeastLoaded }
 
-// neverExpires is the Session Expiry Interval that means never.
-const neverExpires = 0xFFFFFFFF
-
-func set[T comparable](p *T, def T) {
-	var zero T
-	if *p == zero {
-		*p = def
-	}
-}
-
-func (l *Limits) validate() error {
-	var errs []error
-	negative := func(name string, v int64) {
-		if v < 0 {
-			errs = append(errs, fmt.Errorf("shoal: WithLimits: %s is %d; it must not be negative, 0 means the default", name, v))
+// WithSharedStrategy sets the strategy for the shared subscriptions with the given ShareNames,
+// or for all others if no ShareName is given. All nodes of a cluster should have the same
+// settings.
+func WithSharedStrategy(s SharedStrategy, shareNames ...string) Option {
+	return func(c *config) {
+		if c.strategies == nil {
+			c.strategies = make(map[string]SharedStrategy)
+		}
+		if len(shareNames) == 0 {
+			c.strategies[""] = s
+		}
+		for _, name := range shareNames {
+			c.strategies[name] = s
 		}
 	}
-	negative("QueuedMessages", int64(l.QueuedMessages))
-	negative("QueuedBytes", int64(l.QueuedBytes))
-	negative("InFlightBytes", int64(l.InFlightBytes))
-	negative("OutboxBytes", int64(l.OutboxBytes))
-	negative("QoS0Bytes", int64(l.QoS0Bytes))
-	negative("ConnectTimeout", int64(l.ConnectTimeout))
-	negative("WriteTimeout", int64(l.WriteTimeout))
-	negative("Subscriptions", int64(l.Subscriptions))
-	negative("TopicLevels", int64(l.TopicLevels))
-	negative("TopicLength", int64(l.TopicLength))
-	negative("UserProperties", int64(l.UserProperties))
-	// Only fields that the caller has set are compared with each other, since defaults are
-	// adapted.
-	atLeast := func(name string, v int64, other string, least int64) {
-		if v > 0 && least > 0 && v < least {
-			errs = append(errs, fmt.Errorf("shoal: WithLimits: %s is %d, less than %s, which is %d and so can never be reached; raise the first or lower the second", name, v, other, least))
-		}
-	}
-	atLeast("QueuedBytes", int64(l.QueuedBytes), "MaximumPacketSize", int64(l.MaximumPacketSize))
-	atLeast("QueuedMessages", int64(l.QueuedMessages), "InFlight", int64(l.InFlight))
-	atLeast("QoS0Bytes", int64(l.QoS0Bytes), "OutboxBytes", int64(l.OutboxBytes))
-	return errors.Join(errs...)
 }
 
-// checkCommonStorage returns an error if a node of a cluster cannot use the Storage.
-func checkCommonStorage(s Storage) error {
-	if !isShared(s) {
-		return fmt.Errorf("shoal: WithStorage: a %T cannot be shared by nodes, and a cluster stores sessions in its replicated log: "+
-			"remove WithStorage, and set cluster.Config.Dir to keep the log on disk; or use a store that all nodes share, such as storage/redis", s)
+func validateStrategies(m map[string]SharedStrategy) error {
+	for name, s := range m {
+		if !s.valid() {
+			return fmt.Errorf("shoal: WithSharedStrategy: there is no strategy %d; use one of the constants", byte(s))
+		}
+		if err := topics.ValidateFilter("$share/" + name + "/t"); name != "" && err != nil {
+			return fmt.Errorf("shoal: WithSharedStrategy: ShareName %q: %w", name, err)
+		}
 	}
-	if _, ok := s.(FencedStorage); !ok {
-		return fmt.Errorf("shoal: WithStorage: the nodes of a cluster can share a %T only if it is a FencedStorage, such as storage/redis; "+
-			"or remove WithStorage, and set cluster.Config.Dir to keep the replicated log on disk", s)
+	return nil
+}
+
+// WithQoSOfSubscription delivers each message with the QoS of the subscription, even if the
+// message was published with a lower QoS. This is what the option upgrade_outgoing_qos of
+// mosquitto does. The specification requires the lower one of the two [MQTT-3.8.4-8]. The
+// publisher of a QoS 0 message still gets no acknowledgement.
+func WithQoSOfSubscription() Option { return func(c *config) { c.compat.UpgradeQoS = true } }
+
+// WithoutWillOnTakeover does not publish the will of a connection that the broker closes
+// because the same client has connected again. Monitoring programs, for example, then do not
+// take a reconnected client for a lost one. The specification requires the will, unless it has
+// a delay [MQTT-3.1.4-3].
+func WithoutWillOnTakeover() Option {
+	return func(c *config) { c.compat.NoWillOnTakeover = true }
+}
+
+// WithRetainedRights checks the rights of the publisher again before a retained message is sent
+// to a new subscriber. If the publisher is no longer allowed to publish to the topic, the
+// message is not sent. This is what the option check_retain_source of mosquitto does.
+//
+// The [AccessRequest] has the ClientID of the publisher and a Principal with its Name, but
+// without Data. If the publisher's session has ended, its Name is unknown, and the message is
+// sent without a check.
+func WithRetainedRights() Option { return func(c *config) { c.compat.RetainedRights = true } }
+
+// WithAssignedClientIDPrefix sets the prefix of the ClientIDs that the broker assigns to
+// clients that have none. The prefix is followed by 16 random letters and digits. Default
+// "auto-".
+func WithAssignedClientIDPrefix(prefix string) Option {
+	return func(c *config) { c.compat.IDPrefix = &prefix }
+}
+
+// maxIDPrefix bounds the prefix, so that the whole ClientID fits into a packet.
+const maxIDPrefix = 1024
+
+// validateIDPrefix checks the prefix of WithAssignedClientIDPrefix, which is nil if none was set.
+func validateIDPrefix(p *string) error {
+	if p != nil && (len(*p) > maxIDPrefix || !utf8.ValidString(*p) || strings.ContainsRune(*p, 0)) {
+		return fmt.Errorf("shoal: WithAssignedClientIDPrefix: %.40q is no prefix; it must be UTF-8 of at most %d bytes without U+0000", *p, maxIDPrefix)
 	}
 	return nil
 }
 
 // validate checks everything that can be checked without I/O, and returns all errors joined.
-func (c *config) validate() (endpoints []listen.Endpoint, err error) {
+func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 	var errs []error
 	switch len(c.auth) {
 	case 0:
@@ -346,7 +265,7 @@ func (c *config) validate() (endpoints []listen.Endpoint, err error) {
 		}
 	}
 	if len(c.cluster) > 0 && c.storage != nil {
-		errs = append(errs, checkCommonStorage(c.storage))
+		errs = append(errs, checkSharedStorage(c.storage))
 	}
 	for _, u := range c.listen {
 		e, err := c.endpoint(u)
@@ -367,7 +286,7 @@ func (c *config) validate() (endpoints []listen.Endpoint, err error) {
 			errs = append(errs, errors.New("shoal: WithListener: nil"))
 		}
 	}
-	errs = append(errs, c.limits.validate(), c.validateTotals(), c.customs.validate(),
+	errs = append(errs, c.limits.validate(), c.validateTotals(), validateIDPrefix(c.compat.IDPrefix),
 		c.caps.validate(), validateStrategies(c.strategies))
 	names := c.listenerNames()
 	errs = append(errs, c.flapping.validate(), c.connLimits.validate(names),
@@ -378,15 +297,4 @@ func (c *config) validate() (endpoints []listen.Endpoint, err error) {
 	}
 	errs = append(errs, c.durabilities.validate(names, cl))
 	return endpoints, errors.Join(errs...)
-}
-
-// listenerNames returns the names of the listeners in Credentials, ClientInfo and limits.
-func (c *config) listenerNames() []string {
-	names := append([]string{}, c.listen...)
-	for _, l := range c.listeners {
-		if l != nil {
-			names = append(names, l.Addr().String())
-		}
-	}
-	return append(names, inProcess, webSocketHandler, servedConn)
 }

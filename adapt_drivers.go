@@ -1,0 +1,135 @@
+package shoal
+
+import (
+	"context"
+
+	"github.com/shoalmq/shoal/internal/engine"
+)
+
+// engineStorage returns s as the engine calls it, or nil if s is nil.
+func engineStorage(s Storage) engine.Storage {
+	switch s := s.(type) {
+	case nil:
+		return nil
+	case FencedStorage:
+		return fencedStorageAdapter{storageAdapter{s}, s}
+	default:
+		return storageAdapter{s}
+	}
+}
+
+// storageAdapter converts the operations of a Storage. It has all optional methods; those that
+// the Storage lacks do nothing.
+type storageAdapter struct{ Storage }
+
+func (a storageAdapter) Commit(ctx context.Context, ops []engine.Op) error {
+	return a.Storage.Commit(ctx, publicOps(ops))
+}
+
+func (a storageAdapter) Open(ctx context.Context) error {
+	if o, ok := a.Storage.(Opener); ok {
+		return o.Open(ctx)
+	}
+	return nil
+}
+
+func (a storageAdapter) Advice() []string {
+	if adviser, ok := a.Storage.(StorageAdviser); ok {
+		return adviser.Advice()
+	}
+	return nil
+}
+
+func (a storageAdapter) Runs(ctx context.Context) ([]string, error) {
+	if teller, ok := a.Storage.(RunTeller); ok {
+		return teller.Runs(ctx)
+	}
+	return nil, nil
+}
+
+type fencedStorageAdapter struct {
+	storageAdapter
+	fenced FencedStorage
+}
+
+func (a fencedStorageAdapter) CommitFenced(ctx context.Context, ops []engine.Op,
+	fences map[string]engine.Fence,
+) (stale []string, err error) {
+	return a.fenced.CommitFenced(ctx, publicOps(ops),
+		convertValues(fences, func(f engine.Fence) Fence { return Fence(f) }))
+}
+
+func (a fencedStorageAdapter) Spaces(ctx context.Context, prefix string,
+	fn func(space string) error,
+) error {
+	return a.fenced.Spaces(ctx, prefix, fn)
+}
+
+func publicOps(ops []engine.Op) []Op {
+	return convertAll(ops, func(op engine.Op) Op { return Op(op) })
+}
+
+// newNode returns the engine of a node in the cluster c.
+func newNode(cfg engine.Config, c Cluster) *engine.Broker {
+	if t, ok := c.(LogTaker); ok {
+		t.TakeLogger(cfg.Logger)
+	}
+	if t, ok := c.(Timekeeper); ok {
+		cfg.Clock = t.Now
+	}
+	if l, ok := c.(CommandLimiter); ok {
+		cfg.MaxCommand = l.MaxCommand
+	}
+	return engine.NewNode(cfg, clusterAdapter{c})
+}
+
+// clusterAdapter converts the arguments of a Cluster.
+type clusterAdapter struct{ Cluster }
+
+func (a clusterAdapter) Self() (engine.Node, error) {
+	self, err := a.Cluster.Self()
+	return engine.Node(self), err
+}
+
+func (a clusterAdapter) Run(ctx context.Context, self engine.Node,
+	update func(live []engine.Node),
+) error {
+	return a.Cluster.Run(ctx, Node(self), func(live []Node) {
+		update(convertAll(live, func(n Node) engine.Node { return engine.Node(n) }))
+	})
+}
+
+func (a clusterAdapter) Start(ctx context.Context, self engine.Node, sm engine.StateMachine) error {
+	return a.Cluster.Start(ctx, Node(self), stateMachineAdapter{sm})
+}
+
+func (a clusterAdapter) SetPeers(live []engine.Node) {
+	a.Cluster.SetPeers(convertAll(live, func(n engine.Node) Node { return Node(n) }))
+}
+
+func (a clusterAdapter) Yield(ctx context.Context) error {
+	if y, ok := a.Cluster.(Yielder); ok {
+		return y.Yield(ctx)
+	}
+	return nil
+}
+
+// stateMachineAdapter converts the arguments of the node's StateMachine.
+type stateMachineAdapter struct{ engine.StateMachine }
+
+func (a stateMachineAdapter) Admits(n Node) error { return a.StateMachine.Admits(engine.Node(n)) }
+
+func (a stateMachineAdapter) NodeUp(index uint64, n Node) {
+	a.StateMachine.NodeUp(index, engine.Node(n))
+}
+
+func (a stateMachineAdapter) NodeDown(index uint64, n Node, successor string) {
+	a.StateMachine.NodeDown(index, engine.Node(n), successor)
+}
+
+func (a stateMachineAdapter) Serve(ctx context.Context, from string,
+	request []byte,
+) ([]byte, error) {
+	response, err := a.StateMachine.Serve(ctx, from, request)
+	return response, publicError(err)
+}

@@ -1,0 +1,301 @@
+package shoal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// hooks has the registered hooks, by event.
+type hooks struct {
+	connect     []ConnectInterceptor
+	subscribe   []SubscribeInterceptor
+	publish     []PublishInterceptor
+	deliver     []DeliverInterceptor
+	will        []WillInterceptor
+	connected   []ConnectObserver
+	disconnect  []DisconnectObserver
+	subscribed  []SubscriptionObserver
+	unsubscribe []UnsubscriptionObserver
+	published   []PublishObserver
+	session     []SessionObserver
+	dropped     []DropObserver
+	bridge      []BridgeObserver
+}
+
+// addHooks registers the values of WithHook.
+func (b *Broker) addHooks() error {
+	var errs []error
+	for _, h := range b.cfg.hooks {
+		found, err := b.hooks.add("WithHook", h)
+		if err == nil && !found {
+			err = fmt.Errorf("shoal: WithHook: %T has no method of a hook interface, such as Connected or InterceptPublish", h)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// add registers a value for the hooks that it implements, and reports whether there are any. It
+// returns an error if the value has a method that looks like that of another hook.
+//
+// option is the name of the option that has the value.
+func (h *hooks) add(option string, v any) (found bool, err error) {
+	r := registration{option: option, value: v}
+	take(&r, &h.connect)
+	take(&r, &h.subscribe)
+	take(&r, &h.publish)
+	take(&r, &h.deliver)
+	take(&r, &h.will)
+	take(&r, &h.connected)
+	take(&r, &h.disconnect)
+	take(&r, &h.subscribed)
+	take(&r, &h.unsubscribe)
+	take(&r, &h.published)
+	take(&r, &h.session)
+	take(&r, &h.dropped)
+	take(&r, &h.bridge)
+	return r.found, errors.Join(r.errs...)
+}
+
+// registration finds out which hook interfaces a value implements.
+type registration struct {
+	option string // for errors
+	value  any
+	found  bool
+	errs   []error
+}
+
+// take adds the value to the list of the hook T if it implements T. If it does not, but has a
+// method with the same name as that of T, the broker would never call the method, and take adds an
+// error.
+func take[T any](r *registration, list *[]T) {
+	if t, ok := r.value.(T); ok {
+		*list = append(*list, t)
+		r.found = true
+		return
+	}
+	t := reflect.TypeOf(r.value)
+	if t == nil {
+		return
+	}
+	withPointer := t
+	if t.Kind() != reflect.Pointer {
+		withPointer = reflect.PointerTo(t) // it also has the methods with a pointer receiver
+	}
+	hook := reflect.TypeFor[T]()
+	has := methodsOfHooks(withPointer)
+	for name, want := range methodsOfHooks(hook) { // there is one
+		method, ok := has[name]
+		if !ok {
+			continue
+		}
+		parameters := slices.Collect(method.Ins())[1:] // without the receiver
+		switch {
+		case withPointer.Implements(hook):
+			r.errs = append(r.errs, fmt.Errorf("shoal: %s: the method %s of %v has a pointer receiver: pass a pointer",
+				r.option, name, t))
+		case len(parameters) > 0: // otherwise the method has another purpose
+			is := reflect.FuncOf(parameters, slices.Collect(method.Outs()), method.IsVariadic())
+			r.errs = append(r.errs, fmt.Errorf("shoal: %s: the method %s of %v is a %v; for a %s it must be a %v",
+				r.option, name, t, is, hook.Name(), want))
+		}
+	}
+}
+
+// methodsOfHooks returns the types of the methods of t that have the name of a hook's method. The
+// names are constants because the linker would otherwise keep all exported methods in the program.
+func methodsOfHooks(t reflect.Type) map[string]reflect.Type {
+	found := make(map[string]reflect.Type)
+	add := func(m reflect.Method, ok bool) {
+		if ok {
+			found[m.Name] = m.Type
+		}
+	}
+	add(t.MethodByName("InterceptConnect"))
+	add(t.MethodByName("InterceptSubscribe"))
+	add(t.MethodByName("InterceptPublish"))
+	add(t.MethodByName("InterceptDeliver"))
+	add(t.MethodByName("InterceptWill"))
+	add(t.MethodByName("Connected"))
+	add(t.MethodByName("Disconnected"))
+	add(t.MethodByName("Subscribed"))
+	add(t.MethodByName("Unsubscribed"))
+	add(t.MethodByName("Published"))
+	add(t.MethodByName("SessionEnded"))
+	add(t.MethodByName("MessageDropped"))
+	add(t.MethodByName("BridgeChanged"))
+	return found
+}
+
+// toEngine returns the functions with which the engine calls the hooks. Events without a hook get
+// none, so that the engine does not prepare them.
+func (h *hooks) toEngine() engine.Hooks {
+	var e engine.Hooks
+	if len(h.connect) > 0 {
+		e.InterceptConnect = h.interceptConnect
+	}
+	if len(h.subscribe) > 0 {
+		e.InterceptSubscribe = h.interceptSubscribe
+	}
+	if len(h.publish) > 0 {
+		e.InterceptPublish = h.interceptPublish
+	}
+	if len(h.deliver) > 0 {
+		e.InterceptDeliver = h.interceptDeliver
+	}
+	if len(h.will) > 0 {
+		e.InterceptWill = h.interceptWill
+	}
+	if len(h.connected) > 0 {
+		e.Connected = h.observeConnected
+	}
+	if len(h.subscribed) > 0 {
+		e.Subscribed = h.observeSubscribed
+	}
+	if len(h.unsubscribe) > 0 {
+		e.Unsubscribed = h.observeUnsubscribed
+	}
+	for _, o := range h.disconnect {
+		e.Disconnected = append(e.Disconnected,
+			func(c engine.ClientInfo, code packets.ReasonCode, err error, after time.Duration) {
+				o.Disconnected(DisconnectedEvent{
+					Client: publicClient(&c), ReasonCode: code, Err: publicError(err), After: after,
+				})
+			})
+	}
+	for _, o := range h.published {
+		e.Published = append(e.Published,
+			func(c engine.ClientInfo, m engine.Message, packetID uint16, will bool) {
+				o.Published(PublishedEvent{
+					ClientID: c.ClientID, Will: will, Message: publicMessage(&m),
+					Client: publicClient(&c), PacketID: packetID,
+				})
+			})
+	}
+	for _, o := range h.session {
+		e.SessionEnded = append(e.SessionEnded, o.SessionEnded)
+	}
+	for _, o := range h.dropped {
+		e.Dropped = append(e.Dropped, func(d engine.DroppedEvent) {
+			o.MessageDropped(DroppedEvent{
+				ClientID: d.ClientID, TopicName: d.TopicName, QoS: d.QoS,
+				Reason: DropReason(d.Reason),
+			})
+		})
+	}
+	return e
+}
+
+func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *packets.Connect,
+	terms engine.Terms,
+) (engine.Terms, error) {
+	e := &ConnectEvent{
+		Client: publicClient(&c), CleanStart: p.CleanStart,
+		SessionExpiryInterval: terms.SessionExpiryInterval, KeepAlive: terms.KeepAlive,
+		UserProperties:      p.Properties.UserProperties,
+		ResponseInformation: terms.ResponseInformation,
+	}
+	if terms.Will != nil {
+		e.Will = new(publicMessage(terms.Will))
+	}
+	for _, i := range h.connect {
+		if err := i.InterceptConnect(ctx, e); err != nil {
+			return terms, err
+		}
+	}
+	terms = engine.Terms{
+		SessionExpiryInterval: e.SessionExpiryInterval, KeepAlive: e.KeepAlive,
+		ResponseInformation: e.ResponseInformation,
+	}
+	if e.Will != nil {
+		terms.Will = new(e.Will.toEngine())
+	}
+	return terms, nil
+}
+
+func (h *hooks) interceptSubscribe(ctx context.Context, c engine.ClientInfo,
+	sub packets.Subscription, user []packets.UserProperty,
+) (packets.QoS, error) {
+	e := &SubscribeEvent{Client: publicClient(&c), Subscription: sub, UserProperties: user}
+	for _, i := range h.subscribe {
+		if err := i.InterceptSubscribe(ctx, e); err != nil {
+			return 0, err
+		}
+	}
+	return e.Subscription.QoS, nil
+}
+
+func (h *hooks) interceptPublish(ctx context.Context, c engine.ClientInfo, m engine.Message,
+	packetID uint16,
+) (engine.Message, error) {
+	e := &PublishEvent{Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID}
+	for _, i := range h.publish {
+		if err := i.InterceptPublish(ctx, e); err != nil {
+			return m, err
+		}
+	}
+	return e.Message.toEngine(), nil
+}
+
+func (h *hooks) interceptDeliver(ctx context.Context, clientID string, m engine.Message) error {
+	e := &DeliverEvent{ClientID: clientID, Message: publicMessage(&m)}
+	for _, i := range h.deliver {
+		if err := i.InterceptDeliver(ctx, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (h *hooks) interceptWill(ctx context.Context, c engine.ClientInfo,
+	m engine.Message,
+) (engine.Message, error) {
+	e := &PublishEvent{Client: publicClient(&c), Message: publicMessage(&m)}
+	for _, i := range h.will {
+		if err := i.InterceptWill(ctx, e); err != nil {
+			return m, err
+		}
+	}
+	return e.Message.toEngine(), nil
+}
+
+func (h *hooks) observeConnected(c engine.ClientInfo, sessionPresent, cleanStart bool) {
+	for _, o := range h.connected {
+		o.Connected(ConnectedEvent{
+			Client: publicClient(&c), SessionPresent: sessionPresent, CleanStart: cleanStart,
+		})
+	}
+}
+
+func (h *hooks) observeSubscribed(c engine.ClientInfo, packetID uint16,
+	made []packets.Subscription,
+) {
+	for i := range made {
+		e := SubscribedEvent{
+			ClientID: c.ClientID, Subscription: made[i], Client: publicClient(&c),
+			PacketID: packetID, Together: made, Index: i,
+		}
+		for _, o := range h.subscribed {
+			o.Subscribed(e)
+		}
+	}
+}
+
+func (h *hooks) observeUnsubscribed(c engine.ClientInfo, packetID uint16, filters []string) {
+	for i, filter := range filters {
+		e := UnsubscribedEvent{
+			ClientID: c.ClientID, TopicFilter: filter, Client: publicClient(&c),
+			PacketID: packetID, Together: filters, Index: i,
+		}
+		for _, o := range h.unsubscribe {
+			o.Unsubscribed(e)
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package shoal
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// fill gives every exported field below v a value that is not zero. Numbers differ from each
+// other, except for enumerations, which get 1.
+func fill(v reflect.Value, next *int64) {
+	*next++
+	switch {
+	case !v.CanSet():
+	case v.Kind() == reflect.Uint8:
+		v.SetUint(1)
+	case v.CanInt():
+		v.SetInt(*next)
+	case v.CanUint():
+		v.SetUint(uint64(*next))
+	case v.CanFloat():
+		v.SetFloat(float64(*next))
+	case v.Kind() == reflect.String:
+		v.SetString(fmt.Sprint("s", *next))
+	case v.Kind() == reflect.Bool:
+		v.SetBool(true)
+	case v.Kind() == reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+		fill(v.Index(0), next)
+	case v.Kind() == reflect.Map:
+		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		fill(key, next)
+		fill(value, next)
+		v.Set(reflect.MakeMap(v.Type()))
+		v.SetMapIndex(key, value)
+	case v.Kind() == reflect.Struct:
+		for _, field := range v.Fields() {
+			fill(field, next)
+		}
+	}
+}
+
+// requireCopiesAll checks that the result of convert has the fields and values of its argument.
+func requireCopiesAll[From, To any](t *testing.T, convert func(*From) To) {
+	t.Helper()
+	from := new(From)
+	fill(reflect.ValueOf(from).Elem(), new(int64))
+	want, err := json.Marshal(from)
+	require.NoError(t, err)
+	got, err := json.Marshal(convert(from))
+	require.NoError(t, err)
+	require.JSONEq(t, string(want), string(got), "%T", from)
+}
+
+func TestConversionsCopyEveryField(t *testing.T) {
+	requireCopiesAll(t, (*Message).toEngine)
+	requireCopiesAll(t, publicMessage)
+	requireCopiesAll(t, (*Durabilities).toEngine)
+	requireCopiesAll(t, (*Limits).toEngine)
+	requireCopiesAll(t, func(l *engine.Limits) Limits { return publicLimits(*l) })
+	requireCopiesAll(t, (*ClientLimits).toEngine)
+	requireCopiesAll(t, (*ConnectionLimits).toEngine)
+	requireCopiesAll(t, (*RateLimits).toEngine)
+	requireCopiesAll(t, func(m *engine.Metrics) Metrics { return publicMetrics(*m) })
+}
+
+// The adapters convert enumerations by their values.
+func TestConstantsEqualTheInternalOnes(t *testing.T) {
+	for public, internal := range map[any]any{
+		DropExpired:       engine.DropExpired,
+		DropTooLarge:      engine.DropTooLarge,
+		DropQueueFull:     engine.DropQueueFull,
+		DropSlowConsumer:  engine.DropSlowConsumer,
+		DropRefused:       engine.DropRefused,
+		DropSessionEnded:  engine.DropSessionEnded,
+		DropPeerQueueFull: engine.DropPeerQueueFull,
+		DropNotServing:    engine.DropNotServing,
+		DropStoreAway:     engine.DropStoreAway,
+		DropNotAuthorized: engine.DropNotAuthorized,
+		DropRateLimited:   engine.DropRateLimited,
+		DropIntercepted:   engine.DropIntercepted,
+		DropBrokerFull:    engine.DropBrokerFull,
+		DropMemory:        engine.DropMemory,
+		DropOverLimit:     engine.DropOverLimit,
+		DropOffline:       engine.DropOffline,
+		QueueWait:         engine.QueueWait,
+		QueueDropNewest:   engine.QueueDropNewest,
+		QueueDropOldest:   engine.QueueDropOldest,
+		DurabilityDefault: engine.DurabilityDefault,
+		DurabilityMemory:  engine.DurabilityMemory,
+		DurabilityQuorum:  engine.DurabilityQuorum,
+		DurabilityFsync:   engine.DurabilityFsync,
+		SharedLocalFirst:  engine.SharedLocalFirst,
+		SharedRoundRobin:  engine.SharedRoundRobin,
+		SharedRandom:      engine.SharedRandom,
+		SharedSticky:      engine.SharedSticky,
+		SharedByClient:    engine.SharedByClient,
+		SharedLeastLoaded: engine.SharedLeastLoaded,
+		RateWait:          engine.RateWait,
+		RateRefuse:        engine.RateRefuse,
+		RateDisconnect:    engine.RateDisconnect,
+		ActionPublish:     engine.ActionPublish,
+		ActionSubscribe:   engine.ActionSubscribe,
+		SessionsInLog:     engine.SessionsInLog,
+		SessionsInStore:   engine.SessionsInStore,
+		AttributeRun:      engine.AttributeRun,
+		AttributeSessions: engine.AttributeSessions,
+		DefaultDrainRate:  engine.DefaultDrainRate,
+	} {
+		require.EqualValues(t, internal, public)
+	}
+}
+
+func TestErrorsMatchOnBothSides(t *testing.T) {
+	wrap := func(err error) error {
+		return fmt.Errorf("outer: %w", errors.Join(errors.New("other"), err))
+	}
+	t.Run("leaving the broker", func(t *testing.T) {
+		internal := &engine.Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}
+		require.IsType(t, &Error{}, publicError(internal))
+		found, ok := errors.AsType[*Error](publicError(wrap(internal)))
+		require.True(t, ok)
+		require.Equal(t, &Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}, found)
+
+		require.Equal(t, &HeldBack{For: time.Second}, publicError(&engine.HeldBack{For: time.Second}))
+	})
+	t.Run("entering the broker", func(t *testing.T) {
+		found, ok := engine.As[*engine.Error](wrap(&Error{ReasonCode: packets.Banned}))
+		require.True(t, ok)
+		require.Equal(t, packets.Banned, found.ReasonCode)
+
+		held, ok := engine.As[*engine.HeldBack](wrap(&HeldBack{For: time.Second}))
+		require.True(t, ok)
+		require.Equal(t, time.Second, held.For)
+
+		_, ok = engine.As[*engine.Error](wrap(ErrClosed))
+		require.False(t, ok)
+	})
+	t.Run("the outermost counts", func(t *testing.T) {
+		inner, outer := packets.Banned, packets.ServerBusy
+		require.Equal(t, outer, ReasonCodeOf(
+			&Error{ReasonCode: outer, Err: &engine.Error{ReasonCode: inner}}, 0))
+		require.Equal(t, outer, ReasonCodeOf(
+			&engine.Error{ReasonCode: outer, Err: &Error{ReasonCode: inner}}, 0))
+	})
+}

@@ -1,0 +1,239 @@
+package shoal
+
+import (
+	"cmp"
+	"log/slog"
+
+	"github.com/shoalmq/shoal/internal/engine"
+)
+
+// Public types are declared in this package, so that their documentation shows their fields. The
+// internal packages have their own types, and the functions here convert between the two where a
+// Go conversion cannot. TestConversionsCopyEveryField fails if one of them forgets a field.
+
+// toEngine converts the options, except for those that call code of the program.
+func (c *config) toEngine() engine.Config {
+	_, anonymous := c.auth[0].(anonymous)
+	cfg := engine.Config{
+		Listeners:        c.listeners,
+		Storage:          engineStorage(c.storage),
+		Logger:           cmp.Or(c.logger, slog.New(slog.DiscardHandler)),
+		Capabilities:     engine.Capabilities(c.caps),
+		Compatibility:    c.compat,
+		Durabilities:     c.durabilities.toEngine(),
+		PerSubscription:  c.perSubscription,
+		AnyPrincipal:     c.anyPrincipal || anonymous,
+		SysInterval:      c.sysInterval,
+		Limits:           c.limits.toEngine(),
+		ConnectionLimits: c.connLimits.toEngine(),
+		RateLimits:       c.rateLimits.toEngine(),
+		Flapping:         (*engine.Flapping)(c.flapping),
+		Totals:           engine.TotalLimits(c.totals),
+		TenantOf:         c.tenantOf,
+		MemoryLimit:      c.memoryLimit,
+		Strategies: convertValues(c.strategies, func(s SharedStrategy) engine.SharedStrategy {
+			return engine.SharedStrategy(s)
+		}),
+	}
+	if c.tenants != nil {
+		cfg.TenantTotals = engine.TotalLimits(*c.tenants)
+	}
+	if fn := c.responseInformation; fn != nil {
+		cfg.ResponseInformation = func(c engine.ClientInfo) string { return fn(publicClient(&c)) }
+	}
+	return cfg
+}
+
+func (m *Message) toEngine() engine.Message {
+	return engine.Message{
+		TopicName:  m.TopicName,
+		Payload:    m.Payload,
+		QoS:        m.QoS,
+		Retain:     m.Retain,
+		Properties: m.Properties,
+		Publisher:  m.Publisher,
+		Durability: engine.Durability(m.Durability),
+	}
+}
+
+// publicMessage converts a message that sessions share into a Message.
+func publicMessage(m *engine.Message) Message {
+	return Message{
+		TopicName:  m.TopicName,
+		Payload:    m.Payload,
+		QoS:        m.QoS,
+		Retain:     m.Retain,
+		Properties: m.Properties,
+		Publisher:  m.Publisher,
+		Durability: Durability(m.Durability),
+	}
+}
+
+func (d *Durabilities) toEngine() engine.Durabilities {
+	convert := func(d Durability) engine.Durability { return engine.Durability(d) }
+	return engine.Durabilities{
+		Broker:    convert(d.Broker),
+		Listeners: convertValues(d.Listeners, convert),
+		Topics:    convertValues(d.Topics, convert),
+	}
+}
+
+func (l *Limits) toEngine() engine.Limits {
+	return engine.Limits{
+		ReceiveMaximum:       l.ReceiveMaximum,
+		MaximumPacketSize:    l.MaximumPacketSize,
+		TopicAliasMaximum:    l.TopicAliasMaximum,
+		OutboundTopicAliases: l.OutboundTopicAliases,
+		InFlight:             l.InFlight,
+		InFlightBytes:        l.InFlightBytes,
+		SessionExpiryMaximum: l.SessionExpiryMaximum,
+		QueuedMessages:       l.QueuedMessages,
+		QueuedBytes:          l.QueuedBytes,
+		WhenFull:             engine.QueuePolicy(l.WhenFull),
+		OutboxBytes:          l.OutboxBytes,
+		QoS0Bytes:            l.QoS0Bytes,
+		ConnectTimeout:       l.ConnectTimeout,
+		WriteTimeout:         l.WriteTimeout,
+		KeepAliveMaximum:     l.KeepAliveMaximum,
+		Subscriptions:        l.Subscriptions,
+		TopicLevels:          l.TopicLevels,
+		TopicLength:          l.TopicLength,
+		UserProperties:       l.UserProperties,
+	}
+}
+
+func publicLimits(l engine.Limits) Limits {
+	return Limits{
+		ReceiveMaximum:       l.ReceiveMaximum,
+		MaximumPacketSize:    l.MaximumPacketSize,
+		TopicAliasMaximum:    l.TopicAliasMaximum,
+		OutboundTopicAliases: l.OutboundTopicAliases,
+		InFlight:             l.InFlight,
+		InFlightBytes:        l.InFlightBytes,
+		SessionExpiryMaximum: l.SessionExpiryMaximum,
+		QueuedMessages:       l.QueuedMessages,
+		QueuedBytes:          l.QueuedBytes,
+		WhenFull:             QueuePolicy(l.WhenFull),
+		OutboxBytes:          l.OutboxBytes,
+		QoS0Bytes:            l.QoS0Bytes,
+		ConnectTimeout:       l.ConnectTimeout,
+		WriteTimeout:         l.WriteTimeout,
+		KeepAliveMaximum:     l.KeepAliveMaximum,
+		Subscriptions:        l.Subscriptions,
+		TopicLevels:          l.TopicLevels,
+		TopicLength:          l.TopicLength,
+		UserProperties:       l.UserProperties,
+	}
+}
+
+// toEngine treats an invalid Rate as none. l may be nil.
+func (l *ClientLimits) toEngine() *engine.ClientLimits {
+	if l == nil {
+		return nil
+	}
+	limits := &engine.ClientLimits{
+		ReceiveMaximum:       l.ReceiveMaximum,
+		InFlight:             l.InFlight,
+		QueuedMessages:       l.QueuedMessages,
+		QueuedBytes:          l.QueuedBytes,
+		Subscriptions:        l.Subscriptions,
+		KeepAliveMaximum:     l.KeepAliveMaximum,
+		MaximumPacketSize:    l.MaximumPacketSize,
+		SessionExpiryMaximum: l.SessionExpiryMaximum,
+	}
+	if l.Rate.validate("") == nil {
+		limits.Rate = l.Rate.toEngine()
+	}
+	return limits
+}
+
+func (l *ConnectionLimits) toEngine() engine.ConnectionLimits {
+	convert := func(l ConnectionLimit) engine.ConnectionLimit { return engine.ConnectionLimit(l) }
+	return engine.ConnectionLimits{
+		Broker:    convert(l.Broker),
+		Listener:  convert(l.Listener),
+		Listeners: convertValues(l.Listeners, convert),
+		Address:   convert(l.Address),
+		Principal: convert(l.Principal),
+	}
+}
+
+func (l *RateLimits) toEngine() engine.RateLimits {
+	convert := func(l RateLimit) engine.RateLimit { return l.toEngine() }
+	return engine.RateLimits{
+		Client:    convert(l.Client),
+		Listener:  convert(l.Listener),
+		Listeners: convertValues(l.Listeners, convert),
+	}
+}
+
+func (l *RateLimit) toEngine() engine.RateLimit {
+	return engine.RateLimit{
+		MessagesPerSecond: l.MessagesPerSecond,
+		MessagesBurst:     l.MessagesBurst,
+		BytesPerSecond:    l.BytesPerSecond,
+		BytesBurst:        l.BytesBurst,
+		Action:            engine.RateAction(l.Action),
+	}
+}
+
+func publicMetrics(m engine.Metrics) Metrics {
+	dropped := make(map[DropReason]uint64, len(m.Dropped))
+	for reason, n := range m.Dropped {
+		dropped[DropReason(reason)] = n
+	}
+	return Metrics{
+		ConnectionsAccepted:  m.ConnectionsAccepted,
+		ConnectionsOpen:      m.ConnectionsOpen,
+		ConnectionsMaximum:   m.ConnectionsMaximum,
+		ClientsAccepted:      m.ClientsAccepted,
+		Sessions:             m.Sessions,
+		SessionsOffline:      m.SessionsOffline,
+		SessionsExpired:      m.SessionsExpired,
+		SessionSubscriptions: m.SessionSubscriptions,
+		Subscriptions:        m.Subscriptions,
+		QueuedBytes:          m.QueuedBytes,
+		RetainedMessages:     m.RetainedMessages,
+		RetainedBytes:        m.RetainedBytes,
+		PacketsReceived:      m.PacketsReceived,
+		PacketsSent:          m.PacketsSent,
+		BytesReceived:        m.BytesReceived,
+		BytesSent:            m.BytesSent,
+		MessagesReceived:     m.MessagesReceived,
+		PublishesSent:        m.PublishesSent,
+		PublishBytesReceived: m.PublishBytesReceived,
+		PublishBytesSent:     m.PublishBytesSent,
+		MessagesDelivered:    m.MessagesDelivered,
+		MessagesForwarded:    m.MessagesForwarded,
+		MessagesFromNodes:    m.MessagesFromNodes,
+		MessagesHeldBack:     m.MessagesHeldBack,
+		HeldBack:             m.HeldBack,
+		ExchangesOpen:        m.ExchangesOpen,
+		Dropped:              dropped,
+		DropEventsLost:       m.DropEventsLost,
+		MemoryUsed:           m.MemoryUsed,
+		MemoryLimit:          m.MemoryLimit,
+		Refused:              m.Refused,
+	}
+}
+
+// convertAll converts the elements of a slice. The result is nil if list is.
+func convertAll[From, To any](list []From, convert func(From) To) []To {
+	if list == nil {
+		return nil
+	}
+	converted := make([]To, len(list))
+	for i, v := range list {
+		converted[i] = convert(v)
+	}
+	return converted
+}
+
+// convertValues converts the values of a map.
+func convertValues[From, To any](m map[string]From, convert func(From) To) map[string]To {
+	converted := make(map[string]To, len(m))
+	for k, v := range m {
+		converted[k] = convert(v)
+	}
+	return converted
+}

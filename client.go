@@ -1,0 +1,258 @@
+package shoal
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"iter"
+	"net"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Publish publishes a message from the program. With QoS 1 and 2 it returns when all matching
+// sessions have the message, which is when a client would get its acknowledgement. With QoS 0
+// it returns when the message has been sent on its way. The broker does not keep the slices of
+// m.
+//
+// The Authenticator, the Authorizer and publish interceptors are not called. If too many
+// messages wait for the storage or for another node, Publish blocks until there is room or ctx
+// ends. Errors have a reason code; see [ReasonCodeOf].
+//
+// If this node is not serving, Publish waits for up to 5 seconds, because the cluster may be
+// electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable
+// (0x88), and the message is not delivered to anybody.
+func (b *Broker) Publish(ctx context.Context, m Message) error {
+	return publicError(b.engine.Publish(ctx, m.toEngine()))
+}
+
+// Retained returns the retained messages whose topics match a TopicFilter.
+func (b *Broker) Retained(filter string) ([]Message, error) {
+	found, err := b.engine.Retained(filter)
+	var list []Message
+	for i := range found {
+		list = append(list, publicMessage(&found[i]))
+	}
+	return list, publicError(err)
+}
+
+// SubscribeOptions are the options of [Broker.Subscribe]. The zero value means QoS 0 and
+// default limits.
+type SubscribeOptions struct {
+	QoS packets.QoS
+	// Buffer and BufferBytes limit the messages that wait for Next, by number and by size.
+	// Defaults 1,024 and 16 MiB. A message that does not fit is dropped, with the reason
+	// queue_full. If Limits.WhenFull is QueueWait, the broker slows down the publishers of QoS
+	// 1 and 2 instead, as long as the program continues to call Next. An empty buffer accepts a
+	// message of any size. Retained messages for new filters do not need the buffer.
+	Buffer      int
+	BufferBytes int
+	// RetainHandling and RetainAsPublished have the same meaning as in a SUBSCRIBE packet.
+	RetainHandling    byte
+	RetainAsPublished bool
+	// Name gives the subscription a persistent session like that of a client. After a restart,
+	// or on another node of the cluster, it continues with the messages that have arrived in
+	// the meantime. Messages of QoS 0 arrive only while the subscription is open.
+	// Limits.QueuedMessages, QueuedBytes and WhenFull apply to its queue. A Name consists of
+	// letters, digits and the characters - _ .
+	//
+	// In a cluster only one subscription with the same Name is active at a time; Subscribe
+	// waits until this one is. When another one takes over, Next returns ErrTakenOver. When
+	// this node leaves the cluster, Next returns ErrNotServing. In both cases, messages that
+	// were not acknowledged are delivered again. If the node is lost, those that were acknowledged
+	// last may be delivered again too, even at QoS 2.
+	//
+	// If the session has filters of an earlier subscription that are not among the new ones,
+	// they are removed.
+	Name string
+	// AcknowledgeByHand keeps each message of QoS 1 and 2 in the session until the program
+	// calls Message.Acknowledge or Message.Refuse. Next returns no more messages than Buffer
+	// and BufferBytes allow before that. By default Next acknowledges each message.
+	// AcknowledgeByHand needs a Name.
+	AcknowledgeByHand bool
+	// Expiry is how long the session of a Name is kept while there is no subscription with that
+	// Name. By default it does not expire.
+	Expiry time.Duration
+}
+
+// Subscription receives messages for the program. [Broker.Subscribe] makes one.
+type Subscription struct {
+	unnamed *engine.Subscription      // nil with a Name
+	named   *engine.NamedSubscription // nil without a Name
+}
+
+// Subscribe subscribes the program to one or more TopicFilters, which may be
+// "$share/group/filter". When it returns, the subscription is active on all nodes of the
+// cluster, and receives every message that is published from then on. Close it when it is no
+// longer needed.
+func (b *Broker) Subscribe(ctx context.Context, filters []string,
+	opts SubscribeOptions,
+) (*Subscription, error) {
+	if err := b.engine.Running(); err != nil {
+		return nil, err
+	}
+	if len(filters) == 0 {
+		return nil, errors.New("shoal: Subscribe: filters is empty; name at least one")
+	}
+	if opts.Name != "" {
+		if err := validateName(opts.Name); err != nil {
+			return nil, fmt.Errorf("shoal: Subscribe: Name %q: %w", opts.Name, err)
+		}
+		return b.subscribeByName(ctx, engine.ReservedPrefix+opts.Name, "", filters, opts)
+	}
+	if opts.AcknowledgeByHand || opts.Expiry != 0 {
+		return nil, errors.New("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
+	}
+	sub, err := b.engine.Subscribe(ctx, filters, engine.SubscribeOptions(opts))
+	if err != nil {
+		return nil, publicError(err)
+	}
+	return &Subscription{unnamed: sub}, nil
+}
+
+// subscribeByName makes a subscription with the persistent session of clientID. It does not
+// receive the messages of the publisher skip.
+func (b *Broker) subscribeByName(ctx context.Context, clientID, skip string, filters []string,
+	opts SubscribeOptions,
+) (*Subscription, error) {
+	sub, err := engine.SubscribeNamed(ctx, b.engine, clientID, skip, filters,
+		engine.SubscribeOptions(opts))
+	if err != nil {
+		return nil, publicError(err)
+	}
+	return &Subscription{named: sub}, nil
+}
+
+// validateName reports what is wrong with the Name of a subscription or a bridge.
+func validateName(name string) error {
+	if name == "" || len(name) > 128 {
+		return fmt.Errorf("it has %d bytes; use 1 to 128", len(name))
+	}
+	for _, r := range name {
+		switch {
+		case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9', r == '-', r == '_',
+			r == '.':
+		default:
+			return fmt.Errorf("it contains %q; use letters, digits, and the characters - _ . alone",
+				r)
+		}
+	}
+	return nil
+}
+
+// Next waits for the next message, until ctx ends. Only one goroutine at a time may call it.
+//
+// After Close it returns the remaining messages, and then [ErrClosed]. A subscription with a
+// Name returns an error as soon as it has ended; the remaining messages stay in its session.
+func (l *Subscription) Next(ctx context.Context) (Message, error) {
+	if l.named == nil {
+		m, err := l.unnamed.Next(ctx)
+		return publicMessage(&m), publicError(err)
+	}
+	m, delivery, err := l.named.Next(ctx)
+	public := publicMessage(&m)
+	public.delivery = delivery
+	return public, publicError(err)
+}
+
+// All returns an iterator over the messages of the subscription:
+//
+//	for m, err := range sub.All(ctx) {
+//		if err != nil {
+//			return err
+//		}
+//		…
+//	}
+//
+// err is nil for each message. If [Subscription.Next] fails, the loop gets its error once, and
+// ends. After Close the loop ends without an error.
+func (l *Subscription) All(ctx context.Context) iter.Seq2[Message, error] {
+	return func(yield func(Message, error) bool) {
+		for {
+			m, err := l.Next(ctx)
+			if err == ErrClosed { //nolint:errorlint // Next returns it as it is after Close
+				return
+			}
+			if !yield(m, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// Each calls fn for each message, one after another, on the calling goroutine. It returns nil
+// after Close, or the error of [Subscription.Next], such as that of ctx.
+func (l *Subscription) Each(ctx context.Context, fn func(Message)) error {
+	for m, err := range l.All(ctx) {
+		if err != nil {
+			return err
+		}
+		fn(m)
+	}
+	return nil
+}
+
+// Remove closes a subscription with a Name and deletes its session, with all messages in it.
+func (l *Subscription) Remove() error {
+	if l.named == nil {
+		return l.unnamed.Close()
+	}
+	l.named.Remove()
+	return nil
+}
+
+// Close ends the subscription. If it has a Name, its session is kept. Close may be called more
+// than once.
+func (l *Subscription) Close() error {
+	if l.named == nil {
+		return l.unnamed.Close()
+	}
+	return l.named.Close()
+}
+
+// Request publishes a message and waits for the first response, using the Request / Response
+// pattern of MQTT 5.0 (section 4.10). A responder subscribes to the topic of the request, and
+// publishes its response to the Response Topic of the request with the same Correlation Data.
+//
+// Request generates both of them if m does not have them. The generated topic is below
+// "response/", where responders must be allowed to publish. Use a ctx with a deadline: there is
+// no error if nobody responds.
+//
+// Each call makes a subscription. A program that sends hundreds of requests per second should
+// use one subscription for all responses instead.
+func (b *Broker) Request(ctx context.Context, m Message) (response Message, err error) {
+	if !m.Properties.ResponseTopic.Set {
+		m.Properties.ResponseTopic = packets.Some("response/" + rand.Text())
+	}
+	if m.Properties.CorrelationData == nil {
+		m.Properties.CorrelationData = []byte(rand.Text())
+	}
+	sub, err := b.Subscribe(ctx, []string{m.Properties.ResponseTopic.Value},
+		SubscribeOptions{QoS: max(m.QoS, 1), RetainHandling: 2})
+	if err != nil {
+		return Message{}, err
+	}
+	defer func() { _ = sub.Close() }()
+	if err := b.Publish(ctx, m); err != nil {
+		return Message{}, err
+	}
+	for {
+		r, err := sub.Next(ctx)
+		if err != nil {
+			return Message{}, fmt.Errorf("shoal: no response to the request on %q: %w", m.TopicName, err)
+		}
+		if bytes.Equal(r.Properties.CorrelationData, m.Properties.CorrelationData) {
+			return r, nil
+		}
+	}
+}
+
+// Dial connects to the broker without using the network. The program speaks MQTT over the
+// connection, like any client. The name of the connection's listener is "inprocess".
+func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
+	return b.engine.Dial(ctx)
+}

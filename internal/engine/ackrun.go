@@ -1,0 +1,91 @@
+package engine
+
+import "github.com/shoalmq/shoal/packets"
+
+// ackRun is a series of consecutive QoS 1 messages of one client that are in the same batch for
+// another node, and went nowhere else. The other node accepts or refuses all of them together, so
+// one acceptance is enough for them, and their acknowledgements are queued together.
+//
+// A run ends at the latest when the scratch is flushed. Any other answer to the client must end it
+// before, since acknowledgements are sent in the order of the packets.
+type ackRun struct {
+	batch *outgoing
+	wait  *acceptance // nil if no run is open; an open one has the router's count
+	ids   []uint16    // packet identifiers
+	// room is how many more messages the Receive Maximum of the session allowed when it was last
+	// asked. begun are those among them that the session has not counted yet.
+	room, begun int
+	tenure      uint64 // of this node when the first message was routed
+}
+
+// begin is Session.Begin without the session's lock. It returns false if the session must be asked.
+func (run *ackRun) begin() bool {
+	if run.wait == nil || run.begun >= run.room {
+		return false
+	}
+	run.begun++
+	return true
+}
+
+// mayJoin reports whether the message in sc.r may belong to a run: it goes to one other node, and
+// its publisher need not wait for anybody on this node.
+func (sc *scratch) mayJoin() bool {
+	r := &sc.r
+	return len(sc.sends) == 1 && len(sc.sends[0].groups) == 0 && r.wait == nil && !r.store &&
+		r.delay == 0
+}
+
+// join records that the message in sc.r is in o. If the run is as well, they wait together.
+func (sc *scratch) join(o *outgoing) {
+	if sc.run.wait != nil && sc.run.batch == o {
+		sc.r.wait = sc.run.wait
+	}
+	sc.r.batch = o
+}
+
+// joinRun queues the acknowledgement of the message in sc.r together with those of the run.
+// If the message is in another batch, it begins a new run.
+func (c *conn) joinRun(sc *scratch, id uint16) {
+	run := &sc.run
+	if run.wait != sc.r.wait {
+		sc.endRun()
+		run.batch, run.wait, run.tenure = sc.r.batch, sc.r.wait, sc.r.tenure
+	}
+	run.ids = append(run.ids, id)
+}
+
+// endRun queues the acknowledgements of the run. They are sent when the other node has accepted
+// the messages. If this node may have lost its lease meanwhile, there are no acknowledgements, as
+// in forsake. The caller holds no lock.
+func (sc *scratch) endRun() {
+	run, c := &sc.run, sc.own
+	a := run.wait
+	if a == nil {
+		return
+	}
+	sc.forsaken = sc.forsaken || !c.b.cluster.isServingSince(run.tenure)
+	if sc.forsaken {
+		a.then = func(packets.ReasonCode) {}
+	} else {
+		c.answerRun(run)
+	}
+	*run = ackRun{ids: run.ids[:0], room: run.room - run.begun}
+	a.finish(packets.Success)
+}
+
+func (c *conn) answerRun(run *ackRun) {
+	s, a := c.s, &run.wait.answer
+	slot := ackSlot{typ: packets.TypePubAck, pending: &a.pending}
+	a.s, a.slot = s, slot
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != c {
+		return
+	}
+	s.core.BeginMore(run.begun)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, slot.id = range run.ids {
+		c.acks.push(slot)
+	}
+}

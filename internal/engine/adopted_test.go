@@ -1,0 +1,204 @@
+package engine
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// inheritWith creates a session that is inherited in step 5, with subscriptions of QoS 1.
+func (s *sending) inheritWith(entries []core.Entry, filters ...string) *session {
+	kept := &fsm.Session{Expiry: neverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
+	for _, filter := range filters {
+		kept.Subscriptions[filter] = appendSubscription(nil, &subscription{filter: filter, qos: 1})
+	}
+	return s.makeInherited(&inherited{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+}
+
+func sharesOf(s *session) (list []string) {
+	s.core.Entries(func(e *core.Entry) { list = append(list, e.Share) })
+	return list
+}
+
+// Guarantee 7: a session is a member of two groups, and has an ordinary subscription. A message
+// that arrives during its adoption is for each of the three [MQTT-4.8.2-4].
+func TestAdoptedSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	m := n.inheritWith(nil, "t", "$share/a/t", "$share/b/t")
+	sc := n.b.scratch()
+	defer sc.release()
+	sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+	n.b.route(sc)
+	m.adoptionEnds()
+	require.ElementsMatch(t, []string{"", "$share/a/t", "$share/b/t"}, sharesOf(m))
+}
+
+// Guarantee 5: an inherited session has a message from its group. The copy for its ordinary
+// subscription was still on its way to the lost node, and is no repetition.
+func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
+	const name = "$share/a/t"
+	for _, late := range []bool{false, true} {
+		n := newSending(t)
+		msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+		m := n.inheritWith([]core.Entry{{Msg: msg, QoS: 1, Share: name, Seq: 1}}, "t", name)
+		if late {
+			m.adoptionEnds()
+		}
+		for range 2 {
+			n.deliverInherited(heldMessage{msg: msg, lost: 5, returned: true, wait: waitForOne()})
+		}
+		m.adoptionEnds()
+		require.Equal(t, []string{name, ""}, sharesOf(m))
+		n.cancel()
+	}
+}
+
+func waitForOne() *acceptance {
+	a := newAcceptance()
+	a.add()
+	return a
+}
+
+// Guarantee 2: inherited sessions cannot be read, so no message waits for them. A message that does
+// not depend on them must be delivered, and not only acknowledged.
+func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
+	const name = "$share/a/t"
+	msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	unread := []*fsm.Session{{Subscriptions: map[string][]byte{name: nil}}}
+	for what, h := range map[string]heldMessage{
+		"for a group that has got another member": {msg: msg, group: name},
+		"for a session that was adopted earlier":  {msg: msg, lost: 5, returned: true},
+	} {
+		for _, late := range []bool{false, true} {
+			n := newSending(t)
+			m := n.inheritWith(nil, "t", name)
+			m.adoptionEnds()
+			n.adoptions.busy, h.wait = true, waitForOne()
+			if late {
+				n.adoptions.canNotRead(unread)
+			}
+			n.adoptions.hold(h)
+			n.adoptions.canNotRead(unread)
+			require.Equal(t, []string{h.group}, sharesOf(m), what)
+			n.cancel()
+		}
+	}
+}
+
+// Guarantee 2: a message is not held, since its session cannot be read. It is refused even if the
+// store recovers at that moment.
+func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	q := &n.adoptions
+	q.canNotRead([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
+	x, a := q.unread.Load(), waitForOne()
+	q.canRead()
+	q.holdNoLonger(x, heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+	require.True(t, a.result().IsError())
+}
+
+// Guarantee 7: a member takes a message along to this node, and acknowledges it. Its last home is
+// lost before it has accepted the message, so the sender gives it to the group again. The member
+// must not get it again on the same connection.
+func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
+	const name = "$share/g/t"
+	n := newSending(t, "x")
+	defer n.cancel()
+	msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	m := n.member("m", name)
+	m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: name})
+	m.brought = m.core.Last()
+	n.connect(m)
+	m.pump(0)
+	require.True(t, m.core.PubAck(1, packets.Success))
+
+	r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
+	(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatch(), r, []string{name}),
+		func(err error) { require.NoError(t, err) })
+	require.Zero(t, m.core.Len())
+}
+
+// Guarantee 7: an adoption ends only when the node was given up and has joined again. A session
+// that ends then hands on nothing, so it must stay in the store for its heir.
+func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	s := n.lastingSession("m")
+	n.b.journal.replication.drop(s)
+	n.memberships.end()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.markEnded()
+	require.Nil(t, s.changes)
+}
+
+// Guarantee 2: the node serves no clients from the moment at which it is given up, even while its
+// membership cannot end yet.
+func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	n.announced.Store(true)
+	var givingUp sync.WaitGroup
+	n.memberships.hold(func() {
+		givingUp.Go(n.givenUp)
+		awaitCallOf(t, "(*memberships).end")
+		n.announced.Store(true) // as joining.run does
+		require.False(t, n.serving())
+	})
+	givingUp.Wait()
+	require.False(t, n.serving())
+}
+
+// Guarantee 2: an heir was given up, but has not heard of it. The store says that the next heir has
+// the session. A message that was held for the session must not be acknowledged. The adoption ends
+// even if the replicated log never explains this.
+func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		store := &heldStore{stale: []string{sessionSpace("m")}}
+		shareLog(n.clusterNode, newCommonLog(store, n.b.log))
+		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
+		n.state.Facts().Owners["m"] = o
+		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
+		n.adoptions.add(&adoption{
+			index: 5, lost: "x", sessions: []inherited{{ClientID: "m", Owner: *o, Kept: kept}},
+		})
+		a := waitForOne()
+		n.adoptions.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+		go n.adoptions.run()
+		time.Sleep(2 * staleLimit)
+		require.True(t, a.result().IsError())
+		require.False(t, n.adoptions.inProgress())
+	})
+}
+
+// Guarantee 2: a message comes back from a lost node when this node is being given up itself.
+func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	n.up.Store(false)
+	n.memberships.end()
+	a := waitForOne()
+	n.adoptions.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+	require.True(t, a.result().IsError())
+}
+
+// Guarantee 2: the node joins again after a snapshot, which has its last membership. It must not
+// accept a batch of that membership in the moment before the replicated state has the new one.
+func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
+	n := newSending(t)
+	defer n.cancel()
+	n.since.Store(9)
+	require.True(t, n.wasGivenUpSince(8))
+	require.False(t, n.wasGivenUpSince(9))
+}

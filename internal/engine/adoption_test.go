@@ -1,0 +1,101 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// A node that leaves the cluster first refuses messages for sessions that it has not created yet.
+// From then on, it must refuse all messages, or it would accept one behind another that it has
+// refused. The node that inherits the session would take the earlier one for a repetition.
+func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
+	q := adoptions{end: make(chan struct{}), idle: make(chan struct{})}
+	q.done.Store(5)
+	require.NoError(t, q.awaitReadableStep(t.Context(), 5))
+	close(q.end)
+	require.ErrorIs(t, q.awaitReadableStep(t.Context(), 6), ErrClosed)
+	require.ErrorIs(t, q.awaitReadableStep(t.Context(), 5), ErrClosed)
+}
+
+// [MQTT-3.3.1-1]: a client is connecting to a node while an heir inherits its session. The node may
+// be lost before the shared store knows that the client is connected. The next heir then sees that
+// the client may have got everything that was in the queue.
+func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
+	for connectsTo, doubt := range map[string]uint64{"self": 1, "other": 1, "": 0} {
+		n := newAgreed(t).n
+		shareStore(n)
+		in := inherited{
+			ClientID: "x", Kept: &fsm.Session{Expiry: 60, Away: n.b.now().Unix()},
+			Owner: fsm.Owner{Node: connectsTo, Home: "self", Epoch: 9, Settled: 4, Since: 2},
+		}
+		in.Kept.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
+		s := n.makeInherited(&in)
+		s.adoptionEnds()
+		s.stopExpiry()
+		l := keptLoader{entries: make(map[uint64]*core.Entry)}
+		for _, u := range n.commonLog.units {
+			for _, op := range u.ops {
+				require.NoError(t, l.read(op.Key, op.Value))
+			}
+		}
+		l.kept.Top = 1
+		loaded(&inherited{Served: 9}, &l.kept)
+		require.Equal(t, doubt, l.kept.Doubt, connectsTo)
+	}
+}
+
+// Guarantee 3: a client connects with Clean Start to the heir of its session, which has not created
+// that session yet. The connection waits for it. Otherwise there would be two sessions of the
+// client, and the node might not find the one with the connection when another node claims the
+// client.
+func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		go n.adoptions.run()
+		begun := make(chan struct{})
+		n.adoptions.add(&adoption{index: 3, lost: "self", begun: begun, sessions: []inherited{{
+			ClientID: "x", Kept: &fsm.Session{Expiry: 60}, Owner: fsm.Owner{Home: "self", Since: 3},
+		}}})
+		var found *session
+		go func() {
+			found, _ = n.stillHere(t.Context(), "x", true)
+		}()
+		synctest.Wait()
+		require.Nil(t, found)
+		close(begun)
+		synctest.Wait()
+		require.NotNil(t, found)
+		require.Same(t, n.b.sessions.get("x"), found)
+
+		late := n.b.newSession("x") // for example because the store could not be read until now
+		require.False(t, n.b.sessions.putAfter(nil, late))
+		require.True(t, n.b.sessions.putAfter(found, late))
+		found.stopExpiry()
+		n.cancel()
+	})
+}
+
+// Guarantee 8: the store works again, and the inherited sessions are read while a batch waits. The
+// batch also waits until these sessions exist.
+func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		shareStore(n.clusterNode)
+		n.adoptions.busy = true
+		n.adoptions.reach(3)
+		looked := make(chan error, 1)
+		go func() {
+			_, err := n.b.journal.homes.lookAtStore("x", 3)
+			looked <- err
+		}()
+		synctest.Wait()
+		require.Empty(t, looked)
+		n.adoptions.finish()
+		require.NoError(t, <-looked)
+	})
+}

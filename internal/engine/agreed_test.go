@@ -1,0 +1,313 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// agreed is a cluster node without other nodes, together with its replicated state.
+type agreed struct {
+	*fsm.State
+	n *clusterNode
+}
+
+func newAgreed(t testing.TB) *agreed {
+	t.Helper()
+	b := New(Config{})
+	n := newClusterNode(b, idle{forwarded: new(forwardedBatches)})
+	b.cluster, b.journal = n, newClusterJournal(newReplication(n, false), nil)
+	n.life, n.cancel = context.WithCancel(t.Context())
+	b.life = n.life
+	return &agreed{n.state, n}
+}
+
+// The first node of a cluster decides where sessions are stored: in the replicated log or in a
+// shared store. Nodes with the other setting are refused, also after the state was restored from a
+// snapshot.
+func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
+	node := func(where string) Node {
+		return Node{Name: "x", Attributes: map[string]string{AttributeSessions: where}}
+	}
+	for first, other := range map[string]string{
+		SessionsInLog:   SessionsInStore,
+		SessionsInStore: SessionsInLog,
+	} {
+		a := newAgreed(t)
+		sm := (*stateMachine)(a.n)
+		require.NoError(t, sm.Admits(node(first)))
+		require.NoError(t, sm.Admits(node(other)))
+		sm.NodeUp(1, node(first))
+		require.NoError(t, sm.Admits(node(first)))
+		require.ErrorContains(t, sm.Admits(node(other)), first)
+		require.Equal(t, first == SessionsInStore, (a.Store().Sessions == fsm.SharedStore))
+
+		write, err := sm.Snapshot()
+		require.NoError(t, err)
+		var buf bytes.Buffer
+		require.NoError(t, write(&buf))
+		again := newAgreed(t)
+		require.NoError(t, (*stateMachine)(again.n).Restore(&buf))
+		require.Equal(t, first == SessionsInStore, (again.Store().Sessions == fsm.SharedStore))
+		require.Error(t, (*stateMachine)(again.n).Admits(node(other)))
+	}
+}
+
+// shareStore makes the node one of those that share a store.
+func shareStore(n *clusterNode) { shareLog(n, newCommonLog(nil, n.b.log)) }
+
+func shareLog(n *clusterNode, common *commonLog) {
+	n.commonLog, n.b.journal = common, newClusterJournal(newReplication(n, true), common)
+	n.state.Facts().Store.Sessions = SessionsInStore
+}
+
+// withdraw removes all messages from a session, as if other members of its groups had them.
+func withdraw(s *session) []core.Entry {
+	list := s.core.Lend(func(*core.Entry) bool { return true })
+	for i := range list {
+		s.core.Given(list[i].Seq)
+	}
+	return list
+}
+
+// idle is a cluster in which nothing happens by itself. It records what is forwarded.
+type idle struct {
+	Cluster
+	forwarded *forwardedBatches
+}
+
+type forwardedBatches struct {
+	mu   sync.Mutex
+	list []forwardedBatch
+}
+
+type forwardedBatch struct {
+	node string
+	buf  []byte
+	done func(error)
+}
+
+func (idle) Self() (Node, error) { return Node{Name: "self"}, nil }
+
+func (idle) Serving() bool { return true }
+
+func (idle) ProposeAsync([]byte, func(any, error)) {}
+
+func (i idle) Forward(node string, batch []byte, done func(error)) bool {
+	if i.forwarded == nil {
+		return false // closed
+	}
+	i.forwarded.mu.Lock()
+	defer i.forwarded.mu.Unlock()
+	i.forwarded.list = append(i.forwarded.list, forwardedBatch{node, batch, done})
+	return true
+}
+
+// payloads returns the payloads of the messages in a batch.
+func (f forwardedBatch) payloads(t *testing.T) (list []string) {
+	t.Helper()
+	f.messages(t, func(m *forwarded) { list = append(list, string(m.p.Payload)) })
+	return list
+}
+
+// inherited returns the losses that the messages in a batch belong to, 0 for none.
+func (f forwardedBatch) inherited(t *testing.T) (list []uint64) {
+	t.Helper()
+	f.messages(t, func(m *forwarded) { list = append(list, m.inherited) })
+	return list
+}
+
+func (f forwardedBatch) messages(t *testing.T, fn func(m *forwarded)) {
+	t.Helper()
+	_, r, err := openBatch(f.buf)
+	require.NoError(t, err)
+	for r.More() {
+		var m forwarded
+		m.read(r, 0)
+		fn(&m)
+	}
+}
+
+// lostAt returns the list of losses of a node that was lost once.
+func lostAt(index uint64, heirs ...string) []fsm.Loss {
+	return []fsm.Loss{{Heirs: heirs, Step: index}}
+}
+
+// C3: a running node that was cut off gets a snapshot. It drops all its sessions, because other
+// nodes may have them. If the snapshot says that it is a member and has sessions, it creates these
+// again when it is up. Until then it accepts no messages.
+func TestSnapshotForARunningNode(t *testing.T) {
+	for name, up := range map[string]bool{"that takes part": true, "that was given up": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				source := newAgreed(t)
+				if up {
+					source.Enter("self", fsm.Member{Since: 2, Reference: "self:1883"})
+				}
+				*source.Facts().Step = 8
+				source.Facts().Owners["mine"] = &fsm.Owner{
+					Home: "self", Epoch: 3, Settled: 2, Since: 7,
+					Earlier: []uint64{4, 5},
+				}
+				source.KeepForTest("mine").Expiry = 60
+				source.Facts().Sessions["mine"].Add(core.Entry{
+					Msg: &core.Message{TopicName: "t"}, Seq: 1,
+					QoS: 1,
+				})
+				source.Facts().Owners["moved"] = &fsm.Owner{Home: "other", Epoch: 4, Settled: 4}
+				source.KeepForTest("moved").Expiry = 60
+				write, err := (*stateMachine)(source.n).Snapshot()
+				require.NoError(t, err)
+				var buf bytes.Buffer
+				require.NoError(t, write(&buf))
+
+				n := newAgreed(t).n
+				n.up.Store(true)
+				n.step(5)
+				n.b.sessions.put(n.b.newSession("moved"))
+				n.b.sessions.put(n.b.newSession("mine"))
+				require.NoError(t, (*stateMachine)(n).Restore(&buf))
+				go n.adoptions.run()
+				synctest.Wait()
+				require.False(t, n.up.Load())
+				require.Nil(t, n.b.sessions.get("moved"))
+				require.Nil(t, n.b.sessions.get("mine"))
+				require.Equal(t, uint64(5), n.adoptions.done.Load(),
+					"nothing that came later is accepted before it is back")
+				if up {
+					n.up.Store(true)
+					n.inherit(9, "self", "self")
+					synctest.Wait()
+					require.Nil(t, n.b.sessions.get("moved"))
+					s := n.b.sessions.get("mine")
+					require.Equal(t, 1, s.core.Len())
+					require.True(t, s.durable)
+					require.Equal(t, uint64(9), s.adopted)
+					require.Equal(t, uint64(9), n.adoptions.done.Load())
+					s.stopExpiry()
+				}
+				n.cancel()
+			})
+		})
+	}
+}
+
+// The changes of a session that have not been proposed yet count towards a limit. When the node
+// drops the session, they no longer count.
+func TestLettingGoMakesRoom(t *testing.T) {
+	n := newAgreed(t).n
+	r := n.b.journal.replication
+	s := n.b.newSession("client")
+	s.expiry = max(s.expiry, 60)
+	s.setDurable(true)
+	s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t", Payload: make([]byte, 1000)}, QoS: 1})
+	require.Greater(t, r.bytes.Load(), int64(1000))
+	s.abandon()
+	require.Zero(t, r.bytes.Load())
+}
+
+// Guarantee 5: when a node is lost, its heir gets the routes of the inherited sessions in the same
+// step. So no message is missed before the heir has announced its subscribers itself. Routes that
+// belonged only to sessions that ended with the node are removed.
+func TestRoutesGoToTheHeir(t *testing.T) {
+	for _, heirName := range []string{"y", "self"} {
+		t.Run(heirName, func(t *testing.T) {
+			a := newAgreed(t)
+			a.n.up.Store(true)
+			sm := (*stateMachine)(a.n)
+			for i, node := range []string{"self", "x", "y"} {
+				a.Enter(node, fsm.Member{})
+				a.n.step(uint64(i + 1))
+			}
+			for _, filter := range []string{"t/+", "$share/g/s", "of/guests"} {
+				a.SetRoute("x", filter, fsm.Members{All: 2, Online: 1, Keep: 1})
+			}
+			for i := 0; len(a.Facts().Owners) < 2; i++ { // some go to each survivor
+				id := fmt.Sprint(i)
+				a.Facts().Owners[id] = &fsm.Owner{Node: "x", Home: "x"}
+				a.KeepForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
+			}
+			sm.NodeDown(4, Node{Name: "x"}, heirName)
+			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")
+			require.NotEmpty(t, found)
+			for _, rt := range found {
+				require.Equal(t, rt.Node == "self", rt.isHeld())
+			}
+			members := 0
+			for rt := range a.Group("$share/g/s") {
+				require.Equal(t, fsm.Members{All: rt.Members.All, Keep: rt.Members.All}, rt.Members)
+				members += rt.Members.All
+			}
+			require.Equal(t, 2, members)
+			require.Empty(t, a.n.remote.index.Load().AppendMatches(nil, "of/guests"),
+				"of sessions that ended with the node")
+			require.Empty(t, a.Facts().Routes["x"])
+		})
+	}
+}
+
+// fail tells the sender that the node was lost before it accepted the batch.
+func (f forwardedBatch) fail() {
+	go f.done(ErrNodeLost)
+	synctest.Wait()
+}
+
+// If all nodes share a store, the replicated log contains only the expiry and the subscriptions of
+// a session. Its queue is only in the store.
+func TestNarrowReplication(t *testing.T) {
+	a := newAgreed(t)
+	n := a.n
+	shareStore(n)
+	s := n.b.newSession("x")
+	s.expiry, s.epoch = 60, 1
+	s.expiry = max(s.expiry, 60)
+	s.setDurable(true)
+	n.b.journal.whole(s)
+	sub, err := n.b.parseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
+	require.NoError(t, err)
+	sub.s = s
+	_, err = s.subscribe(sub)
+	require.NoError(t, err)
+	s.mu.Lock()
+	s.core.Push(core.Entry{
+		Msg: &core.Message{TopicName: "t", Payload: []byte("secret"), QoS: 1},
+		QoS: 1,
+	})
+	s.logMeta()
+	var enc fsm.Encoder
+	enc.Add(n.b.journal.replication.changesOf(s, s.changes))
+	s.mu.Unlock()
+	a.Facts().Owners["x"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
+	(*stateMachine)(n).Apply(1, "self", enc.Take())
+	k := a.Facts().Sessions["x"]
+	require.Equal(t, uint32(60), k.Expiry)
+	require.Empty(t, k.Entries)
+	require.Contains(t, k.Subscriptions, "t", "they decide what the session's heir is sent")
+	require.Len(t, n.commonLog.units, 4, "all of it goes to the store")
+}
+
+// A node restarts after its clock was set back, so that its earlier run has a greater incarnation.
+// When it replays the log, it must not take the entries about the earlier run for entries about
+// this one.
+func TestEarlierRunIsNotThisOne(t *testing.T) {
+	n := newAgreed(t).n
+	n.self.Incarnation = 100
+	earlier := Node{
+		Name: n.self.Name, Incarnation: 200,
+		Attributes: map[string]string{AttributeRun: "earlier"},
+	}
+	(*stateMachine)(n).NodeUp(1, earlier)
+	require.False(t, n.up.Load())
+	n.up.Store(true) // as this run does later
+	(*stateMachine)(n).NodeDown(2, earlier, "other")
+	require.True(t, n.up.Load())
+}

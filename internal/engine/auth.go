@@ -1,0 +1,73 @@
+package engine
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"time"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Credentials are what the engine knows about a client that is to be authenticated.
+type Credentials struct {
+	Connect    *packets.Connect
+	ClientID   string // as the client sent it; Connect may have the assigned one by now
+	RemoteAddr net.Addr
+	Listener   string
+	TLS        *tls.ConnectionState // nil without TLS
+	Principal  *Principal           // nil unless this is a re-authentication
+}
+
+// Principal has the parts of a shoal.Principal that the engine acts on.
+type Principal struct {
+	Name       string
+	Expires    time.Time
+	ClientID   string
+	MountPoint string
+	Limits     *ClientLimits
+	// Public is the shoal.Principal, for hooks. It is nil if only the name is known.
+	Public any
+}
+
+// Access has the functions with which the engine calls the Authenticator of the program.
+type Access struct {
+	// Authenticate returns the principal of a client, or an error to refuse it. If it is nil,
+	// anybody may connect.
+	Authenticate func(context.Context, Credentials) (*Principal, error)
+	// Authorize is nil if everything is allowed, and Review if clients are not checked again.
+	Authorize func(context.Context, AccessRequest) error
+	Review    func(context.Context, *Principal) error
+	// Begin starts an enhanced authentication (section 4.12) with one of Methods.
+	Begin   func(_ context.Context, _ Credentials, method string) (AuthExchange, error)
+	Methods []string
+}
+
+// AuthExchange is one enhanced authentication. Each call takes the client's Authentication Data
+// and returns that of the server. The exchange has succeeded when it returns a Principal.
+type AuthExchange func(ctx context.Context, data []byte) (response []byte, _ *Principal, _ error)
+
+// Action is the internal form of shoal.Action, which has the documentation.
+type Action byte
+
+// The values of Action, which are those of package shoal.
+const (
+	ActionPublish Action = iota + 1
+	ActionSubscribe
+)
+
+// AccessRequest is the internal form of shoal.AccessRequest, which has the documentation.
+type AccessRequest struct {
+	ClientID  string
+	Principal *Principal
+	Action    Action
+	Topic     string
+	QoS       packets.QoS
+	Retain    bool
+	Group     string
+	Will      bool
+}
+
+func acceptAnybody(_ context.Context, c Credentials) (*Principal, error) {
+	return &Principal{Name: c.Connect.UserName.Value}, nil
+}

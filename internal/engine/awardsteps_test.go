@@ -1,0 +1,192 @@
+package engine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// steered is a cluster whose commands and barriers wait for the test.
+type steered struct {
+	idle
+	commands chan func(s *fsm.State)
+	barrier  chan struct{}
+}
+
+func (c steered) ProposeAsync(cmd []byte, done func(any, error)) {
+	c.commands <- func(s *fsm.State) { done(s.Apply(1, "self", cmd), nil) }
+}
+
+func (c steered) Barrier(context.Context) error {
+	<-c.barrier
+	return nil
+}
+
+// bidding is a node with the member m, which has a contested message. Another member is on x.
+type bidding struct {
+	*sending
+	cluster steered
+	m       *session
+}
+
+// withBidding runs a test in virtual time.
+func withBidding(t *testing.T, test func(t *testing.T, n bidding)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		n := bidding{sending: newSending(t, "x")}
+		n.cluster = steered{n.c.(idle), make(chan func(*fsm.State), 2), make(chan struct{})}
+		n.c = n.cluster
+		n.wg.Go(n.barriers.run)
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
+		n.state.SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
+		n.m = n.member("m", awardGroup)
+		n.m.core.Push(contested(1, 1))
+		test(t, n)
+	})
+}
+
+// memberComes connects m, which takes one message at a time.
+func (n bidding) memberComes() {
+	n.m.mu.Lock()
+	defer n.m.mu.Unlock()
+	n.connect(n.m)
+	n.m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, Contest: true})
+	n.m.pump(0)
+}
+
+func (n bidding) memberLeaves() {
+	n.m.mu.Lock()
+	n.m.conn = nil
+	n.m.core.Detach()
+	n.m.mu.Unlock()
+	n.m.redispatch()
+	synctest.Wait()
+}
+
+func (n bidding) inFlight() int {
+	n.m.mu.Lock()
+	defer n.m.mu.Unlock()
+	return n.m.core.InFlight()
+}
+
+// apply applies the next command, after the pause in which one is repeated.
+func (n bidding) apply() {
+	n.t.Helper()
+	select {
+	case command := <-n.cluster.commands:
+		command(n.state)
+	case <-time.After(2 * storeRetry):
+		n.t.Fatal("no command was proposed")
+	}
+	synctest.Wait()
+}
+
+// keeperAnswers ends the wait for the keeper.
+func (n bidding) keeperAnswers(err error) {
+	n.t.Helper()
+	n.keeper.waiting.Lock()
+	waits := n.keeper.waits
+	n.keeper.waits = nil
+	n.keeper.waiting.Unlock()
+	require.Len(n.t, waits, 1)
+	waits[0].then(err)
+	synctest.Wait()
+}
+
+// Guarantee 7: a member leaves while its bid is on its way. The message is handed on only when all
+// nodes know that it has no award, since they would otherwise take it for a surplus copy.
+func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
+	withBidding(t, func(t *testing.T, n bidding) {
+		e := contested(1, 1)
+		n.m.core.Push(core.Entry{QoS: 1, Share: awardGroup, Msg: &core.Message{QoS: 1}})
+		n.memberComes()
+		n.memberLeaves()
+		require.Len(t, n.take(), 1, "the message of QoS 1 does not wait")
+		n.apply()
+		require.True(t, n.isAwarded(&e))
+		n.apply()
+		require.False(t, n.isAwarded(&e))
+		require.Empty(t, n.take())
+		close(n.cluster.barrier)
+		synctest.Wait()
+		require.Len(t, n.take(), 1)
+	})
+}
+
+// Guarantee 7: a new cluster knows only the awards that the shared store has. So a message is sent,
+// or handed on, only when the keeper has written the change of its award.
+func TestAwardsWaitForTheSharedStore(t *testing.T) {
+	withBidding(t, func(t *testing.T, n bidding) {
+		shareStore(n.clusterNode)
+		close(n.cluster.barrier)
+		n.m.core.Push(contested(2, 2))
+		n.memberComes()
+		n.apply()
+		require.Equal(t, uint64(1), n.keeper.waits[0].index)
+		require.Zero(t, n.inFlight())
+		n.keeperAnswers(nil)
+		require.Equal(t, 1, n.inFlight())
+		n.memberLeaves()
+		n.apply()
+		require.Empty(t, n.take())
+		n.keeperAnswers(nil)
+		require.Len(t, n.take(), 1)
+	})
+}
+
+// Guarantee 7: the replicated log has the award, but the keeper cannot write it.
+func TestFailedBidIsRepeated(t *testing.T) {
+	withBidding(t, func(t *testing.T, n bidding) {
+		shareStore(n.clusterNode)
+		n.memberComes()
+		n.apply()
+		n.keeperAnswers(errKeeperFails)
+		n.apply()
+		require.Zero(t, n.inFlight())
+		n.keeperAnswers(nil)
+		require.Equal(t, 1, n.inFlight())
+	})
+}
+
+// Guarantee 7: the next member would withdraw a message whose award is still in the shared store,
+// or was restored from there.
+func TestForfeitIsRepeated(t *testing.T) {
+	withBidding(t, func(t *testing.T, n bidding) {
+		shareStore(n.clusterNode)
+		close(n.cluster.barrier)
+		n.memberLeaves()
+		n.apply()
+		n.keeperAnswers(errKeeperFails)
+		require.Empty(t, n.take())
+		n.apply()
+		n.award("m", contested(1, 1))
+		n.keeperAnswers(nil)
+		n.apply()
+		require.Empty(t, n.take())
+		n.keeperAnswers(nil)
+		require.Len(t, n.take(), 1)
+	})
+}
+
+// Guarantee 7: after the removal of this node, only the heir of a session bids and forfeits.
+func TestRemovedNodeLeavesAwardsAlone(t *testing.T) {
+	withBidding(t, func(t *testing.T, n bidding) {
+		n.memberships.end()
+		n.memberComes()
+		require.Empty(t, n.cluster.commands, "a bid")
+		result := make(chan error, 1)
+		go func() { result <- n.m.forfeitOnce([]core.Entry{contested(1, 1)}) }()
+		synctest.Wait()
+		require.Empty(t, n.cluster.commands, "a forfeit")
+		require.ErrorIs(t, <-result, errLost)
+	})
+}

@@ -1,0 +1,145 @@
+package engine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+type withBarrier struct{ Cluster }
+
+func (withBarrier) Barrier(context.Context) error { return nil }
+
+// bringFromX lets n fetch the empty session "m" from the node x, and collect one message during the
+// first attempt. It calls asked for each request, and returns the session and the requests.
+func bringFromX(n *sending, asked func(kind byte, old *session)) (s *session, kinds []byte) {
+	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 2}
+	old := newSending(n.t).b.newSession("m")
+	first := true
+	n.c = withBarrier{answering{n.c, func(_ context.Context, _ string, req []byte) ([]byte, error) {
+		kind := req[len(record.New())]
+		kinds = append(kinds, kind)
+		asked(kind, old)
+		switch kind {
+		case callOffer:
+			old.offered, old.repetitions = new(offering), nil
+			return codec.AppendUint(codec.AppendUint(answer(answerSession), 60), 0), nil
+		case callFetch:
+			if first {
+				first = false
+				n.b.sessions.get("m").collect(core.Entry{QoS: 2, Msg: &core.Message{
+					ID: msgID{Origin: 1, Number: repetitionsLimit}, TopicName: "t", QoS: 2,
+				}}, "", nil)
+			}
+			return old.handOver(n.adoptions.taken.Load(), 0)
+		}
+		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
+	}}}
+	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Home: "x"}}
+	s, err := n.bring(n.t.Context(), &m, false)
+	require.NoError(n.t, err)
+	return s, kinds
+}
+
+// Guarantee 4: if the home cannot tell which repetitions it has dropped since the move began, the
+// next home drops what it has collected, and begins again [MQTT-4.3.3-10].
+func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(n *sending, old *session)
+		gets      int
+	}{
+		"they are known":    {func(*sending, *session) {}, 1},
+		"the home restarts": {func(n *sending, _ *session) { n.adoptions.reach(9) }, 0},
+		"there are too many": {func(_ *sending, old *session) {
+			for number := range uint64(repetitionsLimit + 1) {
+				old.repetition(msgID{Origin: 1, Number: number})
+			}
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n, first := newSending(t, "x"), true
+				defer n.cancel()
+				s, _ := bringFromX(n, func(kind byte, old *session) {
+					if kind == callFlush && first {
+						first = false
+						c.meanwhile(n, old)
+					}
+				})
+				require.Equal(t, c.gets, s.core.Len())
+			})
+		})
+	}
+}
+
+// Guarantee 2: with a shared store, the next home has accepted what it has collected without
+// storing it. The last home stores these messages before the move is proposed.
+func TestLastHomeStoresWhatWasCollected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.cancel()
+		shareStore(n.clusterNode)
+		_, kinds := bringFromX(n, func(kind byte, _ *session) {
+			if kind == callStore {
+				require.NotNil(t, n.b.sessions.get("m").move, "later messages wait for this node")
+			}
+		})
+		require.Equal(t, callStore, kinds[len(kinds)-1])
+	})
+}
+
+// Guarantee 2: a repetition is accepted only when the first transmission is stored.
+func TestRepetitionWaitsForTheMove(t *testing.T) {
+	m := newMoving(t)
+	m.handOver()
+	m.install()
+	m.s.move = new(move)
+	m.repeat(5)
+	m.repeat(6)
+	require.Len(t, m.s.move.waits, 2)
+	m.s.moveEnds(packets.Success)
+}
+
+// Guarantee 8: a batch of a lost node is still being received when the session arrives. Earlier
+// messages of that node may be missing, so the move begins again.
+func TestMoveBeginsAgainAfterALateBatchOfALostNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMoving(t)
+		m.here.state.Leave(1, "x")
+		m.here.adoptions.reach(1)
+		m.handOver()
+		whole, err := record.Open(m.whole)
+		require.NoError(t, err)
+		whole.Byte()
+		receiving := m.here.gate.enter()
+		result := make(chan error, 1)
+		go func() { result <- m.here.complete(t.Context(), m.s, "y", whole, 0) }()
+		synctest.Wait()
+		m.s.collect(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}}, "", nil)
+		m.here.gate.leave(receiving)
+		require.ErrorIs(t, <-result, errMoveAgain)
+	})
+}
+
+// Guarantee 2: if the cluster removes the next home just before it proposes the move, the messages
+// that wait for the move are refused. Otherwise they would wait for ever.
+func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
+	m := newMoving(t)
+	m.handOver()
+	m.install()
+	m.s.move = new(move)
+	m.repeat(5)
+	a := m.s.move.waits[0]
+	m.s.disown(phaseLost)
+	homes := commonHomes{n: m.here.clusterNode}
+	require.ErrorIs(t, homes.settle(t.Context(), m.s, fsm.Move{}), errOutclaimed)
+	require.Equal(t, packets.ServerUnavailable, a.result())
+}

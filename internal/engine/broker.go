@@ -1,0 +1,350 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/memory"
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/pace"
+	"github.com/shoalmq/shoal/internal/quota"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Broker is the MQTT broker of one node. Package shoal documents its exported methods, all of
+// which may be called concurrently.
+type Broker struct {
+	cfg    Config
+	limits atomic.Pointer[limitsInForce] // see SetLimits
+	caps   Capabilities
+	log    *slog.Logger
+	access Access
+	hooks  Hooks
+
+	pool      outbox.Pool
+	batches   sync.Pool // of *outbox.Batch
+	scratches sync.Pool // of *scratch
+	rings     core.Rings
+
+	index      *topics.Index[target]
+	groups     groups
+	waker      groupWaker
+	retained   retained
+	wills      storedWills
+	bans       bans
+	durability Durability // for messages that do not come from a listener
+	connLimits *connLimits
+	rateLimits atomic.Pointer[rateLimits] // nil without limits
+	flaps      *flaps                     // nil without WithFlapping
+	sessions   sessions
+	totals     totals
+	memory     *memory.Budget // nil without a limit
+	own        ownClients
+
+	journal *journal // nil if nothing is stored
+	// ownLog writes retained messages, bans and wills to the Storage of a broker without a cluster.
+	// It is nil if there is none. Sessions are written through the journal.
+	ownLog     *storeLog
+	cluster    *clusterNode // nil without a cluster
+	metrics    metrics
+	sys        *sysTree          // nil if the $SYS tree is turned off
+	dropEvents chan DroppedEvent // nil without a DropObserver
+	authzEpoch atomic.Uint32     // changes with every change of rights
+	recheck    chan struct{}     // requests a check of rights; see rights.go
+	late       lateFlush
+	// acknowledgements that are delayed because of full queues
+	heldBack *pace.Wheel[*acceptance]
+
+	origin  uint64        // identifies this run of the broker in message IDs
+	numbers atomic.Uint64 // number of the last message
+
+	began time.Time // when Start was called
+
+	life context.Context // ends when the broker has drained
+	kill context.CancelFunc
+	wg   sync.WaitGroup // the goroutines that Shutdown waits for
+	// journalEnd stops the journal, after everything that writes to it.
+	journalEnd  context.CancelFunc
+	journalDone chan struct{}
+
+	begun chan struct{} // closed when start has returned
+	hurry chan struct{} // closed when Shutdown begins
+
+	mu        sync.Mutex
+	state     brokerState
+	closing   bool // no connections are accepted any more
+	accepting bool // connections are accepted
+	listeners []*listener
+	conns     map[*conn]struct{}
+	stopped   chan struct{} // closed when Shutdown has finished
+	stopErr   error
+}
+
+type brokerState byte
+
+const (
+	stateNew brokerState = iota
+	stateRunning
+	stateDraining
+	stateStopped
+)
+
+// New returns a broker without a cluster. It does no I/O and starts no goroutine.
+func New(cfg Config) *Broker {
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Access.Authenticate == nil {
+		cfg.Access.Authenticate, cfg.AnyPrincipal = acceptAnybody, true
+	}
+	b := &Broker{
+		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
+		conns: make(map[*conn]struct{}), stopped: make(chan struct{}),
+		begun: make(chan struct{}), hurry: make(chan struct{}), recheck: make(chan struct{}, 1),
+	}
+	b.late.wake = make(chan struct{}, 1)
+	b.heldBack = pace.NewWheel[*acceptance]()
+	b.SetLimits(cfg.Limits)
+	b.durability = cfg.Durabilities.of("")
+	b.connLimits = newConnLimits(&b.cfg.ConnectionLimits)
+	b.SetRateLimits(cfg.RateLimits)
+	if f := cfg.Flapping; f != nil {
+		b.flaps = newFlaps(*f)
+	}
+	b.sys = newSysTree(b, cfg.SysInterval)
+	b.index = topics.NewIndex[target]()
+	b.groups.init()
+	b.waker.init()
+	b.retained.init(b.nano, b.timely)
+	b.sessions.init()
+	b.totals.Init(quota.Limits{}, quota.Limits{})
+	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
+	b.retained.totals = &b.totals
+	b.memory = memory.New(cfg.MemoryLimit)
+	if len(b.hooks.Dropped) > 0 {
+		b.dropEvents = make(chan DroppedEvent, 1024)
+	}
+	if cfg.Storage != nil {
+		b.ownLog = newStoreLog(cfg.Storage, b.log)
+		b.journal = newOwnJournal(b.ownLog)
+	}
+	return b
+}
+
+// NewNode returns the broker of a node in the cluster c. cfg.Storage must be nil, or a
+// FencedStorage that all nodes share. NewNode does no I/O and starts no goroutine.
+func NewNode(cfg Config, c Cluster) *Broker {
+	b := New(cfg)
+	b.ownLog = nil
+	b.cluster = newClusterNode(b, c)
+	var common *commonLog
+	if shared, ok := cfg.Storage.(FencedStorage); ok {
+		common = newCommonLog(shared, b.log)
+		common.stale, common.note = b.cluster.gone, b.cluster.note
+	}
+	b.cluster.commonLog = common
+	b.journal = newClusterJournal(newReplication(b.cluster, common != nil), common)
+	return b
+}
+
+// Logger returns the logger of the broker.
+func (b *Broker) Logger() *slog.Logger { return b.log }
+
+// NodeName returns the name of this node, or "" without a cluster.
+func (b *Broker) NodeName() string {
+	if b.cluster == nil {
+		return ""
+	}
+	return b.cluster.self.Name
+}
+
+// Done returns a channel that is closed when the broker has drained. It is valid after Start.
+func (b *Broker) Done() <-chan struct{} { return b.life.Done() }
+
+// Stopped returns a channel that is closed when Shutdown has finished.
+func (b *Broker) Stopped() <-chan struct{} { return b.stopped }
+
+// Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
+// undoes what it has done.
+func (b *Broker) Start(ctx context.Context) error {
+	b.mu.Lock()
+	if b.state != stateNew {
+		b.mu.Unlock()
+		return ErrStarted
+	}
+	b.state = stateRunning
+	b.life, b.kill = context.WithCancel(context.Background())
+	b.origin = rand.Uint64()
+	b.began = time.Now()
+	b.mu.Unlock()
+	started := make(chan error, 1)
+	go func() {
+		err := b.start(ctx)
+		close(b.begun)
+		started <- err
+	}()
+	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	returned, err := awaitStart(ctx, started)
+	if !returned {
+		cancel()
+	}
+	if err != nil {
+		_ = b.Shutdown(stop) // what matters is why the start failed
+	}
+	return err
+}
+
+// awaitStart returns the result of Broker.start, or, if that has not returned soon after ctx has
+// ended, the error of ctx.
+func awaitStart(ctx context.Context, started <-chan error) (returned bool, err error) {
+	select {
+	case err := <-started:
+		return true, err
+	case <-ctx.Done():
+	}
+	timer := time.NewTimer(cutOffTime)
+	defer timer.Stop()
+	select {
+	case err := <-started:
+		return true, err
+	case <-timer.C:
+		return false, fmt.Errorf("shoal: Start: the storage or the cluster has not answered: %w",
+			ctx.Err())
+	}
+}
+
+func (b *Broker) start(ctx context.Context) error {
+	if err := b.openStorage(ctx); err != nil {
+		return err
+	}
+	b.wg.Go(func() { b.late.run(b.life) })
+	b.wg.Go(b.wakeGroups)
+	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *acceptance) { a.finish(packets.Success) }) })
+	if b.memory != nil {
+		b.wg.Go(func() { b.memory.Run(b.life) })
+	}
+	if b.dropEvents != nil {
+		b.wg.Go(b.reportDrops)
+	}
+	if b.access.Authorize != nil || b.access.Review != nil {
+		b.wg.Go(b.recheckRights)
+	}
+	if b.sys != nil {
+		b.sys.started = time.Now()
+		b.wg.Go(b.sys.run)
+	}
+	if err := b.bindListeners(ctx); err != nil {
+		return err
+	}
+	if b.cluster != nil {
+		if err := b.cluster.start(ctx); err != nil {
+			return err
+		}
+	}
+	if b.cfg.Bridges != nil {
+		b.cfg.Bridges.Start(b.life)
+	}
+	b.acceptAll()
+	b.wg.Go(b.publishRestored)
+	return nil
+}
+
+// Ready waits until the broker serves clients. In a cluster that is when the node has joined.
+func (b *Broker) Ready(ctx context.Context) error {
+	if err := b.Running(); err != nil {
+		return err
+	}
+	if b.cluster == nil {
+		return nil
+	}
+	return b.cluster.awaitServing(ctx)
+}
+
+// Running returns nil between Start and Shutdown, and otherwise ErrNotStarted or ErrClosed.
+func (b *Broker) Running() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch b.state {
+	case stateNew:
+		return ErrNotStarted
+	case stateRunning:
+		return nil
+	}
+	return ErrClosed
+}
+
+// serving reports whether this node may accept and acknowledge messages.
+func (b *Broker) serving() bool { return b.cluster == nil || b.cluster.serving() }
+
+// serve serves a connection on a new goroutine. If foreign is set, methods of nc may block.
+func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
+	b.serveConn(newConn(b, nc, listener), foreign)
+}
+
+func (b *Broker) serveConn(c *conn, foreign bool) {
+	nc := c.nc
+	b.mu.Lock()
+	if b.state != stateRunning || b.closing {
+		b.mu.Unlock()
+		_ = nc.Close()
+		return
+	}
+	b.conns[c] = struct{}{}
+	b.wg.Add(1)
+	b.mu.Unlock()
+	begun := true
+	if foreign = foreign && !c.rd.IsSocket(); !foreign {
+		begun = c.begin() // count connections in the order in which they were accepted
+	}
+	go func() {
+		defer b.wg.Done()
+		if begun && (!foreign || c.begin()) {
+			b.metrics.opened(c)
+			c.run()
+			b.metrics.closed(c)
+		} else {
+			close(c.stopped)
+			_ = nc.Close()
+		}
+		b.mu.Lock()
+		delete(b.conns, c)
+		b.mu.Unlock()
+	}()
+}
+
+// kickAll closes all connections. If there are other nodes, it distributes the clients among
+// them.
+func (b *Broker) kickAll(k kicked) {
+	var refs []string
+	if k.reference != "" {
+		refs = b.cluster.serverReferences()
+	}
+	for _, c := range b.allConns() {
+		if len(refs) > 0 {
+			k.reference = b.cluster.nextReference(refs)
+		}
+		c.kick(k)
+	}
+}
+
+func (b *Broker) allConns() []*conn {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Collect(maps.Keys(b.conns))
+}
+
+// newID returns the ID of a message that this node has accepted.
+func (b *Broker) newID() core.ID {
+	return core.ID{Origin: b.origin, Number: b.numbers.Add(1)}
+}

@@ -1,0 +1,69 @@
+package engine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A client ends one of two overlapping subscriptions while a message is being routed that matches
+// both. It must get the message once [MQTT-3.3.4-2].
+func TestUnsubscribeWhileAMessageIsRouted(t *testing.T) {
+	b := New(Config{})
+	require.NoError(t, b.Start(t.Context()))
+	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
+	s := b.newSession("s")
+	for _, f := range []string{"a/+", "a/b"} {
+		sub, err := b.parseSubscription(&packets.Subscription{TopicFilter: f, QoS: 2}, nil)
+		require.NoError(t, err)
+		sub.s = s
+		_, err = s.subscribe(sub)
+		require.NoError(t, err)
+	}
+	sc := b.scratchFor(&Message{TopicName: "a/b", QoS: 2}, "")
+	sc.match() // as in route
+	s.unsubscribe("a/+")
+	b.routeLocal(sc, b.cluster == nil)
+	sc.releaseMessage()
+	require.Equal(t, 1, s.core.Len())
+}
+
+// A member of a shared group disconnects while it is chosen for a message. Its session takes the
+// message, which must then go to another member that is connected.
+func TestMemberLeavesWhileItIsChosen(t *testing.T) {
+	synctest.Test(t, testMemberLeavesWhileItIsChosen)
+}
+
+func testMemberLeavesWhileItIsChosen(t *testing.T) {
+	b := New(Config{})
+	require.NoError(t, b.Start(t.Context()))
+	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
+	online := func(s *session, is bool) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.setOnline(is)
+	}
+	const name = "$share/g/t"
+	for range 2 {
+		sub, err := b.parseSubscription(&packets.Subscription{TopicFilter: name, QoS: 1}, nil)
+		require.NoError(t, err)
+		sub.s = b.newSession("s")
+		sub.s.expiry = neverExpires
+		_, err = sub.s.subscribe(sub)
+		require.NoError(t, err)
+		online(sub.s, true)
+	}
+	synctest.Wait() // wakeGroups has seen the new members, and will not hand the message on
+	sc := b.scratchFor(&Message{TopicName: "t", QoS: 1}, "")
+	first := b.groups.get(name).pick(chooser{}) // as in deliverShared
+	online(first.s, false)                      // as in detach
+	first.s.redispatch()                        // as in detach
+	taken := b.deliverMember(sc, first, name)
+	sc.releaseMessage()
+	require.True(t, taken)
+	require.Zero(t, first.s.core.Len())
+}

@@ -1,0 +1,177 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// commonLog is the journal of a node in a cluster whose nodes share one store. It is built on
+// storeLog, and commits the changes of each session with the session's Fence. If another node has
+// taken over a session, late writes of this node therefore have no effect. commonsession.go
+// describes the records, and commonmove.go how a session moves between nodes.
+//
+// While the store fails, changes gather and publishers wait. After storePatience, or when too
+// much has gathered, messages for persistent sessions are refused. Everything else continues.
+// When the store works again, so do these sessions.
+type commonLog struct {
+	storeLog
+	store FencedStorage
+	// stale is called with the Spaces that the store did not let this node write, because another
+	// node has taken them over. It calls done once, perhaps later, with the result for those who
+	// wait for the writes.
+	stale func(spaces []staleSpace, done func(packets.ReasonCode))
+	// note proposes notes about committed changes to the replicated log, in the order of the
+	// calls, and finishes wait when the log has them; see commonnotes.go.
+	note func(notes [][]byte, wait *acceptance)
+
+	noting *noting // the notes that are being proposed; nil if there are none. Guarded by mu
+	// refusals are the calls of stale that are not done. Guarded by mu.
+	refusals []*noting
+}
+
+// noting has those who wait for notes that are being proposed, or for the result of stale, in
+// addition to the waiters of the same commit.
+type noting struct{ waits []*acceptance }
+
+// staleSpace is a Space that this node may no longer write, with the Fence that it has used.
+type staleSpace struct {
+	space string
+	fence Fence
+}
+
+func newCommonLog(s FencedStorage, log *slog.Logger) *commonLog {
+	j := &commonLog{store: s}
+	j.init(log, storePatience, storePatience)
+	j.put, j.settle = j.putFenced, func(wait *acceptance) {
+		j.explain(nil, wait)
+		j.agree(nil, wait)
+	}
+	j.unsettled = func() bool { return j.noting != nil || len(j.refusals) > 0 }
+	return j
+}
+
+// write adds changes of one Space, which are committed together, and the note to propose after
+// the commit. It never blocks. The caller must not change note and ops afterwards.
+func (j *commonLog) write(space string, fence Fence, note []byte, ops ...Op) {
+	u := storeUnit{space: space, fence: fence, ops: ops, note: note, bytes: len(note) + sizeOf(ops)}
+	j.mu.Lock()
+	j.add(u)
+	j.mu.Unlock()
+	j.signal()
+}
+
+// putFenced commits units. After that, then handles the Spaces that the store has refused, and
+// proposes the notes of the others.
+func (j *commonLog) putFenced(ctx context.Context,
+	units []storeUnit,
+) (then func(wait *acceptance), err error) {
+	ops, fences := together(units)
+	names, err := j.store.CommitFenced(ctx, ops, fences)
+	if err != nil {
+		return nil, err
+	}
+	var stale []staleSpace
+	for _, name := range names {
+		stale = append(stale, staleSpace{name, fences[name]})
+		delete(fences, name)
+	}
+	notes := notesOf(units, fences)
+	return func(wait *acceptance) {
+		j.explain(stale, wait)
+		j.agree(notes, wait)
+	}, nil
+}
+
+// explain makes wait also wait until it is known why the store has refused Spaces, now or earlier.
+// Until then, this node may still have sessions that it has lost, and whose last messages the store
+// does not have.
+func (j *commonLog) explain(stale []staleSpace, wait *acceptance) {
+	j.mu.Lock()
+	mine := new(noting)
+	if len(stale) > 0 {
+		j.refusals = append(j.refusals, mine)
+	}
+	for _, r := range j.refusals {
+		wait.add()
+		r.waits = append(r.waits, wait)
+	}
+	j.mu.Unlock()
+	if len(stale) == 0 {
+		return
+	}
+	j.stale(stale, func(code packets.ReasonCode) {
+		j.mu.Lock()
+		j.refusals = slices.DeleteFunc(j.refusals, func(r *noting) bool { return r == mine })
+		waits := mine.waits
+		j.mu.Unlock()
+		for _, w := range waits {
+			w.finish(code)
+		}
+	})
+}
+
+// notesOf returns the notes of the units that were committed. fences has only the Spaces that the
+// store has accepted.
+func notesOf(units []storeUnit, fences map[string]Fence) (notes [][]byte) {
+	for i := range units {
+		if f, committed := fences[units[i].space]; committed && len(units[i].note) > 0 &&
+			units[i].fence == f {
+			notes = append(notes, units[i].note)
+		}
+	}
+	return notes
+}
+
+// agree proposes notes, and makes wait also wait for them and for earlier ones.
+func (j *commonLog) agree(notes [][]byte, wait *acceptance) {
+	j.mu.Lock()
+	if len(notes) == 0 {
+		if j.noting != nil {
+			wait.add()
+			j.noting.waits = append(j.noting.waits, wait)
+		}
+		j.mu.Unlock()
+		return
+	}
+	mine := new(noting)
+	j.noting = mine
+	j.mu.Unlock()
+	agreed := newAcceptance()
+	agreed.then = func(code packets.ReasonCode) {
+		j.mu.Lock()
+		if j.noting == mine {
+			j.noting = nil
+		}
+		waits := mine.waits
+		j.mu.Unlock()
+		wait.finish(code)
+		for _, w := range waits {
+			w.finish(code)
+		}
+	}
+	wait.add()
+	j.note(notes, agreed)
+	agreed.finish(packets.Success)
+}
+
+// together combines units into one commit. For each Space it uses the greatest Fence. Units with
+// a smaller one are from before the session left this node and came back, and have no effect.
+func together(units []storeUnit) ([]Op, map[string]Fence) {
+	fences := make(map[string]Fence)
+	for i := range units {
+		u := &units[i]
+		if f, known := fences[u.space]; !known || u.fence.Compare(f) > 0 {
+			fences[u.space] = u.fence
+		}
+	}
+	var ops []Op
+	for i := range units {
+		if u := &units[i]; u.fence == fences[u.space] {
+			ops = append(ops, u.ops...)
+		}
+	}
+	return ops, fences
+}

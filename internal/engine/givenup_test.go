@@ -1,0 +1,170 @@
+package engine
+
+import (
+	"runtime"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A Replicator fails the commands that were proposed until NodeDown has returned, and applies later
+// ones when the node has joined again. The node may then have inherited its own sessions, without
+// these changes. All nodes would note that the sessions have had QoS 2 messages that they never
+// get. See TestChaosOfOne with the seed 1798266998627768.
+
+// Guarantee 5: changes that were encoded before the node was given up are proposed before NodeDown
+// returns.
+func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
+	n := newSending(t)
+	entered, resume, down := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	n.c = proposer{n.c.(idle), func([]byte) { // a goroutine that is suspended before it enqueues
+		close(entered)
+		<-resume
+	}}
+	n.lastingSession("m")
+	go n.b.journal.replication.propose()
+	<-entered
+	require.False(t, n.memberships.proposing.TryLock(), "the proposal does not hold the membership")
+	go func() {
+		(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
+		close(down)
+	}()
+	for lock := &n.memberships.proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
+		lock.RUnlock()
+		select {
+		case <-down:
+			close(resume)
+			t.Fatal("NodeDown has returned, so the changes count for the next incarnation")
+		default:
+		}
+	}
+	require.Zero(t, n.memberships.present.Load())
+	close(resume)
+	<-down
+}
+
+// Guarantee 5: changes that were not proposed when the node was given up never are, and whoever
+// waits for them gets an error.
+func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
+	for name, before := range map[string]func(*session){
+		"session lives":     func(*session) {},
+		"session has ended": (*session).end,
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newSending(t)
+			defer n.cancel()
+			before(n.lastingSession("m"))
+			p := proposing{n.c.(idle), new([][]byte)}
+			n.c = p
+			r, a := n.b.journal.replication, newAcceptance()
+			r.await(a, DurabilityQuorum)
+			var result packets.ReasonCode
+			a.begin(func(code packets.ReasonCode) { result = code })
+
+			(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
+			r.propose()
+			require.Empty(t, *p.proposed)
+			require.True(t, result.IsError())
+		})
+	}
+}
+
+// lastingSession returns a persistent session with changes that have not been proposed.
+func (s *sending) lastingSession(id string) *session {
+	m := s.b.newSession(id)
+	s.b.sessions.put(m)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expiry, m.durable = 60, true
+	s.b.journal.replication.whole(m)
+	return m
+}
+
+// Guarantee 5: a session that ends while its node is given up is inherited as the replicated log
+// has it. Its end must not delete the inherited session from the log.
+func TestOutdatedSessionIsNotReleased(t *testing.T) {
+	n := newSending(t)
+	m := n.lastingSession("m")
+	m.mu.Lock()
+	cleanUp := m.markEnded()
+	m.mu.Unlock()
+	p := proposing{n.c.(idle), new([][]byte)}
+	n.c = p
+	(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
+	cleanUp()
+	require.Empty(t, *p.proposed)
+}
+
+// Guarantee 5: the node creates inherited sessions only after it was given up. They are as outdated
+// as those that existed before.
+func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.wg.Wait()
+	defer n.cancel()
+	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3}
+	n.state.KeepForTest("m").Expiry = 60
+	sm := (*stateMachine)(n.clusterNode)
+	sm.NodeDown(8, Node{Name: "x"}, "self")
+	sm.NodeDown(9, n.self, "self")
+	p := proposing{n.c.(idle), new([][]byte)}
+	n.c = p
+
+	n.adopt(n.adoptions.queue[0])
+	require.NotNil(t, n.b.sessions.get("m"))
+	n.b.journal.replication.propose()
+	require.Empty(t, *p.proposed)
+	n.discardAll()
+	require.Nil(t, n.b.sessions.get("m"))
+}
+
+// Guarantee 6: a retained message that is being routed when the node is given up must not wait for
+// the node's return. It could replace one that its client has published elsewhere since.
+func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
+	n := newSending(t)
+	p := proposing{n.c.(idle), new([][]byte)}
+	n.c = p
+	(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
+	for qos := range packets.QoS(2) {
+		sc := n.b.scratch()
+		sc.r.begin(&packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p", nil, sc)
+		n.retain(&sc.r)
+		require.Empty(t, *p.proposed)
+		require.True(t, qos == 0 || sc.r.wait.result().IsError())
+	}
+}
+
+// Guarantee 5: sessions that a node inherits or creates after it has joined again are replicated.
+func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
+	n := newSending(t, "x")
+	defer n.wg.Wait()
+	defer n.cancel()
+	sm := (*stateMachine)(n.clusterNode)
+	n.givenUp()
+	n.up.Store(true)
+	for id, home := range map[string]string{"own": "self", "of x": "x"} {
+		n.state.Facts().Owners[id] = &fsm.Owner{Node: home, Home: home, Epoch: 3, Settled: 3}
+		n.state.KeepForTest(id).Expiry = 60
+	}
+	n.rejoin(7, "self")
+	sm.NodeDown(8, Node{Name: "x"}, "self")
+	for _, a := range n.adoptions.queue[1:] { // the first one discards the earlier sessions
+		n.adopt(a)
+	}
+	n.lastingSession("new")
+	for _, id := range []string{"own", "of x", "new"} {
+		s := n.b.sessions.get(id)
+		require.False(t, s.isOutdated(), id)
+		s.stopExpiry()
+	}
+}
+
+// proposer is a cluster that calls a function with each proposed command.
+type proposer struct {
+	idle
+	propose func(cmd []byte)
+}
+
+func (p proposer) ProposeAsync(cmd []byte, _ func(any, error)) { p.propose(cmd) }

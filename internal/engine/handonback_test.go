@@ -1,0 +1,126 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const returningGroup = "$share/g/t"
+
+// sendForGroup sends a QoS 2 message to x for a member there, and x does not answer. The replicated
+// log says that the member has the message. The result is an entry with this message.
+func sendForGroup(n *sending) core.Entry {
+	n.state.SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
+	sc := n.b.scratch()
+	sc.r.begin(&packets.Publish{TopicName: "t", QoS: 2}, "pub", nil, sc)
+	n.peer("x").send(sc, []string{returningGroup})
+	e := core.Entry{QoS: 2, Share: returningGroup, Msg: sc.r.message()}
+	sc.release()
+	require.Len(n.t, n.take(), 1)
+	(*follower)(n.clusterNode).SessionTook("first", &e)
+	return e
+}
+
+// repickAfterLoss hands an entry on to x, calls meanwhile, and lets x be lost before it answers. It
+// returns the batches that are then sent to y, which has another member.
+func repickAfterLoss(n *sending, e *core.Entry, meanwhile func()) []forwardedBatch {
+	n.state.SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
+	sc := n.b.scratch()
+	n.b.prepareHandOn(sc, e, nil)
+	require.True(n.t, n.routeGroup(sc, returningGroup))
+	batch := n.peer("x").batch
+	sc.release()
+	require.Len(n.t, n.take(), 1)
+	meanwhile()
+	n.state.SetRoute("x", returningGroup, fsm.Members{})
+	n.state.SetRoute("y", returningGroup, fsm.Members{All: 1, Online: 1})
+	n.repick(batch)
+	return n.take()
+}
+
+// passOnRequests passes an entry on to a member on x, and returns the number of requests for that.
+// reply is called for each of them. The caller runs in a bubble.
+func passOnRequests(n *sending, e *core.Entry, reply func() byte) (requests int) {
+	n.state.SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
+	n.c = calling{n.c, func(string) ([]byte, error) {
+		requests++
+		return answer(reply()), nil
+	}, new([]string)}
+	sc := n.b.scratch()
+	n.b.prepareHandOn(sc, e, &pick{origin: e.Msg.Origin})
+	sc.r.groupsOnly = true
+	n.passLater(&sc.r, returningGroup)
+	sc.release()
+	time.Sleep(time.Second)
+	n.cancel()
+	n.wg.Wait()
+	return requests
+}
+
+func memberTakes() byte { return passTaken }
+
+// Guarantee 7: before x has answered, its member has handed the message on to a member here. That
+// one leaves too, and hands the message back to x, which is lost. What the replicated log has said
+// of the first member is outdated, so another member must get the message.
+func TestMessageThatIsHandedBackSurvivesTheLossOfTheNode(t *testing.T) {
+	n := newSending(t, "x", "y")
+	e := sendForGroup(n)
+	require.Len(t, repickAfterLoss(n, &e, func() {}), 1, "no member has the message")
+}
+
+// Guarantee 7: the same holds if the message is passed on by a request, because the member that
+// should get it is moving to another node.
+func TestMessageThatIsHandedBackIsPassedOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		e := sendForGroup(n)
+		require.Equal(t, 1, passOnRequests(n, &e, memberTakes), "no member has the message")
+	})
+}
+
+// Guarantee 7: a message is handed on with its origin. Meanwhile its exchange ends, and the group
+// gets the publisher's next message with the same packet identifier. That says nothing about the
+// first message.
+func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
+	first := core.Entry{QoS: 2, Share: returningGroup, Fresh: true, Msg: &core.Message{
+		TopicName: "t", QoS: 2, Publisher: "pub", Origin: &core.Origin{PacketID: 7, At: 3},
+	}}
+	reuse := func(n *sending) {
+		n.state.Delivered.End("pub", dedup.Key{PacketID: 7}, 5)
+		next := &core.Origin{PacketID: 7, At: 9}
+		n.state.Delivered.Agree("pub", next, dedup.GroupOf(returningGroup))
+	}
+	t.Run("after a loss", func(t *testing.T) {
+		n := newSending(t, "x", "y")
+		n.tookForGroup(first.Msg, returningGroup)
+		require.Len(t, repickAfterLoss(n, &first, func() { reuse(n) }), 1)
+	})
+	t.Run("passed on", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t, "x")
+			reuse(n)
+			require.Equal(t, 1, passOnRequests(n, &first, memberTakes))
+		})
+	})
+}
+
+// Guarantee 7: a member on x wins a message that is passed on, but this node gets no such answer.
+// The message goes to no other member, which might need no award for it.
+func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		e := sendForGroup(n)
+		require.Equal(t, 1, passOnRequests(n, &e, func() byte {
+			n.state.Apply(1, "x", fsm.AwardCommand(fsm.AwardFor("winner", &e).Append(nil)))
+			return passNone
+		}))
+	})
+}

@@ -1,0 +1,186 @@
+package engine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantee 7: a member's session ends, x does not accept its message for a long time, and the
+// client connects again. The new session would replace the record that has the only stored copy of
+// the message. So the client is refused until x has accepted the message.
+func TestNewSessionWaitsUntilTheGroupHasWhatTheLastOneLeft(t *testing.T) {
+	connects := map[string]func(context.Context, *sending) error{
+		"to another node": func(ctx context.Context, n *sending) error {
+			_, err := n.offer(ctx, "m", 4, true, false)
+			return err
+		},
+		"to this node": func(ctx context.Context, n *sending) error {
+			old, err := n.stillHere(ctx, "m", true)
+			if err == nil {
+				_, _, err = n.b.takeSession(ctx, "m", fsm.Creator{}, old, true)
+			}
+			return err
+		},
+		"while the session ends": func(ctx context.Context, n *sending) error {
+			_, _, err := n.b.takeSession(ctx, "m", fsm.Creator{}, n.b.sessions.get("m"), true)
+			return err
+		},
+	}
+	for where, connect := range connects {
+		for how, ended := range map[string]bool{"has ended": true, "clean start": false} {
+			t.Run(where+"/"+how, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { connectWhileHandingOn(t, ended, connect) })
+			})
+		}
+	}
+}
+
+func connectWhileHandingOn(t *testing.T, ended bool,
+	connect func(context.Context, *sending) error,
+) {
+	n := newSending(t, "x")
+	defer n.wg.Wait()
+	defer n.cancel()
+	m := n.keptMember(fsm.Members{All: 1, Online: 1})
+	n.b.sessions.put(m)
+	if ended {
+		m.end()
+	}
+	n.state.Facts().Owners["m"].Epoch = 4
+	attempt := func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*leftPatience)
+		defer cancel()
+		return connect(ctx, n)
+	}
+	isStored := func() bool {
+		n.b.journal.replication.propose()
+		return n.state.Facts().Sessions["m"] != nil
+	}
+
+	err := attempt()
+	time.Sleep(time.Minute)
+	require.True(t, isStored(), "if this node is lost now, nobody has the message")
+	require.ErrorIs(t, err, errStillEnding)
+	require.Same(t, m, n.b.sessions.get("m"))
+
+	sent := n.take()
+	require.Len(t, sent, 1)
+	sent[0].done(nil)
+	synctest.Wait()
+	require.False(t, isStored())
+	require.NoError(t, attempt())
+}
+
+// Guarantee 7: a session ends before the replicated log has got its latest changes, which replace
+// all of it. The log must still have the message that x has not accepted.
+func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		m := n.keptMember(fsm.Members{All: 1, Online: 1})
+		m.expiry = 0 // as the CONNECT of a client does that resumes the session for the last time
+		m.keepOn()
+		m.end()
+		n.b.journal.replication.propose()
+		stored := n.state.Facts().Sessions["m"]
+		require.NotNil(t, stored)
+		require.Len(t, stored.Entries, 1)
+	})
+}
+
+// The cluster removes this node just after a session has ended, and the node joins again. The
+// session is now its heir's, so its client must not wait for this node any longer.
+func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.step(4)
+		m := n.keptMember(fsm.Members{All: 1, Online: 1})
+		m.mu.Lock()
+		cleanUp := m.markEnded()
+		m.mu.Unlock()
+		n.state.Leave(5, "self")
+		n.state.Enter("self", fsm.Member{Since: 6})
+		n.step(6)
+		cleanUp()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, m.awaitCleared(ctx))
+	})
+}
+
+// Guarantee 7: the replicated log refuses the last changes of a session that has ended, and x has
+// not accepted its message. The changes are proposed again.
+func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
+	withRejection(t, ErrNotReplicated, func(t *testing.T, n *sending, c rejecting) {
+		m := n.lastingSession("m")
+		m.mu.Lock()
+		m.enter(phaseOver)
+		m.mu.Unlock()
+		n.replicate()
+		c.err.Store(nil)
+		time.Sleep(2 * replicationRetry)
+		require.Equal(t, int32(1), c.accepted.Load())
+	})
+}
+
+// The heir of a removed node has the sessions that had ended there, and may have deleted them.
+func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
+	n := keeping(t, new(emptyStore), 0).n
+	s := n.b.newSession("m")
+	s.phase, s.durable = phaseOver, true
+	n.b.sessions.put(s)
+	n.memberships.end()
+	n.writeAgain(t.Context())
+	require.Empty(t, n.commonLog.units)
+}
+
+// Many messages of an ended session were refused, and its client has returned. They are sent again
+// without waiting for each other, so that the client waits for one round trip only.
+func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		m := n.keptMember(fsm.Members{All: 1, Online: 1})
+		for i := range uint64(100) {
+			msg := &core.Message{TopicName: "t", QoS: 1, ID: msgID{Number: i + 1}}
+			m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
+		}
+		m.end()
+		n.state.Facts().Owners["m"].Epoch = 4
+		for _, err := range []error{&Error{ReasonCode: packets.ServerUnavailable}, nil} {
+			for sent := n.take(); len(sent) > 0; sent = n.take() {
+				for _, batch := range sent {
+					batch.done(err)
+				}
+				synctest.Wait()
+			}
+			time.Sleep(2 * storeRetry)
+		}
+		require.Zero(t, m.core.Lent())
+	})
+}
+
+// A batch has one result. A message whose client waits must not fail with one that waits for room.
+func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
+	n := newSending(t, "x")
+	sc := n.b.scratch()
+	for _, mayDrop := range []bool{false, true} {
+		n.b.prepareHandOn(sc, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
+		sc.r.groupsOnly, sc.r.mayDrop = true, mayDrop
+		n.peer("x").send(sc, []string{refusedGroup})
+	}
+	sc.release()
+	require.Len(t, n.take(), 2)
+}

@@ -1,0 +1,163 @@
+package engine
+
+import (
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/series"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Messages that wait until the sessions of a lost node have been adopted.
+
+// heldMessage is one of these messages.
+type heldMessage struct {
+	msg    *core.Message
+	series series.ID
+	lost   uint64 // for sessions adopted at this log index
+	sent   uint64 // see routing.sent
+	// firstBatch is routing.firstBatch.
+	firstBatch uint64
+	wait       *acceptance
+	// hadBy are the ClientIDs of sessions that have already had the message; see routing.
+	hadBy []string
+	// group is the shared group that the message is for; "" if it is for other subscriptions.
+	group string
+	// returned: the message had been sent to the lost node, and is delivered before messages that
+	// were routed later.
+	returned bool
+	// doubtful: a member of the group may already have had the message.
+	doubtful bool
+	// membership is that of this node when the message began to wait; see givenup.go.
+	membership uint64
+}
+
+// inOrder puts returned messages first.
+func inOrder(held []heldMessage) []heldMessage {
+	slices.SortStableFunc(held, func(a, b heldMessage) int {
+		switch {
+		case a.returned == b.returned:
+			return 0
+		case a.returned:
+			return -1
+		default:
+			return 1
+		}
+	})
+	return held
+}
+
+// release returns the messages that wait for sessions which were adopted up to a log index.
+// Messages for later ones stay. If more adoptions are queued, returned messages also stay, since
+// the session they are for may have moved on to another node that was lost.
+func (q *adoptions) release(index uint64) (held []heldMessage) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	var later []heldMessage
+	for _, h := range q.held {
+		if h.lost > index {
+			later = append(later, h)
+			continue
+		}
+		held = append(held, h)
+		if h.returned && len(q.queue) > 0 {
+			h.wait.add()
+			later = append(later, h)
+		}
+	}
+	q.held = later
+	return inOrder(held)
+}
+
+// abandon refuses all held messages.
+func (q *adoptions) abandon(code packets.ReasonCode) {
+	q.mu.Lock()
+	held := q.held
+	q.held = nil
+	q.mu.Unlock()
+	for _, h := range held {
+		h.wait.finish(code)
+	}
+}
+
+// hold keeps a message until the current adoptions are complete, or delivers it at once if there
+// are none. h.wait is finished when the sessions have the message.
+func (q *adoptions) hold(h heldMessage) {
+	h.membership = q.n.memberships.present.Load()
+	q.mu.Lock()
+	if x := q.unread.Load(); x != nil {
+		q.mu.Unlock()
+		q.holdNoLonger(x, h)
+		return
+	}
+	if q.pending() {
+		q.held = append(q.held, h)
+		q.mu.Unlock()
+		return
+	}
+	q.mu.Unlock()
+	q.n.deliverInherited(h)
+}
+
+// holdForGroup keeps the message in sc.r, for which a shared group has no member, while sessions
+// are being adopted: one of them may be a member. Then the message is routed to the group again.
+// holdForGroup returns false if no sessions are being adopted.
+func (q *adoptions) holdForGroup(sc *scratch, group string) bool {
+	r := &sc.r
+	if r.qos() == 0 {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.pending() || (q.ending && len(q.queue) == 0) {
+		return false
+	}
+	if q.unread.Load() != nil {
+		code := q.n.refuseUnread(q.unread.Load(), r.p.TopicName, r.qos(), []string{group}, true)
+		if code.IsError() {
+			r.refuse(code)
+		}
+		return code.IsError()
+	}
+	a := r.acceptance()
+	a.add()
+	q.held = append(q.held, heldMessage{
+		msg: r.message(), lost: q.taken.Load(), wait: a,
+		group: group, doubtful: r.doubtful, membership: q.n.memberships.present.Load(),
+	})
+	return true
+}
+
+// deliverInherited delivers a message that was on its way to a lost node to the sessions that
+// were adopted from it. If the message is for a shared group, it is routed to the group again.
+func (n *clusterNode) deliverInherited(h heldMessage) {
+	sc := n.b.scratch()
+	defer sc.release()
+	p := publishOfMessage(h.msg)
+	r := &sc.r
+	r.again(&p, h.msg, sc.nano)
+	r.origin, r.doubtful, r.series = h.msg.Origin, h.doubtful, h.series
+	if h.group != "" {
+		if !n.routeGroup(sc, h.group) {
+			n.b.Drop(DroppedEvent{
+				TopicName: h.msg.TopicName, QoS: h.msg.QoS,
+				Reason: DropSessionEnded,
+			})
+		}
+	} else {
+		r.inherited, r.sent, r.heldBack, r.hadBy = h.lost, h.sent, !h.returned, h.hadBy
+		r.firstBatch = h.firstBatch
+		sc.match()
+		n.b.routeLocal(sc, false)
+	}
+	n.b.awaitStored(r)
+	if !n.up.Load() || n.memberships.present.Load() != h.membership {
+		r.refuse(packets.ServerUnavailable) // the next heir does not have the message
+	}
+	if a := r.wait; a != nil {
+		a.then = h.wait.finish
+		a.finish(packets.Success)
+		return
+	}
+	h.wait.finish(packets.Success)
+}

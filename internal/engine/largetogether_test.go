@@ -1,0 +1,102 @@
+package engine
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// applying is a cluster that applies commands when the test calls apply.
+type applying struct {
+	idle
+	commands *[][]byte
+	done     *[]func(any, error)
+}
+
+func (a applying) ProposeAsync(cmd []byte, done func(any, error)) {
+	*a.commands, *a.done = append(*a.commands, cmd), append(*a.done, done)
+}
+
+// apply applies the commands that were proposed since the last call, and returns their size.
+func (a applying) apply(n *clusterNode) (size int) {
+	commands, done := *a.commands, *a.done
+	*a.commands, *a.done = nil, nil
+	for i, cmd := range commands {
+		size += len(cmd)
+		done[i](n.state.Apply(1, "self", cmd), nil)
+	}
+	return size
+}
+
+// Large messages for one session that arrive together are replicated one after another. Their
+// publishers wait until all of them are. A Replicator would refuse them together, again and again.
+func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
+	n := newAgreed(t).n
+	c := applying{commands: new([][]byte), done: new([]func(any, error))}
+	n.c = c
+	n.state.Facts().Owners["s"] = &fsm.Owner{Node: "self", Home: "self"}
+	s, r := n.b.newSession("s"), n.b.journal.replication
+	s.expiry = 60
+	s.setDurable(true)
+	s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
+	r.meta(s)
+	payload := make([]byte, 20<<20)
+	for range 3 {
+		s.core.PushRetained(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", Payload: payload}})
+	}
+	acknowledged := false
+	wait := newAcceptance()
+	wait.then = func(packets.ReasonCode) { acknowledged = true }
+	r.await(wait, DurabilityQuorum)
+	wait.finish(packets.Success)
+	for i := range 3 {
+		require.False(t, acknowledged)
+		r.propose()
+		require.Less(t, c.apply(n), replicationHigh)
+		require.Len(t, n.state.Kept("self", "s").Kept.Entries, i+1)
+	}
+	require.True(t, acknowledged)
+	require.Zero(t, r.bytes.Load())
+}
+
+// A large message for many sessions is replicated once, and not once for each of them. So are many
+// messages that are large together.
+func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
+	for _, messages := range []int{1, 20} {
+		n := newAgreed(t).n
+		c := applying{commands: new([][]byte), done: new([]func(any, error))}
+		n.c = c
+		const sessions, size = 30, 3 << 20
+		payload := make([]byte, size/messages)
+		var list []*core.Message
+		for i := range messages {
+			list = append(list, &core.Message{ID: msgID{Number: uint64(i)}, Payload: payload})
+		}
+		r := n.b.journal.replication
+		for i := range sessions {
+			id := fmt.Sprint(i)
+			n.state.Facts().Owners[id] = &fsm.Owner{Node: "self", Home: "self"}
+			s := n.b.newSession(id)
+			s.expiry = 60
+			s.setDurable(true)
+			r.meta(s)
+			for _, m := range list {
+				s.core.PushRetained(core.Entry{QoS: 1, Msg: m})
+			}
+		}
+		replicated := 0
+		for r.bytes.Load() > 0 {
+			r.propose()
+			replicated += c.apply(n)
+		}
+		require.Less(t, replicated, 2*size)
+		for i := range sessions {
+			require.Len(t, n.state.Kept("self", fmt.Sprint(i)).Kept.Entries, messages)
+		}
+	}
+}

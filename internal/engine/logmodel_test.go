@@ -1,0 +1,223 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A session gets messages, sends them, lends some of them to its shared group, moves, and is
+// inherited, in random order. Whenever its changes are in the replicated log, the log has the same
+// messages as the node, in the same states and with the same packet identifiers.
+func TestReplicatedLogHasWhatTheNodeHas(t *testing.T) {
+	for seed := range uint64(1500) {
+		m := newLogModel(t, seed)
+		steps := []func(){
+			m.push, m.push, m.push, m.pump, m.pump, m.acknowledge, m.acknowledge, m.acknowledge,
+			m.lend, m.giveBack, m.commit, m.commit, m.inherit, m.move,
+			func() { m.s.core.Detach() },
+		}
+		for range 60 {
+			steps[m.IntN(len(steps))]()
+		}
+		m.n.cancel()
+	}
+}
+
+type logModel struct {
+	*rand.Rand
+	*agreed
+	t      *testing.T
+	seed   uint64
+	s      *session
+	limits core.Limits
+	home   string
+	epoch  uint64
+	lent   []uint64
+	out    outbox.Buffer
+}
+
+func newLogModel(t *testing.T, seed uint64) *logModel {
+	m := &logModel{
+		Rand: rand.New(rand.NewPCG(seed, 1)), agreed: newAgreed(t), t: t, seed: seed,
+		home: "self", epoch: 1,
+	}
+	m.out.Pool = &m.n.b.pool
+	m.Facts().Owners["c"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
+	m.limits = m.n.b.limits.Load().core
+	if seed%2 == 1 {
+		m.limits.QueuedMessages, m.limits.DropOldest = 6, seed%4 == 1
+	}
+	m.s = m.session()
+	m.s.epoch = 1
+	m.s.setDurable(true)
+	m.n.b.journal.whole(m.s)
+	return m
+}
+
+func (m *logModel) session() *session {
+	s := m.n.b.newSession("c")
+	s.expiry = 600
+	s.core.SetLimits(&m.limits)
+	return s
+}
+
+func (m *logModel) entry() core.Entry {
+	msg := &core.Message{TopicName: "t", ID: core.ID{Number: m.Uint64()}}
+	return core.Entry{QoS: packets.QoS(1 + m.IntN(2)), Msg: msg}
+}
+
+func (m *logModel) push() {
+	e := m.entry()
+	if m.IntN(3) == 0 {
+		e.Share = "$share/g/t"
+	}
+	m.s.core.Push(e)
+}
+
+func (m *logModel) pump() {
+	if !m.s.core.Attached() {
+		m.s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1 + m.IntN(4)})
+	}
+	m.s.core.Pump(&m.out, 0)
+}
+
+func (m *logModel) acknowledge() {
+	var sent []core.Entry
+	m.s.core.Entries(func(e *core.Entry) {
+		if e.PacketID != 0 {
+			sent = append(sent, *e)
+		}
+	})
+	if len(sent) == 0 || !m.s.core.Attached() {
+		return
+	}
+	switch e := sent[m.IntN(len(sent))]; {
+	case e.QoS == 1:
+		m.s.core.PubAck(e.PacketID, packets.Success)
+	case e.State == core.Sent:
+		m.s.core.PubRec(&m.out, e.PacketID, packets.Success)
+	default:
+		m.s.core.PubComp(e.PacketID)
+	}
+}
+
+func (m *logModel) lend() {
+	for _, e := range m.s.core.Lend(func(e *core.Entry) bool {
+		return e.Share != "" && shareable(e)
+	}) {
+		m.lent = append(m.lent, e.Seq)
+	}
+}
+
+func (m *logModel) giveBack() {
+	if len(m.lent) == 0 {
+		return
+	}
+	end := m.s.core.Given
+	if m.IntN(2) == 0 {
+		end = m.s.core.TakeBack
+	}
+	end(m.lent[0])
+	m.lent = m.lent[1:]
+}
+
+// propose applies the changes of the session.
+func (m *logModel) propose() {
+	if m.s.changes != nil {
+		require.Nil(m.t, m.Apply(1, m.home, changesNow(m.s)))
+	}
+}
+
+func (m *logModel) commit() {
+	m.propose()
+	m.s.core.Stored(m.s.core.Last())
+	line := func(e *core.Entry) string { return fmt.Sprint(e.Seq, e.QoS, e.State, e.PacketID) }
+	var here, agreed []string
+	m.s.core.Kept(func(e *core.Entry) { here = append(here, line(e)) })
+	if k := m.Facts().Sessions["c"]; k != nil {
+		for i := range k.Entries {
+			if e := &k.Entries[i]; e.State != core.Done {
+				agreed = append(agreed, line(e))
+			}
+		}
+	}
+	require.Equal(m.t, here, agreed, "seed %d", m.seed)
+}
+
+// inherit continues the session from what the log has, as after the loss of its node.
+func (m *logModel) inherit() {
+	in := m.Kept(m.home, "c")
+	if in == nil || m.IntN(3) > 0 {
+		return
+	}
+	m.s.changes, m.lent = nil, nil
+	m.n.b.sessions.remove(m.s)
+	m.s = m.n.makeInherited(in)
+	m.s.core.SetLimits(&m.limits)
+	m.s.adoptionEnds()
+	m.s.stopExpiry()
+}
+
+// move moves the session to another node, while both nodes get messages for it.
+func (m *logModel) move() {
+	m.s.core.Detach()
+	if m.IntN(3) > 0 || m.s.core.Lent() > 0 || m.s.depart() != nil {
+		return
+	}
+	kept := m.s.last()
+	m.propose()
+	next := m.session()
+	next.enter(phaseGathering)
+	m.arrive(m.s)
+	answer, err := m.s.handOver(0, kept)
+	require.NoError(m.t, err)
+	m.arrive(m.s, next)
+	r, err := record.Open(answer)
+	require.NoError(m.t, err)
+	require.Equal(m.t, answerSession, r.Byte())
+	r.Uint()
+	require.NoError(m.t, m.n.install(next, r))
+	if m.IntN(2) == 0 {
+		m.propose()
+	}
+	m.arrive(m.s, next)
+	m.epoch++
+	c := fsm.Claimed{Epoch: m.epoch, Home: m.home}
+	m.home = map[string]string{"self": "x", "x": "self"}[m.home]
+	m.Facts().Owners["c"] = &fsm.Owner{Node: m.home, Home: c.Home, Epoch: c.Epoch}
+	p := proposals{made: new([]proposed)}
+	m.n.c = p
+	ctx, cancel := context.WithCancel(m.t.Context())
+	cancel()
+	move := fsm.Move{ClientID: "c", Claimed: c, What: fsm.Whole}
+	require.ErrorIs(m.t, m.n.b.journal.homes.settle(ctx, next, move), errUndecided)
+	m.arrive(m.s, next)
+	moved := (*p.made)[0]
+	moved.done(m.Apply(1, m.home, moved.cmd), nil)
+	next.stopExpiry()
+	m.s = next
+}
+
+// arrive gives up to two messages to sessions.
+func (m *logModel) arrive(to ...*session) {
+	for range m.IntN(3) {
+		e := m.entry()
+		for _, s := range to {
+			if s.phase.collects() {
+				s.collected = append(s.collected, collected{Entry: e})
+			} else {
+				s.core.Push(e)
+			}
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// unopened is a store that cannot be opened for a while.
+type unopened struct {
+	emptyStore
+	why    atomic.Pointer[error]
+	opened atomic.Bool
+}
+
+func (u *unopened) Open(context.Context) error {
+	if why := u.why.Load(); why != nil {
+		return *why
+	}
+	u.opened.Store(true)
+	return nil
+}
+
+func (u *unopened) because(why error) { u.why.Store(&why) }
+
+// A node is restarted while the store that all nodes share is away. It must start nevertheless: the
+// others may need it for a majority, and most clients need no store. But it must not start if the
+// store refuses it.
+func TestNodeStartsWhileTheStoreIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newAgreed(t).n
+		store := new(unopened)
+		store.because(errors.New("wrong password"))
+		n.b.cfg.Storage = store
+		shareLog(n, newCommonLog(store, n.b.log))
+		require.ErrorContains(t, n.b.openStorage(t.Context()), "wrong password")
+		store.because(&net.OpError{Op: "dial", Err: errors.New("connection refused")})
+		defer func() {
+			n.cancel()
+			n.b.wg.Wait()
+			n.b.journalEnd()
+			<-n.b.journalDone
+		}()
+		require.NoError(t, n.b.openStorage(t.Context()))
+		time.Sleep(time.Minute)
+		require.False(t, store.opened.Load())
+		store.why.Store(nil)
+		time.Sleep(2 * time.Second)
+		require.True(t, store.opened.Load())
+	})
+}

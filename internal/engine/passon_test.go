@@ -1,0 +1,425 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// member returns a session with one subscription, which may be a shared one.
+func (s *sending) member(id, filter string) *session {
+	s.t.Helper()
+	m := s.b.newSession(id)
+	s.subscribeToo(m, filter)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.setDurable(false) // nothing commits here
+	return m
+}
+
+// subscribeToo adds a subscription to a session.
+func (s *sending) subscribeToo(m *session, filter string) {
+	s.t.Helper()
+	sub, err := s.b.parseSubscription(&packets.Subscription{TopicFilter: filter, QoS: 1}, nil)
+	require.NoError(s.t, err)
+	sub.s = m
+	_, err = m.subscribe(sub)
+	require.NoError(s.t, err)
+}
+
+// Guarantee 7: x gets a message for a shared group, passes it to a member on this node, and is lost
+// before it has told the sender. The sender then sends the message again, to the same member. The
+// group must not get it twice. The sender is another node in the first case, and this node in the
+// second.
+func TestPassedOnAndSentAgain(t *testing.T) {
+	const group = "$share/g/t"
+	msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	pass := func(t *testing.T, n *sending) *session {
+		t.Helper()
+		m := n.member("m", group)
+		for _, request := range []struct {
+			attempt uint64
+			comes   int
+		}{
+			{1, 1},
+			{1, 0}, // the first answer may have been lost
+			{2, 1}, // the message has left this node, and comes back
+		} {
+			b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+				passRequest(0, &passing{group: group, msg: msg, attempt: request.attempt}))
+			require.NoError(t, err)
+			require.Equal(t, answer(passTaken), b)
+			require.Len(t, withdraw(m), request.comes)
+		}
+		m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: group, Handed: true})
+		return m
+	}
+	t.Run("by another node", func(t *testing.T) {
+		n := newSending(t, "x", "y")
+		m := pass(t, n)
+		for _, c := range []struct {
+			number uint64
+			has    int
+		}{{2, 1}, {3, 2}} {
+			r := &routing{
+				p:  &packets.Publish{TopicName: "t", QoS: 1},
+				id: msgID{Origin: 4, Number: c.number}, groupsOnly: true,
+			}
+			accepted := false
+			(*stateMachine)(n.clusterNode).Receive("y",
+				appendForward(newBatch(), r, []string{group}), func(err error) {
+					require.NoError(t, err)
+					accepted = true
+				})
+			require.True(t, accepted)
+			require.Equal(t, c.has, m.core.Len())
+		}
+	})
+	t.Run("by this node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t, "x")
+			m := pass(t, n)
+			a, answered := newAcceptance(), false
+			a.then = func(code packets.ReasonCode) { answered = code == packets.Success }
+			r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
+			n.peer("x").forward(&outgoing{
+				buf:   appendForward(newBatch(), r, []string{group}),
+				waits: []*acceptance{a}, picks: []pick{{
+					groups: []string{group}, msg: msg,
+					wait: a,
+				}},
+			})
+			(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "self")
+			n.take()[0].fail()
+			synctest.Wait()
+			require.True(t, answered)
+			require.Equal(t, 1, m.core.Len())
+			n.cancel()
+			n.wg.Wait()
+		})
+	})
+}
+
+// Guarantees 5 and 7: the cluster declared this node lost, and it has joined again. It must not
+// deliver or pass on messages that it was sent before the loss, because their senders have sent
+// them to other nodes since.
+func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
+	const group = "$share/g/t"
+	batch := func(step uint64) []byte {
+		r := &routing{
+			p:  &packets.Publish{TopicName: "t", QoS: 1},
+			id: msgID{Origin: 4, Number: step},
+		}
+		b := appendForward(newBatch(), r, []string{group})
+		stampBatch(b, batchID{step: step})
+		return b
+	}
+	// back makes a node that was given up in step 5 and has come back in step 7.
+	back := func(t *testing.T) *sending {
+		t.Helper()
+		n := newSending(t, "x", "y")
+		n.state.Enter("self", fsm.Member{Since: 7})
+		n.step(8)
+		return n
+	}
+	receive := func(n *sending, step uint64) (answered bool) {
+		(*stateMachine)(n.clusterNode).Receive("x", batch(step), func(err error) {
+			require.NoError(n.t, err)
+			answered = true
+		})
+		return answered
+	}
+	pass := func(t *testing.T, n *sending, taken, from uint64) error {
+		t.Helper()
+		msg := &core.Message{ID: msgID{Origin: 5, Number: taken}, TopicName: "t", QoS: 1}
+		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+			passRequest(taken, &passing{step: from, group: group, msg: msg, attempt: taken}))
+		return err
+	}
+	t.Run("forwarded", func(t *testing.T) {
+		n := back(t)
+		m := n.member("m", group)
+		require.False(t, receive(n, 4), "it comes back to x with everything that was sent here")
+		require.Zero(t, m.core.Len())
+		require.True(t, receive(n, 8))
+		require.Equal(t, 1, m.core.Len())
+	})
+	t.Run("passed on to it", func(t *testing.T) {
+		n := back(t)
+		m := n.member("m", group)
+		require.ErrorIs(t, pass(t, n, 4, 4), ErrNotServing)
+		require.Zero(t, m.core.Len())
+		require.NoError(t, pass(t, n, 8, 4), "that x has had it for longer does no harm")
+		require.Equal(t, 1, m.core.Len())
+	})
+	t.Run("passed on by another that was given up", func(t *testing.T) {
+		n := back(t)
+		m := n.member("m", group)
+		n.state.Enter("x", fsm.Member{Since: 8})
+		require.ErrorIs(t, pass(t, n, 8, 4), ErrNotServing)
+		require.Zero(t, m.core.Len())
+	})
+	t.Run("to be passed on", func(t *testing.T) {
+		n := back(t)
+		m := n.member("m", group)
+		msg := &core.Message{TopicName: "t", QoS: 1}
+		require.Equal(t, packets.ServerUnavailable,
+			n.passOne(&passing{msg: msg, group: group, step: 4, until: time.Now()}))
+		require.Zero(t, m.core.Len())
+		require.Equal(t, packets.Success, n.passOne(&passing{
+			msg: msg, group: group, step: 8,
+			until: time.Now(),
+		}))
+		require.Equal(t, 1, m.core.Len())
+	})
+	t.Run("held for sessions that were being adopted", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t)
+			var code packets.ReasonCode
+			a := newAcceptance()
+			a.then = func(c packets.ReasonCode) { code = c }
+			n.adoptions.held = []heldMessage{{msg: &core.Message{TopicName: "t", QoS: 1}, wait: a}}
+			n.givenUp()
+			go n.adoptions.run()
+			synctest.Wait()
+			require.Equal(t, packets.ServerUnavailable, code)
+			n.cancel()
+		})
+	})
+}
+
+// The lost node received the messages of each publisher in order. If an inherited session has a
+// message of a publisher, the lost node had handled all earlier messages of this publisher as well.
+// They are not delivered when they come back, because the session may have subscribed after them.
+// This does not apply to messages that arrived in another way.
+func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
+	id := func(origin, number uint64) msgID { return msgID{Origin: origin, Number: number} }
+	for name, tc := range map[string]struct {
+		m    core.Message
+		want bool
+	}{
+		"before":                 {core.Message{ID: id(5, 6), Publisher: "p"}, false},
+		"after":                  {core.Message{ID: id(5, 8), Publisher: "p"}, true},
+		"another publisher":      {core.Message{ID: id(5, 6), Publisher: "other"}, true},
+		"by another node":        {core.Message{ID: id(4, 6), Publisher: "p"}, true},
+		"behind what was passed": {core.Message{ID: id(5, 4), Publisher: "group"}, true},
+		"behind what was kept":   {core.Message{ID: id(5, 4), Publisher: "retained"}, true},
+		"of a bridge":            {core.Message{ID: id(5, 6), Publisher: ReservedPrefix + "bridge/"}, true},
+		"of nobody":              {core.Message{ID: id(5, 6)}, true},
+	} {
+		for _, early := range []bool{false, true} {
+			n := newSending(t)
+			kept := &fsm.Session{
+				Expiry: 60,
+				Subscriptions: map[string][]byte{"t": appendSubscription(nil,
+					&subscription{filter: "t", qos: 1})},
+			}
+			for seq, e := range []core.Entry{
+				{Msg: &core.Message{ID: id(5, 7), Publisher: "p", TopicName: "t", QoS: 1}},
+				{Msg: &core.Message{ID: id(5, 9), Publisher: ReservedPrefix + "bridge/", TopicName: "t", QoS: 1}},
+				{
+					Msg:   &core.Message{ID: id(5, 7), Publisher: "group", TopicName: "t", QoS: 1},
+					Share: "$share/g/t",
+				},
+				{
+					Msg: &core.Message{
+						ID: id(5, 7), Publisher: "retained", TopicName: "t",
+						QoS: 1,
+					},
+					Retain: true,
+				},
+				{Msg: &core.Message{ID: id(5, 7), TopicName: "t", QoS: 1}},
+			} {
+				e.Seq, e.QoS = uint64(1+seq), 1
+				kept.Entries = append(kept.Entries, e)
+			}
+			s := n.makeInherited(&inherited{ClientID: "s", Kept: kept, Owner: fsm.Owner{Since: 3}})
+			had := s.core.Len()
+			tc.m.TopicName, tc.m.QoS = "t", 1
+			a := newAcceptance()
+			a.then = func(packets.ReasonCode) {}
+			if !early {
+				s.adoptionEnds()
+			}
+			n.deliverInherited(heldMessage{msg: &tc.m, lost: 3, wait: a})
+			if early {
+				s.adoptionEnds()
+			}
+			require.Equal(t, tc.want, s.core.Len() > had, "%s, early %v", name, early)
+		}
+	}
+}
+
+// calling is a cluster whose nodes respond with the result of answer. It records which nodes were
+// called.
+type calling struct {
+	Cluster
+	answer func(node string) ([]byte, error)
+	asked  *[]string
+}
+
+func (c calling) Call(_ context.Context, node string, _ []byte) ([]byte, error) {
+	*c.asked = append(*c.asked, node)
+	return c.answer(node)
+}
+
+// Guarantee 7: a message for a shared group is passed to a node whose store fails. Until that node
+// says what has become of the message, it may have it. So the sender must ask the same node again,
+// and not another one, and only one member there may get the message.
+func TestPassedOnWhileTheStoreFails(t *testing.T) {
+	const group = "$share/g/t"
+	msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	t.Run("to this node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t, "x")
+			var members []*session
+			for _, id := range []string{"m1", "m2"} {
+				m := n.member(id, group)
+				m.expiry, m.durable = 60, true
+				members = append(members, m)
+			}
+			log := newCommonLog(new(heldStore), n.b.log)
+			log.note = func([][]byte, *acceptance) {}
+			shareLog(n.clusterNode, log)
+			log.health.phase.Store(uint32(storeRefuses))
+			pass := func(limit time.Duration) ([]byte, error) {
+				ctx, cancel := context.WithTimeout(t.Context(), limit)
+				defer cancel()
+				return (*stateMachine)(n.clusterNode).Serve(ctx, "x",
+					passRequest(0, &passing{group: group, msg: msg, attempt: 1}))
+			}
+			for range 3 {
+				_, err := pass(time.Second)
+				require.Error(t, err)
+			}
+			answered := make(chan []byte, 1)
+			go func() {
+				b, _ := pass(time.Hour)
+				answered <- b
+			}()
+			synctest.Wait()
+			require.Empty(t, answered)
+			log.commit(t.Context())
+			require.Equal(t, answer(passTaken), <-answered)
+			b, err := pass(time.Second)
+			require.NoError(t, err)
+			require.Equal(t, answer(passTaken), b)
+			require.Equal(t, 1, members[0].core.Len()+members[1].core.Len())
+			require.Empty(t, n.givings)
+		})
+	})
+	t.Run("from this node", func(t *testing.T) {
+		for name, c := range map[string]struct {
+			patient bool
+			fails   int
+			want    packets.ReasonCode
+			asked   int
+		}{
+			"its publisher has a limit":    {false, 1000, packets.ServerUnavailable, 0},
+			"the answer was lost":          {false, 3, packets.Success, 4},
+			"a member leaves it to others": {true, 1000, packets.Success, 1001},
+		} {
+			t.Run(name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newSending(t, "x", "y")
+					for _, node := range []string{"x", "y"} {
+						n.state.SetRoute(node, group, fsm.Members{All: 1, Online: 1})
+					}
+					var asked []string
+					n.c = calling{n.c, func(string) ([]byte, error) {
+						if len(asked) > c.fails {
+							return answer(passTaken), nil
+						}
+						return nil, errors.New("the store fails")
+					}, &asked}
+					p := &passing{
+						msg: msg, group: group, until: time.Now().Add(passPatience),
+						patient: c.patient,
+					}
+					require.Equal(t, c.want, n.passOne(p))
+					if c.asked > 0 {
+						require.Len(t, asked, c.asked)
+					}
+					require.Len(t, slices.Compact(asked), 1, "whoever was asked may have it")
+				})
+			})
+		}
+	})
+}
+
+// Guarantee 7: a node is lost while it passes a message from one of its members to another node.
+// This node inherits the member's session, and the client acknowledges the message here. When the
+// message then arrives from the other node, the group must not get it again.
+func TestAnsweredByAnAdoptedMember(t *testing.T) {
+	const group = "$share/g/t"
+	for _, qos := range []packets.QoS{1, 2} {
+		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
+			n := newSending(t, "x")
+			msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
+			kept := &fsm.Session{
+				Expiry: 60,
+				Subscriptions: map[string][]byte{group: appendSubscription(nil,
+					&subscription{filter: group, qos: qos})},
+			}
+			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: group, Seq: 1}}
+			m := n.makeInherited(&inherited{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+			m.adoptionEnds()
+			n.connect(m)
+			m.pump(0)
+			if qos == 1 {
+				require.True(t, m.core.PubAck(1, packets.Success))
+			} else {
+				m.core.PubRec(&m.conn.out, 1, packets.Success)
+				require.True(t, m.core.PubComp(1))
+			}
+			require.Zero(t, m.core.Len())
+			r := &routing{
+				p: &packets.Publish{TopicName: "t", QoS: qos}, id: msg.ID,
+				groupsOnly: true, doubtful: true,
+			}
+			(*stateMachine)(n.clusterNode).Receive("x",
+				appendForward(newBatch(), r, []string{group}), func(err error) {
+					require.NoError(t, err)
+				})
+			require.Zero(t, m.core.Len())
+		})
+	}
+}
+
+// The only member on this node is offline, and gets a message that x has passed on, because x has
+// no connected member any more. This node does not know that yet. It must not send the message to x
+// and back in a loop without a pause. See TestChaosOfTwo with the seed 1798103527389515.
+func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const group = "$share/g/t"
+		n := newSending(t, "x")
+		defer n.cancel()
+		m := n.member("m", group)
+		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		msg := &core.Message{TopicName: "t", QoS: 1, ID: msgID{Origin: 4, Number: 1}}
+		for attempt := range uint64(2) {
+			given, _ := n.giveToGroup(group, msg, false, attempt)
+			require.NotNil(t, given)
+			synctest.Wait()
+			require.Empty(t, n.take())
+			require.Equal(t, 1, m.core.Len())
+			time.Sleep(2 * passPause)
+			batches := n.take()
+			require.Len(t, batches, 1, "x has a connected member, as far as this node knows")
+			batches[0].done(nil)
+			synctest.Wait()
+			require.Zero(t, m.core.Len())
+		}
+	})
+}

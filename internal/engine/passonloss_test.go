@@ -1,0 +1,279 @@
+package engine
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantee 7: a message had been passed on to member m on this node. m disconnects, and this node
+// hands the message on to a member on x. x is lost before it has accepted the message. The message
+// must stay in the group. The control is the same without the passing.
+func TestHandedOnAfterItWasPassedHere(t *testing.T) {
+	const group = "$share/g/t"
+	for name, passedOn := range map[string]bool{"control": false, "passed on here before": true} {
+		for _, qos := range []packets.QoS{1, 2} {
+			t.Run(name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newSending(t, "x", "y")
+					n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+					m := n.member("m", group)
+					msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
+					if passedOn {
+						b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
+							passRequest(0, &passing{group: group, msg: msg, attempt: 1}))
+						require.NoError(t, err)
+						require.Equal(t, answer(passTaken), b)
+					} else {
+						m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: group})
+					}
+					require.Equal(t, 1, m.core.Len())
+
+					n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+					m.redispatch()
+					n.peer("x").flush()
+					synctest.Wait()
+					sent := n.take()
+					require.Len(t, sent, 1)
+
+					(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "self")
+					sent[0].fail()
+					time.Sleep(time.Second)
+					synctest.Wait()
+					require.Equal(t, 1, m.core.Len()+len(n.take()), "the message is gone")
+					n.cancel()
+					n.wg.Wait()
+				})
+			})
+		}
+	}
+}
+
+// Guarantee 7: this node passes a message for a group on to x, which has the only member. x is
+// lost, and this node inherits the member's session. It must not drop the message because it has
+// not created the session yet.
+func TestPassedOnDuringAnAdoption(t *testing.T) {
+	const group = "$share/g/t"
+	for name, slow := range map[string]time.Duration{
+		"control": 0, "sessions take a moment": time.Second,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newSending(t, "x", "y")
+				n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				n.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3}
+				kept := n.state.KeepForTest("m")
+				kept.Expiry = 60
+				kept.Subscriptions = map[string][]byte{group: appendSubscription(nil,
+					&subscription{filter: group, qos: 1, shared: true})}
+				n.c = calling{proposing{n.c.(idle), new([][]byte)}, func(string) ([]byte, error) {
+					time.Sleep(100 * time.Millisecond)
+					return nil, errors.New("x is lost")
+				}, new([]string)}
+				go n.b.journal.replication.run(n.life)
+				r := &routing{
+					p:  &packets.Publish{TopicName: "t", QoS: 1},
+					id: msgID{Origin: 4, Number: 2}, publisher: "p",
+				}
+				acknowledged := false
+				(*stateMachine)(n.clusterNode).Receive("y",
+					appendForward(newBatch(), r, []string{group}),
+					func(err error) { acknowledged = err == nil })
+				synctest.Wait()
+				n.state.Leave(9, "y") // so that this node is the heir
+				(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "self")
+				require.True(t, n.state.IsHome("self", "m"))
+				go func() { // as clusterNode.start does; "slow" is the time for earlier adoptions
+					time.Sleep(slow)
+					n.adoptions.run()
+				}()
+				time.Sleep(2 * passPatience)
+				synctest.Wait()
+				m := n.b.sessions.get("m")
+				require.NotNil(t, m)
+				require.True(t, acknowledged)
+				require.Equal(t, 1, m.core.Len(),
+					"the publisher has its acknowledgement, and the group never gets the message")
+				m.stopExpiry()
+				n.cancel()
+				n.wg.Wait()
+			})
+		})
+	}
+}
+
+// Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
+// that, and x is lost before it has answered. No other member may get the message.
+func TestPassedOnToALostNode(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x", "y", "z")
+		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		o := &core.Origin{PacketID: 7, At: 3}
+		msg := &core.Message{
+			ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
+			Origin: o,
+		}
+		var asked []string
+		n.c = calling{n.c, func(node string) ([]byte, error) {
+			if node != "x" {
+				return answer(passTaken), nil
+			}
+			// what the log says: x's member has the entry, and then x is lost
+			n.state.Delivered.Agree("p", o, dedup.Recipient{Kind: dedup.Group, Name: group})
+			n.state.SetRoute("z", group, fsm.Members{All: 1, Online: 1})
+			(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
+			return nil, errors.New("x is lost")
+		}, &asked}
+		p := &passing{msg: msg, group: group, origin: o, until: time.Now().Add(passPatience)}
+		require.Equal(t, packets.Success, n.passOne(p))
+		require.Equal(t, []string{"x"}, asked, "a member of x has the message already")
+		n.cancel()
+		n.wg.Wait()
+	})
+}
+
+// Guarantee 7: y passes a QoS 2 message on to m1 or m2 on this node, whose store fails for some
+// seconds. y is lost meanwhile, and x, which had sent the message to y, sends it here. Only one
+// member gets it.
+func TestPassedOnButNotYetStored(t *testing.T) {
+	const group = "$share/g/t"
+	for name, held := range map[string]bool{"control": false, "the store fails": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newSending(t, "x", "y")
+				var members []*session
+				for _, id := range []string{"m1", "m2"} {
+					m := n.member(id, group)
+					m.subs[group].qos = 2
+					m.expiry, m.durable = 60, true
+					members = append(members, m)
+				}
+				log := newCommonLog(new(heldStore), n.b.log)
+				log.note = func([][]byte, *acceptance) {}
+				shareLog(n.clusterNode, log)
+				o := &core.Origin{PacketID: 7, At: 3}
+				msg := &core.Message{
+					ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
+					Origin:     o,
+					Durability: byte(DurabilityQuorum),
+				}
+				go func() {
+					_, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
+						passRequest(0, &passing{group: group, msg: msg, attempt: 1}))
+				}()
+				synctest.Wait()
+				if !held {
+					log.commit(t.Context())
+					synctest.Wait()
+				}
+				n.state.Leave(9, "y") // y is lost
+
+				from := newSending(t, "self") // x sends the message to another member
+				from.state.SetRoute("self2", group, fsm.Members{All: 2, Online: 2})
+				e := core.Entry{Msg: msg, QoS: 2, Share: group, Doubtful: true}
+				sc := from.b.scratch()
+				from.b.handOnOne(sc, &e, &pick{origin: o}, func(bool, packets.ReasonCode) {})
+				sc.release()
+				batches := from.take()
+				require.Len(t, batches, 1)
+				(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf, func(error) {})
+				synctest.Wait()
+				log.commit(t.Context())
+				synctest.Wait()
+				for _, m := range members {
+					m.core.Entries(func(e *core.Entry) {
+						require.True(t, e.Contested(), "a copy is sent without an award")
+					})
+				}
+				require.Positive(t, members[0].core.Len()+members[1].core.Len())
+				n.cancel()
+				from.cancel()
+				n.wg.Wait()
+			})
+		})
+	}
+}
+
+// Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
+// that, and x is killed before it has answered, and is back at once. This node must not ask it
+// again, since the new process would give the message to another member.
+func TestPassedOnToARestartedNode(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x", "y")
+		n.state.SetRoute("x", group, fsm.Members{All: 2, Online: 2})
+		o := &core.Origin{PacketID: 7, At: 3}
+		msg := &core.Message{
+			ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p", Origin: o,
+		}
+		var asked []string
+		n.c = calling{n.c, func(string) ([]byte, error) {
+			if len(asked) > 1 {
+				return answer(passTaken), nil
+			}
+			n.state.Delivered.Agree("p", o, dedup.GroupOf(group))
+			(*stateMachine)(n.clusterNode).NodeUp(9, Node{Name: "x"})
+			return nil, errors.New("x was killed")
+		}, &asked}
+		p := &passing{msg: msg, group: group, origin: o, until: time.Now().Add(passPatience)}
+		require.Equal(t, packets.Success, n.passOne(p))
+		require.Equal(t, []string{"x"}, asked)
+		n.cancel()
+		n.wg.Wait()
+	})
+}
+
+// Guarantee 7: this node passes a message on to x, which is lost before it has answered. A member
+// there may have had the message, so at QoS 0 no other member gets it (section 4.3.1).
+func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
+	const group = "$share/g/t"
+	for qos, want := range [][]string{{"x"}, {"x", "z"}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t, "x", "y", "z")
+			defer n.wg.Wait()
+			defer n.cancel()
+			n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			var asked []string
+			n.c = calling{n.c, func(node string) ([]byte, error) {
+				if node != "x" {
+					return answer(passTaken), nil
+				}
+				(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
+				n.state.SetRoute("z", group, fsm.Members{All: 1, Online: 1})
+				return nil, errors.New("x is lost")
+			}, &asked}
+			msg := &core.Message{TopicName: "t", QoS: packets.QoS(qos)}
+			p := &passing{msg: msg, group: group, until: time.Now().Add(passPatience)}
+			require.Equal(t, packets.Success, n.passOne(p))
+			require.Equal(t, want, asked, "QoS %d", qos)
+		})
+	}
+}
+
+// Guarantee 7: the answer of a node that lives is lost. It may not know that it has had the
+// request, for example because its lease ended meanwhile, so a request for QoS 0 is not repeated.
+func TestRequestForQoS0IsNotRepeated(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.wg.Wait()
+		defer n.cancel()
+		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		var asked []string
+		n.c = calling{n.c, func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked}
+		n.passOne(&passing{
+			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(passPatience),
+		})
+		require.Len(t, asked, 1)
+		require.Equal(t, uint64(1), n.b.Metrics().Dropped[DropSessionEnded])
+	})
+}

@@ -1,0 +1,136 @@
+package engine
+
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// heldRel is a PUBREL that waits until the journal has stored the effect of the PUBREC.
+type heldRel struct {
+	packet []byte
+	more   [][]byte // further PUBRELs, on a new connection
+	ready  bool     // guarded by the connection's lock
+}
+
+// handlePubRec answers with PUBREL [MQTT-4.3.3-4]. If the session is durable, the journal must
+// have stored the PUBREC before. Otherwise, after a crash, the broker would send the PUBLISH
+// again, to a client that has already forgotten its identifier.
+func (c *conn) handlePubRec(sc *scratch, id uint16, code packets.ReasonCode) {
+	var rel *heldRel
+	c.s.acknowledged(sc, func() {
+		if !c.s.durable {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.s.core.PubRec(&c.out, id, code)
+			return
+		}
+		held := outbox.Buffer{Pool: &c.b.pool}
+		c.s.core.PubRec(&held, id, code)
+		if held.Len() == 0 {
+			return
+		}
+		rel = &heldRel{packet: held.Bytes()}
+		held.Reset()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.rels = append(c.rels, rel)
+	})
+	if rel == nil {
+		return
+	}
+	a := newAcceptance()
+	a.then = func(code packets.ReasonCode) { c.s.release(c, rel, code) }
+	c.b.journal.await(a, c.durability)
+	a.finish(packets.Success)
+}
+
+// resumeRels sends the PUBRELs again for which there was no PUBCOMP [MQTT-4.4.0-1]. If kept is
+// set, it first waits for the journal, since the PUBRECs may have arrived just before the last
+// connection ended.
+func (c *conn) resumeRels(ids []uint16, kept bool) {
+	if len(ids) == 0 {
+		return
+	}
+	rel := new(heldRel)
+	for _, id := range ids {
+		rel.more = append(rel.more, packets.AppendAck(nil, packets.TypePubRel, c.version, id,
+			packets.Success))
+	}
+	rel.packet, rel.more = rel.more[0], rel.more[1:]
+	c.mu.Lock()
+	c.rels = append(c.rels, rel)
+	c.mu.Unlock()
+	if kept {
+		c.awaitResumed(rel)
+	} else {
+		c.s.release(c, rel, packets.Success)
+	}
+}
+
+// awaitResumed sends the PUBRELs of resumeRels when the journal has stored the PUBRECs. While the
+// store fails, it tries again and again, and the client is otherwise served normally.
+func (c *conn) awaitResumed(rel *heldRel) {
+	a := newAcceptance()
+	a.then = func(code packets.ReasonCode) {
+		if !code.IsError() {
+			c.s.release(c, rel, code)
+			return
+		}
+		time.AfterFunc(resumedRetry, func() {
+			c.s.mu.Lock()
+			current := c.s.serves(c)
+			c.s.mu.Unlock()
+			if current {
+				c.awaitResumed(rel)
+			}
+		})
+	}
+	c.b.journal.await(a, c.durability)
+	a.finish(packets.Success)
+}
+
+const resumedRetry = 100 * time.Millisecond
+
+// release sends a PUBREL that has waited, after those before it [MQTT-4.6.0-4], if the session
+// still has this connection.
+func (s *session) release(c *conn, rel *heldRel, code packets.ReasonCode) {
+	if code.IsError() {
+		// This connection would never get the PUBREL, nor those after it. The next one gets them
+		// when the store works again.
+		c.kick(kicked{code: code})
+		return
+	}
+	s.mu.Lock()
+	current := s.serves(c)
+	if current {
+		c.mu.Lock()
+		rel.ready = true
+		c.releaseRels()
+		c.mu.Unlock()
+	}
+	s.mu.Unlock()
+	if current {
+		c.flush()
+		c.wakeReader()
+	}
+}
+
+// releaseRels moves PUBRELs from the queue to the outbox, up to the first one that is not ready.
+// The caller holds s.mu and c.mu.
+func (c *conn) releaseRels() {
+	n := 0
+	for ; n < len(c.rels) && c.rels[n].ready; n++ {
+		c.out.Append(c.rels[n].packet)
+		for _, packet := range c.rels[n].more {
+			c.out.Append(packet)
+		}
+	}
+	rest := c.rels[:copy(c.rels, c.rels[n:])]
+	clear(c.rels[len(rest):])
+	c.rels = rest
+	if len(rest) == 0 && cap(rest) > 256 {
+		c.rels = nil
+	}
+}

@@ -1,0 +1,146 @@
+package engine
+
+import (
+	"net"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// withUnfinishedMessage returns a connection whose first message waits for first.finish.
+func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *scratch,
+	first *acceptance,
+) {
+	t.Helper()
+	b := New(Config{})
+	s := b.newSession("client")
+	_, server := net.Pipe()
+	c = newConn(b, server, InProcess)
+	c.s, c.version, s.conn = s, version, c
+	sc = b.scratch()
+	sc.own = c
+	first = newAcceptance()
+	first.add()
+	c.answerPublish(sc, ackSlot{id: 1, typ: packets.TypePubAck}, first)
+	return c, sc, first
+}
+
+// Guarantee 8: a message is refused, and the client gets no answer because an earlier message is
+// not acknowledged yet. If the client loses its connection now, it sends the refused message again.
+// So the connection accepts no later ones until the client has the answer. Otherwise subscribers
+// would get those first.
+func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
+	const v3, v5, ack, rec = packets.V311, packets.V5, packets.TypePubAck, packets.TypePubRec
+	unkept, full := errCannotKeep.ReasonCode, packets.QuotaExceeded
+	for name, tc := range map[string]struct {
+		version    packets.Version
+		answer     packets.Type
+		code       packets.ReasonCode
+		unfinished bool // another recipient has not accepted or refused the message yet
+		comesAgain bool // the connection ends without an answer
+		waits      bool // the next message waits until the first one is acknowledged
+		early      bool // the message is refused before it is routed
+	}{
+		"MQTT 3 cannot refuse":        {v3, ack, full, false, true, false, false},
+		"MQTT 3, in part":             {v3, ack, full, true, true, false, false},
+		"MQTT 5 refuses":              {v5, ack, unkept, false, false, true, false},
+		"MQTT 5 refuses at once":      {v5, ack, unkept, false, false, true, true},
+		"QoS 2, some may have it":     {v5, rec, unkept, false, true, false, false},
+		"QoS 2, in part":              {v5, rec, unkept, true, true, false, false},
+		"QoS 2, nobody has it":        {v5, rec, full, false, false, true, false},
+		"MQTT 3, but it was accepted": {v3, ack, packets.Success, false, false, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, sc, first := withUnfinishedMessage(t, tc.version)
+				second := newAcceptance()
+				if tc.early {
+					p := &packets.Publish{QoS: 1, PacketID: 2}
+					_, goesOn := c.refusedPublish(sc, p, tc.code)
+					require.True(t, goesOn)
+				} else {
+					second.add()
+					second.finish(tc.code)
+					if tc.unfinished {
+						second.add()
+					}
+					c.answerPublish(sc, ackSlot{id: 2, typ: tc.answer}, second)
+				}
+				var end ended
+				accepted := make(chan bool, 1)
+				go func() {
+					var goesOn bool
+					end, goesOn = c.acceptPublish(sc,
+						&packets.Publish{QoS: 1, PacketID: 3, TopicName: "t"})
+					accepted <- goesOn
+				}()
+				synctest.Wait()
+				require.Equal(t, tc.waits, len(accepted) == 0)
+				_, open := c.isOpen()
+				require.Equal(t, !tc.comesAgain, open, "for messages with QoS 0")
+				require.Nil(t, c.order.Load(), "the first message can still be acknowledged")
+				first.finish(packets.Success)
+				require.Equal(t, !tc.comesAgain, <-accepted)
+				if tc.comesAgain {
+					require.Equal(t, tc.code, end.code)
+				}
+				require.NotZero(t, c.out.Len())
+				require.Equal(t, tc.comesAgain && !tc.unfinished, c.order.Load() != nil)
+			})
+		})
+	}
+}
+
+// A client whose refused message cannot be answered, because an earlier one is not finished, does
+// not wait for ever: its connection ends.
+func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, sc, _ := withUnfinishedMessage(t, packets.V5)
+		publish := func(id uint16, code packets.ReasonCode) (ended, bool) {
+			p := &packets.Publish{QoS: 1, PacketID: id, TopicName: "t"}
+			if code.IsError() {
+				return c.refusedPublish(sc, p, code)
+			}
+			return c.acceptPublish(sc, p)
+		}
+		_, goesOn := publish(2, packets.NotAuthorized)
+		require.True(t, goesOn)
+		began := time.Now()
+		end, goesOn := publish(3, packets.Success)
+		require.False(t, goesOn)
+		require.Equal(t, packets.ServerBusy, end.code)
+		require.Equal(t, servingPatience, time.Since(began))
+	})
+}
+
+// TestMembersLeaveWhileTheStoreIsAskedFor checks that a member can leave a shared group while a
+// publisher looks for members whose messages must be stored.
+func TestMembersLeaveWhileTheStoreIsAskedFor(t *testing.T) {
+	b := New(Config{})
+	var members []*subscription
+	for _, id := range []string{"one", "two"} {
+		sub := &subscription{
+			s: b.newSession(id), filter: "$share/g/t", match: "t", qos: 1, shared: true,
+		}
+		members = append(members, sub)
+		b.join(sub, nil)
+	}
+	first := members[0].s
+	first.mu.Lock()
+	lasts := make(chan any, 1)
+	go func() {
+		defer func() { lasts <- recover() }()
+		lastsFor(b.groups.get("$share/g/t"), &routing{})
+	}()
+	for range 1000 { // until it waits for the session
+		runtime.Gosched()
+	}
+	b.leave(members[1])
+	first.mu.Unlock()
+	require.Nil(t, <-lasts, "a panic")
+}

@@ -1,0 +1,31 @@
+package engine
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantee 8: a node without a lease refuses a message, and may have a lease again a moment later.
+// It ends the connection and does not answer. If it accepted the next message, and the connection
+// ended before the client had heard of the refusal, subscribers would get the refused message after
+// that one. See TestChaosOnDisk with the seed 1798110101437779.
+func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
+	for _, version := range []packets.Version{packets.V311, packets.V5} {
+		for _, qos := range []packets.QoS{1, 2} {
+			n := newSending(t)
+			s := n.member("pub", "t")
+			c := &conn{b: n.b, s: s, version: version, limits: s.limits}
+			s.conn = c
+			sc := n.b.scratch()
+			sc.reason = reasonNotServing
+			end, goesOn := c.refusedPublish(sc, &packets.Publish{QoS: qos, PacketID: 7},
+				packets.ServerUnavailable)
+			require.False(t, goesOn, "MQTT %v, QoS %d", version, qos)
+			require.Equal(t, packets.ServerUnavailable, end.code)
+			require.ErrorIs(t, end.err, ErrNotServing)
+		}
+	}
+}

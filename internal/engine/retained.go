@@ -1,0 +1,209 @@
+package engine
+
+import (
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/quota"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// retained has the last retained message of each topic.
+type retained struct {
+	names atomic.Pointer[topics.Names[*core.Message]]
+
+	// number is that of the last message; see Message.Retained
+	number atomic.Uint64
+
+	mu     sync.Mutex // serialises changes
+	timers map[string]*time.Timer
+	// tenants has the quota accounts of the messages that belong to a tenant, by topic.
+	tenants map[string]*quota.Account
+	totals  *totals
+	closed  bool
+	// write stores changes of a broker without a cluster. It is nil if there is no store. The
+	// caller holds mu, so that the store has them in the same order.
+	write func(...Op)
+	// expired is called for the topic of an expired message in a cluster; nil otherwise. The caller
+	// holds no lock.
+	expired func(topic string)
+	now     func() int64 // Broker.nano
+	timely  func() bool  // Broker.timely
+}
+
+func (r *retained) init(now func() int64, timely func() bool) {
+	r.now, r.timely = now, timely
+	r.names.Store(topics.NewNames[*core.Message]())
+	r.timers = make(map[string]*time.Timer)
+	r.tenants = make(map[string]*quota.Account)
+}
+
+func (r *retained) len() int { return r.names.Load().Len() }
+
+// has reports whether m is still the retained message of its topic. It always is for $SYS topics,
+// whose messages are created on demand.
+func (r *retained) has(m *core.Message) bool {
+	if m.Retained == 0 {
+		return true
+	}
+	now, ok := r.names.Load().Get(m.TopicName)
+	return ok && now == m
+}
+
+// set stores m, whose publisher belongs to a tenant, as the retained message of its topic. If m's
+// payload is empty, set removes the topic's message [MQTT-3.3.1-6, -7].
+func (r *retained) set(m *core.Message, tenant string) { r.put(m, tenant, r.now()) }
+
+// restore is set for a message that was retained some time ago.
+func (r *retained) restore(m *core.Message, tenant string) { r.put(m, tenant, 0) }
+
+func (r *retained) put(m *core.Message, tenant string, now int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.write != nil {
+		r.write(retainedOp(m))
+	}
+	if t := r.timers[m.TopicName]; t != nil {
+		t.Stop()
+		delete(r.timers, m.TopicName)
+	}
+	r.remove(m.TopicName)
+	if len(m.Payload) == 0 {
+		return
+	}
+	m.Retained = max(r.number.Load()+1, uint64(now))
+	r.number.Store(m.Retained)
+	r.names.Load().Set(m.TopicName, m)
+	a := r.totals.Open(tenant)
+	a.Add(quota.RetainedMessages, 1)
+	a.Add(quota.RetainedBytes, retainedBytes(m))
+	if tenant != "" {
+		r.tenants[m.TopicName] = a
+	}
+	if m.Expires != 0 {
+		r.await(m, time.Duration(m.Expires-r.now()))
+	}
+}
+
+// remove removes the message of a topic, if there is one. The caller holds mu.
+func (r *retained) remove(topic string) {
+	old, known := r.names.Load().Get(topic)
+	if !known {
+		return
+	}
+	r.names.Load().Delete(topic)
+	a := &r.totals.Whole
+	if tenant := r.tenants[topic]; tenant != nil {
+		a = tenant
+		delete(r.tenants, topic)
+	}
+	a.Add(quota.RetainedMessages, -1)
+	a.Add(quota.RetainedBytes, -retainedBytes(old))
+	r.totals.Close(a)
+}
+
+// await makes m expire after left. The caller holds mu.
+func (r *retained) await(m *core.Message, left time.Duration) {
+	if !r.closed {
+		r.timers[m.TopicName] = time.AfterFunc(max(left, 0), func() { r.expire(m) })
+	}
+}
+
+// expire removes m, if it is still the retained message of its topic.
+func (r *retained) expire(m *core.Message) {
+	if r.removeExpired(m) && r.expired != nil {
+		r.expired(m.TopicName)
+	}
+}
+
+// removeExpired is expire for this node. It reports whether m was removed.
+func (r *retained) removeExpired(m *core.Message) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now, ok := r.names.Load().Get(m.TopicName); !ok || now != m {
+		return false
+	}
+	if !r.timely() {
+		r.await(m, untimely)
+		return false
+	}
+	if left := time.Duration(m.Expires - r.now()); left > 0 {
+		// the clock was not yet known to be right when the timer was set
+		r.await(m, left)
+		return false
+	}
+	r.remove(m.TopicName)
+	delete(r.timers, m.TopicName)
+	if r.write != nil {
+		r.write(Op{Space: spaceRetained, Key: []byte(m.TopicName)})
+	}
+	return true
+}
+
+// clear removes all messages.
+func (r *retained) clear() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, t := range r.timers {
+		t.Stop()
+	}
+	clear(r.timers)
+	for topic := range r.names.Load().All {
+		r.remove(topic)
+	}
+	r.names.Store(topics.NewNames[*core.Message]())
+}
+
+// stop stops the timers when the broker shuts down.
+func (r *retained) stop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+	for _, t := range r.timers {
+		t.Stop()
+	}
+}
+
+// retain stores the message that is being routed. This happens before the message is matched, so
+// that a concurrent subscription gets it in at least one of the two ways; see eitherWay.
+func (b *Broker) retain(sc *scratch) {
+	r := &sc.r
+	if b.cluster != nil {
+		b.cluster.retain(r)
+		return
+	}
+	m := r.message()
+	b.retained.set(m, b.tenantOfPublisher(m.Publisher))
+	r.store = b.journal != nil
+}
+
+func retainedOp(m *core.Message) Op {
+	if len(m.Payload) == 0 {
+		return Op{Space: spaceRetained, Key: []byte(m.TopicName)}
+	}
+	return Op{
+		Space: spaceRetained, Key: []byte(m.TopicName),
+		Value: record.AppendMessage(record.New(), m),
+	}
+}
+
+// Retained returns the retained messages whose topics match a TopicFilter.
+func (b *Broker) Retained(filter string) ([]Message, error) {
+	if err := topics.ValidateFilter(filter); err != nil || strings.HasPrefix(filter, "$share/") {
+		return nil, &Error{ReasonCode: packets.TopicFilterInvalid, Err: err}
+	}
+	now := b.nano()
+	var list []Message
+	b.retained.names.Load().Match(filter, func(_ string, m *core.Message) bool {
+		if !m.Expired(now) {
+			list = append(list, publicMessage(m, now))
+		}
+		return true
+	})
+	return list, nil
+}

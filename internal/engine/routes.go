@@ -1,0 +1,254 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// localRoutes are the TopicFilters that this node has subscribers for, and how many of them the
+// other nodes know. Changes gather while an earlier announcement is in progress, and are then
+// announced together, in order. So a thousand SUBSCRIBEs that arrive at the same time need one
+// entry of the replicated log and one barrier.
+type localRoutes struct {
+	n *clusterNode
+
+	mu      sync.Mutex
+	plain   map[string]int    // subscriptions by filter
+	groups  map[string]int    // members by "$share/name/filter"
+	queue   []string          // filters to be announced
+	seq     uint64            // number of the last filter in queue; they are numbered in order
+	settled uint64            // all nodes know the changes up to this number
+	changed map[string]uint64 // number of the last change of a filter that is not settled
+	done    chan struct{}     // closed, and replaced, when settled grows
+	wake    chan struct{}
+}
+
+// announcedAtOnce is the approximate number of bytes that are announced together. It is small
+// enough for one command, and so that the first SUBSCRIBE does not wait for all later ones.
+const announcedAtOnce = 1 << 20
+
+func (l *localRoutes) init(n *clusterNode) {
+	l.n = n
+	l.plain, l.groups = make(map[string]int), make(map[string]int)
+	l.changed = make(map[string]uint64)
+	l.done, l.wake = make(chan struct{}), make(chan struct{}, 1)
+}
+
+// add counts a subscription that the caller has added to the index. remove does the reverse.
+func (l *localRoutes) add(sub *subscription) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.counts(sub)
+	m[sub.filter]++
+	if sub.shared || m[sub.filter] == 1 {
+		l.touch(sub.filter)
+	}
+}
+
+func (l *localRoutes) remove(sub *subscription) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.counts(sub)
+	if m[sub.filter]--; m[sub.filter] <= 0 {
+		delete(m, sub.filter)
+	}
+	if sub.shared || m[sub.filter] == 0 {
+		l.touch(sub.filter)
+	}
+}
+
+func (l *localRoutes) counts(sub *subscription) map[string]int {
+	if sub.shared {
+		return l.groups
+	}
+	return l.plain
+}
+
+// refresh announces a shared group again, because a member has connected or disconnected.
+func (l *localRoutes) refresh(group string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.touch(group)
+}
+
+// touch queues a route to be announced. The caller holds l.mu.
+func (l *localRoutes) touch(filter string) {
+	if l.changed[filter] > l.seq-uint64(len(l.queue)) {
+		return // it is already in the queue, and is announced with its state at that time
+	}
+	l.seq++
+	l.queue = append(l.queue, filter)
+	l.changed[filter] = l.seq
+	select {
+	case l.wake <- struct{}{}:
+	default:
+	}
+}
+
+// touchAll announces all routes again, after the cluster has removed this node.
+func (l *localRoutes) touchAll() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for f := range l.plain {
+		l.touch(f)
+	}
+	for f := range l.groups {
+		l.touch(f)
+	}
+}
+
+// touchThese announces the present state of these routes.
+func (l *localRoutes) touchThese(filters []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, f := range filters {
+		l.touch(f)
+	}
+}
+
+// settle returns when all nodes know these subscriptions.
+func (l *localRoutes) settle(ctx context.Context, subs []*subscription) error {
+	var want uint64
+	l.mu.Lock()
+	for _, sub := range subs {
+		if sub != nil {
+			want = max(want, l.changed[sub.filter])
+		}
+	}
+	l.mu.Unlock()
+	return l.await(ctx, want)
+}
+
+// settleAll returns when all nodes know the present routes.
+func (l *localRoutes) settleAll(ctx context.Context) error {
+	l.mu.Lock()
+	want := l.seq
+	l.mu.Unlock()
+	return l.await(ctx, want)
+}
+
+// await returns when the changes up to seq are settled. It fails when ctx ends, or if no change
+// at all is settled within subscribeTimeout.
+func (l *localRoutes) await(ctx context.Context, seq uint64) error {
+	stalled := time.NewTimer(subscribeTimeout)
+	defer stalled.Stop()
+	for {
+		l.mu.Lock()
+		settled, done := l.settled >= seq, l.done
+		l.mu.Unlock()
+		if settled {
+			return nil
+		}
+		stalled.Reset(subscribeTimeout)
+		err := context.DeadlineExceeded
+		select {
+		case <-done:
+			continue
+		case <-ctx.Done():
+			err = ctx.Err()
+		case <-stalled.C:
+		}
+		return &Error{
+			ReasonCode: packets.ImplementationSpecificError,
+			Reason:     "the cluster did not take the subscription in time; try again",
+			Err:        errors.Join(ErrNotReplicated, err),
+		}
+	}
+}
+
+// announce announces the queued routes until the node stops.
+func (l *localRoutes) announce() {
+	for {
+		select {
+		case <-l.wake:
+		case <-l.n.life.Done():
+			return
+		}
+		for {
+			more, err := l.announceOnce()
+			if err == nil && !more {
+				break
+			}
+			if err == nil {
+				continue
+			}
+			select {
+			case <-time.After(announceAgain):
+			case <-l.n.life.Done():
+				return
+			}
+		}
+	}
+}
+
+// announceAgain is the pause after an announcement that failed, for example while this node
+// is not part of the cluster.
+const announceAgain = 100 * time.Millisecond
+
+// announceOnce announces the first part of the queue, and reports whether there is more.
+func (l *localRoutes) announceOnce() (more bool, err error) {
+	l.mu.Lock()
+	if len(l.queue) == 0 {
+		l.mu.Unlock()
+		return false, nil
+	}
+	cmd, n := fsm.RoutesCommand(l.n.adoptions.made()), 0
+	for n < len(l.queue) && len(cmd) < announcedAtOnce {
+		cmd = l.appendRoute(cmd, l.queue[n])
+		n++
+	}
+	filters := l.queue[:n:n]
+	l.queue = l.queue[n:]
+	upTo := l.seq - uint64(len(l.queue))
+	l.mu.Unlock()
+
+	result, err := l.n.c.Propose(l.n.life, cmd)
+	if err == nil {
+		err = l.n.rounds.await(l.n.life)
+	}
+	if left, _ := result.([]string); len(left) > 0 {
+		l.n.wg.Go(func() {
+			if l.n.adoptions.await(l.n.life) == nil {
+				l.touchThese(left)
+			}
+		})
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err != nil {
+		// a route that has changed meanwhile is then queued twice, which does no harm
+		l.queue = slices.Concat(filters, l.queue)
+		return true, err
+	}
+	l.settled = upTo
+	for _, filter := range filters {
+		if l.changed[filter] <= upTo {
+			delete(l.changed, filter)
+		}
+	}
+	if len(l.queue) == 0 {
+		l.queue = nil
+	}
+	close(l.done)
+	l.done = make(chan struct{})
+	return len(l.queue) > 0, nil
+}
+
+// appendRoute appends the present state of one route. The caller holds l.mu.
+func (l *localRoutes) appendRoute(cmd []byte, filter string) []byte {
+	members := fsm.Members{All: min(l.plain[filter], 1)}
+	if isShare(filter) {
+		members = l.n.b.groups.get(filter).count()
+	}
+	return fsm.AppendRoute(cmd, filter, members)
+}
+
+// isShare reports whether a TopicFilter is that of a shared subscription.
+func isShare(filter string) bool { return strings.HasPrefix(filter, "$share/") }

@@ -1,0 +1,247 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+)
+
+// scribe is a cluster that records announced routes. Each command takes a second, or fails if fail
+// is set.
+type scribe struct {
+	Cluster
+	mu       sync.Mutex
+	fail     bool
+	announce []map[string]bool // by filter, whether there are subscribers
+	sizes    []int
+	leave    []string // what is not taken down the first time
+}
+
+func (*scribe) Self() (Node, error) { return Node{Name: "self"}, nil }
+
+func (s *scribe) Propose(_ context.Context, cmd []byte) (any, error) {
+	time.Sleep(time.Second)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.fail {
+		return nil, ErrNotReplicated
+	}
+	s.sizes = append(s.sizes, len(cmd))
+	said := make(map[string]bool)
+	for filter, m := range fsm.Announced(cmd) {
+		said[filter] = m.All > 0
+	}
+	s.announce = append(s.announce, said)
+	left := s.leave
+	s.leave = nil
+	return left, nil
+}
+
+func (s *scribe) failing(fail bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.fail = fail
+}
+
+// known returns what was last announced for each filter.
+func (s *scribe) known() map[string]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	known := make(map[string]bool)
+	for _, said := range s.announce {
+		maps.Copy(known, said)
+	}
+	return known
+}
+
+func announcing(t *testing.T) (*localRoutes, *scribe) {
+	t.Helper()
+	b := New(Config{})
+	s := new(scribe)
+	n := newClusterNode(b, s)
+	n.life, n.cancel = context.WithCancel(t.Context())
+	n.wg.Go(n.routes.announce)
+	n.wg.Go(n.rounds.run)
+	t.Cleanup(func() {
+		n.cancel()
+		n.wg.Wait()
+	})
+	return &n.routes, s
+}
+
+// Many subscriptions at once are announced in several commands of limited size, in their order. The
+// first subscriptions do not wait for the last.
+func TestRoutesAreAnnouncedInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, s := announcing(t)
+		subs := make([]*subscription, 50)
+		for i := range subs {
+			subs[i] = &subscription{filter: fmt.Sprint(strings.Repeat("x", 60_000), i)}
+			l.add(subs[i])
+		}
+		began := time.Now()
+		require.NoError(t, l.settle(t.Context(), subs[:1]))
+		first := time.Since(began)
+		require.NoError(t, l.settle(t.Context(), subs))
+		require.Greater(t, time.Since(began), first, "the first waited for the last")
+		all := make(map[string]bool)
+		for i, said := range s.announce {
+			require.LessOrEqual(t, s.sizes[i], 2*announcedAtOnce)
+			for f := range said {
+				require.False(t, all[f], "announced twice")
+				all[f] = true
+			}
+		}
+		require.Len(t, all, len(subs))
+		l.remove(subs[0])
+		require.NoError(t, l.settle(t.Context(), subs[:1]))
+		require.False(t, s.known()[subs[0].filter])
+		require.Empty(t, l.changed, "something is left behind")
+	})
+}
+
+// A subscription waits behind many others for as long as the cluster accepts announcements, even if
+// that takes longer than the timeout. If the cluster accepts none, the subscription is refused
+// after the timeout.
+func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, s := announcing(t)
+		var last *subscription
+		for i := range 30 * announcedAtOnce / 50_000 {
+			last = &subscription{filter: fmt.Sprint(strings.Repeat("x", 50_000), i)}
+			l.add(last)
+		}
+		began := time.Now()
+		require.NoError(t, l.settle(t.Context(), []*subscription{last}))
+		require.Greater(t, time.Since(began), subscribeTimeout)
+
+		s.failing(true)
+		began = time.Now()
+		l.add(&subscription{filter: "a"})
+		last = &subscription{filter: "b"}
+		l.add(last)
+		require.ErrorIs(t, l.settle(t.Context(), []*subscription{last}), ErrNotReplicated)
+		require.Equal(t, subscribeTimeout, time.Since(began))
+		s.failing(false)
+		l.remove(last)
+		require.NoError(t, l.settleAll(t.Context()), "it goes on by itself")
+		known := s.known()
+		require.True(t, known["a"])
+		require.False(t, known["b"])
+		require.Empty(t, l.changed)
+	})
+}
+
+// A node comes up just before the cluster loses its majority for a long time. It must serve clients
+// when the majority is back. See TestChaosWithSharedStoreOnDisk with the seed 1798074237225323.
+func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, s := announcing(t)
+		l.n.b.journal = newClusterJournal(newReplication(l.n, false), nil)
+		l.n.up.Store(true)
+		s.failing(true)
+		l.add(&subscription{filter: "a"})
+		l.n.wg.Go(joining{n: l.n}.run)
+		time.Sleep(10 * subscribeTimeout)
+		require.False(t, l.n.announced.Load())
+		s.failing(false)
+		time.Sleep(10 * time.Second)
+		require.True(t, l.n.announced.Load())
+	})
+}
+
+// Guarantee 1: x announces that it has no more subscribers for a filter, and inherits a session
+// with that filter before the announcement is applied. The route must stay until x sends an
+// announcement that takes the inherited session into account.
+func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
+	const group = "$share/g/t"
+	one := fsm.Members{All: 1, Online: 1}
+	routes := func(step uint64, m fsm.Members) []byte {
+		cmd := fsm.RoutesCommand(step)
+		for _, filter := range []string{"t", group, "of others"} {
+			cmd = fsm.AppendRoute(cmd, filter, m)
+		}
+		return cmd
+	}
+	for name, restored := range map[string]bool{"from the log": false, "from a snapshot": true} {
+		t.Run(name, func(t *testing.T) {
+			n := newSending(t, "x", "y")
+			sm := (*stateMachine)(n.clusterNode)
+			id := ""
+			for ; n.state.Open("y", "x").HeirOf(id) != "x"; id += "i" {
+			}
+			kept := n.state.KeepForTest(id)
+			kept.Expiry, kept.Subscriptions = 60, map[string][]byte{"t": {}, group: {}}
+			n.state.Facts().Owners[id] = &fsm.Owner{Node: "y", Home: "y", Epoch: 1}
+			n.state.SetRoute("x", "of others", one)
+			sm.NodeDown(9, Node{Name: "y"}, "x")
+			if restored {
+				write, err := sm.Snapshot()
+				require.NoError(t, err)
+				var b bytes.Buffer
+				require.NoError(t, write(&b))
+				n = newSending(t)
+				sm = (*stateMachine)(n.clusterNode)
+				require.NoError(t, sm.Restore(&b))
+			}
+			require.ElementsMatch(t, []string{"t", group, "of others"},
+				sm.Apply(10, "x", routes(8, fsm.Members{})))
+			require.True(t, n.state.HasRoute("x", "t"))
+			require.True(t, n.state.HasRoute("x", group))
+			require.Empty(t, sm.Apply(11, "x", fsm.RoutesCommand(8)))
+			require.Empty(t, sm.Apply(12, "x", fsm.AppendRoute(fsm.RoutesCommand(8), "new", one)))
+			require.True(t, n.state.HasRoute("x", "new"), "what comes is true at once")
+			require.Empty(t, sm.Apply(13, "x", routes(9, fsm.Members{})))
+			require.False(t, n.state.HasRoute("x", "t"))
+			require.False(t, n.state.HasRoute("x", group))
+		})
+	}
+}
+
+// If the cluster has kept a route that this node wanted to remove, the node announces the removal
+// again.
+func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, s := announcing(t)
+		s.leave = []string{"gone"}
+		l.add(&subscription{filter: "gone"})
+		l.remove(&subscription{filter: "gone"})
+		time.Sleep(time.Minute)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		announced := s.announce
+		if announced[0]["gone"] { // the first announcement was made before the filter was removed
+			announced = announced[1:]
+		}
+		require.Equal(t, []map[string]bool{{"gone": false}, {"gone": false}}, announced)
+	})
+}
+
+// An announcement of routes says up to which step of the log it includes inherited sessions. A step
+// counts only after its sessions were restored.
+func TestAnnouncementsTellWhatInheritedSessionsTheyCount(t *testing.T) {
+	n := newAgreed(t).n
+	q := &n.adoptions
+	q.reach(4)
+	require.EqualValues(t, 4, q.made())
+	q.add(&adoption{discard: true}, &adoption{index: 7}, &adoption{index: 9})
+	require.EqualValues(t, 6, q.made())
+	q.reach(9)
+	require.EqualValues(t, 6, q.made())
+	q.queue, q.making = q.queue[2:], 7
+	require.EqualValues(t, 6, q.made())
+	q.haveMade()
+	require.EqualValues(t, 8, q.made())
+	q.queue = nil
+	require.EqualValues(t, 9, q.made())
+}

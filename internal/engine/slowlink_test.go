@@ -1,0 +1,203 @@
+package engine
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// slowLink is a store behind a slow connection.
+type slowLink struct {
+	oneSession
+	each time.Duration // for one record
+}
+
+func (s *slowLink) Scan(ctx context.Context, space string, from []byte,
+	fn func(_, _ []byte) error,
+) error {
+	return s.oneSession.Scan(ctx, space, from, func(key, value []byte) error {
+		select {
+		case <-time.After(s.each):
+			return fn(key, value)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
+}
+
+// Guarantee 5: a node inherits a session, and needs longer than storePatience to read it, because
+// its link to the shared store is slow. It must read the session to its end, and not begin anew
+// each time. Meanwhile nobody waits for the session for longer than storePatience.
+func TestSessionIsReadOverASlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		s := n.b.newSession("m")
+		s.expiry, s.durable = 60, true
+		for range 100 {
+			s.core.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
+		}
+		store := &slowLink{each: storePatience / 50}
+		store.ops = append([]Op{s.metaOp()}, s.wholeOps()...)
+		shareLog(n.clusterNode, newCommonLog(store, n.b.log))
+		o := &fsm.Owner{Home: "self", Epoch: 1, Settled: 1}
+		n.state.Facts().Owners["m"] = o
+		a := &adoption{sessions: []inherited{{ClientID: "m", Owner: *o, Kept: new(fsm.Session)}}}
+		done := make(chan struct{})
+		go func() { n.b.journal.homes.loadInherited(a); close(done) }()
+		time.Sleep(storePatience + time.Second)
+		require.NotNil(t, n.adoptions.unread.Load(), "messages for the session wait for too long")
+		time.Sleep(time.Minute)
+		n.cancel()
+		<-done
+		require.Len(t, a.sessions, 1)
+		require.Len(t, a.sessions[0].Kept.Entries, 100)
+		require.Nil(t, n.adoptions.unread.Load())
+	})
+}
+
+// restlessStore is a store that does not answer before a given time.
+type restlessStore struct {
+	oneSession
+	back time.Time
+}
+
+func (s *restlessStore) Scan(ctx context.Context, space string, from []byte,
+	fn func(_, _ []byte) error,
+) error {
+	if time.Now().Before(s.back) {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return s.oneSession.Scan(ctx, space, from, fn)
+}
+
+// Guarantee 5: a new cluster begins with the sessions in the store, which stops answering when a
+// node has just begun to read them. The node must not crash, and must continue when the store is
+// back.
+func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		n.c = alone{n.c.(idle), n.state}
+		s := n.b.newSession("m")
+		s.expiry, s.durable = 60, true
+		store := &restlessStore{back: time.Now().Add(2 * storePatience)}
+		store.ops = []Op{s.metaOp()}
+		log := newCommonLog(store, n.b.log)
+		log.note = func([][]byte, *acceptance) {}
+		shareLog(n.clusterNode, log)
+		go n.b.journal.replication.run(n.life)
+		go n.adoptions.run()
+		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
+		time.Sleep(4 * storePatience)
+		restored := n.b.sessions.get("m")
+		require.NotNil(t, restored)
+		restored.mu.Lock()
+		restored.stopExpiry()
+		restored.mu.Unlock()
+	})
+}
+
+// Guarantee 5: some records of a session in the shared store are damaged. The heir ignores them.
+// Otherwise it could adopt neither this session nor any later one.
+func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer n.cancel()
+		s := n.b.newSession("m")
+		s.expiry, s.durable = 60, true
+		for range 3 {
+			s.core.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
+		}
+		whole := append([]Op{s.metaOp()}, s.wholeOps()...)
+		for i := range whole {
+			for _, value := range [][]byte{whole[i].Value[:1], whole[i].Value[:3], {77}, {}} {
+				store := new(oneSession)
+				store.ops = slices.Clone(whole)
+				store.ops[i].Value = value
+				store.ops = append(store.ops, Op{Key: []byte{}, Value: value})
+				shareLog(n.clusterNode, newCommonLog(store, n.b.log))
+				kept, err := n.commonLog.load(t.Context(), "m", Fence{}, func() {})
+				require.NoError(t, err)
+				require.Len(t, kept.Entries, 3-min(i, 1))
+				require.GreaterOrEqual(t, kept.Expiry, uint32(60))
+			}
+		}
+	})
+}
+
+// narrow is a store that can be sent only so many bytes within storePatience.
+type narrow struct {
+	emptyStore
+	bytes int
+}
+
+func (s *narrow) CommitFenced(ctx context.Context, ops []Op, _ map[string]Fence) ([]string, error) {
+	select {
+	case <-time.After(storePatience * time.Duration(sizeOf(ops)) / time.Duration(s.bytes)):
+		return nil, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// The link to the shared store is too slow for one large commit. The journal must commit less at a
+// time. Otherwise the node could store nothing any more.
+func TestJournalIsStoredOverASlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := newCommonLog(&narrow{bytes: storeChunk / 10}, slog.New(slog.DiscardHandler))
+		j.note = func([][]byte, *acceptance) {}
+		for i := range 2 * storeChunk >> 14 {
+			j.write(strconv.Itoa(i), Fence{Epoch: 1}, nil,
+				Op{Key: []byte{1}, Value: make([]byte, 1<<14)})
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { j.run(ctx) })
+		defer wg.Wait()
+		defer cancel()
+		time.Sleep(40 * storePatience)
+		j.mu.Lock()
+		left, fails := j.bytes, j.health.fails()
+		j.mu.Unlock()
+		require.Zero(t, left)
+		require.False(t, fails)
+	})
+}
+
+// The queue of one session is written at once, and needs longer than storePatience. The commit must
+// get more time. Otherwise the node could store nothing any more. A node that stops does not wait
+// that long.
+func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
+	for _, stops := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			j := newCommonLog(&narrow{bytes: storeChunk / 8}, slog.New(slog.DiscardHandler))
+			j.note = func([][]byte, *acceptance) {}
+			j.write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, storeChunk)})
+			ctx, cancel := context.WithCancel(t.Context())
+			var wg sync.WaitGroup
+			wg.Go(func() { j.run(ctx) })
+			if stops {
+				time.Sleep(9 * storePatience) // the fourth attempt has begun
+			} else {
+				time.Sleep(40 * storePatience)
+			}
+			cancel()
+			began := time.Now()
+			wg.Wait()
+			require.Equal(t, stops, j.bytes > 0)
+			require.LessOrEqual(t, time.Since(began), 2*storePatience)
+		})
+	}
+}

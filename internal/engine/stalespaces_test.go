@@ -1,0 +1,62 @@
+package engine
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantee 7: a member of a shared group gets a message that is handed on. In the same commit, the
+// shared store refuses a session that this node has lost. Only if that is the member's own session,
+// the message may be lost, and the sender must give it to another member.
+func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
+	const group = "$share/g/t"
+	lost := &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3, Since: 9}
+	for name, c := range map[string]struct {
+		gone string
+		want packets.ReasonCode
+	}{
+		"another session is lost": {"other", packets.Success},
+		"the member is lost":      {"m", packets.ServerUnavailable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newSending(t)
+			n.c = agreeing{n.c.(idle)}
+			store := &heldStore{stale: []string{sessionPrefix + c.gone}}
+			j := newCommonLog(store, n.b.log)
+			shareLog(n.clusterNode, j)
+			j.stale = n.gone
+			j.note = func(_ [][]byte, wait *acceptance) {}
+			fence := Fence{Epoch: 3, Step: 2}
+			for _, id := range []string{"m", "other"} {
+				n.state.Facts().Owners[id] = &fsm.Owner{
+					Node: "self", Home: "self",
+					Epoch: 3, Settled: 3, Since: 2,
+				}
+			}
+			m := n.member("m", group)
+			m.expiry, m.fence, m.durable = 60, fence, true
+			j.write(sessionPrefix+"other", fence, nil, Op{Space: sessionPrefix + "other"})
+
+			result := make(chan packets.ReasonCode, 1)
+			e := core.Entry{
+				Msg: &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1},
+				QoS: 1, Share: group,
+			}
+			n.b.handOn([]core.Entry{e}, func(_ *core.Entry, given bool, code packets.ReasonCode) {
+				require.True(t, given)
+				result <- code
+			})
+			require.Empty(t, result)
+			n.state.Facts().Owners[c.gone] = lost
+			n.b.journal.replication.propose()
+			for j.commit(t.Context()) {
+			}
+			require.Equal(t, c.want, <-result)
+		})
+	}
+}

@@ -1,0 +1,97 @@
+package engine
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/mqtttest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// commits is a store that records the number of changes in each commit.
+type commits struct {
+	Storage
+	sizes []int
+}
+
+func (c *commits) Commit(_ context.Context, ops []Op) error {
+	c.sizes = append(c.sizes, len(ops))
+	return nil
+}
+
+func (*commits) Scan(context.Context, string, []byte, func(key, value []byte) error) error {
+	return nil
+}
+
+func (*commits) Close() error { return nil }
+
+// A QoS 2 message and its packet identifier are in the same commit. If the broker crashed in
+// between, the client would send the message again [MQTT-4.4.0-1], and the subscribers would get it
+// twice.
+func TestNoCommitBeginsWithinAnExchange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(Config{})
+		store := new(commits)
+		j := newStoreLog(store, b.log)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go j.run(ctx)
+		j.beginExchange()
+		j.write(Op{Space: "s", Key: []byte("message")})
+		next := false
+		synctest.Wait()
+		go func() {
+			j.beginExchange()
+			defer j.endExchange()
+			next = true
+		}()
+		synctest.Wait()
+		require.Empty(t, store.sizes)
+		require.False(t, next, "the commit must not wait for later exchanges")
+		j.write(Op{Space: "s", Key: []byte("identifier")})
+		j.endExchange()
+		synctest.Wait()
+		require.Equal(t, []int{2}, store.sizes)
+		require.True(t, next)
+	})
+}
+
+// A client's PUBLISH is such an exchange. It is not routed while a commit is about to begin.
+func TestPublishIsAnExchange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := New(Config{Storage: new(commits)})
+		require.NoError(t, b.Start(t.Context()))
+		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
+		client := func(id string) *mqtttest.Client {
+			conn, err := b.Dial(t.Context())
+			require.NoError(t, err)
+			c := mqtttest.New(t, conn, packets.V5)
+			t.Cleanup(c.Close)
+			c.Connect(&packets.Connect{ClientID: id, Properties: packets.Properties{
+				SessionExpiryInterval: packets.Some(uint32(60)),
+			}})
+			return c
+		}
+		client("sub").Subscribe(2, "t")
+		pub := client("pub")
+		synctest.Wait()
+		j := b.ownLog
+		j.mu.Lock()
+		j.exchanges.cut = make(chan struct{})
+		j.mu.Unlock()
+		pub.Send(&packets.Publish{QoS: 2, TopicName: "t", PacketID: 1})
+		pub.ExpectNothing(time.Minute)
+		s := b.sessions.get("sub")
+		s.mu.Lock()
+		require.Zero(t, s.core.Len())
+		s.mu.Unlock()
+		j.mu.Lock()
+		j.letExchanges()
+		j.mu.Unlock()
+		pub.Expect(packets.TypePubRec)
+	})
+}

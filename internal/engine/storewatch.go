@@ -1,0 +1,209 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"math/rand/v2"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/record"
+)
+
+// A shared store can lose its data and continue to work: it may have been emptied, or restarted
+// with an empty disk or an old backup. The nodes still have their sessions in memory, and
+// everything else in the replicated log. So nothing that was acknowledged is lost if they write
+// it again.
+//
+// To notice this, every node writes a sign into the store, a number that grows, and checks every
+// second whether it is there. If it is missing, or is older than the last number that the store
+// has confirmed, the store has lost data. Only the writes after the last sign may be missing if the
+// server has restarted, or if a replica has taken over; see RunTeller.
+//
+//	Space "sign/NAME"  key "s" → the run of the node, number
+
+const (
+	signPrefix = "sign/"
+	// signLook is the time between two checks.
+	signLook = time.Second
+	// signLeap is added to a Fence that was too small because a clock was set back.
+	signLeap = 1 << 50
+)
+
+// The sign is written again and again. The mark is written only with the first sign, and after a
+// loss: a sign alone could be written just after a loss, which would then go unnoticed.
+var signKey, markKey = []byte{'s'}, []byte{'m'}
+
+// storeWatch checks the store for lost data.
+type storeWatch struct {
+	n         *clusterNode
+	space     string
+	run       uint64
+	number    uint64 // of the last sign that was written
+	confirmed uint64 // of the last sign that the store has confirmed
+	fence     Fence
+	lost      bool                // the store has lost data that this node has not written again
+	runs      map[string]struct{} // of its servers so far
+}
+
+// watchStore checks for lost data, and then writes the data of this node again, until the node
+// stops.
+func (n *clusterNode) watchStore() {
+	w := &storeWatch{
+		n: n, space: signPrefix + n.self.Name, run: rand.Uint64(),
+		fence: Fence{Epoch: uint64(time.Now().UnixNano())},
+	}
+	for {
+		pause := signLook
+		if w.confirmed == 0 {
+			pause = lookAgain // a loss before the first sign cannot be noticed
+		}
+		select {
+		case <-time.After(pause):
+		case <-n.life.Done():
+			return
+		}
+		if n.serving() {
+			w.look()
+		}
+	}
+}
+
+// look checks for the last sign and writes the next one. After a loss, it then writes the data of
+// this node again, so that the next call also notices a loss that happens meanwhile. Errors are
+// ignored, since the next call tries again.
+func (w *storeWatch) look() {
+	ctx, cancel := context.WithTimeout(w.n.life, storePatience)
+	defer cancel()
+	if w.confirmed > 0 {
+		there, err := w.there(ctx)
+		if err != nil {
+			return
+		}
+		if !there {
+			w.confirmed, w.lost = 0, true
+			w.n.b.log.Error("THE STORE HAS LOST DATA: it was emptied, or it restarted without data that it had confirmed. This node writes its data again.  "+
+				"Configure the store so that it keeps all data: appendonly yes, maxmemory-policy noeviction",
+				"node", w.n.self.Name)
+		}
+	}
+	if w.restarted(ctx) && !w.lost {
+		w.lost = true
+		w.n.b.log.Warn("the store has restarted, or another server has taken over. This node writes its data again, since the last writes may be missing.",
+			"node", w.n.self.Name)
+	}
+	w.number++
+	store := w.n.commonLog.store
+	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(record.New(), w.run),
+		w.number)
+	ops := []Op{{Space: w.space, Key: signKey, Value: value}}
+	if w.confirmed == 0 {
+		ops = append(ops, Op{Space: w.space, Key: markKey, Value: value})
+	}
+	// The store may also have lost its data while no node was running. The generation is 0 while
+	// the replicated state is being replaced.
+	if generation := w.n.generation(); w.confirmed == 0 && generation > 0 {
+		ops = append(ops, Op{
+			Space: spaceCluster, Key: generationKey,
+			Value: codec.AppendUint(record.New(), generation),
+		})
+	}
+	stale, err := store.CommitFenced(ctx, ops, map[string]Fence{w.space: w.fence})
+	switch {
+	case err != nil:
+	case len(stale) > 0:
+		w.fence.Epoch += signLeap
+	default:
+		w.confirmed = w.number
+		w.n.signed.Store(time.Now().UnixNano())
+		if w.lost {
+			w.lost = false
+			w.n.writeAgain(w.n.life)
+		}
+	}
+}
+
+// canWrite reports whether this node has just written to the store.
+func (h commonHomes) canWrite() bool {
+	return !h.log.health.fails() && time.Since(time.Unix(0, h.n.signed.Load())) < 3*signLook
+}
+
+// restarted reports whether a server of the store has begun a new run since the last call.
+func (w *storeWatch) restarted(ctx context.Context) (is bool) {
+	teller, ok := w.n.commonLog.store.(RunTeller)
+	if !ok {
+		return false
+	}
+	runs, err := teller.Runs(ctx)
+	if err != nil || len(runs) == 0 {
+		return false
+	}
+	first := w.runs == nil
+	if first {
+		w.runs = make(map[string]struct{})
+	}
+	for _, run := range runs {
+		if _, known := w.runs[run]; !known {
+			w.runs[run], is = struct{}{}, !first
+		}
+	}
+	return is
+}
+
+// there reports whether the store has the mark, and the last sign that it has confirmed or a later
+// one.
+func (w *storeWatch) there(ctx context.Context) (there bool, err error) {
+	marked, signed := false, false
+	err = w.n.commonLog.store.Scan(ctx, w.space, nil, func(key, value []byte) error {
+		r, err := record.Open(value)
+		if err != nil {
+			return err
+		}
+		run, number := r.Fixed64(), r.Fixed64()
+		own := r.Err() == nil && run == w.run
+		if bytes.Equal(key, markKey) {
+			marked = own
+		} else {
+			signed = own && number >= w.confirmed
+		}
+		return nil
+	})
+	return marked && signed, err
+}
+
+// writeAgain writes the data of this node to a store that has lost it. The journal never has more
+// than a part of that data, whether the store works or not.
+func (n *clusterNode) writeAgain(ctx context.Context) {
+	j := n.commonLog
+	count := 0
+	for _, s := range n.b.sessions.all() {
+		if j.awaitRoom(ctx) != nil {
+			return
+		}
+		s.mu.Lock()
+		switch {
+		case s.phase == phaseAdopting:
+			s.rewrite = true // it is written when the adoption ends
+			count++
+		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting), s.isEnding():
+			j.writeWhole(s)
+			count++
+		}
+		s.mu.Unlock()
+	}
+	n.keeper.mu.Lock()
+	keeps := n.keeper.fence != Fence{}
+	if keeps {
+		n.keeper.levelAgain()
+	}
+	n.keeper.mu.Unlock()
+	n.b.log.Info("the store gets the data of this node again", "node", n.self.Name,
+		"sessions", count, "retained_and_bans", keeps)
+}
+
+// generation returns the number of the cluster from the replicated state.
+func (n *clusterNode) generation() uint64 {
+	return fsm.GenerationOf(n.state.Epoch())
+}

@@ -1,0 +1,262 @@
+package engine
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// will is the Will Message of one connection, from the CONNECT until the will is published or
+// void.
+type will struct {
+	b       *Broker
+	client  ClientInfo
+	message Message
+	delay   time.Duration
+	epoch   uint64 // of the claim of the ClientID, in a cluster
+
+	mu     sync.Mutex
+	timer  *time.Timer
+	done   bool
+	stored uint64        // key in the store, 0 if it is not there; see willstore.go
+	again  bool          // it was in the store when the broker started
+	pause  time.Duration // the last pause between two attempts to publish it
+}
+
+// willMessage returns the will of a CONNECT, or nil.
+func willMessage(p *packets.Connect) *Message {
+	if p.Will == nil {
+		return nil
+	}
+	return &Message{
+		TopicName: p.Will.TopicName, Payload: p.Will.Payload, QoS: p.Will.QoS,
+		Retain:     p.Will.Retain,
+		Properties: p.Will.Properties, Publisher: p.ClientID,
+	}
+}
+
+func newWill(b *Broker, c *conn, p *packets.Connect, m *Message) *will {
+	if m == nil {
+		return nil
+	}
+	w := &will{b: b, client: c.info(), message: *m}
+	if p.Will != nil {
+		w.delay = time.Duration(p.Will.Properties.WillDelayInterval.Or(0)) * time.Second
+	}
+	return w
+}
+
+// connectionEnded is called when the connection has ended without a DISCONNECT, or, with over
+// set, when the session has ended. It publishes the will, after its delay if the session
+// continues [MQTT-3.1.2-8]. It may be called again, and does not prolong the delay.
+func (w *will) connectionEnded(over bool) {
+	if over || w.delay == 0 {
+		w.publish()
+		return
+	}
+	if w.startDelay() && w.b.cluster != nil {
+		w.b.cluster.delays(w)
+	}
+}
+
+// startDelay returns false if the delay has begun before, or the will is void.
+func (w *will) startDelay() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case w.timer != nil || w.done:
+		return false
+	case w.stored != 0:
+		w.keepAnew(w.b.now().Add(w.delay).UnixNano())
+		w.publishAfter(w.delay, w.publish)
+	default:
+		w.timer = time.AfterFunc(w.delay, w.publish)
+	}
+	return true
+}
+
+// replaced is called when another CONNECT of the client is accepted. A will that is still delayed
+// is void [MQTT-3.1.3-9]. One that was refused because the store fails is tried for the last time:
+// later, it could replace what the client has retained since.
+func (w *will) replaced() {
+	w.mu.Lock()
+	due := w.done
+	w.mu.Unlock()
+	if due {
+		w.publish()
+	}
+	if w.cancel() {
+		w.withdraw()
+	}
+}
+
+// void makes the will void because the client has sent DISCONNECT. The channel is closed when the
+// cluster knows that. It is nil if the cluster need not be told.
+func (w *will) void() <-chan struct{} {
+	if !w.cancel() {
+		return nil
+	}
+	w.withdraw()
+	if w.b.cluster == nil {
+		return nil
+	}
+	return w.b.cluster.willDone(w.client.ClientID, w.epoch)
+}
+
+// awaitVoid waits up to a second for the result of void. A client that waits until the broker
+// closes the connection then knows that the loss of this node will not publish its will.
+func awaitVoid(voided <-chan struct{}) {
+	if voided == nil {
+		return
+	}
+	select {
+	case <-voided:
+	case <-time.After(time.Second):
+	}
+}
+
+// cancel makes the will void, and reports whether it was still to be published, for the first time
+// or again.
+func (w *will) cancel() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	pending := !w.done
+	w.done = true
+	if w.timer != nil && w.timer.Stop() {
+		pending = true
+	}
+	return pending
+}
+
+// setPrincipal changes the Principal with whose rights the will is published.
+func (w *will) setPrincipal(p *Principal) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.client.Principal = p
+	w.keepAnew(0)
+}
+
+// stop cancels a delayed will when the broker shuts down.
+func (w *will) stop() { w.cancel() }
+
+// publish publishes the will, unless that has happened. The client's rights are checked as for any
+// message.
+func (w *will) publish() {
+	if !w.cancel() {
+		return
+	}
+	if cl := w.b.cluster; cl != nil && !cl.serving() {
+		cl.publishLater(w)
+		return
+	}
+	w.publishNow()
+}
+
+// publishNow publishes the will, unless another node of the cluster does it.
+func (w *will) publishNow() {
+	b := w.b
+	if cl := b.cluster; cl != nil {
+		cl.lastWords.add()
+		defer cl.lastWords.done()
+		if cl.leavesToOthers(w) {
+			return
+		}
+	}
+	m := w.message
+	drop := func(why DropReason) {
+		b.Drop(DroppedEvent{
+			ClientID: w.client.ClientID, TopicName: m.TopicName, QoS: m.QoS,
+			Reason: why,
+		})
+	}
+	w.mu.Lock()
+	client := w.client
+	w.mu.Unlock()
+	ctx := b.life
+	err := errPanic
+	if isSys(m.TopicName) {
+		err = &Error{ReasonCode: packets.NotAuthorized}
+	} else {
+		b.Guard(func() {
+			err = b.authorize(ctx, &AccessRequest{
+				ClientID: client.ClientID, Principal: client.Principal, Action: ActionPublish,
+				Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
+			})
+		})
+	}
+	if err != nil {
+		drop(DropNotAuthorized)
+	} else if !w.intercept(&m, client) {
+		drop(DropIntercepted)
+	} else {
+		p := publishOf(&m)
+		// if it cannot be retained, subscribers still get it
+		m.Retain = m.Retain && b.mayRetain(&p, client.ClientID)
+		w.send(&m)
+		return
+	}
+	w.withdraw()
+	if b.cluster != nil {
+		b.cluster.willDone(w.client.ClientID, w.epoch)
+	}
+}
+
+// send routes the will's message.
+func (w *will) send(m *Message) {
+	cl := w.b.cluster
+	if cl == nil {
+		sc := w.b.scratchFor(m, w.client.ClientID)
+		w.identify(&sc.r)
+		err := w.b.publishWith(sc, m, w.client.ClientID, nil, w.accepted)
+		if err != nil {
+			w.tryAgain()
+			return
+		}
+		w.published(m)
+		return
+	}
+	origin := cl.beginWill(w, m)
+	if origin == nil {
+		return
+	}
+	cl.lastWords.add()
+	then := func(code packets.ReasonCode) {
+		if code.IsError() {
+			cl.publishAgain(w)
+		} else {
+			cl.willDone(w.client.ClientID, w.epoch)
+		}
+		cl.lastWords.done()
+	}
+	if err := w.b.publish(m, w.client.ClientID, origin, then); err != nil {
+		then(ReasonCodeOf(err, packets.ServerUnavailable))
+		return
+	}
+	w.published(m)
+}
+
+// published calls the observers.
+func (w *will) published(m *Message) {
+	if len(w.b.hooks.Published) > 0 {
+		w.b.published(w.client, m, true)
+	}
+}
+
+// intercept calls the interceptors, which may change m. It reports whether to publish the will.
+func (w *will) intercept(m *Message, client ClientInfo) bool {
+	hook := w.b.hooks.InterceptWill
+	if hook == nil {
+		return true
+	}
+	own := *m
+	own.Properties.UserProperties = slices.Clone(m.Properties.UserProperties)
+	var err error
+	if !w.b.Guard(func() { own, err = hook(w.b.life, client, own) }) || err != nil {
+		return false
+	}
+	*m = own
+	return topics.ValidateName(m.TopicName) == nil && m.QoS <= 2
+}

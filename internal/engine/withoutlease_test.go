@@ -1,0 +1,89 @@
+package engine
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// leasing is a Cluster whose lease the test controls.
+type leasing struct {
+	Cluster
+	held *atomic.Bool
+}
+
+func (l leasing) Serving() bool { return l.held.Load() }
+
+// Guarantee 3: the clients of a node without a lease may be connected to another node already.
+// Nodes that have not applied the loss still send messages here, and no session may get them before
+// the lease is back. See TestChaosWithSharedStore with the seed 1798265113407604.
+func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
+	const group = "$share/g/t"
+	id := msgID{Origin: 4, Number: 2}
+	arrivals := map[string]func(sm *stateMachine, accepted func(error)){
+		"forwarded": func(sm *stateMachine, accepted func(error)) {
+			r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: id, publisher: "p"}
+			sm.Receive("y", appendForward(newBatch(), r, []string{group}), accepted)
+		},
+		"passed on": func(sm *stateMachine, accepted func(error)) {
+			p := &passing{group: group, msg: &core.Message{ID: id, TopicName: "t", QoS: 1}}
+			if _, err := sm.Serve(sm.life, "y", passRequest(0, p)); err == nil {
+				accepted(nil)
+			}
+		},
+	}
+	endings := map[string]struct {
+		happen    func(sm *stateMachine, lease *atomic.Bool)
+		delivered int
+	}{
+		"lease is back": {func(sm *stateMachine, lease *atomic.Bool) {
+			lease.Store(true)
+			sm.ServingChanged(true)
+		}, 1},
+		"node gets a snapshot": {func(sm *stateMachine, _ *atomic.Bool) {
+			_ = sm.Restore(strings.NewReader(""))
+		}, 0},
+		"node is given up": {func(sm *stateMachine, _ *atomic.Bool) {
+			(*clusterNode)(sm).givenUp()
+		}, 0},
+		"node leaves": {func(sm *stateMachine, _ *atomic.Bool) {
+			sm.leaving.Store(true)
+			close(sm.adoptions.end)
+		}, 0},
+	}
+	for way, arrive := range arrivals {
+		for name, ending := range endings {
+			t.Run(way+"/"+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newSending(t, "y")
+					defer n.wg.Wait()
+					defer n.cancel()
+					m, sm := n.member("m", group), (*stateMachine)(n.clusterNode)
+					var lease, returned atomic.Bool
+					var answers atomic.Int32
+					n.c = leasing{n.c, &lease}
+					go func() {
+						arrive(sm, func(error) { answers.Add(1) })
+						returned.Store(true)
+					}()
+					time.Sleep(time.Minute)
+					require.Zero(t, m.last(), "the session got the message without a lease")
+					require.Zero(t, answers.Load())
+
+					ending.happen(sm, &lease)
+					synctest.Wait()
+					require.True(t, returned.Load())
+					require.EqualValues(t, ending.delivered, m.last())
+					require.EqualValues(t, ending.delivered, answers.Load())
+				})
+			})
+		}
+	}
+}
