@@ -313,7 +313,7 @@ func TestHookThatWouldNotBeCalled(t *testing.T) {
 	refused(nil, "no method of a hook")
 	wrong := "the method InterceptPublish of %v is a func(*shoal.PublishEvent) error; for a " +
 		"PublishInterceptor it must be a func(context.Context, *shoal.PublishEvent) error"
-	refused(halfHook{}, fmt.Sprintf(wrong, "shoal_test.halfHook"),
-		"the method Disconnected of shoal_test.halfHook has a pointer receiver: pass a pointer")
-	refused(&halfHook{}, fmt.Sprintf(wrong, "*shoal_test.halfHook"))
+	refused(halfHook{}, fmt.Sprintf(wrong, "brokertest.halfHook"),
+		"the method Disconnected of brokertest.halfHook has a pointer receiver: pass a pointer")
+	refused(&halfHook{}, fmt.Sprintf(wrong, "*brokertest.halfHook"))
 }
