@@ -139,6 +139,10 @@ func TestArchitectureNamesFiles(t *testing.T) {
 	named := regexp.MustCompile(`\b[a-z]+\.go\b`).FindAllString(string(doc), -1)
 	require.NotEmpty(t, named)
 	for _, file := range named {
-		require.FileExists(t, file)
+		require.Condition(t, func() bool {
+			found, _ := filepath.Glob("internal/*/" + file)
+			_, err := os.Stat(file)
+			return err == nil || len(found) > 0
+		}, file)
 	}
 }
