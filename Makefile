@@ -11,12 +11,16 @@ CHAOSTIME ?= 10m
 BENCH    ?= .
 PKG      ?= ./...
 
-.PHONY: all api api-record upgrade test race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
+.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
 
 all: lint test
 
 test:
 	go test $(PKG)
+
+# All tests at their full length; see docs/testing.md.
+test-long:
+	SHOAL_TEST_LONG=all go test -timeout 30m $(PKG)
 
 # RACEFLAGS=-count=5 for the repetitions that must be clean; they take longer than go test's ten minutes a package on a busy machine.
 race:
@@ -53,17 +57,17 @@ fuzz:
 		done; \
 	done
 
-# Random faults against clusters in virtual time, with seeds that are new each time: for CHAOSTIME each with sessions in the agreed order, in memory and on disk, with
-# a shared store, and for two nodes and one. A seed that fails is printed with the command that runs it again.
+# Random faults against all kinds of clusters in virtual time, with new seeds, for CHAOSTIME in total.
+# A seed that fails is printed with the command that runs it again.
 chaos:
-	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos' -v ./cluster/clustertest/nemesis
+	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
 
 # The same, while goroutines of the broker are suspended at random; see the command's documentation. The first run compiles Go's runtime anew.
 chaos-pauses:
 	go run ./cluster/clustertest/nemesis/internal/pauses $(BIN)/pauses
-	CHAOS_PAUSES=$(BIN)/pauses/log CHAOS_TIME=$(CHAOSTIME) go test -vet=off -overlay $(BIN)/pauses/overlay.json -count=1 -failfast -timeout 24h -run '^TestChaos' -v ./cluster/clustertest/nemesis
+	CHAOS_PAUSES=$(BIN)/pauses/log CHAOS_TIME=$(CHAOSTIME) go test -vet=off -overlay $(BIN)/pauses/overlay.json -count=1 -failfast -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
 
-# Random faults against three processes of examples/cluster, in real time, with files and with Redis. As root on Linux each has a host of its own, a network namespace, with
+# Random faults against three processes of examples/cluster, in real time, for CHAOSTIME in total, with files and with Redis. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
 	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./examples/cluster

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // dyingDisk is the network of a node that writes only a few times to its disk before it is killed.
@@ -49,10 +50,7 @@ func TestNewNodeStopsWhileItsDiskIsFull(t *testing.T) {
 // The first node of a cluster may be killed at any moment while it creates the cluster. It must do
 // it after a restart, because no other node can.
 func TestFirstNodeIsKilledWhileItBegins(t *testing.T) {
-	step := int64(1)
-	if testing.Short() {
-		step = 4
-	}
+	step := longtest.Or[int64](t, 4, 1)
 	for _, names := range [][]string{{"c01"}, {"c01", "c02", "c03"}} {
 		for writes := int64(1); writes < 14; writes += step {
 			bubble(t, func(t *testing.T, w *world) {

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // buffered is the network of a node whose connections carry 5 MiB a second, and take 4 MiB in
@@ -70,9 +71,7 @@ func (c *bufferedConn) Close() error {
 // While a node sends a large command to the leader, it continues to renew its lease. While the
 // leader sends it to the others, these continue to hear the leader.
 func TestLargeCommandDoesNotCostTheLease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("commands of many megabytes")
-	}
+	longtest.Only(t, "commands of many megabytes")
 	for _, overGRPC := range []bool{false, true} {
 		t.Run(fmt.Sprintf("RaftOverGRPC=%v", overGRPC), func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {

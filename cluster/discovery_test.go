@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // directory is a Discovery as somebody might write it over a database: every node enters its
@@ -58,7 +59,7 @@ func TestWithOwnDiscovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("tests that others are, once more")
 	}
-	for name, test := range map[string]func(*testing.T){
+	for name, test := range longtest.Cases(t, map[string]func(*testing.T){
 		"ThreeNodesForm":             TestThreeNodesForm,
 		"TwoNodesOfOneName":          TestTwoNodesOfOneName,
 		"NamesakeOfANodeThatStood":   TestNamesakeOfANodeThatStoodStill,
@@ -68,7 +69,7 @@ func TestWithOwnDiscovery(t *testing.T) {
 		"TwoClustersStayApart":       TestTwoClustersStayApart,
 		"BootstrapLooksForThoseItIs": TestBootstrapLooksForThoseItIsToJoin,
 		"BeginWhenAllAreThere":       TestBeginWhenAllAreThere,
-	} {
+	}, "ThreeNodesForm", "RestartAtOtherAddresses") {
 		t.Run(name, func(t *testing.T) {
 			listed = new(directory)
 			defer func() { listed = nil }()

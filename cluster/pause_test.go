@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/testports"
 )
 
@@ -84,9 +85,7 @@ func (p *process) said(word string) (last string, all []string) {
 // All nodes are suspended at once, like the processes of a suspended machine. When they continue,
 // no node is declared lost.
 func TestAllProcessesPaused(t *testing.T) {
-	if testing.Short() {
-		t.Skip("processes that stand still for seconds")
-	}
+	longtest.Only(t, "processes that stand still for seconds")
 	all := startProcesses(t, "c01", "c02", "c03")
 	serving := func() bool {
 		for _, p := range all {

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // authority signs certificates.
@@ -140,7 +142,7 @@ func TestSecured(t *testing.T) {
 func TestStrangersAreRefused(t *testing.T) {
 	ours, theirs := newAuthority(t), newAuthority(t)
 	const certificate, key = "does not show a valid certificate", "with a wrong key"
-	for name, tc := range map[string]struct {
+	for name, tc := range longtest.Cases(t, map[string]struct {
 		tune func(*Config)
 		line string
 	}{
@@ -159,7 +161,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		"another gossip key": {func(c *Config) {
 			c.GossipKeys = [][]byte{gossipKey(9)}
 		}, key},
-	} {
+	}, "no TLS", "another authority's certificate", "another gossip key") {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				var lines logLines

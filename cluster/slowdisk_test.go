@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // slowDisk is the network of a node whose disk takes 2 MiB a second.
@@ -26,9 +27,7 @@ func (d slowDisk) Write(size int) (int, error) {
 // A slow disk needs long for a large command. It must not be taken for one that does not respond,
 // because all nodes would keep apart in turn, and nothing would be agreed on any more.
 func TestLargeCommandOnSlowDisks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("commands of many megabytes")
-	}
+	longtest.Only(t, "commands of many megabytes")
 	bubble(t, func(t *testing.T, w *world) {
 		onDisk(t, w)
 		disk := w.tune

@@ -51,6 +51,7 @@ func stopNodes(t testing.TB, nodes []*node) {
 func TestLoopback(t *testing.T) {
 	for _, overGRPC := range []bool{false, true} {
 		t.Run(fmt.Sprintf("RaftOverGRPC=%v", overGRPC), func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
 			nodes := onLoopback(t, func(c *Config) {
 				c.RaftOverGRPC = overGRPC

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/ldap"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -157,6 +158,7 @@ func TestContract(t *testing.T) {
 	}
 	authtest.Run(t, s)
 	t.Run("standstill", func(t *testing.T) {
+		longtest.Only(t, "three timeouts")
 		s.Down, s.Up = func(*testing.T) {
 			server.Signal(syscall.SIGSTOP)
 		}, func(*testing.T) { server.Signal(syscall.SIGCONT) }

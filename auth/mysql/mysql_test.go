@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/auth/sqlsource"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -90,6 +91,7 @@ func TestContract(t *testing.T) {
 	}
 	authtest.Run(t, suite)
 	t.Run("standstill", func(t *testing.T) {
+		longtest.Only(t, "three timeouts")
 		suite.Down = func(*testing.T) { server.SignalAll(syscall.SIGSTOP) }
 		suite.Up = func(*testing.T) { server.SignalAll(syscall.SIGCONT) }
 		authtest.Run(t, suite)

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/redis"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -81,6 +82,7 @@ func contract(t *testing.T, cfg redis.Config, admin rueidis.ClientOption,
 }
 
 func TestContract(t *testing.T) {
+	t.Parallel()
 	server := testservers.Redis(t)
 	admin := rueidis.ClientOption{InitAddress: []string{server.Addr()}}
 	fill(t, admin)
@@ -90,6 +92,7 @@ func TestContract(t *testing.T) {
 
 // TestStandstill checks that a server that does not respond does not block logins.
 func TestStandstill(t *testing.T) {
+	longtest.Only(t, "three timeouts")
 	server := testservers.Redis(t)
 	admin := rueidis.ClientOption{InitAddress: []string{server.Addr()}}
 	fill(t, admin)
@@ -100,6 +103,7 @@ func TestStandstill(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	nodes := testservers.RedisCluster(t)
 	admin := rueidis.ClientOption{InitAddress: []string{nodes[0].Addr()}}
 	fill(t, admin)

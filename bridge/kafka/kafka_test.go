@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/kafka"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
@@ -149,6 +150,7 @@ func TestContractFake(t *testing.T) {
 }
 
 func TestContractReal(t *testing.T) {
+	longtest.Only(t, "a real Kafka starts four times")
 	t.Parallel()
 	k := testservers.Kafka(t)
 	t.Run("Cluster", func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/kafka"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/testservers"
 )
 
@@ -44,9 +45,7 @@ const kafkaAway = "SHOAL_TEST_KAFKA_AWAY"
 // Kafka is killed several times while messages are sent in both directions. All of them arrive, in
 // order for each key.
 func TestKilledWhileMessagesCross(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a real Kafka is killed three times")
-	}
+	longtest.Only(t, "a real Kafka is killed three times")
 	t.Parallel()
 	rounds, away := 3, 500*time.Millisecond
 	if text := os.Getenv(kafkaAway); text != "" {

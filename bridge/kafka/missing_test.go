@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/kafka"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 type drops chan shoal.DroppedEvent
@@ -19,6 +20,7 @@ func (d drops) MessageDropped(e shoal.DroppedEvent) { d <- e }
 // Messages for a topic that Kafka does not have, and may not create, are refused after some time.
 // Otherwise they would fill the bridge.
 func TestMissingTopicIsRefused(t *testing.T) {
+	longtest.Only(t, "the client waits a minute for the topic")
 	t.Parallel()
 	server, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, "there"))
 	require.NoError(t, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/client"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
@@ -131,6 +132,7 @@ func TestContractMosquitto(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
+	longtest.Only(t, "a node is lost in real time")
 	bridgetest.RunCluster(t, contract(t, testservers.Mosquitto(t).Addr(), packets.V5))
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/webhook"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -43,6 +44,7 @@ func TestContract(t *testing.T) {
 }
 
 func TestCluster(t *testing.T) {
+	longtest.Only(t, "a node is lost in real time")
 	s := newServer(t, nil)
 	bridgetest.RunCluster(t, bridgetest.Far{
 		Bridge: func(testing.TB) shoal.Bridge {

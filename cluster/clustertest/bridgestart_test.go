@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // counted is a ferry that records on which nodes it was started.
@@ -28,9 +29,10 @@ func (c *counted) Run(ctx context.Context, h *shoal.BridgeHost) error {
 // bridge, and keeps it. Otherwise messages that were not acknowledged yet would cross a second
 // time.
 func TestBridgeStaysWhereItBegan(t *testing.T) {
-	for _, gap := range []time.Duration{
+	gaps := []time.Duration{
 		0, 360 * time.Millisecond, 760 * time.Millisecond, 1400 * time.Millisecond, 2 * time.Second,
-	} {
+	}
+	for _, gap := range longtest.Or(t, gaps[2:3], gaps) {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
 			crossed, begun := &far{slow: 10 * time.Millisecond}, new(far)
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -5,11 +5,13 @@ import (
 	"os/exec"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 const waitsForEver = "SHOAL_TEST_WAITS_FOR_EVER"
@@ -20,7 +22,11 @@ func TestWaitsForEver(t *testing.T) {
 		t.Skip("is run by TestWaitingForEverFails")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.New(t, 3)
+		var opts []clustertest.Option
+		if os.Getenv(waitsForEver) != clustertest.DefaultTimeLimit.String() {
+			opts = append(opts, clustertest.WithTimeLimit(time.Minute))
+		}
+		c := clustertest.New(t, 3, opts...)
 		sub, err := c.Node(0).Broker().Subscribe(t.Context(), []string{"never"},
 			shoal.SubscribeOptions{})
 		require.NoError(t, err)
@@ -31,14 +37,12 @@ func TestWaitsForEver(t *testing.T) {
 
 // A test that waits for something that never happens fails within seconds, with a message.
 func TestWaitingForEverFails(t *testing.T) {
-	if testing.Short() {
-		t.Skip("half an hour of virtual time, slow with the race detector")
-	}
+	limit := longtest.Or(t, "1m0s", "30m0s")
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestWaitsForEver$",
 		"-test.timeout=5m")
-	cmd.Env = append(os.Environ(), waitsForEver+"=1")
+	cmd.Env = append(os.Environ(), waitsForEver+"="+limit)
 	out, err := cmd.CombinedOutput()
 	require.Error(t, err)
-	require.Contains(t, string(out), "the test has not ended after 30m0s of its own clock")
+	require.Contains(t, string(out), "the test has not ended after "+limit+" of its own clock")
 	require.NotContains(t, string(out), "panic:")
 }

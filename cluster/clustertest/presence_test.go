@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -59,11 +60,11 @@ func TestDelayedWillEndsWithTheSession(t *testing.T) {
 		}
 		p.Will.Properties.WillDelayInterval = packets.Some(uint32(30))
 	}
-	for name, end := range map[string]func(*clustertest.Cluster, int){
+	for name, end := range longtest.Cases(t, map[string]func(*clustertest.Cluster, int){
 		"control: connection lost": func(*clustertest.Cluster, int) {},
 		"node lost":                (*clustertest.Cluster).Kill,
 		"node stopped":             (*clustertest.Cluster).Stop,
-	} {
+	}, "node lost") {
 		t.Run(name, func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -26,7 +27,7 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 		ack := mqtt.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
 		require.True(t, ack.ReasonCode.IsError())
 	}
-	for name, happens := range map[string]func(*testing.T, *clustertest.Cluster, bubble.Roles){
+	cases := map[string]func(*testing.T, *clustertest.Cluster, bubble.Roles){
 		"no loss": refuse,
 		"refused again and again": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
 			for range 3 {
@@ -52,7 +53,8 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 			time.Sleep(time.Second)
 			c.Kill(r.Other)
 		},
-	} {
+	}
+	for name, happens := range longtest.Cases(t, cases, "home lost") {
 		t.Run(name, func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -18,6 +19,7 @@ import (
 // QoS 0 messages faster than the nodes can replicate them. The broker reads from it more slowly,
 // and no message is lost.
 func TestFloodOfRetainedMessagesIsPaced(t *testing.T) {
+	longtest.Only(t, "a hundred megabytes of retained messages")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		const messages = 1500
 		payload := bytes.Repeat([]byte("x"), 64<<10)

@@ -14,13 +14,17 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // TestGroupOfRoamingClients checks guarantee 7: the members of a shared group, and those who
 // publish to it with QoS 2, connect to one node after another. The group gets each message once.
 func TestGroupOfRoamingClients(t *testing.T) {
-	life := roaming{delay: 3 * time.Millisecond, stay: time.Second, messages: 250, breaks: 20}
+	life := roaming{
+		delay: 3 * time.Millisecond, stay: time.Second, messages: longtest.Or(t, 50, 250),
+		breaks: 20,
+	}
 	life.run(t, func(*clustertest.Cluster) {})
 }
 

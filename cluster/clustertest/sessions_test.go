@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -114,7 +115,7 @@ func TestStreamFollowsSession(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-				const messages = 300
+				messages := longtest.Or(t, 160, 300)
 				sub := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(600))
 				sub.Subscribe(2, "s")
 				pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)

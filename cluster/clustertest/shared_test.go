@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -171,7 +172,7 @@ func (p *publishers) end(t *testing.T) map[string]bool {
 // node is lost, at any moment.
 func TestSharedWhileMemberMoves(t *testing.T) {
 	for lostAfter := range 8 {
-		if testing.Short() && lostAfter%4 != 0 {
+		if !longtest.Enabled(t) && lostAfter%4 != 0 {
 			continue
 		}
 		after := time.Duration(lostAfter) * 190 * time.Millisecond

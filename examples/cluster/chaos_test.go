@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
 	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // kinds returns the faults that can happen to a target, or those of them that CHAOS_KINDS contains.
@@ -108,12 +109,10 @@ func newRedis(t *testing.T, s *programtest.Switch) *redisServer {
 // in a Redis server that all nodes share.
 //
 // By default it uses fixed seeds. CHAOS_SEED selects one seed. With CHAOS_TIME it uses new seeds
-// for the given duration. CHAOS_STORE, which is files or Redis, selects where the sessions are.
+// for that time in total: it begins no run for which the remaining time would not have been enough
+// so far. CHAOS_STORE, which is files or Redis, selects where the sessions are.
 func TestChaos(t *testing.T) {
 	t.Parallel()
-	if testing.Short() {
-		t.Skip("three processes for a minute and a half")
-	}
 	run := func(t *testing.T, store string, seed uint64, lasts time.Duration) {
 		t.Helper()
 		if only := os.Getenv("CHAOS_STORE"); only != "" && only != store {
@@ -126,27 +125,31 @@ func TestChaos(t *testing.T) {
 			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test ./examples/cluster -run '^TestChaos$' -count=3 -failfast", store, seed)
 		}
 	}
-	both := func(t *testing.T, seed uint64) {
-		t.Helper()
-		for _, store := range []string{"files", "Redis"} {
-			run(t, store, seed, 30*time.Second)
-		}
-	}
+	stores := []string{"files", "Redis"}
 	if text := os.Getenv("CHAOS_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err, "CHAOS_SEED")
-		both(t, seed)
+		for _, store := range stores {
+			run(t, store, seed, 30*time.Second)
+		}
 		return
 	}
 	if text := os.Getenv("CHAOS_TIME"); text != "" {
 		limit, err := time.ParseDuration(text)
 		require.NoError(t, err, "CHAOS_TIME")
-		began := time.Now()
-		for seed := uint64(began.UnixMicro()); time.Since(began) < limit && !t.Failed(); seed++ {
-			both(t, seed)
+		began, longest := time.Now(), time.Duration(0)
+		for seed := uint64(began.UnixMicro()); ; seed++ {
+			for _, store := range stores {
+				start := time.Now()
+				run(t, store, seed, 30*time.Second)
+				longest = max(longest, time.Since(start))
+				if t.Failed() || time.Since(began)+longest > limit {
+					return
+				}
+			}
 		}
-		return
 	}
+	longtest.Only(t, "three processes for a minute")
 	run(t, "files", 13, 6*time.Second)
 	run(t, "Redis", 7, 6*time.Second)
 }

@@ -63,6 +63,7 @@ func startTestDemo(t *testing.T, ports []int, dir string) (*output, func() error
 }
 
 func TestDemonstration(t *testing.T) {
+	t.Parallel()
 	ports := programtest.FreePorts(t, 3)
 	dir := t.TempDir()
 	said, stop := startTestDemo(t, ports, dir)

@@ -13,11 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 var binary programtest.Binary
 
 func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
 	status := m.Run()
 	if err := binary.Remove(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -95,6 +97,7 @@ func TestThreeProcessesAreOneBroker(t *testing.T) {
 		"grpc-enable": {"-grpc-enable"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			members := newMembers(t, 3, flags...)
 			startAll(t, members)
 			for i, m := range members {
@@ -143,6 +146,7 @@ func TestOneProcessRestarts(t *testing.T) {
 		"SIGKILL": func(_ *testing.T, m *member) { m.Kill() },
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			members := newMembers(t, 3, "-data-dir", t.TempDir())
 			startAll(t, members)
 			sub := programtest.Connect(t, members[1].tcp, "sub", true)
@@ -274,6 +278,7 @@ func TestUsage(t *testing.T) {
 
 // A node that finds no cluster logs this, waits, and can be stopped.
 func TestInterruptWhileWaiting(t *testing.T) {
+	t.Parallel()
 	m := newMembers(t, 2)[1]
 	m.start(t)
 	m.Await(t, "waiting for the cluster")

@@ -45,6 +45,7 @@ func mistakesOfGuide(t *testing.T) map[string]string {
 
 // Each mistake leads to the message in the guide, word for word.
 func TestMistakes(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	first := newMembers(t, 1, "-data-dir", dir)[0]
 	first.start(t)

@@ -60,6 +60,7 @@ func TestWalkThroughByFlags(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			ports := newPorts(t)
 			port := func(printed int) int { return ports.of[printed] }
 			flags := append(more(t), "--data-dir="+t.TempDir())
@@ -145,6 +146,7 @@ func TestWalkThroughByFiles(t *testing.T) {
 		"containers": {"docker-n1.yml", "docker-n2.yml", "docker-n3.yml"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			dir := comqttFiles(t)
 			redis := testservers.Redis(t)
 			p := programtest.FreePorts(t, 18)

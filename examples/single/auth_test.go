@@ -51,6 +51,7 @@ func TestComqttRedisUsers(t *testing.T) {
 
 // With auth.recheck, a user who is deleted from Redis is disconnected.
 func TestUserWhoIsRemovedFromRedisIsDisconnected(t *testing.T) {
+	t.Parallel()
 	server := testservers.Redis(t)
 	_, err := server.Redis("HSET", "comqtt-auth", "zhangsan", `'{"password":"321654","allow":true}'`)
 	require.NoError(t, err)
@@ -144,6 +145,7 @@ func TestComqttHTTPService(t *testing.T) {
 // With review-url and auth.recheck, a client is disconnected when the HTTP service refuses it. The
 // metrics of the program count this.
 func TestHTTPServiceThatRefusesAConnectedClient(t *testing.T) {
+	t.Parallel()
 	var refused atomic.Bool
 	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/review" && refused.Load() {

@@ -48,6 +48,7 @@ func connackOf(t *testing.T, options string) *packets.ConnAck {
 
 // Each of comqtt's capabilities has the documented effect. Missing ones have their defaults.
 func TestCapabilities(t *testing.T) {
+	t.Parallel()
 	all := connackOf(t, "{sys-topic-resend-interval: 1, capabilities: {"+
 		"maximum-session-expiry-interval: 60, maximum-packet-size: 5000, receive-maximum: 7, "+
 		"topic-alias-maximum: 9, maximum-qos: 0, retain-available: 0, wildcard-sub-available: 0, "+

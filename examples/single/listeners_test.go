@@ -76,6 +76,7 @@ func nameAt(t *testing.T, port int) string {
 // There can be several listeners of each kind: with different certificates, behind a proxy, and
 // over QUIC.
 func TestListeners(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	one, oneKey := certificate(t, dir, "one")
 	two, twoKey := certificate(t, dir, "two")

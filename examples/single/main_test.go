@@ -12,11 +12,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 var single programtest.Binary
 
 func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
 	status := m.Run()
 	if err := single.Remove(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -144,6 +146,7 @@ func TestPortInUse(t *testing.T) {
 }
 
 func TestDataDirInUse(t *testing.T) {
+	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
 	dir := t.TempDir()
 	single.Start(t, "-tcp", fmt.Sprint(":", ports[0]), "-data-dir", dir).Await(t, started)

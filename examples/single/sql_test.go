@@ -69,6 +69,7 @@ func requireRules(t *testing.T, datasource, path, published, subscribed string) 
 
 // comqtt's auth-mysql.yml works: access 1 allows subscribing, and 2 publishing.
 func TestComqttMySQLUsers(t *testing.T) {
+	t.Parallel()
 	server := testservers.MariaDB(t)
 	root := "root@tcp(" + server.Addr() + ")/"
 	execute(t, "mysql", root, "CREATE DATABASE comqtt")
@@ -83,6 +84,7 @@ func TestComqttMySQLUsers(t *testing.T) {
 // comqtt's auth-postgresql.yml works. Its keys publish, subscribe and pubsub have no effect, as in
 // comqtt.
 func TestComqttPostgresUsers(t *testing.T) {
+	t.Parallel()
 	server := testservers.Postgres(t)
 	root := "postgres://postgres@" + server.Addr() + "/"
 	execute(t, "pgx", root+"postgres?sslmode=disable", "CREATE DATABASE comqtt")

@@ -193,6 +193,7 @@ func TestBanOfReauthenticated(t *testing.T) {
 
 // TestBansSurvive checks that bans survive a restart, and removed ones do not.
 func TestBansSurvive(t *testing.T) {
+	t.Parallel()
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
 		want := []shoal.Ban{

@@ -62,6 +62,7 @@ func TestBehaviour(t *testing.T) {
 // TestBehaviourTCP runs all cases over TCP. Cases about time use a network in memory with virtual
 // time.
 func TestBehaviourTCP(t *testing.T) {
+	t.Parallel()
 	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
 		body func(*testing.T, behaviourtest.Env),
 	) {
@@ -84,6 +85,7 @@ func TestBehaviourTCP(t *testing.T) {
 
 // TestBehaviourWebSocket runs all cases over WebSocket, on the same networks.
 func TestBehaviourWebSocket(t *testing.T) {
+	t.Parallel()
 	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
 		body func(*testing.T, behaviourtest.Env),
 	) {

@@ -267,6 +267,7 @@ func TestDeliveryPerSubscriptionSendsACopyForEach(t *testing.T) {
 // TestPropertiesComeOutOfTheStoreAsTheyWentIn checks that retained and queued messages have the
 // same properties, in the same order, after a restart.
 func TestPropertiesComeOutOfTheStoreAsTheyWentIn(t *testing.T) {
+	t.Parallel()
 	props := packets.Properties{
 		PayloadFormatIndicator: packets.Some(byte(1)), ContentType: packets.Some("text/plain"),
 		ResponseTopic: packets.Some("r"), CorrelationData: []byte{},

@@ -126,6 +126,7 @@ func (bound *bound) settings(listeners []string) any {
 // TestBoundsHoldWhicheverWayClientsCome checks that every limit and ban applies to all kinds of
 // connections.
 func TestBoundsHoldWhicheverWayClientsCome(t *testing.T) {
+	t.Parallel()
 	for way := range ways {
 		for _, bound := range bounds {
 			if strings.Contains(bound.not, way) {

@@ -4,6 +4,10 @@ import (
 	"testing"
 
 	"github.com/shoalmq/shoal/internal/leaktest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
+	leaktest.Main(m)
+}

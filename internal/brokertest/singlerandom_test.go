@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -32,8 +33,8 @@ func TestRandomLifeOfASingleNode(t *testing.T) {
 		if !t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { newLife(t, seed).run() })
 		}) {
-			t.Fatalf("again: CHAOS_SEED=%d go test . -run '^%s$' -count=100 -failfast", seed,
-				t.Name())
+			t.Fatalf("again: CHAOS_SEED=%d go test ./internal/brokertest -run '^%s$' "+
+				"-count=100 -failfast", seed, t.Name())
 		}
 	}
 	if text := os.Getenv("CHAOS_SEED"); text != "" {
@@ -42,17 +43,14 @@ func TestRandomLifeOfASingleNode(t *testing.T) {
 		try(seed)
 		return
 	}
-	began, lasts, least := time.Now(), time.Duration(0), uint64(150)
-	if testing.Short() {
-		least = 30
-	}
+	began, lasts, least := time.Now(), time.Duration(0), longtest.Or[uint64](t, 30, 150)
+	first := longtest.Or(t, 0, uint64(began.UnixMicro())) // the quick tests always have the same seeds
 	if text := os.Getenv("CHAOS_TIME"); text != "" {
 		var err error
 		lasts, err = time.ParseDuration(text)
 		require.NoError(t, err, "CHAOS_TIME")
-		least = 1
+		first, least = uint64(began.UnixMicro()), 1
 	}
-	first := uint64(began.UnixMicro())
 	for seed := first; seed < first+least || time.Since(began) < lasts; seed++ {
 		try(seed)
 	}

@@ -57,6 +57,7 @@ func restarts(t *testing.T, fn func(t *testing.T, restart func() *shoal.Broker))
 }
 
 func TestSessionSurvives(t *testing.T) {
+	t.Parallel()
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
 		sub, _ := connectWith(t, b, lasting("sub", true))
@@ -153,6 +154,7 @@ func TestQueueLimitsOfAPrincipalSurvive(t *testing.T) {
 // with their packet identifiers and states, and are sent to the subscriber and not to the
 // publisher.
 func TestMessagesInFlightSurviveForTheirSubscriber(t *testing.T) {
+	t.Parallel()
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
 		p := lasting("sub", true)
@@ -271,6 +273,7 @@ func TestReceivedSurvives(t *testing.T) {
 }
 
 func TestRetainedSurvives(t *testing.T) {
+	t.Parallel()
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
 		pub := connect(t, b, "pub")

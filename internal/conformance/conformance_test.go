@@ -148,7 +148,7 @@ func TestStatements(t *testing.T) {
 // harnesses has the tests that run all cases, by directory. behaviourtest.Run checks that each case
 // runs to its end.
 var harnesses = map[string][]string{
-	".": {
+	"internal/brokertest": {
 		"TestBehaviour", "TestBehaviourTCP",
 		"TestBehaviourWebSocket",
 	},
@@ -156,8 +156,8 @@ var harnesses = map[string][]string{
 	"cluster/clustertest/behaviour/websocket": {"TestBehaviourWebSocket"},
 }
 
-// TestCasesRun checks that all cases always run with one node and with three, over TCP and over
-// WebSocket.
+// TestCasesRun checks that all cases run with one node and with three, over TCP and over WebSocket.
+// Only the run with three nodes over WebSocket is left to the long tests.
 func TestCasesRun(t *testing.T) {
 	for dir, names := range harnesses {
 		tests := testsIn(t, dir)
@@ -169,6 +169,8 @@ func TestCasesRun(t *testing.T) {
 			for _, skip := range []string{"Skip", "Skipf", "SkipNow", "Short"} {
 				require.False(t, calls(fn, skip, ""), "%s in %s may not run", name, dir)
 			}
+			require.Equal(t, strings.HasSuffix(dir, "/websocket"), calls(fn, "Only", "longtest"),
+				"whether %s in %s is a long test", name, dir)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 // Each kind of client receives, on one node, what each kind publishes on another, in order,
 // at each QoS.
 func TestPublishAcrossNodes(t *testing.T) {
+	t.Parallel()
 	topic := unique("t")
 	listeners := make(map[string]*listener)
 	for name, k := range kinds {
@@ -37,6 +38,7 @@ func TestPublishAcrossNodes(t *testing.T) {
 }
 
 func TestRetainedAcrossNodes(t *testing.T) {
+	t.Parallel()
 	forEachKind(t, func(t *testing.T, k kind) {
 		topic := unique("retained")
 		subscribe := func(node int) *listener {
@@ -62,6 +64,7 @@ func TestRetainedAcrossNodes(t *testing.T) {
 }
 
 func TestWillAcrossNodes(t *testing.T) {
+	t.Parallel()
 	forEachKind(t, func(t *testing.T, k kind) {
 		topic := unique("will")
 		watcher := k.listen(t, nodes[0], listening{
@@ -90,6 +93,7 @@ func TestWillAcrossNodes(t *testing.T) {
 }
 
 func TestSessionResumesOnAnotherNode(t *testing.T) {
+	t.Parallel()
 	forEachKind(t, func(t *testing.T, k kind) {
 		topic := unique("resume")
 		how := listening{clientID: unique("sub"), filters: []string{topic}, qos: 2, keep: true}
@@ -132,6 +136,7 @@ func phased(phase, i int) string {
 }
 
 func TestSharedSubscriptionAcrossNodes(t *testing.T) {
+	t.Parallel()
 	forEachKind(t, func(t *testing.T, k kind) {
 		topic := unique("shared")
 		var members []*listener

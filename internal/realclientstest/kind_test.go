@@ -2,10 +2,13 @@ package realclientstest
 
 import (
 	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // message is a message as a client was given it, or is to send it.
@@ -66,6 +69,9 @@ var kinds = map[string]kind{
 func forEachKind(t *testing.T, test func(t *testing.T, k kind)) {
 	for name, k := range kinds {
 		t.Run(name, func(t *testing.T) {
+			if strings.HasPrefix(name, "paho_python") || strings.HasPrefix(name, "mqttjs") {
+				longtest.Only(t, "an interpreter starts for each connection")
+			}
 			k.require(t)
 			test(t, k)
 		})

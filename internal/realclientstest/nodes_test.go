@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/leaktest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // patience is how long anything may take.
@@ -30,6 +31,7 @@ type endpoint struct {
 var nodes []endpoint
 
 func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
 	status, err := run(m)
 	if err == nil {
 		err = leaktest.Find()

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
@@ -31,6 +32,9 @@ func TestContractSynced(t *testing.T) {
 }
 
 func TestKilledProcessLosesNothing(t *testing.T) {
+	if os.Getenv(storagetest.Kills) == "" && !longtest.Enabled(t) {
+		t.Setenv(storagetest.Kills, "2")
+	}
 	storagetest.Crash(t, func(dir string) shoal.Storage { return badger.Open(dir) })
 }
 
@@ -55,6 +59,7 @@ func TestKilledWhileALogWasMade(t *testing.T) {
 }
 
 func TestDamagedFilesAreReported(t *testing.T) {
+	longtest.Only(t, "hundreds of copies of a store")
 	storagetest.Damage(t, func(dir string) shoal.Storage {
 		return badger.Open(dir, badger.WithNoSync())
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/dgraph-io/badger/v4/options"
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/storage/badger"
 )
 
@@ -22,11 +23,12 @@ func TestTablesThatTheManifestDoesNotListAreNotRemoved(t *testing.T) {
 	killed := t.TempDir()
 	require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))
 	require.NoError(t, opened(t, killed).Close()) // as it was, it opens
-	for name, damage := range map[string]func(manifest []byte) []byte{
+	damages := map[string]func(manifest []byte) []byte{
 		"missing":    nil,
 		"no records": func(m []byte) []byte { return m[:8] },
 		"zeros":      func(m []byte) []byte { clear(m[8:]); return m },
-	} {
+	}
+	for name, damage := range longtest.Cases(t, damages, "zeros") {
 		t.Run(name, func(t *testing.T) {
 			killed := t.TempDir()
 			require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))

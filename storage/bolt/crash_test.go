@@ -1,17 +1,22 @@
 package bolt_test
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/storage/bolt"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
 
 func TestKilledProcessLosesNothing(t *testing.T) {
+	if os.Getenv(storagetest.Kills) == "" && !longtest.Enabled(t) {
+		t.Setenv(storagetest.Kills, "2")
+	}
 	storagetest.Crash(t, func(dir string) shoal.Storage {
 		return bolt.Open(filepath.Join(dir, "mqtt.db"))
 	})

@@ -190,7 +190,10 @@ func TestRedisStaysAway(t *testing.T) {
 	require.Eventually(t, func() bool {
 		return pub.Publish(1, "t", "accepted") == packets.Success
 	}, 30*time.Second, 50*time.Millisecond)
-	c.connect(1, "late", true)
+	// That was written by node 0, which has the subscriber. Each node reconnects by itself.
+	require.Eventually(t, func() bool {
+		return c.dial(1).TryConnect(lasting("late", true)).ReasonCode == packets.Success
+	}, 30*time.Second, 50*time.Millisecond)
 }
 
 // TestLateCommit checks that a Commit whose caller has given up, and that is still in the buffers

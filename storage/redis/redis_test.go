@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/leaktest"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
@@ -21,7 +22,10 @@ import (
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
+	leaktest.Main(m)
+}
 
 func contract(t *testing.T, url string) {
 	t.Helper()
@@ -30,11 +34,15 @@ func contract(t *testing.T, url string) {
 	}, storagetest.Persistent())
 }
 
-func TestContract(t *testing.T) { contract(t, "redis://"+testservers.Redis(t).Addr()) }
+func TestContract(t *testing.T) {
+	t.Parallel()
+	contract(t, "redis://"+testservers.Redis(t).Addr())
+}
 
 // TestContractCluster runs the test suite with a Redis Cluster, whose servers refuse commands with
 // keys in several slots.
 func TestContractCluster(t *testing.T) {
+	t.Parallel()
 	one, two := testservers.RedisClusterNode(t), testservers.RedisClusterNode(t)
 	do := func(s *testservers.Server, args ...string) string {
 		c, err := rueidis.NewClient(rueidis.ClientOption{
@@ -97,6 +105,7 @@ func TestOpenErrors(t *testing.T) {
 // unavailable, that everything works again afterwards, and that the next broker finds everything
 // that was acknowledged.
 func TestServerGoesAway(t *testing.T) {
+	t.Parallel()
 	server := testservers.Redis(t)
 	broker := func() *shoal.Broker {
 		b, err := shoal.New(shoal.WithAnonymous(),

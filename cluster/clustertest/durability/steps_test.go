@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -30,13 +31,13 @@ const (
 )
 
 // atEveryStep calls run in a new bubble for the steps 0, 1, 2 and so on, until run reports that the
-// operation had ended before the fault, or fails.
+// operation had ended before the fault, or fails. The quick tests try every third step.
 func atEveryStep(t *testing.T, run func(t *testing.T, step int) (ended bool)) {
 	t.Helper()
 	all := true // -run may leave steps out
 	for step := range mostSteps {
-		if testing.Short() && step%3 != 2 {
-			continue // all steps take two minutes with the race detector
+		if !longtest.Enabled(t) && step%3 != 2 {
+			continue
 		}
 		ran, ended := false, false
 		passed := t.Run(fmt.Sprint("step ", step), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -53,7 +54,8 @@ func TestClockIsSet(t *testing.T) {
 			}
 		},
 	} {
-		for _, off := range []time.Duration{time.Hour, -time.Hour} {
+		offsets := []time.Duration{time.Hour, -time.Hour}
+		for _, off := range longtest.Or(t, offsets[:1], offsets) {
 			t.Run(fmt.Sprint(name, off), func(t *testing.T) {
 				bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 					ends(t, c, func() { set(t, c, off) })
@@ -160,7 +162,7 @@ func TestClockIsWrongAtQuickRestart(t *testing.T) {
 	for name, restarted := range map[string][]int{"one": {1}, "two": {1, 2}} {
 		for _, off := range []time.Duration{time.Hour, -time.Hour} {
 			t.Run(fmt.Sprint(name, off), func(t *testing.T) {
-				for seed := range uint64(4) {
+				for seed := range longtest.Or[uint64](t, 1, 4) {
 					synctest.Test(t, func(t *testing.T) {
 						c := clustertest.New(t, 3, clustertest.WithSeed(seed),
 							clustertest.WithDisk())

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -161,8 +162,8 @@ func TestShutdownEndsDrain(t *testing.T) {
 func TestRollingRestartUnderLoad(t *testing.T) {
 	for _, drained := range []bool{false, true} {
 		t.Run(fmt.Sprintf("drained first %t", drained), func(t *testing.T) {
-			if testing.Short() && !drained {
-				t.Skip("one of the two cases is enough to find races")
+			if !drained {
+				longtest.Only(t, "a second rolling restart")
 			}
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				l := startLoad(t, c, 50*time.Millisecond)

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -57,10 +58,7 @@ func TestChainOfLosses(t *testing.T) {
 		1700 * time.Millisecond, 0, 100 * time.Millisecond, 2200 * time.Millisecond,
 		4 * time.Second,
 	}
-	if testing.Short() {
-		pauses = pauses[:1]
-	}
-	for _, pause := range pauses {
+	for _, pause := range longtest.Or(t, pauses[:1], pauses) {
 		t.Run(fmt.Sprint("after ", pause), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.New(t, 5)

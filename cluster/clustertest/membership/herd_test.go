@@ -15,15 +15,14 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // So many clients connect to another node at once that their sessions cannot all move there before
 // the CONNECTs time out. If all moved at the same time, each attempt of each client would fail.
 func TestHerdMovesToAnotherNode(t *testing.T) {
-	if testing.Short() {
-		t.Skip("2,000 clients connect at once")
-	}
+	longtest.Only(t, "2,000 clients connect at once")
 	const clients = 2000
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)

@@ -11,15 +11,14 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // The largest permitted message can be replicated together with others. The CONNACK contains the
 // limit [MQTT-3.2.2-15]. Larger messages are refused, also those of the program.
 func TestLargestMessage(t *testing.T) {
-	if testing.Short() {
-		t.Skip("several copies of 58 MiB")
-	}
+	longtest.Only(t, "several copies of 58 MiB")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t/#")

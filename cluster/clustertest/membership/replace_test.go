@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -212,9 +213,7 @@ func TestLeavingForGoodNeedsTheOthers(t *testing.T) {
 // votes until they return, so that the others survive one more loss. Lost nodes keep their votes
 // until RemoveLostAfter.
 func TestVotesOfStoppedNodesComeBackWithThem(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a quarter of an hour in the life of five nodes")
-	}
+	longtest.Only(t, "a quarter of an hour in the life of five nodes")
 	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		decide(t, c, 10*time.Second, 0, 1, 2, 3, 4)
 		c.Stop(3)

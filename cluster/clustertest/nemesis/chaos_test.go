@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // chaos runs a seed in a house. If the environment names a file in CHAOS_LOG, the nodes log there.
@@ -47,16 +48,21 @@ func chaos(t *testing.T, h house, seed uint64, lasts time.Duration, o history.Op
 
 // Without faults there is nothing to excuse.
 func TestCalm(t *testing.T) {
-	for name, h := range houses {
+	for name, h := range longtest.Cases(t, houses, "memory", "shared-disk") {
 		t.Run(name, func(t *testing.T) { chaos(t, h, 1, 5*time.Second, history.Options{}) })
 	}
 }
 
 // One kind of fault at a time, each in one of the houses of up to three nodes, in turn; or in all
-// houses, with CHAOS_ALL. The seed is the first, or the one that CHAOS_SEED names.
+// houses, with CHAOS_ALL. The seed is the first, or the one that CHAOS_SEED names. The quick
+// tests try every fifth kind.
 func TestEachFault(t *testing.T) {
 	all := os.Getenv("CHAOS_ALL") != ""
+	everyFifth := !all && os.Getenv("CHAOS_KINDS") == "" && !longtest.Enabled(t)
 	for i, kind := range everyKind() {
+		if everyFifth && i%5 != 0 {
+			continue
+		}
 		able := slices.DeleteFunc(slices.Sorted(maps.Keys(houses)), func(name string) bool {
 			h := houses[name]
 			return !slices.Contains(h.chosen(), kind) || (h.nodes > 3 && !all)
@@ -88,73 +94,107 @@ func one(t *testing.T) uint64 {
 	return seed
 }
 
-// seeds runs some seeds that are always the same; or the one that CHAOS_SEED names; or, for
-// as long as CHAOS_TIME says, new ones.
-func seeds(t *testing.T, always uint64, run func(t *testing.T, seed uint64)) {
+// run is a run with many kinds of faults.
+type run func(t *testing.T, seed uint64)
+
+// runs has the run of each TestChaos function.
+var runs = map[string]run{
+	"TestChaos":                      allKinds("memory"),
+	"TestChaosOnDisk":                allKinds("disk"),
+	"TestChaosWithSharedStore":       allKinds("shared"),
+	"TestChaosWithSharedStoreOnDisk": allKinds("shared-disk"),
+	"TestChaosOfOne":                 allKinds("one"),
+	"TestChaosOfTwo":                 allKinds("two"),
+	"TestChaosOfFive":                allKinds("five"),
+	"TestChaosOfNarrowLinks":         narrowLinks,
+	"TestChaosOfRoamingSessions":     roamingSessions,
+}
+
+func TestChaos(t *testing.T)                      { fixedSeeds(t, 1, 2) }
+func TestChaosOnDisk(t *testing.T)                { fixedSeeds(t, 1, 1) }
+func TestChaosWithSharedStore(t *testing.T)       { fixedSeeds(t, 1, 2) }
+func TestChaosWithSharedStoreOnDisk(t *testing.T) { fixedSeeds(t, 0, 1) }
+func TestChaosOfOne(t *testing.T)                 { fixedSeeds(t, 1, 1) }
+func TestChaosOfTwo(t *testing.T)                 { fixedSeeds(t, 0, 1) }
+func TestChaosOfFive(t *testing.T)                { fixedSeeds(t, 0, 1) }
+func TestChaosOfNarrowLinks(t *testing.T)         { fixedSeeds(t, 0, 1) }
+func TestChaosOfRoamingSessions(t *testing.T)     { fixedSeeds(t, 0, 1) }
+
+// fixedSeeds tries the run of a test with the first seeds, or with the one that CHAOS_SEED names.
+// quick and long are the numbers of seeds in the quick and in the long tests.
+func fixedSeeds(t *testing.T, quick, long uint64) {
 	t.Helper()
-	try := func(seed uint64) {
-		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { run(t, seed) }) {
-			t.Logf("again: CHAOS_SEED=%d go test ./cluster/clustertest/nemesis -run '^%s$' -count=10 -failfast", seed, t.Name())
-		}
-	}
 	if os.Getenv("CHAOS_SEED") != "" {
-		try(one(t))
+		try(t, t.Name(), one(t))
 		return
 	}
-	if text := os.Getenv("CHAOS_TIME"); text != "" {
-		lasts, err := time.ParseDuration(text)
-		require.NoError(t, err, "CHAOS_TIME")
-		began := time.Now()
-		for seed := uint64(began.UnixMicro()); time.Since(began) < lasts && !t.Failed(); seed++ {
-			try(seed)
-		}
-		return
+	if quick == 0 {
+		longtest.Only(t, "one more kind of cluster")
 	}
-	for seed := range always {
-		try(seed)
+	for seed := range longtest.Or(t, quick, long) {
+		try(t, t.Name(), seed)
 	}
 }
 
-// allKinds runs seeds with all that is chosen for a house at once.
-func allKinds(t *testing.T, name string, always uint64) {
+// TestNewSeeds tries the runs in turn with new seeds, for CHAOS_TIME in total. It begins no run for
+// which the remaining time would not have been enough so far.
+func TestNewSeeds(t *testing.T) {
+	text := os.Getenv("CHAOS_TIME")
+	if text == "" {
+		t.Skip("make chaos runs it")
+	}
+	limit, err := time.ParseDuration(text)
+	require.NoError(t, err, "CHAOS_TIME")
+	began, longest := time.Now(), time.Duration(0)
+	for seed := uint64(began.UnixMicro()); ; seed++ {
+		for name := range runs { // in random order, so that short times cover all of them in turn
+			start := time.Now()
+			t.Run(name, func(t *testing.T) { try(t, name, seed) })
+			longest = max(longest, time.Since(start))
+			if t.Failed() || time.Since(began)+longest > limit {
+				return
+			}
+		}
+	}
+}
+
+// try tries the run of a test with a seed. If it fails, it logs the command that repeats it.
+func try(t *testing.T, test string, seed uint64) {
 	t.Helper()
-	h := houses[name]
-	seeds(t, always, func(t *testing.T, seed uint64) {
+	if !t.Run(fmt.Sprint(seed), func(t *testing.T) { runs[test](t, seed) }) {
+		t.Logf("again: CHAOS_SEED=%d go test ./cluster/clustertest/nemesis -run '^%s$' "+
+			"-count=10 -failfast", seed, test)
+	}
+}
+
+// allKinds has all kinds of faults that are chosen for a house at once.
+func allKinds(name string) run {
+	return func(t *testing.T, seed uint64) {
+		t.Helper()
+		h := houses[name]
 		chaos(t, h, seed, 10*time.Second, history.Options{}, h.chosen()...)
-	})
+	}
 }
 
-// All kinds together, in each house.
-func TestChaos(t *testing.T)                { allKinds(t, "memory", 2) }
-func TestChaosOnDisk(t *testing.T)          { allKinds(t, "disk", 1) }
-func TestChaosWithSharedStore(t *testing.T) { allKinds(t, "shared", 2) }
-func TestChaosOfTwo(t *testing.T)           { allKinds(t, "two", 1) }
-func TestChaosOfFive(t *testing.T)          { allKinds(t, "five", 1) }
-func TestChaosOfOne(t *testing.T)           { allKinds(t, "one", 1) }
-
-func TestChaosWithSharedStoreOnDisk(t *testing.T) { allKinds(t, "shared-disk", 1) }
-
-// TestChaosOfNarrowLinks has much data on links that carry little.
-func TestChaosOfNarrowLinks(t *testing.T) {
-	seeds(t, 1, func(t *testing.T, seed uint64) {
-		h := houses[[]string{"memory", "shared-disk", "five", "disk"}[seed%4]]
-		kinds := h.chosen()
-		for range len(kinds) / 3 {
-			kinds = append(kinds, nemesis.Narrow)
-		}
-		chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
-	})
+// narrowLinks has much data on links that carry little.
+func narrowLinks(t *testing.T, seed uint64) {
+	t.Helper()
+	h := houses[[]string{"memory", "shared-disk", "five", "disk"}[seed%4]]
+	kinds := h.chosen()
+	for range len(kinds) / 3 {
+		kinds = append(kinds, nemesis.Narrow)
+	}
+	chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
 }
 
-// TestChaosOfRoamingSessions has faults between the steps with which sessions move.
-func TestChaosOfRoamingSessions(t *testing.T) {
-	seeds(t, 1, func(t *testing.T, seed uint64) {
-		h := houses[[]string{"memory", "shared", "five", "shared-disk", "disk"}[seed%5]]
-		kinds := h.chosen()
-		for range len(kinds) / 2 {
-			kinds = append(kinds, nemesis.Fade)
-		}
-		h.roaming = true
-		chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
-	})
+// roamingSessions has faults between the steps with which sessions move.
+func roamingSessions(t *testing.T, seed uint64) {
+	t.Helper()
+	h := houses[[]string{"memory", "shared", "five", "shared-disk", "disk"}[seed%5]]
+	kinds := h.chosen()
+	for range len(kinds) / 2 {
+		kinds = append(kinds, nemesis.Fade)
+	}
+	h.roaming = true
+	chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
 }

@@ -47,8 +47,8 @@
 //
 // CHAOS_LOG names a file for the nodes' logs, CHAOS_DIR the directory that the clients'
 // history is left in, for cluster/history/check. CHAOS_PACE stretches the time between two acts
-// of a client: 0.1 is ten times the load. .ci/run runs seeds that are new for five seconds
-// in each of two clusters, make chaos for as long as it is told.
+// of a client: 0.1 is ten times the load. .ci/run runs new seeds for twenty seconds, and
+// make chaos for CHAOSTIME, in all kinds of clusters in turn.
 //
 // # What it cannot do
 //

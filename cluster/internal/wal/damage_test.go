@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 // This test changes the data of a node that was stopped: it flips bits, removes bytes and deletes
@@ -38,7 +39,7 @@ func TestDamageIsNoticed(t *testing.T) {
 			changes := append(changesOf(rng, len(whole)), fileChange{"it is missing", nil})
 			base := quickDir(t)
 			for i, change := range changes {
-				if testing.Short() && i%7 != 0 {
+				if !longtest.Enabled(t) && i%7 != 0 {
 					continue
 				}
 				damaged := filepath.Join(base, fmt.Sprint(i))

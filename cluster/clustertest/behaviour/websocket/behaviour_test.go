@@ -7,9 +7,11 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/three"
 	"github.com/shoalmq/shoal/internal/behaviourtest"
+	"github.com/shoalmq/shoal/internal/longtest"
 )
 
 func TestBehaviourWebSocket(t *testing.T) {
+	longtest.Only(t, "all cases with three nodes once more")
 	behaviourtest.Run(t, three.Harness((*clustertest.Cluster).DialWebSocket,
 		clustertest.WithWebSocket()))
 }

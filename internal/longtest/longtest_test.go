@@ -1,0 +1,43 @@
+package longtest
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestEachTestIsInOneShare(t *testing.T) {
+	used := make(map[int]bool)
+	for i := range 40 {
+		name, in := fmt.Sprint("Test", i), 0
+		for share := 1; share <= 4; share++ {
+			value := fmt.Sprint(share, "/4")
+			long, err := selects(value, name)
+			require.NoError(t, err)
+			sub, _ := selects(value, name+"/sub")
+			require.Equal(t, long, sub)
+			if long {
+				in++
+				used[share] = true
+			}
+		}
+		require.Equal(t, 1, in, name)
+	}
+	require.Len(t, used, 4)
+}
+
+func TestBadValues(t *testing.T) {
+	for _, value := range []string{"1", "yes", "0/4", "5/4", "1/0"} {
+		_, err := selects(value, "Test")
+		require.ErrorContains(t, err, "set it to all", value)
+	}
+}
+
+func TestSizes(t *testing.T) {
+	all := map[string]int{"a": 1, "b": 2}
+	t.Setenv(variable, "")
+	require.Equal(t, map[string]int{"a": 1}, Cases(t, all, "a"))
+	t.Setenv(variable, "all")
+	require.Equal(t, all, Cases(t, all, "a"))
+}
