@@ -21,6 +21,7 @@ func TestMain(m *testing.M) { leaktest.Main(m) }
 
 // The implementation in package cluster passes the tests.
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	replicatortest.Run(t, func(_ *testing.T, nodes int) (all []shoal.Cluster) {
 		net := memnet.New(1)
 		for i := range nodes {

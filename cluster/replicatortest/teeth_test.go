@@ -125,6 +125,7 @@ func TestFault(t *testing.T) {
 }
 
 func TestSuiteFindsFaults(t *testing.T) {
+	t.Parallel()
 	for name := range faults {
 		t.Run(name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFault$", "-test.v")

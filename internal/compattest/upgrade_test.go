@@ -175,6 +175,7 @@ func (c *processes) AwaitServing(node int) {
 		if err != nil {
 			return false
 		}
+		req.Close = true
 		resp, err := http.DefaultClient.Do(req)
 		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 	}, time.Minute, 20*time.Millisecond, "%s is not ready", p.name)

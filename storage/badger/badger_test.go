@@ -23,9 +23,7 @@ func TestContract(t *testing.T) {
 }
 
 func TestContractSynced(t *testing.T) {
-	if testing.Short() {
-		t.Skip("hundreds of fsyncs")
-	}
+	longtest.Only(t, "hundreds of fsyncs")
 	storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
 		return badger.Open(dir)
 	}, storagetest.Persistent())

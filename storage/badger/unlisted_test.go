@@ -19,16 +19,16 @@ import (
 // If the manifest is missing or truncated, it lacks tables whose contents are not in a log any
 // more. badger would silently delete these tables.
 func TestTablesThatTheManifestDoesNotListAreNotRemoved(t *testing.T) {
+	longtest.Only(t, "a store is filled until it has a table")
 	dir := dirWithATable(t)
 	killed := t.TempDir()
 	require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))
 	require.NoError(t, opened(t, killed).Close()) // as it was, it opens
-	damages := map[string]func(manifest []byte) []byte{
+	for name, damage := range map[string]func(manifest []byte) []byte{
 		"missing":    nil,
 		"no records": func(m []byte) []byte { return m[:8] },
 		"zeros":      func(m []byte) []byte { clear(m[8:]); return m },
-	}
-	for name, damage := range longtest.Cases(t, damages, "zeros") {
+	} {
 		t.Run(name, func(t *testing.T) {
 			killed := t.TempDir()
 			require.NoError(t, os.CopyFS(killed, os.DirFS(dir)))

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/storage/bolt"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
@@ -22,9 +23,7 @@ func TestContract(t *testing.T) {
 }
 
 func TestContractSynced(t *testing.T) {
-	if testing.Short() {
-		t.Skip("hundreds of fsyncs")
-	}
+	longtest.Only(t, "hundreds of fsyncs")
 	storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
 		return bolt.Open(filepath.Join(dir, "mqtt.db"))
 	}, storagetest.Persistent())

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -18,6 +19,9 @@ import (
 // delete this message.
 func TestHomeOfAMemberRestartsDuringTheMove(t *testing.T) {
 	for i := range 8 { // around the moment at which the session is sent
+		if i%3 != 1 && !longtest.Enabled(t) {
+			continue
+		}
 		after := time.Duration(480+20*i) * time.Millisecond
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -38,13 +39,14 @@ func (f failing) setBroken(broken bool) {
 // [MQTT-4.3.3-10]. The publisher has MQTT 3.1.1, in which a refusal ends the connection. With 5.0,
 // a refusal ends the exchange, and the client does not repeat the message [MQTT-4.4.0-2].
 func TestQoS2ComesOnceIfTheStoreFailsAtAnyStep(t *testing.T) {
-	for name, start := range map[string]func(t *testing.T) failing{
+	cases := map[string]func(t *testing.T) failing{
 		"single broker":                 failingBroker,
 		"same node":                     failingCluster(0, 0, 1, 2),
 		"other node":                    failingCluster(1, 0, 1, 2),
 		"only for the publisher's node": failingCluster(1, 0),
 		"only for the other node":       failingCluster(1, 1),
-	} {
+	}
+	for name, start := range longtest.Cases(t, cases, "single broker", "other node") {
 		t.Run(name, func(t *testing.T) {
 			t.Run("refuses already", func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { breakExchange(t, start(t), -1) })

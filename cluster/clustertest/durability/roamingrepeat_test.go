@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -66,7 +67,7 @@ func (r *roamer) visit(t *testing.T, c *clustertest.Cluster, node int, quiet tim
 // several times, while the subscribers move from node to node. Then a node stops, and the publisher
 // repeats the message once more. Each subscriber gets it once [MQTT-4.3.3-10].
 func TestRepetitionsWhileSessionsRoam(t *testing.T) {
-	for seed := range uint64(8) {
+	for seed := range longtest.Or[uint64](t, 2, 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 				roamWhileRepeating(t, c, s, seed)
