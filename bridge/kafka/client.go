@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"hash/fnv"
 	"log/slog"
+	"math"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -51,14 +52,18 @@ func (s SASL) mechanism() sasl.Mechanism {
 // would fill the bridge, and no others would get through.
 const missingTopicRetries = 20
 
+// largestRequest is the default of Kafka's socket.request.max.bytes.
+const largestRequest = 100 << 20
+
 // producing returns the options of the Kafka client that writes.
-func (c *Config) producing(buffer int) []kgo.Opt {
+func (c *Config) producing() []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.RecordPartitioner(c.Partitioner.partitioner()),
 		kgo.ProducerBatchCompression(c.Compression.codec()),
-		kgo.ProducerLinger(max(0, c.Linger)),
+		// The producer forms the batches, and Config.Buffer limits what waits.
+		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(largestRequest),
 		kgo.ProduceRequestTimeout(c.Timeout),
-		kgo.MaxBufferedRecords(buffer),
+		kgo.MaxBufferedRecords(math.MaxInt32),
 	}
 	// A record is sent again as long as it may be accepted later. The messages remain in the
 	// session.

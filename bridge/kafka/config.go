@@ -35,6 +35,10 @@ type Config struct {
 	// Linger is how long a batch waits for more records. Default 5 ms. A negative value means
 	// no waiting.
 	Linger time.Duration
+	// BatchBytes is the maximum size of a batch before compression. A larger record is sent alone.
+	// If Kafka finds a batch too large, the bridge uses smaller ones for that topic. Default
+	// 1,000,000, which fits Kafka's default of max.message.bytes.
+	BatchBytes int
 	// Timeout is the maximum duration of a request, after which it is repeated. Default 10 s.
 	Timeout time.Duration
 	// CreateTopics lets Kafka create missing topics, if Kafka allows that. Without it, messages
@@ -155,7 +159,7 @@ type In struct {
 	QoS0   bool
 	Retain bool
 	// FromStart makes a new consumer group begin with the oldest record. By default it begins
-	// with new records.
+	// with the records that are written after the bridge has started for the first time.
 	FromStart bool
 	// Batch is how many records are published before their offsets are committed. Default 500.
 	Batch int
@@ -190,6 +194,9 @@ func (c *Config) setDefaults() {
 	}
 	if c.Linger == 0 {
 		c.Linger = 5 * time.Millisecond
+	}
+	if c.BatchBytes == 0 {
+		c.BatchBytes = 1_000_000
 	}
 	if c.Timeout == 0 {
 		c.Timeout = 10 * time.Second
@@ -248,6 +255,9 @@ func (c *Config) validate() error {
 	}
 	if c.QoS > 2 || c.Buffer < 0 || c.BufferBytes < 0 || c.Timeout < 0 {
 		wrong("QoS %d must be 1 or 2, and Buffer %d, BufferBytes %d and Timeout %v must not be negative", c.QoS, c.Buffer, c.BufferBytes, c.Timeout)
+	}
+	if c.BatchBytes < 0 || c.BatchBytes > largestRequest {
+		wrong("BatchBytes %d must be from 1 to %d", c.BatchBytes, largestRequest)
 	}
 	if len(c.Out) == 0 && len(c.In) == 0 && c.Events.Topic == "" {
 		wrong("nothing crosses: give Out, In or Events")

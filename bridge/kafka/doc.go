@@ -23,8 +23,11 @@
 // order for each publisher and topic within a partition. With Config.Spread, it is active on
 // all nodes, and the order is kept per node.
 //
-// If Kafka permanently refuses a record, for example because it is too large, the message is
-// dropped with the reason refused. After all other errors the bridge retries without a limit.
+// Each topic has one batch in flight at a time. If Kafka refuses a batch as too large or invalid,
+// the bridge sends it again in smaller ones. Only a record that Kafka refuses alone is dropped, with
+// the reason refused. So are messages for a topic that Kafka's ACL denies, if the topic comes from a
+// template; if a rule names it, they wait until the ACL is corrected. After all other errors the
+// bridge retries without a limit.
 //
 // # Headers
 //
@@ -45,6 +48,10 @@
 // durability. Records are therefore published at least once, and in the order of their
 // partition. Headers with the prefix "mqtt." have the meaning above; all others become User
 // Properties. The bridge skips records that it has written itself (mqtt.bridge).
+//
+// A new group commits its start when it joins, so it also gets the records that are written while
+// the bridge is stopped, and all records of partitions that are added later. A topic that is
+// created while the bridge is stopped is read from its end, unless In.FromStart is set.
 //
 // # Events
 //

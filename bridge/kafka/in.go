@@ -17,19 +17,27 @@ import (
 // runIn publishes the records that a consumer group reads. It processes one batch after another: it
 // reads the next batch when all messages were accepted and the offsets are committed.
 func (b *Bridge) runIn(ctx context.Context, h *shoal.BridgeHost, in *In) error {
-	start := kgo.NewOffset().AtEnd()
-	if in.FromStart {
-		start = kgo.NewOffset().AtStart()
-	}
 	opts := append(b.cfg.connection(h.Logger()),
-		kgo.ConsumerGroup(in.Group), kgo.ConsumeTopics(in.Topics...), kgo.ConsumeResetOffset(start),
-		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-	)
+		kgo.ConsumerGroup(in.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
+	var cl *kgo.Client
+	var ends offsets
+	if !in.FromStart {
+		opts = append(opts, kgo.AdjustFetchOffsetsFn(func(ctx context.Context,
+			assigned map[string]map[int32]kgo.Offset,
+		) (map[string]map[int32]kgo.Offset, error) {
+			return assigned, commitStart(ctx, cl, in.Group, ends, assigned)
+		}))
+	}
 	cl, err := kgo.NewClient(opts...)
 	if err != nil {
 		return fmt.Errorf("kafka: In %q: %w", in.Group, err)
 	}
 	defer cl.CloseAllowingRebalance()
+	if !in.FromStart {
+		// After an error, commitStart reads the ends when Kafka is reachable.
+		ends, _ = endOffsets(ctx, cl, in.Topics)
+	}
+	cl.AddConsumeTopics(in.Topics...)            // the client joins the group now
 	topic, _ := parseTemplate(in.Topic, inNames) // validate reports errors
 	r := &incoming{b: b, h: h, in: in, topic: topic}
 	for {
@@ -46,7 +54,7 @@ func (b *Bridge) runIn(ctx context.Context, h *shoal.BridgeHost, in *In) error {
 			return err
 		}
 		if len(records) > 0 {
-			if err := cl.CommitRecords(ctx, records...); err != nil {
+			if err := cl.CommitRecords(marked(ctx), records...); err != nil {
 				// The records may be published again, as after a crash.
 				h.Logger().Warn("kafka: offsets cannot be committed", "group", in.Group,
 					"error", err)

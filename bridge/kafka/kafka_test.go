@@ -153,6 +153,7 @@ func TestContractReal(t *testing.T) {
 	longtest.Only(t, "a real Kafka starts four times")
 	t.Parallel()
 	k := testservers.Kafka(t)
+	t.Run("Limits", func(t *testing.T) { limits(t, []string{k.Addr()}) })
 	t.Run("Cluster", func(t *testing.T) {
 		bridgetest.RunCluster(t, contract(t, []string{k.Addr()}, "out-cluster", "in-cluster"))
 	})

@@ -3,13 +3,12 @@ package kafka
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal"
@@ -39,7 +38,7 @@ func (r *rule) matches(name string) bool {
 }
 
 // record returns the record for a message, or false if the rule leads to an invalid topic.
-func (r *rule) record(m *shoal.Message, bridge string) (*kgo.Record, bool) {
+func (r *rule) record(m *shoal.Message, bridge string) (*record, bool) {
 	value := func(name string) string {
 		switch name {
 		case "topic":
@@ -64,7 +63,7 @@ func (r *rule) record(m *shoal.Message, bridge string) (*kgo.Record, bool) {
 	if !r.NoHeaders {
 		rec.Headers = headersOf(m, bridge)
 	}
-	return rec, true
+	return &record{Record: rec, templated: strings.Contains(r.Topic, "${")}, true
 }
 
 // filters returns the TopicFilters to which the bridge subscribes.
@@ -89,11 +88,9 @@ func (b *Bridge) filters(h *shoal.BridgeHost) (list []string) {
 
 // outgoing sends messages to Kafka.
 type outgoing struct {
-	b  *Bridge
-	h  *shoal.BridgeHost
-	cl *kgo.Client
-
-	fail context.CancelCauseFunc
+	b        *Bridge
+	h        *shoal.BridgeHost
+	producer *producer
 
 	mu       sync.Mutex
 	out      int       // messages that are being sent
@@ -110,27 +107,23 @@ func (b *Bridge) runOut(ctx context.Context, h *shoal.BridgeHost) error {
 		return err
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
-	opts := append(b.cfg.connection(h.Logger()), b.cfg.producing(1<<16)...)
-	cl, err := kgo.NewClient(opts...)
-	if err != nil {
-		return fmt.Errorf("kafka: %w", err)
-	}
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o := &outgoing{b: b, h: h, cl: cl, fail: fail}
+	o := &outgoing{b: b, h: h}
+	if o.producer, err = newProducer(&b.cfg, h.Logger(), fail); err != nil {
+		return err
+	}
 	watching := make(chan struct{})
 	go func() {
 		defer close(watching)
 		o.watch(ctx)
 	}()
 	err = o.run(ctx, sub)
-	if errors.Is(err, context.Canceled) {
-		o.finish() // so that records are not sent again that Kafka already has
-	}
-	cl.Close()
+	cause := context.Cause(ctx)
+	o.producer.close(finishTime) // waits, so that records are not sent again that Kafka already has
 	fail(nil)
 	<-watching
-	if cause := context.Cause(ctx); errors.Is(err, context.Canceled) && cause != nil {
+	if errors.Is(err, context.Canceled) && cause != nil {
 		err = cause
 	}
 	return err
@@ -138,12 +131,6 @@ func (b *Bridge) runOut(ctx context.Context, h *shoal.BridgeHost) error {
 
 // finishTime is how long a bridge that is stopped waits for Kafka's acknowledgements.
 const finishTime = 3 * time.Second
-
-func (o *outgoing) finish() {
-	ctx, cancel := context.WithTimeout(context.Background(), finishTime)
-	defer cancel()
-	_ = o.cl.Flush(ctx) // the remaining messages are sent again later
-}
 
 func (o *outgoing) run(ctx context.Context, sub *shoal.Subscription) error {
 	for {
@@ -161,12 +148,11 @@ func (o *outgoing) run(ctx context.Context, sub *shoal.Subscription) error {
 }
 
 // records returns the records for a message. refused reports that a rule leads to an invalid topic.
-func (o *outgoing) records(m *shoal.Message) (recs []*kgo.Record, refused bool) {
+func (o *outgoing) records(m *shoal.Message) (recs []*record, refused bool) {
 	if m.TopicName == o.h.Topic(eventTopic) {
-		return []*kgo.Record{{
-			Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)),
-			Value: m.Payload,
-		}}, false
+		return []*record{{Record: &kgo.Record{
+			Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)), Value: m.Payload,
+		}}}, false
 	}
 	for i := range o.b.outs {
 		r := &o.b.outs[i]
@@ -183,7 +169,7 @@ func (o *outgoing) records(m *shoal.Message) (recs []*kgo.Record, refused bool) 
 }
 
 // send sends the records of a message, and acknowledges the message when Kafka has all of them.
-func (o *outgoing) send(m *shoal.Message, recs []*kgo.Record) {
+func (o *outgoing) send(m *shoal.Message, recs []*record) {
 	if len(recs) == 0 { // the subscription belongs to a rule that was removed
 		m.Acknowledge()
 		return
@@ -192,39 +178,24 @@ func (o *outgoing) send(m *shoal.Message, recs []*kgo.Record) {
 	var left atomic.Int32
 	var refused atomic.Bool
 	left.Store(int32(len(recs)))
-	for _, rec := range recs {
-		// The context of the bridge is not used here: a cancelled record may have been written
-		// although later ones were not.
-		o.cl.Produce(context.Background(), rec, func(rec *kgo.Record, err error) {
-			switch {
-			case err == nil:
-			case isRefusal(err):
-				refused.Store(true)
-				o.h.Logger().Warn("kafka refuses a message", "topic", m.TopicName,
-					"kafka_topic", rec.Topic, "error", err)
-			default:
-				o.fail(fmt.Errorf("kafka: write to topic %q: %w", rec.Topic, err))
-				return // the message is sent again later
-			}
-			if left.Add(-1) > 0 {
-				return
-			}
-			o.end()
-			if refused.Load() {
-				m.Refuse()
-			} else {
-				m.Acknowledge()
-			}
-		})
+	done := func(recordRefused bool) {
+		if recordRefused {
+			refused.Store(true)
+		}
+		if left.Add(-1) > 0 {
+			return
+		}
+		o.end()
+		if refused.Load() {
+			m.Refuse()
+		} else {
+			m.Acknowledge()
+		}
 	}
-}
-
-// isRefusal reports whether Kafka will never accept the record.
-func isRefusal(err error) bool {
-	return errors.Is(err, kerr.MessageTooLarge) || errors.Is(err, kerr.RecordListTooLarge) ||
-		errors.Is(err, kerr.InvalidRecord) ||
-		errors.Is(err, kerr.InvalidTopicException) ||
-		errors.Is(err, kerr.UnknownTopicOrPartition) || errors.Is(err, kerr.UnknownTopicID)
+	for _, rec := range recs {
+		rec.done = done
+		o.producer.add(rec)
+	}
 }
 
 // begin and end count the messages that are being sent, so that watch can notice when Kafka is

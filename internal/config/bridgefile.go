@@ -35,6 +35,7 @@ type KafkaOptions struct {
 	Format       string        `key:"format" default:"comqtt" is:"word" doc:"format of the events: comqtt or json"`
 	ClientID     string        `key:"client-id" default:"shoal"`
 	Linger       time.Duration `key:"linger" default:"5ms" doc:"how long a batch waits for more messages"`
+	BatchBytes   int           `key:"batch-bytes" default:"1000000" is:"bytes" doc:"maximum size of a batch in bytes; a larger record is sent alone"`
 	TLSEnable    bool          `key:"tls-enable"`
 	TLSCA        string        `key:"tls-ca" is:"path" doc:"certificates of the authorities that sign Kafka's certificates (default: those of the system)"`
 	TLSCert      string        `key:"tls-cert" is:"path"`
@@ -95,6 +96,7 @@ func (l *Loaded) bridgeKafka() (*BridgeKafka, error) {
 	v.oneOf(o+"required-acks", k.RequiredAcks, -1, 1)
 	v.oneOf(o+"compression", k.Compression, 0, 4)
 	v.oneOf(o+"write-timeout", k.WriteTimeout, 0, 3600)
+	v.oneOf(o+"batch-bytes", k.BatchBytes, 1, 100<<20)
 	v.word(o+"format", k.Format, "comqtt", "json")
 	v.pair(o+"tls-cert", k.TLSCert, o+"tls-key", k.TLSKey)
 	v.needs(o+"tls-enable", k.TLSEnable, "true", o+"tls-ca", o+"tls-cert")

@@ -11,7 +11,8 @@ import (
 )
 
 // Kafka starts a single Apache Kafka server in KRaft mode, from the jars in bin/kafka of this
-// module (see make kafka). Its data survives Kill and Start.
+// module (see make kafka). Its data survives Kill and Start. It allows everything on
+// resources without ACLs.
 func Kafka(t testing.TB) *Server {
 	t.Helper()
 	jars := kafkaJars(t)
@@ -29,6 +30,8 @@ func Kafka(t testing.TB) *Server {
 		"offsets.topic.replication.factor=1", "offsets.topic.num.partitions=1",
 		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
 		"group.initial.rebalance.delay.ms=0",
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"allow.everyone.if.no.acl.found=true",
 		"", // so that the last line ends with a line feed
 	}, "\n"))
 	class := jars + string(os.PathSeparator) + "*"

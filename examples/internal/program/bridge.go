@@ -59,6 +59,7 @@ func bridgeToKafka(l *config.Loaded, f *config.BridgeKafka) (_ shoal.Bridge, err
 	k := &f.Kafka
 	cfg := kafka.Config{
 		Brokers: k.Brokers, ClientID: k.ClientID, CreateTopics: true, Linger: k.Linger,
+		BatchBytes:  k.BatchBytes,
 		Timeout:     time.Duration(k.WriteTimeout) * time.Second,
 		Compression: kafka.Compression(k.Compression), //nolint:gosec // 0 to 4
 		Partitioner: []kafka.Partitioner{

@@ -1,0 +1,187 @@
+package kafka_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/bridgetest"
+	"github.com/shoalmq/shoal/bridge/kafka"
+)
+
+// limits runs the tests of what only a real Kafka enforces. They mostly wait, and so run at the
+// same time.
+func limits(t *testing.T, brokers []string) {
+	var wg sync.WaitGroup
+	for name, test := range map[string]func(*testing.T, []string){
+		"only what fails alone is refused": refusedAlone, "denied topic": deniedTopic,
+		"start of a group": startOfGroup,
+	} {
+		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, brokers) }) })
+	}
+	wg.Wait()
+}
+
+// createTopic creates a topic with two partitions. settings are of the form name=value.
+func createTopic(t *testing.T, f *far, name string, settings ...string) {
+	t.Helper()
+	topic := kmsg.NewCreateTopicsRequestTopic()
+	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, 2, 1
+	for _, s := range settings {
+		key, value, _ := strings.Cut(s, "=")
+		topic.Configs = append(topic.Configs,
+			kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = append(req.Topics, topic)
+	resp, err := req.RequestWith(t.Context(), f.cl)
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+}
+
+func refusedAlone(t *testing.T, brokers []string) {
+	admin := open(t, brokers)
+	createTopic(t, admin, "small", "max.message.bytes=65536")
+	createTopic(t, admin, "large", "max.message.bytes=4000000")
+	createTopic(t, admin, "compacted", "cleanup.policy=compact")
+	f := open(t, brokers, "small", "large", "compacted")
+	b := bridgetest.Start(t, kafka.New(kafka.Config{Brokers: brokers, Out: []kafka.Out{
+		{Filters: []string{"small", "large", "compacted"}, Topic: "${1}"},
+		{Filters: []string{"keyless"}, Topic: "compacted", Key: kafka.NoKey},
+	}}), shoal.WithLimits(shoal.Limits{MaximumPacketSize: 4 << 20}))
+	publish := func(topic string, number, size int) {
+		require.NoError(t, b.Publish(t.Context(), shoal.Message{
+			TopicName: topic, QoS: 1, Payload: fmt.Appendf(nil, "%d %s", number, make([]byte, size)),
+		}))
+	}
+	const n = 500
+	for i := range n {
+		publish("small", i, 1000)
+		publish("compacted", i, 0)
+		if i == n/2 {
+			publish("small", -1, 300_000)
+			publish("keyless", -1, 0) // a compacted topic needs keys
+		}
+	}
+	publish("large", 0, 2_000_000)
+	bridgetest.Eventually(t, "all are sent", func() bool { return b.Bridges()[0].Queued == 0 })
+	require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropRefused])
+	numbers := make(map[string][]int)
+	for _, r := range f.await(t, 2*n+1) {
+		text, _, _ := strings.Cut(string(r.Value), " ")
+		i, err := strconv.Atoi(text)
+		require.NoError(t, err)
+		numbers[r.Topic] = append(numbers[r.Topic], i)
+	}
+	for topic, count := range map[string]int{"small": n, "compacted": n, "large": 1} {
+		require.Zero(t, inOrder(t, topic, numbers[topic], count), "repetitions")
+	}
+}
+
+func deniedTopic(t *testing.T, brokers []string) {
+	admin := open(t, brokers)
+	createTopic(t, admin, "denied")
+	createTopic(t, admin, "allowed")
+	req := kmsg.NewPtrCreateACLsRequest()
+	req.Creations = []kmsg.CreateACLsRequestCreation{{
+		ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: "denied",
+		ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral, Principal: "User:*", Host: "*",
+		Operation: kmsg.ACLOperationWrite, PermissionType: kmsg.ACLPermissionTypeDeny,
+	}}
+	resp, err := req.RequestWith(t.Context(), admin.cl)
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.Results[0].ErrorCode))
+	bridgetest.Eventually(t, "the ACL is in force", func() bool {
+		return admin.cl.ProduceSync(t.Context(), &kgo.Record{Topic: "denied"}).FirstErr() != nil
+	})
+
+	f := open(t, brokers, "allowed")
+	b := bridgetest.Start(t, kafka.New(kafka.Config{Brokers: brokers, Out: []kafka.Out{
+		{Filters: []string{"t/+"}, Topic: "${2}"}, {Filters: []string{"fixed"}, Topic: "denied"},
+	}}))
+	for range 10 {
+		for _, topic := range []string{"t/denied", "t/allowed"} {
+			require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: topic, QoS: 1}))
+		}
+	}
+	bridgetest.Eventually(t, "all are sent", func() bool { return b.Bridges()[0].Queued == 0 })
+	require.Len(t, f.await(t, 10), 10)
+	require.EqualValues(t, 10, b.Metrics().Dropped[shoal.DropRefused])
+	require.NoError(t, b.Bridges()[0].Err)
+
+	// If a rule names the topic, the ACL is a mistake, and the messages wait until it is corrected.
+	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "fixed", QoS: 1}))
+	bridgetest.Eventually(t, "the bridge fails", func() bool { return b.Bridges()[0].Err != nil })
+	require.EqualValues(t, 10, b.Metrics().Dropped[shoal.DropRefused])
+}
+
+// A new group omits old records. It gets all that are written after its first start, also while the
+// bridge is stopped, and also in new partitions.
+func startOfGroup(t *testing.T, brokers []string) {
+	const topic, group = "commands", "new-group"
+	admin := open(t, brokers)
+	createTopic(t, admin, topic)
+	produce := func(partition int32, value string) {
+		cl, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.UnknownTopicRetries(-1),
+			kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		require.NoError(t, err)
+		defer cl.Close()
+		bridgetest.Eventually(t, "the partition exists", func() bool {
+			return cl.ProduceSync(t.Context(), &kgo.Record{
+				Topic: topic, Partition: partition, Key: []byte(value), Value: []byte(value),
+			}).FirstErr() == nil
+		})
+	}
+	start := func() *shoal.Broker {
+		b, err := shoal.New(shoal.WithAnonymous(),
+			shoal.WithBridge(kafka.New(kafka.Config{
+				Brokers: brokers,
+				In: []kafka.In{{
+					Topics: []string{topic}, Group: group, Topic: "in/${key}",
+					Retain: true,
+				}},
+			})))
+		require.NoError(t, err)
+		require.NoError(t, b.Start(t.Context()))
+		t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
+		return b
+	}
+	produce(0, "old")
+	produce(1, "old")
+	b := start()
+	bridgetest.Eventually(t, "both partitions have an offset", func() bool {
+		req := kmsg.NewPtrOffsetFetchRequest()
+		req.Group = group
+		resp, err := req.RequestWith(t.Context(), admin.cl)
+		return err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 2
+	})
+	bridgetest.Stop(t, b)
+
+	req := kmsg.NewPtrCreatePartitionsRequest()
+	req.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: topic, Count: 3}}
+	resp, err := req.RequestWith(t.Context(), admin.cl)
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+	produce(1, "a")
+	produce(2, "b")
+	// The messages are retained, so it does not matter if they precede the subscription.
+	sub, err := start().Subscribe(t.Context(), []string{"in/#"}, shoal.SubscribeOptions{QoS: 1})
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), bridgetest.Patience)
+	defer cancel()
+	for got := make(map[string]bool); len(got) < 2; {
+		m, err := sub.Next(ctx)
+		require.NoError(t, err)
+		require.NotEqual(t, "old", string(m.Payload))
+		got[m.TopicName] = true
+	}
+}
