@@ -8,10 +8,12 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/client"
+	"github.com/shoalmq/shoal/internal/redact"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -50,8 +52,8 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 		return err
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
-	c := &crossing{b: b, h: h, ctx: ctx}
-	c.remote = client.New(client.Config{Version: b.cfg.Version, Receive: c.receive})
+	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
+	c.remote = client.New(client.Config{Version: b.cfg.Version, Receive: c.receive, Limited: c.limited})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.connect(ctx) })
@@ -63,11 +65,21 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 
 // crossing is a Bridge that is running.
 type crossing struct {
-	b      *Bridge
-	h      *shoal.BridgeHost
-	ctx    context.Context //nolint:containedctx // the context of Run
-	remote *client.Client
-	later  later
+	b        *Bridge
+	h        *shoal.BridgeHost
+	ctx      context.Context //nolint:containedctx // the context of Run
+	remote   *client.Client
+	later    later
+	progress atomic.Bool     // a message has crossed since the last connection ended
+	limits   map[string]bool // the limits of the other broker that were logged
+}
+
+// limited logs a limit of the other broker once.
+func (c *crossing) limited(what string) {
+	if !c.limits[what] && len(c.limits) < 100 {
+		c.limits[what] = true
+		c.h.Logger().Warn("the other broker has a limit", "limit", what)
+	}
 }
 
 // The limits of the pause between two attempts to connect. It doubles each time.
@@ -82,16 +94,21 @@ func (c *crossing) connect(ctx context.Context) {
 	told := false // the failure has been logged
 	for i := 0; ctx.Err() == nil; i++ {
 		address := c.b.cfg.Addresses[i%len(c.b.cfg.Addresses)]
-		served := false
+		served, began := false, time.Now()
 		err := c.serve(ctx, address, func() {
-			served, pause = true, firstPause
-			c.h.Logger().Info("the other broker is reachable", "address", address)
+			served = true
+			c.h.Logger().Info("the other broker is reachable", "address", redact.URL(address))
 		})
 		if ctx.Err() != nil {
 			return
 		}
+		// A broker that ends each connection at once, for example at a message that it does not
+		// support, gets the same growing pauses as one that is unreachable.
+		if served && (c.progress.Swap(false) || time.Since(began) > time.Second) {
+			pause = firstPause
+		}
 		if served || !told {
-			c.h.Logger().Warn("the other broker is unreachable; the bridge keeps trying, and messages wait in its sessions", "address", address, "error", err)
+			c.h.Logger().Warn("the other broker is unreachable; the bridge keeps trying, and messages wait in its sessions", "address", redact.URL(address), "error", err)
 		}
 		told = true
 		if i%len(c.b.cfg.Addresses) < len(c.b.cfg.Addresses)-1 {

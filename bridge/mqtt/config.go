@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/redact"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -111,7 +112,7 @@ func (c *Config) validate() error {
 			break // Dial can support any format
 		}
 		if _, _, err := parseAddress(a); err != nil {
-			wrong("Addresses: %q: %w", a, err)
+			wrong("Addresses: %q: %w", redact.URL(a), err)
 		}
 	}
 	if c.ClientID == "" {
@@ -166,8 +167,8 @@ func (r *Rule) validate() error {
 // parseAddress returns the host and the port of an address, and whether to use TLS.
 func parseAddress(text string) (hostPort string, secure bool, err error) {
 	u, err := url.Parse(text)
-	if err != nil {
-		return "", false, err
+	if err != nil { // it quotes the address, which may contain a password
+		return "", false, errors.New("write it as mqtt://host:port")
 	}
 	port := "1883"
 	switch u.Scheme {

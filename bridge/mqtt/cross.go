@@ -119,6 +119,8 @@ func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 	err := c.h.PublishAsync(c.ctx, m, func(err error) {
 		if err != nil {
 			err = failed(topic, err)
+		} else {
+			c.progress.Store(true)
 		}
 		accepted(err)
 	})

@@ -41,6 +41,7 @@ func (c *crossing) publish(s *sending) {
 			c.later.mu.Lock()
 			c.later.accepted = time.Now()
 			c.later.mu.Unlock()
+			c.progress.Store(true)
 			s.m.Acknowledge()
 		case why == session.Refused && temporary(code) && c.postpone(s, code):
 		default:

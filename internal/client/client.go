@@ -30,6 +30,9 @@ type Config struct {
 	MaximumPacketSize int
 	// WriteTimeout is how long the broker may take nothing of what is written. Default 30 s.
 	WriteTimeout time.Duration
+	// Limited is called with a description of each limit in a CONNACK that changes what the client
+	// was asked to do. It may be nil.
+	Limited func(what string)
 }
 
 // Client is the state of a client, over its connections.
@@ -64,11 +67,15 @@ func New(cfg Config) *Client {
 		cfg.WriteTimeout = 30 * time.Second
 	}
 	c := &Client{cfg: cfg, then: make(map[uint64]func(session.Why, packets.ReasonCode))}
-	c.s = session.New(&session.Limits{
-		QueuedMessages: unlimited, QueuedBytes: unlimited, ReceiveMaximum: int(cfg.ReceiveMaximum),
-		OutboxBytes: 256 << 10,
-	}, (*log)(c), nil)
+	c.s = c.newSession()
 	return c
+}
+
+func (c *Client) newSession() *session.Session {
+	return session.New(&session.Limits{
+		QueuedMessages: unlimited, QueuedBytes: unlimited,
+		ReceiveMaximum: int(c.cfg.ReceiveMaximum), OutboxBytes: 256 << 10,
+	}, (*log)(c), nil)
 }
 
 // log is the Client as the Log of its session.
@@ -105,14 +112,13 @@ func (c *Client) unlock() {
 
 // Publish queues a message of QoS 1 or 2, and sends it when there is a connection, again and
 // again, until the broker has answered. then is called with how that ended and the reason code
-// of the answer, and must not block.
+// of the answer, and must not block. The QoS and RETAIN are lowered to what the broker supports.
 func (c *Client) Publish(m *session.Message, qos packets.QoS, retain bool,
 	then func(session.Why, packets.ReasonCode),
 ) {
 	c.mu.Lock()
 	defer c.unlock()
-	c.then[c.s.Last()+1] = then
-	c.s.Push(session.Entry{Msg: m, QoS: qos, Retain: retain})
+	c.enqueue(publication{m, qos, retain, then})
 	if l := c.link; l != nil {
 		c.s.Pump(&l.out, time.Now().UnixNano())
 	}
@@ -126,7 +132,8 @@ func (c *Client) PublishQoS0(m *session.Message, retain bool) bool {
 	if l == nil || l.out.Len() > 4<<20 {
 		return false
 	}
-	return c.s.SendQoS0(&l.out, &session.Entry{Msg: m, Retain: retain}, time.Now().UnixNano())
+	return c.s.SendQoS0(&l.out, &session.Entry{Msg: m, Retain: retain && l.retain},
+		time.Now().UnixNano())
 }
 
 // link is one connection.
@@ -137,6 +144,12 @@ type link struct {
 	wr        *wire.Writer
 	keepAlive time.Duration
 	heard     time.Time // guarded by c.mu
+
+	maxQoS packets.QoS // the Maximum QoS of the broker
+	retain bool        // the broker supports retained messages
+	// downgraded has the messages that are sent with QoS 0 because of maxQoS, until they are
+	// written. Guarded by c.mu.
+	downgraded []publication
 
 	out   outbox.Buffer // guarded by c.mu
 	acks  []*ack        // that are due, oldest first; guarded by c.mu
@@ -198,13 +211,19 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	// fails only if it is closed
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
-	if err := l.connect(ctx, p); err != nil {
+	ack, err := l.connect(ctx, p)
+	if err != nil {
 		return errors.Join(outer.Err(), err)
 	}
+	c.reportLimits(p, &ack.Properties)
 	var wg sync.WaitGroup
 	wg.Go(func() { l.write(ctx) })
 	wg.Go(func() { fail(l.read()) })
-	err := l.subscribe(ctx, subs)
+	for _, part := range c.subscribable(subs, &ack.Properties) {
+		if err = l.subscribe(ctx, part); err != nil {
+			break
+		}
+	}
 	if err == nil {
 		connected()
 		<-ctx.Done()
@@ -213,6 +232,10 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	c.mu.Lock()
 	c.link = nil
 	c.s.Detach()
+	for _, m := range l.downgraded {
+		c.enqueue(m)
+	}
+	l.downgraded = nil
 	c.unlock()
 	if outer.Err() != nil {
 		l.leave()
@@ -276,34 +299,34 @@ func (l *link) send(p packets.Packet) error {
 }
 
 // connect sends CONNECT, reads the answer, and has the session go on.
-func (l *link) connect(ctx context.Context, p *packets.Connect) error {
+func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAck, error) {
 	b, err := p.Append(nil, l.c.cfg.Version)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := l.nc.SetDeadline(time.Now().Add(l.c.cfg.WriteTimeout)); err != nil {
-		return err
+		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
-		return err // by now, or it interrupts what follows
+		return nil, err // by now, or it interrupts what follows
 	}
 	if _, err := l.nc.Write(b); err != nil {
-		return err
+		return nil, err
 	}
 	h, body, err := l.next()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var ack packets.ConnAck
 	if h.Type != packets.TypeConnAck {
-		return fmt.Errorf("the broker answers CONNECT with %s", h.Type)
+		return nil, fmt.Errorf("the broker answers CONNECT with %s", h.Type)
 	}
 	if err := ack.Decode(h, body, l.c.cfg.Version); err != nil {
-		return err
+		return nil, err
 	}
 	if ack.ReasonCode != packets.Success {
-		return &RefusedError{
-			ack.ReasonCode, ack.Properties.ReasonString.Or(""),
+		return nil, &RefusedError{
+			ack.ReasonCode, reasonOf(&ack.Properties),
 			"the broker refuses the connection",
 		}
 	}
@@ -311,22 +334,21 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) error {
 		l.keepAlive = time.Duration(v) * time.Second
 	}
 	if err := l.nc.SetDeadline(time.Time{}); err != nil {
-		return err
+		return nil, err
 	}
 	c := l.c
 	c.mu.Lock()
 	defer c.unlock()
+	l.maxQoS = packets.QoS(ack.Properties.MaximumQoS.Or(2))
+	l.retain = ack.Properties.RetainAvailable.Or(1) == 1
 	c.link = l
-	c.s.Attach(session.Conn{
+	c.resume(ack.SessionPresent, session.Conn{
 		Version: c.cfg.Version, ReceiveMaximum: int(ack.Properties.ReceiveMaximum.Or(65535)),
 		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(ack.Properties.TopicAliasMaximum.Or(0), 64),
 	})
-	for _, id := range c.s.Released() {
-		l.out.Append(packets.AppendAck(nil, packets.TypePubRel, c.cfg.Version, id, packets.Success))
-	}
 	c.s.Pump(&l.out, time.Now().UnixNano())
-	return nil
+	return &ack, nil
 }
 
 // freeID returns a packet identifier that no message has, or gets soon [MQTT-2.2.1-3].
@@ -346,9 +368,6 @@ func (c *Client) freeID() uint16 {
 
 // subscribe subscribes and waits for the answer.
 func (l *link) subscribe(ctx context.Context, subs []packets.Subscription) error {
-	if len(subs) == 0 {
-		return nil
-	}
 	if err := l.send(&packets.Subscribe{PacketID: l.c.freeID(), Subscriptions: subs}); err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func served(t *testing.T, c *client.Client, keepAlive uint16,
 		ended <- c.Run(ctx, near, p, subs, func() {})
 	}()
 	broker.Expect(packets.TypeConnect)
-	broker.Send(&packets.ConnAck{})
+	broker.Send(&packets.ConnAck{SessionPresent: true})
 	return broker, func() error { return <-ended }
 }
 

@@ -32,12 +32,17 @@ func (l *link) write(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for l.take(batch) {
+		for {
+			downgraded, ok := l.take(batch)
+			if !ok {
+				break
+			}
 			if err := l.wr.WriteAll(batch); err != nil {
 				l.fail(err)
 				return
 			}
 			batch.Release()
+			l.written(downgraded)
 		}
 	}
 }
@@ -58,22 +63,22 @@ func (l *link) ping() bool {
 }
 
 // take moves the packets in l.out to batch. If there are none, it first gets messages from the
-// session.
-func (l *link) take(batch *outbox.Batch) bool {
+// session. downgraded is the number of messages of l.downgraded in batch.
+func (l *link) take(batch *outbox.Batch) (downgraded int, ok bool) {
 	c := l.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.link != l {
-		return false
+		return 0, false
 	}
 	if l.out.Len() == 0 {
 		c.s.Pump(&l.out, time.Now().UnixNano())
 	}
 	if l.out.Len() == 0 {
-		return false
+		return 0, false
 	}
 	l.out.TakeInto(batch)
-	return true
+	return len(l.downgraded), true
 }
 
 // next waits for the next packet. body is valid until the next call.
@@ -135,7 +140,7 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 		l.ready <- refusedSubscription(p)
 	case *packets.Disconnect:
 		return &RefusedError{
-			p.ReasonCode, p.Properties.ReasonString.Or(""),
+			p.ReasonCode, reasonOf(&p.Properties),
 			"the broker ends the connection",
 		}
 	case *packets.PubAck:
