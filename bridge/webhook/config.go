@@ -112,9 +112,9 @@ func (c *Config) validate() error {
 		// err contains the URL, and so perhaps a password.
 		wrong("URL: it cannot be read; write it as https://example.org/path")
 	case (u.Scheme != "http" && u.Scheme != "https") || u.Host == "":
-		wrong("URL %q: write it as https://example.org/path", u.Redacted())
+		wrong("URL: write it as https://example.org/path")
 	case u.Scheme == "http" && c.TLS != nil:
-		wrong("URL %q is http, and TLS is given; write https", u.Redacted())
+		wrong("URL is http, and TLS is given; write https")
 	}
 	for name, values := range c.Header {
 		switch {

@@ -40,7 +40,10 @@
 //   - 2xx: the batch is complete.
 //   - 400, 409, 413 and 422: the server refuses something in the batch. The bridge splits the
 //     batch into halves and sends them separately, until the refused message is alone. That
-//     message is dropped with the reason refused.
+//     message is dropped with the reason refused, and a warning is logged. Before that, the
+//     bridge sends a batch without items, which the server should accept. If it gets the same
+//     status and a body of the same length, the server refuses everything, for example because
+//     the URL has http instead of https, and the message waits as described next.
 //   - All other responses, timeouts and failed connections: the bridge sends the request again,
 //     without a limit. This includes 401, 403, 404 and redirects, because a wrong URL or wrong
 //     credentials are no reason to lose messages. The pause between two attempts starts with

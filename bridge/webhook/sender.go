@@ -27,7 +27,8 @@ type sender struct {
 	cfg    *Config
 	h      *shoal.BridgeHost
 	client *http.Client
-	away   bool // the last response did not complete a batch
+	away   bool      // the last response did not complete a batch
+	warned time.Time // when a dropped message was logged
 }
 
 func newSender(cfg *Config, h *shoal.BridgeHost) *sender {
@@ -74,6 +75,9 @@ func (s *sender) insist(ctx context.Context, items []item) (verdict, error) {
 	text, id := body(s.h.Name(), s.h.Node(), items), rand.Text()
 	for pause := s.cfg.RetryFirst; ; pause = min(2*pause, s.cfg.RetryLongest) {
 		a := s.post(ctx, text, id)
+		if a.verdict == refused && len(items) == 1 {
+			a = s.confirm(ctx, a, text, id)
+		}
 		if a.verdict != undecided {
 			s.isBack(a, len(items))
 			return a.verdict, nil
@@ -91,6 +95,20 @@ func (s *sender) insist(ctx context.Context, items []item) (verdict, error) {
 	}
 }
 
+// confirm checks the refusal of a single item, which would drop it. If an empty batch gets the same
+// response, the server refuses every request, as a port with TLS does with plain HTTP.
+func (s *sender) confirm(ctx context.Context, refusal answer, text []byte, id string) answer {
+	empty := s.post(ctx, body(s.h.Name(), s.h.Node(), nil), rand.Text())
+	switch {
+	case empty.status == refusal.status && empty.length == refusal.length:
+		return answer{err: fmt.Errorf("%w; it answers the same to an empty batch, so check the URL "+
+			"(https or http?) and the headers", refusal.err)}
+	case empty.verdict == undecided && empty.status != http.StatusInternalServerError:
+		return empty // 500 may only mean that the server does not expect an empty batch
+	}
+	return s.post(ctx, text, id) // the server may have been repaired since the refusal
+}
+
 func (s *sender) isAway(a answer, wait time.Duration) {
 	if !s.away {
 		s.h.Logger().Warn("the webhook's server does not accept requests; the bridge keeps trying, and messages wait in its session",
@@ -104,7 +122,13 @@ func (s *sender) isBack(a answer, items int) {
 		s.h.Logger().Info("the webhook's server accepts requests again")
 	}
 	s.away = false
-	if a.verdict == refused {
+	switch {
+	case a.verdict != refused:
+	case items == 1 && time.Since(s.warned) > time.Minute:
+		s.warned = time.Now()
+		s.h.Logger().Warn("the webhook's server refuses a message, which is dropped; "+
+			"this is logged once a minute at most", "error", a.err)
+	default:
 		s.h.Logger().Debug("the webhook's server refuses a batch", "items", items, "error", a.err)
 	}
 }
@@ -123,6 +147,9 @@ type answer struct {
 	verdict    verdict
 	err        error
 	retryAfter time.Duration
+	// status and length identify an error response. Its text is not compared, because it often has
+	// the time or the ID of the request.
+	status, length int
 }
 
 // finishTime is how long a bridge that is stopped waits for the response to the last request.
@@ -157,7 +184,8 @@ func (s *sender) post(ctx context.Context, text []byte, id string) answer {
 	}
 	resp, err := s.client.Do(r)
 	if err != nil {
-		return answer{err: fmt.Errorf("webhook: %w", err)} // url.Error does not contain the password
+		// err itself contains the URL, whose path and query are often the secret of a webhook.
+		return answer{err: fmt.Errorf("webhook: %s: %w", r.URL.Host, errors.Unwrap(err))}
 	}
 	defer func() { _ = resp.Body.Close() }()
 	said, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the log; the status decides
@@ -171,6 +199,7 @@ func judge(resp *http.Response, said []byte) answer {
 		return answer{verdict: taken}
 	}
 	a := answer{err: fmt.Errorf("webhook: the server answers %s: %.200q", resp.Status, said)}
+	a.status, a.length = resp.StatusCode, len(said)
 	switch resp.StatusCode {
 	case http.StatusBadRequest, http.StatusConflict, http.StatusRequestEntityTooLarge,
 		http.StatusUnprocessableEntity:

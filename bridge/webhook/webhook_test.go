@@ -339,7 +339,7 @@ func TestConfigIsChecked(t *testing.T) {
 	for want, change := range map[string]func(c *webhook.Config){
 		"write it as":            func(c *webhook.Config) { c.URL = "" },
 		"URL: it cannot be read": func(c *webhook.Config) { c.URL = "http://a:pass%zz@x" },
-		"xxxxx@x":                func(c *webhook.Config) { c.URL = "ftp://a:pass@x" },
+		"URL: write it as":       func(c *webhook.Config) { c.URL = "ftp://a:pass@x" },
 		"is http, and TLS is given": func(c *webhook.Config) {
 			c.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
 		},
