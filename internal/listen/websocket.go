@@ -22,6 +22,7 @@ type webSocket struct {
 	server *http.Server
 	young  young
 	conns  chan net.Conn
+	errs   chan error // of inner.Accept
 	closed chan struct{}
 	once   sync.Once
 	served sync.WaitGroup
@@ -68,7 +69,10 @@ func CheckOrigins(patterns []string) error {
 // WebSocket returns a listener for the WebSocket connections to path that arrive on inner. Closing
 // it closes inner.
 func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener {
-	w := &webSocket{inner: inner, conns: make(chan net.Conn), closed: make(chan struct{})}
+	w := &webSocket{
+		inner: inner, conns: make(chan net.Conn), errs: make(chan error),
+		closed: make(chan struct{}),
+	}
 	if o.Timeout <= 0 {
 		o.Timeout = 10 * time.Second
 	}
@@ -80,9 +84,31 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 		ConnState: w.young.note,
 		ErrorLog:  log.New(io.Discard, "", 0), // the errors are caused by clients
 	}
-	w.server.SetKeepAlivesEnabled(false)              // no other requests are expected
-	w.served.Go(func() { _ = w.server.Serve(inner) }) // ends after Close, which Accept reports
+	w.server.SetKeepAlivesEnabled(false)                            // no other requests are expected
+	w.served.Go(func() { _ = w.server.Serve(reporting{inner, w}) }) // ends after Close
 	return w
+}
+
+// reporting passes the errors of a listener to webSocket.Accept, whose caller decides whether and
+// when to try again. An http.Server would end at most of them, without telling anybody.
+type reporting struct {
+	net.Listener
+	w *webSocket
+}
+
+// Accept implements net.Listener.
+func (r reporting) Accept() (net.Conn, error) {
+	for {
+		c, err := r.Listener.Accept()
+		if err == nil {
+			return c, nil
+		}
+		select {
+		case r.w.errs <- err:
+		case <-r.w.closed:
+			return nil, net.ErrClosed
+		}
+	}
 }
 
 // orTellPath returns mux with an answer for all other paths, which names that of MQTT.
@@ -152,6 +178,8 @@ func (w *webSocket) Accept() (net.Conn, error) {
 	select {
 	case c := <-w.conns:
 		return c, nil
+	case err := <-w.errs:
+		return nil, err
 	case <-w.closed:
 		return nil, net.ErrClosed
 	}

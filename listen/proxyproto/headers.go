@@ -20,26 +20,30 @@ type headers struct {
 	waiting chan struct{}
 	running sync.WaitGroup
 	once    sync.Once
-	failed  error // the last error of inner.Accept; set before done is closed
-	done    chan struct{}
+	errs    chan error // of inner.Accept
 }
 
 func readHeaders(inner net.Listener) net.Listener {
 	h := &headers{
 		Listener: inner, conns: make(chan net.Conn), closed: make(chan struct{}),
-		waiting: make(chan struct{}, maxWaiting), done: make(chan struct{}),
+		waiting: make(chan struct{}, maxWaiting), errs: make(chan error),
 	}
 	h.running.Go(h.accept)
 	return h
 }
 
+// accept runs until Close is called. It passes errors to Accept, whose caller decides whether and
+// when to try again.
 func (h *headers) accept() {
-	defer close(h.done)
 	for {
 		c, err := h.Listener.Accept()
 		if err != nil {
-			h.failed = err
-			return
+			select {
+			case h.errs <- err:
+				continue
+			case <-h.closed:
+				return
+			}
 		}
 		select {
 		case h.waiting <- struct{}{}:
@@ -71,8 +75,8 @@ func (h *headers) Accept() (net.Conn, error) {
 		return c, nil
 	case <-h.closed:
 		return nil, net.ErrClosed
-	case <-h.done:
-		return nil, h.failed
+	case err := <-h.errs:
+		return nil, err
 	}
 }
 

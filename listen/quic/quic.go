@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -24,7 +25,8 @@ type Options struct {
 	// has recorded such data can send it again.
 	ZeroRTT bool
 	// IdleTimeout closes connections on which nothing arrives for this time, not even an
-	// acknowledgement of QUIC. Default 60 s. The Keep Alive of MQTT applies independently.
+	// acknowledgement of QUIC. Default 60 s. The listener sends a PING of QUIC after half of it, so
+	// an idle client stays connected for as long as its Keep Alive of MQTT allows.
 	IdleTimeout time.Duration
 }
 
@@ -43,11 +45,16 @@ type listener struct {
 	packets   net.PacketConn
 	conns     chan net.Conn
 	waiting   chan struct{}
-	ctx       context.Context // ends when Close is called
-	cancel    context.CancelFunc
+	ctx       context.Context // ends when Close is called, or the socket fails
+	cancel    context.CancelCauseFunc
 	running   sync.WaitGroup
 	once      sync.Once
 	err       error
+
+	// users counts the open connections, and the listener until it is closed. They share the
+	// socket, which the last one closes.
+	users     atomic.Int64
+	lingering sync.WaitGroup // closed connections whose last data is on its way
 }
 
 // Listen returns a listener on a UDP address. config needs a certificate; its NextProtos are
@@ -66,13 +73,15 @@ func Listen(addr string, config *tls.Config, o Options) (net.Listener, error) {
 		idle = time.Minute
 	}
 	l.inner, err = l.transport.ListenEarly(withALPN(config), &quic.Config{
-		MaxIdleTimeout: idle, MaxIncomingStreams: 1, MaxIncomingUniStreams: -1,
+		MaxIdleTimeout: idle, KeepAlivePeriod: idle / 2,
+		MaxIncomingStreams: 1, MaxIncomingUniStreams: -1,
 		Allow0RTT: o.ZeroRTT, HandshakeIdleTimeout: streamTimeout,
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("quic: %w", err), packets.Close())
 	}
-	l.ctx, l.cancel = context.WithCancel(context.Background())
+	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	l.users.Store(1)
 	l.running.Go(l.accept)
 	return l, nil
 }
@@ -99,7 +108,8 @@ func withALPN(config *tls.Config) *tls.Config {
 func (l *listener) accept() {
 	for {
 		c, err := l.inner.Accept(l.ctx)
-		if err != nil {
+		if err != nil { // it is final, because the library handles temporary errors itself
+			l.cancel(fmt.Errorf("quic: %w: %w", net.ErrClosed, err))
 			return
 		}
 		select {
@@ -120,10 +130,23 @@ func (l *listener) await(c *quic.Conn) {
 		_ = c.CloseWithError(1, "no stream")
 		return
 	}
+	l.users.Add(1)
+	accepted := &conn{Stream: s, c: c, release: sync.OnceValue(func() error {
+		l.lingering.Go(func() {
+			select {
+			case <-c.Context().Done():
+			case <-time.After(lingerTime):
+				_ = c.CloseWithError(0, "")
+			}
+		})
+		return l.release()
+	})}
+	context.AfterFunc(c.Context(), func() { _ = accepted.release() })
 	select {
-	case l.conns <- &conn{Stream: s, c: c}:
+	case l.conns <- accepted:
 	case <-l.ctx.Done():
 		_ = c.CloseWithError(0, "")
+		_ = accepted.release() // it is not the last user, because Close waits for this function
 	}
 }
 
@@ -133,20 +156,30 @@ func (l *listener) Accept() (net.Conn, error) {
 	case c := <-l.conns:
 		return c, nil
 	case <-l.ctx.Done():
-		return nil, net.ErrClosed
+		return nil, context.Cause(l.ctx)
 	}
 }
 
-// Close implements net.Listener. It also closes all connections, because they share a socket with
-// the listener.
+// Close implements net.Listener. Accepted connections remain open, so that the broker can send their
+// clients a DISCONNECT. The port is free when they are closed too.
 func (l *listener) Close() error {
 	l.once.Do(func() {
-		l.cancel()
+		l.cancel(net.ErrClosed)
 		l.err = l.inner.Close()
 		l.running.Wait()
-		l.err = errors.Join(l.err, l.transport.Close(), l.packets.Close())
+		l.err = errors.Join(l.err, l.release())
 	})
 	return l.err
+}
+
+// release ends one use of the socket. After the last one, it waits for the last data of the
+// connections, and closes the socket.
+func (l *listener) release() error {
+	if l.users.Add(-1) > 0 {
+		return nil
+	}
+	l.lingering.Wait()
+	return errors.Join(l.transport.Close(), l.packets.Close())
 }
 
 // Addr implements net.Listener.
@@ -155,7 +188,8 @@ func (l *listener) Addr() net.Addr { return l.inner.Addr() }
 // conn is the stream of a connection as a net.Conn.
 type conn struct {
 	*quic.Stream
-	c *quic.Conn
+	c       *quic.Conn
+	release func() error // lets the connection linger, and ends its use of the socket
 }
 
 func (c *conn) LocalAddr() net.Addr  { return c.c.LocalAddr() }
@@ -167,22 +201,13 @@ func (c *conn) ConnectionState() *tls.ConnectionState {
 	return &state
 }
 
-// Close closes the connection after all written data has been sent.
+// Close closes the stream. It leaves the connection to the client to close, for lingerTime at most:
+// closing it discards data that has not arrived, and the library does not say when it has.
 func (c *conn) Close() error {
 	err := c.Stream.Close()
 	c.Stream.CancelRead(0)
-	// The connection is closed only after the stream, because closing it discards data that has not
-	// arrived.
-	go func() {
-		select {
-		case <-c.Stream.Context().Done():
-		case <-c.c.Context().Done():
-		case <-time.After(lingerTime):
-		}
-		_ = c.c.CloseWithError(0, "")
-	}()
-	return err
+	return errors.Join(err, c.release())
 }
 
-// lingerTime is how long Close waits until the last data has arrived.
+// lingerTime is the time that the last data of a closed connection has to arrive.
 const lingerTime = time.Second
