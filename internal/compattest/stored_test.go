@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -47,14 +48,20 @@ var dataSets = []dataSet{
 	{name: "cluster-stopped", nodes: 3},
 }
 
-// TestStoredData opens what each release has stored, and finds everything in it.
+// TestStoredData opens what each release has stored, and finds everything in it. The latest
+// release must have all data sets. An earlier one has those that it could write.
 func TestStoredData(t *testing.T) {
-	for _, commit := range compattest.Releases() {
+	releases := compattest.Releases()
+	for i, commit := range releases {
 		for _, set := range dataSets {
+			file := filepath.Join("testdata", commit, set.name+".tar.zst")
+			if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) && i < len(releases)-1 {
+				continue
+			}
 			t.Run(commit+"/"+set.name, func(t *testing.T) {
 				t.Parallel()
 				dir := t.TempDir()
-				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
+				extract(t, file, dir)
 				find(t, set.start(t, dir).brokers)
 			})
 		}
