@@ -49,19 +49,7 @@ func Kafka(t testing.TB) *Server {
 // kafkaJars returns the directory with Kafka's jars, or skips the test.
 func kafkaJars(t testing.TB) string {
 	t.Helper()
-	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for ; ; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			break
-		}
-		if dir == filepath.Dir(dir) {
-			t.Fatal("the folder of go.mod is not found; run the test inside of the module")
-		}
-	}
-	jars := filepath.Join(dir, "bin", "kafka")
+	jars := filepath.Join(binDir(t), "kafka")
 	if found, err := filepath.Glob(filepath.Join(jars, "kafka_*.jar")); err == nil &&
 		len(found) > 0 {
 		return jars

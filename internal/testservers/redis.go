@@ -15,7 +15,17 @@ import (
 // such as "--cluster-enabled", "yes".
 func Redis(t testing.TB, args ...string) *Server {
 	t.Helper()
-	s := newServer(t, "redis-server")
+	return startRedis(t, newServer(t, "redis-server"), args)
+}
+
+// Valkey is Redis with a Valkey server.
+func Valkey(t testing.TB, args ...string) *Server {
+	t.Helper()
+	return startRedis(t, newServer(t, Tool(t, "valkey-server")), args)
+}
+
+func startRedis(t testing.TB, s *Server, args []string) *Server {
+	t.Helper()
 	s.args = append([]string{
 		"--port", strconv.Itoa(s.port), "--bind", "127.0.0.1", "--dir", t.TempDir(), "--save", "",
 		"--appendonly", "yes",
@@ -161,13 +171,14 @@ func (s *Server) info(words ...string) string {
 	return string(text)
 }
 
-// Sentinel starts a Redis Sentinel that monitors a server under the name "main".
-func Sentinel(t testing.TB, watched *Server) *Server {
+// Sentinel starts a Redis Sentinel that monitors a server under the name "main". lines are
+// additional lines of its configuration.
+func Sentinel(t testing.TB, watched *Server, lines ...string) *Server {
 	t.Helper()
 	s := newServer(t, "redis-server")
 	conf := fmt.Sprintf("port %d\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 %d 1\n"+
 		"sentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 5000\n", s.port,
-		watched.port)
+		watched.port) + strings.Join(lines, "\n") + "\n"
 	s.args = []string{writeFile(t, "sentinel.conf", conf), "--sentinel"}
 	s.ready = s.answersPing
 	s.begin()

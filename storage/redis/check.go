@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/redis/rueidis"
 )
@@ -25,10 +24,11 @@ type settings struct{ policy, aof, fsync, save string }
 
 // check reads the settings of all primary servers, and returns advice for bad ones.
 func (s *Store) check(ctx context.Context, client rueidis.Client) (advice []string, err error) {
-	for addr, node := range client.Nodes() {
-		if primary, err := isPrimary(ctx, node); err == nil && !primary {
-			continue
-		}
+	nodes, err := primaries(ctx, client)
+	if err != nil {
+		return nil, fmt.Errorf("redis: %w", err)
+	}
+	for addr, node := range nodes {
 		set, err := ask(ctx, node)
 		if err != nil {
 			return nil, fmt.Errorf("redis: ask %s for its settings: %w", addr, err)
@@ -63,21 +63,12 @@ func ask(ctx context.Context, node rueidis.Client) (set settings, err error) {
 }
 
 func askInfo(ctx context.Context, node rueidis.Client) (set settings, err error) {
-	text, err := node.Do(ctx, node.B().Info().Section("memory", "persistence").Build()).ToString()
+	fields, err := info(ctx, node, "memory", "persistence")
 	if _, refused := rueidis.IsRedisErr(err); refused {
 		return set, nil
 	}
-	for line := range strings.Lines(text) {
-		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		switch {
-		case name == "maxmemory_policy":
-			set.policy = value
-		case name == "aof_enabled" && value == "1":
-			set.aof = "yes"
-		case name == "aof_enabled":
-			set.aof = "no"
-		}
-	}
+	set.policy = fields["maxmemory_policy"]
+	set.aof = map[string]string{"0": "no", "1": "yes"}[fields["aof_enabled"]]
 	return set, err
 }
 
@@ -128,17 +119,12 @@ func (s *Store) Runs(ctx context.Context) (ids []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("redis: runs: %w", err)
 	}
-	for _, node := range client.Nodes() {
-		info := node.B().Info().Section("server", "replication").Build()
-		text, e := node.Do(ctx, info).ToString()
+	nodes, err := primaries(ctx, client)
+	for _, node := range nodes {
+		fields, e := info(ctx, node, "server", "replication")
 		if e != nil {
 			err = e
 			continue
-		}
-		fields := make(map[string]string)
-		for line := range strings.Lines(text) {
-			name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-			fields[name] = value
 		}
 		if fields["role"] == "master" && fields["run_id"] != "" {
 			ids = append(ids, fields["run_id"])

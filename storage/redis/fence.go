@@ -94,7 +94,7 @@ func (s *Store) CommitFenced(ctx context.Context, ops []shoal.Op,
 	if err := s.commit(ctx, client, plain); err != nil || len(scripts) == 0 {
 		return nil, err
 	}
-	for i, result := range s.fenced.ExecMulti(ctx, client, scripts...) {
+	for i, result := range fencedCommit.run(ctx, client, scripts) {
 		code, err := result.AsInt64()
 		switch {
 		case err != nil:
@@ -123,12 +123,11 @@ func (s *Store) Spaces(ctx context.Context, prefix string, fn func(space string)
 	}
 	before := s.prefix + "{"
 	pattern := glob(before+escape(prefix)) + "*" + glob("}"+orderSuffix)
-	for addr, node := range client.Nodes() {
-		if primary, err := isPrimary(ctx, node); err != nil {
-			return fmt.Errorf("redis: spaces: server %s: %w", addr, s.closedOr(err))
-		} else if !primary {
-			continue
-		}
+	nodes, err := primaries(ctx, client)
+	if err != nil {
+		return fmt.Errorf("redis: spaces: %w", s.closedOr(err))
+	}
+	for addr, node := range nodes {
 		for cursor := uint64(0); ; {
 			scan := node.B().Scan().Cursor(cursor).Match(pattern).Count(keysBatch).Build()
 			part, err := node.Do(ctx, scan).AsScanEntry()
@@ -147,15 +146,6 @@ func (s *Store) Spaces(ctx context.Context, prefix string, fn func(space string)
 		}
 	}
 	return nil
-}
-
-func isPrimary(ctx context.Context, node rueidis.Client) (bool, error) {
-	role, err := node.Do(ctx, node.B().Role().Build()).ToArray()
-	if err != nil || len(role) == 0 {
-		return false, err
-	}
-	name, err := role[0].ToString()
-	return name == "master", err
 }
 
 // unescape is the inverse function of escape.

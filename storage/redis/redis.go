@@ -24,8 +24,6 @@ type Store struct {
 	url     string
 	prefix  string
 	changes []func(*rueidis.ClientOption)
-	script  *rueidis.Lua
-	fenced  *rueidis.Lua
 	calls   atomic.Uint64 // the number of the last call that writes
 	// eviction accepts a server that evicts keys.
 	eviction bool
@@ -54,10 +52,7 @@ func WithClientOption(change func(*rueidis.ClientOption)) Option {
 // broker calls the method [Store.Open] when it starts. That method also returns an error if the
 // URL is invalid.
 func Open(url string, opts ...Option) *Store {
-	s := &Store{
-		url: url, prefix: "shoal:", script: rueidis.NewLuaScript(commitScript),
-		fenced: rueidis.NewLuaScript(fencedScript),
-	}
+	s := &Store{url: url, prefix: "shoal:"}
 	s.calls.Store(uint64(time.Now().UnixNano())) // greater than the numbers of earlier processes
 	for _, o := range opts {
 		o(s)
@@ -219,7 +214,7 @@ func (s *Store) commit(ctx context.Context, client rueidis.Client, calls []call)
 func (s *Store) runEach(ctx context.Context, client rueidis.Client,
 	scripts []rueidis.LuaExec,
 ) error {
-	for _, result := range s.script.ExecMulti(ctx, client, scripts...) {
+	for _, result := range plainCommit.run(ctx, client, scripts) {
 		if err := applied(result.AsInt64()); err != nil {
 			return err
 		}
