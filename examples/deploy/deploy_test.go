@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -57,6 +56,9 @@ func requireKubernetes(t *testing.T, text string) map[string]object {
 		"matchLabels"))
 	pod := at(t, set, "spec", "template", "spec").(object)
 	require.Equal(t, false, pod["enableServiceLinks"])
+	require.Equal(t, labels, at(t, pod, "affinity", "podAntiAffinity",
+		"preferredDuringSchedulingIgnoredDuringExecution", 0, "podAffinityTerm", "labelSelector",
+		"matchLabels"), "one machine should not have a majority of the nodes")
 	container := at(t, pod, "containers", 0).(object)
 	ports := make(map[string]int)
 	for _, p := range container["ports"].([]any) {
@@ -105,6 +107,7 @@ func TestKubernetes(t *testing.T) {
 }
 
 func TestHelm(t *testing.T) {
+	t.Parallel()
 	requireKubernetes(t, render(t, object{"token": object{"value": "t"}}))
 	kinds := requireKubernetes(t, render(t, object{
 		"replicaCount": 5, "token": object{"existingSecret": "mine"},
@@ -129,16 +132,28 @@ func TestHelmCommandOfTheGuide(t *testing.T) {
 	_, command, found := strings.Cut(string(page), "\nhelm install ")
 	require.True(t, found)
 	command, _, _ = strings.Cut(strings.ReplaceAll(command, "\\\n", " "), "\n")
-	values := make(object)
-	for _, set := range regexp.MustCompile(`--set ([\w.]+)=(\S+)`).FindAllStringSubmatch(command, -1) {
-		keys := strings.Split(set[1], ".")
-		var v any = set[2]
-		for i := len(keys) - 1; i >= 0; i-- {
-			v = object{keys[i]: v}
+	args := strings.Fields(strings.NewReplacer("examples/deploy/", "",
+		"$(openssl rand -hex 20)", "0123abc").Replace(command))
+	requireKubernetes(t, helm(t, append([]string{"template"}, args...)...))
+	helm(t, append([]string{"lint", "--strict"}, args[1:]...)...)
+}
+
+// Kubernetes replaces the pods only if their template changes.
+func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
+	t.Parallel()
+	template := func(set string) any {
+		text := helm(t, "template", "test", "helm/shoal", "--set", "token.value=t", "--set", set)
+		for _, d := range documents(t, text) {
+			if d["kind"] == "StatefulSet" {
+				return at(t, d, "spec", "template")
+			}
 		}
-		merge(values, v.(object)) //nolint:forcetypeassert // there is at least one key
+		return nil
 	}
-	requireKubernetes(t, render(t, values))
+	before := template("replicaCount=3")
+	require.NotEqual(t, before, template("config.limits.connections=5"))
+	require.NotEqual(t, before, template("token.value=other"))
+	require.Equal(t, before, template("replicaCount=5"), "adding nodes restarts none")
 }
 
 // environment returns the environment of a service in a Compose file, with the additions of further
@@ -183,6 +198,7 @@ func TestDockerfile(t *testing.T) {
 	for _, line := range []string{
 		"CGO_ENABLED=0", "FROM scratch", "USER 65532:65532",
 		`ENTRYPOINT ["/shoal"]`, "./examples/cluster",
+		"COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/",
 	} {
 		require.Contains(t, string(text), line)
 	}
@@ -196,6 +212,8 @@ func TestSystemdUnits(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(text), "ExecReload=/bin/kill -HUP $MAINPID")
 	require.Contains(t, string(text), "SHOAL_DATA_DIR=")
+	require.NotRegexp(t, `(?m)^(RestartPrevent|Success)ExitStatus=.*\b2\b`, string(text),
+		"Go exits with 2 after a panic, and after the SIGABRT of the watchdog")
 	verifier, err := exec.LookPath("systemd-analyze") //nolint:misspell // its name
 	if err != nil {
 		t.Skip("systemd is not there")

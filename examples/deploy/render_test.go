@@ -1,101 +1,40 @@
 package deploy_test
 
 import (
-	"bytes"
-	"errors"
-	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"text/template"
 
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/shoalmq/shoal/internal/testservers"
 )
 
 type object = map[string]any
 
-// render renders the chart like Helm, with the template functions that it uses.
+// render renders the chart with helm.
 func render(t *testing.T, values object) string {
 	t.Helper()
-	defaults, err := os.ReadFile("helm/shoal/values.yaml")
+	text, err := yaml.Marshal(values)
 	require.NoError(t, err)
-	all := make(object)
-	require.NoError(t, yaml.Unmarshal(defaults, &all))
-	merge(all, values)
-	root := template.New("chart").Option("missingkey=error")
-	root.Funcs(functions(root))
-	paths, err := filepath.Glob("helm/shoal/templates/*")
-	require.NoError(t, err)
-	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		require.NoError(t, err)
-		_, err = root.New(path).Parse(string(text))
-		require.NoError(t, err)
-	}
-	var out bytes.Buffer
-	for _, path := range paths {
-		if strings.HasSuffix(path, ".yaml") {
-			out.WriteString("\n---\n")
-			require.NoError(t, root.ExecuteTemplate(&out, path, object{
-				"Values": all, "Release": object{"Name": "test"},
-				"Chart": object{"AppVersion": "latest"},
-			}), path)
-		}
-	}
-	return out.String()
+	path := filepath.Join(t.TempDir(), "values.yaml")
+	require.NoError(t, os.WriteFile(path, text, 0o600))
+	return helm(t, "template", "test", "helm/shoal", "--values", path)
 }
 
-func functions(root *template.Template) template.FuncMap {
-	toYAML := func(v any) (string, error) {
-		b, err := yaml.Marshal(v)
-		return strings.TrimSuffix(string(b), "\n"), err
-	}
-	indent := func(n int, s string) string {
-		return strings.Repeat(" ", n) + strings.ReplaceAll(s, "\n", "\n"+strings.Repeat(" ", n))
-	}
-	return template.FuncMap{
-		"include": func(name string, data any) (string, error) {
-			var b bytes.Buffer
-			err := root.ExecuteTemplate(&b, name, data)
-			return b.String(), err
-		},
-		"toYaml": toYAML,
-		"fromYaml": func(s string) (v object, err error) {
-			return v, yaml.Unmarshal([]byte(s), &v)
-		},
-		"indent":         indent,
-		"nindent":        func(n int, s string) string { return "\n" + indent(n, s) },
-		"mergeOverwrite": func(a, b object) object { merge(a, b); return a },
-		"default": func(d, v any) any {
-			if v == nil || v == "" {
-				return d
-			}
-			return v
-		},
-		"required": func(message string, v any) (any, error) {
-			if v == nil || v == "" {
-				return nil, errors.New(message)
-			}
-			return v, nil
-		},
-		"quote":      func(v any) string { return fmt.Sprintf("%q", v) },
-		"trunc":      func(n int, s string) string { return s[:min(n, len(s))] },
-		"trimSuffix": func(suffix, s string) string { return strings.TrimSuffix(s, suffix) },
-	}
-}
-
-func merge(into, from object) {
-	for k, v := range from {
-		a, aok := into[k].(object)
-		b, bok := v.(object)
-		if aok && bok {
-			merge(a, b)
-			continue
-		}
-		into[k] = v
-	}
+// helm runs helm without any Kubernetes cluster, and returns its output.
+func helm(t *testing.T, args ...string) string {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), testservers.Tool(t, "helm"), args...)
+	cmd.Env = []string{"HOME=" + t.TempDir()}
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	require.NoError(t, err, "%s%s", out, &stderr)
+	return string(out)
 }
 
 // documents parses a YAML file with several documents.

@@ -1,4 +1,4 @@
-# An image with only a static binary, which runs as an unprivileged user. In the root of the repository:
+# An image with only static binaries and CA certificates, which runs as an unprivileged user. In the root of the repository:
 #
 #   docker build -f examples/deploy/docker/Dockerfile -t shoal .
 FROM golang:1.26 AS build
@@ -11,6 +11,8 @@ RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/shoal ./examples/c
     mkdir -p /out/data
 
 FROM scratch
+# For TLS to Redis, Kafka, webhooks and sources of users.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /out/shoal /out/shoal-single /
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532

@@ -4,7 +4,8 @@ replicaCount: 3
 
 image: {repository: shoal, tag: "", pullPolicy: IfNotPresent}
 
-# Additional keys of the configuration file. They override those of the chart.
+# Additional keys of the configuration file. They override those of the chart. A change restarts the
+# nodes one after another.
 config: {}
 
 # The token for the info listener, which the nodes also use to query each other: either a value, or an
@@ -21,6 +22,9 @@ service: {type: ClusterIP, annotations: {}, mqtt: 1883, ws: 1882, info: 8080}
 persistence: {enabled: true, size: 5Gi, storageClass: ""}
 
 resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
+
+# The affinity of the pods. By default they prefer different machines.
+affinity: {}
 
 podDisruptionBudget: {maxUnavailable: 1}
 

@@ -28,3 +28,6 @@ cluster:
   members: ['{{ include "shoal.name" . }}-nodes:7946']
   raft-expect: {{ .Values.replicaCount }}
 {{- end }}
+{{- define "shoal.file" -}}
+{{ toYaml (mergeOverwrite (include "shoal.config" . | fromYaml) .Values.config) }}
+{{- end }}

@@ -6,7 +6,7 @@ metadata:
     {{- include "shoal.labels" . | nindent 4 }}
 data:
   shoal.yml: |
-{{ toYaml (mergeOverwrite (include "shoal.config" . | fromYaml) .Values.config) | indent 4 }}
+{{ include "shoal.file" . | indent 4 }}
 {{- if not .Values.token.existingSecret }}
 ---
 apiVersion: v1

@@ -15,10 +15,26 @@ spec:
     metadata:
       labels:
         {{- include "shoal.labels" . | nindent 8 }}
+      annotations:
+        {{- /* A change restarts the pods. raft-expect matters only while the cluster is created. */}}
+        checksum/config: {{ print (regexReplaceAll "raft-expect: [0-9]+" (include "shoal.file" .) "") .Values.token.value | sha256sum | quote }}
     spec:
       terminationGracePeriodSeconds: 60
       enableServiceLinks: false # otherwise variables such as SHOAL_PORT would look like settings
       securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      affinity:
+        {{- if .Values.affinity }}
+        {{- toYaml .Values.affinity | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "shoal.labels" . | nindent 20 }}
+        {{- end }}
       containers:
         - name: shoal
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
