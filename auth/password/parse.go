@@ -85,8 +85,8 @@ func parseScrypt(parts []string) (*Hash, error) {
 		return nil, err
 	}
 	ln, r, p := n[0], n[1], n[2]
-	if ln < 1 || ln > 20 || r < 1 || r > 64 || p < 1 || p > maxLanes || 128*r<<ln > maxMemory ||
-		128*r*p<<ln > maxPasses {
+	if ln < 1 || ln > 20 || r < 1 || r > 64 || p < 1 || p > maxLanes ||
+		int64(128*r)<<ln > maxMemory || int64(128*r*p)<<ln > maxPasses {
 		return nil, malformed("scrypt: ln, r and p ask for too much or for nothing; %d MiB is the most",
 			maxMemory>>20)
 	}

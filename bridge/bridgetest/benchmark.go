@@ -2,6 +2,7 @@ package bridgetest
 
 import (
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -25,7 +26,7 @@ func Benchmark(b *testing.B, br shoal.Bridge) {
 
 // Wide has limits with which a queue holds all messages of a benchmark.
 func Wide() shoal.Option {
-	return shoal.WithLimits(shoal.Limits{QueuedMessages: 10_000_000, QueuedBytes: 4 << 30})
+	return shoal.WithLimits(shoal.Limits{QueuedMessages: 10_000_000, QueuedBytes: min(4<<30, math.MaxInt)})
 }
 
 // PublishAll publishes the messages of [Benchmark] and measures the time until done returns true.

@@ -8,8 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"testing"
+
+	"github.com/gofrs/flock"
 )
 
 // Reserve returns n different ports that are free on 127.0.0.1, for TCP and UDP, for servers whose
@@ -76,12 +77,8 @@ func lock(t testing.TB, port int) (unlock func(), ok bool) {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}
-	f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(port)), os.O_CREATE|os.O_RDWR, 0o666)
-	if err != nil {
-		return nil, false // the file belongs to another user
-	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		_ = f.Close()
+	f := flock.New(filepath.Join(dir, strconv.Itoa(port)), flock.SetPermissions(0o666))
+	if ok, _ := f.TryLock(); !ok { // with an error, the file belongs to another user
 		return nil, false
 	}
 	return func() { _ = f.Close() }, true

@@ -73,5 +73,5 @@ func unprivileged(t testing.TB, dir string) *syscall.SysProcAttr {
 	if err := os.Chown(dir, int(uid), int(gid)); err != nil {
 		t.Fatalf("give %s to user postgres: %v", dir, err)
 	}
-	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
+	return asUser(uint32(uid), uint32(gid))
 }

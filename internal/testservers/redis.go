@@ -83,7 +83,7 @@ func RedisClusterNode(t testing.TB) *Server {
 	t.Helper()
 	bus := testports.Reserve(t, 1)[0]
 	s := Redis(t, "--cluster-enabled", "yes", "--cluster-port", strconv.Itoa(bus),
-		"--cluster-node-timeout", "2000")
+		"--cluster-node-timeout", "2000", "--repl-diskless-sync-delay", "0")
 	s.bus = bus
 	return s
 }

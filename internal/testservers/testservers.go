@@ -200,7 +200,7 @@ func (s *Server) Kill() {
 		await(s.t, "its processes end", func() bool {
 			_, lives := parentOf(pid)
 			if lives {
-				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended since
+				_ = kill(pid, syscall.SIGKILL) // it may have ended since
 			}
 			return !lives
 		})
@@ -217,8 +217,8 @@ func (s *Server) end() {
 		return
 	}
 	if s.gentle != 0 {
-		_ = s.cmd.Process.Signal(syscall.SIGCONT) // it may be stopped
-		_ = s.cmd.Process.Signal(s.gentle)        // it may have ended already
+		_ = s.cmd.Process.Signal(sigContinue) // it may be stopped
+		_ = s.cmd.Process.Signal(s.gentle)    // it may have ended already
 		select {
 		case <-s.ended:
 		case <-time.After(20 * time.Second):
@@ -234,7 +234,7 @@ func (s *Server) Signal(sig os.Signal) {
 		s.t.Errorf("%s takes no signal: %v", s.path, err)
 		return
 	}
-	if sig == syscall.SIGSTOP {
+	if sig == sigStop {
 		await(s.t, "the process stands still", func() bool { return !runs(s.cmd.Process.Pid) })
 	}
 }
@@ -245,8 +245,8 @@ func (s *Server) SignalAll(sig syscall.Signal) {
 	s.t.Helper()
 	s.Signal(sig)
 	for _, pid := range children(s.cmd.Process.Pid) {
-		_ = syscall.Kill(pid, sig) // it may have ended already
-		if sig == syscall.SIGSTOP {
+		_ = kill(pid, sig) // it may have ended already
+		if sig == sigStop {
 			await(s.t, "its processes stand still", func() bool { return !runs(pid) })
 		}
 	}

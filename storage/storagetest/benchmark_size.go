@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"testing"
 	"time"
 
@@ -122,9 +121,7 @@ func OnDisk(b testing.TB, dir string) (size int64) {
 		if err != nil {
 			return err
 		}
-		if stat, ok := info.Sys().(*syscall.Stat_t); ok {
-			size += stat.Blocks * 512
-		}
+		size += allocated(info)
 		return nil
 	}))
 	return size

@@ -125,11 +125,3 @@ func (a *App) reloadFiles() (applied []string) {
 
 // notify sends a state to systemd, if systemd has started the program.
 func notify(state string) { _, _ = daemon.SdNotify(false, state) }
-
-func monotonic() string {
-	var ts syscall.Timespec
-	if err := clockMonotonic(&ts); err != nil {
-		return "0"
-	}
-	return microseconds(ts)
-}
