@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/jwt"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -63,6 +64,7 @@ func (s *set) put(t testing.TB, kid string, keys ...any) {
 // TestKeySetIsRefreshed checks that new keys are fetched, that unknown key IDs cannot cause too
 // many requests, and that the old keys are used if the server is unavailable.
 func TestKeySetIsRefreshed(t *testing.T) {
+	longtest.Only(t, "it waits twice until the key set may be fetched again")
 	t.Parallel() // it waits
 	one, two, s := newRSA(t), newEC(t, elliptic.P256()), newSet(t)
 	a := open(t, jwt.Config{JWKS: s.URL, Source: source.Config{TTL: -1, NegativeTTL: -1}})
