@@ -7,13 +7,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
-// sleeper is the file that the overlay adds to the root package, without the list of the points.
+// sleeper is the package that the overlay adds as internal/pausepoints, without the list of the
+// points.
 //
 //go:embed sleeper.go.txt
 var sleeper string
@@ -29,9 +32,9 @@ func main() {
 	}
 }
 
-// run writes the overlay for the package in root into dir.
+// run writes the overlay for the module in root into dir.
 func run(ctx context.Context, root, dir string) error {
-	files, err := packageWithPauses(root)
+	files, err := brokerWithPauses(ctx, root)
 	if err != nil {
 		return err
 	}
@@ -50,31 +53,72 @@ func run(ctx context.Context, root, dir string) error {
 	return writeOverlay(dir, files)
 }
 
-// packageWithPauses returns the changed files of a package by their paths.
-func packageWithPauses(root string) (map[string][]byte, error) {
-	paths, err := filepath.Glob(filepath.Join(root, "*.go"))
+const module = "github.com/shoalmq/shoal"
+
+// caller is the file that the overlay adds to each package with pause points.
+const caller = `package %s
+
+import "` + module + `/internal/pausepoints"
+
+func pauseAt(i int) { pausepoints.At(i) }
+`
+
+// listed is a package as go list describes it.
+type listed struct {
+	ImportPath, Name, Dir string
+	GoFiles               []string
+}
+
+// brokerWithPauses returns the changed and added files by their paths. It changes the root package,
+// and those of its internal packages that take locks: the others are called by these.
+func brokerWithPauses(ctx context.Context, root string) (map[string][]byte, error) {
+	list := exec.CommandContext(ctx, "go", "list", "-deps", "-json=ImportPath,Name,Dir,GoFiles", ".")
+	list.Dir = root
+	out, err := list.Output()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("go list: %w; run this in the root of the module", err)
 	}
 	files := make(map[string][]byte)
 	var all points
-	for _, path := range paths {
-		if strings.HasSuffix(path, "_test.go") {
+	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
+		var p listed
+		if err := d.Decode(&p); err != nil {
+			return nil, err
+		}
+		if p.ImportPath != module && !strings.HasPrefix(p.ImportPath, module+"/internal/") {
 			continue
 		}
+		more := slices.Clip(all)
+		changed, err := packageWithPauses(p, &more)
+		if err != nil {
+			return nil, err
+		}
+		locks := func(name string) bool { return strings.HasSuffix(name, " locks") }
+		if p.ImportPath == module || slices.ContainsFunc(more[len(all):], locks) {
+			maps.Copy(files, changed)
+			all = more
+		}
+	}
+	files[filepath.Join(root, "internal", "pausepoints", "sleeper.go")] = fmt.Appendf(nil,
+		"%s\nvar pauseNames = %#v\n\nconst pauseCount = %d\n", sleeper, []string(all), len(all))
+	return files, nil
+}
+
+// packageWithPauses returns the files of a package with pause points, and adds these to all.
+func packageWithPauses(p listed, all *points) (map[string][]byte, error) {
+	files := map[string][]byte{
+		filepath.Join(p.Dir, "pausepoints.go"): fmt.Appendf(nil, caller, p.Name),
+	}
+	for _, name := range p.GoFiles {
+		path := filepath.Join(p.Dir, name)
 		source, err := os.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
-		if files[path], err = all.addTo(filepath.Base(path), source); err != nil {
+		if files[path], err = all.addTo(p.Name+"/"+name, source); err != nil {
 			return nil, err
 		}
 	}
-	if len(all) == 0 {
-		return nil, errors.New("there are no functions here; run this in the root of the module")
-	}
-	files[filepath.Join(root, "pausepoints.go")] = fmt.Appendf(nil,
-		"%s\nvar pauseNames = %#v\n\nconst pauseCount = %d\n", sleeper, []string(all), len(all))
 	return files, nil
 }
 
@@ -105,7 +149,8 @@ func writeOverlay(dir string, files map[string][]byte) error {
 		if path, err = filepath.Abs(path); err != nil {
 			return err
 		}
-		replace[path] = filepath.Join(dir, filepath.Base(path)+".txt")
+		replace[path] = filepath.Join(dir,
+			filepath.Base(filepath.Dir(path))+"-"+filepath.Base(path)+".txt")
 		if err := os.WriteFile(replace[path], content, 0o600); err != nil {
 			return err
 		}

@@ -31,12 +31,13 @@ func f() { pauseAt(1);
 func TestOverlayFindsWhatItChanges(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, run(t.Context(), "../../../../..", dir))
-	added, err := os.ReadFile(filepath.Join(dir, "pausepoints.go.txt"))
+	added, err := os.ReadFile(filepath.Join(dir, "pausepoints-sleeper.go.txt"))
 	require.NoError(t, err)
 	named := regexp.MustCompile("pauseNamed\\(`\\^(.*)\\$`\\)").FindAllStringSubmatch(sleeper, -1)
 	require.Len(t, named, 2)
 	for _, m := range named {
-		require.Regexp(t, `"`+m[1]+`"`, string(added))
+		require.True(t, regexp.MustCompile(`"`+m[1]+`"`).Match(added), "no point %s", m[1])
 	}
+	require.FileExists(t, filepath.Join(dir, "engine-pausepoints.go.txt"))
 	require.ErrorContains(t, run(t.Context(), t.TempDir(), dir), "root of the module")
 }
