@@ -1,8 +1,8 @@
 package engine
 
 import (
+	"context"
 	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal/packets"
 )
@@ -13,25 +13,50 @@ import (
 type acceptance struct {
 	left atomic.Int32
 	code atomic.Uint32 // the first reason code of failure, 0 for none
-	// then is called once, by the last call of finish. If it is nil, answer is completed instead.
-	then   func(packets.ReasonCode)
-	answer publisherAnswer
-	// delay is how long to delay the acknowledgement of a batch from another node.
-	delay time.Duration
+	// The last call of finish calls then, or completer if then is nil.
+	then      func(packets.ReasonCode)
+	completer completer
 }
 
-// publisherAnswer is the acknowledgement to the publisher that waits for an acceptance. It is a
-// part of the acceptance, so that most messages need no further memory for it.
-type publisherAnswer struct {
-	s       *session
-	slot    ackSlot
-	pending pendingAnswer
+// completer receives the result of an acceptance. A struct that has the acceptance as a field and
+// is its completer needs one allocation, where a function would need a second one.
+type completer interface {
+	complete(code packets.ReasonCode)
 }
 
-func newAcceptance() *acceptance {
-	a := new(acceptance)
+// newAcceptance returns an acceptance that calls then when it is complete. then may be nil if the
+// caller passes it to begin or onDone later.
+func newAcceptance(then func(packets.ReasonCode)) *acceptance {
+	a := &acceptance{then: then}
 	a.left.Store(1)
 	return a
+}
+
+// setUp prepares an acceptance that is a field of c.
+func (a *acceptance) setUp(c completer) {
+	a.left.Store(1)
+	a.completer = c
+}
+
+// onDone makes a call then when it is complete, in place of its completer. The caller still has
+// the first count.
+func (a *acceptance) onDone(then func(packets.ReasonCode)) { a.then = then }
+
+// receiver returns the completer that gets the result, or nil if a function gets it.
+func (a *acceptance) receiver() completer {
+	if a.then != nil {
+		return nil
+	}
+	return a.completer
+}
+
+// deliver passes on the result, after giveBack has returned true.
+func (a *acceptance) deliver() {
+	if a.then != nil {
+		a.then(a.result())
+		return
+	}
+	a.completer.complete(a.result())
 }
 
 // begin gives back the count of the router. then is called as soon as the count is 0.
@@ -45,14 +70,9 @@ func (a *acceptance) add() { a.left.Add(1) }
 
 // finish gives back one. code is Success or the reason code of a failure.
 func (a *acceptance) finish(code packets.ReasonCode) {
-	if !a.giveBack(code) {
-		return
+	if a.giveBack(code) {
+		a.deliver()
 	}
-	if a.then != nil {
-		a.then(a.result())
-		return
-	}
-	a.answer.s.resolve(a.answer.slot, a.result())
 }
 
 // giveBack gives back one, and reports whether it was the last. The caller then completes a.
@@ -77,32 +97,19 @@ func (a *acceptance) include(part *acceptance) {
 
 func (a *acceptance) result() packets.ReasonCode { return packets.ReasonCode(a.code.Load()) }
 
-// finishBatch calls finish for all acceptances in their order. A batch has many consecutive
-// messages of one publisher, whose session is locked once for all of them. finishBatch changes
-// list.
-func finishBatch(list []*acceptance, code packets.ReasonCode) {
-	var run []*acceptance // complete, all of one session; it uses the memory of list
-	end := func() {
-		if len(run) > 0 {
-			run[0].answer.s.resolveAll(run)
-			run = nil
+// awaitAcceptance lets await add to a new acceptance, and waits until that is complete.
+func awaitAcceptance(ctx context.Context, await func(*acceptance)) error {
+	done := make(chan packets.ReasonCode, 1)
+	a := newAcceptance(func(c packets.ReasonCode) { done <- c })
+	await(a)
+	a.finish(packets.Success)
+	select {
+	case c := <-done:
+		if c.IsError() {
+			return &Error{ReasonCode: c, Reason: "the broker could not store the change; try again"}
 		}
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	for i, a := range list {
-		switch {
-		case !a.giveBack(code):
-		case a.then != nil:
-			end()
-			a.then(a.result())
-		default:
-			if len(run) > 0 && run[0].answer.s != a.answer.s {
-				end()
-			}
-			if run == nil {
-				run = list[i:i]
-			}
-			run = append(run, a)
-		}
-	}
-	end()
 }

@@ -9,7 +9,7 @@ import "github.com/shoalmq/shoal/packets"
 // A run ends at the latest when the scratch is flushed. Any other answer to the client must end it
 // before, since acknowledgements are sent in the order of the packets.
 type ackRun struct {
-	batch *outgoing
+	batch any         // identifies the batch
 	wait  *acceptance // nil if no run is open; an open one has the router's count
 	ids   []uint16    // packet identifiers
 	// room is how many more messages the Receive Maximum of the session allowed when it was last
@@ -27,20 +27,22 @@ func (run *ackRun) begin() bool {
 	return true
 }
 
-// mayJoin reports whether the message in sc.r may belong to a run: it goes to one other node, and
-// its publisher need not wait for anybody on this node.
-func (sc *scratch) mayJoin() bool {
-	r := &sc.r
-	return len(sc.sends) == 1 && len(sc.sends[0].groups) == 0 && r.wait == nil && !r.store &&
-		r.delay == 0
-}
-
-// join records that the message in sc.r is in o. If the run is as well, they wait together.
-func (sc *scratch) join(o *outgoing) {
-	if sc.run.wait != nil && sc.run.batch == o {
+// join records that the message in sc.r is in a batch for another node, if the message may belong
+// to a run. If the run is in the same batch, they wait together.
+func (sc *scratch) join(batch any) {
+	if !sc.r.joins {
+		return
+	}
+	if sc.run.wait != nil && sc.run.batch == batch {
 		sc.r.wait = sc.run.wait
 	}
-	sc.r.batch = o
+	sc.r.batch = batch
+}
+
+// allowRun decides whether the message may belong to a run. oneNode says that it goes to exactly
+// one other node, and not for a shared group. Nor may its publisher wait for anybody on this node.
+func (r *routing) allowRun(oneNode bool) {
+	r.joins = r.joins && oneNode && r.wait == nil && !r.store && r.delay == 0
 }
 
 // joinRun queues the acknowledgement of the message in sc.r together with those of the run.
@@ -65,7 +67,7 @@ func (sc *scratch) endRun() {
 	}
 	sc.forsaken = sc.forsaken || !c.b.cluster.isServingSince(run.tenure)
 	if sc.forsaken {
-		a.then = func(packets.ReasonCode) {}
+		a.onDone(func(packets.ReasonCode) {})
 	} else {
 		c.answerRun(run)
 	}
@@ -74,7 +76,7 @@ func (sc *scratch) endRun() {
 }
 
 func (c *conn) answerRun(run *ackRun) {
-	s, a := c.s, &run.wait.answer
+	s, a := c.s, answerOf(run.wait)
 	slot := ackSlot{typ: packets.TypePubAck, pending: &a.pending}
 	a.s, a.slot = s, slot
 	s.mu.Lock()

@@ -36,15 +36,15 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Term
 	if b.cluster != nil {
 		removed := b.nodeRemoved()
 		defer func() {
-			if err != nil && w != nil && w.epoch != 0 && !b.cluster.voidRefused(w, removed) {
+			if err != nil && w != nil && w.epoch != 0 && !b.cluster.node.voidRefused(w, removed) {
 				err = withWillInDoubt(err)
 			}
 		}()
 		claim := fsm.Claim{ClientID: p.ClientID, CleanStart: p.CleanStart, By: c.creator}
 		if c.own != nil {
-			claim.Follows = &c.own.follows
+			claim.Follows = new(c.own.lastClaim())
 		}
-		if epoch, old, err = b.cluster.claim(ctx, claim, e.SessionExpiryInterval, w); err != nil {
+		if epoch, old, err = b.cluster.node.claim(ctx, claim, e.SessionExpiryInterval, w); err != nil {
 			return refusal(err, packets.ServerUnavailable)
 		}
 		if old != nil && !old.createdBy().Admits(c.creator) {
@@ -95,7 +95,7 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Term
 	ack := c.connAck(p, e, assigned, present)
 
 	s.mu.Lock()
-	if b.cluster != nil && !b.cluster.state.Holds(b.cluster.self.Name, s.clientID, epoch) {
+	if b.cluster != nil && !b.cluster.state.Holds(b.cluster.name(), s.clientID, epoch) {
 		// Another node has claimed the ClientID, or the cluster has removed this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
 		s.mu.Unlock()
@@ -127,7 +127,7 @@ func (b *Broker) admit(ctx context.Context, c *conn, p *packets.Connect, e *Term
 	store.attached(s)
 	c.appendPacket(ack)
 	s.core.Attach(core.Conn{
-		Taker:             c.taker(s),
+		Taker:             c.own,
 		Ask:               b.hooks.InterceptDeliver != nil,
 		Contest:           b.cluster != nil,
 		Version:           p.ProtocolVersion,
@@ -159,7 +159,7 @@ func (b *Broker) endDelay(ctx context.Context, s *session, epoch uint64) error {
 	if b.cluster == nil {
 		b.wills.publishOrphans(s.clientID)
 		b.wills.replaceRefused(s.clientID)
-	} else if err := b.cluster.accept(ctx, s.clientID, epoch); err != nil {
+	} else if err := b.cluster.node.accept(ctx, s.clientID, epoch); err != nil {
 		return err
 	}
 	s.mu.Lock()

@@ -10,7 +10,7 @@ import (
 // What an adoption does with each of its sessions; see adoption.go.
 
 // makeInherited creates an inherited session. It collects messages until adoptionEnds.
-func (n *clusterNode) makeInherited(in *inherited) *session {
+func (n *clusterState) makeInherited(in *inherited) *session {
 	b := n.b
 	old := b.sessions.get(in.ClientID)
 	if old != nil {
@@ -81,7 +81,7 @@ func (s *session) adoptionEnds() {
 	}
 	s.setDurable(true)
 	s.withdrawHandedBack()
-	s.b.journal.homes.adopted(s, adopting.rewrite)
+	s.b.journal.adopted(s, adopting.rewrite)
 	for i, list := range [][]collected{adopting.early, adopting.collected} {
 		for _, e := range list {
 			if !s.core.Has(e.Msg.ID, e.Share) && (i > 0 || !s.passedBy(e.Msg)) {

@@ -62,7 +62,7 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 }
 
 func waitForOne() *acceptance {
-	a := newAcceptance()
+	a := newAcceptance(nil)
 	a.add()
 	return a
 }
@@ -133,7 +133,7 @@ func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 	n := newSending(t)
 	defer n.cancel()
 	s := n.lastingSession("m")
-	n.b.journal.replication.drop(s)
+	n.replication.drop(s)
 	n.memberships.end()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -148,7 +148,7 @@ func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	defer n.cancel()
 	n.announced.Store(true)
 	var givingUp sync.WaitGroup
-	n.memberships.hold(func() {
+	n.withinTerm(func() {
 		givingUp.Go(n.givenUp)
 		awaitCallOf(t, "(*memberships).end")
 		n.announced.Store(true) // as joining.run does
@@ -166,7 +166,7 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
 		store := &heldStore{stale: []string{sessionSpace("m")}}
-		shareLog(n.clusterNode, newCommonLog(store, n.b.log))
+		shareLog(n.clusterNode, newCommonLog(store, n.b.log, nil, nil))
 		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
 		n.state.Facts().Owners["m"] = o
 		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}

@@ -46,10 +46,8 @@ type adoption struct {
 // has joined or was lost.
 type adoptions struct {
 	n *clusterNode
-	// taken is the last step that this node has applied, and done the last one for which all
-	// adoptions are complete. begun is the step that is being applied, or was applied last: a
-	// message that was sent before it was routed without it.
-	taken, done, begun atomic.Uint64
+	// done is the last step for which all adoptions are complete.
+	done atomic.Uint64
 
 	mu    sync.Mutex
 	queue []*adoption
@@ -63,13 +61,12 @@ type adoptions struct {
 	// sessions that cannot be read because the shared store fails; nil if there are none
 	unread atomic.Pointer[unread]
 	idle   chan struct{} // closed, and replaced, when the state of the adoptions changes
-	// end is closed when the node leaves the cluster, to end all waits.
-	end  chan struct{}
+
 	wake chan struct{}
 }
 
 func (q *adoptions) init(n *clusterNode) {
-	q.n, q.idle, q.end, q.wake = n, make(chan struct{}), make(chan struct{}), make(chan struct{}, 1)
+	q.n, q.idle, q.wake = n, make(chan struct{}), make(chan struct{}, 1)
 }
 
 // add queues adoptions that belong together. It is called on Apply's goroutine, or while the
@@ -83,20 +80,16 @@ func (q *adoptions) add(steps ...*adoption) {
 		}
 	}
 	q.mu.Unlock()
-	q.n.b.journal.replication.park()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	q.n.replication.park()
+	notify(q.wake)
 }
 
 // reach records a step, after its adoptions have been queued.
 func (q *adoptions) reach(index uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.begun.Store(index)
-	q.taken.Store(index)
-	if !q.pending() && q.n.up.Load() {
+	q.n.endStep(index)
+	if !q.pending() && q.n.isUp() {
 		q.done.Store(index)
 	}
 	q.stir()
@@ -135,7 +128,7 @@ func (q *adoptions) awaitReadable(ctx context.Context) error {
 // earlier one for a message that its session has had, and it would be lost; see passedBy.
 func (q *adoptions) awaitReadableStep(ctx context.Context, index uint64) error {
 	select {
-	case <-q.end:
+	case <-q.n.stoppedReceiving():
 		return ErrClosed
 	default:
 	}
@@ -143,14 +136,14 @@ func (q *adoptions) awaitReadableStep(ctx context.Context, index uint64) error {
 		return nil
 	}
 	return q.until(ctx, func() bool {
-		return index <= q.done.Load() || (q.unread.Load() != nil && index <= q.taken.Load())
+		return index <= q.done.Load() || (q.unread.Load() != nil && index <= q.n.appliedStep())
 	})
 }
 
 // awaitTaken returns when this node has applied a step. It does not wait for the sessions that this
 // node has inherited in it.
 func (q *adoptions) awaitTaken(ctx context.Context, index uint64) error {
-	return q.until(ctx, func() bool { return index <= q.taken.Load() })
+	return q.until(ctx, func() bool { return index <= q.n.appliedStep() })
 }
 
 // awaitStep returns when this node has applied a step, and the sessions that it inherited in it
@@ -174,7 +167,7 @@ func (q *adoptions) until(ctx context.Context, enough func() bool) error {
 		case <-idle:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-q.end:
+		case <-q.n.stoppedReceiving():
 			return ErrClosed
 		}
 	}
@@ -193,7 +186,7 @@ func (q *adoptions) made() uint64 {
 			return a.index - 1
 		}
 	}
-	return q.taken.Load()
+	return q.n.appliedStep()
 }
 
 // haveMade records that the sessions of the present step exist.
@@ -229,7 +222,7 @@ func (q *adoptions) run() {
 		} else {
 			q.n.adopt(a)
 		}
-		q.n.b.journal.replication.unpark()
+		q.n.replication.unpark()
 		q.finish()
 	}
 }
@@ -250,8 +243,8 @@ func (q *adoptions) finish() {
 		q.mu.Lock()
 	}
 	q.busy, q.ending = false, false
-	if !q.pending() && q.n.up.Load() {
-		q.done.Store(q.taken.Load())
+	if !q.pending() && q.n.isUp() {
+		q.done.Store(q.n.appliedStep())
 	}
 	q.stir()
 }
@@ -261,7 +254,7 @@ func (n *clusterNode) adopt(a *adoption) {
 	if a.begun != nil {
 		<-a.begun
 	}
-	n.b.journal.homes.loadInherited(a)
+	n.homes.loadInherited(a)
 	create := n.makeInherited
 	if a.restored {
 		create = n.makeRestored
@@ -269,10 +262,10 @@ func (n *clusterNode) adopt(a *adoption) {
 	made := make([]*session, 0, len(a.sessions))
 	for i := range a.sessions {
 		made = append(made, create(&a.sessions[i]))
-		made[i].membership.Store(a.membership)
+		made[i].belongToTerm(a.membership)
 	}
 	n.adoptions.haveMade()
-	if a.lost != n.self.Name {
+	if a.lost != n.name() {
 		// Now all messages that this node had sent to the lost one are held, in front of later
 		// ones.
 		_, _ = n.rerouting.await(n.life)
@@ -288,15 +281,15 @@ func (n *clusterNode) adopt(a *adoption) {
 	}
 	for _, s := range made {
 		s.adoptionEnds()
-		if s.expiry == 0 && !n.b.journal.homes.isColdStart() {
+		if s.expiry == 0 && !n.homes.isColdStart() {
 			// The session was to end with its connection. Messages that it had for shared groups
 			// are handed on to other members. During a cold start, these may not exist yet, and the
 			// session expires when the node serves clients.
-			n.wg.Go(s.end)
+			n.spawn(s.end)
 		}
 	}
-	n.b.waker.add(a.filters...) // the lost node may have been handing on
+	n.b.wakeGroupsNamed(a.filters...) // the lost node may have been handing on
 	if len(made) > 0 {
-		n.b.log.Info("sessions adopted", "node", a.lost, "sessions", len(made))
+		n.log.Info("sessions adopted", "node", a.lost, "sessions", len(made))
 	}
 }

@@ -14,10 +14,11 @@ import (
 // From then on, it must refuse all messages, or it would accept one behind another that it has
 // refused. The node that inherits the session would take the earlier one for a repetition.
 func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
-	q := adoptions{end: make(chan struct{}), idle: make(chan struct{})}
+	n := newAgreed(t).n
+	q := &n.adoptions
 	q.done.Store(5)
 	require.NoError(t, q.awaitReadableStep(t.Context(), 5))
-	close(q.end)
+	n.stopReceiving()
 	require.ErrorIs(t, q.awaitReadableStep(t.Context(), 6), ErrClosed)
 	require.ErrorIs(t, q.awaitReadableStep(t.Context(), 5), ErrClosed)
 }
@@ -37,7 +38,7 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 		s := n.makeInherited(&in)
 		s.adoptionEnds()
 		s.stopExpiry()
-		l := keptLoader{entries: make(map[uint64]*core.Entry)}
+		l := newKeptLoader()
 		for _, u := range n.commonLog.units {
 			for _, op := range u.ops {
 				require.NoError(t, l.read(op.Key, op.Value))
@@ -90,7 +91,7 @@ func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 		n.adoptions.reach(3)
 		looked := make(chan error, 1)
 		go func() {
-			_, err := n.b.journal.homes.lookAtStore("x", 3)
+			_, err := n.homes.lookAtStore("x", 3)
 			looked <- err
 		}()
 		synctest.Wait()

@@ -24,8 +24,7 @@ type agreed struct {
 func newAgreed(t testing.TB) *agreed {
 	t.Helper()
 	b := New(Config{})
-	n := newClusterNode(b, idle{forwarded: new(forwardedBatches)})
-	b.cluster, b.journal = n, newClusterJournal(newReplication(n, false), nil)
+	n := newClusterNode(b, idle{forwarded: new(forwardedBatches)}, nil)
 	n.life, n.cancel = context.WithCancel(t.Context())
 	b.life = n.life
 	return &agreed{n.state, n}
@@ -63,10 +62,12 @@ func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
 }
 
 // shareStore makes the node one of those that share a store.
-func shareStore(n *clusterNode) { shareLog(n, newCommonLog(nil, n.b.log)) }
+func shareStore(n *clusterNode) { shareLog(n, newCommonLog(nil, n.log, nil, nil)) }
 
 func shareLog(n *clusterNode, common *commonLog) {
-	n.commonLog, n.b.journal = common, newClusterJournal(newReplication(n, true), common)
+	n.commonLog = common
+	n.keeper.log = common
+	n.chooseStore(common)
 	n.state.Facts().Store.Sessions = SessionsInStore
 }
 
@@ -178,7 +179,7 @@ func TestSnapshotForARunningNode(t *testing.T) {
 				require.NoError(t, (*stateMachine)(n).Restore(&buf))
 				go n.adoptions.run()
 				synctest.Wait()
-				require.False(t, n.up.Load())
+				require.False(t, n.isUp())
 				require.Nil(t, n.b.sessions.get("moved"))
 				require.Nil(t, n.b.sessions.get("mine"))
 				require.Equal(t, uint64(5), n.adoptions.done.Load(),
@@ -205,7 +206,7 @@ func TestSnapshotForARunningNode(t *testing.T) {
 // drops the session, they no longer count.
 func TestLettingGoMakesRoom(t *testing.T) {
 	n := newAgreed(t).n
-	r := n.b.journal.replication
+	r := n.replication
 	s := n.b.newSession("client")
 	s.expiry = max(s.expiry, 60)
 	s.setDurable(true)
@@ -284,7 +285,7 @@ func TestNarrowReplication(t *testing.T) {
 	})
 	s.logMeta()
 	var enc fsm.Encoder
-	enc.Add(n.b.journal.replication.changesOf(s, s.changes))
+	enc.Add(n.replication.changesOf(s, pendingChanges(s)))
 	s.mu.Unlock()
 	a.Facts().Owners["x"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
 	(*stateMachine)(n).Apply(1, "self", enc.Take())
@@ -306,8 +307,11 @@ func TestEarlierRunIsNotThisOne(t *testing.T) {
 		Attributes: map[string]string{AttributeRun: "earlier"},
 	}
 	(*stateMachine)(n).NodeUp(1, earlier)
-	require.False(t, n.up.Load())
+	require.False(t, n.isUp())
 	n.up.Store(true) // as this run does later
 	(*stateMachine)(n).NodeDown(2, earlier, "other")
-	require.True(t, n.up.Load())
+	require.True(t, n.isUp())
 }
+
+// replicationOf returns the replication of the node that has a session.
+func replicationOf(s *session) *replication { return s.b.cluster.node.(*clusterNode).replication }

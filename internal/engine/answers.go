@@ -115,15 +115,16 @@ func (c *conn) answerPublish(sc *scratch, slot ackSlot, a *acceptance) {
 		s.mu.Unlock()
 		return
 	}
-	p := &a.answer.pending
+	answer := answerOf(a)
+	p := &answer.pending
 	slot.pending = p
-	a.answer.s, a.answer.slot = s, slot
+	answer.s, answer.slot = s, slot
 	s.mu.Lock()
 	switch {
 	case sc.r.reserves:
 		s.core.Reserve(slot.id, p)
 		d, slot := sc.r.durability, slot
-		a.then = func(code packets.ReasonCode) { s.routed(slot, d, code) }
+		a.onDone(func(code packets.ReasonCode) { s.routed(slot, d, code) })
 	case slot.typ == packets.TypePubRec:
 		s.core.SetToken(slot.id, p)
 	}
@@ -145,7 +146,7 @@ func (s *session) resolve(slot ackSlot, code packets.ReasonCode) {
 func (s *session) resolveAll(list []*acceptance) {
 	s.resolving(func() {
 		for _, a := range list {
-			s.settle(a.answer.slot, a.result())
+			s.settle(answerOf(a).slot, a.result())
 		}
 	})
 }
@@ -317,10 +318,7 @@ func (c *conn) finishAcks() {
 
 // wakeReader wakes a reader that waits in awaitAcks.
 func (c *conn) wakeReader() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	notify(c.wake)
 }
 
 // dropAcks deletes the pending acknowledgements when the connection ends.
@@ -328,4 +326,54 @@ func (c *conn) dropAcks() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acks, c.rels = ackQueue{}, nil
+}
+
+// publisherAnswer is the acknowledgement of a PUBLISH, together with the acceptance that it waits
+// for, so that most messages need one allocation for both.
+type publisherAnswer struct {
+	wait    acceptance
+	s       *session
+	slot    ackSlot
+	pending pendingAnswer
+}
+
+func (p *publisherAnswer) complete(code packets.ReasonCode) { p.s.resolve(p.slot, code) }
+
+// answerOf returns the acknowledgement that waits for a, or nil if a function waits for it.
+func answerOf(a *acceptance) *publisherAnswer {
+	p, _ := a.receiver().(*publisherAnswer)
+	return p
+}
+
+// finishBatch calls finish for all acceptances in their order. A batch has many consecutive
+// messages of one publisher, whose session is locked once for all of them. finishBatch changes
+// list.
+func finishBatch(list []*acceptance, code packets.ReasonCode) {
+	var s *session
+	var run []*acceptance // complete, all of s; it uses the memory of list
+	end := func() {
+		if len(run) > 0 {
+			s.resolveAll(run)
+			run = nil
+		}
+	}
+	for i, a := range list {
+		if !a.giveBack(code) {
+			continue
+		}
+		p := answerOf(a)
+		if p == nil {
+			end()
+			a.deliver()
+			continue
+		}
+		if p.s != s {
+			end()
+		}
+		if run == nil {
+			s, run = p.s, list[i:i]
+		}
+		run = append(run, a)
+	}
+	end()
 }

@@ -14,7 +14,7 @@ type appliedCommands struct {
 	waiting atomic.Int32 // callers of await
 
 	mu      sync.Mutex
-	changed chan struct{} // closed when count has changed; nil when nobody waits
+	changed broadcast
 }
 
 // stir is called after count has changed.
@@ -24,10 +24,7 @@ func (a *appliedCommands) stir() {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.changed != nil {
-		close(a.changed)
-		a.changed = nil
-	}
+	a.changed.wakeAll()
 }
 
 // await returns when this node has applied as many commands as want.
@@ -37,20 +34,17 @@ func (a *appliedCommands) await(ctx context.Context, want uint64) error {
 	}
 	a.waiting.Add(1)
 	defer a.waiting.Add(-1)
-	for {
-		a.mu.Lock()
-		if a.changed == nil {
-			a.changed = make(chan struct{})
-		}
-		changed := a.changed
-		a.mu.Unlock()
-		if a.count() >= want {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
+	return a.changed.until(ctx, &a.mu, func() bool { return a.count() >= want })
+}
+
+// follow makes a wait for the value that count returns. count must not block.
+func (a *appliedCommands) follow(count func() uint64) { a.count = count }
+
+// storeMax sets v to value, unless it is greater already.
+func storeMax(v *atomic.Uint64, value uint64) {
+	for now := v.Load(); now < value; now = v.Load() {
+		if v.CompareAndSwap(now, value) {
+			return
 		}
 	}
 }

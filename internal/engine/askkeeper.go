@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
@@ -21,7 +20,7 @@ func (k *keeper) askKeeper(ctx context.Context, index uint64) error {
 		err := errNotKeeper
 		switch now.Keeper {
 		case "":
-		case k.n.self.Name:
+		case k.n.name():
 			err = k.written(ctx, index)
 		default:
 			err = k.askOther(ctx, now.Keeper, index)
@@ -29,16 +28,14 @@ func (k *keeper) askKeeper(ctx context.Context, index uint64) error {
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, errKeeperFails) && now.Keeper != k.n.self.Name &&
-			k.n.b.journal.homes.canWrite() {
-			k.n.b.log.Warn("another node cannot write to the store; this one now writes retained messages and bans there",
-				"node", k.n.self.Name, "other", now.Keeper)
+		if errors.Is(err, errKeeperFails) && now.Keeper != k.n.name() &&
+			k.canWrite() {
+			k.n.log.Warn("another node cannot write to the store; this one now writes retained messages and bans there",
+				"node", k.n.name(), "other", now.Keeper)
 			// This is repeated if it fails.
 			_, _ = k.n.c.Propose(ctx, fsm.StoreCommand(fsm.StoreKeep, now.Since))
 		}
-		select {
-		case <-time.After(keeperLook):
-		case <-ctx.Done():
+		if !sleep(ctx, keeperLook) {
 			return errors.Join(ctx.Err(), err)
 		}
 	}
@@ -67,7 +64,7 @@ func (k *keeper) serveKept(ctx context.Context, index uint64) ([]byte, error) {
 }
 
 // fails reports whether this node cannot write to the store.
-func (k *keeper) fails() bool { return k.stuck.Load() || k.n.commonLog.refuses() }
+func (k *keeper) fails() bool { return k.stuck.Load() || k.log.refuses() }
 
 // written returns when this node, as the keeper, has written the changes up to a log index.
 func (k *keeper) written(ctx context.Context, index uint64) error {
@@ -88,9 +85,7 @@ func (k *keeper) written(ctx context.Context, index uint64) error {
 		if k.fails() {
 			return errKeeperFails
 		}
-		select {
-		case <-time.After(keeperLook):
-		case <-ctx.Done():
+		if !sleep(ctx, keeperLook) {
 			return ctx.Err()
 		}
 	}
@@ -99,7 +94,7 @@ func (k *keeper) written(ctx context.Context, index uint64) error {
 // flush returns when all changes so far are written. It fails if this node is no longer the
 // keeper.
 func (k *keeper) flush(ctx context.Context, fence Fence) error {
-	if err := k.n.commonLog.flush(ctx); err != nil {
+	if err := k.log.flush(ctx); err != nil {
 		return err
 	}
 	k.mu.Lock()
@@ -115,7 +110,7 @@ func (k *keeper) flush(ctx context.Context, fence Fence) error {
 // has applied. While the store fails, the client does not wait: the keeper writes the will when the
 // store works again.
 func (n *clusterNode) awaitWill(ctx context.Context) {
-	if n.commonLog.health.fails() {
+	if n.commonLog.fails() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, storePatience)
@@ -132,7 +127,7 @@ func (n *clusterNode) awaitWill(ctx context.Context) {
 func (n *clusterNode) awaitKept(a *acceptance, index uint64) {
 	n.keeper.await(index, func(err error) {
 		if err != nil {
-			n.b.log.Debug("a retained message is not in the store", "node", n.self.Name,
+			n.log.Debug("a retained message is not in the store", "node", n.name(),
 				"error", err)
 			a.finish(packets.ImplementationSpecificError)
 			return

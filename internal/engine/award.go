@@ -40,7 +40,7 @@ func (s *session) bid() {
 		n.c.ProposeAsync(fsm.BidCommand(s.clientID, o, s.awardsFor(entries)),
 			func(_ any, err error) { agreed <- err })
 	}
-	n.wg.Go(func() {
+	n.spawn(func() {
 		err := n.resultOf(agreed)
 		if err == nil {
 			err = n.awaitAwardsKept()
@@ -93,7 +93,7 @@ func (s *session) hasWon(e *core.Entry) bool {
 }
 
 // isAwarded reports whether any entry has the award of a message.
-func (n *clusterNode) isAwarded(e *core.Entry) bool {
+func (n *clusterState) isAwarded(e *core.Entry) bool {
 	if e.Msg.QoS != 2 {
 		return false
 	}
@@ -124,7 +124,7 @@ func (s *session) contestedOf(lent []core.Entry) (list []core.Entry) {
 func (s *session) forfeit(entries []core.Entry, removed func() bool, then func()) {
 	n := s.b.cluster
 	n.handingOn.add()
-	n.wg.Go(func() {
+	n.spawn(func() {
 		defer n.handingOn.done()
 		for !removed() && !s.isOutdated() && n.life.Err() == nil {
 			// A new cluster may have restored an award from the store once more.
@@ -140,7 +140,7 @@ func (s *session) forfeit(entries []core.Entry, removed func() bool, then func()
 
 func (s *session) forfeitOnce(entries []core.Entry) error {
 	n, result := s.b.cluster, make(chan error, 1)
-	n.memberships.hold(func() {
+	n.withinTerm(func() {
 		if s.isOutdated() { // the heir may have sent the messages
 			result <- errLost
 			return
@@ -151,7 +151,7 @@ func (s *session) forfeitOnce(entries []core.Entry) error {
 	if err := n.resultOf(result); err != nil {
 		return err
 	}
-	n.barriers.add(func(err error) { result <- err })
+	n.afterBarrier(func(err error) { result <- err })
 	if err := n.resultOf(result); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (s *session) forfeitOnce(entries []core.Entry) error {
 }
 
 // awaitAwardsKept returns when a shared store has the awards as this node knows them.
-func (n *clusterNode) awaitAwardsKept() error {
+func (n *clusterState) awaitAwardsKept() error {
 	if n.commonLog == nil {
 		return nil
 	}
@@ -169,7 +169,7 @@ func (n *clusterNode) awaitAwardsKept() error {
 }
 
 // resultOf waits for a result until this node stops. A command that was applied has no error.
-func (n *clusterNode) resultOf(result <-chan error) error {
+func (n *member) resultOf(result <-chan error) error {
 	select {
 	case err := <-result:
 		if errors.Is(err, ErrResultUnknown) {
@@ -199,14 +199,10 @@ func (f *follower) AwardsChanged(index uint64, messages []fsm.Digest) {
 // AwardsAged implements fsm.Node. It withdraws the copies that have lost while their clients were
 // away, before their awards are forgotten.
 func (f *follower) AwardsAged() {
-	if !f.up.Load() {
+	if !f.isUp() {
 		return
 	}
-	f.wg.Go(func() {
-		for _, s := range f.b.sessions.all() {
-			s.withdrawLost()
-		}
-	})
+	f.spawn(f.withdrawAllLost)
 }
 
 func (s *session) withdrawLost() {

@@ -43,7 +43,7 @@ func withBidding(t *testing.T, test func(t *testing.T, n bidding)) {
 		n := bidding{sending: newSending(t, "x")}
 		n.cluster = steered{n.c.(idle), make(chan func(*fsm.State), 2), make(chan struct{})}
 		n.c = n.cluster
-		n.wg.Go(n.barriers.run)
+		n.spawn(n.runBarriers)
 		defer n.wg.Wait()
 		defer n.cancel()
 		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
@@ -93,10 +93,7 @@ func (n bidding) apply() {
 // keeperAnswers ends the wait for the keeper.
 func (n bidding) keeperAnswers(err error) {
 	n.t.Helper()
-	n.keeper.waiting.Lock()
-	waits := n.keeper.waits
-	n.keeper.waits = nil
-	n.keeper.waiting.Unlock()
+	waits := n.keeper.waits.take()
 	require.Len(n.t, waits, 1)
 	waits[0].then(err)
 	synctest.Wait()
@@ -131,7 +128,9 @@ func TestAwardsWaitForTheSharedStore(t *testing.T) {
 		n.m.core.Push(contested(2, 2))
 		n.memberComes()
 		n.apply()
-		require.Equal(t, uint64(1), n.keeper.waits[0].index)
+		waits := n.keeper.waits.take()
+		require.Equal(t, uint64(1), waits[0].index)
+		n.keeper.waits.add(waits[0])
 		require.Zero(t, n.inFlight())
 		n.keeperAnswers(nil)
 		require.Equal(t, 1, n.inFlight())

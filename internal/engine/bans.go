@@ -184,11 +184,13 @@ func (c *conn) banned() *Ban {
 // kickBanned ends the connection if the client was banned while it was connecting.
 func (c *conn) kickBanned() {
 	if ban := c.banned(); ban != nil {
-		c.kick(ban.kick())
+		c.kick(kickFor(ban))
 	}
 }
 
-func (ban *Ban) kick() kicked { return kicked{code: packets.Banned, reason: ban.refusal().Reason} }
+func kickFor(ban *Ban) kicked {
+	return kicked{code: packets.Banned, reason: ban.refusal().Reason}
+}
 
 // disconnectBanned ends the connections that a ban applies to. Connections that are being set up
 // check the bans themselves.
@@ -202,7 +204,7 @@ func (b *Broker) disconnectBanned(ban *Ban) {
 		c := s.conn
 		s.mu.Unlock()
 		if c != nil {
-			c.kick(ban.kick())
+			c.kick(kickFor(ban))
 		}
 		return
 	}
@@ -210,12 +212,12 @@ func (b *Broker) disconnectBanned(ban *Ban) {
 	defer b.mu.Unlock()
 	for c := range b.conns {
 		if ban.Address.IsValid() && ban.Address.Contains(remoteIP(c.remote)) {
-			c.kick(ban.kick())
+			c.kick(kickFor(ban))
 			continue
 		}
 		if who := c.who.Load(); who != nil && ban.Principal != "" &&
 			who.principal.Name == ban.Principal {
-			c.kick(ban.kick())
+			c.kick(kickFor(ban))
 		}
 	}
 }
@@ -232,7 +234,7 @@ func (b *Broker) disconnectAllBanned() {
 		}
 		if ban := b.bans.find(who.clientID, who.principal.Name, remoteIP(c.remote),
 			now); ban != nil {
-			c.kick(ban.kick())
+			c.kick(kickFor(ban))
 		}
 	}
 }

@@ -94,8 +94,7 @@ func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
 			sc.r.begin(&m, "publisher", nil, sc)
 			p.send(sc, nil)
 			if a := sc.r.wait; a != nil {
-				a.then = func(packets.ReasonCode) {}
-				a.finish(packets.Success)
+				a.begin(func(packets.ReasonCode) {})
 			}
 			sc.release()
 		}
@@ -217,6 +216,6 @@ func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 		require.Equal(t, 1, had(later))
 		time.Sleep(rerouteTime)
 		require.Zero(t, had(later))
-		require.False(t, n.hads.running)
+
 	})
 }

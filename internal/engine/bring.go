@@ -18,7 +18,7 @@ import (
 // sets m.Home and m.Since to what it has found. The session is nil if it has ended, or if this node
 // is its home.
 func (n *clusterNode) bring(ctx context.Context, m *fsm.Move, cleanStart bool) (*session, error) {
-	for m.Home != "" && m.Home != n.self.Name {
+	for m.Home != "" && m.Home != n.name() {
 		release, err := n.moveTurns.take(ctx, m.Home)
 		if err != nil {
 			return nil, err
@@ -57,7 +57,7 @@ func (n *clusterNode) fetch(ctx context.Context, id string, c fsm.Claimed,
 	if err := n.c.Barrier(ctx); err != nil { // so that the home has applied the claim
 		return nil, err
 	}
-	began := n.adoptions.taken.Load()
+	began := n.appliedStep()
 	offer, err := n.askHome(ctx, callOffer, id, c, cleanStart)
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func (n *clusterNode) fetch(ctx context.Context, id string, c fsm.Claimed,
 	}
 	s, subs, err := n.prepare(id, offer)
 	if err == nil {
-		err = n.routes.settle(ctx, subs)
+		err = n.awaitRoutes(ctx, subs)
 	}
 	var whole *codec.Reader
 	if err == nil {
@@ -90,7 +90,7 @@ func (n *clusterNode) askHome(ctx context.Context, kind byte, id string, c fsm.C
 	req := codec.AppendUint(codec.AppendString(request(kind), id), c.Epoch)
 	// If the home has inherited the session, it must have applied that first.
 	req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.inheritedIn(id))
-	req = codec.AppendBool(req, n.b.journal.homes.canWrite())
+	req = codec.AppendBool(req, n.homes.canWrite())
 	b, err := n.callHome(ctx, id, c.Home, req)
 	if err != nil || b == nil {
 		return nil, cmp.Or(err, errNotThere)
@@ -131,11 +131,11 @@ func (n *clusterNode) complete(ctx context.Context, s *session, home string,
 	if err := n.install(s, whole); err != nil {
 		return err
 	}
-	return n.b.journal.homes.arrive(ctx, s, home)
+	return n.homes.arrive(ctx, s, home)
 }
 
 // prepare creates a session that collects, with the subscriptions that its home has sent.
-func (n *clusterNode) prepare(id string, offer *codec.Reader) (*session, []*subscription, error) {
+func (n *clusterState) prepare(id string, offer *codec.Reader) (*session, []*subscription, error) {
 	b := n.b
 	s := b.newSession(id)
 	s.belongTo(b.cluster.state.CreatorOf(id))
@@ -173,7 +173,7 @@ func (s *session) mayHaveCollected() bool {
 }
 
 // install puts the messages from the session's home in front of those that were collected here.
-func (n *clusterNode) install(s *session, whole *codec.Reader) error {
+func (n *clusterState) install(s *session, whole *codec.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() { // before ReadHistory; see succession.go
@@ -203,7 +203,9 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 	for range whole.Count() {
 		had[msgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
 	}
-	n.b.journal.homes.fetched(s, whole)
+	if n.commonLog != nil {
+		s.fetchedStored(whole)
+	}
 	gathered := s.collected
 	s.enter(phaseSettling)
 	s.history = known
@@ -219,7 +221,7 @@ func (n *clusterNode) install(s *session, whole *codec.Reader) error {
 
 // discard deletes a session that could not be moved here. The cluster is not told, since the
 // session is still at its home.
-func (n *clusterNode) discard(s *session) {
+func (n *clusterState) discard(s *session) {
 	if s != nil {
 		s.moveEnds(packets.Success) // the home has everything that arrived here
 		s.abandon()

@@ -39,7 +39,7 @@ func bringFromX(n *sending, asked func(kind byte, old *session)) (s *session, ki
 					ID: msgID{Origin: 1, Number: repetitionsLimit}, TopicName: "t", QoS: 2,
 				}}, "", nil)
 			}
-			return old.handOver(n.adoptions.taken.Load(), 0)
+			return old.handOver(n.appliedStep(), 0)
 		}
 		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
 	}}}

@@ -66,25 +66,8 @@ func (s *session) refuses(sc *scratch, e *core.Entry) bool {
 	return s.b.journal != nil && !sc.r.groupsOnly && s.b.journal.refusesEntry(s, sc, e)
 }
 
-func (c *commonStore) refusesEntry(s *session, sc *scratch, e *core.Entry) bool {
-	n, id := s.b.cluster, sc.r.series
-	switch {
-	case s.offered != nil && s.conn == nil && n.mayBeAgreed(s.offered.at) && !c.log.full():
-		// While the store fails, the publisher gets an error nevertheless.
-		return n.broken.HadAt(id, s.offered.broken)
-	case s.keeps(e) && (sc.store.refuses || c.refuses()):
-		n.broken.Add(id)
-	case !n.broken.Has(id) || (!s.keeps(e) && s.expiry == 0):
-		return false
-	}
-	if s.offered != nil {
-		s.offered.broken = n.broken.Now()
-	}
-	return true
-}
-
 // breakSeries breaks the series of all messages in a batch that another node has refused.
-func (n *clusterNode) breakSeries(batch []byte) {
+func (n *forwarder) breakSeries(batch []byte) {
 	_, rd, err := openBatch(batch)
 	for err == nil && rd.More() {
 		var f forwarded
@@ -96,7 +79,7 @@ func (n *clusterNode) breakSeries(batch []byte) {
 // learnBroken returns when this node knows the series that the last home of an inherited session
 // had broken before it was lost. The messages that were on their way to that home tell of them.
 func (n *clusterNode) learnBroken(ctx context.Context, s *session) error {
-	if s.adopted == 0 || !n.b.journal.steps().hasSeries() {
+	if s.adopted == 0 || n.commonLog == nil {
 		return nil
 	}
 	return n.gather(ctx) // the adoption has waited for this node's own messages

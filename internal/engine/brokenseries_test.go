@@ -46,7 +46,7 @@ func (h *failingHome) takes(number uint64) bool {
 	}
 	before := h.s.core.Len()
 	batch := appendForward(newBatch(), r, nil)
-	stampBatch(batch, batchID{h.adoptions.taken.Load(), h.last})
+	stampBatch(batch, batchID{h.appliedStep(), h.last})
 	(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
 	return h.s.core.Len() > before
 }

@@ -55,7 +55,7 @@ type Broker struct {
 	// ownLog writes retained messages, bans and wills to the Storage of a broker without a cluster.
 	// It is nil if there is none. Sessions are written through the journal.
 	ownLog     *storeLog
-	cluster    *clusterNode // nil without a cluster
+	cluster    *clusterState // nil without a cluster
 	metrics    metrics
 	sys        *sysTree          // nil if the $SYS tree is turned off
 	dropEvents chan DroppedEvent // nil without a DropObserver
@@ -112,7 +112,7 @@ func New(cfg Config) *Broker {
 		conns: make(map[*conn]struct{}), stopped: make(chan struct{}),
 		begun: make(chan struct{}), hurry: make(chan struct{}), recheck: make(chan struct{}, 1),
 	}
-	b.late.wake = make(chan struct{}, 1)
+	b.late.conns = newBatcher[*conn]()
 	b.heldBack = pace.NewWheel[*acceptance]()
 	b.SetLimits(cfg.Limits)
 	b.durability = cfg.Durabilities.of("")
@@ -121,15 +121,15 @@ func New(cfg Config) *Broker {
 	if f := cfg.Flapping; f != nil {
 		b.flaps = newFlaps(*f)
 	}
-	b.sys = newSysTree(b, cfg.SysInterval)
+	b.sys = newSysTree((*sysSource)(b), cfg.SysInterval)
 	b.index = topics.NewIndex[target]()
 	b.groups.init()
 	b.waker.init()
-	b.retained.init(b.nano, b.timely)
+	b.retained.init(&b.totals.Book, b.nano, b.timely)
 	b.sessions.init()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
-	b.retained.totals = &b.totals
+
 	b.memory = memory.New(cfg.MemoryLimit)
 	if len(b.hooks.Dropped) > 0 {
 		b.dropEvents = make(chan DroppedEvent, 1024)
@@ -145,15 +145,8 @@ func New(cfg Config) *Broker {
 // FencedStorage that all nodes share. NewNode does no I/O and starts no goroutine.
 func NewNode(cfg Config, c Cluster) *Broker {
 	b := New(cfg)
-	b.ownLog = nil
-	b.cluster = newClusterNode(b, c)
-	var common *commonLog
-	if shared, ok := cfg.Storage.(FencedStorage); ok {
-		common = newCommonLog(shared, b.log)
-		common.stale, common.note = b.cluster.gone, b.cluster.note
-	}
-	b.cluster.commonLog = common
-	b.journal = newClusterJournal(newReplication(b.cluster, common != nil), common)
+	shared, _ := cfg.Storage.(FencedStorage)
+	newClusterNode(b, c, shared)
 	return b
 }
 
@@ -165,7 +158,7 @@ func (b *Broker) NodeName() string {
 	if b.cluster == nil {
 		return ""
 	}
-	return b.cluster.self.Name
+	return b.cluster.name()
 }
 
 // Done returns a channel that is closed when the broker has drained. It is valid after Start.
@@ -241,14 +234,14 @@ func (b *Broker) start(ctx context.Context) error {
 		b.wg.Go(b.recheckRights)
 	}
 	if b.sys != nil {
-		b.sys.started = time.Now()
-		b.wg.Go(b.sys.run)
+		b.sys.start()
+		b.wg.Go(func() { b.sys.run(b.life) })
 	}
 	if err := b.bindListeners(ctx); err != nil {
 		return err
 	}
 	if b.cluster != nil {
-		if err := b.cluster.start(ctx); err != nil {
+		if err := b.cluster.node.start(ctx); err != nil {
 			return err
 		}
 	}
@@ -310,9 +303,13 @@ func (b *Broker) serveConn(c *conn, foreign bool) {
 	go func() {
 		defer b.wg.Done()
 		if begun && (!foreign || c.begin()) {
-			b.metrics.opened(c)
+			if c.own == nil {
+				b.metrics.opened()
+			}
 			c.run()
-			b.metrics.closed(c)
+			if c.own == nil {
+				b.metrics.closed()
+			}
 		} else {
 			close(c.stopped)
 			_ = nc.Close()

@@ -9,7 +9,7 @@ import (
 
 // inheritedIn returns the log index at which the session's home inherited it from a lost node, 0
 // if it did not.
-func (n *clusterNode) inheritedIn(id string) uint64 {
+func (n *member) inheritedIn(id string) uint64 {
 	if o := n.state.Owner(id); o != nil {
 		return o.Since
 	}
@@ -42,25 +42,10 @@ const homePause = 50 * time.Millisecond
 
 // callWhile is Call, but ends early when holds returns false: a node that was lost may not answer
 // for a long time.
-func (n *clusterNode) callWhile(ctx context.Context, node string, req []byte,
+func (n *member) callWhile(ctx context.Context, node string, req []byte,
 	holds func() bool,
 ) ([]byte, error) {
 	ctx, cancel := contextWhile(ctx, holds)
 	defer cancel()
 	return n.c.Call(ctx, node, req)
-}
-
-// contextWhile returns a context that ends when holds returns false.
-func contextWhile(ctx context.Context, holds func() bool) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	var watch func()
-	watch = func() {
-		if !holds() {
-			cancel()
-		} else if ctx.Err() == nil {
-			time.AfterFunc(homePause, watch)
-		}
-	}
-	time.AfterFunc(homePause, watch)
-	return ctx, cancel
 }

@@ -163,7 +163,7 @@ func (r *replication) changesOf(s *session, c *sessionChanges) *fsm.Changes {
 			Changes: fsm.Changes{Forget: true, Subscriptions: s.encodedSubscriptions()}, meta: true,
 		}
 	case c.whole:
-		*c = sessionChanges{Changes: wholeSession(s), meta: true}
+		*c = sessionChanges{Changes: s.wholeSession(), meta: true}
 	}
 	if c.Sent > 0 {
 		s.core.LentUnsent(func(e *core.Entry) {
@@ -174,35 +174,7 @@ func (r *replication) changesOf(s *session, c *sessionChanges) *fsm.Changes {
 	}
 	c.ClientID, c.Epoch = s.clientID, s.epoch
 	if c.meta {
-		c.Meta = &fsm.Meta{Expiry: s.expiry, Away: s.awaySince(), Creator: s.creator}
+		c.Meta = s.meta()
 	}
 	return &c.Changes
-}
-
-// wholeSession returns the complete session as changes of an empty one.
-func wholeSession(s *session) fsm.Changes {
-	c := fsm.Changes{Forget: true, Subscriptions: s.encodedSubscriptions()}
-	s.core.Kept(func(e *core.Entry) {
-		if s.keeps(e) {
-			c.Entries = append(c.Entries, *e)
-		}
-	})
-	if s.expiry == 0 {
-		return c
-	}
-	c.Received = make(map[uint16]fsm.Identifier)
-	for _, id := range s.core.Unreleased() {
-		// The time at which the identifier was taken is already replicated, or is unknown.
-		c.Received[id] = fsm.Identifier{Taken: true}
-	}
-	return c
-}
-
-// encodedSubscriptions returns the encoded subscriptions by filter. The caller holds s.mu.
-func (s *session) encodedSubscriptions() map[string][]byte {
-	encoded := make(map[string][]byte, len(s.subs))
-	for filter, sub := range s.subs {
-		encoded[filter] = appendSubscription(nil, sub)
-	}
-	return encoded
 }

@@ -32,7 +32,7 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 			sc.release()
 		}()
 		time.Sleep(time.Duration(i) * 10 * time.Microsecond)
-		n.adoptions.begun.Store(9) // as in inherit
+		n.begun.Store(9) // as in inherit
 		n.state.SetRoute("z", "+", fsm.Members{All: 1})
 		n.state.SetRoute("x", "+", fsm.Members{})
 		<-routed

@@ -12,9 +12,9 @@ func (n *clusterNode) pickGroup(sc *scratch, name string) bool {
 	local := n.b.groups.get(name)
 	here := local.count()
 	if strategy := n.b.strategyOf(name); strategy != SharedLocalFirst {
-		peer, ok := n.pickShareNode(sc, chooser{strategy, sc.r.publisher}, name, here)
+		peer, ok := n.pickShareNode(sc, chooser{strategy: strategy, publisher: sc.r.publisher}, name, here)
 		if ok && peer != nil {
-			s := sc.sendTo(peer)
+			s := workOf(sc).sendTo(peer)
 			s.groups = append(s.groups, name)
 			return true
 		}
@@ -61,7 +61,7 @@ func (n *clusterNode) pickNearest(sc *scratch, local *group, name string, here f
 	if rt == nil {
 		return false
 	}
-	s := sc.sendTo(n.peer(rt.Node))
+	s := workOf(sc).sendTo(n.peer(rt.Node))
 	s.groups = append(s.groups, name)
 	return true
 }
@@ -71,17 +71,19 @@ func (n *clusterNode) pickNearest(sc *scratch, local *group, name string, here f
 // adopted.
 func (n *clusterNode) routeGroup(sc *scratch, name string) (found bool) {
 	defer n.gate.leave(n.gate.enter())
-	sc.r.groupsOnly, sc.r.chosen = true, n.adoptions.begun.Load()
-	sc.sends = sc.sends[:0]
+	sc.r.limitToGroups()
+	sc.r.routedAt(n.begunStep())
+	w := workOf(sc)
+	w.sends = w.sends[:0]
 	found = n.pickGroup(sc, name) || n.adoptions.holdForGroup(sc, name)
-	for i := range sc.sends {
-		sc.sends[i].peer.send(sc, sc.sends[i].groups)
+	for i := range w.sends {
+		w.sends[i].peer.send(sc, w.sends[i].groups)
 	}
 	return found
 }
 
 // groupOnline reports whether another node has a member of a group that is online.
-func (n *clusterNode) groupOnline(name string) bool {
+func (n *clusterState) groupOnline(name string) bool {
 	return n.pickNode(name, 0) != nil
 }
 

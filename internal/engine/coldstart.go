@@ -54,7 +54,7 @@ func (commonHomes) begin(ctx context.Context, j joining) error {
 			if generation, err = n.nextGeneration(ctx); err == nil {
 				_, err = j.proposeCommon(ctx, fsm.StoreBegin, generation)
 			}
-		case c.Restorer == n.self.Name:
+		case c.Restorer == n.name():
 			if err = j.restoreCommon(ctx); err == nil {
 				_, err = j.proposeCommon(ctx, fsm.StoreDone, 0)
 			}
@@ -65,14 +65,11 @@ func (commonHomes) begin(ctx context.Context, j joining) error {
 		case j.isOver():
 			return errLost
 		case err != nil && !errors.Is(err, ErrResultUnknown) && !said:
-			n.b.log.Error("cannot read the data in the store; retrying",
-				"node", n.self.Name, "error", err)
+			n.log.Error("cannot read the data in the store; retrying",
+				"node", n.name(), "error", err)
 			said = true
 		}
-		select {
-		case <-time.After(lookAgain):
-		case <-ctx.Done():
-		}
+		sleep(ctx, lookAgain)
 	}
 }
 
@@ -161,7 +158,7 @@ func (j joining) restoreCommon(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
 	}
-	n.b.log.Info("the new cluster begins with the data in the store",
+	n.log.Info("the new cluster begins with the data in the store",
 		"sessions", sessions, "wills", wills, "retained", messages, "bans", bans, "took",
 		time.Since(began).Round(time.Millisecond))
 	return nil
@@ -176,8 +173,8 @@ func (j joining) restoreCommonSessions(ctx context.Context) (count int, err erro
 	}
 	if err := j.ifMember(func() {
 		n.adoptions.add(&adoption{
-			index: n.adoptions.taken.Load(), lost: n.self.Name, sessions: own,
-			membership: n.memberships.present.Load(), restored: true,
+			index: n.appliedStep(), lost: n.name(), sessions: own,
+			membership: n.term(), restored: true,
 		})
 	}); err != nil {
 		return 0, err
@@ -186,7 +183,7 @@ func (j joining) restoreCommonSessions(ctx context.Context) (count int, err erro
 		return 0, err
 	}
 	// If this node is lost, an heir must not find the old exchanges in the store.
-	if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+	if err := n.b.flushStore(ctx); err != nil {
 		return 0, err
 	}
 	for some := range slices.Chunk(own, restoredAtOnce) {
@@ -194,11 +191,11 @@ func (j joining) restoreCommonSessions(ctx context.Context) (count int, err erro
 			return 0, errLost
 		}
 		for i := range some {
-			if s := n.b.sessions.get(some[i].ClientID); s != nil && s.replicateRestored() {
+			if s := n.b.sessions.get(some[i].ClientID); s != nil && n.replicateRestored(s) {
 				count++
 			}
 		}
-		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+		if err := n.b.flushStore(ctx); err != nil {
 			return 0, err
 		}
 	}
@@ -234,7 +231,7 @@ func (j joining) claimStored(ctx context.Context) (own []inherited, err error) {
 			return nil, asError(result)
 		}
 		for _, id := range some {
-			if o := n.state.Owner(id); o != nil && o.Home == n.self.Name {
+			if o := n.state.Owner(id); o != nil && o.Home == n.name() {
 				own = append(own, inherited{ClientID: id, Owner: *o, Kept: new(fsm.Session)})
 			}
 		}
@@ -243,7 +240,7 @@ func (j joining) claimStored(ctx context.Context) (own []inherited, err error) {
 }
 
 // makeRestored is makeInherited for a session of an earlier cluster.
-func (n *clusterNode) makeRestored(in *inherited) *session {
+func (n *clusterState) makeRestored(in *inherited) *session {
 	settled := in.Kept.ForgetExchanges()
 	in.Kept.ForgetConnections()
 	s := n.makeInherited(in)
@@ -253,15 +250,15 @@ func (n *clusterNode) makeRestored(in *inherited) *session {
 	return s
 }
 
-// replicateRestored tells the replicated log that the session exists. It returns false if the
+// replicateRestored tells the replicated log that a session exists. It returns false if the
 // session has ended since it was restored.
-func (s *session) replicateRestored() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.phase == phaseHome {
-		s.b.journal.replication.whole(s)
-	}
-	return s.phase == phaseHome
+func (n *clusterNode) replicateRestored(s *session) (lives bool) {
+	s.visit(func() {
+		if lives = s.phase == phaseHome; lives {
+			n.replication.whole(s)
+		}
+	})
+	return lives
 }
 
 // restoreAgreed proposes a command for each record of a Space, and returns when all are applied.
@@ -286,7 +283,7 @@ func (j joining) restoreAgreed(ctx context.Context, space string,
 			e = r.Err()
 		}
 		if e != nil { // otherwise the new cluster would never serve clients
-			n.b.log.Error("a record in the store is damaged, and is ignored", "space", space,
+			n.log.Error("a record in the store is damaged, and is ignored", "space", space,
 				"key", strconv.Quote(string(key)), "error", e)
 			return nil
 		}

@@ -77,10 +77,10 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 		s.core.Push(core.Entry{QoS: 2, Share: "$share/g/t", Fresh: true, Msg: &core.Message{
 			TopicName: "t", QoS: 2, Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 3},
 		}})
-		log := newCommonLog(&oneSession{ops: append([]Op{s.metaOp()}, s.wholeOps()...)}, n.b.log)
+		log := newCommonLog(&oneSession{ops: append([]Op{s.metaOp()}, s.wholeOps()...)}, n.b.log, nil, nil)
 		log.note = func([][]byte, *acceptance) {}
 		shareLog(n.clusterNode, log)
-		go n.b.journal.replication.run(n.life)
+		go n.replication.run(n.life)
 		go n.adoptions.run()
 		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
 		synctest.Wait()
@@ -110,13 +110,13 @@ func newRestorer(t *testing.T, expiry uint32, store func(*oneSession) FencedStor
 	n.up.Store(false)
 	n.state.Leave(1, "self")
 	n.c = alone{n.c.(idle), n.state}
-	log := newCommonLog(store(&oneSession{ops: ops}), n.b.log)
+	log := newCommonLog(store(&oneSession{ops: ops}), n.b.log, nil, nil)
 	log.note = func([][]byte, *acceptance) {}
 	shareLog(n.clusterNode, log)
-	n.wg.Go(func() { n.b.journal.replication.run(n.life) })
-	n.wg.Go(n.adoptions.run)
-	n.wg.Go(n.rounds.run)
-	n.wg.Go(func() {
+	n.spawn(func() { n.replication.run(n.life) })
+	n.spawn(n.adoptions.run)
+	n.spawn(n.rounds.run)
+	n.spawn(func() {
 		for n.lull(time.Millisecond) {
 			log.commit(n.life)
 		}
@@ -138,7 +138,7 @@ func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
 		require.NotNil(t, n.state.Kept("self", "m"))
 		require.False(t, n.state.Store().Restored)
 
-		n.wg.Go(n.routes.announce)
+		n.spawn(n.routes.announce)
 		require.NoError(t, n.awaitServing(t.Context()))
 		require.True(t, n.state.Store().Restored)
 		require.True(t, n.state.HasRoute("self", "t"))
@@ -184,7 +184,7 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 				return stoppingStore{s, at, goOn}
 			})
 			sm := (*stateMachine)(n.clusterNode)
-			n.wg.Go(n.routes.announce)
+			n.spawn(n.routes.announce)
 			sm.NodeUp(2, n.self)
 			time.Sleep(time.Second)
 			sm.NodeDown(3, n.self, "")
@@ -197,7 +197,7 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 			require.True(t, n.serving(), at)
 			require.Nil(t, n.b.sessions.get("m"), at)
 			require.False(t, n.state.IsHome("self", "m"), at)
-			for range n.b.retained.names.Load().All {
+			for range n.b.retained.all {
 				require.Fail(t, "the old retained message was restored", at)
 			}
 		})
@@ -212,7 +212,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 		defer n.cancel()
 		n.c = alone{n.c.(idle), n.state}
 		sm := (*stateMachine)(n.clusterNode)
-		n.routes.add(&subscription{filter: "t"})
+		n.routes.add("t")
 		n.up.Store(false)
 		n.state.Leave(1, "self")
 		sm.NodeUp(2, n.self)
@@ -242,7 +242,7 @@ func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 		time.Sleep(time.Second)
 		require.NotNil(t, n.state.Kept("self", "m"))
 
-		n.wg.Go(n.routes.announce)
+		n.spawn(n.routes.announce)
 		time.Sleep(time.Minute)
 		require.Nil(t, n.b.sessions.get("m"))
 		require.Nil(t, n.state.Owner("m"))
@@ -287,7 +287,7 @@ func TestLargeStoreIsRestoredInParts(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
 		n.c = new(boundedLog)
-		shareLog(n.clusterNode, newCommonLog(new(largeStore), n.b.log))
+		shareLog(n.clusterNode, newCommonLog(new(largeStore), n.b.log, nil, nil))
 		count, err := joining{n: n.clusterNode}.restoreAgreed(t.Context(), spaceRetained,
 			func(r *codec.Reader) []byte { return r.Rest() })
 		require.NoError(t, err)

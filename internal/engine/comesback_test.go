@@ -43,13 +43,13 @@ func (s *sending) publishThen(to, payload string, want packets.ReasonCode) {
 	sc := s.b.scratch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
 	sc.r.begin(&p, "publisher", nil, sc)
-	sc.r.chosen = s.adoptions.begun.Load()
+	sc.r.chosen = s.begun.Load()
 	s.peer(to).send(sc, nil)
 	a := sc.r.wait
-	a.then = func(code packets.ReasonCode) {
+	a.onDone(func(code packets.ReasonCode) {
 		require.Equal(s.t, want, code)
 		s.acks.Add(1)
-	}
+	})
 	sc.release()
 	a.finish(packets.Success)
 }
@@ -175,10 +175,10 @@ func TestForwardWhileStopping(t *testing.T) {
 		sc := n.b.scratch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
 		sc.r.begin(&p, "publisher", nil, sc)
-		sc.r.chosen = n.adoptions.begun.Load()
+		sc.r.chosen = n.begun.Load()
 		n.peer("x").send(sc, nil)
 		a, code := sc.r.wait, packets.Success
-		a.then = func(c packets.ReasonCode) { code = c }
+		a.onDone(func(c packets.ReasonCode) { code = c })
 		sc.release()
 		a.finish(packets.Success)
 		n.wg.Wait()

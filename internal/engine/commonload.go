@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/fsm"
-	core "github.com/shoalmq/shoal/internal/session"
 )
 
 // How a node reads the sessions that it has inherited from a store that all nodes share. It first
@@ -15,11 +14,11 @@ import (
 
 // goesOn reports whether this node is still the home of a session and has its latest state, so
 // that the session need not be read.
-func (n *clusterNode) goesOn(s *session) bool {
+func (n *clusterState) goesOn(s *session) bool {
 	o := n.state.Owner(s.clientID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return o != nil && o.Home == n.self.Name && fenceOf(o) == s.fence && s.phase.lives()
+	return o != nil && o.Home == n.name() && fenceOf(o) == s.fence && s.phase.lives()
 }
 
 // loaded replaces the replicated state of a session, which has no messages, by what was read from
@@ -88,7 +87,7 @@ func (n *clusterNode) loadPatiently(in *inherited, late func()) (*fsm.Session, e
 	defer cancel()
 	silent := time.AfterFunc(storePatience, cancel)
 	defer silent.Stop()
-	return n.commonLog.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {
+	return n.loadStored(ctx, in.ClientID, fenceOf(&in.Owner), func() {
 		silent.Reset(storePatience)
 		late()
 	})
@@ -119,13 +118,10 @@ func (n *clusterNode) loadOne(in *inherited, failed func()) bool {
 		}
 		failed()
 		if !said {
-			n.b.log.Error("cannot read a session from the store; retrying",
+			n.log.Error("cannot read a session from the store; retrying",
 				"client_id", in.ClientID, "error", err)
 		}
-		select {
-		case <-time.After(storeRetry):
-		case <-n.life.Done():
-		}
+		sleep(n.life, storeRetry)
 	}
 }
 
@@ -133,10 +129,10 @@ func (n *clusterNode) loadOne(in *inherited, failed func()) bool {
 // that was to move it here has timed out.
 func (h commonHomes) load(ctx context.Context, in *inherited) (bool, error) {
 	// the session may have ended here
-	if err := h.n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+	if err := h.n.b.flushStore(ctx); err != nil {
 		return false, h.storeAway(err)
 	}
-	kept, err := h.log.load(ctx, in.ClientID, fenceOf(&in.Owner), func() {})
+	kept, err := h.n.loadStored(ctx, in.ClientID, fenceOf(&in.Owner), func() {})
 	switch {
 	case errors.Is(err, errTakenOver) || (err == nil && kept == nil):
 		return false, nil
@@ -145,15 +141,4 @@ func (h commonHomes) load(ctx context.Context, in *inherited) (bool, error) {
 	}
 	loaded(in, kept)
 	return true, nil
-}
-
-func (h commonHomes) adopted(s *session, rewrite bool) {
-	s.core.Entries(func(e *core.Entry) { rewrite = rewrite || e.Doubtful })
-	if !rewrite {
-		h.log.writeNotes(s)
-		return
-	}
-	// This also stores, for the next heir, which messages are doubtful, and what the notes added.
-	// The next heir must not find a later time of disconnection without that.
-	h.log.writeWhole(s)
 }

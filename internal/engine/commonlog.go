@@ -42,8 +42,12 @@ type staleSpace struct {
 	fence Fence
 }
 
-func newCommonLog(s FencedStorage, log *slog.Logger) *commonLog {
-	j := &commonLog{store: s}
+// newCommonLog returns the writer for a shared store. For stale and note, see the fields.
+func newCommonLog(s FencedStorage, log *slog.Logger,
+	stale func(spaces []staleSpace, done func(packets.ReasonCode)),
+	note func(notes [][]byte, wait *acceptance),
+) *commonLog {
+	j := &commonLog{store: s, stale: stale, note: note}
 	j.init(log, storePatience, storePatience)
 	j.put, j.settle = j.putFenced, func(wait *acceptance) {
 		j.explain(nil, wait)
@@ -139,8 +143,7 @@ func (j *commonLog) agree(notes [][]byte, wait *acceptance) {
 	mine := new(noting)
 	j.noting = mine
 	j.mu.Unlock()
-	agreed := newAcceptance()
-	agreed.then = func(code packets.ReasonCode) {
+	agreed := newAcceptance(func(code packets.ReasonCode) {
 		j.mu.Lock()
 		if j.noting == mine {
 			j.noting = nil
@@ -151,7 +154,7 @@ func (j *commonLog) agree(notes [][]byte, wait *acceptance) {
 		for _, w := range waits {
 			w.finish(code)
 		}
-	}
+	})
 	wait.add()
 	j.note(notes, agreed)
 	agreed.finish(packets.Success)
@@ -175,3 +178,6 @@ func together(units []storeUnit) ([]Op, map[string]Fence) {
 	}
 	return ops, fences
 }
+
+// base returns the storeLog on which j is built.
+func (j *commonLog) base() *storeLog { return &j.storeLog }

@@ -42,9 +42,9 @@ func (h commonHomes) handOver(ctx context.Context, s *session, step uint64,
 	// If the new home is lost before it has written the session, its heir finds the messages in
 	// the store. If only this node cannot write there, the new home writes all of the session at
 	// once.
-	if err := h.n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+	if err := h.n.b.flushStore(ctx); err != nil {
 		if !stores || !h.log.refuses() || s.hasUnnoted() {
-			h.n.b.log.Warn("a session cannot move to another node, because the store "+
+			h.n.log.Warn("a session cannot move to another node, because the store "+
 				"does not answer", "client_id", s.clientID, "error", err)
 			return answer(answerAway), nil
 		}
@@ -54,15 +54,6 @@ func (h commonHomes) handOver(ctx context.Context, s *session, step uint64,
 		return nil, err
 	}
 	return b, nil
-}
-
-func (commonHomes) fetched(s *session, rest *codec.Reader) {
-	s.brought = s.core.Last() // the shared store has all of them
-	stored := s.brought
-	if rest.More() && rest.Bool() { // the last home could not write to the store
-		stored = 0
-	}
-	s.core.Hold(true, stored)
 }
 
 // move is the move of a session to this node, from its arrival until the session is in the
@@ -119,11 +110,7 @@ var errUndecided = &Error{
 // may still be on their way to the old home, which would drop them after the move. If this node
 // were then lost before its commit, nobody would have them.
 func (h commonHomes) arrive(ctx context.Context, s *session, home string) error {
-	s.mu.Lock()
-	s.move = new(move)
-	hasMore := s.core.Last() > s.brought
-	s.mu.Unlock()
-	if !hasMore {
+	if !s.beginMove() {
 		return nil
 	}
 	_, err := h.n.callHome(ctx, s.clientID, home, request(callStore))
@@ -132,38 +119,30 @@ func (h commonHomes) arrive(ctx context.Context, s *session, home string) error 
 
 // serveStore answers callStore.
 func (n *clusterNode) serveStore(ctx context.Context) ([]byte, error) {
-	if !n.up.Load() {
+	if !n.isUp() {
 		return nil, errNotUp
 	}
 	if err := n.gather(ctx); err != nil {
 		return nil, err
 	}
 	// If the store fails, the messages are refused, and the session may move nevertheless.
-	_ = n.b.journal.flush(ctx, DurabilityQuorum)
+	_ = n.b.flushStore(ctx)
 	return record.New(), ctx.Err()
 }
 
 func (h commonHomes) settle(ctx context.Context, s *session, m fsm.Move) error {
 	if s != nil {
-		s.mu.Lock()
-		if !s.phase.lives() {
-			s.mu.Unlock()
+		if !s.lives() {
 			s.moveEnds(packets.ServerUnavailable)
 			return errOutclaimed
 		}
-		s.mu.Unlock()
 		m.From = s.brought // no Tail, because the entries are in the store
 	}
 	done := make(chan error, 1)
 	h.n.c.ProposeAsync(m.Command(), func(result any, err error) {
 		done <- h.settled(s, m.ClientID, m.Epoch, result, err)
 	})
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", errUndecided, ctx.Err())
-	}
+	return awaitMove(ctx, done)
 }
 
 // settled handles the result of a move. s is nil if the session is new.
@@ -178,7 +157,7 @@ func (h commonHomes) settled(s *session, id string, epoch uint64, result any, er
 	case moved && s == nil:
 		return nil
 	case moved:
-		h.moveIn(s, o, epoch)
+		s.moveIn(o, epoch)
 		return nil
 	}
 	if s != nil {
@@ -193,32 +172,6 @@ func (h commonHomes) settled(s *session, id string, epoch uint64, result any, er
 		return errOutclaimed
 	}
 	return err
-}
-
-// moveIn stores a session whose home is now this node. o is its present owner.
-func (h commonHomes) moveIn(s *session, o *fsm.Owner, epoch uint64) {
-	s.mu.Lock()
-	m := s.move
-	s.move = nil
-	if m == nil || o == nil || o.Settled != epoch || !s.enter(phaseHome) {
-		s.mu.Unlock()
-		if m != nil {
-			for _, a := range m.end() {
-				a.finish(packets.ServerUnavailable)
-			}
-		}
-		return
-	}
-	s.epoch, s.held, s.fence = epoch, epoch, fenceOf(o)
-	s.durable = true
-	h.log.writeWhole(s)
-	if s.conn == nil && s.timer == nil {
-		s.awaitConnect() // it may have timed out
-	}
-	s.mu.Unlock()
-	for _, a := range m.end() {
-		h.log.enqueue(a)
-	}
 }
 
 // fenceOf returns the Fence with which the home of a session writes to the shared store. The
@@ -245,22 +198,10 @@ var errStoreAway = &Error{
 func (c *commonStore) keepFirst(ctx context.Context, s *session, epoch uint64, expiry uint32,
 	present bool,
 ) error {
-	if expiry == 0 {
+	if expiry == 0 || (!s.writeIfNew(epoch, expiry) && !c.log.fails()) {
 		return nil
 	}
-	b := s.b
-	s.mu.Lock()
-	isNew := !s.durable && s.phase.lives()
-	if isNew {
-		s.epoch, s.fence, s.expiry = epoch, fenceOf(b.cluster.state.Owner(s.clientID)), expiry
-		s.setDurable(true)
-		c.whole(s)
-	}
-	s.mu.Unlock()
-	if !isNew && !c.log.health.fails() {
-		return nil
-	}
-	if err := b.journal.flush(ctx, DurabilityQuorum); err != nil {
+	if err := c.n.b.flushStore(ctx); err != nil {
 		if !present {
 			s.end()
 		}
@@ -268,3 +209,5 @@ func (c *commonStore) keepFirst(ctx context.Context, s *session, epoch uint64, e
 	}
 	return nil
 }
+
+func (h commonHomes) canWrite() bool { return h.n.keeper.canWrite() }

@@ -14,7 +14,7 @@ import (
 // lost now, the heir does not find it in the store, and the client gets it again.
 func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	n := newSending(t)
-	log := newCommonLog(new(heldStore), n.b.log)
+	log := newCommonLog(new(heldStore), n.b.log, nil, nil)
 	log.note = func([][]byte, *acceptance) {}
 	shareLog(n.clusterNode, log)
 	m := n.b.newSession("m")
@@ -25,7 +25,7 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	m.core.Hold(true, m.core.Last())
 	m.core.Push(core.Entry{Msg: msg, QoS: 2})
 	owner := &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Settled: 4}
-	commonHomes{n.clusterNode, log}.moveIn(m, owner, 4)
+	m.moveIn(owner, 4)
 	n.connect(m)
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -37,7 +37,7 @@ func (s *session) noteEntries() (notes []byte) {
 //     next home would give the session a repetition as well.
 func (s *session) hasUnnoted() (has bool) {
 	n, noted := s.b.cluster, uint64(0)
-	if in := n.state.Kept(n.self.Name, s.clientID); in != nil {
+	if in := n.state.Kept(n.name(), s.clientID); in != nil {
 		noted = in.Kept.Noted
 	}
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
@@ -59,17 +59,6 @@ func (s *session) noteOver(packetID uint16) []byte {
 	return fsm.NoteOver(s.clientID, packetID, s.b.cluster.moments.Next())
 }
 
-// created makes the numbers of a new session's entries greater than those of the client's last
-// session here. The replicated log may hear of the end of that session late, or never if this node
-// is lost. Its notes would then count for new entries with the same numbers; see fsm.Session.Noted.
-func (c *commonStore) created(s *session) {
-	n := s.b.cluster
-	s.core.BeginAfter(n.lastNumber.Load())
-	if in := n.state.Kept(n.self.Name, s.clientID); in != nil {
-		s.core.BeginAfter(in.Kept.Noted) // the last session may have been only in the store
-	}
-}
-
 // endNumbers records the numbers that a session has used. The caller holds s.mu.
 func (s *session) endNumbers() {
 	for n := s.b.cluster; n != nil; {
@@ -86,7 +75,7 @@ func (n *clusterNode) note(notes [][]byte, wait *acceptance) {
 	leave := func() {
 		wait.add()
 		n.c.ProposeAsync(cmd, func(_ any, err error) {
-			n.b.journal.replication.noticeClose(err)
+			n.replication.noticeClose(err)
 			code := packets.Success
 			// ErrResultUnknown means that it was applied
 			if err != nil && !errors.Is(err, ErrResultUnknown) {

@@ -58,7 +58,7 @@ func (*heldStore) Spaces(context.Context, string, func(space string) error) erro
 // the store also waits for this note, even if nothing else has to be stored.
 func TestStoreWaitsForNotes(t *testing.T) {
 	store := new(heldStore)
-	j := newCommonLog(store, newAgreed(t).n.b.log)
+	j := newCommonLog(store, newAgreed(t).n.b.log, nil, nil)
 	var agreed []*acceptance
 	var noted [][]byte
 	j.note = func(notes [][]byte, wait *acceptance) {
@@ -68,8 +68,7 @@ func TestStoreWaitsForNotes(t *testing.T) {
 	j.stale = func(_ []staleSpace, done func(packets.ReasonCode)) { done(packets.Success) }
 	results := make(chan packets.ReasonCode, 3)
 	wait := func() {
-		a := newAcceptance()
-		a.then = func(c packets.ReasonCode) { results <- c }
+		a := newAcceptance(func(c packets.ReasonCode) { results <- c })
 		j.await(a)
 		a.finish(packets.Success)
 	}
@@ -109,13 +108,12 @@ func TestStoreWaitsForNotes(t *testing.T) {
 // refuses the session's messages. Whoever waits for them later must not take them for stored.
 func TestStoreWaitsForTheReasonOfARefusal(t *testing.T) {
 	store := &heldStore{stale: []string{"session/x"}}
-	j := newCommonLog(store, newAgreed(t).n.b.log)
+	j := newCommonLog(store, newAgreed(t).n.b.log, nil, nil)
 	var found func(packets.ReasonCode)
 	j.stale = func(_ []staleSpace, done func(packets.ReasonCode)) { found = done }
 	results := make(chan packets.ReasonCode, 3)
 	later := func(enqueue func(*acceptance)) {
-		a := newAcceptance()
-		a.then = func(c packets.ReasonCode) { results <- c }
+		a := newAcceptance(func(c packets.ReasonCode) { results <- c })
 		enqueue(a)
 		require.False(t, j.commit(t.Context()))
 	}
@@ -135,16 +133,15 @@ func TestStoreWaitsForTheReasonOfARefusal(t *testing.T) {
 // Whoever waits for it waits until the store has it.
 func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 	a := newAgreed(t)
-	j := newCommonLog(new(heldStore), a.n.b.log)
+	j := newCommonLog(new(heldStore), a.n.b.log, nil, nil)
 	shareLog(a.n, j)
 	journal := a.n.b.journal
 	results := make(chan packets.ReasonCode, 3)
 	wait := func() *acceptance {
-		w := newAcceptance()
-		w.then = func(c packets.ReasonCode) { results <- c }
+		w := newAcceptance(func(c packets.ReasonCode) { results <- c })
 		return w
 	}
-	journal.replication.park()
+	a.n.replication.park()
 	for _, await := range []func(*acceptance, Durability){journal.await, journal.awaitPatient} {
 		w := wait()
 		await(w, DurabilityQuorum)
@@ -153,8 +150,8 @@ func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 	journal.enqueue(wait(), DurabilityQuorum)
 	require.False(t, j.commit(t.Context()))
 	j.write("session/x", Fence{Epoch: 1}, nil, Op{Space: "session/x", Key: []byte("q")})
-	journal.replication.unpark()
-	journal.replication.propose()
+	a.n.replication.unpark()
+	a.n.replication.propose()
 	require.Empty(t, results)
 	require.False(t, j.commit(t.Context()))
 	for range 3 {
@@ -175,7 +172,7 @@ func TestEntryStaysFresh(t *testing.T) {
 // all nodes know that. This also applies to messages without an Origin.
 func TestQoS2WaitsForTheCluster(t *testing.T) {
 	a := newAgreed(t)
-	j := newCommonLog(new(heldStore), a.n.b.log)
+	j := newCommonLog(new(heldStore), a.n.b.log, nil, nil)
 	shareLog(a.n, j)
 	s := noted(t, a)
 	s.expiry, s.durable = 60, true
@@ -223,7 +220,7 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	}, QoS: 1}}}
 	require.NoError(t, n.install(s, whole))
 	require.Equal(t, 4, s.core.Len())
-	require.ErrorIs(t, n.b.journal.homes.settle(t.Context(), s,
+	require.ErrorIs(t, n.homes.settle(t.Context(), s,
 		fsm.Move{
 			Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole,
 			Expiry: 60,

@@ -12,6 +12,7 @@ import (
 // messages for its heir can be routed (inheritance.go), and the notes of commonnotes.go.
 type commonStore struct {
 	noSteps
+	n      *clusterNode
 	log    *commonLog
 	agreed *replication
 }
@@ -27,7 +28,7 @@ func (c *commonStore) meta(s *session) { c.write(s, nil, s.metaOp()) }
 
 func (c *commonStore) whole(s *session) {
 	c.agreed.whole(s)
-	c.log.writeWhole(s)
+	s.writeWhole()
 }
 
 func (c *commonStore) forget(s *session) {
@@ -117,21 +118,32 @@ func (c *commonStore) giveBack(bytes int) {
 	c.log.giveBack(bytes)
 }
 
-func (c *commonStore) refuses() bool { return c.log.refuses() }
-
-func (c *commonStore) storeLog() *storeLog { return &c.log.storeLog }
-
-func (c *commonStore) firstShare(s *session) {
-	s.fence = fenceOf(s.b.cluster.state.Owner(s.clientID))
-}
+func (c *commonStore) storeLog() *storeLog { return c.log.base() }
 
 // releasedAgain deletes the packet identifier. The store may still have it, if a lost node had
 // released it without telling the cluster.
 func (c *commonStore) releasedAgain(s *session, packetID uint16) { c.completed(s, packetID) }
 
 // keepWill waits for the keeper, which writes the wills of all clients.
-func (c *commonStore) keepWill(ctx context.Context, s *session, _ uint32, _ *will, d Durability) {
+func (c *commonStore) keepWill(ctx context.Context, _ *session, _ uint32, _ *will, d Durability) {
 	if d != DurabilityMemory {
-		s.b.cluster.awaitWill(ctx)
+		c.n.awaitWill(ctx)
 	}
 }
+
+func (c *commonStore) created(s *session) { s.beginNumbers() }
+
+func (c *commonStore) attached(s *session) { s.holdGroupMessages() }
+
+func (c *commonStore) firstShare(s *session) { s.takeFence() }
+
+func (c *commonStore) refusesEntry(s *session, sc *scratch, e *core.Entry) bool {
+	return s.refusesInSeries(sc, e, workOf(sc).store.refuses)
+}
+
+func (c *commonStore) drop(s *session) { c.agreed.drop(s) }
+
+func (c *commonStore) adopted(s *session, rewrite bool) { s.writeAdopted(rewrite) }
+
+// storeRefuses reports whether a shared store has failed for so long that messages are refused.
+func (n *clusterNode) storeRefuses() bool { return n.commonLog != nil && n.commonLog.refuses() }

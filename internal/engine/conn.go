@@ -69,7 +69,7 @@ type conn struct {
 
 	// own is the program's subscription, if the program is the client, and otherwise nil; see
 	// own.go.
-	own *NamedSubscription
+	own localClient
 
 	order atomic.Pointer[kicked] // set by kick
 	waits waits
@@ -296,7 +296,7 @@ func (c *conn) awaitRoom() {
 		j.admit(c.context())
 	}
 	if cl := c.b.cluster; cl != nil {
-		_ = cl.pause(c.context()) // it fails only at the end
+		_ = cl.node.awaitPeers(c.context()) // it fails only at the end
 	}
 }
 

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"net"
 	"net/netip"
 	"sync"
 	"time"
@@ -67,6 +68,7 @@ func (l *connLimits) set(cfg *ConnectionLimits) {
 
 // counted is how a connection was counted.
 type counted struct {
+	listener  string
 	refused   *Error // the limit that the connection exceeds; its CONNECT gets this error
 	address   netip.Prefix
 	principal string
@@ -183,23 +185,24 @@ func (l *connLimits) ofListener(name string) *ConnectionLimit {
 	return &l.cfg.Listener
 }
 
-// admit counts a new connection. It returns false if the connection must be closed at once,
-// without a CONNACK.
-func (l *connLimits) admit(c *conn, now time.Time) bool {
+// admit counts a new connection of a listener, and records that in c. It returns false if the
+// connection must be closed at once, without a CONNACK.
+func (l *connLimits) admit(c *counted, name string, remote net.Addr, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	listener := l.listener(c.listener)
+	c.listener = name
+	listener := l.listener(name)
 	var address *counter
-	if ip := remoteIP(c.remote); ip.IsValid() && !l.cfg.Address.isZero() {
+	if ip := remoteIP(remote); ip.IsValid() && !l.cfg.Address.isZero() {
 		bits := ip.BitLen()
 		if ip.Is6() {
 			bits = 64
 		}
-		c.counted.address, _ = ip.Prefix(bits) // cannot fail: there are as many bits
-		address = l.addresses.get(c.counted.address, now)
+		c.address, _ = ip.Prefix(bits) // cannot fail: there are as many bits
+		address = l.addresses.get(c.address, now)
 	}
 	refuse := func(code packets.ReasonCode, who string) bool {
-		*c.counted = counted{refused: &Error{ReasonCode: code, Reason: refusalText(code, who)}}
+		*c = counted{refused: &Error{ReasonCode: code, Reason: refusalText(code, who)}}
 		if l.telling >= mostTold {
 			return false
 		}
@@ -233,30 +236,30 @@ func refusalText(code packets.ReasonCode, who string) string {
 }
 
 // leave undoes what admit and identify have counted for a connection.
-func (l *connLimits) leave(c *conn) {
+func (l *connLimits) leave(c *counted) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.counted.refused != nil {
+	if c.refused != nil {
 		l.telling--
 		return
 	}
 	l.broker.open--
 	l.listener(c.listener).open--
-	if c.counted.address.IsValid() {
-		l.addresses.done(c.counted.address)
+	if c.address.IsValid() {
+		l.addresses.done(c.address)
 	}
-	if c.counted.principal != "" {
-		l.principals.done(c.counted.principal)
+	if c.principal != "" {
+		l.principals.done(c.principal)
 	}
 }
 
 // identify counts the connection for the Principal with the given name. After a
 // re-authentication it counts for that one instead of the earlier one. own is the number of
 // open connections of the same Principal that this connection is about to replace.
-func (l *connLimits) identify(c *conn, name string, own int, now time.Time) error {
+func (l *connLimits) identify(c *counted, name string, own int, now time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.cfg.Principal.isZero() || name == c.counted.principal {
+	if l.cfg.Principal.isZero() || name == c.principal {
 		return nil
 	}
 	if name != "" {
@@ -266,10 +269,10 @@ func (l *connLimits) identify(c *conn, name string, own int, now time.Time) erro
 		}
 		p.add()
 	}
-	if c.counted.principal != "" {
-		l.principals.done(c.counted.principal)
+	if c.principal != "" {
+		l.principals.done(c.principal)
 	}
-	c.counted.principal = name
+	c.principal = name
 	return nil
 }
 
@@ -277,13 +280,13 @@ func (l *connLimits) identify(c *conn, name string, own int, now time.Time) erro
 // once.
 func (c *conn) underLimits() bool {
 	c.counted = new(counted)
-	return c.b.connLimits.admit(c, time.Now())
+	return c.b.connLimits.admit(c.counted, c.listener, c.remote, time.Now())
 }
 
 // leaveLimits undoes what underLimits and limitPrincipal have counted.
 func (c *conn) leaveLimits() {
 	if c.counted != nil {
-		c.b.connLimits.leave(c)
+		c.b.connLimits.leave(c.counted)
 	}
 }
 
@@ -301,5 +304,5 @@ func (c *conn) limitPrincipal(name string) error {
 			}
 		}
 	}
-	return c.b.connLimits.identify(c, name, own, time.Now())
+	return c.b.connLimits.identify(c.counted, name, own, time.Now())
 }

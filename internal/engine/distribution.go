@@ -11,10 +11,10 @@ import (
 
 // distribution sends messages that have come back from lost nodes to the heirs.
 type distribution struct {
-	n        *clusterNode
+	n        *forwarder
 	messages []strayed
 	next     map[string]*outgoing // by node
-	own      []heldMessage        // for sessions that this node inherits
+	own      []returnedMessage    // for sessions that this node inherits
 	ended    []ending
 }
 
@@ -86,7 +86,7 @@ func (d *distribution) read(from *peerQueue, o *outgoing) {
 		if f.id.Origin == d.n.b.origin {
 			m.number = f.id.Number
 		}
-		if f.p.QoS == 0 || f.flags&forwardGroupsOnly != 0 {
+		if f.p.QoS == 0 || f.isGroupsOnly() {
 			// Only another member of the group may get it; see repick.
 			d.end([]*acceptance{m.wait}, packets.Success)
 			continue
@@ -106,29 +106,27 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 	n := d.n
 	var f forwarded
 	f.read(codec.NewReader(m.record), sc.nano)
-	r := &sc.r
-	r.reset()
-	r.p, r.publisher, r.borrowed, r.nano, r.id, r.expires = &f.p, f.publisher, true, sc.nano, f.id,
-		f.expires
-	r.durability, r.origin = f.durability, f.origin
-	if r.series, r.broken = f.series, n.broken.Has(f.series); r.broken {
+	broken := n.broken.Has(f.series)
+	if broken {
 		// The lost node may have refused the message for a session that has moved away since.
 		m.wait.fail(packets.ServerUnavailable)
 	}
-	r.hadBy = n.unaccepted.sessionsWith(f.id)
-	r.inherited, r.sent = m.lost, m.o.chosen
-	if f.inherited != 0 {
-		r.inherited, r.sent = f.inherited, f.sent
+	sessions := inheritance{
+		inherited: m.lost, sent: m.o.chosen, hadBy: n.unaccepted.sessionsWith(f.id),
+		firstBatch: cmp.Or(f.firstBatch, serialOf(m.o.buf).Number),
 	}
-	r.firstBatch = cmp.Or(f.firstBatch, serialOf(m.o.buf).Number)
+	if f.inherited != 0 {
+		sessions.inherited, sessions.sent = f.inherited, f.sent
+	}
+	r := &sc.r
+	r.beginReturned(&f, sessions, broken, sc.nano)
 	for range len(m.heirs) - 1 {
 		m.wait.add()
 	}
 	for _, to := range m.heirs {
-		if to == n.self.Name {
-			d.own = append(d.own, heldMessage{
-				msg: r.message(), lost: r.inherited, sent: r.sent, wait: m.wait,
-				returned: true, hadBy: r.hadBy, series: f.series, firstBatch: r.firstBatch,
+		if to == n.name() {
+			d.own = append(d.own, returnedMessage{
+				msg: r.message(), series: f.series, to: sessions, wait: m.wait,
 			})
 			continue
 		}
@@ -138,7 +136,7 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 			o = nil
 		}
 		if o == nil {
-			o = &outgoing{buf: newBatch(), chosen: n.adoptions.begun.Load()}
+			o = &outgoing{buf: newBatch(), chosen: n.begunStep()}
 			d.next[to] = o
 		}
 		o.buf = appendForward(o.buf, r, nil)
@@ -150,7 +148,7 @@ func (d *distribution) toHeirs(sc *scratch, m *strayed) {
 // finish does what must not be done while the caller holds n.rerouting.steps.
 func (d *distribution) finish() {
 	for i := range d.own {
-		d.n.adoptions.hold(d.own[i])
+		d.n.failover.holdReturned(d.own[i])
 	}
 	for _, e := range d.ended {
 		e.wait.finish(e.code)

@@ -99,7 +99,7 @@ func (b *Broker) farewell() kicked {
 }
 
 // yield transfers the leadership of the cluster to another node.
-func (n *clusterNode) yield(ctx context.Context) {
+func (n *member) yield(ctx context.Context) {
 	y, ok := n.c.(Yielder)
 	if !ok {
 		return
@@ -107,6 +107,6 @@ func (n *clusterNode) yield(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
 	defer cancel()
 	if err := y.Yield(ctx); err != nil {
-		n.b.log.Debug("leadership is not given up", "node", n.self.Name, "error", err)
+		n.log.Debug("leadership is not given up", "node", n.self.Name, "error", err)
 	}
 }

@@ -80,7 +80,7 @@ func TestReplicationWaitsForDisks(t *testing.T) {
 	a := newAgreed(t)
 	p := proposals{made: new([]proposed)}
 	a.n.c = p
-	r := a.n.b.journal.replication
+	r := a.n.replication
 	s := a.n.b.newSession("client")
 	s.expiry = max(s.expiry, 60)
 	s.setDurable(true)
@@ -92,8 +92,7 @@ func TestReplicationWaitsForDisks(t *testing.T) {
 	wait := func(d Durability) *packets.ReasonCode {
 		code := new(packets.ReasonCode)
 		*code = 0xff
-		w := newAcceptance()
-		w.then = func(c packets.ReasonCode) { *code = c }
+		w := newAcceptance(func(c packets.ReasonCode) { *code = c })
 		a.n.b.journal.await(w, d)
 		w.finish(packets.Success)
 		return code

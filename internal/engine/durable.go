@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -289,4 +290,53 @@ func (b *Broker) readSubscription(r *codec.Reader) (*subscription, error) {
 	}
 	sub.earlier = earlier
 	return sub, nil
+}
+
+// visit calls fn with the session's lock held, as the session calls the methods of its store. So
+// fn may use what those may use. It must not block.
+func (s *session) visit(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fn()
+}
+
+// setChanges attaches a store's record of the changes that it has not stored yet, or removes it if
+// changes is nil. The caller holds s.mu.
+func (s *session) setChanges(changes any) { s.changes = changes }
+
+// meta returns what the replicated log records about the session itself. The caller holds s.mu.
+func (s *session) meta() *fsm.Meta {
+	return &fsm.Meta{Expiry: s.expiry, Away: s.awaySince(), Creator: s.creator}
+}
+
+// needsStoring reports whether this node is responsible for storing the session. The caller holds
+// s.mu.
+func (s *session) needsStoring() bool { return s.durable && s.phase.lives() || s.isEnding() }
+
+// wholeSession returns the complete session as changes of an empty one.
+func (s *session) wholeSession() fsm.Changes {
+	c := fsm.Changes{Forget: true, Subscriptions: s.encodedSubscriptions()}
+	s.core.Kept(func(e *core.Entry) {
+		if s.keeps(e) {
+			c.Entries = append(c.Entries, *e)
+		}
+	})
+	if s.expiry == 0 {
+		return c
+	}
+	c.Received = make(map[uint16]fsm.Identifier)
+	for _, id := range s.core.Unreleased() {
+		// The time at which the identifier was taken is already replicated, or is unknown.
+		c.Received[id] = fsm.Identifier{Taken: true}
+	}
+	return c
+}
+
+// encodedSubscriptions returns the encoded subscriptions by filter. The caller holds s.mu.
+func (s *session) encodedSubscriptions() map[string][]byte {
+	encoded := make(map[string][]byte, len(s.subs))
+	for filter, sub := range s.subs {
+		encoded[filter] = appendSubscription(nil, sub)
+	}
+	return encoded
 }

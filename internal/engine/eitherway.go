@@ -68,7 +68,7 @@ func (sub *subscription) takesOrdinary(r *routing) bool {
 		w.ordinary[r.id] = struct{}{}
 	}
 	if s := sub.s; !w.over && s != nil && s.b.cluster != nil {
-		w.replaces(r.p.TopicName, s.b.cluster.rounds.begun.Load()+1)
+		w.replaces(r.p.TopicName, s.b.cluster.rounds.nextRound())
 	}
 	return true
 }
@@ -91,7 +91,7 @@ func (w *eitherWay) replaces(topic string, round uint64) {
 // awaits reports whether an ordinary message may still replace the retained message of a topic. The
 // caller holds w.mu.
 func (w *eitherWay) awaits(topic string, rounds *syncRounds) bool {
-	return max(w.latest[topic], w.others) > rounds.over.Load()
+	return max(w.latest[topic], w.others) > rounds.lastRound()
 }
 
 // leavesOrdinary is called if the message could not be delivered after takesOrdinary. The

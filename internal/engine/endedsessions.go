@@ -29,7 +29,7 @@ func (k *keeper) level(ctx context.Context) error {
 // deleteEnded deletes the sessions of the store that the replicated state does not have. The Fence
 // is smaller than that of every session that begins meanwhile.
 func (k *keeper) deleteEnded(ctx context.Context) error {
-	store := k.n.commonLog.store
+	store := k.log.store
 	return store.Spaces(ctx, sessionPrefix, func(space string) error {
 		epoch, ended := k.n.state.EndedBy(space[len(sessionPrefix):])
 		if !ended {

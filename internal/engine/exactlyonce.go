@@ -162,7 +162,7 @@ func (s *session) answerAgain(slot ackSlot, d Durability) {
 	if !mine { // the client has sent PUBREL meanwhile
 		return
 	}
-	a := newAcceptance()
+	a := newAcceptance(nil)
 	s.b.journal.awaitPatient(a, d)
 	// Even if storing failed again, all recipients have the message.
 	a.begin(func(packets.ReasonCode) { s.resolve(later, packets.Success) })
@@ -214,7 +214,7 @@ func (s *session) awaitExchanges(ctx context.Context) error {
 // noteArrival records that all sessions on this node are getting a message. It returns false if the
 // message is a will that is over, which nobody must get. This happens if two nodes publish it,
 // because the first one was removed from the cluster.
-func (n *clusterNode) noteArrival(r *routing) (goesOn bool) {
+func (n *clusterState) noteArrival(r *routing) (goesOn bool) {
 	if r.origin == nil || r.inherited != 0 || r.groupsOnly {
 		return true
 	}
@@ -224,7 +224,7 @@ func (n *clusterNode) noteArrival(r *routing) (goesOn bool) {
 }
 
 // tookForGroup records that a shared group has got a message that may be published again.
-func (n *clusterNode) tookForGroup(m *core.Message, group string) {
+func (n *clusterState) tookForGroup(m *core.Message, group string) {
 	to := dedup.GroupOf(group)
 	n.state.Delivered.Take(m.Publisher, m.Origin, to, true)
 	n.state.ForgetIfOver(m.Publisher, m.Origin)
@@ -256,7 +256,7 @@ func (c *conn) askGroups(sc *scratch) error {
 	sc.flush()
 	ctx, cancel := context.WithTimeout(c.context(), servingPatience)
 	defer cancel()
-	return c.b.cluster.askGroups(ctx, sc)
+	return c.b.cluster.node.askGroups(ctx, sc)
 }
 
 // askGroups asks all nodes which shared groups have already had a message that its publisher
@@ -265,21 +265,12 @@ func (c *conn) askGroups(sc *scratch) error {
 func (n *clusterNode) askGroups(ctx context.Context, sc *scratch) error {
 	r := &sc.r
 	var groups []string
-	add := func(name string) {
-		if !slices.Contains(groups, name) {
-			groups = append(groups, name)
-		}
-	}
 	for _, rt := range n.remote.index.Load().AppendMatches(nil, r.p.TopicName) {
-		if rt.Group != "" {
-			add(rt.Group)
+		if rt.Group != "" && !slices.Contains(groups, rt.Group) {
+			groups = append(groups, rt.Group)
 		}
 	}
-	for _, t := range n.b.index.AppendMatches(nil, r.p.TopicName) {
-		if g, ok := t.(*group); ok {
-			add(g.name)
-		}
-	}
+	groups = n.b.appendGroupsOf(groups, r.p.TopicName)
 	if len(groups) == 0 {
 		return nil
 	}
@@ -290,7 +281,7 @@ func (n *clusterNode) askGroups(ctx context.Context, sc *scratch) error {
 			return err
 		}
 		if has {
-			r.had = append(r.had, name)
+			r.skipGroup(name)
 		}
 	}
 	return nil
@@ -330,9 +321,7 @@ func (n *clusterNode) askHas(ctx context.Context, node string, step uint64, m *c
 		if err == nil || !n.isMember(node) {
 			return has, nil
 		}
-		select {
-		case <-time.After(homePause):
-		case <-ctx.Done():
+		if !sleep(ctx, homePause) {
 			return false, fmt.Errorf("ask node %s who has a message: %w", node, ctx.Err())
 		}
 	}
@@ -385,7 +374,7 @@ func (n *clusterNode) hasGiven(ctx context.Context, step uint64, publisher strin
 	to := dedup.GroupOf(group)
 	if n.state.Delivered.HasLocally(publisher, o, to) {
 		// The store may have failed when a member got the message.
-		return true, n.b.journal.flush(ctx, DurabilityQuorum)
+		return true, n.b.flushStore(ctx)
 	}
 	return n.state.Delivered.Has(publisher, o, to) || n.state.ForgetIfOver(publisher, o), nil
 }

@@ -39,7 +39,7 @@ func TestDoubtKeepsTheExchange(t *testing.T) {
 			slot := ackSlot{id: 7, typ: packets.TypePubRec, pending: p}
 			s.core.Reserve(7, p)
 			s.routed(slot, DurabilityMemory, c.code)
-			taken, said := n.b.journal.replication.changes(s).Received[7]
+			taken, said := n.replication.changes(s).Received[7]
 			require.Equal(t, c.over, said, "that the identifier is free is for all to hear")
 			require.False(t, taken.Taken)
 			_, pending := s.core.Pending(7)

@@ -58,7 +58,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 // changesNow returns the command that replicates the changes of a session.
 func changesNow(s *session) []byte {
 	var enc fsm.Encoder
-	enc.Add(s.b.journal.replication.changesOf(s, s.changes))
-	s.changes = nil
+	enc.Add(replicationOf(s).changesOf(s, pendingChanges(s)))
+	s.setChanges(nil)
 	return enc.Take()
 }

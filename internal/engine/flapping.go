@@ -69,19 +69,26 @@ func (f *flaps) makeRoom(now time.Time) {
 
 // checkFlapping bans and refuses a client that connects too often.
 func (c *conn) checkFlapping() error {
-	f := c.b.flaps
 	now := time.Now()
-	if f == nil || !f.connected(c.clientID, now) {
+	ban := c.b.flaps.check(c.clientID, now)
+	if ban == nil {
 		return nil
-	}
-	ban := Ban{
-		ClientID: c.clientID, Until: now.Add(f.Flapping.Ban),
-		Reason: fmt.Sprintf("it connected more than %d times in %v", f.Connections, f.Window),
 	}
 	c.b.log.Warn("a client that connects too often is banned", "client_id", c.clientID,
 		"until", ban.Until)
-	c.b.banLater(ban, now)
+	c.b.banLater(*ban, now)
 	return ban.refusal()
+}
+
+// check counts a connection, and returns a ban for the client if it is one too many. f may be nil.
+func (f *flaps) check(clientID string, now time.Time) *Ban {
+	if f == nil || !f.connected(clientID, now) {
+		return nil
+	}
+	return &Ban{
+		ClientID: clientID, Until: now.Add(f.Ban),
+		Reason: fmt.Sprintf("it connected more than %d times in %v", f.Connections, f.Window),
+	}
 }
 
 // banLater adds a ban without waiting for the other nodes.

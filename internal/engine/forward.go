@@ -21,42 +21,39 @@ import (
 // route sends the message in sc.r to the other nodes that have subscribers, and to one member of
 // each matching shared group, on any node. It reports whether there were any recipients.
 func (n *clusterNode) route(sc *scratch) (matched bool) {
-	sc.sends = sc.sends[:0]
+	w, r := workOf(sc), &sc.r
+	w.sends = w.sends[:0]
 	var groups []string
 	var held []uint64 // the log indexes whose adopted sessions match
 	for _, rt := range n.matchRoutes(sc) {
 		if rt.isHeld() {
-			if sc.r.qos() > 0 && !slices.Contains(held, rt.step) {
+			if r.qos() > 0 && !slices.Contains(held, rt.step) {
 				held = append(held, rt.step)
 			}
 		} else if rt.Group == "" {
-			sc.sendTo(rt.peer)
+			w.sendTo(rt.peer)
 		} else if !slices.Contains(groups, rt.Group) {
 			groups = append(groups, rt.Group)
 		}
 	}
-	for _, t := range sc.matches {
-		if g, ok := t.(*group); ok && !slices.Contains(groups, g.name) {
-			groups = append(groups, g.name)
-		}
-	}
+	groups = sc.appendGroups(groups)
 	for _, name := range groups {
-		if slices.Contains(sc.r.had, name) {
+		if slices.Contains(r.had, name) {
 			matched = true
 			continue
 		}
 		matched = n.toGroup(sc, name) || matched
 	}
-	sc.r.joins = sc.r.joins && held == nil && sc.mayJoin()
-	for i := range sc.sends {
+	r.allowRun(held == nil && len(w.sends) == 1 && len(w.sends[0].groups) == 0)
+	for i := range w.sends {
 		matched = true
-		sc.sends[i].peer.send(sc, sc.sends[i].groups)
+		w.sends[i].peer.send(sc, w.sends[i].groups)
 	}
 	for _, step := range held {
 		matched = true
-		a := sc.r.acceptance()
+		a := r.acceptance()
 		a.add()
-		n.adoptions.hold(heldMessage{msg: sc.r.message(), series: sc.r.series, lost: step, wait: a})
+		n.adoptions.hold(heldMessage{msg: r.message(), series: r.series, lost: step, wait: a})
 	}
 	return matched
 }
@@ -66,9 +63,10 @@ func (n *clusterNode) route(sc *scratch) (matched bool) {
 // the loss to come back from the lost node.
 func (n *clusterNode) matchRoutes(sc *scratch) []route {
 	for {
-		sc.r.chosen = n.adoptions.begun.Load()
-		found := sc.remote.Matches(n.remote.index.Load(), sc.r.p.TopicName)
-		if n.adoptions.begun.Load() == sc.r.chosen {
+		step := n.begunStep()
+		found := workOf(sc).remote.Matches(n.remote.index.Load(), sc.r.p.TopicName)
+		if n.begunStep() == step {
+			sc.r.routedAt(step)
 			return found
 		}
 	}
@@ -127,16 +125,6 @@ type send struct {
 	groups []string
 }
 
-func (sc *scratch) sendTo(p *peerQueue) *send {
-	for i := range sc.sends {
-		if sc.sends[i].peer == p {
-			return &sc.sends[i]
-		}
-	}
-	sc.sends = append(sc.sends, send{peer: p})
-	return &sc.sends[len(sc.sends)-1]
-}
-
 const (
 	forwardProperties = 1 << 3
 	forwardExpires    = 1 << 4
@@ -183,9 +171,7 @@ func (p *peerQueue) send(sc *scratch, groups []string) {
 	o.buf = appendForward(o.buf, r, groups)
 	p.count(len(o.buf) - before)
 	if isAwaited(qos, r.origin) {
-		if r.joins {
-			sc.join(o)
-		}
+		sc.join(o)
 		a := r.acceptance()
 		a.add()
 		o.waits = append(o.waits, a)
@@ -199,9 +185,7 @@ func (p *peerQueue) send(sc *scratch, groups []string) {
 	}
 	p.mu.Unlock()
 	p.n.b.metrics.forwarded.Add(1)
-	if first || !slices.Contains(sc.peers, p) {
-		sc.peers = append(sc.peers, p)
-	}
+	sc.flushLater(p, first)
 }
 
 // isAwaited reports whether the sender needs to know when the receiver has accepted the message.
@@ -305,13 +289,13 @@ func readNames(r *codec.Reader) (names []string) {
 func (n *clusterNode) retain(r *routing) {
 	m := r.message()
 	cmd := record.AppendMessage(fsm.RetainCommand(), m)
-	log := n.b.journal.replication
+	log := n.replication
 	// This delays the readers of clients when the log is full; see replication.admit
 	log.reserve(len(cmd))
-	entered := n.retaining.enter()
+	entered := n.rounds.beginRetain()
 	if r.p.QoS == 0 {
 		n.proposeAsMember(cmd, false, func(_ any, err error) {
-			n.isRetained(entered)
+			n.rounds.isRetained(entered)
 			log.giveBack(len(cmd))
 			if err != nil && !errors.Is(err, ErrResultUnknown) {
 				n.b.Drop(DroppedEvent{
@@ -325,13 +309,13 @@ func (n *clusterNode) retain(r *routing) {
 	a := r.acceptance()
 	a.add()
 	n.proposeAsMember(cmd, r.durability == DurabilityFsync, func(result any, err error) {
-		n.isRetained(entered)
+		n.rounds.isRetained(entered)
 		log.giveBack(len(cmd))
 		if err != nil && !errors.Is(err, ErrResultUnknown) {
 			a.finish(packets.ImplementationSpecificError)
 			return
 		}
-		n.barriers.add(func(err error) {
+		n.afterBarrier(func(err error) {
 			if err != nil {
 				a.finish(packets.ImplementationSpecificError)
 				return

@@ -34,10 +34,7 @@ func (g *gate) enter() uint32 {
 
 func (g *gate) leave(p uint32) {
 	if g.active[p&1].Add(-1) == 0 {
-		select {
-		case g.empty <- struct{}{}:
-		default:
-		}
+		notify(g.empty)
 	}
 }
 
@@ -72,21 +69,22 @@ func (g *gate) drain(ctx context.Context, phase uint32) error {
 type tally struct {
 	mu   sync.Mutex
 	n    int
-	none chan struct{} // closed when n falls to 0; nil when nobody waits
+	none broadcast
 }
 
+// add counts an operation that begins.
 func (t *tally) add() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.n++
 }
 
+// done counts an operation that has ended.
 func (t *tally) done() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.n--; t.n == 0 && t.none != nil {
-		close(t.none)
-		t.none = nil
+	if t.n--; t.n == 0 {
+		t.none.wakeAll()
 	}
 }
 
@@ -97,10 +95,7 @@ func (t *tally) await(ctx context.Context) {
 		t.mu.Unlock()
 		return
 	}
-	if t.none == nil {
-		t.none = make(chan struct{})
-	}
-	none := t.none
+	none := t.none.next()
 	t.mu.Unlock()
 	select {
 	case <-none:

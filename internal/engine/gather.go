@@ -20,7 +20,7 @@ import (
 type arrivals struct {
 	mu   sync.Mutex
 	from map[string]arrived
-	more chan struct{} // closed when a batch has arrived; nil when nobody waits
+	more broadcast // a batch has arrived
 }
 
 // arrived says that the batches with the numbers from first to that of last have arrived. The batch
@@ -41,26 +41,20 @@ func (a *arrivals) add(node string, id batchID) {
 		now.first = before.first
 	}
 	a.from[node] = now
-	if a.more != nil {
-		close(a.more)
-		a.more = nil
-	}
+	a.more.wakeAll()
 }
 
 // of returns what has arrived from a node, and a channel that is closed when more has.
 func (a *arrivals) of(node string) (arrived, <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.more == nil {
-		a.more = make(chan struct{})
-	}
-	return a.from[node], a.more
+	return a.from[node], a.more.next()
 }
 
 // gather waits until the sessions of this node have all messages that other nodes have routed to
 // it. While a member of the cluster does not answer, the session cannot move, because messages from
 // that node would arrive too late.
-func (n *clusterNode) gather(ctx context.Context) error {
+func (n *forwarder) gather(ctx context.Context) error {
 	nodes := n.members()
 	done := make(chan error, len(nodes))
 	for _, node := range nodes {
@@ -76,7 +70,7 @@ func (n *clusterNode) gather(ctx context.Context) error {
 	return n.gate.pass(ctx) // messages of a node that was lost meanwhile may just be arriving
 }
 
-func (n *clusterNode) gatherFrom(ctx context.Context, node string) error {
+func (n *forwarder) gatherFrom(ctx context.Context, node string) error {
 	for {
 		last, err := n.askFlush(ctx, node)
 		arrived := false
@@ -88,7 +82,7 @@ func (n *clusterNode) gatherFrom(ctx context.Context, node string) error {
 		}
 		select {
 		case <-time.After(homePause):
-		case <-n.adoptions.end:
+		case <-n.stoppedReceiving():
 			return ErrClosed
 		case <-ctx.Done():
 			return fmt.Errorf("wait for what node %s has sent: %w", node,
@@ -99,7 +93,7 @@ func (n *clusterNode) gatherFrom(ctx context.Context, node string) error {
 
 // askFlush asks another node to send everything that it has routed to this one. The result is that
 // of flushTo.
-func (n *clusterNode) askFlush(ctx context.Context, node string) (last batchID, err error) {
+func (n *forwarder) askFlush(ctx context.Context, node string) (last batchID, err error) {
 	b, err := n.callWhile(ctx, node, codec.AppendUint(request(callFlush), n.state.Step()),
 		func() bool { return n.isMember(node) })
 	if err != nil {
@@ -115,13 +109,13 @@ func (n *clusterNode) askFlush(ctx context.Context, node string) (last batchID, 
 
 // awaitArrival returns true when a batch from another node has arrived, and all earlier ones. It
 // returns false if they may have gone back to their sender, which then sends them again.
-func (n *clusterNode) awaitArrival(ctx context.Context, node string, id batchID) (bool, error) {
+func (n *forwarder) awaitArrival(ctx context.Context, node string, id batchID) (bool, error) {
 	// A node that has restarted counts its batches anew, and those of its last run may be lost.
-	if err := n.adoptions.awaitTaken(ctx, id.step); err != nil || id.number == 0 {
+	if err := n.failover.awaitTaken(ctx, id.step); err != nil || id.number == 0 {
 		return err == nil, err
 	}
 	isCurrent := func(id batchID) bool {
-		return n.state.IsCurrent(node, id.step) && n.state.IsCurrent(n.self.Name, id.step)
+		return n.state.IsCurrent(node, id.step) && n.state.IsCurrent(n.name(), id.step)
 	}
 	for isCurrent(id) {
 		a, more := n.arrivals.of(node)
@@ -131,7 +125,7 @@ func (n *clusterNode) awaitArrival(ctx context.Context, node string, id batchID)
 		select {
 		case <-more:
 		case <-time.After(homePause): // a node may have been lost
-		case <-n.adoptions.end:
+		case <-n.stoppedReceiving():
 			return false, ErrClosed
 		case <-ctx.Done():
 			return false, ctx.Err()
@@ -141,7 +135,7 @@ func (n *clusterNode) awaitArrival(ctx context.Context, node string, id batchID)
 }
 
 // serveFlush answers callFlush.
-func (n *clusterNode) serveFlush(ctx context.Context, node string,
+func (n *forwarder) serveFlush(ctx context.Context, node string,
 	r *codec.Reader,
 ) ([]byte, error) {
 	step := r.Uint()
@@ -156,14 +150,14 @@ func (n *clusterNode) serveFlush(ctx context.Context, node string,
 // the number 0 if the other node has answered all of them. step is the last one that the other node
 // has applied. If that node has restarted, this node must have applied it too: only then does it
 // know that messages which were on their way to the other node must be sent again.
-func (n *clusterNode) flushTo(ctx context.Context, node string, step uint64) (batchID, error) {
-	if err := n.adoptions.awaitTaken(ctx, step); err != nil {
+func (n *forwarder) flushTo(ctx context.Context, node string, step uint64) (batchID, error) {
+	if err := n.failover.awaitTaken(ctx, step); err != nil {
 		return batchID{}, err
 	}
 	if err := n.gate.pass(ctx); err != nil {
 		return batchID{}, err
 	}
-	taken := n.adoptions.taken.Load()
+	taken := n.appliedStep()
 	if !n.hasJoined(taken) {
 		return batchID{}, errNotUp // the answer must name a step of this run
 	}

@@ -98,7 +98,7 @@ func TestNodeThatLeavesGathersNothing(t *testing.T) {
 		n.c = calling{asked: new([]string), answer: func(string) ([]byte, error) {
 			return codec.AppendUint(codec.AppendUint(record.New(), 0), 1), nil
 		}}
-		time.AfterFunc(time.Second, func() { close(n.adoptions.end) })
+		time.AfterFunc(time.Second, func() { close(n.end) })
 		require.ErrorIs(t, n.gather(t.Context()), ErrClosed)
 		n.cancel()
 	})

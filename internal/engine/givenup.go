@@ -26,29 +26,21 @@ func (m *memberships) end() {
 	m.present.Add(1)
 }
 
-// hold calls propose, and keeps the present membership from ending until it returns. propose must
-// not block, nor call hold.
-func (m *memberships) hold(propose func()) {
-	m.proposing.RLock()
-	defer m.proposing.RUnlock()
-	propose()
-}
-
 // isOutdated reports whether the cluster has given this node up since it created or inherited the
 // session.
 func (s *session) isOutdated() bool {
 	n := s.b.cluster
-	return n != nil && s.membership.Load() != n.memberships.present.Load()
+	return n != nil && s.membership.Load() != n.term()
 }
 
 // proposeAsMember proposes a command that must not wait until this node has joined again. If the
 // node is not a member, proposeAsMember calls done at once with an error.
-func (n *clusterNode) proposeAsMember(cmd []byte, stable bool, done func(any, error)) {
+func (n *member) proposeAsMember(cmd []byte, stable bool, done func(any, error)) {
 	propose, isMember := n.c.ProposeAsync, false
 	if stable {
 		propose = n.c.ProposeStable
 	}
-	n.memberships.hold(func() {
+	n.withinTerm(func() {
 		if isMember = n.up.Load(); isMember {
 			propose(cmd, done)
 		}

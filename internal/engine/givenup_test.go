@@ -25,7 +25,7 @@ func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 		<-resume
 	}}
 	n.lastingSession("m")
-	go n.b.journal.replication.propose()
+	go n.replication.propose()
 	<-entered
 	require.False(t, n.memberships.proposing.TryLock(), "the proposal does not hold the membership")
 	go func() {
@@ -41,7 +41,7 @@ func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 		default:
 		}
 	}
-	require.Zero(t, n.memberships.present.Load())
+	require.Zero(t, n.term())
 	close(resume)
 	<-down
 }
@@ -59,7 +59,7 @@ func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
 			before(n.lastingSession("m"))
 			p := proposing{n.c.(idle), new([][]byte)}
 			n.c = p
-			r, a := n.b.journal.replication, newAcceptance()
+			r, a := n.replication, newAcceptance(nil)
 			r.await(a, DurabilityQuorum)
 			var result packets.ReasonCode
 			a.begin(func(code packets.ReasonCode) { result = code })
@@ -79,7 +79,7 @@ func (s *sending) lastingSession(id string) *session {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.expiry, m.durable = 60, true
-	s.b.journal.replication.whole(m)
+	s.replication.whole(m)
 	return m
 }
 
@@ -114,7 +114,7 @@ func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 
 	n.adopt(n.adoptions.queue[0])
 	require.NotNil(t, n.b.sessions.get("m"))
-	n.b.journal.replication.propose()
+	n.replication.propose()
 	require.Empty(t, *p.proposed)
 	n.discardAll()
 	require.Nil(t, n.b.sessions.get("m"))

@@ -25,7 +25,7 @@ func (s *session) noteAnswered(e *core.Entry, why core.Why) {
 
 // isSurplus reports whether a copy of a group's message is not needed: a member on this node has
 // acknowledged the message, or it is awarded. e must not be the entry that has the award.
-func (n *clusterNode) isSurplus(e *core.Entry) bool {
+func (n *clusterState) isSurplus(e *core.Entry) bool {
 	return n.answered.has(groupMessage{e.Msg.ID, e.Share}) || n.isAwarded(e)
 }
 

@@ -33,13 +33,13 @@ func whileRefusing(t *testing.T, fn func(t *testing.T, n refusing)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := refusing{sending: newSending(t, "x"), store: new(failingStore)}
 		n.store.fails.Store(true)
-		log := newCommonLog(n.store, n.b.log)
+		log := newCommonLog(n.store, n.b.log, nil, nil)
 		log.note = func([][]byte, *acceptance) {}
 		shareLog(n.clusterNode, log)
 		n.c = agreeing{n.c.(idle)}
 		ctx, cancel := context.WithCancel(t.Context())
 		go log.run(ctx)
-		go n.b.journal.replication.run(ctx)
+		go n.replication.run(ctx)
 		n.state.Facts().Owners["m1"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
 		n.m1 = n.member("m1", refusedGroup)
 		n.m1.mu.Lock()
@@ -130,7 +130,7 @@ func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
 				go m.end() // for example by a CONNECT with Clean Start
 				synctest.Wait()
 				time.Sleep(leftPatience / 2)
-				n.b.journal.replication.propose()
+				n.replication.propose()
 				require.Len(t, n.take(), 1, "x has not accepted it yet")
 				require.NotNil(t, n.state.Facts().Sessions["m"],
 					"if this node is lost now, nobody has the message")
@@ -154,7 +154,7 @@ func TestLeftMessageIsRefused(t *testing.T) {
 		go sent[0].done(&Error{ReasonCode: packets.ImplementationSpecificError})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		n.b.journal.replication.propose()
+		n.replication.propose()
 		again := len(n.take())
 		require.True(t, again > 0 || n.state.Facts().Sessions["m"] != nil,
 			"the message is neither sent again nor kept")
@@ -186,6 +186,6 @@ func (s *sending) keptMember(others fsm.Members) *session {
 	m.core.Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: refusedGroup,
 	})
-	s.b.journal.replication.propose()
+	s.replication.propose()
 	return m
 }

@@ -23,10 +23,7 @@ func (w *groupWaker) add(groups ...string) {
 		w.groups[name] = struct{}{}
 	}
 	w.mu.Unlock()
-	select {
-	case w.added <- struct{}{}:
-	default:
-	}
+	notify(w.added)
 }
 
 func (w *groupWaker) take() map[string]struct{} {

@@ -1,62 +1,10 @@
 package engine
 
 import (
-	"sync"
 	"time"
 
 	core "github.com/shoalmq/shoal/internal/session"
 )
-
-// hads deletes from adopted sessions the list of messages that they had (session.had), when no
-// copy of those messages can arrive any more.
-type hads struct {
-	n *clusterNode
-
-	mu      sync.Mutex
-	list    []*session // in the order in which their time ends
-	running bool
-}
-
-// add is called when a session gets such a list. The caller holds s.mu, or is the only one that
-// knows the session.
-func (h *hads) add(s *session) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.list = append(h.list, s)
-	if !h.running {
-		h.running = true
-		h.n.wg.Go(h.run)
-	}
-}
-
-// run waits for each session in turn, and returns when there are no more.
-func (h *hads) run() {
-	for {
-		h.mu.Lock()
-		if len(h.list) == 0 {
-			h.list, h.running = nil, false
-			h.mu.Unlock()
-			return
-		}
-		s := h.list[0]
-		h.list[0] = nil
-		h.list = h.list[1:]
-		h.mu.Unlock()
-		for {
-			s.mu.Lock()
-			wait := s.forgetHad(h.n.b.nano())
-			s.mu.Unlock()
-			if wait == 0 {
-				break
-			}
-			select {
-			case <-time.After(wait):
-			case <-h.n.life.Done():
-				return
-			}
-		}
-	}
-}
 
 // forgetHad deletes the list if its time is over, and otherwise returns how long it is still
 // needed. The caller holds s.mu.
@@ -69,6 +17,15 @@ func (s *session) forgetHad(now int64) time.Duration {
 	}
 	s.had, s.upTo = nil, nil
 	return 0
+}
+
+// expireHad frees the list when no copy of its messages can arrive any more.
+func (s *session) expireHad() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if left := s.forgetHad(s.b.nano()); left > 0 && s.b.cluster.life.Err() == nil {
+		time.AfterFunc(left, s.expireHad)
+	}
 }
 
 // rerouteTime is how long after the loss of a node a message may still arrive that was on its way
@@ -86,7 +43,7 @@ func (s *session) inherit(e *core.Entry) {
 	if s.had == nil {
 		s.had = make(map[msgID]struct{})
 		s.hadUntil = s.b.now().Add(rerouteTime).UnixNano()
-		s.b.cluster.hads.add(s)
+		time.AfterFunc(rerouteTime, s.expireHad)
 	}
 	s.had[e.Msg.ID] = struct{}{}
 }

@@ -70,7 +70,7 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 		"PUBCOMP": func(c *conn) func() bool {
 			c.handlePubRel(&scratch{b: c.b, own: c}, 1)
 			return func() bool {
-				c.b.journal.replication.propose()
+				replicationOf(c.s).propose()
 				return len(c.acks.waiting()) == 0
 			}
 		},
@@ -83,7 +83,7 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 		},
 		"UNSUBACK": func(c *conn) func() bool {
 			return func() bool {
-				c.b.journal.replication.propose()
+				replicationOf(c.s).propose()
 				return c.s.flushJournal(t.Context(), DurabilityQuorum) == nil
 			}
 		},
@@ -108,7 +108,7 @@ func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 			n := newSending(t)
 			defer n.cancel()
 			c := n.awaitingPubRec()
-			s, r := c.s, n.b.journal.replication
+			s, r := c.s, n.replication
 			c.writing = true // what is sent stays in the outbox
 			s.mu.Lock()
 			s.core.Hold(true, 1)
@@ -146,7 +146,7 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 			a.include(sc.r.wait)
 		},
 		"parked": func(n *sending, a *acceptance) {
-			n.b.journal.replication.await(a, DurabilityQuorum)
+			n.replication.await(a, DurabilityQuorum)
 		},
 	} {
 		for _, givenUp := range []bool{false, true} {
@@ -155,7 +155,7 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 				defer n.cancel()
 				n.memberships.end() // so that the present one is not the zero value
 				n.adoptions.add(&adoption{index: 8})
-				a := newAcceptance()
+				a := newAcceptance(nil)
 				wait(n, a)
 				var results []bool
 				a.begin(func(code packets.ReasonCode) { results = append(results, code.IsError()) })
@@ -163,9 +163,9 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 					n.memberships.end()
 				}
 				n.adoptions.queue = nil
-				n.b.journal.replication.unpark()
+				n.replication.unpark()
 				n.adoptions.finish()
-				n.b.journal.replication.propose()
+				n.replication.propose()
 				require.Equal(t, []bool{givenUp}, results)
 			})
 		}
@@ -178,7 +178,7 @@ func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newSending(t)
 		s := n.lastingSession("m")
-		n.b.journal.replication.drop(s)
+		n.replication.drop(s)
 		n.up.Store(up)
 		s.mu.Lock()
 		s.markEnded()
@@ -295,7 +295,7 @@ func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
 	p := &passing{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}}
-	n.adoptions.begun.Store(8)
+	n.begun.Store(8)
 	done, _ := n.passAround(p)
 	require.False(t, done)
 	n.adoptions.reach(8)
@@ -331,5 +331,5 @@ func TestAdoptionWaitsUntilTheNodeHasJoined(t *testing.T) {
 	begun := n.adoptions.queue[0].begun
 	require.NotNil(t, begun)
 	<-begun
-	require.Equal(t, uint64(7), n.adoptions.taken.Load())
+	require.Equal(t, uint64(7), n.appliedStep())
 }

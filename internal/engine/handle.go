@@ -164,7 +164,7 @@ func (c *conn) handlePubRel(sc *scratch, id uint16) {
 	// no difference: otherwise a message from after a crash could be taken for an earlier one.
 	slot.pending = new(pendingAnswer)
 	c.answer(slot)
-	a := newAcceptance()
+	a := newAcceptance(nil)
 	c.b.journal.awaitPatient(a, max(c.durability, DurabilityQuorum))
 	s.mu.Unlock()
 	a.begin(func(code packets.ReasonCode) {

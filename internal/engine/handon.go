@@ -110,7 +110,7 @@ func (s *session) handedOn(e *core.Entry, given bool, code packets.ReasonCode,
 		return // the heir hands the entry on, and must find it
 	case code.IsError() && s.phase == phaseOver && s.b.cluster != nil && !removed():
 		s.mu.Unlock()
-		s.b.cluster.wg.Go(func() {
+		s.b.cluster.spawn(func() {
 			s.b.cluster.lull(storeRetry)
 			s.giveAgain(e, removed)
 		})
@@ -147,7 +147,7 @@ func (b *Broker) handOn(list []core.Entry,
 		if b.cluster != nil {
 			b.cluster.handingOn.add()
 		}
-		b.handOnOne(sc, e, nil, func(given bool, code packets.ReasonCode) {
+		b.handOnOne(sc, e, b.originToSend(e), func(given bool, code packets.ReasonCode) {
 			done(e, given, code)
 			if b.cluster != nil {
 				b.cluster.handingOn.done()
@@ -157,16 +157,15 @@ func (b *Broker) handOn(list []core.Entry,
 }
 
 // handOnOne routes an entry to its shared group again. It calls then once, which gets whether a
-// member was chosen, and the result. If the message was sent to a node that was lost before it
-// could answer, before says how; it is nil for a message from a session on this node.
-func (b *Broker) handOnOne(sc *scratch, e *core.Entry, before *pick,
+// member was chosen, and the result. origin is sent with the message, and may be nil.
+func (b *Broker) handOnOne(sc *scratch, e *core.Entry, origin *core.Origin,
 	then func(given bool, code packets.ReasonCode),
 ) {
 	if b.cluster != nil && b.cluster.isSurplus(e) {
 		then(true, packets.Success)
 		return
 	}
-	b.prepareHandOn(sc, e, before)
+	b.prepareHandOn(sc, e, origin)
 	b.routeHandOn(sc, e.Share, then)
 }
 
@@ -176,7 +175,7 @@ func (b *Broker) routeHandOn(sc *scratch, group string,
 ) {
 	r, given := &sc.r, false
 	if b.cluster != nil {
-		given = b.cluster.routeGroup(sc, group)
+		given = b.cluster.node.routeGroup(sc, group)
 	} else if g := b.groups.get(group); g != nil {
 		given = b.deliverShared(sc, g)
 		r.groupsOnly = true // for awaitStored
@@ -187,24 +186,15 @@ func (b *Broker) routeHandOn(sc *scratch, group string,
 		then(given, packets.Success)
 		return
 	}
-	a.then = func(code packets.ReasonCode) { then(given, code) }
-	a.finish(packets.Success)
+	a.begin(func(code packets.ReasonCode) { then(given, code) })
 }
 
-// prepareHandOn makes sc.r the routing of an entry. For before, see handOnOne.
-func (b *Broker) prepareHandOn(sc *scratch, e *core.Entry, before *pick) {
+// prepareHandOn makes sc.r the routing of an entry. For origin, see handOnOne.
+func (b *Broker) prepareHandOn(sc *scratch, e *core.Entry, origin *core.Origin) {
 	r := &sc.r
 	p := publishOfMessage(e.Msg)
 	r.again(&p, e.Msg, sc.nano)
-	switch {
-	case before != nil:
-		r.origin = before.origin
-	case b.knownHereAlone(e):
-		// The session has ended before all nodes knew of the message, and was not noted any more.
-		// They hear of it from the next member.
-		r.origin = e.Msg.Origin
-	}
-	if r.origin == nil {
+	if r.origin = origin; origin == nil {
 		// All nodes know that the group has had the message, or its exchange is over. Where the
 		// message waits or is passed on, nobody must record the exchange again.
 		r.msg = e.Msg.WithoutOrigin()
@@ -217,7 +207,7 @@ func (b *Broker) prepareHandOn(sc *scratch, e *core.Entry, before *pick) {
 
 // repick gives messages for shared groups to other members, after the node that had been chosen
 // was lost. Publishers get their acknowledgement when those have the messages.
-func (n *clusterNode) repick(o *outgoing) {
+func (n *forwarder) repick(o *outgoing) {
 	picks := o.picks
 	o.picks = nil
 	if len(picks) == 0 || n.isOver(o) {
@@ -241,7 +231,7 @@ func (n *clusterNode) repick(o *outgoing) {
 			}
 			wait := picks[i].wait
 			wait.add()
-			n.b.handOnOne(sc, &e, &picks[i], func(given bool, code packets.ReasonCode) {
+			n.b.handOnOne(sc, &e, picks[i].origin, func(given bool, code packets.ReasonCode) {
 				if !given && !code.IsError() {
 					n.b.Drop(DroppedEvent{
 						TopicName: e.Msg.TopicName, QoS: e.QoS,
@@ -275,6 +265,16 @@ func (b *Broker) knownHereAlone(e *core.Entry) bool {
 			dedup.GroupOf(e.Share))
 }
 
+// originToSend returns the origin with which an entry of a session is handed on. It is nil unless
+// the session has ended before all nodes knew of the message. They then hear of it from the next
+// member.
+func (b *Broker) originToSend(e *core.Entry) *core.Origin {
+	if b.knownHereAlone(e) {
+		return e.Msg.Origin
+	}
+	return nil
+}
+
 // whenAgreed calls fn when all nodes know what has happened on this node so far. It does not call
 // fn if the cluster removes this node before, even if the node has joined again: its heirs then
 // have its sessions. The caller may hold a lock that fn takes.
@@ -288,7 +288,7 @@ func (b *Broker) whenAgreedUnless(removed func() bool, fn func()) {
 			n.handingOn.done()
 			return
 		}
-		n.wg.Go(func() {
+		n.spawn(func() {
 			defer n.handingOn.done()
 			if code.IsError() { // the store fails, or another node has one of the sessions
 				n.lull(storeRetry)
@@ -321,7 +321,7 @@ func (b *Broker) nodeRemoved() func() bool {
 	if n == nil {
 		return func() bool { return false }
 	}
-	step := n.adoptions.taken.Load()
+	step := n.appliedStep()
 	return func() bool { return n.wasGivenUpSince(step) }
 }
 
@@ -329,7 +329,7 @@ func (b *Broker) nodeRemoved() func() bool {
 // home. After the cluster has removed this node, the heir does it.
 func (s *session) handsOn() bool {
 	cl := s.b.cluster
-	return cl == nil || (cl.up.Load() && cl.state.IsHome(cl.self.Name, s.clientID))
+	return cl == nil || (cl.isUp() && cl.state.IsHome(cl.name(), s.clientID))
 }
 
 // othersOnline reports whether any node has a member of the group that is online.

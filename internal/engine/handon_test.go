@@ -108,7 +108,7 @@ func TestHeldForAGroupStaysDoubtful(t *testing.T) {
 		sc.r.doubtful = doubtful
 		n.routeGroup(sc, group)
 		a := sc.r.wait
-		a.then = func(code packets.ReasonCode) { require.Equal(t, packets.Success, code) }
+		a.onDone(func(code packets.ReasonCode) { require.Equal(t, packets.Success, code) })
 		sc.release()
 		a.finish(packets.Success)
 		m := n.member("m", group)
@@ -175,7 +175,7 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 			s.adoptionEnds()
 			defer s.stopExpiry()
 			require.Equal(t, tc.left, s.core.Len())
-			n.b.journal.replication.propose()
+			n.replication.propose()
 			for _, cmd := range proposed {
 				(*stateMachine)(n.clusterNode).Apply(9, "self", cmd)
 			}
@@ -217,7 +217,7 @@ func TestHandedOnAndLost(t *testing.T) {
 					sc.r.again(&p, msg, sc.nano)
 					sc.r.origin = msg.Origin
 					n.routeGroup(sc, group)
-					sc.r.wait.then = func(packets.ReasonCode) {}
+					sc.r.wait.onDone(func(packets.ReasonCode) {})
 					sc.release()
 				}
 				n.peer("x").flush()
@@ -258,7 +258,7 @@ func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
 			from := newSending(t, "x")
 			from.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 			sc := from.b.scratch()
-			from.b.handOnOne(sc, &e, new(pick), func(bool, packets.ReasonCode) {})
+			from.b.handOnOne(sc, &e, nil, func(bool, packets.ReasonCode) {})
 			sc.release()
 			batches := from.take()
 			require.Len(t, batches, 1)
@@ -318,7 +318,7 @@ func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	push("")
 	s.core.Lend(func(e *core.Entry) bool { return e.Share != "" })
 	for seq := uint64(2); seq < 4; seq++ {
-		a.n.b.journal.replication.sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
+		a.n.replication.sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
 		(*stateMachine)(a.n).Apply(1, "self", changesNow(s))
 		entries := a.Facts().Sessions["x"].Entries
 		require.Equal(t, core.Queued, entries[0].State)
@@ -343,7 +343,7 @@ func TestRemovedNodeDoesNotHandOn(t *testing.T) {
 				n.state.Enter("self", fsm.Member{Since: 6})
 				n.step(6)
 			}
-			n.b.journal.replication.propose()
+			n.replication.propose()
 			n.wg.Wait()
 			require.Equal(t, !removed, called)
 		})
@@ -376,7 +376,7 @@ func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
 			n.state.SetRoute("x", group, fsm.Members{})
 			n.state.SetRoute("y", group, fsm.Members{All: 1, Online: 1})
 			lost := &outgoing{patient: true, picks: []pick{{
-				groups: []string{group}, wait: newAcceptance(), origin: f.origin,
+				groups: []string{group}, wait: newAcceptance(nil), origin: f.origin,
 				msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
 			}}}
 			n.repick(lost)

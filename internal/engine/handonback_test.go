@@ -55,7 +55,7 @@ func passOnRequests(n *sending, e *core.Entry, reply func() byte) (requests int)
 		return answer(reply()), nil
 	}, new([]string)}
 	sc := n.b.scratch()
-	n.b.prepareHandOn(sc, e, &pick{origin: e.Msg.Origin})
+	n.b.prepareHandOn(sc, e, e.Msg.Origin)
 	sc.r.groupsOnly = true
 	n.passLater(&sc.r, returningGroup)
 	sc.release()

@@ -35,7 +35,7 @@ func (s *session) giveLeft(left []core.Entry, removed func() bool, then func()) 
 		then()
 		return
 	}
-	n.wg.Go(func() {
+	n.spawn(func() {
 		for !s.isGiven(life, removed) {
 		}
 		then()
@@ -84,7 +84,7 @@ func (s *session) giveAgain(e *core.Entry, removed func() bool) {
 	}
 	sc := s.b.scratch()
 	defer sc.release()
-	s.b.prepareHandOn(sc, e, nil)
+	s.b.prepareHandOn(sc, e, s.b.originToSend(e))
 	sc.r.mayDrop = true
 	n.handingOn.add()
 	s.b.routeHandOn(sc, e.Share, func(given bool, code packets.ReasonCode) {

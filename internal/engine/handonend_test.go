@@ -61,7 +61,7 @@ func connectWhileHandingOn(t *testing.T, ended bool,
 		return connect(ctx, n)
 	}
 	isStored := func() bool {
-		n.b.journal.replication.propose()
+		n.replication.propose()
 		return n.state.Facts().Sessions["m"] != nil
 	}
 
@@ -90,7 +90,7 @@ func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
 		m.expiry = 0 // as the CONNECT of a client does that resumes the session for the last time
 		m.keepOn()
 		m.end()
-		n.b.journal.replication.propose()
+		n.replication.propose()
 		stored := n.state.Facts().Sessions["m"]
 		require.NotNil(t, stored)
 		require.Len(t, stored.Entries, 1)
@@ -136,12 +136,13 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 
 // The heir of a removed node has the sessions that had ended there, and may have deleted them.
 func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
-	n := keeping(t, new(emptyStore), 0).n
+	n := keeping(t, new(emptyStore), 0)
 	s := n.b.newSession("m")
 	s.phase, s.durable = phaseOver, true
 	n.b.sessions.put(s)
 	n.memberships.end()
-	n.writeAgain(t.Context())
+	_, err := n.rewriteSessions(t.Context())
+	require.NoError(t, err)
 	require.Empty(t, n.commonLog.units)
 }
 

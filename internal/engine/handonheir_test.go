@@ -31,7 +31,7 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 				m.core.Push(core.Entry{
 					Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: group,
 				})
-				n.b.journal.replication.propose()
+				n.replication.propose()
 				go m.end()
 				synctest.Wait()
 				if removed {
@@ -50,7 +50,7 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 				}
 				time.Sleep(2 * leftPatience)
 				synctest.Wait()
-				n.b.journal.replication.propose()
+				n.replication.propose()
 				require.Equal(t, removed, count() == before)
 			})
 		})
@@ -74,7 +74,7 @@ func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
 				}}}})
 			}
 			n.repick(&outgoing{picks: []pick{{
-				groups: []string{group}, wait: newAcceptance(), origin: o, msg: msg,
+				groups: []string{group}, wait: newAcceptance(nil), origin: o, msg: msg,
 			}}})
 			require.Equal(t, has, len(n.take()) == 0)
 		})

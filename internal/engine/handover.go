@@ -27,7 +27,7 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		if r.Err() != nil {
 			return nil, r.Err()
 		}
-		if !n.hasJoined(n.adoptions.taken.Load()) {
+		if !n.hasJoined(n.appliedStep()) {
 			return nil, errNotUp
 		}
 		if err := n.adoptions.awaitReadableStep(ctx, step); err != nil {
@@ -55,11 +55,11 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		return n.serveHas(ctx, r)
 	case callOwn:
 		id := r.String()
-		return n.serveOwnState(id), r.Err()
+		return serveOwnState(n.b, id), r.Err()
 	case callHeard:
 		return n.serveHeard(ctx, node, r)
 	case callSync:
-		return n.serveSync(ctx, r)
+		return n.rounds.serveSync(ctx, r)
 	case callBroken:
 		return n.serveBroken(r)
 	case callStore:
@@ -77,10 +77,10 @@ var errNotUp = errors.New("shoal: this node is not up yet")
 
 // hasJoined reports whether this node is a member, and has applied all of the log entry with which
 // it joined. taken is the last step that it has applied.
-func (n *clusterNode) hasJoined(taken uint64) bool { return n.up.Load() && taken >= n.since.Load() }
+func (n *member) hasJoined(taken uint64) bool { return n.up.Load() && taken >= n.since.Load() }
 
 // outclaimed reports whether there is a later claim of the ClientID.
-func (n *clusterNode) outclaimed(id string, epoch uint64) bool {
+func (n *member) outclaimed(id string, epoch uint64) bool {
 	o := n.state.Owner(id)
 	return o == nil || o.Epoch != epoch
 }
@@ -111,7 +111,7 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	// The client's last retained messages, including those of QoS 0, must be in the replicated
 	// log before it is connected to the other node.
 	agreed, cancel := context.WithTimeout(ctx, hearOutTime)
-	_ = n.retaining.pass(agreed)
+	_ = n.rounds.awaitProposed(agreed)
 	cancel()
 	if s == nil {
 		return answer(answerNone), nil
@@ -125,11 +125,11 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 		case s.isElsewhere():
 			err = errElsewhere
 		default:
-			err = n.b.journal.flush(ctx, DurabilityQuorum)
+			err = n.b.flushStore(ctx)
 		}
 		return answer(answerNone), err
 	}
-	if !stores && n.b.journal.refuses() {
+	if !stores && n.storeRefuses() {
 		return answer(answerAway), nil
 	}
 	return n.offerInOrder(ctx, s)
@@ -147,7 +147,7 @@ func (n *clusterNode) offerInOrder(ctx context.Context, s *session) ([]byte, err
 	}
 	// A SUBSCRIBE may have got no SUBACK. Without its route, the next home would collect messages
 	// that this node never gets, and put them behind later ones.
-	if err := n.routes.settle(ctx, s.unsharedSubscriptions()); err != nil {
+	if err := n.awaitRoutes(ctx, s.unsharedSubscriptions()); err != nil {
 		return nil, err
 	}
 	return b, n.tellBroken(ctx)
@@ -199,8 +199,8 @@ func (n *clusterNode) stillHere(ctx context.Context, id string, cleanStart bool)
 			return nil, nil
 		}
 		// The session may have ended a moment ago, and still be in the replicated state.
-		if err := n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
-			return nil, n.b.journal.homes.storeAway(err)
+		if err := n.b.flushStore(ctx); err != nil {
+			return nil, n.homes.storeAway(err)
 		}
 	}
 	return n.atHome(ctx, id)
@@ -240,7 +240,7 @@ func (n *clusterNode) handOver(ctx context.Context, id string, epoch uint64,
 		return nil, err
 	}
 	// gather may have ended by a loss that is still being applied. Step is that of the loss then.
-	return n.b.journal.homes.handOver(ctx, s, n.state.Step(), stores)
+	return n.homes.handOver(ctx, s, n.state.Step(), stores)
 }
 
 // spreadDeliveries returns when the next home of a session knows which messages the session has had
@@ -333,9 +333,9 @@ func (s *session) handOver(step, kept uint64) ([]byte, error) {
 // fence ends the connection of a client that has connected to another node. If there is none, the
 // session must not expire before that node can fetch it. fence is called on Apply's goroutine.
 // cleanStart tells the will whether the session ends.
-func (n *clusterNode) fence(id string, cleanStart bool) {
+func (n *clusterState) fence(id string, cleanStart bool) {
 	s := n.b.sessions.get(id)
-	if s == nil || !n.up.Load() {
+	if s == nil || !n.isUp() {
 		return
 	}
 	s.mu.Lock()
@@ -345,16 +345,16 @@ func (n *clusterNode) fence(id string, cleanStart bool) {
 	if c == nil {
 		return
 	}
-	n.wg.Go(func() { n.b.evictConn(n.life, s, c, cleanStart) })
+	n.spawn(func() { n.b.evictConn(n.life, s, c, cleanStart) })
 }
 
 // handedOver deletes a session that has moved to another node. It is called on Apply's goroutine.
-func (n *clusterNode) handedOver(id string) {
+func (n *clusterState) handedOver(id string) {
 	s := n.b.sessions.get(id)
-	if s == nil || !n.up.Load() {
+	if s == nil || !n.isUp() {
 		return
 	}
 	s.disown(phaseMoved)
 	n.state.Delivered.ForgetLocalOf(id)
-	n.wg.Go(s.end)
+	n.spawn(s.end)
 }

@@ -25,7 +25,7 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
-			log := newCommonLog(new(heldStore), n.b.log)
+			log := newCommonLog(new(heldStore), n.b.log, nil, nil)
 			var noted []byte
 			log.note = func(notes [][]byte, _ *acceptance) {
 				noted = append(noted, bytes.Join(notes, nil)...)
@@ -67,7 +67,7 @@ func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
 	const group = "$share/g/t"
 	for _, takesBack := range []bool{false, true} {
 		n := newSending(t, "x")
-		log := newCommonLog(new(heldStore), n.b.log)
+		log := newCommonLog(new(heldStore), n.b.log, nil, nil)
 		log.note = func(notes [][]byte, _ *acceptance) {
 			cmd := append(fsm.NotesCommand(), bytes.Join(notes, nil)...)
 			require.Nil(t, (*stateMachine)(n.clusterNode).Apply(1, "self", cmd))
@@ -112,7 +112,7 @@ func TestSessionOfAnotherNodeIsNotEnded(t *testing.T) {
 			n := newSending(t)
 			var proposed [][]byte
 			n.c = proposing{n.c.(idle), &proposed}
-			shareLog(n.clusterNode, newCommonLog(&heldStore{stale: stale}, n.b.log))
+			shareLog(n.clusterNode, newCommonLog(&heldStore{stale: stale}, n.b.log, nil, nil))
 			o := fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
 			n.state.Facts().Owners["m"] = &o
 			require.False(t, n.loadOne(&inherited{ClientID: "m", Owner: o}, func() {}))

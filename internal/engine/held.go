@@ -47,6 +47,22 @@ func inOrder(held []heldMessage) []heldMessage {
 	return held
 }
 
+// inheritance returns which sessions get the message.
+func (h *heldMessage) inheritance() inheritance {
+	return inheritance{
+		inherited: h.lost, sent: h.sent, firstBatch: h.firstBatch, hadBy: h.hadBy,
+		heldBack: !h.returned,
+	}
+}
+
+// holdReturned is hold for a message that this node had sent to the lost one.
+func (q *adoptions) holdReturned(m returnedMessage) {
+	q.hold(heldMessage{
+		msg: m.msg, series: m.series, wait: m.wait, returned: true,
+		lost: m.to.inherited, sent: m.to.sent, firstBatch: m.to.firstBatch, hadBy: m.to.hadBy,
+	})
+}
+
 // release returns the messages that wait for sessions which were adopted up to a log index.
 // Messages for later ones stay. If more adoptions are queued, returned messages also stay, since
 // the session they are for may have moved on to another node that was lost.
@@ -83,7 +99,7 @@ func (q *adoptions) abandon(code packets.ReasonCode) {
 // hold keeps a message until the current adoptions are complete, or delivers it at once if there
 // are none. h.wait is finished when the sessions have the message.
 func (q *adoptions) hold(h heldMessage) {
-	h.membership = q.n.memberships.present.Load()
+	h.membership = q.n.term()
 	q.mu.Lock()
 	if x := q.unread.Load(); x != nil {
 		q.mu.Unlock()
@@ -122,8 +138,8 @@ func (q *adoptions) holdForGroup(sc *scratch, group string) bool {
 	a := r.acceptance()
 	a.add()
 	q.held = append(q.held, heldMessage{
-		msg: r.message(), lost: q.taken.Load(), wait: a,
-		group: group, doubtful: r.doubtful, membership: q.n.memberships.present.Load(),
+		msg: r.message(), lost: q.n.appliedStep(), wait: a,
+		group: group, doubtful: r.doubtful, membership: q.n.term(),
 	})
 	return true
 }
@@ -133,10 +149,8 @@ func (q *adoptions) holdForGroup(sc *scratch, group string) bool {
 func (n *clusterNode) deliverInherited(h heldMessage) {
 	sc := n.b.scratch()
 	defer sc.release()
-	p := publishOfMessage(h.msg)
+	sc.beginWaiting(h.msg, h.series, h.doubtful)
 	r := &sc.r
-	r.again(&p, h.msg, sc.nano)
-	r.origin, r.doubtful, r.series = h.msg.Origin, h.doubtful, h.series
 	if h.group != "" {
 		if !n.routeGroup(sc, h.group) {
 			n.b.Drop(DroppedEvent{
@@ -145,18 +159,15 @@ func (n *clusterNode) deliverInherited(h heldMessage) {
 			})
 		}
 	} else {
-		r.inherited, r.sent, r.heldBack, r.hadBy = h.lost, h.sent, !h.returned, h.hadBy
-		r.firstBatch = h.firstBatch
-		sc.match()
-		n.b.routeLocal(sc, false)
+		r.limitToInherited(h.inheritance())
+		n.b.routeToSessions(sc)
 	}
 	n.b.awaitStored(r)
-	if !n.up.Load() || n.memberships.present.Load() != h.membership {
+	if !n.isUp() || n.term() != h.membership {
 		r.refuse(packets.ServerUnavailable) // the next heir does not have the message
 	}
 	if a := r.wait; a != nil {
-		a.then = h.wait.finish
-		a.finish(packets.Success)
+		a.begin(h.wait.finish)
 		return
 	}
 	h.wait.finish(packets.Success)

@@ -39,12 +39,11 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 		require.NoError(t, err)
 		var hold func(payload string, returned bool)
 		hold = func(payload string, returned bool) {
-			a := newAcceptance()
-			a.then = func(packets.ReasonCode) {
+			a := newAcceptance(func(packets.ReasonCode) {
 				if payload == "1" {
 					hold("5", false)
 				}
-			}
+			})
 			msg := &core.Message{
 				ID: msgID{Number: uint64(payload[0])}, TopicName: "t", QoS: 1,
 				Payload: []byte(payload),

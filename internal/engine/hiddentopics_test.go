@@ -23,7 +23,7 @@ func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
 	n.b.retained.set(&core.Message{TopicName: "$app/old", Payload: []byte("x")}, "")
 	require.NoError(t, (*stateMachine)(n).Restore(&buf))
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
-		_, has := n.b.retained.names.Load().Get(topic)
+		_, has := n.b.retained.get(topic)
 		require.True(t, has, topic)
 	}
 	require.Equal(t, 3, n.b.retained.len())

@@ -11,23 +11,23 @@ import (
 // its heirs. The caller holds n.rerouting.steps.
 func (n *clusterNode) inherit(step uint64, lost, adopter string) {
 	estate := n.state.Open(lost, adopter)
-	if lost != n.self.Name {
+	if lost != n.name() {
 		sent := n.rerouting.begin(lost, estate.Candidates())
-		defer n.wg.Go(func() { n.rerouting.collect(lost, sent, lost == adopter) })
+		defer n.spawn(func() { n.rerouting.collect(lost, sent, lost == adopter) })
 	}
 	// Messages that are routed before this are marked with an earlier log index.
-	n.adoptions.begun.Store(step)
-	n.state.Lose(step, estate, n.self.Name)
-	if mine, isHeir := estate.Routes[n.self.Name]; isHeir && n.up.Load() {
+	n.beginStep(step)
+	n.state.Lose(step, estate, n.name())
+	if mine, isHeir := estate.Routes[n.name()]; isHeir && n.isUp() {
 		begun := make(chan struct{})
 		defer close(begun)
 		filters := slices.Collect(maps.Keys(mine))
 		n.adoptions.add(&adoption{
 			index: step, lost: lost, sessions: estate.Sessions, filters: filters, begun: begun,
-			membership: n.memberships.present.Load(),
+			membership: n.term(),
 		})
 		if lost != adopter {
-			n.remote.hold(step, n.self.Name, filters)
+			n.remote.hold(step, n.name(), filters)
 		}
 	}
 	n.state.Bequeath(estate)
@@ -38,13 +38,13 @@ func (n *clusterNode) inherit(step uint64, lost, adopter string) {
 // that are still its own because there was no heir. The caller holds n.rerouting.steps.
 func (n *clusterNode) rejoin(step uint64, node string) {
 	estate := n.state.Reopen(node)
-	n.state.Lose(step, estate, n.self.Name)
-	if len(estate.Sessions) > 0 && n.up.Load() {
+	n.state.Lose(step, estate, n.name())
+	if len(estate.Sessions) > 0 && n.isUp() {
 		begun := make(chan struct{})
 		defer close(begun)
 		n.adoptions.add(&adoption{
 			index: step, lost: node, sessions: estate.Sessions, begun: begun,
-			membership: n.memberships.present.Load(),
+			membership: n.term(),
 			filters:    slices.Collect(maps.Keys(estate.Routes[node])),
 		})
 	}
@@ -55,14 +55,5 @@ func (n *clusterNode) rejoin(step uint64, node string) {
 func (n *clusterNode) step(index uint64) {
 	n.keeper.turn()
 	n.adoptions.reach(index)
-	for _, p := range n.allPeers() {
-		p.mu.Lock()
-		idle := p.isIdle()
-		p.mu.Unlock()
-		if idle && n.state.IsForgotten(p.node) {
-			n.mu.Lock()
-			delete(n.peers, p.node)
-			n.mu.Unlock()
-		}
-	}
+	n.forgetIdlePeers()
 }

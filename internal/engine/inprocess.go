@@ -110,10 +110,7 @@ func (l *Subscription) push(r *routing, m *core.Message, qos packets.QoS, retain
 	pub.QoS, pub.Retain, pub.Properties.SubscriptionIdentifiers = qos, retain, ids
 	l.queue = append(l.queue, pub)
 	l.bytes += cost
-	select {
-	case l.signal <- struct{}{}:
-	default:
-	}
+	notify(l.signal)
 	return true
 }
 
@@ -194,10 +191,7 @@ func (l *Subscription) Close() error {
 	}
 	l.closed = true
 	l.mu.Unlock()
-	select {
-	case l.signal <- struct{}{}:
-	default:
-	}
+	notify(l.signal)
 	for _, sub := range l.subs {
 		l.b.removeSubscription(sub)
 	}

@@ -61,7 +61,7 @@ func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
 		if err := b.cluster.awaitServingToPublish(ctx); err != nil {
 			return err
 		}
-		return b.cluster.pause(ctx)
+		return b.cluster.node.awaitPeers(ctx)
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (b *Broker) submitWith(sc *scratch, m *Message, publisher string, origin *c
 	}
 	if o := sc.r.origin; o != nil && o.Again != 0 {
 		ctx, cancel := context.WithTimeout(b.life, servingPatience)
-		if err := b.cluster.askGroups(ctx, sc); err != nil { // better twice than not at all
+		if err := b.cluster.node.askGroups(ctx, sc); err != nil { // better twice than not at all
 			b.log.Debug("it is not known whether a shared group has had a will",
 				"client_id", publisher, "error", err)
 		}

@@ -17,10 +17,10 @@ func (j joining) run() {
 	if n.adoptions.await(n.life) != nil {
 		return
 	}
-	if n.b.journal.homes.begin(n.life, j) != nil {
+	if n.homes.begin(n.life, j) != nil {
 		return
 	}
-	if j.announceRoutes() != nil || j.ifMember(func() { n.announced.Store(true) }) != nil {
+	if j.announceRoutes() != nil || j.ifMember(func() { n.routesAnnounced() }) != nil {
 		return
 	}
 	n.stir()
@@ -28,11 +28,11 @@ func (j joining) run() {
 }
 
 // isOver reports whether the cluster has given the node up since.
-func (j joining) isOver() bool { return !j.n.up.Load() || j.n.since.Load() != j.since }
+func (j joining) isOver() bool { return !j.n.isUp() || j.n.joinIndex() != j.since }
 
 // ifMember calls do, unless the joining is over. Then it returns errLost. do must not block.
 func (j joining) ifMember(do func()) (err error) {
-	j.n.memberships.hold(func() {
+	j.n.withinTerm(func() {
 		if j.isOver() {
 			err = errLost
 			return

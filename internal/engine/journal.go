@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 
-	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -47,8 +46,7 @@ type sessionStore interface {
 	// giveBack. Its error is that of ctx.
 	enter(ctx context.Context, bytes int) error
 	giveBack(bytes int)
-	// refuses reports whether messages for persistent sessions are refused at present.
-	refuses() bool
+
 	// awaitTaker makes a message that is handed on within a shared group wait until the member
 	// that has taken it is stored, also while the store fails.
 	awaitTaker(r *routing)
@@ -66,9 +64,7 @@ type homes interface {
 	handOver(ctx context.Context, s *session, step uint64, stores bool) ([]byte, error)
 	// canWrite reports whether this node can write to a shared store at present.
 	canWrite() bool
-	// fetched reads the end of the answer of handOver, when the session has its entries. The
-	// caller holds s.mu.
-	fetched(s *session, rest *codec.Reader)
+
 	// arrive prepares the move of a session that this node has just fetched from its home.
 	arrive(ctx context.Context, s *session, home string) error
 	// settle proposes this node as the home of a session. s is nil for a new session. If ctx ends
@@ -82,9 +78,7 @@ type homes interface {
 	// loadInherited is load for the sessions of an adoption. While the store fails, it waits. It
 	// removes from the list those that need not be created.
 	loadInherited(a *adoption)
-	// adopted stores that the adoption of a session has ended. For rewrite, see phaseData. The
-	// caller holds s.mu.
-	adopted(s *session, rewrite bool)
+
 	// willAdopted follows the adoption of a will whose delay has begun now, because the replicated
 	// state does not know when its client has disconnected.
 	willAdopted(w *will)
@@ -103,52 +97,18 @@ type homes interface {
 //
 // Its users limit how much gathers in it. Connections are not read while more than journalHigh
 // bytes wait (admit), and the program reserves room for the messages that it publishes (enter).
-type journal struct {
-	sessionStore
-	homes       homes        // nil without a cluster
-	replication *replication // nil without a cluster
-}
+type journal struct{ sessionStore }
 
-func newOwnJournal(own *storeLog) *journal {
-	return &journal{sessionStore: &ownStore{log: own}}
-}
-
-// newClusterJournal returns the journal of a node. common is nil if the nodes share no store.
-func newClusterJournal(r *replication, common *commonLog) *journal {
-	j := &journal{sessionStore: r, homes: replicatedHomes{r.n}, replication: r}
-	if common != nil {
-		j.sessionStore, j.homes = &commonStore{log: common, agreed: r}, commonHomes{r.n, common}
-	}
-	return j
-}
+func newOwnJournal(own *storeLog) *journal { return &journal{&ownStore{log: own}} }
 
 // later calls fn when everything recorded so far has the durability d, or has failed. It treats
 // DurabilityMemory as DurabilityQuorum. fn is never called before later returns, so the caller
 // may hold a lock that fn takes.
 func (j *journal) later(fn func(packets.ReasonCode), d Durability) {
-	a := newAcceptance()
-	a.then = fn
-	j.enqueue(a, d)
+	j.enqueue(newAcceptance(fn), d)
 }
 
 // flush returns when everything recorded so far has the durability d.
 func (j *journal) flush(ctx context.Context, d Durability) error {
-	return flush(ctx, func(a *acceptance) { j.await(a, d) })
-}
-
-func flush(ctx context.Context, await func(*acceptance)) error {
-	done := make(chan packets.ReasonCode, 1)
-	a := newAcceptance()
-	a.then = func(c packets.ReasonCode) { done <- c }
-	await(a)
-	a.finish(packets.Success)
-	select {
-	case c := <-done:
-		if c.IsError() {
-			return &Error{ReasonCode: c, Reason: "the broker could not store the change; try again"}
-		}
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return awaitAcceptance(ctx, func(a *acceptance) { j.await(a, d) })
 }

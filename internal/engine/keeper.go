@@ -27,7 +27,11 @@ const spaceClientWills = "client-wills"
 
 // keeper writes what belongs to no session to the shared store, if it is this node's turn.
 type keeper struct {
-	n *clusterNode
+	n        *member
+	log      *commonLog // nil if the nodes share no store
+	retained *retained
+	bans     *bans
+	now      func() int64 // the time of the cluster, in Unix nanoseconds
 
 	mu    sync.Mutex // makes changes and their writes happen in the same order
 	fence Fence      // zero while this node is not the keeper
@@ -41,9 +45,10 @@ type keeper struct {
 	// stuck is set while the store could not be brought up to date.
 	stuck atomic.Bool
 
-	waiting sync.Mutex
-	waits   []keeperWait
-	ask     chan struct{}
+	// signed is when this node last wrote its sign, in Unix nanoseconds.
+	signed atomic.Int64
+
+	waits *batcher[keeperWait]
 }
 
 // keeperWait waits until the changes up to a log index are written.
@@ -64,18 +69,13 @@ var errKeeperFails = errors.New("shoal: the node that writes to the store what b
 
 var errNotKeeper = errors.New("shoal: this node does not write to the store what belongs to all")
 
-func (k *keeper) init(n *clusterNode) {
-	k.n, k.wake, k.ask = n, make(chan struct{}, 1), make(chan struct{}, 1)
-	n.b.retained.expired = k.expired
-}
-
 // turn checks whether this node is the keeper. It is called on Apply's goroutine.
 func (k *keeper) turn() {
-	if k.n.commonLog == nil {
+	if k.log == nil {
 		return
 	}
 	var fence Fence
-	if c := k.n.state.Store(); c.Restored && c.Keeper == k.n.self.Name && k.n.up.Load() {
+	if c := k.n.state.Store(); c.Restored && c.Keeper == k.n.name() && k.n.isUp() {
 		generation := fsm.GenerationOf(k.n.state.Epoch())
 		fence = Fence{Epoch: fsm.FirstEpochOf(generation), Step: c.Since}
 	}
@@ -105,7 +105,7 @@ func (k *keeper) keep(change func() []Op) {
 // expired deletes the retained message of a topic from the store, unless there is one.
 func (k *keeper) expired(topic string) {
 	k.keep(func() []Op {
-		if _, known := k.n.b.retained.names.Load().Get(topic); known {
+		if _, known := k.retained.get(topic); known {
 			return nil
 		}
 		return []Op{{Space: spaceRetained, Key: []byte(topic)}}
@@ -117,7 +117,7 @@ func (k *keeper) write(ops []Op) {
 	if k.fence == (Fence{}) || len(ops) == 0 {
 		return
 	}
-	log := k.n.commonLog
+	log := k.log
 	if log.full() {
 		k.missed++
 		k.levelAgain()
@@ -134,10 +134,7 @@ func (k *keeper) levelAgain() {
 
 // stir makes run look at the store.
 func (k *keeper) stir() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	notify(k.wake)
 }
 
 // reach records the log index of a change.
@@ -170,11 +167,8 @@ func (k *keeper) run() {
 			if err == nil {
 				break
 			}
-			k.n.b.log.Warn("cannot write retained messages and bans to the store; retrying", "node", k.n.self.Name, "error", err)
-			select {
-			case <-time.After(time.Second):
-			case <-life.Done():
-			}
+			k.n.log.Warn("cannot write retained messages and bans to the store; retrying", "node", k.n.name(), "error", err)
+			sleep(life, time.Second)
 		}
 	}
 }
@@ -185,7 +179,7 @@ func (k *keeper) levelAll(ctx context.Context) error {
 	fence, missed := k.fence, k.missed
 	k.mu.Unlock()
 	first, cancel := context.WithTimeout(ctx, storePatience)
-	stale, err := k.n.commonLog.store.CommitFenced(first, nil, map[string]Fence{
+	stale, err := k.log.store.CommitFenced(first, nil, map[string]Fence{
 		spaceRetained:    fence,
 		spaceBans:        fence,
 		spaceClientWills: fence,
@@ -200,8 +194,8 @@ func (k *keeper) levelAll(ctx context.Context) error {
 		return fmt.Errorf("%w any more", errNotKeeper)
 	}
 	retained := func(key string) []byte {
-		m, ok := k.n.b.retained.names.Load().Get(key)
-		if !ok || m.Expired(k.n.b.nano()) {
+		m, ok := k.retained.get(key)
+		if !ok || m.Expired(k.now()) {
 			return nil
 		}
 		return record.AppendMessage(record.New(), m)
@@ -217,10 +211,10 @@ func (k *keeper) levelAll(ctx context.Context) error {
 		return err
 	}
 	var keys []string
-	for _, ban := range k.n.b.bans.whole() {
+	for _, ban := range k.bans.whole() {
 		keys = append(keys, string(ban.op(false).Key))
 	}
-	if err := k.levelSpace(ctx, spaceBans, fence, keys, k.n.b.bans.stored); err != nil {
+	if err := k.levelSpace(ctx, spaceBans, fence, keys, k.bans.stored); err != nil {
 		return err
 	}
 	k.mu.Lock()
@@ -243,7 +237,7 @@ func (k *keeper) wills(clientID string) []byte {
 
 // topics returns the topics of all retained messages.
 func (k *keeper) topics() (names []string) {
-	for _, m := range k.n.b.retained.names.Load().All {
+	for _, m := range k.retained.all {
 		names = append(names, m.TopicName)
 	}
 	return names
@@ -255,7 +249,7 @@ func (k *keeper) levelSpace(ctx context.Context, space string, fence Fence, keys
 	now func(key string) []byte,
 ) error {
 	level := func(key string, there []byte) {
-		k.n.commonLog.admit(ctx)
+		k.log.admit(ctx)
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if want := now(key); k.fence == fence && !bytes.Equal(want, there) {
@@ -263,7 +257,7 @@ func (k *keeper) levelSpace(ctx context.Context, space string, fence Fence, keys
 		}
 	}
 	seen := make(map[string]struct{})
-	err := k.n.commonLog.store.Scan(ctx, space, nil, func(key, value []byte) error {
+	err := k.log.store.Scan(ctx, space, nil, func(key, value []byte) error {
 		seen[string(key)] = struct{}{}
 		level(string(key), value)
 		return nil
@@ -281,34 +275,18 @@ func (k *keeper) levelSpace(ctx context.Context, space string, fence Fence, keys
 
 // await calls then, on another goroutine, when the keeper has written the changes up to a log
 // index.
-func (k *keeper) await(index uint64, then func(error)) {
-	k.waiting.Lock()
-	k.waits = append(k.waits, keeperWait{index, then})
-	k.waiting.Unlock()
-	select {
-	case k.ask <- struct{}{}:
-	default:
-	}
-}
+func (k *keeper) await(index uint64, then func(error)) { k.waits.add(keeperWait{index, then}) }
 
 // runWaits asks the keeper, once for all who wait.
 func (k *keeper) runWaits() {
-	for {
-		select {
-		case <-k.ask:
-		case <-k.n.life.Done():
-			k.finish(ErrClosed)
-			return
-		}
+	for k.waits.wait(k.n.life) {
 		k.finish(nil)
 	}
+	k.finish(ErrClosed)
 }
 
 func (k *keeper) finish(err error) {
-	k.waiting.Lock()
-	waits := k.waits
-	k.waits = nil
-	k.waiting.Unlock()
+	waits := k.waits.take()
 	if len(waits) == 0 {
 		return
 	}
@@ -324,4 +302,22 @@ func (k *keeper) finish(err error) {
 	for _, w := range waits {
 		w.then(err)
 	}
+}
+
+// newKeeper returns the keeper of a node. If log is nil, it only makes the changes in memory.
+func newKeeper(n *member, log *commonLog, messages *retained, banned *bans, now func() int64) *keeper {
+	k := &keeper{
+		n: n, log: log, retained: messages, bans: banned, now: now,
+		wake: make(chan struct{}, 1), waits: newBatcher[keeperWait](),
+	}
+	messages.onExpired(k.expired)
+	return k
+}
+
+// start starts the goroutines, which run until the node stops. If the store loses data,
+// rewriteSessions is called to write the sessions of this node again, and returns their number.
+func (k *keeper) start(rewriteSessions func(context.Context) (int, error)) {
+	k.n.spawn(k.run)
+	k.n.spawn(k.runWaits)
+	k.n.spawn(func() { k.watchStore(rewriteSessions) })
 }

@@ -35,17 +35,15 @@ func (s *emptyStore) Scan(context.Context, string, []byte, func(key, value []byt
 	return s.err()
 }
 
-// keeping returns the keeper of a node with a number of bans.
-func keeping(t testing.TB, store FencedStorage, bans int) *keeper {
+// keeping returns a node with a number of bans that is the keeper.
+func keeping(t testing.TB, store FencedStorage, bans int) *clusterNode {
 	n := newAgreed(t).n
-	shareLog(n, newCommonLog(store, n.b.log))
-	n.commonLog.note = func([][]byte, *acceptance) {}
-	k := &n.keeper
-	k.fence = Fence{Epoch: 1, Step: 1}
+	shareLog(n, newCommonLog(store, n.log, nil, func([][]byte, *acceptance) {}))
+	n.keeper.fence = Fence{Epoch: 1, Step: 1}
 	for i := range bans {
 		n.b.bans.put(Ban{ClientID: strconv.Itoa(i)})
 	}
-	return k
+	return n
 }
 
 // BenchmarkKeeperLevel measures how long it takes to compare the store with the replicated state
@@ -55,7 +53,7 @@ func BenchmarkKeeperLevel(b *testing.B) {
 		b.Run(strconv.Itoa(bans), func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				k := keeping(b, new(emptyStore), bans)
+				k := keeping(b, new(emptyStore), bans).keeper
 				b.StartTimer()
 				require.NoError(b, k.level(b.Context()))
 			}
@@ -66,10 +64,10 @@ func BenchmarkKeeperLevel(b *testing.B) {
 
 func TestKeeperLevelGrowsWithWhatThereIs(t *testing.T) {
 	growth.Linear(t, 400, func(bans int) func() {
-		k := keeping(t, new(emptyStore), bans)
+		k := keeping(t, new(emptyStore), bans).keeper
 		return func() {
 			require.NoError(t, k.level(t.Context()))
-			require.Len(t, k.n.commonLog.units, bans)
+			require.Len(t, k.log.units, bans)
 		}
 	})
 }
@@ -80,8 +78,8 @@ func TestKeeperWritesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(emptyStore)
 		store.away.Store(true)
-		k := keeping(t, store, 3)
-		j := k.n.commonLog
+		k := keeping(t, store, 3).keeper
+		j := k.log
 		var cancel context.CancelFunc
 		k.n.life, cancel = context.WithCancel(t.Context())
 		k.ready = true

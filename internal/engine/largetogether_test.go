@@ -40,7 +40,7 @@ func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 	c := applying{commands: new([][]byte), done: new([]func(any, error))}
 	n.c = c
 	n.state.Facts().Owners["s"] = &fsm.Owner{Node: "self", Home: "self"}
-	s, r := n.b.newSession("s"), n.b.journal.replication
+	s, r := n.b.newSession("s"), n.replication
 	s.expiry = 60
 	s.setDurable(true)
 	s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
@@ -50,8 +50,7 @@ func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 		s.core.PushRetained(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", Payload: payload}})
 	}
 	acknowledged := false
-	wait := newAcceptance()
-	wait.then = func(packets.ReasonCode) { acknowledged = true }
+	wait := newAcceptance(func(packets.ReasonCode) { acknowledged = true })
 	r.await(wait, DurabilityQuorum)
 	wait.finish(packets.Success)
 	for i := range 3 {
@@ -77,7 +76,7 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 		for i := range messages {
 			list = append(list, &core.Message{ID: msgID{Number: uint64(i)}, Payload: payload})
 		}
-		r := n.b.journal.replication
+		r := n.replication
 		for i := range sessions {
 			id := fmt.Sprint(i)
 			n.state.Facts().Owners[id] = &fsm.Owner{Node: "self", Home: "self"}

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/outbox"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -26,9 +25,9 @@ type NamedSubscription struct {
 	// was none; see turn.go.
 	follows uint64
 
-	nc      net.Conn // the client's end of the connection
-	c       *conn    // the broker's
-	s       *session // set before the first Take
+	nc net.Conn // the client's end of the connection
+	c  *conn    // the broker's
+
 	answers chan packets.Packet
 	ended   chan struct{} // closed when the connection has ended
 
@@ -81,10 +80,7 @@ func (l *NamedSubscription) Take(e *core.Entry, _ bool, now int64) {
 
 // wake wakes Next. The caller holds l.mu.
 func (l *NamedSubscription) wake() {
-	select {
-	case l.signal <- struct{}{}:
-	default:
-	}
+	notify(l.signal)
 }
 
 // Next waits for the next message. The delivery is nil unless the caller must finish it.
@@ -149,22 +145,7 @@ func (d *Delivery) Finish(code packets.ReasonCode) {
 	if d.qos == 0 && !stalled {
 		return
 	}
-	s := l.s
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.conn != l.c || !s.phase.lives() {
-		return
-	}
-	switch d.qos {
-	case 1:
-		s.core.PubAck(d.id, code)
-	case 2: // PUBREC and PUBCOMP are sent together
-		released := outbox.Buffer{Pool: &l.b.pool}
-		s.core.PubRec(&released, d.id, code)
-		released.Reset()
-		s.core.PubComp(d.id)
-	}
-	s.pump(l.b.nano())
+	l.c.acknowledge(d.qos, d.id, code)
 }
 
 // end makes Next return err from now on, unless it already returns another error.
@@ -190,7 +171,7 @@ func (l *NamedSubscription) close(remove bool) {
 	select {
 	case <-l.ended:
 	case <-timer.C:
-		l.c.kick(kicked{code: packets.AdministrativeAction, silent: true})
+		l.c.abort()
 		_ = l.nc.Close()
 		<-l.ended
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/wire"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -38,7 +37,7 @@ func SubscribeNamed(ctx context.Context, b *Broker, id, skip string, filters []s
 		return nil, fmt.Errorf("shoal: Subscribe: the Name %q is in use on this node; close that subscription first", opts.Name)
 	}
 	for {
-		follows, err := b.awaitTurn(ctx, id)
+		follows, err := awaitTurn(ctx, b, id)
 		if err != nil {
 			b.own.release(id)
 			return nil, err
@@ -150,15 +149,11 @@ func (l *NamedSubscription) subscribe(ctx context.Context, filters []string) err
 
 // staleFilters returns the subscriptions of the session that are no longer wanted.
 func (l *NamedSubscription) staleFilters(filters []string) (stale []string) {
-	l.s.mu.Lock()
-	defer l.s.mu.Unlock()
-	for f := range l.s.subs {
-		if !slices.Contains(filters, f) {
-			stale = append(stale, f)
-		}
-	}
-	return stale
+	return slices.DeleteFunc(l.c.filters(), func(f string) bool { return slices.Contains(filters, f) })
 }
+
+// lastClaim implements localClient.
+func (l *NamedSubscription) lastClaim() uint64 { return l.follows }
 
 func (l *NamedSubscription) send(p packets.Packet) error {
 	b, err := p.Append(nil, packets.V5)
@@ -204,7 +199,7 @@ func (l *NamedSubscription) read() {
 	defer close(l.ended)
 	defer l.b.own.release(l.id)
 	defer l.b.sessions.removeLocal(l)
-	rd := wire.NewReader(l.nc, &l.b.pool, maxConnect)
+	rd := l.b.newReader(l.nc)
 	defer rd.Close()
 	why := ErrClosed
 	for {

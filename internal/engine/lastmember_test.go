@@ -61,7 +61,7 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 	for what, search := range map[string]func(n *sending){
 		"passed on": func(n *sending) { n.passAround(&passing{msg: msg, group: name}) },
 		"held": func(n *sending) {
-			a := newAcceptance()
+			a := newAcceptance(nil)
 			a.add()
 			n.deliverInherited(heldMessage{msg: msg, group: name, wait: a})
 		},

@@ -47,7 +47,7 @@ func TestOthersKnowWhatANodeHasBeforeItLeaves(t *testing.T) {
 		m := n.member("m", "$share/g/t")
 		m.expiry = 60
 		m.setDurable(true)
-		n.wg.Go(func() { n.b.journal.replication.run(n.life) })
+		n.spawn(func() { n.replication.run(n.life) })
 		n.lastWords.add()
 		stopped := make(chan error)
 		go func() { stopped <- n.stop(t.Context()) }()

@@ -62,26 +62,33 @@ func (b *Broker) tooManyProperties(p *packets.Properties) bool {
 // withinLimits applies the limits of the broker to a PUBLISH, and returns the reason code if one
 // is exceeded.
 func (c *conn) withinLimits(sc *scratch, p *packets.Publish) packets.ReasonCode {
-	b := c.b
-	refuse := func(e *Error, why DropReason) packets.ReasonCode {
-		sc.reason = e.Reason
-		return c.dropPublish(p, why, e.ReasonCode)
+	e, why := c.b.exceedsLimits(p, c.clientID, func() context.Context {
+		sc.flush()
+		return c.context()
+	})
+	if e == nil {
+		return packets.Success
 	}
+	sc.reason = e.Reason
+	return c.dropPublish(p, why, e.ReasonCode)
+}
+
+// exceedsLimits returns the error and the reason for a message that exceeds a limit, and otherwise
+// nil. If it has to wait for memory, it calls beforeWait, which returns the context of the wait.
+func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
+	beforeWait func() context.Context,
+) (*Error, DropReason) {
 	switch {
 	case b.topicTooLong(p.TopicName):
-		return refuse(errTopicTooLong, DropOverLimit)
+		return errTopicTooLong, DropOverLimit
 	case b.tooManyProperties(&p.Properties):
-		return refuse(errTooManyProperties, DropOverLimit)
-	case b.memory.Over():
-		sc.flush()
-		if !b.awaitMemory(c.context(), 0) {
-			return refuse(errNoMemoryForMore, DropMemory)
-		}
+		return errTooManyProperties, DropOverLimit
+	case b.memory.Over() && !b.awaitMemory(beforeWait(), 0):
+		return errNoMemoryForMore, DropMemory
+	case !b.mayRetain(p, publisher):
+		return errRetainedFull, DropBrokerFull
 	}
-	if !b.mayRetain(p, c.clientID) {
-		return refuse(errRetainedFull, DropBrokerFull)
-	}
-	return packets.Success
+	return nil, ""
 }
 
 // awaitMemory waits up to memoryPatience until n more bytes may be used, and reports whether they
@@ -116,22 +123,13 @@ func (c *conn) mayReadOn() (ended, bool) {
 
 // mayPublish applies the same limits to a message that the program publishes.
 func (b *Broker) mayPublish(ctx context.Context, m *Message, publisher string) error {
-	refuse := func(e *Error, why DropReason) error {
-		b.Drop(DroppedEvent{ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why})
-		return e
+	p := publishOf(m)
+	e, why := b.exceedsLimits(&p, publisher, func() context.Context { return ctx })
+	if e == nil {
+		return nil
 	}
-	p := packets.Publish{TopicName: m.TopicName, Payload: m.Payload, Retain: m.Retain}
-	switch {
-	case b.topicTooLong(m.TopicName):
-		return refuse(errTopicTooLong, DropOverLimit)
-	case b.tooManyProperties(&m.Properties):
-		return refuse(errTooManyProperties, DropOverLimit)
-	case b.memory.Over() && !b.awaitMemory(ctx, 0):
-		return refuse(errNoMemoryForMore, DropMemory)
-	case !b.mayRetain(&p, publisher):
-		return refuse(errRetainedFull, DropBrokerFull)
-	}
-	return nil
+	b.Drop(DroppedEvent{ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why})
+	return e
 }
 
 // mayTakeOn returns an error if a subscription exceeds the Limits, or if there is no free memory.

@@ -200,7 +200,7 @@ func (m *logModel) move() {
 	ctx, cancel := context.WithCancel(m.t.Context())
 	cancel()
 	move := fsm.Move{ClientID: "c", Claimed: c, What: fsm.Whole}
-	require.ErrorIs(m.t, m.n.b.journal.homes.settle(ctx, next, move), errUndecided)
+	require.ErrorIs(m.t, m.n.homes.settle(ctx, next, move), errUndecided)
 	m.arrive(m.s, next)
 	moved := (*p.made)[0]
 	moved.done(m.Apply(1, m.home, moved.cmd), nil)

@@ -131,7 +131,7 @@ func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
 		n.publishThen("x", "on its way to x, which is lost", packets.ServerUnavailable)
 		toGroup := pick{
 			groups: []string{"$share/g/t"}, msg: &core.Message{TopicName: "t", QoS: 1},
-			wait: newAcceptance(),
+			wait: newAcceptance(nil),
 		}
 		n.peer("x").forward(&outgoing{buf: newBatch(), chosen: 2, picks: []pick{toGroup}})
 		batches := n.take()

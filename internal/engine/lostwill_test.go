@@ -251,7 +251,7 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPublishing(t)
-		log := newCommonLog(new(heldStore), n.b.log)
+		log := newCommonLog(new(heldStore), n.b.log, nil, nil)
 		log.note = func([][]byte, *acceptance) {}
 		shareLog(n.clusterNode, log)
 		lasting, zero := n.member("lasting", "w"), n.member("zero", "w")

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -73,17 +74,11 @@ func (c *trafficCounters) add(t *outbox.Traffic) {
 }
 
 // closed counts the end of a connection.
-func (m *metrics) closed(c *conn) {
-	if c.own == nil {
-		m.open.Add(-1)
-	}
-}
+func (m *metrics) closed() { m.open.Add(-1) }
 
 // opened counts a connection that was accepted.
-func (m *metrics) opened(c *conn) {
-	if c.own != nil {
-		return
-	}
+func (m *metrics) opened() {
+
 	m.accepted.Add(1)
 	now := m.open.Add(1)
 	for {
@@ -96,45 +91,20 @@ func (m *metrics) opened(c *conn) {
 
 // Metrics returns the current metrics of this node. It may be called at any time.
 func (b *Broker) Metrics() Metrics {
-	m := Metrics{
-		ConnectionsAccepted:  b.metrics.accepted.Load(),
-		ConnectionsOpen:      int(b.metrics.open.Load()),
-		Sessions:             b.sessions.len(),
-		Subscriptions:        b.index.Len(),
-		RetainedMessages:     b.retained.len(),
-		ClientsAccepted:      b.metrics.clients.Load(),
-		ConnectionsMaximum:   int(b.metrics.most.Load()),
-		SessionsOffline:      max(0, b.sessions.len()-int(b.metrics.online.Load())),
-		SessionsExpired:      b.metrics.expired.Load(),
-		PacketsReceived:      b.metrics.in.packets.Load(),
-		PacketsSent:          b.metrics.out.packets.Load(),
-		BytesReceived:        b.metrics.in.bytes.Load(),
-		BytesSent:            b.metrics.out.bytes.Load(),
-		PublishBytesReceived: b.metrics.in.publishBytes.Load(),
-		PublishBytesSent:     b.metrics.out.publishBytes.Load(),
-		PublishesSent:        b.metrics.out.publishes.Load(),
-		MessagesReceived:     b.metrics.received.Load(),
-		MessagesDelivered:    b.metrics.delivered.Load(),
-		MessagesForwarded:    b.metrics.forwarded.Load(),
-		MessagesFromNodes:    b.metrics.fromNodes.Load(),
-		MessagesHeldBack:     b.metrics.heldBack.Load(),
-		HeldBack:             b.heldBack.Held(),
-		DropEventsLost:       b.metrics.eventsLost.Load(),
-		Dropped:              make(map[DropReason]uint64),
-		QueuedBytes:          b.totals.Whole.Used(quota.QueuedBytes),
-		RetainedBytes:        b.totals.Whole.Used(quota.RetainedBytes),
-		SessionSubscriptions: int(b.totals.Whole.Used(quota.Subscriptions)),
-		Refused:              b.refusedByLimits(),
-	}
+	m := b.metrics.snapshot()
+	m.Sessions = b.sessions.len()
+	m.Subscriptions = b.index.Len()
+	m.RetainedMessages = b.retained.len()
+	m.SessionsOffline = max(0, b.sessions.len()-int(b.metrics.online.Load()))
+	m.HeldBack = b.heldBack.Held()
+	m.QueuedBytes = b.totals.Whole.Used(quota.QueuedBytes)
+	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
+	m.SessionSubscriptions = int(b.totals.Whole.Used(quota.Subscriptions))
+	m.Refused = b.refusedByLimits()
 	if b.cluster != nil {
 		m.ExchangesOpen = b.cluster.state.Delivered.Len()
 	}
 	m.MemoryUsed, m.MemoryLimit = b.memory.Now()
-	b.metrics.mu.Lock()
-	defer b.metrics.mu.Unlock()
-	for r, n := range b.metrics.dropped {
-		m.Dropped[r] = n
-	}
 	return m
 }
 
@@ -156,14 +126,9 @@ func (b *Broker) countSubscriptions() (all, shared int) {
 // Drop counts a dropped message and reports it to the observers. It never blocks, and the caller
 // may hold a session's lock.
 func (b *Broker) Drop(e DroppedEvent) {
-	b.metrics.mu.Lock()
-	if b.metrics.dropped == nil {
-		b.metrics.dropped = make(map[DropReason]uint64)
-	}
-	b.metrics.dropped[e.Reason]++
-	b.metrics.mu.Unlock()
+	b.metrics.countDropped(e.Reason)
 	if log := b.journal.storeLog(); log != nil && e.Reason == DropStoreAway {
-		log.health.refused.Add(1)
+		log.countRefused()
 	}
 	if b.dropEvents == nil {
 		return
@@ -188,4 +153,51 @@ func (b *Broker) reportDrops() {
 			return
 		}
 	}
+}
+
+// countDropped counts a dropped message.
+func (m *metrics) countDropped(reason DropReason) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.dropped == nil {
+		m.dropped = make(map[DropReason]uint64)
+	}
+	m.dropped[reason]++
+}
+
+// snapshot returns the values of the counters. The caller adds the present sizes of its state.
+func (m *metrics) snapshot() Metrics {
+	dropped := make(map[DropReason]uint64)
+	m.mu.Lock()
+	maps.Copy(dropped, m.dropped)
+	m.mu.Unlock()
+	return Metrics{
+		ConnectionsAccepted:  m.accepted.Load(),
+		ConnectionsOpen:      int(m.open.Load()),
+		ClientsAccepted:      m.clients.Load(),
+		ConnectionsMaximum:   int(m.most.Load()),
+		SessionsExpired:      m.expired.Load(),
+		PacketsReceived:      m.in.packets.Load(),
+		PacketsSent:          m.out.packets.Load(),
+		BytesReceived:        m.in.bytes.Load(),
+		BytesSent:            m.out.bytes.Load(),
+		PublishBytesReceived: m.in.publishBytes.Load(),
+		PublishBytesSent:     m.out.publishBytes.Load(),
+		PublishesSent:        m.out.publishes.Load(),
+		MessagesReceived:     m.received.Load(),
+		MessagesDelivered:    m.delivered.Load(),
+		MessagesForwarded:    m.forwarded.Load(),
+		MessagesFromNodes:    m.fromNodes.Load(),
+		MessagesHeldBack:     m.heldBack.Load(),
+		DropEventsLost:       m.eventsLost.Load(),
+		Dropped:              dropped,
+	}
+}
+
+// totalDropped returns the number of messages that were dropped for any reason.
+func (m *Metrics) totalDropped() (total uint64) {
+	for _, n := range m.Dropped {
+		total += n
+	}
+	return total
 }

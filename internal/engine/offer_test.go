@@ -11,7 +11,7 @@ import (
 
 // settleRoutes acts as if all nodes had learned of the node's routes.
 func settleRoutes(n *sending) {
-	l := &n.routes
+	l := n.routes
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.settled = l.seq

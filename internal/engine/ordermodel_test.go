@@ -88,7 +88,7 @@ func newOrderModel(t *testing.T, seed uint64) *orderModel {
 		m.state.Facts().Owners[id] = &fsm.Owner{Home: home, Epoch: 1, Settled: 1}
 		m.sessions[id] = new(modelSession)
 	}
-	m.adoptions.begun.Store(m.step)
+	m.begun.Store(m.step)
 	return m
 }
 
@@ -147,12 +147,12 @@ func (m *orderModel) publish() {
 	sc := m.b.scratch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(strconv.Itoa(m.published))}
 	sc.r.begin(&p, "publisher", nil, sc)
-	sc.r.chosen = m.adoptions.begun.Load()
+	sc.r.chosen = m.begun.Load()
 	for _, home := range homes {
 		m.peer(home).send(sc, nil)
 	}
 	a := sc.r.wait
-	a.then = func(packets.ReasonCode) { m.acks.Add(1) }
+	a.onDone(func(packets.ReasonCode) { m.acks.Add(1) })
 	sc.release()
 	a.finish(packets.Success)
 }

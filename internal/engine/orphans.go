@@ -76,45 +76,36 @@ type willKey struct {
 
 // publishOrphans starts the delay of the wills that this node has adopted.
 func (n *clusterNode) publishOrphans() {
-	for _, o := range n.state.AdoptedWills(n.self.Name) {
+	for _, o := range n.state.AdoptedWills(n.name()) {
 		key := willKey{o.ClientID, o.Epoch}
-		m, delay, principal, err := decodeWill(o.Will)
+		w, err := n.b.adoptedWill(o.ClientID, o.Epoch, o.Will, o.Away)
 		if err != nil {
-			n.b.log.Error("cannot read the will of a client whose node was lost",
+			n.log.Error("cannot read the will of a client whose node was lost",
 				"client_id", o.ClientID, "error", err)
 			n.willDone(o.ClientID, o.Epoch)
 			continue
 		}
-		m.Publisher = o.ClientID
-		if o.Away != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
-			delay = max(0, delay-max(0, n.b.now().Sub(time.Unix(o.Away, 0))))
-		}
-		w := &will{
-			b: n.b, client: ClientInfo{
-				ClientID:  o.ClientID,
-				Principal: &Principal{Name: principal},
-			}, message: m, delay: delay, epoch: o.Epoch,
-		}
+
 		n.mu.Lock()
 		if known := n.wills[key]; known != nil {
 			n.mu.Unlock()
 			if o.Due { // reclaimed is not called for a snapshot, or while this node is down
-				n.wg.Go(known.publish)
+				n.spawn(known.publish)
 			}
 			continue
 		}
 		n.wills[key] = w
 		n.mu.Unlock()
-		if !n.state.PublishesWill(n.self.Name, o.ClientID, o.Epoch) {
+		if !n.state.PublishesWill(n.name(), o.ClientID, o.Epoch) {
 			// The client has reconnected before the will was in n.wills, where reclaimed would
 			// have found it.
 			n.forgetWill(key)
 			continue
 		}
-		n.wg.Go(func() {
+		n.spawn(func() {
 			w.connectionEnded(o.Due)
 			if !o.Due && o.Away == 0 && w.delay > 0 {
-				n.b.journal.homes.willAdopted(w)
+				n.homes.willAdopted(w)
 			}
 		})
 	}
@@ -123,22 +114,9 @@ func (n *clusterNode) publishOrphans() {
 // willAdopted counts the delay of an adopted will from the disconnection of its client
 // [MQTT-3.1.3-9]. Only the shared store knows that time, so this waits until the session is read.
 func (h commonHomes) willAdopted(w *will) {
-	n := h.n
-	began := n.b.now()
-	if n.adoptions.await(n.life) != nil {
-		return
-	}
-	s := n.b.sessions.get(w.client.ClientID)
-	if s == nil {
-		return
-	}
-	s.mu.Lock()
-	away, connected := s.away, s.conn != nil
-	s.mu.Unlock()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !connected && !away.IsZero() && away.Before(began) && w.timer != nil && w.timer.Stop() {
-		w.timer.Reset(away.Add(w.delay).Sub(n.b.now()))
+	began := h.n.b.now()
+	if h.n.adoptions.await(h.n.life) == nil {
+		w.backdate(began)
 	}
 }
 
@@ -149,13 +127,13 @@ func (h commonHomes) willAdopted(w *will) {
 // QoS 1 or 2 know whether they have had the will, but those with QoS 0 do not, and get no
 // repetition. So they get a will once, unless this node is lost at just that moment.
 func (n *clusterNode) beginWill(w *will, m *Message) *core.Origin {
-	if n.b.cannotPublish(m, w.client.ClientID) {
+	if n.b.cannotPublish(m, w.clientID()) {
 		n.publishAgain(w)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(n.life, servingPatience)
 	defer cancel()
-	result, err := n.c.Propose(ctx, fsm.BeginWillCommand(w.client.ClientID, w.epoch))
+	result, err := n.c.Propose(ctx, fsm.BeginWillCommand(w.clientID(), w.epoch))
 	o := &core.Origin{Will: w.epoch, At: n.moments.Next()}
 	switch start, _ := result.(fsm.WillStart); {
 	case err == nil && start == fsm.WillFirst:
@@ -172,7 +150,7 @@ func (n *clusterNode) beginWill(w *will, m *Message) *core.Origin {
 // publishLater publishes a will when this node serves clients, unless another node does it by
 // then.
 func (n *clusterNode) publishLater(w *will) {
-	n.wg.Go(func() {
+	n.spawn(func() {
 		if n.awaitServing(n.life) == nil {
 			w.publishNow()
 		}
@@ -192,22 +170,17 @@ func (n *clusterNode) publishAgain(w *will) {
 	if n.isLeaving() {
 		return // the heir publishes it
 	}
-	w.mu.Lock()
-	w.pause = min(max(2*w.pause, willPause), willPauseMost)
-	pause := w.pause
-	w.mu.Unlock()
-	k, ended := willKey{w.client.ClientID, w.epoch}, make(chan struct{})
+	pause := w.nextPause()
+	k, ended := willKey{w.clientID(), w.epoch}, make(chan struct{})
 	n.mu.Lock()
 	n.willPauses[k] = ended
 	n.mu.Unlock()
-	n.wg.Go(func() {
+	n.spawn(func() {
 		select {
 		case <-time.After(pause):
 			n.endPause(k)
 		case <-ended: // this pause has not passed, so the next one is not longer
-			w.mu.Lock()
-			w.pause = 0
-			w.mu.Unlock()
+			w.resetPause()
 		case <-n.life.Done():
 			return
 		}
@@ -239,10 +212,10 @@ func (n *clusterNode) forgetWill(k willKey) {
 func (n *clusterNode) leavesToOthers(w *will) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.state.PublishesWill(n.self.Name, w.client.ClientID, w.epoch) {
+	if n.state.PublishesWill(n.name(), w.clientID(), w.epoch) {
 		return false
 	}
-	if k := (willKey{w.client.ClientID, w.epoch}); n.wills[k] == w {
+	if k := (willKey{w.clientID(), w.epoch}); n.wills[k] == w {
 		delete(n.wills, k)
 	}
 	return true
@@ -252,7 +225,7 @@ func (n *clusterNode) leavesToOthers(w *will) bool {
 // back already, or another node publishes the will, it cancels the will.
 func (n *clusterNode) delays(w *will) {
 	n.mu.Lock()
-	n.wills[willKey{w.client.ClientID, w.epoch}] = w
+	n.wills[willKey{w.clientID(), w.epoch}] = w
 	n.mu.Unlock()
 	if n.leavesToOthers(w) {
 		w.cancel()
@@ -273,7 +246,7 @@ func (n *clusterNode) reclaimed(id string, epoch uint64, due bool) {
 	switch {
 	case w == nil: // publishOrphans will find out
 	case due:
-		n.wg.Go(w.publish) // [MQTT-3.1.2-8]
+		n.spawn(w.publish) // [MQTT-3.1.2-8]
 	default:
 		w.cancel() // [MQTT-3.1.3-9]
 	}
@@ -290,7 +263,7 @@ const willDonePause = 100 * time.Millisecond
 func (n *clusterNode) willDone(id string, epoch uint64) <-chan struct{} {
 	k := willKey{id, epoch}
 	n.mu.Lock()
-	n.wills[k] = &will{done: true}
+	n.wills[k] = doneWill()
 	n.mu.Unlock()
 	n.lastWords.add()
 	done := make(chan struct{})
@@ -309,7 +282,7 @@ func (n *clusterNode) proposeWillDone(k willKey, then func()) {
 			then()
 			return
 		}
-		n.wg.Go(func() {
+		n.spawn(func() {
 			select {
 			case <-time.After(willDonePause):
 				n.proposeWillDone(k, then)
@@ -351,9 +324,7 @@ func (n *clusterNode) awaitDueWills(ctx context.Context, clientID string) {
 		if o := n.state.Owner(clientID); o == nil || len(o.Due) == 0 {
 			return
 		}
-		select {
-		case <-time.After(dueWillTime / 100):
-		case <-ctx.Done():
+		if !sleep(ctx, dueWillTime/100) {
 			return
 		}
 	}

@@ -35,7 +35,7 @@ type pick struct {
 }
 
 // remember adds the message in r to unaccepted until the batch is accepted.
-func (o *outgoing) remember(n *clusterNode, r *routing) *unacceptedMessage {
+func (o *outgoing) remember(n *forwarder, r *routing) *unacceptedMessage {
 	m := n.unaccepted.add(r)
 	if m != nil {
 		o.exact = append(o.exact, m)

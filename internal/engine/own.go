@@ -2,12 +2,16 @@ package engine
 
 import (
 	"context"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 
+	"github.com/shoalmq/shoal/internal/outbox"
 	"github.com/shoalmq/shoal/internal/pipe"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -67,23 +71,14 @@ func (o *ownClients) has(id string) bool {
 	return used
 }
 
-// serveOwn starts a connection of the program and returns both of its ends.
-func (b *Broker) serveOwn(own *NamedSubscription) (client net.Conn, c *conn) {
+// serveOwn starts a connection of the program and returns both of its ends. The client is not
+// authenticated.
+func (b *Broker) serveOwn(own localClient) (client net.Conn, c *conn) {
 	client, server := pipe.New(InProcess)
 	c = newConn(b, server, InProcess)
 	c.own = own
 	b.serveConn(c, false)
 	return client, c
-}
-
-// taker returns the receiver of the messages if the connection belongs to the program, and
-// otherwise nil. The caller holds s.mu.
-func (c *conn) taker(s *session) core.Taker {
-	if c.own == nil {
-		return nil
-	}
-	c.own.s = s
-	return c.own
 }
 
 // connectOwn handles a CONNECT of the program.
@@ -98,3 +93,61 @@ func (c *conn) connectOwn(ctx context.Context, p *packets.Connect) error {
 	}
 	return c.b.admit(ctx, c, p, e, false)
 }
+
+// localClient is a client inside the program. It gets its messages without their being encoded,
+// and all other packets over a connection in memory.
+type localClient interface {
+	core.Taker
+	// lastClaim returns the epoch of the claim that the client's own claim must follow.
+	lastClaim() uint64
+}
+
+// newReader returns a reader for the client's end of a connection of serveOwn.
+func (b *Broker) newReader(client net.Conn) *wire.Reader {
+	return wire.NewReader(client, &b.pool, maxConnect)
+}
+
+// acknowledge completes the delivery of a message to a localClient, and sends it further ones. It
+// has no effect if the session has another connection by now, or none.
+func (c *conn) acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) {
+	s := c.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != c || !s.phase.lives() {
+		return
+	}
+	switch qos {
+	case 1:
+		s.core.PubAck(id, code)
+	case 2: // PUBREC and PUBCOMP are sent together
+		released := outbox.Buffer{Pool: &c.b.pool}
+		s.core.PubRec(&released, id, code)
+		released.Reset()
+		s.core.PubComp(id)
+	}
+	s.pump(c.b.nano())
+}
+
+// filters returns the filters of the session's subscriptions. It is valid after the CONNACK.
+func (c *conn) filters() []string {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	return slices.Collect(maps.Keys(c.s.subs))
+}
+
+// abort closes the connection without a DISCONNECT.
+func (c *conn) abort() { c.kick(kicked{code: packets.AdministrativeAction, silent: true}) }
+
+// isConnected reports whether a client is connected to this node.
+func (b *Broker) isConnected(clientID string) bool {
+	s := b.sessions.get(clientID)
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.conn != nil
+}
+
+// stopping returns a channel that is closed when Shutdown begins.
+func (b *Broker) stopping() <-chan struct{} { return b.hurry }

@@ -29,7 +29,7 @@ func (o *ownStore) meta(s *session) {
 // [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
 // until it works again: after a crash, the broker could otherwise hand them on to another member.
 func (o *ownStore) keepConnected(ctx context.Context, s *session) {
-	fails := o.log.health.fails()
+	fails := o.log.fails()
 	s.mu.Lock()
 	waits := false
 	if s.durable {
@@ -69,7 +69,7 @@ func (o *ownStore) keepWithWill(s *session, expiry uint32) {
 // client could otherwise find it in place of its next one.
 func (o *ownStore) awaitForgotten(ctx context.Context) {
 	// an error means that the store fails, or that the broker stops
-	_ = flush(ctx, func(a *acceptance) { o.await(a, DurabilityQuorum) })
+	_ = awaitAcceptance(ctx, func(a *acceptance) { o.await(a, DurabilityQuorum) })
 }
 
 func (o *ownStore) beginExchange(s *session) bool {
@@ -138,8 +138,5 @@ func (o *ownStore) enqueue(a *acceptance, _ Durability) { o.log.enqueue(a) }
 func (o *ownStore) admit(ctx context.Context) { o.log.admit(ctx) }
 
 func (o *ownStore) enter(ctx context.Context, bytes int) error { return o.log.enter(ctx, bytes) }
-func (o *ownStore) giveBack(bytes int)                         { o.log.giveBack(bytes) }
 
-// refuses returns false. Messages that cannot be stored are refused before they are routed, and
-// changes of sessions are stored when the store works again.
-func (o *ownStore) refuses() bool { return false }
+func (o *ownStore) giveBack(bytes int) { o.log.giveBack(bytes) }

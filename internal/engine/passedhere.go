@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -29,7 +30,7 @@ func (n *clusterNode) takePassed(ctx context.Context, node string,
 	if err := n.awaitLease(ctx, step); err != nil {
 		return nil, err
 	}
-	if !n.state.IsCurrent(node, from) || !n.state.IsCurrent(n.self.Name, step) {
+	if !n.state.IsCurrent(node, from) || !n.state.IsCurrent(n.name(), step) {
 		return nil, errGivenUp
 	}
 	unread := n.adoptions.unread.Load()
@@ -93,18 +94,17 @@ func (n *clusterNode) giveToGroup(group string, m *core.Message, doubtful bool,
 	}
 	sc := n.b.scratch()
 	defer sc.release()
-	tenure := n.tenure.Load()
-	p := publishOfMessage(m)
+	tenure := n.leaseEpoch()
+	sc.beginWaiting(m, series.ID{}, doubtful)
 	r := &sc.r
-	r.again(&p, m, sc.nano)
-	r.origin, r.groupsOnly, r.doubtful = m.Origin, true, doubtful
+	r.limitToGroups()
 	given = &giving{done: make(chan struct{})}
 	n.mu.Lock()
 	n.givings[attempt] = given
 	n.mu.Unlock()
 	taken := n.b.deliverShared(sc, g)
 	n.b.awaitStored(r)
-	if n.tenure.Load() != tenure {
+	if n.leaseEpoch() != tenure {
 		// The member's session may no longer belong to this node.
 		r.refuse(packets.ServerUnavailable)
 	}

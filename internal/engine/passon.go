@@ -71,12 +71,12 @@ func (n *clusterNode) passLater(r *routing, group string) {
 	list, busy := n.passing[group]
 	n.passing[group] = append(list, passing{
 		msg: r.message(), group: group, wait: a, origin: r.origin, exact: exact,
-		until: time.Now().Add(passPatience), step: n.adoptions.taken.Load(), doubtful: r.doubtful,
+		until: time.Now().Add(passPatience), step: n.appliedStep(), doubtful: r.doubtful,
 		patient: r.groupsOnly, mayDrop: r.mayDrop, attempt: rand.Uint64(),
 	})
 	n.mu.Unlock()
 	if !busy {
-		n.wg.Go(func() { n.passOn(group) })
+		n.spawn(func() { n.passOn(group) })
 	}
 }
 
@@ -111,9 +111,7 @@ func (n *clusterNode) awaitPassing(ctx context.Context, publisher string, o *cor
 	group string,
 ) error {
 	for n.isPassing(publisher, o, group) {
-		select {
-		case <-time.After(passPause):
-		case <-ctx.Done():
+		if !sleep(ctx, passPause) {
 			return fmt.Errorf("wait for a message that is being passed on: %w", ctx.Err())
 		}
 	}
@@ -135,7 +133,7 @@ func (n *clusterNode) passOne(p *passing) packets.ReasonCode {
 		if n.life.Err() != nil {
 			return packets.ServerShuttingDown
 		}
-		if !n.state.IsCurrent(n.self.Name, p.step) {
+		if !n.state.IsCurrent(n.name(), p.step) {
 			// The sender knows of the loss of this node, and has sent the message elsewhere.
 			return packets.ServerUnavailable
 		}
@@ -161,10 +159,10 @@ func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode
 		n.dropPassed(p, DropQueueFull)
 		return true, packets.Success
 	}
-	step := n.adoptions.taken.Load()
+	step := n.appliedStep()
 	mayChange, full, here := n.adoptions.inProgress(), false, false
 	waiting := n.countPassing(p.group)
-	asked := []string{n.self.Name}
+	asked := []string{n.name()}
 	for {
 		entered := n.gate.enter()
 		rt := n.state.Pick(p.group, p.msg.QoS, rand.IntN, asked...)
@@ -184,7 +182,7 @@ func (n *clusterNode) passAround(p *passing) (done bool, code packets.ReasonCode
 				return result == passTaken, code // without passTaken, something has just changed
 			}
 			full = true
-		case mayChange || n.adoptions.begun.Load() != step || (full && p.waitsForRoom()):
+		case mayChange || n.begunStep() != step || (full && p.waitsForRoom()):
 			return false, packets.Success
 		case full:
 			n.groupIsFull(p, waiting)
@@ -236,19 +234,13 @@ func (p *passing) await(ctx context.Context, g *giving) packets.ReasonCode {
 }
 
 // lull pauses, and reports whether the node still runs.
-func (n *clusterNode) lull(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-n.life.Done():
-	}
-	return n.life.Err() == nil
-}
+func (n *member) lull(d time.Duration) bool { return sleep(n.life, d) }
 
 // passTo asks a node to give a message to a member of the group. Until the node answers, no other
 // node is asked, since a member there may already have the message. After the result
 // passTaken, passOne is finished and returns code.
 func (n *clusterNode) passTo(node string, p *passing) (result byte, code packets.ReasonCode) {
-	step := n.adoptions.taken.Load()
+	step := n.appliedStep()
 	for {
 		answered, result := n.askToTake(node, p, step)
 		switch {
@@ -260,7 +252,7 @@ func (n *clusterNode) passTo(node string, p *passing) (result byte, code packets
 		case !n.isMember(node) || n.state.IsLostSince(node, step): // it may have joined again
 			p.doubtful = true
 			return passNone, packets.Success
-		case p.over() || n.life.Err() != nil || !n.state.IsCurrent(n.self.Name, p.step):
+		case p.over() || n.life.Err() != nil || !n.state.IsCurrent(n.name(), p.step):
 			return passTaken, packets.ServerUnavailable
 		}
 		n.lull(passPause)
@@ -275,7 +267,7 @@ func (n *clusterNode) askToTake(node string, p *passing, step uint64) (answered 
 	defer cancel()
 	b, err := n.c.Call(ctx, node, passRequest(step, p))
 	if err != nil {
-		n.b.log.Debug("a message for a shared group was not passed on", "node", node,
+		n.log.Debug("a message for a shared group was not passed on", "node", node,
 			"topic", m.TopicName, "error", err)
 		return false, passNone
 	}

@@ -89,8 +89,8 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newSending(t, "x")
 			m := pass(t, n)
-			a, answered := newAcceptance(), false
-			a.then = func(code packets.ReasonCode) { answered = code == packets.Success }
+			a, answered := newAcceptance(nil), false
+			a.onDone(func(code packets.ReasonCode) { answered = code == packets.Success })
 			r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
 			n.peer("x").forward(&outgoing{
 				buf:   appendForward(newBatch(), r, []string{group}),
@@ -186,8 +186,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newSending(t)
 			var code packets.ReasonCode
-			a := newAcceptance()
-			a.then = func(c packets.ReasonCode) { code = c }
+			a := newAcceptance(func(c packets.ReasonCode) { code = c })
 			n.adoptions.held = []heldMessage{{msg: &core.Message{TopicName: "t", QoS: 1}, wait: a}}
 			n.givenUp()
 			go n.adoptions.run()
@@ -246,8 +245,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 			s := n.makeInherited(&inherited{ClientID: "s", Kept: kept, Owner: fsm.Owner{Since: 3}})
 			had := s.core.Len()
 			tc.m.TopicName, tc.m.QoS = "t", 1
-			a := newAcceptance()
-			a.then = func(packets.ReasonCode) {}
+			a := newAcceptance(func(packets.ReasonCode) {})
 			if !early {
 				s.adoptionEnds()
 			}
@@ -288,7 +286,7 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 				m.expiry, m.durable = 60, true
 				members = append(members, m)
 			}
-			log := newCommonLog(new(heldStore), n.b.log)
+			log := newCommonLog(new(heldStore), n.b.log, nil, nil)
 			log.note = func([][]byte, *acceptance) {}
 			shareLog(n.clusterNode, log)
 			log.health.phase.Store(uint32(storeRefuses))

@@ -26,11 +26,11 @@ func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
 		Origin: origin,
 	}
 	n.repick(&outgoing{
-		picks: []pick{{groups: []string{group}, msg: msg, wait: newAcceptance(), origin: origin}},
+		picks: []pick{{groups: []string{group}, msg: msg, wait: newAcceptance(nil), origin: origin}},
 	})
 	require.Equal(t, 1, m.core.Len())
 	n.c = proposing{n.c.(idle), new([][]byte)}
-	go n.b.journal.replication.run(t.Context())
+	go n.replication.run(t.Context())
 	has, err := n.anyoneHas(t.Context(), &core.Message{
 		Publisher: "p",
 		Origin:    &core.Origin{PacketID: 7, At: 9, Again: 5},

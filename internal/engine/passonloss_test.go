@@ -78,7 +78,7 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 					time.Sleep(100 * time.Millisecond)
 					return nil, errors.New("x is lost")
 				}, new([]string)}
-				go n.b.journal.replication.run(n.life)
+				go n.replication.run(n.life)
 				r := &routing{
 					p:  &packets.Publish{TopicName: "t", QoS: 1},
 					id: msgID{Origin: 4, Number: 2}, publisher: "p",
@@ -157,7 +157,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 					m.expiry, m.durable = 60, true
 					members = append(members, m)
 				}
-				log := newCommonLog(new(heldStore), n.b.log)
+				log := newCommonLog(new(heldStore), n.b.log, nil, nil)
 				log.note = func([][]byte, *acceptance) {}
 				shareLog(n.clusterNode, log)
 				o := &core.Origin{PacketID: 7, At: 3}
@@ -181,7 +181,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				from.state.SetRoute("self2", group, fsm.Members{All: 2, Online: 2})
 				e := core.Entry{Msg: msg, QoS: 2, Share: group, Doubtful: true}
 				sc := from.b.scratch()
-				from.b.handOnOne(sc, &e, &pick{origin: o}, func(bool, packets.ReasonCode) {})
+				from.b.handOnOne(sc, &e, o, func(bool, packets.ReasonCode) {})
 				sc.release()
 				batches := from.take()
 				require.Len(t, batches, 1)

@@ -15,7 +15,7 @@ import (
 // peerQueue has the messages for one other node: it gathers them in batches, and sends these in
 // order.
 type peerQueue struct {
-	n    *clusterNode
+	n    *forwarder
 	node string
 
 	mu    *lock.Mutex
@@ -26,7 +26,7 @@ type peerQueue struct {
 	// outstanding is the size of batch and of the batches that the node has not accepted yet, in
 	// bytes.
 	outstanding int
-	settled     chan struct{} // closed when outstanding falls; nil when nobody waits
+	settled     broadcast // outstanding has fallen
 	// sent has the batches that were passed to the Replicator. A batch finishes when the node has
 	// accepted or refused it, or when it has come back because the node was lost.
 	sent progress.Progress
@@ -40,7 +40,7 @@ const (
 )
 
 // peer returns the queue to a node.
-func (n *clusterNode) peer(node string) *peerQueue {
+func (n *forwarder) peer(node string) *peerQueue {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := n.peers[node]
@@ -105,7 +105,7 @@ func (p *peerQueue) endBatch() {
 // isOver reports whether the cluster has removed this node since it routed the messages in a
 // batch. Then the batch is not sent: the publishers got no acknowledgement and send the messages
 // again through other nodes, and a late copy from this node could be delivered a second time.
-func (n *clusterNode) isOver(o *outgoing) bool { return o.chosen < n.since.Load() }
+func (n *forwarder) isOver(o *outgoing) bool { return o.chosen < n.joinIndex() }
 
 // hand passes a batch to the Replicator. The caller holds p.mu.
 func (p *peerQueue) hand(o *outgoing) {
@@ -121,7 +121,7 @@ func (p *peerQueue) hand(o *outgoing) {
 		code = packets.ServerShuttingDown
 	}
 	// on another goroutine, since the caller may hold locks that refuse needs
-	p.n.wg.Go(func() { p.refuse(o, code) })
+	p.n.spawn(func() { p.refuse(o, code) })
 }
 
 // forward sends a batch with messages that come back from a lost node, perhaps this one. It does
@@ -175,15 +175,10 @@ func (p *peerQueue) settle(o *outgoing) {
 }
 
 // wakeWaiting makes those who wait in await check their condition again. The caller holds p.mu.
-func (p *peerQueue) wakeWaiting() {
-	if p.settled != nil {
-		close(p.settled)
-		p.settled = nil
-	}
-}
+func (p *peerQueue) wakeWaiting() { p.settled.wakeAll() }
 
 // pause waits while another node has too many outstanding bytes.
-func (n *clusterNode) pause(ctx context.Context) error {
+func (n *forwarder) pause(ctx context.Context) error {
 	if n.congested.Load() == 0 {
 		return nil
 	}
@@ -195,7 +190,7 @@ func (n *clusterNode) pause(ctx context.Context) error {
 	return nil
 }
 
-func (n *clusterNode) allPeers() []*peerQueue {
+func (n *forwarder) allPeers() []*peerQueue {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	peers := make([]*peerQueue, 0, len(n.peers))
@@ -218,28 +213,12 @@ func (p *peerQueue) count(delta int) {
 }
 
 func (p *peerQueue) await(ctx context.Context, enough func() bool) error {
-	for {
-		p.mu.Lock()
-		if enough() {
-			p.mu.Unlock()
-			return nil
-		}
-		if p.settled == nil {
-			p.settled = make(chan struct{})
-		}
-		settled := p.settled
-		p.mu.Unlock()
-		select {
-		case <-settled:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+	return p.settled.until(ctx, p.mu, enough)
 }
 
 // flushPeers sends all gathered batches and waits until they are accepted. It does not wait for a
 // node that accepts nothing for leaveTimeout, perhaps because it cannot be reached from here.
-func (n *clusterNode) flushPeers(ctx context.Context) {
+func (n *forwarder) flushPeers(ctx context.Context) {
 	var peers sync.WaitGroup
 	for _, p := range n.allPeers() {
 		peers.Go(func() { p.drain(ctx) })

@@ -130,7 +130,7 @@ func (s *session) travels() bool {
 // mayBeAgreed reports whether the replicated log may still get a move that began at a given time.
 // A move has failed when this node has had its lease for moveTimeout since. Without a leader, the
 // proposal of the other node waits for any length of time.
-func (n *clusterNode) mayBeAgreed(began time.Time) bool {
+func (n *member) mayBeAgreed(began time.Time) bool {
 	return time.Since(began) < moveTimeout || !n.c.Serving() ||
 		time.Since(time.Unix(0, n.leased.Load())) < moveTimeout
 }

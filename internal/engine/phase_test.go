@@ -162,7 +162,7 @@ var storeFailures = map[string]func(n *sending) (works func()){
 		return func() { h.works() }
 	},
 	"it could not read sessions": func(n *sending) (works func()) {
-		n.adoptions.taken.Store(9)
+		n.taken.Store(9)
 		n.adoptions.canNotRead([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
 		return func() {
 			n.adoptions.canRead()
@@ -256,16 +256,16 @@ func TestBatchIsRefusedToItsEnd(t *testing.T) {
 			works := refuse(n)
 			sc := n.b.scratch()
 			var err error
-			sc.store, err = n.b.journal.homes.lookAtStore("x", 9)
+			workOf(sc).store, err = n.homes.lookAtStore("x", 9)
 			require.NoError(t, err)
 			for range 2 {
 				r := &routing{
 					p: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: 1},
 				}
-				whole, code := newAcceptance(), packets.Success
-				whole.then = func(c packets.ReasonCode) { code = c }
-				n.receiveOne(sc, codec.NewReader(appendForward(nil, r, nil)), whole, 9)
-				whole.finish(packets.Success)
+				in := &inbound{id: batchID{step: 9}}
+				in.wait.setUp(in)
+				n.receiveOne(sc, codec.NewReader(appendForward(nil, r, nil)), in)
+				code := in.wait.result()
 				require.Equal(t, packets.ImplementationSpecificError, code)
 				works()
 			}
@@ -295,8 +295,7 @@ func TestRefusedMessageMayComeAgain(t *testing.T) {
 		require.True(t, s.deliverQueued(sc, new(subscription), core.Entry{Msg: m, QoS: 2}, ""))
 		code := packets.Success
 		if a := sc.r.wait; a != nil {
-			a.then = func(c packets.ReasonCode) { code = c }
-			a.finish(packets.Success)
+			a.begin(func(c packets.ReasonCode) { code = c })
 		}
 		return code
 	}

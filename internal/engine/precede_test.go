@@ -160,7 +160,7 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 			(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) {
 				answers = append(answers, err)
 			})
-			n.b.journal.replication.propose()
+			n.replication.propose()
 			require.Empty(t, answers, name)
 			require.NotEmpty(t, *p.made)
 			tc.happens(n)
@@ -186,9 +186,9 @@ func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 		sc := n.b.scratch()
 		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("2")}
 		sc.r.begin(&p, "publisher", nil, sc)
-		sc.r.chosen = n.adoptions.begun.Load()
+		sc.r.chosen = n.begun.Load()
 		n.peer("y").send(sc, nil)
-		sc.r.wait.then = func(packets.ReasonCode) { n.acks.Add(1) }
+		sc.r.wait.onDone(func(packets.ReasonCode) { n.acks.Add(1) })
 		a := sc.r.wait
 		(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
 		sc.release()
@@ -305,7 +305,7 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 				go leaves(m)
 				synctest.Wait()
 				require.Empty(t, n.take(), name)
-				n.b.journal.replication.propose()
+				n.replication.propose()
 				require.NotEmpty(t, *p.made)
 				for _, made := range *p.made {
 					if lost {
@@ -375,11 +375,10 @@ func TestReturnedWaitsForLaterAdoptions(t *testing.T) {
 	m := n.adoptedAt(7, "m", "t")
 	accepted := 0
 	hold := func(number, lost uint64, returned bool) {
-		a := newAcceptance()
-		a.then = func(code packets.ReasonCode) {
+		a := newAcceptance(func(code packets.ReasonCode) {
 			require.Equal(t, packets.Success, code)
 			accepted++
-		}
+		})
 		msg := &core.Message{
 			ID: msgID{Origin: 4, Number: number}, Publisher: "p", TopicName: "t",
 			QoS: 1,

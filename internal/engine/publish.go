@@ -330,7 +330,7 @@ func (c *conn) forsake(sc *scratch, slot ackSlot) ended {
 		c.s.mu.Lock()
 		c.s.core.Reserve(slot.id, p) // until all recipients have the message or have refused it
 		c.s.mu.Unlock()
-		a.then = func(packets.ReasonCode) { c.s.forsake(slot) }
+		a.onDone(func(packets.ReasonCode) { c.s.forsake(slot) })
 	case slot.typ == packets.TypePubRec:
 		c.s.mu.Lock()
 		c.s.core.Release(slot.id)
@@ -338,7 +338,7 @@ func (c *conn) forsake(sc *scratch, slot ackSlot) ended {
 		fallthrough
 	default:
 		if a != nil {
-			a.then = func(packets.ReasonCode) {}
+			a.onDone(func(packets.ReasonCode) {})
 		}
 	}
 	if a != nil {

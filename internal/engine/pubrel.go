@@ -40,8 +40,7 @@ func (c *conn) handlePubRec(sc *scratch, id uint16, code packets.ReasonCode) {
 	if rel == nil {
 		return
 	}
-	a := newAcceptance()
-	a.then = func(code packets.ReasonCode) { c.s.release(c, rel, code) }
+	a := newAcceptance(func(code packets.ReasonCode) { c.s.release(c, rel, code) })
 	c.b.journal.await(a, c.durability)
 	a.finish(packets.Success)
 }
@@ -72,8 +71,7 @@ func (c *conn) resumeRels(ids []uint16, kept bool) {
 // awaitResumed sends the PUBRELs of resumeRels when the journal has stored the PUBRECs. While the
 // store fails, it tries again and again, and the client is otherwise served normally.
 func (c *conn) awaitResumed(rel *heldRel) {
-	a := newAcceptance()
-	a.then = func(code packets.ReasonCode) {
+	a := newAcceptance(func(code packets.ReasonCode) {
 		if !code.IsError() {
 			c.s.release(c, rel, code)
 			return
@@ -86,7 +84,7 @@ func (c *conn) awaitResumed(rel *heldRel) {
 				c.awaitResumed(rel)
 			}
 		})
-	}
+	})
 	c.b.journal.await(a, c.durability)
 	a.finish(packets.Success)
 }

@@ -74,22 +74,25 @@ func (r *rateLimits) ofListener(listener string, now time.Time) *limiter {
 
 // takeRates sets the limiters of the connection: its own, from the Authenticator or from r, and
 // that of its listener. r may be nil.
-func (c *conn) takeRates(r *rateLimits) {
-	c.rates, c.rate = r, nil
+func (c *conn) takeRates(r *rateLimits) { c.rates, c.rate = r, r.limiters(c.ownRate, c.listener) }
+
+// limiters returns the limiters of a new connection: its own, and that of its listener. own
+// replaces the limit for each client. Both r and own may be nil.
+func (r *rateLimits) limiters(own *RateLimit, listener string) (list []*limiter) {
 	now := time.Now()
-	own := c.ownRate
 	if own == nil && r != nil {
 		own = &r.cfg.Client
 	}
 	if own != nil && !own.isZero() {
-		c.rate = append(c.rate, newLimiter(own, now))
+		list = append(list, newLimiter(own, now))
 	}
 	if r == nil {
-		return
+		return list
 	}
-	if l := r.ofListener(c.listener, now); l != nil {
-		c.rate = append(c.rate, l)
+	if l := r.ofListener(listener, now); l != nil {
+		list = append(list, l)
 	}
+	return list
 }
 
 // limiter applies a RateLimit to one connection or to one listener.

@@ -15,30 +15,14 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	n := (*clusterNode)(sm)
 	id, r, err := openBatch(batch)
 	if err != nil {
-		n.b.log.Error("cannot read messages from another node; check that the versions of the nodes are compatible", "node", node, "error", err)
+		n.log.Error("cannot read messages from another node; check that the versions of the nodes are compatible", "node", node, "error", err)
 		accepted(err)
 		return
 	}
-	whole, step := newAcceptance(), id.step
-	whole.then = func(code packets.ReasonCode) {
-		// If this node was given up, the sessions that have got the messages no longer count.
-		if (code.IsError() && n.leaving.Load()) || n.wasGivenUpSince(step) {
-			return
-		}
-		if code.IsError() {
-			n.refusals.add(node, id)
-			accepted(Public(&Error{ReasonCode: code}))
-			return
-		}
-		if whole.delay > 0 {
-			accepted(Public(&HeldBack{For: whole.delay}))
-			return
-		}
-		accepted(nil)
-	}
+	step := id.step
 	// The sender may know of sessions that this node has inherited and not yet created.
 	if err := n.adoptions.awaitReadableStep(n.life, step); err != nil {
-		if n.leaving.Load() {
+		if n.hasBegunLeaving() {
 			return
 		}
 		accepted(err)
@@ -47,7 +31,7 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 	if n.awaitLease(n.life, step) != nil {
 		return // the sender gives the messages to the heirs; see wasGivenUpSince
 	}
-	store, err := n.b.journal.homes.lookAtStore(node, step)
+	store, err := n.homes.lookAtStore(node, step)
 	if err != nil || n.wasGivenUpSince(step) {
 		return
 	}
@@ -58,50 +42,44 @@ func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error))
 		return
 	}
 	sc := n.b.scratch()
-	sc.store = store
+	workOf(sc).store = store
+	in := &inbound{n: n, from: node, id: id, accepted: accepted}
+	in.wait.setUp(in)
 	received := uint64(0)
 	for r.More() {
-		n.receiveOne(sc, r, whole, step)
+		n.receiveOne(sc, r, in)
 		received++
 	}
 	n.b.metrics.fromNodes.Add(received)
 	n.handled.add(node, serialOf(batch))
 	n.gate.leave(gate)
 	n.arrivals.add(node, id)
-	sc.came = forwarded{} // it refers to the batch
-	n.awaitDrain(sc)
-	if whole.result().IsError() {
+	n.awaitDrain(sc, in.drain)
+	if in.wait.result().IsError() {
 		n.refusals.add(node, id) // before later messages are accepted
 	}
 	if r.Err() != nil {
-		n.b.log.Error("messages from another node are damaged", "node", node, "error", r.Err())
+		n.log.Error("messages from another node are damaged", "node", node, "error", r.Err())
 	}
 	sc.release()
-	whole.finish(packets.Success)
+	in.wait.finish(packets.Success)
 }
 
 // wasGivenUpSince reports whether the cluster has removed this node since step. Messages that
 // another node sent before it knew of that get no answer. When the sender applies the removal, it
 // sends every message without an answer to the heirs, in order. A refusal would break the order:
 // the publisher would send the refused message again, behind those that went to the heirs.
-func (n *clusterNode) wasGivenUpSince(step uint64) bool {
+func (n *member) wasGivenUpSince(step uint64) bool {
 	return !n.up.Load() || step < n.since.Load() || !n.state.IsCurrent(n.self.Name, step)
 }
 
 // awaitDrain pauses for a moment before it accepts more messages from another node, if a queue is
 // far over its limits. Delaying acknowledgements is not enough then, because the publishers on
 // the other node may have many messages on their way.
-func (n *clusterNode) awaitDrain(sc *scratch) {
-	limit := min(sc.drain, longestDrain)
-	if sc.drain = 0; limit == 0 {
-		return
-	}
-	sc.flush()
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-n.life.Done():
+func (n *clusterNode) awaitDrain(sc *scratch, drain time.Duration) {
+	if drain > 0 {
+		sc.flush()
+		n.lull(min(drain, longestDrain))
 	}
 }
 
@@ -163,52 +141,67 @@ func (f *forwarded) read(rd *codec.Reader, now int64) {
 	f.p.Payload = rd.Bytes()
 }
 
-// receiveOne routes one forwarded message to the sessions of this node. step is the log index of
-// its batch.
-func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, whole *acceptance, step uint64) {
-	f := &sc.came
+// receiveOne routes one forwarded message to the sessions of this node.
+func (n *clusterNode) receiveOne(sc *scratch, rd *codec.Reader, in *inbound) {
+	w, r, step := workOf(sc), &sc.r, in.id.step
+	f := &w.came
 	f.read(rd, sc.nano)
 	if rd.Err() != nil {
 		return
 	}
-	p, groups := &f.p, f.groups
-	r := &sc.r
-	r.reset()
-	r.p, r.publisher, r.borrowed, r.nano, r.id, r.expires = p, f.publisher, true, sc.nano, f.id,
-		f.expires
-	r.durability, r.step, r.series = f.durability, step, f.series
-	if f.flags&forwardBroken != 0 {
+	r.beginForwarded(f, step, sc.nano)
+	if f.isBroken() {
 		n.broken.Add(f.series)
 	}
-	r.inherited, r.sent, r.firstBatch, r.hadBy = f.inherited, f.sent, f.firstBatch, f.hadBy
-	r.groupsOnly, r.origin = f.flags&forwardGroupsOnly != 0, f.origin
-	r.mayDrop = f.flags&forwardMayDrop != 0
-	r.doubtful = f.flags&forwardDoubtful != 0
-	x := sc.store.unread
+	x := w.store.unread
 	if x == nil && step > n.adoptions.done.Load() {
 		x = n.adoptions.unread.Load()
 	}
-	if code := n.refuseUnread(x, p.TopicName, r.qos(), groups, r.groupsOnly); code.IsError() {
+	if code := n.refuseUnread(x, f.p.TopicName, r.qos(), f.groups, r.groupsOnly); code.IsError() {
 		n.broken.Add(f.series)
-		whole.fail(code)
-		r.p = nil
+		in.wait.fail(code)
 		return
 	}
 	if !n.noteArrival(r) {
-		r.p = nil
 		return
 	}
-	sc.match()
-	n.b.routeLocal(sc, false)
-	for _, name := range groups {
+	n.b.routeToSessions(sc)
+	for _, name := range f.groups {
 		n.receiveForGroup(sc, name)
 	}
 	n.b.awaitStored(r)
-	if whole.delay = max(whole.delay, r.delay); r.far {
-		sc.drain = max(sc.drain, r.delay)
+	if in.delay = max(in.delay, r.delay); r.far {
+		in.drain = max(in.drain, r.delay)
 	}
 	if r.wait != nil {
-		whole.include(r.wait)
+		in.wait.include(r.wait)
 	}
-	r.p = nil
+}
+
+// inbound is a batch from another node, until this node has accepted its messages.
+type inbound struct {
+	wait     acceptance
+	n        *clusterNode
+	from     string
+	id       batchID
+	accepted func(error)
+	// delay is how long the sender is to delay its acknowledgements, because queues are full.
+	// drain is set if they are far over their limits; see awaitDrain.
+	delay, drain time.Duration
+}
+
+// complete answers the sender.
+func (in *inbound) complete(code packets.ReasonCode) {
+	n := in.n
+	switch {
+	case (code.IsError() && n.hasBegunLeaving()) || n.wasGivenUpSince(in.id.step):
+		// If this node was given up, the sessions that have got the messages no longer count.
+	case code.IsError():
+		n.refusals.add(in.from, in.id)
+		in.accepted(Public(&Error{ReasonCode: code}))
+	case in.delay > 0:
+		in.accepted(Public(&HeldBack{For: in.delay}))
+	default:
+		in.accepted(nil)
+	}
 }

@@ -4,8 +4,6 @@ import (
 	"maps"
 	"slices"
 	"time"
-
-	"github.com/shoalmq/shoal/packets"
 )
 
 // referLost is how long a node that sees no other node still sends its clients to the others.
@@ -16,7 +14,7 @@ const referLost = 30 * time.Second
 // this one: nodes that are in the cluster and that discovery sees. While this node sees no other
 // node, it may be the one that is cut off, and for referLost it returns all nodes that were in
 // the cluster.
-func (n *clusterNode) serverReferences() []string {
+func (n *member) serverReferences() []string {
 	up := n.state.References()
 	delete(up, n.self.Name)
 	n.mu.Lock()
@@ -44,11 +42,11 @@ func (n *clusterNode) serverReferences() []string {
 }
 
 // serverReference returns the next one of serverReferences, "" if there are none.
-func (n *clusterNode) serverReference() string {
+func (n *member) serverReference() string {
 	return n.nextReference(n.serverReferences())
 }
 
-func (n *clusterNode) nextReference(refs []string) string {
+func (n *member) nextReference(refs []string) string {
 	if len(refs) == 0 {
 		return ""
 	}
@@ -57,7 +55,7 @@ func (n *clusterNode) nextReference(refs []string) string {
 
 // lapse is called when this node loses or gets its lease. If it gets no new lease for
 // servingPatience, it disconnects its clients, because no messages reach them here.
-func (n *clusterNode) lapse(serving bool) {
+func (n *member) lapse(serving bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.lapsed != nil {
@@ -69,17 +67,14 @@ func (n *clusterNode) lapse(serving bool) {
 	}
 	n.lapsed = time.AfterFunc(servingPatience, func() {
 		if !n.c.Serving() && n.life.Err() == nil {
-			n.b.kickAll(n.goElsewhere("this node has no contact with the majority of its cluster"))
+			n.leaseExpired()
 		}
 	})
 }
 
 // goElsewhere returns the reason for disconnecting a client that this node cannot serve, with a
 // Server Reference if there is one.
-func (n *clusterNode) goElsewhere(reason string) kicked {
-	k := kicked{code: packets.ServerUnavailable, reason: reason}
-	if k.reference = n.serverReference(); k.reference != "" {
-		k.code = packets.UseAnotherServer
-	}
-	return k
+func (n *clusterState) goElsewhere(reason string) kicked {
+	e := n.redirect(reason)
+	return kicked{code: e.ReasonCode, reason: reason, reference: e.ServerReference}
 }

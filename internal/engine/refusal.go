@@ -96,8 +96,7 @@ func (o *ownStore) answersWhenKept(s *session, slot ackSlot) bool {
 	again := new(pendingAnswer)
 	slot.pending = again
 	s.core.SetToken(slot.id, again)
-	a := newAcceptance()
-	a.then = func(code packets.ReasonCode) {
+	a := newAcceptance(func(code packets.ReasonCode) {
 		s.mu.Lock()
 		token, _ := s.core.Pending(slot.id)
 		s.mu.Unlock()
@@ -105,7 +104,7 @@ func (o *ownStore) answersWhenKept(s *session, slot ackSlot) bool {
 			// otherwise the client has sent PUBREL, or the broker stops
 			s.resolve(slot, code)
 		}
-	}
+	})
 	o.log.enqueuePatient(a)
 	return true
 }

@@ -24,7 +24,7 @@ func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *
 	c.s, c.version, s.conn = s, version, c
 	sc = b.scratch()
 	sc.own = c
-	first = newAcceptance()
+	first = newAcceptance(nil)
 	first.add()
 	c.answerPublish(sc, ackSlot{id: 1, typ: packets.TypePubAck}, first)
 	return c, sc, first
@@ -58,7 +58,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, sc, first := withUnfinishedMessage(t, tc.version)
-				second := newAcceptance()
+				second := newAcceptance(nil)
 				if tc.early {
 					p := &packets.Publish{QoS: 1, PacketID: 2}
 					_, goesOn := c.refusedPublish(sc, p, tc.code)

@@ -59,10 +59,11 @@ const (
 
 // awaitHeard returns when a node has heard of all refusals, or one of the two nodes was removed
 // from the cluster. It returns ErrClosed if this node leaves the cluster before that.
-func (r *refusals) awaitHeard(n *clusterNode, node string) error {
+func (n *forwarder) awaitHeard(node string) error {
+	r := &n.refusals
 	for {
 		id, some := r.unheard(node)
-		if !some || !n.up.Load() {
+		if !some || !n.isUp() {
 			return nil
 		}
 		if !n.state.IsCurrent(node, id.step) || n.askHeard(node, id) == nil {
@@ -71,13 +72,13 @@ func (r *refusals) awaitHeard(n *clusterNode, node string) error {
 		}
 		select {
 		case <-time.After(heardPause):
-		case <-n.adoptions.end:
+		case <-n.stoppedReceiving():
 			return ErrClosed
 		}
 	}
 }
 
-func (n *clusterNode) askHeard(node string, id batchID) error {
+func (n *forwarder) askHeard(node string, id batchID) error {
 	ctx, cancel := context.WithTimeout(n.life, heardTimeout)
 	defer cancel()
 	_, err := n.c.Call(ctx, node, codec.AppendUint(request(callHeard), id.number))
@@ -86,7 +87,7 @@ func (n *clusterNode) askHeard(node string, id batchID) error {
 
 // serveHeard answers callHeard, when this node has handled the results of its batches to another
 // node up to a number.
-func (n *clusterNode) serveHeard(ctx context.Context, node string,
+func (n *forwarder) serveHeard(ctx context.Context, node string,
 	r *codec.Reader,
 ) ([]byte, error) {
 	number := r.Uint()

@@ -63,6 +63,6 @@ func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, 
 // whether no node has published the will or will do so. removed is the result of nodeRemoved from
 // before the claim.
 func (n *clusterNode) voidRefused(w *will, removed func() bool) bool {
-	awaitVoid(n.willDone(w.client.ClientID, w.epoch))
-	return n.state.IsWillOver(w.client.ClientID, w.epoch) && !removed()
+	awaitVoid(n.willDone(w.clientID(), w.epoch))
+	return n.state.IsWillOver(w.clientID(), w.epoch) && !removed()
 }

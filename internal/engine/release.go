@@ -11,7 +11,7 @@ import (
 // proposeEnd tells the cluster that a session has ended; see sessionEnded.
 func (s *session) proposeEnd(held uint64) {
 	n := s.b.cluster
-	n.memberships.hold(func() {
+	n.withinTerm(func() {
 		if !s.isOutdated() {
 			n.sessionEnded(s.clientID, held)
 		}
@@ -21,13 +21,13 @@ func (s *session) proposeEnd(held uint64) {
 // sessionEnded tells the cluster that a session has ended. held is the epoch of the last claim
 // for which this node served it, 0 if there was none. A node that has claimed the client since
 // keeps its claim.
-func (n *clusterNode) sessionEnded(id string, held uint64) {
-	sessionEnd{n, id, held, n.memberships.present.Load(), n.state.Owner(id)}.propose()
+func (n *clusterState) sessionEnded(id string, held uint64) {
+	sessionEnd{n, id, held, n.term(), n.state.Owner(id)}.propose()
 }
 
 // sessionEnd has the command that ends a session, and what was true when the session ended.
 type sessionEnd struct {
-	n          *clusterNode
+	n          *clusterState
 	clientID   string
 	held       uint64
 	membership uint64
@@ -42,11 +42,11 @@ func (e sessionEnd) propose() {
 		if err == nil || errors.Is(err, ErrResultUnknown) || n.isLeaving() {
 			return
 		}
-		n.wg.Go(func() {
+		n.spawn(func() {
 			if !n.lull(replicationRetry) {
 				return
 			}
-			n.memberships.hold(func() {
+			n.withinTerm(func() {
 				if e.isDue() {
 					e.propose()
 				}
@@ -59,7 +59,7 @@ func (e sessionEnd) propose() {
 // inherited since the session ended. The caller holds the membership.
 func (e sessionEnd) isDue() bool {
 	o := e.n.state.Owner(e.clientID)
-	return e.membership == e.n.memberships.present.Load() && e.owner != nil &&
-		o.IsReleasedBy(e.n.self.Name, e.held) && o.Epoch == e.owner.Epoch &&
+	return e.membership == e.n.term() && e.owner != nil &&
+		o.IsReleasedBy(e.n.name(), e.held) && o.Epoch == e.owner.Epoch &&
 		o.Since == e.owner.Since && o.Node == e.owner.Node
 }

@@ -79,9 +79,9 @@ func (f *follower) RouteChanged(old, now *fsm.Route) {
 	n := (*clusterNode)(f)
 	index := n.remote.index.Load()
 	switch {
-	case now == nil && old.Node != n.self.Name:
+	case now == nil && old.Node != n.name():
 		index.Remove(old.Filter, n.routeOf(old))
-	case now == nil || now.Node == n.self.Name:
+	case now == nil || now.Node == n.name():
 	case old != nil:
 		index.Replace(now.Filter, n.routeOf(old), n.routeOf(now))
 	default:
@@ -89,7 +89,7 @@ func (f *follower) RouteChanged(old, now *fsm.Route) {
 	}
 	if now != nil && now.Group != "" && now.Members.Online > 0 &&
 		(old == nil || old.Members.Online == 0) {
-		n.b.waker.add(now.Group)
+		n.b.wakeGroupsNamed(now.Group)
 	}
 }
 
@@ -98,6 +98,6 @@ func (n *clusterNode) routeOf(r *fsm.Route) route { return route{Route: r, peer:
 // pickNode chooses another node that has a member of a shared group which can get a message of
 // this QoS, or returns nil. The choice is random, weighted by the number of connected members,
 // or, if there are none, by the number of disconnected members that keep messages.
-func (n *clusterNode) pickNode(group string, qos packets.QoS) *fsm.Route {
-	return n.state.Pick(group, qos, rand.IntN, n.self.Name)
+func (n *clusterState) pickNode(group string, qos packets.QoS) *fsm.Route {
+	return n.state.Pick(group, qos, rand.IntN, n.name())
 }

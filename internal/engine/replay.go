@@ -68,7 +68,7 @@ func (b *Broker) sendRetained(sc *scratch, sub *subscription, isNew bool) {
 		rp.either = new(eitherWay)
 	}
 	rp.either.begin(sc.nano)
-	rp.upTo = b.retained.number.Load()
+	rp.upTo = b.retained.lastNumber()
 	if sub.local != nil {
 		b.collect(sc, rp)
 		sub.local.replays = append(sub.local.replays, rp)
@@ -160,10 +160,7 @@ func (s *session) stirReplays() {
 	if s.replays == nil {
 		return
 	}
-	select {
-	case s.replays.wake <- struct{}{}:
-	default:
-	}
+	notify(s.replays.wake)
 }
 
 // replay sends as many messages as there is room for. It returns false if some remain.
@@ -193,7 +190,7 @@ func (b *Broker) replay(sc *scratch, s *session, rp *replay) (through bool) {
 // collect looks up the messages to send.
 func (b *Broker) collect(sc *scratch, rp *replay) {
 	rp.begun = true
-	b.retained.names.Load().Match(rp.sub.match, func(_ string, m *core.Message) bool {
+	b.retained.match(rp.sub.match, func(_ string, m *core.Message) bool {
 		if m.Retained <= rp.upTo {
 			rp.found = append(rp.found, weak.Make(m))
 		}
@@ -245,7 +242,7 @@ func (s *session) replayOne(sc *scratch, rp *replay, m *core.Message) replayed {
 	switch cl := s.b.cluster; {
 	case w.wasRouted(m):
 		return replayGoesOn
-	case cl != nil && w.awaits(m.TopicName, &cl.rounds):
+	case cl != nil && w.awaits(m.TopicName, cl.rounds):
 		return replayUnsure
 	case !s.b.retained.has(m): // the message that replaces it may have come since mayReplay
 		return replayGoesOn

@@ -29,7 +29,7 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 		}
 		publish(0)
 		var old []weak.Pointer[core.Message]
-		b.retained.names.Load().Match("#", func(_ string, m *core.Message) bool {
+		b.retained.match("#", func(_ string, m *core.Message) bool {
 			old = append(old, weak.Make(m))
 			return true
 		})

@@ -19,7 +19,9 @@ import (
 // replicated at all. changes.go has the changes of a session, and package fsm applies them.
 type replication struct {
 	noSteps
-	n *clusterNode
+	n *member
+	// unreadable reports whether this node has inherited sessions that it cannot read.
+	unreadable func() bool
 	// narrow is set if the nodes share a store. The replicated log then records only that a
 	// session exists, and the store has its messages.
 	narrow bool
@@ -34,7 +36,7 @@ type replication struct {
 	parked []waiting     // waits that begin after the adoptions
 	adopts int           // number of adoptions in progress
 	bytes  atomic.Int64  // of messages whose changes are not replicated yet
-	room   chan struct{} // closed when bytes falls; nil when nobody waits
+	room   broadcast     // bytes has fallen
 	last   *changeGroup  // the group that is being proposed; nil if there is none
 	idle   chan struct{} // closed, and replaced, when a group is complete
 	wake   chan struct{}
@@ -72,30 +74,36 @@ const (
 	replicationRetry = time.Second
 )
 
-func newReplication(n *clusterNode, narrow bool) *replication {
+// newReplication returns the store of a node. For narrow and unreadable, see the fields.
+func newReplication(n *member, narrow bool, unreadable func() bool) *replication {
 	return &replication{
-		n: n, narrow: narrow, idle: make(chan struct{}),
-		wake: make(chan struct{}, 1),
+		n: n, narrow: narrow, unreadable: unreadable,
+		idle: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
 // changes returns the changes of a session that are not proposed yet. The caller holds s.mu.
 func (r *replication) changes(s *session) *sessionChanges {
-	if s.changes == nil {
-		s.changes = new(sessionChanges)
+	c := pendingChanges(s)
+	if c == nil {
+		c = new(sessionChanges)
+		s.setChanges(c)
 		r.mu.Lock()
 		r.dirty = append(r.dirty, s)
 		r.mu.Unlock()
 		r.signal()
 	}
-	return s.changes
+	return c
+}
+
+// pendingChanges is changes, but returns nil if there are none. The caller holds s.mu.
+func pendingChanges(s *session) *sessionChanges {
+	c, _ := s.changes.(*sessionChanges)
+	return c
 }
 
 func (r *replication) signal() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	notify(r.wake)
 }
 
 // await makes a wait until all changes so far are in the replicated log, and, with
@@ -163,13 +171,13 @@ func (r *replication) later(a *acceptance, begin func()) bool {
 
 // parkWait makes a wait last until release. The caller holds r.mu.
 func (r *replication) parkWait(a *acceptance, begin func()) {
-	r.parked = append(r.parked, waiting{a, begin, r.n.memberships.present.Load()})
+	r.parked = append(r.parked, waiting{a, begin, r.n.term()})
 }
 
 // parks reports whether new waits last until unpark. They do not if the sessions cannot be read,
 // because then messages for them are refused. The caller holds r.mu.
 func (r *replication) parks() bool {
-	return r.adopts > 0 && r.n.adoptions.unread.Load() == nil
+	return r.adopts > 0 && !r.unreadable()
 }
 
 func (r *replication) unpark() {
@@ -191,15 +199,12 @@ func (r *replication) release() {
 		w.a.add()
 		w.begin()
 		code := packets.Success
-		if w.membership != r.n.memberships.present.Load() { // the changes may have been dropped
+		if w.membership != r.n.term() { // the changes may have been dropped
 			code = packets.ServerUnavailable
 		}
 		w.a.finish(code)
 	}
 }
-
-// refuses returns false: no messages are refused, since they wait until there is a leader.
-func (r *replication) refuses() bool { return false }
 
 func (r *replication) storeLog() *storeLog { return nil }
 
@@ -207,11 +212,14 @@ func (r *replication) awaitTaker(to *routing) { r.await(to.acceptance(), to.dura
 
 // drop deletes the changes of a session that another node has now. The caller holds s.mu.
 func (r *replication) drop(s *session) {
-	if s.changes != nil {
-		r.bytes.Add(-int64(s.changes.cost))
-		s.changes = nil
+	if c := pendingChanges(s); c != nil {
+		r.bytes.Add(-int64(c.cost))
+		s.setChanges(nil)
 	}
 }
+
+// adopted stores the time of disconnection of an adopted session.
+func (r *replication) adopted(s *session, _ bool) { s.logMeta() }
 
 // run proposes changes until ctx ends. Those who still wait then get an error.
 func (r *replication) run(ctx context.Context) {
@@ -268,7 +276,7 @@ func (r *replication) propose() *changeGroup {
 	mustSync := g.stable && r.behind
 	r.mu.Unlock()
 	var err error
-	r.n.memberships.hold(func() { err = r.sendGroup(g, mustSync) })
+	r.n.withinTerm(func() { err = r.sendGroup(g, mustSync) })
 	r.done(g, err)
 	return g
 }
@@ -278,26 +286,26 @@ func (r *replication) propose() *changeGroup {
 func (r *replication) sendGroup(g *changeGroup, mustSync bool) (err error) {
 	enc := new(fsm.Encoder)
 	for _, s := range g.changed {
-		s.mu.Lock()
-		c := s.changes
-		s.changes = nil
-		if c != nil {
-			g.bytes += c.cost
-		}
-		if enc.Len() >= changesChunk && !c.fitsInto(enc) {
-			r.send(g, enc.Take())
-		}
-		switch {
-		case s.phase == phaseLost || s.isOutdated():
-			err = errLost
-		case c != nil && s.phase == phaseSettling:
-			own := fsm.EncoderAfterMove()
-			r.add(own, g, s, c)
-			r.send(g, own.Take())
-		case c != nil && s.phase != phaseMoved: // otherwise the new home has the changes
-			r.add(enc, g, s, c)
-		}
-		s.mu.Unlock()
+		s.visit(func() {
+			c := pendingChanges(s)
+			s.setChanges(nil)
+			if c != nil {
+				g.bytes += c.cost
+			}
+			if enc.Len() >= changesChunk && !c.fitsInto(enc) {
+				r.send(g, enc.Take())
+			}
+			switch {
+			case s.phase == phaseLost || s.isOutdated():
+				err = errLost
+			case c != nil && s.phase == phaseSettling:
+				own := fsm.EncoderAfterMove()
+				r.add(own, g, s, c)
+				r.send(g, own.Take())
+			case c != nil && s.phase != phaseMoved: // otherwise the new home has the changes
+				r.add(enc, g, s, c)
+			}
+		})
 	}
 	cmd := enc.Take()
 	if cmd == nil && mustSync {
@@ -354,10 +362,7 @@ func (r *replication) done(g *changeGroup, err error) {
 		r.behind = false
 	}
 	r.bytes.Add(-int64(g.bytes))
-	if r.room != nil {
-		close(r.room)
-		r.room = nil
-	}
+	r.room.wakeAll()
 	close(r.idle)
 	r.idle = make(chan struct{})
 	again := len(r.dirty) > 0 || len(r.waiters) > 0

@@ -9,27 +9,14 @@ func (r *replication) admit(ctx context.Context) { _ = r.enter(ctx, 0) }
 
 // enter waits until there is room for more changes, and then reserves it. giveBack returns it.
 func (r *replication) enter(ctx context.Context, bytes int) error {
+	hasRoom := func() bool { return r.bytes.Load() < replicationHigh }
 	for {
-		if now := r.bytes.Load(); now < replicationHigh {
-			if r.bytes.CompareAndSwap(now, now+int64(bytes)) {
-				return nil
+		if now := r.bytes.Load(); now >= replicationHigh {
+			if err := r.room.until(ctx, &r.mu, hasRoom); err != nil {
+				return err
 			}
-			continue
-		}
-		r.mu.Lock()
-		if r.bytes.Load() < replicationHigh {
-			r.mu.Unlock()
-			continue
-		}
-		if r.room == nil {
-			r.room = make(chan struct{})
-		}
-		room := r.room
-		r.mu.Unlock()
-		select {
-		case <-room:
-		case <-ctx.Done():
-			return ctx.Err()
+		} else if r.bytes.CompareAndSwap(now, now+int64(bytes)) {
+			return nil
 		}
 	}
 }
@@ -41,8 +28,5 @@ func (r *replication) giveBack(bytes int) {
 	r.bytes.Add(-int64(bytes))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.room != nil {
-		close(r.room)
-		r.room = nil
-	}
+	r.room.wakeAll()
 }

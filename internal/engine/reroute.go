@@ -19,7 +19,7 @@ import (
 // If another node is lost before the end, for example an heir, this begins again with step 1. What
 // that node had been sent comes back too, and is sorted together with the rest.
 type rerouting struct {
-	n *clusterNode
+	n *forwarder
 	// steps is held while a node joins or is lost, and while messages are sent to heirs. So all
 	// these messages go to the heirs of the same moment.
 	steps sync.Mutex
@@ -29,7 +29,7 @@ type rerouting struct {
 	open     int    // losses after which batches may still come back
 	returned []returned
 	busy     bool
-	idle     chan struct{} // closed when nothing is left to do; nil when nobody waits
+	idle     broadcast // nothing is left to do
 }
 
 // returned is a batch that a lost node has not accepted.
@@ -50,7 +50,7 @@ func (r *rerouting) begin(lost string, heirs []string) (sent uint64) {
 	r.open++
 	r.mu.Unlock()
 	for _, name := range heirs {
-		if name != lost && name != r.n.self.Name {
+		if name != lost && name != r.n.name() {
 			r.n.peer(name).hold()
 		}
 	}
@@ -64,7 +64,7 @@ func (r *rerouting) collect(lost string, sent uint64, restarts bool) {
 	p := r.n.peer(lost)
 	p.strand()
 	_ = p.await(r.n.life, func() bool { return p.sent.Through() >= sent })
-	if restarts && r.n.up.Load() {
+	if restarts && r.n.isUp() {
 		r.pause()
 	}
 	r.mu.Lock()
@@ -72,15 +72,18 @@ func (r *rerouting) collect(lost string, sent uint64, restarts bool) {
 	r.open--
 	if r.open == 0 && !r.busy {
 		r.busy = true
-		r.n.wg.Go(r.run)
+		r.n.spawn(r.run)
 	}
 }
 
-func (r *rerouting) pause() {
-	select {
-	case <-time.After(reroutePause):
-	case <-r.n.life.Done():
-	}
+func (r *rerouting) pause() { r.n.lull(reroutePause) }
+
+// changeMembers calls apply, which applies the joining or the loss of a node. Meanwhile no
+// messages are sent to heirs.
+func (r *rerouting) changeMembers(apply func()) {
+	r.steps.Lock()
+	defer r.steps.Unlock()
+	apply()
 }
 
 // add adds a batch that a lost node has not accepted.
@@ -91,7 +94,7 @@ func (r *rerouting) add(from *peerQueue, o *outgoing) {
 	if r.open == 0 && !r.busy {
 		// The batch was sent before the link to the node was open.
 		r.busy = true
-		r.n.wg.Go(func() {
+		r.n.spawn(func() {
 			r.pause()
 			r.run()
 		})
@@ -160,9 +163,8 @@ func (r *rerouting) finish() bool {
 		return false
 	}
 	r.busy = false
-	if r.idle != nil && r.open == 0 {
-		close(r.idle)
-		r.idle = nil
+	if r.open == 0 {
+		r.idle.wakeAll()
 	}
 	return true
 }
@@ -170,24 +172,11 @@ func (r *rerouting) finish() bool {
 // await returns when the heirs have been sent everything that lost nodes had not accepted. losses
 // is the number of losses so far.
 func (r *rerouting) await(ctx context.Context) (losses uint64, err error) {
-	for {
-		r.mu.Lock()
+	err = r.idle.until(ctx, &r.mu, func() bool {
 		losses = r.losses
-		if r.open == 0 && !r.busy {
-			r.mu.Unlock()
-			return losses, nil
-		}
-		if r.idle == nil {
-			r.idle = make(chan struct{})
-		}
-		idle := r.idle
-		r.mu.Unlock()
-		select {
-		case <-idle:
-		case <-ctx.Done():
-			return losses, ctx.Err()
-		}
-	}
+		return r.open == 0 && !r.busy
+	})
+	return losses, err
 }
 
 // isIdleSince reports whether no node was lost since await returned losses.

@@ -3,7 +3,6 @@ package engine
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -67,9 +66,7 @@ func isAway(err error) bool {
 // openLater opens the store when it answers. Until then, all calls of the store fail.
 func (b *Broker) openLater(o Opener) {
 	for last := ""; ; {
-		select {
-		case <-time.After(storeRetryMost):
-		case <-b.life.Done():
+		if !sleep(b.life, storeRetryMost) {
 			return
 		}
 		err := o.Open(b.life)
@@ -156,32 +153,14 @@ func (b *Broker) restoreSessions(ctx context.Context) error {
 // was connected when the broker ended, queued messages may have been sent.
 func (b *Broker) restoreSession(ctx context.Context, s *session, wasConnected bool) error {
 	s.enter(phaseAdopting)
-	entries := make(map[uint64]*core.Entry)
-	var order []uint64
-	err := b.cfg.Storage.Scan(ctx, sessionSpace(s.clientID), nil, func(key, value []byte) error {
-		switch {
-		case len(key) == 3 && key[0] == 'r':
-			s.core.ResumeReceived(binary.BigEndian.Uint16(key[1:]))
-			return nil
-		case len(key) == 0:
-			return codec.ErrMalformed
-		}
-		r, err := record.Open(append([]byte(nil), value...)) // the entries refer to the copy
-		if err != nil {
-			return err
-		}
-		switch {
-		case key[0] == 'p' && len(key) == 9: // "p" keys come before "q" keys
-			e := &core.Entry{PacketID: uint16(r.Uint()), State: core.State(r.Byte())}
-			entries[binary.BigEndian.Uint64(key[1:])] = e
-		case key[0] == 'q' && len(key) == 9:
-			e := record.ReadEntry(r)
-			if sent := entries[e.Seq]; sent != nil {
-				e.PacketID, e.State = sent.PacketID, sent.State
+	var entries []core.Entry
+	records := queueReader{
+		entry:    func(e core.Entry) { entries = append(entries, e) },
+		received: s.core.ResumeReceived,
+		other: func(key, _ []byte, r *codec.Reader) error {
+			if key[0] != 's' {
+				return errUnknownKey(key)
 			}
-			entries[e.Seq] = &e
-			order = append(order, e.Seq)
-		case key[0] == 's':
 			sub, err := b.readSubscription(r)
 			if err != nil || sub == nil {
 				return err
@@ -189,17 +168,15 @@ func (b *Broker) restoreSession(ctx context.Context, s *session, wasConnected bo
 			sub.s = s
 			_, err = s.restore(sub)
 			return err
-		default:
-			return fmt.Errorf("%w: key %q", codec.ErrMalformed, key)
-		}
-		return r.Err()
-	})
+		},
+	}
+	err := b.cfg.Storage.Scan(ctx, sessionSpace(s.clientID), nil, records.read)
 	if err != nil {
 		return err
 	}
 	var changed []Op
-	for _, seq := range order {
-		e := entries[seq]
+	for i := range entries {
+		e := &entries[i]
 		if wasConnected && e.State == core.Queued && !e.Doubtful {
 			e.Doubtful = true
 			changed = append(changed, entryOp(s.clientID, e))
@@ -228,11 +205,7 @@ func (s *session) restore(sub *subscription) (bool, error) {
 
 func (b *Broker) restoreRetained(ctx context.Context) error {
 	now := b.nano()
-	defer func() {
-		b.retained.mu.Lock()
-		b.retained.write = b.ownLog.write
-		b.retained.mu.Unlock()
-	}()
+	defer b.retained.writeTo(b.ownLog.write)
 	return b.cfg.Storage.Scan(ctx, spaceRetained, nil, func(key, value []byte) error {
 		r, err := record.Open(append([]byte(nil), value...))
 		if err != nil {

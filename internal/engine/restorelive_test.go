@@ -52,6 +52,6 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 	require.NotEqual(t, tenure, n.tenure.Load(),
 		"what was being matched before is not acknowledged either")
 	require.False(t, n.serving(), "it is up again by a NodeUp of its own")
-	require.False(t, n.up.Load())
+	require.False(t, n.isUp())
 	require.Contains(t, a.Facts().Routes["other"], "t")
 }

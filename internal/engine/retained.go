@@ -24,7 +24,7 @@ type retained struct {
 	timers map[string]*time.Timer
 	// tenants has the quota accounts of the messages that belong to a tenant, by topic.
 	tenants map[string]*quota.Account
-	totals  *totals
+	totals  *quota.Book
 	closed  bool
 	// write stores changes of a broker without a cluster. It is nil if there is no store. The
 	// caller holds mu, so that the store has them in the same order.
@@ -36,14 +36,39 @@ type retained struct {
 	timely  func() bool  // Broker.timely
 }
 
-func (r *retained) init(now func() int64, timely func() bool) {
-	r.now, r.timely = now, timely
+func (r *retained) init(totals *quota.Book, now func() int64, timely func() bool) {
+	r.totals, r.now, r.timely = totals, now, timely
 	r.names.Store(topics.NewNames[*core.Message]())
 	r.timers = make(map[string]*time.Timer)
 	r.tenants = make(map[string]*quota.Account)
 }
 
 func (r *retained) len() int { return r.names.Load().Len() }
+
+// get returns the retained message of a topic.
+func (r *retained) get(topic string) (*core.Message, bool) { return r.names.Load().Get(topic) }
+
+// match calls fn for the messages whose topics match a filter, until it returns false.
+func (r *retained) match(filter string, fn func(topic string, m *core.Message) bool) {
+	r.names.Load().Match(filter, fn)
+}
+
+// all is an iterator over all messages, by topic.
+func (r *retained) all(yield func(topic string, m *core.Message) bool) { r.names.Load().All(yield) }
+
+// lastNumber returns the number of the last message that was retained; see Message.Retained.
+func (r *retained) lastNumber() uint64 { return r.number.Load() }
+
+// writeTo makes write store all further changes, in their order.
+func (r *retained) writeTo(write func(...Op)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.write = write
+}
+
+// onExpired has fn called, without a lock, for the topic of each message that has expired. It must
+// be called before the first message is retained.
+func (r *retained) onExpired(fn func(topic string)) { r.expired = fn }
 
 // has reports whether m is still the retained message of its topic. It always is for $SYS topics,
 // whose messages are created on demand.
@@ -174,7 +199,7 @@ func (r *retained) stop() {
 func (b *Broker) retain(sc *scratch) {
 	r := &sc.r
 	if b.cluster != nil {
-		b.cluster.retain(r)
+		b.cluster.node.retain(r)
 		return
 	}
 	m := r.message()
@@ -199,7 +224,7 @@ func (b *Broker) Retained(filter string) ([]Message, error) {
 	}
 	now := b.nano()
 	var list []Message
-	b.retained.names.Load().Match(filter, func(_ string, m *core.Message) bool {
+	b.retained.match(filter, func(_ string, m *core.Message) bool {
 		if !m.Expired(now) {
 			list = append(list, publicMessage(m, now))
 		}

@@ -22,10 +22,7 @@ import (
 // again. It does not wait for that.
 func (b *Broker) InvalidateAuthorization() {
 	b.authzEpoch.Add(1)
-	select {
-	case b.recheck <- struct{}{}:
-	default: // a check is already requested
-	}
+	notify(b.recheck)
 }
 
 // recheckRights checks the existing subscriptions after each change of rights, until the broker

@@ -22,7 +22,7 @@ func (b *Broker) route(sc *scratch) (matched bool) {
 	if n := b.cluster; n != nil {
 		gate := n.gate.enter()
 		defer n.gate.leave(gate)
-		tenure := n.tenure.Load()
+		tenure := n.leaseEpoch()
 		defer func() {
 			if r.batch != nil {
 				r.tenure = tenure // endRun does this for several messages
@@ -41,7 +41,7 @@ func (b *Broker) route(sc *scratch) (matched bool) {
 	sc.match()
 	matched = b.routeLocal(sc, b.cluster == nil)
 	if b.cluster != nil {
-		matched = b.cluster.route(sc) || matched
+		matched = b.cluster.node.route(sc) || matched
 	}
 	b.awaitStored(r)
 	b.hold(r)

@@ -17,7 +17,10 @@ import (
 // announced together, in order. So a thousand SUBSCRIBEs that arrive at the same time need one
 // entry of the replicated log and one barrier.
 type localRoutes struct {
-	n *clusterNode
+	n        *member
+	rounds   *syncRounds
+	restores restoreProgress
+	members  func(group string) fsm.Members
 
 	mu      sync.Mutex
 	plain   map[string]int    // subscriptions by filter
@@ -34,38 +37,31 @@ type localRoutes struct {
 // enough for one command, and so that the first SUBSCRIBE does not wait for all later ones.
 const announcedAtOnce = 1 << 20
 
-func (l *localRoutes) init(n *clusterNode) {
-	l.n = n
-	l.plain, l.groups = make(map[string]int), make(map[string]int)
-	l.changed = make(map[string]uint64)
-	l.done, l.wake = make(chan struct{}), make(chan struct{}, 1)
-}
-
 // add counts a subscription that the caller has added to the index. remove does the reverse.
-func (l *localRoutes) add(sub *subscription) {
+func (l *localRoutes) add(filter string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.counts(sub)
-	m[sub.filter]++
-	if sub.shared || m[sub.filter] == 1 {
-		l.touch(sub.filter)
+	m := l.counts(filter)
+	m[filter]++
+	if isShare(filter) || m[filter] == 1 {
+		l.touch(filter)
 	}
 }
 
-func (l *localRoutes) remove(sub *subscription) {
+func (l *localRoutes) remove(filter string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	m := l.counts(sub)
-	if m[sub.filter]--; m[sub.filter] <= 0 {
-		delete(m, sub.filter)
+	m := l.counts(filter)
+	if m[filter]--; m[filter] <= 0 {
+		delete(m, filter)
 	}
-	if sub.shared || m[sub.filter] == 0 {
-		l.touch(sub.filter)
+	if isShare(filter) || m[filter] == 0 {
+		l.touch(filter)
 	}
 }
 
-func (l *localRoutes) counts(sub *subscription) map[string]int {
-	if sub.shared {
+func (l *localRoutes) counts(filter string) map[string]int {
+	if isShare(filter) {
 		return l.groups
 	}
 	return l.plain
@@ -86,10 +82,7 @@ func (l *localRoutes) touch(filter string) {
 	l.seq++
 	l.queue = append(l.queue, filter)
 	l.changed[filter] = l.seq
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	notify(l.wake)
 }
 
 // touchAll announces all routes again, after the cluster has removed this node.
@@ -114,13 +107,11 @@ func (l *localRoutes) touchThese(filters []string) {
 }
 
 // settle returns when all nodes know these subscriptions.
-func (l *localRoutes) settle(ctx context.Context, subs []*subscription) error {
+func (l *localRoutes) settle(ctx context.Context, filters []string) error {
 	var want uint64
 	l.mu.Lock()
-	for _, sub := range subs {
-		if sub != nil {
-			want = max(want, l.changed[sub.filter])
-		}
+	for _, filter := range filters {
+		want = max(want, l.changed[filter])
 	}
 	l.mu.Unlock()
 	return l.await(ctx, want)
@@ -179,9 +170,7 @@ func (l *localRoutes) announce() {
 			if err == nil {
 				continue
 			}
-			select {
-			case <-time.After(announceAgain):
-			case <-l.n.life.Done():
+			if !sleep(l.n.life, announceAgain) {
 				return
 			}
 		}
@@ -199,7 +188,7 @@ func (l *localRoutes) announceOnce() (more bool, err error) {
 		l.mu.Unlock()
 		return false, nil
 	}
-	cmd, n := fsm.RoutesCommand(l.n.adoptions.made()), 0
+	cmd, n := fsm.RoutesCommand(l.restores.made()), 0
 	for n < len(l.queue) && len(cmd) < announcedAtOnce {
 		cmd = l.appendRoute(cmd, l.queue[n])
 		n++
@@ -211,11 +200,11 @@ func (l *localRoutes) announceOnce() (more bool, err error) {
 
 	result, err := l.n.c.Propose(l.n.life, cmd)
 	if err == nil {
-		err = l.n.rounds.await(l.n.life)
+		err = l.rounds.await(l.n.life)
 	}
 	if left, _ := result.([]string); len(left) > 0 {
-		l.n.wg.Go(func() {
-			if l.n.adoptions.await(l.n.life) == nil {
+		l.n.spawn(func() {
+			if l.restores.await(l.n.life) == nil {
 				l.touchThese(left)
 			}
 		})
@@ -245,10 +234,30 @@ func (l *localRoutes) announceOnce() (more bool, err error) {
 func (l *localRoutes) appendRoute(cmd []byte, filter string) []byte {
 	members := fsm.Members{All: min(l.plain[filter], 1)}
 	if isShare(filter) {
-		members = l.n.b.groups.get(filter).count()
+		members = l.members(filter)
 	}
 	return fsm.AppendRoute(cmd, filter, members)
 }
 
 // isShare reports whether a TopicFilter is that of a shared subscription.
 func isShare(filter string) bool { return strings.HasPrefix(filter, "$share/") }
+
+// restoreProgress tells how far this node has come with the sessions of lost nodes.
+type restoreProgress interface {
+	// made returns the last step up to which this node has created all sessions that it inherited.
+	made() uint64
+	// await returns when all sessions that this node has inherited so far are ready.
+	await(ctx context.Context) error
+}
+
+// newLocalRoutes returns the routes of a node without subscriptions. members counts the members of
+// a shared group on this node.
+func newLocalRoutes(n *member, rounds *syncRounds, restores restoreProgress,
+	members func(group string) fsm.Members,
+) *localRoutes {
+	return &localRoutes{
+		n: n, rounds: rounds, restores: restores, members: members,
+		plain: make(map[string]int), groups: make(map[string]int), changed: make(map[string]uint64),
+		done: make(chan struct{}), wake: make(chan struct{}, 1),
+	}
+}

@@ -64,29 +64,30 @@ func (s *scribe) known() map[string]bool {
 	return known
 }
 
-func announcing(t *testing.T) (*localRoutes, *scribe) {
+func announcing(t *testing.T) (*clusterNode, *scribe) {
 	t.Helper()
 	b := New(Config{})
 	s := new(scribe)
-	n := newClusterNode(b, s)
+	n := newClusterNode(b, s, nil)
 	n.life, n.cancel = context.WithCancel(t.Context())
-	n.wg.Go(n.routes.announce)
-	n.wg.Go(n.rounds.run)
+	n.spawn(n.routes.announce)
+	n.spawn(n.rounds.run)
 	t.Cleanup(func() {
 		n.cancel()
 		n.wg.Wait()
 	})
-	return &n.routes, s
+	return n, s
 }
 
 // Many subscriptions at once are announced in several commands of limited size, in their order. The
 // first subscriptions do not wait for the last.
 func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, s := announcing(t)
-		subs := make([]*subscription, 50)
+		n, s := announcing(t)
+		l := n.routes
+		subs := make([]string, 50)
 		for i := range subs {
-			subs[i] = &subscription{filter: fmt.Sprint(strings.Repeat("x", 60_000), i)}
+			subs[i] = fmt.Sprint(strings.Repeat("x", 60_000), i)
 			l.add(subs[i])
 		}
 		began := time.Now()
@@ -105,7 +106,7 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 		require.Len(t, all, len(subs))
 		l.remove(subs[0])
 		require.NoError(t, l.settle(t.Context(), subs[:1]))
-		require.False(t, s.known()[subs[0].filter])
+		require.False(t, s.known()[subs[0]])
 		require.Empty(t, l.changed, "something is left behind")
 	})
 }
@@ -115,22 +116,23 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 // after the timeout.
 func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, s := announcing(t)
-		var last *subscription
+		n, s := announcing(t)
+		l := n.routes
+		var last string
 		for i := range 30 * announcedAtOnce / 50_000 {
-			last = &subscription{filter: fmt.Sprint(strings.Repeat("x", 50_000), i)}
+			last = fmt.Sprint(strings.Repeat("x", 50_000), i)
 			l.add(last)
 		}
 		began := time.Now()
-		require.NoError(t, l.settle(t.Context(), []*subscription{last}))
+		require.NoError(t, l.settle(t.Context(), []string{last}))
 		require.Greater(t, time.Since(began), subscribeTimeout)
 
 		s.failing(true)
 		began = time.Now()
-		l.add(&subscription{filter: "a"})
-		last = &subscription{filter: "b"}
+		l.add("a")
+		last = "b"
 		l.add(last)
-		require.ErrorIs(t, l.settle(t.Context(), []*subscription{last}), ErrNotReplicated)
+		require.ErrorIs(t, l.settle(t.Context(), []string{last}), ErrNotReplicated)
 		require.Equal(t, subscribeTimeout, time.Since(began))
 		s.failing(false)
 		l.remove(last)
@@ -146,17 +148,18 @@ func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 // when the majority is back. See TestChaosWithSharedStoreOnDisk with the seed 1798074237225323.
 func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, s := announcing(t)
-		l.n.b.journal = newClusterJournal(newReplication(l.n, false), nil)
-		l.n.up.Store(true)
+		n, s := announcing(t)
+		l := n.routes
+
+		n.up.Store(true)
 		s.failing(true)
-		l.add(&subscription{filter: "a"})
-		l.n.wg.Go(joining{n: l.n}.run)
+		l.add("a")
+		n.spawn(joining{n: n}.run)
 		time.Sleep(10 * subscribeTimeout)
-		require.False(t, l.n.announced.Load())
+		require.False(t, n.announced.Load())
 		s.failing(false)
 		time.Sleep(10 * time.Second)
-		require.True(t, l.n.announced.Load())
+		require.True(t, n.announced.Load())
 	})
 }
 
@@ -212,10 +215,11 @@ func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
 // again.
 func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, s := announcing(t)
+		n, s := announcing(t)
+		l := n.routes
 		s.leave = []string{"gone"}
-		l.add(&subscription{filter: "gone"})
-		l.remove(&subscription{filter: "gone"})
+		l.add("gone")
+		l.remove("gone")
 		time.Sleep(time.Minute)
 		s.mu.Lock()
 		defer s.mu.Unlock()

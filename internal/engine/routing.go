@@ -38,7 +38,7 @@ type routing struct {
 	// joins: the message may wait together with others of its publisher. batch is then the batch
 	// that has it; see ackRun.
 	joins  bool
-	batch  *outgoing
+	batch  any
 	tenure uint64 // of this node when the routing began
 	// durability is how safely the journal must have stored the message before wait ends.
 	durability Durability
@@ -193,7 +193,9 @@ func (r *routing) again(p *packets.Publish, m *core.Message, nano int64) {
 // acknowledgement to the publisher.
 func (r *routing) acceptance() *acceptance {
 	if r.wait == nil {
-		r.wait = newAcceptance()
+		p := new(publisherAnswer)
+		p.wait.setUp(p)
+		r.wait = &p.wait
 	}
 	return r.wait
 }
@@ -230,3 +232,61 @@ func (r *routing) frame(v packets.Version) []byte {
 	}
 	return *buf
 }
+
+// beginForwarded prepares r for a message from another node, which had begun to apply step when it
+// chose this one.
+func (r *routing) beginForwarded(f *forwarded, step uint64, nano int64) {
+	r.beginDecoded(f, nano)
+	r.step = step
+	r.inherited, r.sent, r.firstBatch, r.hadBy = f.inherited, f.sent, f.firstBatch, f.hadBy
+	r.groupsOnly = f.isGroupsOnly()
+	r.mayDrop = f.flags&forwardMayDrop != 0
+	r.doubtful = f.flags&forwardDoubtful != 0
+}
+
+// beginReturned prepares r for a message that a lost node has not accepted. broken says that its
+// series is broken.
+func (r *routing) beginReturned(f *forwarded, to inheritance, broken bool, nano int64) {
+	r.beginDecoded(f, nano)
+	r.broken = broken
+	r.limitToInherited(to)
+}
+
+func (r *routing) beginDecoded(f *forwarded, nano int64) {
+	r.reset()
+	r.p, r.publisher, r.borrowed, r.nano = &f.p, f.publisher, true, nano
+	r.id, r.expires, r.series = f.id, f.expires, f.series
+	r.durability, r.origin = f.durability, f.origin
+}
+
+// beginWaiting prepares sc.r for a message that has waited on this node, or was passed on to it.
+// For id and doubtful, see the fields series and doubtful of routing.
+func (sc *scratch) beginWaiting(m *core.Message, id series.ID, doubtful bool) {
+	p := publishOfMessage(m)
+	sc.r.again(&p, m, sc.nano)
+	sc.r.origin, sc.r.series, sc.r.doubtful = m.Origin, id, doubtful
+}
+
+// inheritance says which of the sessions from a lost node get a message. The fields are those of
+// routing.
+type inheritance struct {
+	inherited, sent, firstBatch uint64
+	hadBy                       []string
+	heldBack                    bool
+}
+
+// limitToInherited gives the message only to sessions that were adopted from a lost node.
+func (r *routing) limitToInherited(to inheritance) {
+	r.inherited, r.sent, r.firstBatch = to.inherited, to.sent, to.firstBatch
+	r.hadBy, r.heldBack = to.hadBy, to.heldBack
+}
+
+// limitToGroups gives the message only to the shared groups that it is routed to explicitly.
+func (r *routing) limitToGroups() { r.groupsOnly = true }
+
+// skipGroup records that a shared group got the message when it was published the first time.
+func (r *routing) skipGroup(name string) { r.had = append(r.had, name) }
+
+// routedAt records the last step that this node had begun to apply when it chose the other nodes
+// that get the message.
+func (r *routing) routedAt(step uint64) { r.chosen = step }

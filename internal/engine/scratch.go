@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
@@ -17,18 +18,18 @@ type scratch struct {
 	// served: this node could accept messages at now; see serving.
 	served bool
 
-	pub     packets.Publish // the decoded PUBLISH
-	came    forwarded       // the decoded message of another node
-	reason  string          // Reason String, if pub is refused
-	size    int             // size of the packet in bytes
-	store   storeView       // for messages from another node
-	drain   time.Duration   // how long full queues need to deliver the messages; see awaitDrain
-	far     bool            // these queues are far over their limits
-	gives   bool            // the batch has packets for which awaitRoom must wait
+	pub packets.Publish // the decoded PUBLISH
+
+	reason string // Reason String, if pub is refused
+	size   int    // size of the packet in bytes
+
+	drain   time.Duration // how long full queues need to deliver the messages; see awaitDrain
+	far     bool          // these queues are far over their limits
+	gives   bool          // the batch has packets for which awaitRoom must wait
 	r       routing
 	matches []target // of the message in r; see match
 	recent  topics.Recent[target]
-	remote  topics.Recent[route]
+
 	overlap []*subscription
 	leaving bool // a member is moving to another node; see deliverShared
 	// crowd lets a member of a shared group take the message although its queue is full.
@@ -37,9 +38,8 @@ type scratch struct {
 	full   DropReason
 	locals []*Subscription
 	soiled []*conn
-	peers  []*peerQueue
-	sends  []send
-	shares []shareNode
+	peers  []peer    // queues to other nodes that have got messages
+	ext    extension // nil until extend is called
 	run    ackRun
 	// forsaken: this node may have lost its lease while it routed messages of own, which therefore
 	// gets no more answers.
@@ -91,12 +91,13 @@ func (sc *scratch) match() {
 func (sc *scratch) release() {
 	sc.flush()
 	sc.own, sc.reason, sc.drain, sc.gives = nil, "", 0, false
-	sc.forsaken, sc.store = false, storeView{}
+	sc.forsaken = false
 	sc.r.reset()
 	sc.matches = nil
 	sc.recent.Forget()
-	sc.remote.Forget()
-	clear(sc.shares[:cap(sc.shares)])
+	if sc.ext != nil {
+		sc.ext.reset()
+	}
 	clear(sc.overlap[:cap(sc.overlap)])
 	clear(sc.locals[:cap(sc.locals)])
 	if cap(sc.overlap) > 4096 {
@@ -129,4 +130,46 @@ func (sc *scratch) flush() {
 		sc.soiled[i] = nil
 	}
 	sc.soiled = sc.soiled[:0]
+}
+
+// peer is a queue to another node.
+type peer interface {
+	// flush sends what has gathered.
+	flush()
+}
+
+// extension is working memory of another package. It stays with its scratch in the pool, so that
+// nothing is allocated for a message.
+type extension interface {
+	// reset is called before the scratch goes back to the pool.
+	reset()
+}
+
+// extend adds working memory of another package.
+func (sc *scratch) extend(ext extension) { sc.ext = ext }
+
+// flushLater makes the next flush include a queue to another node. isNew says that the queue
+// cannot have been added already, which saves the search.
+func (sc *scratch) flushLater(p peer, isNew bool) {
+	if isNew || !slices.Contains(sc.peers, p) {
+		sc.peers = append(sc.peers, p)
+	}
+}
+
+// appendGroups appends the names of the shared groups on this node that match the message in sc.r,
+// unless names has them already. It needs an earlier call of match.
+func (sc *scratch) appendGroups(names []string) []string { return appendGroups(names, sc.matches) }
+
+func appendGroups(names []string, targets []target) []string {
+	for _, t := range targets {
+		if g, ok := t.(*group); ok && !slices.Contains(names, g.name) {
+			names = append(names, g.name)
+		}
+	}
+	return names
+}
+
+// appendGroupsOf is scratch.appendGroups for any topic.
+func (b *Broker) appendGroupsOf(names []string, topic string) []string {
+	return appendGroups(names, b.index.AppendMatches(nil, topic))
 }

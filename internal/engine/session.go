@@ -60,8 +60,9 @@ type session struct {
 	// recipients. It is nil if nobody waits for that.
 	exchanged chan struct{}
 	shares    int // number of shared subscriptions
-	// changes are those that the other nodes do not know yet; nil if there are none.
-	changes *sessionChanges
+	// changes belongs to the store, which records there what it has not stored yet; nil if there is
+	// nothing.
+	changes any
 	// adopted is the log index at which this node inherited the session from a lost node, 0 if it
 	// did not; see adoption.go.
 	adopted uint64
@@ -155,7 +156,7 @@ func (b *Broker) newSession(id string) *session {
 	s := &session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
 	s.core = core.New(&limits.core, (*sessionLog)(s), &b.rings)
 	if b.cluster != nil {
-		s.membership.Store(b.cluster.memberships.present.Load())
+		s.membership.Store(b.cluster.term())
 	}
 	return s
 }

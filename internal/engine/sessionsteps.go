@@ -43,6 +43,13 @@ type sessionSteps interface {
 	releasedAgain(s *session, packetID uint16)
 	// awaitForgotten returns when a crash can no longer bring back a session that has ended.
 	awaitForgotten(ctx context.Context)
+
+	// drop discards the changes of a session that are not stored yet, because another node has the
+	// session now. The caller holds s.mu.
+	drop(s *session)
+	// adopted stores that the adoption of a session has ended. For rewrite, see phaseData. The caller
+	// holds s.mu.
+	adopted(s *session, rewrite bool)
 }
 
 // steps returns the steps of the store. j may be nil.
@@ -56,16 +63,32 @@ func (j *journal) steps() sessionSteps {
 // noSteps does nothing. A store embeds it, and implements the steps that it needs.
 type noSteps struct{}
 
-func (noSteps) created(*session)                                                {}
+func (noSteps) created(*session) {}
+
 func (noSteps) keepFirst(context.Context, *session, uint64, uint32, bool) error { return nil }
-func (noSteps) keepConnected(context.Context, *session)                         {}
-func (noSteps) keepWill(context.Context, *session, uint32, *will, Durability)   {}
-func (noSteps) attached(*session)                                               {}
-func (noSteps) firstShare(*session)                                             {}
-func (noSteps) hasSeries() bool                                                 { return false }
-func (noSteps) refusesEntry(*session, *scratch, *core.Entry) bool               { return false }
-func (noSteps) beginExchange(*session) bool                                     { return false }
-func (noSteps) endExchange()                                                    {}
-func (noSteps) answersWhenKept(*session, ackSlot) bool                          { return false }
-func (noSteps) releasedAgain(*session, uint16)                                  {}
-func (noSteps) awaitForgotten(context.Context)                                  {}
+
+func (noSteps) keepConnected(context.Context, *session) {}
+
+func (noSteps) keepWill(context.Context, *session, uint32, *will, Durability) {}
+
+func (noSteps) attached(*session) {}
+
+func (noSteps) firstShare(*session) {}
+
+func (noSteps) hasSeries() bool { return false }
+
+func (noSteps) refusesEntry(*session, *scratch, *core.Entry) bool { return false }
+
+func (noSteps) beginExchange(*session) bool { return false }
+
+func (noSteps) endExchange() {}
+
+func (noSteps) answersWhenKept(*session, ackSlot) bool { return false }
+
+func (noSteps) releasedAgain(*session, uint16) {}
+
+func (noSteps) awaitForgotten(context.Context) {}
+
+func (noSteps) drop(*session) {}
+
+func (noSteps) adopted(*session, bool) {}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
 )
@@ -17,15 +16,20 @@ type replicatedHomes struct{ n *clusterNode }
 // All nodes have the whole session, so there is nothing to read, or to store before a move.
 
 func (replicatedHomes) arrive(context.Context, *session, string) error { return nil }
+
 func (replicatedHomes) load(context.Context, *inherited) (bool, error) { return true, nil }
-func (replicatedHomes) loadInherited(*adoption)                        {}
-func (replicatedHomes) adopted(s *session, _ bool)                     { s.logMeta() }
-func (replicatedHomes) canWrite() bool                                 { return false }
-func (replicatedHomes) fetched(*session, *codec.Reader)                {}
-func (replicatedHomes) willAdopted(*will)                              {}
-func (replicatedHomes) begin(context.Context, joining) error           { return nil }
-func (replicatedHomes) isColdStart() bool                              { return false }
-func (replicatedHomes) storeAway(err error) error                      { return err }
+
+func (replicatedHomes) loadInherited(*adoption) {}
+
+func (replicatedHomes) canWrite() bool { return false }
+
+func (replicatedHomes) willAdopted(*will) {}
+
+func (replicatedHomes) begin(context.Context, joining) error { return nil }
+
+func (replicatedHomes) isColdStart() bool { return false }
+
+func (replicatedHomes) storeAway(err error) error { return err }
 
 func (replicatedHomes) lookAtStore(string, uint64) (storeView, error) { return storeView{}, nil }
 
@@ -38,7 +42,7 @@ func (h replicatedHomes) handOver(ctx context.Context, s *session, step uint64,
 	// Changes that reach the log after the move have no effect. So the new home proposes all
 	// messages after this one itself.
 	kept := s.last()
-	if err := h.n.b.journal.flush(ctx, DurabilityQuorum); err != nil {
+	if err := h.n.b.flushStore(ctx); err != nil {
 		return nil, err
 	}
 	return s.handOverUnsplit(ctx, step, kept)
@@ -46,37 +50,23 @@ func (h replicatedHomes) handOver(ctx context.Context, s *session, step uint64,
 
 // settle also proposes the messages that arrived for the session since it left its previous home.
 func (h replicatedHomes) settle(ctx context.Context, s *session, m fsm.Move) error {
-	n := h.n
 	done := make(chan error, 1)
 	propose := func(cmd []byte) {
-		n.c.ProposeAsync(cmd, func(result any, err error) {
+		h.n.c.ProposeAsync(cmd, func(result any, err error) {
 			done <- h.settled(s, m, result, err)
 		})
 	}
 	if s == nil {
 		propose(m.Command())
-	} else {
-		// The session's lock is held, so that later changes of the session are proposed after
-		// this.
-		s.mu.Lock()
-		if !s.phase.lives() { // the cluster has removed this node meanwhile
-			s.mu.Unlock()
-			n.discardUnlessNewer(s)
-			return errOutclaimed
-		}
-		m.From = s.brought
-		s.core.Entries(func(e *core.Entry) {
-			if e.Seq > s.brought {
-				m.Tail = append(m.Tail, *e)
-			}
-		})
-		// If the CONNECT is refused after this, the session must not end earlier than before.
-		m.Expiry = max(m.Expiry, s.expiry)
-		s.epoch, s.held = m.Epoch, m.Epoch
-		s.setDurable(true)
-		propose(m.Command())
-		s.mu.Unlock()
+	} else if !s.proposeMove(m, propose) { // the cluster has removed this node meanwhile
+		h.n.discardUnlessNewer(s)
+		return errOutclaimed
 	}
+	return awaitMove(ctx, done)
+}
+
+// awaitMove returns the result of a move that was proposed, or errUndecided when ctx ends.
+func awaitMove(ctx context.Context, done <-chan error) error {
 	select {
 	case err := <-done:
 		return err
@@ -94,13 +84,7 @@ func (h replicatedHomes) settled(s *session, m fsm.Move, result any, err error) 
 	}
 	switch {
 	case moved && s != nil:
-		s.mu.Lock()
-		if s.phase == phaseSettling {
-			s.enter(phaseHome) // not before, since the session could not return what its groups got
-			s.awaitConnect()   // it may have timed out
-			s.endMissing()
-		}
-		s.mu.Unlock()
+		s.moveCommitted()
 	case s != nil:
 		n.discardUnlessNewer(s)
 	}
@@ -133,8 +117,8 @@ func (s *session) endMissing() {
 // discardUnlessNewer discards s, unless this node has a newer version of the client's session, or
 // is about to get one: a later CONNECT has brought it here, or this node has inherited it from
 // its home.
-func (n *clusterNode) discardUnlessNewer(s *session) {
-	if n.b.sessions.get(s.clientID) == s && !n.state.IsHome(n.self.Name, s.clientID) {
+func (n *clusterState) discardUnlessNewer(s *session) {
+	if n.b.sessions.get(s.clientID) == s && !n.state.IsHome(n.name(), s.clientID) {
 		n.discard(s)
 	}
 }
@@ -143,7 +127,7 @@ func (n *clusterNode) discardUnlessNewer(s *session) {
 func (n *clusterNode) hasMoved(id string, epoch uint64, result any, err error) bool {
 	if errors.Is(err, ErrResultUnknown) {
 		o := n.state.Owner(id)
-		return o != nil && o.Home == n.self.Name && o.Settled == epoch
+		return o != nil && o.Home == n.name() && o.Settled == epoch
 	}
 	return err == nil && result == true
 }

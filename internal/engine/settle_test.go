@@ -44,7 +44,7 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 				Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m",
 				What: fsm.Whole, Expiry: 60,
 			}
-			require.ErrorIs(t, n.b.journal.homes.settle(ctx, s, m), errUndecided)
+			require.ErrorIs(t, n.homes.settle(ctx, s, m), errUndecided)
 			require.Len(t, *p.made, 1)
 			n.publishHere("1")
 			require.Equal(t, 1, s.core.Len(), "the session collects until it is known where it is")
@@ -82,7 +82,7 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole}
-	require.ErrorIs(t, n.b.journal.homes.settle(ctx, s, m), errUndecided)
+	require.ErrorIs(t, n.homes.settle(ctx, s, m), errUndecided)
 	takes := func() (taken, leaving bool) {
 		sc := n.b.scratch()
 		defer sc.release()
@@ -120,7 +120,7 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	homes := replicatedHomes{n.clusterNode}
 	require.ErrorIs(t, homes.settled(earlier, m, false, nil), errOutclaimed)
 	earlier.phase = phaseMoved
-	require.ErrorIs(t, n.b.journal.homes.settle(t.Context(), earlier, m), errOutclaimed)
+	require.ErrorIs(t, n.homes.settle(t.Context(), earlier, m), errOutclaimed)
 	require.Equal(t, phaseGathering, later.phase)
 	require.True(t, n.state.Delivered.Has("pub", held, h))
 }
@@ -149,7 +149,7 @@ func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	m := fsm.Move{
 		Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole, Expiry: 60,
 	}
-	require.ErrorIs(t, a.n.b.journal.homes.settle(ctx, s, m), errUndecided)
+	require.ErrorIs(t, a.n.homes.settle(ctx, s, m), errUndecided)
 	moved := (*p.made)[0]
 	moved.done(a.Apply(1, "self", moved.cmd), nil)
 	s.stopExpiry()
@@ -209,7 +209,7 @@ func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
 	s.expiry, s.phase, s.epoch = 60, phaseSettling, 9
 	s.setDurable(true)
 	s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
-	a.n.b.journal.replication.propose()
+	a.n.replication.propose()
 	require.Positive(t, c.apply(a.n))
 	require.Empty(t, a.Numbers("m", 9))
 }

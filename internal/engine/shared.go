@@ -245,7 +245,7 @@ func (b *Broker) handOnIfAbsent(sc *scratch, m *subscription, group string) {
 		m.s.redispatch()
 		return
 	}
-	b.cluster.wg.Go(func() {
+	b.cluster.spawn(func() {
 		if b.cluster.lull(passPause) {
 			m.s.redispatch()
 		}

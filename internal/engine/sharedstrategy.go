@@ -202,16 +202,17 @@ type shareNode struct {
 func (n *clusterNode) pickShareNode(sc *scratch, c chooser, name string,
 	here fsm.Members,
 ) (peer *peerQueue, ok bool) {
-	nodes := sc.shares[:0]
+	w := workOf(sc)
+	nodes := w.shares[:0]
 	if here.All > 0 {
-		nodes = append(nodes, shareNode{n.self.Name, here})
+		nodes = append(nodes, shareNode{n.name(), here})
 	}
 	for rt := range n.state.Group(name) {
-		if rt.Node != n.self.Name {
+		if rt.Node != n.name() {
 			nodes = append(nodes, shareNode{rt.Node, rt.Members})
 		}
 	}
-	sc.shares = nodes
+	w.shares = nodes
 	slices.SortFunc(nodes, func(x, y shareNode) int { return strings.Compare(x.name, y.name) })
 	weight := func(s *shareNode) int { return s.members.Online }
 	total := 0
@@ -232,7 +233,7 @@ func (n *clusterNode) pickShareNode(sc *scratch, c chooser, name string,
 		if at -= weight(&nodes[i]); at >= 0 {
 			continue
 		}
-		if nodes[i].name == n.self.Name {
+		if nodes[i].name == n.name() {
 			return nil, true
 		}
 		return n.peer(nodes[i].name), true

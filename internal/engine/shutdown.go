@@ -92,8 +92,8 @@ func (b *Broker) drain(ctx context.Context) error {
 	b.sessions.closeLocal()
 	var err error
 	if b.cluster != nil {
-		b.cluster.awaitHandedOn(ctx)
-		err = b.cluster.stop(ctx)
+		b.cluster.node.awaitHandedOn(ctx)
+		err = b.cluster.node.stop(ctx)
 	}
 	b.retained.stop()
 	b.kill()

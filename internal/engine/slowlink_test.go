@@ -49,12 +49,12 @@ func TestSessionIsReadOverASlowLink(t *testing.T) {
 		}
 		store := &slowLink{each: storePatience / 50}
 		store.ops = append([]Op{s.metaOp()}, s.wholeOps()...)
-		shareLog(n.clusterNode, newCommonLog(store, n.b.log))
+		shareLog(n.clusterNode, newCommonLog(store, n.b.log, nil, nil))
 		o := &fsm.Owner{Home: "self", Epoch: 1, Settled: 1}
 		n.state.Facts().Owners["m"] = o
 		a := &adoption{sessions: []inherited{{ClientID: "m", Owner: *o, Kept: new(fsm.Session)}}}
 		done := make(chan struct{})
-		go func() { n.b.journal.homes.loadInherited(a); close(done) }()
+		go func() { n.homes.loadInherited(a); close(done) }()
 		time.Sleep(storePatience + time.Second)
 		require.NotNil(t, n.adoptions.unread.Load(), "messages for the session wait for too long")
 		time.Sleep(time.Minute)
@@ -94,10 +94,10 @@ func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 		s.expiry, s.durable = 60, true
 		store := &restlessStore{back: time.Now().Add(2 * storePatience)}
 		store.ops = []Op{s.metaOp()}
-		log := newCommonLog(store, n.b.log)
+		log := newCommonLog(store, n.b.log, nil, nil)
 		log.note = func([][]byte, *acceptance) {}
 		shareLog(n.clusterNode, log)
-		go n.b.journal.replication.run(n.life)
+		go n.replication.run(n.life)
 		go n.adoptions.run()
 		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
 		time.Sleep(4 * storePatience)
@@ -127,8 +127,8 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 				store.ops = slices.Clone(whole)
 				store.ops[i].Value = value
 				store.ops = append(store.ops, Op{Key: []byte{}, Value: value})
-				shareLog(n.clusterNode, newCommonLog(store, n.b.log))
-				kept, err := n.commonLog.load(t.Context(), "m", Fence{}, func() {})
+				shareLog(n.clusterNode, newCommonLog(store, n.b.log, nil, nil))
+				kept, err := n.loadStored(t.Context(), "m", Fence{}, func() {})
 				require.NoError(t, err)
 				require.Len(t, kept.Entries, 3-min(i, 1))
 				require.GreaterOrEqual(t, kept.Expiry, uint32(60))
@@ -156,7 +156,7 @@ func (s *narrow) CommitFenced(ctx context.Context, ops []Op, _ map[string]Fence)
 // time. Otherwise the node could store nothing any more.
 func TestJournalIsStoredOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newCommonLog(&narrow{bytes: storeChunk / 10}, slog.New(slog.DiscardHandler))
+		j := newCommonLog(&narrow{bytes: storeChunk / 10}, slog.New(slog.DiscardHandler), nil, nil)
 		j.note = func([][]byte, *acceptance) {}
 		for i := range 2 * storeChunk >> 14 {
 			j.write(strconv.Itoa(i), Fence{Epoch: 1}, nil,
@@ -182,7 +182,7 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			j := newCommonLog(&narrow{bytes: storeChunk / 8}, slog.New(slog.DiscardHandler))
+			j := newCommonLog(&narrow{bytes: storeChunk / 8}, slog.New(slog.DiscardHandler), nil, nil)
 			j.note = func([][]byte, *acceptance) {}
 			j.write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, storeChunk)})
 			ctx, cancel := context.WithCancel(t.Context())

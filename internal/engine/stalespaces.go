@@ -22,7 +22,7 @@ func (n *clusterNode) gone(spaces []staleSpace, done func(packets.ReasonCode)) {
 		done(packets.ServerShuttingDown)
 		return
 	}
-	n.wg.Go(func() {
+	n.spawn(func() {
 		ctx, cancel := context.WithTimeout(n.life, staleLimit)
 		defer cancel()
 		code := packets.Success
@@ -38,7 +38,7 @@ func (n *clusterNode) gone(spaces []staleSpace, done func(packets.ReasonCode)) {
 func (n *clusterNode) whyGone(ctx context.Context, sp staleSpace) packets.ReasonCode {
 	id, isSession := strings.CutPrefix(sp.space, sessionPrefix)
 	if !isSession {
-		if n.up.Load() && n.state.Store().Keeper != n.self.Name {
+		if n.isUp() && n.state.Store().Keeper != n.name() {
 			return packets.Success // the next keeper has written what belongs to all
 		}
 		return packets.ServerUnavailable
@@ -51,7 +51,7 @@ func (n *clusterNode) whyGone(ctx context.Context, sp staleSpace) packets.Reason
 		case <-time.After(staleLook):
 		case <-ctx.Done():
 			if n.life.Err() == nil {
-				n.b.log.Error("another cluster may be using the same store: it has a session that belongs to this node", "client_id", id)
+				n.log.Error("another cluster may be using the same store: it has a session that belongs to this node", "client_id", id)
 			}
 			return packets.ServerUnavailable
 		}
@@ -64,7 +64,7 @@ func (n *clusterNode) whyGone(ctx context.Context, sp staleSpace) packets.Reason
 func (n *clusterNode) hasGone(id string, fence Fence) (code packets.ReasonCode, gone bool) {
 	o := n.state.Owner(id)
 	switch {
-	case !n.up.Load():
+	case !n.isUp():
 		return packets.ServerUnavailable, true // this node was removed from the cluster
 	case o == nil:
 		return packets.Success, true // the session has ended
@@ -87,15 +87,14 @@ func (c *commonStore) awaitTaker(r *routing) {
 		c.awaitPatient(a, r.durability)
 		return
 	}
-	taker.mu.Lock()
-	fence := taker.fence
-	taker.mu.Unlock()
+	var fence Fence
+	taker.visit(func() { fence = taker.fence })
 	a.add()
-	stored := newAcceptance()
+	stored := newAcceptance(nil)
 	c.awaitPatient(stored, r.durability)
 	stored.begin(func(code packets.ReasonCode) {
 		if code == packets.ServerUnavailable {
-			code, _ = taker.b.cluster.hasGone(taker.clientID, fence)
+			code, _ = c.n.hasGone(taker.clientID, fence)
 		}
 		a.finish(code)
 	})

@@ -27,7 +27,7 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 			n := newSending(t)
 			n.c = agreeing{n.c.(idle)}
 			store := &heldStore{stale: []string{sessionPrefix + c.gone}}
-			j := newCommonLog(store, n.b.log)
+			j := newCommonLog(store, n.b.log, nil, nil)
 			shareLog(n.clusterNode, j)
 			j.stale = n.gone
 			j.note = func(_ [][]byte, wait *acceptance) {}
@@ -53,7 +53,7 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 			})
 			require.Empty(t, result)
 			n.state.Facts().Owners[c.gone] = lost
-			n.b.journal.replication.propose()
+			n.replication.propose()
 			for j.commit(t.Context()) {
 			}
 			require.Equal(t, c.want, <-result)

@@ -3,8 +3,6 @@ package engine
 import (
 	"fmt"
 	"io"
-	"math"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/dedup"
@@ -43,20 +41,18 @@ func (sm *stateMachine) Admits(node Node) error {
 func (sm *stateMachine) NodeUp(index uint64, node Node) {
 	n := (*clusterNode)(sm)
 	if n.isSelf(node) {
-		n.since.Store(index)
-		n.announced.Store(false)
-		n.up.Store(true)
+		n.joined(index)
 	}
 	n.state.AgreeOnSessions(node.Attributes[AttributeSessions])
-	n.rerouting.steps.Lock()
-	if n.state.Enter(node.Name, fsm.Member{Since: index, Reference: node.ServerReference}) {
-		n.inherit(index, node.Name, node.Name) // from its earlier incarnation
-	} else {
-		n.rejoin(index, node.Name)
-	}
-	n.rerouting.steps.Unlock()
+	n.rerouting.changeMembers(func() {
+		if n.state.Enter(node.Name, fsm.Member{Since: index, Reference: node.ServerReference}) {
+			n.inherit(index, node.Name, node.Name) // from its earlier incarnation
+		} else {
+			n.rejoin(index, node.Name)
+		}
+	})
 	if n.isSelf(node) {
-		n.wg.Go(joining{n, index}.run)
+		n.spawn(joining{n, index}.run)
 	}
 }
 
@@ -66,13 +62,13 @@ func (sm *stateMachine) NodeDown(index uint64, node Node, adopter string) {
 	if n.isSelf(node) {
 		n.givenUp()
 	}
-	n.rerouting.steps.Lock()
-	n.state.Leave(index, node.Name)
-	n.inherit(index, node.Name, adopter)
-	n.rerouting.steps.Unlock()
+	n.rerouting.changeMembers(func() {
+		n.state.Leave(index, node.Name)
+		n.inherit(index, node.Name, adopter)
+	})
 	n.handled.forget(node.Name)
-	if n.up.Load() {
-		n.wg.Go(func() {
+	if n.isUp() {
+		n.spawn(func() {
 			// While a restarted node replays the log, wills seem to be waiting that were
 			// published long ago.
 			if n.awaitServing(n.life) == nil {
@@ -85,22 +81,17 @@ func (sm *stateMachine) NodeDown(index uint64, node Node, adopter string) {
 // givenUp ends the service for all clients, after the cluster has removed this node. Other nodes
 // have inherited the sessions, or this node inherits them itself when it comes back.
 func (n *clusterNode) givenUp() {
-	n.up.Store(false)
-	n.tenure.Add(1)
-	n.memberships.end()
-	n.stir()
-	for _, s := range n.b.sessions.all() {
-		// This comes before the connections end, because this node may no longer hand on the
-		// messages that their clients have not acknowledged.
-		s.disown(phaseLost)
-	}
-	n.b.kickAll(n.goElsewhere("this node was separated from its cluster"))
+	n.evicted()
+	// This comes before the connections end, because this node may no longer hand on the messages
+	// that their clients have not acknowledged.
+	n.disownAll()
+	n.b.redirectAll("this node was separated from its cluster")
 	n.adoptions.add(&adoption{discard: true})
 }
 
 // isSelf reports whether node is the present process. The log may also have earlier runs of this
 // node.
-func (n *clusterNode) isSelf(node Node) bool {
+func (n *member) isSelf(node Node) bool {
 	return node.Name == n.self.Name &&
 		node.Attributes[AttributeRun] == n.self.Attributes[AttributeRun]
 }
@@ -109,17 +100,12 @@ func (n *clusterNode) isSelf(node Node) bool {
 func (sm *stateMachine) ServingChanged(serving bool) {
 	n := (*clusterNode)(sm)
 	if serving {
-		n.leased.Store(time.Now().UnixNano())
-		n.b.log.Info("serving clients", "node", n.self.Name)
+
+		n.log.Info("serving clients", "node", n.name())
 	} else if n.b.Running() == nil {
-		n.b.log.Warn("not serving clients: no lease from the cluster's leader", "node", n.self.Name)
+		n.log.Warn("not serving clients: no lease from the cluster's leader", "node", n.name())
 	}
-	if !serving {
-		n.leased.Store(math.MaxInt64)
-		n.tenure.Add(1)
-	}
-	n.lapse(serving)
-	n.stir()
+	n.leaseChanged(serving)
 }
 
 // The kinds of records that this package adds to a snapshot.
@@ -134,7 +120,7 @@ const (
 // Snapshot implements StateMachine.
 func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	var records [][]byte
-	for _, m := range sm.b.retained.names.Load().All {
+	for _, m := range sm.b.retained.all {
 		records = append(records, record.AppendMessage([]byte{snapRetained}, m))
 	}
 	for _, ban := range sm.b.bans.whole() {
@@ -147,14 +133,14 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 // Restore implements StateMachine.
 func (sm *stateMachine) Restore(src io.Reader) error {
 	n := (*clusterNode)(sm)
-	if n.up.Load() {
+	if n.isUp() {
 		// While the state is being replaced, no message may be routed, and sessions may exist
 		// here that the new state does not have. So this node drops them. The Replicator then
 		// announces the node again, and it inherits its sessions as after a restart.
 		n.givenUp()
 	}
 	// The snapshot does not tell who has had the messages that this node was sending; see isOver.
-	n.since.Store(math.MaxUint64)
+	n.forgetJoinIndex()
 	n.keeper.pause()
 	n.b.retained.clear()
 	n.b.bans.clear()
@@ -191,14 +177,14 @@ var _ fsm.Node = (*follower)(nil)
 
 // ClientClaimed implements fsm.Node.
 func (f *follower) ClientClaimed(node, clientID string, cleanStart bool) {
-	if n := (*clusterNode)(f); node != n.self.Name {
+	if n := (*clusterNode)(f); node != n.name() {
 		n.fence(clientID, cleanStart)
 	}
 }
 
 // WillClaimed implements fsm.Node.
 func (f *follower) WillClaimed(node, clientID string, epoch uint64, due bool) {
-	if n := (*clusterNode)(f); node == n.self.Name && n.up.Load() {
+	if n := (*clusterNode)(f); node == n.name() && n.isUp() {
 		n.reclaimed(clientID, epoch, due)
 	}
 }
@@ -215,7 +201,7 @@ func (f *follower) WillsChanged(index uint64, clientID string) {
 
 // SessionMoved implements fsm.Node.
 func (f *follower) SessionMoved(clientID, from, _ string) {
-	if n := (*clusterNode)(f); from == n.self.Name {
+	if n := (*clusterNode)(f); from == n.name() {
 		n.handedOver(clientID)
 	}
 }

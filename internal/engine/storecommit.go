@@ -91,8 +91,7 @@ func (j *storeLog) commit(life context.Context) (more bool) {
 		}
 	}
 	waiters := j.committed(units)
-	wait := newAcceptance()
-	wait.then = func(code packets.ReasonCode) { finishAll(waiters, code) }
+	wait := newAcceptance(func(code packets.ReasonCode) { finishAll(waiters, code) })
 	if then == nil {
 		then = j.settle
 	}
@@ -155,12 +154,7 @@ func (j *storeLog) committed(units []storeUnit) (done []storeWaiter) {
 }
 
 // makeRoom wakes those who wait for room. The caller holds mu.
-func (j *storeLog) makeRoom() {
-	if j.room != nil {
-		close(j.room)
-		j.room = nil
-	}
-}
+func (j *storeLog) makeRoom() { j.room.wakeAll() }
 
 // failed records that a commit has failed. The changes stay, and are tried again. If the store
 // has failed for too long, the waiters get an error.

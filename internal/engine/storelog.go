@@ -43,7 +43,7 @@ type storeLog struct {
 	// unsettled reports whether waiters must wait although there are no units. It is called with
 	// mu held.
 	unsettled func() bool
-	room      chan struct{} // closed when bytes falls; nil when nobody waits
+	room      broadcast // bytes has fallen
 	wake      chan struct{}
 }
 
@@ -176,7 +176,7 @@ func (j *storeLog) awaitAll(a *acceptance, patient bool) {
 }
 
 // flush returns when everything written so far is durable.
-func (j *storeLog) flush(ctx context.Context) error { return flush(ctx, j.await) }
+func (j *storeLog) flush(ctx context.Context) error { return awaitAcceptance(ctx, j.await) }
 
 // enqueue gives back one count of a, on another goroutine, when everything written so far is
 // durable.
@@ -195,6 +195,12 @@ func (j *storeLog) wait(a *acceptance, patient bool) {
 
 // refuses reports whether messages that must be stored are refused at present.
 func (j *storeLog) refuses() bool { return j.health.refuses() }
+
+// fails reports whether the last commit has failed.
+func (j *storeLog) fails() bool { return j.health.fails() }
+
+// countRefused counts a message that was refused because the store fails, for the log.
+func (j *storeLog) countRefused() { j.health.refused.Add(1) }
 
 // admit returns when the journal has room, or when ctx ends. While messages that must be stored
 // are refused, it does not wait.
@@ -219,23 +225,7 @@ func (j *storeLog) awaitRoom(ctx context.Context) error {
 // until returns when enough returns true. It calls enough, with mu held, whenever there may be more
 // room.
 func (j *storeLog) until(ctx context.Context, enough func() bool) error {
-	for {
-		j.mu.Lock()
-		if enough() {
-			j.mu.Unlock()
-			return nil
-		}
-		if j.room == nil {
-			j.room = make(chan struct{})
-		}
-		room := j.room
-		j.mu.Unlock()
-		select {
-		case <-room:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+	return j.room.until(ctx, &j.mu, enough)
 }
 
 // giveBack returns the room that enter has reserved, because the change has been written or is
@@ -248,10 +238,7 @@ func (j *storeLog) giveBack(bytes int) {
 }
 
 func (j *storeLog) signal() {
-	select {
-	case j.wake <- struct{}{}:
-	default:
-	}
+	notify(j.wake)
 }
 
 // takeWaiters removes and returns the waiters, and the patient ones only if patient is set.

@@ -15,7 +15,7 @@ type storeView struct {
 func (h commonHomes) lookAtStore(node string, step uint64) (v storeView, err error) {
 	n := h.n
 	if v.refuses = h.log.refuses(); !v.refuses {
-		err = n.refusals.awaitHeard(n, node)
+		err = n.awaitHeard(node)
 	}
 	// Sessions that have been read meanwhile may not exist yet.
 	for err == nil && step > n.adoptions.done.Load() {

@@ -38,7 +38,10 @@ var signKey, markKey = []byte{'s'}, []byte{'m'}
 
 // storeWatch checks the store for lost data.
 type storeWatch struct {
-	n         *clusterNode
+	k *keeper
+	// rewriteSessions is the argument of keeper.start.
+	rewriteSessions func(context.Context) (int, error)
+
 	space     string
 	run       uint64
 	number    uint64 // of the last sign that was written
@@ -50,9 +53,10 @@ type storeWatch struct {
 
 // watchStore checks for lost data, and then writes the data of this node again, until the node
 // stops.
-func (n *clusterNode) watchStore() {
+func (k *keeper) watchStore(rewriteSessions func(context.Context) (int, error)) {
+	n := k.n
 	w := &storeWatch{
-		n: n, space: signPrefix + n.self.Name, run: rand.Uint64(),
+		k: k, rewriteSessions: rewriteSessions, space: signPrefix + n.name(), run: rand.Uint64(),
 		fence: Fence{Epoch: uint64(time.Now().UnixNano())},
 	}
 	for {
@@ -60,9 +64,7 @@ func (n *clusterNode) watchStore() {
 		if w.confirmed == 0 {
 			pause = lookAgain // a loss before the first sign cannot be noticed
 		}
-		select {
-		case <-time.After(pause):
-		case <-n.life.Done():
+		if !sleep(n.life, pause) {
 			return
 		}
 		if n.serving() {
@@ -75,7 +77,7 @@ func (n *clusterNode) watchStore() {
 // this node again, so that the next call also notices a loss that happens meanwhile. Errors are
 // ignored, since the next call tries again.
 func (w *storeWatch) look() {
-	ctx, cancel := context.WithTimeout(w.n.life, storePatience)
+	ctx, cancel := context.WithTimeout(w.k.n.life, storePatience)
 	defer cancel()
 	if w.confirmed > 0 {
 		there, err := w.there(ctx)
@@ -84,18 +86,18 @@ func (w *storeWatch) look() {
 		}
 		if !there {
 			w.confirmed, w.lost = 0, true
-			w.n.b.log.Error("THE STORE HAS LOST DATA: it was emptied, or it restarted without data that it had confirmed. This node writes its data again.  "+
+			w.k.n.log.Error("THE STORE HAS LOST DATA: it was emptied, or it restarted without data that it had confirmed. This node writes its data again.  "+
 				"Configure the store so that it keeps all data: appendonly yes, maxmemory-policy noeviction",
-				"node", w.n.self.Name)
+				"node", w.k.n.name())
 		}
 	}
 	if w.restarted(ctx) && !w.lost {
 		w.lost = true
-		w.n.b.log.Warn("the store has restarted, or another server has taken over. This node writes its data again, since the last writes may be missing.",
-			"node", w.n.self.Name)
+		w.k.n.log.Warn("the store has restarted, or another server has taken over. This node writes its data again, since the last writes may be missing.",
+			"node", w.k.n.name())
 	}
 	w.number++
-	store := w.n.commonLog.store
+	store := w.k.log.store
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(record.New(), w.run),
 		w.number)
 	ops := []Op{{Space: w.space, Key: signKey, Value: value}}
@@ -104,7 +106,7 @@ func (w *storeWatch) look() {
 	}
 	// The store may also have lost its data while no node was running. The generation is 0 while
 	// the replicated state is being replaced.
-	if generation := w.n.generation(); w.confirmed == 0 && generation > 0 {
+	if generation := w.k.n.generation(); w.confirmed == 0 && generation > 0 {
 		ops = append(ops, Op{
 			Space: spaceCluster, Key: generationKey,
 			Value: codec.AppendUint(record.New(), generation),
@@ -117,22 +119,17 @@ func (w *storeWatch) look() {
 		w.fence.Epoch += signLeap
 	default:
 		w.confirmed = w.number
-		w.n.signed.Store(time.Now().UnixNano())
+		w.k.signed.Store(time.Now().UnixNano())
 		if w.lost {
 			w.lost = false
-			w.n.writeAgain(w.n.life)
+			w.writeAgain()
 		}
 	}
 }
 
-// canWrite reports whether this node has just written to the store.
-func (h commonHomes) canWrite() bool {
-	return !h.log.health.fails() && time.Since(time.Unix(0, h.n.signed.Load())) < 3*signLook
-}
-
 // restarted reports whether a server of the store has begun a new run since the last call.
 func (w *storeWatch) restarted(ctx context.Context) (is bool) {
-	teller, ok := w.n.commonLog.store.(RunTeller)
+	teller, ok := w.k.log.store.(RunTeller)
 	if !ok {
 		return false
 	}
@@ -156,7 +153,7 @@ func (w *storeWatch) restarted(ctx context.Context) (is bool) {
 // one.
 func (w *storeWatch) there(ctx context.Context) (there bool, err error) {
 	marked, signed := false, false
-	err = w.n.commonLog.store.Scan(ctx, w.space, nil, func(key, value []byte) error {
+	err = w.k.log.store.Scan(ctx, w.space, nil, func(key, value []byte) error {
 		r, err := record.Open(value)
 		if err != nil {
 			return err
@@ -173,14 +170,14 @@ func (w *storeWatch) there(ctx context.Context) (there bool, err error) {
 	return marked && signed, err
 }
 
-// writeAgain writes the data of this node to a store that has lost it. The journal never has more
-// than a part of that data, whether the store works or not.
-func (n *clusterNode) writeAgain(ctx context.Context) {
+// rewriteSessions writes the sessions of this node to a shared store that has lost them. The
+// journal never has more than a part of them, whether the store works or not.
+func (n *clusterState) rewriteSessions(ctx context.Context) (count int, err error) {
 	j := n.commonLog
-	count := 0
+
 	for _, s := range n.b.sessions.all() {
-		if j.awaitRoom(ctx) != nil {
-			return
+		if err := j.awaitRoom(ctx); err != nil {
+			return count, err
 		}
 		s.mu.Lock()
 		switch {
@@ -188,22 +185,37 @@ func (n *clusterNode) writeAgain(ctx context.Context) {
 			s.rewrite = true // it is written when the adoption ends
 			count++
 		case s.durable && (s.phase == phaseHome || s.phase == phaseDeparting), s.isEnding():
-			j.writeWhole(s)
+			s.writeWhole()
 			count++
 		}
 		s.mu.Unlock()
 	}
-	n.keeper.mu.Lock()
-	keeps := n.keeper.fence != Fence{}
-	if keeps {
-		n.keeper.levelAgain()
-	}
-	n.keeper.mu.Unlock()
-	n.b.log.Info("the store gets the data of this node again", "node", n.self.Name,
-		"sessions", count, "retained_and_bans", keeps)
+	return count, nil
 }
 
 // generation returns the number of the cluster from the replicated state.
-func (n *clusterNode) generation() uint64 {
+func (n *member) generation() uint64 {
 	return fsm.GenerationOf(n.state.Epoch())
+}
+
+// canWrite reports whether this node has just written to the store.
+func (k *keeper) canWrite() bool {
+	return !k.log.fails() && time.Since(time.Unix(0, k.signed.Load())) < 3*signLook
+}
+
+// writeAgain writes the data of this node to a store that has lost it.
+func (w *storeWatch) writeAgain() {
+	k := w.k
+	count, err := w.rewriteSessions(k.n.life)
+	if err != nil {
+		return
+	}
+	k.mu.Lock()
+	keeps := k.fence != Fence{}
+	if keeps {
+		k.levelAgain()
+	}
+	k.mu.Unlock()
+	k.n.log.Info("the store gets the data of this node again", "node", k.n.name(),
+		"sessions", count, "retained_and_bans", keeps)
 }

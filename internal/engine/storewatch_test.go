@@ -52,8 +52,8 @@ func (s *forgetful) Scan(_ context.Context, _ string, _ []byte,
 // for its last sign and before it writes the next one.
 func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 	store := &forgetful{entries: make(map[string][]byte)}
-	k := keeping(t, store, 0)
-	w := &storeWatch{n: k.n, space: signPrefix + "x", run: 1}
+	k := keeping(t, store, 0).keeper
+	w := &storeWatch{k: k, rewriteSessions: noSessions, space: signPrefix + "x", run: 1}
 	w.look()
 	w.look()
 	k.ready = true
@@ -71,8 +71,8 @@ func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 // before it has their next signs.
 func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
 	store := &forgetful{entries: make(map[string][]byte)}
-	k := keeping(t, store, 0)
-	w := &storeWatch{n: k.n, space: signPrefix + "x", run: 1}
+	k := keeping(t, store, 0).keeper
+	w := &storeWatch{k: k, rewriteSessions: noSessions, space: signPrefix + "x", run: 1}
 	w.look()
 	k.ready = true
 	clear(store.entries)
@@ -90,13 +90,14 @@ func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 	for _, p := range []phase{phaseHome, phaseDeparting, phaseAdopting, phaseOver} {
 		t.Run(p.String(), func(t *testing.T) {
-			k := keeping(t, new(emptyStore), 0)
-			j := k.n.commonLog
-			s := k.n.b.newSession("x")
-			s.phase, s.durable, s.expiry, s.away = p, p != phaseAdopting, 60, k.n.b.now()
+			n := keeping(t, new(emptyStore), 0)
+			j := n.commonLog
+			s := n.b.newSession("x")
+			s.phase, s.durable, s.expiry, s.away = p, p != phaseAdopting, 60, n.b.now()
 			s.core.Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
-			k.n.b.sessions.put(s)
-			k.n.writeAgain(t.Context())
+			n.b.sessions.put(s)
+			_, err := n.rewriteSessions(t.Context())
+			require.NoError(t, err)
 			if p == phaseAdopting {
 				s.adoptionEnds()
 				s.stopExpiry()
@@ -118,7 +119,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(emptyStore)
 		store.away.Store(true)
-		n := keeping(t, store, 0).n
+		n := keeping(t, store, 0)
 		j := n.commonLog
 		const sessions, size = 200, 1 << 20
 		m := &core.Message{TopicName: "t", Payload: make([]byte, size)}
@@ -130,7 +131,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() { j.run(n.life) })
-		wg.Go(func() { n.writeAgain(n.life) })
+		wg.Go(func() { _, _ = n.rewriteSessions(n.life) })
 		defer wg.Wait()
 		defer n.cancel()
 		written := func() (waiting int, all uint64) {
@@ -147,3 +148,5 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 		require.GreaterOrEqual(t, all, uint64(sessions))
 	})
 }
+
+func noSessions(context.Context) (int, error) { return 0, nil }

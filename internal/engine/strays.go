@@ -4,7 +4,7 @@ import "github.com/shoalmq/shoal/packets"
 
 // discardAll deletes all sessions after the cluster has removed this node, since its heirs have
 // them.
-func (n *clusterNode) discardAll() {
+func (n *clusterState) discardAll() {
 	for _, s := range n.b.sessions.all() {
 		if s.isElsewhere() || n.isStray(s) { // otherwise the session has moved here since
 			s.abandon()
@@ -16,11 +16,11 @@ func (n *clusterNode) discardAll() {
 
 // isStray reports whether a session exists here although the replicated log never named this node
 // as its home. This happens when its CONNECT was not accepted.
-func (n *clusterNode) isStray(s *session) bool {
+func (n *clusterState) isStray(s *session) bool {
 	s.mu.Lock()
 	arrives := s.phase.arrives()
 	s.mu.Unlock()
-	return !arrives && !n.state.IsHome(n.self.Name, s.clientID)
+	return !arrives && !n.state.IsHome(n.name(), s.clientID)
 }
 
 // disown records that another node has the session, so that this node no longer stores its
@@ -38,7 +38,7 @@ func (s *session) abandon() {
 	c := s.letGo()
 	s.disown(phaseMoved) // has no effect if the phase is phaseLost already
 	s.mu.Lock()
-	s.b.journal.replication.drop(s)
+	s.b.journal.drop(s)
 	s.mu.Unlock()
 	s.moveEnds(packets.ServerUnavailable)
 	if c != nil {

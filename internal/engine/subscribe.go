@@ -280,7 +280,7 @@ func (b *Broker) settle(ctx context.Context, subs []*subscription, d Durability)
 	if b.cluster == nil {
 		return nil
 	}
-	if err := b.cluster.routes.settle(ctx, subs); err != nil || !retained {
+	if err := b.cluster.awaitRoutes(ctx, subs); err != nil || !retained {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, subscribeTimeout)
@@ -319,7 +319,7 @@ func (c *conn) handleUnsubscribe(sc *scratch, p *packets.Unsubscribe) (ended, bo
 		sc.flush()
 		// The subscription no longer exists on this node. An error in telling the others is not
 		// worth a refusal.
-		_ = cl.routes.settle(ctx, gone)
+		_ = cl.awaitRoutes(ctx, gone)
 	}
 	if err := c.s.flushJournal(ctx, c.durability); err != nil {
 		return ended{code: packets.ImplementationSpecificError, err: err, notify: true}, false

@@ -131,9 +131,9 @@ func (b *Broker) addSubscription(sub, old *subscription) {
 	if old != nil {
 		return
 	}
-	b.sys.watch(sub, 1)
+	b.sys.watch(sub.match, 1)
 	if b.cluster != nil {
-		b.cluster.routes.add(sub)
+		b.cluster.routes.add(sub.filter)
 	}
 }
 
@@ -143,9 +143,9 @@ func (b *Broker) removeSubscription(sub *subscription) {
 	} else {
 		b.index.Remove(sub.match, sub)
 	}
-	b.sys.watch(sub, -1)
+	b.sys.watch(sub.match, -1)
 	if b.cluster != nil {
-		b.cluster.routes.remove(sub)
+		b.cluster.routes.remove(sub.filter)
 	}
 }
 

@@ -13,9 +13,9 @@ import "context"
 
 // putArriving makes a session that is moving here the session of its client. It returns
 // errMoveAgain if this node has become the heir. The session must not have subscriptions yet.
-func (n *clusterNode) putArriving(s *session) error {
+func (n *clusterState) putArriving(s *session) error {
 	old := n.b.sessions.get(s.clientID) // before the check, so that it is not the inherited one
-	if n.state.IsHome(n.self.Name, s.clientID) {
+	if n.state.IsHome(n.name(), s.clientID) {
 		return errMoveAgain
 	}
 	if old != nil { // from an earlier move
@@ -23,7 +23,7 @@ func (n *clusterNode) putArriving(s *session) error {
 	}
 	s.enrol()
 	// If the inheritance has begun meanwhile, it has not seen s. Then s must collect nothing.
-	if !n.b.sessions.putAfter(old, s) || n.state.IsHome(n.self.Name, s.clientID) {
+	if !n.b.sessions.putAfter(old, s) || n.state.IsHome(n.name(), s.clientID) {
 		return errMoveAgain
 	}
 	s.forgetEarlierDeliveries()
@@ -32,7 +32,7 @@ func (n *clusterNode) putArriving(s *session) error {
 
 // putInherited makes an inherited session the session of its client, in place of old, which was
 // abandoned or is nil.
-func (n *clusterNode) putInherited(old, s *session) {
+func (n *clusterState) putInherited(old, s *session) {
 	for !n.b.sessions.putAfter(old, s) {
 		if old = n.b.sessions.get(s.clientID); old == nil {
 			continue
@@ -49,7 +49,7 @@ func (n *clusterNode) putInherited(old, s *session) {
 // errStoreAway if the adoption of the session has to wait for the shared store.
 func (n *clusterNode) awaitInherited(ctx context.Context, id string) error {
 	var step uint64
-	if o := n.state.Owner(id); o != nil && o.Home == n.self.Name {
+	if o := n.state.Owner(id); o != nil && o.Home == n.name() {
 		step = o.Since
 	}
 	// The replicated state names the heir before the adoption is queued.
@@ -81,3 +81,6 @@ func (s *session) forgetEarlierDeliveries() {
 		s.b.cluster.state.Delivered.ForgetLocalOf(s.clientID)
 	}
 }
+
+// belongToTerm sets the term of this node in which it has inherited the session.
+func (s *session) belongToTerm(term uint64) { s.membership.Store(term) }

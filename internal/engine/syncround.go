@@ -22,27 +22,28 @@ import (
 //
 // While one round is in progress, all new callers wait for the next one.
 type syncRounds struct {
-	n    *clusterNode
+	n    *member
 	wake chan struct{} // capacity 1
 	// begun and over are the numbers of the last rounds that have begun and ended. needed is the
 	// first one after which this node has applied all messages with RETAIN that it has routed.
 	begun, over, needed atomic.Uint64
 
+	// retaining counts retained messages that are not in the replicated log yet.
+	retaining gate
+	// lastRetained is a number of commands, with which a node has applied all messages that this
+	// node has retained, except for those in retaining.
+	lastRetained atomic.Uint64
+
 	mu   sync.Mutex
 	next chan struct{} // closed when the next round is over
 }
-
-func (q *syncRounds) init(n *clusterNode) { q.n, q.wake = n, make(chan struct{}, 1) }
 
 // await returns after a round that begins after the call.
 func (q *syncRounds) await(ctx context.Context) error {
 	q.mu.Lock()
 	if q.next == nil {
 		q.next = make(chan struct{})
-		select {
-		case q.wake <- struct{}{}:
-		default:
-		}
+		notify(q.wake)
 	}
 	over := q.next
 	q.mu.Unlock()
@@ -80,7 +81,7 @@ func (q *syncRounds) run() {
 		q.next = nil
 		q.mu.Unlock()
 		number := q.begun.Add(1)
-		if q.n.sync(q.n.life) != nil {
+		if q.sync(q.n.life) != nil {
 			return // without closing over, which would mean success
 		}
 		q.over.Store(number)
@@ -89,13 +90,13 @@ func (q *syncRounds) run() {
 }
 
 // sync is one round. It waits for a node until that answers or is lost.
-func (n *clusterNode) sync(ctx context.Context) error {
-	applied := n.state.Applied()
+func (q *syncRounds) sync(ctx context.Context) error {
+	applied := q.n.state.Applied()
 	var wg sync.WaitGroup
-	for _, node := range n.members() {
-		wg.Go(func() { n.askSync(ctx, node, applied) })
+	for _, node := range q.n.members() {
+		wg.Go(func() { q.askSync(ctx, node, applied) })
 	}
-	err := n.retaining.pass(ctx)
+	err := q.retaining.pass(ctx)
 	wg.Wait()
 	return errors.Join(err, ctx.Err())
 }
@@ -107,27 +108,24 @@ const detourAfter = 200 * time.Millisecond
 // askSync returns when a node has applied a number of commands, and this node has applied what that
 // one had retained before; or when the node is lost. The link to it may be interrupted although it
 // is a member of the cluster, so its answer may come through another node.
-func (n *clusterNode) askSync(ctx context.Context, node string, applied uint64) {
-	ctx, cancel := contextWhile(ctx, func() bool { return n.isMember(node) })
+func (q *syncRounds) askSync(ctx context.Context, node string, applied uint64) {
+	ctx, cancel := contextWhile(ctx, func() bool { return q.n.isMember(node) })
 	defer cancel()
 	request := codec.AppendUint(codec.AppendString(request(callSync), node), applied)
 	ask := func(via string) {
 		for ctx.Err() == nil {
-			if n.askSyncOnce(ctx, via, request) == nil {
+			if q.askSyncOnce(ctx, via, request) == nil {
 				cancel()
 				return
 			}
-			select {
-			case <-time.After(homePause):
-			case <-ctx.Done():
-			}
+			sleep(ctx, homePause)
 		}
 	}
 	var detours sync.WaitGroup
 	detours.Add(1)
 	late := time.AfterFunc(detourAfter, func() {
 		defer detours.Done()
-		for _, via := range n.members() {
+		for _, via := range q.n.members() {
 			if via != node {
 				detours.Go(func() { ask(via) })
 			}
@@ -140,8 +138,8 @@ func (n *clusterNode) askSync(ctx context.Context, node string, applied uint64) 
 	detours.Wait()
 }
 
-func (n *clusterNode) askSyncOnce(ctx context.Context, via string, request []byte) error {
-	answer, err := n.c.Call(ctx, via, request)
+func (q *syncRounds) askSyncOnce(ctx context.Context, via string, request []byte) error {
+	answer, err := q.n.c.Call(ctx, via, request)
 	if err != nil {
 		return err
 	}
@@ -153,42 +151,53 @@ func (n *clusterNode) askSyncOnce(ctx context.Context, via string, request []byt
 	if r.Err() != nil {
 		return r.Err()
 	}
-	return n.applied.await(ctx, retained)
+	return q.n.applied.await(ctx, retained)
 }
 
 // serveSync answers callSync, when this node has applied as many commands as the caller, and
 // everything that it had retained before. The answer says how many commands include that. If
 // another node is meant, this one passes the question on.
-func (n *clusterNode) serveSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
+func (q *syncRounds) serveSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
 	node, applied := r.String(), r.Uint()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	if node != n.self.Name {
-		return n.c.Call(ctx, node,
+	if node != q.n.name() {
+		return q.n.c.Call(ctx, node,
 			codec.AppendUint(codec.AppendString(request(callSync), node), applied))
 	}
-	if err := n.applied.await(ctx, applied); err != nil {
+	if err := q.n.applied.await(ctx, applied); err != nil {
 		return nil, err
 	}
-	if err := n.retaining.pass(ctx); err != nil {
+	if err := q.retaining.pass(ctx); err != nil {
 		return nil, err
 	}
-	return codec.AppendUint(record.New(), n.lastRetained.Load()), nil
+	return codec.AppendUint(record.New(), q.lastRetained.Load()), nil
 }
 
 // isRetained is called when this node has applied a message that it has retained, or if it never
 // will.
-func (n *clusterNode) isRetained(entered uint32) {
-	storeMax(&n.lastRetained, n.state.Applied())
-	n.retaining.leave(entered)
+func (q *syncRounds) isRetained(entered uint32) {
+	storeMax(&q.lastRetained, q.n.state.Applied())
+	q.retaining.leave(entered)
 }
 
-// storeMax sets v to value, unless it is greater already.
-func storeMax(v *atomic.Uint64, value uint64) {
-	for now := v.Load(); now < value; now = v.Load() {
-		if v.CompareAndSwap(now, value) {
-			return
-		}
-	}
+// newSyncRounds returns the rounds of a node.
+func newSyncRounds(n *member) *syncRounds {
+	q := &syncRounds{n: n, wake: make(chan struct{}, 1)}
+	q.retaining.init()
+	return q
 }
+
+// nextRound returns the number of the first round that begins after the call.
+func (q *syncRounds) nextRound() uint64 { return q.begun.Load() + 1 }
+
+// lastRound returns the number of the last round that has ended.
+func (q *syncRounds) lastRound() uint64 { return q.over.Load() }
+
+// beginRetain is called before this node proposes a retained message. The result is for isRetained.
+func (q *syncRounds) beginRetain() uint32 { return q.retaining.enter() }
+
+// awaitProposed returns when the replicated log has the retained messages that this node has
+// proposed so far.
+func (q *syncRounds) awaitProposed(ctx context.Context) error { return q.retaining.pass(ctx) }

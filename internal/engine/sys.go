@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"fmt"
 	"runtime"
 	"runtime/debug"
@@ -37,7 +38,7 @@ func isSys(topic string) bool {
 // sysTree publishes the $SYS tree. Only its own goroutine uses it, except where a comment says
 // otherwise.
 type sysTree struct {
-	b        *Broker
+	b        sysBroker
 	interval time.Duration
 	started  time.Time
 	load     *sysLoads
@@ -71,7 +72,7 @@ func (t *sysTree) recentValues(now time.Time) []sysValue {
 	return r.list
 }
 
-func newSysTree(b *Broker, interval time.Duration) *sysTree {
+func newSysTree(b sysBroker, interval time.Duration) *sysTree {
 	if interval == 0 {
 		interval = sysDefault
 	}
@@ -81,16 +82,16 @@ func newSysTree(b *Broker, interval time.Duration) *sysTree {
 	return &sysTree{b: b, interval: interval, load: new(sysLoads), last: make(map[string]string)}
 }
 
-// run publishes until the broker has drained.
-func (t *sysTree) run() {
+// run publishes until ctx ends.
+func (t *sysTree) run(ctx context.Context) {
 	tick := time.NewTicker(t.interval)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
-			t.load.update(t.b.Metrics(), t.interval)
+			t.load.update(t.b.counters(), t.interval)
 			t.publish(now)
-		case <-t.b.life.Done():
+		case <-ctx.Done():
 			return
 		}
 	}
@@ -102,24 +103,20 @@ func (t *sysTree) publish(now time.Time) {
 		clear(t.last) // later subscribers get all values
 		return
 	}
-	sc := t.b.scratch()
-	defer sc.release()
+	var changed []sysValue
 	for _, v := range t.values(now) {
-		if t.last[v.topic] == v.text {
-			continue
+		if t.last[v.topic] != v.text {
+			t.last[v.topic] = v.text
+			changed = append(changed, v)
 		}
-		t.last[v.topic] = v.text
-		p := packets.Publish{TopicName: v.topic, Payload: []byte(v.text), Retain: true}
-		sc.r.deliveryQoS = packets.Optional[packets.QoS]{}
-		sc.r.begin(&p, "", nil, sc)
-		t.b.routeHere(sc)
 	}
+	t.b.publish(changed)
 }
 
 // watch counts the subscriptions to the tree, so that values are calculated only if there are
 // any. t may be nil.
-func (t *sysTree) watch(sub *subscription, n int64) {
-	if t != nil && watchesSys(sub.match) {
+func (t *sysTree) watch(filter string, n int64) {
+	if t != nil && watchesSys(filter) {
 		t.watched.Add(n)
 	}
 }
@@ -132,6 +129,13 @@ func watchesSys(filter string) bool { return strings.HasPrefix(filter, sysPrefix
 func (b *Broker) routeHere(sc *scratch) {
 	sc.match()
 	b.routeLocal(sc, true)
+}
+
+// routeToSessions delivers the message in sc.r to the subscriptions on this node that are not
+// shared.
+func (b *Broker) routeToSessions(sc *scratch) {
+	sc.match()
+	b.routeLocal(sc, false)
 }
 
 // messages returns the values that match a filter as retained messages. It may be called on any
@@ -154,13 +158,8 @@ type sysValue struct{ topic, text string }
 
 // values returns the present values of the whole tree. It may be called on any goroutine.
 func (t *sysTree) values(now time.Time) []sysValue {
-	b := t.b
-	m := b.Metrics()
-	var dropped uint64
-	for _, n := range m.Dropped {
-		dropped += n
-	}
-	inFlight, queued, queuedBytes := b.sessions.weigh()
+	m, c := t.b.counters(), t.b.census()
+	dropped := m.totalDropped()
 	heap, most := heapBytes()
 	uptime := int64(now.Sub(t.started) / time.Second)
 	online := m.Sessions - m.SessionsOffline
@@ -192,7 +191,7 @@ func (t *sysTree) values(now time.Time) []sysValue {
 	number("packets/sent", m.PacketsSent)
 	number("messages/received", m.PacketsReceived) // mosquitto counts packets of all types here
 	number("messages/sent", m.PacketsSent)
-	count("messages/inflight", inFlight)
+	count("messages/inflight", c.inFlight)
 	number("messages/dropped", dropped)
 	number("publish/messages/received", m.MessagesReceived)
 	number("publish/messages/sent", m.PublishesSent)
@@ -202,20 +201,20 @@ func (t *sysTree) values(now time.Time) []sysValue {
 
 	count("retained", m.RetainedMessages)
 	count("retained messages/count", m.RetainedMessages)
-	count("messages/stored", queued+m.RetainedMessages)
-	count("store/messages/count", queued+m.RetainedMessages)
-	count("store/messages/bytes", queuedBytes)
-	subscriptions, shared := b.countSubscriptions()
-	count("subscriptions", subscriptions)
-	count("subscriptions/count", subscriptions)
-	count("shared_subscriptions/count", shared)
+	count("messages/stored", c.queued+m.RetainedMessages)
+	count("store/messages/count", c.queued+m.RetainedMessages)
+	count("store/messages/bytes", c.queuedBytes)
+
+	count("subscriptions", c.subscriptions)
+	count("subscriptions/count", c.subscriptions)
+	count("shared_subscriptions/count", c.shared)
 
 	number("heap/current", heap)
 	number("heap/maximum", most)
 	number("system/memory", heap)
 	count("system/threads", runtime.NumGoroutine())
-	if b.cluster != nil {
-		text("node", b.cluster.self.Name)
+	if c.node != "" {
+		text("node", c.node)
 		number("cluster/messages/forwarded", m.MessagesForwarded)
 		number("cluster/messages/received", m.MessagesFromNodes)
 	}
@@ -281,3 +280,22 @@ func Version() string {
 	}
 	return unknown
 }
+
+// sysBroker is what the tree needs from its broker.
+type sysBroker interface {
+	// counters is cheap; the time that census takes grows with the number of sessions.
+	counters() Metrics
+	census() sysCensus
+	// publish sends the values to the subscribers on this node.
+	publish(values []sysValue)
+}
+
+// sysCensus has the values of the tree that are not among the Metrics.
+type sysCensus struct {
+	node                          string // "" without a cluster
+	inFlight, queued, queuedBytes int    // messages in the sessions of this node
+	subscriptions, shared         int
+}
+
+// start records when the broker has started. It precedes all other calls.
+func (t *sysTree) start() { t.started = time.Now() }

@@ -33,11 +33,8 @@ var sysLoadSpans = [...]struct {
 	minutes float64
 }{{"1min", 1}, {"5min", 5}, {"15min", 15}}
 
-func (m *Metrics) loadCounts() [len(sysLoadNames)]uint64 {
-	var dropped uint64
-	for _, n := range m.Dropped {
-		dropped += n
-	}
+func loadCounts(m *Metrics) [len(sysLoadNames)]uint64 {
+	dropped := m.totalDropped()
 	return [...]uint64{
 		m.PacketsReceived, m.PacketsSent, m.MessagesReceived, m.PublishesSent, dropped,
 		m.BytesReceived, m.BytesSent,
@@ -49,7 +46,7 @@ func (m *Metrics) loadCounts() [len(sysLoadNames)]uint64 {
 func (l *sysLoads) update(m Metrics, interval time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, total := range m.loadCounts() {
+	for i, total := range loadCounts(&m) {
 		load := &l.loads[i]
 		now := float64(total-load.total) / interval.Minutes()
 		load.total = total

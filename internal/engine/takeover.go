@@ -80,13 +80,13 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 		return 0, nil, fmt.Errorf("claim client: %w", asError(result))
 	}
 	if w != nil {
-		w.epoch = c.Epoch
+		w.claimed(c.Epoch)
 	}
 	m := fsm.Move{ClientID: id, Claimed: c, What: fsm.Whole, Expiry: expiry}
 	if s, err = n.bring(ctx, &m, cleanStart); err != nil {
 		return 0, nil, err
 	}
-	if m.Home == n.self.Name {
+	if m.Home == n.name() {
 		s, err := n.stillHere(ctx, id, cleanStart)
 		return c.Epoch, s, err
 	}
@@ -96,7 +96,7 @@ func (n *clusterNode) claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 			m.What = fsm.Discarded
 		}
 	}
-	if err := n.b.journal.homes.settle(ctx, s, m); err != nil {
+	if err := n.homes.settle(ctx, s, m); err != nil {
 		return 0, nil, err
 	}
 	return c.Epoch, s, nil
@@ -116,11 +116,11 @@ func (n *clusterNode) atHome(ctx context.Context, id string) (*session, error) {
 		}
 		return s, nil
 	}
-	in := n.state.Kept(n.self.Name, id)
+	in := n.state.Kept(n.name(), id)
 	if in == nil {
 		return nil, nil
 	}
-	if found, err := n.b.journal.homes.load(ctx, in); !found {
+	if found, err := n.homes.load(ctx, in); !found {
 		return nil, err
 	}
 	s := n.makeInherited(in)

@@ -161,7 +161,7 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	a := b.totals.Open(b.tenantOfPublisher(publisher))
 	defer b.totals.Close(a)
 	bytes, messages := int64(len(p.TopicName)+len(p.Payload)), int64(1)
-	if old, known := b.retained.names.Load().Get(p.TopicName); known {
+	if old, known := b.retained.get(p.TopicName); known {
 		messages, bytes = 0, bytes-retainedBytes(old)
 	}
 	for kind, n := range map[quota.Kind]int64{

@@ -32,7 +32,7 @@ const (
 
 // awaitTurn returns when this node may connect to the session id, with the epoch of the last
 // claim that it knew then.
-func (b *Broker) awaitTurn(ctx context.Context, id string) (follows uint64, err error) {
+func awaitTurn(ctx context.Context, b *Broker, id string) (follows uint64, err error) {
 	if b.cluster == nil {
 		return 0, nil
 	}
@@ -44,11 +44,11 @@ func (b *Broker) awaitTurn(ctx context.Context, id string) (follows uint64, err 
 		if err := b.cluster.awaitServing(ctx); err != nil {
 			return 0, err
 		}
-		node, epoch := b.cluster.whereOwn(id)
-		if node == "" || node == b.cluster.self.Name {
+		node, epoch := whereOwn(b.cluster.member, id)
+		if node == "" || node == b.cluster.name() {
 			return epoch, nil
 		}
-		switch b.cluster.askOwn(ctx, node, id) {
+		switch askOwn(ctx, b.cluster.member, node, id) {
 		case ownUnwanted:
 			return epoch, nil
 		case ownConnected, ownUnknown:
@@ -62,7 +62,7 @@ func (b *Broker) awaitTurn(ctx context.Context, id string) (follows uint64, err 
 		case <-timer.C:
 		case <-ctx.Done():
 			return 0, ctx.Err()
-		case <-b.hurry:
+		case <-b.stopping():
 			return 0, ErrClosed
 		}
 	}
@@ -70,7 +70,7 @@ func (b *Broker) awaitTurn(ctx context.Context, id string) (follows uint64, err 
 
 // whereOwn returns the node to which the session's client is connected, or otherwise the
 // session's home, and the epoch of the last claim. node is "" if there is no session.
-func (n *clusterNode) whereOwn(id string) (node string, epoch uint64) {
+func whereOwn(n *member, id string) (node string, epoch uint64) {
 	o := n.state.Owner(id)
 	switch {
 	case o == nil:
@@ -82,7 +82,7 @@ func (n *clusterNode) whereOwn(id string) (node string, epoch uint64) {
 }
 
 // askOwn asks a node for its state of a session.
-func (n *clusterNode) askOwn(ctx context.Context, node, id string) byte {
+func askOwn(ctx context.Context, n *member, node, id string) byte {
 	ctx, cancel := context.WithTimeout(ctx, servingPatience)
 	defer cancel()
 	answer, err := n.c.Call(ctx, node, codec.AppendString(request(callOwn), id))
@@ -101,17 +101,13 @@ func (n *clusterNode) askOwn(ctx context.Context, node, id string) byte {
 }
 
 // serveOwnState answers callOwn.
-func (n *clusterNode) serveOwnState(id string) []byte {
+func serveOwnState(b *Broker, id string) []byte {
 	state := ownUnwanted
-	if n.b.own.has(id) {
+	if b.own.has(id) {
 		state = ownWanted
 	}
-	if s := n.b.sessions.get(id); s != nil {
-		s.mu.Lock()
-		if s.conn != nil {
-			state = ownConnected
-		}
-		s.mu.Unlock()
+	if b.isConnected(id) {
+		state = ownConnected
 	}
 	return answer(state)
 }

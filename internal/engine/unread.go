@@ -37,7 +37,7 @@ func (q *adoptions) canNotRead(sessions []*fsm.Session) {
 	q.held = nil
 	q.stir()
 	q.mu.Unlock()
-	q.n.b.journal.replication.release()
+	q.n.replication.release()
 	for _, h := range inOrder(held) {
 		q.holdNoLonger(x, h)
 	}
@@ -121,11 +121,11 @@ func (n *clusterNode) waitsForStore(id string) bool {
 		return false
 	}
 	o := n.state.Owner(id)
-	return o != nil && o.Home == n.self.Name && o.Since > n.adoptions.done.Load()
+	return o != nil && o.Home == n.name() && o.Since > n.adoptions.done.Load()
 }
 
 // hasWaited reports whether reading has taken so long since a given time that nobody should wait
 // for it any longer.
 func (n *clusterNode) hasWaited(since time.Time) bool {
-	return time.Since(since) >= storePatience || n.b.journal.refuses()
+	return time.Since(since) >= storePatience || n.storeRefuses()
 }

@@ -51,15 +51,15 @@ func (r *replication) again(g *changeGroup) {
 	if errors.Is(g.err, ErrClosed) {
 		return
 	}
-	r.n.b.log.Warn("the cluster did not accept changes of sessions; they are sent again",
+	r.n.log.Warn("the cluster did not accept changes of sessions; they are sent again",
 		"sessions", len(g.changed), "error", g.err)
 	repeat := func() {
 		for _, s := range g.changed {
-			s.mu.Lock()
-			if (s.durable && s.phase.lives() || s.isEnding()) && r.n.life.Err() == nil {
-				r.whole(s)
-			}
-			s.mu.Unlock()
+			s.visit(func() {
+				if s.needsStoring() && r.n.life.Err() == nil {
+					r.whole(s)
+				}
+			})
 		}
 	}
 	if !g.owed {

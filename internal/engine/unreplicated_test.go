@@ -48,7 +48,7 @@ func withRejection(t *testing.T, err error, test func(*testing.T, *sending, reje
 
 // replicate starts to propose changes, and returns when those so far have their result.
 func (s *sending) replicate() {
-	s.wg.Go(func() { s.b.journal.replication.run(s.life) })
+	s.wg.Go(func() { s.replication.run(s.life) })
 	synctest.Wait()
 }
 
@@ -98,7 +98,7 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		n.cancel()
-		r, a := n.b.journal.replication, newAcceptance()
+		r, a := n.replication, newAcceptance(nil)
 		n.lastingSession("m")
 		g := r.propose()
 		r.await(a, DurabilityFsync)
@@ -111,7 +111,7 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 	for name, propose := range map[string]func(*sending){
 		"changes": func(n *sending) { n.lastingSession("m") },
-		"notes":   func(n *sending) { n.note([][]byte{fsm.NoteHere()}, newAcceptance()) },
+		"notes":   func(n *sending) { n.note([][]byte{fsm.NoteHere()}, newAcceptance(nil)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, ErrClosed, func(t *testing.T, n *sending, _ rejecting) {
@@ -165,7 +165,7 @@ func TestVoidChangesDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		r := n.b.journal.replication
+		r := n.replication
 		n.lastingSession("m")
 		g := r.propose()
 		n.memberships.end()

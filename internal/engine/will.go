@@ -58,7 +58,7 @@ func (w *will) connectionEnded(over bool) {
 		return
 	}
 	if w.startDelay() && w.b.cluster != nil {
-		w.b.cluster.delays(w)
+		w.b.cluster.node.delays(w)
 	}
 }
 
@@ -103,7 +103,7 @@ func (w *will) void() <-chan struct{} {
 	if w.b.cluster == nil {
 		return nil
 	}
-	return w.b.cluster.willDone(w.client.ClientID, w.epoch)
+	return w.b.cluster.node.willDone(w.client.ClientID, w.epoch)
 }
 
 // awaitVoid waits up to a second for the result of void. A client that waits until the broker
@@ -149,7 +149,7 @@ func (w *will) publish() {
 		return
 	}
 	if cl := w.b.cluster; cl != nil && !cl.serving() {
-		cl.publishLater(w)
+		cl.node.publishLater(w)
 		return
 	}
 	w.publishNow()
@@ -161,7 +161,7 @@ func (w *will) publishNow() {
 	if cl := b.cluster; cl != nil {
 		cl.lastWords.add()
 		defer cl.lastWords.done()
-		if cl.leavesToOthers(w) {
+		if cl.node.leavesToOthers(w) {
 			return
 		}
 	}
@@ -200,7 +200,7 @@ func (w *will) publishNow() {
 	}
 	w.withdraw()
 	if b.cluster != nil {
-		b.cluster.willDone(w.client.ClientID, w.epoch)
+		b.cluster.node.willDone(w.client.ClientID, w.epoch)
 	}
 }
 
@@ -218,16 +218,16 @@ func (w *will) send(m *Message) {
 		w.published(m)
 		return
 	}
-	origin := cl.beginWill(w, m)
+	origin := cl.node.beginWill(w, m)
 	if origin == nil {
 		return
 	}
 	cl.lastWords.add()
 	then := func(code packets.ReasonCode) {
 		if code.IsError() {
-			cl.publishAgain(w)
+			cl.node.publishAgain(w)
 		} else {
-			cl.willDone(w.client.ClientID, w.epoch)
+			cl.node.willDone(w.client.ClientID, w.epoch)
 		}
 		cl.lastWords.done()
 	}

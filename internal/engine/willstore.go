@@ -85,7 +85,7 @@ func (o *ownStore) keepWill(ctx context.Context, s *session, expiry uint32, w *w
 	w.stored = number
 	o.log.write(w.op(0))
 	w.mu.Unlock()
-	if !o.log.health.fails() {
+	if !o.log.fails() {
 		_ = b.journal.flush(ctx, d) // an error means that the store has begun to fail
 	}
 }
@@ -195,13 +195,12 @@ func (w *will) accepted(code packets.ReasonCode) {
 	case !code.IsError():
 		w.withdraw()
 	default: // the store began to fail while the will was being routed, and will have it later
-		a := newAcceptance()
-		a.then = func(code packets.ReasonCode) {
+		a := newAcceptance(func(code packets.ReasonCode) {
 			// otherwise the broker stops, and publishes the will again after its restart
 			if !code.IsError() {
 				w.withdraw()
 			}
-		}
+		})
 		w.b.ownLog.enqueuePatient(a)
 	}
 }

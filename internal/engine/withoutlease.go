@@ -13,7 +13,7 @@ import "context"
 //
 // awaitServing would wait too long: a node that joins accepts messages for the sessions that it has
 // inherited before it serves clients.
-func (n *clusterNode) awaitLease(ctx context.Context, step uint64) error {
+func (n *member) awaitLease(ctx context.Context, step uint64) error {
 	for !n.c.Serving() {
 		n.mu.Lock()
 		changed := n.changed
@@ -26,7 +26,7 @@ func (n *clusterNode) awaitLease(ctx context.Context, step uint64) error {
 		}
 		select {
 		case <-changed:
-		case <-n.adoptions.end:
+		case <-n.end:
 			return ErrClosed
 		case <-ctx.Done():
 			return ctx.Err()

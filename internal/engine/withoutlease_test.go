@@ -55,7 +55,7 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 		}, 0},
 		"node leaves": {func(sm *stateMachine, _ *atomic.Bool) {
 			sm.leaving.Store(true)
-			close(sm.adoptions.end)
+			close(sm.end)
 		}, 0},
 	}
 	for way, arrive := range arrivals {
