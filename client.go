@@ -81,7 +81,7 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
-	unnamed *engine.Subscription      // nil with a Name
+	unnamed *engine.LocalSubscription      // nil with a Name
 	named   *engine.NamedSubscription // nil without a Name
 }
 

@@ -19,20 +19,20 @@ func TestNoAcknowledgementIfTheLeaseMayHaveEnded(t *testing.T) {
 		n.connect(s)
 		c := s.conn
 		c.s, c.version = s, packets.V5
-		sc := n.b.scratch()
-		sc.own = c
+		sc := n.b.newBatch()
+		sc.conn = c
 		for id := range uint16(3) {
 			p := packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}
-			sc.r.begin(&p, "pub", s, sc)
-			sc.r.joins, sc.r.tenure = true, n.tenure.Load()
-			n.peer("x").send(sc, nil)
+			sc.routed.begin(&p, "pub", s, sc)
+			sc.routed.joins, sc.routed.leaseEpoch = true, n.epoch.Load()
+			n.forwarder.peer("x").send(sc, nil)
 			c.joinRun(sc, id+1)
 		}
 		if ended {
-			n.tenure.Add(1)
+			n.epoch.Add(1)
 		}
 		sc.flush()
-		require.Equal(t, ended, sc.forsaken)
+		require.Equal(t, ended, sc.leaseInDoubt)
 		require.Empty(t, c.out.Len(), "acknowledged before the other node had the messages")
 		require.Len(t, n.accepted("x", n.take()), 3)
 		want := []byte{}

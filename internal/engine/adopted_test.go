@@ -19,11 +19,11 @@ func (s *sending) inheritWith(entries []core.Entry, filters ...string) *session 
 	for _, filter := range filters {
 		kept.Subscriptions[filter] = appendSubscription(nil, &subscription{filter: filter, qos: 1})
 	}
-	return s.makeInherited(&inherited{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+	return s.restoreSession(&failoverSession{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
 }
 
 func sharesOf(s *session) (list []string) {
-	s.core.Entries(func(e *core.Entry) { list = append(list, e.Share) })
+	s.queue.Entries(func(e *core.Entry) { list = append(list, e.Share) })
 	return list
 }
 
@@ -33,11 +33,11 @@ func TestAdoptedSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
 	n := newSending(t)
 	defer n.cancel()
 	m := n.inheritWith(nil, "t", "$share/a/t", "$share/b/t")
-	sc := n.b.scratch()
+	sc := n.b.newBatch()
 	defer sc.release()
-	sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+	sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
 	n.b.route(sc)
-	m.adoptionEnds()
+	m.finishRestore()
 	require.ElementsMatch(t, []string{"", "$share/a/t", "$share/b/t"}, sharesOf(m))
 }
 
@@ -50,19 +50,19 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 		msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 		m := n.inheritWith([]core.Entry{{Msg: msg, QoS: 1, Share: name, Seq: 1}}, "t", name)
 		if late {
-			m.adoptionEnds()
+			m.finishRestore()
 		}
 		for range 2 {
-			n.deliverInherited(heldMessage{msg: msg, lost: 5, returned: true, wait: waitForOne()})
+			n.deliverHeld(heldMessage{msg: msg, failoverIndex: 5, returned: true, wait: waitForOne()})
 		}
-		m.adoptionEnds()
+		m.finishRestore()
 		require.Equal(t, []string{name, ""}, sharesOf(m))
 		n.cancel()
 	}
 }
 
-func waitForOne() *acceptance {
-	a := newAcceptance(nil)
+func waitForOne() *pending {
+	a := newPending(nil)
 	a.add()
 	return a
 }
@@ -75,18 +75,18 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 	unread := []*fsm.Session{{Subscriptions: map[string][]byte{name: nil}}}
 	for what, h := range map[string]heldMessage{
 		"for a group that has got another member": {msg: msg, group: name},
-		"for a session that was adopted earlier":  {msg: msg, lost: 5, returned: true},
+		"for a session that was adopted earlier":  {msg: msg, failoverIndex: 5, returned: true},
 	} {
 		for _, late := range []bool{false, true} {
 			n := newSending(t)
 			m := n.inheritWith(nil, "t", name)
-			m.adoptionEnds()
-			n.adoptions.busy, h.wait = true, waitForOne()
+			m.finishRestore()
+			n.failovers.busy, h.wait = true, waitForOne()
 			if late {
-				n.adoptions.canNotRead(unread)
+				n.failovers.markUnreadable(unread)
 			}
-			n.adoptions.hold(h)
-			n.adoptions.canNotRead(unread)
+			n.failovers.hold(h)
+			n.failovers.markUnreadable(unread)
 			require.Equal(t, []string{h.group}, sharesOf(m), what)
 			n.cancel()
 		}
@@ -98,11 +98,11 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T) {
 	n := newSending(t)
 	defer n.cancel()
-	q := &n.adoptions
-	q.canNotRead([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
-	x, a := q.unread.Load(), waitForOne()
-	q.canRead()
-	q.holdNoLonger(x, heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+	q := &n.failovers
+	q.markUnreadable([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
+	x, a := q.unreadable.Load(), waitForOne()
+	q.markReadable()
+	q.refuseOrDeliver(x, heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
 	require.True(t, a.result().IsError())
 }
 
@@ -115,16 +115,16 @@ func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
 	defer n.cancel()
 	msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 	m := n.member("m", name)
-	m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: name})
-	m.brought = m.core.Last()
+	m.queue.Push(core.Entry{Msg: msg, QoS: 1, Share: name})
+	m.lastTransferred = m.queue.Last()
 	n.connect(m)
 	m.pump(0)
-	require.True(t, m.core.PubAck(1, packets.Success))
+	require.True(t, m.queue.PubAck(1, packets.Success))
 
-	r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
-	(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatch(), r, []string{name}),
+	r := &routed{packet: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
+	(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatchBuffer(), r, []string{name}),
 		func(err error) { require.NoError(t, err) })
-	require.Zero(t, m.core.Len())
+	require.Zero(t, m.queue.Len())
 }
 
 // Guarantee 7: an adoption ends only when the node was given up and has joined again. A session
@@ -133,8 +133,8 @@ func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 	n := newSending(t)
 	defer n.cancel()
 	s := n.lastingSession("m")
-	n.replication.drop(s)
-	n.memberships.end()
+	n.logStore.drop(s)
+	n.terms.end()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.markEnded()
@@ -149,9 +149,9 @@ func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	n.announced.Store(true)
 	var givingUp sync.WaitGroup
 	n.withinTerm(func() {
-		givingUp.Go(n.givenUp)
+		givingUp.Go(n.onEvicted)
 		awaitCallOf(t, "(*memberships).end")
-		n.announced.Store(true) // as joining.run does
+		n.announced.Store(true) // as joinAttempt.run does
 		require.False(t, n.serving())
 	})
 	givingUp.Wait()
@@ -166,19 +166,19 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
 		store := &heldStore{stale: []string{sessionSpace("m")}}
-		shareLog(n.clusterNode, newCommonLog(store, n.b.log, nil, nil))
+		shareLog(n.clusterNode, newFencedWriter(store, n.b.log, nil, nil))
 		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
 		n.state.Facts().Owners["m"] = o
 		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
-		n.adoptions.add(&adoption{
-			index: 5, lost: "x", sessions: []inherited{{ClientID: "m", Owner: *o, Kept: kept}},
+		n.failovers.add(&failover{
+			index: 5, failed: "x", sessions: []failoverSession{{ClientID: "m", Owner: *o, Kept: kept}},
 		})
 		a := waitForOne()
-		n.adoptions.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
-		go n.adoptions.run()
-		time.Sleep(2 * staleLimit)
+		n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
+		go n.failovers.run()
+		time.Sleep(2 * staleTimeout)
 		require.True(t, a.result().IsError())
-		require.False(t, n.adoptions.inProgress())
+		require.False(t, n.failovers.inProgress())
 	})
 }
 
@@ -187,9 +187,9 @@ func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
 	n := newSending(t)
 	defer n.cancel()
 	n.up.Store(false)
-	n.memberships.end()
+	n.terms.end()
 	a := waitForOne()
-	n.adoptions.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, lost: 5, wait: a})
+	n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
 	require.True(t, a.result().IsError())
 }
 
@@ -198,7 +198,7 @@ func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
 func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
 	n := newSending(t)
 	defer n.cancel()
-	n.since.Store(9)
-	require.True(t, n.wasGivenUpSince(8))
-	require.False(t, n.wasGivenUpSince(9))
+	n.joinedAt.Store(9)
+	require.True(t, n.wasEvictedSince(8))
+	require.False(t, n.wasEvictedSince(9))
 }

@@ -15,12 +15,12 @@ import (
 // refused. The node that inherits the session would take the earlier one for a repetition.
 func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
 	n := newAgreed(t).n
-	q := &n.adoptions
+	q := &n.failovers
 	q.done.Store(5)
-	require.NoError(t, q.awaitReadableStep(t.Context(), 5))
+	require.NoError(t, q.awaitReadableIndex(t.Context(), 5))
 	n.stopReceiving()
-	require.ErrorIs(t, q.awaitReadableStep(t.Context(), 6), ErrClosed)
-	require.ErrorIs(t, q.awaitReadableStep(t.Context(), 5), ErrClosed)
+	require.ErrorIs(t, q.awaitReadableIndex(t.Context(), 6), ErrClosed)
+	require.ErrorIs(t, q.awaitReadableIndex(t.Context(), 5), ErrClosed)
 }
 
 // [MQTT-3.3.1-1]: a client is connecting to a node while an heir inherits its session. The node may
@@ -30,23 +30,23 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 	for connectsTo, doubt := range map[string]uint64{"self": 1, "other": 1, "": 0} {
 		n := newAgreed(t).n
 		shareStore(n)
-		in := inherited{
+		in := failoverSession{
 			ClientID: "x", Kept: &fsm.Session{Expiry: 60, Away: n.b.now().Unix()},
 			Owner: fsm.Owner{Node: connectsTo, Home: "self", Epoch: 9, Settled: 4, Since: 2},
 		}
 		in.Kept.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
-		s := n.makeInherited(&in)
-		s.adoptionEnds()
+		s := n.restoreSession(&in)
+		s.finishRestore()
 		s.stopExpiry()
-		l := newKeptLoader()
-		for _, u := range n.commonLog.units {
+		l := newSessionLoader()
+		for _, u := range n.sharedWriter.units {
 			for _, op := range u.ops {
 				require.NoError(t, l.read(op.Key, op.Value))
 			}
 		}
-		l.kept.Top = 1
-		loaded(&inherited{Served: 9}, &l.kept)
-		require.Equal(t, doubt, l.kept.Doubt, connectsTo)
+		l.session.Top = 1
+		applyLoaded(&failoverSession{Served: 9}, &l.session)
+		require.Equal(t, doubt, l.session.Doubt, connectsTo)
 	}
 }
 
@@ -57,14 +57,14 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
-		go n.adoptions.run()
+		go n.failovers.run()
 		begun := make(chan struct{})
-		n.adoptions.add(&adoption{index: 3, lost: "self", begun: begun, sessions: []inherited{{
+		n.failovers.add(&failover{index: 3, failed: "self", begun: begun, sessions: []failoverSession{{
 			ClientID: "x", Kept: &fsm.Session{Expiry: 60}, Owner: fsm.Owner{Home: "self", Since: 3},
 		}}})
 		var found *session
 		go func() {
-			found, _ = n.stillHere(t.Context(), "x", true)
+			found, _ = n.currentSession(t.Context(), "x", true)
 		}()
 		synctest.Wait()
 		require.Nil(t, found)
@@ -87,16 +87,16 @@ func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
 		shareStore(n.clusterNode)
-		n.adoptions.busy = true
-		n.adoptions.reach(3)
+		n.failovers.busy = true
+		n.failovers.advance(3)
 		looked := make(chan error, 1)
 		go func() {
-			_, err := n.homes.lookAtStore("x", 3)
+			_, err := n.placement.viewStore("x", 3)
 			looked <- err
 		}()
 		synctest.Wait()
 		require.Empty(t, looked)
-		n.adoptions.finish()
+		n.failovers.finish()
 		require.NoError(t, <-looked)
 	})
 }

@@ -16,23 +16,23 @@ import (
 func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		go n.adoptions.run()
+		go n.failovers.run()
 		n.remote.hold(3, "self", []string{"t"})
-		sc := n.b.scratch()
+		sc := n.b.newBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
-		sc.r.begin(&p, "publisher", nil, sc)
-		entered := n.gate.enter() // as in Broker.route
+		sc.routed.begin(&p, "publisher", nil, sc)
+		entered := n.routing.enter() // as in Broker.route
 		sc.match()
 		n.b.routeLocal(sc, false)
 
 		subscribed := appendSubscription(nil, &subscription{filter: "t", qos: 1})
-		n.adoptions.add(&adoption{index: 3, lost: "x", sessions: []inherited{{
+		n.failovers.add(&failover{index: 3, failed: "x", sessions: []failoverSession{{
 			ClientID: "s", Owner: fsm.Owner{Home: "self", Since: 3},
 			Kept: &fsm.Session{Expiry: 60, Subscriptions: map[string][]byte{"t": subscribed}},
 		}}})
 		synctest.Wait()
 		n.clusterNode.route(sc)
-		n.gate.leave(entered)
+		n.routing.leave(entered)
 		sc.release()
 		synctest.Wait()
 		s := n.b.sessions.get("s")

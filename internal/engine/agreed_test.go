@@ -25,8 +25,8 @@ func newAgreed(t testing.TB) *agreed {
 	t.Helper()
 	b := New(Config{})
 	n := newClusterNode(b, idle{forwarded: new(forwardedBatches)}, nil)
-	n.life, n.cancel = context.WithCancel(t.Context())
-	b.life = n.life
+	n.context, n.cancel = context.WithCancel(t.Context())
+	b.life = n.context
 	return &agreed{n.state, n}
 }
 
@@ -62,27 +62,27 @@ func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
 }
 
 // shareStore makes the node one of those that share a store.
-func shareStore(n *clusterNode) { shareLog(n, newCommonLog(nil, n.log, nil, nil)) }
+func shareStore(n *clusterNode) { shareLog(n, newFencedWriter(nil, n.log, nil, nil)) }
 
-func shareLog(n *clusterNode, common *commonLog) {
-	n.commonLog = common
-	n.keeper.log = common
+func shareLog(n *clusterNode, common *fencedWriter) {
+	n.sharedWriter = common
+	n.mirror.log = common
 	n.chooseStore(common)
 	n.state.Facts().Store.Sessions = SessionsInStore
 }
 
 // withdraw removes all messages from a session, as if other members of its groups had them.
 func withdraw(s *session) []core.Entry {
-	list := s.core.Lend(func(*core.Entry) bool { return true })
+	list := s.queue.Lend(func(*core.Entry) bool { return true })
 	for i := range list {
-		s.core.Given(list[i].Seq)
+		s.queue.Given(list[i].Seq)
 	}
 	return list
 }
 
 // idle is a cluster in which nothing happens by itself. It records what is forwarded.
 type idle struct {
-	Cluster
+	Replicator
 	forwarded *forwardedBatches
 }
 
@@ -116,14 +116,14 @@ func (i idle) Forward(node string, batch []byte, done func(error)) bool {
 // payloads returns the payloads of the messages in a batch.
 func (f forwardedBatch) payloads(t *testing.T) (list []string) {
 	t.Helper()
-	f.messages(t, func(m *forwarded) { list = append(list, string(m.p.Payload)) })
+	f.messages(t, func(m *forwarded) { list = append(list, string(m.packet.Payload)) })
 	return list
 }
 
 // inherited returns the losses that the messages in a batch belong to, 0 for none.
 func (f forwardedBatch) inherited(t *testing.T) (list []uint64) {
 	t.Helper()
-	f.messages(t, func(m *forwarded) { list = append(list, m.inherited) })
+	f.messages(t, func(m *forwarded) { list = append(list, m.failoverIndex) })
 	return list
 }
 
@@ -173,27 +173,27 @@ func TestSnapshotForARunningNode(t *testing.T) {
 
 				n := newAgreed(t).n
 				n.up.Store(true)
-				n.step(5)
+				n.finishChange(5)
 				n.b.sessions.put(n.b.newSession("moved"))
 				n.b.sessions.put(n.b.newSession("mine"))
 				require.NoError(t, (*stateMachine)(n).Restore(&buf))
-				go n.adoptions.run()
+				go n.failovers.run()
 				synctest.Wait()
 				require.False(t, n.isUp())
 				require.Nil(t, n.b.sessions.get("moved"))
 				require.Nil(t, n.b.sessions.get("mine"))
-				require.Equal(t, uint64(5), n.adoptions.done.Load(),
+				require.Equal(t, uint64(5), n.failovers.done.Load(),
 					"nothing that came later is accepted before it is back")
 				if up {
 					n.up.Store(true)
-					n.inherit(9, "self", "self")
+					n.applyFailure(9, "self", "self")
 					synctest.Wait()
 					require.Nil(t, n.b.sessions.get("moved"))
 					s := n.b.sessions.get("mine")
-					require.Equal(t, 1, s.core.Len())
+					require.Equal(t, 1, s.queue.Len())
 					require.True(t, s.durable)
-					require.Equal(t, uint64(9), s.adopted)
-					require.Equal(t, uint64(9), n.adoptions.done.Load())
+					require.Equal(t, uint64(9), s.failoverIndex)
+					require.Equal(t, uint64(9), n.failovers.done.Load())
 					s.stopExpiry()
 				}
 				n.cancel()
@@ -206,11 +206,11 @@ func TestSnapshotForARunningNode(t *testing.T) {
 // drops the session, they no longer count.
 func TestLettingGoMakesRoom(t *testing.T) {
 	n := newAgreed(t).n
-	r := n.replication
+	r := n.logStore
 	s := n.b.newSession("client")
 	s.expiry = max(s.expiry, 60)
 	s.setDurable(true)
-	s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t", Payload: make([]byte, 1000)}, QoS: 1})
+	s.queue.Push(core.Entry{Msg: &core.Message{TopicName: "t", Payload: make([]byte, 1000)}, QoS: 1})
 	require.Greater(t, r.bytes.Load(), int64(1000))
 	s.abandon()
 	require.Zero(t, r.bytes.Load())
@@ -227,7 +227,7 @@ func TestRoutesGoToTheHeir(t *testing.T) {
 			sm := (*stateMachine)(a.n)
 			for i, node := range []string{"self", "x", "y"} {
 				a.Enter(node, fsm.Member{})
-				a.n.step(uint64(i + 1))
+				a.n.finishChange(uint64(i + 1))
 			}
 			for _, filter := range []string{"t/+", "$share/g/s", "of/guests"} {
 				a.SetRoute("x", filter, fsm.Members{All: 2, Online: 1, Keep: 1})
@@ -272,20 +272,20 @@ func TestNarrowReplication(t *testing.T) {
 	s.expiry, s.epoch = 60, 1
 	s.expiry = max(s.expiry, 60)
 	s.setDurable(true)
-	n.b.journal.whole(s)
+	n.b.journal.replace(s)
 	sub, err := n.b.parseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
 	require.NoError(t, err)
 	sub.s = s
 	_, err = s.subscribe(sub)
 	require.NoError(t, err)
 	s.mu.Lock()
-	s.core.Push(core.Entry{
+	s.queue.Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", Payload: []byte("secret"), QoS: 1},
 		QoS: 1,
 	})
 	s.logMeta()
 	var enc fsm.Encoder
-	enc.Add(n.replication.changesOf(s, pendingChanges(s)))
+	enc.Add(n.logStore.changesOf(s, pendingChanges(s)))
 	s.mu.Unlock()
 	a.Facts().Owners["x"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
 	(*stateMachine)(n).Apply(1, "self", enc.Take())
@@ -293,7 +293,7 @@ func TestNarrowReplication(t *testing.T) {
 	require.Equal(t, uint32(60), k.Expiry)
 	require.Empty(t, k.Entries)
 	require.Contains(t, k.Subscriptions, "t", "they decide what the session's heir is sent")
-	require.Len(t, n.commonLog.units, 4, "all of it goes to the store")
+	require.Len(t, n.sharedWriter.units, 4, "all of it goes to the store")
 }
 
 // A node restarts after its clock was set back, so that its earlier run has a greater incarnation.
@@ -314,4 +314,4 @@ func TestEarlierRunIsNotThisOne(t *testing.T) {
 }
 
 // replicationOf returns the replication of the node that has a session.
-func replicationOf(s *session) *replication { return s.b.cluster.node.(*clusterNode).replication }
+func replicationOf(s *session) *logStore { return s.b.cluster.node.(*clusterNode).logStore }

@@ -20,7 +20,7 @@ func TestSubscriptionIsNotKnownBeforeItsCommand(t *testing.T) {
 		sm := (*stateMachine)(n.clusterNode)
 		synced := false
 		go func() {
-			req := request(callSync)
+			req := newRequest(callSync)
 			req = codec.AppendUint(codec.AppendString(req, "self"), n.state.Applied()+3)
 			_, err := sm.Serve(t.Context(), "x", req)
 			synced = err == nil

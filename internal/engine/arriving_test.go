@@ -23,7 +23,7 @@ func newMoving(t *testing.T) *moving {
 	t.Helper()
 	m := &moving{home: newSending(t, "x"), here: newSending(t, "x")}
 	m.old, m.s = m.home.member("m", "t"), m.here.member("m", "t")
-	m.s.phase = phaseGathering
+	m.s.phase = phaseFetching
 	return m
 }
 
@@ -37,7 +37,7 @@ func (*moving) agree(nodes ...*sending) {
 
 func (m *moving) handOver() {
 	var err error
-	m.whole, err = m.old.handOver(1, 0)
+	m.whole, err = m.old.encodeTransfer(1, 0)
 	require.NoError(m.home.t, err)
 }
 
@@ -46,16 +46,16 @@ func (m *moving) install() {
 	require.NoError(m.here.t, err)
 	require.Equal(m.here.t, answerSession, whole.Byte())
 	whole.Uint()
-	require.NoError(m.here.t, m.here.install(m.s, whole))
+	require.NoError(m.here.t, m.here.finishFetch(m.s, whole))
 }
 
 // repeat lets the new home receive a transmission with DUP that began at a moment.
 func (m *moving) repeat(at uint64) {
-	r := &routing{
-		p: &packets.Publish{TopicName: "t", QoS: 2}, publisher: "p",
+	r := &routed{
+		packet: &packets.Publish{TopicName: "t", QoS: 2}, publisher: "p",
 		id: msgID{Origin: 4, Number: at}, origin: &core.Origin{PacketID: 7, At: at, Again: at},
 	}
-	(*stateMachine)(m.here.clusterNode).Receive("x", appendForward(newBatch(), r, nil),
+	(*stateMachine)(m.here.clusterNode).Receive("x", appendForward(newBatchBuffer(), r, nil),
 		func(error) {})
 }
 
@@ -90,7 +90,7 @@ func TestArrivingSessionHasOnlyWhatWasHandedOver(t *testing.T) {
 				m := newMoving(t)
 				c.before(m)
 				arrive(m)
-				require.Equal(t, c.gets, m.s.core.Len())
+				require.Equal(t, c.gets, m.s.queue.Len())
 			})
 		}
 	}

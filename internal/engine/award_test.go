@@ -33,15 +33,15 @@ func (s *sending) award(clientID string, e core.Entry) {
 // session has won, even if a member with QoS 1 has acknowledged it, since it may have been sent.
 func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
 	n := newSending(t, "x")
-	in := &inherited{ClientID: "m", Kept: &fsm.Session{Expiry: 60}}
+	in := &failoverSession{ClientID: "m", Kept: &fsm.Session{Expiry: 60}}
 	for i := range uint64(2) {
 		e := contested(i+1, i+1)
-		n.answered.add(groupMessage{e.Msg.ID, e.Share})
+		n.acked.add(groupMessage{e.Msg.ID, e.Share})
 		in.Kept.Add(e)
 	}
 	n.award("m", contested(1, 1))
-	heir := n.makeInherited(in)
-	heir.adoptionEnds()
+	heir := n.restoreSession(in)
+	heir.finishRestore()
 	heir.stopExpiry()
 	require.Equal(t, []uint64{1}, numbers(heir))
 }
@@ -52,8 +52,8 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	from, n := newSending(t, "x"), newSending(t, "x")
 	old, e := from.member("m", awardGroup), contested(0, 1)
 	e.Handed = false
-	old.core.Push(e)
-	whole, err := old.handOver(0, 0)
+	old.queue.Push(e)
+	whole, err := old.encodeTransfer(0, 0)
 	require.NoError(t, err)
 	r, err := record.Open(whole)
 	require.NoError(t, err)
@@ -61,10 +61,10 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	r.Uint()
 
 	m := n.b.newSession("m")
-	m.enter(phaseGathering)
-	require.NoError(t, n.install(m, r))
-	require.Equal(t, 1, m.core.Len())
-	m.core.Entries(func(e *core.Entry) { require.True(t, e.Contested()) })
+	m.enter(phaseFetching)
+	require.NoError(t, n.finishFetch(m, r))
+	require.Equal(t, 1, m.queue.Len())
+	m.queue.Entries(func(e *core.Entry) { require.True(t, e.Contested()) })
 }
 
 // Guarantee 7: a message is handed on in a batch that fails, but a member has acknowledged it. The
@@ -72,12 +72,12 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 func TestAcknowledgedMessageIsNotTakenBack(t *testing.T) {
 	n := newSending(t, "x")
 	m := n.member("m", awardGroup)
-	m.core.Push(contested(0, 1))
-	m.core.Push(contested(0, 2))
-	lent := m.core.Lend(func(*core.Entry) bool { return true })
-	n.answered.add(groupMessage{lent[0].Msg.ID, awardGroup})
+	m.queue.Push(contested(0, 1))
+	m.queue.Push(contested(0, 2))
+	lent := m.queue.Lend(func(*core.Entry) bool { return true })
+	n.acked.add(groupMessage{lent[0].Msg.ID, awardGroup})
 	for i := range lent {
-		m.handedOn(&lent[i], true, packets.ServerUnavailable, n.b.nodeRemoved())
+		m.finishRedelivery(&lent[i], true, packets.ServerUnavailable, n.b.watchEviction())
 	}
 	require.Equal(t, []uint64{2}, numbers(m))
 }
@@ -88,13 +88,13 @@ func TestCopyDoesNotOutliveItsAward(t *testing.T) {
 	n := newSending(t, "x")
 	m := n.member("m", awardGroup)
 	require.True(t, n.b.sessions.putAfter(nil, m))
-	m.core.Push(contested(0, 4))
-	m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, Contest: true})
-	m.core.Pump(&outbox.Buffer{Pool: &n.b.pool}, 0)
-	require.Len(t, m.core.Bid(), 1)
+	m.queue.Push(contested(0, 4))
+	m.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, Contest: true})
+	m.queue.Pump(&outbox.Buffer{Pool: &n.b.pool}, 0)
+	require.Len(t, m.queue.Bid(), 1)
 	n.award("other", contested(1, 4))
 	for i := range uint64(3) {
-		m.core.Push(contested(0, i+1))
+		m.queue.Push(contested(0, i+1))
 	}
 	n.award("m", contested(2, 1))
 	for i := range uint64(fsm.AwardsPerRound) {
@@ -111,12 +111,12 @@ func TestNextSessionOfTheWinnerTakesNoCopy(t *testing.T) {
 	n.award("m", contested(1, 1))
 	m := n.member("m", awardGroup)
 	for i := range uint64(2) {
-		r := &routing{
-			p:  &packets.Publish{TopicName: "t", QoS: 2},
-			id: msgID{Origin: 1, Number: i + 1}, groupsOnly: true,
+		r := &routed{
+			packet: &packets.Publish{TopicName: "t", QoS: 2},
+			id:     msgID{Origin: 1, Number: i + 1}, groupsOnly: true,
 		}
 		(*stateMachine)(n.clusterNode).Receive("x",
-			appendForward(newBatch(), r, []string{awardGroup}), func(err error) {
+			appendForward(newBatchBuffer(), r, []string{awardGroup}), func(err error) {
 				require.NoError(t, err)
 			})
 	}

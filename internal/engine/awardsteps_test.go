@@ -41,15 +41,15 @@ func withBidding(t *testing.T, test func(t *testing.T, n bidding)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := bidding{sending: newSending(t, "x")}
-		n.cluster = steered{n.c.(idle), make(chan func(*fsm.State), 2), make(chan struct{})}
-		n.c = n.cluster
+		n.cluster = steered{n.replicator.(idle), make(chan func(*fsm.State), 2), make(chan struct{})}
+		n.replicator = n.cluster
 		n.spawn(n.runBarriers)
 		defer n.wg.Wait()
 		defer n.cancel()
 		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
 		n.state.SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
 		n.m = n.member("m", awardGroup)
-		n.m.core.Push(contested(1, 1))
+		n.m.queue.Push(contested(1, 1))
 		test(t, n)
 	})
 }
@@ -59,23 +59,23 @@ func (n bidding) memberComes() {
 	n.m.mu.Lock()
 	defer n.m.mu.Unlock()
 	n.connect(n.m)
-	n.m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, Contest: true})
+	n.m.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, Contest: true})
 	n.m.pump(0)
 }
 
 func (n bidding) memberLeaves() {
 	n.m.mu.Lock()
 	n.m.conn = nil
-	n.m.core.Detach()
+	n.m.queue.Detach()
 	n.m.mu.Unlock()
-	n.m.redispatch()
+	n.m.redeliverGroups()
 	synctest.Wait()
 }
 
 func (n bidding) inFlight() int {
 	n.m.mu.Lock()
 	defer n.m.mu.Unlock()
-	return n.m.core.InFlight()
+	return n.m.queue.InFlight()
 }
 
 // apply applies the next command, after the pause in which one is repeated.
@@ -84,7 +84,7 @@ func (n bidding) apply() {
 	select {
 	case command := <-n.cluster.commands:
 		command(n.state)
-	case <-time.After(2 * storeRetry):
+	case <-time.After(2 * retryInterval):
 		n.t.Fatal("no command was proposed")
 	}
 	synctest.Wait()
@@ -93,7 +93,7 @@ func (n bidding) apply() {
 // keeperAnswers ends the wait for the keeper.
 func (n bidding) keeperAnswers(err error) {
 	n.t.Helper()
-	waits := n.keeper.waits.take()
+	waits := n.mirror.waits.take()
 	require.Len(n.t, waits, 1)
 	waits[0].then(err)
 	synctest.Wait()
@@ -104,14 +104,14 @@ func (n bidding) keeperAnswers(err error) {
 func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
 	withBidding(t, func(t *testing.T, n bidding) {
 		e := contested(1, 1)
-		n.m.core.Push(core.Entry{QoS: 1, Share: awardGroup, Msg: &core.Message{QoS: 1}})
+		n.m.queue.Push(core.Entry{QoS: 1, Share: awardGroup, Msg: &core.Message{QoS: 1}})
 		n.memberComes()
 		n.memberLeaves()
 		require.Len(t, n.take(), 1, "the message of QoS 1 does not wait")
 		n.apply()
-		require.True(t, n.isAwarded(&e))
+		require.True(t, n.isLocked(&e))
 		n.apply()
-		require.False(t, n.isAwarded(&e))
+		require.False(t, n.isLocked(&e))
 		require.Empty(t, n.take())
 		close(n.cluster.barrier)
 		synctest.Wait()
@@ -125,12 +125,12 @@ func TestAwardsWaitForTheSharedStore(t *testing.T) {
 	withBidding(t, func(t *testing.T, n bidding) {
 		shareStore(n.clusterNode)
 		close(n.cluster.barrier)
-		n.m.core.Push(contested(2, 2))
+		n.m.queue.Push(contested(2, 2))
 		n.memberComes()
 		n.apply()
-		waits := n.keeper.waits.take()
+		waits := n.mirror.waits.take()
 		require.Equal(t, uint64(1), waits[0].index)
-		n.keeper.waits.add(waits[0])
+		n.mirror.waits.add(waits[0])
 		require.Zero(t, n.inFlight())
 		n.keeperAnswers(nil)
 		require.Equal(t, 1, n.inFlight())
@@ -148,7 +148,7 @@ func TestFailedBidIsRepeated(t *testing.T) {
 		shareStore(n.clusterNode)
 		n.memberComes()
 		n.apply()
-		n.keeperAnswers(errKeeperFails)
+		n.keeperAnswers(errUnavailable)
 		n.apply()
 		require.Zero(t, n.inFlight())
 		n.keeperAnswers(nil)
@@ -164,7 +164,7 @@ func TestForfeitIsRepeated(t *testing.T) {
 		close(n.cluster.barrier)
 		n.memberLeaves()
 		n.apply()
-		n.keeperAnswers(errKeeperFails)
+		n.keeperAnswers(errUnavailable)
 		require.Empty(t, n.take())
 		n.apply()
 		n.award("m", contested(1, 1))
@@ -179,13 +179,13 @@ func TestForfeitIsRepeated(t *testing.T) {
 // Guarantee 7: after the removal of this node, only the heir of a session bids and forfeits.
 func TestRemovedNodeLeavesAwardsAlone(t *testing.T) {
 	withBidding(t, func(t *testing.T, n bidding) {
-		n.memberships.end()
+		n.terms.end()
 		n.memberComes()
 		require.Empty(t, n.cluster.commands, "a bid")
 		result := make(chan error, 1)
-		go func() { result <- n.m.forfeitOnce([]core.Entry{contested(1, 1)}) }()
+		go func() { result <- n.m.releaseLocksOnce([]core.Entry{contested(1, 1)}) }()
 		synctest.Wait()
 		require.Empty(t, n.cluster.commands, "a forfeit")
-		require.ErrorIs(t, <-result, errLost)
+		require.ErrorIs(t, <-result, errEvicted)
 	})
 }

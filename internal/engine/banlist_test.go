@@ -33,11 +33,11 @@ func TestBansInSnapshots(t *testing.T) {
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
 	again := newAgreed(t)
-	again.n.b.bans.put(Ban{ClientID: "stale"})
+	again.n.b.banList.put(Ban{ClientID: "stale"})
 	require.NoError(t, (*stateMachine)(again.n).Restore(&buf))
-	require.ElementsMatch(t, a.n.b.bans.whole(), again.n.b.bans.whole())
-	require.Len(t, again.n.b.bans.whole(), 3)
-	require.NotNil(t, again.n.b.bans.find("", "", netip.MustParseAddr("10.1.2.3"), now))
+	require.ElementsMatch(t, a.n.b.banList.snapshot(), again.n.b.banList.snapshot())
+	require.Len(t, again.n.b.banList.snapshot(), 3)
+	require.NotNil(t, again.n.b.banList.find("", "", netip.MustParseAddr("10.1.2.3"), now))
 	for _, broken := range [][]byte{
 		append(fsm.BanCommand(), 0), append(fsm.BanCommand(), 0, 0, 'x', 0, 0, 0),
 		append(fsm.BanCommand(), 0, 0, 'a', 1, 'x', 0, 0),
@@ -48,7 +48,7 @@ func TestBansInSnapshots(t *testing.T) {
 
 // The number of bans is limited. Bans that have ended make room for new ones.
 func TestBansAreBounded(t *testing.T) {
-	var l bans
+	var l banList
 	now := time.Unix(1000, 0)
 	for i := range maxBans {
 		ban := Ban{ClientID: fmt.Sprint(i)}
@@ -72,7 +72,7 @@ func TestBansAreBounded(t *testing.T) {
 
 // If several ranges of addresses are banned, those that contain the address are found.
 func TestFindBan(t *testing.T) {
-	var l bans
+	var l banList
 	now := time.Unix(1000, 0)
 	for _, p := range []string{
 		"10.0.0.0/8", "192.0.2.1/32", "0.0.0.0/32", "2001:db8::/32",

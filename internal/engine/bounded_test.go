@@ -46,7 +46,7 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 			defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
 			defer close(store.free)
 			s := b.newSession("lasting")
-			s.enter(phaseHome)
+			s.enter(phaseOwned)
 			s.expiry = 1000
 			s.mu.Lock()
 			s.setDurable(true)
@@ -71,12 +71,12 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			j := b.ownLog
+			j := b.localWriter
 			j.mu.Lock()
 			defer j.mu.Unlock()
-			require.LessOrEqual(t, j.bytes, journalHigh+4<<20)
-			require.Greater(t, j.bytes, journalHigh/2)
-			require.Zero(t, j.entered)
+			require.LessOrEqual(t, j.bytes, maxPendingBytes+4<<20)
+			require.Greater(t, j.bytes, maxPendingBytes/2)
+			require.Zero(t, j.reserved)
 		})
 	}
 }
@@ -86,40 +86,40 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x", "lost")
-		p := n.peer("x")
+		p := n.forwarder.peer("x")
 		p.hold()
 		publish := func(qos packets.QoS) {
-			sc := n.b.scratch()
+			sc := n.b.newBatch()
 			m := packets.Publish{TopicName: "t", QoS: qos, Payload: make([]byte, 1<<20)}
-			sc.r.begin(&m, "publisher", nil, sc)
+			sc.routed.begin(&m, "publisher", nil, sc)
 			p.send(sc, nil)
-			if a := sc.r.wait; a != nil {
-				a.begin(func(packets.ReasonCode) {})
+			if a := sc.routed.wait; a != nil {
+				a.then(func(packets.ReasonCode) {})
 			}
 			sc.release()
 		}
 		for range 300 {
 			publish(0)
 		}
-		require.Less(t, len(p.batch.buf), peerDropQoS0+2<<20)
-		require.NoError(t, n.pause(t.Context()))
+		require.Less(t, len(p.batch.buf), dropQoS0Above+2<<20)
+		require.NoError(t, n.forwarder.awaitRoom(t.Context()))
 		for range 32 {
 			publish(1)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		require.ErrorIs(t, n.pause(ctx), context.DeadlineExceeded)
+		require.ErrorIs(t, n.forwarder.awaitRoom(ctx), context.DeadlineExceeded)
 		p.release()
 		go func() {
 			for _, batch := range n.take() {
 				batch.done(nil)
 			}
 		}()
-		require.NoError(t, n.pause(t.Context()))
+		require.NoError(t, n.forwarder.awaitRoom(t.Context()))
 		require.Zero(t, p.outstanding)
 		// what comes back from a lost node counts
-		p.forward(&outgoing{buf: append(newBatch(), make([]byte, peerPause)...)})
-		require.ErrorIs(t, n.pause(ctx), context.DeadlineExceeded)
+		p.forward(&outgoingBatch{buf: append(newBatchBuffer(), make([]byte, pauseAbove)...)})
+		require.ErrorIs(t, n.forwarder.awaitRoom(ctx), context.DeadlineExceeded)
 		n.take()[0].done(nil)
 		require.Zero(t, p.outstanding)
 	})
@@ -131,7 +131,7 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "survivor")
 		sm := (*stateMachine)(n.clusterNode)
-		n.b.life = n.life
+		n.b.life = n.context
 		index := uint64(10)
 		for i := range 4 * fsm.LostNodesKept {
 			node := Node{Name: fmt.Sprint("pod-", i)}
@@ -150,7 +150,7 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 		require.Len(t, n.state.Facts().Losses, fsm.LostNodesKept)
 		require.Contains(t, n.state.Facts().Losses, fmt.Sprint("pod-", 4*fsm.LostNodesKept-1))
 		require.NotContains(t, n.state.Facts().Losses, fmt.Sprint("pod-", 3*fsm.LostNodesKept-1))
-		require.LessOrEqual(t, len(n.peers), fsm.LostNodesKept+2)
+		require.LessOrEqual(t, len(n.forwarder.peers), fsm.LostNodesKept+2)
 		heirs, _ := n.state.HeirsOf(fmt.Sprint("pod-", 3*fsm.LostNodesKept), 0)
 		require.NotEmpty(t, heirs)
 
@@ -171,10 +171,10 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "survivor", "back")
 		sm := (*stateMachine)(n.clusterNode)
-		n.b.life = n.life
+		n.b.life = n.context
 		sm.NodeDown(5, Node{Name: "back"}, "survivor")
 		sm.NodeUp(6, Node{Name: "back"})
-		queue := n.peer("back")
+		queue := n.forwarder.peer("back")
 		for i := range uint64(2 * fsm.LostNodesKept) {
 			node := Node{Name: fmt.Sprint("pod-", i)}
 			sm.NodeUp(10+2*i, node)
@@ -182,7 +182,7 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 			synctest.Wait()
 		}
 		require.Contains(t, n.state.Facts().Losses, "back")
-		require.Same(t, queue, n.peer("back"))
+		require.Same(t, queue, n.forwarder.peer("back"))
 		require.Len(t, n.state.Facts().Losses, fsm.LostNodesKept+1)
 	})
 }
@@ -192,29 +192,29 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
-		n.b.life = n.life
+		n.b.life = n.context
 		s, later := n.b.newSession("s"), n.b.newSession("later")
 		s.mu.Lock()
 		for i := range uint64(1000) {
-			s.inherit(&core.Entry{Msg: &core.Message{ID: msgID{Number: i}}})
+			s.markSeen(&core.Entry{Msg: &core.Message{ID: msgID{Number: i}}})
 		}
-		s.upTo = map[stream]uint64{{1, "p"}: 3}
+		s.watermarks = map[stream]uint64{{1, "p"}: 3}
 		s.mu.Unlock()
-		time.Sleep(rerouteTime / 2)
+		time.Sleep(rerouteTimeout / 2)
 		later.mu.Lock()
-		later.inherit(&core.Entry{Msg: &core.Message{ID: msgID{Number: 1}}})
+		later.markSeen(&core.Entry{Msg: &core.Message{ID: msgID{Number: 1}}})
 		later.mu.Unlock()
 		had := func(s *session) int {
 			synctest.Wait()
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			return len(s.had) + len(s.upTo)
+			return len(s.seen) + len(s.watermarks)
 		}
 		require.Equal(t, 1001, had(s))
-		time.Sleep(rerouteTime/2 + time.Second)
+		time.Sleep(rerouteTimeout/2 + time.Second)
 		require.Zero(t, had(s))
 		require.Equal(t, 1, had(later))
-		time.Sleep(rerouteTime)
+		time.Sleep(rerouteTimeout)
 		require.Zero(t, had(later))
 
 	})

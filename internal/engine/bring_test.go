@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-type withBarrier struct{ Cluster }
+type withBarrier struct{ Replicator }
 
 func (withBarrier) Barrier(context.Context) error { return nil }
 
@@ -24,27 +24,27 @@ func bringFromX(n *sending, asked func(kind byte, old *session)) (s *session, ki
 	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 2}
 	old := newSending(n.t).b.newSession("m")
 	first := true
-	n.c = withBarrier{answering{n.c, func(_ context.Context, _ string, req []byte) ([]byte, error) {
+	n.replicator = withBarrier{answering{n.replicator, func(_ context.Context, _ string, req []byte) ([]byte, error) {
 		kind := req[len(record.New())]
 		kinds = append(kinds, kind)
 		asked(kind, old)
 		switch kind {
 		case callOffer:
-			old.offered, old.repetitions = new(offering), nil
-			return codec.AppendUint(codec.AppendUint(answer(answerSession), 60), 0), nil
+			old.offered, old.duplicates = new(transferOffer), nil
+			return codec.AppendUint(codec.AppendUint(newAnswer(answerSession), 60), 0), nil
 		case callFetch:
 			if first {
 				first = false
 				n.b.sessions.get("m").collect(core.Entry{QoS: 2, Msg: &core.Message{
-					ID: msgID{Origin: 1, Number: repetitionsLimit}, TopicName: "t", QoS: 2,
+					ID: msgID{Origin: 1, Number: maxDuplicates}, TopicName: "t", QoS: 2,
 				}}, "", nil)
 			}
-			return old.handOver(n.appliedStep(), 0)
+			return old.encodeTransfer(n.appliedIndex(), 0)
 		}
 		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
 	}}}
 	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Home: "x"}}
-	s, err := n.bring(n.t.Context(), &m, false)
+	s, err := n.fetch(n.t.Context(), &m, false)
 	require.NoError(n.t, err)
 	return s, kinds
 }
@@ -57,10 +57,10 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 		gets      int
 	}{
 		"they are known":    {func(*sending, *session) {}, 1},
-		"the home restarts": {func(n *sending, _ *session) { n.adoptions.reach(9) }, 0},
+		"the home restarts": {func(n *sending, _ *session) { n.failovers.advance(9) }, 0},
 		"there are too many": {func(_ *sending, old *session) {
-			for number := range uint64(repetitionsLimit + 1) {
-				old.repetition(msgID{Origin: 1, Number: number})
+			for number := range uint64(maxDuplicates + 1) {
+				old.recordDuplicate(msgID{Origin: 1, Number: number})
 			}
 		}, 0},
 	} {
@@ -74,7 +74,7 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 						c.meanwhile(n, old)
 					}
 				})
-				require.Equal(t, c.gets, s.core.Len())
+				require.Equal(t, c.gets, s.queue.Len())
 			})
 		})
 	}
@@ -88,11 +88,11 @@ func TestLastHomeStoresWhatWasCollected(t *testing.T) {
 		defer n.cancel()
 		shareStore(n.clusterNode)
 		_, kinds := bringFromX(n, func(kind byte, _ *session) {
-			if kind == callStore {
+			if kind == callStoreRouted {
 				require.NotNil(t, n.b.sessions.get("m").move, "later messages wait for this node")
 			}
 		})
-		require.Equal(t, callStore, kinds[len(kinds)-1])
+		require.Equal(t, callStoreRouted, kinds[len(kinds)-1])
 	})
 }
 
@@ -101,11 +101,11 @@ func TestRepetitionWaitsForTheMove(t *testing.T) {
 	m := newMoving(t)
 	m.handOver()
 	m.install()
-	m.s.move = new(move)
+	m.s.move = new(pendingMove)
 	m.repeat(5)
 	m.repeat(6)
 	require.Len(t, m.s.move.waits, 2)
-	m.s.moveEnds(packets.Success)
+	m.s.endMove(packets.Success)
 }
 
 // Guarantee 8: a batch of a lost node is still being received when the session arrives. Earlier
@@ -114,18 +114,18 @@ func TestMoveBeginsAgainAfterALateBatchOfALostNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMoving(t)
 		m.here.state.Leave(1, "x")
-		m.here.adoptions.reach(1)
+		m.here.failovers.advance(1)
 		m.handOver()
 		whole, err := record.Open(m.whole)
 		require.NoError(t, err)
 		whole.Byte()
-		receiving := m.here.gate.enter()
+		receiving := m.here.routing.enter()
 		result := make(chan error, 1)
 		go func() { result <- m.here.complete(t.Context(), m.s, "y", whole, 0) }()
 		synctest.Wait()
 		m.s.collect(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}}, "", nil)
-		m.here.gate.leave(receiving)
-		require.ErrorIs(t, <-result, errMoveAgain)
+		m.here.routing.leave(receiving)
+		require.ErrorIs(t, <-result, errRetryMove)
 	})
 }
 
@@ -135,11 +135,11 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	m := newMoving(t)
 	m.handOver()
 	m.install()
-	m.s.move = new(move)
+	m.s.move = new(pendingMove)
 	m.repeat(5)
 	a := m.s.move.waits[0]
-	m.s.disown(phaseLost)
-	homes := commonHomes{n: m.here.clusterNode}
-	require.ErrorIs(t, homes.settle(t.Context(), m.s, fsm.Move{}), errOutclaimed)
+	m.s.disown(phaseEvicted)
+	homes := sharedPlacement{n: m.here.clusterNode}
+	require.ErrorIs(t, homes.commitMove(t.Context(), m.s, fsm.Move{}), errSuperseded)
 	require.Equal(t, packets.ServerUnavailable, a.result())
 }

@@ -29,26 +29,26 @@ func newFailingHome(t *testing.T) *failingHome {
 	shareStore(h.clusterNode)
 	h.s = h.member("m", "t")
 	h.s.expiry, h.s.durable = 60, true
-	h.c = answering{h.c, func(context.Context, string, []byte) ([]byte, error) {
+	h.replicator = answering{h.replicator, func(context.Context, string, []byte) ([]byte, error) {
 		return record.New(), nil // the other node has heard of all refusals
 	}}
 	return h
 }
 
-func (h *failingHome) storeIs(p storePhase) { h.commonLog.health.phase.Store(uint32(p)) }
+func (h *failingHome) storeIs(p healthState) { h.sharedWriter.health.phase.Store(uint32(p)) }
 
 // takes reports whether the session takes the next message of a series.
 func (h *failingHome) takes(number uint64) bool {
 	h.last++
-	r := &routing{
-		p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p",
-		id: msgID{Origin: 4, Number: h.last}, series: series.ID{Origin: 4, Number: number},
+	r := &routed{
+		packet: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p",
+		id: msgID{Origin: 4, Number: h.last}, sequence: series.ID{Origin: 4, Number: number},
 	}
-	before := h.s.core.Len()
-	batch := appendForward(newBatch(), r, nil)
-	stampBatch(batch, batchID{h.appliedStep(), h.last})
+	before := h.s.queue.Len()
+	batch := appendForward(newBatchBuffer(), r, nil)
+	stampBatch(batch, batchID{h.appliedIndex(), h.last})
 	(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
-	return h.s.core.Len() > before
+	return h.s.queue.Len() > before
 }
 
 // [MQTT-4.6.0-5]: after a refusal, a session takes nothing of the same series, although the store
@@ -56,9 +56,9 @@ func (h *failingHome) takes(number uint64) bool {
 func TestSessionTakesNothingOfABrokenSeries(t *testing.T) {
 	h := newFailingHome(t)
 	require.True(t, h.takes(1))
-	h.storeIs(storeRefuses)
+	h.storeIs(refusingWrites)
 	require.False(t, h.takes(1))
-	h.storeIs(storeWorks)
+	h.storeIs(healthy)
 	require.False(t, h.takes(1))
 	require.True(t, h.takes(2))
 }
@@ -68,7 +68,7 @@ func TestSessionTakesNothingOfABrokenSeries(t *testing.T) {
 func TestOfferedSessionTakesWhatItsNextHomeCollects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFailingHome(t)
-		h.storeIs(storeRefuses)
+		h.storeIs(refusingWrites)
 		require.False(t, h.takes(1))
 		_, err := h.s.offer()
 		require.NoError(t, err)
@@ -87,13 +87,13 @@ func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 		defer n.cancel()
 		var codes []packets.ReasonCode
 		for range 2 {
-			sc := n.b.scratch()
-			sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-			sc.r.series, id.Origin = id, sc.r.id.Origin
-			n.peer("x").send(sc, nil)
-			a := sc.r.wait
+			sc := n.b.newBatch()
+			sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+			sc.routed.sequence, id.Origin = id, sc.routed.id.Origin
+			n.forwarder.peer("x").send(sc, nil)
+			a := sc.routed.wait
 			sc.release()
-			a.begin(func(code packets.ReasonCode) { codes = append(codes, code) })
+			a.then(func(code packets.ReasonCode) { codes = append(codes, code) })
 		}
 		batches := n.take()
 		batches[0].done(&Error{ReasonCode: packets.ImplementationSpecificError})
@@ -101,9 +101,9 @@ func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 		batches[1].fail()
 		synctest.Wait()
 		again, heir := n.take()[0], newSending(t, "x")
-		heir.adoptions.reach(9)
+		heir.failovers.advance(9)
 		(*stateMachine)(heir.clusterNode).Receive("x", again.buf, again.done)
-		require.True(t, heir.broken.Has(id))
+		require.True(t, heir.failedSequences.Has(id))
 		require.Len(t, codes, 2)
 		require.True(t, codes[1].IsError())
 	})
@@ -113,21 +113,21 @@ func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 // on its way to the heir when another node asks for the session. The session must not get it.
 func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
 	h := newFailingHome(t)
-	h.s.adopted = 9
-	h.adoptions.reach(9)
+	h.s.failoverIndex = 9
+	h.failovers.advance(9)
 	h.b.sessions.put(h.s)
 	h.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
 	settleRoutes(h.sending)
 	arrive := sync.OnceFunc(func() {
-		batch := appendForward(newBatch(), &routing{
-			p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p", inherited: 9,
-			id: msgID{Origin: 4, Number: 100}, series: series.ID{Origin: 4, Number: 1}, broken: true,
+		batch := appendForward(newBatchBuffer(), &routed{
+			packet: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p", failoverIndex: 9,
+			id: msgID{Origin: 4, Number: 100}, sequence: series.ID{Origin: 4, Number: 1}, sequenceFailed: true,
 		}, nil)
 		stampBatch(batch, batchID{9, 1})
 		(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
 	})
-	h.c = answering{h.c, func(_ context.Context, _ string, req []byte) ([]byte, error) {
-		if bytes.HasPrefix(req, request(callFlush)) {
+	h.replicator = answering{h.replicator, func(_ context.Context, _ string, req []byte) ([]byte, error) {
+		if bytes.HasPrefix(req, newRequest(callFlush)) {
 			arrive()
 		}
 		return append(record.New(), 0, 0), nil // all batches are answered
@@ -135,7 +135,7 @@ func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
 	_, err := h.offer(t.Context(), "m", 2, false, true)
 	require.NoError(t, err)
 	arrive()
-	require.Zero(t, h.s.core.Len())
+	require.Zero(t, h.s.queue.Len())
 	h.last = 1
 	require.False(t, h.takes(1))
 	require.True(t, h.takes(2))
@@ -157,9 +157,9 @@ func TestSessionIsNotOfferedWhileNeitherHomeCanStore(t *testing.T) {
 	h := newFailingHome(t)
 	h.b.sessions.put(h.s)
 	h.state.Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
-	h.storeIs(storeRefuses)
+	h.storeIs(refusingWrites)
 	got, err := h.offer(t.Context(), "m", 2, false, false)
 	require.NoError(t, err)
-	require.Equal(t, answer(answerAway), got)
+	require.Equal(t, newAnswer(answerStoreUnavailable), got)
 	require.False(t, h.takes(1))
 }

@@ -32,7 +32,7 @@ func TestBucket(t *testing.T) {
 		"a clock that goes back gives nothing and takes nothing")
 	b = newBucket(0.001, 0, now)
 	require.Zero(t, b.take(1, now), "one at least")
-	require.Equal(t, longestWait, b.take(1e9, now))
+	require.Equal(t, maxWait, b.take(1e9, now))
 	b = newBucket(10, 0, now)
 	require.Zero(t, b.take(10, now))
 	require.NotZero(t, b.take(1, now))
@@ -46,32 +46,32 @@ func TestCountersAreBounded(t *testing.T) {
 		return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}),
 			32)
 	}
-	cs := counters[netip.Prefix]{limit: &ConnectionLimit{Open: 3, PerSecond: 1}}
+	cs := keyedCounters[netip.Prefix]{limit: &ConnectionLimit{Open: 3, PerSecond: 1}}
 	come := func(i int) {
 		c := cs.get(address(i), now)
 		require.Equal(t, packets.Success, c.exceeded(c.open, packets.QuotaExceeded, now))
 		c.add()
 	}
-	for i := range 10 * countersFirst { // one after another, a second each
+	for i := range 10 * firstSweepAt { // one after another, a second each
 		come(i)
 		cs.done(address(i))
 		now = now.Add(time.Second)
 	}
-	require.LessOrEqual(t, len(cs.m), countersFirst)
-	for i := range 2 * mostCounters { // at once
+	require.LessOrEqual(t, len(cs.m), firstSweepAt)
+	for i := range 2 * maxCounters { // at once
 		come(i)
 		cs.done(address(i))
 	}
-	require.LessOrEqual(t, len(cs.m), mostCounters+countersFirst)
+	require.LessOrEqual(t, len(cs.m), maxCounters+firstSweepAt)
 	now = now.Add(time.Minute)
-	const stays = 3 * mostCounters
+	const stays = 3 * maxCounters
 	come(stays)
-	for i := range 2 * mostCounters {
+	for i := range 2 * maxCounters {
 		come(i)
 		cs.done(address(i))
 	}
 	require.Equal(t, 1, cs.m[address(stays)].open, "who has a connection is not forgotten")
-	cs = counters[netip.Prefix]{limit: &ConnectionLimit{Open: 3}}
+	cs = keyedCounters[netip.Prefix]{limit: &ConnectionLimit{Open: 3}}
 	come(1)
 	cs.done(address(1))
 	cs.done(address(2))
@@ -81,15 +81,15 @@ func TestCountersAreBounded(t *testing.T) {
 // TestFlapsAreBounded is TestCountersAreBounded for the counters of ClientIDs.
 func TestFlapsAreBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
-	f := flaps{Flapping: Flapping{Connections: 2, Window: time.Minute, Ban: time.Minute}}
-	for i := range 2 * mostFlaps {
+	f := flapDetector{Flapping: Flapping{Connections: 2, Window: time.Minute, Ban: time.Minute}}
+	for i := range 2 * maxTrackedClients {
 		require.False(t, f.connected(fmt.Sprint(i), now))
-		require.LessOrEqual(t, len(f.count), mostFlaps)
+		require.LessOrEqual(t, len(f.count), maxTrackedClients)
 	}
 	now = now.Add(time.Minute)
 	f.connected("one", now)
 	f.connected("one", now)
-	for i := range mostFlaps {
+	for i := range maxTrackedClients {
 		f.connected(fmt.Sprint("new ", i), now)
 		if i == 0 {
 			require.True(t, f.connected("one", now),

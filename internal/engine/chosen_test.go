@@ -24,12 +24,12 @@ func TestUnsubscribeWhileAMessageIsRouted(t *testing.T) {
 		_, err = s.subscribe(sub)
 		require.NoError(t, err)
 	}
-	sc := b.scratchFor(&Message{TopicName: "a/b", QoS: 2}, "")
+	sc := b.batchFor(&Message{TopicName: "a/b", QoS: 2}, "")
 	sc.match() // as in route
 	s.unsubscribe("a/+")
 	b.routeLocal(sc, b.cluster == nil)
 	sc.releaseMessage()
-	require.Equal(t, 1, s.core.Len())
+	require.Equal(t, 1, s.queue.Len())
 }
 
 // A member of a shared group disconnects while it is chosen for a message. Its session takes the
@@ -58,12 +58,12 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 		online(sub.s, true)
 	}
 	synctest.Wait() // wakeGroups has seen the new members, and will not hand the message on
-	sc := b.scratchFor(&Message{TopicName: "t", QoS: 1}, "")
+	sc := b.batchFor(&Message{TopicName: "t", QoS: 1}, "")
 	first := b.groups.get(name).pick(chooser{}) // as in deliverShared
 	online(first.s, false)                      // as in detach
-	first.s.redispatch()                        // as in detach
+	first.s.redeliverGroups()                   // as in detach
 	taken := b.deliverMember(sc, first, name)
 	sc.releaseMessage()
 	require.True(t, taken)
-	require.Zero(t, first.s.core.Len())
+	require.Zero(t, first.s.queue.Len())
 }

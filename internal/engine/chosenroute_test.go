@@ -18,21 +18,21 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 	for i := range 30 {
 		n := newSending(t, "x", "y", "z")
 		n.state.SetRoute("x", "+", fsm.Members{All: 1})
-		index, y := n.remote.index.Load(), n.peer("y")
+		index, y := n.remote.index.Load(), n.forwarder.peer("y")
 		for range many {
 			index.Add("t", route{Route: &fsm.Route{Node: "y", Filter: "t"}, peer: y})
 		}
 		routed := make(chan struct{})
 		go func() {
 			defer close(routed)
-			sc := n.b.scratch()
+			sc := n.b.newBatch()
 			p := packets.Publish{TopicName: "t", QoS: 1}
-			sc.r.begin(&p, "publisher", nil, sc)
+			sc.routed.begin(&p, "publisher", nil, sc)
 			n.clusterNode.route(sc)
 			sc.release()
 		}()
 		time.Sleep(time.Duration(i) * 10 * time.Microsecond)
-		n.begun.Store(9) // as in inherit
+		n.begunAt.Store(9) // as in inherit
 		n.state.SetRoute("z", "+", fsm.Members{All: 1})
 		n.state.SetRoute("x", "+", fsm.Members{})
 		<-routed
@@ -40,7 +40,7 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 		for _, f := range n.take() {
 			id, _, err := openBatch(f.buf)
 			require.NoError(t, err)
-			steps[f.node] = id.step
+			steps[f.node] = id.index
 		}
 		if _, toLost := steps["x"]; !toLost {
 			require.EqualValues(t, 9, steps["z"])

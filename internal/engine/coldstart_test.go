@@ -33,8 +33,8 @@ func (u *uncertain) ProposeAsync(_ []byte, done func(any, error)) {
 func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newSending(t), new(uncertain)
-		n.c = c
-		require.NoError(t, commonHomes{}.begin(t.Context(), joining{n: n.clusterNode}))
+		n.replicator = c
+		require.NoError(t, sharedPlacement{}.begin(t.Context(), joinAttempt{n: n.clusterNode}))
 		require.Equal(t, 2, c.asked)
 	})
 }
@@ -71,21 +71,21 @@ func (o *oneSession) Scan(_ context.Context, space string, _ []byte,
 func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
-		n.c = alone{n.c.(idle), n.state}
+		n.replicator = alone{n.replicator.(idle), n.state}
 		s := n.b.newSession("m")
 		s.expiry, s.durable = 60, true
-		s.core.Push(core.Entry{QoS: 2, Share: "$share/g/t", Fresh: true, Msg: &core.Message{
+		s.queue.Push(core.Entry{QoS: 2, Share: "$share/g/t", Fresh: true, Msg: &core.Message{
 			TopicName: "t", QoS: 2, Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 3},
 		}})
-		log := newCommonLog(&oneSession{ops: append([]Op{s.metaOp()}, s.wholeOps()...)}, n.b.log, nil, nil)
-		log.note = func([][]byte, *acceptance) {}
+		log := newFencedWriter(&oneSession{ops: append([]Op{s.metaOp()}, s.wholeOps()...)}, n.b.log, nil, nil)
+		log.proposeDedup = func([][]byte, *pending) {}
 		shareLog(n.clusterNode, log)
-		go n.replication.run(n.life)
-		go n.adoptions.run()
-		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
+		go n.logStore.run(n.context)
+		go n.failovers.run()
+		go func() { _, _ = joinAttempt{n: n.clusterNode}.restoreSessions(n.context) }()
 		synctest.Wait()
-		require.Equal(t, 1, n.b.sessions.get("m").core.Len())
-		n.b.sessions.get("m").core.Entries(func(e *core.Entry) {
+		require.Equal(t, 1, n.b.sessions.get("m").queue.Len())
+		n.b.sessions.get("m").queue.Entries(func(e *core.Entry) {
 			require.Nil(t, e.Msg.Origin, "the moments of the last cluster mean nothing in this one")
 		})
 		require.Nil(t, n.state.Kept("self", "m"))
@@ -109,16 +109,16 @@ func newRestorer(t *testing.T, expiry uint32, store func(*oneSession) FencedStor
 	n = newSending(t)
 	n.up.Store(false)
 	n.state.Leave(1, "self")
-	n.c = alone{n.c.(idle), n.state}
-	log := newCommonLog(store(&oneSession{ops: ops}), n.b.log, nil, nil)
-	log.note = func([][]byte, *acceptance) {}
+	n.replicator = alone{n.replicator.(idle), n.state}
+	log := newFencedWriter(store(&oneSession{ops: ops}), n.b.log, nil, nil)
+	log.proposeDedup = func([][]byte, *pending) {}
 	shareLog(n.clusterNode, log)
-	n.spawn(func() { n.replication.run(n.life) })
-	n.spawn(n.adoptions.run)
+	n.spawn(func() { n.logStore.run(n.context) })
+	n.spawn(n.failovers.run)
 	n.spawn(n.rounds.run)
 	n.spawn(func() {
-		for n.lull(time.Millisecond) {
-			log.commit(n.life)
+		for n.sleep(time.Millisecond) {
+			log.commit(n.context)
 		}
 	})
 	t.Cleanup(func() {
@@ -138,7 +138,7 @@ func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
 		require.NotNil(t, n.state.Kept("self", "m"))
 		require.False(t, n.state.Store().Restored)
 
-		n.spawn(n.routes.announce)
+		n.spawn(n.routes.run)
 		require.NoError(t, n.awaitServing(t.Context()))
 		require.True(t, n.state.Store().Restored)
 		require.True(t, n.state.HasRoute("self", "t"))
@@ -167,7 +167,7 @@ func (s stoppingStore) Scan(ctx context.Context, space string, from []byte,
 		<-s.goOn
 	}
 	if space == spaceRetained {
-		op := retainedOp(&core.Message{TopicName: "r", Payload: []byte("old"), Retain: true})
+		op := opFor(&core.Message{TopicName: "r", Payload: []byte("old"), Retain: true})
 		return fn(op.Key, op.Value)
 	}
 	return s.oneSession.Scan(ctx, space, from, fn)
@@ -184,7 +184,7 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 				return stoppingStore{s, at, goOn}
 			})
 			sm := (*stateMachine)(n.clusterNode)
-			n.spawn(n.routes.announce)
+			n.spawn(n.routes.run)
 			sm.NodeUp(2, n.self)
 			time.Sleep(time.Second)
 			sm.NodeDown(3, n.self, "")
@@ -197,7 +197,7 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 			require.True(t, n.serving(), at)
 			require.Nil(t, n.b.sessions.get("m"), at)
 			require.False(t, n.state.IsHome("self", "m"), at)
-			for range n.b.retained.all {
+			for range n.b.retainedStore.all {
 				require.Fail(t, "the old retained message was restored", at)
 			}
 		})
@@ -210,7 +210,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		n.c = alone{n.c.(idle), n.state}
+		n.replicator = alone{n.replicator.(idle), n.state}
 		sm := (*stateMachine)(n.clusterNode)
 		n.routes.add("t")
 		n.up.Store(false)
@@ -219,7 +219,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 		synctest.Wait()
 		sm.NodeDown(3, n.self, "") // nothing carries out the adoptions from here on
 		sm.NodeUp(4, n.self)
-		go n.routes.announce()
+		go n.routes.run()
 		go n.rounds.run()
 		synctest.Wait()
 		require.True(t, n.state.HasRoute("self", "t"))
@@ -242,7 +242,7 @@ func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 		time.Sleep(time.Second)
 		require.NotNil(t, n.state.Kept("self", "m"))
 
-		n.spawn(n.routes.announce)
+		n.spawn(n.routes.run)
 		time.Sleep(time.Minute)
 		require.Nil(t, n.b.sessions.get("m"))
 		require.Nil(t, n.state.Owner("m"))
@@ -253,7 +253,7 @@ func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 type largeStore struct{ heldStore }
 
 func (*largeStore) Scan(_ context.Context, _ string, _ []byte, fn func(_, _ []byte) error) error {
-	op := retainedOp(&core.Message{TopicName: "r", Payload: make([]byte, 1<<20), Retain: true})
+	op := opFor(&core.Message{TopicName: "r", Payload: make([]byte, 1<<20), Retain: true})
 	for range 100 {
 		if err := fn(op.Key, op.Value); err != nil {
 			return err
@@ -286,9 +286,9 @@ func TestLargeStoreIsRestoredInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		n.c = new(boundedLog)
-		shareLog(n.clusterNode, newCommonLog(new(largeStore), n.b.log, nil, nil))
-		count, err := joining{n: n.clusterNode}.restoreAgreed(t.Context(), spaceRetained,
+		n.replicator = new(boundedLog)
+		shareLog(n.clusterNode, newFencedWriter(new(largeStore), n.b.log, nil, nil))
+		count, err := joinAttempt{n: n.clusterNode}.restoreSpace(t.Context(), spaceRetained,
 			func(r *codec.Reader) []byte { return r.Rest() })
 		require.NoError(t, err)
 		require.Equal(t, 100, count)
@@ -305,7 +305,7 @@ func TestHeirEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 			n.up.Store(true)
 			o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
 			n.state.Facts().Owners["m"], n.state.Facts().Store.Restored = o, restored
-			n.adoptions.add(&adoption{index: 5, lost: "x", sessions: []inherited{
+			n.failovers.add(&failover{index: 5, failed: "x", sessions: []failoverSession{
 				{ClientID: "m", Owner: *o, Kept: new(fsm.Session)},
 			}})
 			time.Sleep(time.Minute)

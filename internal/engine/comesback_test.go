@@ -31,7 +31,7 @@ func newSending(t *testing.T, others ...string) *sending {
 	for _, node := range append(others, "self") {
 		n.state.Enter(node, fsm.Member{})
 	}
-	return &sending{clusterNode: n, t: t, sent: n.c.(idle).forwarded}
+	return &sending{clusterNode: n, t: t, sent: n.replicator.(idle).forwarded}
 }
 
 // publish sends one message to a node, in a batch of its own, and expects that it is acknowledged
@@ -40,12 +40,12 @@ func (s *sending) publish(to, payload string) { s.publishThen(to, payload, packe
 
 // publishThen is publish for a message that is acknowledged with another reason code.
 func (s *sending) publishThen(to, payload string, want packets.ReasonCode) {
-	sc := s.b.scratch()
+	sc := s.b.newBatch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
-	sc.r.begin(&p, "publisher", nil, sc)
-	sc.r.chosen = s.begun.Load()
-	s.peer(to).send(sc, nil)
-	a := sc.r.wait
+	sc.routed.begin(&p, "publisher", nil, sc)
+	sc.routed.routedIndex = s.begunAt.Load()
+	s.forwarder.peer(to).send(sc, nil)
+	a := sc.routed.wait
 	a.onDone(func(code packets.ReasonCode) {
 		require.Equal(s.t, want, code)
 		s.acks.Add(1)
@@ -112,10 +112,10 @@ func TestWhatComesBackGoesFirst(t *testing.T) {
 		require.EqualValues(t, 3, n.acks.Load())
 		id, r, err := openBatch(batches[0].buf)
 		require.NoError(t, err)
-		require.Equal(t, uint64(9), id.step)
+		require.Equal(t, uint64(9), id.index)
 		var f forwarded
 		f.read(r, 0)
-		require.Equal(t, uint64(9), f.inherited)
+		require.Equal(t, uint64(9), f.failoverIndex)
 		n.cancel()
 	})
 }
@@ -171,19 +171,19 @@ func TestWhatComesBackFromALostHeirGoesFirst(t *testing.T) {
 func TestForwardWhileStopping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newAgreed(t).n
-		n.c = idle{} // closed
-		sc := n.b.scratch()
+		n.replicator = idle{} // closed
+		sc := n.b.newBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
-		sc.r.begin(&p, "publisher", nil, sc)
-		sc.r.chosen = n.begun.Load()
-		n.peer("x").send(sc, nil)
-		a, code := sc.r.wait, packets.Success
+		sc.routed.begin(&p, "publisher", nil, sc)
+		sc.routed.routedIndex = n.begunAt.Load()
+		n.forwarder.peer("x").send(sc, nil)
+		a, code := sc.routed.wait, packets.Success
 		a.onDone(func(c packets.ReasonCode) { code = c })
 		sc.release()
 		a.finish(packets.Success)
 		n.wg.Wait()
 		require.Equal(t, packets.ServerShuttingDown, code)
-		require.NoError(t, n.peer("x").await(t.Context(), func() bool { return true }))
+		require.NoError(t, n.forwarder.peer("x").await(t.Context(), func() bool { return true }))
 		n.cancel()
 	})
 }
@@ -200,7 +200,7 @@ func TestRestartedNodeGetsWhatItWasSentBeforeItHandsOver(t *testing.T) {
 		var answer []byte
 		go func() {
 			answer, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-				codec.AppendUint(request(callFlush), 9))
+				codec.AppendUint(newRequest(callFlush), 9))
 		}()
 		synctest.Wait()
 		(*stateMachine)(n.clusterNode).NodeUp(9, Node{Name: "x"})

@@ -14,16 +14,16 @@ import (
 // lost now, the heir does not find it in the store, and the client gets it again.
 func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	n := newSending(t)
-	log := newCommonLog(new(heldStore), n.b.log, nil, nil)
-	log.note = func([][]byte, *acceptance) {}
+	log := newFencedWriter(new(heldStore), n.b.log, nil, nil)
+	log.proposeDedup = func([][]byte, *pending) {}
 	shareLog(n.clusterNode, log)
 	m := n.b.newSession("m")
-	m.expiry, m.move = 60, new(move)
-	m.enter(phaseSettling)
+	m.expiry, m.move = 60, new(pendingMove)
+	m.enter(phaseCommitting)
 	msg := &core.Message{TopicName: "t", QoS: 2}
-	m.core.Resume(core.Entry{Msg: msg, QoS: 2})
-	m.core.Hold(true, m.core.Last())
-	m.core.Push(core.Entry{Msg: msg, QoS: 2})
+	m.queue.Resume(core.Entry{Msg: msg, QoS: 2})
+	m.queue.Hold(true, m.queue.Last())
+	m.queue.Push(core.Entry{Msg: msg, QoS: 2})
 	owner := &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Settled: 4}
 	m.moveIn(owner, 4)
 	n.connect(m)
@@ -31,6 +31,6 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	defer m.mu.Unlock()
 	m.pump(n.b.nano())
 	var states []core.State
-	m.core.Entries(func(e *core.Entry) { states = append(states, e.State) })
+	m.queue.Entries(func(e *core.Entry) { states = append(states, e.State) })
 	require.Equal(t, []core.State{core.Sent, core.Queued}, states)
 }

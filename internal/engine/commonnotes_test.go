@@ -58,17 +58,17 @@ func (*heldStore) Spaces(context.Context, string, func(space string) error) erro
 // the store also waits for this note, even if nothing else has to be stored.
 func TestStoreWaitsForNotes(t *testing.T) {
 	store := new(heldStore)
-	j := newCommonLog(store, newAgreed(t).n.b.log, nil, nil)
-	var agreed []*acceptance
+	j := newFencedWriter(store, newAgreed(t).n.b.log, nil, nil)
+	var agreed []*pending
 	var noted [][]byte
-	j.note = func(notes [][]byte, wait *acceptance) {
+	j.proposeDedup = func(notes [][]byte, wait *pending) {
 		wait.add()
 		agreed, noted = append(agreed, wait), append(noted, notes...)
 	}
 	j.stale = func(_ []staleSpace, done func(packets.ReasonCode)) { done(packets.Success) }
 	results := make(chan packets.ReasonCode, 3)
 	wait := func() {
-		a := newAcceptance(func(c packets.ReasonCode) { results <- c })
+		a := newPending(func(c packets.ReasonCode) { results <- c })
 		j.await(a)
 		a.finish(packets.Success)
 	}
@@ -108,19 +108,19 @@ func TestStoreWaitsForNotes(t *testing.T) {
 // refuses the session's messages. Whoever waits for them later must not take them for stored.
 func TestStoreWaitsForTheReasonOfARefusal(t *testing.T) {
 	store := &heldStore{stale: []string{"session/x"}}
-	j := newCommonLog(store, newAgreed(t).n.b.log, nil, nil)
+	j := newFencedWriter(store, newAgreed(t).n.b.log, nil, nil)
 	var found func(packets.ReasonCode)
 	j.stale = func(_ []staleSpace, done func(packets.ReasonCode)) { found = done }
 	results := make(chan packets.ReasonCode, 3)
-	later := func(enqueue func(*acceptance)) {
-		a := newAcceptance(func(c packets.ReasonCode) { results <- c })
+	later := func(enqueue func(*pending)) {
+		a := newPending(func(c packets.ReasonCode) { results <- c })
 		enqueue(a)
 		require.False(t, j.commit(t.Context()))
 	}
 	j.write("session/x", Fence{Epoch: 1}, []byte("refused"))
 	require.False(t, j.commit(t.Context()))
 	later(j.enqueue)
-	later(func(a *acceptance) { j.await(a); a.finish(packets.Success) })
+	later(func(a *pending) { j.await(a); a.finish(packets.Success) })
 	require.Empty(t, results)
 	found(packets.ServerUnavailable)
 	require.Equal(t, packets.ServerUnavailable, <-results)
@@ -133,16 +133,16 @@ func TestStoreWaitsForTheReasonOfARefusal(t *testing.T) {
 // Whoever waits for it waits until the store has it.
 func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 	a := newAgreed(t)
-	j := newCommonLog(new(heldStore), a.n.b.log, nil, nil)
+	j := newFencedWriter(new(heldStore), a.n.b.log, nil, nil)
 	shareLog(a.n, j)
 	journal := a.n.b.journal
 	results := make(chan packets.ReasonCode, 3)
-	wait := func() *acceptance {
-		w := newAcceptance(func(c packets.ReasonCode) { results <- c })
+	wait := func() *pending {
+		w := newPending(func(c packets.ReasonCode) { results <- c })
 		return w
 	}
-	a.n.replication.park()
-	for _, await := range []func(*acceptance, Durability){journal.await, journal.awaitPatient} {
+	a.n.logStore.park()
+	for _, await := range []func(*pending, Durability){journal.await, journal.awaitDespiteFailure} {
 		w := wait()
 		await(w, DurabilityQuorum)
 		w.finish(packets.Success)
@@ -150,8 +150,8 @@ func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 	journal.enqueue(wait(), DurabilityQuorum)
 	require.False(t, j.commit(t.Context()))
 	j.write("session/x", Fence{Epoch: 1}, nil, Op{Space: "session/x", Key: []byte("q")})
-	a.n.replication.unpark()
-	a.n.replication.propose()
+	a.n.logStore.unpark()
+	a.n.logStore.propose()
 	require.Empty(t, results)
 	require.False(t, j.commit(t.Context()))
 	for range 3 {
@@ -164,31 +164,31 @@ func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 func TestEntryStaysFresh(t *testing.T) {
 	a := newAgreed(t)
 	s := a.n.b.newSession("x")
-	s.core.Push(*entryFrom("pub", 0, 10))
-	s.core.Entries(func(e *core.Entry) { require.True(t, e.Fresh) })
+	s.queue.Push(*entryFrom("pub", 0, 10))
+	s.queue.Entries(func(e *core.Entry) { require.True(t, e.Fresh) })
 }
 
 // With a shared store, a QoS 2 message is sent to its subscriber only after the store has it and
 // all nodes know that. This also applies to messages without an Origin.
 func TestQoS2WaitsForTheCluster(t *testing.T) {
 	a := newAgreed(t)
-	j := newCommonLog(new(heldStore), a.n.b.log, nil, nil)
+	j := newFencedWriter(new(heldStore), a.n.b.log, nil, nil)
 	shareLog(a.n, j)
 	s := noted(t, a)
 	s.expiry, s.durable = 60, true
-	last := func() []byte { return j.units[len(j.units)-1].note }
+	last := func() []byte { return j.units[len(j.units)-1].dedupRecord }
 	e := core.Entry{Seq: 1, QoS: 1, Msg: new(core.Message)}
 	(*sessionLog)(s).Enqueued(&e)
 	require.Empty(t, last())
 	e.QoS = 2
 	(*sessionLog)(s).Enqueued(&e)
-	require.Equal(t, s.noteEntry(&e), last())
+	require.Equal(t, s.dedupRecordFor(&e), last())
 	require.NotEmpty(t, last())
 	(*sessionLog)(s).Sent(&e)
 	require.Empty(t, last())
 	(*sessionLog)(s).PubRecReceived(&e)
 	require.Equal(t, fsm.NoteHere(), last())
-	require.Nil(t, a.apply("self", last(), s.noteEntry(entryFrom("pub", 3, 10))))
+	require.Nil(t, a.apply("self", last(), s.dedupRecordFor(entryFrom("pub", 3, 10))))
 	require.Equal(t, uint64(3), a.Facts().Sessions["x"].Noted)
 }
 
@@ -197,34 +197,34 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	n := newSending(t, "x")
 	var proposed [][]byte
-	n.c = proposing{n.c.(idle), &proposed}
+	n.replicator = proposing{n.replicator.(idle), &proposed}
 	shareStore(n.clusterNode)
 	old := n.member("m", "t")
 	for number := range uint64(3) {
-		old.core.Push(core.Entry{Msg: &core.Message{
+		old.queue.Push(core.Entry{Msg: &core.Message{
 			ID:        msgID{Origin: 1, Number: number},
 			TopicName: "t", QoS: 1,
 		}, QoS: 1})
 	}
-	b, err := old.handOver(1, 0)
+	b, err := old.encodeTransfer(1, 0)
 	require.NoError(t, err)
 	whole, err := record.Open(b)
 	require.NoError(t, err)
 	require.Equal(t, answerSession, whole.Byte())
 	whole.Uint()
 	s := n.b.newSession("m")
-	s.enter(phaseGathering)
+	s.enter(phaseFetching)
 	s.collected = []collected{{Entry: core.Entry{Msg: &core.Message{
 		ID:        msgID{Origin: 1, Number: 9},
 		TopicName: "t", QoS: 1,
 	}, QoS: 1}}}
-	require.NoError(t, n.install(s, whole))
-	require.Equal(t, 4, s.core.Len())
-	require.ErrorIs(t, n.homes.settle(t.Context(), s,
+	require.NoError(t, n.finishFetch(s, whole))
+	require.Equal(t, 4, s.queue.Len())
+	require.ErrorIs(t, n.placement.commitMove(t.Context(), s,
 		fsm.Move{
 			Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole,
 			Expiry: 60,
-		}), errOutclaimed)
+		}), errSuperseded)
 	require.Len(t, proposed, 1)
 	want := fsm.Move{
 		ClientID: "m", Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, What: fsm.Whole, Expiry: 60,
@@ -244,7 +244,7 @@ func TestHomeForgetsWhatItHandedOver(t *testing.T) {
 	h := dedup.Recipient{Kind: dedup.Session, Name: "x"}
 	o := &core.Origin{PacketID: 7, At: 10}
 	require.True(t, a.Delivered.Take("pub", o, h, false))
-	a.n.handedOver("x")
+	a.n.dropTransferred("x")
 	a.n.wg.Wait()
 	require.False(t, a.Delivered.Has("pub", o, h))
 }
@@ -254,12 +254,12 @@ func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 	n := newSending(t)
 	shareStore(n.clusterNode)
 	old := n.b.newSession("m")
-	old.core.Skip(70_000)
+	old.queue.Skip(70_000)
 	old.end()
 	s, _, err := n.b.takeSession(t.Context(), "m", fsm.Creator{}, nil, true)
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, s.core.Last(), uint64(70_000))
-	require.EqualValues(t, 1, core.IDOf(s.core.Last()+1))
+	require.GreaterOrEqual(t, s.queue.Last(), uint64(70_000))
+	require.EqualValues(t, 1, core.IDOf(s.queue.Last()+1))
 }
 
 // The last session of the client was only in the store, and the replicated log has its notes.
@@ -270,5 +270,5 @@ func TestNewSessionHasGreaterNumbersThanTheNotes(t *testing.T) {
 	n.state.KeepForTest("m").Noted = 5
 	s, _, err := n.b.takeSession(t.Context(), "m", fsm.Creator{}, nil, true)
 	require.NoError(t, err)
-	require.GreaterOrEqual(t, s.core.Last(), uint64(5))
+	require.GreaterOrEqual(t, s.queue.Last(), uint64(5))
 }

@@ -53,7 +53,7 @@ func TestCompactedChangesLeadToTheSame(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		before, ops := someOps(r, 3, 20), someOps(r, 3, 60)
-		left := lastOf(ops)
+		left := withoutReplaced(ops)
 		all := func(ops []Op) []Op { return append(before[:len(before):len(before)], ops...) }
 		require.Equal(t, applied(all(ops)), applied(all(left)), "seed %d", seed)
 		require.LessOrEqual(t, len(left), 3*(5+1))
@@ -65,9 +65,9 @@ func TestCompactedChangesLeadToTheSame(t *testing.T) {
 func TestCompactedUnitsAreCommittedTheSame(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 2))
-		var units []storeUnit
+		var units []unit
 		for i := range 40 {
-			u := storeUnit{
+			u := unit{
 				number: uint64(i + 1), space: "s" + strconv.Itoa(r.IntN(3)),
 				fence: Fence{Epoch: uint64(i/15 + r.IntN(2))},
 			}
@@ -76,16 +76,16 @@ func TestCompactedUnitsAreCommittedTheSame(t *testing.T) {
 				u.ops = append(u.ops, op)
 			}
 			if r.IntN(4) == 0 {
-				u.note = []byte{byte(i)}
+				u.dedupRecord = []byte{byte(i)}
 			}
 			units = append(units, u)
 		}
 		left := compacted(units)
-		wantOps, wantFences := together(units)
-		gotOps, gotFences := together(left)
+		wantOps, wantFences := mergeUnits(units)
+		gotOps, gotFences := mergeUnits(left)
 		require.Equal(t, wantFences, gotFences, "seed %d", seed)
 		require.Equal(t, applied(wantOps), applied(gotOps), "seed %d", seed)
-		require.Equal(t, notesOf(units, wantFences), notesOf(left, gotFences), "seed %d", seed)
+		require.Equal(t, dedupRecordsOf(units, wantFences), dedupRecordsOf(left, gotFences), "seed %d", seed)
 		for i := 1; i < len(left); i++ {
 			require.Greater(t, left[i].number, left[i-1].number)
 		}

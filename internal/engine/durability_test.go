@@ -49,7 +49,7 @@ func TestDurabilityOf(t *testing.T) {
 		{all, "quorum", "/", f},
 		{all, "quorum", "/a", q},
 	} {
-		require.Equal(t, tc.want, tc.d.ofMessage(tc.topic, tc.d.of(tc.listener)),
+		require.Equal(t, tc.want, tc.d.forTopic(tc.topic, tc.d.forListener(tc.listener)),
 			"listener %q, topic %q", tc.listener, tc.topic)
 	}
 }
@@ -79,8 +79,8 @@ func (p proposals) ProposeStable(cmd []byte, done func(any, error)) {
 func TestReplicationWaitsForDisks(t *testing.T) {
 	a := newAgreed(t)
 	p := proposals{made: new([]proposed)}
-	a.n.c = p
-	r := a.n.replication
+	a.n.replicator = p
+	r := a.n.logStore
 	s := a.n.b.newSession("client")
 	s.expiry = max(s.expiry, 60)
 	s.setDurable(true)
@@ -92,7 +92,7 @@ func TestReplicationWaitsForDisks(t *testing.T) {
 	wait := func(d Durability) *packets.ReasonCode {
 		code := new(packets.ReasonCode)
 		*code = 0xff
-		w := newAcceptance(func(c packets.ReasonCode) { *code = c })
+		w := newPending(func(c packets.ReasonCode) { *code = c })
 		a.n.b.journal.await(w, d)
 		w.finish(packets.Success)
 		return code
@@ -144,11 +144,11 @@ func TestReplicationWaitsForDisks(t *testing.T) {
 func TestDurabilityTravels(t *testing.T) {
 	for d := DurabilityDefault; d <= DurabilityFsync; d++ {
 		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("x")}
-		r := &routing{p: &p, durability: d}
+		r := &routed{packet: &p, durability: d}
 		var f forwarded
 		f.read(codec.NewReader(appendForward(nil, r, nil)), 0)
 		require.Equal(t, d, f.durability)
-		require.Equal(t, p.Payload, f.p.Payload)
+		require.Equal(t, p.Payload, f.packet.Payload)
 		m := r.message()
 		require.Equal(t, byte(d), m.Durability)
 		for _, flags := range []core.Message{{QoS: 2, Retain: true, Expires: 1}, {}} {
@@ -157,8 +157,8 @@ func TestDurabilityTravels(t *testing.T) {
 			flags.Payload = got.Payload
 			require.Equal(t, &flags, got)
 		}
-		var again routing
-		again.again(&p, m, 0)
+		var again routed
+		again.beginAgain(&p, m, 0)
 		require.Equal(t, d, again.durability)
 	}
 }

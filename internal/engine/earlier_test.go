@@ -27,15 +27,15 @@ func TestHeirSkipsOnlyWhatTheLostNodeHadHandled(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
-			n.step(5)
-			sub := &subscription{filter: "t", qos: 1, earlier: &earlierBatches{
+			n.finishChange(5)
+			sub := &subscription{filter: "t", qos: 1, watermarks: &watermarks{
 				{Origin: 3, Number: 99}, {Origin: 4, Number: 10},
 			}}
 			kept := &fsm.Session{
 				Expiry: 60, Subscriptions: map[string][]byte{"t": appendSubscription(nil, sub)},
 			}
-			s := n.makeInherited(&inherited{ClientID: "c", Owner: fsm.Owner{Since: 5}, Kept: kept})
-			s.adoptionEnds()
+			s := n.restoreSession(&failoverSession{ClientID: "c", Owner: fsm.Owner{Since: 5}, Kept: kept})
+			s.finishRestore()
 			receiveAsHeir(t, n, test.id, test.firstBatch)
 			require.Equal(t, test.comes, len(numbers(s)) == 1)
 		})
@@ -46,8 +46,8 @@ func TestHeirSkipsOnlyWhatTheLostNodeHadHandled(t *testing.T) {
 // same sender. The client subscribes to a new filter at the heir, and unsubscribes from its old
 // one. One of its filters has matched the message all the time, so the client gets the message.
 func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
-	upTo := func(origin, number uint64) *earlierBatches {
-		return &earlierBatches{{Origin: origin, Number: number}}
+	upTo := func(origin, number uint64) *watermarks {
+		return &watermarks{{Origin: origin, Number: number}}
 	}
 	before, after := upTo(4, 1), upTo(4, 9)
 	for name, test := range map[string]struct {
@@ -55,32 +55,32 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 		unrelated int
 		comes     bool
 	}{
-		"old filter matches":    {&subscription{filter: "#", earlier: before}, 0, true},
+		"old filter matches":    {&subscription{filter: "#", watermarks: before}, 0, true},
 		"without serials":       {&subscription{filter: "#"}, 0, true},
-		"with those of another": {&subscription{filter: "#", earlier: upTo(3, 9)}, 0, true},
-		"among a few":           {&subscription{filter: "#", earlier: before}, 5, true},
-		"among very many":       {&subscription{filter: "#", earlier: before}, 500, true},
-		"made after it":         {&subscription{filter: "#", earlier: after}, 0, false},
-		"does not match":        {&subscription{filter: "other", earlier: before}, 0, false},
-		"too many to check":     {&subscription{filter: "other", earlier: before}, 500, true},
+		"with those of another": {&subscription{filter: "#", watermarks: upTo(3, 9)}, 0, true},
+		"among a few":           {&subscription{filter: "#", watermarks: before}, 5, true},
+		"among very many":       {&subscription{filter: "#", watermarks: before}, 500, true},
+		"made after it":         {&subscription{filter: "#", watermarks: after}, 0, false},
+		"does not match":        {&subscription{filter: "other", watermarks: before}, 0, false},
+		"too many to check":     {&subscription{filter: "other", watermarks: before}, 500, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
-			n.step(5)
+			n.finishChange(5)
 			test.old.qos = 1
 			subs := map[string][]byte{test.old.filter: appendSubscription(nil, test.old)}
 			for i := range test.unrelated {
 				filter := fmt.Sprint("unrelated/", i)
 				subs[filter] = appendSubscription(nil, &subscription{filter: filter})
 			}
-			s := n.makeInherited(&inherited{
+			s := n.restoreSession(&failoverSession{
 				ClientID: "c", Owner: fsm.Owner{Since: 5},
 				Kept: &fsm.Session{Expiry: 60, Subscriptions: subs},
 			})
-			s.adoptionEnds()
+			s.finishRestore()
 			n.connect(s)
 			s.conn.s = s
-			n.handled.add("x", serial{Origin: 4, Number: 10})
+			n.handledBatches.add("x", serial{Origin: 4, Number: 10})
 			_, err := s.subscribe(&subscription{s: s, filter: "t", match: "t", qos: 1})
 			require.NoError(t, err)
 			require.NotNil(t, s.unsubscribe(test.old.filter))
@@ -93,16 +93,16 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 // receiveAsHeir gives the node a message for the topic "t" that was first sent to a lost node.
 func receiveAsHeir(t *testing.T, n *sending, id msgID, firstBatch uint64) {
 	t.Helper()
-	batch := appendForward(newBatch(), &routing{
-		p: &packets.Publish{TopicName: "t", QoS: 1}, id: id, publisher: "p",
-		inherited: 5, sent: 5, firstBatch: firstBatch,
+	batch := appendForward(newBatchBuffer(), &routed{
+		packet: &packets.Publish{TopicName: "t", QoS: 1}, id: id, publisher: "p",
+		failoverIndex: 5, sentAt: 5, firstBatch: firstBatch,
 	}, nil)
-	stampBatch(batch, batchID{step: 5})
+	stampBatch(batch, batchID{index: 5})
 	(*stateMachine)(n.clusterNode).Receive("x", batch, func(err error) { require.NoError(t, err) })
 }
 
 func TestDamagedBatchHasNoSerial(t *testing.T) {
-	batch := newBatch()
+	batch := newBatchBuffer()
 	setSerial(batch, serial{Origin: 4, Number: 10})
 	require.Equal(t, serial{Origin: 4, Number: 10}, serialOf(batch))
 	for size := range len(batch) {

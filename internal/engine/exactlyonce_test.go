@@ -35,14 +35,14 @@ func TestDoubtKeepsTheExchange(t *testing.T) {
 			n := newSending(t)
 			s := n.b.newSession("pub")
 			s.expiry, s.durable = 60, true
-			p := new(pendingAnswer)
+			p := new(ackResult)
 			slot := ackSlot{id: 7, typ: packets.TypePubRec, pending: p}
-			s.core.Reserve(7, p)
+			s.queue.Reserve(7, p)
 			s.routed(slot, DurabilityMemory, c.code)
-			taken, said := n.replication.changes(s).Received[7]
+			taken, said := n.logStore.changes(s).Received[7]
 			require.Equal(t, c.over, said, "that the identifier is free is for all to hear")
 			require.False(t, taken.Taken)
-			_, pending := s.core.Pending(7)
+			_, pending := s.queue.Pending(7)
 			require.False(t, pending)
 		})
 	}
@@ -54,7 +54,7 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 	for name, arrives := range map[string]func(*session){
 		"has come": func(s *session) {
 			known := &s.b.cluster.state.Delivered
-			s.phase = phaseSettling
+			s.phase = phaseCommitting
 			s.history = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
 		},
 		"is kept here": func(s *session) { s.expiry = 60; s.setDurable(true) },
@@ -70,14 +70,14 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 				if number == 0 {
 					o.Again = 5
 				}
-				r := &routing{
-					p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p",
+				r := &routed{
+					packet: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p",
 					id: msgID{Origin: 4, Number: uint64(number)}, origin: &o,
 				}
-				(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatch(), r, nil),
+				(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatchBuffer(), r, nil),
 					func(error) {})
 				var fresh []bool
-				m.core.Entries(func(e *core.Entry) { fresh = append(fresh, e.Fresh) })
+				m.queue.Entries(func(e *core.Entry) { fresh = append(fresh, e.Fresh) })
 				require.Len(t, fresh, number, "message %d", number)
 				require.NotContains(t, fresh, false)
 			}
@@ -117,14 +117,14 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			settleRoutes(home)
 			_, err := home.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)
-			s.phase = phaseGathering
+			s.phase = phaseFetching
 			receive := func(n *sending, number uint64, again uint64) {
 				o := core.Origin{PacketID: 7 + uint16(number), At: 5, Again: again}
-				r := &routing{
-					p: &packets.Publish{TopicName: "t", QoS: 2}, publisher: "p",
+				r := &routed{
+					packet: &packets.Publish{TopicName: "t", QoS: 2}, publisher: "p",
 					id: msgID{Origin: 4, Number: number}, origin: &o,
 				}
-				(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatch(), r, nil),
+				(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatchBuffer(), r, nil),
 					func(error) {})
 			}
 			receive(here, 0, 5)
@@ -132,16 +132,16 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			require.Len(t, s.collected, 2)
 			knows(t, home, &core.Origin{PacketID: 7, At: 3}, func(n *sending) { receive(n, 0, 5) })
 			home.state.Delivered.Agree("p", &core.Origin{PacketID: 8, At: 3}, h)
-			b, err := old.handOver(1, 0)
+			b, err := old.encodeTransfer(1, 0)
 			require.NoError(t, err)
 			whole, err := record.Open(b)
 			require.NoError(t, err)
 			require.Equal(t, answerSession, whole.Byte())
 			whole.Uint()
 			here.state.Delivered.End("p", dedup.Key{PacketID: 7}, math.MaxUint64)
-			require.NoError(t, here.install(s, whole))
+			require.NoError(t, here.finishFetch(s, whole))
 			var got []uint64
-			s.core.Entries(func(e *core.Entry) {
+			s.queue.Entries(func(e *core.Entry) {
 				require.True(t, e.Fresh)
 				got = append(got, e.Msg.ID.Number)
 			})
@@ -154,7 +154,7 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 
 // answering is a cluster whose nodes respond to calls with the result of call.
 type answering struct {
-	Cluster
+	Replicator
 	call func(ctx context.Context, node string, req []byte) ([]byte, error)
 }
 
@@ -171,22 +171,22 @@ func TestHeirIsAskedAgainWhoHasAMessage(t *testing.T) {
 		heir, n := newSending(t, "x"), newSending(t, "heir", "x")
 		m := &core.Message{Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 9, Again: 5}}
 		asked := 0
-		n.c = answering{n.c, func(ctx context.Context, node string, req []byte) ([]byte, error) {
+		n.replicator = answering{n.replicator, func(ctx context.Context, node string, req []byte) ([]byte, error) {
 			if node == "heir" {
 				asked++
 				return (*stateMachine)(heir.clusterNode).Serve(ctx, "self", req)
 			}
 			n.state.Leave(9, "x")
-			n.step(9)
+			n.finishChange(9)
 			go func() {
 				time.Sleep(100 * time.Millisecond)
 				heir.state.Delivered.Agree("p", &core.Origin{PacketID: 7, At: 3},
 					dedup.Recipient{Kind: dedup.Group, Name: group})
-				heir.step(9)
+				heir.finishChange(9)
 			}()
 			return nil, ErrNodeLost
 		}}
-		has, err := n.anyoneHas(t.Context(), m, group)
+		has, err := n.anyNodeDelivered(t.Context(), m, group)
 		require.NoError(t, err)
 		require.True(t, has)
 		require.Equal(t, 2, asked)

@@ -26,7 +26,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			return changesNow(pub)
 		},
 		"shared store": func(n *clusterNode, pub *session) []byte {
-			return append(fsm.NotesCommand(), pub.noteOver(7)...)
+			return append(fsm.NotesCommand(), pub.dedupRecordForRelease(7)...)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -36,18 +36,18 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			pub.epoch = 1
 			a.Facts().Owners["pub"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
 			a.KeepForTest("pub").Expiry = 60
-			first := &core.Origin{PacketID: 7, At: n.moments.Next()}
+			first := &core.Origin{PacketID: 7, At: n.clock.Next()}
 			require.True(t, a.Delivered.Take("pub", first, h, false))
 			require.True(t, a.Delivered.Arrive("pub", first))
 			ended := end(n, pub)
 
-			second := &core.Origin{PacketID: 7, At: n.moments.Next()}
+			second := &core.Origin{PacketID: 7, At: n.clock.Next()}
 			require.True(t, a.Delivered.Take("pub", second, h, false), "it is another message")
 			require.True(t, a.Delivered.Arrive("pub", second), "it is another message")
 			(*stateMachine)(n).Apply(1, "self", ended)
 
-			since := n.moments.Next()
-			again := &core.Origin{PacketID: 7, At: n.moments.Next(), Again: since}
+			since := n.clock.Next()
+			again := &core.Origin{PacketID: 7, At: n.clock.Next(), Again: since}
 			require.False(t, a.Delivered.Take("pub", again, h, false), "the subscriber has had it")
 			require.False(t, a.Delivered.Arrive("pub", again),
 				"those whose sessions do not last have had it")

@@ -29,10 +29,10 @@ func TestMessageExpiresOnItsWayFromAnotherNode(t *testing.T) {
 // receivesExpiring delivers a message that another node has forwarded, and that expires after some
 // time.
 func (s *sending) receivesExpiring(qos packets.QoS, after time.Duration) {
-	r := &routing{
-		p: &packets.Publish{TopicName: "t", QoS: qos}, id: s.b.newID(), publisher: "p",
+	r := &routed{
+		packet: &packets.Publish{TopicName: "t", QoS: qos}, id: s.b.newID(), publisher: "p",
 		expires: s.b.nano() + int64(after),
 	}
-	b := appendForward(newBatch(), r, nil)
+	b := appendForward(newBatchBuffer(), r, nil)
 	(*stateMachine)(s.clusterNode).Receive("x", b, func(err error) { require.NoError(s.t, err) })
 }

@@ -19,7 +19,7 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 	joins := func(name string) func(n *sending) {
 		return func(n *sending) {
 			n.state.ChangeForTest(func(f fsm.Facts) { f.Members[name] = fsm.Member{Since: 9} })
-			n.adoptions.reach(9)
+			n.failovers.advance(9)
 		}
 	}
 	for name, c := range map[string]struct {
@@ -52,17 +52,17 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newSending(t, "x")
-				n.adoptions.reach(8)
+				n.failovers.advance(8)
 				named := c.named
-				n.c = calling{n.c, func(string) ([]byte, error) {
+				n.replicator = calling{n.replicator, func(string) ([]byte, error) {
 					last := named[0]
 					named = named[1:]
-					b := codec.AppendUint(record.New(), last.step)
+					b := codec.AppendUint(record.New(), last.index)
 					return codec.AppendUint(b, last.number), nil
 				}, new([]string)}
 				arrive := func(list []batchID) {
 					for _, id := range list {
-						b := newBatch()
+						b := newBatchBuffer()
 						stampBatch(b, id)
 						(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) {
 							require.NoError(t, err)
@@ -71,7 +71,7 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 				}
 				arrive(c.before)
 				gathered := false
-				go func() { gathered = n.gather(t.Context()) == nil }()
+				go func() { gathered = n.forwarder.flushPeers(t.Context()) == nil }()
 				synctest.Wait()
 				arrive(c.after)
 				if c.then != nil {
@@ -95,11 +95,11 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 func TestNodeThatLeavesGathersNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		n.c = calling{asked: new([]string), answer: func(string) ([]byte, error) {
+		n.replicator = calling{asked: new([]string), answer: func(string) ([]byte, error) {
 			return codec.AppendUint(codec.AppendUint(record.New(), 0), 1), nil
 		}}
 		time.AfterFunc(time.Second, func() { close(n.end) })
-		require.ErrorIs(t, n.gather(t.Context()), ErrClosed)
+		require.ErrorIs(t, n.forwarder.flushPeers(t.Context()), ErrClosed)
 		n.cancel()
 	})
 }
@@ -111,16 +111,16 @@ func TestSessionWaitsUntilARestartIsKnown(t *testing.T) {
 		n, x := newSending(t, "x"), newSending(t)
 		defer n.cancel()
 		defer x.cancel()
-		n.adoptions.reach(8)
-		x.adoptions.reach(8)
+		n.failovers.advance(8)
+		x.failovers.advance(8)
 		x.up.Store(false)
-		n.c = answering{n.c, (*stateMachine)(x.clusterNode).Serve}
+		n.replicator = answering{n.replicator, (*stateMachine)(x.clusterNode).Serve}
 		gathered := make(chan error, 1)
-		go func() { gathered <- n.gather(t.Context()) }()
+		go func() { gathered <- n.forwarder.flushPeers(t.Context()) }()
 		for _, next := range []func(){
-			func() { x.since.Store(9); x.up.Store(true) },
-			func() { x.adoptions.reach(9) },
-			func() { n.adoptions.reach(9) },
+			func() { x.joinedAt.Store(9); x.up.Store(true) },
+			func() { x.failovers.advance(9) },
+			func() { n.failovers.advance(9) },
 		} {
 			time.Sleep(time.Second)
 			require.Empty(t, gathered)

@@ -20,19 +20,19 @@ import (
 func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 	n := newSending(t)
 	entered, resume, down := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	n.c = proposer{n.c.(idle), func([]byte) { // a goroutine that is suspended before it enqueues
+	n.replicator = proposer{n.replicator.(idle), func([]byte) { // a goroutine that is suspended before it enqueues
 		close(entered)
 		<-resume
 	}}
 	n.lastingSession("m")
-	go n.replication.propose()
+	go n.logStore.propose()
 	<-entered
-	require.False(t, n.memberships.proposing.TryLock(), "the proposal does not hold the membership")
+	require.False(t, n.terms.proposing.TryLock(), "the proposal does not hold the membership")
 	go func() {
 		(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
 		close(down)
 	}()
-	for lock := &n.memberships.proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
+	for lock := &n.terms.proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
 		lock.RUnlock()
 		select {
 		case <-down:
@@ -57,12 +57,12 @@ func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
 			n := newSending(t)
 			defer n.cancel()
 			before(n.lastingSession("m"))
-			p := proposing{n.c.(idle), new([][]byte)}
-			n.c = p
-			r, a := n.replication, newAcceptance(nil)
+			p := proposing{n.replicator.(idle), new([][]byte)}
+			n.replicator = p
+			r, a := n.logStore, newPending(nil)
 			r.await(a, DurabilityQuorum)
 			var result packets.ReasonCode
-			a.begin(func(code packets.ReasonCode) { result = code })
+			a.then(func(code packets.ReasonCode) { result = code })
 
 			(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
 			r.propose()
@@ -79,7 +79,7 @@ func (s *sending) lastingSession(id string) *session {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.expiry, m.durable = 60, true
-	s.replication.whole(m)
+	s.logStore.replace(m)
 	return m
 }
 
@@ -91,8 +91,8 @@ func TestOutdatedSessionIsNotReleased(t *testing.T) {
 	m.mu.Lock()
 	cleanUp := m.markEnded()
 	m.mu.Unlock()
-	p := proposing{n.c.(idle), new([][]byte)}
-	n.c = p
+	p := proposing{n.replicator.(idle), new([][]byte)}
+	n.replicator = p
 	(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
 	cleanUp()
 	require.Empty(t, *p.proposed)
@@ -109,12 +109,12 @@ func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 	sm := (*stateMachine)(n.clusterNode)
 	sm.NodeDown(8, Node{Name: "x"}, "self")
 	sm.NodeDown(9, n.self, "self")
-	p := proposing{n.c.(idle), new([][]byte)}
-	n.c = p
+	p := proposing{n.replicator.(idle), new([][]byte)}
+	n.replicator = p
 
-	n.adopt(n.adoptions.queue[0])
+	n.runFailover(n.failovers.queue[0])
 	require.NotNil(t, n.b.sessions.get("m"))
-	n.replication.propose()
+	n.logStore.propose()
 	require.Empty(t, *p.proposed)
 	n.discardAll()
 	require.Nil(t, n.b.sessions.get("m"))
@@ -124,15 +124,15 @@ func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 // the node's return. It could replace one that its client has published elsewhere since.
 func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
 	n := newSending(t)
-	p := proposing{n.c.(idle), new([][]byte)}
-	n.c = p
+	p := proposing{n.replicator.(idle), new([][]byte)}
+	n.replicator = p
 	(*stateMachine)(n.clusterNode).NodeDown(9, n.self, "self")
 	for qos := range packets.QoS(2) {
-		sc := n.b.scratch()
-		sc.r.begin(&packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p", nil, sc)
-		n.retain(&sc.r)
+		sc := n.b.newBatch()
+		sc.routed.begin(&packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p", nil, sc)
+		n.retain(&sc.routed)
 		require.Empty(t, *p.proposed)
-		require.True(t, qos == 0 || sc.r.wait.result().IsError())
+		require.True(t, qos == 0 || sc.routed.wait.result().IsError())
 	}
 }
 
@@ -142,16 +142,16 @@ func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	defer n.wg.Wait()
 	defer n.cancel()
 	sm := (*stateMachine)(n.clusterNode)
-	n.givenUp()
+	n.onEvicted()
 	n.up.Store(true)
 	for id, home := range map[string]string{"own": "self", "of x": "x"} {
 		n.state.Facts().Owners[id] = &fsm.Owner{Node: home, Home: home, Epoch: 3, Settled: 3}
 		n.state.KeepForTest(id).Expiry = 60
 	}
-	n.rejoin(7, "self")
+	n.applyRejoin(7, "self")
 	sm.NodeDown(8, Node{Name: "x"}, "self")
-	for _, a := range n.adoptions.queue[1:] { // the first one discards the earlier sessions
-		n.adopt(a)
+	for _, a := range n.failovers.queue[1:] { // the first one discards the earlier sessions
+		n.runFailover(a)
 	}
 	n.lastingSession("new")
 	for _, id := range []string{"own", "of x", "new"} {

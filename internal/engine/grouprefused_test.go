@@ -33,27 +33,27 @@ func whileRefusing(t *testing.T, fn func(t *testing.T, n refusing)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := refusing{sending: newSending(t, "x"), store: new(failingStore)}
 		n.store.fails.Store(true)
-		log := newCommonLog(n.store, n.b.log, nil, nil)
-		log.note = func([][]byte, *acceptance) {}
+		log := newFencedWriter(n.store, n.b.log, nil, nil)
+		log.proposeDedup = func([][]byte, *pending) {}
 		shareLog(n.clusterNode, log)
-		n.c = agreeing{n.c.(idle)}
+		n.replicator = agreeing{n.replicator.(idle)}
 		ctx, cancel := context.WithCancel(t.Context())
 		go log.run(ctx)
-		go n.replication.run(ctx)
+		go n.logStore.run(ctx)
 		n.state.Facts().Owners["m1"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
 		n.m1 = n.member("m1", refusedGroup)
 		n.m1.mu.Lock()
 		n.m1.setDurable(true)
 		n.m1.mu.Unlock()
-		r := &routing{
-			p:  &packets.Publish{TopicName: "t", QoS: 2},
-			id: msgID{Origin: 4, Number: 2}, publisher: "p", durability: DurabilityQuorum,
+		r := &routed{
+			packet: &packets.Publish{TopicName: "t", QoS: 2},
+			id:     msgID{Origin: 4, Number: 2}, publisher: "p", durability: DurabilityQuorum,
 			origin: &core.Origin{PacketID: 7, At: 3},
 		}
 		var result error
 		(*stateMachine)(n.clusterNode).Receive("x",
-			appendForward(newBatch(), r, []string{refusedGroup}), func(err error) { result = err })
-		time.Sleep(2 * storePatience)
+			appendForward(newBatchBuffer(), r, []string{refusedGroup}), func(err error) { result = err })
+		time.Sleep(2 * failureTimeout)
 		synctest.Wait()
 		require.Error(t, result)
 		fn(t, n)
@@ -77,13 +77,13 @@ func TestGroupGetsWhatCouldNotBeStored(t *testing.T) {
 					members = members[1:]
 				}
 				n.store.fails.Store(false)
-				time.Sleep(2 * leftPatience)
-				has, err := n.hasGiven(t.Context(), 0, "p", repetition, refusedGroup)
+				time.Sleep(2 * redeliverTimeout)
+				has, err := n.hasDelivered(t.Context(), 0, "p", repetition, refusedGroup)
 				require.NoError(t, err)
 				require.True(t, has)
 				got := 0
 				for _, m := range members {
-					got += m.core.Len()
+					got += m.queue.Len()
 				}
 				require.Equal(t, 1, got)
 			})
@@ -107,9 +107,9 @@ func (f *failingStore) CommitFenced(context.Context, []Op, map[string]Fence) ([]
 // the group has it.
 func TestGroupHasOnlyWhatIsStored(t *testing.T) {
 	whileRefusing(t, func(t *testing.T, n refusing) {
-		ctx, cancel := context.WithTimeout(t.Context(), hasTimeout)
+		ctx, cancel := context.WithTimeout(t.Context(), groupQueryTimeout)
 		defer cancel()
-		_, err := n.hasGiven(ctx, 0, "p", repetition, refusedGroup)
+		_, err := n.hasDelivered(ctx, 0, "p", repetition, refusedGroup)
 		require.Error(t, err)
 	})
 }
@@ -125,16 +125,16 @@ func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
 				m := n.keptMember(fsm.Members{All: 1, Online: 1})
 				require.Len(t, n.state.Facts().Sessions["m"].Entries, 1)
 				if lent {
-					m.redispatch()
+					m.redeliverGroups()
 				}
 				go m.end() // for example by a CONNECT with Clean Start
 				synctest.Wait()
-				time.Sleep(leftPatience / 2)
-				n.replication.propose()
+				time.Sleep(redeliverTimeout / 2)
+				n.logStore.propose()
 				require.Len(t, n.take(), 1, "x has not accepted it yet")
 				require.NotNil(t, n.state.Facts().Sessions["m"],
 					"if this node is lost now, nobody has the message")
-				time.Sleep(leftPatience)
+				time.Sleep(redeliverTimeout)
 				synctest.Wait()
 			})
 		})
@@ -154,11 +154,11 @@ func TestLeftMessageIsRefused(t *testing.T) {
 		go sent[0].done(&Error{ReasonCode: packets.ImplementationSpecificError})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		n.replication.propose()
+		n.logStore.propose()
 		again := len(n.take())
 		require.True(t, again > 0 || n.state.Facts().Sessions["m"] != nil,
 			"the message is neither sent again nor kept")
-		time.Sleep(2 * leftPatience)
+		time.Sleep(2 * redeliverTimeout)
 		synctest.Wait()
 	})
 }
@@ -176,16 +176,16 @@ func (agreeing) ProposeAsync(_ []byte, done func(any, error)) {
 // other members.
 func (s *sending) keptMember(others fsm.Members) *session {
 	s.t.Helper()
-	s.c = alone{s.c.(idle), s.state}
+	s.replicator = alone{s.replicator.(idle), s.state}
 	s.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
 	s.state.SetRoute("x", refusedGroup, others)
 	m := s.member("m", refusedGroup)
 	m.expiry, m.epoch = 60, 3
 	m.setDurable(true)
 	m.logMeta()
-	m.core.Push(core.Entry{
+	m.queue.Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: refusedGroup,
 	})
-	s.replication.propose()
+	s.logStore.propose()
 	return m
 }

@@ -20,7 +20,7 @@ func unconnected(t testing.TB, n int) (b *Broker, list []*session) {
 	b = New(Config{})
 	for i := range n {
 		s := b.newSession(fmt.Sprint("s", i))
-		s.enter(phaseHome)
+		s.enter(phaseOwned)
 		b.sessions.put(s)
 		list = append(list, s)
 	}

@@ -26,16 +26,16 @@ import (
 // again as a new one [MQTT-4.3.3-6]. After a PUBCOMP, the heir would take the client's next message
 // with that packet identifier for a repetition.
 func TestLostSessionAnswersNothing(t *testing.T) {
-	for name, handle := range map[string]func(t *testing.T, c *conn, sc *scratch){
-		"PUBREC": func(_ *testing.T, c *conn, sc *scratch) { c.handlePubRec(sc, 1, 0) },
-		"PUBREL": func(_ *testing.T, c *conn, sc *scratch) { c.handlePubRel(sc, 1) },
-		"PUBLISH": func(t *testing.T, c *conn, sc *scratch) {
+	for name, handle := range map[string]func(t *testing.T, c *conn, sc *batch){
+		"PUBREC": func(_ *testing.T, c *conn, sc *batch) { c.handlePubRec(sc, 1, 0) },
+		"PUBREL": func(_ *testing.T, c *conn, sc *batch) { c.handlePubRel(sc, 1) },
+		"PUBLISH": func(t *testing.T, c *conn, sc *batch) {
 			require.True(t, c.beginExchange(sc, &packets.Publish{QoS: 2, PacketID: 1}).over)
 		},
-		"PUBLISH that was routed": func(_ *testing.T, c *conn, sc *scratch) {
-			c.answerPublish(sc, ackSlot{id: 1, typ: packets.TypePubRec}, nil)
+		"PUBLISH that was routed": func(_ *testing.T, c *conn, sc *batch) {
+			c.ackPublish(sc, ackSlot{id: 1, typ: packets.TypePubRec}, nil)
 		},
-		"UNSUBSCRIBE": func(t *testing.T, c *conn, _ *scratch) {
+		"UNSUBSCRIBE": func(t *testing.T, c *conn, _ *batch) {
 			require.Error(t, c.s.flushJournal(t.Context(), DurabilityQuorum))
 		},
 	} {
@@ -43,8 +43,8 @@ func TestLostSessionAnswersNothing(t *testing.T) {
 			n := newSending(t)
 			defer n.cancel()
 			c := n.awaitingPubRec()
-			n.givenUp()
-			handle(t, c, &scratch{b: n.b, own: c})
+			n.onEvicted()
+			handle(t, c, &batch{b: n.b, conn: c})
 			require.Zero(t, c.out.Len())
 		})
 	}
@@ -54,10 +54,10 @@ func TestLostSessionAnswersNothing(t *testing.T) {
 // and the packet identifier 1.
 func (s *sending) awaitingPubRec() *conn {
 	m := s.lastingSession("m")
-	m.core.Resume(core.Entry{
+	m.queue.Resume(core.Entry{
 		Msg: &core.Message{TopicName: "t"}, QoS: 2, Seq: 1, PacketID: 1, State: core.Sent,
 	})
-	m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 9})
+	m.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 9})
 	c := &conn{b: s.b, s: m, version: packets.V5, limits: m.limits}
 	c.out.Pool, m.conn = &s.b.pool, c
 	return c
@@ -68,14 +68,14 @@ func (s *sending) awaitingPubRec() *conn {
 func TestOutdatedSessionAnswersNothing(t *testing.T) {
 	for name, begin := range map[string]func(c *conn) (end func() bool){
 		"PUBCOMP": func(c *conn) func() bool {
-			c.handlePubRel(&scratch{b: c.b, own: c}, 1)
+			c.handlePubRel(&batch{b: c.b, conn: c}, 1)
 			return func() bool {
 				replicationOf(c.s).propose()
 				return len(c.acks.waiting()) == 0
 			}
 		},
 		"PUBREL": func(c *conn) func() bool {
-			rel := new(heldRel)
+			rel := new(pendingPubRel)
 			return func() bool {
 				c.s.release(c, rel, packets.Success)
 				return rel.ready
@@ -92,9 +92,9 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 			n := newSending(t)
 			defer n.cancel()
 			c := n.awaitingPubRec()
-			c.broken = errGone // so that nothing is written
+			c.broken = errConnClosed // so that nothing is written
 			isAnswered := begin(c)
-			n.memberships.end()
+			n.terms.end()
 			require.False(t, isAnswered())
 		})
 	}
@@ -108,21 +108,21 @@ func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 			n := newSending(t)
 			defer n.cancel()
 			c := n.awaitingPubRec()
-			s, r := c.s, n.replication
+			s, r := c.s, n.logStore
 			c.writing = true // what is sent stays in the outbox
 			s.mu.Lock()
-			s.core.Hold(true, 1)
-			s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 2})
+			s.queue.Hold(true, 1)
+			s.queue.Push(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 2})
 			r.drop(s)
 			r.dirty = nil
 			if outdated {
-				n.memberships.end()
+				n.terms.end()
 			}
 			s.send(c, 0)
 			s.mu.Unlock()
 			r.propose()
 			synctest.Wait()
-			_, waits := s.core.Unstored()
+			_, waits := s.queue.Unstored()
 			require.Equal(t, outdated, waits)
 		})
 	}
@@ -131,41 +131,41 @@ func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 // Guarantee 2: a message waits for an adoption, and the node is given up meanwhile. The next heir
 // does not have the message, so its publisher gets an error.
 func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
-	for name, wait := range map[string]func(n *sending, a *acceptance){
-		"held": func(n *sending, a *acceptance) {
+	for name, wait := range map[string]func(n *sending, a *pending){
+		"held": func(n *sending, a *pending) {
 			a.add()
-			n.adoptions.hold(heldMessage{
-				msg: &core.Message{TopicName: "t", QoS: 1}, lost: 8, wait: a,
+			n.failovers.hold(heldMessage{
+				msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 8, wait: a,
 			})
 		},
-		"held for a group": func(n *sending, a *acceptance) {
-			sc := n.b.scratch()
+		"held for a group": func(n *sending, a *pending) {
+			sc := n.b.newBatch()
 			defer sc.release()
-			sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-			n.adoptions.holdForGroup(sc, "$share/g/t")
-			a.include(sc.r.wait)
+			sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+			n.failovers.holdForGroup(sc, "$share/g/t")
+			a.include(sc.routed.wait)
 		},
-		"parked": func(n *sending, a *acceptance) {
-			n.replication.await(a, DurabilityQuorum)
+		"parked": func(n *sending, a *pending) {
+			n.logStore.await(a, DurabilityQuorum)
 		},
 	} {
 		for _, givenUp := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, "/", givenUp), func(t *testing.T) {
 				n := newSending(t)
 				defer n.cancel()
-				n.memberships.end() // so that the present one is not the zero value
-				n.adoptions.add(&adoption{index: 8})
-				a := newAcceptance(nil)
+				n.terms.end() // so that the present one is not the zero value
+				n.failovers.add(&failover{index: 8})
+				a := newPending(nil)
 				wait(n, a)
 				var results []bool
-				a.begin(func(code packets.ReasonCode) { results = append(results, code.IsError()) })
+				a.then(func(code packets.ReasonCode) { results = append(results, code.IsError()) })
 				if givenUp {
-					n.memberships.end()
+					n.terms.end()
 				}
-				n.adoptions.queue = nil
-				n.replication.unpark()
-				n.adoptions.finish()
-				n.replication.propose()
+				n.failovers.queue = nil
+				n.logStore.unpark()
+				n.failovers.finish()
+				n.logStore.propose()
 				require.Equal(t, []bool{givenUp}, results)
 			})
 		}
@@ -178,7 +178,7 @@ func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newSending(t)
 		s := n.lastingSession("m")
-		n.replication.drop(s)
+		n.logStore.drop(s)
 		n.up.Store(up)
 		s.mu.Lock()
 		s.markEnded()
@@ -193,7 +193,7 @@ func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
 func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
-	r, p := &n.rerouting, n.peer("x")
+	r, p := &n.forwarder.rerouting, n.forwarder.peer("x")
 	var running sync.WaitGroup
 	defer running.Wait()
 	r.busy = true
@@ -204,7 +204,7 @@ func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	defer r.mu.Unlock()
 	p.mu.Unlock()
 	awaitCallOf(t, "(*rerouting).finish")
-	require.False(t, r.steps.TryLock())
+	require.False(t, r.changing.TryLock())
 }
 
 // awaitCallOf returns when a goroutine is in a function, where the test holds it up with a mutex.
@@ -222,8 +222,8 @@ func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newSending(t, "x")
 		s, accepted := n.member("m", "t"), false
-		batch := appendForward(newBatch(),
-			&routing{p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p"}, nil)
+		batch := appendForward(newBatchBuffer(),
+			&routed{packet: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p"}, nil)
 		var receiving sync.WaitGroup
 		s.mu.Lock()
 		receiving.Go(func() {
@@ -243,7 +243,7 @@ func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
 func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
-	req := passRequest(0, &passing{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}})
+	req := relayRequest(0, &relay{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}})
 	result := make(chan error, 1)
 	n.b.groups.mu.Lock()
 	go func() {
@@ -253,7 +253,7 @@ func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 	awaitCallOf(t, "(*clusterNode).giveToGroup")
 	n.up.Store(false)
 	n.b.groups.mu.Unlock()
-	require.ErrorIs(t, <-result, errGivenUp)
+	require.ErrorIs(t, <-result, errSentBeforeEviction)
 }
 
 // Guarantee 4: a session is inherited, and its adoption has not ended, because the shared store
@@ -263,12 +263,12 @@ func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
 		n := newSending(t, "x")
 		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Since: 8}
-		n.adoptions.add(&adoption{index: 8})
-		n.adoptions.reach(8)
-		n.adoptions.unread.Store(topics.NewIndex[string]())
-		_, err := n.stillHere(t.Context(), "m", cleanStart)
-		require.ErrorIs(t, err, errStoreAway)
-		_, err = n.stillHere(t.Context(), "another", cleanStart)
+		n.failovers.add(&failover{index: 8})
+		n.failovers.advance(8)
+		n.failovers.unreadable.Store(topics.NewIndex[string]())
+		_, err := n.currentSession(t.Context(), "m", cleanStart)
+		require.ErrorIs(t, err, errStoreUnavailable)
+		_, err = n.currentSession(t.Context(), "another", cleanStart)
 		require.NoError(t, err)
 		n.cancel()
 	}
@@ -279,12 +279,12 @@ func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
-	n.since.Store(8)
-	req := codec.AppendUint(codec.AppendString(request(callOffer), "m"), 4)
+	n.joinedAt.Store(8)
+	req := codec.AppendUint(codec.AppendString(newRequest(callOffer), "m"), 4)
 	req = codec.AppendUint(codec.AppendBool(req, false), 0)
 	_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
-	require.ErrorIs(t, err, errNotUp)
-	n.adoptions.reach(8)
+	require.ErrorIs(t, err, errNotJoined)
+	n.failovers.advance(8)
 	_, err = (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
 	require.NoError(t, err)
 }
@@ -294,12 +294,12 @@ func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
 func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
-	p := &passing{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}}
-	n.begun.Store(8)
-	done, _ := n.passAround(p)
+	p := &relay{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}}
+	n.begunAt.Store(8)
+	done, _ := n.tryAllNodes(p)
 	require.False(t, done)
-	n.adoptions.reach(8)
-	done, _ = n.passAround(p)
+	n.failovers.advance(8)
+	done, _ = n.tryAllNodes(p)
 	require.True(t, done)
 }
 
@@ -310,13 +310,13 @@ func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
 	defer n.cancel()
 	var handing sync.WaitGroup
 	defer handing.Wait()
-	n.adoptions.mu.Lock() // so that the message stops before it looks for an adoption
-	defer n.adoptions.mu.Unlock()
+	n.failovers.mu.Lock() // so that the message stops before it looks for an adoption
+	defer n.failovers.mu.Unlock()
 	e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: "$share/g/t"}
 	handing.Go(func() {
-		n.b.handOn([]core.Entry{e}, func(*core.Entry, bool, packets.ReasonCode) {})
+		n.b.redeliver([]core.Entry{e}, func(*core.Entry, bool, packets.ReasonCode) {})
 	})
-	require.Eventually(t, func() bool { return n.gate.active[0].Load() > 0 },
+	require.Eventually(t, func() bool { return n.routing.active[0].Load() > 0 },
 		5*time.Second, time.Millisecond)
 }
 
@@ -327,9 +327,9 @@ func TestAdoptionWaitsUntilTheNodeHasJoined(t *testing.T) {
 	defer n.cancel()
 	n.state.Facts().Owners["m"] = &fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
 	n.state.KeepForTest("m").Expiry = 60
-	n.rejoin(7, "self")
-	begun := n.adoptions.queue[0].begun
+	n.applyRejoin(7, "self")
+	begun := n.failovers.queue[0].begun
 	require.NotNil(t, begun)
 	<-begun
-	require.Equal(t, uint64(7), n.appliedStep())
+	require.Equal(t, uint64(7), n.appliedIndex())
 }

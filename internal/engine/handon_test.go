@@ -29,7 +29,7 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 		"not kept, and node lost": {"", true, 0},
 	} {
 		for how, goes := range map[string]func(*session){
-			"client away":  (*session).redispatch,
+			"client away":  (*session).redeliverGroups,
 			"session over": (*session).end,
 		} {
 			t.Run(name+"/"+how, func(t *testing.T) {
@@ -44,14 +44,14 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 							Epoch: 3,
 						}
 					}
-					m.core.Push(core.Entry{
+					m.queue.Push(core.Entry{
 						Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1,
 						Share: group,
 					})
 					go goes(m)
 					synctest.Wait()
 					require.Len(t, n.take(), c.want)
-					time.Sleep(leftPatience) // for somebody to accept it
+					time.Sleep(redeliverTimeout) // for somebody to accept it
 				})
 			})
 		}
@@ -78,11 +78,11 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 			n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 			c.e.QoS, c.e.Share = max(1, c.e.QoS), group
 			c.e.Msg = &core.Message{TopicName: "t", QoS: c.e.QoS}
-			n.b.handOn([]core.Entry{c.e}, func(*core.Entry, bool, packets.ReasonCode) {})
+			n.b.redeliver([]core.Entry{c.e}, func(*core.Entry, bool, packets.ReasonCode) {})
 			batches := n.take()
 			require.Len(t, batches, 1)
 			f := firstOfBatch(t, batches[0].buf)
-			require.Equal(t, c.dup, f.flags&forwardDoubtful != 0)
+			require.Equal(t, c.dup, f.flags&forwardPossiblyDelivered != 0)
 		})
 	}
 }
@@ -101,20 +101,20 @@ func TestHeldForAGroupStaysDoubtful(t *testing.T) {
 	const group = "$share/g/t"
 	for _, doubtful := range []bool{false, true} {
 		n := newSending(t)
-		n.adoptions.busy = true
-		sc := n.b.scratch()
-		p := publishOfMessage(&core.Message{TopicName: "t", QoS: 1})
-		sc.r.again(&p, &core.Message{TopicName: "t", QoS: 1}, sc.nano)
-		sc.r.doubtful = doubtful
+		n.failovers.busy = true
+		sc := n.b.newBatch()
+		p := publishOfShared(&core.Message{TopicName: "t", QoS: 1})
+		sc.routed.beginAgain(&p, &core.Message{TopicName: "t", QoS: 1}, sc.nano)
+		sc.routed.possiblyDelivered = doubtful
 		n.routeGroup(sc, group)
-		a := sc.r.wait
+		a := sc.routed.wait
 		a.onDone(func(code packets.ReasonCode) { require.Equal(t, packets.Success, code) })
 		sc.release()
 		a.finish(packets.Success)
 		m := n.member("m", group)
-		n.adoptions.finish()
-		require.Equal(t, 1, m.core.Len())
-		m.core.Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.Doubtful) })
+		n.failovers.finish()
+		require.Equal(t, 1, m.queue.Len())
+		m.queue.Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.Doubtful) })
 	}
 }
 
@@ -152,7 +152,7 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t)
 			var proposed [][]byte
-			n.c = proposing{n.c.(idle), &proposed}
+			n.replicator = proposing{n.replicator.(idle), &proposed}
 			n.state.Facts().Owners["s"] = &fsm.Owner{
 				Node: "self", Home: "self", Epoch: 3,
 				Settled: 3, Since: 3,
@@ -171,11 +171,11 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 				}
 				kept.Add(e)
 			}
-			s := n.makeInherited(n.state.Kept("self", "s"))
-			s.adoptionEnds()
+			s := n.restoreSession(n.state.Kept("self", "s"))
+			s.finishRestore()
 			defer s.stopExpiry()
-			require.Equal(t, tc.left, s.core.Len())
-			n.replication.propose()
+			require.Equal(t, tc.left, s.queue.Len())
+			n.logStore.propose()
 			for _, cmd := range proposed {
 				(*stateMachine)(n.clusterNode).Apply(9, "self", cmd)
 			}
@@ -209,26 +209,26 @@ func TestHandedOnAndLost(t *testing.T) {
 				n.state.Delivered.Agree("p", msg.Origin,
 					dedup.Recipient{Kind: dedup.Group, Name: group})
 				if name == "handed on" {
-					n.b.handOn([]core.Entry{{Msg: msg, QoS: 2, Share: group}},
+					n.b.redeliver([]core.Entry{{Msg: msg, QoS: 2, Share: group}},
 						func(*core.Entry, bool, packets.ReasonCode) {})
 				} else {
-					sc := n.b.scratch()
-					p := publishOfMessage(msg)
-					sc.r.again(&p, msg, sc.nano)
-					sc.r.origin = msg.Origin
+					sc := n.b.newBatch()
+					p := publishOfShared(msg)
+					sc.routed.beginAgain(&p, msg, sc.nano)
+					sc.routed.origin = msg.Origin
 					n.routeGroup(sc, group)
-					sc.r.wait.onDone(func(packets.ReasonCode) {})
+					sc.routed.wait.onDone(func(packets.ReasonCode) {})
 					sc.release()
 				}
-				n.peer("x").flush()
+				n.forwarder.peer("x").flush()
 				synctest.Wait()
 				sent := n.take()
 				require.Len(t, sent, 1)
-				require.Zero(t, m.core.Len())
+				require.Zero(t, m.queue.Len())
 				(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "self")
 				sent[0].fail()
 				synctest.Wait()
-				require.Equal(t, want, m.core.Len())
+				require.Equal(t, want, m.queue.Len())
 				n.cancel()
 				n.wg.Wait()
 			})
@@ -250,21 +250,21 @@ func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
 			n := newSending(t, "x")
 			m := n.member("m", group)
 			_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-				passRequest(0, &passing{group: group, msg: e.Msg, attempt: 1}))
+				relayRequest(0, &relay{group: group, msg: e.Msg, attempt: 1}))
 			require.NoError(t, err)
 			if left {
 				require.Len(t, withdraw(m), 1)
 			}
 			from := newSending(t, "x")
 			from.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-			sc := from.b.scratch()
-			from.b.handOnOne(sc, &e, nil, func(bool, packets.ReasonCode) {})
+			sc := from.b.newBatch()
+			from.b.redeliverOne(sc, &e, nil, func(bool, packets.ReasonCode) {})
 			sc.release()
 			batches := from.take()
 			require.Len(t, batches, 1)
 			(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf,
 				func(err error) { require.NoError(t, err) })
-			require.Equal(t, 1, m.core.Len())
+			require.Equal(t, 1, m.queue.Len())
 		})
 	}
 }
@@ -283,16 +283,16 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 			m := n.member("m", group)
 			msg := &core.Message{ID: msgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 2}
 			first.Seq, first.Msg, first.QoS, first.Share = 1, msg, 2, group
-			m.core.Resume(first)
-			m.core.Resume(core.Entry{
+			m.queue.Resume(first)
+			m.queue.Resume(core.Entry{
 				Seq: 2, Msg: msg, QoS: 2, Share: group, State: core.Sent, PacketID: 2,
 			})
 			acknowledged := &core.Message{ID: msgID{Origin: 5, Number: 8}, TopicName: "t", QoS: 2}
-			m.core.Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: group})
-			n.answered.add(groupMessage{acknowledged.ID, group})
-			m.withdrawHandedBack()
+			m.queue.Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: group})
+			n.acked.add(groupMessage{acknowledged.ID, group})
+			m.dropGroupDuplicates()
 			var left []uint64
-			m.core.Entries(func(e *core.Entry) { left = append(left, e.Seq) })
+			m.queue.Entries(func(e *core.Entry) { left = append(left, e.Seq) })
 			require.Equal(t, []uint64{2}, left)
 		})
 	}
@@ -312,13 +312,13 @@ func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	s.logMeta()
 	push := func(share string) {
 		msg := &core.Message{TopicName: "t", QoS: 2}
-		require.True(t, s.core.Push(core.Entry{Msg: msg, QoS: 2, Share: share}))
+		require.True(t, s.queue.Push(core.Entry{Msg: msg, QoS: 2, Share: share}))
 	}
 	push("$share/g/t")
 	push("")
-	s.core.Lend(func(e *core.Entry) bool { return e.Share != "" })
+	s.queue.Lend(func(e *core.Entry) bool { return e.Share != "" })
 	for seq := uint64(2); seq < 4; seq++ {
-		a.n.replication.sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
+		a.n.logStore.sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
 		(*stateMachine)(a.n).Apply(1, "self", changesNow(s))
 		entries := a.Facts().Sessions["x"].Entries
 		require.Equal(t, core.Queued, entries[0].State)
@@ -335,15 +335,15 @@ func TestRemovedNodeDoesNotHandOn(t *testing.T) {
 	for name, removed := range map[string]bool{"removed": true, "not removed": false} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
-			n.step(4)
+			n.finishChange(4)
 			called := false
-			n.b.whenAgreed(func() { called = true })
+			n.b.whenReplicated(func() { called = true })
 			if removed {
 				n.state.Leave(5, "self")
 				n.state.Enter("self", fsm.Member{Since: 6})
-				n.step(6)
+				n.finishChange(6)
 			}
-			n.replication.propose()
+			n.logStore.propose()
 			n.wg.Wait()
 			require.Equal(t, !removed, called)
 		})
@@ -365,7 +365,7 @@ func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
 			if agreed {
 				n.state.Delivered.Agree("pub", o, to)
 			}
-			n.b.handOn([]core.Entry{{
+			n.b.redeliver([]core.Entry{{
 				State: core.Sent, QoS: 1, Share: group, Fresh: true,
 				Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
 			}}, func(*core.Entry, bool, packets.ReasonCode) {})
@@ -375,11 +375,11 @@ func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
 			require.Equal(t, agreed, f.origin == nil)
 			n.state.SetRoute("x", group, fsm.Members{})
 			n.state.SetRoute("y", group, fsm.Members{All: 1, Online: 1})
-			lost := &outgoing{patient: true, picks: []pick{{
-				groups: []string{group}, wait: newAcceptance(nil), origin: f.origin,
+			lost := &outgoingBatch{redelivery: true, picks: []groupPick{{
+				groups: []string{group}, wait: newPending(nil), origin: f.origin,
 				msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
 			}}}
-			n.repick(lost)
+			n.forwarder.redeliverGroups(lost)
 			require.Len(t, n.take(), 1, "the next one after that")
 		})
 	}

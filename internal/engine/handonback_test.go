@@ -19,13 +19,13 @@ const returningGroup = "$share/g/t"
 // log says that the member has the message. The result is an entry with this message.
 func sendForGroup(n *sending) core.Entry {
 	n.state.SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
-	sc := n.b.scratch()
-	sc.r.begin(&packets.Publish{TopicName: "t", QoS: 2}, "pub", nil, sc)
-	n.peer("x").send(sc, []string{returningGroup})
-	e := core.Entry{QoS: 2, Share: returningGroup, Msg: sc.r.message()}
+	sc := n.b.newBatch()
+	sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 2}, "pub", nil, sc)
+	n.forwarder.peer("x").send(sc, []string{returningGroup})
+	e := core.Entry{QoS: 2, Share: returningGroup, Msg: sc.routed.message()}
 	sc.release()
 	require.Len(n.t, n.take(), 1)
-	(*follower)(n.clusterNode).SessionTook("first", &e)
+	(*stateObserver)(n.clusterNode).SessionTook("first", &e)
 	return e
 }
 
@@ -33,16 +33,16 @@ func sendForGroup(n *sending) core.Entry {
 // returns the batches that are then sent to y, which has another member.
 func repickAfterLoss(n *sending, e *core.Entry, meanwhile func()) []forwardedBatch {
 	n.state.SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
-	sc := n.b.scratch()
-	n.b.prepareHandOn(sc, e, nil)
+	sc := n.b.newBatch()
+	n.b.prepareRedelivery(sc, e, nil)
 	require.True(n.t, n.routeGroup(sc, returningGroup))
-	batch := n.peer("x").batch
+	batch := n.forwarder.peer("x").batch
 	sc.release()
 	require.Len(n.t, n.take(), 1)
 	meanwhile()
 	n.state.SetRoute("x", returningGroup, fsm.Members{})
 	n.state.SetRoute("y", returningGroup, fsm.Members{All: 1, Online: 1})
-	n.repick(batch)
+	n.forwarder.redeliverGroups(batch)
 	return n.take()
 }
 
@@ -50,14 +50,14 @@ func repickAfterLoss(n *sending, e *core.Entry, meanwhile func()) []forwardedBat
 // reply is called for each of them. The caller runs in a bubble.
 func passOnRequests(n *sending, e *core.Entry, reply func() byte) (requests int) {
 	n.state.SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
-	n.c = calling{n.c, func(string) ([]byte, error) {
+	n.replicator = calling{n.replicator, func(string) ([]byte, error) {
 		requests++
-		return answer(reply()), nil
+		return newAnswer(reply()), nil
 	}, new([]string)}
-	sc := n.b.scratch()
-	n.b.prepareHandOn(sc, e, e.Msg.Origin)
-	sc.r.groupsOnly = true
-	n.passLater(&sc.r, returningGroup)
+	sc := n.b.newBatch()
+	n.b.prepareRedelivery(sc, e, e.Msg.Origin)
+	sc.routed.groupsOnly = true
+	n.relayLater(&sc.routed, returningGroup)
 	sc.release()
 	time.Sleep(time.Second)
 	n.cancel()
@@ -65,7 +65,7 @@ func passOnRequests(n *sending, e *core.Entry, reply func() byte) (requests int)
 	return requests
 }
 
-func memberTakes() byte { return passTaken }
+func memberTakes() byte { return relayTaken }
 
 // Guarantee 7: before x has answered, its member has handed the message on to a member here. That
 // one leaves too, and hands the message back to x, which is lost. What the replicated log has said
@@ -100,7 +100,7 @@ func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
 	}
 	t.Run("after a loss", func(t *testing.T) {
 		n := newSending(t, "x", "y")
-		n.tookForGroup(first.Msg, returningGroup)
+		n.recordGroupDelivery(first.Msg, returningGroup)
 		require.Len(t, repickAfterLoss(n, &first, func() { reuse(n) }), 1)
 	})
 	t.Run("passed on", func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
 		e := sendForGroup(n)
 		require.Equal(t, 1, passOnRequests(n, &e, func() byte {
 			n.state.Apply(1, "x", fsm.AwardCommand(fsm.AwardFor("winner", &e).Append(nil)))
-			return passNone
+			return relayNoMember
 		}))
 	})
 }

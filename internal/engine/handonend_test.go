@@ -23,7 +23,7 @@ func TestNewSessionWaitsUntilTheGroupHasWhatTheLastOneLeft(t *testing.T) {
 			return err
 		},
 		"to this node": func(ctx context.Context, n *sending) error {
-			old, err := n.stillHere(ctx, "m", true)
+			old, err := n.currentSession(ctx, "m", true)
 			if err == nil {
 				_, _, err = n.b.takeSession(ctx, "m", fsm.Creator{}, old, true)
 			}
@@ -56,12 +56,12 @@ func connectWhileHandingOn(t *testing.T, ended bool,
 	}
 	n.state.Facts().Owners["m"].Epoch = 4
 	attempt := func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*leftPatience)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*redeliverTimeout)
 		defer cancel()
 		return connect(ctx, n)
 	}
 	isStored := func() bool {
-		n.replication.propose()
+		n.logStore.propose()
 		return n.state.Facts().Sessions["m"] != nil
 	}
 
@@ -88,9 +88,9 @@ func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
 		defer n.cancel()
 		m := n.keptMember(fsm.Members{All: 1, Online: 1})
 		m.expiry = 0 // as the CONNECT of a client does that resumes the session for the last time
-		m.keepOn()
+		m.storeOnConnect()
 		m.end()
-		n.replication.propose()
+		n.logStore.propose()
 		stored := n.state.Facts().Sessions["m"]
 		require.NotNil(t, stored)
 		require.Len(t, stored.Entries, 1)
@@ -104,14 +104,14 @@ func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
 		n := newSending(t, "x")
 		defer n.wg.Wait()
 		defer n.cancel()
-		n.step(4)
+		n.finishChange(4)
 		m := n.keptMember(fsm.Members{All: 1, Online: 1})
 		m.mu.Lock()
 		cleanUp := m.markEnded()
 		m.mu.Unlock()
 		n.state.Leave(5, "self")
 		n.state.Enter("self", fsm.Member{Since: 6})
-		n.step(6)
+		n.finishChange(6)
 		cleanUp()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -125,11 +125,11 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 	withRejection(t, ErrNotReplicated, func(t *testing.T, n *sending, c rejecting) {
 		m := n.lastingSession("m")
 		m.mu.Lock()
-		m.enter(phaseOver)
+		m.enter(phaseEnded)
 		m.mu.Unlock()
 		n.replicate()
 		c.err.Store(nil)
-		time.Sleep(2 * replicationRetry)
+		time.Sleep(2 * storeRetryInterval)
 		require.Equal(t, int32(1), c.accepted.Load())
 	})
 }
@@ -138,12 +138,12 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n := keeping(t, new(emptyStore), 0)
 	s := n.b.newSession("m")
-	s.phase, s.durable = phaseOver, true
+	s.phase, s.durable = phaseEnded, true
 	n.b.sessions.put(s)
-	n.memberships.end()
+	n.terms.end()
 	_, err := n.rewriteSessions(t.Context())
 	require.NoError(t, err)
-	require.Empty(t, n.commonLog.units)
+	require.Empty(t, n.sharedWriter.units)
 }
 
 // Many messages of an ended session were refused, and its client has returned. They are sent again
@@ -156,7 +156,7 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 		m := n.keptMember(fsm.Members{All: 1, Online: 1})
 		for i := range uint64(100) {
 			msg := &core.Message{TopicName: "t", QoS: 1, ID: msgID{Number: i + 1}}
-			m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
+			m.queue.Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
 		}
 		m.end()
 		n.state.Facts().Owners["m"].Epoch = 4
@@ -167,20 +167,20 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 				}
 				synctest.Wait()
 			}
-			time.Sleep(2 * storeRetry)
+			time.Sleep(2 * retryInterval)
 		}
-		require.Zero(t, m.core.Lent())
+		require.Zero(t, m.queue.Lent())
 	})
 }
 
 // A batch has one result. A message whose client waits must not fail with one that waits for room.
 func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
 	n := newSending(t, "x")
-	sc := n.b.scratch()
+	sc := n.b.newBatch()
 	for _, mayDrop := range []bool{false, true} {
-		n.b.prepareHandOn(sc, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
-		sc.r.groupsOnly, sc.r.mayDrop = true, mayDrop
-		n.peer("x").send(sc, []string{refusedGroup})
+		n.b.prepareRedelivery(sc, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
+		sc.routed.groupsOnly, sc.routed.mayDrop = true, mayDrop
+		n.forwarder.peer("x").send(sc, []string{refusedGroup})
 	}
 	sc.release()
 	require.Len(t, n.take(), 2)

@@ -21,23 +21,23 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newSending(t, "x")
 				var proposed [][]byte
-				n.c = proposing{n.c.(idle), &proposed}
-				n.step(4)
+				n.replicator = proposing{n.replicator.(idle), &proposed}
+				n.finishChange(4)
 				n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
 				n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 				m := n.member("m", group)
 				m.expiry = 60
 				m.setDurable(true)
-				m.core.Push(core.Entry{
+				m.queue.Push(core.Entry{
 					Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: group,
 				})
-				n.replication.propose()
+				n.logStore.propose()
 				go m.end()
 				synctest.Wait()
 				if removed {
 					n.state.Leave(5, "self")
 					n.state.Enter("self", fsm.Member{Since: 6})
-					n.step(6)
+					n.finishChange(6)
 				}
 				count := func() int {
 					n.sent.mu.Lock()
@@ -48,9 +48,9 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 				if !removed {
 					n.take()[0].done(nil) // x accepts the message
 				}
-				time.Sleep(2 * leftPatience)
+				time.Sleep(2 * redeliverTimeout)
 				synctest.Wait()
-				n.replication.propose()
+				n.logStore.propose()
 				require.Equal(t, removed, count() == before)
 			})
 		})
@@ -69,12 +69,12 @@ func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
 			n.state.SetRoute("y", group, fsm.Members{All: 1, Online: 1})
 			msg := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
 			if has {
-				n.makeInherited(&inherited{ClientID: "m", Kept: &fsm.Session{Entries: []core.Entry{{
+				n.restoreSession(&failoverSession{ClientID: "m", Kept: &fsm.Session{Entries: []core.Entry{{
 					Seq: 1, Fresh: true, Share: group, QoS: 2, Msg: msg,
 				}}}})
 			}
-			n.repick(&outgoing{picks: []pick{{
-				groups: []string{group}, wait: newAcceptance(nil), origin: o, msg: msg,
+			n.forwarder.redeliverGroups(&outgoingBatch{picks: []groupPick{{
+				groups: []string{group}, wait: newPending(nil), origin: o, msg: msg,
 			}}})
 			require.Equal(t, has, len(n.take()) == 0)
 		})

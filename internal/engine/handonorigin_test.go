@@ -18,23 +18,23 @@ import (
 func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
 	const group = "$share/g/t"
 	for name, give := range map[string]func(n *sending){
-		"held": func(n *sending) { n.adoptions.finish() },
+		"held": func(n *sending) { n.failovers.finish() },
 		"passed on": func(n *sending) {
-			m := n.adoptions.held[0].msg // what routing has made of the entry
-			n.adoptions.held, n.adoptions.busy = nil, false
-			n.giveToGroup(group, m, false, 1)
+			m := n.failovers.held[0].msg // what routing has made of the entry
+			n.failovers.held, n.failovers.busy = nil, false
+			n.deliverRelayed(group, m, false, 1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t)
-			n.adoptions.busy = true
+			n.failovers.busy = true
 			o := &core.Origin{PacketID: 7, At: 3}
 			old := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
-			n.b.handOn([]core.Entry{{QoS: 1, Share: group, Fresh: true, Msg: old}},
+			n.b.redeliver([]core.Entry{{QoS: 1, Share: group, Fresh: true, Msg: old}},
 				func(*core.Entry, bool, packets.ReasonCode) {})
 			m := n.member("m", group)
 			give(n)
-			require.Equal(t, 1, m.core.Len())
+			require.Equal(t, 1, m.queue.Len())
 			require.Zero(t, n.state.Delivered.Len())
 			require.Same(t, o, old.Origin, "other sessions share the message")
 		})
@@ -52,7 +52,7 @@ func TestOldMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
 	old, next := &core.Origin{PacketID: 7, At: 3}, &core.Origin{PacketID: 7, At: 100}
 	n.state.Delivered.End("pub", dedup.KeyOf(old), 50)
 	n.state.Delivered.Take("pub", next, dedup.GroupOf(group), true)
-	n.b.handOn([]core.Entry{{
+	n.b.redeliver([]core.Entry{{
 		QoS: 2, Share: group, Fresh: true,
 		Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: old},
 	}}, func(*core.Entry, bool, packets.ReasonCode) {})

@@ -18,18 +18,18 @@ func TestSessionStaysWhileItHandsOn(t *testing.T) {
 	const group = "$share/g/t"
 	n := newSending(t, "x")
 	m := n.member("m", group)
-	m.core.Push(core.Entry{
+	m.queue.Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", QoS: 2}, QoS: 2, Share: group,
 	})
-	lent := m.core.Lend(func(*core.Entry) bool { return true })
+	lent := m.queue.Lend(func(*core.Entry) bool { return true })
 	require.Len(t, lent, 1)
-	_, err := m.handOver(0, 1)
-	require.ErrorIs(t, err, errElsewhere)
-	require.Equal(t, phaseHome, m.phase)
-	m.handedOn(&lent[0], true, packets.Success, n.b.nodeRemoved())
-	_, err = m.handOver(0, 1)
+	_, err := m.encodeTransfer(0, 1)
+	require.ErrorIs(t, err, errSessionBusy)
+	require.Equal(t, phaseOwned, m.phase)
+	m.finishRedelivery(&lent[0], true, packets.Success, n.b.watchEviction())
+	_, err = m.encodeTransfer(0, 1)
 	require.NoError(t, err)
-	require.Equal(t, phaseDeparting, m.phase)
+	require.Equal(t, phaseTransferring, m.phase)
 }
 
 // Guarantee 4: with WithDeliveryPerSubscription, a session is not handed over between two copies of
@@ -40,18 +40,18 @@ func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
 		n.b.cfg.PerSubscription = true
 		m := n.member("m", "t")
 		e := core.Entry{Msg: &core.Message{ID: msgID{Origin: 4, Number: 1}, QoS: 1}, QoS: 1}
-		routing := n.gate.enter()
-		m.core.Push(e)
+		routing := n.routing.enter()
+		m.queue.Push(e)
 		result := make(chan error, 1)
 		go func() {
-			_, err := m.handOverUnsplit(t.Context(), 0, 0)
+			_, err := m.transfer(t.Context(), 0, 0)
 			result <- err
 		}()
 		synctest.Wait()
-		m.core.Push(e)
-		n.gate.leave(routing)
-		require.ErrorIs(t, <-result, errElsewhere)
-		_, err := m.handOverUnsplit(t.Context(), 0, 0)
+		m.queue.Push(e)
+		n.routing.leave(routing)
+		require.ErrorIs(t, <-result, errSessionBusy)
+		_, err := m.transfer(t.Context(), 0, 0)
 		require.NoError(t, err)
 	})
 }

@@ -25,9 +25,9 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
-			log := newCommonLog(new(heldStore), n.b.log, nil, nil)
+			log := newFencedWriter(new(heldStore), n.b.log, nil, nil)
 			var noted []byte
-			log.note = func(notes [][]byte, _ *acceptance) {
+			log.proposeDedup = func(notes [][]byte, _ *pending) {
 				noted = append(noted, bytes.Join(notes, nil)...)
 			}
 			shareLog(n.clusterNode, log)
@@ -40,19 +40,19 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 			kept.Add(core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
 			o := fsm.Owner{Node: "", Home: "self", Epoch: 3, Settled: 3, Since: 9}
 			n.state.Facts().Owners["m"] = &o
-			in := &inherited{ClientID: "m", Owner: o, Kept: &fsm.Session{}}
-			loaded(in, kept)
-			m := n.makeInherited(in)
-			m.adoptionEnds()
+			in := &failoverSession{ClientID: "m", Owner: o, Kept: &fsm.Session{}}
+			applyLoaded(in, kept)
+			m := n.restoreSession(in)
+			m.finishRestore()
 			n.connect(m)
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			m.pump(n.b.nano())
-			require.Equal(t, 1, m.core.InFlight(), "the client gets it")
+			require.Equal(t, 1, m.queue.InFlight(), "the client gets it")
 			want := fsm.NoteHad("m", 3, 9,
 				&core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
-			m.core.PubRec(&outbox.Buffer{Pool: &n.b.pool}, 1, packets.Success)
-			require.True(t, m.core.PubComp(1))
+			m.queue.PubRec(&outbox.Buffer{Pool: &n.b.pool}, 1, packets.Success)
+			require.True(t, m.queue.PubComp(1))
 			for log.commit(context.Background()) {
 			}
 			require.True(t, bytes.Contains(noted, want), "another node must know that it had it")
@@ -67,8 +67,8 @@ func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
 	const group = "$share/g/t"
 	for _, takesBack := range []bool{false, true} {
 		n := newSending(t, "x")
-		log := newCommonLog(new(heldStore), n.b.log, nil, nil)
-		log.note = func(notes [][]byte, _ *acceptance) {
+		log := newFencedWriter(new(heldStore), n.b.log, nil, nil)
+		log.proposeDedup = func(notes [][]byte, _ *pending) {
 			cmd := append(fsm.NotesCommand(), bytes.Join(notes, nil)...)
 			require.Nil(t, (*stateMachine)(n.clusterNode).Apply(1, "self", cmd))
 		}
@@ -78,25 +78,25 @@ func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
 		m := n.member("m", group)
 		m.expiry, m.fence = 60, Fence{Epoch: 3}
 		m.setDurable(true)
-		first := &core.Origin{PacketID: 7, At: n.moments.Next()}
-		m.core.Push(core.Entry{Share: group, QoS: 2, Fresh: true, Msg: &core.Message{
+		first := &core.Origin{PacketID: 7, At: n.clock.Next()}
+		m.queue.Push(core.Entry{Share: group, QoS: 2, Fresh: true, Msg: &core.Message{
 			ID: msgID{Origin: 4, Number: 1}, Publisher: "p", TopicName: "t", QoS: 2, Origin: first,
 		}})
 		for log.commit(t.Context()) {
 		}
 		to := dedup.Recipient{Kind: dedup.Group, Name: group}
 		require.True(t, n.state.Delivered.HasAgreed("p", first, to))
-		over := append(fsm.NotesCommand(), fsm.NoteOver("p", 7, n.moments.Next())...) // PUBREL
+		over := append(fsm.NotesCommand(), fsm.NoteOver("p", 7, n.clock.Next())...) // PUBREL
 		require.Nil(t, (*stateMachine)(n.clusterNode).Apply(2, "x", over))
 		require.False(t, n.state.Delivered.Has("p", first, to))
 		if takesBack {
-			lent := m.core.Lend(func(*core.Entry) bool { return true })
-			m.handedOn(&lent[0], false, packets.Success, n.b.nodeRemoved())
+			lent := m.queue.Lend(func(*core.Entry) bool { return true })
+			m.finishRedelivery(&lent[0], false, packets.Success, n.b.watchEviction())
 			for log.commit(t.Context()) {
 			}
 		}
-		since := n.moments.Next() // the publisher connects again, and repeats its next message
-		next := &core.Origin{PacketID: 7, At: n.moments.Next(), Again: since}
+		since := n.clock.Next() // the publisher connects again, and repeats its next message
+		next := &core.Origin{PacketID: 7, At: n.clock.Next(), Again: since}
 		require.False(t, n.state.Delivered.Has("p", next, to),
 			"the group counts as having a message that it never got; taken back: %v", takesBack)
 	}
@@ -111,11 +111,11 @@ func TestSessionOfAnotherNodeIsNotEnded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t)
 			var proposed [][]byte
-			n.c = proposing{n.c.(idle), &proposed}
-			shareLog(n.clusterNode, newCommonLog(&heldStore{stale: stale}, n.b.log, nil, nil))
+			n.replicator = proposing{n.replicator.(idle), &proposed}
+			shareLog(n.clusterNode, newFencedWriter(&heldStore{stale: stale}, n.b.log, nil, nil))
 			o := fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
 			n.state.Facts().Owners["m"] = &o
-			require.False(t, n.loadOne(&inherited{ClientID: "m", Owner: o}, func() {}))
+			require.False(t, n.loadOne(&failoverSession{ClientID: "m", Owner: o}, func() {}))
 			require.Equal(t, stale == nil, len(proposed) == 1)
 		})
 	}

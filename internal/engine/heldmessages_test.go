@@ -15,12 +15,12 @@ import (
 // Messages for inherited sessions wait until these are restored. A message for the sessions of a
 // later loss is not delivered together with those of an earlier one.
 func TestHeldMessagesWaitForTheirStep(t *testing.T) {
-	q := &newAgreed(t).n.adoptions
+	q := &newAgreed(t).n.failovers
 	q.busy = true
-	q.hold(heldMessage{lost: 5})
-	q.hold(heldMessage{lost: 9})
-	require.Equal(t, []heldMessage{{lost: 5}}, q.release(5))
-	require.Equal(t, []heldMessage{{lost: 9}}, q.held)
+	q.hold(heldMessage{failoverIndex: 5})
+	q.hold(heldMessage{failoverIndex: 9})
+	require.Equal(t, []heldMessage{{failoverIndex: 5}}, q.release(5))
+	require.Equal(t, []heldMessage{{failoverIndex: 9}}, q.held)
 }
 
 // Guarantee 8: while inherited sessions are restored, messages for them wait. Those that the lost
@@ -29,17 +29,17 @@ func TestHeldMessagesWaitForTheirStep(t *testing.T) {
 func TestHeldMessagesStayInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
-		q := &n.adoptions
+		q := &n.failovers
 		q.busy = true
 		s := n.b.newSession("s")
 		sub, err := n.b.parseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
 		require.NoError(t, err)
-		sub.s, s.adopted = s, 9
+		sub.s, s.failoverIndex = s, 9
 		_, err = s.subscribe(sub)
 		require.NoError(t, err)
 		var hold func(payload string, returned bool)
 		hold = func(payload string, returned bool) {
-			a := newAcceptance(func(packets.ReasonCode) {
+			a := newPending(func(packets.ReasonCode) {
 				if payload == "1" {
 					hold("5", false)
 				}
@@ -48,7 +48,7 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 				ID: msgID{Number: uint64(payload[0])}, TopicName: "t", QoS: 1,
 				Payload: []byte(payload),
 			}
-			q.hold(heldMessage{msg: msg, lost: 9, wait: a, returned: returned})
+			q.hold(heldMessage{msg: msg, failoverIndex: 9, wait: a, returned: returned})
 		}
 		hold("3", false)
 		hold("1", true)
@@ -59,7 +59,7 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 		require.Empty(t, q.held)
 		require.False(t, q.busy)
 		var got []string
-		s.core.Entries(func(e *core.Entry) { got = append(got, string(e.Msg.Payload)) })
+		s.queue.Entries(func(e *core.Entry) { got = append(got, string(e.Msg.Payload)) })
 		require.Equal(t, []string{"1", "2", "3", "4", "5"}, got)
 		n.cancel()
 	})
@@ -72,19 +72,19 @@ func TestReceiveRefusesWhoWasGivenUp(t *testing.T) {
 	n.up.Store(true)
 	n.state.Enter("self", fsm.Member{Since: 2})
 	n.state.Enter("x", fsm.Member{Since: 3})
-	n.step(4)
+	n.finishChange(4)
 	receive := func(step uint64) (answer error) {
-		batch := newBatch()
-		stampBatch(batch, batchID{step: step})
+		batch := newBatchBuffer()
+		stampBatch(batch, batchID{index: step})
 		(*stateMachine)(n).Receive("x", batch, func(err error) { answer = err })
 		return answer
 	}
 	require.NoError(t, receive(4))
 	n.state.Leave(2, "x")
-	require.ErrorIs(t, receive(4), errGivenUp)
-	n.step(7)
+	require.ErrorIs(t, receive(4), errSentBeforeEviction)
+	n.finishChange(7)
 	n.state.Enter("x", fsm.Member{Since: 7})
-	require.ErrorIs(t, receive(6), errGivenUp, "of the run before")
+	require.ErrorIs(t, receive(6), errSentBeforeEviction, "of the run before")
 	require.NoError(t, receive(7))
 }
 
@@ -97,11 +97,11 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 		n.up.Store(true)
 		n.state.Enter("self", fsm.Member{Since: 2})
 		n.state.Enter("x", fsm.Member{Since: 3})
-		n.step(4)
+		n.finishChange(4)
 		accepted := 0
 		receive := func(step uint64) {
-			batch := newBatch()
-			stampBatch(batch, batchID{step: step})
+			batch := newBatchBuffer()
+			stampBatch(batch, batchID{index: step})
 			(*stateMachine)(n).Receive("x", batch, func(err error) {
 				require.NoError(t, err)
 				accepted++
@@ -112,11 +112,11 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 		go receive(5)
 		synctest.Wait()
 		require.Equal(t, 1, accepted)
-		n.adoptions.add(&adoption{index: 5, lost: "y"})
-		n.step(5)
+		n.failovers.add(&failover{index: 5, failed: "y"})
+		n.finishChange(5)
 		synctest.Wait()
 		require.Equal(t, 1, accepted, "the sessions are not made yet")
-		go n.adoptions.run()
+		go n.failovers.run()
 		synctest.Wait()
 		require.Equal(t, 2, accepted)
 		n.cancel()
@@ -130,10 +130,10 @@ func TestOfferWaitsForTheStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newAgreed(t).n
 		n.up.Store(true)
-		n.step(4)
+		n.finishChange(4)
 		var answers [][]byte
 		ask := func(step uint64) {
-			req := codec.AppendUint(codec.AppendString(request(callOffer), "client"), 1)
+			req := codec.AppendUint(codec.AppendString(newRequest(callOffer), "client"), 1)
 			b, err := (*stateMachine)(n).Serve(t.Context(), "x",
 				codec.AppendUint(codec.AppendBool(req, false), step))
 			require.NoError(t, err)
@@ -143,7 +143,7 @@ func TestOfferWaitsForTheStep(t *testing.T) {
 		go ask(5)
 		synctest.Wait()
 		require.Len(t, answers, 1)
-		n.step(5)
+		n.finishChange(5)
 		synctest.Wait()
 		require.Len(t, answers, 2)
 		n.cancel()

@@ -14,17 +14,17 @@ import (
 func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
 	source, n := newAgreed(t).n, newAgreed(t).n
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
-		source.b.retained.set(&core.Message{TopicName: topic, Payload: []byte("x")}, "")
+		source.b.retainedStore.set(&core.Message{TopicName: topic, Payload: []byte("x")}, "")
 	}
 	write, err := (*stateMachine)(source).Snapshot()
 	require.NoError(t, err)
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
-	n.b.retained.set(&core.Message{TopicName: "$app/old", Payload: []byte("x")}, "")
+	n.b.retainedStore.set(&core.Message{TopicName: "$app/old", Payload: []byte("x")}, "")
 	require.NoError(t, (*stateMachine)(n).Restore(&buf))
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
-		_, has := n.b.retained.get(topic)
+		_, has := n.b.retainedStore.get(topic)
 		require.True(t, has, topic)
 	}
-	require.Equal(t, 3, n.b.retained.len())
+	require.Equal(t, 3, n.b.retainedStore.len())
 }

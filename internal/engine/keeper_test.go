@@ -38,10 +38,10 @@ func (s *emptyStore) Scan(context.Context, string, []byte, func(key, value []byt
 // keeping returns a node with a number of bans that is the keeper.
 func keeping(t testing.TB, store FencedStorage, bans int) *clusterNode {
 	n := newAgreed(t).n
-	shareLog(n, newCommonLog(store, n.log, nil, func([][]byte, *acceptance) {}))
-	n.keeper.fence = Fence{Epoch: 1, Step: 1}
+	shareLog(n, newFencedWriter(store, n.log, nil, func([][]byte, *pending) {}))
+	n.mirror.fence = Fence{Epoch: 1, Step: 1}
 	for i := range bans {
-		n.b.bans.put(Ban{ClientID: strconv.Itoa(i)})
+		n.b.banList.put(Ban{ClientID: strconv.Itoa(i)})
 	}
 	return n
 }
@@ -53,9 +53,9 @@ func BenchmarkKeeperLevel(b *testing.B) {
 		b.Run(strconv.Itoa(bans), func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				k := keeping(b, new(emptyStore), bans).keeper
+				k := keeping(b, new(emptyStore), bans).mirror
 				b.StartTimer()
-				require.NoError(b, k.level(b.Context()))
+				require.NoError(b, k.resync(b.Context()))
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(bans), "ns/ban")
 		})
@@ -64,9 +64,9 @@ func BenchmarkKeeperLevel(b *testing.B) {
 
 func TestKeeperLevelGrowsWithWhatThereIs(t *testing.T) {
 	growth.Linear(t, 400, func(bans int) func() {
-		k := keeping(t, new(emptyStore), bans).keeper
+		k := keeping(t, new(emptyStore), bans).mirror
 		return func() {
-			require.NoError(t, k.level(t.Context()))
+			require.NoError(t, k.resync(t.Context()))
 			require.Len(t, k.log.units, bans)
 		}
 	})
@@ -78,17 +78,17 @@ func TestKeeperWritesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(emptyStore)
 		store.away.Store(true)
-		k := keeping(t, store, 3).keeper
+		k := keeping(t, store, 3).mirror
 		j := k.log
 		var cancel context.CancelFunc
-		k.n.life, cancel = context.WithCancel(t.Context())
+		k.n.context, cancel = context.WithCancel(t.Context())
 		k.ready = true
 		done := make(chan struct{}, 2)
-		go func() { j.run(k.n.life); done <- struct{}{} }()
+		go func() { j.run(k.n.context); done <- struct{}{} }()
 		go func() { k.run(); done <- struct{}{} }()
 		defer func() { cancel(); <-done; <-done }()
 		for i := range 300 {
-			k.keep(func() []Op {
+			k.apply(func() []Op {
 				return []Op{{
 					Space: spaceRetained, Key: []byte(strconv.Itoa(i)),
 					Value: make([]byte, 1<<20),
@@ -96,7 +96,7 @@ func TestKeeperWritesAreBounded(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 			j.mu.Lock()
-			require.LessOrEqual(t, j.bytes, journalHigh+2<<20)
+			require.LessOrEqual(t, j.bytes, maxPendingBytes+2<<20)
 			j.mu.Unlock()
 		}
 		k.mu.Lock()

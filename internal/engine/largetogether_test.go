@@ -38,25 +38,25 @@ func (a applying) apply(n *clusterNode) (size int) {
 func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 	n := newAgreed(t).n
 	c := applying{commands: new([][]byte), done: new([]func(any, error))}
-	n.c = c
+	n.replicator = c
 	n.state.Facts().Owners["s"] = &fsm.Owner{Node: "self", Home: "self"}
-	s, r := n.b.newSession("s"), n.replication
+	s, r := n.b.newSession("s"), n.logStore
 	s.expiry = 60
 	s.setDurable(true)
-	s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
+	s.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
 	r.meta(s)
 	payload := make([]byte, 20<<20)
 	for range 3 {
-		s.core.PushRetained(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", Payload: payload}})
+		s.queue.PushRetained(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", Payload: payload}})
 	}
 	acknowledged := false
-	wait := newAcceptance(func(packets.ReasonCode) { acknowledged = true })
+	wait := newPending(func(packets.ReasonCode) { acknowledged = true })
 	r.await(wait, DurabilityQuorum)
 	wait.finish(packets.Success)
 	for i := range 3 {
 		require.False(t, acknowledged)
 		r.propose()
-		require.Less(t, c.apply(n), replicationHigh)
+		require.Less(t, c.apply(n), maxUnreplicatedBytes)
 		require.Len(t, n.state.Kept("self", "s").Kept.Entries, i+1)
 	}
 	require.True(t, acknowledged)
@@ -69,14 +69,14 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 	for _, messages := range []int{1, 20} {
 		n := newAgreed(t).n
 		c := applying{commands: new([][]byte), done: new([]func(any, error))}
-		n.c = c
+		n.replicator = c
 		const sessions, size = 30, 3 << 20
 		payload := make([]byte, size/messages)
 		var list []*core.Message
 		for i := range messages {
 			list = append(list, &core.Message{ID: msgID{Number: uint64(i)}, Payload: payload})
 		}
-		r := n.replication
+		r := n.logStore
 		for i := range sessions {
 			id := fmt.Sprint(i)
 			n.state.Facts().Owners[id] = &fsm.Owner{Node: "self", Home: "self"}
@@ -85,7 +85,7 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 			s.setDurable(true)
 			r.meta(s)
 			for _, m := range list {
-				s.core.PushRetained(core.Entry{QoS: 1, Msg: m})
+				s.queue.PushRetained(core.Entry{QoS: 1, Msg: m})
 			}
 		}
 		replicated := 0

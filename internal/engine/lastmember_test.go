@@ -21,7 +21,7 @@ type asked struct {
 
 func (a asked) Call(_ context.Context, node string, _ []byte) ([]byte, error) {
 	a.nodes <- node
-	return answer(passTaken), nil
+	return newAnswer(relayTaken), nil
 }
 
 // Guarantee 7: another node has chosen this one for a shared group. The last member here leaves
@@ -30,18 +30,18 @@ func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	const name = "$share/g/t"
 	n := newSending(t, "x", "y")
 	defer n.cancel()
-	others := asked{n.c.(idle), make(chan string, 1)}
-	n.c = others
+	others := asked{n.replicator.(idle), make(chan string, 1)}
+	n.replicator = others
 	n.state.SetRoute("y", name, fsm.Members{All: 1, Keep: 1})
 	m := n.member("m", name)
-	batch := appendForward(newBatch(),
-		&routing{p: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p"}, []string{name})
+	batch := appendForward(newBatchBuffer(),
+		&routed{packet: &packets.Publish{TopicName: "t", QoS: 1}, publisher: "p"}, []string{name})
 
 	g, accepted := n.b.groups.get(name), make(chan error, 1)
 	g.mu.Lock()
 	go (*stateMachine)(n.clusterNode).Receive("x", batch, func(err error) { accepted <- err })
 	awaitCallOf(t, "(*group).count")
-	m.subs[name].over = true
+	m.subs[name].ended = true
 	n.b.groups.mu.Lock()
 	delete(n.b.groups.byName, name)
 	n.b.groups.mu.Unlock()
@@ -59,11 +59,11 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 	const name = "$share/g/t"
 	msg := &core.Message{TopicName: "t", QoS: 1}
 	for what, search := range map[string]func(n *sending){
-		"passed on": func(n *sending) { n.passAround(&passing{msg: msg, group: name}) },
+		"passed on": func(n *sending) { n.tryAllNodes(&relay{msg: msg, group: name}) },
 		"held": func(n *sending) {
-			a := newAcceptance(nil)
+			a := newPending(nil)
 			a.add()
-			n.deliverInherited(heldMessage{msg: msg, group: name, wait: a})
+			n.deliverHeld(heldMessage{msg: msg, group: name, wait: a})
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 			defer n.b.groups.mu.Unlock()
 			searching.Go(func() { search(n) })
 			awaitCallOf(t, "(*groups).get")
-			require.Equal(t, int64(1), n.gate.active[0].Load())
+			require.Equal(t, int64(1), n.routing.active[0].Load())
 		})
 	}
 }
@@ -94,9 +94,9 @@ func TestRepeatedWillIsNotPassedAroundAmongMembersWithQoS0(t *testing.T) {
 		_, err = m.subscribe(sub)
 		require.NoError(t, err)
 		m.online.Store(connected)
-		sc := n.b.scratch()
-		sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-		sc.r.origin = &core.Origin{Will: 3, Again: 1}
+		sc := n.b.newBatch()
+		sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+		sc.routed.origin = &core.Origin{Will: 3, Again: 1}
 		require.Equal(t, connected, n.b.deliverMember(sc, sub, name))
 		sc.release()
 		n.cancel()

@@ -30,7 +30,7 @@ func TestWillOfALateClaimIsVoid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		n.c = lateLog{alone{n.c.(idle), n.state}}
+		n.replicator = lateLog{alone{n.replicator.(idle), n.state}}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		w := &will{message: Message{TopicName: "w"}}
@@ -46,8 +46,8 @@ func TestWillOfALateClaimIsVoid(t *testing.T) {
 // which it had disconnected before. Neither its session nor the delay of its will count from then.
 func TestTimeOfAnEarlierDisconnectionDoesNotCount(t *testing.T) {
 	for served, want := range map[uint64]int64{3: 100, 4: 0} {
-		in := &inherited{Served: served}
-		loaded(in, &fsm.Session{Expiry: 60, Epoch: 3, Away: 100})
+		in := &failoverSession{Served: served}
+		applyLoaded(in, &fsm.Session{Expiry: 60, Epoch: 3, Away: 100})
 		require.Equal(t, want, in.Kept.Away)
 	}
 }

@@ -42,21 +42,21 @@ func (l slowLog) Close() error {
 func TestOthersKnowWhatANodeHasBeforeItLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		n.c = slowLog{n.c.(idle), t, new(atomic.Int64), new(atomic.Int64)}
+		n.replicator = slowLog{n.replicator.(idle), t, new(atomic.Int64), new(atomic.Int64)}
 		n.announced.Store(true)
 		m := n.member("m", "$share/g/t")
 		m.expiry = 60
 		m.setDurable(true)
-		n.spawn(func() { n.replication.run(n.life) })
-		n.lastWords.add()
+		n.spawn(func() { n.logStore.run(n.context) })
+		n.pendingWills.add()
 		stopped := make(chan error)
 		go func() { stopped <- n.stop(t.Context()) }()
 		synctest.Wait()
-		sc := n.b.scratch()
-		sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
+		sc := n.b.newBatch()
+		sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
 		require.True(t, n.b.deliverShared(sc, n.b.groups.get("$share/g/t")))
 		sc.release()
-		n.lastWords.done()
+		n.pendingWills.done()
 		require.NoError(t, <-stopped)
 	})
 }

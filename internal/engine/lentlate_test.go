@@ -30,21 +30,21 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 	k.Add(lent)
 	k.Add(later)
 
-	s := a.n.makeInherited(a.Kept("self", "m"))
-	s.adoptionEnds()
+	s := a.n.restoreSession(a.Kept("self", "m"))
+	s.finishRestore()
 	defer s.stopExpiry()
-	s.core.Push(entry(3))
-	s.core.Stored(3)
+	s.queue.Push(entry(3))
+	s.queue.Stored(3)
 	out := outbox.Buffer{Pool: &a.n.b.pool}
-	s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
-	s.core.Pump(&out, 0)
+	s.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
+	s.queue.Pump(&out, 0)
 	(*stateMachine)(a.n).Apply(1, "self", changesNow(s))
 	for i, e := range a.Facts().Sessions["m"].Entries {
 		require.Equal(t, core.Sent, e.State, i)
 		require.Equal(t, uint16(i+1), e.PacketID)
 	}
-	s.core.PubRec(&out, 1, packets.Success)
+	s.queue.PubRec(&out, 1, packets.Success)
 	(*stateMachine)(a.n).Apply(2, "self", changesNow(s))
-	heir := a.n.makeInherited(a.Kept("self", "m"))
-	require.Equal(t, []uint16{1}, heir.core.Released())
+	heir := a.n.restoreSession(a.Kept("self", "m"))
+	require.Equal(t, []uint16{1}, heir.queue.Released())
 }

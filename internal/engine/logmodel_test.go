@@ -24,7 +24,7 @@ func TestReplicatedLogHasWhatTheNodeHas(t *testing.T) {
 		steps := []func(){
 			m.push, m.push, m.push, m.pump, m.pump, m.acknowledge, m.acknowledge, m.acknowledge,
 			m.lend, m.giveBack, m.commit, m.commit, m.inherit, m.move,
-			func() { m.s.core.Detach() },
+			func() { m.s.queue.Detach() },
 		}
 		for range 60 {
 			steps[m.IntN(len(steps))]()
@@ -60,14 +60,14 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 	m.s = m.session()
 	m.s.epoch = 1
 	m.s.setDurable(true)
-	m.n.b.journal.whole(m.s)
+	m.n.b.journal.replace(m.s)
 	return m
 }
 
 func (m *logModel) session() *session {
 	s := m.n.b.newSession("c")
 	s.expiry = 600
-	s.core.SetLimits(&m.limits)
+	s.queue.SetLimits(&m.limits)
 	return s
 }
 
@@ -81,39 +81,39 @@ func (m *logModel) push() {
 	if m.IntN(3) == 0 {
 		e.Share = "$share/g/t"
 	}
-	m.s.core.Push(e)
+	m.s.queue.Push(e)
 }
 
 func (m *logModel) pump() {
-	if !m.s.core.Attached() {
-		m.s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1 + m.IntN(4)})
+	if !m.s.queue.Attached() {
+		m.s.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1 + m.IntN(4)})
 	}
-	m.s.core.Pump(&m.out, 0)
+	m.s.queue.Pump(&m.out, 0)
 }
 
 func (m *logModel) acknowledge() {
 	var sent []core.Entry
-	m.s.core.Entries(func(e *core.Entry) {
+	m.s.queue.Entries(func(e *core.Entry) {
 		if e.PacketID != 0 {
 			sent = append(sent, *e)
 		}
 	})
-	if len(sent) == 0 || !m.s.core.Attached() {
+	if len(sent) == 0 || !m.s.queue.Attached() {
 		return
 	}
 	switch e := sent[m.IntN(len(sent))]; {
 	case e.QoS == 1:
-		m.s.core.PubAck(e.PacketID, packets.Success)
+		m.s.queue.PubAck(e.PacketID, packets.Success)
 	case e.State == core.Sent:
-		m.s.core.PubRec(&m.out, e.PacketID, packets.Success)
+		m.s.queue.PubRec(&m.out, e.PacketID, packets.Success)
 	default:
-		m.s.core.PubComp(e.PacketID)
+		m.s.queue.PubComp(e.PacketID)
 	}
 }
 
 func (m *logModel) lend() {
-	for _, e := range m.s.core.Lend(func(e *core.Entry) bool {
-		return e.Share != "" && shareable(e)
+	for _, e := range m.s.queue.Lend(func(e *core.Entry) bool {
+		return e.Share != "" && isRedeliverable(e)
 	}) {
 		m.lent = append(m.lent, e.Seq)
 	}
@@ -123,9 +123,9 @@ func (m *logModel) giveBack() {
 	if len(m.lent) == 0 {
 		return
 	}
-	end := m.s.core.Given
+	end := m.s.queue.Given
 	if m.IntN(2) == 0 {
-		end = m.s.core.TakeBack
+		end = m.s.queue.TakeBack
 	}
 	end(m.lent[0])
 	m.lent = m.lent[1:]
@@ -140,10 +140,10 @@ func (m *logModel) propose() {
 
 func (m *logModel) commit() {
 	m.propose()
-	m.s.core.Stored(m.s.core.Last())
+	m.s.queue.Stored(m.s.queue.Last())
 	line := func(e *core.Entry) string { return fmt.Sprint(e.Seq, e.QoS, e.State, e.PacketID) }
 	var here, agreed []string
-	m.s.core.Kept(func(e *core.Entry) { here = append(here, line(e)) })
+	m.s.queue.Kept(func(e *core.Entry) { here = append(here, line(e)) })
 	if k := m.Facts().Sessions["c"]; k != nil {
 		for i := range k.Entries {
 			if e := &k.Entries[i]; e.State != core.Done {
@@ -162,31 +162,31 @@ func (m *logModel) inherit() {
 	}
 	m.s.changes, m.lent = nil, nil
 	m.n.b.sessions.remove(m.s)
-	m.s = m.n.makeInherited(in)
-	m.s.core.SetLimits(&m.limits)
-	m.s.adoptionEnds()
+	m.s = m.n.restoreSession(in)
+	m.s.queue.SetLimits(&m.limits)
+	m.s.finishRestore()
 	m.s.stopExpiry()
 }
 
 // move moves the session to another node, while both nodes get messages for it.
 func (m *logModel) move() {
-	m.s.core.Detach()
-	if m.IntN(3) > 0 || m.s.core.Lent() > 0 || m.s.depart() != nil {
+	m.s.queue.Detach()
+	if m.IntN(3) > 0 || m.s.queue.Lent() > 0 || m.s.beginTransfer() != nil {
 		return
 	}
 	kept := m.s.last()
 	m.propose()
 	next := m.session()
-	next.enter(phaseGathering)
+	next.enter(phaseFetching)
 	m.arrive(m.s)
-	answer, err := m.s.handOver(0, kept)
+	answer, err := m.s.encodeTransfer(0, kept)
 	require.NoError(m.t, err)
 	m.arrive(m.s, next)
 	r, err := record.Open(answer)
 	require.NoError(m.t, err)
 	require.Equal(m.t, answerSession, r.Byte())
 	r.Uint()
-	require.NoError(m.t, m.n.install(next, r))
+	require.NoError(m.t, m.n.finishFetch(next, r))
 	if m.IntN(2) == 0 {
 		m.propose()
 	}
@@ -196,11 +196,11 @@ func (m *logModel) move() {
 	m.home = map[string]string{"self": "x", "x": "self"}[m.home]
 	m.Facts().Owners["c"] = &fsm.Owner{Node: m.home, Home: c.Home, Epoch: c.Epoch}
 	p := proposals{made: new([]proposed)}
-	m.n.c = p
+	m.n.replicator = p
 	ctx, cancel := context.WithCancel(m.t.Context())
 	cancel()
 	move := fsm.Move{ClientID: "c", Claimed: c, What: fsm.Whole}
-	require.ErrorIs(m.t, m.n.homes.settle(ctx, next, move), errUndecided)
+	require.ErrorIs(m.t, m.n.placement.commitMove(ctx, next, move), errMoveTimeout)
 	m.arrive(m.s, next)
 	moved := (*p.made)[0]
 	moved.done(m.Apply(1, m.home, moved.cmd), nil)
@@ -216,7 +216,7 @@ func (m *logModel) arrive(to ...*session) {
 			if s.phase.collects() {
 				s.collected = append(s.collected, collected{Entry: e})
 			} else {
-				s.core.Push(e)
+				s.queue.Push(e)
 			}
 		}
 	}

@@ -77,7 +77,7 @@ func TestLossesOfANodeAreBounded(t *testing.T) {
 func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x", "y", "z")
-		n.step(4)
+		n.finishChange(4)
 		n.publish("x", "1")
 		n.publish("z", "2")
 		n.publish("x", "3")
@@ -104,7 +104,7 @@ func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
 func TestNodeThatBeganAnewTwiceDoesNotWaitForItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		n.step(9)
+		n.finishChange(9)
 		n.publish("x", "1")
 		sent := n.take()
 		sm := (*stateMachine)(n.clusterNode)
@@ -129,14 +129,14 @@ func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
 		sm := (*stateMachine)(n.clusterNode)
 		sm.NodeUp(2, n.self)
 		n.publishThen("x", "on its way to x, which is lost", packets.ServerUnavailable)
-		toGroup := pick{
+		toGroup := groupPick{
 			groups: []string{"$share/g/t"}, msg: &core.Message{TopicName: "t", QoS: 1},
-			wait: newAcceptance(nil),
+			wait: newPending(nil),
 		}
-		n.peer("x").forward(&outgoing{buf: newBatch(), chosen: 2, picks: []pick{toGroup}})
+		n.forwarder.peer("x").forward(&outgoingBatch{buf: newBatchBuffer(), routedIndex: 2, picks: []groupPick{toGroup}})
 		batches := n.take()
 		require.Len(t, batches, 2)
-		n.peer("z").hold()
+		n.forwarder.peer("z").hold()
 		n.publishThen("z", "held up", packets.ServerUnavailable)
 		sm.NodeDown(5, Node{Name: "x"}, "y")
 		sm.NodeDown(6, n.self, "y")
@@ -145,7 +145,7 @@ func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
 		n.publish("z", "new")
 		batches[0].fail()
 		batches[1].fail()
-		n.peer("z").release()
+		n.forwarder.peer("z").release()
 		synctest.Wait()
 		require.Equal(t, []string{"new"}, n.accepted("z", n.take()))
 		require.EqualValues(t, 3, n.acks.Load(), "the publishers of the others are told")

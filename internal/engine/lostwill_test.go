@@ -28,15 +28,15 @@ func TestOriginsMoveWithTheirSession(t *testing.T) {
 	from.Delivered.Take("p", o, had, false)
 	from.Delivered.Take("p", o, dedup.Recipient{Kind: dedup.Session, Name: "another", Filter: "f"},
 		false)
-	answer, err := s.handOver(0, 0)
+	answer, err := s.encodeTransfer(0, 0)
 	require.NoError(t, err)
 	r, err := record.Open(answer)
 	require.NoError(t, err)
 	require.Equal(t, answerSession, r.Byte())
 	require.Zero(t, r.Uint())
 	arriving := to.n.b.newSession("client")
-	arriving.enter(phaseGathering)
-	require.NoError(t, to.n.install(arriving, r))
+	arriving.enter(phaseFetching)
+	require.NoError(t, to.n.finishFetch(arriving, r))
 	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, had, false))
 	require.False(t, to.Delivered.Has("p", o, dedup.Recipient{
 		Kind: dedup.Session, Name: "another",
@@ -54,11 +54,11 @@ func TestLateWillIsKnown(t *testing.T) {
 	*n.state.Facts().Epoch = 5
 	m := n.member("m", "w")
 	will := func(id, again uint64) []byte {
-		r := &routing{
-			p: &packets.Publish{TopicName: "w", QoS: 1}, publisher: "ill",
+		r := &routed{
+			packet: &packets.Publish{TopicName: "w", QoS: 1}, publisher: "ill",
 			id: msgID{Number: id}, origin: &core.Origin{Will: 4, At: 3, Again: again},
 		}
-		return appendForward(newBatch(), r, nil)
+		return appendForward(newBatchBuffer(), r, nil)
 	}
 	receive := func(from string, batch []byte) {
 		(*stateMachine)(n.clusterNode).Receive(from, batch, func(err error) {
@@ -66,10 +66,10 @@ func TestLateWillIsKnown(t *testing.T) {
 		})
 	}
 	receive("x", will(1, 0))
-	require.Equal(t, 1, m.core.Len())
+	require.Equal(t, 1, m.queue.Len())
 	n.state.Apply(9, "x", fsm.WillDoneCommand("ill", 4))
 	receive("y", will(2, math.MaxUint64))
-	require.Equal(t, 1, m.core.Len())
+	require.Equal(t, 1, m.queue.Len())
 }
 
 // The same, except that the late message arrives just before the record is deleted.
@@ -79,25 +79,25 @@ func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	n.state.Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
 	m := &core.Message{TopicName: "w", QoS: 1, Publisher: "ill", Payload: []byte("m"), Origin: o}
-	sc := n.b.scratch()
+	sc := n.b.newBatch()
 	defer sc.release()
-	p := publishOfMessage(m)
-	sc.r.again(&p, m, sc.nano)
-	sc.r.origin = o
-	require.True(t, n.noteArrival(&sc.r))
+	p := publishOfShared(m)
+	sc.routed.beginAgain(&p, m, sc.nano)
+	sc.routed.origin = o
+	require.True(t, n.recordArrival(&sc.routed))
 	n.state.Apply(9, "x", fsm.WillDoneCommand("ill", 4))
 	s := n.b.newSession("client")
 	s.expiry = 60
 	s.setDurable(true)
 	require.True(t, s.deliverQueued(sc, new(subscription), core.Entry{Msg: m, QoS: 1}, ""))
-	require.Zero(t, s.core.Len())
-	has, err := n.hasGiven(t.Context(), 0, "ill", o, "$share/g/w")
+	require.Zero(t, s.queue.Len())
+	has, err := n.hasDelivered(t.Context(), 0, "ill", o, "$share/g/w")
 	require.NoError(t, err)
 	require.True(t, has)
 	cmd := record.AppendMessage(fsm.RetainCommand(), m)
 	(*stateMachine)(n.clusterNode).Apply(10, "x", cmd)
-	require.Zero(t, n.b.retained.len())
-	n.tookForGroup(m, "$share/g/w")
+	require.Zero(t, n.b.retainedStore.len())
+	n.recordGroupDelivery(m, "$share/g/w")
 	require.True(t, n.state.Delivered.IsEmpty())
 }
 
@@ -110,18 +110,18 @@ func TestWillThatIsOverGoesNowhere(t *testing.T) {
 	member := n.member("m", "w")
 	m := &Message{TopicName: "w", QoS: 1, Publisher: "ill"}
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
-	sc := n.b.scratchFor(m, "ill")
-	sc.r.origin = o
+	sc := n.b.batchFor(m, "ill")
+	sc.routed.origin = o
 	require.False(t, n.b.route(sc))
-	sc.r.reset()
-	r := &routing{p: &packets.Publish{TopicName: "w", QoS: 1}, publisher: "ill", origin: o}
+	sc.routed.reset()
+	r := &routed{packet: &packets.Publish{TopicName: "w", QoS: 1}, publisher: "ill", origin: o}
 	accepted := false
-	(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatch(), r, []string{"$share/g/w"}),
+	(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatchBuffer(), r, []string{"$share/g/w"}),
 		func(err error) { accepted = err == nil })
 	require.True(t, accepted)
 	sc.releaseMessage()
 	require.Empty(t, n.take())
-	require.Zero(t, member.core.Len())
+	require.Zero(t, member.queue.Len())
 }
 
 // proposing is idle, and records the commands that are proposed.
@@ -160,8 +160,8 @@ func (a alone) ProposeAsync(cmd []byte, done func(any, error)) {
 func newPublishing(t *testing.T) *sending {
 	t.Helper()
 	n := newSending(t, "x")
-	n.c = alone{n.c.(idle), n.state}
-	n.b.life = n.life
+	n.replicator = alone{n.replicator.(idle), n.state}
+	n.b.life = n.context
 	n.announced.Store(true)
 	n.state.SetRoute("x", "w", fsm.Members{All: 1})
 	*n.state.Facts().Epoch = 5
@@ -198,12 +198,12 @@ func testWillIsPublishedUntilItIsTaken(t *testing.T, qos packets.QoS) {
 			require.Equal(t, uint64(4), origin.Will)
 			require.Equal(t, try > 0, origin.Again != 0)
 			if try < 2 {
-				batches[0].done(errGivenUp)
+				batches[0].done(errSentBeforeEviction)
 			} else {
 				batches[0].done(nil)
 			}
 			require.Equal(t, try == 2, n.state.IsWillOver("ill", 4), "it is over when all have it")
-			time.Sleep(willPauseMost)
+			time.Sleep(maxWillRetry)
 			synctest.Wait()
 		}
 		require.Empty(t, n.take())
@@ -235,9 +235,9 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 				one, zero := n.member("one", "w"), n.member("zero", "w")
 				zero.subs["w"].qos = 0
 				n.connect(zero)
-				n.publishOrphans()
+				n.publishPendingWills()
 				synctest.Wait()
-				require.Equal(t, 1, one.core.Len())
+				require.Equal(t, 1, one.queue.Len())
 				require.Equal(t, !begun, zero.conn.out.Len() > 0)
 				n.cancel()
 				n.wg.Wait()
@@ -251,8 +251,8 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPublishing(t)
-		log := newCommonLog(new(heldStore), n.b.log, nil, nil)
-		log.note = func([][]byte, *acceptance) {}
+		log := newFencedWriter(new(heldStore), n.b.log, nil, nil)
+		log.proposeDedup = func([][]byte, *pending) {}
 		shareLog(n.clusterNode, log)
 		lasting, zero := n.member("lasting", "w"), n.member("zero", "w")
 		lasting.expiry, lasting.durable = 60, true
@@ -262,14 +262,14 @@ func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 			Epoch: 4, Node: "self", Adopted: true,
 			Will: encodeWill(&will{b: n.b, message: Message{TopicName: "w", QoS: 1}}, 0),
 		}}}
-		log.health.phase.Store(uint32(storeRefuses))
-		n.publishOrphans()
+		log.health.phase.Store(uint32(refusingWrites))
+		n.publishPendingWills()
 		synctest.Wait()
 		require.Zero(t, zero.conn.out.Len())
-		log.health.phase.Store(uint32(storeWorks))
-		time.Sleep(willPauseMost)
+		log.health.phase.Store(uint32(healthy))
+		time.Sleep(maxWillRetry)
 		synctest.Wait()
-		require.Equal(t, 1, lasting.core.Len())
+		require.Equal(t, 1, lasting.queue.Len())
 		require.Positive(t, zero.conn.out.Len())
 		n.cancel()
 		n.wg.Wait()
@@ -293,8 +293,8 @@ func TestWillIsLeftToItsHeir(t *testing.T) {
 				Adopted: true,
 			}}}
 		})
-		n.take()[0].done(errGivenUp)
-		time.Sleep(willPauseMost)
+		n.take()[0].done(errSentBeforeEviction)
+		time.Sleep(maxWillRetry)
 		synctest.Wait()
 		require.Empty(t, n.take())
 		n.cancel()
@@ -318,19 +318,19 @@ func TestWillThatIsAdoptedTwiceIsPublished(t *testing.T) {
 			})
 		}
 		adopted("self")
-		n.publishOrphans()
+		n.publishPendingWills()
 		synctest.Wait()
 		batches := n.take()
 		require.Len(t, batches, 1)
 		adopted("x")
-		batches[0].done(errGivenUp)
-		time.Sleep(willPauseMost)
+		batches[0].done(errSentBeforeEviction)
+		time.Sleep(maxWillRetry)
 		synctest.Wait()
 		require.Empty(t, n.take(), "it is the other node's")
 		require.Empty(t, n.wills)
 		adopted("self")
-		n.publishOrphans()
-		n.publishOrphans()
+		n.publishPendingWills()
+		n.publishPendingWills()
 		synctest.Wait()
 		batches = n.take()
 		require.Len(t, batches, 1)
@@ -374,12 +374,12 @@ func TestWillThatIsOverComesNoMore(t *testing.T) {
 			if c.owner != nil {
 				n.state.Facts().Owners["ill"] = c.owner
 			}
-			r := &routing{
-				p: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: 1},
+			r := &routed{
+				packet: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: 1},
 				publisher: "ill",
 				origin:    &core.Origin{Will: c.epoch, At: 3, Again: math.MaxUint64},
 			}
-			(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatch(), r, nil),
+			(*stateMachine)(n.clusterNode).Receive("x", appendForward(newBatchBuffer(), r, nil),
 				func(err error) { require.NoError(t, err) })
 			require.Equal(t, c.comes, len(numbers(own)) == 1)
 		})

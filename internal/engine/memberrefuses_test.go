@@ -33,7 +33,7 @@ func connectedMember(t *testing.T, b *Broker, id string, qos packets.QoS, size i
 	t.Cleanup(func() { _, _ = one.Close(), other.Close() })
 	s.conn = newConn(b, one, InProcess)
 	s.conn.s, s.conn.writing = s, true
-	s.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, MaximumPacketSize: size})
+	s.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, MaximumPacketSize: size})
 	s.online.Store(true)
 	b.refreshMember(s.subs[refusersGroup])
 	return s
@@ -42,9 +42,9 @@ func connectedMember(t *testing.T, b *Broker, id string, qos packets.QoS, size i
 // giveToRefusers delivers a message of QoS 1 with 100 bytes to refusersGroup.
 func giveToRefusers(t *testing.T, b *Broker) {
 	t.Helper()
-	sc := b.scratch()
+	sc := b.newBatch()
 	defer sc.release()
-	sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 100)}, "p", nil, sc)
+	sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 100)}, "p", nil, sc)
 	require.True(t, b.deliverShared(sc, b.groups.get(refusersGroup)))
 }
 
@@ -58,7 +58,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 	}{
 		"too large":              {size: 20},
 		"too large in a cluster": {size: 20, inCluster: true},
-		"connection is broken":   {broken: errGone},
+		"connection is broken":   {broken: errConnClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := New(Config{})
@@ -74,8 +74,8 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 			absent := absentMember(t, b, "absent", 1)
 			connectedMember(t, b, "connected", 0, c.size).conn.broken = c.broken
 			giveToRefusers(t, b)
-			require.Equal(t, 1, absent.core.Len())
-			require.Equal(t, uint64(1), absent.core.Last(), "the message was handed on")
+			require.Equal(t, 1, absent.queue.Len())
+			require.Equal(t, uint64(1), absent.queue.Last(), "the message was handed on")
 		})
 	}
 }
@@ -84,15 +84,15 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 // gets the message. The third one gets it.
 func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
 	b := New(Config{Strategies: map[string]SharedStrategy{"": SharedRoundRobin}})
-	connectedMember(t, b, "first", 0, 0).conn.broken = errGone
+	connectedMember(t, b, "first", 0, 0).conn.broken = errConnClosed
 	second, third := connectedMember(t, b, "second", 1, 0), connectedMember(t, b, "third", 1, 0)
 	second.conn = nil
-	second.core.Detach()
+	second.queue.Detach()
 	second.online.Store(false)
 	giveToRefusers(t, b)
-	require.NotZero(t, second.core.Last())
-	require.Zero(t, second.core.Len())
-	require.Equal(t, 1, third.core.Len())
+	require.NotZero(t, second.queue.Last())
+	require.Zero(t, second.queue.Len())
+	require.Equal(t, 1, third.queue.Len())
 }
 
 // Guarantee 7: a member for which a message is too large does not keep a full one from making room.
@@ -104,8 +104,8 @@ func TestFullMemberMakesRoomForWhatIsTooLargeForTheNext(t *testing.T) {
 	full := connectedMember(t, b, "full", 1, 0)
 	connectedMember(t, b, "small", 0, 20)
 	for range 2 {
-		full.core.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
+		full.queue.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
 	}
 	giveToRefusers(t, b)
-	require.Equal(t, uint64(3), full.core.Last())
+	require.Equal(t, uint64(3), full.queue.Last())
 }

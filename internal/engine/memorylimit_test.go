@@ -64,7 +64,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 		require.Equal(t, packets.QuotaExceeded, sub.SubscribeWith(more).ReasonCodes[0])
 		began := time.Now()
 		require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "t", "too much"))
-		require.GreaterOrEqual(t, time.Since(began), memoryPatience,
+		require.GreaterOrEqual(t, time.Since(began), memoryTimeout,
 			"it is held for a while before it is refused")
 		pub.PublishAsync(&packets.Publish{TopicName: "t", Payload: []byte("QoS 0")})
 		old.PublishAsync(&packets.Publish{
@@ -86,7 +86,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 			TopicName: "t", QoS: 1, PacketID: 9,
 			Payload: []byte("patience"),
 		})
-		time.Sleep(memoryPatience / 2)
+		time.Sleep(memoryTimeout / 2)
 		used.Store(500)
 		sub.ExpectPublish("t", "patience")
 		_, code = connectTo(t, b, packets.V5, "more")
@@ -113,7 +113,7 @@ func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 		began := time.Now()
 		cl.SendRaw(p)
 		cl.ExpectDisconnect(packets.QuotaExceeded)
-		require.GreaterOrEqual(t, time.Since(began), memoryPatience)
+		require.GreaterOrEqual(t, time.Since(began), memoryTimeout)
 		_, code = connectTo(t, b, packets.V5, "other")
 		require.Equal(t, packets.Success, code)
 	})

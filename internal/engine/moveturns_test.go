@@ -13,9 +13,9 @@ import (
 // from other nodes do not.
 func TestSessionsMoveInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var m moveTurns
+		var m moveLimiter
 		var release func()
-		for range movesAtOnce {
+		for range maxConcurrentMoves {
 			var err error
 			release, err = m.take(t.Context(), "busy")
 			require.NoError(t, err)
@@ -24,8 +24,8 @@ func TestSessionsMoveInTurn(t *testing.T) {
 		require.NoError(t, err)
 		began := time.Now()
 		_, err = m.take(t.Context(), "busy")
-		require.ErrorIs(t, err, errManyMoves)
-		require.Equal(t, movePatience, time.Since(began))
+		require.ErrorIs(t, err, errTooManyMoves)
+		require.Equal(t, moveQueueTimeout, time.Since(began))
 		time.AfterFunc(time.Second, release)
 		_, err = m.take(t.Context(), "busy")
 		require.NoError(t, err)

@@ -14,7 +14,7 @@ func settleRoutes(n *sending) {
 	l := n.routes
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.settled = l.seq
+	l.propagated = l.seq
 	close(l.done)
 	l.done = make(chan struct{})
 }

@@ -38,7 +38,7 @@ func TestNodeStartsWhileTheStoreIsAway(t *testing.T) {
 		store := new(unopened)
 		store.because(errors.New("wrong password"))
 		n.b.cfg.Storage = store
-		shareLog(n, newCommonLog(store, n.b.log, nil, nil))
+		shareLog(n, newFencedWriter(store, n.b.log, nil, nil))
 		require.ErrorContains(t, n.b.openStorage(t.Context()), "wrong password")
 		store.because(&net.OpError{Op: "dial", Err: errors.New("connection refused")})
 		defer func() {

@@ -88,7 +88,7 @@ func newOrderModel(t *testing.T, seed uint64) *orderModel {
 		m.state.Facts().Owners[id] = &fsm.Owner{Home: home, Epoch: 1, Settled: 1}
 		m.sessions[id] = new(modelSession)
 	}
-	m.begun.Store(m.step)
+	m.begunAt.Store(m.step)
 	return m
 }
 
@@ -144,14 +144,14 @@ func (m *orderModel) publish() {
 		}
 	}
 	m.logf("%d is published to %v", m.published, homes)
-	sc := m.b.scratch()
+	sc := m.b.newBatch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(strconv.Itoa(m.published))}
-	sc.r.begin(&p, "publisher", nil, sc)
-	sc.r.chosen = m.begun.Load()
+	sc.routed.begin(&p, "publisher", nil, sc)
+	sc.routed.routedIndex = m.begunAt.Load()
 	for _, home := range homes {
-		m.peer(home).send(sc, nil)
+		m.forwarder.peer(home).send(sc, nil)
 	}
-	a := sc.r.wait
+	a := sc.routed.wait
 	a.onDone(func(packets.ReasonCode) { m.acks.Add(1) })
 	sc.release()
 	a.finish(packets.Success)
@@ -204,35 +204,35 @@ func (m *orderModel) accept(node string) {
 	m.links[node] = m.links[node][1:]
 	id, r, err := openBatch(f.buf)
 	require.NoError(m.t, err)
-	step := id.step
+	step := id.index
 	m.logf("%s accepts %v", node, f.payloads(m.t))
 	for r.More() {
 		var came forwarded
 		came.read(r, 0)
-		number, err := strconv.Atoi(string(came.p.Payload))
+		number, err := strconv.Atoi(string(came.packet.Payload))
 		require.NoError(m.t, err)
 		for id, s := range m.sessions {
 			if o := m.state.Owner(id); o.Home == node {
-				m.arrive(s, number, &routing{
-					p: &came.p, step: step, inherited: came.inherited, sent: came.sent,
-				}, &session{clientID: id, adopted: o.Since, adoptedEarlier: o.Earlier})
+				m.arrive(s, number, &routed{
+					packet: &came.packet, senderIndex: step, failoverIndex: came.failoverIndex, sentAt: came.sentAt,
+				}, &session{clientID: id, failoverIndex: o.Since, earlierFailovers: o.Earlier})
 			}
 		}
 	}
 	f.done(nil)
 }
 
-// arrive decides as the broker does whether a session gets a message; see session.hadBefore.
-func (m *orderModel) arrive(s *modelSession, number int, r *routing, at *session) {
+// arrive decides as the broker does whether a session gets a message; see session.wasSeen.
+func (m *orderModel) arrive(s *modelSession, number int, r *routed, at *session) {
 	switch {
-	case (r.inherited != 0 && !r.isFor(at)) || r.precedes(at) || s.had[number]:
+	case (r.failoverIndex != 0 && !r.isFor(at)) || r.precedes(at) || s.had[number]:
 		return
-	case r.inherited != 0 && number <= s.passed:
+	case r.failoverIndex != 0 && number <= s.passed:
 		m.logf("  %s takes %d for one that it has had", at.clientID, number)
 		return
 	}
 	s.got = append(s.got, number)
-	if r.inherited != 0 {
+	if r.failoverIndex != 0 {
 		s.had[number] = true
 	}
 }

@@ -23,11 +23,11 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 		patient bool
 		takes   time.Duration
 	}{
-		"all are full":               {x: passFull, y: passFull},
-		"one has room":               {x: passFull, y: passTaken},
-		"a member moves":             {x: passMoving, y: passFull, takes: 2 * time.Second},
-		"this is not known yet":      {x: passNone, y: passFull, takes: 2 * time.Second},
-		"handed on, and all is full": {x: passFull, y: passFull, patient: true, takes: 2 * time.Second},
+		"all are full":               {x: relayFull, y: relayFull},
+		"one has room":               {x: relayFull, y: relayTaken},
+		"a member moves":             {x: relayMoving, y: relayFull, takes: 2 * time.Second},
+		"this is not known yet":      {x: relayNoMember, y: relayFull, takes: 2 * time.Second},
+		"handed on, and all is full": {x: relayFull, y: relayFull, patient: true, takes: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -37,22 +37,22 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 				}
 				began := time.Now()
 				var asked []string
-				n.c = calling{n.c, func(node string) ([]byte, error) {
+				n.replicator = calling{n.replicator, func(node string) ([]byte, error) {
 					switch {
 					case node == "y":
-						return answer(c.y), nil
+						return newAnswer(c.y), nil
 					case time.Since(began) >= 2*time.Second:
-						return answer(passTaken), nil
+						return newAnswer(relayTaken), nil
 					}
-					return answer(c.x), nil
+					return newAnswer(c.x), nil
 				}, &asked}
-				p := &passing{
-					msg: &core.Message{TopicName: "t", QoS: 1}, group: group, patient: c.patient,
-					until: time.Now().Add(passPatience),
+				p := &relay{
+					msg: &core.Message{TopicName: "t", QoS: 1}, group: group, redelivery: c.patient,
+					until: time.Now().Add(relayTimeout),
 				}
-				require.Equal(t, packets.Success, n.passOne(p))
-				require.InDelta(t, c.takes, time.Since(began), float64(2*passPause))
-				if c.takes == 0 && c.y == passFull {
+				require.Equal(t, packets.Success, n.relayOne(p))
+				require.InDelta(t, c.takes, time.Since(began), float64(2*relayInterval))
+				if c.takes == 0 && c.y == relayFull {
 					slices.Sort(asked)
 					require.Equal(t, []string{"x", "y"}, asked)
 				}

@@ -56,12 +56,12 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			{2, 1}, // the message has left this node, and comes back
 		} {
 			b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-				passRequest(0, &passing{group: group, msg: msg, attempt: request.attempt}))
+				relayRequest(0, &relay{group: group, msg: msg, attempt: request.attempt}))
 			require.NoError(t, err)
-			require.Equal(t, answer(passTaken), b)
+			require.Equal(t, newAnswer(relayTaken), b)
 			require.Len(t, withdraw(m), request.comes)
 		}
-		m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: group, Handed: true})
+		m.queue.Push(core.Entry{Msg: msg, QoS: 1, Share: group, Handed: true})
 		return m
 	}
 	t.Run("by another node", func(t *testing.T) {
@@ -71,30 +71,30 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			number uint64
 			has    int
 		}{{2, 1}, {3, 2}} {
-			r := &routing{
-				p:  &packets.Publish{TopicName: "t", QoS: 1},
-				id: msgID{Origin: 4, Number: c.number}, groupsOnly: true,
+			r := &routed{
+				packet: &packets.Publish{TopicName: "t", QoS: 1},
+				id:     msgID{Origin: 4, Number: c.number}, groupsOnly: true,
 			}
 			accepted := false
 			(*stateMachine)(n.clusterNode).Receive("y",
-				appendForward(newBatch(), r, []string{group}), func(err error) {
+				appendForward(newBatchBuffer(), r, []string{group}), func(err error) {
 					require.NoError(t, err)
 					accepted = true
 				})
 			require.True(t, accepted)
-			require.Equal(t, c.has, m.core.Len())
+			require.Equal(t, c.has, m.queue.Len())
 		}
 	})
 	t.Run("by this node", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newSending(t, "x")
 			m := pass(t, n)
-			a, answered := newAcceptance(nil), false
+			a, answered := newPending(nil), false
 			a.onDone(func(code packets.ReasonCode) { answered = code == packets.Success })
-			r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
-			n.peer("x").forward(&outgoing{
-				buf:   appendForward(newBatch(), r, []string{group}),
-				waits: []*acceptance{a}, picks: []pick{{
+			r := &routed{packet: &packets.Publish{TopicName: "t", QoS: 1}, id: msg.ID, groupsOnly: true}
+			n.forwarder.peer("x").forward(&outgoingBatch{
+				buf:   appendForward(newBatchBuffer(), r, []string{group}),
+				waits: []*pending{a}, picks: []groupPick{{
 					groups: []string{group}, msg: msg,
 					wait: a,
 				}},
@@ -103,7 +103,7 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			n.take()[0].fail()
 			synctest.Wait()
 			require.True(t, answered)
-			require.Equal(t, 1, m.core.Len())
+			require.Equal(t, 1, m.queue.Len())
 			n.cancel()
 			n.wg.Wait()
 		})
@@ -116,12 +116,12 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 	const group = "$share/g/t"
 	batch := func(step uint64) []byte {
-		r := &routing{
-			p:  &packets.Publish{TopicName: "t", QoS: 1},
-			id: msgID{Origin: 4, Number: step},
+		r := &routed{
+			packet: &packets.Publish{TopicName: "t", QoS: 1},
+			id:     msgID{Origin: 4, Number: step},
 		}
-		b := appendForward(newBatch(), r, []string{group})
-		stampBatch(b, batchID{step: step})
+		b := appendForward(newBatchBuffer(), r, []string{group})
+		stampBatch(b, batchID{index: step})
 		return b
 	}
 	// back makes a node that was given up in step 5 and has come back in step 7.
@@ -129,7 +129,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		t.Helper()
 		n := newSending(t, "x", "y")
 		n.state.Enter("self", fsm.Member{Since: 7})
-		n.step(8)
+		n.finishChange(8)
 		return n
 	}
 	receive := func(n *sending, step uint64) (answered bool) {
@@ -143,53 +143,53 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		t.Helper()
 		msg := &core.Message{ID: msgID{Origin: 5, Number: taken}, TopicName: "t", QoS: 1}
 		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-			passRequest(taken, &passing{step: from, group: group, msg: msg, attempt: taken}))
+			relayRequest(taken, &relay{index: from, group: group, msg: msg, attempt: taken}))
 		return err
 	}
 	t.Run("forwarded", func(t *testing.T) {
 		n := back(t)
 		m := n.member("m", group)
 		require.False(t, receive(n, 4), "it comes back to x with everything that was sent here")
-		require.Zero(t, m.core.Len())
+		require.Zero(t, m.queue.Len())
 		require.True(t, receive(n, 8))
-		require.Equal(t, 1, m.core.Len())
+		require.Equal(t, 1, m.queue.Len())
 	})
 	t.Run("passed on to it", func(t *testing.T) {
 		n := back(t)
 		m := n.member("m", group)
 		require.ErrorIs(t, pass(t, n, 4, 4), ErrNotServing)
-		require.Zero(t, m.core.Len())
+		require.Zero(t, m.queue.Len())
 		require.NoError(t, pass(t, n, 8, 4), "that x has had it for longer does no harm")
-		require.Equal(t, 1, m.core.Len())
+		require.Equal(t, 1, m.queue.Len())
 	})
 	t.Run("passed on by another that was given up", func(t *testing.T) {
 		n := back(t)
 		m := n.member("m", group)
 		n.state.Enter("x", fsm.Member{Since: 8})
 		require.ErrorIs(t, pass(t, n, 8, 4), ErrNotServing)
-		require.Zero(t, m.core.Len())
+		require.Zero(t, m.queue.Len())
 	})
 	t.Run("to be passed on", func(t *testing.T) {
 		n := back(t)
 		m := n.member("m", group)
 		msg := &core.Message{TopicName: "t", QoS: 1}
 		require.Equal(t, packets.ServerUnavailable,
-			n.passOne(&passing{msg: msg, group: group, step: 4, until: time.Now()}))
-		require.Zero(t, m.core.Len())
-		require.Equal(t, packets.Success, n.passOne(&passing{
-			msg: msg, group: group, step: 8,
+			n.relayOne(&relay{msg: msg, group: group, index: 4, until: time.Now()}))
+		require.Zero(t, m.queue.Len())
+		require.Equal(t, packets.Success, n.relayOne(&relay{
+			msg: msg, group: group, index: 8,
 			until: time.Now(),
 		}))
-		require.Equal(t, 1, m.core.Len())
+		require.Equal(t, 1, m.queue.Len())
 	})
 	t.Run("held for sessions that were being adopted", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newSending(t)
 			var code packets.ReasonCode
-			a := newAcceptance(func(c packets.ReasonCode) { code = c })
-			n.adoptions.held = []heldMessage{{msg: &core.Message{TopicName: "t", QoS: 1}, wait: a}}
-			n.givenUp()
-			go n.adoptions.run()
+			a := newPending(func(c packets.ReasonCode) { code = c })
+			n.failovers.held = []heldMessage{{msg: &core.Message{TopicName: "t", QoS: 1}, wait: a}}
+			n.onEvicted()
+			go n.failovers.run()
 			synctest.Wait()
 			require.Equal(t, packets.ServerUnavailable, code)
 			n.cancel()
@@ -242,18 +242,18 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 				e.Seq, e.QoS = uint64(1+seq), 1
 				kept.Entries = append(kept.Entries, e)
 			}
-			s := n.makeInherited(&inherited{ClientID: "s", Kept: kept, Owner: fsm.Owner{Since: 3}})
-			had := s.core.Len()
+			s := n.restoreSession(&failoverSession{ClientID: "s", Kept: kept, Owner: fsm.Owner{Since: 3}})
+			had := s.queue.Len()
 			tc.m.TopicName, tc.m.QoS = "t", 1
-			a := newAcceptance(func(packets.ReasonCode) {})
+			a := newPending(func(packets.ReasonCode) {})
 			if !early {
-				s.adoptionEnds()
+				s.finishRestore()
 			}
-			n.deliverInherited(heldMessage{msg: &tc.m, lost: 3, wait: a})
+			n.deliverHeld(heldMessage{msg: &tc.m, failoverIndex: 3, wait: a})
 			if early {
-				s.adoptionEnds()
+				s.finishRestore()
 			}
-			require.Equal(t, tc.want, s.core.Len() > had, "%s, early %v", name, early)
+			require.Equal(t, tc.want, s.queue.Len() > had, "%s, early %v", name, early)
 		}
 	}
 }
@@ -261,7 +261,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 // calling is a cluster whose nodes respond with the result of answer. It records which nodes were
 // called.
 type calling struct {
-	Cluster
+	Replicator
 	answer func(node string) ([]byte, error)
 	asked  *[]string
 }
@@ -286,15 +286,15 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 				m.expiry, m.durable = 60, true
 				members = append(members, m)
 			}
-			log := newCommonLog(new(heldStore), n.b.log, nil, nil)
-			log.note = func([][]byte, *acceptance) {}
+			log := newFencedWriter(new(heldStore), n.b.log, nil, nil)
+			log.proposeDedup = func([][]byte, *pending) {}
 			shareLog(n.clusterNode, log)
-			log.health.phase.Store(uint32(storeRefuses))
+			log.health.phase.Store(uint32(refusingWrites))
 			pass := func(limit time.Duration) ([]byte, error) {
 				ctx, cancel := context.WithTimeout(t.Context(), limit)
 				defer cancel()
 				return (*stateMachine)(n.clusterNode).Serve(ctx, "x",
-					passRequest(0, &passing{group: group, msg: msg, attempt: 1}))
+					relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
 			}
 			for range 3 {
 				_, err := pass(time.Second)
@@ -308,12 +308,12 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 			synctest.Wait()
 			require.Empty(t, answered)
 			log.commit(t.Context())
-			require.Equal(t, answer(passTaken), <-answered)
+			require.Equal(t, newAnswer(relayTaken), <-answered)
 			b, err := pass(time.Second)
 			require.NoError(t, err)
-			require.Equal(t, answer(passTaken), b)
-			require.Equal(t, 1, members[0].core.Len()+members[1].core.Len())
-			require.Empty(t, n.givings)
+			require.Equal(t, newAnswer(relayTaken), b)
+			require.Equal(t, 1, members[0].queue.Len()+members[1].queue.Len())
+			require.Empty(t, n.relayed)
 		})
 	})
 	t.Run("from this node", func(t *testing.T) {
@@ -334,17 +334,17 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 						n.state.SetRoute(node, group, fsm.Members{All: 1, Online: 1})
 					}
 					var asked []string
-					n.c = calling{n.c, func(string) ([]byte, error) {
+					n.replicator = calling{n.replicator, func(string) ([]byte, error) {
 						if len(asked) > c.fails {
-							return answer(passTaken), nil
+							return newAnswer(relayTaken), nil
 						}
 						return nil, errors.New("the store fails")
 					}, &asked}
-					p := &passing{
-						msg: msg, group: group, until: time.Now().Add(passPatience),
-						patient: c.patient,
+					p := &relay{
+						msg: msg, group: group, until: time.Now().Add(relayTimeout),
+						redelivery: c.patient,
 					}
-					require.Equal(t, c.want, n.passOne(p))
+					require.Equal(t, c.want, n.relayOne(p))
 					if c.asked > 0 {
 						require.Len(t, asked, c.asked)
 					}
@@ -370,26 +370,26 @@ func TestAnsweredByAnAdoptedMember(t *testing.T) {
 					&subscription{filter: group, qos: qos})},
 			}
 			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: group, Seq: 1}}
-			m := n.makeInherited(&inherited{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
-			m.adoptionEnds()
+			m := n.restoreSession(&failoverSession{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+			m.finishRestore()
 			n.connect(m)
 			m.pump(0)
 			if qos == 1 {
-				require.True(t, m.core.PubAck(1, packets.Success))
+				require.True(t, m.queue.PubAck(1, packets.Success))
 			} else {
-				m.core.PubRec(&m.conn.out, 1, packets.Success)
-				require.True(t, m.core.PubComp(1))
+				m.queue.PubRec(&m.conn.out, 1, packets.Success)
+				require.True(t, m.queue.PubComp(1))
 			}
-			require.Zero(t, m.core.Len())
-			r := &routing{
-				p: &packets.Publish{TopicName: "t", QoS: qos}, id: msg.ID,
-				groupsOnly: true, doubtful: true,
+			require.Zero(t, m.queue.Len())
+			r := &routed{
+				packet: &packets.Publish{TopicName: "t", QoS: qos}, id: msg.ID,
+				groupsOnly: true, possiblyDelivered: true,
 			}
 			(*stateMachine)(n.clusterNode).Receive("x",
-				appendForward(newBatch(), r, []string{group}), func(err error) {
+				appendForward(newBatchBuffer(), r, []string{group}), func(err error) {
 					require.NoError(t, err)
 				})
-			require.Zero(t, m.core.Len())
+			require.Zero(t, m.queue.Len())
 		})
 	}
 }
@@ -407,17 +407,17 @@ func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 		msg := &core.Message{TopicName: "t", QoS: 1, ID: msgID{Origin: 4, Number: 1}}
 		for attempt := range uint64(2) {
-			given, _ := n.giveToGroup(group, msg, false, attempt)
+			given, _ := n.deliverRelayed(group, msg, false, attempt)
 			require.NotNil(t, given)
 			synctest.Wait()
 			require.Empty(t, n.take())
-			require.Equal(t, 1, m.core.Len())
-			time.Sleep(2 * passPause)
+			require.Equal(t, 1, m.queue.Len())
+			time.Sleep(2 * relayInterval)
 			batches := n.take()
 			require.Len(t, batches, 1, "x has a connected member, as far as this node knows")
 			batches[0].done(nil)
 			synctest.Wait()
-			require.Zero(t, m.core.Len())
+			require.Zero(t, m.queue.Len())
 		}
 	})
 }

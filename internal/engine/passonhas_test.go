@@ -25,13 +25,13 @@ func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
 		ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
 		Origin: origin,
 	}
-	n.repick(&outgoing{
-		picks: []pick{{groups: []string{group}, msg: msg, wait: newAcceptance(nil), origin: origin}},
+	n.forwarder.redeliverGroups(&outgoingBatch{
+		picks: []groupPick{{groups: []string{group}, msg: msg, wait: newPending(nil), origin: origin}},
 	})
-	require.Equal(t, 1, m.core.Len())
-	n.c = proposing{n.c.(idle), new([][]byte)}
-	go n.replication.run(t.Context())
-	has, err := n.anyoneHas(t.Context(), &core.Message{
+	require.Equal(t, 1, m.queue.Len())
+	n.replicator = proposing{n.replicator.(idle), new([][]byte)}
+	go n.logStore.run(t.Context())
+	has, err := n.anyNodeDelivered(t.Context(), &core.Message{
 		Publisher: "p",
 		Origin:    &core.Origin{PacketID: 7, At: 9, Again: 5},
 	}, group)
@@ -50,21 +50,21 @@ func TestGroupHasWhatIsPassedOnWhenAMemberHasIt(t *testing.T) {
 				n := newSending(t, "x", "y")
 				n.state.SetRoute("y", group, fsm.Members{All: 1, Online: 1})
 				begin := time.Now()
-				n.c = calling{n.c, func(string) ([]byte, error) {
-					if taken && time.Since(begin) > passPatience/2 {
-						return answer(passTaken), nil
+				n.replicator = calling{n.replicator, func(string) ([]byte, error) {
+					if taken && time.Since(begin) > relayTimeout/2 {
+						return newAnswer(relayTaken), nil
 					}
 					return nil, errors.New("the store fails")
 				}, new([]string)}
-				r := &routing{
-					p:  &packets.Publish{TopicName: "t", QoS: 2},
-					id: msgID{Origin: 4, Number: 2}, publisher: "p",
+				r := &routed{
+					packet: &packets.Publish{TopicName: "t", QoS: 2},
+					id:     msgID{Origin: 4, Number: 2}, publisher: "p",
 					origin: &core.Origin{PacketID: 7, At: 3},
 				}
 				var result error
 				(*stateMachine)(n.clusterNode).Receive("x",
-					appendForward(newBatch(), r, []string{group}), func(err error) { result = err })
-				has, err := n.hasGiven(t.Context(), 0, "p",
+					appendForward(newBatchBuffer(), r, []string{group}), func(err error) { result = err })
+				has, err := n.hasDelivered(t.Context(), 0, "p",
 					&core.Origin{PacketID: 7, At: 9, Again: 5}, group)
 				require.NoError(t, err)
 				require.Equal(t, taken, has)
@@ -83,24 +83,24 @@ func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x", "y")
 		n.state.SetRoute("y", group, fsm.Members{All: 1, Online: 1})
-		r := &routing{
-			p:  &packets.Publish{TopicName: "t", QoS: 2},
-			id: msgID{Origin: 4, Number: 2}, publisher: "p", groupsOnly: true,
+		r := &routed{
+			packet: &packets.Publish{TopicName: "t", QoS: 2},
+			id:     msgID{Origin: 4, Number: 2}, publisher: "p", groupsOnly: true,
 		}
 		asked := 0
-		n.c = calling{n.c, func(string) ([]byte, error) {
+		n.replicator = calling{n.replicator, func(string) ([]byte, error) {
 			if asked++; asked > 1 {
-				return answer(passTaken), nil
+				return newAnswer(relayTaken), nil
 			}
-			(*follower)(n.clusterNode).SessionTook("m", &core.Entry{
+			(*stateObserver)(n.clusterNode).SessionTook("m", &core.Entry{
 				QoS: 2, Share: group, Msg: &core.Message{ID: r.id},
 			})
-			return answer(passNone), nil
+			return newAnswer(relayNoMember), nil
 		}, new([]string)}
 		accepted := false
-		batch := appendForward(newBatch(), r, []string{group})
-		stampBatch(batch, batchID{step: 1})
-		n.step(1)
+		batch := appendForward(newBatchBuffer(), r, []string{group})
+		stampBatch(batch, batchID{index: 1})
+		n.finishChange(1)
 		(*stateMachine)(n.clusterNode).Receive("x", batch, func(error) { accepted = true })
 		time.Sleep(time.Second)
 		synctest.Wait()

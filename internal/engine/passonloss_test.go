@@ -29,17 +29,17 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 					msg := &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
 					if passedOn {
 						b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
-							passRequest(0, &passing{group: group, msg: msg, attempt: 1}))
+							relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
 						require.NoError(t, err)
-						require.Equal(t, answer(passTaken), b)
+						require.Equal(t, newAnswer(relayTaken), b)
 					} else {
-						m.core.Push(core.Entry{Msg: msg, QoS: 1, Share: group})
+						m.queue.Push(core.Entry{Msg: msg, QoS: 1, Share: group})
 					}
-					require.Equal(t, 1, m.core.Len())
+					require.Equal(t, 1, m.queue.Len())
 
 					n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-					m.redispatch()
-					n.peer("x").flush()
+					m.redeliverGroups()
+					n.forwarder.peer("x").flush()
 					synctest.Wait()
 					sent := n.take()
 					require.Len(t, sent, 1)
@@ -48,7 +48,7 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 					sent[0].fail()
 					time.Sleep(time.Second)
 					synctest.Wait()
-					require.Equal(t, 1, m.core.Len()+len(n.take()), "the message is gone")
+					require.Equal(t, 1, m.queue.Len()+len(n.take()), "the message is gone")
 					n.cancel()
 					n.wg.Wait()
 				})
@@ -74,18 +74,18 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 				kept.Expiry = 60
 				kept.Subscriptions = map[string][]byte{group: appendSubscription(nil,
 					&subscription{filter: group, qos: 1, shared: true})}
-				n.c = calling{proposing{n.c.(idle), new([][]byte)}, func(string) ([]byte, error) {
+				n.replicator = calling{proposing{n.replicator.(idle), new([][]byte)}, func(string) ([]byte, error) {
 					time.Sleep(100 * time.Millisecond)
 					return nil, errors.New("x is lost")
 				}, new([]string)}
-				go n.replication.run(n.life)
-				r := &routing{
-					p:  &packets.Publish{TopicName: "t", QoS: 1},
-					id: msgID{Origin: 4, Number: 2}, publisher: "p",
+				go n.logStore.run(n.context)
+				r := &routed{
+					packet: &packets.Publish{TopicName: "t", QoS: 1},
+					id:     msgID{Origin: 4, Number: 2}, publisher: "p",
 				}
 				acknowledged := false
 				(*stateMachine)(n.clusterNode).Receive("y",
-					appendForward(newBatch(), r, []string{group}),
+					appendForward(newBatchBuffer(), r, []string{group}),
 					func(err error) { acknowledged = err == nil })
 				synctest.Wait()
 				n.state.Leave(9, "y") // so that this node is the heir
@@ -93,14 +93,14 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 				require.True(t, n.state.IsHome("self", "m"))
 				go func() { // as clusterNode.start does; "slow" is the time for earlier adoptions
 					time.Sleep(slow)
-					n.adoptions.run()
+					n.failovers.run()
 				}()
-				time.Sleep(2 * passPatience)
+				time.Sleep(2 * relayTimeout)
 				synctest.Wait()
 				m := n.b.sessions.get("m")
 				require.NotNil(t, m)
 				require.True(t, acknowledged)
-				require.Equal(t, 1, m.core.Len(),
+				require.Equal(t, 1, m.queue.Len(),
 					"the publisher has its acknowledgement, and the group never gets the message")
 				m.stopExpiry()
 				n.cancel()
@@ -123,9 +123,9 @@ func TestPassedOnToALostNode(t *testing.T) {
 			Origin: o,
 		}
 		var asked []string
-		n.c = calling{n.c, func(node string) ([]byte, error) {
+		n.replicator = calling{n.replicator, func(node string) ([]byte, error) {
 			if node != "x" {
-				return answer(passTaken), nil
+				return newAnswer(relayTaken), nil
 			}
 			// what the log says: x's member has the entry, and then x is lost
 			n.state.Delivered.Agree("p", o, dedup.Recipient{Kind: dedup.Group, Name: group})
@@ -133,8 +133,8 @@ func TestPassedOnToALostNode(t *testing.T) {
 			(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
 			return nil, errors.New("x is lost")
 		}, &asked}
-		p := &passing{msg: msg, group: group, origin: o, until: time.Now().Add(passPatience)}
-		require.Equal(t, packets.Success, n.passOne(p))
+		p := &relay{msg: msg, group: group, origin: o, until: time.Now().Add(relayTimeout)}
+		require.Equal(t, packets.Success, n.relayOne(p))
 		require.Equal(t, []string{"x"}, asked, "a member of x has the message already")
 		n.cancel()
 		n.wg.Wait()
@@ -157,8 +157,8 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 					m.expiry, m.durable = 60, true
 					members = append(members, m)
 				}
-				log := newCommonLog(new(heldStore), n.b.log, nil, nil)
-				log.note = func([][]byte, *acceptance) {}
+				log := newFencedWriter(new(heldStore), n.b.log, nil, nil)
+				log.proposeDedup = func([][]byte, *pending) {}
 				shareLog(n.clusterNode, log)
 				o := &core.Origin{PacketID: 7, At: 3}
 				msg := &core.Message{
@@ -168,7 +168,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				}
 				go func() {
 					_, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
-						passRequest(0, &passing{group: group, msg: msg, attempt: 1}))
+						relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
 				}()
 				synctest.Wait()
 				if !held {
@@ -180,8 +180,8 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				from := newSending(t, "self") // x sends the message to another member
 				from.state.SetRoute("self2", group, fsm.Members{All: 2, Online: 2})
 				e := core.Entry{Msg: msg, QoS: 2, Share: group, Doubtful: true}
-				sc := from.b.scratch()
-				from.b.handOnOne(sc, &e, o, func(bool, packets.ReasonCode) {})
+				sc := from.b.newBatch()
+				from.b.redeliverOne(sc, &e, o, func(bool, packets.ReasonCode) {})
 				sc.release()
 				batches := from.take()
 				require.Len(t, batches, 1)
@@ -190,11 +190,11 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				log.commit(t.Context())
 				synctest.Wait()
 				for _, m := range members {
-					m.core.Entries(func(e *core.Entry) {
+					m.queue.Entries(func(e *core.Entry) {
 						require.True(t, e.Contested(), "a copy is sent without an award")
 					})
 				}
-				require.Positive(t, members[0].core.Len()+members[1].core.Len())
+				require.Positive(t, members[0].queue.Len()+members[1].queue.Len())
 				n.cancel()
 				from.cancel()
 				n.wg.Wait()
@@ -216,16 +216,16 @@ func TestPassedOnToARestartedNode(t *testing.T) {
 			ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p", Origin: o,
 		}
 		var asked []string
-		n.c = calling{n.c, func(string) ([]byte, error) {
+		n.replicator = calling{n.replicator, func(string) ([]byte, error) {
 			if len(asked) > 1 {
-				return answer(passTaken), nil
+				return newAnswer(relayTaken), nil
 			}
 			n.state.Delivered.Agree("p", o, dedup.GroupOf(group))
 			(*stateMachine)(n.clusterNode).NodeUp(9, Node{Name: "x"})
 			return nil, errors.New("x was killed")
 		}, &asked}
-		p := &passing{msg: msg, group: group, origin: o, until: time.Now().Add(passPatience)}
-		require.Equal(t, packets.Success, n.passOne(p))
+		p := &relay{msg: msg, group: group, origin: o, until: time.Now().Add(relayTimeout)}
+		require.Equal(t, packets.Success, n.relayOne(p))
 		require.Equal(t, []string{"x"}, asked)
 		n.cancel()
 		n.wg.Wait()
@@ -243,17 +243,17 @@ func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
 			defer n.cancel()
 			n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 			var asked []string
-			n.c = calling{n.c, func(node string) ([]byte, error) {
+			n.replicator = calling{n.replicator, func(node string) ([]byte, error) {
 				if node != "x" {
-					return answer(passTaken), nil
+					return newAnswer(relayTaken), nil
 				}
 				(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
 				n.state.SetRoute("z", group, fsm.Members{All: 1, Online: 1})
 				return nil, errors.New("x is lost")
 			}, &asked}
 			msg := &core.Message{TopicName: "t", QoS: packets.QoS(qos)}
-			p := &passing{msg: msg, group: group, until: time.Now().Add(passPatience)}
-			require.Equal(t, packets.Success, n.passOne(p))
+			p := &relay{msg: msg, group: group, until: time.Now().Add(relayTimeout)}
+			require.Equal(t, packets.Success, n.relayOne(p))
 			require.Equal(t, want, asked, "QoS %d", qos)
 		})
 	}
@@ -269,9 +269,9 @@ func TestRequestForQoS0IsNotRepeated(t *testing.T) {
 		defer n.cancel()
 		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 		var asked []string
-		n.c = calling{n.c, func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked}
-		n.passOne(&passing{
-			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(passPatience),
+		n.replicator = calling{n.replicator, func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked}
+		n.relayOne(&relay{
+			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(relayTimeout),
 		})
 		require.Len(t, asked, 1)
 		require.Equal(t, uint64(1), n.b.Metrics().Dropped[DropSessionEnded])

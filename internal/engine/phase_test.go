@@ -21,7 +21,7 @@ import (
 
 // allPhases are all phases, in their order.
 func allPhases() (all []phase) {
-	for p := phaseHome; p <= phaseOver; p++ {
+	for p := phaseOwned; p <= phaseEnded; p++ {
 		all = append(all, p)
 	}
 	return all
@@ -31,17 +31,17 @@ func allPhases() (all []phase) {
 // moved to another node, stays in that phase.
 func TestPhasesFollow(t *testing.T) {
 	follow := map[phase][]phase{
-		phaseHome: {
-			phaseHome, phaseGathering, phaseAdopting, phaseDeparting, phaseMoved,
-			phaseLost, phaseOver,
+		phaseOwned: {
+			phaseOwned, phaseFetching, phaseRestoring, phaseTransferring, phaseMoved,
+			phaseEvicted, phaseEnded,
 		},
-		phaseGathering: {phaseSettling, phaseMoved, phaseLost, phaseOver},
-		phaseSettling:  {phaseHome, phaseMoved, phaseLost, phaseOver},
-		phaseAdopting:  {phaseHome, phaseMoved, phaseLost, phaseOver},
-		phaseDeparting: {phaseHome, phaseDeparting, phaseMoved, phaseLost, phaseOver},
-		phaseMoved:     {},
-		phaseLost:      {},
-		phaseOver:      {},
+		phaseFetching:     {phaseCommitting, phaseMoved, phaseEvicted, phaseEnded},
+		phaseCommitting:   {phaseOwned, phaseMoved, phaseEvicted, phaseEnded},
+		phaseRestoring:    {phaseOwned, phaseMoved, phaseEvicted, phaseEnded},
+		phaseTransferring: {phaseOwned, phaseTransferring, phaseMoved, phaseEvicted, phaseEnded},
+		phaseMoved:        {},
+		phaseEvicted:      {},
+		phaseEnded:        {},
 	}
 	n := newAgreed(t).n
 	for _, from := range allPhases() {
@@ -79,29 +79,29 @@ func TestPhaseAdmits(t *testing.T) {
 	collected := fate{taken: true, collected: true}
 	leaving := fate{leaving: true}
 	for p, want := range map[phase][2]fate{ // by its own, by a shared subscription
-		phaseHome:      {queued, queued},
-		phaseGathering: {collected, leaving},
-		phaseSettling:  {queued, leaving},
-		phaseAdopting:  {collected, collected},
-		phaseDeparting: {queued, leaving},
-		phaseMoved:     {gone, gone},
-		phaseLost:      {gone, gone},
-		phaseOver:      {gone, gone},
+		phaseOwned:        {queued, queued},
+		phaseFetching:     {collected, leaving},
+		phaseCommitting:   {queued, leaving},
+		phaseRestoring:    {collected, collected},
+		phaseTransferring: {queued, leaving},
+		phaseMoved:        {gone, gone},
+		phaseEvicted:      {gone, gone},
+		phaseEnded:        {gone, gone},
 	} {
 		for i, share := range []string{"", "$share/g/t"} {
 			t.Run(fmt.Sprint(p, share), func(t *testing.T) {
 				n := newSending(t)
 				s := n.b.newSession("client")
-				s.phase = phaseHome
-				s.enter(phaseDeparting) // sets when
+				s.phase = phaseOwned
+				s.enter(phaseTransferring) // sets when
 				s.phase = p
-				sc := n.b.scratch()
+				sc := n.b.newBatch()
 				defer sc.release()
 				m := &core.Message{TopicName: "t", QoS: 1}
-				pk := publishOfMessage(m)
-				sc.r.again(&pk, m, sc.nano)
+				pk := publishOfShared(m)
+				sc.routed.beginAgain(&pk, m, sc.nano)
 				taken := s.deliverQueued(sc, new(subscription), core.Entry{Msg: m, QoS: 1, Share: share}, "")
-				got := fate{taken, s.core.Len() > 0, len(s.collected) > 0, sc.leaving}
+				got := fate{taken, s.queue.Len() > 0, len(s.collected) > 0, sc.memberMoving}
 				require.Equal(t, want[i], got)
 			})
 		}
@@ -117,10 +117,10 @@ func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
 		travels := func() bool {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			return s.travels()
+			return s.isMoving()
 		}
 		s.mu.Lock()
-		s.enter(phaseDeparting)
+		s.enter(phaseTransferring)
 		s.startExpiry(time.Second)
 		s.mu.Unlock()
 		(*stateMachine)(n.clusterNode).ServingChanged(false)
@@ -143,10 +143,10 @@ func TestMessageThatCameTooLateForASubscription(t *testing.T) {
 		sub := s.subs["+"]
 		n.subscribeToo(s, other)
 		require.NotNil(t, s.unsubscribe("+"))
-		sc := n.b.scratch()
+		sc := n.b.newBatch()
 		m := &core.Message{TopicName: "t", QoS: 1}
-		pk := publishOfMessage(m)
-		sc.r.again(&pk, m, sc.nano)
+		pk := publishOfShared(m)
+		sc.routed.beginAgain(&pk, m, sc.nano)
 		require.Equal(t, other == "t", n.b.deliver(sc, sub, 1, false, nil, ""))
 		sc.release()
 	}
@@ -155,18 +155,18 @@ func TestMessageThatCameTooLateForASubscription(t *testing.T) {
 // storeFailures make a node refuse messages of other nodes, until the returned function is called.
 var storeFailures = map[string]func(n *sending) (works func()){
 	"it could not write": func(n *sending) (works func()) {
-		n.step(9)
-		h := &n.commonLog.health
+		n.finishChange(9)
+		h := &n.sharedWriter.health
 		h.since = time.Now()
-		h.phase.Store(uint32(storeRefuses))
+		h.phase.Store(uint32(refusingWrites))
 		return func() { h.works() }
 	},
 	"it could not read sessions": func(n *sending) (works func()) {
-		n.taken.Store(9)
-		n.adoptions.canNotRead([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
+		n.appliedAt.Store(9)
+		n.failovers.markUnreadable([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
 		return func() {
-			n.adoptions.canRead()
-			n.step(9)
+			n.failovers.markReadable()
+			n.finishChange(9)
 		}
 	},
 }
@@ -186,10 +186,10 @@ func TestNothingIsAcceptedRightBehindARefusal(t *testing.T) {
 				queued := func() int {
 					s.mu.Lock()
 					defer s.mu.Unlock()
-					return s.core.Len()
+					return s.queue.Len()
 				}
 				began := time.Now()
-				n.c = calling{n.c, func(string) ([]byte, error) {
+				n.replicator = calling{n.replicator, func(string) ([]byte, error) {
 					if time.Since(began) < time.Minute {
 						return nil, errors.New("no answer")
 					}
@@ -198,9 +198,9 @@ func TestNothingIsAcceptedRightBehindARefusal(t *testing.T) {
 				works := refuse(n)
 				var refused atomic.Bool
 				receive := func() {
-					r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4}}
-					b := appendForward(newBatch(), r, nil)
-					stampBatch(b, batchID{step: 9, number: 1})
+					r := &routed{packet: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4}}
+					b := appendForward(newBatchBuffer(), r, nil)
+					stampBatch(b, batchID{index: 9, number: 1})
 					(*stateMachine)(n.clusterNode).Receive("x", b,
 						func(err error) { refused.Store(err != nil) })
 				}
@@ -226,10 +226,10 @@ func TestRefusalIsHeardWhenTheBatchIsSettled(t *testing.T) {
 		n := newSending(t, "x")
 		n.publishThen("x", "1", packets.ServerUnavailable)
 		n.publishThen("x", "2", packets.Success)
-		n.peer("x").flush()
+		n.forwarder.peer("x").flush()
 		heard := false
 		go func() {
-			req := codec.AppendUint(request(callHeard), 1)
+			req := codec.AppendUint(newRequest(callAwaitRejected), 1)
 			_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
 			heard = err == nil
 		}()
@@ -254,22 +254,22 @@ func TestBatchIsRefusedToItsEnd(t *testing.T) {
 			s := n.member("m", "t")
 			s.expiry, s.durable = 60, true
 			works := refuse(n)
-			sc := n.b.scratch()
+			sc := n.b.newBatch()
 			var err error
-			workOf(sc).store, err = n.homes.lookAtStore("x", 9)
+			nodeBatchOf(sc).store, err = n.placement.viewStore("x", 9)
 			require.NoError(t, err)
 			for range 2 {
-				r := &routing{
-					p: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: 1},
+				r := &routed{
+					packet: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: 1},
 				}
-				in := &inbound{id: batchID{step: 9}}
+				in := &inbound{id: batchID{index: 9}}
 				in.wait.setUp(in)
 				n.receiveOne(sc, codec.NewReader(appendForward(nil, r, nil)), in)
 				code := in.wait.result()
 				require.Equal(t, packets.ImplementationSpecificError, code)
 				works()
 			}
-			require.Zero(t, s.core.Len())
+			require.Zero(t, s.queue.Len())
 		})
 	}
 }
@@ -283,30 +283,30 @@ func TestRefusedMessageMayComeAgain(t *testing.T) {
 	s.expiry = max(s.expiry, 60)
 	s.setDurable(true)
 	deliver := func(again uint64) packets.ReasonCode {
-		sc := n.b.scratch()
+		sc := n.b.newBatch()
 		defer sc.release()
 		m := &core.Message{
 			TopicName: "t", QoS: 2, Publisher: "pub",
-			Origin: &core.Origin{PacketID: 7, At: n.moments.Next(), Again: again},
+			Origin: &core.Origin{PacketID: 7, At: n.clock.Next(), Again: again},
 		}
-		pk := publishOfMessage(m)
-		sc.r.again(&pk, m, sc.nano)
-		sc.r.origin = m.Origin
+		pk := publishOfShared(m)
+		sc.routed.beginAgain(&pk, m, sc.nano)
+		sc.routed.origin = m.Origin
 		require.True(t, s.deliverQueued(sc, new(subscription), core.Entry{Msg: m, QoS: 2}, ""))
 		code := packets.Success
-		if a := sc.r.wait; a != nil {
-			a.begin(func(c packets.ReasonCode) { code = c })
+		if a := sc.routed.wait; a != nil {
+			a.then(func(c packets.ReasonCode) { code = c })
 		}
 		return code
 	}
-	n.commonLog.health.phase.Store(uint32(storeRefuses))
+	n.sharedWriter.health.phase.Store(uint32(refusingWrites))
 	require.Equal(t, packets.ImplementationSpecificError, deliver(0))
-	require.Zero(t, s.core.Len())
-	n.commonLog.health.phase.Store(uint32(storeWorks))
-	require.Equal(t, packets.Success, deliver(n.moments.Next()))
-	require.Equal(t, 1, s.core.Len())
-	require.Equal(t, packets.Success, deliver(n.moments.Next()))
-	require.Equal(t, 1, s.core.Len(), "and not twice")
+	require.Zero(t, s.queue.Len())
+	n.sharedWriter.health.phase.Store(uint32(healthy))
+	require.Equal(t, packets.Success, deliver(n.clock.Next()))
+	require.Equal(t, 1, s.queue.Len())
+	require.Equal(t, packets.Success, deliver(n.clock.Next()))
+	require.Equal(t, 1, s.queue.Len(), "and not twice")
 }
 
 // Guarantee 7: the same for a member of a shared group.
@@ -318,16 +318,16 @@ func TestRefusedMessageMayComeAgainToAGroup(t *testing.T) {
 	s.setDurable(true)
 	m := &core.Message{
 		TopicName: "t", QoS: 2, Publisher: "pub",
-		Origin: &core.Origin{PacketID: 7, At: n.moments.Next()},
+		Origin: &core.Origin{PacketID: 7, At: n.clock.Next()},
 	}
-	for _, phase := range []storePhase{storeRefuses, storeWorks} {
-		n.commonLog.health.phase.Store(uint32(phase))
-		sc := n.b.scratch()
-		pk := publishOfMessage(m)
-		sc.r.again(&pk, m, sc.nano)
-		sc.r.origin = m.Origin
-		require.True(t, n.b.deliverLasting(sc, &subscription{s: s}, 2, false, nil, "$share/g/t"))
-		require.Equal(t, phase == storeWorks,
+	for _, phase := range []healthState{refusingWrites, healthy} {
+		n.sharedWriter.health.phase.Store(uint32(phase))
+		sc := n.b.newBatch()
+		pk := publishOfShared(m)
+		sc.routed.beginAgain(&pk, m, sc.nano)
+		sc.routed.origin = m.Origin
+		require.True(t, n.b.deliverAcked(sc, &subscription{s: s}, 2, false, nil, "$share/g/t"))
+		require.Equal(t, phase == healthy,
 			n.state.Delivered.Has("pub", m.Origin, dedup.GroupOf("$share/g/t")))
 	}
 }
@@ -343,16 +343,16 @@ func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newSending(t, "other")
 			var proposed [][]byte
-			n.c = proposing{n.c.(idle), &proposed}
+			n.replicator = proposing{n.replicator.(idle), &proposed}
 			n.state.Facts().Owners["client"] = &fsm.Owner{
 				Node: claimedBy, Home: "self", Epoch: 9, Settled: 3,
 				Since: 5,
 			}
-			s := n.makeInherited(&inherited{
+			s := n.restoreSession(&failoverSession{
 				ClientID: "client", Kept: &fsm.Session{},
 				Owner: *n.state.Facts().Owners["client"],
 			})
-			s.adoptionEnds()
+			s.finishRestore()
 			s.end()
 			synctest.Wait() // its time is over as well
 			for _, cmd := range proposed {
@@ -372,9 +372,9 @@ func TestNodeThatIsNotUpHandsOutNoSessions(t *testing.T) {
 	n.state.Facts().Owners["client"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 9, Settled: 3}
 	n.state.KeepForTest("client").Expiry = 60
 	for _, kind := range []byte{callOffer, callFetch} {
-		req := codec.AppendUint(codec.AppendString(request(kind), "client"), 9)
+		req := codec.AppendUint(codec.AppendString(newRequest(kind), "client"), 9)
 		_, err := (*stateMachine)(n).Serve(t.Context(), "x",
 			codec.AppendUint(codec.AppendBool(req, false), 0))
-		require.ErrorIs(t, err, errNotUp)
+		require.ErrorIs(t, err, errNotJoined)
 	}
 }

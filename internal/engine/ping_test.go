@@ -17,7 +17,7 @@ func TestOldConnectionAnswersNoPing(t *testing.T) {
 	_, server := net.Pipe()
 	c := newConn(b, server, InProcess)
 	c.s, s.conn = s, c
-	sc := b.scratch()
+	sc := b.newBatch()
 	_, goesOn := c.handlePing(sc)
 	require.True(t, goesOn)
 	require.Equal(t, len(pingResp), c.out.Len())

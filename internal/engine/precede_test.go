@@ -25,8 +25,8 @@ func (s *sending) adoptedAt(step uint64, id, filter string) *session {
 		Subscriptions: map[string][]byte{filter: appendSubscription(nil,
 			&subscription{filter: filter, qos: 1})},
 	}
-	m := s.makeInherited(&inherited{ClientID: id, Kept: kept, Owner: fsm.Owner{Since: step}})
-	m.adoptionEnds()
+	m := s.restoreSession(&failoverSession{ClientID: id, Kept: kept, Owner: fsm.Owner{Since: step}})
+	m.finishRestore()
 	return m
 }
 
@@ -42,19 +42,19 @@ func (s *sending) receives(step, number, inherited uint64) {
 // sent.
 func (s *sending) receivesBack(step, number, inherited, sent uint64) {
 	s.t.Helper()
-	r := &routing{
-		p: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: number},
+	r := &routed{
+		packet: &packets.Publish{TopicName: "t", QoS: 1}, id: msgID{Origin: 4, Number: number},
 		publisher: "p",
 	}
-	r.inherited, r.sent = inherited, sent
-	b := appendForward(newBatch(), r, nil)
-	stampBatch(b, batchID{step: step})
+	r.failoverIndex, r.sentAt = inherited, sent
+	b := appendForward(newBatchBuffer(), r, nil)
+	stampBatch(b, batchID{index: step})
 	(*stateMachine)(s.clusterNode).Receive("x", b, func(err error) { require.NoError(s.t, err) })
 }
 
 // numbers returns the numbers of the messages in a session's queue, in their order.
 func numbers(s *session) (list []uint64) {
-	s.core.Entries(func(e *core.Entry) { list = append(list, e.Msg.ID.Number) })
+	s.queue.Entries(func(e *core.Entry) { list = append(list, e.Msg.ID.Number) })
 	return list
 }
 
@@ -64,7 +64,7 @@ func (s *sending) connect(m *session) {
 	s.t.Cleanup(func() { _, _ = one.Close(), other.Close() })
 	m.conn = newConn(s.b, one, InProcess)
 	m.conn.writing = true
-	m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
+	m.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
 }
 
 // Guarantee 8: a publisher's node forwards a message to this node and to a node that is already
@@ -74,7 +74,7 @@ func (s *sending) connect(m *session) {
 // twice.
 func TestWhatWasSentBeforeTheLossWasKnown(t *testing.T) {
 	n := newSending(t, "x")
-	n.step(5)
+	n.finishChange(5)
 	own, adopted := n.member("own", "t"), n.adoptedAt(5, "adopted", "t")
 	n.receives(4, 2, 0)
 	require.Equal(t, []uint64{2}, numbers(own), "is not for x to send again")
@@ -90,16 +90,16 @@ func TestWhatWasSentBeforeTheLossWasKnown(t *testing.T) {
 // sessions at most once. Nobody sends it again for them.
 func TestQoS0SentBeforeTheLossWasKnownComesNotAgain(t *testing.T) {
 	n := newSending(t, "x")
-	n.step(5)
+	n.finishChange(5)
 	m := n.adoptedAt(5, "adopted", "t")
 	n.connect(m)
 	receives := func(step, number uint64) int {
-		r := &routing{
-			p: &packets.Publish{TopicName: "t"}, id: msgID{Origin: 4, Number: number},
+		r := &routed{
+			packet: &packets.Publish{TopicName: "t"}, id: msgID{Origin: 4, Number: number},
 			publisher: "p",
 		}
-		b := appendForward(newBatch(), r, nil)
-		stampBatch(b, batchID{step: step})
+		b := appendForward(newBatchBuffer(), r, nil)
+		stampBatch(b, batchID{index: step})
 		(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) { require.NoError(t, err) })
 		return m.conn.out.Len()
 	}
@@ -112,7 +112,7 @@ func TestQoS0SentBeforeTheLossWasKnownComesNotAgain(t *testing.T) {
 // session recognises it by its ID and does not get it twice.
 func TestWhatIsSentAfterTheLossAndCameBack(t *testing.T) {
 	n := newSending(t, "x")
-	n.step(5)
+	n.finishChange(5)
 	m := n.adoptedAt(5, "adopted", "t")
 	n.receives(5, 1, 5)
 	withdraw(m) // its client has it
@@ -143,24 +143,24 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newSending(t, "x")
-			p := proposals{n.c.(idle), new([]proposed)}
-			n.c = p
+			p := proposals{n.replicator.(idle), new([]proposed)}
+			n.replicator = p
 			n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
 			m := n.member("m", "t")
 			m.expiry = 60
 			m.setDurable(true)
-			n.step(5)
+			n.finishChange(5)
 			var answers []error
-			r := &routing{
-				p:  &packets.Publish{TopicName: "t", QoS: 1},
-				id: msgID{Origin: 4, Number: 1}, publisher: "p",
+			r := &routed{
+				packet: &packets.Publish{TopicName: "t", QoS: 1},
+				id:     msgID{Origin: 4, Number: 1}, publisher: "p",
 			}
-			b := appendForward(newBatch(), r, nil)
-			stampBatch(b, batchID{step: 5})
+			b := appendForward(newBatchBuffer(), r, nil)
+			stampBatch(b, batchID{index: 5})
 			(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) {
 				answers = append(answers, err)
 			})
-			n.replication.propose()
+			n.logStore.propose()
 			require.Empty(t, answers, name)
 			require.NotEmpty(t, *p.made)
 			tc.happens(n)
@@ -180,16 +180,16 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x", "y")
-		n.step(4)
+		n.finishChange(4)
 		n.publish("x", "1")
 		toX := n.take()
-		sc := n.b.scratch()
+		sc := n.b.newBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("2")}
-		sc.r.begin(&p, "publisher", nil, sc)
-		sc.r.chosen = n.begun.Load()
-		n.peer("y").send(sc, nil)
-		sc.r.wait.onDone(func(packets.ReasonCode) { n.acks.Add(1) })
-		a := sc.r.wait
+		sc.routed.begin(&p, "publisher", nil, sc)
+		sc.routed.routedIndex = n.begunAt.Load()
+		n.forwarder.peer("y").send(sc, nil)
+		sc.routed.wait.onDone(func(packets.ReasonCode) { n.acks.Add(1) })
+		a := sc.routed.wait
 		(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
 		sc.release()
 		a.finish(packets.Success)
@@ -233,41 +233,41 @@ func TestGroupHasAnswered(t *testing.T) {
 		again            int
 	}{
 		"answered": {true, true, func(m *session) {
-			m.core.PubAck(1, packets.Success)
+			m.queue.PubAck(1, packets.Success)
 		}, 0},
 		"refused": {true, true, func(m *session) {
-			m.core.PubAck(1, packets.NotAuthorized)
+			m.queue.PubAck(1, packets.NotAuthorized)
 		}, 0},
 		"left": {true, true, func(m *session) { withdraw(m) }, 1},
 		"answered, and sent to nobody": {true, false, func(m *session) {
-			m.core.PubAck(1, packets.Success)
+			m.queue.PubAck(1, packets.Success)
 		}, 0},
 		"left, and sent to nobody": {true, false, func(m *session) { withdraw(m) }, 1},
 		"had by no other": {false, false, func(m *session) {
-			m.core.PubAck(1, packets.Success)
+			m.queue.PubAck(1, packets.Success)
 		}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
 			m := n.member("m", group)
 			comes := func(handed, doubtful bool) {
-				r := &routing{
-					p:  &packets.Publish{TopicName: "t", QoS: 1},
-					id: msgID{Origin: 4, Number: 2}, groupsOnly: handed, doubtful: doubtful,
+				r := &routed{
+					packet: &packets.Publish{TopicName: "t", QoS: 1},
+					id:     msgID{Origin: 4, Number: 2}, groupsOnly: handed, possiblyDelivered: doubtful,
 				}
 				(*stateMachine)(n.clusterNode).Receive("x",
-					appendForward(newBatch(), r, []string{group}), func(err error) {
+					appendForward(newBatchBuffer(), r, []string{group}), func(err error) {
 						require.NoError(t, err)
 					})
 			}
 			comes(tc.handed, tc.doubtful)
-			m.core.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
-			m.core.Pump(&outbox.Buffer{Pool: &n.b.pool}, 0)
-			require.Equal(t, 1, m.core.InFlight())
+			m.queue.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
+			m.queue.Pump(&outbox.Buffer{Pool: &n.b.pool}, 0)
+			require.Equal(t, 1, m.queue.InFlight())
 			tc.ends(m)
 			comes(true, true)
-			require.Equal(t, tc.again, m.core.Len())
-			m.core.Detach()
+			require.Equal(t, tc.again, m.queue.Len())
+			m.queue.Detach()
 		})
 	}
 }
@@ -283,29 +283,29 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 		Origin: &core.Origin{PacketID: 7, At: 3},
 	}
 	for name, leaves := range map[string]func(*session){
-		"client away":  (*session).redispatch,
+		"client away":  (*session).redeliverGroups,
 		"session over": (*session).end,
 	} {
 		for _, lost := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				n := newSending(t, "x")
 				p := proposals{idle{forwarded: n.sent}, new([]proposed)}
-				n.c = p
+				n.replicator = p
 				n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 				n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
 				m := n.member("m", group)
 				m.expiry = max(m.expiry, 60)
 				m.setDurable(true)
-				sc := n.b.scratch()
-				pub := publishOfMessage(msg)
-				sc.r.again(&pub, msg, sc.nano)
-				sc.r.origin = msg.Origin
+				sc := n.b.newBatch()
+				pub := publishOfShared(msg)
+				sc.routed.beginAgain(&pub, msg, sc.nano)
+				sc.routed.origin = msg.Origin
 				require.True(t, n.b.deliverShared(sc, n.b.groups.get(group)))
 				sc.release()
 				go leaves(m)
 				synctest.Wait()
 				require.Empty(t, n.take(), name)
-				n.replication.propose()
+				n.logStore.propose()
 				require.NotEmpty(t, *p.made)
 				for _, made := range *p.made {
 					if lost {
@@ -317,13 +317,13 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 					made.done(nil, nil)
 				}
 				synctest.Wait()
-				n.peer("x").flush()
+				n.forwarder.peer("x").flush()
 				if sent := n.take(); lost {
 					require.Empty(t, sent, name)
 				} else {
 					require.Len(t, sent, 1, name)
 				}
-				time.Sleep(leftPatience) // for somebody to accept it
+				time.Sleep(redeliverTimeout) // for somebody to accept it
 				n.cancel()
 				n.wg.Wait()
 			})
@@ -337,7 +337,7 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 // when the messages come back from the second node. So each session gets them once and in order.
 func TestWhatComesBackFromOneOfTwoLostNodes(t *testing.T) {
 	n := newSending(t, "x")
-	n.step(9)
+	n.finishChange(9)
 	adopted := func(id string, steps ...uint64) *session {
 		kept := &fsm.Session{
 			Expiry: 60,
@@ -351,8 +351,8 @@ func TestWhatComesBackFromOneOfTwoLostNodes(t *testing.T) {
 			}
 			o.Since = step
 		}
-		s := n.makeInherited(&inherited{ClientID: id, Kept: kept, Owner: o})
-		s.adoptionEnds()
+		s := n.restoreSession(&failoverSession{ClientID: id, Kept: kept, Owner: o})
+		s.finishRestore()
 		return s
 	}
 	first, second, both := adopted("first", 5), adopted("second", 7), adopted("both", 5, 7)
@@ -375,7 +375,7 @@ func TestReturnedWaitsForLaterAdoptions(t *testing.T) {
 	m := n.adoptedAt(7, "m", "t")
 	accepted := 0
 	hold := func(number, lost uint64, returned bool) {
-		a := newAcceptance(func(code packets.ReasonCode) {
+		a := newPending(func(code packets.ReasonCode) {
 			require.Equal(t, packets.Success, code)
 			accepted++
 		})
@@ -383,23 +383,23 @@ func TestReturnedWaitsForLaterAdoptions(t *testing.T) {
 			ID: msgID{Origin: 4, Number: number}, Publisher: "p", TopicName: "t",
 			QoS: 1,
 		}
-		n.adoptions.held = append(n.adoptions.held,
-			heldMessage{msg: msg, lost: lost, wait: a, returned: returned})
+		n.failovers.held = append(n.failovers.held,
+			heldMessage{msg: msg, failoverIndex: lost, wait: a, returned: returned})
 	}
 	hold(1, 5, true)
 	hold(2, 5, false)
 	hold(3, 7, false)
-	n.adoptions.queue = []*adoption{{index: 7}}
+	n.failovers.queue = []*failover{{index: 7}}
 	deliver := func(index uint64) (list []uint64) {
-		for _, h := range n.adoptions.release(index) {
+		for _, h := range n.failovers.release(index) {
 			list = append(list, h.msg.ID.Number)
-			n.deliverInherited(h)
+			n.deliverHeld(h)
 		}
 		return list
 	}
 	require.Equal(t, []uint64{1, 2}, deliver(5))
 	require.Equal(t, 1, accepted, "the second, for which nobody else can come")
-	n.adoptions.queue = nil
+	n.failovers.queue = nil
 	require.Equal(t, []uint64{1, 3}, deliver(7))
 	require.Equal(t, []uint64{3}, numbers(m))
 	require.Equal(t, 2, accepted, "the third waits until it is kept")

@@ -19,12 +19,12 @@ func TestPubRelsKeepTheirOrder(t *testing.T) {
 	c := newConn(b, one, InProcess)
 	c.writing = true // what leaves stays in the outbox
 	s := &session{b: b, conn: c}
-	var rels []*heldRel
+	var rels []*pendingPubRel
 	for id := range uint16(4) {
-		rel := &heldRel{packet: packets.AppendAck(nil, packets.TypePubRel, packets.V5, 1+id,
+		rel := &pendingPubRel{packet: packets.AppendAck(nil, packets.TypePubRel, packets.V5, 1+id,
 			packets.Success)}
 		rels = append(rels, rel)
-		c.rels = append(c.rels, rel)
+		c.pubRels = append(c.pubRels, rel)
 	}
 	left := func() (ids []byte) {
 		for p := range bytes.SplitSeq(c.out.Bytes(), []byte{0x62, 2, 0}) {
@@ -39,5 +39,5 @@ func TestPubRelsKeepTheirOrder(t *testing.T) {
 		s.release(c, rels[step.rel], packets.Success)
 		require.Equal(t, step.left, left())
 	}
-	require.Empty(t, c.rels)
+	require.Empty(t, c.pubRels)
 }

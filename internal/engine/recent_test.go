@@ -18,7 +18,7 @@ func TestRecentIsBounded(t *testing.T) {
 		require.Len(t, r.until, recentLimit)
 		require.False(t, r.has(9))
 		require.True(t, r.has(10))
-		time.Sleep(rerouteTime)
+		time.Sleep(rerouteTimeout)
 		require.False(t, r.has(10))
 		r.add(0)
 		time.Sleep(time.Second)

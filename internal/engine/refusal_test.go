@@ -13,8 +13,8 @@ import (
 )
 
 // withUnfinishedMessage returns a connection whose first message waits for first.finish.
-func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *scratch,
-	first *acceptance,
+func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *batch,
+	first *pending,
 ) {
 	t.Helper()
 	b := New(Config{})
@@ -22,11 +22,11 @@ func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *
 	_, server := net.Pipe()
 	c = newConn(b, server, InProcess)
 	c.s, c.version, s.conn = s, version, c
-	sc = b.scratch()
-	sc.own = c
-	first = newAcceptance(nil)
+	sc = b.newBatch()
+	sc.conn = c
+	first = new(routed).pending()
 	first.add()
-	c.answerPublish(sc, ackSlot{id: 1, typ: packets.TypePubAck}, first)
+	c.ackPublish(sc, ackSlot{id: 1, typ: packets.TypePubAck}, first)
 	return c, sc, first
 }
 
@@ -35,8 +35,8 @@ func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *
 // So the connection accepts no later ones until the client has the answer. Otherwise subscribers
 // would get those first.
 func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
-	const v3, v5, ack, rec = packets.V311, packets.V5, packets.TypePubAck, packets.TypePubRec
-	unkept, full := errCannotKeep.ReasonCode, packets.QuotaExceeded
+	const v3, v5, puback, rec = packets.V311, packets.V5, packets.TypePubAck, packets.TypePubRec
+	unkept, full := errCannotStore.ReasonCode, packets.QuotaExceeded
 	for name, tc := range map[string]struct {
 		version    packets.Version
 		answer     packets.Type
@@ -46,19 +46,19 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 		waits      bool // the next message waits until the first one is acknowledged
 		early      bool // the message is refused before it is routed
 	}{
-		"MQTT 3 cannot refuse":        {v3, ack, full, false, true, false, false},
-		"MQTT 3, in part":             {v3, ack, full, true, true, false, false},
-		"MQTT 5 refuses":              {v5, ack, unkept, false, false, true, false},
-		"MQTT 5 refuses at once":      {v5, ack, unkept, false, false, true, true},
+		"MQTT 3 cannot refuse":        {v3, puback, full, false, true, false, false},
+		"MQTT 3, in part":             {v3, puback, full, true, true, false, false},
+		"MQTT 5 refuses":              {v5, puback, unkept, false, false, true, false},
+		"MQTT 5 refuses at once":      {v5, puback, unkept, false, false, true, true},
 		"QoS 2, some may have it":     {v5, rec, unkept, false, true, false, false},
 		"QoS 2, in part":              {v5, rec, unkept, true, true, false, false},
 		"QoS 2, nobody has it":        {v5, rec, full, false, false, true, false},
-		"MQTT 3, but it was accepted": {v3, ack, packets.Success, false, false, false, false},
+		"MQTT 3, but it was accepted": {v3, puback, packets.Success, false, false, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, sc, first := withUnfinishedMessage(t, tc.version)
-				second := newAcceptance(nil)
+				second := new(routed).pending()
 				if tc.early {
 					p := &packets.Publish{QoS: 1, PacketID: 2}
 					_, goesOn := c.refusedPublish(sc, p, tc.code)
@@ -69,9 +69,9 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 					if tc.unfinished {
 						second.add()
 					}
-					c.answerPublish(sc, ackSlot{id: 2, typ: tc.answer}, second)
+					c.ackPublish(sc, ackSlot{id: 2, typ: tc.answer}, second)
 				}
-				var end ended
+				var end connEnd
 				accepted := make(chan bool, 1)
 				go func() {
 					var goesOn bool
@@ -83,14 +83,14 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				require.Equal(t, tc.waits, len(accepted) == 0)
 				_, open := c.isOpen()
 				require.Equal(t, !tc.comesAgain, open, "for messages with QoS 0")
-				require.Nil(t, c.order.Load(), "the first message can still be acknowledged")
+				require.Nil(t, c.closing.Load(), "the first message can still be acknowledged")
 				first.finish(packets.Success)
 				require.Equal(t, !tc.comesAgain, <-accepted)
 				if tc.comesAgain {
 					require.Equal(t, tc.code, end.code)
 				}
 				require.NotZero(t, c.out.Len())
-				require.Equal(t, tc.comesAgain && !tc.unfinished, c.order.Load() != nil)
+				require.Equal(t, tc.comesAgain && !tc.unfinished, c.closing.Load() != nil)
 			})
 		})
 	}
@@ -101,7 +101,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, sc, _ := withUnfinishedMessage(t, packets.V5)
-		publish := func(id uint16, code packets.ReasonCode) (ended, bool) {
+		publish := func(id uint16, code packets.ReasonCode) (connEnd, bool) {
 			p := &packets.Publish{QoS: 1, PacketID: id, TopicName: "t"}
 			if code.IsError() {
 				return c.refusedPublish(sc, p, code)
@@ -114,7 +114,7 @@ func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 		end, goesOn := publish(3, packets.Success)
 		require.False(t, goesOn)
 		require.Equal(t, packets.ServerBusy, end.code)
-		require.Equal(t, servingPatience, time.Since(began))
+		require.Equal(t, leaseWait, time.Since(began))
 	})
 }
 
@@ -135,7 +135,7 @@ func TestMembersLeaveWhileTheStoreIsAskedFor(t *testing.T) {
 	lasts := make(chan any, 1)
 	go func() {
 		defer func() { lasts <- recover() }()
-		lastsFor(b.groups.get("$share/g/t"), &routing{})
+		mustStoreFor(b.groups.get("$share/g/t"), &routed{})
 	}()
 	for range 1000 { // until it waits for the session
 		runtime.Gosched()

@@ -19,7 +19,7 @@ func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
 			s := n.member("pub", "t")
 			c := &conn{b: n.b, s: s, version: version, limits: s.limits}
 			s.conn = c
-			sc := n.b.scratch()
+			sc := n.b.newBatch()
 			sc.reason = reasonNotServing
 			end, goesOn := c.refusedPublish(sc, &packets.Publish{QoS: qos, PacketID: 7},
 				packets.ServerUnavailable)

@@ -18,8 +18,8 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 	ended := fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
 	becomes := func(o fsm.Owner) func(*sending) {
 		return func(n *sending) {
-			n.memberships.proposing.Lock() // Facts has no lock, and a repetition reads under this one
-			defer n.memberships.proposing.Unlock()
+			n.terms.proposing.Lock() // Facts has no lock, and a repetition reads under this one
+			defer n.terms.proposing.Unlock()
 			n.state.Facts().Owners["m"] = &o
 		}
 	}
@@ -31,16 +31,16 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 		"a will is done":           {becomes(ended), false},
 		"the client has come back": {becomes(fsm.Owner{Home: "self", Epoch: 4, Settled: 4}), true},
 		"the session is inherited": {becomes(fsm.Owner{Home: "self", Epoch: 3, Since: 9}), true},
-		"the node is given up":     {func(n *sending) { n.memberships.end() }, true},
+		"the node is given up":     {func(n *sending) { n.terms.end() }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newPublishing(t)
 				defer n.wg.Wait()
 				defer n.cancel()
-				log := failingProposals{n.c.(alone), new(atomic.Bool)}
+				log := failingProposals{n.replicator.(alone), new(atomic.Bool)}
 				log.fails.Store(true)
-				n.c = log
+				n.replicator = log
 				becomes(ended)(n)
 				n.state.KeepForTest("m").Expiry = 60
 
@@ -64,14 +64,14 @@ func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 		n := newPublishing(t)
 		defer n.wg.Wait()
 		defer n.cancel()
-		log := failingProposals{n.c.(alone), new(atomic.Bool)}
+		log := failingProposals{n.replicator.(alone), new(atomic.Bool)}
 		log.fails.Store(true)
-		n.c = log
+		n.replicator = log
 		n.state.Facts().Owners["m"] = &fsm.Owner{Node: "y", Home: "self", Epoch: 4}
 		n.b.newSession("m").proposeEnd(3)
 
 		p := proposing{log.idle, new([][]byte)}
-		n.c = p
+		n.replicator = p
 		time.Sleep(10 * time.Second)
 		require.Empty(t, *p.proposed)
 	})

@@ -29,7 +29,7 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 		}
 		publish(0)
 		var old []weak.Pointer[core.Message]
-		b.retained.match("#", func(_ string, m *core.Message) bool {
+		b.retainedStore.match("#", func(_ string, m *core.Message) bool {
 			old = append(old, weak.Make(m))
 			return true
 		})
@@ -49,9 +49,9 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 	})
 }
 
-// What eitherWay remembers of a message must not keep its payload in memory.
+// What retainedDedup remembers of a message must not keep its payload in memory.
 func TestEitherWayKeepsNoPayload(t *testing.T) {
-	var w eitherWay
+	var w retainedDedup
 	p := packets.Publish{TopicName: "a", Payload: bytes.Repeat([]byte("x"), 1<<20)}
 	m := core.NewMessage(&p, "", 0)
 	payload := weak.Make(&m.Payload[0])

@@ -18,10 +18,10 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	defer n.cancel()
 	s := n.member("m", "first")
 	n.subscribeToo(s, "second")
-	n.b.retained.set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"}, "")
+	n.b.retainedStore.set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"}, "")
 	n.state.Facts().Owners["p"] = &fsm.Owner{Creator: fsm.Creator{Known: true}}
 	replay := func(filter string) {
-		sc := n.b.scratch()
+		sc := n.b.newBatch()
 		defer sc.release()
 		n.b.sendRetained(sc, s.subs[filter], true)
 	}
@@ -35,5 +35,5 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	replay("first")
 	n.b.wg.Wait()
 	require.True(t, asked)
-	require.True(t, s.isSettled())
+	require.True(t, s.isQuiescent())
 }

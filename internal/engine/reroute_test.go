@@ -13,7 +13,7 @@ import (
 func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		n.step(8)
+		n.finishChange(8)
 		for _, payload := range []string{"1", "2", "3", "4"} {
 			n.publish("x", payload)
 		}
@@ -43,14 +43,14 @@ func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		n.step(8)
+		n.finishChange(8)
 		for _, payload := range []string{"1", "2", "3"} {
 			n.publish("x", payload)
 		}
 		batches := n.take()
 		(*stateMachine)(n.clusterNode).NodeUp(9, Node{Name: "x"})
 		var last batchID
-		go func() { last, _ = n.flushTo(t.Context(), "x", 9) }()
+		go func() { last, _ = n.forwarder.flushTo(t.Context(), "x", 9) }()
 		for _, part := range [][]forwardedBatch{batches[:2], batches[2:]} {
 			time.Sleep(time.Second)
 			synctest.Wait()
@@ -61,7 +61,7 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		require.Equal(t, batchID{step: 9, number: 4}, last)
+		require.Equal(t, batchID{index: 9, number: 4}, last)
 		require.Equal(t, []string{"1", "2", "3"}, n.accepted("x", n.take()))
 		n.cancel()
 		n.wg.Wait()
@@ -94,16 +94,16 @@ func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
 func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x", "y")
-		go n.adoptions.run()
+		go n.failovers.run()
 		n.publish("x", "1")
 		batches := n.take()
 		(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
 		(*stateMachine)(n.clusterNode).NodeDown(11, Node{Name: "y"}, "self")
 		synctest.Wait()
-		require.Less(t, n.adoptions.done.Load(), uint64(11))
+		require.Less(t, n.failovers.done.Load(), uint64(11))
 		batches[0].fail()
 		require.EqualValues(t, 1, n.acks.Load())
-		require.Equal(t, uint64(11), n.adoptions.done.Load())
+		require.Equal(t, uint64(11), n.failovers.done.Load())
 		n.cancel()
 	})
 }
@@ -113,14 +113,14 @@ func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
 func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x", "y")
-		routing := n.gate.enter()
+		routing := n.routing.enter()
 		(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "x"}, "y")
 		synctest.Wait()
 		n.publish("x", "1")
 		n.publish("y", "2")
 		synctest.Wait()
 		require.Empty(t, n.take())
-		n.gate.leave(routing)
+		n.routing.leave(routing)
 		synctest.Wait()
 		require.Equal(t, []string{"1", "2"}, n.accepted("y", n.take()))
 		n.cancel()
@@ -167,11 +167,11 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 		n.publish("y", "2")
 		batches := n.take()
 		(*stateMachine)(n.clusterNode).NodeDown(9, Node{Name: "y"}, "z")
-		r := &n.rerouting
+		r := &n.forwarder.rerouting
 		r.mu.Lock()
 		r.busy = true // run has taken the messages, and does not know of the loss
 		r.mu.Unlock()
-		early := []returned{{n.peer("x"), &outgoing{buf: batches[0].buf, chosen: 0}}}
+		early := []returnedBatch{{n.forwarder.peer("x"), &outgoingBatch{buf: batches[0].buf, routedIndex: 0}}}
 		require.True(t, r.interrupt(early))
 		synctest.Wait()
 		require.Empty(t, n.take())

@@ -46,10 +46,10 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 			func(c packets.ReasonCode) { *code = c }))
 	}
 	read := &during{Reader: &snapshot, fn: func() { publish(&meanwhile) }}
-	tenure := n.tenure.Load()
+	tenure := n.epoch.Load()
 	require.NoError(t, (*stateMachine)(n).Restore(read))
 	require.Equal(t, packets.ServerUnavailable, meanwhile)
-	require.NotEqual(t, tenure, n.tenure.Load(),
+	require.NotEqual(t, tenure, n.epoch.Load(),
 		"what was being matched before is not acknowledged either")
 	require.False(t, n.serving(), "it is up again by a NodeUp of its own")
 	require.False(t, n.isUp())

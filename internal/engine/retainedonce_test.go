@@ -16,7 +16,7 @@ import (
 // and before it is matched.
 func routedSlowly(b *Broker, m Message, meanwhile func()) {
 	m.Retain = true
-	sc := b.scratchFor(&m, "")
+	sc := b.batchFor(&m, "")
 	b.retain(sc) // as in route
 	meanwhile()
 	sc.match()
@@ -163,7 +163,7 @@ func TestRetainedMessagesOfAReplacedSubscription(t *testing.T) {
 func TestProgramSubscribesWhileAMessageIsRetained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := quietBroker(t, Limits{})
-		var sub *Subscription
+		var sub *LocalSubscription
 		routedSlowly(b, Message{TopicName: "a", Payload: []byte("x")}, func() {
 			var err error
 			sub, err = b.Subscribe(t.Context(), []string{"a", "+"}, SubscribeOptions{})

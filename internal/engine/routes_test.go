@@ -19,7 +19,7 @@ import (
 // scribe is a cluster that records announced routes. Each command takes a second, or fails if fail
 // is set.
 type scribe struct {
-	Cluster
+	Replicator
 	mu       sync.Mutex
 	fail     bool
 	announce []map[string]bool // by filter, whether there are subscribers
@@ -69,8 +69,8 @@ func announcing(t *testing.T) (*clusterNode, *scribe) {
 	b := New(Config{})
 	s := new(scribe)
 	n := newClusterNode(b, s, nil)
-	n.life, n.cancel = context.WithCancel(t.Context())
-	n.spawn(n.routes.announce)
+	n.context, n.cancel = context.WithCancel(t.Context())
+	n.spawn(n.routes.run)
 	n.spawn(n.rounds.run)
 	t.Cleanup(func() {
 		n.cancel()
@@ -91,13 +91,13 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 			l.add(subs[i])
 		}
 		began := time.Now()
-		require.NoError(t, l.settle(t.Context(), subs[:1]))
+		require.NoError(t, l.awaitPropagation(t.Context(), subs[:1]))
 		first := time.Since(began)
-		require.NoError(t, l.settle(t.Context(), subs))
+		require.NoError(t, l.awaitPropagation(t.Context(), subs))
 		require.Greater(t, time.Since(began), first, "the first waited for the last")
 		all := make(map[string]bool)
 		for i, said := range s.announce {
-			require.LessOrEqual(t, s.sizes[i], 2*announcedAtOnce)
+			require.LessOrEqual(t, s.sizes[i], 2*maxAnnouncementBytes)
 			for f := range said {
 				require.False(t, all[f], "announced twice")
 				all[f] = true
@@ -105,7 +105,7 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 		}
 		require.Len(t, all, len(subs))
 		l.remove(subs[0])
-		require.NoError(t, l.settle(t.Context(), subs[:1]))
+		require.NoError(t, l.awaitPropagation(t.Context(), subs[:1]))
 		require.False(t, s.known()[subs[0]])
 		require.Empty(t, l.changed, "something is left behind")
 	})
@@ -119,12 +119,12 @@ func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 		n, s := announcing(t)
 		l := n.routes
 		var last string
-		for i := range 30 * announcedAtOnce / 50_000 {
+		for i := range 30 * maxAnnouncementBytes / 50_000 {
 			last = fmt.Sprint(strings.Repeat("x", 50_000), i)
 			l.add(last)
 		}
 		began := time.Now()
-		require.NoError(t, l.settle(t.Context(), []string{last}))
+		require.NoError(t, l.awaitPropagation(t.Context(), []string{last}))
 		require.Greater(t, time.Since(began), subscribeTimeout)
 
 		s.failing(true)
@@ -132,11 +132,11 @@ func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 		l.add("a")
 		last = "b"
 		l.add(last)
-		require.ErrorIs(t, l.settle(t.Context(), []string{last}), ErrNotReplicated)
+		require.ErrorIs(t, l.awaitPropagation(t.Context(), []string{last}), ErrNotReplicated)
 		require.Equal(t, subscribeTimeout, time.Since(began))
 		s.failing(false)
 		l.remove(last)
-		require.NoError(t, l.settleAll(t.Context()), "it goes on by itself")
+		require.NoError(t, l.awaitAllPropagated(t.Context()), "it goes on by itself")
 		known := s.known()
 		require.True(t, known["a"])
 		require.False(t, known["b"])
@@ -154,7 +154,7 @@ func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 		n.up.Store(true)
 		s.failing(true)
 		l.add("a")
-		n.spawn(joining{n: n}.run)
+		n.spawn(joinAttempt{n: n}.run)
 		time.Sleep(10 * subscribeTimeout)
 		require.False(t, n.announced.Load())
 		s.failing(false)
@@ -235,17 +235,17 @@ func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
 // counts only after its sessions were restored.
 func TestAnnouncementsTellWhatInheritedSessionsTheyCount(t *testing.T) {
 	n := newAgreed(t).n
-	q := &n.adoptions
-	q.reach(4)
-	require.EqualValues(t, 4, q.made())
-	q.add(&adoption{discard: true}, &adoption{index: 7}, &adoption{index: 9})
-	require.EqualValues(t, 6, q.made())
-	q.reach(9)
-	require.EqualValues(t, 6, q.made())
-	q.queue, q.making = q.queue[2:], 7
-	require.EqualValues(t, 6, q.made())
-	q.haveMade()
-	require.EqualValues(t, 8, q.made())
+	q := &n.failovers
+	q.advance(4)
+	require.EqualValues(t, 4, q.restoredIndex())
+	q.add(&failover{discard: true}, &failover{index: 7}, &failover{index: 9})
+	require.EqualValues(t, 6, q.restoredIndex())
+	q.advance(9)
+	require.EqualValues(t, 6, q.restoredIndex())
+	q.queue, q.restoring = q.queue[2:], 7
+	require.EqualValues(t, 6, q.restoredIndex())
+	q.markRestored()
+	require.EqualValues(t, 8, q.restoredIndex())
 	q.queue = nil
-	require.EqualValues(t, 9, q.made())
+	require.EqualValues(t, 9, q.restoredIndex())
 }

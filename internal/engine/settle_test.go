@@ -32,22 +32,22 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
-			p := proposals{n.c.(idle), new([]proposed)}
-			n.c = p
+			p := proposals{n.replicator.(idle), new([]proposed)}
+			n.replicator = p
 			n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 9}
 			s := n.member("m", "t")
 			n.b.sessions.put(s)
-			s.expiry, s.phase = 60, phaseSettling
+			s.expiry, s.phase = 60, phaseCommitting
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			m := fsm.Move{
 				Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m",
 				What: fsm.Whole, Expiry: 60,
 			}
-			require.ErrorIs(t, n.homes.settle(ctx, s, m), errUndecided)
+			require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
 			require.Len(t, *p.made, 1)
 			n.publishHere("1")
-			require.Equal(t, 1, s.core.Len(), "the session collects until it is known where it is")
+			require.Equal(t, 1, s.queue.Len(), "the session collects until it is known where it is")
 			n.state.Facts().Owners["m"] = &fsm.Owner{
 				Node: "self", Home: tc.home, Epoch: 9,
 				Settled: 9,
@@ -56,7 +56,7 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 			n.publishHere("2")
 			require.Equal(t, tc.stays, n.b.sessions.get("m") == s)
 			if tc.stays {
-				require.Equal(t, 2, s.core.Len())
+				require.Equal(t, 2, s.queue.Len())
 				require.NotNil(t, s.timer, "it expires, since nobody has it")
 				s.stopExpiry()
 			}
@@ -73,22 +73,22 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	const group = "$share/g/t"
 	n := newSending(t, "x")
-	p := proposals{n.c.(idle), new([]proposed)}
-	n.c = p
+	p := proposals{n.replicator.(idle), new([]proposed)}
+	n.replicator = p
 	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 9}
 	s := n.member("m", group)
 	n.b.sessions.put(s)
-	s.expiry, s.phase = 60, phaseSettling
+	s.expiry, s.phase = 60, phaseCommitting
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole}
-	require.ErrorIs(t, n.homes.settle(ctx, s, m), errUndecided)
+	require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
 	takes := func() (taken, leaving bool) {
-		sc := n.b.scratch()
+		sc := n.b.newBatch()
 		defer sc.release()
-		sc.r.begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
+		sc.routed.begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
 		taken = n.b.deliverShared(sc, n.b.groups.get(group))
-		return taken, sc.leaving
+		return taken, sc.memberMoving
 	}
 	taken, leaving := takes()
 	require.False(t, taken)
@@ -109,7 +109,7 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	n.state.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 10}
 	earlier, later := n.member("m", "t"), n.member("m", "t")
 	n.b.sessions.put(later)
-	later.phase = phaseGathering
+	later.phase = phaseFetching
 	held := &core.Origin{PacketID: 7, At: 10}
 	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	require.True(t, n.state.Delivered.Take("pub", held, h, false))
@@ -117,11 +117,11 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 		Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole,
 		Expiry: 60,
 	}
-	homes := replicatedHomes{n.clusterNode}
-	require.ErrorIs(t, homes.settled(earlier, m, false, nil), errOutclaimed)
+	homes := logPlacement{n.clusterNode}
+	require.ErrorIs(t, homes.onMoveResult(earlier, m, false, nil), errSuperseded)
 	earlier.phase = phaseMoved
-	require.ErrorIs(t, n.homes.settle(t.Context(), earlier, m), errOutclaimed)
-	require.Equal(t, phaseGathering, later.phase)
+	require.ErrorIs(t, n.placement.commitMove(t.Context(), earlier, m), errSuperseded)
+	require.Equal(t, phaseFetching, later.phase)
 	require.True(t, n.state.Delivered.Has("pub", held, h))
 }
 
@@ -131,25 +131,25 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a := newAgreed(t)
 	p := proposals{made: new([]proposed)}
-	a.n.c = p
+	a.n.replicator = p
 	a.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 9}
 	s := a.n.b.newSession("m")
-	s.expiry, s.phase, s.brought = 60, phaseSettling, 2
+	s.expiry, s.phase, s.lastTransferred = 60, phaseCommitting, 2
 	limits := s.limits.core
 	limits.QueuedMessages, limits.DropOldest = 2, true
-	s.core.SetLimits(&limits)
+	s.queue.SetLimits(&limits)
 	for seq := range uint64(2) {
 		e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, Seq: seq + 1, QoS: 1}
 		a.KeepForTest("m").Add(e)
-		s.core.Resume(e)
+		s.queue.Resume(e)
 	}
-	s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
+	s.queue.Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{
 		Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole, Expiry: 60,
 	}
-	require.ErrorIs(t, a.n.homes.settle(ctx, s, m), errUndecided)
+	require.ErrorIs(t, a.n.placement.commitMove(ctx, s, m), errMoveTimeout)
 	moved := (*p.made)[0]
 	moved.done(a.Apply(1, "self", moved.cmd), nil)
 	s.stopExpiry()
@@ -161,10 +161,10 @@ func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 // publishHere routes a message to the sessions of this node.
 func (s *sending) publishHere(payload string) {
 	s.t.Helper()
-	sc := s.b.scratch()
+	sc := s.b.newBatch()
 	defer sc.release()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
-	sc.r.begin(&p, "publisher", nil, sc)
+	sc.routed.begin(&p, "publisher", nil, sc)
 	sc.match()
 	s.b.routeLocal(sc, false)
 }
@@ -179,17 +179,17 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 		e := core.Entry{Msg: m, Seq: 1, QoS: 1}
 		to.KeepForTest(id).Add(e)
 		left := from.n.b.newSession(id)
-		left.core.Resume(e)
-		whole, err := left.handOver(0, 1)
+		left.queue.Resume(e)
+		whole, err := left.encodeTransfer(0, 1)
 		require.NoError(t, err)
 		r, err := record.Open(whole)
 		require.NoError(t, err)
 		require.Equal(t, answerSession, r.Byte())
 		r.Uint() // the step
 		s := to.n.b.newSession(id)
-		s.enter(phaseGathering)
-		require.NoError(t, to.n.install(s, r))
-		s.core.Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
+		s.enter(phaseFetching)
+		require.NoError(t, to.n.finishFetch(s, r))
+		s.queue.Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
 	}
 	require.Len(t, shared, 2)
 	require.Same(t, m, shared[0])
@@ -202,14 +202,14 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
 	a := newAgreed(t)
 	c := applying{commands: new([][]byte), done: new([]func(any, error))}
-	a.n.c = c
+	a.n.replicator = c
 	a.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 9, Settled: 4}
 	a.KeepForTest("m")
 	s := a.n.b.newSession("m")
-	s.expiry, s.phase, s.epoch = 60, phaseSettling, 9
+	s.expiry, s.phase, s.epoch = 60, phaseCommitting, 9
 	s.setDurable(true)
-	s.core.Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
-	a.n.replication.propose()
+	s.queue.Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
+	a.n.logStore.propose()
 	require.Positive(t, c.apply(a.n))
 	require.Empty(t, a.Numbers("m", 9))
 }

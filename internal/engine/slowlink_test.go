@@ -35,9 +35,9 @@ func (s *slowLink) Scan(ctx context.Context, space string, from []byte,
 	})
 }
 
-// Guarantee 5: a node inherits a session, and needs longer than storePatience to read it, because
+// Guarantee 5: a node inherits a session, and needs longer than failureTimeout to read it, because
 // its link to the shared store is slow. It must read the session to its end, and not begin anew
-// each time. Meanwhile nobody waits for the session for longer than storePatience.
+// each time. Meanwhile nobody waits for the session for longer than failureTimeout.
 func TestSessionIsReadOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
@@ -45,24 +45,24 @@ func TestSessionIsReadOverASlowLink(t *testing.T) {
 		s := n.b.newSession("m")
 		s.expiry, s.durable = 60, true
 		for range 100 {
-			s.core.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
+			s.queue.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
 		}
-		store := &slowLink{each: storePatience / 50}
+		store := &slowLink{each: failureTimeout / 50}
 		store.ops = append([]Op{s.metaOp()}, s.wholeOps()...)
-		shareLog(n.clusterNode, newCommonLog(store, n.b.log, nil, nil))
+		shareLog(n.clusterNode, newFencedWriter(store, n.b.log, nil, nil))
 		o := &fsm.Owner{Home: "self", Epoch: 1, Settled: 1}
 		n.state.Facts().Owners["m"] = o
-		a := &adoption{sessions: []inherited{{ClientID: "m", Owner: *o, Kept: new(fsm.Session)}}}
+		a := &failover{sessions: []failoverSession{{ClientID: "m", Owner: *o, Kept: new(fsm.Session)}}}
 		done := make(chan struct{})
-		go func() { n.homes.loadInherited(a); close(done) }()
-		time.Sleep(storePatience + time.Second)
-		require.NotNil(t, n.adoptions.unread.Load(), "messages for the session wait for too long")
+		go func() { n.placement.loadFailover(a); close(done) }()
+		time.Sleep(failureTimeout + time.Second)
+		require.NotNil(t, n.failovers.unreadable.Load(), "messages for the session wait for too long")
 		time.Sleep(time.Minute)
 		n.cancel()
 		<-done
 		require.Len(t, a.sessions, 1)
 		require.Len(t, a.sessions[0].Kept.Entries, 100)
-		require.Nil(t, n.adoptions.unread.Load())
+		require.Nil(t, n.failovers.unreadable.Load())
 	})
 }
 
@@ -89,18 +89,18 @@ func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		n.c = alone{n.c.(idle), n.state}
+		n.replicator = alone{n.replicator.(idle), n.state}
 		s := n.b.newSession("m")
 		s.expiry, s.durable = 60, true
-		store := &restlessStore{back: time.Now().Add(2 * storePatience)}
+		store := &restlessStore{back: time.Now().Add(2 * failureTimeout)}
 		store.ops = []Op{s.metaOp()}
-		log := newCommonLog(store, n.b.log, nil, nil)
-		log.note = func([][]byte, *acceptance) {}
+		log := newFencedWriter(store, n.b.log, nil, nil)
+		log.proposeDedup = func([][]byte, *pending) {}
 		shareLog(n.clusterNode, log)
-		go n.replication.run(n.life)
-		go n.adoptions.run()
-		go func() { _, _ = joining{n: n.clusterNode}.restoreCommonSessions(n.life) }()
-		time.Sleep(4 * storePatience)
+		go n.logStore.run(n.context)
+		go n.failovers.run()
+		go func() { _, _ = joinAttempt{n: n.clusterNode}.restoreSessions(n.context) }()
+		time.Sleep(4 * failureTimeout)
 		restored := n.b.sessions.get("m")
 		require.NotNil(t, restored)
 		restored.mu.Lock()
@@ -118,7 +118,7 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 		s := n.b.newSession("m")
 		s.expiry, s.durable = 60, true
 		for range 3 {
-			s.core.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
+			s.queue.Push(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}})
 		}
 		whole := append([]Op{s.metaOp()}, s.wholeOps()...)
 		for i := range whole {
@@ -127,7 +127,7 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 				store.ops = slices.Clone(whole)
 				store.ops[i].Value = value
 				store.ops = append(store.ops, Op{Key: []byte{}, Value: value})
-				shareLog(n.clusterNode, newCommonLog(store, n.b.log, nil, nil))
+				shareLog(n.clusterNode, newFencedWriter(store, n.b.log, nil, nil))
 				kept, err := n.loadStored(t.Context(), "m", Fence{}, func() {})
 				require.NoError(t, err)
 				require.Len(t, kept.Entries, 3-min(i, 1))
@@ -137,7 +137,7 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 	})
 }
 
-// narrow is a store that can be sent only so many bytes within storePatience.
+// narrow is a store that can be sent only so many bytes within failureTimeout.
 type narrow struct {
 	emptyStore
 	bytes int
@@ -145,7 +145,7 @@ type narrow struct {
 
 func (s *narrow) CommitFenced(ctx context.Context, ops []Op, _ map[string]Fence) ([]string, error) {
 	select {
-	case <-time.After(storePatience * time.Duration(sizeOf(ops)) / time.Duration(s.bytes)):
+	case <-time.After(failureTimeout * time.Duration(sizeOf(ops)) / time.Duration(s.bytes)):
 		return nil, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -156,9 +156,9 @@ func (s *narrow) CommitFenced(ctx context.Context, ops []Op, _ map[string]Fence)
 // time. Otherwise the node could store nothing any more.
 func TestJournalIsStoredOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newCommonLog(&narrow{bytes: storeChunk / 10}, slog.New(slog.DiscardHandler), nil, nil)
-		j.note = func([][]byte, *acceptance) {}
-		for i := range 2 * storeChunk >> 14 {
+		j := newFencedWriter(&narrow{bytes: maxCommitBytes / 10}, slog.New(slog.DiscardHandler), nil, nil)
+		j.proposeDedup = func([][]byte, *pending) {}
+		for i := range 2 * maxCommitBytes >> 14 {
 			j.write(strconv.Itoa(i), Fence{Epoch: 1}, nil,
 				Op{Key: []byte{1}, Value: make([]byte, 1<<14)})
 		}
@@ -167,7 +167,7 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 		wg.Go(func() { j.run(ctx) })
 		defer wg.Wait()
 		defer cancel()
-		time.Sleep(40 * storePatience)
+		time.Sleep(40 * failureTimeout)
 		j.mu.Lock()
 		left, fails := j.bytes, j.health.fails()
 		j.mu.Unlock()
@@ -176,28 +176,28 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 	})
 }
 
-// The queue of one session is written at once, and needs longer than storePatience. The commit must
+// The queue of one session is written at once, and needs longer than failureTimeout. The commit must
 // get more time. Otherwise the node could store nothing any more. A node that stops does not wait
 // that long.
 func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			j := newCommonLog(&narrow{bytes: storeChunk / 8}, slog.New(slog.DiscardHandler), nil, nil)
-			j.note = func([][]byte, *acceptance) {}
-			j.write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, storeChunk)})
+			j := newFencedWriter(&narrow{bytes: maxCommitBytes / 8}, slog.New(slog.DiscardHandler), nil, nil)
+			j.proposeDedup = func([][]byte, *pending) {}
+			j.write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, maxCommitBytes)})
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
 			wg.Go(func() { j.run(ctx) })
 			if stops {
-				time.Sleep(9 * storePatience) // the fourth attempt has begun
+				time.Sleep(9 * failureTimeout) // the fourth attempt has begun
 			} else {
-				time.Sleep(40 * storePatience)
+				time.Sleep(40 * failureTimeout)
 			}
 			cancel()
 			began := time.Now()
 			wg.Wait()
 			require.Equal(t, stops, j.bytes > 0)
-			require.LessOrEqual(t, time.Since(began), 2*storePatience)
+			require.LessOrEqual(t, time.Since(began), 2*failureTimeout)
 		})
 	}
 }

@@ -46,14 +46,14 @@ func TestSnapshotHasTheEndsOfExchanges(t *testing.T) {
 // A publisher may wait for a retained message that the keeper has only from a snapshot.
 func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
 	source := newAgreed(t).n
-	source.keeper.reach(7)
-	require.Equal(t, uint64(7), restoredFrom(t, source).keeper.reached())
+	source.mirror.advance(7)
+	require.Equal(t, uint64(7), restoredFrom(t, source).mirror.lastIndex())
 }
 
 // A snapshot does not tell which sessions have had the messages that this node was sending. So the
 // node does not send them again to the heirs of a lost node.
 func TestMessagesFromBeforeASnapshotAreOver(t *testing.T) {
-	require.True(t, restoredFrom(t, newAgreed(t).n).isOver(&outgoing{chosen: 5}))
+	require.True(t, restoredFrom(t, newAgreed(t).n).forwarder.isFromEarlierTerm(&outgoingBatch{routedIndex: 5}))
 }
 
 // The client of a delayed will has begun a new session, and this node learns that only from a
@@ -71,8 +71,8 @@ func TestWillBecomesDueInASnapshot(t *testing.T) {
 				}}}
 			})
 			require.Empty(t, n.take())
-			n.publishOrphans()
-			n.publishOrphans()
+			n.publishPendingWills()
+			n.publishPendingWills()
 			synctest.Wait()
 		}
 		require.Len(t, n.take(), 1)

@@ -25,12 +25,12 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t)
-			n.c = agreeing{n.c.(idle)}
+			n.replicator = agreeing{n.replicator.(idle)}
 			store := &heldStore{stale: []string{sessionPrefix + c.gone}}
-			j := newCommonLog(store, n.b.log, nil, nil)
+			j := newFencedWriter(store, n.b.log, nil, nil)
 			shareLog(n.clusterNode, j)
-			j.stale = n.gone
-			j.note = func(_ [][]byte, wait *acceptance) {}
+			j.stale = n.checkStale
+			j.proposeDedup = func(_ [][]byte, wait *pending) {}
 			fence := Fence{Epoch: 3, Step: 2}
 			for _, id := range []string{"m", "other"} {
 				n.state.Facts().Owners[id] = &fsm.Owner{
@@ -47,13 +47,13 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 				Msg: &core.Message{ID: msgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1},
 				QoS: 1, Share: group,
 			}
-			n.b.handOn([]core.Entry{e}, func(_ *core.Entry, given bool, code packets.ReasonCode) {
+			n.b.redeliver([]core.Entry{e}, func(_ *core.Entry, given bool, code packets.ReasonCode) {
 				require.True(t, given)
 				result <- code
 			})
 			require.Empty(t, result)
 			n.state.Facts().Owners[c.gone] = lost
-			n.replication.propose()
+			n.logStore.propose()
 			for j.commit(t.Context()) {
 			}
 			require.Equal(t, c.want, <-result)

@@ -52,18 +52,18 @@ func (s *forgetful) Scan(_ context.Context, _ string, _ []byte,
 // for its last sign and before it writes the next one.
 func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 	store := &forgetful{entries: make(map[string][]byte)}
-	k := keeping(t, store, 0).keeper
-	w := &storeWatch{k: k, rewriteSessions: noSessions, space: signPrefix + "x", run: 1}
-	w.look()
-	w.look()
+	k := keeping(t, store, 0).mirror
+	w := &canary{k: k, rewriteSessions: noSessions, space: canaryPrefix + "x", run: 1}
+	w.check()
+	w.check()
 	k.ready = true
 	store.loses = true
-	w.look()
+	w.check()
 	store.loses = false
-	w.look()
+	w.check()
 	require.False(t, k.ready, "the node does not write its data again")
 	k.ready = true
-	w.look()
+	w.check()
 	require.True(t, k.ready, "it writes its data once")
 }
 
@@ -71,35 +71,35 @@ func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 // before it has their next signs.
 func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
 	store := &forgetful{entries: make(map[string][]byte)}
-	k := keeping(t, store, 0).keeper
-	w := &storeWatch{k: k, rewriteSessions: noSessions, space: signPrefix + "x", run: 1}
-	w.look()
+	k := keeping(t, store, 0).mirror
+	w := &canary{k: k, rewriteSessions: noSessions, space: canaryPrefix + "x", run: 1}
+	w.check()
 	k.ready = true
 	clear(store.entries)
 	store.away.Store(true)
-	w.look()
+	w.check()
 	k.ready = true // the journal has written everything
 	clear(store.entries)
 	store.away.Store(false)
-	w.look()
+	w.check()
 	require.False(t, k.ready, "the node does not write its data again")
 }
 
 // The store loses its data while a session is moving to another node, being adopted, or handing on
 // its messages after its end. If the session stays, the store must have all of it.
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
-	for _, p := range []phase{phaseHome, phaseDeparting, phaseAdopting, phaseOver} {
+	for _, p := range []phase{phaseOwned, phaseTransferring, phaseRestoring, phaseEnded} {
 		t.Run(p.String(), func(t *testing.T) {
 			n := keeping(t, new(emptyStore), 0)
-			j := n.commonLog
+			j := n.sharedWriter
 			s := n.b.newSession("x")
-			s.phase, s.durable, s.expiry, s.away = p, p != phaseAdopting, 60, n.b.now()
-			s.core.Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
+			s.phase, s.durable, s.expiry, s.disconnectedAt = p, p != phaseRestoring, 60, n.b.now()
+			s.queue.Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
 			n.b.sessions.put(s)
 			_, err := n.rewriteSessions(t.Context())
 			require.NoError(t, err)
-			if p == phaseAdopting {
-				s.adoptionEnds()
+			if p == phaseRestoring {
+				s.finishRestore()
 				s.stopExpiry()
 			}
 			var keys []string
@@ -120,18 +120,18 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 		store := new(emptyStore)
 		store.away.Store(true)
 		n := keeping(t, store, 0)
-		j := n.commonLog
+		j := n.sharedWriter
 		const sessions, size = 200, 1 << 20
 		m := &core.Message{TopicName: "t", Payload: make([]byte, size)}
 		for i := range sessions {
 			s := n.b.newSession(strconv.Itoa(i))
 			s.durable, s.expiry = true, 60
-			s.core.Resume(core.Entry{Seq: 1, QoS: 1, Msg: m})
+			s.queue.Resume(core.Entry{Seq: 1, QoS: 1, Msg: m})
 			n.b.sessions.put(s)
 		}
 		var wg sync.WaitGroup
-		wg.Go(func() { j.run(n.life) })
-		wg.Go(func() { _, _ = n.rewriteSessions(n.life) })
+		wg.Go(func() { j.run(n.context) })
+		wg.Go(func() { _, _ = n.rewriteSessions(n.context) })
 		defer wg.Wait()
 		defer n.cancel()
 		written := func() (waiting int, all uint64) {
@@ -141,7 +141,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 			return j.bytes, j.last
 		}
 		waiting, _ := written()
-		require.LessOrEqual(t, waiting, journalHigh+2*size)
+		require.LessOrEqual(t, waiting, maxPendingBytes+2*size)
 		store.away.Store(false)
 		waiting, all := written()
 		require.Zero(t, waiting)

@@ -17,7 +17,7 @@ import (
 // becomeHeir makes the node the heir of the session "m", and creates the session.
 func (s *sending) becomeHeir() *session {
 	s.state.Facts().Owners["m"] = &fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
-	return s.makeInherited(&inherited{ClientID: "m", Kept: &fsm.Session{Expiry: 60}})
+	return s.restoreSession(&failoverSession{ClientID: "m", Kept: &fsm.Session{Expiry: 60}})
 }
 
 // Guarantee 5: the home of a moving session gets a QoS 2 message, hands the session over, and is
@@ -47,7 +47,7 @@ func TestInheritedSessionHasNothingOfAFailedMove(t *testing.T) {
 			whole.Uint()
 			delivered := &m.here.state.Delivered
 			steps := map[string]func(){
-				"install": func() { _ = m.here.install(m.s, whole) },
+				"install": func() { _ = m.here.finishFetch(m.s, whole) },
 				"discard": func() { m.here.discard(m.s) },
 				"end":     m.s.end,
 				"inherit": func() { m.here.becomeHeir() },
@@ -72,11 +72,11 @@ func TestMoveDoesNotReplaceAnInheritedSession(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.cancel()
 	heir := n.becomeHeir()
-	s, _, err := n.prepare("m", emptyOffer())
-	require.ErrorIs(t, err, errMoveAgain)
+	s, _, err := n.beginFetch("m", emptyOffer())
+	require.ErrorIs(t, err, errRetryMove)
 	n.discard(s)
 	require.Same(t, heir, n.b.sessions.get("m"))
-	require.Equal(t, phaseAdopting, heir.phase)
+	require.Equal(t, phaseRestoring, heir.phase)
 }
 
 // Guarantee 4: a second move of a session has nothing of the first one, which has failed.
@@ -85,7 +85,7 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 	defer m.here.cancel()
 	m.repeat(5)
 	m.here.discard(m.s)
-	_, _, err := m.here.prepare("m", emptyOffer())
+	_, _, err := m.here.beginFetch("m", emptyOffer())
 	require.NoError(t, err)
 	require.False(t, m.here.state.Delivered.Has("p", &core.Origin{PacketID: 7, At: 6, Again: 6},
 		dedup.Recipient{Kind: dedup.Session, Name: "m"}))
@@ -94,15 +94,15 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 // Guarantee 5: a move puts its session in place while the node is creating the inherited one.
 func TestInheritedSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 	for other, stays := range map[phase]bool{
-		phaseGathering: false, phaseMoved: false, phaseHome: true,
+		phaseFetching: false, phaseMoved: false, phaseOwned: true,
 	} {
 		t.Run(other.String(), func(t *testing.T) {
 			n := newSending(t, "x")
 			defer n.cancel()
 			first, heir := n.b.newSession("m"), n.b.newSession("m")
-			first.phase, heir.phase = other, phaseAdopting
+			first.phase, heir.phase = other, phaseRestoring
 			n.b.sessions.put(first)
-			n.putInherited(nil, heir)
+			n.putRestored(nil, heir)
 			require.Equal(t, stays, n.b.sessions.get("m") == first)
 			require.Equal(t, stays, first.phase.lives())
 			require.Equal(t, !stays, n.b.sessions.get("m") == heir)
@@ -121,10 +121,10 @@ func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 		n.b.sessions.put(n.b.newSession("m")) // what is left of the move
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // so that every wait is an error
-		_, err := n.stillHere(ctx, "m", cleanStart)
+		_, err := n.currentSession(ctx, "m", cleanStart)
 		require.ErrorIs(t, err, context.Canceled)
-		n.adoptions.reach(8)
-		_, err = n.stillHere(ctx, "m", cleanStart)
+		n.failovers.advance(8)
+		_, err = n.currentSession(ctx, "m", cleanStart)
 		require.NoError(t, err)
 		n.cancel()
 	}
@@ -143,7 +143,7 @@ func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
 	n.state.Enter("y", fsm.Member{}) // locks the State, which Facts does not
 	n.state.Facts().Owners["m"] = &fsm.Owner{Home: "self"}
 	old.mu.Unlock()
-	require.ErrorIs(t, <-result, errMoveAgain)
+	require.ErrorIs(t, <-result, errRetryMove)
 }
 
 // Guarantee 5: a moving session was replaced before it could forget the earlier deliveries. They

@@ -15,11 +15,11 @@ import (
 func TestSessionCountsForItsTenantOnceThatIsKnown(t *testing.T) {
 	b := New(Config{TenantOf: func(user string) string { return user }})
 	s := b.newSession("s")
-	s.enter(phaseHome)
+	s.enter(phaseOwned)
 	_, err := s.subscribe(&subscription{s: s, filter: "t", match: "t", qos: 1})
 	require.NoError(t, err)
-	s.core.Resume(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 1})
-	s.enrol()
+	s.queue.Resume(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 1})
+	s.countInQuota()
 	b.sessions.put(s)
 	used := func(a *quota.Account) [3]int64 {
 		return [3]int64{
@@ -27,10 +27,10 @@ func TestSessionCountsForItsTenantOnceThatIsKnown(t *testing.T) {
 			a.Used(quota.QueuedBytes),
 		}
 	}
-	all := [3]int64{1, 1, int64(s.core.Bytes())}
+	all := [3]int64{1, 1, int64(s.queue.Bytes())}
 	require.Equal(t, all, used(&b.totals.Whole))
 	s.creator = fsm.Creator{Known: true, Name: "ann", Tenant: "acme"}
-	s.enrol()
+	s.countInQuota()
 	acme := b.totals.Open("acme")
 	require.Equal(t, all, used(&b.totals.Whole))
 	require.Equal(t, all, used(acme))

@@ -37,9 +37,9 @@ func withRejection(t *testing.T, err error, test func(*testing.T, *sending, reje
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		c := rejecting{n.c.(idle), new(atomic.Pointer[error]), new(atomic.Int32)}
+		c := rejecting{n.replicator.(idle), new(atomic.Pointer[error]), new(atomic.Int32)}
 		c.err.Store(&err)
-		n.c = c
+		n.replicator = c
 		defer n.wg.Wait()
 		defer n.cancel()
 		test(t, n, c)
@@ -48,7 +48,7 @@ func withRejection(t *testing.T, err error, test func(*testing.T, *sending, reje
 
 // replicate starts to propose changes, and returns when those so far have their result.
 func (s *sending) replicate() {
-	s.wg.Go(func() { s.replication.run(s.life) })
+	s.wg.Go(func() { s.logStore.run(s.context) })
 	synctest.Wait()
 }
 
@@ -70,9 +70,9 @@ func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 		m := n.lastingSession("m")
 		n.replicate()
 		c.err.Store(nil)
-		time.AfterFunc(replicationRetry/2, func() {
-			n.memberships.end()
-			m.disown(phaseLost)
+		time.AfterFunc(storeRetryInterval/2, func() {
+			n.terms.end()
+			m.disown(phaseEvicted)
 		})
 		require.Error(t, n.b.journal.flush(t.Context(), DurabilityQuorum))
 	})
@@ -85,10 +85,10 @@ func TestReplicationGoesOnAfterARepetitionWasVoid(t *testing.T) {
 		old := n.lastingSession("old")
 		n.replicate()
 		c.err.Store(nil)
-		n.memberships.end()
-		old.disown(phaseLost)
+		n.terms.end()
+		old.disown(phaseEvicted)
 		n.lastingSession("new")
-		time.Sleep(5 * replicationRetry)
+		time.Sleep(5 * storeRetryInterval)
 		require.NoError(t, n.b.journal.flush(t.Context(), DurabilityQuorum))
 	})
 }
@@ -98,7 +98,7 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		n.cancel()
-		r, a := n.replication, newAcceptance(nil)
+		r, a := n.logStore, newPending(nil)
 		n.lastingSession("m")
 		g := r.propose()
 		r.await(a, DurabilityFsync)
@@ -111,7 +111,7 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 	for name, propose := range map[string]func(*sending){
 		"changes": func(n *sending) { n.lastingSession("m") },
-		"notes":   func(n *sending) { n.note([][]byte{fsm.NoteHere()}, newAcceptance(nil)) },
+		"notes":   func(n *sending) { n.proposeDedupRecords([][]byte{fsm.NoteHere()}, newPending(nil)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, ErrClosed, func(t *testing.T, n *sending, _ rejecting) {
@@ -139,13 +139,13 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 	}{
 		"too large": {ErrCommandTooLarge, func(*sending) {}},
 		"session is lost": {ErrNotReplicated, func(n *sending) {
-			n.lastingSession("lost").disown(phaseLost)
+			n.lastingSession("lost").disown(phaseEvicted)
 		}},
 		"node has joined again": {ErrNotReplicated, func(n *sending) {
-			n.memberships.end()
+			n.terms.end()
 			n.lastingSession("new")
 		}},
-		"node was given up": {ErrNotReplicated, func(n *sending) { n.memberships.end() }},
+		"node was given up": {ErrNotReplicated, func(n *sending) { n.terms.end() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, c.err, func(t *testing.T, n *sending, _ rejecting) {
@@ -165,10 +165,10 @@ func TestVoidChangesDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t)
 		defer n.cancel()
-		r := n.replication
+		r := n.logStore
 		n.lastingSession("m")
 		g := r.propose()
-		n.memberships.end()
+		n.terms.end()
 		r.done(g, ErrNotReplicated)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
@@ -182,7 +182,7 @@ type countedWaits struct {
 	waits *atomic.Int32
 }
 
-func (c countedWaits) enqueue(a *acceptance, d Durability) {
+func (c countedWaits) enqueue(a *pending, d Durability) {
 	if c.waits.Add(1) < 1000 {
 		c.sessionStore.enqueue(a, d)
 	}
@@ -201,12 +201,12 @@ func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 		n.state.SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 		m, origin := n.member("m", group), &core.Origin{PacketID: 7, At: 3}
 		n.state.Delivered.Take("pub", origin, dedup.GroupOf(group), true)
-		m.core.Push(core.Entry{
+		m.queue.Push(core.Entry{
 			QoS: 1, Share: group, Fresh: true,
 			Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: origin},
 		})
 		n.replicate()
-		m.redispatch()
+		m.redeliverGroups()
 		time.Sleep(time.Second)
 		require.Less(t, waits.Load(), int32(100))
 		require.Empty(t, n.take())

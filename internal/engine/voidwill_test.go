@@ -38,9 +38,9 @@ func TestWillStaysVoidWhenItsNodeBeginsAnew(t *testing.T) {
 				n := newPublishing(t)
 				defer n.wg.Wait()
 				defer n.cancel()
-				log := failingProposals{n.c.(alone), new(atomic.Bool)}
+				log := failingProposals{n.replicator.(alone), new(atomic.Bool)}
 				log.fails.Store(true)
-				n.c = log
+				n.replicator = log
 				w := &will{
 					b: n.b, client: ClientInfo{ClientID: "polite"}, epoch: 4,
 					message: Message{TopicName: "w", QoS: 1},
@@ -48,8 +48,8 @@ func TestWillStaysVoidWhenItsNodeBeginsAnew(t *testing.T) {
 				n.state.Facts().Owners["polite"] = &fsm.Owner{Due: []fsm.DueWill{{
 					Epoch: 4, Node: "self", Adopted: true, Waits: !due, Will: encodeWill(w, 0),
 				}}}
-				voided := w.void()
-				n.publishOrphans()
+				voided := w.cancelByClient()
+				n.publishPendingWills()
 				time.Sleep(time.Minute)
 				synctest.Wait()
 				require.Empty(t, n.take(), "the will was published")

@@ -16,16 +16,16 @@ func TestMessagesWaitForEachAdoptionOfTheirOwn(t *testing.T) {
 	n := newSending(t)
 	n.remote.hold(5, "self", []string{"first", "both"})
 	n.remote.hold(7, "self", []string{"second", "both"})
-	n.adoptions.queue = []*adoption{{index: 7}} // not taken yet
+	n.failovers.queue = []*failover{{index: 7}} // not taken yet
 	held := func(topic string) int {
-		n.adoptions.held = nil
-		sc := n.b.scratch()
+		n.failovers.held = nil
+		sc := n.b.newBatch()
 		m := &core.Message{TopicName: topic, QoS: 1}
-		p := publishOfMessage(m)
-		sc.r.again(&p, m, sc.nano)
-		require.Equal(t, packets.QoS(1), sc.r.qos())
+		p := publishOfShared(m)
+		sc.routed.beginAgain(&p, m, sc.nano)
+		require.Equal(t, packets.QoS(1), sc.routed.qos())
 		n.route(sc)
-		return len(n.adoptions.held)
+		return len(n.failovers.held)
 	}
 	require.Equal(t, 1, held("first"))
 	require.Equal(t, 1, held("second"))

@@ -15,7 +15,7 @@ import (
 
 // leasing is a Cluster whose lease the test controls.
 type leasing struct {
-	Cluster
+	Replicator
 	held *atomic.Bool
 }
 
@@ -29,12 +29,12 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 	id := msgID{Origin: 4, Number: 2}
 	arrivals := map[string]func(sm *stateMachine, accepted func(error)){
 		"forwarded": func(sm *stateMachine, accepted func(error)) {
-			r := &routing{p: &packets.Publish{TopicName: "t", QoS: 1}, id: id, publisher: "p"}
-			sm.Receive("y", appendForward(newBatch(), r, []string{group}), accepted)
+			r := &routed{packet: &packets.Publish{TopicName: "t", QoS: 1}, id: id, publisher: "p"}
+			sm.Receive("y", appendForward(newBatchBuffer(), r, []string{group}), accepted)
 		},
 		"passed on": func(sm *stateMachine, accepted func(error)) {
-			p := &passing{group: group, msg: &core.Message{ID: id, TopicName: "t", QoS: 1}}
-			if _, err := sm.Serve(sm.life, "y", passRequest(0, p)); err == nil {
+			p := &relay{group: group, msg: &core.Message{ID: id, TopicName: "t", QoS: 1}}
+			if _, err := sm.Serve(sm.context, "y", relayRequest(0, p)); err == nil {
 				accepted(nil)
 			}
 		},
@@ -51,7 +51,7 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 			_ = sm.Restore(strings.NewReader(""))
 		}, 0},
 		"node is given up": {func(sm *stateMachine, _ *atomic.Bool) {
-			(*clusterNode)(sm).givenUp()
+			(*clusterNode)(sm).onEvicted()
 		}, 0},
 		"node leaves": {func(sm *stateMachine, _ *atomic.Bool) {
 			sm.leaving.Store(true)
@@ -68,7 +68,7 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 					m, sm := n.member("m", group), (*stateMachine)(n.clusterNode)
 					var lease, returned atomic.Bool
 					var answers atomic.Int32
-					n.c = leasing{n.c, &lease}
+					n.replicator = leasing{n.replicator, &lease}
 					go func() {
 						arrive(sm, func(error) { answers.Add(1) })
 						returned.Store(true)

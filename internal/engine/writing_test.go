@@ -18,8 +18,8 @@ func TestMessagesOfManyPublishersLeaveTogether(t *testing.T) {
 		{1, 1e9, false},
 		{1, 1, false}, // one publisher waits for nobody
 		{2, 1, true},
-		{1, crowdTime - 1, true},
-		{2, crowdTime, false},
+		{1, coalesceWindow - 1, true},
+		{2, coalesceWindow, false},
 	} {
 		require.Equal(t, w.gathers,
 			c.isWrittenByMany(recentWrite{w.publisher, c.writes.at + w.after}), w)
@@ -29,9 +29,9 @@ func TestMessagesOfManyPublishersLeaveTogether(t *testing.T) {
 // TestBatchesOfAnotherNodeAreOfPublishersOfTheirOwn checks which messages count as those of one
 // publisher for this decision.
 func TestBatchesOfAnotherNodeAreOfPublishersOfTheirOwn(t *testing.T) {
-	client := scratch{own: &conn{s: &session{number: 7}}}
+	client := batch{conn: &conn{s: &session{number: 7}}}
 	require.EqualValues(t, 7, client.publisher())
-	require.Zero(t, new(scratch).publisher(), "the program's own messages")
-	batch := scratch{r: routing{step: 3, id: msgID{Number: 11}}}
+	require.Zero(t, new(batch).publisher(), "the program's own messages")
+	batch := batch{routed: routed{senderIndex: 3, id: msgID{Number: 11}}}
 	require.EqualValues(t, 11, batch.publisher())
 }

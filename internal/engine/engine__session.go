@@ -1,0 +1,506 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+var errConnClosed = errors.New("shoal: connection ended")
+
+// session is a client's session on this node: the protocol state (core), and what the broker
+// knows about it.
+type session struct {
+	b        *Broker
+	clientID string
+	number   uint64 // in the order of creation
+	// online is set while the session has a connection. It can be read without s.mu, to choose a
+	// member of a shared group.
+	online atomic.Bool
+	// several is set while the session has more than one subscription, so that one message can
+	// match several of them.
+	several atomic.Bool
+	// term is that of the node to which the session belongs; see givenup.go.
+	term atomic.Uint64
+
+	mu    sync.Mutex // taken before conn.mu; never held across I/O or user code
+	queue *core.Session
+	phase phase
+	phaseData
+	conn *conn // nil while the client is disconnected
+	// cleared is created when the session ends here, and closed when its subscriptions have been
+	// removed from the index.
+	cleared chan struct{}
+	expiry  uint32
+	creator fsm.Creator
+	epoch   uint64 // of the last claim of the ClientID, in a cluster
+	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if the
+	// node has inherited the session and no client has resumed it since.
+	servedEpoch    uint64
+	durable        bool // the journal stores the session; see setDurable
+	storing        bool // QoS 2 messages are sent only when they are stored
+	disconnectedAt time.Time
+	subs           map[string]*subscription
+	will           *will
+	timer          *time.Timer
+
+	offered *transferOffer // nil if no other node has asked for the session
+	// duplicates are the IDs of messages that were dropped since then because the session
+	// already had them.
+	duplicates []msgID
+	oldConn    *conn // the previous connection, until it has stopped
+	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
+	// recipients. It is nil if nobody waits for that.
+	quiescent chan struct{}
+	shares    int // number of shared subscriptions
+	// changes belongs to the store, which records there what it has not stored yet; nil if there is
+	// nothing.
+	changes any
+	// failoverIndex is the log index at which this node inherited the session from a lost node, 0 if it
+	// did not; see adoption.go.
+	failoverIndex uint64
+	// earlierFailovers are the log indexes at which nodes that were lost later had inherited the
+	// session, in order.
+	earlierFailovers []uint64
+	// seen holds the IDs of the messages that the session had when it was adopted. It is kept
+	// until seenUntil, since copies that were on their way to the lost node may still arrive.
+	seen      map[msgID]struct{}
+	seenUntil int64 // Unix nanoseconds
+	// watermarks is kept for the same time. It says, for each stream, which message was the last one
+	// that the lost node had handled; see raiseWatermark.
+	watermarks map[stream]uint64
+	// lastTransferred is the number of the last entry that came with the session from its previous home,
+	// and that all nodes know.
+	lastTransferred uint64
+	// fence guards this node's writes of the session to a store that all nodes share. move is the
+	// move that brings the session here. See commonmove.go.
+	fence   Fence
+	move    *pendingMove
+	replays *replays // retained messages that are still to be sent; nil if there are none
+	charge  charge
+	limits  *activeLimits // for the client that connected last
+}
+
+// detachConn detaches the session's connection and returns it, or nil if there is none. After this,
+// the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3].
+func (s *session) detachConn() *conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.takeConn()
+}
+
+// takeConn is detachConn for a caller that holds s.mu.
+func (s *session) takeConn() *conn {
+	c := s.conn
+	if c != nil {
+		c.fenced.Store(uint32(packets.SessionTakenOver))
+		s.conn, s.oldConn = nil, c
+		s.notifyReplays()
+		s.setOnline(false)
+		s.queue.Detach()
+		s.disconnectedAt = s.b.now()
+	}
+	return c
+}
+
+// setOnline records whether the session has a connection. The caller holds s.mu.
+func (s *session) setOnline(online bool) {
+	if s.online.Swap(online) == online {
+		return
+	}
+	if online {
+		s.b.counters.online.Add(1)
+		if !isReserved(s.clientID) {
+			s.b.counters.clients.Add(1)
+		}
+	} else {
+		s.b.counters.online.Add(-1)
+	}
+	if s.shares == 0 {
+		return
+	}
+	for _, sub := range s.subs {
+		if sub.shared {
+			s.b.refreshMember(sub)
+		}
+	}
+}
+
+// refreshGroups tells the other nodes that a member of shared groups has connected or
+// disconnected.
+func (s *session) refreshGroups() {
+	if s.b.cluster == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.shares == 0 {
+		return
+	}
+	for _, sub := range s.subs {
+		if sub.shared {
+			s.b.cluster.routes.refresh(sub.filter)
+		}
+	}
+}
+
+func (b *Broker) newSession(id string) *session {
+	limits := b.limits.Load()
+	s := &session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
+	s.queue = core.New(&limits.core, (*sessionLog)(s), &b.rings)
+	if b.cluster != nil {
+		s.term.Store(b.cluster.term())
+	}
+	return s
+}
+
+// pump sends the messages that the client may get now. The caller holds s.mu, and flushes s.conn
+// afterwards.
+func (s *session) pump(now int64) {
+	c := s.conn
+	if c == nil || !s.phase.lives() { // another node sends the rest
+		return
+	}
+	if (s.queue.Len() > 0 || len(c.check.deferred) > 0) && !c.isAuthorized(now) {
+		c.checkLater()
+		return
+	}
+	s.send(c, now)
+	s.notifyReplays()
+}
+
+// send is pump without the check of the client's rights. The caller holds s.mu.
+func (s *session) send(c *conn, now int64) {
+	c.mu.Lock()
+	if c.broken == nil {
+		s.queue.Pump(&c.out, now)
+		s.sendWhenStored()
+		c.stalled = c.out.Len() >= s.limits.OutboxBytes
+	}
+	c.mu.Unlock()
+	s.acquireLocks()
+	s.interceptLater(c)
+}
+
+// detach separates the session from a connection that has ended. If that makes a will void, it
+// returns the result of will.cancelByClient.
+func (c *conn) detach() (voided <-chan struct{}) {
+	s := c.s
+	s.mu.Lock()
+	if s.conn != c {
+		s.mu.Unlock()
+		return nil // the client connected again, and closeConn has done the rest
+	}
+	now := s.b.now()
+	s.conn = nil
+	s.notifyReplays()
+	s.setOnline(false)
+	s.queue.Detach()
+	s.disconnectedAt = now
+	if s.will != nil && (!c.will || c.suppressesWill()) {
+		voided = s.will.cancelByClient() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
+		s.will = nil
+	}
+	over := s.expiry == 0
+	if !over {
+		s.startExpiry(time.Duration(s.expiry) * time.Second)
+	}
+	if !over || s.durable {
+		s.logMeta() // so that an heir knows that nothing more was sent to the client
+	}
+	w := s.will
+	cleanUp := func() {}
+	if over {
+		cleanUp = s.markEnded()
+	}
+	s.mu.Unlock()
+
+	if !over {
+		s.refreshGroups()
+		s.redeliverGroups()
+	}
+	if w != nil {
+		w.connectionEnded(over)
+	}
+	cleanUp()
+	return voided
+}
+
+// startExpiry ends the session after d, unless the client connects before. The caller holds s.mu.
+func (s *session) startExpiry(d time.Duration) {
+	s.stopExpiry()
+	if s.expiry == neverExpires {
+		return
+	}
+	var t *time.Timer
+	t = time.AfterFunc(d, func() {
+		s.mu.Lock()
+		if s.timer != t || s.conn != nil || s.cleared != nil {
+			s.mu.Unlock()
+			return
+		}
+		// the clock was not yet known to be right when the timer was set
+		if left := s.remainingExpiry(); left > 0 {
+			s.startExpiry(left)
+			s.mu.Unlock()
+			return
+		}
+		if s.phase == phaseTransferring {
+			// If the move to the other node fails, the next CONNECT still finds the session here.
+			if !s.isMoving() {
+				s.enter(phaseOwned)
+			}
+			s.startExpiry(moveTimeout)
+			s.mu.Unlock()
+			return
+		}
+		w := s.will
+		cleanUp := s.markEnded()
+		s.mu.Unlock()
+		s.b.counters.expired.Add(1)
+		if w != nil {
+			w.connectionEnded(true)
+		}
+		cleanUp()
+	})
+	s.timer = t
+}
+
+// remainingExpiry returns how much remains of the Session Expiry Interval. The caller holds s.mu.
+func (s *session) remainingExpiry() time.Duration {
+	if !s.b.clockReliable() {
+		return clockRetryInterval
+	}
+	// The clock of the node that set s.away may be slightly ahead.
+	return time.Duration(s.expiry)*time.Second - max(0, s.b.now().Sub(s.disconnectedAt))
+}
+
+// awaitConnect keeps the session until a connection that is being set up is attached. That may take
+// longer than the Session Expiry Interval, for example because another node does not answer. If the
+// CONNECT fails, the session expires. The caller holds s.mu.
+func (s *session) awaitConnect() {
+	s.startExpiry(max(moveTimeout, time.Duration(s.expiry)*time.Second))
+}
+
+// deferExpiry keeps the session while its client is connecting, here or to another node. The
+// caller holds s.mu.
+func (s *session) deferExpiry() {
+	if s.conn == nil && s.timer != nil {
+		s.startExpiry(max(moveTimeout, s.remainingExpiry()))
+	}
+}
+
+func (s *session) stopExpiry() {
+	if s.timer != nil {
+		s.timer.Stop()
+		s.timer = nil
+	}
+}
+
+// end ends the session and deletes its state [MQTT-4.1.0-2]. It may be called twice.
+func (s *session) end() {
+	s.mu.Lock()
+	cleanUp := s.markEnded()
+	s.mu.Unlock()
+	cleanUp()
+}
+
+// markEnded ends the session, so that no client can resume it. The caller holds s.mu, and calls
+// cleanUp after it has released the lock.
+func (s *session) markEnded() (cleanUp func()) {
+	if s.cleared != nil {
+		return func() {}
+	}
+	moved := !s.enter(phaseEnded) // another node has the session
+	s.cleared = make(chan struct{})
+	s.recordLastNumber()
+	s.removeFromQuota()
+	s.stopExpiry()
+	subs := slices.Collect(maps.Values(s.subs))
+	var left []core.Entry
+	if !moved {
+		left = s.reserveRemaining()
+	}
+	held, removed, stored := s.servedEpoch, s.b.watchEviction(), s.durable
+	moved = moved || (stored && (removed() || s.isOutdated())) // the heir hands the messages on
+	settled := moved || s.isQuiescent()
+	forget := func() {
+		if s.durable && !moved {
+			s.b.journal.forget(s)
+		}
+		s.durable = false
+	}
+	if settled {
+		forget()
+	}
+	return func() {
+		for _, sub := range subs {
+			s.b.removeSubscription(sub)
+		}
+		if settled {
+			s.clear(held, stored, moved)
+			return
+		}
+		s.redeliverRemaining(left, removed, func() {
+			// The store keeps the session until now: if this node is lost or stops before, its heir
+			// hands its messages on. The heir may be this node, when it has joined again.
+			moved = removed() || s.b.cluster != nil && s.b.cluster.context.Err() != nil
+			s.mu.Lock()
+			forget()
+			s.mu.Unlock()
+			s.clear(held, stored, moved)
+		})
+	}
+}
+
+// clear is the last step of the end of a session. held is session.servedEpoch. stored reports whether the
+// journal had the session, and moved whether another node has it.
+func (s *session) clear(held uint64, stored, moved bool) {
+	if stored {
+		s.b.journal.awaitForgotten(s.b.life)
+	}
+	s.b.sessions.remove(s)
+	close(s.cleared)
+	if moved {
+		return
+	}
+	if s.b.cluster != nil {
+		s.proposeEnd(held)
+	}
+	if isReserved(s.clientID) {
+		return
+	}
+	for _, observe := range s.b.hooks.SessionEnded {
+		s.b.Guard(func() { observe(s.clientID) })
+	}
+}
+
+func (s *session) version() packets.Version { return s.queue.Version() }
+
+// isQuiescent reports whether no message from the client is still being delivered, no message of a
+// shared group is being handed on, and no retained messages remain to be sent. The caller holds
+// s.mu.
+//
+// The end of a session is recorded when it is settled. All nodes then forget who has had the
+// messages from the client. If a recipient's node were lost after that, before it has accepted such
+// a message, the heir would give it to the recipient a second time.
+func (s *session) isQuiescent() bool {
+	return s.queue.Open() == 0 && s.queue.Lent() == 0 && (s.replays == nil || s.phase == phaseEnded)
+}
+
+// notifyIfQuiescent wakes the callers of awaitExchanges if the session is settled. The caller holds
+// s.mu.
+func (s *session) notifyIfQuiescent() {
+	if s.quiescent != nil && s.isQuiescent() {
+		close(s.quiescent)
+		s.quiescent = nil
+	}
+}
+
+// awaitQuiescent returns when the session is settled. Until then it cannot move to another node:
+// the client would send unanswered messages again there, and recipients might get both. Messages
+// that are being handed on would stay in the replicated state, and the heir of the next home would
+// find them there, although other members have them.
+func (s *session) awaitQuiescent(ctx context.Context) error {
+	s.mu.Lock()
+	if s.isQuiescent() {
+		s.mu.Unlock()
+		return nil
+	}
+	if s.quiescent == nil {
+		s.quiescent = make(chan struct{})
+	}
+	exchanged := s.quiescent
+	s.mu.Unlock()
+	select {
+	case <-exchanged:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// hasEnded reports whether the session has ended on this node.
+func (s *session) hasEnded() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cleared != nil
+}
+
+// awaitCleared waits until the end of a session is complete. isOver must be true. If it fails, the
+// client must not get a new session on any node: that would replace the stored session, whose
+// messages for shared groups no other member may have yet.
+func (s *session) awaitCleared(ctx context.Context) error {
+	select {
+	case <-s.cleared:
+		return nil
+	case <-ctx.Done():
+		return errStillEnding
+	}
+}
+
+// How a node tells the cluster that a session has ended.
+
+// proposeEnd tells the cluster that a session has ended; see sessionEnded.
+func (s *session) proposeEnd(held uint64) {
+	n := s.b.cluster
+	n.withinTerm(func() {
+		if !s.isOutdated() {
+			n.sessionEnded(s.clientID, held)
+		}
+	})
+}
+
+// sessionEnded tells the cluster that a session has ended. held is the epoch of the last claim
+// for which this node served it, 0 if there was none. A node that has claimed the client since
+// keeps its claim.
+func (n *cluster) sessionEnded(id string, held uint64) {
+	sessionEnd{n, id, held, n.term(), n.state.Owner(id)}.propose()
+}
+
+// sessionEnd has the command that ends a session, and what was true when the session ended.
+type sessionEnd struct {
+	n          *cluster
+	clientID   string
+	held       uint64
+	membership uint64
+	owner      *fsm.Owner // may be nil
+}
+
+// propose proposes the command. If the Replicator refuses it, the replicated log still has the
+// session. So propose tries again, for as long as the command cannot end a later session.
+func (e sessionEnd) propose() {
+	n := e.n
+	n.replicator.ProposeAsync(fsm.ReleaseCommand(e.clientID, e.held), func(_ any, err error) {
+		if err == nil || errors.Is(err, ErrResultUnknown) || n.isLeaving() {
+			return
+		}
+		n.spawn(func() {
+			if !n.sleep(storeRetryInterval) {
+				return
+			}
+			n.withinTerm(func() {
+				if e.isDue() {
+					e.propose()
+				}
+			})
+		})
+	})
+}
+
+// isDue reports whether the command would have an effect, and the ClientID was neither claimed nor
+// inherited since the session ended. The caller holds the membership.
+func (e sessionEnd) isDue() bool {
+	o := e.n.state.Owner(e.clientID)
+	return e.membership == e.n.term() && e.owner != nil &&
+		o.IsReleasedBy(e.n.name(), e.held) && o.Epoch == e.owner.Epoch &&
+		o.Since == e.owner.Since && o.Node == e.owner.Node
+}

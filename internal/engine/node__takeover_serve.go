@@ -1,0 +1,139 @@
+package engine
+
+import "context"
+
+// offer ends the client's connection on this node, and returns the subscriptions of its session.
+// On a clean start it ends the session. For stores, see handOver.
+func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
+	cleanStart, stores bool,
+) ([]byte, error) {
+	release, err := n.b.sessions.claim(id, ctx.Done())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if n.isSuperseded(id, epoch) {
+		return newAnswer(answerSuperseded), nil
+	}
+	s, err := n.currentSession(ctx, id, cleanStart)
+	if err != nil {
+		return nil, err
+	}
+	over := true
+	if s != nil {
+		if over, err = n.b.closeOldConn(ctx, s, cleanStart); err != nil {
+			return nil, err
+		}
+	}
+	// The client's last retained messages, including those of QoS 0, must be in the replicated
+	// log before it is connected to the other node.
+	agreed, cancel := context.WithTimeout(ctx, drainInputTimeout)
+	_ = n.rounds.awaitProposed(agreed)
+	cancel()
+	if s == nil {
+		return newAnswer(answerNoSession), nil
+	}
+	if over {
+		// When the client gets its CONNACK, no node should still route messages to the ended
+		// session. This is not worth an error.
+		_ = n.routes.awaitAllPropagated(ctx)
+		switch {
+		case cleanStart:
+		case s.isElsewhere():
+			err = errSessionBusy
+		default:
+			err = n.b.flushStore(ctx)
+		}
+		return newAnswer(answerNoSession), err
+	}
+	if !stores && n.storeRefuses() {
+		return newAnswer(answerStoreUnavailable), nil
+	}
+	return n.offerInOrder(ctx, s)
+}
+
+// offerInOrder returns the answer to callOffer when the next home can begin to collect messages
+// without changing their order [MQTT-4.6.0-5].
+func (n *clusterNode) offerInOrder(ctx context.Context, s *session) ([]byte, error) {
+	if err := n.learnFailedSequences(ctx, s); err != nil {
+		return nil, err
+	}
+	b, err := s.offer()
+	if err != nil {
+		return nil, err
+	}
+	// A SUBSCRIBE may have got no SUBACK. Without its route, the next home would collect messages
+	// that this node never gets, and put them behind later ones.
+	if err := n.awaitRoutes(ctx, s.unsharedSubscriptions()); err != nil {
+		return nil, err
+	}
+	return b, n.announceFailedSequences(ctx)
+}
+
+// currentSession is ownedSession, but first waits until a session that has just ended here is deleted from
+// the replicated state. On a clean start it does not look there.
+func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart bool) (*session, error) {
+	// An inherited session must not be created beside that of the new connection, which this node
+	// would then no longer find.
+	if err := n.awaitRestored(ctx, id); err != nil {
+		return nil, err
+	}
+	if s := n.b.sessions.get(id); s == nil || s.hasEnded() {
+		if s != nil {
+			if err := s.awaitCleared(ctx); err != nil {
+				return nil, err
+			}
+		}
+		if cleanStart {
+			return nil, nil
+		}
+		// The session may have ended a moment ago, and still be in the replicated state.
+		if err := n.b.flushStore(ctx); err != nil {
+			return nil, n.placement.wrapStoreError(err)
+		}
+	}
+	return n.ownedSession(ctx, id)
+}
+
+// transfer returns the whole session. The session stays here and collects messages until the
+// replicated log names the other node as its home. stores reports whether that node can write to
+// the shared store.
+func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
+	stores bool,
+) ([]byte, error) {
+	release, err := n.b.sessions.claim(id, ctx.Done())
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	if n.isSuperseded(id, epoch) {
+		return newAnswer(answerSuperseded), nil
+	}
+	s, err := n.currentSession(ctx, id, false)
+	if err != nil {
+		return nil, err
+	}
+	if s == nil {
+		return newAnswer(answerNoSession), nil
+	}
+	if err := s.awaitQuiescent(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.beginTransfer(); err != nil {
+		return nil, err
+	}
+	if err := n.forwarder.flushPeers(ctx); err != nil {
+		return nil, err
+	}
+	// gather may have ended by a loss that is still being applied. Step is that of the loss then.
+	return n.placement.transfer(ctx, s, n.state.Step(), stores)
+}
+
+// propagateDeliveries returns when the next home of a session knows which messages the session has had
+// that their publishers may repeat.
+func (n *clusterNode) propagateDeliveries(ctx context.Context) error {
+	if n.state.Delivered.IsEmpty() {
+		return nil
+	}
+	return n.replicator.Barrier(ctx)
+}
