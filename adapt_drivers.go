@@ -4,10 +4,13 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/node"
 )
 
 // engineStorage returns s as the engine calls it, or nil if s is nil.
-func engineStorage(s Storage) engine.Storage {
+func engineStorage(s Storage) kv.Storage {
 	switch s := s.(type) {
 	case nil:
 		return nil
@@ -22,7 +25,7 @@ func engineStorage(s Storage) engine.Storage {
 // the Storage lacks do nothing.
 type storageAdapter struct{ Storage }
 
-func (a storageAdapter) Commit(ctx context.Context, ops []engine.Op) error {
+func (a storageAdapter) Commit(ctx context.Context, ops []kv.Op) error {
 	return a.Storage.Commit(ctx, publicOps(ops))
 }
 
@@ -52,11 +55,11 @@ type fencedStorageAdapter struct {
 	fenced FencedStorage
 }
 
-func (a fencedStorageAdapter) CommitFenced(ctx context.Context, ops []engine.Op,
-	fences map[string]engine.Fence,
+func (a fencedStorageAdapter) CommitFenced(ctx context.Context, ops []kv.Op,
+	fences map[string]kv.Fence,
 ) (stale []string, err error) {
 	return a.fenced.CommitFenced(ctx, publicOps(ops),
-		convertValues(fences, func(f engine.Fence) Fence { return Fence(f) }))
+		convertValues(fences, func(f kv.Fence) Fence { return Fence(f) }))
 }
 
 func (a fencedStorageAdapter) Spaces(ctx context.Context, prefix string,
@@ -65,8 +68,8 @@ func (a fencedStorageAdapter) Spaces(ctx context.Context, prefix string,
 	return a.fenced.Spaces(ctx, prefix, fn)
 }
 
-func publicOps(ops []engine.Op) []Op {
-	return convertAll(ops, func(op engine.Op) Op { return Op(op) })
+func publicOps(ops []kv.Op) []Op {
+	return convertAll(ops, func(op kv.Op) Op { return Op(op) })
 }
 
 // newNode returns the engine of a node in the cluster c.
@@ -80,31 +83,31 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	if l, ok := c.(CommandLimiter); ok {
 		cfg.MaxCommand = l.MaxCommand
 	}
-	return engine.NewNode(cfg, clusterAdapter{c})
+	return node.NewNode(cfg, clusterAdapter{c})
 }
 
 // clusterAdapter converts the arguments of a Cluster.
 type clusterAdapter struct{ Cluster }
 
-func (a clusterAdapter) Self() (engine.Node, error) {
+func (a clusterAdapter) Self() (membership.Node, error) {
 	self, err := a.Cluster.Self()
-	return engine.Node(self), err
+	return membership.Node(self), err
 }
 
-func (a clusterAdapter) Run(ctx context.Context, self engine.Node,
-	update func(live []engine.Node),
+func (a clusterAdapter) Run(ctx context.Context, self membership.Node,
+	update func(live []membership.Node),
 ) error {
 	return a.Cluster.Run(ctx, Node(self), func(live []Node) {
-		update(convertAll(live, func(n Node) engine.Node { return engine.Node(n) }))
+		update(convertAll(live, func(n Node) membership.Node { return membership.Node(n) }))
 	})
 }
 
-func (a clusterAdapter) Start(ctx context.Context, self engine.Node, sm engine.StateMachine) error {
+func (a clusterAdapter) Start(ctx context.Context, self membership.Node, sm membership.StateMachine) error {
 	return a.Cluster.Start(ctx, Node(self), stateMachineAdapter{sm})
 }
 
-func (a clusterAdapter) SetPeers(live []engine.Node) {
-	a.Cluster.SetPeers(convertAll(live, func(n engine.Node) Node { return Node(n) }))
+func (a clusterAdapter) SetPeers(live []membership.Node) {
+	a.Cluster.SetPeers(convertAll(live, func(n membership.Node) Node { return Node(n) }))
 }
 
 func (a clusterAdapter) Yield(ctx context.Context) error {
@@ -115,16 +118,16 @@ func (a clusterAdapter) Yield(ctx context.Context) error {
 }
 
 // stateMachineAdapter converts the arguments of the node's StateMachine.
-type stateMachineAdapter struct{ engine.StateMachine }
+type stateMachineAdapter struct{ membership.StateMachine }
 
-func (a stateMachineAdapter) Admits(n Node) error { return a.StateMachine.Admits(engine.Node(n)) }
+func (a stateMachineAdapter) Admits(n Node) error { return a.StateMachine.Admits(membership.Node(n)) }
 
 func (a stateMachineAdapter) NodeUp(index uint64, n Node) {
-	a.StateMachine.NodeUp(index, engine.Node(n))
+	a.StateMachine.NodeUp(index, membership.Node(n))
 }
 
 func (a stateMachineAdapter) NodeDown(index uint64, n Node, successor string) {
-	a.StateMachine.NodeDown(index, engine.Node(n), successor)
+	a.StateMachine.NodeDown(index, membership.Node(n), successor)
 }
 
 func (a stateMachineAdapter) Serve(ctx context.Context, from string,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -183,7 +184,7 @@ func (h *hooks) toEngine() engine.Hooks {
 		e.SessionEnded = append(e.SessionEnded, o.SessionEnded)
 	}
 	for _, o := range h.dropped {
-		e.Dropped = append(e.Dropped, func(d engine.DroppedEvent) {
+		e.Dropped = append(e.Dropped, func(d metrics.DroppedEvent) {
 			o.MessageDropped(DroppedEvent{
 				ClientID: d.ClientID, TopicName: d.TopicName, QoS: d.QoS,
 				Reason: DropReason(d.Reason),

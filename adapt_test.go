@@ -10,7 +10,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -69,50 +74,50 @@ func TestConversionsCopyEveryField(t *testing.T) {
 	requireCopiesAll(t, (*ClientLimits).toEngine)
 	requireCopiesAll(t, (*ConnectionLimits).toEngine)
 	requireCopiesAll(t, (*RateLimits).toEngine)
-	requireCopiesAll(t, func(m *engine.Metrics) Metrics { return publicMetrics(*m) })
+	requireCopiesAll(t, func(m *metrics.Snapshot) Metrics { return publicMetrics(*m) })
 }
 
 // The adapters convert enumerations by their values.
 func TestConstantsEqualTheInternalOnes(t *testing.T) {
 	for public, internal := range map[any]any{
-		DropExpired:       engine.DropExpired,
-		DropTooLarge:      engine.DropTooLarge,
-		DropQueueFull:     engine.DropQueueFull,
-		DropSlowConsumer:  engine.DropSlowConsumer,
-		DropRefused:       engine.DropRefused,
-		DropSessionEnded:  engine.DropSessionEnded,
-		DropPeerQueueFull: engine.DropPeerQueueFull,
-		DropNotServing:    engine.DropNotServing,
-		DropStoreAway:     engine.DropStoreAway,
-		DropNotAuthorized: engine.DropNotAuthorized,
-		DropRateLimited:   engine.DropRateLimited,
-		DropIntercepted:   engine.DropIntercepted,
-		DropBrokerFull:    engine.DropBrokerFull,
-		DropMemory:        engine.DropMemory,
-		DropOverLimit:     engine.DropOverLimit,
-		DropOffline:       engine.DropOffline,
+		DropExpired:       metrics.DropExpired,
+		DropTooLarge:      metrics.DropTooLarge,
+		DropQueueFull:     metrics.DropQueueFull,
+		DropSlowConsumer:  metrics.DropSlowConsumer,
+		DropRefused:       metrics.DropRefused,
+		DropSessionEnded:  metrics.DropSessionEnded,
+		DropPeerQueueFull: metrics.DropPeerQueueFull,
+		DropNotServing:    metrics.DropNotServing,
+		DropStoreAway:     metrics.DropStoreAway,
+		DropNotAuthorized: metrics.DropNotAuthorized,
+		DropRateLimited:   metrics.DropRateLimited,
+		DropIntercepted:   metrics.DropIntercepted,
+		DropBrokerFull:    metrics.DropBrokerFull,
+		DropMemory:        metrics.DropMemory,
+		DropOverLimit:     metrics.DropOverLimit,
+		DropOffline:       metrics.DropOffline,
 		QueueWait:         engine.QueueWait,
 		QueueDropNewest:   engine.QueueDropNewest,
 		QueueDropOldest:   engine.QueueDropOldest,
-		DurabilityDefault: engine.DurabilityDefault,
-		DurabilityMemory:  engine.DurabilityMemory,
-		DurabilityQuorum:  engine.DurabilityQuorum,
-		DurabilityFsync:   engine.DurabilityFsync,
+		DurabilityDefault: ack.DurabilityDefault,
+		DurabilityMemory:  ack.DurabilityMemory,
+		DurabilityQuorum:  ack.DurabilityQuorum,
+		DurabilityFsync:   ack.DurabilityFsync,
 		SharedLocalFirst:  engine.SharedLocalFirst,
 		SharedRoundRobin:  engine.SharedRoundRobin,
 		SharedRandom:      engine.SharedRandom,
 		SharedSticky:      engine.SharedSticky,
 		SharedByClient:    engine.SharedByClient,
 		SharedLeastLoaded: engine.SharedLeastLoaded,
-		RateWait:          engine.RateWait,
-		RateRefuse:        engine.RateRefuse,
-		RateDisconnect:    engine.RateDisconnect,
+		RateWait:          admission.RateWait,
+		RateRefuse:        admission.RateRefuse,
+		RateDisconnect:    admission.RateDisconnect,
 		ActionPublish:     engine.ActionPublish,
 		ActionSubscribe:   engine.ActionSubscribe,
-		SessionsInLog:     engine.SessionsInLog,
-		SessionsInStore:   engine.SessionsInStore,
-		AttributeRun:      engine.AttributeRun,
-		AttributeSessions: engine.AttributeSessions,
+		SessionsInLog:     membership.SessionsInLog,
+		SessionsInStore:   membership.SessionsInStore,
+		AttributeRun:      membership.AttributeRun,
+		AttributeSessions: membership.AttributeSessions,
 		DefaultDrainRate:  engine.DefaultDrainRate,
 	} {
 		require.EqualValues(t, internal, public)
@@ -124,31 +129,31 @@ func TestErrorsMatchOnBothSides(t *testing.T) {
 		return fmt.Errorf("outer: %w", errors.Join(errors.New("other"), err))
 	}
 	t.Run("leaving the broker", func(t *testing.T) {
-		internal := &engine.Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}
+		internal := &errs.Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}
 		require.IsType(t, &Error{}, publicError(internal))
 		found, ok := errors.AsType[*Error](publicError(wrap(internal)))
 		require.True(t, ok)
 		require.Equal(t, &Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}, found)
 
-		require.Equal(t, &HeldBack{For: time.Second}, publicError(&engine.HeldBack{For: time.Second}))
+		require.Equal(t, &HeldBack{For: time.Second}, publicError(&errs.HeldBack{For: time.Second}))
 	})
 	t.Run("entering the broker", func(t *testing.T) {
-		found, ok := engine.As[*engine.Error](wrap(&Error{ReasonCode: packets.Banned}))
+		found, ok := errs.As[*errs.Error](wrap(&Error{ReasonCode: packets.Banned}))
 		require.True(t, ok)
 		require.Equal(t, packets.Banned, found.ReasonCode)
 
-		held, ok := engine.As[*engine.HeldBack](wrap(&HeldBack{For: time.Second}))
+		held, ok := errs.As[*errs.HeldBack](wrap(&HeldBack{For: time.Second}))
 		require.True(t, ok)
 		require.Equal(t, time.Second, held.For)
 
-		_, ok = engine.As[*engine.Error](wrap(ErrClosed))
+		_, ok = errs.As[*errs.Error](wrap(ErrClosed))
 		require.False(t, ok)
 	})
 	t.Run("the outermost counts", func(t *testing.T) {
 		inner, outer := packets.Banned, packets.ServerBusy
 		require.Equal(t, outer, ReasonCodeOf(
-			&Error{ReasonCode: outer, Err: &engine.Error{ReasonCode: inner}}, 0))
+			&Error{ReasonCode: outer, Err: &errs.Error{ReasonCode: inner}}, 0))
 		require.Equal(t, outer, ReasonCodeOf(
-			&engine.Error{ReasonCode: outer, Err: &Error{ReasonCode: inner}}, 0))
+			&errs.Error{ReasonCode: outer, Err: &Error{ReasonCode: inner}}, 0))
 	})
 }

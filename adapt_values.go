@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"log/slog"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/metrics"
 )
 
 // Public types are declared in this package, so that their documentation shows their fields. The
@@ -27,7 +30,7 @@ func (c *config) toEngine() engine.Config {
 		Limits:           c.limits.toEngine(),
 		ConnectionLimits: c.connLimits.toEngine(),
 		RateLimits:       c.rateLimits.toEngine(),
-		Flapping:         (*engine.Flapping)(c.flapping),
+		Flapping:         (*admission.Flapping)(c.flapping),
 		Totals:           engine.TotalLimits(c.totals),
 		TenantOf:         c.tenantOf,
 		MemoryLimit:      c.memoryLimit,
@@ -52,7 +55,7 @@ func (m *Message) toEngine() engine.Message {
 		Retain:     m.Retain,
 		Properties: m.Properties,
 		Publisher:  m.Publisher,
-		Durability: engine.Durability(m.Durability),
+		Durability: ack.Durability(m.Durability),
 	}
 }
 
@@ -69,9 +72,9 @@ func publicMessage(m *engine.Message) Message {
 	}
 }
 
-func (d *Durabilities) toEngine() engine.Durabilities {
-	convert := func(d Durability) engine.Durability { return engine.Durability(d) }
-	return engine.Durabilities{
+func (d *Durabilities) toEngine() ack.Durabilities {
+	convert := func(d Durability) ack.Durability { return ack.Durability(d) }
+	return ack.Durabilities{
 		Broker:    convert(d.Broker),
 		Listeners: convertValues(d.Listeners, convert),
 		Topics:    convertValues(d.Topics, convert),
@@ -147,9 +150,9 @@ func (l *ClientLimits) toEngine() *engine.ClientLimits {
 	return limits
 }
 
-func (l *ConnectionLimits) toEngine() engine.ConnectionLimits {
-	convert := func(l ConnectionLimit) engine.ConnectionLimit { return engine.ConnectionLimit(l) }
-	return engine.ConnectionLimits{
+func (l *ConnectionLimits) toEngine() admission.ConnectionLimits {
+	convert := func(l ConnectionLimit) admission.ConnectionLimit { return admission.ConnectionLimit(l) }
+	return admission.ConnectionLimits{
 		Broker:    convert(l.Broker),
 		Listener:  convert(l.Listener),
 		Listeners: convertValues(l.Listeners, convert),
@@ -158,26 +161,26 @@ func (l *ConnectionLimits) toEngine() engine.ConnectionLimits {
 	}
 }
 
-func (l *RateLimits) toEngine() engine.RateLimits {
-	convert := func(l RateLimit) engine.RateLimit { return l.toEngine() }
-	return engine.RateLimits{
+func (l *RateLimits) toEngine() admission.RateLimits {
+	convert := func(l RateLimit) admission.RateLimit { return l.toEngine() }
+	return admission.RateLimits{
 		Client:    convert(l.Client),
 		Listener:  convert(l.Listener),
 		Listeners: convertValues(l.Listeners, convert),
 	}
 }
 
-func (l *RateLimit) toEngine() engine.RateLimit {
-	return engine.RateLimit{
+func (l *RateLimit) toEngine() admission.RateLimit {
+	return admission.RateLimit{
 		MessagesPerSecond: l.MessagesPerSecond,
 		MessagesBurst:     l.MessagesBurst,
 		BytesPerSecond:    l.BytesPerSecond,
 		BytesBurst:        l.BytesBurst,
-		Action:            engine.RateAction(l.Action),
+		Action:            admission.RateAction(l.Action),
 	}
 }
 
-func publicMetrics(m engine.Metrics) Metrics {
+func publicMetrics(m metrics.Snapshot) Metrics {
 	dropped := make(map[DropReason]uint64, len(m.Dropped))
 	for reason, n := range m.Dropped {
 		dropped[DropReason(reason)] = n

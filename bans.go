@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/admission"
 )
 
 // Ban describes which clients a ban excludes: those with one ClientID, one principal, or an
@@ -34,14 +34,14 @@ type Ban struct {
 // if sessions do. There can be at most 100,000 bans; further ones fail with Quota exceeded
 // (0x97).
 func (b *Broker) Ban(ctx context.Context, ban Ban) error {
-	_, err := b.engine.ChangeBan(ctx, engine.Ban(ban), false)
+	_, err := b.engine.ChangeBan(ctx, admission.Ban(ban), false)
 	return publicError(err)
 }
 
 // Unban removes the ban of the same clients, and reports whether there was one. It ignores
 // Until and Reason.
 func (b *Broker) Unban(ctx context.Context, ban Ban) (found bool, err error) {
-	found, err = b.engine.ChangeBan(ctx, engine.Ban(ban), true)
+	found, err = b.engine.ChangeBan(ctx, admission.Ban(ban), true)
 	return found, publicError(err)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -183,8 +184,8 @@ func (h *BridgeHost) KeepEvent(ctx context.Context, m Message) error {
 
 // Drop counts a message from the other system as dropped, because it cannot be published.
 func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) {
-	h.b.engine.Drop(engine.DroppedEvent{
-		ClientID: h.id, TopicName: topicName, QoS: qos, Reason: engine.DropReason(reason),
+	h.b.engine.Drop(metrics.DroppedEvent{
+		ClientID: h.id, TopicName: topicName, QoS: qos, Reason: metrics.DropReason(reason),
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/sys"
 )
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
@@ -129,5 +130,5 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 // Version returns the version of this module in the running program, or "(devel)" if it is
 // unknown.
 func Version() string {
-	return engine.Version()
+	return sys.Version()
 }

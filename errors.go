@@ -3,41 +3,41 @@ package shoal
 import (
 	"errors"
 
-	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Errors of this package and of drivers match these values with errors.Is.
 var (
 	// ErrClosed means that the broker, or the object that was called, has been closed.
-	ErrClosed = engine.ErrClosed
+	ErrClosed = errs.ErrClosed
 	// ErrNotStarted means that the broker has not been started.
-	ErrNotStarted = engine.ErrNotStarted
+	ErrNotStarted = errs.ErrNotStarted
 	// ErrStarted means that Start or Run was called a second time.
-	ErrStarted = engine.ErrStarted
+	ErrStarted = errs.ErrStarted
 	// ErrStorageClosed means that Commit or Scan was called after Close.
-	ErrStorageClosed = engine.ErrStorageClosed
+	ErrStorageClosed = errs.ErrStorageClosed
 	// ErrNotReplicated means that a command was not committed to the replicated log.
-	ErrNotReplicated = engine.ErrNotReplicated
+	ErrNotReplicated = errs.ErrNotReplicated
 	// ErrCommandTooLarge means that a command exceeds the size limit of the replicated log, so
 	// that repeating it is useless. The error also matches ErrNotReplicated.
-	ErrCommandTooLarge = engine.ErrCommandTooLarge
+	ErrCommandTooLarge = errs.ErrCommandTooLarge
 	// ErrResultUnknown means that a command was committed and applied, but its result is
 	// unknown, because this node received it as part of a snapshot. The error also matches
 	// ErrNotReplicated.
-	ErrResultUnknown = engine.ErrResultUnknown
+	ErrResultUnknown = errs.ErrResultUnknown
 	// ErrNodeLost means that the cluster has given up the node to which a message was sent.
-	ErrNodeLost = engine.ErrNodeLost
+	ErrNodeLost = errs.ErrNodeLost
 	// ErrNotServing means that this node has no lease, because it cannot reach the majority of
 	// its cluster.
-	ErrNotServing = engine.ErrNotServing
+	ErrNotServing = errs.ErrNotServing
 	// ErrQueueFull means that a queue has reached its limit.
-	ErrQueueFull = engine.ErrQueueFull
+	ErrQueueFull = errs.ErrQueueFull
 	// ErrTakenOver means that another Subscription with the same Name, on this or another node,
 	// has taken over the session. Subscribe again to wait until the session is free.
-	ErrTakenOver = engine.ErrTakenOver
+	ErrTakenOver = errs.ErrTakenOver
 	// ErrSlowConsumer means that a client did not read the data that was sent to it in time.
-	ErrSlowConsumer = engine.ErrSlowConsumer
+	ErrSlowConsumer = errs.ErrSlowConsumer
 )
 
 // Error is an error with an MQTT reason code. Authenticators, authorizers and interceptors
@@ -58,7 +58,7 @@ type Error struct {
 
 // Error implements error.
 func (e *Error) Error() string {
-	return (*engine.Error)(e).Error()
+	return (*errs.Error)(e).Error()
 }
 
 // Unwrap returns Err.
@@ -67,19 +67,19 @@ func (e *Error) Unwrap() error { return e.Err }
 // ReasonCodeOf returns the reason code in err, or in an error that err wraps. It returns
 // otherwise if there is none, or if the code is below 0x80 and so does not stand for a failure.
 func ReasonCodeOf(err error, otherwise packets.ReasonCode) packets.ReasonCode {
-	return engine.ReasonCodeOf(err, otherwise)
+	return errs.ReasonCodeOf(err, otherwise)
 }
 
 // The internal packages have their own Error and HeldBack, with the same fields. From here on,
 // each matches its counterpart in errors.As, however deeply it is wrapped.
-func init() { engine.RegisterPublic(publicError, asInternal) }
+func init() { errs.RegisterPublic(publicError, asInternal) }
 
 // publicError converts an error that has an internal type. It does not unwrap err.
 func publicError(err error) error {
 	switch e := err.(type) { //nolint:errorlint // wrapped errors convert in errors.As
-	case *engine.Error:
+	case *errs.Error:
 		return (*Error)(e)
-	case *engine.HeldBack:
+	case *errs.HeldBack:
 		return (*HeldBack)(e)
 	}
 	return err
@@ -88,13 +88,13 @@ func publicError(err error) error {
 // asInternal is errors.As for a target of an internal type. It finds public errors too.
 func asInternal(err error, target any) (found bool) {
 	switch target := target.(type) {
-	case **engine.Error:
+	case **errs.Error:
 		e, found := errors.AsType[*Error](err)
-		*target = (*engine.Error)(e)
+		*target = (*errs.Error)(e)
 		return found
-	case **engine.HeldBack:
+	case **errs.HeldBack:
 		e, found := errors.AsType[*HeldBack](err)
-		*target = (*engine.HeldBack)(e)
+		*target = (*errs.HeldBack)(e)
 		return found
 	}
 	return false

@@ -1,7 +1,7 @@
 package shoal
 
 import (
-	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/inproc"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -26,7 +26,7 @@ type Message struct {
 	// set in messages that the broker passes to the program.
 	Durability Durability
 
-	delivery *engine.Delivery // nil unless the program acknowledges the message
+	delivery *inproc.Delivery // nil unless the program acknowledges the message
 }
 
 // Acknowledge tells the session that the program has handled a message, so that it is not

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -98,7 +98,7 @@ type Fence struct{ Epoch, Step uint64 }
 
 // Compare returns -1 if f is less than g, 0 if they are equal, and 1 if f is greater.
 func (f Fence) Compare(g Fence) int {
-	return engine.Fence(f).Compare(engine.Fence(g))
+	return kv.Fence(f).Compare(kv.Fence(g))
 }
 
 // FencedStorage is a [Storage] that all nodes of a cluster can share.

@@ -42,7 +42,7 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	b := New(Config{})
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
-	online := func(s *session, is bool) {
+	online := func(s *Session, is bool) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.setOnline(is)
@@ -52,14 +52,14 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 		sub, err := b.parseSubscription(&packets.Subscription{TopicFilter: name, QoS: 1}, nil)
 		require.NoError(t, err)
 		sub.s = b.newSession("s")
-		sub.s.expiry = neverExpires
+		sub.s.expiry = NeverExpires
 		_, err = sub.s.subscribe(sub)
 		require.NoError(t, err)
 		online(sub.s, true)
 	}
 	synctest.Wait() // wakeGroups has seen the new members, and will not hand the message on
 	sc := b.batchFor(&Message{TopicName: "t", QoS: 1}, "")
-	first := b.groups.get(name).pick(chooser{}) // as in deliverShared
+	first := b.groups.Get(name).pick(Chooser{}) // as in DeliverShared
 	online(first.s, false)                      // as in detach
 	first.s.redeliverGroups()                   // as in detach
 	taken := b.deliverMember(sc, first, name)

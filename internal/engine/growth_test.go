@@ -16,11 +16,11 @@ import (
 // ten thousand times as slow.
 
 // unconnected returns a broker that was not started, with n disconnected sessions.
-func unconnected(t testing.TB, n int) (b *Broker, list []*session) {
+func unconnected(t testing.TB, n int) (b *Broker, list []*Session) {
 	b = New(Config{})
 	for i := range n {
 		s := b.newSession(fmt.Sprint("s", i))
-		s.enter(phaseOwned)
+		s.enter(PhaseOwned)
 		b.sessions.put(s)
 		list = append(list, s)
 	}
@@ -32,27 +32,27 @@ func unconnected(t testing.TB, n int) (b *Broker, list []*session) {
 func groupOfMany(t testing.TB) growth.Work {
 	return func(n int) func() {
 		b, sessions := unconnected(t, n)
-		subs := make([]*subscription, n)
+		subs := make([]*Subscription, n)
 		const name = "$share/g/t"
 		return func() {
 			for i, s := range sessions {
 				for range 2 {
-					sub := &subscription{s: s, filter: name, match: "t", qos: 1, shared: true}
+					sub := &Subscription{s: s, filter: name, match: "t", qos: 1, shared: true}
 					_, err := s.subscribe(sub)
 					require.NoError(t, err)
 					subs[i] = sub
 				}
 			}
-			g := b.groups.get(name)
-			come := func(online bool, s *session) {
+			g := b.groups.Get(name)
+			come := func(online bool, s *Session) {
 				s.mu.Lock()
 				s.setOnline(online)
 				s.mu.Unlock()
 			}
 			for i, s := range sessions {
 				come(true, s)
-				if g.count() != (fsm.Members{All: n, Online: 1, Keep: n - 1}) ||
-					g.pick(chooser{}) != subs[i] {
+				if g.Count() != (fsm.Members{All: n, Online: 1, Keep: n - 1}) ||
+					g.pick(Chooser{}) != subs[i] {
 					panic("one is online")
 				}
 				come(false, s)
@@ -60,7 +60,7 @@ func groupOfMany(t testing.TB) growth.Work {
 			for i := range sessions {
 				sessions[n-1-i].unsubscribe(name)
 			}
-			if b.groups.get(name) != nil {
+			if b.groups.Get(name) != nil {
 				panic("all have left")
 			}
 		}
@@ -71,10 +71,10 @@ func groupOfMany(t testing.TB) growth.Work {
 func sysOfMany(t testing.TB) growth.Work {
 	return func(n int) func() {
 		b, _ := unconnected(t, n)
-		b.sys.started = time.Now()
+		*b.sys.Internals().Started = time.Now()
 		return func() {
 			for range n {
-				if len(b.sys.messages("$SYS/broker/uptime", time.Now())) != 1 {
+				if len(b.sys.Messages("$SYS/broker/uptime", time.Now())) != 1 {
 					panic("there is one")
 				}
 			}

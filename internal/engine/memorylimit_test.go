@@ -9,7 +9,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/memory"
+	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -73,11 +75,11 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 		})
 		old.ExpectClosed()
 		err := b.Publish(t.Context(), Message{TopicName: "t", QoS: 1})
-		require.Equal(t, packets.QuotaExceeded, ReasonCodeOf(err, 0))
+		require.Equal(t, packets.QuotaExceeded, errs.ReasonCodeOf(err, 0))
 		pub.Quiesce()
 		sub.ExpectQuiet()
 		m := b.Metrics()
-		require.EqualValues(t, 4, m.Dropped[DropMemory])
+		require.EqualValues(t, 4, m.Dropped[metrics.DropMemory])
 		require.EqualValues(t, 950, m.MemoryUsed)
 		require.EqualValues(t, 1000, m.MemoryLimit)
 		require.EqualValues(t, 7, m.Refused["memory"])

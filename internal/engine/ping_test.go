@@ -15,13 +15,13 @@ func TestOldConnectionAnswersNoPing(t *testing.T) {
 	b := New(Config{})
 	s := b.newSession("client")
 	_, server := net.Pipe()
-	c := newConn(b, server, InProcess)
+	c := NewConn(b, server, InProcess)
 	c.s, s.conn = s, c
-	sc := b.newBatch()
+	sc := b.NewBatch()
 	_, goesOn := c.handlePing(sc)
 	require.True(t, goesOn)
 	require.Equal(t, len(pingResp), c.out.Len())
-	s.conn = &conn{b: b, s: s}
+	s.conn = &Conn{b: b, s: s}
 	end, goesOn := c.handlePing(sc)
 	require.False(t, goesOn)
 	require.Equal(t, packets.SessionTakenOver, end.code)

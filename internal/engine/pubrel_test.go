@@ -16,12 +16,12 @@ func TestPubRelsKeepTheirOrder(t *testing.T) {
 	b := New(Config{})
 	one, other := net.Pipe()
 	defer func() { _, _ = one.Close(), other.Close() }()
-	c := newConn(b, one, InProcess)
+	c := NewConn(b, one, InProcess)
 	c.writing = true // what leaves stays in the outbox
-	s := &session{b: b, conn: c}
-	var rels []*pendingPubRel
+	s := &Session{b: b, conn: c}
+	var rels []*PendingPubRel
 	for id := range uint16(4) {
-		rel := &pendingPubRel{packet: packets.AppendAck(nil, packets.TypePubRel, packets.V5, 1+id,
+		rel := &PendingPubRel{packet: packets.AppendAck(nil, packets.TypePubRel, packets.V5, 1+id,
 			packets.Success)}
 		rels = append(rels, rel)
 		c.pubRels = append(c.pubRels, rel)

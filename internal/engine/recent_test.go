@@ -10,19 +10,19 @@ import (
 
 func TestRecentIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r recent[int]
+		var r Recent[int]
 		for i := range recentLimit + 10 {
-			r.add(i)
-			r.add(i)
+			r.Add(i)
+			r.Add(i)
 		}
 		require.Len(t, r.until, recentLimit)
-		require.False(t, r.has(9))
-		require.True(t, r.has(10))
-		time.Sleep(rerouteTimeout)
-		require.False(t, r.has(10))
-		r.add(0)
+		require.False(t, r.Has(9))
+		require.True(t, r.Has(10))
+		time.Sleep(RerouteTimeout)
+		require.False(t, r.Has(10))
+		r.Add(0)
 		time.Sleep(time.Second)
-		r.add(1)
+		r.Add(1)
 		require.Equal(t, []int{0, 1}, r.order, "those that are too old are gone")
 	})
 }

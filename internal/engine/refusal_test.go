@@ -9,24 +9,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // withUnfinishedMessage returns a connection whose first message waits for first.finish.
-func withUnfinishedMessage(t *testing.T, version packets.Version) (c *conn, sc *batch,
-	first *pending,
+func withUnfinishedMessage(t *testing.T, version packets.Version) (c *Conn, sc *Batch,
+	first *ack.Pending,
 ) {
 	t.Helper()
 	b := New(Config{})
 	s := b.newSession("client")
 	_, server := net.Pipe()
-	c = newConn(b, server, InProcess)
+	c = NewConn(b, server, InProcess)
 	c.s, c.version, s.conn = s, version, c
-	sc = b.newBatch()
+	sc = b.NewBatch()
 	sc.conn = c
-	first = new(routed).pending()
-	first.add()
-	c.ackPublish(sc, ackSlot{id: 1, typ: packets.TypePubAck}, first)
+	first = new(Routed).Pending()
+	first.Add()
+	c.ackPublish(sc, AckSlot{ID: 1, Typ: packets.TypePubAck}, first)
 	return c, sc, first
 }
 
@@ -58,18 +60,18 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, sc, first := withUnfinishedMessage(t, tc.version)
-				second := new(routed).pending()
+				second := new(Routed).Pending()
 				if tc.early {
 					p := &packets.Publish{QoS: 1, PacketID: 2}
 					_, goesOn := c.refusedPublish(sc, p, tc.code)
 					require.True(t, goesOn)
 				} else {
-					second.add()
-					second.finish(tc.code)
+					second.Add()
+					second.Finish(tc.code)
 					if tc.unfinished {
-						second.add()
+						second.Add()
 					}
-					c.ackPublish(sc, ackSlot{id: 2, typ: tc.answer}, second)
+					c.ackPublish(sc, AckSlot{ID: 2, Typ: tc.answer}, second)
 				}
 				var end connEnd
 				accepted := make(chan bool, 1)
@@ -84,7 +86,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				_, open := c.isOpen()
 				require.Equal(t, !tc.comesAgain, open, "for messages with QoS 0")
 				require.Nil(t, c.closing.Load(), "the first message can still be acknowledged")
-				first.finish(packets.Success)
+				first.Finish(packets.Success)
 				require.Equal(t, !tc.comesAgain, <-accepted)
 				if tc.comesAgain {
 					require.Equal(t, tc.code, end.code)
@@ -114,7 +116,7 @@ func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 		end, goesOn := publish(3, packets.Success)
 		require.False(t, goesOn)
 		require.Equal(t, packets.ServerBusy, end.code)
-		require.Equal(t, leaseWait, time.Since(began))
+		require.Equal(t, membership.LeaseWait, time.Since(began))
 	})
 }
 
@@ -122,9 +124,9 @@ func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 // publisher looks for members whose messages must be stored.
 func TestMembersLeaveWhileTheStoreIsAskedFor(t *testing.T) {
 	b := New(Config{})
-	var members []*subscription
+	var members []*Subscription
 	for _, id := range []string{"one", "two"} {
-		sub := &subscription{
+		sub := &Subscription{
 			s: b.newSession(id), filter: "$share/g/t", match: "t", qos: 1, shared: true,
 		}
 		members = append(members, sub)
@@ -135,7 +137,7 @@ func TestMembersLeaveWhileTheStoreIsAskedFor(t *testing.T) {
 	lasts := make(chan any, 1)
 	go func() {
 		defer func() { lasts <- recover() }()
-		mustStoreFor(b.groups.get("$share/g/t"), &routed{})
+		mustStoreFor(b.groups.Get("$share/g/t"), &Routed{})
 	}()
 	for range 1000 { // until it waits for the session
 		runtime.Gosched()

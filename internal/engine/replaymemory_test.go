@@ -29,7 +29,7 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 		}
 		publish(0)
 		var old []weak.Pointer[core.Message]
-		b.retainedStore.match("#", func(_ string, m *core.Message) bool {
+		b.retainedStore.Match("#", func(_ string, m *core.Message) bool {
 			old = append(old, weak.Make(m))
 			return true
 		})

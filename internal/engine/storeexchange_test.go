@@ -8,17 +8,18 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // commits is a store that records the number of changes in each commit.
 type commits struct {
-	Storage
+	kv.Storage
 	sizes []int
 }
 
-func (c *commits) Commit(_ context.Context, ops []Op) error {
+func (c *commits) Commit(_ context.Context, ops []kv.Op) error {
 	c.sizes = append(c.sizes, len(ops))
 	return nil
 }
@@ -36,24 +37,24 @@ func TestNoCommitBeginsWithinAnExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Config{})
 		store := new(commits)
-		j := newWriter(store, b.log)
+		j := kv.NewWriter(store, b.log)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go j.run(ctx)
-		j.beginAtomic()
-		j.write(Op{Space: "s", Key: []byte("message")})
+		go j.Run(ctx)
+		j.BeginAtomic()
+		j.Write(kv.Op{Space: "s", Key: []byte("message")})
 		next := false
 		synctest.Wait()
 		go func() {
-			j.beginAtomic()
-			defer j.endAtomic()
+			j.BeginAtomic()
+			defer j.EndAtomic()
 			next = true
 		}()
 		synctest.Wait()
 		require.Empty(t, store.sizes)
 		require.False(t, next, "the commit must not wait for later exchanges")
-		j.write(Op{Space: "s", Key: []byte("identifier")})
-		j.endAtomic()
+		j.Write(kv.Op{Space: "s", Key: []byte("identifier")})
+		j.EndAtomic()
 		synctest.Wait()
 		require.Equal(t, []int{2}, store.sizes)
 		require.True(t, next)
@@ -80,18 +81,18 @@ func TestPublishIsAnExchange(t *testing.T) {
 		pub := client("pub")
 		synctest.Wait()
 		j := b.localWriter
-		j.mu.Lock()
-		j.groups.cut = make(chan struct{})
-		j.mu.Unlock()
+		j.Internals().Mu.Lock()
+		*j.Internals().Groups.Internals().Cut = make(chan struct{})
+		j.Internals().Mu.Unlock()
 		pub.Send(&packets.Publish{QoS: 2, TopicName: "t", PacketID: 1})
 		pub.ExpectNothing(time.Minute)
-		s := b.sessions.get("sub")
+		s := b.sessions.Get("sub")
 		s.mu.Lock()
 		require.Zero(t, s.queue.Len())
 		s.mu.Unlock()
-		j.mu.Lock()
-		j.resumeGroups()
-		j.mu.Unlock()
+		j.Internals().Mu.Lock()
+		j.Internals().ResumeGroups()
+		j.Internals().Mu.Unlock()
 		pub.Expect(packets.TypePubRec)
 	})
 }

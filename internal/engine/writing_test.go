@@ -9,7 +9,7 @@ import (
 // TestMessagesOfManyPublishersLeaveTogether checks when a connection leaves writing to a separate
 // goroutine, which combines the messages of several publishers.
 func TestMessagesOfManyPublishersLeaveTogether(t *testing.T) {
-	var c conn
+	var c Conn
 	for _, w := range []struct {
 		publisher uint64
 		after     int64 // the last one
@@ -29,9 +29,9 @@ func TestMessagesOfManyPublishersLeaveTogether(t *testing.T) {
 // TestBatchesOfAnotherNodeAreOfPublishersOfTheirOwn checks which messages count as those of one
 // publisher for this decision.
 func TestBatchesOfAnotherNodeAreOfPublishersOfTheirOwn(t *testing.T) {
-	client := batch{conn: &conn{s: &session{number: 7}}}
+	client := Batch{conn: &Conn{s: &Session{number: 7}}}
 	require.EqualValues(t, 7, client.publisher())
-	require.Zero(t, new(batch).publisher(), "the program's own messages")
-	batch := batch{routed: routed{senderIndex: 3, id: msgID{Number: 11}}}
+	require.Zero(t, new(Batch).publisher(), "the program's own messages")
+	batch := Batch{routed: Routed{senderIndex: 3, id: MsgID{Number: 11}}}
 	require.EqualValues(t, 11, batch.publisher())
 }

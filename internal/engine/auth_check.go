@@ -1,0 +1,389 @@
+package engine
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/routes"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// authCache has the decisions of the Authorizer for the client's recent topics.
+type authCache struct {
+	epoch   uint32
+	until   time.Time
+	decided map[authKey]verdict
+}
+
+// verdict is the answer of the Authorizer: Success, or the reason code of a refusal.
+type verdict struct {
+	code   packets.ReasonCode
+	reason string
+}
+
+type authKey struct {
+	topic  string
+	qos    packets.QoS
+	retain bool
+}
+
+const (
+	authCacheSize = 64
+	authCacheTime = time.Minute
+)
+
+// mayPublish returns the answer of the Authorizer, from the cache if possible.
+func (c *Conn) mayPublish(sc *Batch, p *packets.Publish) packets.ReasonCode {
+	a := &c.authCache
+	if epoch := c.b.authzEpoch.Load(); a.decided == nil || a.epoch != epoch ||
+		sc.now.After(a.until) || len(a.decided) >= authCacheSize {
+		*a = authCache{
+			epoch: epoch, until: sc.now.Add(authCacheTime),
+			decided: make(map[authKey]verdict),
+		}
+	}
+	key := authKey{p.TopicName, p.QoS, p.Retain}
+	v, known := a.decided[key]
+	if !known {
+		sc.Flush()
+		err := c.b.authorize(c.context(), &AccessRequest{
+			ClientID: c.clientID, Principal: c.principal, Action: ActionPublish,
+			Topic: strings.Clone(p.TopicName), QoS: p.QoS, Retain: p.Retain,
+		})
+		if err != nil {
+			v = verdict{errs.ReasonCodeOf(err, packets.NotAuthorized), errs.ReasonStringOf(err)}
+		}
+		if v.code != packets.ServerUnavailable {
+			// ServerUnavailable is not cached: the next message asks again
+			key.topic = strings.Clone(key.topic)
+			a.decided[key] = v
+		}
+	}
+	sc.reason = v.reason
+	return v.code
+}
+
+func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
+	if b.access.Authorize == nil {
+		return nil
+	}
+	return b.access.Authorize(ctx, *r)
+}
+
+// The rights of a connected client are checked again in these cases: when its session is
+// resumed, when it re-authenticates, when InvalidateAuthorization is called, and, for its
+// subscriptions, when a message is to be sent more than a minute after the last check. The broker
+// sends nothing to the client until the check is complete. It ends connections and subscriptions
+// that are refused, and drops the messages that are queued for them.
+
+// InvalidateAuthorization discards all cached decisions, and has all connected clients checked
+// again. It does not wait for that.
+func (b *Broker) InvalidateAuthorization() {
+	b.authzEpoch.Add(1)
+	syncx.Notify(b.recheck)
+}
+
+// runAuthorizationChecks checks the existing subscriptions after each change of rights, until the broker
+// has drained.
+func (b *Broker) runAuthorizationChecks() {
+	slots := make(chan struct{}, maxRecheckers)
+	for {
+		select {
+		case <-b.recheck:
+		case <-b.life.Done():
+			return
+		}
+		for _, s := range b.sessions.all() {
+			if s.isAuthorizationCurrent() {
+				continue
+			}
+			select {
+			case slots <- struct{}{}:
+			case <-b.life.Done():
+				return
+			}
+			free := sync.OnceFunc(func() { <-slots })
+			c := s.beginCheck()
+			if c == nil {
+				free()
+				continue
+			}
+			// an Authorizer that ignores its context must not block the others
+			late := time.AfterFunc(b.limits.Load().ConnectTimeout, free)
+			b.wg.Go(func() {
+				c.checkAuthorization()
+				late.Stop()
+				free()
+			})
+		}
+	}
+}
+
+// maxRecheckers is how many sessions are checked at the same time after a change of rights. Sessions
+// with waiting messages are checked at once.
+const maxRecheckers = 64
+
+// isAuthorized reports whether the rights for the session's subscriptions were checked recently, and
+// since the last change or re-authentication. The caller holds the session's lock.
+func (c *Conn) isAuthorized(now int64) bool {
+	return c.local != nil || (c.b.access.Authorize == nil && c.b.access.Review == nil) ||
+		(c.check.epoch == c.b.authzEpoch.Load() && c.check.who == c.who.Load() &&
+			now < c.check.until)
+}
+
+// setAuthorized records that the subscriptions were checked for who. epoch is the value of authzEpoch
+// before the check. The caller holds the session's lock.
+func (c *Conn) setAuthorized(epoch uint32, who *identity) {
+	c.check.epoch, c.check.who = epoch, who
+	c.check.until = c.b.Nano() + int64(authCacheTime)
+}
+
+// isAuthorizationCurrent reports whether no check is necessary, or one is in progress. Sessions of
+// disconnected clients are checked when the clients reconnect.
+func (s *Session) isAuthorizationCurrent() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.conn
+	return c == nil || c.check.checking || c.local != nil ||
+		c.check.epoch == s.b.authzEpoch.Load()
+}
+
+// beginCheck returns the connection that the caller must check, or nil if there is nothing to
+// check.
+func (s *Session) beginCheck() *Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.conn
+	if c == nil || c.check.checking {
+		return nil
+	}
+	c.check.checking = true
+	return c
+}
+
+// checkLater starts a goroutine that checks the subscriptions and then sends the waiting
+// messages. The caller holds the session's lock.
+func (c *Conn) checkLater() {
+	if !c.check.checking {
+		c.check.checking = true
+		c.b.wg.Go(c.checkAuthorization)
+	}
+}
+
+// checkAuthorization checks the client's subscriptions. It repeats this if rights change meanwhile, and
+// then sends the waiting messages.
+func (c *Conn) checkAuthorization() {
+	s := c.s
+	for {
+		s.mu.Lock()
+		if s.conn != c || c.isAuthorized(s.b.Nano()) {
+			c.check.checking = false
+			if s.conn == c {
+				s.pump(s.b.Nano())
+			}
+			s.mu.Unlock()
+			c.Flush()
+			return
+		}
+		epoch, who := s.b.authzEpoch.Load(), c.who.Load()
+		changed := c.check.epoch != epoch || c.check.who != who
+		s.mu.Unlock()
+		if changed && !c.review() {
+			return // deliveryCheck.checking remains set, so that nothing more is sent
+		}
+		denied := c.deniedNow(who.principal, changed)
+		s.mu.Lock()
+		s.revoke(denied)
+		c.setAuthorized(epoch, who)
+		s.mu.Unlock()
+	}
+}
+
+// review asks the Reviewer, and ends the connection if the Reviewer refuses the client.
+func (c *Conn) review() bool {
+	ctx, cancel := context.WithTimeout(c.context(), c.b.limits.Load().ConnectTimeout)
+	defer cancel()
+	for {
+		who := c.who.Load()
+		k := c.b.review(ctx, who.principal)
+		if k == nil {
+			return true
+		}
+		if c.who.Load() == who { // otherwise the client has re-authenticated meanwhile
+			c.kick(*k)
+			return false
+		}
+	}
+}
+
+// deniedNow returns the subscriptions that p no longer has the right to. After a change
+// of rights, these include subscriptions for which the Authorizer does not answer. Without a
+// change, its previous answer remains valid until it answers again.
+func (c *Conn) deniedNow(p *Principal, changed bool) []*Subscription {
+	patience := c.b.limits.Load().ConnectTimeout
+	if !changed {
+		patience = min(patience, recheckTimeout)
+	}
+	ctx, cancel := context.WithTimeout(c.context(), patience)
+	defer cancel()
+	return c.s.denied(ctx, p, func(err error) bool {
+		away := ctx.Err() != nil ||
+			errs.ReasonCodeOf(err, packets.NotAuthorized) == packets.ServerUnavailable
+		return changed || !away
+	})
+}
+
+// recheckTimeout is how long messages wait for the Authorizer if rights have not changed.
+const recheckTimeout = time.Second
+
+// review asks the Reviewer. It returns the reason for closing the connection, or nil if the
+// client may stay. The client may also stay if the Reviewer panics or cannot tell.
+func (b *Broker) review(ctx context.Context, p *Principal) *closeReason {
+	if b.access.Review == nil {
+		return nil
+	}
+	var err error
+	b.Guard(func() { err = b.access.Review(ctx, p) })
+	if err == nil || ctx.Err() != nil {
+		return nil
+	}
+	code := errs.ReasonCodeOf(err, packets.NotAuthorized)
+	if code == packets.ServerUnavailable || code == packets.ServerBusy {
+		return nil
+	}
+	return &closeReason{code: code, reason: errs.ReasonStringOf(err)}
+}
+
+// denied returns the subscriptions of a session that the Authorizer refuses to p. counts reports
+// which errors are refusals. The caller holds no lock.
+func (s *Session) denied(ctx context.Context, p *Principal,
+	counts func(error) bool,
+) (list []*Subscription) {
+	b := s.b
+	if b.access.Authorize == nil || isReserved(s.clientID) {
+		return nil
+	}
+	s.mu.Lock()
+	subs := slices.Collect(maps.Values(s.subs))
+	s.mu.Unlock()
+	for _, sub := range subs {
+		err := errPanic
+		b.Guard(func() {
+			share, _, _ := topics.ParseShare(sub.filter)
+			err = b.authorize(ctx, &AccessRequest{
+				ClientID: s.clientID, Principal: p, Action: ActionSubscribe, Topic: sub.match,
+				QoS: sub.qos, Group: share.Group,
+			})
+		})
+		if err != nil && counts(err) {
+			list = append(list, sub)
+		}
+	}
+	return list
+}
+
+// authorizeResumed ends subscriptions of a session that is about to be resumed, if the client does
+// not have the right to them or the Authorizer does not answer. The connection is not attached to
+// the session yet.
+func (c *Conn) authorizeResumed(ctx context.Context, s *Session) {
+	denied := s.denied(ctx, c.principal, func(error) bool { return true })
+	denied = append(denied, s.outside(c.mount)...)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.revoke(denied)
+}
+
+// revoke ends subscriptions that still exist, and drops the messages that are queued only for
+// them. The caller holds s.mu, and calls pump afterwards.
+func (s *Session) revoke(denied []*Subscription) {
+	var gone []*Subscription
+	for _, sub := range denied {
+		if s.subs[sub.filter] == sub && s.endSubscription(sub) {
+			gone = append(gone, sub)
+		}
+	}
+	if len(gone) == 0 {
+		return
+	}
+	matches := func(subs []*Subscription, name string) bool {
+		return slices.ContainsFunc(subs, func(sub *Subscription) bool {
+			return topics.Match(sub.match, name)
+		})
+	}
+	stay := slices.Collect(maps.Values(s.subs))
+	lost := func(e *core.Entry) bool {
+		return matches(gone, e.Msg.TopicName) && !matches(stay, e.Msg.TopicName)
+	}
+	drop := func(e *core.Entry) {
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+			Reason: metrics.DropNotAuthorized,
+		})
+	}
+	for _, e := range s.queue.Lend(func(e *core.Entry) bool {
+		// messages in flight would be sent again on the next connection
+		again := e.State == core.Sent && s.conn == nil
+		return (e.State == core.Queued || again) && lost(e)
+	}) {
+		s.queue.Given(e.Seq)
+		drop(&e)
+	}
+	if c := s.conn; c != nil {
+		c.check.dropDeferred(func(e *core.Entry) bool {
+			if !lost(e) {
+				return false
+			}
+			drop(e)
+			return true
+		})
+	}
+}
+
+// revokeIfRefused ends an existing subscription when the client has subscribed to the same filter again and
+// was refused with Not authorized.
+func (c *Conn) revokeIfRefused(filter string, err error) {
+	if errs.ReasonCodeOf(err, packets.UnspecifiedError) != packets.NotAuthorized {
+		return
+	}
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	if old := c.s.subs[filter]; old != nil {
+		c.s.revoke([]*Subscription{old})
+		c.s.pump(c.b.Nano())
+	}
+}
+
+// publisherMayRetain reports whether the publisher of a retained message still has the right to
+// publish it. Without WithRetainedRights this is always so.
+func (b *Broker) publisherMayRetain(sc *Batch, m *core.Message) bool {
+	if !b.cfg.Compatibility.RetainedRights || b.access.Authorize == nil || m.Publisher == "" {
+		return true
+	}
+	who := b.creatorOf(m.Publisher)
+	if !who.Known {
+		return true
+	}
+	sc.Flush()
+	ctx, cancel := context.WithTimeout(b.life, routes.SubscribeTimeout)
+	defer cancel()
+	err := b.authorize(ctx, &AccessRequest{
+		ClientID: m.Publisher, Principal: &Principal{Name: who.Name}, Action: ActionPublish,
+		Topic: m.TopicName, QoS: m.QoS, Retain: true,
+	})
+	if err != nil {
+		b.Drop(metrics.DroppedEvent{
+			ClientID: m.Publisher, TopicName: m.TopicName, QoS: m.QoS,
+			Reason: metrics.DropNotAuthorized,
+		})
+	}
+	return err == nil
+}

@@ -1,0 +1,394 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/admission"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/memory"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/pace"
+	"github.com/shoalmq/shoal/internal/quota"
+	"github.com/shoalmq/shoal/internal/retain"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/internal/sys"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Broker is the MQTT broker of one node. Package shoal documents its exported methods, all of
+// which may be called concurrently.
+type Broker struct {
+	cfg    Config
+	limits atomic.Pointer[activeLimits] // see SetLimits
+	caps   Capabilities
+	log    *slog.Logger
+	access Access
+	hooks  Hooks
+
+	pool         outbox.Pool
+	writeBatches sync.Pool // of *outbox.Batch
+	batches      sync.Pool // of *scratch
+	rings        core.Rings
+
+	index         *topics.Index[target]
+	groups        Groups
+	waker         groupWaker
+	retainedStore retain.RetainedStore
+	wills         storedWills
+	banList       admission.BanList
+	durability    ack.Durability // for messages that do not come from a listener
+	connLimits    *admission.ConnectionLimiter
+	rateLimits    atomic.Pointer[admission.RateLimiters] // nil without limits
+	flaps         *admission.FlapDetector                // nil without WithFlapping
+	sessions      Sessions
+	totals        totals
+	memory        *memory.Budget // nil without a limit
+	reservedIDs   ReservedIDs
+
+	journal *journal // nil if nothing is stored
+	// localWriter writes retained messages, bans and wills to the Storage of a broker without a cluster.
+	// It is nil if there is none. Sessions are written through the journal.
+	localWriter *kv.Writer
+	cluster     *Cluster // nil without a cluster
+	counters    metrics.Counters
+	sys         *sys.Tree                 // nil if the $SYS tree is turned off
+	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
+	authzEpoch  atomic.Uint32             // changes with every change of rights
+	recheck     chan struct{}             // requests a check of rights; see rights.go
+	ackFlusher  ackFlusher
+	// acknowledgements that are delayed because of full queues
+	heldBack *pace.Wheel[*ack.Pending]
+
+	origin  uint64        // identifies this run of the broker in message IDs
+	numbers atomic.Uint64 // number of the last message
+
+	began time.Time // when Start was called
+
+	life context.Context // ends when the broker has drained
+	kill context.CancelFunc
+	wg   sync.WaitGroup // the goroutines that Shutdown waits for
+	// journalEnd stops the journal, after everything that writes to it.
+	journalEnd  context.CancelFunc
+	journalDone chan struct{}
+
+	begun        chan struct{} // closed when start has returned
+	shuttingDown chan struct{} // closed when Shutdown begins
+
+	mu        sync.Mutex
+	state     brokerState
+	closing   bool // no connections are accepted any more
+	accepting bool // connections are accepted
+	listeners []*listener
+	conns     map[*Conn]struct{}
+	stopped   chan struct{} // closed when Shutdown has finished
+	stopErr   error
+}
+
+// Groups returns the shared groups that have members on this node.
+func (b *Broker) Groups() *Groups { return &b.groups }
+
+// RetainedStore returns the retained messages.
+func (b *Broker) RetainedStore() *retain.RetainedStore { return &b.retainedStore }
+
+// BanList returns the bans.
+func (b *Broker) BanList() *admission.BanList { return &b.banList }
+
+// Sessions returns the sessions on this node.
+func (b *Broker) Sessions() *Sessions { return &b.sessions }
+
+// ReservedIDs returns the ClientIDs that named subscriptions use on this node.
+func (b *Broker) ReservedIDs() *ReservedIDs { return &b.reservedIDs }
+
+// Cluster returns the cluster of the broker, or nil if it runs alone.
+func (b *Broker) Cluster() *Cluster { return b.cluster }
+
+// Counters returns the counters behind Metrics.
+func (b *Broker) Counters() *metrics.Counters { return &b.counters }
+
+// Origin returns the Origin in the IDs of the messages that this run of the broker accepts.
+func (b *Broker) Origin() uint64 { return b.origin }
+
+type brokerState byte
+
+const (
+	stateNew brokerState = iota
+	stateRunning
+	stateDraining
+	stateStopped
+)
+
+// New returns a broker without a cluster. It does no I/O and starts no goroutine.
+func New(cfg Config) *Broker {
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Access.Authenticate == nil {
+		cfg.Access.Authenticate, cfg.AnyPrincipal = acceptAnybody, true
+	}
+	b := &Broker{
+		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
+		conns: make(map[*Conn]struct{}), stopped: make(chan struct{}),
+		begun: make(chan struct{}), shuttingDown: make(chan struct{}), recheck: make(chan struct{}, 1),
+	}
+	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
+	b.heldBack = pace.NewWheel[*ack.Pending]()
+	b.SetLimits(cfg.Limits)
+	b.durability = cfg.Durabilities.ForListener("")
+	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)
+	b.SetRateLimits(cfg.RateLimits)
+	if f := cfg.Flapping; f != nil {
+		b.flaps = admission.NewFlapDetector(*f)
+	}
+	b.sys = sys.NewTree((*sysSource)(b), cfg.SysInterval)
+	b.index = topics.NewIndex[target]()
+	b.groups.init()
+	b.waker.init()
+	b.retainedStore.Init(&b.totals.Book, b.Nano, b.clockReliable)
+	b.sessions.init()
+	b.totals.Init(quota.Limits{}, quota.Limits{})
+	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
+
+	b.memory = memory.New(cfg.MemoryLimit)
+	if len(b.hooks.Dropped) > 0 {
+		b.dropEvents = make(chan metrics.DroppedEvent, 1024)
+	}
+	if cfg.Storage != nil {
+		b.localWriter = kv.NewWriter(cfg.Storage, b.log)
+		b.journal = newLocalJournal(b.localWriter)
+	}
+	return b
+}
+
+// Logger returns the logger of the broker.
+func (b *Broker) Logger() *slog.Logger { return b.log }
+
+// NodeName returns the name of this node, or "" without a cluster.
+func (b *Broker) NodeName() string {
+	if b.cluster == nil {
+		return ""
+	}
+	return b.cluster.Name()
+}
+
+// Done returns a channel that is closed when the broker has drained. It is valid after Start.
+func (b *Broker) Done() <-chan struct{} { return b.life.Done() }
+
+// Stopped returns a channel that is closed when Shutdown has finished.
+func (b *Broker) Stopped() <-chan struct{} { return b.stopped }
+
+// Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
+// undoes what it has done.
+func (b *Broker) Start(ctx context.Context) error {
+	b.mu.Lock()
+	if b.state != stateNew {
+		b.mu.Unlock()
+		return errs.ErrStarted
+	}
+	b.state = stateRunning
+	b.life, b.kill = context.WithCancel(context.Background())
+	b.origin = rand.Uint64()
+	b.began = time.Now()
+	b.mu.Unlock()
+	started := make(chan error, 1)
+	go func() {
+		err := b.start(ctx)
+		close(b.begun)
+		started <- err
+	}()
+	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+	defer cancel()
+	returned, err := awaitStart(ctx, started)
+	if !returned {
+		cancel()
+	}
+	if err != nil {
+		_ = b.Shutdown(stop) // what matters is why the start failed
+	}
+	return err
+}
+
+// awaitStart returns the result of Broker.start, or, if that has not returned soon after ctx has
+// ended, the error of ctx.
+func awaitStart(ctx context.Context, started <-chan error) (returned bool, err error) {
+	select {
+	case err := <-started:
+		return true, err
+	case <-ctx.Done():
+	}
+	timer := time.NewTimer(CloseTimeout)
+	defer timer.Stop()
+	select {
+	case err := <-started:
+		return true, err
+	case <-timer.C:
+		return false, fmt.Errorf("shoal: Start: the storage or the cluster has not answered: %w",
+			ctx.Err())
+	}
+}
+
+func (b *Broker) start(ctx context.Context) error {
+	if err := b.openStorage(ctx); err != nil {
+		return err
+	}
+	b.wg.Go(func() { b.ackFlusher.run(b.life) })
+	b.wg.Go(b.wakeGroups)
+	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
+	if b.memory != nil {
+		b.wg.Go(func() { b.memory.Run(b.life) })
+	}
+	if b.dropEvents != nil {
+		b.wg.Go(b.reportDrops)
+	}
+	if b.access.Authorize != nil || b.access.Review != nil {
+		b.wg.Go(b.runAuthorizationChecks)
+	}
+	if b.sys != nil {
+		b.sys.Start()
+		b.wg.Go(func() { b.sys.Run(b.life) })
+	}
+	if err := b.bindListeners(ctx); err != nil {
+		return err
+	}
+	if b.cluster != nil {
+		if err := b.cluster.node.Start(ctx); err != nil {
+			return err
+		}
+	}
+	if b.cfg.Bridges != nil {
+		b.cfg.Bridges.Start(b.life)
+	}
+	b.acceptAll()
+	b.wg.Go(b.publishRestored)
+	return nil
+}
+
+// Ready waits until the broker serves clients. In a cluster that is when the node has joined.
+func (b *Broker) Ready(ctx context.Context) error {
+	if err := b.Running(); err != nil {
+		return err
+	}
+	if b.cluster == nil {
+		return nil
+	}
+	return b.cluster.AwaitServing(ctx)
+}
+
+// Running returns nil between Start and Shutdown, and otherwise ErrNotStarted or ErrClosed.
+func (b *Broker) Running() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch b.state {
+	case stateNew:
+		return errs.ErrNotStarted
+	case stateRunning:
+		return nil
+	}
+	return errs.ErrClosed
+}
+
+// serving reports whether this node may accept and acknowledge messages.
+func (b *Broker) serving() bool { return b.cluster == nil || b.cluster.Serving() }
+
+// serve serves a connection on a new goroutine. If foreign is set, methods of nc may block.
+func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
+	b.serveConn(NewConn(b, nc, listener), foreign)
+}
+
+func (b *Broker) serveConn(c *Conn, foreign bool) {
+	nc := c.nc
+	b.mu.Lock()
+	if b.state != stateRunning || b.closing {
+		b.mu.Unlock()
+		_ = nc.Close()
+		return
+	}
+	b.conns[c] = struct{}{}
+	b.wg.Add(1)
+	b.mu.Unlock()
+	begun := true
+	if foreign = foreign && !c.rd.IsSocket(); !foreign {
+		begun = c.begin() // count connections in the order in which they were accepted
+	}
+	go func() {
+		defer b.wg.Done()
+		if begun && (!foreign || c.begin()) {
+			if c.local == nil {
+				b.counters.Opened()
+			}
+			c.run()
+			if c.local == nil {
+				b.counters.Closed()
+			}
+		} else {
+			close(c.stopped)
+			_ = nc.Close()
+		}
+		b.mu.Lock()
+		delete(b.conns, c)
+		b.mu.Unlock()
+	}()
+}
+
+// kickAll closes all connections. If there are other nodes, it distributes the clients among
+// them.
+func (b *Broker) kickAll(k closeReason) {
+	var refs []string
+	if k.reference != "" {
+		refs = b.cluster.ServerReferences()
+	}
+	for _, c := range b.allConns() {
+		if len(refs) > 0 {
+			k.reference = b.cluster.NextReference(refs)
+		}
+		c.kick(k)
+	}
+}
+
+func (b *Broker) allConns() []*Conn {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Collect(maps.Keys(b.conns))
+}
+
+// NewID returns the ID of a message that this node has accepted.
+func (b *Broker) NewID() core.ID {
+	return core.ID{Origin: b.origin, Number: b.numbers.Add(1)}
+}
+
+// Now returns the time for the expiry of messages and sessions. In a cluster it is the time on
+// which the nodes agree. Otherwise it is the system time at the start of the broker plus the time
+// that has passed since. So a change of the system clock makes nothing expire too early or too
+// late.
+//
+// Timeouts within this process use time.Now, which has a monotonic reading. Bans end at a system
+// time.
+func (b *Broker) Now() time.Time {
+	if b.cfg.Clock != nil {
+		return b.cfg.Clock()
+	}
+	if b.began.IsZero() {
+		return time.Now().Round(0)
+	}
+	return b.began.Add(time.Since(b.began)).Round(0)
+}
+
+// Nano returns now in Unix nanoseconds.
+func (b *Broker) Nano() int64 { return b.Now().UnixNano() }
+
+// clockReliable reports whether now is reliable. It is not on a node of a cluster that has just started
+// and does not know the cluster's time yet. Nothing expires while timely is false.
+func (b *Broker) clockReliable() bool { return b.cfg.Clock == nil || b.serving() }

@@ -1,0 +1,472 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/admission"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/wire"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Conn is one network connection. Its own goroutine (run) reads and handles packets, and ends the
+// connection. Other goroutines append packets to its outbox and write them (see writing.go). They
+// call kick to end the connection.
+type Conn struct {
+	b        *Broker
+	nc       net.Conn
+	rd       *wire.Reader
+	listener string
+	started  time.Time
+	remote   net.Addr // nil until begin; written with b.mu held
+	// durability is that of the listener. It applies to messages whose topics have none of their
+	// own.
+	durability ack.Durability
+
+	// Set by the CONNECT, and not changed afterwards.
+	s        *Session
+	version  packets.Version
+	clientID string
+	// mount is the client's mount point with a slash at its end, or "".
+	mount  string
+	limits *activeLimits // limits for this client
+	// principal is replaced by a re-authentication, on the connection's goroutine.
+	principal *Principal
+	creator   fsm.Creator              // the owner of a session that the connection creates
+	who       atomic.Pointer[identity] // for other goroutines
+	enhanced  *enhanced                // nil if the CONNECT had no Authentication Method
+	ticket    *admission.Ticket        // nil for connections of the program, which are not limited
+	rate      []*admission.Limiter     // for the client's messages
+	rates     *admission.RateLimiters  // from which rate was set
+	ownRate   *admission.RateLimit     // nil if the Authenticator has set none
+	tooFast   bool                     // the connection ends because it exceeded a rate limit
+	bridge    bool                     // a bridge of mosquitto with MQTT 3
+	// quiet: Request Problem Information was 0, so the client gets no Reason Strings.
+	quiet        bool
+	keepAlive    time.Duration     // one and a half times the Keep Alive; 0 for none
+	lastRead     time.Time         // arrival of the last packet
+	lastBytes    time.Time         // arrival of the last bytes
+	drainedBytes int               // bytes read since it is being closed; see hearout.go
+	aliases      map[uint16]string // Topic Aliases that the client has set
+	authCache    authCache
+	will         bool // publish the will when the connection ends; false after a DISCONNECT
+	established  bool
+	since        uint64             // the moment at which the connection began, in a cluster
+	caughtUp     bool               // this node has applied everything up to since; see catchUp
+	subscribing  []pendingSubscribe // SUBSCRIBEs of this batch without a SUBACK
+
+	check deliveryCheck
+
+	// local is the program's subscription, if the program is the client, and otherwise nil; see
+	// own.go.
+	local LocalClient
+
+	closing atomic.Pointer[closeReason] // set by kick
+	ctx     lazyContext
+	// fenced is set when the connection accepts no more messages: the session was taken from it,
+	// or a message was refused that the client will send again. It is the reason code with which
+	// the connection ends when another message arrives, or untilAcked.
+	fenced   atomic.Uint32
+	sequence publishSequence
+
+	// stopped is closed when the connection no longer uses the session.
+	stopped chan struct{}
+
+	// mu is never held during I/O. It is taken after the session's lock, never before it.
+	mu      sync.Mutex
+	out     outbox.Buffer
+	wr      *wire.Writer
+	acks    ackQueue         // acknowledgements that are not sent yet, oldest first
+	pubRels []*PendingPubRel // PUBRELs that are not sent yet
+	writing bool             // a goroutine is writing, and also writes what is appended meanwhile
+	dirty   bool             // a goroutine is going to call flush
+	writes  recentWrite
+	// the session has more messages than fit into the outbox; call pump when it is empty
+	stalled bool
+	// unpumped: the session may have more messages for the outbox, and the connection is dirty, so
+	// that flush calls pump. It is set with s.mu held.
+	unpumped atomic.Bool
+	broken   error // why nothing can be written any more
+	idle     chan struct{}
+
+	wake chan struct{} // wakes a reader that waits for acknowledgements to be sent
+}
+
+func NewConn(b *Broker, nc net.Conn, listener string) *Conn {
+	limits := b.limits.Load()
+	c := &Conn{
+		b: b, nc: nc, listener: listener, started: time.Now(),
+		rd:      wire.NewReader(nc, &b.pool, min(maxConnect, int(limits.MaximumPacketSize))),
+		wr:      wire.NewWriter(nc, limits.WriteTimeout),
+		stopped: make(chan struct{}),
+		wake:    make(chan struct{}, 1),
+		version: packets.V311, limits: limits,
+	}
+	c.out.Pool = &b.pool
+	c.durability = b.cfg.Durabilities.ForListener(listener)
+	return c
+}
+
+// maxConnect is the maximum size of a CONNECT, and so the memory that a client gets before it is
+// authenticated.
+const maxConnect = 512 << 10
+
+// connEnd says how a connection has ended.
+type connEnd struct {
+	code      packets.ReasonCode
+	err       error  // nil after a DISCONNECT from the client
+	reference string // Server Reference to send
+	notify    bool   // send a DISCONNECT
+	reason    string // Reason String
+}
+
+// run serves the connection until it ends.
+func (c *Conn) run() {
+	end := c.serveRecovering()
+	if c.established && end.err == nil {
+		c.finishAcks()
+	}
+	c.ctx.end()
+	c.rd.Close()
+	c.countReceived()
+	c.dropAcks()
+	c.endReauthentication()
+	c.uncountConnection() // before anybody can know that the client may connect again
+	var voided <-chan struct{}
+	if c.established {
+		voided = c.detach()
+	}
+	c.abandonSubscribes()
+	close(c.stopped)
+	if end.err == nil {
+		AwaitCancelled(voided)
+	}
+	c.sendDisconnect(end)
+	if c.established {
+		c.observeDisconnect(end)
+		c.b.log.Debug("client disconnected", "client_id", c.clientID, "code", end.code.String(),
+			"error", end.err)
+	} else if end.err != nil && !errors.Is(end.err, io.EOF) {
+		c.b.log.Debug("connection ended before it was accepted", "remote", fmt.Sprint(c.remote),
+			"error", end.err)
+	}
+}
+
+// begin reads the remote address, which may block if the connection is code of the embedder, and
+// counts the connection. It returns false if the connection must be closed at once.
+func (c *Conn) begin() bool {
+	c.setDeadline(c.started.Add(c.limits.ConnectTimeout))
+	remote := c.nc.RemoteAddr()
+	c.b.mu.Lock()
+	c.remote = remote
+	c.b.mu.Unlock()
+	return c.local != nil || c.countConnection()
+}
+
+// serveRecovering calls serve. If code of the embedder panics, the connection ends. Such code that does
+// not run for a connection is called by Broker.guard.
+func (c *Conn) serveRecovering() (end connEnd) {
+	defer func() {
+		if p := recover(); p != nil {
+			c.b.log.Error("panic while serving a client", "client_id", c.clientID, "panic", p,
+				"stack", string(debug.Stack()))
+			end = connEnd{code: packets.UnspecifiedError, err: errPanic, notify: c.established}
+		}
+	}()
+	return c.serve()
+}
+
+var errPanic = errors.New("shoal: panic while serving the client")
+
+func (c *Conn) serve() connEnd {
+	if k := c.closing.Load(); k != nil {
+		return connEnd{code: k.code, err: ErrConnClosed}
+	}
+	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
+		ctx, cancel := context.WithTimeout(c.context(), c.limits.ConnectTimeout)
+		err := t.HandshakeContext(ctx)
+		cancel()
+		if err != nil {
+			return connEnd{code: packets.UnspecifiedError, err: err}
+		}
+	}
+	if end, ok := c.handshake(); !ok {
+		return end
+	}
+	for { // first what came together with the CONNECT [MQTT-3.1.4-6]
+		if end, ok := c.checkLoginExpiry(); !ok {
+			return end
+		}
+		if end, ok := c.handleBatch(); !ok {
+			return end
+		}
+		if end, ok := c.fill(); !ok {
+			return end
+		}
+	}
+}
+
+// fill waits for more bytes. It returns false when the connection must end.
+func (c *Conn) fill() (connEnd, bool) {
+	began := time.Now()
+	for {
+		if k := c.closing.Load(); k != nil {
+			return c.readRemaining(k)
+		}
+		if end, ok := c.checkMemoryForPacket(); !ok {
+			return end, false
+		}
+		err := c.rd.Fill()
+		if err == nil {
+			if c.mustCloseNow() {
+				return c.endFor(c.closing.Load()), false
+			}
+			return connEnd{}, true
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return connEnd{code: packets.UnspecifiedError, err: err}, false
+		}
+		if c.closing.Load() != nil {
+			continue
+		}
+		if n, err := c.arrivedBefore(began); err != nil {
+			return connEnd{code: packets.UnspecifiedError, err: err}, false
+		} else if n > 0 { // bytes had arrived while the reader was busy
+			return connEnd{}, true
+		}
+		if end, ok := c.checkTimeouts(); !ok {
+			return end, false
+		}
+		c.setDeadline(c.nextDue())
+	}
+}
+
+// handleBatch handles all packets that have arrived, and then flushes the connections that have got
+// packets.
+func (c *Conn) handleBatch() (connEnd, bool) {
+	sc := c.b.NewBatch()
+	defer sc.Release()
+	sc.conn = c
+	c.lastBytes = sc.now
+	for {
+		h, body, ok, err := c.rd.Next()
+		if err != nil {
+			return c.protocolEnd(err), false
+		}
+		if !ok {
+			break
+		}
+		c.lastRead = sc.now
+		if end, ok := c.handle(sc, h, body); !ok {
+			return end, false
+		}
+		if sc.throttleFor > 0 {
+			c.throttle(sc)
+		}
+	}
+	if end, ok := c.finishSubscribes(sc); !ok {
+		return end, false
+	}
+	c.rd.Release()
+	c.countReceived()
+	if sc.Flush(); sc.leaseInDoubt {
+		return c.endWithoutAck(), false
+	}
+	if sc.needsRoom {
+		c.awaitRoom()
+	}
+	c.awaitAcks()
+	return connEnd{}, true
+}
+
+// awaitRoom stops reading while the journal, or the queue to another node, is full. It is only
+// called if the client has sent PUBLISH, SUBSCRIBE or UNSUBSCRIBE.
+func (c *Conn) awaitRoom() {
+	if j := c.b.journal; j != nil {
+		j.Throttle(c.context())
+	}
+	if cl := c.b.cluster; cl != nil {
+		_ = cl.node.AwaitPeers(c.context()) // it fails only at the end
+	}
+}
+
+// countReceived counts the bytes and packets that were read since the last call.
+func (c *Conn) countReceived() {
+	c.b.counters.In.Add(&c.rd.Traffic)
+	c.rd.Traffic = outbox.Traffic{}
+}
+
+// protocolEnd ends the connection after a packet that violates the specification.
+func (c *Conn) protocolEnd(err error) connEnd {
+	return connEnd{
+		code: errs.ReasonCodeOf(err, packets.MalformedPacket), err: err, notify: true,
+		reason: errs.ReasonStringOf(err),
+	}
+}
+
+// sendDisconnect sends a DISCONNECT with the reason, if the client should get one, and closes the
+// connection.
+func (c *Conn) sendDisconnect(end connEnd) {
+	defer c.discard()
+	if !end.notify {
+		if c.established || c.hasOutput() {
+			c.writeOut(time.Second)
+		}
+		_ = c.nc.Close()
+		return
+	}
+	if c.established && c.version >= packets.V5 {
+		d := packets.Disconnect{ReasonCode: end.code}
+		if end.reason != "" && !c.quiet {
+			d.Properties.ReasonString = packets.Some(end.reason)
+		}
+		if end.reference != "" {
+			d.Properties.ServerReference = packets.Some(end.reference)
+		}
+		c.appendPacket(&d)
+	}
+	c.writeOut(time.Second)
+	c.linger()
+	_ = c.nc.Close()
+}
+
+// linger closes the write side and continues to read for up to a second. Otherwise a client that
+// is still sending could get a TCP reset before it has read the DISCONNECT.
+func (c *Conn) linger() {
+	half, ok := c.nc.(interface{ CloseWrite() error })
+	if !ok || half.CloseWrite() != nil {
+		return
+	}
+	_ = c.nc.SetReadDeadline(time.Now().Add(time.Second)) // if this fails, the read fails as well
+	buf := c.b.pool.Get(outbox.SmallChunk)
+	defer c.b.pool.Put(buf)
+	for {
+		if _, err := c.nc.Read(buf[:cap(buf)]); err != nil {
+			return
+		}
+	}
+}
+
+func (c *Conn) observeConnected(present, cleanStart bool) {
+	if observe := c.b.hooks.Connected; observe != nil && c.local == nil {
+		observe(c.info(), present, cleanStart)
+	}
+}
+
+func (c *Conn) observeDisconnect(end connEnd) {
+	if c.local != nil {
+		return
+	}
+	for _, observe := range c.b.hooks.Disconnected {
+		c.b.Guard(func() { observe(c.info(), end.code, end.err, time.Since(c.started)) })
+	}
+}
+
+func (c *Conn) info() ClientInfo {
+	return ClientInfo{
+		ClientID: c.clientID, Principal: c.principal, Version: c.version, RemoteAddr: c.remote,
+		Listener: c.listener,
+	}
+}
+
+func (c *Conn) logger() *slog.Logger { return c.b.log.With("client_id", c.clientID) }
+
+// The Keep Alive timeout depends on when bytes have arrived, and not on when the reader has
+// handled them, since it may have been busy. An incomplete packet also keeps the connection
+// alive, as long as it arrives fast enough.
+
+var errLoginExpired = errors.New("shoal: the login has expired")
+
+const (
+	// minArrivalRate is the minimum average rate of an incomplete packet, in bytes per second, to
+	// keep the connection alive beyond the Keep Alive.
+	minArrivalRate = 1 << 10
+	// arrivedReadTimeout is how long a read of bytes that have already arrived may take on a connection
+	// that is not a socket.
+	arrivedReadTimeout = 20 * time.Millisecond
+)
+
+// arrivedBefore reads bytes that may have arrived before the reader began to wait.
+func (c *Conn) arrivedBefore(began time.Time) (n int, err error) {
+	if !c.rd.IsSocket() && time.Since(began) >= arrivedReadTimeout {
+		return 0, nil // anything that had arrived would have been read
+	}
+	return c.rd.FillArrived(arrivedReadTimeout)
+}
+
+// checkLoginExpiry returns false if Principal.Expires has passed.
+func (c *Conn) checkLoginExpiry() (connEnd, bool) {
+	if expires := c.principal.Expires; !expires.IsZero() && !time.Now().Before(expires) {
+		return connEnd{
+			code: packets.MaximumConnectTime, err: errLoginExpired, notify: true,
+			reason: "the login has expired",
+		}, false
+	}
+	return connEnd{}, true
+}
+
+// checkTimeouts returns false if the Keep Alive, a re-authentication or the login has expired.
+func (c *Conn) checkTimeouts() (connEnd, bool) {
+	now := time.Now()
+	if e := c.enhanced; e != nil && e.exchange != nil && !now.Before(e.due) {
+		return connEnd{
+			code: packets.NotAuthorized, err: os.ErrDeadlineExceeded, notify: true,
+			reason: "the re-authentication took too long",
+		}, false
+	}
+	if c.keepAlive > 0 && !now.Before(c.aliveUntil()) {
+		return connEnd{
+			code: packets.KeepAliveTimeout, err: os.ErrDeadlineExceeded, notify: true,
+			reason: "no packet within one and a half times the Keep Alive [MQTT-3.1.2-22]",
+		}, false
+	}
+	return c.checkLoginExpiry()
+}
+
+// aliveUntil returns when the Keep Alive expires unless more bytes arrive.
+func (c *Conn) aliveUntil() time.Time {
+	due := c.lastBytes.Add(c.keepAlive)
+	if n := c.rd.Buffered(); n > 0 {
+		whole := c.lastRead.Add(c.keepAlive + time.Duration(n)*time.Second/minArrivalRate)
+		if whole.Before(due) {
+			due = whole
+		}
+	}
+	return due
+}
+
+// nextDue returns the next time at which overdue must be called, or zero if there is none.
+func (c *Conn) nextDue() (due time.Time) {
+	if c.keepAlive > 0 {
+		due = c.aliveUntil()
+	}
+	if e := c.enhanced; e != nil && e.exchange != nil && (due.IsZero() || e.due.Before(due)) {
+		due = e.due
+	}
+	if expires := c.principal.Expires; !expires.IsZero() && (due.IsZero() || expires.Before(due)) {
+		due = expires
+	}
+	return due
+}
+
+// setDeadline makes the read end at due, or at once if the connection has been kicked.
+func (c *Conn) setDeadline(due time.Time) {
+	// fails only on a closed connection, and then the next read fails
+	_ = c.nc.SetReadDeadline(due)
+	if c.closing.Load() != nil {
+		c.interruptRead()
+	}
+}

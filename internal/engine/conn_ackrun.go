@@ -1,0 +1,96 @@
+package engine
+
+import (
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// ackRun is a series of consecutive QoS 1 messages of one client that are in the same batch for
+// another node, and went nowhere else. The other node accepts or refuses all of them together, so
+// one acceptance is enough for them, and their acknowledgements are queued together.
+//
+// A run ends at the latest when the scratch is flushed. Any other answer to the client must end it
+// before, since acknowledgements are sent in the order of the packets.
+type ackRun struct {
+	batch any          // identifies the batch
+	wait  *ack.Pending // nil if no run is open; an open one has the router's count
+	ids   []uint16     // packet identifiers
+	// room is how many more messages the Receive Maximum of the session allowed when it was last
+	// asked. begun are those among them that the session has not counted yet.
+	room, begun int
+	leaseEpoch  uint64 // of this node when the first message was routed
+}
+
+// begin is Session.Begin without the session's lock. It returns false if the session must be asked.
+func (run *ackRun) begin() bool {
+	if run.wait == nil || run.begun >= run.room {
+		return false
+	}
+	run.begun++
+	return true
+}
+
+// Join records that the message in sc.r is in a batch for another node, if the message may belong
+// to a run. If the run is in the same batch, they wait together.
+func (sc *Batch) Join(batch any) {
+	if !sc.routed.joins {
+		return
+	}
+	if sc.run.wait != nil && sc.run.batch == batch {
+		sc.routed.wait = sc.run.wait
+	}
+	sc.routed.batch = batch
+}
+
+// AllowRun decides whether the message may belong to a run. oneNode says that it goes to exactly
+// one other node, and not for a shared group. Nor may its publisher wait for anybody on this node.
+func (r *Routed) AllowRun(oneNode bool) {
+	r.joins = r.joins && oneNode && r.wait == nil && !r.store && r.delay == 0
+}
+
+// joinRun queues the acknowledgement of the message in sc.r together with those of the run.
+// If the message is in another batch, it begins a new run.
+func (c *Conn) joinRun(sc *Batch, id uint16) {
+	run := &sc.run
+	if run.wait != sc.routed.wait {
+		sc.endRun()
+		run.batch, run.wait, run.leaseEpoch = sc.routed.batch, sc.routed.wait, sc.routed.leaseEpoch
+	}
+	run.ids = append(run.ids, id)
+}
+
+// endRun queues the acknowledgements of the run. They are sent when the other node has accepted
+// the messages. If this node may have lost its lease meanwhile, there are no acknowledgements, as
+// in forsake. The caller holds no lock.
+func (sc *Batch) endRun() {
+	run, c := &sc.run, sc.conn
+	a := run.wait
+	if a == nil {
+		return
+	}
+	sc.leaseInDoubt = sc.leaseInDoubt || !c.b.cluster.IsServingSince(run.leaseEpoch)
+	if sc.leaseInDoubt {
+		a.OnDone(func(packets.ReasonCode) {})
+	} else {
+		c.queueRunAcks(run)
+	}
+	*run = ackRun{ids: run.ids[:0], room: run.room - run.begun}
+	a.Finish(packets.Success)
+}
+
+func (c *Conn) queueRunAcks(run *ackRun) {
+	s, a := c.s, publishAckOf(run.wait)
+	slot := AckSlot{Typ: packets.TypePubAck, Pending: &a.pending}
+	a.s, a.slot = s, slot
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != c {
+		return
+	}
+	s.queue.BeginMore(run.begun)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, slot.ID = range run.ids {
+		c.acks.push(slot)
+	}
+}

@@ -1,0 +1,511 @@
+package engine
+
+import (
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// AckSlot is an acknowledgement for a packet from the client. They are sent in the order of the
+// packets [MQTT-4.6.0-2, -3], even if a later one is ready first.
+type AckSlot struct {
+	ID      uint16
+	Typ     packets.Type
+	code    packets.ReasonCode
+	Pending *AckResult // nil if it is ready
+	reason  string     // Reason String of a refusal
+}
+
+// AckResult is the result of a message that is not accepted yet. It outlives the connection:
+// if the client sends a QoS 2 message again on its next connection, it gets the answer to the
+// first one. Its fields are guarded by the session's lock.
+type AckResult struct {
+	done bool
+	code packets.ReasonCode
+	// silent: the client gets no answer. Its connection is closed, and it sends the message
+	// again.
+	silent bool
+}
+
+// queueAck queues an acknowledgement. The caller holds s.mu, and flushes c afterwards.
+func (c *Conn) queueAck(slot AckSlot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acks.push(slot)
+	c.releaseAcks()
+}
+
+// releaseAcks moves acknowledgements from the queue to the outbox, up to the first one that is
+// not ready. The caller holds s.mu and c.mu.
+func (c *Conn) releaseAcks() {
+	n := 0
+	waiting := c.acks.waiting()
+	for ; n < len(waiting); n++ {
+		slot := &waiting[n]
+		if slot.Pending != nil {
+			if !slot.Pending.done {
+				break
+			}
+			if slot.Pending.code.IsError() {
+				slot.code = slot.Pending.code
+			}
+		}
+		c.appendAck(slot)
+	}
+	if n > 0 {
+		c.acks.remove(n)
+	}
+}
+
+func (c *Conn) appendAck(slot *AckSlot) {
+	if c.closesAt(slot, slot.code) {
+		c.kick(closeReason{code: slot.code, silent: true})
+		return
+	}
+	if slot.Typ == packets.TypePubAck || (slot.Typ == packets.TypePubRec && slot.code.IsError()) {
+		c.s.queue.Finish()
+	}
+	if slot.code != packets.Success {
+		slot.code = fit(slot.code, slot.Typ)
+		if slot.reason != "" && c.version >= packets.V5 && !c.quiet {
+			c.appendRefusal(slot)
+			return
+		}
+	}
+	c.out.Commit(packets.AppendAck(c.out.Reserve(8), slot.Typ, c.version, slot.ID, slot.code))
+}
+
+// closesAt reports whether the connection is closed in place of this acknowledgement, since the
+// message was refused with code. MQTT 3.1.1 cannot refuse a message, and a QoS 2 message that some
+// subscribers may have must not be refused either. The client sends it again.
+func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
+	return code.IsError() && slot.Pending != nil && (c.version < packets.V5 ||
+		slot.Pending.silent ||
+		(slot.Typ == packets.TypePubRec && code == errCannotStore.ReasonCode))
+}
+
+// appendRefusal appends an acknowledgement with a Reason String, or without it if the packet
+// would be too large for the client. The caller holds c.mu.
+func (c *Conn) appendRefusal(slot *AckSlot) {
+	var p packets.Packet
+	props := packets.Properties{ReasonString: packets.Some(slot.reason)}
+	if slot.Typ == packets.TypePubAck {
+		p = &packets.PubAck{PacketID: slot.ID, ReasonCode: slot.code, Properties: props}
+	} else {
+		p = &packets.PubRec{PacketID: slot.ID, ReasonCode: slot.code, Properties: props}
+	}
+	b, err := c.encodeResponse(p)
+	if err != nil {
+		c.closeUnsendable(err)
+		return
+	}
+	c.out.Append(b)
+}
+
+// ackPublish queues the acknowledgement of a PUBLISH that was routed. It is sent when a is
+// complete, or at once if a is nil.
+func (c *Conn) ackPublish(sc *Batch, slot AckSlot, a *ack.Pending) {
+	s := c.s
+	if a == nil {
+		s.mu.Lock()
+		if s.serves(c) {
+			c.queueAck(slot)
+			sc.markDirty(c)
+		}
+		s.mu.Unlock()
+		return
+	}
+	answer := publishAckOf(a)
+	p := &answer.pending
+	slot.Pending = p
+	answer.s, answer.slot = s, slot
+	s.mu.Lock()
+	switch {
+	case sc.routed.reserves:
+		s.queue.Reserve(slot.ID, p)
+		d, slot := sc.routed.durability, slot
+		a.OnDone(func(code packets.ReasonCode) { s.routed(slot, d, code) })
+	case slot.Typ == packets.TypePubRec:
+		s.queue.SetToken(slot.ID, p)
+	}
+	if s.serves(c) {
+		c.queueAck(slot)
+		c.refused(&slot, a.Result())
+	}
+	s.mu.Unlock()
+	a.Finish(packets.Success)
+}
+
+// resolve completes the pending acknowledgement of slot and sends it on the present connection of
+// the session.
+func (s *Session) resolve(slot AckSlot, code packets.ReasonCode) {
+	s.resolving(func() { s.recordResult(slot, code) })
+}
+
+// resolveAll is resolve for several complete acceptances.
+func (s *Session) resolveAll(list []*ack.Pending) {
+	s.resolving(func() {
+		for _, a := range list {
+			s.recordResult(publishAckOf(a).slot, a.Result())
+		}
+	})
+}
+
+// resolving calls settle with s.mu held, and then sends the acknowledgements that are ready.
+func (s *Session) resolving(settle func()) {
+	s.mu.Lock()
+	if !s.isValid() { // the client sends the message again to the session's next home
+		s.mu.Unlock()
+		return
+	}
+	settle()
+	c, first := s.conn, false
+	if c != nil {
+		c.mu.Lock()
+		c.releaseAcks()
+		first = c.markDirty()
+		c.mu.Unlock()
+	}
+	s.mu.Unlock()
+	if first {
+		s.b.ackFlusher.add(c)
+	}
+	if c != nil {
+		c.wakeReader()
+	}
+}
+
+// recordResult records the result of the message that slot acknowledges. The caller holds s.mu.
+func (s *Session) recordResult(slot AckSlot, code packets.ReasonCode) {
+	slot.Pending.done, slot.Pending.code = true, code
+	if slot.Typ == packets.TypePubRec {
+		s.recordQoS2Result(slot.Pending, slot, code)
+	}
+	if s.conn != nil {
+		s.conn.refused(&slot, code)
+	}
+}
+
+// recordQoS2Result records the result of a QoS 2 message. If the message could not be stored,
+// subscribers may already have got it, so the client gets no answer. The caller holds s.mu.
+func (s *Session) recordQoS2Result(p *AckResult, slot AckSlot, code packets.ReasonCode) {
+	if token, _ := s.queue.Pending(slot.ID); token != any(p) {
+		return // the client has sent the message again or has released it
+	}
+	switch {
+	case !code.IsError():
+		s.queue.SetToken(slot.ID, nil)
+		return
+	case code == errCannotStore.ReasonCode && s.isPersistent() && s.b.journal.AcksWhenStored(s, slot):
+		return
+	}
+	s.queue.Release(slot.ID)
+}
+
+// repeatPubRec answers a QoS 2 PUBLISH that the client sends again. The caller holds s.mu.
+func (c *Conn) repeatPubRec(id uint16, token any) {
+	slot := AckSlot{ID: id, Typ: packets.TypePubRec}
+	if p, ok := token.(*AckResult); ok {
+		c.mu.Lock()
+		queued := c.acks.has(p)
+		c.mu.Unlock()
+		if queued {
+			return
+		}
+		slot.Pending = p
+	}
+	c.queueAck(slot)
+	if slot.Pending != nil && c.b.journal.steps().HasSequences() {
+		// The message belongs to an earlier series, and may be refused when this one is not.
+		c.fenceUntilAllAcked()
+	}
+}
+
+// awaitAcks stops reading while more acknowledgements are pending than the Receive Maximum
+// allows. This limits MQTT 3 clients, which do not know the Receive Maximum, and clients that
+// send superfluous PUBRECs.
+func (c *Conn) awaitAcks() {
+	for {
+		c.mu.Lock()
+		waiting := max(len(c.acks.waiting()), len(c.pubRels))
+		if waiting <= int(c.limits.ReceiveMaximum) || c.broken != nil {
+			c.mu.Unlock()
+			return
+		}
+		c.mu.Unlock()
+		if c.closing.Load() != nil || (waiting <= overfullAckFactor*int(c.limits.ReceiveMaximum) &&
+			c.isOverfull()) {
+			return
+		}
+		<-c.wake // kick wakes it as well
+	}
+}
+
+// MaxThrottle is the longest single pause in reading from a publisher that fills a queue.
+const MaxThrottle = 100 * time.Millisecond
+
+// manyAcks is the number of pending acknowledgements above which a publisher that fills a queue
+// is no longer read.
+const manyAcks = 64
+
+// throttle pauses reading from a client that fills another client's queue, if that queue is far
+// over its limits, or if the client has many unacknowledged messages. Without this, the queue
+// would grow without limit, and the subscribers would get no processor time to empty it. There is
+// no pause for a client whose own queue is full as well, because its next packets may be
+// acknowledgements that empty it.
+func (c *Conn) throttle(sc *Batch) {
+	limit := min(sc.throttleFor/2, MaxThrottle)
+	far := sc.overfull
+	sc.throttleFor, sc.overfull = 0, false
+	c.mu.Lock()
+	far = far || len(c.acks.waiting()) > manyAcks
+	c.mu.Unlock()
+	if !far {
+		return
+	}
+	if c.closing.Load() != nil || c.isOverfull() {
+		return
+	}
+	sc.Flush()
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	defer sc.updateClock()
+	for {
+		select {
+		case <-c.wake:
+			if c.closing.Load() != nil {
+				return
+			}
+		case <-timer.C:
+			return
+		}
+	}
+}
+
+// overfullAckFactor replaces the limit of awaitAcks by a multiple of it, for clients whose own queue is
+// over its limits. Two clients that send each other messages could otherwise block each other.
+const overfullAckFactor = 16
+
+// isOverfull reports whether the client's own queue is over its limits.
+func (c *Conn) isOverfull() bool {
+	if c.s == nil {
+		return false
+	}
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	return c.s.queue.Crowded()
+}
+
+// finishAcks waits up to a second for the acknowledgements of messages that the client sent
+// before its DISCONNECT.
+func (c *Conn) finishAcks() {
+	timer := time.NewTimer(time.Second)
+	defer timer.Stop()
+	for {
+		c.mu.Lock()
+		waiting := len(c.acks.waiting()) > 0 && c.broken == nil
+		c.mu.Unlock()
+		if !waiting || c.closing.Load() != nil {
+			return
+		}
+		select {
+		case <-c.wake:
+		case <-timer.C:
+			return
+		}
+	}
+}
+
+// wakeReader wakes a reader that waits in awaitAcks.
+func (c *Conn) wakeReader() {
+	syncx.Notify(c.wake)
+}
+
+// dropAcks deletes the pending acknowledgements when the connection ends.
+func (c *Conn) dropAcks() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acks, c.pubRels = ackQueue{}, nil
+}
+
+// publishAck is the acknowledgement of a PUBLISH, together with the acceptance that it waits
+// for, so that most messages need one allocation for both.
+type publishAck struct {
+	wait    ack.Pending
+	s       *Session
+	slot    AckSlot
+	pending AckResult
+}
+
+func (p *publishAck) Complete(code packets.ReasonCode) { p.s.resolve(p.slot, code) }
+
+// publishAckOf returns the acknowledgement that waits for a, or nil if a function waits for it.
+func publishAckOf(a *ack.Pending) *publishAck {
+	p, _ := a.Receiver().(*publishAck)
+	return p
+}
+
+// FinishAllAcks calls finish for all acceptances in their order. A batch has many consecutive
+// messages of one publisher, whose session is locked once for all of them. FinishAllAcks changes
+// list.
+func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
+	var s *Session
+	var run []*ack.Pending // complete, all of s; it uses the memory of list
+	end := func() {
+		if len(run) > 0 {
+			s.resolveAll(run)
+			run = nil
+		}
+	}
+	for i, a := range list {
+		if !a.Decrement(code) {
+			continue
+		}
+		p := publishAckOf(a)
+		if p == nil {
+			end()
+			a.Deliver()
+			continue
+		}
+		if p.s != s {
+			end()
+		}
+		if run == nil {
+			s, run = p.s, list[i:i]
+		}
+		run = append(run, a)
+	}
+	end()
+}
+
+// ackQueue has the acknowledgements of one connection in the order of its packets.
+type ackQueue struct {
+	slots []AckSlot // slots[:gone] have left
+	gone  int
+	held  int // see hold
+}
+
+func (q *ackQueue) push(slot AckSlot) { q.slots = append(q.slots, slot) }
+
+func (q *ackQueue) waiting() []AckSlot { return q.slots[q.gone:] }
+
+// has reports whether an acknowledgement waits for this answer.
+func (q *ackQueue) has(p *AckResult) bool { return q.through(p) > 0 }
+
+// through returns how many acknowledgements wait up to the last one with this answer, 0 if there is
+// none.
+func (q *ackQueue) through(p *AckResult) int {
+	for i, slot := range slices.Backward(q.waiting()) {
+		if slot.Pending == p {
+			return i + 1
+		}
+	}
+	return 0
+}
+
+// hold makes isHeld return true until the first n acknowledgements have left.
+func (q *ackQueue) hold(n int) { q.held = max(q.held, n) }
+
+func (q *ackQueue) isHeld() bool { return q.held > 0 }
+
+// remove removes the first n acknowledgements. The others move to the front only if they are fewer
+// than those that have left, so that the cost does not depend on how many wait.
+func (q *ackQueue) remove(n int) {
+	q.gone += n
+	q.held = max(0, q.held-n)
+	rest := q.waiting()
+	switch {
+	case len(rest) == 0 && cap(q.slots) > 256:
+		*q = ackQueue{}
+	case len(rest) <= q.gone:
+		n := copy(q.slots, rest)
+		clear(q.slots[n:])
+		q.slots, q.gone = q.slots[:n], 0
+	}
+}
+
+// A client that has not heard that a message was refused sends it again on its next connection. If
+// the broker accepted a later message before that, subscribers would get it first. So a connection
+// accepts no messages from the moment at which one is refused until the client has the answer.
+// Answers are sent in the order of the messages, so this can take a while.
+
+// untilAcked is a value of Conn.fenced that is not a reason code: the connection accepts
+// messages again when the answers to refused ones are sent.
+const untilAcked = 1 << 8
+
+// refused is called when a message is refused, or will be when it is settled. The caller holds
+// s.mu.
+func (c *Conn) refused(slot *AckSlot, code packets.ReasonCode) {
+	if !code.IsError() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := len(c.acks.waiting())
+	if slot.Pending != nil {
+		n = c.acks.through(slot.Pending)
+	}
+	switch {
+	case n == 0: // it is answered, or came on an earlier connection
+	case c.closesAt(slot, code):
+		c.fenced.Store(uint32(code))
+	default:
+		c.acks.hold(n)
+		c.fenced.CompareAndSwap(0, untilAcked)
+	}
+}
+
+// fenceUntilAllAcked makes passFence wait for all answers that are pending now.
+func (c *Conn) fenceUntilAllAcked() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acks.hold(len(c.acks.waiting()))
+	c.fenced.CompareAndSwap(0, untilAcked)
+}
+
+// isOpen reports whether the connection accepts messages now or later. If not, it ends with the
+// first result.
+func (c *Conn) isOpen() (connEnd, bool) {
+	code := c.fenced.Load()
+	if code == 0 || code == untilAcked {
+		return connEnd{}, true
+	}
+	return connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}, false
+}
+
+// passFence returns when the connection may accept a message with QoS 1 or 2. If it never will,
+// passFence returns false and how the connection ends. Messages with QoS 0 need not wait, since
+// there is no order between them and the others. Nor do messages that need no store while the store
+// fails: those that need it, as the refused ones did, are still refused, and the answers may wait
+// for the store.
+func (c *Conn) passFence(sc *Batch) (connEnd, bool) {
+	if log := c.b.journal.KvWriter(); c.fenced.Load() == 0 || (log != nil && log.Refuses()) {
+		return c.isOpen()
+	}
+	sc.Flush()
+	timer := time.NewTimer(membership.LeaseWait)
+	defer timer.Stop()
+	defer sc.updateClock()
+	for {
+		c.mu.Lock()
+		if !c.acks.isHeld() {
+			c.fenced.CompareAndSwap(untilAcked, 0)
+		}
+		c.mu.Unlock()
+		if end, ok := c.isOpen(); !ok || c.fenced.Load() == 0 {
+			return end, ok
+		}
+		if k := c.closing.Load(); k != nil {
+			return c.endFor(k), false
+		}
+		select {
+		case <-c.wake: // kick wakes it as well
+		case <-timer.C:
+			return connEnd{code: packets.ServerBusy, err: ErrConnClosed}, false
+		}
+	}
+}

@@ -1,0 +1,159 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// closeReason says why a connection is being closed.
+type closeReason struct {
+	code      packets.ReasonCode
+	reason    string
+	reference string // Server Reference
+	silent    bool   // without a DISCONNECT
+	// drainInput lets the reader handle the packets that have already arrived; see hearout.go.
+	drainInput bool
+}
+
+// kick closes the connection. It may be called on any goroutine and with any lock held. Only the
+// first call counts, except that a call without drainInput replaces one with it.
+func (c *Conn) kick(k closeReason) {
+	for {
+		old := c.closing.Load()
+		if old != nil && (!old.drainInput || k.drainInput) {
+			return
+		}
+		if c.closing.CompareAndSwap(old, &k) {
+			break
+		}
+	}
+	c.wakeReader()
+	if !k.drainInput {
+		c.ctx.end()
+	}
+	if c.rd.IsSocket() {
+		c.interruptRead()
+		return
+	}
+	// It may be code of the embedder, which may block. It returns when the connection is closed.
+	go c.interruptRead()
+}
+
+// interruptRead wakes a reader that waits for bytes.
+func (c *Conn) interruptRead() {
+	// This fails only on a closed connection, and then the read fails as well.
+	_ = c.nc.SetReadDeadline(time.Unix(1, 0))
+}
+
+// mustCloseNow reports whether the connection must end now, without handling packets that have
+// arrived.
+func (c *Conn) mustCloseNow() bool {
+	k := c.closing.Load()
+	return k != nil && !k.drainInput
+}
+
+func (c *Conn) endFor(k *closeReason) connEnd {
+	return connEnd{
+		code: k.code, reason: k.reason, reference: k.reference, notify: !k.silent,
+		err: errors.New("ended by the server: " + k.code.String()),
+	}
+}
+
+// context returns a context for everything that the connection's goroutine waits for, except
+// reading: hooks, the store, other nodes. It ends when the connection is kicked, and when the
+// broker has drained.
+func (c *Conn) context() context.Context {
+	ctx := c.ctx.context()
+	if c.b.life.Err() != nil {
+		c.ctx.end()
+	}
+	return ctx
+}
+
+// lazyContext creates the context of a connection when it is first needed, since idle connections need
+// none.
+type lazyContext struct {
+	mu     sync.Mutex
+	ctx    context.Context
+	cancel context.CancelFunc
+	over   bool
+}
+
+func (w *lazyContext) context() context.Context {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.ctx == nil {
+		w.ctx, w.cancel = context.WithCancel(context.Background())
+		if w.over {
+			w.cancel()
+		}
+	}
+	return w.ctx
+}
+
+// end ends the context, also if it is created later.
+func (w *lazyContext) end() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.over = true
+	if w.cancel != nil {
+		w.cancel()
+	}
+}
+
+// When a client connects again, its old connection may have packets that the broker has not read
+// yet: messages, an UNSUBSCRIBE, a DISCONNECT. The old connection's reader handles them first,
+// within the limits below. Only then does the broker decide what happens to the will and the
+// session. If the old connection does not end in time, it is closed.
+
+const (
+	// drainInputBytes is how much is read from the old connection.
+	drainInputBytes = 8 << 20
+	// DrainInputTimeout is how long that may take.
+	DrainInputTimeout = time.Second
+	// drainInputQuiet is how long a read of the remaining bytes may take on a connection that is not
+	// a socket.
+	drainInputQuiet = 20 * time.Millisecond
+)
+
+// drainInput closes the connection after its reader has handled the packets that have arrived. It
+// returns when the connection has ended, or when that takes too long.
+func (c *Conn) drainInput(ctx context.Context) {
+	c.kick(closeReason{code: packets.SessionTakenOver, reason: reasonTakenOver, drainInput: true})
+	c.awaitStopped(ctx, DrainInputTimeout)
+}
+
+const reasonTakenOver = "another connection uses this Client Identifier"
+
+// awaitStopped reports whether the connection ends within limit.
+func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-c.stopped:
+		return true
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// readRemaining reads bytes that have already arrived on a connection that is being closed. It returns
+// false if there are no more.
+func (c *Conn) readRemaining(k *closeReason) (connEnd, bool) {
+	if k.drainInput && c.drainedBytes < drainInputBytes {
+		n, err := c.rd.FillArrived(drainInputQuiet)
+		c.drainedBytes += n
+		switch {
+		case err != nil:
+			return connEnd{code: packets.UnspecifiedError, err: err}, false
+		case n > 0:
+			return connEnd{}, true
+		}
+	}
+	return c.endFor(c.closing.Load()), false
+}

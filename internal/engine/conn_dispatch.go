@@ -1,0 +1,209 @@
+package engine
+
+import (
+	"errors"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// handle handles one packet after CONNECT. It returns false when the connection must end.
+func (c *Conn) handle(sc *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
+	if len(c.subscribing) > 0 && h.Type != packets.TypeSubscribe {
+		if end, ok := c.finishSubscribes(sc); !ok {
+			return end, false
+		}
+	}
+	switch h.Type {
+	case packets.TypePublish, packets.TypeSubscribe, packets.TypeUnsubscribe:
+		sc.needsRoom = true
+	}
+	if h.Type == packets.TypePublish {
+		return c.handlePublish(sc, h, body)
+	}
+	if len(body) == 2 && h.Type >= packets.TypePubAck && h.Type <= packets.TypePubComp {
+		if id := uint16(body[0])<<8 | uint16(body[1]); id != 0 {
+			c.handleAck(sc, h.Type, id, packets.Success) // the usual form, without properties
+			return connEnd{}, true
+		}
+	}
+	p, err := c.decode(h, body)
+	if err != nil {
+		return c.protocolEnd(err), false
+	}
+	switch p := p.(type) {
+	case *packets.PubAck:
+		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+	case *packets.PubRec:
+		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+	case *packets.PubRel:
+		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+	case *packets.PubComp:
+		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+	case *packets.Subscribe:
+		return c.handleSubscribe(p)
+	case *packets.Unsubscribe:
+		return c.handleUnsubscribe(sc, p)
+	case *packets.PingReq:
+		return c.handlePing(sc)
+	case *packets.Disconnect:
+		return c.handleDisconnect(p)
+	case *packets.Auth:
+		return c.handleAuth(sc, p)
+	default:
+		return c.protocolEnd(unexpected(h.Type)), false
+	}
+	return connEnd{}, true
+}
+
+// handlePing answers a PINGREQ [MQTT-3.12.4-1]. If this node has no lease, it closes the
+// connection instead, because the client should connect to another node.
+func (c *Conn) handlePing(sc *Batch) (connEnd, bool) {
+	if !c.b.serving() && !c.awaitServing(sc) {
+		return c.endFor(new(c.b.cluster.redirectReason("this node has no contact with the majority of its cluster"))), false
+	}
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	if c.s.conn != c { // the client has connected again
+		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
+	}
+	c.s.pumpNow(sc.nano) // the client may take PINGRESP for the end of what had arrived
+	c.mu.Lock()
+	c.out.Append(pingResp[:])
+	c.mu.Unlock()
+	sc.markDirty(c)
+	return connEnd{}, true
+}
+
+var pingResp = [2]byte{byte(packets.TypePingResp) << 4, 0}
+
+// handleAck handles PUBACK, PUBREC, PUBREL and PUBCOMP.
+func (c *Conn) handleAck(sc *Batch, t packets.Type, id uint16, code packets.ReasonCode) {
+	switch t {
+	case packets.TypePubAck:
+		c.s.acknowledged(sc, func() { c.s.queue.PubAck(id, code) })
+	case packets.TypePubRec:
+		c.handlePubRec(sc, id, code)
+	case packets.TypePubRel:
+		c.handlePubRel(sc, id)
+	case packets.TypePubComp:
+		c.s.acknowledged(sc, func() { c.s.queue.PubComp(id) })
+	}
+}
+
+// decode decodes all packets except for PUBLISH and the short form of acknowledgements.
+func (c *Conn) decode(h packets.FixedHeader, body []byte) (packets.Packet, error) {
+	switch h.Type {
+	case packets.TypeConnect:
+		return nil, &packets.Error{
+			Code: packets.ProtocolError, Packet: h.Type, Field: "Packet Type",
+			Problem: "a second CONNECT", Clause: "MQTT-3.1.0-2",
+		}
+	case packets.TypePubAck, packets.TypePubRec, packets.TypePubRel, packets.TypePubComp,
+		packets.TypeSubscribe,
+		packets.TypeUnsubscribe, packets.TypePingReq, packets.TypeDisconnect, packets.TypeAuth:
+	default:
+		return nil, unexpected(h.Type)
+	}
+	p := packets.New(h.Type)
+	if err := p.Decode(h, body, c.version); err != nil {
+		return nil, err
+	}
+	return p, nil
+}
+
+func unexpected(t packets.Type) error {
+	return &packets.Error{
+		Code: packets.ProtocolError, Packet: t, Field: "Packet Type",
+		Problem: "must not be sent by this client at this point",
+		Clause:  "MQTT-4.13.1-1",
+	}
+}
+
+// acknowledged runs fn, which handles an acknowledgement from the client, and sends the next
+// messages if there is room now.
+func (s *Session) acknowledged(sc *Batch, fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.serves(sc.conn) {
+		return // another connection or node has the session, so nothing is acknowledged here
+	}
+	fn()
+	s.pumpSoon(sc)
+}
+
+// handlePubRel handles the PUBREL for a QoS 2 message from the client [MQTT-4.3.3-11].
+func (c *Conn) handlePubRel(sc *Batch, id uint16) {
+	s := c.s
+	sc.endRun()
+	s.mu.Lock()
+	if !s.serves(c) {
+		s.mu.Unlock()
+		return
+	}
+	slot := AckSlot{ID: id, Typ: packets.TypePubComp}
+	switch {
+	case s.queue.Release(id):
+		s.queue.Finish()
+	case s.isPersistent():
+		c.b.journal.ReleasedAgain(s, id)
+		slot.code = packets.PacketIdentifierNotFound
+	default:
+		slot.code = packets.PacketIdentifierNotFound
+	}
+	if c.version < packets.V5 {
+		slot.code = packets.Success // there is no reason code
+	}
+	if !s.isPersistent() {
+		c.queueAck(slot)
+		s.mu.Unlock()
+		sc.markDirty(c)
+		return
+	}
+	// After PUBCOMP, the client may use the identifier for another message. So the journal must
+	// have released it before, also if it was released by an earlier PUBREL. DurabilityMemory makes
+	// no difference: otherwise a message from after a crash could be taken for an earlier one.
+	slot.Pending = new(AckResult)
+	c.queueAck(slot)
+	a := ack.NewPending(nil)
+	c.b.journal.AwaitDespiteFailure(a, max(c.durability, ack.DurabilityQuorum))
+	s.mu.Unlock()
+	a.Then(func(code packets.ReasonCode) {
+		s.mu.Lock()
+		valid := s.isValid()
+		s.mu.Unlock()
+		// In a cluster, the next home does not know that the identifier is free if the session has
+		// left this node. Otherwise the journal tries again.
+		if valid && (!code.IsError() || c.b.cluster != nil) {
+			s.resolve(slot, packets.Success)
+		}
+	})
+}
+
+// handleDisconnect handles the client's DISCONNECT.
+func (c *Conn) handleDisconnect(p *packets.Disconnect) (connEnd, bool) {
+	if v, ok := p.Properties.SessionExpiryInterval.Get(); ok {
+		c.s.mu.Lock()
+		if c.s.expiry == 0 && v != 0 {
+			c.s.mu.Unlock()
+			return c.protocolEnd(&packets.Error{
+				Code: packets.ProtocolError, Packet: packets.TypeDisconnect,
+				Field:   "Session Expiry Interval",
+				Problem: "must not be set when it was 0 in CONNECT", Clause: "section 3.14.2.2.2",
+			}), false
+		}
+		if c.s.conn == c {
+			c.s.expiry = min(v, c.limits.SessionExpiryMaximum)
+		}
+		c.s.mu.Unlock()
+	}
+	if p.ReasonCode == packets.NormalDisconnection {
+		c.will = false // [MQTT-3.1.2-10]
+		return connEnd{code: p.ReasonCode}, false
+	}
+	if p.ReasonCode == packets.DisconnectWithWillMessage {
+		return connEnd{code: p.ReasonCode}, false
+	}
+	return connEnd{code: p.ReasonCode, err: errors.New("the client disconnected with " +
+		p.ReasonCode.String())}, false
+}

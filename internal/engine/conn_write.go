@@ -1,0 +1,312 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Writing. A goroutine that appends to a connection's outbox must flush it, after all packets of
+// its batch. flush writes as much as the socket accepts without blocking. For the rest, it starts
+// a goroutine that waits for the client and ends when the outbox is empty. So only slow clients
+// have such a goroutine.
+
+// appendPacket appends a packet that is not performance-critical, adapted to the client's limits
+// (see fit.go).
+func (c *Conn) appendPacket(p packets.Packet) {
+	b, err := c.encodeResponse(p)
+	if err != nil {
+		c.closeUnsendable(err)
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.out.Append(b)
+}
+
+// closeUnsendable ends the connection because the client must get a packet that cannot be sent.
+func (c *Conn) closeUnsendable(err error) {
+	if errors.Is(err, errTooLarge) {
+		c.kick(closeReason{code: errTooLarge.ReasonCode, reason: errTooLarge.Reason})
+		return
+	}
+	c.b.log.Error("a packet could not be encoded", "client_id", c.clientID, "error", err)
+}
+
+func (b *Broker) writeBatch() *outbox.Batch {
+	if t, ok := b.writeBatches.Get().(*outbox.Batch); ok {
+		return t
+	}
+	return new(outbox.Batch)
+}
+
+// Flush writes the outbox without waiting. It may be called on any goroutine, without locks.
+func (c *Conn) Flush() {
+	c.mu.Lock()
+	c.dirty = false
+	if c.unpumped.Load() {
+		c.mu.Unlock()
+		c.s.mu.Lock()
+		c.s.pumpNow(c.b.Nano())
+		c.s.mu.Unlock()
+		c.mu.Lock()
+	}
+	if c.out.Refused() {
+		c.closeUnsendable(errTooLarge)
+	}
+	if c.writing || c.broken != nil || c.out.Len() == 0 {
+		c.mu.Unlock()
+		return
+	}
+	c.writing = true
+	batch := c.b.writeBatch()
+	// Packets that are appended meanwhile are written here as well, but only a few times, because
+	// this goroutine has other connections to flush.
+	for range 4 {
+		c.takeOut(batch)
+		c.mu.Unlock()
+		c.pumpStalled()
+		all, err := c.wr.Try(batch)
+		if err != nil {
+			c.endWrite(batch, err)
+			return
+		}
+		if !all {
+			c.startWriter(batch)
+			return
+		}
+		batch.Release()
+		c.pumpStalled()
+		c.mu.Lock()
+		if c.out.Len() == 0 {
+			c.writing = false
+			c.wakeIdle()
+			c.mu.Unlock()
+			c.b.writeBatches.Put(batch)
+			return
+		}
+	}
+	c.mu.Unlock()
+	c.startWriter(batch)
+}
+
+// pumpNow calls pump if pumpSoon was called. The caller holds s.mu.
+func (s *Session) pumpNow(now int64) {
+	if c := s.conn; c != nil && c.unpumped.Load() {
+		c.unpumped.Store(false)
+		s.pump(now)
+	}
+}
+
+// pumpSoon has flush call pump, once for all messages and acknowledgements that have arrived
+// together. The caller holds s.mu.
+func (s *Session) pumpSoon(sc *Batch) {
+	c := s.conn
+	if c == nil || c.unpumped.Load() {
+		return
+	}
+	c.unpumped.Store(true)
+	c.mu.Lock()
+	if c.markDirty() {
+		sc.dirty = append(sc.dirty, c)
+	}
+	c.mu.Unlock()
+}
+
+// recentWrite is the last flush of a connection for another client's packets: the time, and the
+// number of that client's session.
+type recentWrite struct {
+	publisher uint64
+	at        int64
+}
+
+// coalesceWindow is the time between writes of different publishers below which their messages are
+// combined into one write.
+const coalesceWindow = int64(250 * time.Microsecond)
+
+// flushFor flushes the connection after the packets of sc. If several publishers write to it at
+// nearly the same time, a separate goroutine flushes it, after the goroutines that are ready to
+// run. So one write has the messages of all of them. Until then the connection is marked dirty,
+// and nobody else flushes it.
+func (c *Conn) flushFor(sc *Batch) {
+	from := sc.publisher()
+	if from == 0 || sc.conn == c || !c.isWrittenByMany(recentWrite{from, sc.nano}) {
+		c.Flush()
+		return
+	}
+	c.b.wg.Add(1)
+	go func() {
+		defer c.b.wg.Done()
+		runtime.Gosched()
+		c.Flush()
+	}()
+}
+
+// isWrittenByMany reports whether another publisher has just written to the connection.
+func (c *Conn) isWrittenByMany(w recentWrite) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	last := c.writes
+	c.writes = w
+	return last.publisher != w.publisher && w.at-last.at < coalesceWindow
+}
+
+// startWriter starts a goroutine that writes the rest. The caller has set writing and holds no
+// lock.
+func (c *Conn) startWriter(batch *outbox.Batch) {
+	c.b.wg.Add(1)
+	go func() {
+		defer c.b.wg.Done()
+		c.write(batch)
+	}()
+}
+
+// write writes batch and everything that is appended meanwhile. It waits for the client.
+func (c *Conn) write(batch *outbox.Batch) {
+	for {
+		if err := c.wr.WriteAll(batch); err != nil {
+			c.endWrite(batch, err)
+			return
+		}
+		batch.Release()
+		c.pumpStalled()
+		c.mu.Lock()
+		if c.out.Len() == 0 || c.broken != nil {
+			c.writing = false
+			c.wakeIdle()
+			c.mu.Unlock()
+			c.b.writeBatches.Put(batch)
+			return
+		}
+		c.takeOut(batch)
+		c.mu.Unlock()
+		c.pumpStalled() // QoS 0 messages may have filled the outbox, which now has room again
+	}
+}
+
+// takeOut moves the contents of the outbox into batch. The caller holds c.mu.
+func (c *Conn) takeOut(batch *outbox.Batch) {
+	c.out.TakeInto(batch)
+	c.b.counters.Out.Add(&batch.Traffic)
+}
+
+// endWrite ends the connection after a failed write, because a part of a packet may have been
+// sent.
+func (c *Conn) endWrite(batch *outbox.Batch, err error) {
+	batch.Release()
+	c.b.writeBatches.Put(batch)
+	c.mu.Lock()
+	c.broken, c.writing = err, false
+	c.out.Reset()
+	c.wakeIdle()
+	c.mu.Unlock()
+	c.kick(closeReason{code: packets.UnspecifiedError, silent: true})
+}
+
+// wakeIdle tells writeOut that no goroutine is writing. The caller holds c.mu.
+func (c *Conn) wakeIdle() {
+	if c.idle != nil {
+		close(c.idle)
+		c.idle = nil
+	}
+}
+
+// pumpStalled lets the session send more messages after the outbox has been emptied.
+func (c *Conn) pumpStalled() {
+	c.mu.Lock()
+	stalled := c.stalled
+	c.mu.Unlock()
+	if !stalled || c.s == nil {
+		return
+	}
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	if c.s.conn == c {
+		c.s.pump(c.b.Nano())
+	}
+}
+
+// writeOut writes the outbox, and waits for the client for at most limit. It is called on the
+// connection's goroutine when the connection ends.
+func (c *Conn) writeOut(limit time.Duration) {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	c.wr.Finish(time.Now().Add(limit)) // also for a write in progress
+	for {
+		c.mu.Lock()
+		if c.broken != nil || (!c.writing && c.out.Len() == 0) {
+			c.mu.Unlock()
+			return
+		}
+		if !c.writing {
+			c.writing = true
+			batch := c.b.writeBatch()
+			c.takeOut(batch)
+			c.mu.Unlock()
+			c.write(batch)
+			continue
+		}
+		if c.idle == nil {
+			c.idle = make(chan struct{})
+		}
+		idle := c.idle
+		c.mu.Unlock()
+		select {
+		case <-idle:
+		case <-timer.C:
+			return
+		}
+	}
+}
+
+func (c *Conn) hasOutput() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.out.Len() > 0 || c.writing
+}
+
+// discard makes the outbox accept nothing more.
+func (c *Conn) discard() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.broken == nil {
+		c.broken = ErrConnClosed
+	}
+	if !c.writing {
+		c.out.Reset()
+	}
+}
+
+// markDirty marks the connection as dirty. It returns true if the caller must flush it. The caller
+// holds c.mu.
+func (c *Conn) markDirty() bool {
+	first := !c.dirty
+	c.dirty = true
+	return first
+}
+
+// ackFlusher writes acknowledgements that become ready on another goroutine than that of their
+// connection. One event often completes many messages. One goroutine writes all of them, so that
+// the acknowledgements for a connection are sent in one write.
+type ackFlusher struct {
+	conns *syncx.Batcher[*Conn] // each at most once, since it is marked dirty
+}
+
+// add has c flushed soon, which the caller has just marked dirty. The caller holds no lock.
+func (l *ackFlusher) add(c *Conn) { l.conns.Add(c) }
+
+// run flushes connections until ctx ends. Remaining acknowledgements are written when their
+// connections end.
+func (l *ackFlusher) run(ctx context.Context) {
+	for l.conns.Wait(ctx) {
+		runtime.Gosched() // more acknowledgements may become ready for the same connections
+		for _, c := range l.conns.Take() {
+			c.Flush()
+		}
+	}
+}

@@ -1,0 +1,344 @@
+package engine
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/metrics"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// deliverOverlapping delivers the message to sessions that may have several matching
+// subscriptions. Each session gets it once, with the highest QoS and all Subscription Identifiers
+// of these subscriptions [MQTT-3.3.4-2, -4].
+func (b *Broker) deliverOverlapping(sc *Batch) {
+	subs := sc.overlap
+	if len(subs) > 1 {
+		slices.SortStableFunc(subs, func(x, y *Subscription) int {
+			return cmp.Compare(x.s.number, y.s.number)
+		})
+	}
+	for len(subs) > 0 {
+		n := 1
+		for n < len(subs) && subs[n].s == subs[0].s {
+			n++
+		}
+		b.deliverMerged(sc, subs[:n])
+		subs = subs[n:]
+	}
+}
+
+func (b *Broker) deliverMerged(sc *Batch, subs []*Subscription) {
+	if len(subs) == 1 {
+		b.deliverTo(sc, subs[0])
+		return
+	}
+	var first *Subscription
+	var qos packets.QoS
+	var rap bool
+	var ids []uint32
+	for _, sub := range subs {
+		if (sub.noLocal && sub.s == sc.routed.from) || sc.routed.isEarlierThan(sub) {
+			continue
+		}
+		if first == nil {
+			first = sub
+		}
+		qos = max(qos, sub.qos)
+		rap = rap || sub.retainAsPublished
+		ids = append(ids, sub.ids...)
+	}
+	if first != nil && !b.deliver(sc, first, qos, rap, ids, "") && sc.routed.packet.Retain {
+		for _, sub := range subs {
+			sub.undoAcceptLive(&sc.routed)
+		}
+	}
+}
+
+// deliverTo delivers the message to the session of one subscription that is not shared.
+func (b *Broker) deliverTo(sc *Batch, sub *Subscription) {
+	if !b.deliver(sc, sub, sub.qos, sub.retainAsPublished, sub.ids, "") && sc.routed.packet.Retain {
+		sub.undoAcceptLive(&sc.routed)
+	}
+}
+
+// deliver delivers the message to the session of one subscription, and reports whether the
+// session has taken it. share is the TopicFilter of a shared subscription, or "".
+func (b *Broker) deliver(sc *Batch, sub *Subscription, qos packets.QoS, rap bool, ids []uint32,
+	share string,
+) bool {
+	r := &sc.routed
+	if sub.noLocal && sub.s == r.from && r.from != nil {
+		return false // [MQTT-3.8.3-3]
+	}
+	if r.failoverIndex != 0 && (!r.isFor(sub.s) || r.isEarlierThan(sub)) {
+		return false // the session has already had the message, or must not get this copy
+	}
+	qos = b.cfg.Compatibility.outgoing(qos, r.Qos()) // [MQTT-3.8.4-8]
+	if r.precedes(sub.s) && share == "" {
+		// this applies to QoS 0 as well, since the client may have got it from the lost node
+		return false
+	}
+	if r.seen && share == "" && (qos == 0 || sub.local != nil) {
+		return false
+	}
+	if qos == 0 && r.origin != nil && r.origin.Will != 0 && r.origin.Again != 0 {
+		// The client may have had the will; see BeginWill. Then its group has had the will, too.
+		return share != "" && sub.connected()
+	}
+	if r.hasExpired() && (qos == 0 || sub.local != nil) { // the queue of a session checks it, too
+		return b.dropExpired(r, sub)
+	}
+	retain := r.packet.Retain && rap
+	var taken bool
+	switch {
+	case sub.local != nil:
+		if taken = sub.local.push(r, r.Message(), qos, retain, ids,
+			share != ""); !taken && share != "" {
+			sc.dropReason = metrics.DropQueueFull
+		}
+	case qos == 0:
+		taken = sub.s.deliverQoS0(sc, sub, retain, ids, share)
+	default:
+		taken = b.deliverAcked(sc, sub, qos, retain, ids, share)
+	}
+	if taken {
+		b.counters.Delivered.Add(1)
+	}
+	return taken
+}
+
+// dropExpired reports that a message was dropped because it has expired. It returns true, since no
+// other member of a shared group may get it.
+func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
+	e := metrics.DroppedEvent{TopicName: r.Message().TopicName, QoS: r.Qos(), Reason: metrics.DropExpired}
+	if sub.s != nil {
+		e.ClientID = sub.s.clientID
+	}
+	b.Drop(e)
+	return true
+}
+
+// deliverAcked delivers a message of QoS 1 or 2.
+func (b *Broker) deliverAcked(sc *Batch, sub *Subscription, qos packets.QoS, retain bool,
+	ids []uint32, share string,
+) bool {
+	r := &sc.routed
+	filter := ""
+	if b.cfg.PerSubscription {
+		filter = sub.filter
+	}
+	return sub.s.deliverQueued(sc, sub, core.Entry{
+		Msg: r.Message(), QoS: qos, Retain: retain,
+		SubIDs: ids, Share: share,
+	}, filter)
+}
+
+// deliverQoS0 puts the message into the outbox of a connected session.
+func (s *Session) deliverQoS0(sc *Batch, sub *Subscription, retain bool, ids []uint32,
+	share string,
+) bool {
+	r := &sc.routed
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.conn
+	if c == nil || !s.stillGets(sub, r.packet.TopicName) {
+		return false // QoS 0 messages are not queued for disconnected clients
+	}
+	if !c.sendsAtOnce(sc.nano) {
+		return s.deferQoS0(sc, core.Entry{
+			Msg: r.Message(), Retain: retain, SubIDs: ids, Share: share,
+		})
+	}
+	s.pumpNow(sc.nano) // what came before, whatever its QoS
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.broken != nil {
+		return false
+	}
+	if c.out.Len() >= s.limits.QoS0Bytes {
+		return s.tooSlow(sc, share)
+	}
+	var frame []byte
+	if !retain && len(ids) == 0 {
+		frame = r.frame(s.version())
+	}
+	switch {
+	case frame != nil && s.queue.Plain(len(frame)):
+		c.out.Append(frame)
+	case !s.queue.SendQoS0(&c.out, &core.Entry{
+		Msg: r.Message(), Retain: retain, SubIDs: ids,
+		Share: share,
+	}, sc.nano):
+		reason := metrics.DropTooLarge
+		if c.local != nil {
+			reason = metrics.DropQueueFull
+		}
+		if share != "" { // another member of the group may take it [MQTT-3.1.2-25]
+			if sc.dropReason != metrics.DropQueueFull { // DeliverShared may still make room in that queue
+				sc.dropReason = reason
+			}
+			return false
+		}
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: r.Message().TopicName,
+			Reason: reason,
+		})
+		return false
+	}
+	if c.markDirty() {
+		sc.dirty = append(sc.dirty, c)
+	}
+	return true
+}
+
+// deferQoS0 is deliverQoS0 for a message that must wait for a check of rights or an interceptor;
+// see clearance.go. The caller holds s.mu.
+func (s *Session) deferQoS0(sc *Batch, e core.Entry) bool {
+	if !s.conn.deferQoS0(e, sc.nano) {
+		return s.tooSlow(sc, e.Share)
+	}
+	return true
+}
+
+// tooSlow returns false. It reports the message as dropped, unless another member of the shared
+// group may take it.
+func (s *Session) tooSlow(sc *Batch, share string) bool {
+	if share != "" {
+		sc.dropReason = metrics.DropSlowConsumer
+		return false
+	}
+	s.b.Drop(metrics.DroppedEvent{
+		ClientID: s.clientID, TopicName: sc.routed.Message().TopicName, Reason: metrics.DropSlowConsumer,
+	})
+	return false
+}
+
+// deliverQueued puts the message into the session's queue, and sends it if there is room. It
+// returns true if the session has the message, or if the publisher gets an error. The order of
+// the three steps matters: admit must come first, because isDuplicate records the message as received.
+func (s *Session) deliverQueued(sc *Batch, sub *Subscription, e core.Entry,
+	filter string,
+) (taken bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.stillGets(sub, e.Msg.TopicName) {
+		return false
+	}
+	admitted, refused := s.admit(sc, &e)
+	if !admitted {
+		return refused
+	}
+	if s.move != nil && sc.routed.durability != ack.DurabilityMemory {
+		s.move.await(&sc.routed)
+	}
+	if taken = s.isDuplicate(sc, &e, filter); taken {
+		sc.routed.store = sc.routed.store || s.stores(&e) || s.phase.collects()
+	} else {
+		taken = s.take(sc, e, filter)
+	}
+	if taken && e.Share != "" && sc.routed.groupsOnly {
+		sc.routed.taker = s
+	}
+	if taken && e.Share != "" && sc.routed.origin != nil {
+		s.b.cluster.RecordGroupDelivery(e.Msg, e.Share) // not if it was refused, since it comes again
+	}
+	return taken
+}
+
+// admit reports whether the session's phase and the store admit the message. If not, refused
+// reports whether the publisher gets an error. The caller holds s.mu.
+func (s *Session) admit(sc *Batch, e *core.Entry) (admitted, refused bool) {
+	switch {
+	case !s.phase.lives():
+		return false, false
+	case e.Share != "" && s.isMoving():
+		sc.memberMoving = true
+		return false, false
+	case s.refuses(sc, e):
+		sc.routed.Refuse(packets.ImplementationSpecificError)
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+			Reason: metrics.DropStoreAway,
+		})
+		return false, true
+	case s.roomFor(e.Msg):
+		return true, false
+	case e.Share != "":
+		sc.dropReason = metrics.DropBrokerFull // another member of the group may take it
+	default:
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+			Reason: metrics.DropBrokerFull,
+		})
+	}
+	return false, false
+}
+
+// isDuplicate reports whether the session, or the member of the shared group, has already had the
+// message. Otherwise it records that it has now. It also sets the flags of e that depend on this.
+// The caller holds s.mu.
+func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
+	r := &sc.routed
+	if r.groupsOnly && (s.queue.Has(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
+		// this is a second copy: a node was lost before it could report the result
+		return true
+	}
+	if r.mayRepeat && s.queue.Has(e.Msg.ID, e.Share) {
+		return true
+	}
+	e.Handed = e.Share != "" && r.groupsOnly
+	if r.origin != nil && !s.recordFirstDelivery(sc, e, filter) {
+		s.recordDuplicate(e.Msg.ID)
+		return true
+	}
+	if r.failoverIndex != 0 || r.possiblyDelivered {
+		// The lost node may have sent the message to the client without telling any other node.
+		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
+		e.Doubtful = e.QoS == 1
+	}
+	s.forgetSeen(sc.nano)
+	return !s.phase.collects() && s.wasSeen(r, e)
+}
+
+// take puts the message into the queue, or, depending on the phase, into a list of collected
+// messages. The caller holds s.mu.
+func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
+	r := &sc.routed
+	if s.phase.collects() {
+		if r.failoverIndex != 0 {
+			s.Early = append(s.Early, Collected{Entry: e})
+		} else {
+			s.collect(e, filter, r.origin)
+		}
+		r.store = true // during an adoption, the journal waits for its end
+		return true
+	}
+	s.queue.Expire(e.Msg, sc.nano)
+	if e.Share != "" && !sc.allowOverfull && s.queue.Full(e.Msg) {
+		sc.dropReason = metrics.DropQueueFull // another member of the group may take it
+		return false
+	}
+	if r.Qos() == 0 { // a publisher of QoS 0 waits for no acknowledgement that could be delayed
+		if !s.queue.Push(e) {
+			return false
+		}
+	} else {
+		delay, far, taken := s.queue.Offer(e, sc.nano)
+		r.holdBack(delay, far)
+		if !taken {
+			return false
+		}
+	}
+	if r.failoverIndex != 0 {
+		s.markSeen(&e)
+	}
+	r.store = r.store || s.stores(&e)
+	if s.queue.DropsUnsent() {
+		s.pump(sc.nano)
+	}
+	s.pumpSoon(sc)
+	return true
+}

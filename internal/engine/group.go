@@ -1,0 +1,345 @@
+package engine
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Group is a shared subscription and its members on this node.
+type Group struct {
+	name   string // "$share/name/filter"
+	filter string
+	waker  *groupWaker
+
+	mu             sync.Mutex
+	members        []*Subscription // all, in no order
+	online         []*Subscription // connected members; the first one stays first while it is connected
+	offlineQueuing int             // number of disconnected members with QoS 1 or 2, which keep messages
+	turn           uint64
+}
+
+func (*Group) isTarget() {}
+
+// Groups has the shared groups of this node.
+type Groups struct {
+	mu     sync.Mutex
+	byName map[string]*Group
+}
+
+func (g *Groups) init() { g.byName = make(map[string]*Group) }
+
+func (g *Groups) Get(name string) *Group {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.byName[name]
+}
+
+// join adds a member to its group. If the session had subscribed before, the new subscription
+// takes the place of the old one.
+func (b *Broker) join(sub *Subscription, old *Subscription) {
+	b.groups.mu.Lock()
+	defer b.groups.mu.Unlock()
+	g := b.groups.byName[sub.filter]
+	if g == nil {
+		g = &Group{name: sub.filter, filter: sub.match, waker: &b.waker}
+		b.groups.byName[sub.filter] = g
+		b.index.Add(g.filter, g)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if old != nil && old.place.member != 0 {
+		g.replace(old, sub)
+		return
+	}
+	g.add(sub)
+}
+
+// leave removes a member.
+func (b *Broker) leave(sub *Subscription) {
+	b.groups.mu.Lock()
+	defer b.groups.mu.Unlock()
+	g := b.groups.byName[sub.filter]
+	if g == nil {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.remove(sub)
+	if len(g.members) == 0 {
+		delete(b.groups.byName, g.name)
+		b.index.Remove(g.filter, g)
+	}
+}
+
+// groupPosition is the position of a subscription in its group. The zero value means that it is not
+// in it. It is guarded by the group's lock.
+type groupPosition struct {
+	member int // position in members, plus 1
+	online int // position in online, plus 1; 0 for a disconnected member
+}
+
+// add adds a member. The caller holds g.mu.
+func (g *Group) add(sub *Subscription) {
+	g.members = append(g.members, sub)
+	sub.place = groupPosition{member: len(g.members)}
+	if sub.qos > 0 {
+		g.offlineQueuing++
+	}
+	g.refresh(sub)
+}
+
+// replace replaces the subscription old by sub. The caller holds g.mu.
+func (g *Group) replace(old, sub *Subscription) {
+	g.setOnline(old, true) // so that keep does not count old, whose QoS may differ
+	sub.place, old.place = old.place, groupPosition{}
+	g.members[sub.place.member-1], g.online[sub.place.online-1] = sub, sub
+	g.refresh(sub)
+}
+
+// remove removes a member, if sub is one. The caller holds g.mu.
+func (g *Group) remove(sub *Subscription) {
+	if sub.place.member == 0 {
+		return
+	}
+	g.setOnline(sub, false)
+	if sub.qos > 0 {
+		g.offlineQueuing--
+	}
+	last := g.members[len(g.members)-1]
+	g.members[sub.place.member-1], last.place.member = last, sub.place.member
+	g.members = shorten(g.members)
+	sub.place = groupPosition{}
+}
+
+// refresh updates whether a member is connected. The caller holds g.mu.
+func (g *Group) refresh(sub *Subscription) {
+	if sub.place.member != 0 {
+		g.setOnline(sub, sub.connected())
+	}
+}
+
+// setOnline records whether a member is connected. The caller holds g.mu.
+func (g *Group) setOnline(sub *Subscription, online bool) {
+	if online == (sub.place.online != 0) {
+		return
+	}
+	away := 0
+	if sub.qos > 0 {
+		away = 1
+	}
+	if online {
+		g.online = append(g.online, sub)
+		sub.place.online = len(g.online)
+		g.offlineQueuing -= away
+		if len(g.online) == 1 {
+			g.waker.add(g.name)
+		}
+		return
+	}
+	last := g.online[len(g.online)-1]
+	g.online[sub.place.online-1], last.place.online = last, sub.place.online
+	g.online = shorten(g.online)
+	sub.place.online = 0
+	g.offlineQueuing += away
+}
+
+// shorten removes the last element.
+func shorten(list []*Subscription) []*Subscription {
+	last := len(list) - 1
+	list[last] = nil
+	return list[:last]
+}
+
+// refreshMember updates whether a member's session is connected.
+func (b *Broker) refreshMember(sub *Subscription) {
+	if g := b.groups.Get(sub.filter); g != nil {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.refresh(sub)
+	}
+}
+
+// Count counts the group's members on this node. A nil group has none.
+func (g *Group) Count() (m fsm.Members) {
+	if g == nil {
+		return m
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return fsm.Members{All: len(g.members), Online: len(g.online), Keep: g.offlineQueuing}
+}
+
+// hasOnlineBesides reports whether a member is connected that is not in the list.
+func (g *Group) hasOnlineBesides(list []*Subscription) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	others := len(g.online)
+	for _, m := range list {
+		if m.place.online != 0 {
+			others--
+		}
+	}
+	return others > 0
+}
+
+// DeliverShared delivers the message to exactly one member [MQTT-4.8.2-4], and reports whether
+// one has taken it. If not, sc.leaving says that there is a member whose session is moving to
+// another node.
+func (b *Broker) DeliverShared(sc *Batch, g *Group) bool {
+	sc.memberMoving, sc.dropReason = false, ""
+	c := Chooser{b.StrategyOf(g.name), sc.routed.publisher}
+	first := g.pick(c)
+	if first == nil {
+		return false
+	}
+	if b.deliverMember(sc, first, g.name) {
+		return true
+	}
+	others := g.others(c, first)
+	for i, m := range others {
+		if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, g.name) {
+			continue
+		}
+		// If all connected members have refused the message, it would be back at once.
+		if b.cluster != nil || g.hasOnlineBesides(append(others[:i+1], first)) {
+			b.redeliverIfOffline(sc, m, g.name)
+		}
+		return true
+	}
+	if sc.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || sc.routed.Qos() == 0 {
+		return false
+	}
+	// The queues of all suitable members are full. Try those whose client is still taking
+	// messages, or drop older messages of the first one.
+	sc.allowOverfull = true
+	defer func() { sc.allowOverfull = false }()
+	return b.deliverMember(sc, first, g.name) ||
+		slices.ContainsFunc(others, func(m *Subscription) bool {
+			return b.deliverMember(sc, m, g.name)
+		})
+}
+
+// deliverMember delivers the message to one member.
+func (b *Broker) deliverMember(sc *Batch, m *Subscription, group string) bool {
+	if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, group) {
+		return false
+	}
+	b.redeliverIfOffline(sc, m, group)
+	return true
+}
+
+// redeliverIfOffline hands on the message that a member has just taken, if the member has disconnected
+// since it was chosen, unless another member had no room for the message.
+//
+// A message that another member has had already may be back at once: the node to which it goes may
+// have lost its last connected member, and passes it on to this one again. So it waits a moment,
+// until this node knows of that.
+func (b *Broker) redeliverIfOffline(sc *Batch, m *Subscription, group string) {
+	if sc.dropReason != "" || m.connected() || sc.routed.Qos() == 0 || !b.othersOnline(group) {
+		return
+	}
+	if !sc.routed.groupsOnly || b.cluster == nil {
+		m.s.redeliverGroups()
+		return
+	}
+	b.cluster.Spawn(func() {
+		if b.cluster.Sleep(RelayInterval) {
+			m.s.redeliverGroups()
+		}
+	})
+}
+
+// DropForGroup counts and reports that a message for a shared group was dropped, because no
+// member is connected or keeps messages of this QoS, or because their queues are full.
+func (b *Broker) DropForGroup(sc *Batch) {
+	reason := metrics.DropOffline
+	if sc.dropReason != "" {
+		reason = sc.dropReason
+	}
+	b.Drop(metrics.DroppedEvent{
+		TopicName: strings.Clone(sc.routed.packet.TopicName), QoS: sc.routed.Qos(),
+		Reason: reason,
+	})
+}
+
+// groupWaker has the shared groups that have a connected member again. What waits for disconnected
+// members can then be handed on (guarantee 7).
+type groupWaker struct {
+	mu     sync.Mutex
+	groups map[string]struct{}
+	added  chan struct{} // has one element if there may be groups
+}
+
+func (w *groupWaker) init() {
+	w.groups = make(map[string]struct{})
+	w.added = make(chan struct{}, 1)
+}
+
+// add adds groups. It ignores names that are not those of groups on this node. The caller may hold
+// any lock.
+func (w *groupWaker) add(groups ...string) {
+	w.mu.Lock()
+	for _, name := range groups {
+		w.groups[name] = struct{}{}
+	}
+	w.mu.Unlock()
+	syncx.Notify(w.added)
+}
+
+func (w *groupWaker) take() map[string]struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	groups := w.groups
+	w.groups = make(map[string]struct{})
+	return groups
+}
+
+// wakeGroups hands on what waits for disconnected members, until the broker stops.
+func (b *Broker) wakeGroups() {
+	for {
+		select {
+		case <-b.waker.added:
+		case <-b.life.Done():
+			return
+		}
+		for name := range b.waker.take() {
+			for _, s := range b.groups.Get(name).offlineSessions() {
+				s.redeliverGroups()
+			}
+		}
+	}
+}
+
+// offlineSessions returns the sessions of the disconnected members on this node. A nil group has none.
+func (g *Group) offlineSessions() (list []*Session) {
+	if g == nil {
+		return nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, m := range g.members {
+		if m.place.online == 0 {
+			list = append(list, m.s)
+		}
+	}
+	return list
+}
+
+// GroupOnline reports whether another node has a member of a group that is online.
+func (n *Cluster) GroupOnline(name string) bool {
+	return n.PickNode(name, 0) != nil
+}
+
+// PickNode chooses another node that has a member of a shared group which can get a message of
+// this QoS, or returns nil. The choice is random, weighted by the number of connected members,
+// or, if there are none, by the number of disconnected members that keep messages.
+func (n *Cluster) PickNode(group string, qos packets.QoS) *fsm.Route {
+	return n.State().Pick(group, qos, rand.IntN, n.Name())
+}

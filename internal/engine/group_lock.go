@@ -1,0 +1,244 @@
+package engine
+
+import (
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// Only one member of a shared group gets a QoS 2 message (guarantee 7, [MQTT-4.8.2-5]). A message
+// is given to a member before it is withdrawn from another one, so a fault can leave copies. An
+// entry that was handed on, inherited or moved may have such copies. It is sent only when the
+// replicated log has awarded the message to it (package fsm), and the other copies are withdrawn.
+//
+// A session that hands on a message forfeits its award first, and waits until all nodes know that.
+// So a node may withdraw a copy whenever it knows of an award for another entry: that entry sends
+// the message, or its own copy arrives later.
+//
+// If the nodes share a store, the keeper writes the awards there, for a new cluster:
+//
+//	Space "awards"  key fsm.Award.Message → the fsm.Award
+
+// acquireLocks asks for the awards of the next messages, if the session waits for them. The caller holds
+// s.mu.
+func (s *Session) acquireLocks() {
+	entries := s.queue.Bid()
+	if len(entries) == 0 {
+		return
+	}
+	n, agreed := s.b.cluster, make(chan error, 1)
+	// The Owner is read first: if the cluster removes this node after the check, the bid is void.
+	if o := n.State().Owner(s.clientID); o == nil || s.IsOutdated() {
+		agreed <- membership.ErrEvicted
+	} else {
+		// The lock is held, so that a forfeit of these awards is proposed after the bid.
+		n.Replicator().ProposeAsync(fsm.BidCommand(s.clientID, o, s.locksFor(entries)),
+			func(_ any, err error) { agreed <- err })
+	}
+	n.Spawn(func() {
+		err := n.ResultOf(agreed)
+		if err == nil {
+			err = n.awaitLocksStored()
+		}
+		s.finishAcquire(err)
+	})
+}
+
+// finishAcquire ends a bid, and sends the messages that the session has won. After an error, or without a
+// verdict, the session bids again after a pause.
+func (s *Session) finishAcquire(err error) {
+	n, verdict := s.b.cluster, s.lockState
+	if err != nil {
+		n.Sleep(kv.RetryInterval)
+		verdict = func(*core.Entry) core.Verdict { return core.Undecided }
+	}
+	s.mu.Lock()
+	all := !s.phase.lives() || s.queue.Decide(verdict)
+	s.mu.Unlock()
+	if !all && err == nil {
+		n.Sleep(RelayInterval)
+	}
+	if n.Context().Err() != nil {
+		return
+	}
+	s.mu.Lock()
+	s.pump(s.b.Nano())
+	c := s.conn
+	s.mu.Unlock()
+	if c != nil {
+		c.Flush()
+	}
+}
+
+// lockState returns to whom the message of an entry is awarded, as far as this node knows.
+func (s *Session) lockState(e *core.Entry) core.Verdict {
+	own := fsm.AwardFor(s.clientID, e)
+	switch holder, taken := s.b.cluster.State().Holder(own.Message); {
+	case !taken:
+		return core.Undecided
+	case holder == own.Holder:
+		return core.Won
+	}
+	return core.Lost
+}
+
+// holdsLock reports whether an entry that is not sent yet has the award of its message.
+func (s *Session) holdsLock(e *core.Entry) bool {
+	return e.Share != "" && e.QoS == 2 && e.State == core.Queued && s.lockState(e) == core.Won
+}
+
+// IsLocked reports whether any entry has the award of a message.
+func (n *Cluster) IsLocked(e *core.Entry) bool {
+	if e.Msg.QoS != 2 {
+		return false
+	}
+	_, taken := n.State().Holder(fsm.MessageOf(e))
+	return taken
+}
+
+func (s *Session) locksFor(entries []core.Entry) (list []fsm.Award) {
+	for i := range entries {
+		list = append(list, fsm.AwardFor(s.clientID, &entries[i]))
+	}
+	return list
+}
+
+// mayBeLocked returns the lent entries that may have an award. This node may not know of it: a bid
+// may be on its way, or a shared store may still have an award that a lost node has forfeited.
+func (s *Session) mayBeLocked(lent []core.Entry) (list []core.Entry) {
+	for i := range lent {
+		if s.b.cluster != nil && lent[i].Contested() {
+			list = append(list, lent[i])
+		}
+	}
+	return list
+}
+
+// releaseLocks ends the awards of lent entries, and calls then on another goroutine when all nodes and a
+// shared store know that. Like whenReplicated, it does not call then if this node is removed or stops.
+func (s *Session) releaseLocks(entries []core.Entry, removed func() bool, then func()) {
+	n := s.b.cluster
+	n.redeliveries.Add()
+	n.Spawn(func() {
+		defer n.redeliveries.Done()
+		for !removed() && !s.IsOutdated() && n.Context().Err() == nil {
+			// A new cluster may have restored an award from the store once more.
+			if s.releaseLocksOnce(entries) == nil &&
+				!slices.ContainsFunc(entries, func(e core.Entry) bool { return s.holdsLock(&e) }) {
+				then()
+				return
+			}
+			n.Sleep(kv.RetryInterval)
+		}
+	})
+}
+
+func (s *Session) releaseLocksOnce(entries []core.Entry) error {
+	n, result := s.b.cluster, make(chan error, 1)
+	n.WithinTerm(func() {
+		if s.IsOutdated() { // the heir may have sent the messages
+			result <- membership.ErrEvicted
+			return
+		}
+		n.Replicator().ProposeAsync(fsm.ForfeitCommand(s.locksFor(entries)),
+			func(_ any, err error) { result <- err })
+	})
+	if err := n.ResultOf(result); err != nil {
+		return err
+	}
+	n.AfterBarrier(func(err error) { result <- err })
+	if err := n.ResultOf(result); err != nil {
+		return err
+	}
+	return n.awaitLocksStored()
+}
+
+// awaitLocksStored returns when a shared store has the awards as this node knows them.
+func (n *Cluster) awaitLocksStored() error {
+	if n.sharedWriter == nil {
+		return nil
+	}
+	kept := make(chan error, 1)
+	n.mirror.Await(n.mirror.LastIndex(), func(err error) { kept <- err })
+	return n.ResultOf(kept)
+}
+
+func (s *Session) dropLockedElsewhere() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.phase != PhaseOwned {
+		return
+	}
+	for _, e := range s.queue.Lend(func(e *core.Entry) bool {
+		// A bid that is on its way may still win, after a forfeit.
+		return e.Contested() && !s.queue.WasBid(e) && s.lockState(e) == core.Lost
+	}) {
+		s.queue.Given(e.Seq)
+	}
+}
+
+// After the loss of a node, two members of a shared group may have the same message. A node
+// remembers for RerouteTimeout which of these messages its clients have acknowledged. If the other
+// member leaves, this node does not take its copy, since the same client might get it again. For
+// QoS 2, all nodes know who gets the message; see award.go.
+
+// GroupMessage identifies a message for a shared group.
+type GroupMessage struct {
+	ID    MsgID
+	Group string
+}
+
+// recordAcked remembers that a client has acknowledged a message of its shared group which another
+// member may have as well. That includes a message that has come with the session, since its last
+// home may be lost before it has accepted the message. The caller holds s.mu.
+func (s *Session) recordAcked(e *core.Entry, why core.Why) {
+	if (e.Doubtful || e.Handed || e.Seq <= s.lastTransferred) && e.Share != "" &&
+		(why == core.Acknowledged || why == core.Refused) {
+		s.b.cluster.acked.Add(GroupMessage{e.Msg.ID, e.Share})
+	}
+}
+
+// isSurplus reports whether a copy of a group's message is not needed: a member on this node has
+// acknowledged the message, or it is awarded. e must not be the entry that has the award.
+func (n *Cluster) isSurplus(e *core.Entry) bool {
+	return n.acked.Has(GroupMessage{e.Msg.ID, e.Share}) || n.IsLocked(e)
+}
+
+// dropGroupDuplicates removes duplicates from an adopted session: a group's message can be in it
+// twice, if the session lent the message to another member and then got it back, or got it anew,
+// and the node was lost before the first entry was removed. The first entry is the one to remove:
+// at QoS 2 it was never sent, even if it counts as doubtful because the client was connected. A
+// message that a member on this node has acknowledged is removed as well. All other messages of
+// groups are marked as Handed, so that those of QoS 2 need an award. The caller holds s.mu.
+func (s *Session) dropGroupDuplicates() {
+	last := make(map[GroupMessage]uint64)
+	s.queue.Entries(func(e *core.Entry) {
+		if e.Share != "" {
+			last[GroupMessage{e.Msg.ID, e.Share}] = e.Seq
+		}
+	})
+	if len(last) == 0 {
+		return
+	}
+	twice := s.queue.Lend(func(e *core.Entry) bool {
+		key := GroupMessage{e.Msg.ID, e.Share}
+		return e.Share != "" && (IsRedeliverable(e) || e.State == core.Queued) &&
+			(e.Seq < last[key] || s.b.cluster.acked.Has(key)) && !s.holdsLock(e)
+	})
+	for i := range twice {
+		s.queue.Given(twice[i].Seq)
+	}
+	s.queue.Entries(func(e *core.Entry) {
+		e.Handed = e.Share != "" // the lost node may have handed it on to another member
+	})
+}
+
+// DropAllLockedElsewhere calls dropLockedElsewhere for all sessions.
+func (n *Cluster) DropAllLockedElsewhere() {
+	for _, s := range n.b.sessions.all() {
+		s.dropLockedElsewhere()
+	}
+}

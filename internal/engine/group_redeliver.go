@@ -1,0 +1,399 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/metrics"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A message that was given to a member of a shared group belongs to the group until a member has
+// acknowledged it (guarantee 7). If the member disconnects, or its session ends, the message is
+// handed on: another member gets it first, and only when that one has accepted it does the first
+// session drop it. So a crash in between loses nothing, but both members may get a QoS 1 message.
+// For QoS 2, see award.go.
+
+// redeliverGroups hands on the messages of shared groups that a disconnected client has not
+// acknowledged, to members that are online. A message that nobody else can take stays in the
+// session. A message of which the other nodes do not know yet that the group has had it, waits
+// until they do.
+func (s *Session) redeliverGroups() {
+	if !s.redeliverReplicated() {
+		return
+	}
+	s.b.whenReplicated(func() {
+		// The next wait may end at once, too.
+		if s.redeliverReplicated() && s.b.cluster.Sleep(RelayInterval) {
+			s.redeliverGroups()
+		}
+	})
+}
+
+// RedeliverGroupMessages gives the messages of shared groups that wait for a disconnected client
+// to other members.
+func (b *Broker) RedeliverGroupMessages(clientID string) {
+	if s := b.sessions.Get(clientID); s != nil {
+		s.redeliverGroups()
+	}
+}
+
+// FailedNodes returns the names of the nodes that the cluster has evicted. It needs a cluster.
+func (b *Broker) FailedNodes() []string { return b.cluster.State().Lost() }
+
+// redeliverReplicated is redispatch without waiting. It reports whether messages have to wait.
+func (s *Session) redeliverReplicated() (waits bool) {
+	s.mu.Lock()
+	// The session may have left a group since it got messages from it.
+	if s.queue.Len() == 0 || s.phase != PhaseOwned || s.conn != nil || !s.mayRedeliver() {
+		s.mu.Unlock()
+		return false
+	}
+	lent := s.queue.Lend(func(e *core.Entry) bool {
+		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
+			return false
+		}
+		if s.b.isKnownOnlyLocally(e) {
+			waits = true
+			return false
+		}
+		return true
+	})
+	s.mu.Unlock()
+	s.redeliver(lent, s.b.watchEviction())
+	return waits
+}
+
+// redeliver gives lent entries to other members of their groups. removed is the result of watchEviction
+// from before they were lent.
+func (s *Session) redeliver(lent []core.Entry, removed func() bool) {
+	contested := s.mayBeLocked(lent)
+	if len(contested) == 0 {
+		s.redeliverUnlocked(lent, removed)
+		return
+	}
+	// The messages of QoS 2 stay in their order, and the others do not wait for them.
+	var now, later []core.Entry
+	for _, e := range lent {
+		if e.QoS == 2 {
+			later = append(later, e)
+		} else {
+			now = append(now, e)
+		}
+	}
+	s.releaseLocks(contested, removed, func() { s.redeliverUnlocked(later, removed) })
+	s.redeliverUnlocked(now, removed)
+}
+
+// redeliverUnlocked is redeliver for entries that have no award.
+func (s *Session) redeliverUnlocked(lent []core.Entry, removed func() bool) {
+	s.b.redeliver(lent, func(e *core.Entry, given bool, code packets.ReasonCode) {
+		s.finishRedelivery(e, given, code, removed)
+	})
+}
+
+// finishRedelivery ends the handing on of one entry: the session drops the entry if another member has it,
+// and otherwise keeps it. If the session has ended meanwhile, the entry is handed on again after a
+// failure, and dropped if there is no other member.
+func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.ReasonCode,
+	removed func() bool,
+) {
+	s.mu.Lock()
+	switch {
+	case given && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
+		s.queue.Given(e.Seq)
+	case s.phase.lives():
+		s.queue.TakeBack(e.Seq)
+		s.pump(s.b.Nano())
+	case s.phase == PhaseEnded && s.b.cluster != nil && s.b.cluster.IsLeaving():
+		s.mu.Unlock()
+		return // the heir hands the entry on, and must find it
+	case code.IsError() && s.phase == PhaseEnded && s.b.cluster != nil && !removed():
+		s.mu.Unlock()
+		s.b.cluster.Spawn(func() {
+			s.b.cluster.Sleep(kv.RetryInterval)
+			s.retryRedelivery(e, removed)
+		})
+		return
+	default:
+		s.queue.Given(e.Seq)
+		if s.phase == PhaseEnded {
+			s.b.Drop(metrics.DroppedEvent{
+				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+				Reason: metrics.DropSessionEnded,
+			})
+		}
+	}
+	s.notifyIfQuiescent()
+	c := s.conn
+	s.mu.Unlock()
+	if c != nil {
+		c.Flush()
+	}
+}
+
+// redeliver routes each entry to its shared group again, and then calls done, perhaps later and on
+// another goroutine. given reports whether a member was chosen, and code is the result.
+func (b *Broker) redeliver(list []core.Entry,
+	done func(e *core.Entry, given bool, code packets.ReasonCode),
+) {
+	if len(list) == 0 {
+		return
+	}
+	sc := b.NewBatch()
+	defer sc.Release()
+	for i := range list {
+		e := &list[i]
+		if b.cluster != nil {
+			b.cluster.redeliveries.Add()
+		}
+		b.RedeliverOne(sc, e, b.originToSend(e), func(given bool, code packets.ReasonCode) {
+			done(e, given, code)
+			if b.cluster != nil {
+				b.cluster.redeliveries.Done()
+			}
+		})
+	}
+}
+
+// RedeliverOne routes an entry to its shared group again. It calls then once, which gets whether a
+// member was chosen, and the result. origin is sent with the message, and may be nil.
+func (b *Broker) RedeliverOne(sc *Batch, e *core.Entry, origin *core.Origin,
+	then func(given bool, code packets.ReasonCode),
+) {
+	if b.cluster != nil && b.cluster.isSurplus(e) {
+		then(true, packets.Success)
+		return
+	}
+	b.prepareRedelivery(sc, e, origin)
+	b.routeRedelivery(sc, e.Share, then)
+}
+
+// routeRedelivery routes the message of prepareRedelivery to a group. For then, see RedeliverOne.
+func (b *Broker) routeRedelivery(sc *Batch, group string,
+	then func(given bool, code packets.ReasonCode),
+) {
+	r, given := &sc.routed, false
+	if b.cluster != nil {
+		given = b.cluster.node.RouteGroup(sc, group)
+	} else if g := b.groups.Get(group); g != nil {
+		given = b.DeliverShared(sc, g)
+		r.groupsOnly = true // for AwaitStored
+	}
+	b.AwaitStored(r)
+	a := r.wait
+	if a == nil {
+		then(given, packets.Success)
+		return
+	}
+	a.Then(func(code packets.ReasonCode) { then(given, code) })
+}
+
+// prepareRedelivery makes sc.r the routing of an entry. For origin, see RedeliverOne.
+func (b *Broker) prepareRedelivery(sc *Batch, e *core.Entry, origin *core.Origin) {
+	r := &sc.routed
+	p := PublishOfShared(e.Msg)
+	r.beginAgain(&p, e.Msg, sc.nano)
+	if r.origin = origin; origin == nil {
+		// All nodes know that the group has had the message, or its exchange is over. Where the
+		// message waits or is passed on, nobody must record the exchange again.
+		r.msg = e.Msg.WithoutOrigin()
+	}
+	// The client may have reconnected to another node, and get the message again. A member with
+	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may
+	// have given the message to another member although this one was not connected.
+	r.possiblyDelivered = e.Doubtful || e.Handed || e.State == core.Sent || e.QoS == 2
+}
+
+// IsRedeliverable reports whether another member of the group may get an entry. It may not get a QoS 2
+// message that was sent to this client, or may have been sent by a lost node.
+func IsRedeliverable(e *core.Entry) bool {
+	switch e.State {
+	case core.Queued:
+		return e.QoS < 2 || !e.Doubtful
+	case core.Sent:
+		return e.QoS == 1
+	}
+	return false
+}
+
+// isKnownOnlyLocally reports whether the publisher may send a message again, and only this node knows
+// that the group has already had it. If the message were handed on and this node lost, the group
+// would get it twice.
+func (b *Broker) isKnownOnlyLocally(e *core.Entry) bool {
+	return b.cluster != nil && e.Fresh && e.Msg.Origin != nil &&
+		b.cluster.State().Delivered.HasLocally(e.Msg.Publisher, e.Msg.Origin,
+			dedup.GroupOf(e.Share))
+}
+
+// originToSend returns the origin with which an entry of a session is handed on. It is nil unless
+// the session has ended before all nodes knew of the message. They then hear of it from the next
+// member.
+func (b *Broker) originToSend(e *core.Entry) *core.Origin {
+	if b.isKnownOnlyLocally(e) {
+		return e.Msg.Origin
+	}
+	return nil
+}
+
+// whenReplicated calls fn when all nodes know what has happened on this node so far. It does not call
+// fn if the cluster removes this node before, even if the node has joined again: its heirs then
+// have its sessions. The caller may hold a lock that fn takes.
+func (b *Broker) whenReplicated(fn func()) { b.whenReplicatedUnless(b.watchEviction(), fn) }
+
+func (b *Broker) whenReplicatedUnless(removed func() bool, fn func()) {
+	n := b.cluster
+	n.redeliveries.Add()
+	b.journal.later(func(code packets.ReasonCode) {
+		if removed() || n.Context().Err() != nil {
+			n.redeliveries.Done()
+			return
+		}
+		n.Spawn(func() {
+			defer n.redeliveries.Done()
+			if code.IsError() { // the store fails, or another node has one of the sessions
+				n.Sleep(kv.RetryInterval)
+				b.whenReplicatedUnless(removed, fn)
+				return
+			}
+			fn()
+		})
+	}, ack.DurabilityQuorum)
+}
+
+// watchEviction returns a function that reports whether the cluster has removed this node since, even
+// if the node has joined again. Its heirs then have the sessions that it had.
+func (b *Broker) watchEviction() func() bool {
+	n := b.cluster
+	if n == nil {
+		return func() bool { return false }
+	}
+	step := n.AppliedIndex()
+	return func() bool { return n.WasEvictedSince(step) }
+}
+
+// mayRedeliver reports whether this node may hand on messages of the session: it must be the session's
+// home. After the cluster has removed this node, the heir does it.
+func (s *Session) mayRedeliver() bool {
+	cl := s.b.cluster
+	return cl == nil || (cl.IsUp() && cl.State().IsHome(cl.Name(), s.clientID))
+}
+
+// othersOnline reports whether any node has a member of the group that is online.
+func (b *Broker) othersOnline(name string) bool {
+	if b.groups.Get(name).Count().Online > 0 {
+		return true
+	}
+	return b.cluster != nil && b.cluster.GroupOnline(name)
+}
+
+// A session that ends hands on its messages of shared groups; see handon.go. It stays in the store
+// until other members have them.
+
+// RedeliverTimeout is how long the end of a session blocks its caller. The end then continues on
+// another goroutine.
+const RedeliverTimeout = 5 * time.Second
+
+// redeliverRemaining hands on left, the messages of shared groups that an ended session has left. It calls
+// then when other members have them, and those that the session had lent before. Until then, the
+// client gets no new session; see AwaitCleared. redeliverRemaining itself returns within RedeliverTimeout.
+// removed is the result of watchEviction from before the session ended.
+func (s *Session) redeliverRemaining(left []core.Entry, removed func() bool, then func()) {
+	give := func() { s.redeliver(left, removed) }
+	if slices.ContainsFunc(left, func(e core.Entry) bool { return s.b.isKnownOnlyLocally(&e) }) {
+		s.b.whenReplicated(give)
+	} else {
+		give()
+	}
+	n, life := s.b.cluster, s.b.life
+	if n != nil {
+		life = n.Context()
+	}
+	if s.awaitRedelivered(life, removed) {
+		then()
+		return
+	}
+	n.Spawn(func() {
+		for !s.awaitRedelivered(life, removed) {
+		}
+		then()
+	})
+}
+
+// awaitRedelivered waits up to RedeliverTimeout, and reports whether there is nothing more to wait for.
+func (s *Session) awaitRedelivered(life context.Context, removed func() bool) bool {
+	ctx, cancel := context.WithTimeout(life, RedeliverTimeout)
+	defer cancel()
+	if s.AwaitQuiescent(ctx) == nil || life.Err() != nil || removed() {
+		return true
+	}
+	n := s.b.cluster
+	if n == nil {
+		return true // the journal stores the other members' messages before it deletes the session
+	}
+	s.mu.Lock()
+	lent := s.queue.Lent()
+	s.mu.Unlock()
+	// The unanswered messages of the client itself do not delay its next session any longer.
+	return lent == 0 && s.clientHasReturned()
+}
+
+// isEnding reports whether the session has ended, and this node still has to keep it in the store.
+// The caller holds s.mu.
+func (s *Session) isEnding() bool { return s.phase == PhaseEnded && s.durable && !s.IsOutdated() }
+
+// clientHasReturned reports whether the client has sent a CONNECT since its session ended. It is
+// called only in a cluster.
+func (s *Session) clientHasReturned() bool {
+	s.mu.Lock()
+	epoch := s.epoch
+	s.mu.Unlock()
+	return s.b.cluster.IsSuperseded(s.clientID, epoch)
+}
+
+// retryRedelivery repeats the handing on of an entry of an ended session. While the queues of all other
+// members are full, the entry waits for room, but only until its client returns: that client may be
+// the one that would work for the group. The entry is then dropped as a new message would be.
+func (s *Session) retryRedelivery(e *core.Entry, removed func() bool) {
+	n := s.b.cluster
+	if !s.clientHasReturned() || n.isSurplus(e) {
+		s.redeliverUnlocked([]core.Entry{*e}, removed)
+		return
+	}
+	sc := s.b.NewBatch()
+	defer sc.Release()
+	s.b.prepareRedelivery(sc, e, s.b.originToSend(e))
+	sc.routed.mayDrop = true
+	n.redeliveries.Add()
+	s.b.routeRedelivery(sc, e.Share, func(given bool, code packets.ReasonCode) {
+		s.finishRedelivery(e, given, code, removed)
+		n.redeliveries.Done()
+	})
+}
+
+// reserveRemaining lends the entries of a session that ends which other members of shared groups may get,
+// and reports the others as dropped. QoS 2 messages that may have been sent to the client must not
+// go to another member [MQTT-4.8.2-5]. The caller holds s.mu.
+func (s *Session) reserveRemaining() []core.Entry {
+	goesOn := func(e *core.Entry) bool { return e.Share != "" && IsRedeliverable(e) }
+	s.queue.Entries(func(e *core.Entry) {
+		if !goesOn(e) {
+			s.b.Drop(metrics.DroppedEvent{
+				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+				Reason: metrics.DropSessionEnded,
+			})
+		}
+	})
+	if !s.mayRedeliver() {
+		return nil
+	}
+	return s.queue.Lend(goesOn)
+}
+
+// RelayInterval is the time between two attempts to find a member for the message of a group.
+const RelayInterval = 50 * time.Millisecond

@@ -1,0 +1,205 @@
+package engine
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/listen"
+	"github.com/shoalmq/shoal/internal/pipe"
+)
+
+// listener is a listener that the broker accepts connections from.
+type listener struct {
+	net.Listener
+	name    string // its URL, or the address of a net.Listener of the program
+	foreign bool   // created by the program, so that methods of its connections may block
+}
+
+// ServedConn is the listener's name for connections of Broker.ServeConn.
+const ServedConn = "served-conn"
+
+// Listen adds a listener while the broker runs, and returns its address.
+func (b *Broker) Listen(ctx context.Context, e Endpoint) (net.Addr, error) {
+	if err := b.Running(); err != nil {
+		return nil, err
+	}
+	l, err := b.bind(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	return l.Addr(), nil
+}
+
+// Endpoint is an address to listen on.
+type Endpoint struct {
+	listen.Endpoint
+	TLSConfig *tls.Config // may be nil unless the endpoint uses TLS
+}
+
+// Serve serves a connection whose methods, other than Read and Write, do not block.
+func (b *Broker) Serve(nc net.Conn, listener string) { b.serve(nc, listener, false) }
+
+// ServeListener accepts connections from a listener of the program. It closes l if it fails.
+func (b *Broker) ServeListener(l net.Listener) error {
+	return b.addListener(&listener{Listener: l, name: l.Addr().String(), foreign: true})
+}
+
+// CloseListener closes the listener with an address. Its connections stay open.
+func (b *Broker) CloseListener(addr net.Addr) error {
+	b.mu.Lock()
+	i := slices.IndexFunc(b.listeners, func(l *listener) bool {
+		return l.Addr().Network() == addr.Network() && l.Addr().String() == addr.String()
+	})
+	if i < 0 {
+		b.mu.Unlock()
+		return fmt.Errorf("shoal: CloseListener: the broker does not listen on %s", addr)
+	}
+	l := b.listeners[i]
+	// other goroutines may read the old slice
+	b.listeners = slices.Concat(b.listeners[:i], b.listeners[i+1:])
+	b.mu.Unlock()
+	b.log.Info("listener closed", "address", addr.String(), "listener", l.name)
+	return l.Close()
+}
+
+// ServeConn serves a connection that the program has accepted. It closes nc if it fails.
+func (b *Broker) ServeConn(nc net.Conn) error {
+	if err := b.checkAccepting(); err != nil {
+		return errors.Join(err, nc.Close())
+	}
+	b.serve(nc, ServedConn, true)
+	return nil
+}
+
+// checkAccepting returns an error if the broker accepts no connections, which is before Start and after
+// it has begun to drain.
+func (b *Broker) checkAccepting() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.state == stateNew:
+		return errs.ErrNotStarted
+	case b.state != stateRunning || b.closing:
+		return errs.ErrClosed
+	}
+	return nil
+}
+
+// Addrs returns the addresses of the listeners, in the order in which they were added.
+func (b *Broker) Addrs() []net.Addr {
+	b.mu.Lock()
+	listeners := b.listeners
+	b.mu.Unlock()
+	addrs := make([]net.Addr, len(listeners))
+	for i, l := range listeners {
+		addrs[i] = l.Addr()
+	}
+	return addrs
+}
+
+// bindListeners binds the listeners of WithListen and WithListener.
+func (b *Broker) bindListeners(ctx context.Context) error {
+	for _, e := range b.cfg.Endpoints {
+		if _, err := b.bind(ctx, e); err != nil {
+			return err
+		}
+	}
+	for _, l := range b.cfg.Listeners {
+		if err := b.ServeListener(l); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *Broker) bind(ctx context.Context, e Endpoint) (net.Listener, error) {
+	l, err := e.Listen(ctx, e.TLSConfig)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		err = fmt.Errorf("%w; stop the program that uses it, or choose another port", err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("shoal: WithListen %q: %w", e.URL, err)
+	}
+	return l, b.addListener(&listener{Listener: l, name: e.URL})
+}
+
+// addListener adds a listener, and begins to accept connections if the broker already does.
+func (b *Broker) addListener(l *listener) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.state == stateNew:
+		return errors.Join(errs.ErrNotStarted, l.Close())
+	case b.state != stateRunning || b.closing:
+		return errors.Join(errs.ErrClosed, l.Close())
+	}
+	b.listeners = append(slices.Clip(b.listeners), l) // other goroutines may read the old slice
+	if b.accepting {
+		b.acceptFrom(l)
+	}
+	return nil
+}
+
+// acceptAll begins to accept connections from all listeners.
+func (b *Broker) acceptAll() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.accepting = true
+	for _, l := range b.listeners {
+		b.acceptFrom(l)
+	}
+}
+
+// acceptFrom begins to accept connections from one listener. The caller holds b.mu.
+func (b *Broker) acceptFrom(l *listener) {
+	b.wg.Go(func() { b.accept(l) })
+	b.log.Info("listening", "address", l.Addr().String(), "listener", l.name)
+}
+
+// accept serves the connections of a listener until it is closed.
+func (b *Broker) accept(l *listener) {
+	delay := 5 * time.Millisecond
+	for {
+		nc, err := l.Accept()
+		if err == nil {
+			delay = 5 * time.Millisecond
+			b.serve(nc, l.name, l.foreign)
+			continue
+		}
+		if errors.Is(err, net.ErrClosed) || b.Running() != nil {
+			return
+		}
+		// For example, there may be no free file descriptors. Connections that end free some.
+		b.log.Warn("accepting connections failed", "listener", l.name, "error", err)
+		select {
+		case <-time.After(delay):
+			delay = min(2*delay, time.Second)
+		case <-b.life.Done():
+			return
+		}
+	}
+}
+
+// InProcess is the name of the listener for connections of Dial.
+const InProcess = "inprocess"
+
+// Dial connects to the broker without using the network. The program speaks MQTT over the
+// connection, like any client. The name of the connection's listener is "inprocess".
+func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	if err := b.checkAccepting(); err != nil {
+		return nil, err
+	}
+	client, server := pipe.New(InProcess)
+	b.serve(server, InProcess, false)
+	return client, nil
+}

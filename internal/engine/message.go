@@ -1,0 +1,53 @@
+package engine
+
+import (
+	"github.com/shoalmq/shoal/internal/ack"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Message is the internal form of shoal.Message, which has the documentation.
+type Message struct {
+	TopicName  string
+	Payload    []byte
+	QoS        packets.QoS
+	Retain     bool
+	Properties packets.Properties
+	Publisher  string
+	Durability ack.Durability
+}
+
+// MessageOf converts a message that sessions share into a Message.
+func MessageOf(m *core.Message, now int64) Message {
+	pub := Message{
+		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
+		Publisher: m.Publisher,
+	}
+	if m.Properties != nil {
+		pub.Properties = *m.Properties
+	}
+	pub.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
+	return pub
+}
+
+// publishOf returns the PUBLISH packet for m.
+func publishOf(m *Message) packets.Publish {
+	p := packets.Publish{
+		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
+		Properties: m.Properties,
+	}
+	p.Properties.TopicAlias = packets.Optional[uint16]{} // which belongs to a connection
+	p.Properties.SubscriptionIdentifiers = nil
+	return p
+}
+
+type MsgID = core.ID
+
+// PublishOfShared returns the PUBLISH packet for m.
+func PublishOfShared(m *core.Message) packets.Publish {
+	p := packets.Publish{TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain}
+	if m.Properties != nil {
+		p.Properties = *m.Properties
+	}
+	return p
+}

@@ -1,0 +1,374 @@
+package engine
+
+import (
+	"context"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// handlePublish handles a PUBLISH (section 3.3 of the specification).
+func (c *Conn) handlePublish(sc *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
+	p := &sc.pub
+	sc.size = h.Size + h.Remaining
+	if err := p.Decode(h, body, c.version); err != nil {
+		return c.protocolEnd(err), false
+	}
+	c.b.counters.Received.Add(1)
+	if err := c.resolveAlias(p); err != nil {
+		return c.protocolEnd(err), false
+	}
+	if err := c.checkPublish(p); err != nil {
+		return c.protocolEnd(err), false
+	}
+	if c.mount != "" {
+		c.mountPublish(p)
+	}
+	if p.QoS == 0 {
+		code := c.permit(sc, p)
+		if code.IsError() {
+			return c.refusedPublish(sc, p, code)
+		}
+		if end, ok := c.isOpen(); !ok {
+			return end, false
+		}
+		sc.routed.begin(p, c.clientID, c.s, sc)
+		if c.b.cannotStore(sc) {
+			return c.refuseUnstored(sc, p)
+		}
+		sc.b.route(sc)
+		c.published(p)
+		return connEnd{}, true
+	}
+	return c.acceptPublish(sc, p)
+}
+
+// resolveAlias replaces a Topic Alias by the TopicName [MQTT-3.3.2-8..12]. All further code sees
+// only the TopicName.
+func (c *Conn) resolveAlias(p *packets.Publish) error {
+	alias, ok := p.Properties.TopicAlias.Get()
+	if !ok {
+		return nil
+	}
+	// it is valid on this connection only
+	p.Properties.TopicAlias = packets.Optional[uint16]{}
+	invalid := func(problem, clause string) error {
+		return &packets.Error{
+			Code: packets.TopicAliasInvalid, Packet: packets.TypePublish,
+			Field: "Topic Alias", Problem: problem, Clause: clause,
+		}
+	}
+	if alias > c.limits.TopicAliasMaximum {
+		return invalid("is greater than the server's Topic Alias Maximum", "MQTT-3.3.2-9")
+	}
+	if p.TopicName == "" {
+		name, ok := c.aliases[alias]
+		if !ok {
+			return &packets.Error{
+				Code: packets.ProtocolError, Packet: packets.TypePublish, Field: "Topic Alias",
+				Problem: "is not known on this connection and the Topic Name is empty",
+				Clause:  "MQTT-3.3.2-8",
+			}
+		}
+		p.TopicName = name
+		return nil
+	}
+	if c.aliases == nil {
+		c.aliases = make(map[uint16]string)
+	}
+	if c.aliases[alias] != p.TopicName {
+		c.aliases[alias] = strings.Clone(p.TopicName)
+	}
+	return nil
+}
+
+// checkPublish checks what the decoder cannot know.
+func (c *Conn) checkPublish(p *packets.Publish) error {
+	fault := func(code packets.ReasonCode, field, problem, clause string) error {
+		return &packets.Error{
+			Code: code, Packet: packets.TypePublish, Field: field,
+			Problem: problem, Clause: clause,
+		}
+	}
+	switch {
+	case len(p.Properties.SubscriptionIdentifiers) > 0:
+		return fault(packets.ProtocolError, "Subscription Identifier",
+			"must not be sent by a client", "MQTT-3.3.4-6")
+	case p.QoS > c.b.caps.maximumQoS():
+		return fault(packets.QoSNotSupported, "QoS", "is higher than this server's Maximum QoS",
+			"MQTT-3.2.2-11")
+	case p.Retain && c.b.caps.NoRetain:
+		return fault(packets.RetainNotSupported, "RETAIN", "this server retains no messages",
+			"MQTT-3.2.2-14")
+	}
+	return nil
+}
+
+// permit checks rate limits, other limits and rights, and calls the interceptors, which may
+// change p. It returns Success, or the reason code of a refusal, and then sc.reason is the Reason
+// String.
+func (c *Conn) permit(sc *Batch, p *packets.Publish) packets.ReasonCode {
+	b := c.b
+	if r := b.rateLimits.Load(); r != c.rates {
+		c.takeRates(r)
+	}
+	if c.rate != nil {
+		if code := c.applyRateLimits(sc, p); code.IsError() {
+			return code
+		}
+	}
+	if !sc.serving() && !c.awaitServing(sc) {
+		sc.reason = membership.ReasonNotServing
+		return c.dropPublish(p, metrics.DropNotServing, packets.ServerUnavailable)
+	}
+	if code := c.withinLimits(sc, p); code.IsError() {
+		return code
+	}
+	if isSys(p.TopicName) || c.outsideMount(p.TopicName) {
+		// clients must not exchange messages under $ topics (section 4.7.2)
+		return c.dropPublish(p, metrics.DropNotAuthorized, packets.NotAuthorized)
+	}
+	if b.access.Authorize == nil && b.hooks.InterceptPublish == nil {
+		return packets.Success
+	}
+	if b.access.Authorize != nil {
+		if code := c.mayPublish(sc, p); code.IsError() {
+			return c.dropPublish(p, metrics.DropNotAuthorized, code)
+		}
+	}
+	if b.hooks.InterceptPublish == nil {
+		return packets.Success
+	}
+	return c.intercept(sc, p)
+}
+
+// awaitServing waits while the cluster elects a new leader, so that messages need not be refused.
+func (c *Conn) awaitServing(sc *Batch) bool {
+	sc.Flush()
+	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
+	defer cancel()
+	// If the cluster has removed this node meanwhile, its connections have been kicked.
+	return c.b.cluster.AwaitServing(ctx) == nil && !c.mustCloseNow()
+}
+
+func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason,
+	code packets.ReasonCode,
+) packets.ReasonCode {
+	c.b.Drop(metrics.DroppedEvent{
+		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
+		Reason: why,
+	})
+	return code
+}
+
+// intercept calls the interceptors with a copy of the packet. It flushes before, since they may
+// block.
+func (c *Conn) intercept(sc *Batch, p *packets.Publish) packets.ReasonCode {
+	sc.Flush()
+	own := p.Clone()
+	var packetID uint16
+	if own.QoS > 0 {
+		packetID = own.PacketID
+	}
+	m, err := c.b.hooks.InterceptPublish(c.context(), c.info(), Message{
+		TopicName: own.TopicName, Payload: own.Payload, QoS: own.QoS, Retain: own.Retain,
+		Properties: own.Properties, Publisher: c.clientID,
+	}, packetID)
+	if err != nil {
+		sc.reason = errs.ReasonStringOf(err)
+		return c.dropPublish(p, metrics.DropIntercepted,
+			errs.ReasonCodeOf(err, packets.ImplementationSpecificError))
+	}
+	if topics.ValidateName(m.TopicName) != nil || m.QoS > 2 {
+		c.logger().Error("an interceptor made an invalid message; it is refused",
+			"topic", m.TopicName, "qos", m.QoS)
+		return c.dropPublish(p, metrics.DropIntercepted, packets.ImplementationSpecificError)
+	}
+	id, qos := p.PacketID, p.QoS
+	*p = publishOf(&m)
+	p.PacketID = id
+	sc.routed.deliveryQoS = packets.Some(m.QoS)
+	p.QoS = qos // the exchange with the publisher keeps its QoS
+	return packets.Success
+}
+
+// refusedPublish answers a PUBLISH that was refused.
+func (c *Conn) refusedPublish(sc *Batch, p *packets.Publish,
+	code packets.ReasonCode,
+) (connEnd, bool) {
+	if c.tooFast {
+		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: sc.reason}),
+			false
+	}
+	switch {
+	case p.QoS == 0:
+	case sc.reason == membership.ReasonNotServing,
+		code == packets.ServerUnavailable && c.version < packets.V5:
+		// This node may serve again at the next message. If that were accepted, and the connection
+		// ended before the client had the answer to this one, subscribers would get this one later.
+		return connEnd{code: code, err: errs.ErrNotServing}, false
+	case sc.reason == reasonNoMemory && c.version < packets.V5:
+		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
+		// is closed.
+		return connEnd{code: code, err: errNoMemoryForMore}, false
+	}
+	if p.QoS == 0 {
+		sc.reason = ""
+		return connEnd{}, true
+	}
+	sc.endRun()
+	slot := AckSlot{ID: p.PacketID, Typ: packets.TypePubAck, code: code, reason: sc.reason}
+	sc.reason = ""
+	if p.QoS == 2 {
+		slot.Typ = packets.TypePubRec
+	}
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	if c.s.conn != c {
+		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
+	}
+	if p.QoS == 2 {
+		c.s.queue.Release(p.PacketID)
+		if c.version < packets.V5 {
+			// The client continues with PUBREL, for an identifier that is no longer in use. That
+			// is allowed [MQTT-3.3.5-2].
+			slot.code = packets.Success
+			c.s.queue.Finish()
+		}
+	}
+	c.queueAck(slot)
+	c.refused(&slot, slot.code)
+	sc.markDirty(c)
+	return connEnd{}, true
+}
+
+// acceptPublish handles a PUBLISH of QoS 1 or 2: the message is routed, and acknowledged when all
+// recipients have it.
+func (c *Conn) acceptPublish(sc *Batch, p *packets.Publish) (connEnd, bool) {
+	s, qos, id := c.s, p.QoS, p.PacketID
+	if !c.catchUp(sc, p) {
+		return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
+	}
+	var x exchange
+	if qos != 1 || !sc.run.begin() {
+		sc.endRun()
+		if x = c.beginExchange(sc, p); x.over {
+			return x.end, x.end.err == nil
+		}
+	}
+	if code := c.permit(sc, p); code.IsError() {
+		return c.refusedPublish(sc, p, code)
+	}
+	sc.routed.begin(p, c.clientID, s, sc)
+	if c.b.cannotStore(sc) { // before joinSequence, which may wait for the same store
+		return c.refuseUnstored(sc, p)
+	}
+	if end, ok := c.joinSequence(sc); !ok { // the client sends it again on its next connection
+		return end, false
+	}
+	if sc.leaseInDoubt {
+		return c.endWithoutAck(), false
+	}
+	sc.routed.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
+	if sc.routed.durability == ack.DurabilityMemory {
+		// an interceptor has changed the topic to one with another Durability
+		x.origin, x.reserves = nil, false
+	}
+	sc.routed.joins = qos == 1
+	if sc.routed.reserves = x.reserves; x.reserves {
+		sc.routed.Pending() // the identifier is stored when the acceptance is complete
+	}
+	if sc.routed.origin = x.origin; x.origin != nil {
+		if x.origin.Again != 0 && c.askGroups(sc) != nil {
+			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
+		}
+	}
+	var matched bool
+	if qos == 2 && !x.reserves {
+		matched = c.routeAndReceive(sc, id)
+	} else {
+		matched = sc.b.route(sc)
+	}
+	if sc.routed.batch != nil {
+		c.joinRun(sc, id)
+		c.published(p)
+		return connEnd{}, true
+	}
+	sc.endRun()
+	slot := AckSlot{ID: id, Typ: packets.TypePubAck}
+	if qos == 2 {
+		slot.Typ = packets.TypePubRec
+	}
+	if sc.routed.leaseInDoubt || sc.leaseInDoubt {
+		return c.closeWithoutAck(sc, slot), false
+	}
+	if !matched && c.version >= packets.V5 {
+		slot.code = packets.NoMatchingSubscribers
+	}
+	sc.throttleFor, sc.overfull = sc.routed.delay, sc.routed.overfull
+	c.ackPublish(sc, slot, sc.routed.wait)
+	c.published(p)
+	return connEnd{}, true
+}
+
+// closeWithoutAck closes the connection without an acknowledgement, because this node may have lost its
+// lease while it routed the message, and cannot say whether all recipients have it. The client
+// sends the message again.
+func (c *Conn) closeWithoutAck(sc *Batch, slot AckSlot) connEnd {
+	a := sc.routed.wait
+	switch {
+	case sc.routed.reserves:
+		p := new(AckResult)
+		slot.Pending = p
+		c.s.mu.Lock()
+		c.s.queue.Reserve(slot.ID, p) // until all recipients have the message or have refused it
+		c.s.mu.Unlock()
+		a.OnDone(func(packets.ReasonCode) { c.s.closeWithoutAck(slot) })
+	case slot.Typ == packets.TypePubRec:
+		c.s.mu.Lock()
+		c.s.queue.Release(slot.ID)
+		c.s.mu.Unlock()
+		fallthrough
+	default:
+		if a != nil {
+			a.OnDone(func(packets.ReasonCode) {})
+		}
+	}
+	if a != nil {
+		a.Finish(packets.Success)
+	}
+	return c.endWithoutAck()
+}
+
+func (c *Conn) endWithoutAck() connEnd {
+	return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the majority of its cluster")))
+}
+
+func (c *Conn) published(p *packets.Publish) {
+	if len(c.b.hooks.Published) == 0 {
+		return
+	}
+	m := Message{
+		TopicName: p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
+		Properties: p.Properties, Publisher: c.clientID,
+	}
+	var id uint16
+	if p.QoS > 0 {
+		id = p.PacketID
+	}
+	for _, observe := range c.b.hooks.Published {
+		observe(c.info(), m, id, false)
+	}
+}
+
+// published calls the observers for a message that does not come from a connection.
+func (b *Broker) published(c ClientInfo, m *Message, will bool) {
+	for _, observe := range b.hooks.Published {
+		b.Guard(func() { observe(c, *m, 0, will) })
+	}
+}

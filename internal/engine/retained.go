@@ -1,0 +1,364 @@
+package engine
+
+import (
+	"strings"
+	"weak"
+
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/metrics"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// retain stores the message that is being routed. This happens before the message is matched, so
+// that a concurrent subscription gets it in at least one of the two ways; see retainedDedup.
+func (b *Broker) retain(sc *Batch) {
+	r := &sc.routed
+	if b.cluster != nil {
+		b.cluster.node.Retain(r)
+		return
+	}
+	m := r.Message()
+	b.retainedStore.Set(m, b.TenantOfPublisher(m.Publisher))
+	r.store = b.journal != nil
+}
+
+// Retained returns the retained messages whose topics match a TopicFilter.
+func (b *Broker) Retained(filter string) ([]Message, error) {
+	if err := topics.ValidateFilter(filter); err != nil || strings.HasPrefix(filter, "$share/") {
+		return nil, &errs.Error{ReasonCode: packets.TopicFilterInvalid, Err: err}
+	}
+	now := b.Nano()
+	var list []Message
+	b.retainedStore.Match(filter, func(_ string, m *core.Message) bool {
+		if !m.Expired(now) {
+			list = append(list, MessageOf(m, now))
+		}
+		return true
+	})
+	return list, nil
+}
+
+// Retained messages for a new subscription [MQTT-3.3.1-9..11] are sent at the speed of the
+// client, for one subscription after another. Only those of the present subscription are looked
+// up, and only a few of them are in the session's queue at a time. The connection's goroutine
+// sends as many as there is room for. A second goroutine sends the rest, and ends when all are
+// sent, or when the session ends or moves.
+//
+// If the client disconnects before, and its session is persistent, the remaining messages are put
+// into the session's queue. Those that exceed its limits are dropped and counted.
+//
+// For a subscription of the program without a Name, Next returns the retained messages before all
+// others. They do not count towards its Buffer.
+//
+// A retained message that is replaced before it is sent is not sent, because the client gets the
+// new one as an ordinary message. Retained messages are numbered, and the number at the time of
+// the SUBSCRIBE shows which ones are older than the subscription.
+
+// replay has the retained messages for one subscription.
+type replay struct {
+	sub   *Subscription
+	dedup *retainedDedup // of sub
+	// upTo is the number of the last retained message when the subscription became known.
+	upTo  uint64
+	begun bool
+	// found are the messages that are not sent yet. Those that are replaced do not stay in memory
+	// for a slow client.
+	found []weak.Pointer[core.Message]
+	sys   []*core.Message // those of found for $SYS topics, which nobody else has
+	// allowed: the rights for the first message have been checked.
+	allowed bool
+	// unsure: the client has got an ordinary message for the topic of the first one, and this node
+	// does not know yet which of them replaces the other.
+	unsure bool
+}
+
+// replays are the replays of a session. The first one is in progress.
+type replays struct {
+	list []*replay
+	wake chan struct{} // there may be room again, or the connection has ended
+	// last is the number of the last entry that was put into the queue. count and bytes say how
+	// many entries were put there since the client had got all earlier ones.
+	last         uint64
+	count, bytes int
+}
+
+// At most one message, or this much, is in a session's queue in addition to its limits.
+const (
+	replayAhead      = 32
+	replayAheadBytes = 256 << 10
+)
+
+// sendRetained sends the matching retained messages to a new subscription [MQTT-3.3.1-9..11],
+// unless it is shared. Messages for which there is no room now are sent later.
+func (b *Broker) sendRetained(sc *Batch, sub *Subscription, isNew bool) {
+	if !sub.getsRetained(isNew) {
+		return
+	}
+	rp := &replay{sub: sub, dedup: sub.retainedDedup.Load()}
+	if rp.dedup == nil { // the connection was replaced when it sent the SUBSCRIBE
+		rp.dedup = new(retainedDedup)
+	}
+	rp.dedup.begin(sc.nano)
+	rp.upTo = b.retainedStore.LastNumber()
+	if sub.local != nil {
+		b.findRetained(sc, rp)
+		sub.local.replays = append(sub.local.replays, rp)
+		return
+	}
+	s := sub.s
+	s.mu.Lock()
+	if s.replays != nil {
+		s.addReplay(rp)
+		s.mu.Unlock()
+		return
+	}
+	s.replays = &replays{wake: make(chan struct{}, 1)}
+	s.addReplay(rp)
+	s.mu.Unlock()
+	if !b.replay(sc, s, rp) {
+		b.wg.Go(s.replayRest)
+		return
+	}
+	if s.endReplay(rp) != nil { // the client's next connection has subscribed meanwhile
+		b.wg.Go(s.replayRest)
+	}
+}
+
+// addReplay adds a replay at the end. If there are very many, it removes those of subscriptions
+// that have ended, or that were replaced by others with replays. The caller holds s.mu.
+func (s *Session) addReplay(rp *replay) {
+	r := s.replays
+	if len(r.list) > 2*len(s.subs)+replayAhead {
+		stand := r.list[:1]
+		for _, other := range r.list[1:] {
+			if now := s.subs[other.sub.filter]; now != nil && now.retainedDedup.Load() == other.dedup {
+				stand = append(stand, other)
+			}
+		}
+		clear(r.list[len(stand):])
+		r.list = stand
+	}
+	r.list = append(r.list, rp)
+}
+
+// endReplay removes the present replay and returns the next one, nil if there is none.
+func (s *Session) endReplay(rp *replay) *replay {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	rp.dedup.end(rp.sub)
+	r := s.replays
+	if len(r.list) > 0 && r.list[0] == rp {
+		r.list[0] = nil
+		r.list = r.list[1:]
+	}
+	if len(r.list) > 0 && s.phase.lives() {
+		return r.list[0]
+	}
+	s.replays = nil
+	s.notifyIfQuiescent()
+	return nil
+}
+
+// replayRest sends the remaining messages, on its own goroutine.
+func (s *Session) replayRest() {
+	s.mu.Lock()
+	rp, wake := s.replays.list[0], s.replays.wake
+	s.mu.Unlock()
+	for rp != nil {
+		sc := s.b.NewBatch()
+		through := s.b.replay(sc, s, rp)
+		sc.Release()
+		if through {
+			rp = s.endReplay(rp)
+			continue
+		}
+		if rp.unsure {
+			if s.b.cluster.rounds.Await(s.b.life) != nil {
+				return
+			}
+			continue
+		}
+		select {
+		case <-wake:
+		case <-s.b.life.Done():
+			return
+		}
+	}
+}
+
+// notifyReplays makes replayRest check again whether there is room. The caller holds s.mu.
+func (s *Session) notifyReplays() {
+	if s.replays == nil {
+		return
+	}
+	syncx.Notify(s.replays.wake)
+}
+
+// replay sends as many messages as there is room for. It returns false if some remain.
+func (b *Broker) replay(sc *Batch, s *Session, rp *replay) (through bool) {
+	if !rp.begun {
+		b.findRetained(sc, rp)
+	}
+	for ; len(rp.found) > 0; rp.next() {
+		m := rp.found[0].Value()
+		if m == nil || !b.mayReplay(sc, rp, m) {
+			continue
+		}
+		rp.allowed = true
+		went := s.replayOne(sc, rp, m)
+		rp.unsure = went == replayUnsure
+		switch went {
+		case replayWaits, replayUnsure:
+			return false
+		case replayOver:
+			return true
+		case replayGoesOn:
+		}
+	}
+	return true
+}
+
+// findRetained looks up the messages to send.
+func (b *Broker) findRetained(sc *Batch, rp *replay) {
+	rp.begun = true
+	b.retainedStore.Match(rp.sub.match, func(_ string, m *core.Message) bool {
+		if m.Retained <= rp.upTo {
+			rp.found = append(rp.found, weak.Make(m))
+		}
+		return true
+	})
+	rp.sys = b.sys.Messages(rp.sub.match, sc.now)
+	for _, m := range rp.sys {
+		rp.found = append(rp.found, weak.Make(m))
+	}
+}
+
+func (rp *replay) next() { rp.found, rp.allowed = rp.found[1:], false }
+
+// mayReplay reports whether m, the first message, is still retained, and its publisher still has
+// the right to it. The latter may call the Authorizer, so the caller must hold no lock.
+func (b *Broker) mayReplay(sc *Batch, rp *replay, m *core.Message) bool {
+	sub := rp.sub
+	switch {
+	case !b.retainedStore.Has(m), m.Expired(sc.nano), sub.noLocal && m.Publisher == sub.owner() &&
+		m.Publisher != "":
+		return false
+	}
+	return rp.allowed || b.publisherMayRetain(sc, m)
+}
+
+// What replayOne returns.
+type replayed int
+
+const (
+	replayGoesOn replayed = iota
+	replaySent
+	replayWaits  // there is no room
+	replayUnsure // see replay.unsure
+	replayOver   // the subscription or the session has ended
+)
+
+// replayOne sends m, the first message, unless the client has got it as an ordinary message
+// meanwhile.
+func (s *Session) replayOne(sc *Batch, rp *replay, m *core.Message) replayed {
+	sub := rp.sub
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.phase.lives() || s.subs[sub.filter] == nil {
+		return replayOver
+	}
+	w := rp.dedup
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch cl := s.b.cluster; {
+	case w.wasRouted(m):
+		return replayGoesOn
+	case cl != nil && w.awaits(m.TopicName, cl.rounds):
+		return replayUnsure
+	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since mayReplay
+		return replayGoesOn
+	}
+	e := core.Entry{
+		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true, SubIDs: sub.ids,
+	}
+	went := s.sendReplay(sc, &e)
+	if went != replaySent {
+		return went
+	}
+	w.wasRetained(m, sc.nano)
+	s.gotRetained(&e, sub)
+	return replayGoesOn
+}
+
+// sendReplay sends a retained message, or puts it into the queue of a client that is not connected.
+// The caller holds s.mu.
+func (s *Session) sendReplay(sc *Batch, e *core.Entry) replayed {
+	c := s.conn
+	if c == nil {
+		if e.QoS > 0 && s.expiry > 0 && s.queue.Push(*e) { // otherwise Push reports it as dropped
+			return replaySent
+		}
+		return replayGoesOn
+	}
+	switch {
+	case !c.isAuthorized(sc.nano):
+		c.checkLater()
+		return replayWaits
+	case e.QoS > 0:
+		if !s.replayHasRoom(e.Msg.Cost()) {
+			return replayWaits
+		}
+		s.replays.last = s.queue.PushRetained(*e)
+		s.send(c, sc.nano)
+	case !c.sendsAtOnce(sc.nano):
+		if len(c.check.deferred) >= replayAhead || !c.deferQoS0(*e, sc.nano) {
+			return replayWaits
+		}
+	default:
+		if went := s.replayQoS0(sc, c, e); went != replaySent {
+			return went
+		}
+	}
+	s.b.counters.Delivered.Add(1)
+	sc.markDirty(c)
+	return replaySent
+}
+
+// replayQoS0 sends a message of QoS 0 if there is room. The caller holds s.mu.
+func (s *Session) replayQoS0(sc *Batch, c *Conn, e *core.Entry) replayed {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.broken != nil:
+		return replayWaits // until the connection has ended
+	case c.out.Len() >= s.limits.OutboxBytes || (c.local != nil && !s.queue.TakerHasRoom(e)):
+		c.stalled = true
+		return replayWaits
+	case !s.queue.SendQoS0(&c.out, e, sc.nano):
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropTooLarge,
+		})
+		return replayGoesOn
+	}
+	return replaySent
+}
+
+// replayHasRoom reports whether an entry of this cost may be put into the queue now, and counts
+// it. The caller holds s.mu.
+func (s *Session) replayHasRoom(cost int) bool {
+	r := s.replays
+	if r.count > 0 {
+		if first := s.queue.Unsent(); first == 0 || first > r.last {
+			r.count, r.bytes = 0, 0
+		}
+	}
+	if r.count > 0 && (r.count >= replayAhead || r.bytes+cost > replayAheadBytes) {
+		return false
+	}
+	r.count++
+	r.bytes += cost
+	return true
+}

@@ -1,0 +1,145 @@
+package engine
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/sys"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// target is an entry of the subscription index: a *subscription, or the *group of a shared one.
+type target interface{ isTarget() }
+
+// route sends the message in sc.r to all matching subscribers: sessions on this node, one member
+// of each shared group, and other nodes. If it has RETAIN, route also stores it as retained. It
+// reports whether there are any subscribers. Afterwards sc.r.wait is what must complete before
+// the message is acknowledged.
+func (b *Broker) route(sc *Batch) (matched bool) {
+	r := &sc.routed
+	if r.packet.Retain {
+		b.retain(sc)
+	}
+	if n := b.cluster; n != nil {
+		gate := n.Routing().Enter()
+		defer n.Routing().Leave(gate)
+		tenure := n.LeaseEpoch()
+		defer func() {
+			if r.batch != nil {
+				r.leaseEpoch = tenure // endRun does this for several messages
+				return
+			}
+			if r.leaseInDoubt = !n.IsServingSince(tenure); r.leaseInDoubt {
+				// The lease ended, or the state of the node was replaced, while the message was
+				// being routed. So there may be subscribers that this node did not know.
+				r.Refuse(packets.ServerUnavailable)
+			}
+		}()
+		if !n.RecordArrival(r) {
+			return false
+		}
+	}
+	sc.match()
+	matched = b.routeLocal(sc, b.cluster == nil)
+	if b.cluster != nil {
+		matched = b.cluster.node.Route(sc) || matched
+	}
+	b.AwaitStored(r)
+	b.hold(r)
+	return matched
+}
+
+// hold delays the acknowledgement if the queues of slow but active subscribers are full. It does
+// not delay that of a stored will, which must leave the store before its subscribers forget it.
+func (b *Broker) hold(r *Routed) {
+	if r.delay == 0 || r.id.Origin == storedWillOrigin {
+		return
+	}
+	a := r.Pending()
+	a.Add()
+	b.HoldBack(a, r.delay)
+}
+
+// HoldBack gives back one count of a after d.
+func (b *Broker) HoldBack(a *ack.Pending, d time.Duration) {
+	b.counters.HeldBack.Add(1)
+	if !b.heldBack.Hold(a, d) {
+		a.Finish(packets.Success) // the broker is stopping
+	}
+}
+
+// AwaitStored makes the message wait for the journal if a durable session has taken it. A message
+// that is handed on within a shared group keeps waiting while the store fails. If it were refused
+// instead, the sender would give it to another member as well.
+func (b *Broker) AwaitStored(r *Routed) {
+	switch {
+	case !r.store || r.packet.QoS == 0: // whatever an interceptor has made of the QoS
+	case r.groupsOnly:
+		b.journal.AwaitTaker(r)
+	default:
+		b.journal.Await(r.Pending(), r.durability)
+	}
+}
+
+// routeLocal delivers the message to the targets in sc.matches. It leaves out the shared groups
+// unless toGroups is set, because in a cluster their members may be on any node.
+func (b *Broker) routeLocal(sc *Batch, toGroups bool) (matched bool) {
+	r := &sc.routed
+	sc.overlap, sc.locals = sc.overlap[:0], sc.locals[:0]
+	for _, t := range sc.matches {
+		switch t := t.(type) {
+		case *Subscription:
+			if r.groupsOnly {
+				continue
+			}
+			matched = true
+			if t.local != nil && len(t.local.subs) > 1 {
+				if slices.Contains(sc.locals, t.local) {
+					continue // another filter of the same subscription has matched
+				}
+				sc.locals = append(sc.locals, t.local)
+			}
+			if r.packet.Retain && !t.acceptLive(r) {
+				b.skipSentAsRetained(sc, t)
+				continue
+			}
+			if t.s != nil && t.s.several.Load() && !b.cfg.PerSubscription {
+				sc.overlap = append(sc.overlap, t)
+				continue
+			}
+			b.deliverTo(sc, t)
+		case *Group:
+			if toGroups {
+				matched = true
+				if !b.DeliverShared(sc, t) {
+					b.DropForGroup(sc)
+				}
+			}
+		}
+	}
+	if len(sc.overlap) > 0 {
+		b.deliverOverlapping(sc)
+	}
+	return matched
+}
+
+// routeHere routes a message of the broker to the sessions and shared groups of this node.
+func (b *Broker) routeHere(sc *Batch) {
+	sc.match()
+	b.routeLocal(sc, true)
+}
+
+// RouteToSessions delivers the message in sc.r to the subscriptions on this node that are not
+// shared.
+func (b *Broker) RouteToSessions(sc *Batch) {
+	sc.match()
+	b.routeLocal(sc, false)
+}
+
+// isSys reports whether a TopicName is reserved for the broker.
+func isSys(topic string) bool {
+	return len(topic) > 4 && topic[0] == '$' && (strings.HasPrefix(topic, sys.TopicPrefix) ||
+		isReserved(topic))
+}

@@ -1,0 +1,191 @@
+package engine
+
+import (
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Batch is the working memory for one batch of packets. It avoids allocations while messages
+// are routed, and collects the connections and nodes that have got something to send.
+type Batch struct {
+	b    *Broker
+	conn *Conn // the connection that the batch came from, or nil
+	now  time.Time
+	nano int64
+	// served: this node could accept messages at now; see serving.
+	served bool
+
+	pub packets.Publish // the decoded PUBLISH
+
+	reason string // Reason String, if pub is refused
+	size   int    // size of the packet in bytes
+
+	throttleFor time.Duration // how long full queues need to deliver the messages; see throttle
+	overfull    bool          // these queues are far over their limits
+	needsRoom   bool          // the batch has packets for which awaitRoom must wait
+	routed      Routed
+	matches     []target // of the message in r; see match
+	recent      topics.Recent[target]
+
+	overlap      []*Subscription
+	memberMoving bool // a member is moving to another node; see DeliverShared
+	// allowOverfull lets a member of a shared group take the message although its queue is full.
+	allowOverfull bool
+	// dropReason is why members of a shared group did not take the message, "" if none was asked.
+	dropReason metrics.DropReason
+	locals     []*LocalSubscription
+	dirty      []*Conn
+	peers      []Peer    // queues to other nodes that have got messages
+	ext        Extension // nil until extend is called
+	run        ackRun
+	// leaseInDoubt: this node may have lost its lease while it routed messages of own, which therefore
+	// gets no more answers.
+	leaseInDoubt bool
+}
+
+// Nano returns the time of the batch, in Unix nanoseconds.
+func (sc *Batch) Nano() int64 { return sc.nano }
+
+// Routed returns the message that is being routed.
+func (sc *Batch) Routed() *Routed { return &sc.routed }
+
+// MemberMoving reports whether DeliverShared has met a member whose session is moving.
+func (sc *Batch) MemberMoving() bool { return sc.memberMoving }
+
+// DropReason returns why DeliverShared found no member with room, or "" if it asked none.
+func (sc *Batch) DropReason() metrics.DropReason { return sc.dropReason }
+
+// Ext returns the argument of Extend, or nil.
+func (sc *Batch) Ext() Extension { return sc.ext }
+
+// NewBatch returns working memory with the present time.
+func (b *Broker) NewBatch() *Batch {
+	sc, ok := b.batches.Get().(*Batch)
+	if !ok {
+		sc = &Batch{b: b}
+	}
+	sc.updateClock()
+	return sc
+}
+
+// publisher returns the number of the session whose packets these are. For messages from another
+// node, it returns the number of their batch, as if each batch had its own publisher. It is 0 if no
+// client has sent the packets.
+func (sc *Batch) publisher() uint64 {
+	switch {
+	case sc.conn != nil:
+		return sc.conn.s.number
+	case sc.routed.senderIndex != 0:
+		return sc.routed.id.Number
+	}
+	return 0
+}
+
+// updateClock updates the time.
+func (sc *Batch) updateClock() { sc.now, sc.nano, sc.served = time.Now(), sc.b.Nano(), false }
+
+// serving reports whether this node may accept messages. It asks once for all packets that arrived
+// together. If the lease ends meanwhile, Broker.route notices it.
+func (sc *Batch) serving() bool {
+	sc.served = sc.served || sc.b.serving()
+	return sc.served
+}
+
+// match finds the subscribers and shared groups on this node for the message in sc.r.
+func (sc *Batch) match() {
+	if cl := sc.b.cluster; cl != nil && sc.routed.packet.Retain {
+		cl.rounds.NeedRound()
+	}
+	sc.matches = sc.recent.Matches(sc.b.index, sc.routed.packet.TopicName)
+}
+
+// Release flushes what is left and returns the memory to the pool.
+func (sc *Batch) Release() {
+	sc.Flush()
+	sc.conn, sc.reason, sc.throttleFor, sc.needsRoom = nil, "", 0, false
+	sc.leaseInDoubt = false
+	sc.routed.Reset()
+	sc.matches = nil
+	sc.recent.Forget()
+	if sc.ext != nil {
+		sc.ext.Reset()
+	}
+	clear(sc.overlap[:cap(sc.overlap)])
+	clear(sc.locals[:cap(sc.locals)])
+	if cap(sc.overlap) > 4096 {
+		sc.overlap = nil
+	}
+	sc.b.batches.Put(sc)
+}
+
+// markDirty records that c has something to write.
+func (sc *Batch) markDirty(c *Conn) {
+	c.mu.Lock()
+	first := c.markDirty()
+	c.mu.Unlock()
+	if first {
+		sc.dirty = append(sc.dirty, c)
+	}
+}
+
+// Flush sends everything that has gathered for connections and other nodes. The caller holds no
+// lock.
+func (sc *Batch) Flush() {
+	sc.endRun() // before the batches leave, so that their acceptance completes it
+	for i, p := range sc.peers {
+		p.Flush()
+		sc.peers[i] = nil
+	}
+	sc.peers = sc.peers[:0]
+	for i, c := range sc.dirty {
+		c.flushFor(sc)
+		sc.dirty[i] = nil
+	}
+	sc.dirty = sc.dirty[:0]
+}
+
+// Peer is a queue to another node.
+type Peer interface {
+	// Flush sends what has gathered.
+	Flush()
+}
+
+// Extension is working memory of another package. It stays with its scratch in the pool, so that
+// nothing is allocated for a message.
+type Extension interface {
+	// Reset is called before the scratch goes back to the pool.
+	Reset()
+}
+
+// Extend adds working memory of another package.
+func (sc *Batch) Extend(ext Extension) { sc.ext = ext }
+
+// FlushLater makes the next flush include a queue to another node. isNew says that the queue
+// cannot have been added already, which saves the search.
+func (sc *Batch) FlushLater(p Peer, isNew bool) {
+	if isNew || !slices.Contains(sc.peers, p) {
+		sc.peers = append(sc.peers, p)
+	}
+}
+
+// AppendGroups appends the names of the shared groups on this node that match the message in sc.r,
+// unless names has them already. It needs an earlier call of match.
+func (sc *Batch) AppendGroups(names []string) []string { return appendGroups(names, sc.matches) }
+
+func appendGroups(names []string, targets []target) []string {
+	for _, t := range targets {
+		if g, ok := t.(*Group); ok && !slices.Contains(names, g.name) {
+			names = append(names, g.name)
+		}
+	}
+	return names
+}
+
+// AppendGroupsOf is Batch.AppendGroups for any topic.
+func (b *Broker) AppendGroupsOf(names []string, topic string) []string {
+	return appendGroups(names, b.index.AppendMatches(nil, topic))
+}

@@ -1,0 +1,540 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/retain"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+var ErrConnClosed = errors.New("shoal: connection ended")
+
+// Session is a client's session on this node: the protocol state (core), and what the broker
+// knows about it.
+type Session struct {
+	b        *Broker
+	clientID string
+	number   uint64 // in the order of creation
+	// online is set while the session has a connection. It can be read without s.mu, to choose a
+	// member of a shared group.
+	online atomic.Bool
+	// several is set while the session has more than one subscription, so that one message can
+	// match several of them.
+	several atomic.Bool
+	// term is that of the node to which the session belongs; see givenup.go.
+	term atomic.Uint64
+
+	mu    sync.Mutex // taken before Conn.mu; never held across I/O or user code
+	queue *core.Session
+	phase Phase
+	PhaseData
+	conn *Conn // nil while the client is disconnected
+	// cleared is created when the session ends here, and closed when its subscriptions have been
+	// removed from the index.
+	cleared chan struct{}
+	expiry  uint32
+	creator fsm.Creator
+	epoch   uint64 // of the last claim of the ClientID, in a cluster
+	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if the
+	// node has inherited the session and no client has resumed it since.
+	servedEpoch    uint64
+	durable        bool // the journal stores the session; see setDurable
+	storing        bool // QoS 2 messages are sent only when they are stored
+	disconnectedAt time.Time
+	subs           map[string]*Subscription
+	will           *Will
+	timer          *time.Timer
+
+	offered *TransferOffer // nil if no other node has asked for the session
+	// duplicates are the IDs of messages that were dropped since then because the session
+	// already had them.
+	duplicates []MsgID
+	oldConn    *Conn // the previous connection, until it has stopped
+	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
+	// recipients. It is nil if nobody waits for that.
+	quiescent chan struct{}
+	shares    int // number of shared subscriptions
+	// changes belongs to the store, which records there what it has not stored yet; nil if there is
+	// nothing.
+	changes any
+	// failoverIndex is the log index at which this node inherited the session from a lost node, 0 if it
+	// did not; see adoption.go.
+	failoverIndex uint64
+	// earlierFailovers are the log indexes at which nodes that were lost later had inherited the
+	// session, in order.
+	earlierFailovers []uint64
+	// seen holds the IDs of the messages that the session had when it was adopted. It is kept
+	// until seenUntil, since copies that were on their way to the lost node may still arrive.
+	seen      map[MsgID]struct{}
+	seenUntil int64 // Unix nanoseconds
+	// watermarks is kept for the same time. It says, for each stream, which message was the last one
+	// that the lost node had handled; see raiseWatermark.
+	watermarks map[Stream]uint64
+	// lastTransferred is the number of the last entry that came with the session from its previous home,
+	// and that all nodes know.
+	lastTransferred uint64
+	// fence guards this node's writes of the session to a store that all nodes share. move is the
+	// move that brings the session here. See commonmove.go.
+	fence   kv.Fence
+	move    *PendingMove
+	replays *replays // retained messages that are still to be sent; nil if there are none
+	charge  charge
+	limits  *activeLimits // for the client that connected last
+}
+
+// ClientID returns the ClientID.
+func (s *Session) ClientID() string { return s.clientID }
+
+// Queue returns the protocol state and the messages. The caller holds the session's lock.
+func (s *Session) Queue() *core.Session { return s.queue }
+
+// Phase returns the phase. The caller holds the session's lock.
+func (s *Session) Phase() Phase { return s.phase }
+
+// Expiry returns the Session Expiry Interval, in seconds.
+func (s *Session) Expiry() uint32 { return s.expiry }
+
+// Epoch returns the epoch of the client's last claim. The caller holds the session's lock.
+func (s *Session) Epoch() uint64 { return s.epoch }
+
+// Durable reports whether the session is stored. The caller holds the session's lock.
+func (s *Session) Durable() bool { return s.durable }
+
+// Changes returns the argument of SetChanges. The caller holds the session's lock.
+func (s *Session) Changes() any { return s.changes }
+
+// FailoverIndex returns the log index of the failover that brought the session here, or 0.
+func (s *Session) FailoverIndex() uint64 { return s.failoverIndex }
+
+// LastTransferred returns the number of the last entry from the previous owner node.
+func (s *Session) LastTransferred() uint64 { return s.lastTransferred }
+
+// Fence returns the Fence for writes to a shared store. The caller holds the session's lock.
+func (s *Session) Fence() kv.Fence { return s.fence }
+
+// detachConn detaches the session's connection and returns it, or nil if there is none. After this,
+// the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3].
+func (s *Session) detachConn() *Conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.takeConn()
+}
+
+// takeConn is detachConn for a caller that holds s.mu.
+func (s *Session) takeConn() *Conn {
+	c := s.conn
+	if c != nil {
+		c.fenced.Store(uint32(packets.SessionTakenOver))
+		s.conn, s.oldConn = nil, c
+		s.notifyReplays()
+		s.setOnline(false)
+		s.queue.Detach()
+		s.disconnectedAt = s.b.Now()
+	}
+	return c
+}
+
+// setOnline records whether the session has a connection. The caller holds s.mu.
+func (s *Session) setOnline(online bool) {
+	if s.online.Swap(online) == online {
+		return
+	}
+	if online {
+		s.b.counters.Online.Add(1)
+		if !isReserved(s.clientID) {
+			s.b.counters.Clients.Add(1)
+		}
+	} else {
+		s.b.counters.Online.Add(-1)
+	}
+	if s.shares == 0 {
+		return
+	}
+	for _, sub := range s.subs {
+		if sub.shared {
+			s.b.refreshMember(sub)
+		}
+	}
+}
+
+// refreshGroups tells the other nodes that a member of shared groups has connected or
+// disconnected.
+func (s *Session) refreshGroups() {
+	if s.b.cluster == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.shares == 0 {
+		return
+	}
+	for _, sub := range s.subs {
+		if sub.shared {
+			s.b.cluster.routes.Refresh(sub.filter)
+		}
+	}
+}
+
+func (b *Broker) newSession(id string) *Session {
+	limits := b.limits.Load()
+	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
+	s.queue = core.New(&limits.core, (*SessionLog)(s), &b.rings)
+	if b.cluster != nil {
+		s.term.Store(b.cluster.Term())
+	}
+	return s
+}
+
+// pump sends the messages that the client may get now. The caller holds s.mu, and flushes s.conn
+// afterwards.
+func (s *Session) pump(now int64) {
+	c := s.conn
+	if c == nil || !s.phase.lives() { // another node sends the rest
+		return
+	}
+	if (s.queue.Len() > 0 || len(c.check.deferred) > 0) && !c.isAuthorized(now) {
+		c.checkLater()
+		return
+	}
+	s.send(c, now)
+	s.notifyReplays()
+}
+
+// send is pump without the check of the client's rights. The caller holds s.mu.
+func (s *Session) send(c *Conn, now int64) {
+	c.mu.Lock()
+	if c.broken == nil {
+		s.queue.Pump(&c.out, now)
+		s.sendWhenStored()
+		c.stalled = c.out.Len() >= s.limits.OutboxBytes
+	}
+	c.mu.Unlock()
+	s.acquireLocks()
+	s.interceptLater(c)
+}
+
+// detach separates the session from a connection that has ended. If that makes a will void, it
+// returns the result of Will.cancelByClient.
+func (c *Conn) detach() (voided <-chan struct{}) {
+	s := c.s
+	s.mu.Lock()
+	if s.conn != c {
+		s.mu.Unlock()
+		return nil // the client connected again, and closeConn has done the rest
+	}
+	now := s.b.Now()
+	s.conn = nil
+	s.notifyReplays()
+	s.setOnline(false)
+	s.queue.Detach()
+	s.disconnectedAt = now
+	if s.will != nil && (!c.will || c.suppressesWill()) {
+		voided = s.will.cancelByClient() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
+		s.will = nil
+	}
+	over := s.expiry == 0
+	if !over {
+		s.startExpiry(time.Duration(s.expiry) * time.Second)
+	}
+	if !over || s.durable {
+		s.LogMeta() // so that an heir knows that nothing more was sent to the client
+	}
+	w := s.will
+	cleanUp := func() {}
+	if over {
+		cleanUp = s.markEnded()
+	}
+	s.mu.Unlock()
+
+	if !over {
+		s.refreshGroups()
+		s.redeliverGroups()
+	}
+	if w != nil {
+		w.ConnectionEnded(over)
+	}
+	cleanUp()
+	return voided
+}
+
+// startExpiry ends the session after d, unless the client connects before. The caller holds s.mu.
+func (s *Session) startExpiry(d time.Duration) {
+	s.stopExpiry()
+	if s.expiry == NeverExpires {
+		return
+	}
+	var t *time.Timer
+	t = time.AfterFunc(d, func() {
+		s.mu.Lock()
+		if s.timer != t || s.conn != nil || s.cleared != nil {
+			s.mu.Unlock()
+			return
+		}
+		// the clock was not yet known to be right when the timer was set
+		if left := s.remainingExpiry(); left > 0 {
+			s.startExpiry(left)
+			s.mu.Unlock()
+			return
+		}
+		if s.phase == PhaseTransferring {
+			// If the move to the other node fails, the next CONNECT still finds the session here.
+			if !s.isMoving() {
+				s.enter(PhaseOwned)
+			}
+			s.startExpiry(membership.MoveTimeout)
+			s.mu.Unlock()
+			return
+		}
+		w := s.will
+		cleanUp := s.markEnded()
+		s.mu.Unlock()
+		s.b.counters.Expired.Add(1)
+		if w != nil {
+			w.ConnectionEnded(true)
+		}
+		cleanUp()
+	})
+	s.timer = t
+}
+
+// remainingExpiry returns how much remains of the Session Expiry Interval. The caller holds s.mu.
+func (s *Session) remainingExpiry() time.Duration {
+	if !s.b.clockReliable() {
+		return retain.ClockRetryInterval
+	}
+	// The clock of the node that set s.away may be slightly ahead.
+	return time.Duration(s.expiry)*time.Second - max(0, s.b.Now().Sub(s.disconnectedAt))
+}
+
+// awaitConnect keeps the session until a connection that is being set up is attached. That may take
+// longer than the Session Expiry Interval, for example because another node does not answer. If the
+// CONNECT fails, the session expires. The caller holds s.mu.
+func (s *Session) awaitConnect() {
+	s.startExpiry(max(membership.MoveTimeout, time.Duration(s.expiry)*time.Second))
+}
+
+// deferExpiry keeps the session while its client is connecting, here or to another node. The
+// caller holds s.mu.
+func (s *Session) deferExpiry() {
+	if s.conn == nil && s.timer != nil {
+		s.startExpiry(max(membership.MoveTimeout, s.remainingExpiry()))
+	}
+}
+
+func (s *Session) stopExpiry() {
+	if s.timer != nil {
+		s.timer.Stop()
+		s.timer = nil
+	}
+}
+
+// End ends the session and deletes its state [MQTT-4.1.0-2]. It may be called twice.
+func (s *Session) End() {
+	s.mu.Lock()
+	cleanUp := s.markEnded()
+	s.mu.Unlock()
+	cleanUp()
+}
+
+// markEnded ends the session, so that no client can resume it. The caller holds s.mu, and calls
+// cleanUp after it has released the lock.
+func (s *Session) markEnded() (cleanUp func()) {
+	if s.cleared != nil {
+		return func() {}
+	}
+	moved := !s.enter(PhaseEnded) // another node has the session
+	s.cleared = make(chan struct{})
+	s.recordLastNumber()
+	s.removeFromQuota()
+	s.stopExpiry()
+	subs := slices.Collect(maps.Values(s.subs))
+	var left []core.Entry
+	if !moved {
+		left = s.reserveRemaining()
+	}
+	held, removed, stored := s.servedEpoch, s.b.watchEviction(), s.durable
+	moved = moved || (stored && (removed() || s.IsOutdated())) // the heir hands the messages on
+	settled := moved || s.isQuiescent()
+	forget := func() {
+		if s.durable && !moved {
+			s.b.journal.Forget(s)
+		}
+		s.durable = false
+	}
+	if settled {
+		forget()
+	}
+	return func() {
+		for _, sub := range subs {
+			s.b.removeSubscription(sub)
+		}
+		if settled {
+			s.clear(held, stored, moved)
+			return
+		}
+		s.redeliverRemaining(left, removed, func() {
+			// The store keeps the session until now: if this node is lost or stops before, its heir
+			// hands its messages on. The heir may be this node, when it has joined again.
+			moved = removed() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
+			s.mu.Lock()
+			forget()
+			s.mu.Unlock()
+			s.clear(held, stored, moved)
+		})
+	}
+}
+
+// clear is the last step of the end of a session. held is Session.servedEpoch. stored reports whether the
+// journal had the session, and moved whether another node has it.
+func (s *Session) clear(held uint64, stored, moved bool) {
+	if stored {
+		s.b.journal.AwaitForgotten(s.b.life)
+	}
+	s.b.sessions.remove(s)
+	close(s.cleared)
+	if moved {
+		return
+	}
+	if s.b.cluster != nil {
+		s.proposeEnd(held)
+	}
+	if isReserved(s.clientID) {
+		return
+	}
+	for _, observe := range s.b.hooks.SessionEnded {
+		s.b.Guard(func() { observe(s.clientID) })
+	}
+}
+
+func (s *Session) version() packets.Version { return s.queue.Version() }
+
+// isQuiescent reports whether no message from the client is still being delivered, no message of a
+// shared group is being handed on, and no retained messages remain to be sent. The caller holds
+// s.mu.
+//
+// The end of a session is recorded when it is settled. All nodes then forget who has had the
+// messages from the client. If a recipient's node were lost after that, before it has accepted such
+// a message, the heir would give it to the recipient a second time.
+func (s *Session) isQuiescent() bool {
+	return s.queue.Open() == 0 && s.queue.Lent() == 0 && (s.replays == nil || s.phase == PhaseEnded)
+}
+
+// notifyIfQuiescent wakes the callers of awaitExchanges if the session is settled. The caller holds
+// s.mu.
+func (s *Session) notifyIfQuiescent() {
+	if s.quiescent != nil && s.isQuiescent() {
+		close(s.quiescent)
+		s.quiescent = nil
+	}
+}
+
+// AwaitQuiescent returns when the session is settled. Until then it cannot move to another node:
+// the client would send unanswered messages again there, and recipients might get both. Messages
+// that are being handed on would stay in the replicated state, and the heir of the next home would
+// find them there, although other members have them.
+func (s *Session) AwaitQuiescent(ctx context.Context) error {
+	s.mu.Lock()
+	if s.isQuiescent() {
+		s.mu.Unlock()
+		return nil
+	}
+	if s.quiescent == nil {
+		s.quiescent = make(chan struct{})
+	}
+	exchanged := s.quiescent
+	s.mu.Unlock()
+	select {
+	case <-exchanged:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// HasEnded reports whether the session has ended on this node.
+func (s *Session) HasEnded() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cleared != nil
+}
+
+// AwaitCleared waits until the end of a session is complete. isOver must be true. If it fails, the
+// client must not get a new session on any node: that would replace the stored session, whose
+// messages for shared groups no other member may have yet.
+func (s *Session) AwaitCleared(ctx context.Context) error {
+	select {
+	case <-s.cleared:
+		return nil
+	case <-ctx.Done():
+		return ErrStillEnding
+	}
+}
+
+// How a node tells the cluster that a session has ended.
+
+// proposeEnd tells the cluster that a session has ended; see SessionEnded.
+func (s *Session) proposeEnd(held uint64) {
+	n := s.b.cluster
+	n.WithinTerm(func() {
+		if !s.IsOutdated() {
+			n.SessionEnded(s.clientID, held)
+		}
+	})
+}
+
+// SessionEnded tells the cluster that a session has ended. held is the epoch of the last claim
+// for which this node served it, 0 if there was none. A node that has claimed the client since
+// keeps its claim.
+func (n *Cluster) SessionEnded(id string, held uint64) {
+	sessionEnd{n, id, held, n.Term(), n.State().Owner(id)}.propose()
+}
+
+// sessionEnd has the command that ends a session, and what was true when the session ended.
+type sessionEnd struct {
+	n          *Cluster
+	clientID   string
+	held       uint64
+	membership uint64
+	owner      *fsm.Owner // may be nil
+}
+
+// propose proposes the command. If the Replicator refuses it, the replicated log still has the
+// session. So propose tries again, for as long as the command cannot end a later session.
+func (e sessionEnd) propose() {
+	n := e.n
+	n.Replicator().ProposeAsync(fsm.ReleaseCommand(e.clientID, e.held), func(_ any, err error) {
+		if err == nil || errors.Is(err, errs.ErrResultUnknown) || n.IsLeaving() {
+			return
+		}
+		n.Spawn(func() {
+			if !n.Sleep(StoreRetryInterval) {
+				return
+			}
+			n.WithinTerm(func() {
+				if e.isDue() {
+					e.propose()
+				}
+			})
+		})
+	})
+}
+
+// isDue reports whether the command would have an effect, and the ClientID was neither claimed nor
+// inherited since the session ended. The caller holds the membership.
+func (e sessionEnd) isDue() bool {
+	o := e.n.State().Owner(e.clientID)
+	return e.membership == e.n.Term() && e.owner != nil &&
+		o.IsReleasedBy(e.n.Name(), e.held) && o.Epoch == e.owner.Epoch &&
+		o.Since == e.owner.Since && o.Node == e.owner.Node
+}

@@ -1,0 +1,205 @@
+package engine
+
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// What an adoption does with each of its sessions; see adoption.go.
+
+// RestoreSession creates an inherited session. It collects messages until FinishRestore.
+func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
+	b := n.b
+	old := b.sessions.Get(in.ClientID)
+	if old != nil {
+		old.Abandon() // the replicated state is newer
+	}
+	s := b.newSession(in.ClientID)
+	s.enter(PhaseRestoring)
+	s.forgetEarlierDeliveries()
+	s.expiry, s.epoch, s.failoverIndex = in.Kept.Expiry, in.Owner.Epoch, in.Owner.Since
+	if in.Owner.Node != "" && s.epoch > in.Owner.Settled {
+		s.epoch-- // the client is just connecting, and has got nothing with its last claim
+	}
+	if in.Owner.Creator.Known {
+		s.setCreator(in.Owner.Creator)
+	} else {
+		s.setCreator(in.Kept.Creator)
+	}
+	s.fence, s.earlierFailovers = FenceOf(&in.Owner), in.Owner.Earlier
+	s.disconnectedAt = b.Now()
+	if in.Kept.Away != 0 {
+		s.disconnectedAt = time.Unix(in.Kept.Away, 0)
+	}
+	for _, e := range in.Kept.Entries {
+		if e.State != core.Done && !in.IsForOthers(&e) {
+			e.Doubtful = e.Doubtful || (e.State == core.Queued && e.Seq <= in.Kept.Doubt)
+			s.queue.Resume(e)
+			s.markSeen(&e)
+			s.raiseWatermark(&e)
+		}
+	}
+	s.queue.Skip(max(in.Kept.Top, in.Kept.Noted))
+	b.cluster.State().TakeUnnoted(in)
+	s.Rewrite = len(in.Unnoted()) > 0
+	for id := range in.Kept.Received {
+		s.queue.ResumeReceived(id)
+	}
+	for filter, record := range in.Kept.Subscriptions {
+		sub, err := b.readSubscription(codec.NewReader(record))
+		if err != nil {
+			b.log.Error("cannot restore a subscription after the loss of its node",
+				"client_id", in.ClientID,
+				"topic", filter, "error", err)
+		}
+		if sub == nil {
+			continue
+		}
+		sub.s = s
+		if _, err := s.subscribe(sub); err != nil {
+			b.log.Error("a subscription is not restored after the loss of its node, "+
+				"because it is not allowed",
+				"client_id", in.ClientID,
+				"topic", filter, "error", err)
+		}
+	}
+	s.countInQuota()
+	n.putRestored(old, s)
+	return s
+}
+
+// FinishRestore appends to the inherited queue the messages that were on their way to the lost
+// node, and then those that arrived here since.
+func (s *Session) FinishRestore() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	adopting := s.PhaseData
+	if !s.enter(PhaseOwned) {
+		return
+	}
+	s.setDurable(true)
+	s.dropGroupDuplicates()
+	s.b.journal.Restored(s, adopting.Rewrite)
+	for i, list := range [][]Collected{adopting.Early, adopting.Collected} {
+		for _, e := range list {
+			if !s.queue.Has(e.Msg.ID, e.Share) && (i > 0 || !s.isBelowWatermark(e.Msg)) {
+				s.queue.Push(e.Entry)
+				s.markSeen(&e.Entry)
+			}
+		}
+	}
+	s.startExpiry(max(0, s.remainingExpiry()))
+	if o := s.b.cluster.State().Owner(s.clientID); o != nil && o.Node != "" && o.Epoch > o.Settled {
+		s.deferExpiry() // the client has been connecting since before the session was here
+	}
+}
+
+// FailoverSession is a session that this node has inherited.
+type FailoverSession = fsm.Inherited
+
+// RestoreFromColdStart is restoreSession for a session of an earlier cluster.
+func (n *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
+	settled := in.Kept.ForgetExchanges()
+	in.Kept.ForgetConnections()
+	s := n.RestoreSession(in)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Rewrite = s.Rewrite || settled // the store needs this change
+	return s
+}
+
+// putRestored makes an inherited session the session of its client, in place of old, which was
+// abandoned or is nil.
+func (n *Cluster) putRestored(old, s *Session) {
+	for !n.b.sessions.putAfter(old, s) {
+		if old = n.b.sessions.Get(s.clientID); old == nil {
+			continue
+		}
+		if old.isOwned() {
+			s.Abandon() // the client has a new session
+			return
+		}
+		old.Abandon()
+	}
+}
+
+// IsCurrent reports whether this node is still the home of a session and has its latest state, so
+// that the session need not be read.
+func (n *Cluster) IsCurrent(s *Session) bool {
+	o := n.State().Owner(s.clientID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return o != nil && o.Home == n.Name() && FenceOf(o) == s.fence && s.phase.lives()
+}
+
+// forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this
+// node. Their messages are not in s, so s must take them if they come again.
+func (s *Session) forgetEarlierDeliveries() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.phase.lives() {
+		s.b.cluster.State().Delivered.ForgetLocalOf(s.clientID)
+	}
+}
+
+// SetTerm sets the term of this node in which it has inherited the session.
+func (s *Session) SetTerm(term uint64) { s.term.Store(term) }
+
+// MarkAllEvicted marks all sessions as lost, after the cluster has removed this node.
+func (n *Cluster) MarkAllEvicted() {
+	for _, s := range n.b.sessions.all() {
+		s.disown(PhaseEvicted)
+	}
+}
+
+// DiscardAll deletes all sessions after the cluster has removed this node, since its heirs have
+// them.
+func (n *Cluster) DiscardAll() {
+	for _, s := range n.b.sessions.all() {
+		if s.IsElsewhere() || n.isStray(s) { // otherwise the session has moved here since
+			s.Abandon()
+		}
+	}
+	_ = n.Routing().Wait(n.Context())
+	n.State().Delivered.ForgetLocal()
+}
+
+// isStray reports whether a session exists here although the replicated log never named this node
+// as its home. This happens when its CONNECT was not accepted.
+func (n *Cluster) isStray(s *Session) bool {
+	s.mu.Lock()
+	arrives := s.phase.arrives()
+	s.mu.Unlock()
+	return !arrives && !n.State().IsHome(n.Name(), s.clientID)
+}
+
+// disown records that another node has the session, so that this node no longer stores its
+// changes. next is PhaseMoved or PhaseEvicted.
+func (s *Session) disown(next Phase) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.enter(next) {
+		s.durable = false
+	}
+}
+
+// Abandon deletes a session here without telling the cluster, since another node has it.
+func (s *Session) Abandon() {
+	c := s.detachConn()
+	s.disown(PhaseMoved) // has no effect if the phase is PhaseEvicted already
+	s.mu.Lock()
+	s.b.journal.Drop(s)
+	s.mu.Unlock()
+	s.EndMove(packets.ServerUnavailable)
+	if c != nil {
+		c.kick(closeReason{
+			code:   packets.ServerUnavailable,
+			reason: "this node was separated from its cluster",
+		})
+	}
+	s.End()
+}

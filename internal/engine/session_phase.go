@@ -1,0 +1,157 @@
+package engine
+
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/dedup"
+)
+
+// Phase is the state of a session on this node, between the first CONNECT here and the end of the
+// session. Only enter changes it. The phase decides what happens to a message that arrives for
+// the session; see Session.admit.
+//
+//	           claim elsewhere, nothing to bring
+//	(new) ───────────────────────────────► home ◄──────────────┐
+//	(new) ──► gathering ──► settling ──────► │                 │ the move failed
+//	(new) ──► adopting ────────────────────► │ ──► departing ──┘
+//	any of these ──► moved   the session has another home
+//	any of these ──► lost    the cluster has given this node up
+//	any of these ──► over    the session has ended
+type Phase uint8
+
+const (
+	// PhaseOwned: this node is the home of the session: it has the whole session.
+	PhaseOwned Phase = iota
+	// PhaseFetching: another node is the home, and the session is being fetched from it.
+	// Messages that arrive here are collected until then.
+	PhaseFetching
+	// PhaseCommitting: the whole session is here, but the replicated log (and the store, if the
+	// nodes share one) does not name this node as its home yet.
+	PhaseCommitting
+	// PhaseRestoring: this node inherited the session from a lost node. New messages are collected
+	// until those that were on their way to the lost node have arrived.
+	PhaseRestoring
+	// PhaseTransferring: this node is sending the session to another node, but stays its home until
+	// the replicated log names the other one.
+	PhaseTransferring
+	// PhaseMoved: another node is the home and has the whole session. What is left here is being
+	// deleted, which changes nothing in the cluster.
+	PhaseMoved
+	// PhaseEvicted: the cluster has removed this node, and other nodes have inherited the session.
+	// What is left here is being deleted. Whoever waits for a change to be stored gets an error.
+	PhaseEvicted
+	// PhaseEnded: the session has ended.
+	PhaseEnded
+)
+
+// PhaseData is what a session has only during its present phase. enter deletes it, so the next
+// phase cannot find anything of it.
+type PhaseData struct {
+	Since time.Time // the time at which the session entered the phase
+
+	// PhaseFetching and PhaseRestoring: the messages that have arrived so far.
+	Collected []Collected
+	// PhaseRestoring: the messages that were on their way to the lost node.
+	Early []Collected
+	// PhaseRestoring: the shared store gets the whole session when the adoption ends; see
+	// commonnotes.go.
+	Rewrite bool
+	// PhaseCommitting: which messages the session has had at its previous home.
+	History *dedup.History
+}
+
+// String names the phase for logs and tests.
+func (p Phase) String() string {
+	return [...]string{
+		"home", "gathering", "settling", "adopting", "departing", "moved", "lost",
+		"over",
+	}[p]
+}
+
+// lives reports whether the session can still change on this node.
+func (p Phase) lives() bool { return p < PhaseMoved }
+
+// collects reports whether new messages wait until older ones have arrived.
+func (p Phase) collects() bool { return p == PhaseFetching || p == PhaseRestoring }
+
+// arrives reports whether the session is moving here from a live node.
+func (p Phase) arrives() bool { return p == PhaseFetching || p == PhaseCommitting }
+
+// follows reports whether a session may change from the phase from to p.
+func (p Phase) follows(from Phase) bool {
+	//exhaustive:enforce
+	switch p {
+	case PhaseOwned:
+		return from == PhaseOwned || from == PhaseCommitting || from == PhaseRestoring ||
+			from == PhaseTransferring
+	case PhaseFetching, PhaseRestoring:
+		return from == PhaseOwned // a session that was just created
+	case PhaseCommitting:
+		return from == PhaseFetching
+	case PhaseTransferring:
+		return from == PhaseOwned || from == PhaseTransferring
+	case PhaseMoved, PhaseEvicted, PhaseEnded:
+		return from.lives()
+	}
+	return false
+}
+
+// enter changes the phase. If next cannot follow the present phase, for example because the
+// session has ended, enter changes nothing and returns false. The caller holds s.mu, or is the
+// only one that knows the session.
+func (s *Session) enter(next Phase) bool {
+	if !next.follows(s.phase) {
+		if s.phase.lives() {
+			s.b.log.Error("a session cannot change its phase like that", "client_id", s.clientID,
+				"phase", s.phase.String(), "next", next.String())
+		}
+		return false
+	}
+	s.phase, s.PhaseData = next, PhaseData{Since: time.Now()}
+	return true
+}
+
+// isValid reports whether the session lives, and this node has not been given up since it got the
+// session. Otherwise no change of the session is stored, and a wait for the journal may succeed at
+// once. So nothing may be sent that the heir must know of. The caller holds s.mu.
+func (s *Session) isValid() bool { return s.phase.lives() && !s.IsOutdated() }
+
+// serves reports whether the session may answer the packets of a connection. A session that was
+// lost keeps its connection until the kick has ended it. The caller holds s.mu.
+func (s *Session) serves(c *Conn) bool { return s.conn == c && s.isValid() }
+
+// isMoving reports whether the session is being moved, from this node or to it. Such a session
+// gets no messages of its shared groups: the old node has already sent its queue, and if the move
+// fails, the new node cannot return what it got. The caller holds s.mu.
+func (s *Session) isMoving() bool {
+	return s.phase.arrives() || (s.phase == PhaseTransferring && s.b.cluster.MoveMayCommit(s.Since))
+}
+
+// IsOutdated reports whether the cluster has given this node up since it created or inherited the
+// session.
+func (s *Session) IsOutdated() bool {
+	n := s.b.cluster
+	return n != nil && s.term.Load() != n.Term()
+}
+
+// IsElsewhere reports whether the state of the session on this node is no longer valid, because
+// another node has the session, or will get it.
+func (s *Session) IsElsewhere() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.phase == PhaseMoved || s.phase == PhaseEvicted || s.IsOutdated()
+}
+
+// isOwned reports whether the session is complete on this node, and stays here.
+func (s *Session) isOwned() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.phase == PhaseOwned
+}
+
+// Lives reports whether the session can still change on this node.
+func (s *Session) Lives() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.phase.lives()
+}

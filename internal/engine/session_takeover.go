@@ -1,0 +1,341 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Answers to CallOffer and CallFetch begin with the version of the encoding and one of these.
+const (
+	AnswerNoSession        byte = iota // the session does not exist, or has ended
+	AnswerSession                      // the requested data follows
+	AnswerSuperseded                   // the client has connected again since, to yet another node
+	AnswerStoreUnavailable             // the shared store fails, and does not have the whole session
+	AnswerRetry                        // the move must begin again; see MaxDuplicates
+)
+
+// ErrSessionBusy makes the other node repeat its request.
+var ErrSessionBusy = errors.New("shoal: the session is changing, or is at another node")
+
+// ErrRetryMove makes the new node begin the move of a session again.
+var ErrRetryMove = errors.New("shoal: the move of the session must begin again")
+
+// Fence ends the connection of a client that has connected to another node. If there is none, the
+// session must not expire before that node can fetch it. fence is called on Apply's goroutine.
+// cleanStart tells the will whether the session ends.
+func (n *Cluster) Fence(id string, cleanStart bool) {
+	s := n.b.sessions.Get(id)
+	if s == nil || !n.IsUp() {
+		return
+	}
+	s.mu.Lock()
+	c := s.conn
+	s.deferExpiry()
+	s.mu.Unlock()
+	if c == nil {
+		return
+	}
+	n.Spawn(func() { n.b.closeConn(n.Context(), s, c, cleanStart) })
+}
+
+// UnsharedSubscriptions returns the subscriptions whose messages the next home collects.
+func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.subs {
+		if !sub.shared {
+			subs = append(subs, sub)
+		}
+	}
+	return subs
+}
+
+// Offer returns the answer to CallOffer.
+func (s *Session) Offer() ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.phase.lives() {
+		return nil, ErrSessionBusy
+	}
+	s.offered, s.duplicates = &TransferOffer{time.Now(), s.b.cluster.failedSequences.Now()}, nil
+	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
+	b = codec.AppendUint(b, uint64(len(s.subs)))
+	for _, sub := range s.subs {
+		b = AppendSubscription(b, sub)
+	}
+	return b, nil
+}
+
+// BeginTransfer begins the departure of the session. From now on it gets no messages of shared groups, and
+// hands on none: if another member did not take them, they would come back when the session has
+// left.
+func (s *Session) BeginTransfer() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != nil || !s.isQuiescent() || !s.enter(PhaseTransferring) {
+		return ErrSessionBusy
+	}
+	return nil
+}
+
+// Last returns the number of the last entry.
+func (s *Session) Last() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queue.Last()
+}
+
+// Transfer is handOver, but fails if the answer may have only some of the copies that a
+// session gets of one message with WithDeliveryPerSubscription. The next home would drop all
+// copies that it has collected.
+func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, error) {
+	before := s.Last()
+	b, err := s.encodeTransfer(step, kept)
+	if err != nil || !s.b.cfg.PerSubscription {
+		return b, err
+	}
+	after := s.Last()
+	err = s.b.cluster.Routing().Wait(ctx)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	handed := make(map[MsgID]bool)
+	s.queue.Entries(func(e *core.Entry) {
+		if e.Seq > before && handed[e.Msg.ID] {
+			err = ErrSessionBusy
+		}
+		handed[e.Msg.ID] = e.Seq <= after
+	})
+	return b, err
+}
+
+// encodeTransfer returns the answer to CallFetch. step is the log index of the last node that had come or
+// was lost when every node had finished the messages that it had routed here. kept is the number of
+// the last entry that all nodes know. The session may have begun to hand on a message since
+// awaitExchanges has returned, so handOver checks again that it is settled.
+func (s *Session) encodeTransfer(step, kept uint64) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != nil || s.phase.arrives() || !s.isQuiescent() || !s.enter(PhaseTransferring) {
+		return nil, ErrSessionBusy
+	}
+	if len(s.duplicates) >= MaxDuplicates {
+		return membership.NewAnswer(AnswerRetry), nil
+	}
+	b := codec.AppendUint(membership.NewAnswer(AnswerSession), step)
+	b = codec.AppendUint(b, kept)
+	count := 0
+	var entries []byte
+	s.queue.Entries(func(e *core.Entry) {
+		count++
+		entries = record.AppendEntry(entries, e)
+	})
+	b = append(codec.AppendUint(b, uint64(count)), entries...)
+	b = codec.AppendUint(b, s.queue.Last())
+	ids := s.queue.Unreleased()
+	b = codec.AppendUint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = codec.AppendUint(b, uint64(id))
+	}
+	b = s.b.cluster.State().Delivered.AppendHistory(b, s.clientID)
+	b = codec.AppendUint(b, uint64(len(s.duplicates)))
+	for _, id := range s.duplicates {
+		b = codec.AppendUint(codec.AppendUint(b, id.Origin), id.Number)
+	}
+	return b, nil
+}
+
+// DropTransferred deletes a session that has moved to another node. It is called on Apply's goroutine.
+func (n *Cluster) DropTransferred(id string) {
+	s := n.b.sessions.Get(id)
+	if s == nil || !n.IsUp() {
+		return
+	}
+	s.disown(PhaseMoved)
+	n.State().Delivered.ForgetLocalOf(id)
+	n.Spawn(s.End)
+}
+
+// BeginFetch creates a session that collects, with the subscriptions that its home has sent.
+func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subscription, error) {
+	b := n.b
+	s := b.newSession(id)
+	s.setCreator(b.cluster.State().CreatorOf(id))
+	s.expiry = offer.Uint32()
+	s.enter(PhaseFetching)
+	var subs []*Subscription
+	for range offer.Count() {
+		sub, err := b.readSubscription(offer)
+		if err != nil {
+			return s, nil, err
+		}
+		if sub == nil {
+			continue
+		}
+		sub.s = s
+		subs = append(subs, sub)
+	}
+	if err := n.putArriving(s); err != nil {
+		return s, nil, err
+	}
+	for _, sub := range subs {
+		if _, err := s.subscribe(sub); err != nil {
+			return s, nil, err
+		}
+	}
+	return s, subs, offer.Err()
+}
+
+// putArriving makes a session that is moving here the session of its client. It returns
+// ErrRetryMove if this node has become the heir. The session must not have subscriptions yet.
+func (n *Cluster) putArriving(s *Session) error {
+	old := n.b.sessions.Get(s.clientID) // before the check, so that it is not the inherited one
+	if n.State().IsHome(n.Name(), s.clientID) {
+		return ErrRetryMove
+	}
+	if old != nil { // from an earlier move
+		old.Abandon()
+	}
+	s.countInQuota()
+	// If the inheritance has begun meanwhile, it has not seen s. Then s must collect nothing.
+	if !n.b.sessions.putAfter(old, s) || n.State().IsHome(n.Name(), s.clientID) {
+		return ErrRetryMove
+	}
+	s.forgetEarlierDeliveries()
+	return nil
+}
+
+// MayHaveCollected reports whether messages have arrived for a session that is being moved here. A
+// session that has ended no longer knows that.
+func (s *Session) MayHaveCollected() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.Collected) > 0 || !s.phase.lives()
+}
+
+// FinishFetch puts the messages from the session's home in front of those that were collected here.
+func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.phase.lives() { // before ReadHistory; see succession.go
+		return ErrSuperseded
+	}
+	s.lastTransferred = whole.Uint()
+	var entries []core.Entry
+	for range whole.Count() {
+		entries = append(entries, record.ReadEntry(whole))
+	}
+	if whole.Err() != nil {
+		return whole.Err()
+	}
+	n.State().Share(s.clientID, entries)
+	had := make(map[MsgID]struct{})
+	for _, e := range entries {
+		had[e.Msg.ID] = struct{}{}
+		// If the last home is lost before the sender has its answer, another member gets a copy.
+		e.Handed = e.Handed || (e.Share != "" && e.QoS == 2)
+		s.queue.Resume(e)
+	}
+	s.queue.Skip(whole.Uint())
+	for range whole.Count() {
+		s.queue.ResumeReceived(uint16(whole.Uint()))
+	}
+	known := n.State().Delivered.ReadHistory(whole, s.clientID)
+	for range whole.Count() {
+		had[MsgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
+	}
+	if n.sharedWriter != nil {
+		s.fetchedStored(whole)
+	}
+	gathered := s.Collected
+	s.enter(PhaseCommitting)
+	s.History = known
+	for i := range gathered {
+		c := &gathered[i]
+		_, twice := had[c.Msg.ID]
+		if !twice && !known.Has(c.Msg.Publisher, c.origin, c.filter, c.free) {
+			s.queue.Push(c.Entry)
+		}
+	}
+	return whole.Err()
+}
+
+// ProposeMove completes m with the messages that have arrived since the session left its previous
+// home, and passes it to propose. It does so with the session's lock held, so that later changes
+// are proposed after the move. It returns false if the session has ended here.
+func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.phase.lives() {
+		return false
+	}
+	m.From = s.lastTransferred
+	s.queue.Entries(func(e *core.Entry) {
+		if e.Seq > s.lastTransferred {
+			m.Tail = append(m.Tail, *e)
+		}
+	})
+	// If the CONNECT is refused after this, the session must not end earlier than before.
+	m.Expiry = max(m.Expiry, s.expiry)
+	s.epoch, s.servedEpoch = m.Epoch, m.Epoch
+	s.setDurable(true)
+	propose(m.Command())
+	return true
+}
+
+// MoveCommitted is called when the replicated log has the move of ProposeMove.
+func (s *Session) MoveCommitted() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.phase == PhaseCommitting {
+		s.enter(PhaseOwned) // not before, since the session could not return what its groups got
+		s.awaitConnect()    // it may have timed out
+		s.endMissing()
+	}
+}
+
+// endMissing tells the other nodes which messages the session no longer has, although the
+// replicated log had them when the session moved here: its queue was full, and later messages have
+// replaced them on the way. An heir would otherwise send them after the later ones. The caller
+// holds s.mu.
+func (s *Session) endMissing() {
+	numbers := s.b.cluster.State().Numbers(s.clientID, s.lastTransferred)
+	endBefore := func(seq uint64) {
+		for ; len(numbers) > 0 && numbers[0] < seq; numbers = numbers[1:] {
+			s.b.journal.EntryEnded(s, &core.Entry{Seq: numbers[0]})
+		}
+	}
+	s.queue.Kept(func(e *core.Entry) {
+		endBefore(e.Seq)
+		if len(numbers) > 0 && numbers[0] == e.Seq {
+			numbers = numbers[1:]
+		}
+	})
+	endBefore(math.MaxUint64)
+}
+
+// Discard deletes a session that could not be moved here. The cluster is not told, since the
+// session is still at its home.
+func (n *Cluster) Discard(s *Session) {
+	if s != nil {
+		s.EndMove(packets.Success) // the home has everything that arrived here
+		s.Abandon()
+	}
+}
+
+// DiscardUnlessNewer discards s, unless this node has a newer version of the client's session, or
+// is about to get one: a later CONNECT has brought it here, or this node has inherited it from
+// its home.
+func (n *Cluster) DiscardUnlessNewer(s *Session) {
+	if n.b.sessions.Get(s.clientID) == s && !n.State().IsHome(n.Name(), s.clientID) {
+		n.Discard(s)
+	}
+}

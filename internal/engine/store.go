@@ -1,0 +1,161 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/kv"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// SessionStore stores the sessions that outlive their connections. A broker has exactly one:
+//
+//   - localStore uses the Storage of a broker without a cluster.
+//   - replication uses the replicated log, which all nodes of the cluster have.
+//   - sharedStore uses a store that all nodes share, and records in the replicated log that a
+//     session exists.
+//
+// Changes are recorded under the session's lock, in order, and without waiting. A caller that
+// must know that its change is stored waits for everything that was recorded before.
+type SessionStore interface {
+	sessionSteps
+
+	// the Session Expiry Interval has changed, or the client has connected or disconnected
+	Meta(s *Session)
+	Replace(s *Session) // stores the complete session in place of what was stored of it
+	Forget(s *Session)
+	Subscribed(s *Session, sub *Subscription)
+	Unsubscribed(s *Session, filter string)
+	Enqueued(s *Session, e *core.Entry)
+	Sent(s *Session, e *core.Entry)
+	PubRecReceived(s *Session, e *core.Entry)
+	EntryEnded(s *Session, e *core.Entry)
+	Received(s *Session, packetID uint16)
+	Completed(s *Session, packetID uint16)
+
+	// Await makes a wait until everything recorded so far has the durability d.
+	Await(a *ack.Pending, d ack.Durability)
+	// AwaitDespiteFailure is await, except that a does not fail while the store does: it waits as long
+	// as necessary.
+	AwaitDespiteFailure(a *ack.Pending, d ack.Durability)
+	// Enqueue gives back one count of a, always on another goroutine, when await would end.
+	Enqueue(a *ack.Pending, d ack.Durability)
+	// Throttle returns when there is room for more changes, or when ctx ends.
+	Throttle(ctx context.Context)
+	// Reserve is admit for messages that do not come from a connection. It reserves room until
+	// giveBack. Its error is that of ctx.
+	Reserve(ctx context.Context, bytes int) error
+	Unreserve(bytes int)
+
+	// AwaitTaker makes a message that is handed on within a shared group wait until the member
+	// that has taken it is stored, also while the store fails.
+	AwaitTaker(r *Routed)
+	// KvWriter returns the log that writes to a Storage, or nil if there is no Storage.
+	KvWriter() *kv.Writer
+}
+
+// journal is the broker's SessionStore. Code that handles sessions does not know which one it is.
+//
+// Its users limit how much gathers in it. Connections are not read while more than MaxPendingBytes
+// bytes wait (admit), and the program reserves room for the messages that it publishes (enter).
+type journal struct{ SessionStore }
+
+// later calls fn when everything recorded so far has the durability d, or has failed. It treats
+// DurabilityMemory as DurabilityQuorum. fn is never called before later returns, so the caller
+// may hold a lock that fn takes.
+func (j *journal) later(fn func(packets.ReasonCode), d ack.Durability) {
+	j.Enqueue(ack.NewPending(fn), d)
+}
+
+// flush returns when everything recorded so far has the durability d.
+func (j *journal) flush(ctx context.Context, d ack.Durability) error {
+	return ack.Await(ctx, func(a *ack.Pending) { j.Await(a, d) })
+}
+
+// sessionSteps is the part of a SessionStore that decides what must be stored before the protocol
+// may continue. The stores differ in what they know after a crash, so each needs other steps.
+type sessionSteps interface {
+	// Created prepares a new session, before anything else refers to it.
+	Created(s *Session)
+
+	// A CONNECT calls the next four in this order. Its caller has the claim on the ClientID.
+
+	// StoreNew stores a new persistent session. An error refuses the CONNECT.
+	StoreNew(ctx context.Context, s *Session, epoch uint64, expiry uint32, present bool) error
+	// StoreConnected stores that the client is connected.
+	StoreConnected(ctx context.Context, s *Session)
+	// StoreWill stores the will of the client. expiry is its Session Expiry Interval.
+	StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will, d ack.Durability)
+	// Attached precedes the first message to the client. The caller holds s.mu.
+	Attached(s *Session)
+
+	// FirstShare precedes the first write of a session that is stored only because it has joined
+	// a shared group. The caller holds s.mu.
+	FirstShare(s *Session)
+	// HasSequences reports whether the messages of a connection belong to series; see package series.
+	HasSequences() bool
+	// RefusesEntry reports whether s refuses the message in sc.r because the store fails, or has
+	// failed for an earlier message. The caller holds s.mu.
+	RefusesEntry(s *Session, sc *Batch, e *core.Entry) bool
+	// BeginExchange precedes the routing of a QoS 2 message from the client of s. If it returns
+	// true, the store writes all changes up to EndExchange in one commit.
+	BeginExchange(s *Session) bool
+	EndExchange()
+	// AcksWhenStored reports whether the store takes care of the answer to a QoS 2 message that it
+	// could not store. The caller holds s.mu.
+	AcksWhenStored(s *Session, slot AckSlot) bool
+	// ReleasedAgain handles a PUBREL whose packet identifier a persistent session does not have.
+	// The caller holds s.mu.
+	ReleasedAgain(s *Session, packetID uint16)
+	// AwaitForgotten returns when a crash can no longer bring back a session that has ended.
+	AwaitForgotten(ctx context.Context)
+
+	// Drop discards the changes of a session that are not stored yet, because another node has the
+	// session now. The caller holds s.mu.
+	Drop(s *Session)
+	// Restored stores that the adoption of a session has ended. For rewrite, see PhaseData. The caller
+	// holds s.mu.
+	Restored(s *Session, rewrite bool)
+}
+
+// steps returns the steps of the store. j may be nil.
+func (j *journal) steps() sessionSteps {
+	if j == nil {
+		return NoSteps{}
+	}
+	return j.SessionStore
+}
+
+// NoSteps does nothing. A store embeds it, and implements the steps that it needs.
+type NoSteps struct{}
+
+func (NoSteps) Created(*Session) {}
+
+func (NoSteps) StoreNew(context.Context, *Session, uint64, uint32, bool) error { return nil }
+
+func (NoSteps) StoreConnected(context.Context, *Session) {}
+
+func (NoSteps) StoreWill(context.Context, *Session, uint32, *Will, ack.Durability) {}
+
+func (NoSteps) Attached(*Session) {}
+
+func (NoSteps) FirstShare(*Session) {}
+
+func (NoSteps) HasSequences() bool { return false }
+
+func (NoSteps) RefusesEntry(*Session, *Batch, *core.Entry) bool { return false }
+
+func (NoSteps) BeginExchange(*Session) bool { return false }
+
+func (NoSteps) EndExchange() {}
+
+func (NoSteps) AcksWhenStored(*Session, AckSlot) bool { return false }
+
+func (NoSteps) ReleasedAgain(*Session, uint16) {}
+
+func (NoSteps) AwaitForgotten(context.Context) {}
+
+func (NoSteps) Drop(*Session) {}
+
+func (NoSteps) Restored(*Session, bool) {}

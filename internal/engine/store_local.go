@@ -1,0 +1,189 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// localStore stores the sessions of a broker without a cluster in its Storage. durable.go describes
+// the records.
+type localStore struct {
+	NoSteps
+	log *kv.Writer
+}
+
+var _ SessionStore = (*localStore)(nil)
+
+func (o *localStore) Meta(s *Session) {
+	o.log.Write(kv.Op{
+		Space: kv.SpaceSessions, Key: []byte(s.clientID),
+		Value: s.creator.Append(appendMeta(record.New(), s)),
+	})
+}
+
+// StoreConnected stores that the client of a session is connected, if unsent messages wait for it.
+// If the broker crashes after it has sent them, it marks them as duplicates after the restart
+// [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
+// until it works again: after a crash, the broker could otherwise hand them on to another member.
+func (o *localStore) StoreConnected(ctx context.Context, s *Session) {
+	fails := o.log.Fails()
+	s.mu.Lock()
+	waits := false
+	if s.durable {
+		s.queue.Entries(func(e *core.Entry) { waits = waits || e.State == core.Queued })
+	}
+	if waits && !fails {
+		away := s.disconnectedAt
+		s.disconnectedAt = time.Time{}
+		s.LogMeta()
+		s.disconnectedAt = away
+	}
+	s.mu.Unlock()
+	if !waits || (!fails && s.b.journal.flush(ctx, ack.DurabilityQuorum) == nil) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.shares > 0 {
+		s.queue.Hold(s.durable, 0)
+	}
+}
+
+// storeBeforeWill stores a new persistent session before the will of its client. If the broker crashed
+// with only the will in the store, it would publish the will without its delay, as after the end of
+// a session.
+func (o *localStore) storeBeforeWill(s *Session, expiry uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.durable && s.phase.lives() {
+		s.expiry = expiry
+		s.setDurable(true)
+		o.Replace(s)
+	}
+}
+
+// AwaitForgotten returns when the store has forgotten a session that has ended. After a crash, the
+// client could otherwise find it in place of its next one.
+func (o *localStore) AwaitForgotten(ctx context.Context) {
+	// an error means that the store fails, or that the broker stops
+	_ = ack.Await(ctx, func(a *ack.Pending) { o.Await(a, ack.DurabilityQuorum) })
+}
+
+func (o *localStore) BeginExchange(s *Session) bool {
+	lasts := s.checkPersistent()
+	if lasts {
+		o.log.BeginAtomic()
+	}
+	return lasts
+}
+
+func (o *localStore) EndExchange() { o.log.EndAtomic() }
+
+func (o *localStore) AwaitTaker(r *Routed) { o.AwaitDespiteFailure(r.Pending(), r.durability) }
+
+func (o *localStore) KvWriter() *kv.Writer { return o.log }
+
+func (o *localStore) Replace(s *Session) {
+	ops := append([]kv.Op{{Space: SessionSpace(s.clientID)}}, s.wholeOps()...)
+	o.log.Write(ops...)
+	o.Meta(s)
+}
+
+func (o *localStore) Forget(s *Session) {
+	o.log.Write(kv.Op{Space: SessionSpace(s.clientID)},
+		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
+}
+
+func (o *localStore) Subscribed(s *Session, sub *Subscription) {
+	o.log.Write(SubscriptionOp(s.clientID, sub))
+}
+
+func (o *localStore) Unsubscribed(s *Session, filter string) {
+	o.log.Write(UnsubscribedOp(s.clientID, filter))
+}
+
+func (o *localStore) Enqueued(s *Session, e *core.Entry) { o.log.Write(EntryOp(s.clientID, e)) }
+
+func (o *localStore) Sent(s *Session, e *core.Entry) { o.log.Write(StateOp(s.clientID, e)) }
+
+func (o *localStore) PubRecReceived(s *Session, e *core.Entry) { o.log.Write(StateOp(s.clientID, e)) }
+
+func (o *localStore) EntryEnded(s *Session, e *core.Entry) { o.log.Write(EndOps(s.clientID, e)...) }
+
+func (o *localStore) Received(s *Session, packetID uint16) {
+	o.log.Write(ReceivedOp(s.clientID, packetID, true))
+}
+
+func (o *localStore) Completed(s *Session, packetID uint16) {
+	o.log.Write(ReceivedOp(s.clientID, packetID, false))
+}
+
+func (o *localStore) Await(a *ack.Pending, d ack.Durability) {
+	if d != ack.DurabilityMemory {
+		o.log.Await(a)
+	}
+}
+
+func (o *localStore) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) {
+	if d != ack.DurabilityMemory {
+		o.log.AwaitDespiteFailure(a)
+	}
+}
+
+func (o *localStore) Enqueue(a *ack.Pending, _ ack.Durability) { o.log.Enqueue(a) }
+
+func (o *localStore) Throttle(ctx context.Context) { o.log.Throttle(ctx) }
+
+func (o *localStore) Reserve(ctx context.Context, bytes int) error { return o.log.Reserve(ctx, bytes) }
+
+func (o *localStore) Unreserve(bytes int) { o.log.Release(bytes) }
+
+// AcksWhenStored handles a QoS 2 message that the client sends again after it could not be
+// stored: the message is answered when the store works. The caller holds s.mu.
+func (o *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
+	again := new(AckResult)
+	slot.Pending = again
+	s.queue.SetToken(slot.ID, again)
+	a := ack.NewPending(func(code packets.ReasonCode) {
+		s.mu.Lock()
+		token, _ := s.queue.Pending(slot.ID)
+		s.mu.Unlock()
+		if token == any(again) && !code.IsError() {
+			// otherwise the client has sent PUBREL, or the broker stops
+			s.resolve(slot, code)
+		}
+	})
+	o.log.EnqueueDespiteFailure(a)
+	return true
+}
+
+// StoreWill stores a will before its CONNECT is answered. While the store fails, the CONNECT does
+// not wait: the will is stored when the store works again, or not at all if the journal is full.
+func (o *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will, d ack.Durability) {
+	if w.delay > 0 && expiry > 0 {
+		o.storeBeforeWill(s, expiry)
+	}
+	if o.log.Full() {
+		return
+	}
+	b := s.b
+	b.wills.mu.Lock()
+	b.wills.last++
+	number := b.wills.last
+	b.wills.mu.Unlock()
+	w.mu.Lock()
+	w.stored = number
+	o.log.Write(w.op(0))
+	w.mu.Unlock()
+	if !o.log.Fails() {
+		_ = b.journal.flush(ctx, d) // an error means that the store has begun to fail
+	}
+}
+
+func newLocalJournal(own *kv.Writer) *journal { return &journal{&localStore{log: own}} }

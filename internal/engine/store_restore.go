@@ -1,0 +1,244 @@
+package engine
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/admission"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/syncx"
+)
+
+// What a broker reads from its Storage when it starts. durable.go describes the records.
+
+// openStorage opens the store and restores its contents, before the broker does anything else.
+func (b *Broker) openStorage(ctx context.Context) error {
+	if b.cfg.Storage == nil {
+		return nil
+	}
+	if o, ok := b.cfg.Storage.(kv.Opener); ok {
+		err := o.Open(ctx)
+		if err != nil && (b.cluster == nil || !isUnreachable(err)) {
+			return fmt.Errorf("shoal: open storage: %w", err)
+		}
+		if err != nil {
+			b.log.Error("cannot reach the store; this node starts without it, and tries again",
+				"error", err)
+			b.wg.Go(func() { b.openLater(o) })
+		}
+	}
+	b.logAdvice()
+	if b.cluster != nil {
+		// The data belongs to all nodes; see coldstart.go and adoption.go.
+		b.runJournal(b.cluster.sharedWriter.Run)
+		return nil
+	}
+	if err := b.restoreRetained(ctx); err != nil {
+		return fmt.Errorf("shoal: restore retained messages: %w", err)
+	}
+	if err := b.restoreBans(ctx); err != nil {
+		return fmt.Errorf("shoal: restore bans: %w", err)
+	}
+	if err := b.restoreSessions(ctx); err != nil {
+		return fmt.Errorf("shoal: restore sessions: %w", err)
+	}
+	if err := b.restoreWills(ctx); err != nil {
+		return fmt.Errorf("shoal: restore wills: %w", err)
+	}
+	b.runJournal(b.localWriter.Run)
+	return nil
+}
+
+// isUnreachable reports whether a store could not be opened because it does not answer. A node of a
+// cluster then starts nevertheless, since the others may need it for a majority.
+func isUnreachable(err error) bool {
+	var network net.Error
+	return errors.As(err, &network) || errors.Is(err, io.EOF) ||
+		errors.Is(err, context.DeadlineExceeded)
+}
+
+// openLater opens the store when it answers. Until then, all calls of the store fail.
+func (b *Broker) openLater(o kv.Opener) {
+	for last := ""; ; {
+		if !syncx.Sleep(b.life, kv.MaxRetryInterval) {
+			return
+		}
+		err := o.Open(b.life)
+		if err == nil {
+			b.logAdvice()
+			return
+		}
+		if text := err.Error(); text != last && !isUnreachable(err) {
+			b.log.Error("cannot open the store", "error", err)
+			last = text
+		}
+	}
+}
+
+// logAdvice logs what the store says about its configuration.
+func (b *Broker) logAdvice() {
+	if a, ok := b.cfg.Storage.(kv.StorageAdviser); ok {
+		for _, text := range a.Advice() {
+			b.log.Warn("the store is configured so that it can lose data", "advice", text)
+		}
+	}
+}
+
+// runJournal runs the goroutine that commits changes, until the broker stops.
+func (b *Broker) runJournal(run func(context.Context)) {
+	ctx, cancel := context.WithCancel(context.Background())
+	b.journalEnd, b.journalDone = cancel, make(chan struct{})
+	go func() {
+		defer close(b.journalDone)
+		run(ctx)
+	}()
+}
+
+func (b *Broker) restoreSessions(ctx context.Context) error {
+	type meta struct {
+		id      string
+		expiry  uint32
+		creator fsm.Creator
+		away    int64
+	}
+	var metas []meta
+	err := b.cfg.Storage.Scan(ctx, kv.SpaceSessions, nil, func(key, value []byte) error {
+		r, err := record.Open(value)
+		if err != nil {
+			return err
+		}
+		metas = append(metas, meta{
+			id: string(key), expiry: r.Uint32(), away: int64(r.Uint()),
+			creator: fsm.ReadLastCreator(r),
+		})
+		return r.Err()
+	})
+	if err != nil {
+		return err
+	}
+	now := b.Now()
+	restored := make([]*Session, 0, len(metas))
+	for _, m := range metas {
+		s := b.newSession(m.id)
+		s.setCreator(m.creator)
+		s.expiry, s.durable, s.disconnectedAt = m.expiry, true, now
+		if m.away != 0 {
+			s.disconnectedAt = time.Unix(m.away, 0)
+		}
+		if s.disconnectedAt.After(now) {
+			s.disconnectedAt = now // a clock that was set back must not prolong the session
+		}
+		if err := b.restoreSession(ctx, s, m.away == 0); err != nil {
+			return fmt.Errorf("session %q: %w", m.id, err)
+		}
+		s.countInQuota()
+		b.sessions.put(s)
+		restored = append(restored, s)
+	}
+	for _, s := range restored { // messages of shared groups may go to any of the others
+		s.mu.Lock()
+		s.startExpiry(max(s.remainingExpiry(), 0))
+		s.mu.Unlock()
+	}
+	return nil
+}
+
+// restoreSession reads one session. From then on, its subscriptions match messages. If the client
+// was connected when the broker ended, queued messages may have been sent.
+func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool) error {
+	s.enter(PhaseRestoring)
+	var entries []core.Entry
+	records := queueReader{
+		entry:    func(e core.Entry) { entries = append(entries, e) },
+		received: s.queue.ResumeReceived,
+		other: func(key, _ []byte, r *codec.Reader) error {
+			if key[0] != 's' {
+				return errUnknownKey(key)
+			}
+			sub, err := b.readSubscription(r)
+			if err != nil || sub == nil {
+				return err
+			}
+			sub.s = s
+			_, err = s.restore(sub)
+			return err
+		},
+	}
+	err := b.cfg.Storage.Scan(ctx, SessionSpace(s.clientID), nil, records.read)
+	if err != nil {
+		return err
+	}
+	var changed []kv.Op
+	for i := range entries {
+		e := &entries[i]
+		if wasConnected && e.State == core.Queued && !e.Doubtful {
+			e.Doubtful = true
+			changed = append(changed, EntryOp(s.clientID, e))
+		}
+		s.queue.Resume(*e)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.enter(PhaseOwned)
+	s.setDurable(true)
+	if wasConnected { // the next restart must find when the session was left, and what may be sent
+		b.localWriter.Write(changed...)
+		s.LogMeta()
+	}
+	return nil
+}
+
+// restore is subscribe for a subscription that the store already has.
+func (s *Session) restore(sub *Subscription) (bool, error) {
+	durable := s.durable
+	s.durable = false
+	isNew, err := s.subscribe(sub)
+	s.durable = durable
+	return isNew, err
+}
+
+func (b *Broker) restoreRetained(ctx context.Context) error {
+	now := b.Nano()
+	defer b.retainedStore.WriteTo(b.localWriter.Write)
+	return b.cfg.Storage.Scan(ctx, kv.SpaceRetained, nil, func(key, value []byte) error {
+		r, err := record.Open(append([]byte(nil), value...))
+		if err != nil {
+			return err
+		}
+		m := record.ReadMessage(r)
+		switch {
+		case r.Err() != nil:
+			return r.Err()
+		case !m.Expired(now):
+			b.retainedStore.Restore(m, "")
+		case b.clockReliable():
+			b.localWriter.Write(kv.Op{Space: kv.SpaceRetained, Key: bytes.Clone(key)})
+		}
+		return nil
+	})
+}
+
+func (b *Broker) restoreBans(ctx context.Context) error {
+	now := time.Now()
+	return b.cfg.Storage.Scan(ctx, kv.SpaceBans, nil, func(_, value []byte) error {
+		r, err := record.Open(value)
+		if err != nil {
+			return err
+		}
+		ban := admission.ReadBan(r)
+		if r.Err() != nil {
+			return r.Err()
+		}
+		_, _, err = b.banList.Change(ban, false, now)
+		return err
+	})
+}

@@ -1,0 +1,259 @@
+package engine
+
+import (
+	"context"
+	"sync"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// WriteWhole replaces the contents of the session's Space in one commit. The caller holds s.mu.
+func (s *Session) WriteWhole() {
+	space := SessionSpace(s.clientID)
+	ops := append([]kv.Op{{Space: space}, s.MetaOp()}, s.wholeOps()...)
+	s.b.cluster.sharedWriter.Write(space, s.fence, s.dedupRecords(), ops...)
+}
+
+// WriteRestored stores that the adoption of the session has ended. For rewrite, see PhaseData. The
+// caller holds s.mu.
+func (s *Session) WriteRestored(rewrite bool) {
+	s.queue.Entries(func(e *core.Entry) { rewrite = rewrite || e.Doubtful })
+	if rewrite {
+		// This also stores, for the next heir, which messages are doubtful, and what the notes
+		// added. The next heir must not find a later time of disconnection without that.
+		s.WriteWhole()
+		return
+	}
+	// The last home may have been lost before it could propose the notes.
+	s.b.cluster.sharedWriter.Write(SessionSpace(s.clientID), s.fence, s.dedupRecords(), s.MetaOp())
+}
+
+// WriteIfNew writes a persistent session that the store does not have yet, and reports whether it
+// did so. epoch is that of the client's claim.
+func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.durable || !s.phase.lives() {
+		return false
+	}
+	s.epoch, s.expiry = epoch, expiry
+	s.TakeFence()
+	s.setDurable(true)
+	s.b.journal.Replace(s)
+	return true
+}
+
+// TakeFence sets the Fence of the session from the replicated state. The caller holds s.mu.
+func (s *Session) TakeFence() { s.fence = FenceOf(s.b.cluster.State().Owner(s.clientID)) }
+
+// BeginNumbers makes the numbers of a new session's entries greater than those of the client's
+// last session here. The replicated log may hear of the end of that session late, or never if this
+// node is lost. Its notes would then count for new entries with the same numbers; see
+// fsm.Session.Noted.
+func (s *Session) BeginNumbers() {
+	n := s.b.cluster
+	s.queue.BeginAfter(n.lastNumber.Load())
+	if in := n.State().Kept(n.Name(), s.clientID); in != nil {
+		s.queue.BeginAfter(in.Kept.Noted) // the last session may have been only in the store
+	}
+}
+
+// fetchedStored reads the end of a session that has come from a node with which this one shares a
+// store. The caller holds s.mu.
+func (s *Session) fetchedStored(rest *codec.Reader) {
+	s.lastTransferred = s.queue.Last() // the shared store has all of them
+	stored := s.lastTransferred
+	if rest.More() && rest.Bool() { // the last home could not write to the store
+		stored = 0
+	}
+	s.queue.Hold(true, stored)
+}
+
+// BeginMove makes new messages wait until the shared store has the session from this node. It
+// reports whether this node has already collected messages for the session.
+func (s *Session) BeginMove() (collected bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.move = new(PendingMove)
+	return s.queue.Last() > s.lastTransferred
+}
+
+// MoveIn writes a session to the shared store whose home is now this node. o is its present
+// owner, and epoch that of the move.
+func (s *Session) MoveIn(o *fsm.Owner, epoch uint64) {
+	s.mu.Lock()
+	m := s.move
+	s.move = nil
+	if m == nil || o == nil || o.Settled != epoch || !s.enter(PhaseOwned) {
+		s.mu.Unlock()
+		if m != nil {
+			for _, a := range m.end() {
+				a.Finish(packets.ServerUnavailable)
+			}
+		}
+		return
+	}
+	s.epoch, s.servedEpoch, s.fence = epoch, epoch, FenceOf(o)
+	s.durable = true
+	s.WriteWhole()
+	if s.conn == nil && s.timer == nil {
+		s.awaitConnect() // it may have timed out
+	}
+	s.mu.Unlock()
+	for _, a := range m.end() {
+		s.b.cluster.sharedWriter.Enqueue(a)
+	}
+}
+
+// HoldGroupMessages makes QoS 2 messages wait until the store knows that the client is connected,
+// if one of them belongs to a shared group. A new cluster would otherwise hand on a message that
+// the client has got [MQTT-4.8.2-5]. The caller holds s.mu.
+func (s *Session) HoldGroupMessages() {
+	if !s.durable {
+		return
+	}
+	s.queue.Entries(func(e *core.Entry) {
+		if e.Share != "" && e.QoS == 2 && IsRedeliverable(e) {
+			s.queue.Hold(true, 0)
+		}
+	})
+}
+
+// FenceOf returns the Fence with which the home of a session writes to the shared store. The
+// Fence grows with every move, because each has a new epoch, and with every loss of a home. o may
+// be nil.
+func FenceOf(o *fsm.Owner) kv.Fence {
+	if o == nil {
+		return kv.Fence{}
+	}
+	return kv.Fence{Epoch: o.Settled, Step: o.Since}
+}
+
+// PendingMove is the move of a session to this node, from its arrival until the session is in the
+// store.
+type PendingMove struct {
+	mu    sync.Mutex
+	waits []*ack.Pending
+	over  bool
+}
+
+// await makes a message wait until the session is stored. The caller holds the session's lock.
+func (m *PendingMove) await(r *Routed) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.over {
+		a := r.Pending()
+		a.Add()
+		m.waits = append(m.waits, a)
+	}
+}
+
+// end ends the move and returns those who have waited.
+func (m *PendingMove) end() []*ack.Pending {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	waits := m.waits
+	m.waits, m.over = nil, true
+	return waits
+}
+
+// EndMove ends the move of a session that will not be stored by this node, with a result for
+// those who wait.
+func (s *Session) EndMove(code packets.ReasonCode) {
+	s.mu.Lock()
+	m := s.move
+	s.move = nil
+	s.mu.Unlock()
+	if m == nil {
+		return
+	}
+	for _, a := range m.end() {
+		a.Finish(code)
+	}
+}
+
+// DedupRecordFor returns the note for an entry, nil if it needs none. The caller holds s.mu.
+func (s *Session) DedupRecordFor(e *core.Entry) []byte {
+	return fsm.NoteHad(s.clientID, s.fence.Epoch, s.fence.Step, e)
+}
+
+// dedupRecords returns the notes for all entries that are in the store. The caller holds s.mu.
+func (s *Session) dedupRecords() (notes []byte) {
+	s.queue.Kept(func(e *core.Entry) {
+		if s.stores(e) {
+			notes = append(notes, s.DedupRecordFor(e)...)
+		}
+	})
+	return notes
+}
+
+// HasUnrecorded reports whether the session has a message that its publisher may send again, and of
+// which neither a note nor the dedup.History would tell the next home. Such a session must not
+// move. There are two kinds of these messages:
+//
+//   - Messages of shared groups. If this node were lost, the group would get the message twice. If
+//     the next home were lost, this node would still say that the group has it.
+//   - Inherited messages that count as agreed on this node alone; see fsm.State.TakeUnnoted. The
+//     next home would give the session a repetition as well.
+func (s *Session) HasUnrecorded() (has bool) {
+	n, noted := s.b.cluster, uint64(0)
+	if in := n.State().Kept(n.Name(), s.clientID); in != nil {
+		noted = in.Kept.Noted
+	}
+	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queue.Entries(func(e *core.Entry) {
+		if e.Share != "" {
+			has = has || s.b.isKnownOnlyLocally(e)
+		} else if e.Fresh && e.Seq > noted {
+			has = has || n.State().Delivered.HasAgreed(e.Msg.Publisher, e.Msg.Origin, to)
+		}
+	})
+	return has
+}
+
+// DedupRecordForRelease returns the note that the client may now use a packet identifier for another message.
+// The caller holds s.mu.
+func (s *Session) DedupRecordForRelease(packetID uint16) []byte {
+	return fsm.NoteOver(s.clientID, packetID, s.b.cluster.Clock().Next())
+}
+
+// recordLastNumber records the numbers that a session has used. The caller holds s.mu.
+func (s *Session) recordLastNumber() {
+	for n := s.b.cluster; n != nil; {
+		last := n.lastNumber.Load()
+		if last >= s.queue.Last() || n.lastNumber.CompareAndSwap(last, s.queue.Last()) {
+			return
+		}
+	}
+}
+
+// RewriteSessions writes the sessions of this node to a shared store that has lost them. The
+// journal never has more than a part of them, whether the store works or not.
+func (n *Cluster) RewriteSessions(ctx context.Context) (count int, err error) {
+	j := n.sharedWriter
+
+	for _, s := range n.b.sessions.all() {
+		if err := j.AwaitRoom(ctx); err != nil {
+			return count, err
+		}
+		s.mu.Lock()
+		switch {
+		case s.phase == PhaseRestoring:
+			s.Rewrite = true // it is written when the adoption ends
+			count++
+		case s.durable && (s.phase == PhaseOwned || s.phase == PhaseTransferring), s.isEnding():
+			s.WriteWhole()
+			count++
+		}
+		s.mu.Unlock()
+	}
+	return count, nil
+}

@@ -1,0 +1,111 @@
+package forward
+
+import (
+	"context"
+	"sync"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/lock"
+)
+
+// The white-box tests of package node put a node into states that no sequence of calls reaches
+// reliably. This file opens to them what other code must not touch; a test in repotest fails if
+// anything but a test calls Internals or Build.
+
+// OutgoingBatchInternals are the private parts of a OutgoingBatch.
+type OutgoingBatchInternals struct {
+	Buf []byte
+}
+
+// Internals is for tests only.
+func (o *OutgoingBatch) Internals() OutgoingBatchInternals {
+	return OutgoingBatchInternals{
+		Buf: o.buf,
+	}
+}
+
+// ForwarderInternals are the private parts of a Forwarder.
+type ForwarderInternals struct {
+	FlushTo           func(ctx context.Context, node string, step uint64) (BatchID, error)
+	Rerouting         *Rerouting
+	Peers             map[string]*Queue
+	IsFromEarlierTerm func(o *OutgoingBatch) bool
+	RedeliverGroups   func(o *OutgoingBatch)
+}
+
+// Internals is for tests only.
+func (n *Forwarder) Internals() ForwarderInternals {
+	return ForwarderInternals{
+		FlushTo:           n.flushTo,
+		Rerouting:         &n.rerouting,
+		Peers:             n.peers,
+		IsFromEarlierTerm: n.isFromEarlierTerm,
+		RedeliverGroups:   n.redeliverGroups,
+	}
+}
+
+// QueueInternals are the private parts of a Queue.
+type QueueInternals struct {
+	Mu          *lock.Mutex
+	Batch       *OutgoingBatch
+	Outstanding int
+	Forward     func(o *OutgoingBatch)
+	Await       func(ctx context.Context, enough func() bool) error
+	Hold        func() (sent uint64)
+	Release     func()
+}
+
+// Internals is for tests only.
+func (p *Queue) Internals() QueueInternals {
+	return QueueInternals{
+		Mu:          p.mu,
+		Batch:       p.batch,
+		Outstanding: p.outstanding,
+		Forward:     p.forward,
+		Await:       p.await,
+		Hold:        p.hold,
+		Release:     p.release,
+	}
+}
+
+// ReroutingInternals are the private parts of a Rerouting.
+type ReroutingInternals struct {
+	Changing  *sync.Mutex
+	Mu        *sync.Mutex
+	Returned  []ReturnedBatch
+	Busy      *bool
+	Run       func()
+	Interrupt func(list []ReturnedBatch) bool
+}
+
+// Internals is for tests only.
+func (r *Rerouting) Internals() ReroutingInternals {
+	return ReroutingInternals{
+		Changing:  &r.changing,
+		Mu:        &r.mu,
+		Returned:  r.returned,
+		Busy:      &r.busy,
+		Run:       r.run,
+		Interrupt: r.interrupt,
+	}
+}
+
+// OutgoingBatchFixture has the fields of a OutgoingBatch that tests set.
+type OutgoingBatchFixture struct {
+	Buf         []byte
+	Waits       []*ack.Pending
+	Picks       []GroupPick
+	Redelivery  bool
+	RoutedIndex uint64
+}
+
+// Build is for tests only.
+func (f OutgoingBatchFixture) Build() *OutgoingBatch {
+	return &OutgoingBatch{
+		buf:         f.Buf,
+		waits:       f.Waits,
+		picks:       f.Picks,
+		redelivery:  f.Redelivery,
+		routedIndex: f.RoutedIndex,
+	}
+}

@@ -1,0 +1,139 @@
+package forward
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// Unacked has the QoS 2 messages that this node has sent to other nodes and that are not
+// accepted yet, with the sessions and shared groups that have nevertheless had them. This node
+// learns of those from the replicated log, which has each QoS 2 message of a persistent session
+// before the client gets it.
+//
+// If the receiver is lost, this node sends the message to the heirs. A client may have completed
+// the message by then, which the heirs could not know, so this node tells them who must not get
+// it again.
+//
+// Messages with an Origin are not in here: package dedup knows who has had those. Nor are messages
+// that are handed on within a shared group. The member of which the replicated log tells may be one
+// that has given the message away since. So such a message is always handed on again after a loss,
+// and its award keeps a second member with QoS 2 from getting it; see award.go.
+type Unacked struct {
+	some atomic.Int64 // number of messages, to skip the lock when there are none
+
+	mu   sync.Mutex
+	byID map[engine.MsgID]*UnackedMessage
+}
+
+type UnackedMessage struct {
+	id       engine.MsgID
+	batches  int // number of batches that have the message
+	sessions []holder
+	groups   []string // "$share/name/filter"
+}
+
+// holder is a session that has a message in an entry.
+type holder struct {
+	clientID string
+	seq      uint64
+}
+
+// Add records that one more batch has the message in r. It returns nil for messages that are not
+// remembered.
+func (u *Unacked) Add(r *engine.Routed) *UnackedMessage {
+	if r.Qos() < 2 || r.Origin() != nil || r.GroupsOnly() {
+		return nil
+	}
+	id := r.ID()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	m := u.byID[id]
+	if m == nil {
+		if u.byID == nil {
+			u.byID = make(map[engine.MsgID]*UnackedMessage)
+		}
+		m = &UnackedMessage{id: id}
+		u.byID[id] = m
+		u.some.Add(1)
+	}
+	m.batches++
+	return m
+}
+
+// Release records that a batch was accepted, or that its messages are in other batches now.
+func (u *Unacked) Release(list []*UnackedMessage) {
+	if len(list) == 0 {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, m := range list {
+		if m.batches--; m.batches == 0 {
+			delete(u.byID, m.id)
+			u.some.Add(-1)
+		}
+	}
+}
+
+// Taken records that a session has an entry, according to the replicated log. It is called on
+// Apply's goroutine.
+func (u *Unacked) Taken(clientID string, e *core.Entry) {
+	if u.some.Load() == 0 || e.QoS < 2 {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	m := u.byID[e.Msg.ID]
+	switch {
+	case m == nil:
+	case e.Share == "":
+		m.sessions = append(m.sessions, holder{clientID, e.Seq})
+	case !slices.Contains(m.groups, e.Share):
+		m.groups = append(m.groups, e.Share)
+	}
+}
+
+// Truncate records that a session has moved without its entries behind a number. It is called on
+// Apply's goroutine.
+func (u *Unacked) Truncate(clientID string, behind uint64) {
+	if u.some.Load() == 0 {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, m := range u.byID {
+		m.sessions = slices.DeleteFunc(m.sessions, func(h holder) bool {
+			return h.clientID == clientID && h.seq > behind
+		})
+	}
+}
+
+// sessionsWith returns the ClientIDs of the sessions that have had a message, in order.
+func (u *Unacked) sessionsWith(id engine.MsgID) []string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	m := u.byID[id]
+	if m == nil || len(m.sessions) == 0 {
+		return nil
+	}
+	list := make([]string, len(m.sessions))
+	for i, h := range m.sessions {
+		list[i] = h.clientID
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
+}
+
+// GroupHas reports whether a member of a shared group has had a message. m may be nil.
+func (u *Unacked) GroupHas(m *UnackedMessage, group string) bool {
+	if m == nil {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Contains(m.groups, group)
+}

@@ -1,0 +1,117 @@
+package kv
+
+import (
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"time"
+)
+
+// HealthState is the state of a store.
+type HealthState uint32
+
+const (
+	Healthy HealthState = iota // the last commit succeeded
+	// failing: the last commit failed. Waiters continue to wait.
+	failing
+	// RefusingWrites: commits have failed for too long. Messages that must be stored are refused,
+	// and nobody waits.
+	RefusingWrites
+)
+
+const (
+	// FailureTimeout is how long messages and CONNECTs wait for a shared store that fails, before
+	// they are refused.
+	FailureTimeout = 5 * time.Second
+	// The pause after a failed commit grows from RetryInterval to MaxRetryInterval. If a store fails
+	// again within stablePeriod after it has recovered, the pause is not reset, so that an
+	// unreliable store does not cause an attempt and a log line every moment.
+	RetryInterval    = 200 * time.Millisecond
+	MaxRetryInterval = time.Second
+	stablePeriod     = 10 * time.Second
+)
+
+var errStoreHangs = errors.New("the commit has not returned in time")
+
+// health keeps the state of a store. The journal calls fails and refuses at any time, and
+// all other methods with its lock held.
+type health struct {
+	log     *slog.Logger
+	timeout time.Duration // from the first failure until messages are refused
+
+	phase   atomic.Uint32
+	refused atomic.Uint64 // number of messages, since the failure began
+
+	since     time.Time     // when the failure began; zero while the store works
+	recovered time.Time     // when the last failure ended
+	pause     time.Duration // before the next attempt
+	tries     int
+	expiry    *time.Timer // runs until patience is over
+}
+
+// fails reports whether the last commit failed.
+func (h *health) fails() bool { return HealthState(h.phase.Load()) != Healthy }
+
+// refuses reports whether messages that must be stored are refused.
+func (h *health) refuses() bool { return HealthState(h.phase.Load()) == RefusingWrites }
+
+// failed records a failed commit, which had begun at began. expired is called when patience is
+// over. The caller must call tell after it has released the lock; it logs the failure if it is
+// the first one.
+func (h *health) failed(began time.Time, err error, expired func()) (tell func()) {
+	h.tries++
+	if !h.since.IsZero() {
+		h.pause = min(2*h.pause, MaxRetryInterval)
+		if time.Since(h.since) >= h.timeout {
+			h.phase.Store(uint32(RefusingWrites))
+		}
+		return func() {}
+	}
+	if h.since = began; time.Since(h.recovered) > stablePeriod {
+		h.pause = RetryInterval
+	}
+	h.phase.Store(uint32(failing))
+	if left := h.timeout - time.Since(began); left > 0 {
+		h.expiry = time.AfterFunc(left, expired)
+	} else {
+		h.phase.Store(uint32(RefusingWrites))
+	}
+	patience := h.timeout
+	return func() {
+		h.log.Error("the store fails; messages that must be stored wait, and are refused after the time in patience",
+			"patience", patience, "error", err)
+	}
+}
+
+// refuse starts to refuse messages before patience is over. It returns false if the store works.
+func (h *health) refuse() bool {
+	if h.since.IsZero() {
+		return false
+	}
+	h.phase.Store(uint32(RefusingWrites))
+	return true
+}
+
+// works records a successful commit. The caller must call tell after it has released the lock; it
+// logs the end of a failure.
+func (h *health) works() (tell func()) {
+	if h.since.IsZero() {
+		return func() {}
+	}
+	h.stop()
+	lasted, tries, refused := time.Since(h.since).Round(time.Millisecond), h.tries,
+		h.refused.Swap(0)
+	h.since, h.recovered, h.tries = time.Time{}, time.Now(), 0
+	h.phase.Store(uint32(Healthy))
+	return func() {
+		h.log.Info("the store works again", "failed_for", lasted, "tries", tries,
+			"refused", refused)
+	}
+}
+
+func (h *health) stop() {
+	if h.expiry != nil {
+		h.expiry.Stop()
+		h.expiry = nil
+	}
+}

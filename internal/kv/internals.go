@@ -1,0 +1,101 @@
+package kv
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// The white-box tests of package node put a node into states that no sequence of calls reaches
+// reliably. This file opens to them what other code must not touch; a test in repotest fails if
+// anything but a test calls Internals or Build.
+
+// WriterInternals are the private parts of a Writer.
+type WriterInternals struct {
+	Commit       func(life context.Context) (more bool)
+	Health       *health
+	Mu           *sync.Mutex
+	Units        []unit
+	Bytes        int
+	Groups       *atomicGroups
+	Reserved     int
+	Last         uint64
+	ResumeGroups func()
+}
+
+// Internals is for tests only.
+func (j *Writer) Internals() WriterInternals {
+	return WriterInternals{
+		Commit:       j.commit,
+		Health:       &j.health,
+		Mu:           &j.mu,
+		Units:        j.units,
+		Bytes:        j.bytes,
+		Groups:       &j.groups,
+		Reserved:     j.reserved,
+		Last:         j.last,
+		ResumeGroups: j.resumeGroups,
+	}
+}
+
+// FencedWriterInternals are the private parts of a FencedWriter.
+type FencedWriterInternals struct {
+	Stale        *func(spaces []StaleSpace, done func(packets.ReasonCode))
+	ProposeDedup *func(notes [][]byte, wait *ack.Pending)
+}
+
+// Internals is for tests only.
+func (j *FencedWriter) Internals() FencedWriterInternals {
+	return FencedWriterInternals{
+		Stale:        &j.stale,
+		ProposeDedup: &j.proposeDedup,
+	}
+}
+
+// HealthInternals are the private parts of a health.
+type HealthInternals struct {
+	Phase *atomic.Uint32
+	Since *time.Time
+	Fails func() bool
+	Works func() (tell func())
+}
+
+// Internals is for tests only.
+func (h *health) Internals() HealthInternals {
+	return HealthInternals{
+		Phase: &h.phase,
+		Since: &h.since,
+		Fails: h.fails,
+		Works: h.works,
+	}
+}
+
+// UnitInternals are the private parts of a unit.
+type UnitInternals struct {
+	Ops         []Op
+	DedupRecord []byte
+}
+
+// Internals is for tests only.
+func (x *unit) Internals() UnitInternals {
+	return UnitInternals{
+		Ops:         x.ops,
+		DedupRecord: x.dedupRecord,
+	}
+}
+
+// AtomicGroupsInternals are the private parts of a atomicGroups.
+type AtomicGroupsInternals struct {
+	Cut *chan struct{}
+}
+
+// Internals is for tests only.
+func (x *atomicGroups) Internals() AtomicGroupsInternals {
+	return AtomicGroupsInternals{
+		Cut: &x.cut,
+	}
+}

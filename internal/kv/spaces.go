@@ -1,0 +1,27 @@
+package kv
+
+// The Spaces of the sessions of a single broker, and of retained messages.
+const (
+	SpaceSessions = "sessions"
+	SpaceRetained = "retained"
+)
+
+// SessionPrefix and a ClientID are the name of the Space of one session.
+const SessionPrefix = "session/"
+
+// SpaceWills has the wills of a single broker.
+const SpaceWills = "wills"
+
+// SpaceClientWills has the wills of a cluster.
+const SpaceClientWills = "client-wills"
+
+// SpaceBans has the bans.
+const SpaceBans = "bans"
+
+// SpaceDeliveryLocks has the awards of QoS 2 messages to members of shared groups.
+const SpaceDeliveryLocks = "awards"
+
+// SpaceCluster has the generation of the cluster, under GenerationKey.
+const SpaceCluster = "cluster"
+
+var GenerationKey = []byte("generation")

@@ -1,0 +1,51 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+)
+
+// Storage is the internal form of shoal.Storage, which has the documentation.
+type Storage interface {
+	Commit(ctx context.Context, ops []Op) error
+	Scan(ctx context.Context, space string, from []byte, fn func(key, value []byte) error) error
+	Close() error
+}
+
+// Op is the internal form of shoal.Op, which has the documentation.
+type Op struct {
+	Space      string
+	Key, Value []byte
+}
+
+// Opener is the internal form of shoal.Opener, which has the documentation.
+type Opener interface {
+	Open(ctx context.Context) error
+}
+
+// StorageAdviser is the internal form of shoal.StorageAdviser, which has the
+// documentation.
+type StorageAdviser interface {
+	Advice() []string
+}
+
+// Fence is the internal form of shoal.Fence, which has the documentation.
+type Fence struct{ Epoch, Step uint64 }
+
+// Compare returns -1 if f is less than g, 0 if they are equal, and 1 if f is greater.
+func (f Fence) Compare(g Fence) int {
+	return cmp.Or(cmp.Compare(f.Epoch, g.Epoch), cmp.Compare(f.Step, g.Step))
+}
+
+// FencedStorage is the internal form of shoal.FencedStorage, which has the documentation.
+type FencedStorage interface {
+	Storage
+
+	CommitFenced(ctx context.Context, ops []Op, fences map[string]Fence) (stale []string, err error)
+	Spaces(ctx context.Context, prefix string, fn func(space string) error) error
+}
+
+// RunTeller is the internal form of shoal.RunTeller, which has the documentation.
+type RunTeller interface {
+	Runs(ctx context.Context) ([]string, error)
+}

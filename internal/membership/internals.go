@@ -1,0 +1,65 @@
+package membership
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+)
+
+// The white-box tests of package node put a node into states that no sequence of calls reaches
+// reliably. This file opens to them what other code must not touch; a test in repotest fails if
+// anything but a test calls Internals or Build.
+
+// TermsInternals are the private parts of a terms.
+type TermsInternals struct {
+	Proposing *sync.RWMutex
+	End       func()
+}
+
+// Internals is for tests only.
+func (m *terms) Internals() TermsInternals {
+	return TermsInternals{
+		Proposing: &m.proposing,
+		End:       m.end,
+	}
+}
+
+// MemberInternals are the private parts of a Member.
+type MemberInternals struct {
+	Replicator  *Replicator
+	Self        *Node
+	Terms       *terms
+	Up          *atomic.Bool
+	JoinedAt    *atomic.Uint64
+	AppliedAt   *atomic.Uint64
+	BegunAt     *atomic.Uint64
+	Epoch       *atomic.Uint64
+	Announced   *atomic.Bool
+	Leaving     *atomic.Bool
+	End         chan struct{}
+	Context     *context.Context
+	Cancel      *context.CancelFunc
+	Wg          *sync.WaitGroup
+	RunBarriers func()
+}
+
+// Internals is for tests only.
+func (n *Member) Internals() MemberInternals {
+	return MemberInternals{
+		Replicator:  &n.replicator,
+		Self:        &n.self,
+		Terms:       &n.terms,
+		Up:          &n.up,
+		JoinedAt:    &n.joinedAt,
+		AppliedAt:   &n.appliedAt,
+		BegunAt:     &n.begunAt,
+		Epoch:       &n.epoch,
+		Announced:   &n.announced,
+		Leaving:     &n.leaving,
+		End:         n.end,
+		Context:     &n.context,
+		Cancel:      &n.cancel,
+		Wg:          &n.wg,
+		RunBarriers: n.runBarriers,
+	}
+}

@@ -1,0 +1,208 @@
+package node
+
+import (
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// inheritWith creates a session that is inherited in step 5, with subscriptions of QoS 1.
+func (s *sending) inheritWith(entries []core.Entry, filters ...string) *engine.Session {
+	kept := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
+	for _, filter := range filters {
+		kept.Subscriptions[filter] = engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter, Qos: 1}.Build())
+	}
+	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+}
+
+func sharesOf(s *engine.Session) (list []string) {
+	s.Queue().Entries(func(e *core.Entry) { list = append(list, e.Share) })
+	return list
+}
+
+// Guarantee 7: a session is a member of two groups, and has an ordinary subscription. A message
+// that arrives during its adoption is for each of the three [MQTT-4.8.2-4].
+func TestAdoptedSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
+	n := newSending(t)
+	defer (*n.Member.Internals().Cancel)()
+	m := n.inheritWith(nil, "t", "$share/a/t", "$share/b/t")
+	sc := n.b.NewBatch()
+	defer sc.Release()
+	sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+	n.b.Internals().Route(sc)
+	m.FinishRestore()
+	require.ElementsMatch(t, []string{"", "$share/a/t", "$share/b/t"}, sharesOf(m))
+}
+
+// Guarantee 5: an inherited session has a message from its group. The copy for its ordinary
+// subscription was still on its way to the lost node, and is no repetition.
+func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
+	const name = "$share/a/t"
+	for _, late := range []bool{false, true} {
+		n := newSending(t)
+		msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+		m := n.inheritWith([]core.Entry{{Msg: msg, QoS: 1, Share: name, Seq: 1}}, "t", name)
+		if late {
+			m.FinishRestore()
+		}
+		for range 2 {
+			n.deliverHeld(heldMessage{msg: msg, failoverIndex: 5, returned: true, wait: waitForOne()})
+		}
+		m.FinishRestore()
+		require.Equal(t, []string{name, ""}, sharesOf(m))
+		(*n.Member.Internals().Cancel)()
+	}
+}
+
+func waitForOne() *ack.Pending {
+	a := ack.NewPending(nil)
+	a.Add()
+	return a
+}
+
+// Guarantee 2: inherited sessions cannot be read, so no message waits for them. A message that does
+// not depend on them must be delivered, and not only acknowledged.
+func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
+	const name = "$share/a/t"
+	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	unread := []*fsm.Session{{Subscriptions: map[string][]byte{name: nil}}}
+	for what, h := range map[string]heldMessage{
+		"for a group that has got another member": {msg: msg, group: name},
+		"for a session that was adopted earlier":  {msg: msg, failoverIndex: 5, returned: true},
+	} {
+		for _, late := range []bool{false, true} {
+			n := newSending(t)
+			m := n.inheritWith(nil, "t", name)
+			m.FinishRestore()
+			n.failovers.busy, h.wait = true, waitForOne()
+			if late {
+				n.failovers.markUnreadable(unread)
+			}
+			n.failovers.hold(h)
+			n.failovers.markUnreadable(unread)
+			require.Equal(t, []string{h.group}, sharesOf(m), what)
+			(*n.Member.Internals().Cancel)()
+		}
+	}
+}
+
+// Guarantee 2: a message is not held, since its session cannot be read. It is refused even if the
+// store recovers at that moment.
+func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T) {
+	n := newSending(t)
+	defer (*n.Member.Internals().Cancel)()
+	q := &n.failovers
+	q.markUnreadable([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
+	x, a := q.unreadable.Load(), waitForOne()
+	q.markReadable()
+	q.refuseOrDeliver(x, heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
+	require.True(t, a.Result().IsError())
+}
+
+// Guarantee 7: a member takes a message along to this node, and acknowledges it. Its last home is
+// lost before it has accepted the message, so the sender gives it to the group again. The member
+// must not get it again on the same connection.
+func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
+	const name = "$share/g/t"
+	n := newSending(t, "x")
+	defer (*n.Member.Internals().Cancel)()
+	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	m := n.member("m", name)
+	m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: name})
+	*m.Internals().LastTransferred = m.Queue().Last()
+	n.connect(m)
+	m.Internals().Pump(0)
+	require.True(t, m.Queue().PubAck(1, packets.Success))
+
+	r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: msg.ID, GroupsOnly: true}.Build()
+	(*stateMachine)(n.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, []string{name}),
+		func(err error) { require.NoError(t, err) })
+	require.Zero(t, m.Queue().Len())
+}
+
+// Guarantee 7: an adoption ends only when the node was given up and has joined again. A session
+// that ends then hands on nothing, so it must stay in the store for its heir.
+func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
+	n := newSending(t)
+	defer (*n.Member.Internals().Cancel)()
+	s := n.lastingSession("m")
+	n.logStore.Drop(s)
+	n.Member.Internals().Terms.Internals().End()
+	s.Internals().Mu.Lock()
+	defer s.Internals().Mu.Unlock()
+	s.Internals().MarkEnded()
+	require.Nil(t, s.Changes())
+}
+
+// Guarantee 2: the node serves no clients from the moment at which it is given up, even while its
+// membership cannot end yet.
+func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
+	n := newSending(t)
+	defer (*n.Member.Internals().Cancel)()
+	n.Member.Internals().Announced.Store(true)
+	var givingUp sync.WaitGroup
+	n.WithinTerm(func() {
+		givingUp.Go(n.onEvicted)
+		awaitCallOf(t, "(*memberships).end")
+		n.Member.Internals().Announced.Store(true) // as joinAttempt.run does
+		require.False(t, n.Serving())
+	})
+	givingUp.Wait()
+	require.False(t, n.Serving())
+}
+
+// Guarantee 2: an heir was given up, but has not heard of it. The store says that the next heir has
+// the session. A message that was held for the session must not be acknowledged. The adoption ends
+// even if the replicated log never explains this.
+func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t)
+		defer (*n.Member.Internals().Cancel)()
+		store := &heldStore{stale: []string{engine.SessionSpace("m")}}
+		shareLog(n.clusterNode, kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil))
+		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
+		n.State().Facts().Owners["m"] = o
+		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
+		n.failovers.add(&failover{
+			index: 5, failed: "x", sessions: []engine.FailoverSession{{ClientID: "m", Owner: *o, Kept: kept}},
+		})
+		a := waitForOne()
+		n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
+		go n.failovers.run()
+		time.Sleep(2 * staleTimeout)
+		require.True(t, a.Result().IsError())
+		require.False(t, n.failovers.inProgress())
+	})
+}
+
+// Guarantee 2: a message comes back from a lost node when this node is being given up itself.
+func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
+	n := newSending(t)
+	defer (*n.Member.Internals().Cancel)()
+	n.Member.Internals().Up.Store(false)
+	n.Member.Internals().Terms.Internals().End()
+	a := waitForOne()
+	n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
+	require.True(t, a.Result().IsError())
+}
+
+// Guarantee 2: the node joins again after a snapshot, which has its last membership. It must not
+// accept a batch of that membership in the moment before the replicated state has the new one.
+func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
+	n := newSending(t)
+	defer (*n.Member.Internals().Cancel)()
+	n.Member.Internals().JoinedAt.Store(9)
+	require.True(t, n.WasEvictedSince(8))
+	require.False(t, n.WasEvictedSince(9))
+}

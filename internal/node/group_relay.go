@@ -1,0 +1,416 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/series"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// When a message for a shared group reaches a node that can no longer deliver it, the node passes
+// it on to another one. This happens if the last member has just left, is moving to another node,
+// or is offline while members elsewhere are online. The node passes the message on by a request
+// (callRelay), and not in the stream of forwarded messages: nodes accept forwarded messages in
+// order, and two nodes that passed messages on to each other would wait for each other for ever.
+
+// relay is a message that is being passed on.
+type relay struct {
+	msg   *core.Message
+	group string
+	wait  *ack.Pending
+	// origin is that of the message, if the publisher may send it again; see RecordGroupDelivery.
+	origin  *core.Origin
+	unacked *forward.UnackedMessage // as in GroupPick.unacked
+	until   time.Time               // deadline for finding a member
+	// index is the one that this node had applied when it got the message; see adoptions.
+	index uint64
+	// possiblyDelivered: a member of the group may already have had the message.
+	possiblyDelivered bool
+	// redelivery: the sender is handing on a message that the group had before. It waits until the
+	// result is certain, even after the deadline.
+	redelivery bool
+	mayDrop    bool // see Routed.mayDrop
+	// full: while the message was waiting, all queues of the group were full.
+	full bool
+	// attempt identifies the requests for this message, which are repeated if an answer is lost.
+	// The message itself may come to the same node again, after it has left it.
+	attempt uint64
+}
+
+const (
+	relayCallTimeout = 5 * time.Second // for one request
+	// relayTimeout is how long a node tries to pass a message on. After that it refuses the
+	// message.
+	relayTimeout = 5 * time.Second
+)
+
+// Answers to callRelay.
+const (
+	relayNoMember byte = iota // this node has no member of the group
+	relayTaken                // a member of the group has the message
+	relayMoving               // this node has a member that is moving to another node
+	relayFull                 // the members on this node have no room for the message
+)
+
+// relayLater queues the message in r to be passed on, behind others for the same group. The queue
+// needs no limit of its own, since publishers wait for the acknowledgement of these messages.
+func (n *clusterNode) relayLater(r *engine.Routed, group string) {
+	a := r.Pending()
+	a.Add()
+	n.Redeliveries().Add()
+	exact := n.Forwarder.Unacked().Add(r)
+	n.mu.Lock()
+	list, busy := n.relays[group]
+	n.relays[group] = append(list, relay{
+		msg: r.Message(), group: group, wait: a, origin: r.Origin(), unacked: exact,
+		until: time.Now().Add(relayTimeout), index: n.AppliedIndex(), possiblyDelivered: r.PossiblyDelivered(),
+		redelivery: r.GroupsOnly(), mayDrop: r.MayDrop(), attempt: rand.Uint64(),
+	})
+	n.mu.Unlock()
+	if !busy {
+		n.Spawn(func() { n.runRelays(group) })
+	}
+}
+
+// runRelays passes on the queued messages for one group, in order. A message stays in the queue until
+// the result is certain; see awaitRelay.
+func (n *clusterNode) runRelays(group string) {
+	n.mu.Lock()
+	for len(n.relays[group]) > 0 {
+		p := n.relays[group][0]
+		n.mu.Unlock()
+		code := n.relayOne(&p)
+		if p.unacked != nil {
+			n.Forwarder.Unacked().Release([]*forward.UnackedMessage{p.unacked})
+		}
+		if !code.IsError() && p.origin != nil {
+			n.RecordGroupDelivery(p.msg, group)
+		}
+		p.wait.Finish(code)
+		n.Redeliveries().Done()
+		n.mu.Lock()
+		list := n.relays[group]
+		list[0] = relay{}
+		n.relays[group] = list[1:]
+	}
+	delete(n.relays, group)
+	n.mu.Unlock()
+}
+
+// awaitRelay waits while this node passes on the message of an exchange to another member of a
+// group. Only then is it certain whether the group has the message.
+func (n *clusterNode) awaitRelay(ctx context.Context, publisher string, o *core.Origin,
+	group string,
+) error {
+	for n.isRelaying(publisher, o, group) {
+		if !syncx.Sleep(ctx, engine.RelayInterval) {
+			return fmt.Errorf("wait for a message that is being passed on: %w", ctx.Err())
+		}
+	}
+	return nil
+}
+
+func (n *clusterNode) isRelaying(publisher string, o *core.Origin, group string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.ContainsFunc(n.relays[group], func(p relay) bool {
+		return p.origin != nil && p.msg.Publisher == publisher &&
+			dedup.KeyOf(p.origin) == dedup.KeyOf(o) && dedup.Repeats(o, p.origin.At)
+	})
+}
+
+func (n *clusterNode) relayOne(p *relay) packets.ReasonCode {
+	m, group := p.msg, p.group
+	for {
+		if n.Context().Err() != nil {
+			return packets.ServerShuttingDown
+		}
+		if !n.State().IsCurrent(n.Name(), p.index) {
+			// The sender knows of the loss of this node, and has sent the message elsewhere.
+			return packets.ServerUnavailable
+		}
+		if n.State().Delivered.HasAgreed(m.Publisher, p.origin, dedup.GroupOf(group)) ||
+			n.Forwarder.Unacked().GroupHas(p.unacked, group) || n.IsLocked(&core.Entry{Msg: m, Share: group}) {
+			return packets.Success // a member has it from a node that was lost
+		}
+		if done, code := n.tryAllNodes(p); done {
+			return code
+		}
+		if time.Now().After(p.until) {
+			return packets.ServerUnavailable // no member has it
+		}
+		n.Sleep(engine.RelayInterval)
+	}
+}
+
+// tryAllNodes asks the nodes that have members of the group, one after another, to give the message
+// to one of them. done means that relayOne is finished and returns code. If all queues are full, or
+// there is no member, the message is dropped; one that is handed on stays in its session instead.
+func (n *clusterNode) tryAllNodes(p *relay) (done bool, code packets.ReasonCode) {
+	if p.full && !p.waitsForRoom() {
+		n.dropRelay(p, metrics.DropQueueFull)
+		return true, packets.Success
+	}
+	step := n.AppliedIndex()
+	mayChange, full, here := n.failovers.inProgress(), false, false
+	waiting := n.countRelays(p.group)
+	asked := []string{n.Name()}
+	for {
+		entered := n.Routing().Enter()
+		rt := n.State().Pick(p.group, p.msg.QoS, rand.IntN, asked...)
+		var given *relayDelivery
+		if !here && (rt == nil || rt.Members.Online == 0) {
+			var why byte
+			given, why = n.deliverRelayed(p.group, p.msg, p.possiblyDelivered, p.attempt)
+			mayChange, full, here = mayChange || why == relayMoving, full || why == relayFull, true
+		}
+		n.Routing().Leave(entered)
+		switch {
+		case given != nil:
+			return true, p.await(n.Context(), given)
+		case rt != nil:
+			asked = append(asked, rt.Node)
+			if result, code := n.relayTo(rt.Node, p); result != relayFull {
+				return result == relayTaken, code // without relayTaken, something has just changed
+			}
+			full = true
+		case mayChange || n.BegunIndex() != step || (full && p.waitsForRoom()):
+			return false, packets.Success
+		case full:
+			n.groupIsFull(p, waiting)
+			n.dropRelay(p, metrics.DropQueueFull)
+			return true, packets.Success
+		default:
+			n.dropRelay(p, metrics.DropSessionEnded)
+			return true, packets.Success
+		}
+	}
+}
+
+func (n *clusterNode) dropRelay(p *relay, reason metrics.DropReason) {
+	n.b.Drop(metrics.DroppedEvent{TopicName: p.msg.TopicName, QoS: p.msg.QoS, Reason: reason})
+}
+
+func (n *clusterNode) countRelays(group string) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.relays[group])
+}
+
+// groupIsFull records that no member had room for p. Then there was none either for the messages
+// that were already waiting behind it, unless they are smaller. If each of them took a request to
+// every node, all other messages of their senders would have to wait for that.
+func (n *clusterNode) groupIsFull(p *relay, waiting int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	list := n.relays[p.group]
+	for i := range min(waiting, len(list)) {
+		m := list[i].msg
+		list[i].full = m.QoS == p.msg.QoS && m.Cost() >= p.msg.Cost()
+	}
+}
+
+func (p *relay) waitsForRoom() bool { return p.redelivery && !p.mayDrop }
+
+// timedOut reports whether the sender no longer waits for the result.
+func (p *relay) timedOut() bool { return !p.redelivery && time.Now().After(p.until) }
+
+// await returns the result for a message that was given to a member on this node.
+func (p *relay) await(ctx context.Context, g *relayDelivery) packets.ReasonCode {
+	if !p.redelivery {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, p.until)
+		defer cancel()
+	}
+	return g.wait(ctx)
+}
+
+// relayTo asks a node to give a message to a member of the group. Until the node answers, no other
+// node is asked, since a member there may already have the message. After the result
+// relayTaken, relayOne is finished and returns code.
+func (n *clusterNode) relayTo(node string, p *relay) (result byte, code packets.ReasonCode) {
+	step := n.AppliedIndex()
+	for {
+		answered, result := n.callRelay(node, p, step)
+		switch {
+		case answered:
+			return result, packets.Success
+		case p.msg.QoS == 0: // at most once, and a member there may have had it
+			n.dropRelay(p, metrics.DropSessionEnded)
+			return relayTaken, packets.Success
+		case !n.IsMember(node) || n.State().IsLostSince(node, step): // it may have joined again
+			p.possiblyDelivered = true
+			return relayNoMember, packets.Success
+		case p.timedOut() || n.Context().Err() != nil || !n.State().IsCurrent(n.Name(), p.index):
+			return relayTaken, packets.ServerUnavailable
+		}
+		n.Sleep(engine.RelayInterval)
+	}
+}
+
+// callRelay sends one request to give a message to a member of a group. step is that of the first
+// request.
+func (n *clusterNode) callRelay(node string, p *relay, step uint64) (answered bool, result byte) {
+	m := p.msg
+	ctx, cancel := context.WithTimeout(n.Context(), relayCallTimeout)
+	defer cancel()
+	b, err := n.Replicator().Call(ctx, node, relayRequest(step, p))
+	if err != nil {
+		n.Log().Debug("a message for a shared group was not passed on", "node", node,
+			"topic", m.TopicName, "error", err)
+		return false, relayNoMember
+	}
+	r, err := record.Open(b)
+	if err != nil {
+		return false, relayNoMember
+	}
+	result = r.Byte()
+	return r.Err() == nil, result
+}
+
+// relayRequest returns a callRelay. taken is the last step of the replicated log that this node has
+// applied.
+func relayRequest(taken uint64, p *relay) []byte {
+	req := codec.AppendUint(codec.AppendFixed64(membership.NewRequest(membership.CallRelay), taken), p.index)
+	req = codec.AppendBool(codec.AppendString(req, p.group), p.possiblyDelivered)
+	return record.AppendMessage(codec.AppendFixed64(req, p.attempt), p.msg)
+}
+
+// Messages for shared groups that are passed on to members on this node; see passon.go.
+
+// serveRelay answers callRelay.
+func (n *clusterNode) serveRelay(ctx context.Context, node string,
+	r *codec.Reader,
+) ([]byte, error) {
+	step, from, group, doubtful := r.Fixed64(), r.Uint(), r.String(), r.Bool()
+	attempt := r.Fixed64()
+	m := record.ReadMessage(r)
+	if r.Err() != nil {
+		return nil, r.Err()
+	}
+	m.Payload = append([]byte(nil), m.Payload...) // m refers to the request, which is reused
+	if err := n.failovers.awaitReadableIndex(ctx, step); err != nil {
+		return nil, err
+	}
+	if err := n.AwaitLease(ctx, step); err != nil {
+		return nil, err
+	}
+	if !n.State().IsCurrent(node, from) || !n.State().IsCurrent(n.Name(), step) {
+		return nil, membership.ErrSentBeforeEviction
+	}
+	unread := n.failovers.unreadable.Load()
+	if n.refuseUnreadable(unread, m.TopicName, m.QoS, []string{group}, true).IsError() {
+		return nil, engine.ErrStoreUnavailable
+	}
+	if n.attempts.Has(attempt) { // this node has answered before, but the answer was lost
+		return membership.NewAnswer(relayTaken), nil
+	}
+	g := n.relayedBy(attempt)
+	if g == nil {
+		var why byte
+		if g, why = n.deliverRelayed(group, m, doubtful, attempt); g == nil {
+			if n.WasEvictedSince(step) { // the members may have been here a moment ago
+				return nil, membership.ErrSentBeforeEviction
+			}
+			return membership.NewAnswer(why), nil
+		}
+	}
+	if code := g.wait(ctx); code.IsError() {
+		return nil, fmt.Errorf("shoal: pass message on: %w", &errs.Error{ReasonCode: code})
+	}
+	return membership.NewAnswer(relayTaken), nil
+}
+
+// relayDelivery is a message that a member of a group on this node gets, until its store has it.
+type relayDelivery struct {
+	done chan struct{}
+	code packets.ReasonCode
+}
+
+// wait returns the result, or ServerUnavailable if ctx ends first.
+func (g *relayDelivery) wait(ctx context.Context) packets.ReasonCode {
+	select {
+	case <-g.done:
+	case <-ctx.Done():
+		select {
+		case <-g.done:
+		default:
+			return packets.ServerUnavailable
+		}
+	}
+	return g.code
+}
+
+// relayedBy returns the giving for a relay.attempt, or nil.
+func (n *clusterNode) relayedBy(attempt uint64) *relayDelivery {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.relayed[attempt]
+}
+
+// deliverRelayed gives a message to a member of a group on this node. If that is not possible, it
+// returns nil and the answer to callRelay.
+func (n *clusterNode) deliverRelayed(group string, m *core.Message, doubtful bool,
+	attempt uint64,
+) (given *relayDelivery, why byte) {
+	g := n.b.Groups().Get(group)
+	if g == nil {
+		return nil, relayNoMember
+	}
+	sc := n.b.NewBatch()
+	defer sc.Release()
+	tenure := n.LeaseEpoch()
+	sc.BeginWaiting(m, series.ID{}, doubtful)
+	r := &*sc.Internals().Routed
+	r.LimitToGroups()
+	given = &relayDelivery{done: make(chan struct{})}
+	n.mu.Lock()
+	n.relayed[attempt] = given
+	n.mu.Unlock()
+	taken := n.b.DeliverShared(sc, g)
+	n.b.AwaitStored(r)
+	if n.LeaseEpoch() != tenure {
+		// The member's session may no longer belong to this node.
+		r.Refuse(packets.ServerUnavailable)
+	}
+	a := r.Pending()
+	if !taken {
+		a.Then(func(packets.ReasonCode) {})
+		n.finishRelayed(attempt, given, packets.ServerUnavailable)
+		switch {
+		case sc.MemberMoving():
+			return nil, relayMoving
+		case sc.DropReason() != "":
+			return nil, relayFull
+		}
+		return nil, relayNoMember
+	}
+	a.Then(func(code packets.ReasonCode) { n.finishRelayed(attempt, given, code) })
+	return given, relayTaken
+}
+
+func (n *clusterNode) finishRelayed(attempt uint64, g *relayDelivery, code packets.ReasonCode) {
+	n.mu.Lock()
+	if !code.IsError() {
+		n.attempts.Add(attempt)
+	}
+	delete(n.relayed, attempt)
+	n.mu.Unlock()
+	g.code = code
+	close(g.done)
+}

@@ -1,0 +1,174 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/syncx"
+)
+
+// A node looks for a member of a shared group in three places: its own sessions, the routes of the
+// other nodes, and the adoptions. A member gets from one of them to another only after the gate was
+// passed. So a search that does not leave n.gate finds a member that has subscribed before it.
+
+// pickGroup chooses a member of a shared group for the message, by the group's strategy
+// (guarantee 7). If that member is on another node, pickGroup adds the node to sc.sends.
+func (n *clusterNode) pickGroup(sc *engine.Batch, name string) bool {
+	local := n.b.Groups().Get(name)
+	here := local.Count()
+	if strategy := n.b.StrategyOf(name); strategy != engine.SharedLocalFirst {
+		peer, ok := n.pickShareNode(sc, engine.Chooser{Strategy: strategy, Publisher: sc.Routed().Publisher()}, name, here)
+		if ok && peer != nil {
+			s := nodeBatchOf(sc).sendTo(peer)
+			s.groups = append(s.groups, name)
+			return true
+		}
+		if ok && n.b.DeliverShared(sc, local) {
+			return true
+		}
+		// No member here could take it: try all nodes.
+	}
+	return n.pickNearest(sc, local, name, here)
+}
+
+// toGroup gives the message to one member of a shared group. If there is none, but sessions are
+// being adopted, the message waits, since one of them may be a member. toGroup returns false if
+// the group does not exist. If it exists and no member can take the message, the message is
+// dropped and counted.
+func (n *clusterNode) toGroup(sc *engine.Batch, name string) bool {
+	switch {
+	case n.pickGroup(sc, name) || n.failovers.holdForGroup(sc, name):
+	case n.b.Groups().Get(name) == nil && !n.State().HasGroup(name):
+		return false
+	default:
+		n.b.DropForGroup(sc)
+	}
+	return true
+}
+
+// pickNearest chooses a member in this order: online on this node, online on another node,
+// offline on this node, offline on another node. It reports whether it has found one.
+func (n *clusterNode) pickNearest(sc *engine.Batch, local *engine.Group, name string, here fsm.Members) bool {
+	qos := sc.Routed().Qos()
+	if here.Online > 0 && n.b.DeliverShared(sc, local) {
+		return true
+	}
+	rt := n.PickNode(name, qos)
+	if here.AnyFor(qos) && (rt == nil || rt.Members.Online == 0) {
+		if n.b.DeliverShared(sc, local) {
+			return true
+		}
+		if sc.MemberMoving() {
+			n.relayLater(&*sc.Internals().Routed, name)
+			return true
+		}
+	}
+	if rt == nil {
+		return false
+	}
+	s := nodeBatchOf(sc).sendTo(n.Forwarder.Peer(rt.Node))
+	s.groups = append(s.groups, name)
+	return true
+}
+
+// RouteGroup routes the message in sc.r to one shared group only, since the other subscribers
+// have had it. It reports whether a member was found, or may be found when sessions have been
+// adopted.
+func (n *clusterNode) RouteGroup(sc *engine.Batch, name string) (found bool) {
+	defer n.Routing().Leave(n.Routing().Enter())
+	sc.Routed().LimitToGroups()
+	sc.Routed().RoutedAt(n.BegunIndex())
+	w := nodeBatchOf(sc)
+	w.sends = w.sends[:0]
+	found = n.pickGroup(sc, name) || n.failovers.holdForGroup(sc, name)
+	for i := range w.sends {
+		w.sends[i].peer.Send(sc, w.sends[i].groups)
+	}
+	return found
+}
+
+// receiveForGroup gives the message in sc.r to a member of a group, for which another node has
+// chosen this one. It passes the message on if the last member here has left meanwhile, or is
+// offline while another node has one online. It drops the message only for lack of room.
+func (n *clusterNode) receiveForGroup(sc *engine.Batch, name string) {
+	local, qos := n.b.Groups().Get(name), sc.Routed().Qos()
+	if here := local.Count(); here.Online > 0 || (here.AnyFor(qos) && !n.GroupOnline(name)) {
+		if n.b.DeliverShared(sc, local) {
+			return
+		}
+		if sc.DropReason() != "" && !sc.MemberMoving() && n.PickNode(name, qos) == nil {
+			n.b.DropForGroup(sc)
+			return
+		}
+	}
+	n.relayLater(&*sc.Internals().Routed, name)
+}
+
+// shareNode is a node and its number of members of a shared group.
+type shareNode struct {
+	name    string
+	members fsm.Members
+}
+
+// pickShareNode chooses the node whose members get the next message of a shared group. peer is
+// nil if it is this node. ok is false if no node has a member that can take the message.
+func (n *clusterNode) pickShareNode(sc *engine.Batch, c engine.Chooser, name string,
+	here fsm.Members,
+) (peer *forward.Queue, ok bool) {
+	w := nodeBatchOf(sc)
+	nodes := w.shares[:0]
+	if here.All > 0 {
+		nodes = append(nodes, shareNode{n.Name(), here})
+	}
+	for rt := range n.State().Group(name) {
+		if rt.Node != n.Name() {
+			nodes = append(nodes, shareNode{rt.Node, rt.Members})
+		}
+	}
+	w.shares = nodes
+	slices.SortFunc(nodes, func(x, y shareNode) int { return strings.Compare(x.name, y.name) })
+	weight := func(s *shareNode) int { return s.members.Online }
+	total := 0
+	for i := range nodes {
+		total += nodes[i].members.Online
+	}
+	if total == 0 && sc.Routed().Qos() > 0 {
+		weight = func(s *shareNode) int { return s.members.Keep }
+		for i := range nodes {
+			total += nodes[i].members.Keep
+		}
+	}
+	if total == 0 {
+		return nil, false
+	}
+	at := c.From(total, n.turns[engine.HashOf(name)%uint64(len(n.turns))].Add(1))
+	for i := range nodes {
+		if at -= weight(&nodes[i]); at >= 0 {
+			continue
+		}
+		if nodes[i].name == n.Name() {
+			return nil, true
+		}
+		return n.Forwarder.Peer(nodes[i].name), true
+	}
+	return nil, false
+}
+
+// DrainGroups waits until other members of shared groups have the messages of members that were
+// connected here, before this node leaves the cluster. Otherwise the heirs would find the messages
+// in the sessions as well, or their senders would give them to a third member. It does not wait for
+// a lease, without which nothing can be handed on.
+func (n *clusterNode) DrainGroups(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, membership.LeaveTimeout)
+	defer cancel()
+	ctx, end := syncx.ContextWhile(ctx, n.Serving)
+	defer end()
+	_ = n.Routes().AwaitAllPropagated(ctx) // so that no more of these messages are sent here
+	_ = n.Forwarder.FlushPeers(ctx)
+	n.Redeliveries().Await(ctx)
+}

@@ -1,0 +1,203 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/replication"
+)
+
+// clusterNode acts for the cluster on this node. It is the state machine of the replicated log,
+// and the ClusterNodeActor of the engine.
+type clusterNode struct {
+	*engine.Cluster
+	*forward.Forwarder
+	b         *engine.Broker
+	logStore  *replication.LogStore
+	placement placement
+
+	remote      remoteRoutes
+	failovers   failovers
+	moveLimiter moveLimiter
+	attempts    engine.Recent[uint64] // that have succeeded; see relay.attempt
+	// SharedRoundRobin positions, by hash of the group
+	turns [256]atomic.Uint64
+
+	mu         sync.Mutex
+	wills      map[willKey]*engine.Will  // adopted, delayed, or done; see WillDone
+	willPauses map[willKey]chan struct{} // see RetryWill
+	relays     map[string][]relay        // by shared group
+	relayed    map[uint64]*relayDelivery // by relay.attempt
+}
+
+// chooseStore keeps the sessions in the shared store, or in the replicated log if common is nil.
+func (n *clusterNode) chooseStore(common *kv.FencedWriter) {
+	n.logStore = replication.NewLogStore(n.Member, common != nil,
+		func() bool { return n.failovers.unreadable.Load() != nil })
+	if common == nil {
+		n.placement = logPlacement{n}
+		n.b.UseStore(n.logStore)
+		return
+	}
+	n.placement = sharedPlacement{n, common}
+	n.b.UseStore(&sharedStore{n: n, log: common, logStore: n.logStore})
+}
+
+// Start joins the cluster, without waiting for other nodes.
+func (n *clusterNode) Start(ctx context.Context) error {
+	if err := n.Open(ctx, (*stateMachine)(n)); err != nil {
+		return err
+	}
+	n.Spawn(n.failovers.run)
+	n.Spawn(func() { n.logStore.Run(n.Context()) })
+	n.Spawn(n.Routes().Run)
+	n.Spawn(n.Rounds().Run)
+	if n.SharedWriter() != nil {
+		n.Mirror().Start(n.RewriteSessions)
+	}
+	n.Discover()
+	return nil
+}
+
+// AwaitPeers waits while the queue to another node is full.
+func (n *clusterNode) AwaitPeers(ctx context.Context) error { return n.Forwarder.AwaitRoom(ctx) }
+
+// Stop leaves the cluster, after the connections have ended.
+func (n *clusterNode) Stop(ctx context.Context) error {
+	if n.Context() == nil {
+		return nil
+	}
+	n.BeginLeaving()
+	n.Forwarder.Drain(ctx)
+	if n.Replicator().Serving() {
+		leaving, cancel := context.WithTimeout(ctx, membership.LeaveTimeout)
+		n.PendingWills().Await(leaving) // otherwise the heir publishes the wills again
+		cancel()
+	}
+	n.StopReceiving()
+	// Otherwise they might give messages that this node has accepted to further members of groups.
+	n.b.FlushJournal(ctx)
+	err := n.ShutDown()
+	n.mu.Lock()
+	for _, w := range n.wills {
+		w.Stop()
+	}
+	n.mu.Unlock()
+	return err
+}
+
+// NewNode returns the broker of a node in the cluster c. cfg.Storage must be nil, or a
+// FencedStorage that all nodes share. NewNode does no I/O and starts no goroutine.
+func NewNode(cfg engine.Config, c membership.Replicator) *engine.Broker {
+	b := engine.New(cfg)
+	shared, _ := cfg.Storage.(kv.FencedStorage)
+	newClusterNode(b, c, shared)
+	return b
+}
+
+// newClusterNode makes b a node of the cluster c. shared is nil if the nodes share no store.
+func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedStorage) *clusterNode {
+	n := &clusterNode{
+		b: b, wills: make(map[willKey]*engine.Will), willPauses: make(map[willKey]chan struct{}),
+		relays: make(map[string][]relay), relayed: make(map[uint64]*relayDelivery),
+	}
+	n.remote.Reset()
+	n.failovers.init(n)
+	m := membership.NewMember(membership.Options{
+		Cluster: c, State: fsm.New((*stateObserver)(n)), Logger: b.Logger(), SharedStore: shared != nil,
+		LeaseExpired: func() {
+			b.RedirectAll("this node has no contact with the majority of its cluster")
+		},
+	})
+	var common *kv.FencedWriter
+	if shared != nil {
+		common = kv.NewFencedWriter(shared, b.Logger(), n.checkStale, n.proposeDedupRecords)
+	}
+	n.Cluster = b.JoinCluster(m, n, &n.failovers, common)
+	n.Forwarder = forward.NewForwarder(b, n.Cluster, &n.failovers)
+	n.chooseStore(common)
+	return n
+}
+
+// joinAttempt is what this node does after it has joined the cluster, and before it serves clients.
+// The cluster may give the node up meanwhile, and the node may join again. The earlier joining must
+// then have no further effect. So it changes the node and the replicated state only through
+// ifMember.
+type joinAttempt struct {
+	n     *clusterNode
+	since uint64 // the log index at which the node has joined
+}
+
+// run lets the node serve clients when it has its sessions, and all nodes know their subscriptions.
+func (j joinAttempt) run() {
+	n := j.n
+	if n.failovers.Await(n.Context()) != nil {
+		return
+	}
+	if n.placement.begin(n.Context(), j) != nil {
+		return
+	}
+	if j.announceRoutes() != nil || j.ifMember(func() { n.RoutesAnnounced() }) != nil {
+		return
+	}
+	n.Notify()
+	n.publishPendingWills()
+}
+
+// isOutdated reports whether the cluster has given the node up since.
+func (j joinAttempt) isOutdated() bool { return !j.n.IsUp() || j.n.JoinIndex() != j.since }
+
+// ifMember calls do, unless the joining is over. Then it returns ErrEvicted. do must not block.
+func (j joinAttempt) ifMember(do func()) (err error) {
+	j.n.WithinTerm(func() {
+		if j.isOutdated() {
+			err = membership.ErrEvicted
+			return
+		}
+		do()
+	})
+	return err
+}
+
+// announceRoutes returns nil when all nodes know the subscriptions on this one. It has no time
+// limit, since there may be no majority for a long time.
+func (j joinAttempt) announceRoutes() error {
+	n := j.n
+	n.Routes().AnnounceAll()
+	for {
+		if err := n.Routes().AwaitAllPropagated(n.Context()); err == nil || n.Context().Err() != nil || j.isOutdated() {
+			return err
+		}
+	}
+}
+
+// proposeAsync is Replicator.ProposeAsync. If the joining is over, it calls done at once.
+func (j joinAttempt) proposeAsync(cmd []byte, done func(any, error)) {
+	if err := j.ifMember(func() { j.n.Replicator().ProposeAsync(cmd, done) }); err != nil {
+		done(nil, err)
+	}
+}
+
+// outcome is what the Replicator reports for a command.
+type outcome struct {
+	result any
+	err    error
+}
+
+// propose is Replicator.Propose. It fails if the joining is over.
+func (j joinAttempt) propose(ctx context.Context, cmd []byte) (any, error) {
+	done := make(chan outcome, 1)
+	j.proposeAsync(cmd, func(result any, err error) { done <- outcome{result, err} })
+	select {
+	case o := <-done:
+		return o.result, o.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}

@@ -1,0 +1,285 @@
+package node
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/metrics"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantee 7: a message had been passed on to member m on this node. m disconnects, and this node
+// hands the message on to a member on x. x is lost before it has accepted the message. The message
+// must stay in the group. The control is the same without the passing.
+func TestHandedOnAfterItWasPassedHere(t *testing.T) {
+	const group = "$share/g/t"
+	for name, passedOn := range map[string]bool{"control": false, "passed on here before": true} {
+		for _, qos := range []packets.QoS{1, 2} {
+			t.Run(name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newSending(t, "x", "y")
+					n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+					m := n.member("m", group)
+					msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
+					if passedOn {
+						b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
+							relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
+						require.NoError(t, err)
+						require.Equal(t, membership.NewAnswer(relayTaken), b)
+					} else {
+						m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: group})
+					}
+					require.Equal(t, 1, m.Queue().Len())
+
+					n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+					m.Internals().RedeliverGroups()
+					n.Forwarder.Peer("x").Flush()
+					synctest.Wait()
+					sent := n.take()
+					require.Len(t, sent, 1)
+
+					(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+					sent[0].fail()
+					time.Sleep(time.Second)
+					synctest.Wait()
+					require.Equal(t, 1, m.Queue().Len()+len(n.take()), "the message is gone")
+					(*n.Member.Internals().Cancel)()
+					n.Member.Internals().Wg.Wait()
+				})
+			})
+		}
+	}
+}
+
+// Guarantee 7: this node passes a message for a group on to x, which has the only member. x is
+// lost, and this node inherits the member's session. It must not drop the message because it has
+// not created the session yet.
+func TestPassedOnDuringAnAdoption(t *testing.T) {
+	const group = "$share/g/t"
+	for name, slow := range map[string]time.Duration{
+		"control": 0, "sessions take a moment": time.Second,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newSending(t, "x", "y")
+				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				n.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3}
+				kept := n.State().KeepForTest("m")
+				kept.Expiry = 60
+				kept.Subscriptions = map[string][]byte{group: engine.AppendSubscription(nil,
+					engine.SubscriptionFixture{Filter: group, Qos: 1, Shared: true}.Build())}
+				*n.Member.Internals().Replicator = calling{proposing{n.Replicator().(idle), new([][]byte)}, func(string) ([]byte, error) {
+					time.Sleep(100 * time.Millisecond)
+					return nil, errors.New("x is lost")
+				}, new([]string)}
+				go n.logStore.Run(n.Context())
+				r := engine.RoutedFixture{
+					Packet: &packets.Publish{TopicName: "t", QoS: 1},
+					ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p",
+				}.Build()
+				acknowledged := false
+				(*stateMachine)(n.clusterNode).Receive("y",
+					engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}),
+					func(err error) { acknowledged = err == nil })
+				synctest.Wait()
+				n.State().Leave(9, "y") // so that this node is the heir
+				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+				require.True(t, n.State().IsHome("self", "m"))
+				go func() { // as clusterNode.Start does; "slow" is the time for earlier adoptions
+					time.Sleep(slow)
+					n.failovers.run()
+				}()
+				time.Sleep(2 * relayTimeout)
+				synctest.Wait()
+				m := n.b.Sessions().Get("m")
+				require.NotNil(t, m)
+				require.True(t, acknowledged)
+				require.Equal(t, 1, m.Queue().Len(),
+					"the publisher has its acknowledgement, and the group never gets the message")
+				m.Internals().StopExpiry()
+				(*n.Member.Internals().Cancel)()
+				n.Member.Internals().Wg.Wait()
+			})
+		})
+	}
+}
+
+// Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
+// that, and x is lost before it has answered. No other member may get the message.
+func TestPassedOnToALostNode(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x", "y", "z")
+		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		o := &core.Origin{PacketID: 7, At: 3}
+		msg := &core.Message{
+			ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
+			Origin: o,
+		}
+		var asked []string
+		*n.Member.Internals().Replicator = calling{n.Replicator(), func(node string) ([]byte, error) {
+			if node != "x" {
+				return membership.NewAnswer(relayTaken), nil
+			}
+			// what the log says: x's member has the entry, and then x is lost
+			n.State().Delivered.Agree("p", o, dedup.Recipient{Kind: dedup.Group, Name: group})
+			n.State().SetRoute("z", group, fsm.Members{All: 1, Online: 1})
+			(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+			return nil, errors.New("x is lost")
+		}, &asked}
+		p := &relay{msg: msg, group: group, origin: o, until: time.Now().Add(relayTimeout)}
+		require.Equal(t, packets.Success, n.relayOne(p))
+		require.Equal(t, []string{"x"}, asked, "a member of x has the message already")
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// Guarantee 7: y passes a QoS 2 message on to m1 or m2 on this node, whose store fails for some
+// seconds. y is lost meanwhile, and x, which had sent the message to y, sends it here. Only one
+// member gets it.
+func TestPassedOnButNotYetStored(t *testing.T) {
+	const group = "$share/g/t"
+	for name, held := range map[string]bool{"control": false, "the store fails": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newSending(t, "x", "y")
+				var members []*engine.Session
+				for _, id := range []string{"m1", "m2"} {
+					m := n.member(id, group)
+					*m.Internals().Subs[group].Internals().Qos = 2
+					*m.Internals().Expiry, *m.Internals().Durable = 60, true
+					members = append(members, m)
+				}
+				log := kv.NewFencedWriter(new(heldStore), n.b.Internals().Log, nil, nil)
+				*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
+				shareLog(n.clusterNode, log)
+				o := &core.Origin{PacketID: 7, At: 3}
+				msg := &core.Message{
+					ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
+					Origin:     o,
+					Durability: byte(ack.DurabilityQuorum),
+				}
+				go func() {
+					_, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
+						relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
+				}()
+				synctest.Wait()
+				if !held {
+					log.Writer.Internals().Commit(t.Context())
+					synctest.Wait()
+				}
+				n.State().Leave(9, "y") // y is lost
+
+				from := newSending(t, "self") // x sends the message to another member
+				from.State().SetRoute("self2", group, fsm.Members{All: 2, Online: 2})
+				e := core.Entry{Msg: msg, QoS: 2, Share: group, Doubtful: true}
+				sc := from.b.NewBatch()
+				from.b.RedeliverOne(sc, &e, o, func(bool, packets.ReasonCode) {})
+				sc.Release()
+				batches := from.take()
+				require.Len(t, batches, 1)
+				(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf, func(error) {})
+				synctest.Wait()
+				log.Writer.Internals().Commit(t.Context())
+				synctest.Wait()
+				for _, m := range members {
+					m.Queue().Entries(func(e *core.Entry) {
+						require.True(t, e.Contested(), "a copy is sent without an award")
+					})
+				}
+				require.Positive(t, members[0].Queue().Len()+members[1].Queue().Len())
+				(*n.Member.Internals().Cancel)()
+				(*from.Member.Internals().Cancel)()
+				n.Member.Internals().Wg.Wait()
+			})
+		})
+	}
+}
+
+// Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
+// that, and x is killed before it has answered, and is back at once. This node must not ask it
+// again, since the new process would give the message to another member.
+func TestPassedOnToARestartedNode(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x", "y")
+		n.State().SetRoute("x", group, fsm.Members{All: 2, Online: 2})
+		o := &core.Origin{PacketID: 7, At: 3}
+		msg := &core.Message{
+			ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p", Origin: o,
+		}
+		var asked []string
+		*n.Member.Internals().Replicator = calling{n.Replicator(), func(string) ([]byte, error) {
+			if len(asked) > 1 {
+				return membership.NewAnswer(relayTaken), nil
+			}
+			n.State().Delivered.Agree("p", o, dedup.GroupOf(group))
+			(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
+			return nil, errors.New("x was killed")
+		}, &asked}
+		p := &relay{msg: msg, group: group, origin: o, until: time.Now().Add(relayTimeout)}
+		require.Equal(t, packets.Success, n.relayOne(p))
+		require.Equal(t, []string{"x"}, asked)
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// Guarantee 7: this node passes a message on to x, which is lost before it has answered. A member
+// there may have had the message, so at QoS 0 no other member gets it (section 4.3.1).
+func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
+	const group = "$share/g/t"
+	for qos, want := range [][]string{{"x"}, {"x", "z"}} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newSending(t, "x", "y", "z")
+			defer n.Member.Internals().Wg.Wait()
+			defer (*n.Member.Internals().Cancel)()
+			n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			var asked []string
+			*n.Member.Internals().Replicator = calling{n.Replicator(), func(node string) ([]byte, error) {
+				if node != "x" {
+					return membership.NewAnswer(relayTaken), nil
+				}
+				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+				n.State().SetRoute("z", group, fsm.Members{All: 1, Online: 1})
+				return nil, errors.New("x is lost")
+			}, &asked}
+			msg := &core.Message{TopicName: "t", QoS: packets.QoS(qos)}
+			p := &relay{msg: msg, group: group, until: time.Now().Add(relayTimeout)}
+			require.Equal(t, packets.Success, n.relayOne(p))
+			require.Equal(t, want, asked, "QoS %d", qos)
+		})
+	}
+}
+
+// Guarantee 7: the answer of a node that lives is lost. It may not know that it has had the
+// request, for example because its lease ended meanwhile, so a request for QoS 0 is not repeated.
+func TestRequestForQoS0IsNotRepeated(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newSending(t, "x")
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		var asked []string
+		*n.Member.Internals().Replicator = calling{n.Replicator(), func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked}
+		n.relayOne(&relay{
+			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(relayTimeout),
+		})
+		require.Len(t, asked, 1)
+		require.Equal(t, uint64(1), n.b.Metrics().Dropped[metrics.DropSessionEnded])
+	})
+}

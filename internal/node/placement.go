@@ -1,0 +1,151 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// placement is the part of a SessionStore that only a cluster has: it gives sessions another home.
+// takeover.go and adoption.go have the steps, which are the same for both implementations:
+// logPlacement (settle.go) and sharedPlacement (commonmove.go).
+type placement interface {
+	// transfer returns the answer to CallFetch for a departing session, when the store has all of
+	// it. For step, see Session.encodeTransfer. stores reports whether the next home can write to the
+	// shared store.
+	transfer(ctx context.Context, s *engine.Session, step uint64, stores bool) ([]byte, error)
+	// canWrite reports whether this node can write to a shared store at present.
+	canWrite() bool
+
+	// arrive prepares the move of a session that this node has just fetched from its home.
+	arrive(ctx context.Context, s *engine.Session, home string) error
+	// commitMove proposes this node as the home of a session. s is nil for a new session. If ctx ends
+	// before the proposal is decided, the session stays here until then, because the log may still
+	// accept it.
+	commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error
+
+	// load completes in with what the replicated state does not have of a session whose home is
+	// this node. found is false if the session has ended, or with an error.
+	load(ctx context.Context, in *engine.FailoverSession) (found bool, err error)
+	// loadFailover is load for the sessions of an adoption. While the store fails, it waits. It
+	// removes from the list those that need not be created.
+	loadFailover(a *failover)
+
+	// willRestored follows the adoption of a will whose delay has begun now, because the replicated
+	// state does not know when its client has disconnected.
+	willRestored(w *engine.Will)
+
+	// begin returns when the replicated state has the sessions of an earlier cluster, which the
+	// store may have. isColdStart reports whether it does not have all of them yet.
+	begin(ctx context.Context, j joinAttempt) error
+	isColdStart() bool
+	// viewStore returns the view for a batch that a node sent in a step of the replicated log.
+	viewStore(node string, step uint64) (storeView, error)
+	// wrapStoreError returns the error for a CONNECT whose session could not be read or written.
+	wrapStoreError(err error) error
+}
+
+// logPlacement is homes for sessions in the replicated log.
+type logPlacement struct{ n *clusterNode }
+
+// All nodes have the whole session, so there is nothing to read, or to store before a move.
+
+func (logPlacement) arrive(context.Context, *engine.Session, string) error { return nil }
+
+func (logPlacement) load(context.Context, *engine.FailoverSession) (bool, error) { return true, nil }
+
+func (logPlacement) loadFailover(*failover) {}
+
+func (logPlacement) canWrite() bool { return false }
+
+func (logPlacement) willRestored(*engine.Will) {}
+
+func (logPlacement) begin(context.Context, joinAttempt) error { return nil }
+
+func (logPlacement) isColdStart() bool { return false }
+
+func (logPlacement) wrapStoreError(err error) error { return err }
+
+func (logPlacement) viewStore(string, uint64) (storeView, error) { return storeView{}, nil }
+
+func (h logPlacement) transfer(ctx context.Context, s *engine.Session, step uint64,
+	_ bool,
+) ([]byte, error) {
+	if err := h.n.propagateDeliveries(ctx); err != nil {
+		return nil, err
+	}
+	// Changes that reach the log after the move have no effect. So the new home proposes all
+	// messages after this one itself.
+	kept := s.Last()
+	if err := h.n.b.FlushStore(ctx); err != nil {
+		return nil, err
+	}
+	return s.Transfer(ctx, step, kept)
+}
+
+// commitMove also proposes the messages that arrived for the session since it left its previous home.
+func (h logPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error {
+	done := make(chan error, 1)
+	propose := func(cmd []byte) {
+		h.n.Replicator().ProposeAsync(cmd, func(result any, err error) {
+			done <- h.onMoveResult(s, m, result, err)
+		})
+	}
+	if s == nil {
+		propose(m.Command())
+	} else if !s.ProposeMove(m, propose) { // the cluster has removed this node meanwhile
+		h.n.DiscardUnlessNewer(s)
+		return engine.ErrSuperseded
+	}
+	return awaitMove(ctx, done)
+}
+
+// awaitMove returns the result of a move that was proposed, or errMoveTimeout when ctx ends.
+func awaitMove(ctx context.Context, done <-chan error) error {
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", errMoveTimeout, ctx.Err())
+	}
+}
+
+// onMoveResult handles the result of the proposal that settle made.
+func (h logPlacement) onMoveResult(s *engine.Session, m fsm.Move, result any, err error) error {
+	n := h.n
+	moved := n.hasMoved(m.ClientID, m.Epoch, result, err)
+	if errors.Is(err, errs.ErrResultUnknown) {
+		err = nil
+	}
+	switch {
+	case moved && s != nil:
+		s.MoveCommitted()
+	case s != nil:
+		n.DiscardUnlessNewer(s)
+	}
+	if moved || err != nil {
+		return err
+	}
+	return engine.ErrSuperseded
+}
+
+// hasMoved reports whether the proposal has made this node the home of the session.
+func (n *clusterNode) hasMoved(id string, epoch uint64, result any, err error) bool {
+	if errors.Is(err, errs.ErrResultUnknown) {
+		o := n.State().Owner(id)
+		return o != nil && o.Home == n.Name() && o.Settled == epoch
+	}
+	return err == nil && result == true
+}
+
+// errMoveTimeout refuses a CONNECT that has timed out before the replicated log had the session's
+// home.
+var errMoveTimeout = &errs.Error{
+	ReasonCode: packets.ServerUnavailable,
+	Reason:     "the cluster has not agreed in time; connect again",
+}

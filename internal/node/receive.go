@@ -1,0 +1,143 @@
+package node
+
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Receive implements StateMachine.
+func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error)) {
+	n := (*clusterNode)(sm)
+	id, r, err := forward.OpenBatch(batch)
+	if err != nil {
+		n.Log().Error("cannot read messages from another node; check that the versions of the nodes are compatible", "node", node, "error", err)
+		accepted(err)
+		return
+	}
+	step := id.Index
+	// The sender may know of sessions that this node has inherited and not yet created.
+	if err := n.failovers.awaitReadableIndex(n.Context(), step); err != nil {
+		if n.HasBegunLeaving() {
+			return
+		}
+		accepted(err)
+		return
+	}
+	if n.AwaitLease(n.Context(), step) != nil {
+		return // the sender gives the messages to the heirs; see WasEvictedSince
+	}
+	store, err := n.placement.viewStore(node, step)
+	if err != nil || n.WasEvictedSince(step) {
+		return
+	}
+	gate := n.Routing().Enter() // first, so that whoever has seen the loss of the node waits for this
+	if !n.State().IsCurrent(node, step) {
+		n.Routing().Leave(gate)
+		accepted(errs.Public(membership.ErrSentBeforeEviction))
+		return
+	}
+	sc := n.b.NewBatch()
+	nodeBatchOf(sc).store = store
+	in := &inbound{n: n, from: node, id: id, accepted: accepted}
+	in.wait.SetUp(in)
+	received := uint64(0)
+	for r.More() {
+		n.receiveOne(sc, r, in)
+		received++
+	}
+	n.b.Counters().FromNodes.Add(received)
+	n.HandledBatches().Add(node, forward.SerialOf(batch))
+	n.Routing().Leave(gate)
+	n.Forwarder.Arrivals().Add(node, id)
+	n.throttle(sc, in.drain)
+	if in.wait.Result().IsError() {
+		n.Forwarder.Rejections().Add(node, id) // before later messages are accepted
+	}
+	if r.Err() != nil {
+		n.Log().Error("messages from another node are damaged", "node", node, "error", r.Err())
+	}
+	sc.Release()
+	in.wait.Finish(packets.Success)
+}
+
+// throttle pauses for a moment before it accepts more messages from another node, if a queue is
+// far over its limits. Delaying acknowledgements is not enough then, because the publishers on
+// the other node may have many messages on their way.
+func (n *clusterNode) throttle(sc *engine.Batch, drain time.Duration) {
+	if drain > 0 {
+		sc.Flush()
+		n.Sleep(min(drain, engine.MaxThrottle))
+	}
+}
+
+// receiveOne routes one forwarded message to the sessions of this node.
+func (n *clusterNode) receiveOne(sc *engine.Batch, rd *codec.Reader, in *inbound) {
+	w, r, step := nodeBatchOf(sc), &*sc.Internals().Routed, in.id.Index
+	f := &w.received
+	f.Read(rd, sc.Nano())
+	if rd.Err() != nil {
+		return
+	}
+	r.BeginForwarded(f, step, sc.Nano())
+	if f.SequenceFailed() {
+		n.FailedSequences().Add(f.Sequence)
+	}
+	x := w.store.unreadable
+	if x == nil && step > n.failovers.done.Load() {
+		x = n.failovers.unreadable.Load()
+	}
+	if code := n.refuseUnreadable(x, f.Packet.TopicName, r.Qos(), f.Groups, r.GroupsOnly()); code.IsError() {
+		n.FailedSequences().Add(f.Sequence)
+		in.wait.Fail(code)
+		return
+	}
+	if !n.RecordArrival(r) {
+		return
+	}
+	n.b.RouteToSessions(sc)
+	for _, name := range f.Groups {
+		n.receiveForGroup(sc, name)
+	}
+	n.b.AwaitStored(r)
+	if in.delay = max(in.delay, r.Delay()); r.Overfull() {
+		in.drain = max(in.drain, r.Delay())
+	}
+	if r.Wait() != nil {
+		in.wait.Include(r.Wait())
+	}
+}
+
+// inbound is a batch from another node, until this node has accepted its messages.
+type inbound struct {
+	wait     ack.Pending
+	n        *clusterNode
+	from     string
+	id       forward.BatchID
+	accepted func(error)
+	// delay is how long the sender is to delay its acknowledgements, because queues are full.
+	// drain is set if they are far over their limits; see throttle.
+	delay, drain time.Duration
+}
+
+// Complete answers the sender.
+func (in *inbound) Complete(code packets.ReasonCode) {
+	n := in.n
+	switch {
+	case (code.IsError() && n.HasBegunLeaving()) || n.WasEvictedSince(in.id.Index):
+		// If this node was given up, the sessions that have got the messages no longer count.
+	case code.IsError():
+		n.Forwarder.Rejections().Add(in.from, in.id)
+		in.accepted(errs.Public(&errs.Error{ReasonCode: code}))
+	case in.delay > 0:
+		in.accepted(errs.Public(&errs.HeldBack{For: in.delay}))
+	default:
+		in.accepted(nil)
+	}
+}

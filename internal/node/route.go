@@ -1,0 +1,253 @@
+package node
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/routes"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Messages between nodes. A message is sent once to each node that has subscribers for it, with
+// the names of the shared groups for which the sender has chosen that node. The receiver matches
+// the topic again. All messages that result from one batch of a client's packets go to a node in
+// one Forward, and are accepted together.
+
+// Route sends the message in sc.r to the other nodes that have subscribers, and to one member of
+// each matching shared group, on any node. It reports whether there were any recipients.
+func (n *clusterNode) Route(sc *engine.Batch) (matched bool) {
+	w, r := nodeBatchOf(sc), &*sc.Internals().Routed
+	w.sends = w.sends[:0]
+	var groups []string
+	var held []uint64 // the log indexes whose adopted sessions match
+	for _, rt := range n.matchRoutes(sc) {
+		if rt.isHeld() {
+			if r.Qos() > 0 && !slices.Contains(held, rt.failoverIndex) {
+				held = append(held, rt.failoverIndex)
+			}
+		} else if rt.Group == "" {
+			w.sendTo(rt.peer)
+		} else if !slices.Contains(groups, rt.Group) {
+			groups = append(groups, rt.Group)
+		}
+	}
+	groups = sc.AppendGroups(groups)
+	for _, name := range groups {
+		if slices.Contains(r.SkippedGroups(), name) {
+			matched = true
+			continue
+		}
+		matched = n.toGroup(sc, name) || matched
+	}
+	r.AllowRun(held == nil && len(w.sends) == 1 && len(w.sends[0].groups) == 0)
+	for i := range w.sends {
+		matched = true
+		w.sends[i].peer.Send(sc, w.sends[i].groups)
+	}
+	for _, step := range held {
+		matched = true
+		a := r.Pending()
+		a.Add()
+		n.failovers.hold(heldMessage{msg: r.Message(), sequence: r.Sequence(), failoverIndex: step, wait: a})
+	}
+	return matched
+}
+
+// matchRoutes finds the routes for the message in sc.r. If a node is lost meanwhile, it begins
+// again: the routes may lead to the heirs only, who would expect a message that was routed before
+// the loss to come back from the lost node.
+func (n *clusterNode) matchRoutes(sc *engine.Batch) []route {
+	for {
+		step := n.BegunIndex()
+		found := nodeBatchOf(sc).remote.Matches(n.remote.index.Load(), sc.Routed().Packet().TopicName)
+		if n.BegunIndex() == step {
+			sc.Routed().RoutedAt(step)
+			return found
+		}
+	}
+}
+
+// send is a node that gets the message, and the shared groups for which it was chosen.
+type send struct {
+	peer   *forward.Queue
+	groups []string
+}
+
+// Retain proposes a retained message. Its publisher gets the acknowledgement when every node that
+// serves clients has applied it.
+func (n *clusterNode) Retain(r *engine.Routed) {
+	m := r.Message()
+	cmd := record.AppendMessage(fsm.RetainCommand(), m)
+	log := n.logStore
+	// This delays the readers of clients when the log is full; see LogStore.Throttle
+	log.ReserveNow(len(cmd))
+	entered := n.Rounds().BeginRetain()
+	if r.Packet().QoS == 0 {
+		n.ProposeAsMember(cmd, false, func(_ any, err error) {
+			n.Rounds().EndRetain(entered)
+			log.Unreserve(len(cmd))
+			if err != nil && !errors.Is(err, errs.ErrResultUnknown) {
+				n.b.Drop(metrics.DroppedEvent{
+					ClientID: m.Publisher, TopicName: m.TopicName,
+					Reason: metrics.DropNotServing,
+				})
+			}
+		})
+		return
+	}
+	a := r.Pending()
+	a.Add()
+	n.ProposeAsMember(cmd, r.Durability() == ack.DurabilityFsync, func(result any, err error) {
+		n.Rounds().EndRetain(entered)
+		log.Unreserve(len(cmd))
+		if err != nil && !errors.Is(err, errs.ErrResultUnknown) {
+			a.Finish(packets.ImplementationSpecificError)
+			return
+		}
+		n.AfterBarrier(func(err error) {
+			if err != nil {
+				a.Finish(packets.ImplementationSpecificError)
+				return
+			}
+			if n.SharedWriter() != nil {
+				index, _ := result.(uint64)
+				n.awaitMirror(a, index)
+				return
+			}
+			a.Finish(packets.Success)
+		})
+	})
+}
+
+// nodeBatch is the node's part of the working memory for a batch of packets.
+type nodeBatch struct {
+	received engine.Forwarded // the decoded message of another node
+	store    storeView        // for messages from another node
+	remote   topics.Recent[route]
+	sends    []send
+	shares   []shareNode
+}
+
+// nodeBatchOf returns the node's part of sc.
+func nodeBatchOf(sc *engine.Batch) *nodeBatch {
+	w, ok := sc.Ext().(*nodeBatch)
+	if !ok {
+		w = new(nodeBatch)
+		sc.Extend(w)
+	}
+	return w
+}
+
+func (w *nodeBatch) Reset() {
+	w.received, w.store = engine.Forwarded{}, storeView{} // they refer to a batch
+	w.remote.Forget()
+	clear(w.shares[:cap(w.shares)])
+}
+
+// sendTo returns the entry of sends for a node, which it adds if there is none.
+func (w *nodeBatch) sendTo(p *forward.Queue) *send {
+	for i := range w.sends {
+		if w.sends[i].peer == p {
+			return &w.sends[i]
+		}
+	}
+	w.sends = append(w.sends, send{peer: p})
+	return &w.sends[len(w.sends)-1]
+}
+
+// remoteRoutes finds the nodes that have subscribers for a topic. It is derived from the routes
+// in the replicated state. Of this node's own routes, it has only those to sessions that are
+// being adopted; the others are in Broker.index.
+type remoteRoutes struct {
+	index atomic.Pointer[topics.Index[route]]
+
+	mu   sync.Mutex
+	held []route
+}
+
+// route is an fsm.Route with what is needed to send a message.
+type route struct {
+	*fsm.Route
+	peer *forward.Queue // nil for this node
+	// failoverIndex is the log index at which this node has inherited the sessions that the route leads
+	// to, while it is adopting them; otherwise 0.
+	failoverIndex uint64
+}
+
+// isHeld reports whether the route leads to sessions that this node is adopting.
+func (rt route) isHeld() bool { return rt.peer == nil && rt.Group == "" }
+
+func (m *remoteRoutes) Reset() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.index.Store(topics.NewIndex[route]())
+	m.held = nil
+}
+
+// hold adds the routes to sessions that this node inherits at a log index. They stay until
+// release.
+func (m *remoteRoutes) hold(step uint64, self string, filters []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range filters {
+		r := &fsm.Route{Node: self, Filter: name, Members: fsm.Members{All: 1}}
+		if routes.IsSharedFilter(name) {
+			s, ok, err := topics.ParseShare(name)
+			if !ok || err != nil {
+				continue
+			}
+			r.Group, r.Filter = name, s.Filter
+		}
+		rt := route{Route: r, failoverIndex: step}
+		m.index.Load().Add(r.Filter, rt)
+		m.held = append(m.held, rt)
+	}
+}
+
+// release removes the routes to sessions that were adopted up to a log index.
+func (m *remoteRoutes) release(step uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var later []route
+	for _, rt := range m.held {
+		if rt.failoverIndex <= step {
+			m.index.Load().Remove(rt.Filter, rt)
+		} else {
+			later = append(later, rt)
+		}
+	}
+	m.held = later
+}
+
+// RouteChanged implements fsm.Node.
+func (f *stateObserver) RouteChanged(old, now *fsm.Route) {
+	n := (*clusterNode)(f)
+	index := n.remote.index.Load()
+	switch {
+	case now == nil && old.Node != n.Name():
+		index.Remove(old.Filter, n.routeOf(old))
+	case now == nil || now.Node == n.Name():
+	case old != nil:
+		index.Replace(now.Filter, n.routeOf(old), n.routeOf(now))
+	default:
+		index.Add(now.Filter, n.routeOf(now))
+	}
+	if now != nil && now.Group != "" && now.Members.Online > 0 &&
+		(old == nil || old.Members.Online == 0) {
+		n.b.WakeGroupsNamed(now.Group)
+	}
+}
+
+func (n *clusterNode) routeOf(r *fsm.Route) route {
+	return route{Route: r, peer: n.Forwarder.Peer(r.Node)}
+}

@@ -1,0 +1,69 @@
+package node
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/inproc"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+)
+
+// Serve implements StateMachine.
+func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]byte, error) {
+	n := (*clusterNode)(sm)
+	r, err := record.Open(req)
+	if err != nil {
+		return nil, err
+	}
+	switch kind := r.Byte(); kind {
+	case membership.CallOffer, membership.CallFetch:
+		id, epoch, cleanStart, step := r.String(), r.Uint(), r.Bool(), r.Uint()
+		stores := r.More() && r.Bool()
+		if r.Err() != nil {
+			return nil, r.Err()
+		}
+		if !n.HasJoined(n.AppliedIndex()) {
+			return nil, membership.ErrNotJoined
+		}
+		if err := n.failovers.awaitReadableIndex(ctx, step); err != nil {
+			return nil, err
+		}
+		if err := n.failovers.awaitReadable(ctx); err != nil {
+			return nil, err
+		}
+		if n.waitsForStore(id) {
+			return membership.NewAnswer(engine.AnswerStoreUnavailable), nil
+		}
+		if kind == membership.CallOffer {
+			return n.offer(ctx, id, epoch, cleanStart, stores)
+		}
+		return n.transfer(ctx, id, epoch, stores)
+	case membership.CallRelay:
+		return n.serveRelay(ctx, node, r)
+	case membership.CallAwaitMirror:
+		index := r.Uint()
+		if r.Err() != nil {
+			return nil, r.Err()
+		}
+		return n.Mirror().ServeAwait(ctx, index)
+	case membership.CallGroupHas:
+		return n.serveGroupHas(ctx, r)
+	case membership.CallNamedState:
+		id := r.String()
+		return inproc.ServeState(n.b, id), r.Err()
+	case membership.CallAwaitRejected:
+		return n.Forwarder.ServeAwaitRejected(ctx, node, r)
+	case membership.CallSync:
+		return n.Rounds().ServeSync(ctx, r)
+	case membership.CallFailedSequences:
+		return n.serveFailedSequences(r)
+	case membership.CallStoreRouted:
+		return n.serveStoreRouted(ctx)
+	case membership.CallFlush:
+		return n.Forwarder.ServeFlush(ctx, node, r)
+	default:
+		return nil, fmt.Errorf("shoal: unknown request %d", kind)
+	}
+}

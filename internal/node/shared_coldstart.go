@@ -1,0 +1,295 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/admission"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/mirror"
+	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/syncx"
+)
+
+const (
+	// The restorer waits for the replicated log after restoredAtOnce sessions or records, and
+	// before the records that it has proposed exceed restoredBytesAtOnce.
+	restoredAtOnce      = 1000
+	restoredBytesAtOnce = 16 << 20
+)
+
+// This is for a new cluster whose shared store has the data of an earlier one: all nodes were
+// restarted, and their replicated log was only in memory, or its disks are gone. The replicated
+// log chooses one node, the restorer. Before any node serves clients, the restorer creates the
+// sessions of the store, waits until all nodes know their routes, and proposes the wills, retained
+// messages and bans. Each session later moves to the node to which its client connects.
+//
+// The epochs of the new cluster must be greater than those of the old one, since Fences have
+// them. So the store counts the clusters. This number, the generation, is the upper part of each
+// epoch.
+
+// isColdStart reports whether the cluster has not restored all data of its shared store yet.
+func (h sharedPlacement) isColdStart() bool { return !h.n.State().Store().Restored }
+
+// begin returns when the data of the store is in the replicated state. It repeats what
+// fails until ctx ends, or until the joining is over.
+func (sharedPlacement) begin(ctx context.Context, j joinAttempt) error {
+	n := j.n
+	for said := false; ; {
+		c, err := j.proposeStoreChange(ctx, fsm.StoreAsk, 0)
+		switch {
+		case err != nil: // ask again
+		case c.Restored:
+			return nil
+		case c.Restorer == "":
+			var generation uint64
+			if generation, err = n.nextGeneration(ctx); err == nil {
+				_, err = j.proposeStoreChange(ctx, fsm.StoreBegin, generation)
+			}
+		case c.Restorer == n.Name():
+			if err = j.restoreAll(ctx); err == nil {
+				_, err = j.proposeStoreChange(ctx, fsm.StoreDone, 0)
+			}
+		}
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case j.isOutdated():
+			return membership.ErrEvicted
+		case err != nil && !errors.Is(err, errs.ErrResultUnknown) && !said:
+			n.Log().Error("cannot read the data in the store; retrying",
+				"node", n.Name(), "error", err)
+			said = true
+		}
+		syncx.Sleep(ctx, mirror.StartInterval)
+	}
+}
+
+func (j joinAttempt) proposeStoreChange(ctx context.Context, change fsm.StoreChange,
+	number uint64,
+) (fsm.Store, error) {
+	result, err := j.propose(ctx, fsm.StoreCommand(change, number))
+	if err != nil {
+		return fsm.Store{}, err
+	}
+	c, ok := result.(fsm.Store)
+	if !ok {
+		return fsm.Store{}, asError(result)
+	}
+	return c, nil
+}
+
+// nextGeneration returns the next generation and stores it. If two nodes do this at the same
+// time, the replicated log accepts only one of them.
+func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
+	store := n.SharedWriter().Store()
+	var last uint64
+	err := store.Scan(ctx, kv.SpaceCluster, kv.GenerationKey, func(key, value []byte) error {
+		if !bytes.Equal(key, kv.GenerationKey) {
+			return nil
+		}
+		r, err := record.Open(value)
+		if err != nil {
+			return err
+		}
+		last = r.Uint()
+		return r.Err()
+	})
+	if err != nil {
+		return 0, err
+	}
+	if last++; last > fsm.MaxGeneration {
+		return 0, fmt.Errorf("shoal: the store has had %d clusters: it is damaged", last-1)
+	}
+	op := kv.Op{Space: kv.SpaceCluster, Key: kv.GenerationKey, Value: codec.AppendUint(record.New(), last)}
+	return last, store.Commit(ctx, []kv.Op{op})
+}
+
+// restoreAll restores everything that is in the store.
+func (j joinAttempt) restoreAll(ctx context.Context) error {
+	n, began := j.n, time.Now()
+	// The awards come first, because a session must know its own before it hands messages on.
+	if _, err := j.restoreSpace(ctx, kv.SpaceDeliveryLocks, func(r *codec.Reader) []byte {
+		return fsm.AwardCommand(fsm.ReadAward(r).Append(nil))
+	}); err != nil {
+		return fmt.Errorf("shoal: restore awards: %w", err)
+	}
+	sessions, err := j.restoreSessions(ctx)
+	if err != nil {
+		return fmt.Errorf("shoal: restore sessions: %w", err)
+	}
+	if err := j.announceRoutes(); err != nil {
+		return fmt.Errorf("shoal: announce the restored subscriptions: %w", err)
+	}
+	wills, err := j.restoreSpace(ctx, kv.SpaceClientWills, func(r *codec.Reader) []byte {
+		return fsm.WillsCommand(r.Rest())
+	})
+	if err != nil {
+		return fmt.Errorf("shoal: restore wills: %w", err)
+	}
+	messages, err := j.restoreSpace(ctx, kv.SpaceRetained, func(r *codec.Reader) []byte {
+		m := record.ReadMessage(r)
+		if r.Err() != nil || m.Expired(n.b.Nano()) {
+			return nil
+		}
+		// The new cluster does not know the exchange with the publisher. Otherwise the next one
+		// with the same packet identifier would count as its repetition.
+		m.Origin = nil
+		return record.AppendMessage(fsm.RetainCommand(), m)
+	})
+	if err != nil {
+		return fmt.Errorf("shoal: restore retained messages: %w", err)
+	}
+	bans, err := j.restoreSpace(ctx, kv.SpaceBans, func(r *codec.Reader) []byte {
+		ban := admission.ReadBan(r)
+		if r.Err() != nil {
+			return nil
+		}
+		return admission.BanCommand(ban, false, time.Now())
+	})
+	if err != nil {
+		return fmt.Errorf("shoal: restore bans: %w", err)
+	}
+	n.Log().Info("the new cluster begins with the data in the store",
+		"sessions", sessions, "wills", wills, "retained", messages, "bans", bans, "took",
+		time.Since(began).Round(time.Millisecond))
+	return nil
+}
+
+// restoreSessions makes this node the home of all sessions in the store that have none.
+func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error) {
+	n := j.n
+	own, err := j.claimStored(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if err := j.ifMember(func() {
+		n.failovers.add(&failover{
+			index: n.AppliedIndex(), failed: n.Name(), sessions: own,
+			term: n.Term(), coldStart: true,
+		})
+	}); err != nil {
+		return 0, err
+	}
+	if err := n.failovers.Await(ctx); err != nil {
+		return 0, err
+	}
+	// If this node is lost, an heir must not find the old exchanges in the store.
+	if err := n.b.FlushStore(ctx); err != nil {
+		return 0, err
+	}
+	for some := range slices.Chunk(own, restoredAtOnce) {
+		if j.isOutdated() {
+			return 0, membership.ErrEvicted
+		}
+		for i := range some {
+			if s := n.b.Sessions().Get(some[i].ClientID); s != nil && n.replicateRestored(s) {
+				count++
+			}
+		}
+		if err := n.b.FlushStore(ctx); err != nil {
+			return 0, err
+		}
+	}
+	return count, nil
+}
+
+// claimStored claims the sessions in the store, and returns those whose home is this node then.
+func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSession, err error) {
+	n := j.n
+	seen := make(map[string]struct{})
+	var ids []string
+	err = n.SharedWriter().Store().Spaces(ctx, kv.SessionPrefix, func(space string) error {
+		id := space[len(kv.SessionPrefix):]
+		if _, twice := seen[id]; !twice {
+			seen[id] = struct{}{}
+			ids = append(ids, id)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for some := range slices.Chunk(ids, restoredAtOnce) {
+		cmd := fsm.SessionsCommand()
+		for _, id := range some {
+			cmd = codec.AppendString(cmd, id)
+		}
+		result, err := j.propose(ctx, cmd)
+		if err != nil {
+			return nil, err
+		}
+		if _, ok := result.([]uint64); !ok {
+			return nil, asError(result)
+		}
+		for _, id := range some {
+			if o := n.State().Owner(id); o != nil && o.Home == n.Name() {
+				own = append(own, engine.FailoverSession{ClientID: id, Owner: *o, Kept: new(fsm.Session)})
+			}
+		}
+	}
+	return own, nil
+}
+
+// replicateRestored tells the replicated log that a session exists. It returns false if the
+// session has ended since it was restored.
+func (n *clusterNode) replicateRestored(s *engine.Session) (lives bool) {
+	s.Visit(func() {
+		if lives = s.Phase() == engine.PhaseOwned; lives {
+			n.logStore.Replace(s)
+		}
+	})
+	return lives
+}
+
+// restoreSpace proposes a command for each record of a Space, and returns when all are applied.
+func (j joinAttempt) restoreSpace(ctx context.Context, space string,
+	command func(r *codec.Reader) []byte,
+) (count int, err error) {
+	n := j.n
+	results := make(chan error, restoredAtOnce)
+	outstanding, size := 0, 0
+	wait := func() {
+		for size = 0; outstanding > 0; outstanding-- {
+			if e := <-results; e != nil && !errors.Is(e, errs.ErrResultUnknown) {
+				err = errors.Join(err, e)
+			}
+		}
+	}
+	scanned := n.SharedWriter().Store().Scan(ctx, space, nil, func(key, value []byte) error {
+		r, e := record.Open(append([]byte(nil), value...))
+		var cmd []byte
+		if e == nil {
+			cmd = command(r)
+			e = r.Err()
+		}
+		if e != nil { // otherwise the new cluster would never serve clients
+			n.Log().Error("a record in the store is damaged, and is ignored", "space", space,
+				"key", strconv.Quote(string(key)), "error", e)
+			return nil
+		}
+		if cmd == nil {
+			return nil
+		}
+		if outstanding == restoredAtOnce || size+len(cmd) > restoredBytesAtOnce {
+			wait()
+		}
+		count++
+		outstanding++
+		size += len(cmd)
+		j.proposeAsync(cmd, func(_ any, err error) { results <- err })
+		return err
+	})
+	wait()
+	return count, errors.Join(scanned, err)
+}

@@ -1,0 +1,321 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/routes"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// How a node reads the sessions that it has inherited from a store that all nodes share. It first
+// raises the Fence of a session's Space, and then reads the Space.
+
+// applyLoaded replaces the replicated state of a session, which has no messages, by what was read from
+// the store. The client may have connected to a lost home after the last change that the store has.
+func applyLoaded(in *engine.FailoverSession, kept *fsm.Session) {
+	if in.Served > kept.Epoch && !kept.HasEnded() {
+		kept.Away = 0
+	}
+	if kept.Away == 0 {
+		kept.Doubt = kept.Top
+	}
+	if in.Kept != nil {
+		kept.Noted = in.Kept.Noted
+	}
+	in.Kept = kept
+}
+
+// loaders is the number of sessions that are read at the same time.
+const loaders = 32
+
+// loadFailover reads the sessions of an adoption from the store. It removes from the list those
+// that are not in the store, because their first CONNECT was never answered, and those that this
+// node already has.
+func (h sharedPlacement) loadFailover(a *failover) {
+	n, began := h.n, time.Now()
+	// kept for markUnreadable, since loadOne replaces it
+	agreed := make([]*fsm.Session, len(a.sessions))
+	for i := range a.sessions {
+		agreed[i] = a.sessions[i].Kept
+	}
+	failed := func() {
+		if n.hasWaited(began) {
+			n.failovers.markUnreadable(agreed)
+		}
+	}
+	defer n.failovers.markReadable()
+	made := make([]bool, len(a.sessions))
+	next := make(chan int)
+	var wg sync.WaitGroup
+	for range min(loaders, len(a.sessions)) {
+		wg.Go(func() {
+			for i := range next {
+				made[i] = n.loadOne(&a.sessions[i], failed)
+			}
+		})
+	}
+	for i := range a.sessions {
+		next <- i
+	}
+	close(next)
+	wg.Wait()
+	var list []engine.FailoverSession
+	for i := range a.sessions {
+		if made[i] {
+			list = append(list, a.sessions[i])
+		}
+	}
+	a.sessions = list
+}
+
+// loadWithIdleTimeout reads one session. It gives up when the store has not sent anything for
+// FailureTimeout. A session with many messages may take longer over a slow link. Nobody should wait
+// for that, so it calls late after each record.
+func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, late func()) (*fsm.Session, error) {
+	ctx, cancel := context.WithCancel(n.Context())
+	defer cancel()
+	silent := time.AfterFunc(kv.FailureTimeout, cancel)
+	defer silent.Stop()
+	return n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Owner), func() {
+		silent.Reset(kv.FailureTimeout)
+		late()
+	})
+}
+
+// loadOne reads one session. It repeats this until the store answers, or the session no longer
+// belongs to this node. It calls failed after each attempt that fails.
+func (n *clusterNode) loadOne(in *engine.FailoverSession, failed func()) bool {
+	if s := n.b.Sessions().Get(in.ClientID); s != nil && n.IsCurrent(s) {
+		return false
+	}
+	for began, said := time.Now(), false; ; said = true {
+		if n.Context().Err() != nil || engine.FenceOf(n.State().Owner(in.ClientID)) != engine.FenceOf(&in.Owner) {
+			return false
+		}
+		kept, err := n.loadWithIdleTimeout(in, failed)
+		switch {
+		case errors.Is(err, errTakenOver) && time.Since(began) > staleTimeout:
+			// Usually the replicated log says much earlier that this node was given up. Until then,
+			// the messages that are held for the session must not be acknowledged.
+			return false
+		case err == nil && kept == nil:
+			n.SessionEnded(in.ClientID, 0)
+			return false
+		case err == nil:
+			applyLoaded(in, kept)
+			return true
+		}
+		failed()
+		if !said {
+			n.Log().Error("cannot read a session from the store; retrying",
+				"client_id", in.ClientID, "error", err)
+		}
+		syncx.Sleep(n.Context(), kv.RetryInterval)
+	}
+}
+
+// load reads a session whose home is this node but which is only in the store, because the CONNECT
+// that was to move it here has timed out.
+func (h sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (bool, error) {
+	// the session may have ended here
+	if err := h.n.b.FlushStore(ctx); err != nil {
+		return false, h.wrapStoreError(err)
+	}
+	kept, err := h.n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Owner), func() {})
+	switch {
+	case errors.Is(err, errTakenOver) || (err == nil && kept == nil):
+		return false, nil
+	case err != nil:
+		return false, h.wrapStoreError(err)
+	}
+	applyLoaded(in, kept)
+	return true, nil
+}
+
+// Records of a session in a store that all nodes share. They are those of durable.go, except that
+// everything is in the session's own Space, which only one node writes at a time. Space
+// "sessions" is not used, because all nodes would have to write it.
+//
+//	Space "session/ClientID"  key "m"  → Session Expiry Interval, time of disconnection,
+//	                                     creator, epoch of the last claim
+//
+// A Space without "m" is not a session.
+
+// errTakenOver is the result of load if another node has already taken the session over.
+var errTakenOver = errors.New("shoal: another node already has this session of the store")
+
+// loadStored reads a session. Before that, it raises the Fence of the session's Space, so that no
+// previous home can change it any more. It returns nil without an error if there is no session. It
+// calls progress after each record.
+func (n *clusterNode) loadStored(ctx context.Context, id string, fence kv.Fence,
+	progress func(),
+) (*fsm.Session, error) {
+	space := engine.SessionSpace(id)
+	stale, err := n.SharedWriter().Store().CommitFenced(ctx, nil, map[string]kv.Fence{space: fence})
+	if err != nil {
+		return nil, fmt.Errorf("shoal: load session: %w", err)
+	}
+	if len(stale) > 0 {
+		return nil, errTakenOver
+	}
+	l := engine.NewSessionLoader()
+	read := func(key, value []byte) error {
+		progress()
+		if err := l.Read(key, value); err != nil {
+			// otherwise this node could adopt no session any more
+			n.Log().Error("a record of a session in the store is damaged, and is ignored",
+				"client_id", id, "key", strconv.Quote(string(key)), "error", err)
+		}
+		return nil
+	}
+	if err := n.SharedWriter().Store().Scan(ctx, space, nil, read); err != nil {
+		return nil, fmt.Errorf("shoal: load session: %w", err)
+	}
+	if !l.Found {
+		return nil, nil
+	}
+
+	return &l.Session, nil
+}
+
+// Sessions that this node has inherited but cannot read, because the shared store does not
+// answer. The replicated log has their subscriptions. So this node serves everybody else
+// normally, and refuses messages for these sessions, rather than let publishers wait longer than
+// FailureTimeout.
+
+// unreadableIndex finds the subscriptions of these sessions by topic. It has the names under which they
+// have subscribed: a filter, or "$share/name/filter".
+type unreadableIndex = topics.Index[string]
+
+// markUnreadable records that the store with these sessions does not answer. Messages that wait for
+// them, or for sessions that are to be read later, are refused.
+func (q *failovers) markUnreadable(sessions []*fsm.Session) {
+	q.mu.Lock()
+	if q.unreadable.Load() != nil {
+		q.mu.Unlock()
+		return
+	}
+	x := topics.NewIndex[string]()
+	for _, k := range sessions {
+		listSubscriptions(x, k)
+	}
+	for _, a := range q.queue {
+		a.list(x)
+	}
+	q.unreadable.Store(x)
+	held := q.held
+	q.held = nil
+	q.notify()
+	q.mu.Unlock()
+	q.n.logStore.Release()
+	for _, h := range inOrder(held) {
+		q.refuseOrDeliver(x, h)
+	}
+}
+
+// markReadable records that the sessions have been read.
+func (q *failovers) markReadable() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.unreadable.Store(nil)
+}
+
+// list adds the subscriptions of an adoption's sessions.
+func (a *failover) list(x *unreadableIndex) {
+	for i := range a.sessions {
+		listSubscriptions(x, a.sessions[i].Kept)
+	}
+}
+
+func listSubscriptions(x *unreadableIndex, k *fsm.Session) {
+	for name := range k.Subscriptions {
+		filter := name
+		if routes.IsSharedFilter(name) {
+			s, ok, err := topics.ParseShare(name)
+			if !ok || err != nil {
+				continue
+			}
+			filter = s.Filter
+		}
+		x.Add(filter, name)
+	}
+}
+
+// refuseOrDeliver refuses a message if it is for one of the sessions in x, which cannot be read.
+// Otherwise it delivers the message to the sessions that exist.
+func (q *failovers) refuseOrDeliver(x *unreadableIndex, h heldMessage) {
+	var groups []string
+	if h.group != "" {
+		groups = []string{h.group}
+	}
+	code := q.n.refuseUnreadable(x, h.msg.TopicName, h.msg.QoS, groups, h.group != "")
+	if !code.IsError() {
+		q.n.deliverHeld(h)
+		return
+	}
+	q.n.FailedSequences().Add(h.sequence)
+	h.wait.Finish(code)
+}
+
+// refuseUnreadable returns an error code if the message is for a session in x, and otherwise Success. x
+// may be nil. groups are the shared groups for which the message was sent to this node.
+func (n *clusterNode) refuseUnreadable(x *unreadableIndex, topic string, qos packets.QoS, groups []string,
+	groupsOnly bool,
+) packets.ReasonCode {
+	if x == nil || qos == 0 {
+		return packets.Success
+	}
+	for _, name := range x.AppendMatches(nil, topic) {
+		if !routes.IsSharedFilter(name) && !groupsOnly || n.isForUnreadable(name, groups, qos) {
+			n.b.Drop(metrics.DroppedEvent{TopicName: topic, QoS: qos, Reason: metrics.DropStoreAway})
+			return packets.ImplementationSpecificError
+		}
+	}
+	return packets.Success
+}
+
+// isForUnreadable reports whether the message is for one of these shared groups, and no member on
+// this node can take it except sessions that cannot be read.
+func (n *clusterNode) isForUnreadable(name string, groups []string, qos packets.QoS) bool {
+	for _, g := range groups {
+		if g == name && !n.b.Groups().Get(g).Count().AnyFor(qos) {
+			return true
+		}
+	}
+	return false
+}
+
+// waitsForStore reports whether this node has inherited a session and cannot read it.
+func (n *clusterNode) waitsForStore(id string) bool {
+	if n.failovers.unreadable.Load() == nil {
+		return false
+	}
+	o := n.State().Owner(id)
+	return o != nil && o.Home == n.Name() && o.Since > n.failovers.done.Load()
+}
+
+// hasWaited reports whether reading has taken so long since a given time that nobody should wait
+// for it any longer.
+func (n *clusterNode) hasWaited(since time.Time) bool {
+	return time.Since(since) >= kv.FailureTimeout || n.storeRefuses()
+}
+
+// willRestored counts the delay of an adopted will from the disconnection of its client
+// [MQTT-3.1.3-9]. Only the shared store knows that time, so this waits until the session is read.
+func (h sharedPlacement) willRestored(w *engine.Will) {
+	began := h.n.b.Now()
+	if h.n.failovers.Await(h.n.Context()) == nil {
+		w.Backdate(began)
+	}
+}

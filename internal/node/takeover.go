@@ -1,0 +1,195 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// When a client connects to another node, its session moves there in these steps (guarantees 3, 4
+// and 8):
+//
+//  1. The new node claims the ClientID in the replicated log. When the old node applies the
+//     claim, it fences the old connection, which then neither delivers nor acknowledges. The
+//     old session still collects messages.
+//  2. The new node fetches the session's subscriptions. The old node answers when every node
+//     routes their messages to it. The new node waits until all messages that were already sent
+//     to it have arrived. Then it subscribes, and waits until every node routes messages for the
+//     session to it as well. From now on it collects them.
+//  3. The new node fetches the session. Before the old node answers, it waits for every
+//     message that other nodes routed to it before step 2. So the session that it sends has
+//     all of them, in order.
+//  4. The new node again waits for the messages that were already sent to it. It appends what
+//     it has collected since step 2, except for messages that also came with the session, and
+//     proposes the move to the replicated log. When the log has it, the old node deletes the
+//     session.
+//
+// If a third node is lost between steps 2 and 4, some of its messages may not have reached the
+// old node. They are sent again, but would then be queued behind newer messages of the same
+// publisher that the new node has collected. The new node therefore drops what it has collected
+// and returns to step 2. It does the same if the old node has restarted, since that node no longer
+// knows of the move. The replicated log refuses the move if the restart comes later still.
+//
+// If the new node is lost before step 4, the old node still has the session.
+
+// Claim makes this node the owner of a ClientID. If another node has the session, claim brings it
+// here, or ends it on a clean start. The session returned is nil if there is none. The caller has
+// the local claim on the ClientID.
+func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32, w *engine.Will) (
+	epoch uint64, s *engine.Session, err error,
+) {
+	id, cleanStart := claim.ClientID, claim.CleanStart
+	n.b.Sessions().DeferExpiry(id) // there may be no leader for some time
+	claim.Will = engine.EncodeWill(w, expiry)
+	result, err := n.proposeClaim(ctx, &claim)
+	if err != nil {
+		return 0, nil, fmt.Errorf("claim client: %w", err)
+	}
+	c, ok := result.(fsm.Claimed)
+	if !ok {
+		return 0, nil, fmt.Errorf("claim client: %w", asError(result))
+	}
+	if w != nil {
+		w.Claimed(c.Epoch)
+	}
+	m := fsm.Move{ClientID: id, Claimed: c, What: fsm.Whole, Expiry: expiry}
+	if s, err = n.fetch(ctx, &m, cleanStart); err != nil {
+		return 0, nil, err
+	}
+	if m.Home == n.Name() {
+		s, err := n.currentSession(ctx, id, cleanStart)
+		return c.Epoch, s, err
+	}
+	if s == nil {
+		m.What = fsm.None
+		if cleanStart {
+			m.What = fsm.Discarded
+		}
+	}
+	if err := n.placement.commitMove(ctx, s, m); err != nil {
+		return 0, nil, err
+	}
+	return c.Epoch, s, nil
+}
+
+// ownedSession returns the session of a client whose home is this node, or nil if it has ended. It
+// waits until adopted sessions are ready. If the session exists only in the replicated state,
+// because the CONNECT that was to move it here was cancelled before the move was agreed, ownedSession
+// creates it from there.
+func (n *clusterNode) ownedSession(ctx context.Context, id string) (*engine.Session, error) {
+	if err := n.awaitRestored(ctx, id); err != nil {
+		return nil, err
+	}
+	if s := n.b.Sessions().Get(id); s != nil && !s.IsElsewhere() {
+		if s.HasEnded() {
+			return nil, s.AwaitCleared(ctx)
+		}
+		return s, nil
+	}
+	in := n.State().Kept(n.Name(), id)
+	if in == nil {
+		return nil, nil
+	}
+	if found, err := n.placement.load(ctx, in); !found {
+		return nil, err
+	}
+	s := n.RestoreSession(in)
+	s.FinishRestore()
+	return s, nil
+}
+
+func asError(v any) error {
+	err, ok := v.(error)
+	switch {
+	case !ok:
+		return errors.New("unexpected answer from the agreed order")
+	case errors.Is(err, fsm.ErrNotCreator):
+		return engine.ErrOtherPrincipal
+	case errors.Is(err, fsm.ErrOutclaimed):
+		return engine.ErrSuperseded
+	}
+	return err
+}
+
+// moveLimiter limits how many sessions move here from one node at the same time. After the loss of a
+// node, tens of thousands of clients connect at once, and each move needs about a dozen requests.
+// If all moves went on at the same time, each would take as long as all together, so none would be
+// complete before its CONNECT times out, and the clients would begin again and again. Each node has
+// its own limit, so that one that does not answer holds up no moves from others.
+type moveLimiter struct {
+	mu   sync.Mutex
+	from map[string]chan struct{} // by node
+}
+
+const (
+	// maxConcurrentMoves is far more than the processors need to be busy, because nodes that are far apart
+	// need time for each request.
+	maxConcurrentMoves = 1024
+	// moveQueueTimeout is how long a CONNECT waits for its turn. The rest of its time is for the move.
+	moveQueueTimeout = 5 * time.Second
+)
+
+// errTooManyMoves refuses a CONNECT that did not get its turn.
+var errTooManyMoves = &errs.Error{
+	ReasonCode: packets.ServerBusy,
+	Reason:     "too many clients are connecting at the same time; connect again",
+}
+
+// take waits for the turn to move a session from a node. The caller calls release after the move.
+func (m *moveLimiter) take(ctx context.Context, node string) (release func(), err error) {
+	m.mu.Lock()
+	turns := m.from[node]
+	if turns == nil {
+		if m.from == nil {
+			m.from = make(map[string]chan struct{})
+		}
+		turns = make(chan struct{}, maxConcurrentMoves)
+		m.from[node] = turns
+	}
+	m.mu.Unlock()
+	timer := time.NewTimer(moveQueueTimeout)
+	defer timer.Stop()
+	select {
+	case turns <- struct{}{}:
+		return func() { <-turns }, nil
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return nil, errTooManyMoves
+}
+
+// A session that comes from another node, by a move or by an inheritance, replaces what this node
+// has of the client. Both may happen at the same time: if the home of a moving session is lost,
+// this node may be the heir. These rules hold in every order of the two:
+//
+//   - The inherited session stays. It may have messages that nobody else has.
+//   - The local deliveries to a ClientID (package dedup) belong to the session that lives. A
+//     session that comes here forgets all earlier ones, and a session that no longer lives neither
+//     adds nor removes any.
+
+// awaitRestored returns when no adoption will replace the session of a client any more. It returns
+// ErrStoreUnavailable if the adoption of the session has to wait for the shared store.
+func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
+	var step uint64
+	if o := n.State().Owner(id); o != nil && o.Home == n.Name() {
+		step = o.Since
+	}
+	// The replicated state names the heir before the adoption is queued.
+	if err := n.failovers.AwaitIndex(ctx, step); err != nil {
+		return err
+	}
+	if err := n.failovers.awaitReadable(ctx); err != nil {
+		return err
+	}
+	if step > n.failovers.done.Load() {
+		return engine.ErrStoreUnavailable
+	}
+	return nil
+}

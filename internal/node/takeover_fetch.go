@@ -1,0 +1,154 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+)
+
+// The new node's part of the steps 2 to 4 in takeover.go.
+
+// fetch fetches the session for a move from its home, or from the heir if that node is lost. It
+// sets m.Home and m.Since to what it has found. The session is nil if it has ended, or if this node
+// is its home.
+func (n *clusterNode) fetch(ctx context.Context, m *fsm.Move, cleanStart bool) (*engine.Session, error) {
+	for m.Home != "" && m.Home != n.Name() {
+		release, err := n.moveLimiter.take(ctx, m.Home)
+		if err != nil {
+			return nil, err
+		}
+		m.Since = n.FailoverIndex(m.ClientID)
+		s, err := n.fetchOnce(ctx, m.ClientID, m.Claimed, cleanStart)
+		release()
+		o := n.State().Owner(m.ClientID)
+		restarted := o != nil && o.Home == m.Home && o.Since != m.Since
+		if err == nil && !restarted {
+			return s, nil
+		}
+		n.Discard(s)
+		switch {
+		case err != nil && !errors.Is(err, errSessionGone) && !errors.Is(err, engine.ErrRetryMove):
+			return nil, err
+		case o == nil || o.Epoch != m.Epoch:
+			return nil, engine.ErrSuperseded
+		case errors.Is(err, errSessionGone) && o.Home == m.Home && !restarted:
+			return nil, nil
+		}
+		m.Home = o.Home
+	}
+	return nil, nil
+}
+
+var errSessionGone = errors.New("shoal: the session has ended, or its home was lost")
+
+// fetchOnce is one attempt of bring. After an error, the caller discards the session.
+func (n *clusterNode) fetchOnce(ctx context.Context, id string, c fsm.Claimed,
+	cleanStart bool,
+) (*engine.Session, error) {
+	if err := n.Replicator().Barrier(ctx); err != nil { // so that the home has applied the claim
+		return nil, err
+	}
+	began := n.AppliedIndex()
+	offer, err := n.askOwner(ctx, membership.CallOffer, id, c, cleanStart)
+	if err != nil {
+		return nil, err
+	}
+	// Messages for the same filters may be on their way to this node already, because it has
+	// other subscribers, or had this client's session until recently. The old connection may have
+	// delivered them before it was fenced. So they must arrive before this session begins to
+	// collect.
+	if err := n.Forwarder.FlushPeers(ctx); err != nil {
+		return nil, err
+	}
+	s, subs, err := n.BeginFetch(id, offer)
+	if err == nil {
+		err = n.AwaitRoutes(ctx, subs)
+	}
+	var whole *codec.Reader
+	if err == nil {
+		whole, err = n.askOwner(ctx, membership.CallFetch, id, c, cleanStart)
+	}
+	if err == nil {
+		err = n.complete(ctx, s, c.Home, whole, began)
+	}
+	return s, err
+}
+
+// askOwner sends CallOffer or CallFetch, and returns what follows AnswerSession.
+func (n *clusterNode) askOwner(ctx context.Context, kind byte, id string, c fsm.Claimed,
+	cleanStart bool,
+) (*codec.Reader, error) {
+	req := codec.AppendUint(codec.AppendString(membership.NewRequest(kind), id), c.Epoch)
+	// If the home has inherited the session, it must have applied that first.
+	req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.FailoverIndex(id))
+	req = codec.AppendBool(req, n.placement.canWrite())
+	b, err := n.callOwner(ctx, id, c.Home, req)
+	if err != nil || b == nil {
+		return nil, cmp.Or(err, errSessionGone)
+	}
+	r, err := record.Open(b)
+	if err != nil {
+		return nil, err
+	}
+	switch r.Byte() {
+	case engine.AnswerSession:
+		return r, nil
+	case engine.AnswerRetry:
+		return nil, engine.ErrRetryMove
+	case engine.AnswerSuperseded:
+		return nil, engine.ErrSuperseded
+	case engine.AnswerStoreUnavailable:
+		return nil, engine.ErrStoreUnavailable
+	}
+	return nil, errSessionGone
+}
+
+// complete does step 4, up to the proposal of the move. began is the last step of the replicated
+// log that this node had applied before step 2.
+func (n *clusterNode) complete(ctx context.Context, s *engine.Session, home string,
+	whole *codec.Reader, began uint64,
+) error {
+	step := whole.Uint()
+	if err := n.failovers.awaitDone(ctx, step); err != nil {
+		return err
+	}
+	// Messages that came with the session may also be on their way here.
+	if err := n.Forwarder.FlushPeers(ctx); err != nil {
+		return err
+	}
+	if step > began && s.MayHaveCollected() {
+		return engine.ErrRetryMove // the home has everything that was collected here
+	}
+	if err := n.FinishFetch(s, whole); err != nil {
+		return err
+	}
+	return n.placement.arrive(ctx, s, home)
+}
+
+// callOwner sends a request to the home of a session, and repeats it while that fails. It returns
+// nil without an error if the node is no longer the session's home.
+func (n *clusterNode) callOwner(ctx context.Context, id, home string, req []byte) ([]byte, error) {
+	for {
+		b, err := n.CallWhile(ctx, home, req, func() bool { return n.State().IsHome(home, id) })
+		if err == nil {
+			return b, nil
+		}
+		if !n.State().IsHome(home, id) {
+			return nil, nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil, fmt.Errorf("bring session from node %s: %w", home,
+				errors.Join(ctx.Err(), err))
+		case <-time.After(membership.CallRetryInterval):
+		}
+	}
+}

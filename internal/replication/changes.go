@@ -1,0 +1,181 @@
+package replication
+
+import (
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/fsm"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// sessionChanges are the changes of one session that have not been proposed yet. They are guarded
+// by the session's lock.
+type sessionChanges struct {
+	fsm.Changes
+	whole bool // propose the whole session, which replaces its replicated state
+	meta  bool // expiry, creator or the time of disconnection has changed
+	cost  int  // memory used by the entries
+}
+
+func (r *LogStore) Meta(s *engine.Session) { r.changes(s).meta = true }
+
+// Replace makes the next proposal replace the replicated state of the session.
+func (r *LogStore) Replace(s *engine.Session) {
+	c := r.changes(s)
+	*c = sessionChanges{whole: true, cost: c.cost}
+}
+
+func (r *LogStore) Forget(s *engine.Session) {
+	c := r.changes(s)
+	*c = sessionChanges{Changes: fsm.Changes{Over: r.n.Clock().Next()}, cost: c.cost}
+}
+
+func (r *LogStore) Subscribed(s *engine.Session, sub *engine.Subscription) {
+	r.subscription(s, sub.Filter(), engine.AppendSubscription(nil, sub))
+}
+
+func (r *LogStore) Unsubscribed(s *engine.Session, filter string) { r.subscription(s, filter, nil) }
+
+func (r *LogStore) subscription(s *engine.Session, filter string, encoded []byte) {
+	c := r.changes(s)
+	if c.whole {
+		return
+	}
+	if c.Subscriptions == nil {
+		c.Subscriptions = make(map[string][]byte)
+	}
+	c.Subscriptions[filter] = encoded
+}
+
+func (r *LogStore) Enqueued(s *engine.Session, e *core.Entry) {
+	c := r.changes(s)
+	if c.whole {
+		return
+	}
+	c.Entries = append(c.Entries, *e)
+	cost := e.Msg.Cost()
+	c.cost += cost
+	r.bytes.Add(int64(cost))
+}
+
+func (r *LogStore) Sent(s *engine.Session, e *core.Entry) {
+	c := r.changes(s)
+	c.Sent = max(c.Sent, e.Seq)
+	if e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
+		c.Odd = append(c.Odd, core.Entry{Seq: e.Seq, PacketID: e.PacketID})
+	}
+}
+
+func (r *LogStore) PubRecReceived(s *engine.Session, e *core.Entry) {
+	c := r.changes(s)
+	c.Released = append(c.Released, e.Seq)
+}
+
+// EntryEnded records that a message has left the queue. If the message itself was not proposed
+// yet, it never is.
+func (r *LogStore) EntryEnded(s *engine.Session, e *core.Entry) {
+	c := r.changes(s)
+	if len(c.Entries) > 0 && e.Seq >= c.Entries[0].Seq {
+		if i, ok := fsm.FindEntry(c.Entries, e.Seq); ok {
+			c.Entries[i].Msg = nil
+			return
+		}
+	}
+	c.Ended = append(c.Ended, e.Seq)
+}
+
+func (r *LogStore) Received(s *engine.Session, packetID uint16) { r.identifier(s, packetID, true) }
+
+func (r *LogStore) Completed(s *engine.Session, packetID uint16) { r.identifier(s, packetID, false) }
+
+func (r *LogStore) identifier(s *engine.Session, packetID uint16, taken bool) {
+	c := r.changes(s)
+	if c.Received == nil {
+		c.Received = make(map[uint16]fsm.Identifier)
+	}
+	c.Received[packetID] = fsm.Identifier{Taken: taken, Moment: r.n.Clock().Next()}
+}
+
+// fitsInto reports whether a command that is large already is to have these changes too, because it
+// is large by their messages. The next command would have the same messages again. c may be nil.
+func (c *sessionChanges) fitsInto(enc *fsm.Encoder) bool {
+	return c != nil && enc.Len() < CommandBytes+c.cost && !c.whole && len(c.Subscriptions) == 0 &&
+		!slices.ContainsFunc(c.Entries, func(e core.Entry) bool {
+			return e.Msg != nil && !enc.Has(e.Msg)
+		})
+}
+
+// add adds the changes of a session to a group. A Replicator refuses commands that are too large,
+// or too many at once. So messages that do not fit wait for the next group, and so does everybody
+// who waits for this one. The caller holds s.mu.
+func (r *LogStore) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sessionChanges) {
+	cost, now := c.cost, r.changesOf(s, c)
+	fit := 0
+	for ; fit < len(now.Entries); fit++ {
+		if m := now.Entries[fit].Msg; m != nil && !enc.Has(m) {
+			if g.size > 0 && g.size+m.Cost() > MaxUnreplicatedBytes {
+				break
+			}
+			g.size += m.Cost()
+		}
+	}
+	if fit == len(now.Entries) || now.Over != 0 {
+		enc.Add(now)
+		return
+	}
+	later := r.changes(s)
+	later.meta = now.Meta != nil
+	later.Changes = fsm.Changes{
+		Entries: slices.Clone(now.Entries[fit:]), Sent: now.Sent, Released: now.Released,
+		Ended: now.Ended, Received: now.Received,
+		// changesOf finds the entries that are lent again.
+		Odd: slices.DeleteFunc(now.Odd, func(e core.Entry) bool { return e.PacketID == 0 }),
+	}
+	for i := range later.Entries {
+		if m := later.Entries[i].Msg; m != nil {
+			later.cost += m.Cost()
+		}
+	}
+	later.cost = min(later.cost, cost)
+	g.bytes -= later.cost
+	first := fsm.Changes{
+		ClientID: now.ClientID, Epoch: now.Epoch, Forget: now.Forget,
+		Subscriptions: now.Subscriptions, Entries: now.Entries[:fit],
+	}
+	if now.Meta != nil {
+		meta := *now.Meta
+		meta.Away = 0 // until the cluster knows which messages were sent, all may have been
+		first.Meta = &meta
+	}
+	enc.Add(&first)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.waiters, g.waiters = append(g.waiters, r.waiters...), nil
+	r.stable = r.stable || g.stable
+}
+
+// changesOf returns the changes of a session as they are proposed. The caller holds s.mu.
+func (r *LogStore) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes {
+	switch {
+	case c.whole && !s.Durable(): // a session that has ended is durable until its messages are given
+		*c = sessionChanges{Changes: fsm.Changes{Over: r.n.Clock().Next()}}
+	case c.whole && r.metadataOnly:
+		*c = sessionChanges{
+			Changes: fsm.Changes{Forget: true, Subscriptions: s.EncodedSubscriptions()}, meta: true,
+		}
+	case c.whole:
+		*c = sessionChanges{Changes: s.AsChanges(), meta: true}
+	}
+	if c.Sent > 0 {
+		s.Queue().LentUnsent(func(e *core.Entry) {
+			if e.Seq < c.Sent {
+				c.Odd = append(c.Odd, core.Entry{Seq: e.Seq})
+			}
+		})
+	}
+	c.ClientID, c.Epoch = s.ClientID(), s.Epoch()
+	if c.meta {
+		c.Meta = s.Meta()
+	}
+	return &c.Changes
+}

@@ -1,0 +1,34 @@
+package replication
+
+import (
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/fsm"
+)
+
+// The white-box tests of package node put a node into states that no sequence of calls reaches
+// reliably. This file opens to them what other code must not touch; a test in repotest fails if
+// anything but a test calls Internals or Build.
+
+// LogStoreInternals are the private parts of a LogStore.
+type LogStoreInternals struct {
+	ChangesOf func(s *engine.Session, c *sessionChanges) *fsm.Changes
+	Dirty     *[]*engine.Session
+	Bytes     *atomic.Int64
+	Changes   func(s *engine.Session) *sessionChanges
+	Propose   func() *changeGroup
+	Done      func(g *changeGroup, err error)
+}
+
+// Internals is for tests only.
+func (r *LogStore) Internals() LogStoreInternals {
+	return LogStoreInternals{
+		ChangesOf: r.changesOf,
+		Dirty:     &r.dirty,
+		Bytes:     &r.bytes,
+		Changes:   r.changes,
+		Propose:   r.propose,
+		Done:      r.done,
+	}
+}

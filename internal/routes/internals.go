@@ -1,0 +1,27 @@
+package routes
+
+import "sync"
+
+// The white-box tests of package node put a node into states that no sequence of calls reaches
+// reliably. This file opens to them what other code must not touch; a test in repotest fails if
+// anything but a test calls Internals or Build.
+
+// AnnouncerInternals are the private parts of a Announcer.
+type AnnouncerInternals struct {
+	Mu         *sync.Mutex
+	Seq        uint64
+	Propagated *uint64
+	Changed    map[string]uint64
+	Done       *chan struct{}
+}
+
+// Internals is for tests only.
+func (l *Announcer) Internals() AnnouncerInternals {
+	return AnnouncerInternals{
+		Mu:         &l.mu,
+		Seq:        l.seq,
+		Propagated: &l.propagated,
+		Changed:    l.changed,
+		Done:       &l.done,
+	}
+}
