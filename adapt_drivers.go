@@ -83,7 +83,7 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	if l, ok := c.(CommandLimiter); ok {
 		cfg.MaxCommand = l.MaxCommand
 	}
-	return node.NewNode(cfg, clusterAdapter{c})
+	return node.New(cfg, clusterAdapter{c})
 }
 
 // clusterAdapter converts the arguments of a Cluster.

@@ -83,7 +83,7 @@ type SubscribeOptions struct {
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
 	unnamed *engine.LocalSubscription // nil with a Name
-	named   *inproc.NamedSubscription // nil without a Name
+	named   *inproc.Subscription      // nil without a Name
 }
 
 // Subscribe subscribes the program to one or more TopicFilters, which may be
@@ -120,7 +120,7 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 func (b *Broker) subscribeByName(ctx context.Context, clientID, skip string, filters []string,
 	opts SubscribeOptions,
 ) (*Subscription, error) {
-	sub, err := inproc.SubscribeNamed(ctx, b.engine, clientID, skip, filters,
+	sub, err := inproc.Subscribe(ctx, b.engine, clientID, skip, filters,
 		engine.SubscribeOptions(opts))
 	if err != nil {
 		return nil, publicError(err)

@@ -15,8 +15,8 @@ import "sync/atomic"
 // momentShift is the number of lower bits, for the events between two commands.
 const momentShift = 20
 
-// MomentAfter returns the first moment of a node that has applied this number of commands.
-func MomentAfter(applied uint64) uint64 { return applied << momentShift }
+// TimeAfter returns the first moment of a node that has applied this number of commands.
+func TimeAfter(applied uint64) uint64 { return applied << momentShift }
 
 // Clock generates the moments of one node.
 type Clock struct {
@@ -31,7 +31,7 @@ func NewClock(applied func() uint64) *Clock { return &Clock{applied: applied} }
 func (c *Clock) Next() uint64 {
 	for {
 		last := c.last.Load()
-		now := max(last+1, MomentAfter(c.applied()))
+		now := max(last+1, TimeAfter(c.applied()))
 		if c.last.CompareAndSwap(last, now) {
 			return now
 		}

@@ -183,7 +183,7 @@ func TestMomentsGrow(t *testing.T) {
 	for i := range 100 {
 		if i%10 == 9 {
 			applied++
-			require.GreaterOrEqual(t, c.Next(), MomentAfter(applied))
+			require.GreaterOrEqual(t, c.Next(), TimeAfter(applied))
 		}
 		next := c.Next()
 		require.Greater(t, next, last)

@@ -329,12 +329,12 @@ func (s *Session) revoke(denied []*Subscription) {
 			Reason: metrics.DropNotAuthorized,
 		})
 	}
-	for _, e := range s.queue.Lend(func(e *core.Entry) bool {
+	for _, e := range s.queue.Reserve(func(e *core.Entry) bool {
 		// messages in flight would be sent again on the next connection
 		again := e.State == core.Sent && s.conn == nil
 		return (e.State == core.Queued || again) && lost(e)
 	}) {
-		s.queue.Given(e.Seq)
+		s.queue.CommitReserved(e.Seq)
 		drop(&e)
 	}
 	if c := s.conn; c != nil {

@@ -47,7 +47,7 @@ type Broker struct {
 	index         *topics.Index[target]
 	groups        Groups
 	waker         groupWaker
-	retainedStore retain.RetainedStore
+	retainedStore retain.Store
 	wills         storedWills
 	banList       admission.BanList
 	durability    ack.Durability // for messages that do not come from a listener
@@ -102,7 +102,7 @@ type Broker struct {
 func (b *Broker) Groups() *Groups { return &b.groups }
 
 // RetainedStore returns the retained messages.
-func (b *Broker) RetainedStore() *retain.RetainedStore { return &b.retainedStore }
+func (b *Broker) RetainedStore() *retain.Store { return &b.retainedStore }
 
 // BanList returns the bans.
 func (b *Broker) BanList() *admission.BanList { return &b.banList }

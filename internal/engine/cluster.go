@@ -20,18 +20,18 @@ import (
 type Cluster struct {
 	*membership.Member
 	b    *Broker
-	node ClusterNodeActor
+	node Node
 
 	routes *routes.Announcer
-	rounds *routes.SyncRounds
-	mirror *mirror.MirrorWriter
+	rounds *routes.Rounds
+	mirror *mirror.Writer
 	// sharedWriter writes to the store that all nodes share; nil if there is none.
 	sharedWriter *kv.FencedWriter
 
 	// lastNumber is the greatest number of an entry in a session that has ended; see
 	// Session.BeginNumbers.
 	lastNumber      atomic.Uint64
-	failedSequences series.Broken
+	failedSequences series.Failed
 	handledBatches  HandledBatches
 	acked           Recent[GroupMessage] // see recordAcked
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
@@ -46,16 +46,16 @@ type Cluster struct {
 func (n *Cluster) Routes() *routes.Announcer { return n.routes }
 
 // Rounds returns the rounds in which this node catches up with all others.
-func (n *Cluster) Rounds() *routes.SyncRounds { return n.rounds }
+func (n *Cluster) Rounds() *routes.Rounds { return n.rounds }
 
 // Mirror returns the writer of retained messages, wills and bans to a shared store.
-func (n *Cluster) Mirror() *mirror.MirrorWriter { return n.mirror }
+func (n *Cluster) Mirror() *mirror.Writer { return n.mirror }
 
 // SharedWriter returns the writer to the store that all nodes share, or nil.
 func (n *Cluster) SharedWriter() *kv.FencedWriter { return n.sharedWriter }
 
 // FailedSequences returns the publish sequences in which a message was refused.
-func (n *Cluster) FailedSequences() *series.Broken { return &n.failedSequences }
+func (n *Cluster) FailedSequences() *series.Failed { return &n.failedSequences }
 
 // HandledBatches returns the last batch from each node that was completely handled.
 func (n *Cluster) HandledBatches() *HandledBatches { return &n.handledBatches }
@@ -66,9 +66,9 @@ func (n *Cluster) PendingWills() *syncx.PendingCount { return &n.pendingWills }
 // Redeliveries counts messages of shared groups that are on their way to another member.
 func (n *Cluster) Redeliveries() *syncx.PendingCount { return &n.redeliveries }
 
-// ClusterNodeActor is what the engine needs from other nodes. Package node implements it, and
+// Node is what the engine needs from other nodes. Package node implements it, and
 // documents the methods.
-type ClusterNodeActor interface {
+type Node interface {
 	// Start joins the cluster. DrainGroups and then stop leave it.
 	Start(ctx context.Context) error
 	DrainGroups(ctx context.Context)
@@ -98,19 +98,19 @@ type ClusterNodeActor interface {
 
 // JoinCluster makes a broker that has not been started a node of a cluster. common writes to the
 // store that all nodes share, or is nil. The caller calls UseStore next.
-func (b *Broker) JoinCluster(m *membership.Member, node ClusterNodeActor, restores routes.FailoverProgress,
+func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.FailoverProgress,
 	common *kv.FencedWriter,
 ) *Cluster {
-	n := &Cluster{Member: m, b: b, node: node, sharedWriter: common, rounds: routes.NewSyncRounds(m)}
+	n := &Cluster{Member: m, b: b, node: node, sharedWriter: common, rounds: routes.NewRounds(m)}
 	n.routes = routes.NewAnnouncer(m, n.rounds, restores,
 		func(name string) fsm.Members { return b.groups.Get(name).Count() })
-	n.mirror = mirror.NewMirrorWriter(m, common, &b.retainedStore, &b.banList, b.Nano)
+	n.mirror = mirror.NewWriter(m, common, &b.retainedStore, &b.banList, b.Nano)
 	b.cluster, b.localWriter = n, nil
 	return n
 }
 
 // UseStore sets where a node of a cluster keeps its persistent sessions.
-func (b *Broker) UseStore(store SessionStore) { b.journal = &journal{store} }
+func (b *Broker) UseStore(store Store) { b.journal = &journal{store} }
 
 // FlushStore returns when a majority of the nodes, and a shared store, have all changes of
 // sessions so far.

@@ -80,7 +80,7 @@ func (sc *Batch) endRun() {
 
 func (c *Conn) queueRunAcks(run *ackRun) {
 	s, a := c.s, publishAckOf(run.wait)
-	slot := AckSlot{Typ: packets.TypePubAck, Pending: &a.pending}
+	slot := AckSlot{Type: packets.TypePubAck, Pending: &a.pending}
 	a.s, a.slot = s, slot
 	s.mu.Lock()
 	defer s.mu.Unlock()

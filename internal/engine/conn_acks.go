@@ -14,7 +14,7 @@ import (
 // packets [MQTT-4.6.0-2, -3], even if a later one is ready first.
 type AckSlot struct {
 	ID      uint16
-	Typ     packets.Type
+	Type    packets.Type
 	code    packets.ReasonCode
 	Pending *AckResult // nil if it is ready
 	reason  string     // Reason String of a refusal
@@ -66,17 +66,17 @@ func (c *Conn) appendAck(slot *AckSlot) {
 		c.kick(closeReason{code: slot.code, silent: true})
 		return
 	}
-	if slot.Typ == packets.TypePubAck || (slot.Typ == packets.TypePubRec && slot.code.IsError()) {
+	if slot.Type == packets.TypePubAck || (slot.Type == packets.TypePubRec && slot.code.IsError()) {
 		c.s.queue.Finish()
 	}
 	if slot.code != packets.Success {
-		slot.code = fit(slot.code, slot.Typ)
+		slot.code = fit(slot.code, slot.Type)
 		if slot.reason != "" && c.version >= packets.V5 && !c.quiet {
 			c.appendRefusal(slot)
 			return
 		}
 	}
-	c.out.Commit(packets.AppendAck(c.out.Reserve(8), slot.Typ, c.version, slot.ID, slot.code))
+	c.out.Commit(packets.AppendAck(c.out.Reserve(8), slot.Type, c.version, slot.ID, slot.code))
 }
 
 // closesAt reports whether the connection is closed in place of this acknowledgement, since the
@@ -85,7 +85,7 @@ func (c *Conn) appendAck(slot *AckSlot) {
 func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
 	return code.IsError() && slot.Pending != nil && (c.version < packets.V5 ||
 		slot.Pending.silent ||
-		(slot.Typ == packets.TypePubRec && code == errCannotStore.ReasonCode))
+		(slot.Type == packets.TypePubRec && code == errCannotStore.ReasonCode))
 }
 
 // appendRefusal appends an acknowledgement with a Reason String, or without it if the packet
@@ -93,7 +93,7 @@ func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
 func (c *Conn) appendRefusal(slot *AckSlot) {
 	var p packets.Packet
 	props := packets.Properties{ReasonString: packets.Some(slot.reason)}
-	if slot.Typ == packets.TypePubAck {
+	if slot.Type == packets.TypePubAck {
 		p = &packets.PubAck{PacketID: slot.ID, ReasonCode: slot.code, Properties: props}
 	} else {
 		p = &packets.PubRec{PacketID: slot.ID, ReasonCode: slot.code, Properties: props}
@@ -126,10 +126,10 @@ func (c *Conn) ackPublish(sc *Batch, slot AckSlot, a *ack.Pending) {
 	s.mu.Lock()
 	switch {
 	case sc.routed.reserves:
-		s.queue.Reserve(slot.ID, p)
+		s.queue.ReserveID(slot.ID, p)
 		d, slot := sc.routed.durability, slot
 		a.OnDone(func(code packets.ReasonCode) { s.routed(slot, d, code) })
-	case slot.Typ == packets.TypePubRec:
+	case slot.Type == packets.TypePubRec:
 		s.queue.SetToken(slot.ID, p)
 	}
 	if s.serves(c) {
@@ -182,7 +182,7 @@ func (s *Session) resolving(settle func()) {
 // recordResult records the result of the message that slot acknowledges. The caller holds s.mu.
 func (s *Session) recordResult(slot AckSlot, code packets.ReasonCode) {
 	slot.Pending.done, slot.Pending.code = true, code
-	if slot.Typ == packets.TypePubRec {
+	if slot.Type == packets.TypePubRec {
 		s.recordQoS2Result(slot.Pending, slot, code)
 	}
 	if s.conn != nil {
@@ -208,7 +208,7 @@ func (s *Session) recordQoS2Result(p *AckResult, slot AckSlot, code packets.Reas
 
 // repeatPubRec answers a QoS 2 PUBLISH that the client sends again. The caller holds s.mu.
 func (c *Conn) repeatPubRec(id uint16, token any) {
-	slot := AckSlot{ID: id, Typ: packets.TypePubRec}
+	slot := AckSlot{ID: id, Type: packets.TypePubRec}
 	if p, ok := token.(*AckResult); ok {
 		c.mu.Lock()
 		queued := c.acks.has(p)
@@ -297,7 +297,7 @@ func (c *Conn) isOverfull() bool {
 	}
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	return c.s.queue.Crowded()
+	return c.s.queue.Overfull()
 }
 
 // finishAcks waits up to a second for the acknowledgements of messages that the client sent
@@ -483,7 +483,7 @@ func (c *Conn) isOpen() (connEnd, bool) {
 // fails: those that need it, as the refused ones did, are still refused, and the answers may wait
 // for the store.
 func (c *Conn) passFence(sc *Batch) (connEnd, bool) {
-	if log := c.b.journal.KvWriter(); c.fenced.Load() == 0 || (log != nil && log.Refuses()) {
+	if log := c.b.journal.KVWriter(); c.fenced.Load() == 0 || (log != nil && log.Refuses()) {
 		return c.isOpen()
 	}
 	sc.Flush()

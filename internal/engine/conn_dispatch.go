@@ -141,7 +141,7 @@ func (c *Conn) handlePubRel(sc *Batch, id uint16) {
 		s.mu.Unlock()
 		return
 	}
-	slot := AckSlot{ID: id, Typ: packets.TypePubComp}
+	slot := AckSlot{ID: id, Type: packets.TypePubComp}
 	switch {
 	case s.queue.Release(id):
 		s.queue.Finish()

@@ -66,7 +66,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 			Reason:     "the connection was told to end while it was being set up",
 		}
 	}
-	if log := b.journal.KvWriter(); log != nil && e.SessionExpiryInterval > 0 && !present &&
+	if log := b.journal.KVWriter(); log != nil && e.SessionExpiryInterval > 0 && !present &&
 		log.Full() {
 		s.End()
 		return ErrStoreUnavailable // the journal has no room for new sessions while the store fails
@@ -129,8 +129,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 	c.appendPacket(ack)
 	s.queue.Attach(core.Conn{
 		Taker:             c.local,
-		Ask:               b.hooks.InterceptDeliver != nil,
-		Contest:           b.cluster != nil,
+		Intercept:         b.hooks.InterceptDeliver != nil,
+		UseLocks:          b.cluster != nil,
 		Version:           p.ProtocolVersion,
 		ReceiveMaximum:    min(int(p.Properties.ReceiveMaximum.Or(65535)), int(c.limits.InFlight)),
 		Mount:             c.mount,

@@ -76,7 +76,7 @@ func (b *Broker) deliver(sc *Batch, sub *Subscription, qos packets.QoS, rap bool
 	if r.failoverIndex != 0 && (!r.isFor(sub.s) || r.isEarlierThan(sub)) {
 		return false // the session has already had the message, or must not get this copy
 	}
-	qos = b.cfg.Compatibility.outgoing(qos, r.Qos()) // [MQTT-3.8.4-8]
+	qos = b.cfg.Compatibility.outgoing(qos, r.QoS()) // [MQTT-3.8.4-8]
 	if r.precedes(sub.s) && share == "" {
 		// this applies to QoS 0 as well, since the client may have got it from the lost node
 		return false
@@ -113,7 +113,7 @@ func (b *Broker) deliver(sc *Batch, sub *Subscription, qos packets.QoS, rap bool
 // dropExpired reports that a message was dropped because it has expired. It returns true, since no
 // other member of a shared group may get it.
 func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
-	e := metrics.DroppedEvent{TopicName: r.Message().TopicName, QoS: r.Qos(), Reason: metrics.DropExpired}
+	e := metrics.DroppedEvent{TopicName: r.Message().TopicName, QoS: r.QoS(), Reason: metrics.DropExpired}
 	if sub.s != nil {
 		e.ClientID = sub.s.clientID
 	}
@@ -289,7 +289,7 @@ func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
 	if r.mayRepeat && s.queue.Has(e.Msg.ID, e.Share) {
 		return true
 	}
-	e.Handed = e.Share != "" && r.groupsOnly
+	e.Redelivered = e.Share != "" && r.groupsOnly
 	if r.origin != nil && !s.recordFirstDelivery(sc, e, filter) {
 		s.recordDuplicate(e.Msg.ID)
 		return true
@@ -297,7 +297,7 @@ func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
 	if r.failoverIndex != 0 || r.possiblyDelivered {
 		// The lost node may have sent the message to the client without telling any other node.
 		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
-		e.Doubtful = e.QoS == 1
+		e.PossiblyDelivered = e.QoS == 1
 	}
 	s.forgetSeen(sc.nano)
 	return !s.phase.collects() && s.wasSeen(r, e)
@@ -321,7 +321,7 @@ func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
 		sc.dropReason = metrics.DropQueueFull // another member of the group may take it
 		return false
 	}
-	if r.Qos() == 0 { // a publisher of QoS 0 waits for no acknowledgement that could be delayed
+	if r.QoS() == 0 { // a publisher of QoS 0 waits for no acknowledgement that could be delayed
 		if !s.queue.Push(e) {
 			return false
 		}

@@ -14,7 +14,7 @@ import (
 // blocks delays the messages of this client only. The publisher's goroutine does nothing but put
 // the message into the session.
 //
-// Messages of QoS 1 and 2 wait in the session's queue; see core.Conn.Ask. Messages of QoS 0,
+// Messages of QoS 1 and 2 wait in the session's queue; see core.Conn.Intercept. Messages of QoS 0,
 // which have no queue, wait here.
 
 // deliveryCheck is what a connection knows about the right to send messages. It is guarded by the
@@ -85,7 +85,7 @@ func (cl *deliveryCheck) dropDeferred(drop func(e *core.Entry) bool) {
 // interceptLater starts a goroutine that calls the interceptors for the waiting messages. The caller
 // holds s.mu.
 func (s *Session) interceptLater(c *Conn) {
-	if !c.check.intercepting && (s.queue.Asks() || len(c.check.deferred) > 0) {
+	if !c.check.intercepting && (s.queue.NeedsIntercept() || len(c.check.deferred) > 0) {
 		c.check.intercepting = true
 		c.b.wg.Go(c.runInterceptors)
 	}
@@ -126,7 +126,7 @@ func (c *Conn) nextToIntercept(list []core.Entry) []core.Entry {
 	c.mu.Unlock()
 	if writes && s.serves(c) && c.isAuthorized(s.b.Nano()) {
 		list = append(list, cl.deferred[:min(len(cl.deferred), maxIntercepted)]...)
-		list = s.queue.AppendAsked(list, maxIntercepted-len(list))
+		list = s.queue.AppendToIntercept(list, maxIntercepted-len(list))
 	}
 	cl.intercepting = len(list) > 0
 	return list
@@ -146,7 +146,7 @@ func (c *Conn) sendIntercepted(list []core.Entry, allowed []bool) {
 		e := &list[i]
 		switch {
 		case e.QoS > 0:
-			s.queue.Answer(e.Seq, allowed[i])
+			s.queue.Intercepted(e.Seq, allowed[i])
 		case !allowed[i]:
 			c.takeDeferred(e.Seq)
 		case !current: // it is checked again when the rights are known

@@ -173,7 +173,7 @@ func (g *Group) Count() (m fsm.Members) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return fsm.Members{All: len(g.members), Online: len(g.online), Keep: g.offlineQueuing}
+	return fsm.Members{All: len(g.members), Online: len(g.online), Queuing: g.offlineQueuing}
 }
 
 // hasOnlineBesides reports whether a member is connected that is not in the list.
@@ -213,7 +213,7 @@ func (b *Broker) DeliverShared(sc *Batch, g *Group) bool {
 		}
 		return true
 	}
-	if sc.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || sc.routed.Qos() == 0 {
+	if sc.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || sc.routed.QoS() == 0 {
 		return false
 	}
 	// The queues of all suitable members are full. Try those whose client is still taking
@@ -242,7 +242,7 @@ func (b *Broker) deliverMember(sc *Batch, m *Subscription, group string) bool {
 // have lost its last connected member, and passes it on to this one again. So it waits a moment,
 // until this node knows of that.
 func (b *Broker) redeliverIfOffline(sc *Batch, m *Subscription, group string) {
-	if sc.dropReason != "" || m.connected() || sc.routed.Qos() == 0 || !b.othersOnline(group) {
+	if sc.dropReason != "" || m.connected() || sc.routed.QoS() == 0 || !b.othersOnline(group) {
 		return
 	}
 	if !sc.routed.groupsOnly || b.cluster == nil {
@@ -264,7 +264,7 @@ func (b *Broker) DropForGroup(sc *Batch) {
 		reason = sc.dropReason
 	}
 	b.Drop(metrics.DroppedEvent{
-		TopicName: strings.Clone(sc.routed.packet.TopicName), QoS: sc.routed.Qos(),
+		TopicName: strings.Clone(sc.routed.packet.TopicName), QoS: sc.routed.QoS(),
 		Reason: reason,
 	})
 }

@@ -20,22 +20,22 @@ import (
 //
 // If the nodes share a store, the keeper writes the awards there, for a new cluster:
 //
-//	Space "awards"  key fsm.Award.Message → the fsm.Award
+//	Space "awards"  key fsm.DeliveryLock.Message → the fsm.DeliveryLock
 
 // acquireLocks asks for the awards of the next messages, if the session waits for them. The caller holds
 // s.mu.
 func (s *Session) acquireLocks() {
-	entries := s.queue.Bid()
+	entries := s.queue.NextToLock()
 	if len(entries) == 0 {
 		return
 	}
 	n, agreed := s.b.cluster, make(chan error, 1)
 	// The Owner is read first: if the cluster removes this node after the check, the bid is void.
-	if o := n.State().Owner(s.clientID); o == nil || s.IsOutdated() {
+	if o := n.State().Placement(s.clientID); o == nil || s.IsOutdated() {
 		agreed <- membership.ErrEvicted
 	} else {
 		// The lock is held, so that a forfeit of these awards is proposed after the bid.
-		n.Replicator().ProposeAsync(fsm.BidCommand(s.clientID, o, s.locksFor(entries)),
+		n.Replicator().ProposeAsync(fsm.AcquireLocksCommand(s.clientID, o, s.locksFor(entries)),
 			func(_ any, err error) { agreed <- err })
 	}
 	n.Spawn(func() {
@@ -53,10 +53,10 @@ func (s *Session) finishAcquire(err error) {
 	n, verdict := s.b.cluster, s.lockState
 	if err != nil {
 		n.Sleep(kv.RetryInterval)
-		verdict = func(*core.Entry) core.Verdict { return core.Undecided }
+		verdict = func(*core.Entry) core.LockState { return core.LockFree }
 	}
 	s.mu.Lock()
-	all := !s.phase.lives() || s.queue.Decide(verdict)
+	all := !s.phase.lives() || s.queue.ApplyLocks(verdict)
 	s.mu.Unlock()
 	if !all && err == nil {
 		n.Sleep(RelayInterval)
@@ -74,20 +74,20 @@ func (s *Session) finishAcquire(err error) {
 }
 
 // lockState returns to whom the message of an entry is awarded, as far as this node knows.
-func (s *Session) lockState(e *core.Entry) core.Verdict {
-	own := fsm.AwardFor(s.clientID, e)
-	switch holder, taken := s.b.cluster.State().Holder(own.Message); {
+func (s *Session) lockState(e *core.Entry) core.LockState {
+	own := fsm.LockFor(s.clientID, e)
+	switch holder, taken := s.b.cluster.State().LockHolder(own.Message); {
 	case !taken:
-		return core.Undecided
+		return core.LockFree
 	case holder == own.Holder:
-		return core.Won
+		return core.LockHeld
 	}
-	return core.Lost
+	return core.LockHeldElsewhere
 }
 
 // holdsLock reports whether an entry that is not sent yet has the award of its message.
 func (s *Session) holdsLock(e *core.Entry) bool {
-	return e.Share != "" && e.QoS == 2 && e.State == core.Queued && s.lockState(e) == core.Won
+	return e.Share != "" && e.QoS == 2 && e.State == core.Queued && s.lockState(e) == core.LockHeld
 }
 
 // IsLocked reports whether any entry has the award of a message.
@@ -95,13 +95,13 @@ func (n *Cluster) IsLocked(e *core.Entry) bool {
 	if e.Msg.QoS != 2 {
 		return false
 	}
-	_, taken := n.State().Holder(fsm.MessageOf(e))
+	_, taken := n.State().LockHolder(fsm.MessageOf(e))
 	return taken
 }
 
-func (s *Session) locksFor(entries []core.Entry) (list []fsm.Award) {
+func (s *Session) locksFor(entries []core.Entry) (list []fsm.DeliveryLock) {
 	for i := range entries {
-		list = append(list, fsm.AwardFor(s.clientID, &entries[i]))
+		list = append(list, fsm.LockFor(s.clientID, &entries[i]))
 	}
 	return list
 }
@@ -110,7 +110,7 @@ func (s *Session) locksFor(entries []core.Entry) (list []fsm.Award) {
 // may be on its way, or a shared store may still have an award that a lost node has forfeited.
 func (s *Session) mayBeLocked(lent []core.Entry) (list []core.Entry) {
 	for i := range lent {
-		if s.b.cluster != nil && lent[i].Contested() {
+		if s.b.cluster != nil && lent[i].NeedsLock() {
 			list = append(list, lent[i])
 		}
 	}
@@ -143,7 +143,7 @@ func (s *Session) releaseLocksOnce(entries []core.Entry) error {
 			result <- membership.ErrEvicted
 			return
 		}
-		n.Replicator().ProposeAsync(fsm.ForfeitCommand(s.locksFor(entries)),
+		n.Replicator().ProposeAsync(fsm.ReleaseLocksCommand(s.locksFor(entries)),
 			func(_ any, err error) { result <- err })
 	})
 	if err := n.ResultOf(result); err != nil {
@@ -172,11 +172,11 @@ func (s *Session) dropLockedElsewhere() {
 	if s.phase != PhaseOwned {
 		return
 	}
-	for _, e := range s.queue.Lend(func(e *core.Entry) bool {
+	for _, e := range s.queue.Reserve(func(e *core.Entry) bool {
 		// A bid that is on its way may still win, after a forfeit.
-		return e.Contested() && !s.queue.WasBid(e) && s.lockState(e) == core.Lost
+		return e.NeedsLock() && !s.queue.IsLocking(e) && s.lockState(e) == core.LockHeldElsewhere
 	}) {
-		s.queue.Given(e.Seq)
+		s.queue.CommitReserved(e.Seq)
 	}
 }
 
@@ -195,7 +195,7 @@ type GroupMessage struct {
 // member may have as well. That includes a message that has come with the session, since its last
 // home may be lost before it has accepted the message. The caller holds s.mu.
 func (s *Session) recordAcked(e *core.Entry, why core.Why) {
-	if (e.Doubtful || e.Handed || e.Seq <= s.lastTransferred) && e.Share != "" &&
+	if (e.PossiblyDelivered || e.Redelivered || e.Seq <= s.lastTransferred) && e.Share != "" &&
 		(why == core.Acknowledged || why == core.Refused) {
 		s.b.cluster.acked.Add(GroupMessage{e.Msg.ID, e.Share})
 	}
@@ -223,16 +223,16 @@ func (s *Session) dropGroupDuplicates() {
 	if len(last) == 0 {
 		return
 	}
-	twice := s.queue.Lend(func(e *core.Entry) bool {
+	twice := s.queue.Reserve(func(e *core.Entry) bool {
 		key := GroupMessage{e.Msg.ID, e.Share}
 		return e.Share != "" && (IsRedeliverable(e) || e.State == core.Queued) &&
 			(e.Seq < last[key] || s.b.cluster.acked.Has(key)) && !s.holdsLock(e)
 	})
 	for i := range twice {
-		s.queue.Given(twice[i].Seq)
+		s.queue.CommitReserved(twice[i].Seq)
 	}
 	s.queue.Entries(func(e *core.Entry) {
-		e.Handed = e.Share != "" // the lost node may have handed it on to another member
+		e.Redelivered = e.Share != "" // the lost node may have handed it on to another member
 	})
 }
 

@@ -44,7 +44,7 @@ func (b *Broker) RedeliverGroupMessages(clientID string) {
 }
 
 // FailedNodes returns the names of the nodes that the cluster has evicted. It needs a cluster.
-func (b *Broker) FailedNodes() []string { return b.cluster.State().Lost() }
+func (b *Broker) FailedNodes() []string { return b.cluster.State().FailedNodes() }
 
 // redeliverReplicated is redispatch without waiting. It reports whether messages have to wait.
 func (s *Session) redeliverReplicated() (waits bool) {
@@ -54,7 +54,7 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		s.mu.Unlock()
 		return false
 	}
-	lent := s.queue.Lend(func(e *core.Entry) bool {
+	lent := s.queue.Reserve(func(e *core.Entry) bool {
 		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
 			return false
 		}
@@ -106,9 +106,9 @@ func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.Reaso
 	s.mu.Lock()
 	switch {
 	case given && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
-		s.queue.Given(e.Seq)
+		s.queue.CommitReserved(e.Seq)
 	case s.phase.lives():
-		s.queue.TakeBack(e.Seq)
+		s.queue.RollBack(e.Seq)
 		s.pump(s.b.Nano())
 	case s.phase == PhaseEnded && s.b.cluster != nil && s.b.cluster.IsLeaving():
 		s.mu.Unlock()
@@ -121,7 +121,7 @@ func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.Reaso
 		})
 		return
 	default:
-		s.queue.Given(e.Seq)
+		s.queue.CommitReserved(e.Seq)
 		if s.phase == PhaseEnded {
 			s.b.Drop(metrics.DroppedEvent{
 				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
@@ -207,7 +207,7 @@ func (b *Broker) prepareRedelivery(sc *Batch, e *core.Entry, origin *core.Origin
 	// The client may have reconnected to another node, and get the message again. A member with
 	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may
 	// have given the message to another member although this one was not connected.
-	r.possiblyDelivered = e.Doubtful || e.Handed || e.State == core.Sent || e.QoS == 2
+	r.possiblyDelivered = e.PossiblyDelivered || e.Redelivered || e.State == core.Sent || e.QoS == 2
 }
 
 // IsRedeliverable reports whether another member of the group may get an entry. It may not get a QoS 2
@@ -215,7 +215,7 @@ func (b *Broker) prepareRedelivery(sc *Batch, e *core.Entry, origin *core.Origin
 func IsRedeliverable(e *core.Entry) bool {
 	switch e.State {
 	case core.Queued:
-		return e.QoS < 2 || !e.Doubtful
+		return e.QoS < 2 || !e.PossiblyDelivered
 	case core.Sent:
 		return e.QoS == 1
 	}
@@ -281,7 +281,7 @@ func (b *Broker) watchEviction() func() bool {
 // home. After the cluster has removed this node, the heir does it.
 func (s *Session) mayRedeliver() bool {
 	cl := s.b.cluster
-	return cl == nil || (cl.IsUp() && cl.State().IsHome(cl.Name(), s.clientID))
+	return cl == nil || (cl.IsUp() && cl.State().IsOwner(cl.Name(), s.clientID))
 }
 
 // othersOnline reports whether any node has a member of the group that is online.
@@ -337,7 +337,7 @@ func (s *Session) awaitRedelivered(life context.Context, removed func() bool) bo
 		return true // the journal stores the other members' messages before it deletes the session
 	}
 	s.mu.Lock()
-	lent := s.queue.Lent()
+	lent := s.queue.Reserved()
 	s.mu.Unlock()
 	// The unanswered messages of the client itself do not delay its next session any longer.
 	return lent == 0 && s.clientHasReturned()
@@ -392,7 +392,7 @@ func (s *Session) reserveRemaining() []core.Entry {
 	if !s.mayRedeliver() {
 		return nil
 	}
-	return s.queue.Lend(goesOn)
+	return s.queue.Reserve(goesOn)
 }
 
 // RelayInterval is the time between two attempts to find a member for the message of a group.

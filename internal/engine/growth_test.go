@@ -51,7 +51,7 @@ func groupOfMany(t testing.TB) growth.Work {
 			}
 			for i, s := range sessions {
 				come(true, s)
-				if g.Count() != (fsm.Members{All: n, Online: 1, Keep: n - 1}) ||
+				if g.Count() != (fsm.Members{All: n, Online: 1, Queuing: n - 1}) ||
 					g.pick(Chooser{}) != subs[i] {
 					panic("one is online")
 				}

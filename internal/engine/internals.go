@@ -283,7 +283,7 @@ func (x exchange) Internals() ExchangeInternals {
 
 // ClusterInternals are the private parts of a Cluster.
 type ClusterInternals struct {
-	Node         ClusterNodeActor
+	Node         Node
 	SharedWriter **kv.FencedWriter
 	Acked        *Recent[GroupMessage]
 	PutRestored  func(old *Session, s *Session)
@@ -480,7 +480,7 @@ func (m *PendingMove) Internals() PendingMoveInternals {
 // SubscriptionInternals are the private parts of a Subscription.
 type SubscriptionInternals struct {
 	S     **Session
-	Qos   *packets.QoS
+	QoS   *packets.QoS
 	Ended *bool
 }
 
@@ -488,7 +488,7 @@ type SubscriptionInternals struct {
 func (sub *Subscription) Internals() SubscriptionInternals {
 	return SubscriptionInternals{
 		S:     &sub.s,
-		Qos:   &sub.qos,
+		QoS:   &sub.qos,
 		Ended: &sub.ended,
 	}
 }
@@ -596,7 +596,7 @@ type SubscriptionFixture struct {
 	S          *Session
 	Filter     string
 	Match      string
-	Qos        packets.QoS
+	QoS        packets.QoS
 	Shared     bool
 	Watermarks *Watermarks
 }
@@ -607,7 +607,7 @@ func (f SubscriptionFixture) Build() *Subscription {
 		s:          f.S,
 		filter:     f.Filter,
 		match:      f.Match,
-		qos:        f.Qos,
+		qos:        f.QoS,
 		shared:     f.Shared,
 		watermarks: f.Watermarks,
 	}

@@ -69,7 +69,7 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 // may hold a session's lock.
 func (b *Broker) Drop(e metrics.DroppedEvent) {
 	b.counters.CountDropped(e.Reason)
-	if log := b.journal.KvWriter(); log != nil && e.Reason == metrics.DropStoreAway {
+	if log := b.journal.KVWriter(); log != nil && e.Reason == metrics.DropStoreAway {
 		log.CountRefused()
 	}
 	if b.dropEvents == nil {

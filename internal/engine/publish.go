@@ -222,10 +222,10 @@ func (c *Conn) refusedPublish(sc *Batch, p *packets.Publish,
 		return connEnd{}, true
 	}
 	sc.endRun()
-	slot := AckSlot{ID: p.PacketID, Typ: packets.TypePubAck, code: code, reason: sc.reason}
+	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: code, reason: sc.reason}
 	sc.reason = ""
 	if p.QoS == 2 {
-		slot.Typ = packets.TypePubRec
+		slot.Type = packets.TypePubRec
 	}
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
@@ -300,9 +300,9 @@ func (c *Conn) acceptPublish(sc *Batch, p *packets.Publish) (connEnd, bool) {
 		return connEnd{}, true
 	}
 	sc.endRun()
-	slot := AckSlot{ID: id, Typ: packets.TypePubAck}
+	slot := AckSlot{ID: id, Type: packets.TypePubAck}
 	if qos == 2 {
-		slot.Typ = packets.TypePubRec
+		slot.Type = packets.TypePubRec
 	}
 	if sc.routed.leaseInDoubt || sc.leaseInDoubt {
 		return c.closeWithoutAck(sc, slot), false
@@ -326,10 +326,10 @@ func (c *Conn) closeWithoutAck(sc *Batch, slot AckSlot) connEnd {
 		p := new(AckResult)
 		slot.Pending = p
 		c.s.mu.Lock()
-		c.s.queue.Reserve(slot.ID, p) // until all recipients have the message or have refused it
+		c.s.queue.ReserveID(slot.ID, p) // until all recipients have the message or have refused it
 		c.s.mu.Unlock()
 		a.OnDone(func(packets.ReasonCode) { c.s.closeWithoutAck(slot) })
-	case slot.Typ == packets.TypePubRec:
+	case slot.Type == packets.TypePubRec:
 		c.s.mu.Lock()
 		c.s.queue.Release(slot.ID)
 		c.s.mu.Unlock()

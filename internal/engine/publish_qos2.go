@@ -132,7 +132,7 @@ func (s *Session) closeWithoutAck(slot AckSlot) {
 	p := slot.Pending
 	s.mu.Lock()
 	if token, _ := s.queue.Pending(slot.ID); token == any(p) {
-		s.queue.Unreserve(slot.ID)
+		s.queue.UnreserveID(slot.ID)
 	}
 	s.notifyIfQuiescent()
 	s.mu.Unlock()
@@ -200,7 +200,7 @@ func (s *Session) recordFirstDelivery(sc *Batch, e *core.Entry, filter string) b
 		return false // the will ended after RecordArrival
 	}
 	if e.Fresh = lasts; sc.routed.origin.Again != 0 && s.failedNodeMayHaveSent(e) {
-		e.Doubtful = e.QoS == 1
+		e.PossiblyDelivered = e.QoS == 1
 	}
 	return true
 }

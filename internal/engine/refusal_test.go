@@ -28,7 +28,7 @@ func withUnfinishedMessage(t *testing.T, version packets.Version) (c *Conn, sc *
 	sc.conn = c
 	first = new(Routed).Pending()
 	first.Add()
-	c.ackPublish(sc, AckSlot{ID: 1, Typ: packets.TypePubAck}, first)
+	c.ackPublish(sc, AckSlot{ID: 1, Type: packets.TypePubAck}, first)
 	return c, sc, first
 }
 
@@ -71,7 +71,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 					if tc.unfinished {
 						second.Add()
 					}
-					c.ackPublish(sc, AckSlot{ID: 2, Typ: tc.answer}, second)
+					c.ackPublish(sc, AckSlot{ID: 2, Type: tc.answer}, second)
 				}
 				var end connEnd
 				accepted := make(chan bool, 1)

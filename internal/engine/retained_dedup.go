@@ -91,7 +91,7 @@ func (w *retainedDedup) replaces(topic string, round uint64) {
 
 // awaits reports whether an ordinary message may still replace the retained message of a topic. The
 // caller holds w.mu.
-func (w *retainedDedup) awaits(topic string, rounds *routes.SyncRounds) bool {
+func (w *retainedDedup) awaits(topic string, rounds *routes.Rounds) bool {
 	return max(w.latest[topic], w.others) > rounds.LastRound()
 }
 
@@ -172,7 +172,7 @@ func (sub *Subscription) skipRetained(isNew bool) {
 // subscriber does not get it.
 func (b *Broker) skipSentAsRetained(sc *Batch, sub *Subscription) {
 	r := &sc.routed
-	qos := b.cfg.Compatibility.outgoing(sub.qos, r.Qos())
+	qos := b.cfg.Compatibility.outgoing(sub.qos, r.QoS())
 	if qos == 0 || sub.s == nil {
 		return
 	}

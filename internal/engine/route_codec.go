@@ -83,7 +83,7 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 
 // forwardFlags returns the flags that follow from r alone.
 func (r *Routed) forwardFlags() uint64 {
-	flags := uint64(r.Qos())
+	flags := uint64(r.QoS())
 	if r.packet.Retain {
 		flags |= record.FlagRetain
 	}

@@ -180,7 +180,7 @@ func (r *Routed) isFor(s *Session) bool {
 		// If so many nodes were lost since that the first losses are forgotten, for example one
 		// node that crashes again and again, the session may have been there. It must not miss the
 		// message, and knows whether it has had it.
-		return len(s.earlierFailovers) == fsm.LossesKept && r.failoverIndex < s.earlierFailovers[0]
+		return len(s.earlierFailovers) == fsm.MaxFailures && r.failoverIndex < s.earlierFailovers[0]
 	}
 	return r.wasOnFailedNode(s.earlierFailovers[:i])
 }
@@ -209,7 +209,7 @@ func (r *Routed) precedes(s *Session) bool {
 // hasExpired reports whether the message has expired on its way to this node [MQTT-3.3.2-5].
 func (r *Routed) hasExpired() bool { return r.expires != 0 && r.expires < r.nano }
 
-func (r *Routed) Qos() packets.QoS { return r.deliveryQoS.Or(r.packet.QoS) }
+func (r *Routed) QoS() packets.QoS { return r.deliveryQoS.Or(r.packet.QoS) }
 
 // Message returns the message in memory that outlives the packet.
 func (r *Routed) Message() *core.Message {
@@ -221,7 +221,7 @@ func (r *Routed) Message() *core.Message {
 			r.msg = core.NewMessage(r.packet, "", r.nano)
 			r.msg.Publisher = r.publisher
 		}
-		r.msg.ID, r.msg.QoS, r.msg.Expires = r.id, r.Qos(), r.expires
+		r.msg.ID, r.msg.QoS, r.msg.Expires = r.id, r.QoS(), r.expires
 		r.msg.Durability, r.msg.Origin = byte(r.durability), r.origin
 	}
 	return r.msg

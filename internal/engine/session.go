@@ -427,7 +427,7 @@ func (s *Session) version() packets.Version { return s.queue.Version() }
 // messages from the client. If a recipient's node were lost after that, before it has accepted such
 // a message, the heir would give it to the recipient a second time.
 func (s *Session) isQuiescent() bool {
-	return s.queue.Open() == 0 && s.queue.Lent() == 0 && (s.replays == nil || s.phase == PhaseEnded)
+	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && (s.replays == nil || s.phase == PhaseEnded)
 }
 
 // notifyIfQuiescent wakes the callers of awaitExchanges if the session is settled. The caller holds
@@ -497,7 +497,7 @@ func (s *Session) proposeEnd(held uint64) {
 // for which this node served it, 0 if there was none. A node that has claimed the client since
 // keeps its claim.
 func (n *Cluster) SessionEnded(id string, held uint64) {
-	sessionEnd{n, id, held, n.Term(), n.State().Owner(id)}.propose()
+	sessionEnd{n, id, held, n.Term(), n.State().Placement(id)}.propose()
 }
 
 // sessionEnd has the command that ends a session, and what was true when the session ended.
@@ -506,7 +506,7 @@ type sessionEnd struct {
 	clientID   string
 	held       uint64
 	membership uint64
-	owner      *fsm.Owner // may be nil
+	owner      *fsm.Placement // may be nil
 }
 
 // propose proposes the command. If the Replicator refuses it, the replicated log still has the
@@ -533,8 +533,8 @@ func (e sessionEnd) propose() {
 // isDue reports whether the command would have an effect, and the ClientID was neither claimed nor
 // inherited since the session ended. The caller holds the membership.
 func (e sessionEnd) isDue() bool {
-	o := e.n.State().Owner(e.clientID)
+	o := e.n.State().Placement(e.clientID)
 	return e.membership == e.n.Term() && e.owner != nil &&
 		o.IsReleasedBy(e.n.Name(), e.held) && o.Epoch == e.owner.Epoch &&
-		o.Since == e.owner.Since && o.Node == e.owner.Node
+		o.FailoverIndex == e.owner.FailoverIndex && o.Node == e.owner.Node
 }

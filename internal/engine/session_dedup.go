@@ -93,7 +93,7 @@ func (s *Session) isBelowWatermark(m *core.Message) bool {
 // get it from the one that takes it now.
 func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 	state := s.b.cluster.State()
-	return state.WasInherited(s.clientID) || (e.Share != "" && state.HasLosses())
+	return state.WasFailedOver(s.clientID) || (e.Share != "" && state.HasFailures())
 }
 
 // wasSeen reports whether an adopted session has already had a message, either from the lost

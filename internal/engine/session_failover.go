@@ -21,35 +21,35 @@ func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
 	s := b.newSession(in.ClientID)
 	s.enter(PhaseRestoring)
 	s.forgetEarlierDeliveries()
-	s.expiry, s.epoch, s.failoverIndex = in.Kept.Expiry, in.Owner.Epoch, in.Owner.Since
-	if in.Owner.Node != "" && s.epoch > in.Owner.Settled {
+	s.expiry, s.epoch, s.failoverIndex = in.Stored.Expiry, in.Placement.Epoch, in.Placement.FailoverIndex
+	if in.Placement.Node != "" && s.epoch > in.Placement.MovedEpoch {
 		s.epoch-- // the client is just connecting, and has got nothing with its last claim
 	}
-	if in.Owner.Creator.Known {
-		s.setCreator(in.Owner.Creator)
+	if in.Placement.Creator.Known {
+		s.setCreator(in.Placement.Creator)
 	} else {
-		s.setCreator(in.Kept.Creator)
+		s.setCreator(in.Stored.Creator)
 	}
-	s.fence, s.earlierFailovers = FenceOf(&in.Owner), in.Owner.Earlier
+	s.fence, s.earlierFailovers = FenceOf(&in.Placement), in.Placement.EarlierFailovers
 	s.disconnectedAt = b.Now()
-	if in.Kept.Away != 0 {
-		s.disconnectedAt = time.Unix(in.Kept.Away, 0)
+	if in.Stored.DisconnectedAt != 0 {
+		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0)
 	}
-	for _, e := range in.Kept.Entries {
+	for _, e := range in.Stored.Entries {
 		if e.State != core.Done && !in.IsForOthers(&e) {
-			e.Doubtful = e.Doubtful || (e.State == core.Queued && e.Seq <= in.Kept.Doubt)
+			e.PossiblyDelivered = e.PossiblyDelivered || (e.State == core.Queued && e.Seq <= in.Stored.MaybeSentUpTo)
 			s.queue.Resume(e)
 			s.markSeen(&e)
 			s.raiseWatermark(&e)
 		}
 	}
-	s.queue.Skip(max(in.Kept.Top, in.Kept.Noted))
-	b.cluster.State().TakeUnnoted(in)
-	s.Rewrite = len(in.Unnoted()) > 0
-	for id := range in.Kept.Received {
+	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
+	b.cluster.State().TakeUnrecorded(in)
+	s.Rewrite = len(in.Unrecorded()) > 0
+	for id := range in.Stored.Received {
 		s.queue.ResumeReceived(id)
 	}
-	for filter, record := range in.Kept.Subscriptions {
+	for filter, record := range in.Stored.Subscriptions {
 		sub, err := b.readSubscription(codec.NewReader(record))
 		if err != nil {
 			b.log.Error("cannot restore a subscription after the loss of its node",
@@ -93,18 +93,18 @@ func (s *Session) FinishRestore() {
 		}
 	}
 	s.startExpiry(max(0, s.remainingExpiry()))
-	if o := s.b.cluster.State().Owner(s.clientID); o != nil && o.Node != "" && o.Epoch > o.Settled {
+	if o := s.b.cluster.State().Placement(s.clientID); o != nil && o.Node != "" && o.Epoch > o.MovedEpoch {
 		s.deferExpiry() // the client has been connecting since before the session was here
 	}
 }
 
 // FailoverSession is a session that this node has inherited.
-type FailoverSession = fsm.Inherited
+type FailoverSession = fsm.FailoverSession
 
 // RestoreFromColdStart is restoreSession for a session of an earlier cluster.
 func (n *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
-	settled := in.Kept.ForgetExchanges()
-	in.Kept.ForgetConnections()
+	settled := in.Stored.ForgetExchanges()
+	in.Stored.ForgetConnections()
 	s := n.RestoreSession(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,10 +130,10 @@ func (n *Cluster) putRestored(old, s *Session) {
 // IsCurrent reports whether this node is still the home of a session and has its latest state, so
 // that the session need not be read.
 func (n *Cluster) IsCurrent(s *Session) bool {
-	o := n.State().Owner(s.clientID)
+	o := n.State().Placement(s.clientID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return o != nil && o.Home == n.Name() && FenceOf(o) == s.fence && s.phase.lives()
+	return o != nil && o.Owner == n.Name() && FenceOf(o) == s.fence && s.phase.lives()
 }
 
 // forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this
@@ -174,7 +174,7 @@ func (n *Cluster) isStray(s *Session) bool {
 	s.mu.Lock()
 	arrives := s.phase.arrives()
 	s.mu.Unlock()
-	return !arrives && !n.State().IsHome(n.Name(), s.clientID)
+	return !arrives && !n.State().IsOwner(n.Name(), s.clientID)
 }
 
 // disown records that another node has the session, so that this node no longer stores its

@@ -29,10 +29,10 @@ var ErrSessionBusy = errors.New("shoal: the session is changing, or is at anothe
 // ErrRetryMove makes the new node begin the move of a session again.
 var ErrRetryMove = errors.New("shoal: the move of the session must begin again")
 
-// Fence ends the connection of a client that has connected to another node. If there is none, the
+// FenceClient ends the connection of a client that has connected to another node. If there is none, the
 // session must not expire before that node can fetch it. fence is called on Apply's goroutine.
 // cleanStart tells the will whether the session ends.
-func (n *Cluster) Fence(id string, cleanStart bool) {
+func (n *Cluster) FenceClient(id string, cleanStart bool) {
 	s := n.b.sessions.Get(id)
 	if s == nil || !n.IsUp() {
 		return
@@ -59,8 +59,8 @@ func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 	return subs
 }
 
-// Offer returns the answer to CallOffer.
-func (s *Session) Offer() ([]byte, error) {
+// EncodeOffer returns the answer to CallOffer.
+func (s *Session) EncodeOffer() ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
@@ -87,8 +87,8 @@ func (s *Session) BeginTransfer() error {
 	return nil
 }
 
-// Last returns the number of the last entry.
-func (s *Session) Last() uint64 {
+// LastSeq returns the number of the last entry.
+func (s *Session) LastSeq() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queue.Last()
@@ -98,12 +98,12 @@ func (s *Session) Last() uint64 {
 // session gets of one message with WithDeliveryPerSubscription. The next home would drop all
 // copies that it has collected.
 func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, error) {
-	before := s.Last()
+	before := s.LastSeq()
 	b, err := s.encodeTransfer(step, kept)
 	if err != nil || !s.b.cfg.PerSubscription {
 		return b, err
 	}
-	after := s.Last()
+	after := s.LastSeq()
 	err = s.b.cluster.Routing().Wait(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -198,7 +198,7 @@ func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subsc
 // ErrRetryMove if this node has become the heir. The session must not have subscriptions yet.
 func (n *Cluster) putArriving(s *Session) error {
 	old := n.b.sessions.Get(s.clientID) // before the check, so that it is not the inherited one
-	if n.State().IsHome(n.Name(), s.clientID) {
+	if n.State().IsOwner(n.Name(), s.clientID) {
 		return ErrRetryMove
 	}
 	if old != nil { // from an earlier move
@@ -206,7 +206,7 @@ func (n *Cluster) putArriving(s *Session) error {
 	}
 	s.countInQuota()
 	// If the inheritance has begun meanwhile, it has not seen s. Then s must collect nothing.
-	if !n.b.sessions.putAfter(old, s) || n.State().IsHome(n.Name(), s.clientID) {
+	if !n.b.sessions.putAfter(old, s) || n.State().IsOwner(n.Name(), s.clientID) {
 		return ErrRetryMove
 	}
 	s.forgetEarlierDeliveries()
@@ -241,7 +241,7 @@ func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	for _, e := range entries {
 		had[e.Msg.ID] = struct{}{}
 		// If the last home is lost before the sender has its answer, another member gets a copy.
-		e.Handed = e.Handed || (e.Share != "" && e.QoS == 2)
+		e.Redelivered = e.Redelivered || (e.Share != "" && e.QoS == 2)
 		s.queue.Resume(e)
 	}
 	s.queue.Skip(whole.Uint())
@@ -313,7 +313,7 @@ func (s *Session) endMissing() {
 			s.b.journal.EntryEnded(s, &core.Entry{Seq: numbers[0]})
 		}
 	}
-	s.queue.Kept(func(e *core.Entry) {
+	s.queue.EachStored(func(e *core.Entry) {
 		endBefore(e.Seq)
 		if len(numbers) > 0 && numbers[0] == e.Seq {
 			numbers = numbers[1:]
@@ -322,9 +322,9 @@ func (s *Session) endMissing() {
 	endBefore(math.MaxUint64)
 }
 
-// Discard deletes a session that could not be moved here. The cluster is not told, since the
+// DiscardFetched deletes a session that could not be moved here. The cluster is not told, since the
 // session is still at its home.
-func (n *Cluster) Discard(s *Session) {
+func (n *Cluster) DiscardFetched(s *Session) {
 	if s != nil {
 		s.EndMove(packets.Success) // the home has everything that arrived here
 		s.Abandon()
@@ -335,7 +335,7 @@ func (n *Cluster) Discard(s *Session) {
 // is about to get one: a later CONNECT has brought it here, or this node has inherited it from
 // its home.
 func (n *Cluster) DiscardUnlessNewer(s *Session) {
-	if n.b.sessions.Get(s.clientID) == s && !n.State().IsHome(n.Name(), s.clientID) {
-		n.Discard(s)
+	if n.b.sessions.Get(s.clientID) == s && !n.State().IsOwner(n.Name(), s.clientID) {
+		n.DiscardFetched(s)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// SessionStore stores the sessions that outlive their connections. A broker has exactly one:
+// Store stores the sessions that outlive their connections. A broker has exactly one:
 //
 //   - localStore uses the Storage of a broker without a cluster.
 //   - replication uses the replicated log, which all nodes of the cluster have.
@@ -18,7 +18,7 @@ import (
 //
 // Changes are recorded under the session's lock, in order, and without waiting. A caller that
 // must know that its change is stored waits for everything that was recorded before.
-type SessionStore interface {
+type Store interface {
 	sessionSteps
 
 	// the Session Expiry Interval has changed, or the client has connected or disconnected
@@ -51,15 +51,15 @@ type SessionStore interface {
 	// AwaitTaker makes a message that is handed on within a shared group wait until the member
 	// that has taken it is stored, also while the store fails.
 	AwaitTaker(r *Routed)
-	// KvWriter returns the log that writes to a Storage, or nil if there is no Storage.
-	KvWriter() *kv.Writer
+	// KVWriter returns the log that writes to a Storage, or nil if there is no Storage.
+	KVWriter() *kv.Writer
 }
 
-// journal is the broker's SessionStore. Code that handles sessions does not know which one it is.
+// journal is the broker's Store. Code that handles sessions does not know which one it is.
 //
 // Its users limit how much gathers in it. Connections are not read while more than MaxPendingBytes
 // bytes wait (admit), and the program reserves room for the messages that it publishes (enter).
-type journal struct{ SessionStore }
+type journal struct{ Store }
 
 // later calls fn when everything recorded so far has the durability d, or has failed. It treats
 // DurabilityMemory as DurabilityQuorum. fn is never called before later returns, so the caller
@@ -73,7 +73,7 @@ func (j *journal) flush(ctx context.Context, d ack.Durability) error {
 	return ack.Await(ctx, func(a *ack.Pending) { j.Await(a, d) })
 }
 
-// sessionSteps is the part of a SessionStore that decides what must be stored before the protocol
+// sessionSteps is the part of a Store that decides what must be stored before the protocol
 // may continue. The stores differ in what they know after a crash, so each needs other steps.
 type sessionSteps interface {
 	// Created prepares a new session, before anything else refers to it.
@@ -122,40 +122,40 @@ type sessionSteps interface {
 // steps returns the steps of the store. j may be nil.
 func (j *journal) steps() sessionSteps {
 	if j == nil {
-		return NoSteps{}
+		return NoStoreSteps{}
 	}
-	return j.SessionStore
+	return j.Store
 }
 
-// NoSteps does nothing. A store embeds it, and implements the steps that it needs.
-type NoSteps struct{}
+// NoStoreSteps does nothing. A store embeds it, and implements the steps that it needs.
+type NoStoreSteps struct{}
 
-func (NoSteps) Created(*Session) {}
+func (NoStoreSteps) Created(*Session) {}
 
-func (NoSteps) StoreNew(context.Context, *Session, uint64, uint32, bool) error { return nil }
+func (NoStoreSteps) StoreNew(context.Context, *Session, uint64, uint32, bool) error { return nil }
 
-func (NoSteps) StoreConnected(context.Context, *Session) {}
+func (NoStoreSteps) StoreConnected(context.Context, *Session) {}
 
-func (NoSteps) StoreWill(context.Context, *Session, uint32, *Will, ack.Durability) {}
+func (NoStoreSteps) StoreWill(context.Context, *Session, uint32, *Will, ack.Durability) {}
 
-func (NoSteps) Attached(*Session) {}
+func (NoStoreSteps) Attached(*Session) {}
 
-func (NoSteps) FirstShare(*Session) {}
+func (NoStoreSteps) FirstShare(*Session) {}
 
-func (NoSteps) HasSequences() bool { return false }
+func (NoStoreSteps) HasSequences() bool { return false }
 
-func (NoSteps) RefusesEntry(*Session, *Batch, *core.Entry) bool { return false }
+func (NoStoreSteps) RefusesEntry(*Session, *Batch, *core.Entry) bool { return false }
 
-func (NoSteps) BeginExchange(*Session) bool { return false }
+func (NoStoreSteps) BeginExchange(*Session) bool { return false }
 
-func (NoSteps) EndExchange() {}
+func (NoStoreSteps) EndExchange() {}
 
-func (NoSteps) AcksWhenStored(*Session, AckSlot) bool { return false }
+func (NoStoreSteps) AcksWhenStored(*Session, AckSlot) bool { return false }
 
-func (NoSteps) ReleasedAgain(*Session, uint16) {}
+func (NoStoreSteps) ReleasedAgain(*Session, uint16) {}
 
-func (NoSteps) AwaitForgotten(context.Context) {}
+func (NoStoreSteps) AwaitForgotten(context.Context) {}
 
-func (NoSteps) Drop(*Session) {}
+func (NoStoreSteps) Drop(*Session) {}
 
-func (NoSteps) Restored(*Session, bool) {}
+func (NoStoreSteps) Restored(*Session, bool) {}

@@ -34,17 +34,17 @@ var errCannotStoreSubscription = &errs.Error{
 	Reason:     "the broker's store fails, and the subscription would have to be kept; subscribe again later",
 }
 
-// KvWriter returns the log with which the journal writes to a store, nil if there is no store.
-func (j *journal) KvWriter() *kv.Writer {
+// KVWriter returns the log with which the journal writes to a store, nil if there is no store.
+func (j *journal) KVWriter() *kv.Writer {
 	if j == nil {
 		return nil
 	}
-	return j.SessionStore.KvWriter()
+	return j.Store.KVWriter()
 }
 
 // cannotStore reports whether the store fails and the message in sc.r must be stored.
 func (b *Broker) cannotStore(sc *Batch) bool {
-	log := b.journal.KvWriter()
+	log := b.journal.KVWriter()
 	if log == nil || !log.Refuses() {
 		return false
 	}
@@ -54,7 +54,7 @@ func (b *Broker) cannotStore(sc *Batch) bool {
 		return true
 	case r.packet.QoS == 2 && r.from != nil && r.from.checkPersistent(): // its packet identifier must be stored
 		return true
-	case r.Qos() == 0:
+	case r.QoS() == 0:
 		return false
 	}
 	sc.match()
@@ -124,7 +124,7 @@ func (c *Conn) joinSequence(sc *Batch) (connEnd, bool) {
 		return end, ok
 	}
 	// After a long pause, this node may have forgotten that the series is broken, but not others.
-	paused := c.sequence.number != 0 && sc.nano-c.sequence.used >= int64(series.KeptFor)
+	paused := c.sequence.number != 0 && sc.nano-c.sequence.used >= int64(series.Retention)
 	id := series.ID{Origin: sc.routed.id.Origin, Number: c.sequence.number}
 	if paused || c.b.cluster.failedSequences.Has(id) {
 		sc.Flush()

@@ -14,11 +14,11 @@ import (
 // localStore stores the sessions of a broker without a cluster in its Storage. durable.go describes
 // the records.
 type localStore struct {
-	NoSteps
+	NoStoreSteps
 	log *kv.Writer
 }
 
-var _ SessionStore = (*localStore)(nil)
+var _ Store = (*localStore)(nil)
 
 func (o *localStore) Meta(s *Session) {
 	o.log.Write(kv.Op{
@@ -87,7 +87,7 @@ func (o *localStore) EndExchange() { o.log.EndAtomic() }
 
 func (o *localStore) AwaitTaker(r *Routed) { o.AwaitDespiteFailure(r.Pending(), r.durability) }
 
-func (o *localStore) KvWriter() *kv.Writer { return o.log }
+func (o *localStore) KVWriter() *kv.Writer { return o.log }
 
 func (o *localStore) Replace(s *Session) {
 	ops := append([]kv.Op{{Space: SessionSpace(s.clientID)}}, s.wholeOps()...)

@@ -66,7 +66,7 @@ func (s *Session) wholeOps() (ops []kv.Op) {
 	for _, sub := range s.subs {
 		ops = append(ops, SubscriptionOp(s.clientID, sub))
 	}
-	s.queue.Kept(func(e *core.Entry) {
+	s.queue.EachStored(func(e *core.Entry) {
 		if !s.stores(e) {
 			return
 		}
@@ -256,7 +256,7 @@ func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {
 		if r.Err() != nil {
 			return r.Err()
 		}
-		l.Session.Expiry, l.Session.Away = expiry, away
+		l.Session.Expiry, l.Session.DisconnectedAt = expiry, away
 		l.Session.Creator = fsm.ReadLastCreator(r)
 		if r.More() { // the first format has no epoch
 			l.Session.Epoch = r.Uint()

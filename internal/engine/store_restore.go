@@ -180,8 +180,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	var changed []kv.Op
 	for i := range entries {
 		e := &entries[i]
-		if wasConnected && e.State == core.Queued && !e.Doubtful {
-			e.Doubtful = true
+		if wasConnected && e.State == core.Queued && !e.PossiblyDelivered {
+			e.PossiblyDelivered = true
 			changed = append(changed, EntryOp(s.clientID, e))
 		}
 		s.queue.Resume(*e)

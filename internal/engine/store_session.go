@@ -216,7 +216,7 @@ func (s *Session) SetChanges(changes any) { s.changes = changes }
 
 // Meta returns what the replicated log records about the session itself. The caller holds s.mu.
 func (s *Session) Meta() *fsm.Meta {
-	return &fsm.Meta{Expiry: s.expiry, Away: s.disconnectedUnix(), Creator: s.creator}
+	return &fsm.Meta{Expiry: s.expiry, DisconnectedAt: s.disconnectedUnix(), Creator: s.creator}
 }
 
 // NeedsStoring reports whether this node is responsible for storing the session. The caller holds
@@ -226,7 +226,7 @@ func (s *Session) NeedsStoring() bool { return s.durable && s.phase.lives() || s
 // AsChanges returns the complete session as changes of an empty one.
 func (s *Session) AsChanges() fsm.Changes {
 	c := fsm.Changes{Forget: true, Subscriptions: s.EncodedSubscriptions()}
-	s.queue.Kept(func(e *core.Entry) {
+	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) {
 			c.Entries = append(c.Entries, *e)
 		}

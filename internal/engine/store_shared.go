@@ -23,7 +23,7 @@ func (s *Session) WriteWhole() {
 // WriteRestored stores that the adoption of the session has ended. For rewrite, see PhaseData. The
 // caller holds s.mu.
 func (s *Session) WriteRestored(rewrite bool) {
-	s.queue.Entries(func(e *core.Entry) { rewrite = rewrite || e.Doubtful })
+	s.queue.Entries(func(e *core.Entry) { rewrite = rewrite || e.PossiblyDelivered })
 	if rewrite {
 		// This also stores, for the next heir, which messages are doubtful, and what the notes
 		// added. The next heir must not find a later time of disconnection without that.
@@ -50,17 +50,17 @@ func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
 }
 
 // TakeFence sets the Fence of the session from the replicated state. The caller holds s.mu.
-func (s *Session) TakeFence() { s.fence = FenceOf(s.b.cluster.State().Owner(s.clientID)) }
+func (s *Session) TakeFence() { s.fence = FenceOf(s.b.cluster.State().Placement(s.clientID)) }
 
 // BeginNumbers makes the numbers of a new session's entries greater than those of the client's
 // last session here. The replicated log may hear of the end of that session late, or never if this
 // node is lost. Its notes would then count for new entries with the same numbers; see
-// fsm.Session.Noted.
+// fsm.Session.Recorded.
 func (s *Session) BeginNumbers() {
 	n := s.b.cluster
 	s.queue.BeginAfter(n.lastNumber.Load())
-	if in := n.State().Kept(n.Name(), s.clientID); in != nil {
-		s.queue.BeginAfter(in.Kept.Noted) // the last session may have been only in the store
+	if in := n.State().Stored(n.Name(), s.clientID); in != nil {
+		s.queue.BeginAfter(in.Stored.Recorded) // the last session may have been only in the store
 	}
 }
 
@@ -86,11 +86,11 @@ func (s *Session) BeginMove() (collected bool) {
 
 // MoveIn writes a session to the shared store whose home is now this node. o is its present
 // owner, and epoch that of the move.
-func (s *Session) MoveIn(o *fsm.Owner, epoch uint64) {
+func (s *Session) MoveIn(o *fsm.Placement, epoch uint64) {
 	s.mu.Lock()
 	m := s.move
 	s.move = nil
-	if m == nil || o == nil || o.Settled != epoch || !s.enter(PhaseOwned) {
+	if m == nil || o == nil || o.MovedEpoch != epoch || !s.enter(PhaseOwned) {
 		s.mu.Unlock()
 		if m != nil {
 			for _, a := range m.end() {
@@ -128,11 +128,11 @@ func (s *Session) HoldGroupMessages() {
 // FenceOf returns the Fence with which the home of a session writes to the shared store. The
 // Fence grows with every move, because each has a new epoch, and with every loss of a home. o may
 // be nil.
-func FenceOf(o *fsm.Owner) kv.Fence {
+func FenceOf(o *fsm.Placement) kv.Fence {
 	if o == nil {
 		return kv.Fence{}
 	}
-	return kv.Fence{Epoch: o.Settled, Step: o.Since}
+	return kv.Fence{Epoch: o.MovedEpoch, Step: o.FailoverIndex}
 }
 
 // PendingMove is the move of a session to this node, from its arrival until the session is in the
@@ -180,12 +180,12 @@ func (s *Session) EndMove(code packets.ReasonCode) {
 
 // DedupRecordFor returns the note for an entry, nil if it needs none. The caller holds s.mu.
 func (s *Session) DedupRecordFor(e *core.Entry) []byte {
-	return fsm.NoteHad(s.clientID, s.fence.Epoch, s.fence.Step, e)
+	return fsm.RecordDelivered(s.clientID, s.fence.Epoch, s.fence.Step, e)
 }
 
 // dedupRecords returns the notes for all entries that are in the store. The caller holds s.mu.
 func (s *Session) dedupRecords() (notes []byte) {
-	s.queue.Kept(func(e *core.Entry) {
+	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) {
 			notes = append(notes, s.DedupRecordFor(e)...)
 		}
@@ -199,12 +199,12 @@ func (s *Session) dedupRecords() (notes []byte) {
 //
 //   - Messages of shared groups. If this node were lost, the group would get the message twice. If
 //     the next home were lost, this node would still say that the group has it.
-//   - Inherited messages that count as agreed on this node alone; see fsm.State.TakeUnnoted. The
+//   - Inherited messages that count as agreed on this node alone; see fsm.State.TakeUnrecorded. The
 //     next home would give the session a repetition as well.
 func (s *Session) HasUnrecorded() (has bool) {
 	n, noted := s.b.cluster, uint64(0)
-	if in := n.State().Kept(n.Name(), s.clientID); in != nil {
-		noted = in.Kept.Noted
+	if in := n.State().Stored(n.Name(), s.clientID); in != nil {
+		noted = in.Stored.Recorded
 	}
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
 	s.mu.Lock()
@@ -222,7 +222,7 @@ func (s *Session) HasUnrecorded() (has bool) {
 // DedupRecordForRelease returns the note that the client may now use a packet identifier for another message.
 // The caller holds s.mu.
 func (s *Session) DedupRecordForRelease(packetID uint16) []byte {
-	return fsm.NoteOver(s.clientID, packetID, s.b.cluster.Clock().Next())
+	return fsm.RecordReleased(s.clientID, packetID, s.b.cluster.Clock().Next())
 }
 
 // recordLastNumber records the numbers that a session has used. The caller holds s.mu.

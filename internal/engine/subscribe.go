@@ -190,7 +190,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 			return nil, false, err
 		}
 	}
-	if log := c.b.journal.KvWriter(); log != nil && log.Refuses() && c.s.checkPersistent() {
+	if log := c.b.journal.KVWriter(); log != nil && log.Refuses() && c.s.checkPersistent() {
 		return nil, false, errCannotStoreSubscription
 	}
 	if c.bridge && !sub.shared {

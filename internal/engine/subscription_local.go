@@ -120,7 +120,7 @@ func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, re
 // acceptOverfull reports whether a full queue accepts one more message whose publisher is slowed down.
 // The caller holds l.mu.
 func (l *LocalSubscription) acceptOverfull(r *Routed, cost int) bool {
-	if l.b.limits.Load().WhenFull != QueueWait || r.Qos() == 0 {
+	if l.b.limits.Load().WhenFull != QueueWait || r.QoS() == 0 {
 		return false
 	}
 	delay, getsOn := l.progress.Delay(max(1, len(l.queue)+1-l.opts.Buffer), r.nano)
@@ -133,7 +133,6 @@ func (l *LocalSubscription) acceptOverfull(r *Routed, cost int) bool {
 
 // Next waits for the next message. After Close it returns the remaining ones, and then ErrClosed.
 func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
-
 	for {
 		if m, ok := l.nextRetained(); ok {
 			if l.b.intercept("", m) {
@@ -186,7 +185,6 @@ func (o *SubscribeOptions) Complete() error {
 
 // Close ends the subscription. It may be called more than once.
 func (l *LocalSubscription) Close() error {
-
 	l.mu.Lock()
 	if l.closed {
 		l.mu.Unlock()

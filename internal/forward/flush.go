@@ -97,7 +97,7 @@ func (n *Forwarder) flushFrom(ctx context.Context, node string) error {
 // askFlush asks another node to send everything that it has routed to this one. The result is that
 // of flushTo.
 func (n *Forwarder) askFlush(ctx context.Context, node string) (last BatchID, err error) {
-	b, err := n.CallWhile(ctx, node, codec.AppendUint(membership.NewRequest(membership.CallFlush), n.State().Step()),
+	b, err := n.CallWhile(ctx, node, codec.AppendUint(membership.NewRequest(membership.CallFlush), n.State().MembershipIndex()),
 		func() bool { return n.IsMember(node) })
 	if err != nil {
 		return last, err

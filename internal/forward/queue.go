@@ -229,8 +229,8 @@ func (p *Queue) isIdle() bool {
 
 // Send appends the message to the next batch for the node.
 func (p *Queue) Send(sc *engine.Batch, groups []string) {
-	r := &*sc.Internals().Routed
-	qos := r.Qos()
+	r := sc.Routed()
+	qos := r.QoS()
 	p.mu.Lock()
 	// Messages that may wait long for the receiver's store are sent in batches of their own, so
 	// that other messages do not wait with them.

@@ -45,8 +45,8 @@ type Rerouting struct {
 
 // ReturnedBatch is a batch that a lost node has not accepted.
 type ReturnedBatch struct {
-	From *Queue
-	O    *OutgoingBatch
+	From  *Queue
+	Batch *OutgoingBatch
 }
 
 // reroutePause is how long messages for a node that has restarted wait until the link to it is
@@ -121,7 +121,7 @@ func (r *Rerouting) run() {
 		r.returned = nil
 		r.mu.Unlock()
 		for i := range list {
-			r.n.redeliverGroups(list[i].O) // messages for shared groups go to other members
+			r.n.redeliverGroups(list[i].Batch) // messages for shared groups go to other members
 		}
 		r.changing.Lock()
 		if r.interrupt(list) {
@@ -142,7 +142,7 @@ func (r *Rerouting) run() {
 		r.changing.Unlock()
 		d.finish()
 		for i := range list {
-			list[i].From.finish(list[i].O)
+			list[i].From.finish(list[i].Batch)
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (p *Queue) returnUnsent() {
 	defer p.mu.Unlock()
 	p.endBatch()
 	p.full = slices.DeleteFunc(p.full, func(o *OutgoingBatch) bool {
-		if !p.n.State().IsLostSince(p.node, o.routedIndex) {
+		if !p.n.State().HasFailedSince(p.node, o.routedIndex) {
 			return false
 		}
 		p.n.rerouting.add(p, o)
@@ -260,7 +260,7 @@ const maxReroutedBytes = 256 << 10
 // n.rerouting.steps.
 func (d *distribution) distribute(list []ReturnedBatch) {
 	for i := range list {
-		d.read(list[i].From, list[i].O)
+		d.read(list[i].From, list[i].Batch)
 	}
 	slices.SortStableFunc(d.messages, func(a, b returnedRecord) int {
 		return cmp.Compare(a.number, b.number)
@@ -277,7 +277,7 @@ func (d *distribution) distribute(list []ReturnedBatch) {
 
 // read finds the messages of a batch, and their heirs.
 func (d *distribution) read(from *Queue, o *OutgoingBatch) {
-	heirs, lost := d.n.State().HeirsOf(from.node, o.routedIndex)
+	heirs, lost := d.n.State().SuccessorsOf(from.node, o.routedIndex)
 	_, rd, err := OpenBatch(o.buf)
 	switch {
 	case d.n.Context().Err() != nil || err != nil: // this node has encoded it, so it is valid
@@ -337,7 +337,7 @@ func (d *distribution) toSuccessors(sc *engine.Batch, m *returnedRecord) {
 	if f.FailoverIndex != 0 {
 		sessions.FailoverIndex, sessions.SentAt = f.FailoverIndex, f.SentAt
 	}
-	r := &*sc.Internals().Routed
+	r := sc.Routed()
 	r.BeginReturned(&f, sessions, broken, sc.Nano())
 	for range len(m.successors) - 1 {
 		m.wait.Add()
@@ -391,7 +391,7 @@ func (n *Forwarder) redeliverGroups(o *OutgoingBatch) {
 	}
 	for i := range picks {
 		for _, g := range picks[i].Groups {
-			e := core.Entry{Msg: picks[i].Msg, QoS: picks[i].Msg.QoS, Share: g, Doubtful: true}
+			e := core.Entry{Msg: picks[i].Msg, QoS: picks[i].Msg.QoS, Share: g, PossiblyDelivered: true}
 			if has(e.Msg.Publisher, picks[i].Origin, dedup.GroupOf(g)) {
 				continue // a member with a persistent session has it from the lost node
 			}

@@ -45,7 +45,7 @@ type holder struct {
 // Add records that one more batch has the message in r. It returns nil for messages that are not
 // remembered.
 func (u *Unacked) Add(r *engine.Routed) *UnackedMessage {
-	if r.Qos() < 2 || r.Origin() != nil || r.GroupsOnly() {
+	if r.QoS() < 2 || r.Origin() != nil || r.GroupsOnly() {
 		return nil
 	}
 	id := r.ID()

@@ -16,8 +16,8 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 	for d.next() {
 		c := &d.changes
 		o := s.owners[c.ClientID]
-		if o != nil && o.Home == node && c.Epoch >= o.Settled &&
-			(!afterMove || c.Epoch == o.Settled) {
+		if o != nil && o.Owner == node && c.Epoch >= o.MovedEpoch &&
+			(!afterMove || c.Epoch == o.MovedEpoch) {
 			s.change(o, c)
 		}
 	}
@@ -25,7 +25,7 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 }
 
 // change applies the Changes of a session at its home. The caller holds s.mu.
-func (s *State) change(o *Owner, c *Changes) {
+func (s *State) change(o *Placement, c *Changes) {
 	id := c.ClientID
 	if c.Over != 0 {
 		delete(s.kept, id)
@@ -36,7 +36,7 @@ func (s *State) change(o *Owner, c *Changes) {
 		if old := s.kept[id]; old != nil {
 			delete(s.kept, id)
 			k := s.keep(id)
-			k.Noted, k.claimed = old.Noted, old.claimed
+			k.Recorded, k.claimed = old.Recorded, old.claimed
 		}
 	}
 	k := s.changeable(id)
@@ -54,7 +54,7 @@ func (s *State) change(o *Owner, c *Changes) {
 	k.progress(c)
 	for packetID, i := range c.Received {
 		k.SetReceived(packetID, i.Taken)
-		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Moment)
+		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
 	}
 	if !o.Creator.Known && k.Creator.Known { // the session comes from a store
 		now := *o
@@ -67,10 +67,10 @@ func (s *State) change(o *Owner, c *Changes) {
 func (k *Session) apply(c *Changes) {
 	if m := c.Meta; m != nil {
 		k.Expiry = m.Expiry
-		if m.Away == 0 {
-			k.claimed, k.Away = max(k.claimed, c.Epoch), 0
+		if m.DisconnectedAt == 0 {
+			k.claimed, k.DisconnectedAt = max(k.claimed, c.Epoch), 0
 		} else if c.Epoch >= k.claimed { // otherwise the client has connected again since
-			k.claimed, k.Away = 0, m.Away
+			k.claimed, k.DisconnectedAt = 0, m.DisconnectedAt
 		}
 		if m.Creator.Known || !k.Creator.Known {
 			k.Creator = m.Creator

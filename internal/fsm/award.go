@@ -18,15 +18,15 @@ import (
 // long names do not make the awards large.
 type Digest [16]byte
 
-// Award says which entry may send a message.
-type Award struct {
+// DeliveryLock says which entry may send a message.
+type DeliveryLock struct {
 	Message Digest // the ID of the message, and the group
 	Holder  Digest // the ClientID, and the number of the entry
 }
 
-// AwardFor returns the Award that an entry of a client's session needs.
-func AwardFor(clientID string, e *session.Entry) Award {
-	return Award{MessageOf(e), digest(codec.AppendUint(nil, e.Seq), clientID)}
+// LockFor returns the Award that an entry of a client's session needs.
+func LockFor(clientID string, e *session.Entry) DeliveryLock {
+	return DeliveryLock{MessageOf(e), digest(codec.AppendUint(nil, e.Seq), clientID)}
 }
 
 // MessageOf returns the Award.Message of an entry.
@@ -42,8 +42,8 @@ func digest(numbers []byte, name string) Digest {
 
 // The awards are counted in rounds. The State has the awards of the last roundsKept rounds.
 const (
-	AwardsPerRound = 1 << 14
-	roundsKept     = 4
+	LocksPerRound = 1 << 14
+	roundsKept    = 4
 )
 
 // awards are the awards by their messages.
@@ -57,45 +57,45 @@ type granted struct {
 	round  uint64
 }
 
-// BidCommand returns the command with which the home of a session asks for awards. o is the
+// AcquireLocksCommand returns the command with which the home of a session asks for awards. o is the
 // session's Owner. The command has no effect if the session has moved or was inherited since.
-func BidCommand(clientID string, o *Owner, list []Award) []byte {
+func AcquireLocksCommand(clientID string, o *Placement, list []DeliveryLock) []byte {
 	b := codec.AppendString(command(kindBid), clientID)
-	return appendAwards(codec.AppendUint(codec.AppendUint(b, o.Settled), o.Since), list)
+	return appendAwards(codec.AppendUint(codec.AppendUint(b, o.MovedEpoch), o.FailoverIndex), list)
 }
 
-// ForfeitCommand returns the command that ends awards. It leaves those of other holders alone.
-func ForfeitCommand(list []Award) []byte { return appendAwards(command(kindForfeit), list) }
+// ReleaseLocksCommand returns the command that ends awards. It leaves those of other holders alone.
+func ReleaseLocksCommand(list []DeliveryLock) []byte { return appendAwards(command(kindForfeit), list) }
 
-// AwardCommand returns the command that restores an Award from a shared store. encoded is the
+// RestoreLockCommand returns the command that restores an Award from a shared store. encoded is the
 // result of Award.Append.
-func AwardCommand(encoded []byte) []byte { return append(command(kindAward), encoded...) }
+func RestoreLockCommand(encoded []byte) []byte { return append(command(kindAward), encoded...) }
 
 // Append appends the encoded Award.
-func (a Award) Append(b []byte) []byte {
+func (a DeliveryLock) Append(b []byte) []byte {
 	return codec.AppendBytes(codec.AppendBytes(b, a.Message[:]), a.Holder[:])
 }
 
-// ReadAward reads what Award.Append wrote.
-func ReadAward(r *codec.Reader) (a Award) {
+// ReadLock reads what Award.Append wrote.
+func ReadLock(r *codec.Reader) (a DeliveryLock) {
 	message, holder := r.Bytes(), r.Bytes()
 	if len(message) != len(a.Message) || len(holder) != len(a.Holder) {
 		r.Fail()
 		return a
 	}
-	return Award{Digest(message), Digest(holder)}
+	return DeliveryLock{Digest(message), Digest(holder)}
 }
 
-func appendAwards(b []byte, list []Award) []byte {
+func appendAwards(b []byte, list []DeliveryLock) []byte {
 	for _, a := range list {
 		b = a.Append(b)
 	}
 	return b
 }
 
-func readAwards(r *codec.Reader) (list []Award) {
+func readAwards(r *codec.Reader) (list []DeliveryLock) {
 	for r.More() {
-		list = append(list, ReadAward(r))
+		list = append(list, ReadLock(r))
 	}
 	return list
 }
@@ -103,7 +103,7 @@ func readAwards(r *codec.Reader) (list []Award) {
 func (s *State) applyBid(index uint64, node string, r *codec.Reader) error {
 	id, settled, since := r.String(), r.Uint(), r.Uint()
 	// A later home may have handed the message on, because it knew of no award.
-	if o := s.Owner(id); o == nil || o.Home != node || o.Settled != settled || o.Since != since {
+	if o := s.Placement(id); o == nil || o.Owner != node || o.MovedEpoch != settled || o.FailoverIndex != since {
 		return r.Err()
 	}
 	return s.applyAwards(index, r)
@@ -122,8 +122,8 @@ func (s *State) applyAwards(index uint64, r *codec.Reader) error {
 		if _, taken := s.awards.byMessage[a.Message]; taken {
 			continue
 		}
-		round := s.awards.count / AwardsPerRound
-		if round > 0 && s.awards.count%AwardsPerRound == 0 {
+		round := s.awards.count / LocksPerRound
+		if round > 0 && s.awards.count%LocksPerRound == 0 {
 			changed, aged = s.awards.forgetOld(round, changed), true
 		}
 		s.awards.count++
@@ -133,7 +133,7 @@ func (s *State) applyAwards(index uint64, r *codec.Reader) error {
 	s.mu.Unlock()
 	s.tellAwards(index, changed)
 	if aged {
-		s.node.AwardsAged()
+		s.node.LocksAged()
 	}
 	return nil
 }
@@ -169,20 +169,20 @@ func (s *State) applyForfeit(index uint64, r *codec.Reader) error {
 
 func (s *State) tellAwards(index uint64, changed []Digest) {
 	if len(changed) > 0 {
-		s.node.AwardsChanged(index, changed)
+		s.node.LocksChanged(index, changed)
 	}
 }
 
-// Holder returns the entry that has the award of a message, and whether there is one.
-func (s *State) Holder(message Digest) (holder Digest, taken bool) {
+// LockHolder returns the entry that has the award of a message, and whether there is one.
+func (s *State) LockHolder(message Digest) (holder Digest, taken bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	g, taken := s.awards.byMessage[message]
 	return g.holder, taken
 }
 
-// Awarded returns all messages that have an award, in no order.
-func (s *State) Awarded() []Digest {
+// LockedMessages returns all messages that have an award, in no order.
+func (s *State) LockedMessages() []Digest {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return slices.Collect(maps.Keys(s.awards.byMessage))
@@ -192,12 +192,12 @@ func (s *State) Awarded() []Digest {
 func (a *awards) write(out *streamWriter) {
 	out.put(codec.AppendUint([]byte{snapAwardCount}, a.count))
 	for message, g := range a.byMessage {
-		out.put(codec.AppendUint(Award{message, g.holder}.Append([]byte{snapAward}), g.round))
+		out.put(codec.AppendUint(DeliveryLock{message, g.holder}.Append([]byte{snapAward}), g.round))
 	}
 }
 
 // restore reads a record of the kind snapAward.
 func (a *awards) restore(r *codec.Reader) {
-	award := ReadAward(r)
+	award := ReadLock(r)
 	a.byMessage[award.Message] = granted{award.Holder, r.Uint()}
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // awardOf returns the Award for the entry seq of a client, with the message number.
-func awardOf(clientID string, seq, number uint64) Award {
-	return AwardFor(clientID, &session.Entry{
+func awardOf(clientID string, seq, number uint64) DeliveryLock {
+	return LockFor(clientID, &session.Entry{
 		Seq: seq, Share: "$share/g/t", Msg: &session.Message{ID: session.ID{Number: number}},
 	})
 }
@@ -20,27 +20,27 @@ func awardOf(clientID string, seq, number uint64) Award {
 func TestAwardsOfOldRoundsAreForgotten(t *testing.T) {
 	s, next := newScenario(), uint64(0)
 	grant := func(count int) (told []string) {
-		var list []Award
+		var list []DeliveryLock
 		for range count {
 			list = append(list, awardOf("m", next, next))
 			next++
 		}
 		s.told = nil
-		require.Nil(t, s.state.Apply(1, "a", AwardCommand(appendAwards(nil, list))))
+		require.Nil(t, s.state.Apply(1, "a", RestoreLockCommand(appendAwards(nil, list))))
 		return s.told
 	}
 	has := func(number uint64) bool {
-		_, taken := s.state.Holder(awardOf("m", 0, number).Message)
+		_, taken := s.state.LockHolder(awardOf("m", 0, number).Message)
 		return taken
 	}
-	require.Equal(t, []string{"16384 awards have changed"}, grant(AwardsPerRound))
-	require.Contains(t, grant((roundsKept-1)*AwardsPerRound), "the awards have aged")
+	require.Equal(t, []string{"16384 awards have changed"}, grant(LocksPerRound))
+	require.Contains(t, grant((roundsKept-1)*LocksPerRound), "the awards have aged")
 	s = restore(t, s)
 	require.True(t, has(0))
 	require.Equal(t, []string{"16385 awards have changed", "the awards have aged"}, grant(1))
-	require.False(t, has(AwardsPerRound-1))
-	require.True(t, has(AwardsPerRound))
-	require.Len(t, s.state.Awarded(), (roundsKept-1)*AwardsPerRound+1)
+	require.False(t, has(LocksPerRound-1))
+	require.True(t, has(LocksPerRound))
+	require.Len(t, s.state.LockedMessages(), (roundsKept-1)*LocksPerRound+1)
 }
 
 func TestEachGroupHasItsOwnAward(t *testing.T) {
@@ -50,7 +50,7 @@ func TestEachGroupHasItsOwnAward(t *testing.T) {
 }
 
 // awardsOf parses "SEQ:MESSAGE …".
-func awardsOf(clientID string, args []string) (list []Award) {
+func awardsOf(clientID string, args []string) (list []DeliveryLock) {
 	for _, arg := range args {
 		seq, message, _ := strings.Cut(arg, ":")
 		list = append(list, awardOf(clientID, number(seq), number(message)))

@@ -30,16 +30,16 @@ type Changes struct {
 
 // Meta is the part of a kept session without its queue and subscriptions.
 type Meta struct {
-	Expiry  uint32 // Session Expiry Interval
-	Away    int64  // when the client disconnected, in Unix seconds; 0 while it is connected
-	Creator Creator
+	Expiry         uint32 // Session Expiry Interval
+	DisconnectedAt int64  // when the client disconnected, in Unix seconds; 0 while it is connected
+	Creator        Creator
 }
 
 // Identifier is the state of a packet identifier that the client uses for QoS 2 messages. Of the
 // exchanges with it that began before Moment, all are over, or have their message kept.
 type Identifier struct {
-	Taken  bool
-	Moment uint64
+	Taken bool
+	Time  uint64
 }
 
 // These bits tell which parts encoded Changes have.
@@ -116,7 +116,7 @@ func (e *Encoder) Add(c *Changes) {
 		b = codec.AppendUint(b, c.Over)
 	}
 	if has&hasMeta != 0 {
-		b = codec.AppendUint(codec.AppendUint(b, uint64(c.Meta.Expiry)), uint64(c.Meta.Away))
+		b = codec.AppendUint(codec.AppendUint(b, uint64(c.Meta.Expiry)), uint64(c.Meta.DisconnectedAt))
 	}
 	if has&hasCreator != 0 {
 		b = c.Meta.Creator.Append(b)
@@ -138,7 +138,7 @@ func (e *Encoder) Add(c *Changes) {
 		e.buf = codec.AppendUint(e.buf, uint64(len(c.Received)))
 		for id, i := range c.Received {
 			e.buf = codec.AppendBool(codec.AppendUint(e.buf, uint64(id)), i.Taken)
-			e.buf = codec.AppendUint(e.buf, i.Moment)
+			e.buf = codec.AppendUint(e.buf, i.Time)
 		}
 	}
 }

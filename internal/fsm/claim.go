@@ -11,8 +11,8 @@ import (
 // ErrNotCreator is the result of a Claim for a client whose session belongs to another Principal.
 var ErrNotCreator = errors.New("shoal: the session belongs to another principal")
 
-// ErrOutclaimed is the result of a Claim with Follows if there has been another claim since.
-var ErrOutclaimed = errors.New("shoal: another node has claimed the client")
+// ErrSuperseded is the result of a Claim with Follows if there has been another claim since.
+var ErrSuperseded = errors.New("shoal: another node has claimed the client")
 
 // Claim is the command with which a node claims a client that connects to it.
 type Claim struct {
@@ -28,7 +28,7 @@ type Claim struct {
 	Follows *uint64
 }
 
-// Command returns the command. Its result is a Claimed, ErrNotCreator or ErrOutclaimed.
+// Command returns the command. Its result is a Claimed, ErrNotCreator or ErrSuperseded.
 func (c *Claim) Command() []byte {
 	cmd := codec.AppendBytes(codec.AppendString(command(kindClaim), c.ClientID), c.Will)
 	cmd = c.By.Append(codec.AppendBool(cmd, c.CleanStart))
@@ -41,7 +41,7 @@ func (c *Claim) Command() []byte {
 // Claimed is the result of a Claim.
 type Claimed struct {
 	Epoch uint64
-	Home  string // the node that has the client's session; "" if there is no session
+	Owner string // the node that has the client's session; "" if there is no session
 }
 
 // applyClaim makes the proposing node the one that serves the client.
@@ -58,30 +58,30 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 	s.mu.Lock()
 	old := s.owners[id]
 	if old == nil {
-		old = &Owner{}
+		old = &Placement{}
 	}
 	if conditional && old.Epoch != follows {
 		s.mu.Unlock()
-		return ErrOutclaimed
+		return ErrSuperseded
 	}
-	if old.Home != "" && !old.Creator.Admits(by) {
+	if old.Owner != "" && !old.Creator.Admits(by) {
 		s.mu.Unlock()
 		return ErrNotCreator
 	}
 	s.epoch++
-	now := &Owner{
-		Creator: old.Creator, Node: node, Home: old.Home, Epoch: s.epoch, Will: will,
-		Settled: old.Settled, Since: old.Since, Earlier: old.Earlier,
+	now := &Placement{
+		Creator: old.Creator, Node: node, Owner: old.Owner, Epoch: s.epoch, Will: will,
+		MovedEpoch: old.MovedEpoch, FailoverIndex: old.FailoverIndex, EarlierFailovers: old.EarlierFailovers,
 		Due: old.dueNext(cleanStart), // the earlier connection ends now, if not before
 	}
-	if old.Home == "" { // otherwise the session may have a creator that is not known
+	if old.Owner == "" { // otherwise the session may have a creator that is not known
 		now.Creator = by
 	}
 	now.Creator.Queue = by.Queue
 	s.replaceOwner(id, now)
-	if old.Home == node { // otherwise the session must move before anything is sent to the client
+	if old.Owner == node { // otherwise the session must move before anything is sent to the client
 		if k := s.changeable(id); k != nil && !k.HasEnded() {
-			k.claimed, k.Away = now.Epoch, 0
+			k.claimed, k.DisconnectedAt = now.Epoch, 0
 		}
 	}
 	s.mu.Unlock()
@@ -91,7 +91,7 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 		}
 	}
 	s.node.ClientClaimed(node, id, cleanStart)
-	return Claimed{Epoch: now.Epoch, Home: old.Home}
+	return Claimed{Epoch: now.Epoch, Owner: old.Owner}
 }
 
 // willDelay returns the delay of a will in seconds.
@@ -109,8 +109,8 @@ type Move struct {
 	Claimed         // the result of the claim
 	What     Moving // what has happened to the session of the last home
 	Expiry   uint32 // Session Expiry Interval
-	// Since is Owner.Since from before the last home was asked for the session.
-	Since uint64
+	// FailoverIndex is Owner.FailoverIndex from before the last home was asked for the session.
+	FailoverIndex uint64
 	// From is the number of the last entry that the last home knows to be agreed. Tail replaces all
 	// entries after it.
 	From uint64
@@ -134,7 +134,7 @@ const (
 // The result is also false if What is None although the session is kept.
 func (m *Move) Command() []byte {
 	cmd := codec.AppendUint(codec.AppendString(command(kindMove), m.ClientID), m.Epoch)
-	cmd = codec.AppendUint(append(codec.AppendString(cmd, m.Home), byte(m.What)), m.Since)
+	cmd = codec.AppendUint(append(codec.AppendString(cmd, m.Owner), byte(m.What)), m.FailoverIndex)
 	e := Encoder{buf: codec.AppendUint(codec.AppendUint(cmd, uint64(m.Expiry)), m.From)}
 	e.entries(m.Tail)
 	return e.buf
@@ -142,7 +142,7 @@ func (m *Move) Command() []byte {
 
 func (s *State) applyMove(node string, r *codec.Reader) any {
 	m := Move{ClientID: r.String(), Claimed: Claimed{r.Uint(), r.String()}, What: Moving(r.Byte())}
-	m.Since, m.Expiry, m.From = r.Uint(), r.Uint32(), r.Uint()
+	m.FailoverIndex, m.Expiry, m.From = r.Uint(), r.Uint32(), r.Uint()
 	d := decoder{r: r}
 	for range r.Count() {
 		m.Tail = append(m.Tail, d.entry())
@@ -152,18 +152,18 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 	}
 	s.mu.Lock()
 	o := s.owners[m.ClientID]
-	if o == nil || o.Epoch != m.Epoch || o.Node != node || o.Home != m.Home ||
-		(m.Home != "" && o.Since > m.Since) || (m.What == None && s.kept[m.ClientID] != nil) {
+	if o == nil || o.Epoch != m.Epoch || o.Node != node || o.Owner != m.Owner ||
+		(m.Owner != "" && o.FailoverIndex > m.FailoverIndex) || (m.What == None && s.kept[m.ClientID] != nil) {
 		s.mu.Unlock()
 		return false
 	}
 	now := *o
-	now.Home, now.Settled, now.Earlier = node, m.Epoch, nil
+	now.Owner, now.MovedEpoch, now.EarlierFailovers = node, m.Epoch, nil
 	s.replaceOwner(m.ClientID, &now)
 	s.moveKept(&m)
 	s.mu.Unlock()
-	if o.Home != node {
-		s.node.SessionMoved(m.ClientID, o.Home, node)
+	if o.Owner != node {
+		s.node.SessionMoved(m.ClientID, o.Owner, node)
 	}
 	return true
 }
@@ -178,15 +178,15 @@ func (s *State) moveKept(m *Move) {
 		}
 	}
 	k := s.keep(m.ClientID)
-	k.Expiry, k.Away, k.claimed = m.Expiry, 0, m.Epoch
+	k.Expiry, k.DisconnectedAt, k.claimed = m.Expiry, 0, m.Epoch
 	if m.What != Whole {
 		return
 	}
 	// The last home received later entries after it had handed the session over. The new home may
 	// not have them yet.
 	s.node.SessionLacks(m.ClientID, m.From)
-	if k.Noted > m.From {
-		k.Noted = m.From
+	if k.Recorded > m.From {
+		k.Recorded = m.From
 		s.Delivered.Retract(m.ClientID, m.From)
 	}
 	if s.sharesStore() {
@@ -207,8 +207,8 @@ func ReleaseCommand(clientID string, epoch uint64) []byte {
 }
 
 // IsReleasedBy reports whether a ReleaseCommand of a node ends the session. o may be nil.
-func (o *Owner) IsReleasedBy(node string, epoch uint64) bool {
-	return o != nil && o.Home == node && (o.Node == "" || (o.Node == node && o.Epoch == epoch))
+func (o *Placement) IsReleasedBy(node string, epoch uint64) bool {
+	return o != nil && o.Owner == node && (o.Node == "" || (o.Node == node && o.Epoch == epoch))
 }
 
 func (s *State) applyRelease(node string, r *codec.Reader) any {
@@ -224,11 +224,11 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 	}
 	delete(s.kept, id)
 	s.Delivered.EndAll(id, s.now())
-	now := &Owner{Due: o.dueNext(true)}
+	now := &Placement{Due: o.dueNext(true)}
 	s.replaceOwner(id, now)
 	s.mu.Unlock()
 	for _, d := range now.Due {
-		if d.Adopted { // otherwise the connection's node knows that the session has ended
+		if d.FailedOver { // otherwise the connection's node knows that the session has ended
 			s.node.WillClaimed(d.Node, id, d.Epoch, true)
 		}
 	}
@@ -252,19 +252,19 @@ func (s *State) applySessions(node string, r *codec.Reader) any {
 		}
 		o := s.owners[id]
 		if o == nil {
-			o = new(Owner)
+			o = new(Placement)
 		}
-		if o.Home == node && (o.Node == node || o.Node == "") {
+		if o.Owner == node && (o.Node == node || o.Node == "") {
 			epochs = append(epochs, o.Epoch)
 			continue
 		}
-		if o.Node != "" || o.Home != "" {
+		if o.Node != "" || o.Owner != "" {
 			epochs = append(epochs, 0)
 			continue
 		}
 		s.epoch++
-		s.replaceOwner(id, &Owner{
-			Home: node, Epoch: s.epoch, Settled: s.epoch,
+		s.replaceOwner(id, &Placement{
+			Owner: node, Epoch: s.epoch, MovedEpoch: s.epoch,
 			Due: o.dueNext(true), // an earlier session has ended
 		})
 		epochs = append(epochs, s.epoch)

@@ -50,7 +50,7 @@ func (d *decoder) next() bool {
 		c.Over = r.Uint()
 	}
 	if has&hasMeta != 0 {
-		d.meta = Meta{Expiry: r.Uint32(), Away: int64(r.Uint())}
+		d.meta = Meta{Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint())}
 		c.Meta = &d.meta
 	}
 	if has&hasCreator != 0 {
@@ -92,7 +92,7 @@ func (d *decoder) received() {
 	}
 	for range d.r.Count() {
 		id := uint16(d.r.Uint())
-		d.changes.Received[id] = Identifier{Taken: d.r.Bool(), Moment: d.r.Uint()}
+		d.changes.Received[id] = Identifier{Taken: d.r.Bool(), Time: d.r.Uint()}
 	}
 }
 

@@ -22,10 +22,10 @@ func TestEndedBy(t *testing.T) {
 	_, ended = s.EndedBy("x")
 	require.False(t, ended, "its session may still begin")
 	s.Apply(1, "a", (&Move{ClientID: "x", Claimed: Claimed{Epoch: claimed}, What: None}).Command())
-	require.True(t, s.IsHome("a", "x"))
+	require.True(t, s.IsOwner("a", "x"))
 	_, ended = s.EndedBy("x")
 	require.False(t, ended, "its home may not have written it yet")
-	s.KeepForTest("x")
+	s.StoreForTest("x")
 	_, ended = s.EndedBy("x")
 	require.False(t, ended)
 

@@ -7,7 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// Estate is what a lost node leaves: its sessions with their wills, and its routes. They are
+// FailoverPlan is what a lost node leaves: its sessions with their wills, and its routes. They are
 // distributed among the other nodes, the heirs. The steps are
 //
 //	e := s.Open(lost, adopter) // e.Candidates may inherit
@@ -16,35 +16,35 @@ import (
 //
 // Between the steps, the node that applies them can make sure that messages on their way arrive in
 // order.
-type Estate struct {
-	Lost string
-	// Adopter inherits everything that belongs to no session, and all sessions if there are no
+type FailoverPlan struct {
+	Failed string
+	// Successor inherits everything that belongs to no session, and all sessions if there are no
 	// other heirs. If a node has restarted at once, it is its own Adopter.
-	Adopter string
-	shared  []string // the heirs, in order; nil if the Adopter inherits everything
-	noted   bool     // the loss is recorded already
+	Successor string
+	shared    []string // the heirs, in order; nil if the Adopter inherits everything
+	noted     bool     // the loss is recorded already
 	// Routes has, for each heir and TopicFilter, how many of the inherited sessions have
 	// subscribed.
 	Routes map[string]map[string]int
 	// Sessions are those that the applying node inherits.
-	Sessions []Inherited
+	Sessions []FailoverSession
 }
 
-// Inherited is a session that a node inherits.
-type Inherited struct {
-	ClientID string
-	Kept     *Session // must not be changed
-	Owner    Owner
+// FailoverSession is a session that a node inherits.
+type FailoverSession struct {
+	ClientID  string
+	Stored    *Session // must not be changed
+	Placement Placement
 	// Served is the epoch of the last claim with which the lost node served the client, 0 if the
 	// client had disconnected since.
 	Served uint64
 }
 
-// Open returns the Estate of a node, with its heirs.
-func (s *State) Open(lost, adopter string) *Estate {
+// PlanFailover returns the Estate of a node, with its heirs.
+func (s *State) PlanFailover(lost, adopter string) *FailoverPlan {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	e := &Estate{Lost: lost, Adopter: adopter, Routes: map[string]map[string]int{adopter: {}}}
+	e := &FailoverPlan{Failed: lost, Successor: adopter, Routes: map[string]map[string]int{adopter: {}}}
 	if lost == adopter || !s.isMember(adopter) {
 		return e
 	}
@@ -56,17 +56,17 @@ func (s *State) Open(lost, adopter string) *Estate {
 	return e
 }
 
-// Reopen returns the Estate of a node that has come back. It gets what had no heir.
-func (s *State) Reopen(node string) *Estate {
-	return &Estate{
-		Lost: node, Adopter: node, noted: true, Routes: map[string]map[string]int{node: {}},
+// PlanRejoin returns the Estate of a node that has come back. It gets what had no heir.
+func (s *State) PlanRejoin(node string) *FailoverPlan {
+	return &FailoverPlan{
+		Failed: node, Successor: node, noted: true, Routes: map[string]map[string]int{node: {}},
 	}
 }
 
-// HeirOf returns the node that inherits the session of a client.
-func (e *Estate) HeirOf(clientID string) string {
+// SuccessorOf returns the node that inherits the session of a client.
+func (e *FailoverPlan) SuccessorOf(clientID string) string {
 	if len(e.shared) == 0 {
-		return e.Adopter
+		return e.Successor
 	}
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(clientID))
@@ -74,7 +74,7 @@ func (e *Estate) HeirOf(clientID string) string {
 }
 
 // give records the routes of a session that an heir inherits.
-func (e *Estate) give(heir string, k *Session) {
+func (e *FailoverPlan) give(heir string, k *Session) {
 	if e.Routes[heir] == nil {
 		e.Routes[heir] = make(map[string]int)
 	}
@@ -84,83 +84,83 @@ func (e *Estate) give(heir string, k *Session) {
 }
 
 // Candidates returns the names of the nodes that may inherit sessions.
-func (e *Estate) Candidates() []string {
+func (e *FailoverPlan) Candidates() []string {
 	if len(e.shared) == 0 {
-		return []string{e.Adopter}
+		return []string{e.Successor}
 	}
 	return e.shared
 }
 
-// Heirs returns the names of the nodes that inherit sessions, in order.
-func (e *Estate) Heirs() []string { return sortedNames(e.Routes) }
+// Successors returns the names of the nodes that inherit sessions, in order.
+func (e *FailoverPlan) Successors() []string { return sortedNames(e.Routes) }
 
-// Lose gives the sessions and wills of a lost node to its heirs, in a step. Sessions that are not
+// ReassignSessions gives the sessions and wills of a lost node to its heirs, in a step. Sessions that are not
 // kept end. self is the node that applies this.
-func (s *State) Lose(step uint64, e *Estate, self string) {
+func (s *State) ReassignSessions(step uint64, e *FailoverPlan, self string) {
 	s.mu.Lock()
-	if s.store.Restorer == e.Lost {
-		s.store.Restorer = e.Adopter
+	if s.store.Restorer == e.Failed {
+		s.store.Restorer = e.Successor
 	}
 	for id, o := range s.owners {
 		s.loseOne(step, e, self, id, o)
 	}
-	heirs := e.Heirs()
+	heirs := e.Successors()
 	for _, name := range heirs {
 		if m, is := s.members[name]; is {
-			m.Inherited = step
+			m.FailedOver = step
 			s.members[name] = m
 		}
 	}
 	if !e.noted {
-		s.noteLoss(e.Lost, Loss{Heirs: heirs, Step: step})
+		s.noteLoss(e.Failed, Failure{Successors: heirs, Index: step})
 	}
 	s.mu.Unlock()
 	if len(e.shared) == 0 {
-		e.Routes[e.Adopter] = s.RouteCounts(e.Lost)
+		e.Routes[e.Successor] = s.RouteCounts(e.Failed)
 	}
 }
 
 // loseOne is Lose for one client. The caller holds s.mu.
-func (s *State) loseOne(step uint64, e *Estate, self, id string, o *Owner) {
-	heir := e.HeirOf(id)
-	isDue := slices.ContainsFunc(o.Due, func(d DueWill) bool { return d.Node == e.Lost })
-	if !isDue && o.Node != e.Lost && o.Home != e.Lost && o.Adopter != e.Lost {
+func (s *State) loseOne(step uint64, e *FailoverPlan, self, id string, o *Placement) {
+	heir := e.SuccessorOf(id)
+	isDue := slices.ContainsFunc(o.Due, func(d DueWill) bool { return d.Node == e.Failed })
+	if !isDue && o.Node != e.Failed && o.Owner != e.Failed && o.Successor != e.Failed {
 		return
 	}
 	now := *o
 	if isDue {
 		now.Due = slices.Clone(o.Due)
 		for i := range now.Due {
-			if d := &now.Due[i]; d.Node == e.Lost {
-				d.Node, d.Adopted = heir, true
+			if d := &now.Due[i]; d.Node == e.Failed {
+				d.Node, d.FailedOver = heir, true
 			}
 		}
 	}
-	if o.Adopter == e.Lost {
-		now.Adopter = heir
+	if o.Successor == e.Failed {
+		now.Successor = heir
 	}
-	if o.Node == e.Lost {
+	if o.Node == e.Failed {
 		now.Node = ""
 		switch {
 		case o.isConnecting():
 			now.Will = nil
-		case o.Will != nil && o.Adopter == "":
-			now.Adopter = heir
+		case o.Will != nil && o.Successor == "":
+			now.Successor = heir
 		}
 	}
-	if o.Home == e.Lost {
-		now.Home = ""
+	if o.Owner == e.Failed {
+		now.Owner = ""
 		if k := s.changeable(id); k != nil {
 			served := k.claimed
 			k.suspend()
 			if now.Node == heir && !k.HasEnded() {
-				k.claimed, k.Away = now.Epoch, 0 // it serves the client without another claim
+				k.claimed, k.DisconnectedAt = now.Epoch, 0 // it serves the client without another claim
 			}
-			now.Home = heir
+			now.Owner = heir
 			now.inheritedIn(step)
 			e.give(heir, k)
 			if heir == self {
-				e.Sessions = append(e.Sessions, Inherited{id, k.share(), now, served})
+				e.Sessions = append(e.Sessions, FailoverSession{id, k.share(), now, served})
 			}
 		} else {
 			s.Delivered.EndAll(id, s.now())
@@ -169,19 +169,19 @@ func (s *State) loseOne(step uint64, e *Estate, self, id string, o *Owner) {
 	s.replaceOwner(id, &now)
 }
 
-// Bequeath gives each heir the routes of the sessions that it has inherited, and removes the routes
+// ReassignRoutes gives each heir the routes of the sessions that it has inherited, and removes the routes
 // of the lost node. The heirs correct their routes soon after. A node that is its own heir keeps
 // its routes.
-func (s *State) Bequeath(e *Estate) {
-	if e.Lost == e.Adopter {
+func (s *State) ReassignRoutes(e *FailoverPlan) {
+	if e.Failed == e.Successor {
 		return
 	}
-	for _, heir := range e.Heirs() {
+	for _, heir := range e.Successors() {
 		for filter, members := range e.Routes[heir] {
 			s.inheritRoute(heir, filter, members)
 		}
 	}
-	s.dropRoutes(e.Lost)
+	s.dropRoutes(e.Failed)
 }
 
 func (s *State) inheritRoute(heir, filter string, members int) {
@@ -191,24 +191,24 @@ func (s *State) inheritRoute(heir, filter string, members int) {
 	switch {
 	case isShared(filter) && own != nil:
 		m := own.Members
-		s.SetRoute(heir, filter, Members{m.All + members, m.Online, m.Keep + members})
+		s.SetRoute(heir, filter, Members{m.All + members, m.Online, m.Queuing + members})
 	case isShared(filter):
-		s.SetRoute(heir, filter, Members{All: members, Keep: members})
+		s.SetRoute(heir, filter, Members{All: members, Queuing: members})
 	case own == nil:
 		s.SetRoute(heir, filter, Members{All: 1})
 	}
 }
 
-// Kept returns the kept session of a client in the form in which its home can restore it, nil if
+// Stored returns the kept session of a client in the form in which its home can restore it, nil if
 // there is none or if node is not its home.
-func (s *State) Kept(node, clientID string) *Inherited {
+func (s *State) Stored(node, clientID string) *FailoverSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	k, o := s.kept[clientID], s.owners[clientID]
-	if k == nil || o == nil || o.Home != node {
+	if k == nil || o == nil || o.Owner != node {
 		return nil
 	}
-	return &Inherited{ClientID: clientID, Kept: k.share(), Owner: *o}
+	return &FailoverSession{ClientID: clientID, Stored: k.share(), Placement: *o}
 }
 
 // Numbers returns the numbers of the messages of a kept session up to a number, in order.

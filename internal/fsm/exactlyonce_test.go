@@ -218,7 +218,7 @@ func (x *exchanges) accept(m transmission) {
 func (x *exchanges) identifier(taken bool) {
 	var e Encoder
 	e.Add(&Changes{ClientID: "pub", Epoch: x.epoch, Received: map[uint16]Identifier{
-		7: {Taken: taken, Moment: x.clocks[x.at].Next()},
+		7: {Taken: taken, Time: x.clocks[x.at].Next()},
 	}})
 	x.apply(x.at, e.Take())
 }
@@ -244,7 +244,7 @@ func (x *exchanges) lose(node string) {
 
 // loseHome returns messages that were not accepted to their sender, which sends them to the heir.
 func (x *exchanges) loseHome() {
-	x.home = x.state().Owner("sub").Home
+	x.home = x.state().Placement("sub").Owner
 	for _, p := range x.proposed {
 		if x.nodes[p.of.from] != nil {
 			x.onTheWay = append(x.onTheWay, p.of)
@@ -262,10 +262,10 @@ func (x *exchanges) reconnect() {
 	x.at, x.sent, x.answered = "b", false, false
 	claim := Claim{ClientID: "pub"}
 	x.apply("b", claim.Command())
-	o := x.state().Owner("pub")
+	o := x.state().Placement("pub")
 	x.epoch = o.Epoch
 	move := Move{
-		ClientID: "pub", Claimed: Claimed{o.Epoch, o.Home}, Expiry: 60, From: math.MaxUint64 - 1,
+		ClientID: "pub", Claimed: Claimed{o.Epoch, o.Owner}, Expiry: 60, From: math.MaxUint64 - 1,
 	}
 	x.apply("b", move.Command())
 	x.connected = x.clocks["b"].Next()

@@ -4,21 +4,21 @@ package fsm
 // the commands that would have the same effect. Other goroutines must not use the State meanwhile;
 // see ChangeForTest.
 type Facts struct {
-	Owners   map[string]*Owner
-	Sessions map[string]*Session
-	Losses   map[string][]Loss
-	Members  map[string]Member
-	Routes   map[string]map[string]*Route
-	Store    *Store
+	Placements map[string]*Placement
+	Sessions   map[string]*Session
+	Failures   map[string][]Failure
+	Members    map[string]Member
+	Routes     map[string]map[string]*Route
+	Store      *Store
 	// Epoch and Step are the last ones that the State has assigned.
-	Epoch, Step *uint64
+	Epoch, MembershipIndex *uint64
 }
 
 // Facts returns the Facts of a State. They are invalid after Restore.
 func (s *State) Facts() Facts {
 	return Facts{
-		Owners: s.owners, Sessions: s.kept, Losses: s.losses, Members: s.members, Routes: s.routes,
-		Store: &s.store, Epoch: &s.epoch, Step: &s.step,
+		Placements: s.owners, Sessions: s.kept, Failures: s.losses, Members: s.members, Routes: s.routes,
+		Store: &s.store, Epoch: &s.epoch, MembershipIndex: &s.step,
 	}
 }
 
@@ -29,9 +29,9 @@ func (s *State) ChangeForTest(change func(f Facts)) {
 	change(s.Facts())
 }
 
-// KeepForTest returns the Session of a client, which a test may change. It creates the Session if
+// StoreForTest returns the Session of a client, which a test may change. It creates the Session if
 // there is none.
-func (s *State) KeepForTest(clientID string) *Session {
+func (s *State) StoreForTest(clientID string) *Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.keep(clientID)

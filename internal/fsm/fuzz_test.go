@@ -25,8 +25,8 @@ func FuzzCommands(f *testing.F) {
 		f.Add(cmd)
 	}
 	e := session.Entry{Seq: 3, Fresh: true, Msg: &session.Message{Origin: &session.Origin{At: 1}}}
-	f.Add(append(NotesCommand(), append(NoteHad("client", 1, 0, &e), NoteOver("p", 7, 9)...)...))
-	f.Add(AwardCommand(awardOf("client", 1, 2).Append(nil)))
+	f.Add(append(DedupRecordsCommand(), append(RecordDelivered("client", 1, 0, &e), RecordReleased("p", 7, 9)...)...))
+	f.Add(RestoreLockCommand(awardOf("client", 1, 2).Append(nil)))
 	f.Add(StoreCommand(StoreBegin, 7))
 	f.Add(WillsCommand([]byte("\x06client\x01\x00\x02\x01\x00")))
 	f.Fuzz(func(t *testing.T, cmd []byte) {
@@ -91,8 +91,8 @@ func restore(t *testing.T, s *scenario) *scenario {
 func (s *scenario) choose(c byte) []string {
 	node, client := string('a'+rune(c&3%3)), string('x'+rune(c>>2&1))
 	epoch, at := uint64(0), "-"
-	if o := s.state.Owner(client); o != nil {
-		epoch, at = o.Epoch, "-"+o.Home
+	if o := s.state.Placement(client); o != nil {
+		epoch, at = o.Epoch, "-"+o.Owner
 	}
 	var line string
 	switch c >> 4 {
@@ -121,8 +121,8 @@ func (s *scenario) choose(c byte) []string {
 		}
 	case 14:
 		line = fmt.Sprintf("forfeit %s %s 1:%d", node, client, c&1)
-		if o := s.state.Owner(client); o != nil && c&8 != 0 {
-			line = fmt.Sprintf("bid %s %s %d %d 1:%d", node, client, o.Settled, o.Since, c&1)
+		if o := s.state.Placement(client); o != nil && c&8 != 0 {
+			line = fmt.Sprintf("bid %s %s %d %d 1:%d", node, client, o.MovedEpoch, o.FailoverIndex, c&1)
 		}
 	default:
 		line = fmt.Sprintf("routes %s %d t/%d=1/0/0 $share/g/t=%d/1/1", node, s.step, c&1, c&3)

@@ -151,9 +151,9 @@ func (w *walker) walk(m *model, path []string) {
 // check checks the guarantees when there are no more events.
 func (w *walker) check(m *model, path []string) {
 	s := m.state().state
-	o := s.Owner("client")
+	o := s.Placement("client")
 	require.NotNil(w.t, o, path)
-	require.Equal(w.t, m.takes, o.Home, path)
+	require.Equal(w.t, m.takes, o.Owner, path)
 	var kept []uint64
 	for _, e := range s.kept["client"].Entries {
 		kept = append(kept, number(string(e.Msg.Payload)))
@@ -187,7 +187,7 @@ func (m *model) steps() map[string]func(*model) {
 			steps["apply "+node] = func(m *model) { m.apply(node) }
 		}
 	}
-	if mv := m.moving; mv != nil && !mv.handed && len(m.queue[mv.claimed.Home]) == 0 {
+	if mv := m.moving; mv != nil && !mv.handed && len(m.queue[mv.claimed.Owner]) == 0 {
 		steps["hand over"] = (*model).handOver
 	}
 	return steps
@@ -229,7 +229,7 @@ func (m *model) connect(node string) {
 	result, _ := s.state.Apply(s.step, node, c.Command()).(Claimed)
 	m.log = append(m.log, applied{node, c.Command()})
 	m.moving = &moving{to: node, claimed: result}
-	if result.Home == node { // it has inherited the session
+	if result.Owner == node { // it has inherited the session
 		m.takes, m.epoch, m.moving = node, result.Epoch, nil
 	}
 }
@@ -254,8 +254,8 @@ func (m *model) apply(node string) {
 	p := m.queue[node][0]
 	m.queue[node] = m.queue[node][1:]
 	s := m.state()
-	before := s.state.Owner("client")
-	atHome := before.Home == node
+	before := s.state.Placement("client")
+	atHome := before.Owner == node
 	result := s.state.Apply(s.step, node, p.cmd)
 	m.log = append(m.log, applied{node, p.cmd})
 	switch {
@@ -272,7 +272,7 @@ func (m *model) apply(node string) {
 		}
 	case p.message == 0:
 		m.moving = nil
-		m.takes = s.state.Owner("client").Home
+		m.takes = s.state.Placement("client").Owner
 	}
 }
 
@@ -284,11 +284,11 @@ func (m *model) lose(node string) {
 	if m.queue != nil {
 		m.queue[node] = nil
 	}
-	o := m.state().state.Owner("client")
-	if m.moving != nil && (m.moving.to == node || m.moving.claimed.Home == node) {
+	o := m.state().state.Placement("client")
+	if m.moving != nil && (m.moving.to == node || m.moving.claimed.Owner == node) {
 		m.moving = nil // the client connects again later
 	}
 	if m.moving == nil {
-		m.takes, m.epoch = o.Home, o.Epoch
+		m.takes, m.epoch = o.Owner, o.Epoch
 	}
 }

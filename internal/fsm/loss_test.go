@@ -21,9 +21,9 @@ func TestMessagesReachOnlyTheNextRunOfALostNode(t *testing.T) {
 			for _, step := range steps {
 				s.do(step)
 			}
-			require.True(t, s.state.IsLostSince("a", 3))
-			require.Equal(t, name == "back and gone", s.state.IsLostSince("a", 4))
-			require.False(t, s.state.IsLostSince("b", 0))
+			require.True(t, s.state.HasFailedSince("a", 3))
+			require.Equal(t, name == "back and gone", s.state.HasFailedSince("a", 4))
+			require.False(t, s.state.HasFailedSince("b", 0))
 		})
 	}
 }
@@ -36,13 +36,13 @@ func TestHomeOfASession(t *testing.T) {
 	} {
 		s.do(step)
 	}
-	require.True(t, s.state.IsHome("a", "client"))
-	require.False(t, s.state.IsHome("b", "client"))
-	require.False(t, s.state.WasInherited("client"))
+	require.True(t, s.state.IsOwner("a", "client"))
+	require.False(t, s.state.IsOwner("b", "client"))
+	require.False(t, s.state.WasFailedOver("client"))
 	s.do([]string{"down", "a", "b"})
-	require.False(t, s.state.IsHome("a", "client"))
-	require.True(t, s.state.IsHome("b", "client"))
-	require.True(t, s.state.WasInherited("client"))
+	require.False(t, s.state.IsOwner("a", "client"))
+	require.True(t, s.state.IsOwner("b", "client"))
+	require.True(t, s.state.WasFailedOver("client"))
 }
 
 // An entry that is sent out of order counts as sent, and one that is queued again does not.
@@ -62,7 +62,7 @@ func TestEachWillBeginsForItself(t *testing.T) {
 	for range 3 {
 		s.do([]string{"claim", "a", "client", "will=0"})
 	}
-	require.Len(t, s.state.Owner("client").Due, 2)
+	require.Len(t, s.state.Placement("client").Due, 2)
 	for _, start := range []WillStart{WillFirst, WillRepeated} {
 		for epoch := uint64(1); epoch <= 3; epoch++ {
 			require.Equal(t, start, s.state.Apply(9, "a", BeginWillCommand("client", epoch)))
@@ -83,9 +83,9 @@ func TestOnlyTheHomeEndsASession(t *testing.T) {
 	} {
 		s.do(step)
 	}
-	require.Empty(t, s.state.Owner("client").Node)
+	require.Empty(t, s.state.Placement("client").Node)
 	s.state.Apply(9, "c", ReleaseCommand("client", 1))
-	require.True(t, s.state.IsHome("b", "client"))
+	require.True(t, s.state.IsOwner("b", "client"))
 	s.state.Apply(9, "b", ReleaseCommand("client", 1))
 	require.False(t, s.state.HasSession("client"))
 }

@@ -6,8 +6,8 @@ import "slices"
 type Member struct {
 	Since     uint64 // the step in which it came
 	Reference string // the node's ServerReference
-	// Inherited is the last step in which the node got sessions of a lost node, or its own back.
-	Inherited uint64
+	// FailedOver is the last step in which the node got sessions of a lost node, or its own back.
+	FailedOver uint64
 }
 
 // Enter notes that a node takes part from here on, and returns whether it did before.

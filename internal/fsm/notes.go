@@ -14,24 +14,24 @@ import (
 // entry in the store, sees that there is no note of it, and proposes the note. For most entries of
 // shared groups it does not; see IsForOthers.
 //
-// Session.Noted is the number up to which all entries of a session are noted. For these entries,
+// Session.Recorded is the number up to which all entries of a session are noted. For these entries,
 // the replicated log alone determines whether their messages may be sent again by their publishers.
 
 // The kinds of notes.
 const (
 	noteHad   byte = iota + 1 // a session has an entry whose message may be sent again
 	noteOver                  // an exchange is over
-	noteHere                  // see NoteHere
+	noteHere                  // see RecordOwner
 	noteTaken                 // a session has another entry of QoS 2
 )
 
-// NotesCommand begins a command to which notes are appended.
-func NotesCommand() []byte { return command(kindNotes) }
+// DedupRecordsCommand begins a command to which notes are appended.
+func DedupRecordsCommand() []byte { return command(kindNotes) }
 
-// NoteHad returns the note that a session has an entry. It returns nil if no note is necessary,
+// RecordDelivered returns the note that a session has an entry. It returns nil if no note is necessary,
 // which is so at QoS 0 and 1 unless the publisher may send the message again. epoch and step are
-// Owner.Settled and Owner.Since at the moment at which the session got the entry.
-func NoteHad(clientID string, epoch, step uint64, e *session.Entry) []byte {
+// Owner.MovedEpoch and Owner.FailoverIndex at the moment at which the session got the entry.
+func RecordDelivered(clientID string, epoch, step uint64, e *session.Entry) []byte {
 	comesAgain := e.Fresh && e.Msg.Origin != nil
 	if !comesAgain && e.QoS < 2 {
 		return nil
@@ -49,19 +49,19 @@ func NoteHad(clientID string, epoch, step uint64, e *session.Entry) []byte {
 	return record.AppendOrigin(codec.AppendString(b, e.Msg.Publisher), e.Msg.Origin)
 }
 
-// NoteOver returns the note that a packet identifier of a client is free since a moment.
-func NoteOver(clientID string, packetID uint16, moment uint64) []byte {
+// RecordReleased returns the note that a packet identifier of a client is free since a moment.
+func RecordReleased(clientID string, packetID uint16, moment uint64) []byte {
 	b := codec.AppendUint(codec.AppendString([]byte{noteOver}, clientID), uint64(packetID))
 	return codec.AppendUint(b, moment)
 }
 
-// NoteHere returns a note without contents. When it has been applied, the node knows that it was
+// RecordOwner returns a note without contents. When it has been applied, the node knows that it was
 // still a member after it had written a QoS 2 message, or an acknowledgement of one, to the store.
 // The node sends nothing about this message to the client before that. Otherwise a node that is cut
 // off from the other nodes, but not from the store, could complete the exchange with the client, so
 // that the store forgets the message. The sender of the message, which has no acknowledgement,
 // would then send it to the session's heir, and the client would get it twice.
-func NoteHere() []byte { return []byte{noteHere} }
+func RecordOwner() []byte { return []byte{noteHere} }
 
 func (s *State) applyNotes(node string, r *codec.Reader) error {
 	for r.More() {
@@ -79,8 +79,8 @@ func (s *State) applyNotes(node string, r *codec.Reader) error {
 				return r.Err()
 			}
 			s.mu.Lock()
-			if o := s.owners[id]; o != nil && o.Home == node &&
-				o.Settled == epoch && o.Since == step { // the session has not ended or moved since
+			if o := s.owners[id]; o != nil && o.Owner == node &&
+				o.MovedEpoch == epoch && o.FailoverIndex == step { // the session has not ended or moved since
 				s.noteEntry(id, &e)
 			}
 			s.mu.Unlock()
@@ -109,10 +109,10 @@ func (s *State) noteEntry(clientID string, e *session.Entry) {
 		return
 	}
 	if k := s.changeable(clientID); k != nil {
-		if e.Seq <= k.Noted {
+		if e.Seq <= k.Recorded {
 			return
 		}
-		k.Noted = e.Seq
+		k.Recorded = e.Seq
 	}
 	s.Delivered.Agree(e.Msg.Publisher, e.Msg.Origin, recipientOf(clientID, e))
 }
@@ -125,33 +125,33 @@ func recipientOf(clientID string, e *session.Entry) dedup.Recipient {
 	return dedup.Recipient{Kind: dedup.Session, Name: clientID, Seq: e.Seq}
 }
 
-// Unnoted returns the entries of a session from a store for which its last home has proposed no
+// Unrecorded returns the entries of a session from a store for which its last home has proposed no
 // notes.
-func (in *Inherited) Unnoted() (entries []*session.Entry) {
-	for i := range in.Kept.Entries {
-		if e := &in.Kept.Entries[i]; in.isUnnoted(e) {
+func (in *FailoverSession) Unrecorded() (entries []*session.Entry) {
+	for i := range in.Stored.Entries {
+		if e := &in.Stored.Entries[i]; in.isUnnoted(e) {
 			entries = append(entries, e)
 		}
 	}
 	return entries
 }
 
-func (in *Inherited) isUnnoted(e *session.Entry) bool {
-	return e.Seq > in.Kept.Noted && e.Fresh && e.Msg != nil && e.Msg.Origin != nil
+func (in *FailoverSession) isUnnoted(e *session.Entry) bool {
+	return e.Seq > in.Stored.Recorded && e.Fresh && e.Msg != nil && e.Msg.Origin != nil
 }
 
 // IsForOthers reports whether an entry is an Unnoted one of a shared group, which the heir must not
 // give to the client: the last home had not accepted the message, so its sender gives it to another
 // member. A session that ends with its connection is an exception, because the home may have
 // accepted the message before the State had the session.
-func (in *Inherited) IsForOthers(e *session.Entry) bool {
-	return e.Share != "" && in.Kept.Expiry > 0 && in.isUnnoted(e)
+func (in *FailoverSession) IsForOthers(e *session.Entry) bool {
+	return e.Share != "" && in.Stored.Expiry > 0 && in.isUnnoted(e)
 }
 
-// TakeUnnoted adds the deliveries of all Unnoted entries on this node. It must be called before any
+// TakeUnrecorded adds the deliveries of all Unnoted entries on this node. It must be called before any
 // of the messages can be sent again.
-func (s *State) TakeUnnoted(in *Inherited) {
-	for _, e := range in.Unnoted() {
+func (s *State) TakeUnrecorded(in *FailoverSession) {
+	for _, e := range in.Unrecorded() {
 		if in.IsForOthers(e) {
 			continue
 		}

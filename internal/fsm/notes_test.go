@@ -34,7 +34,7 @@ func entryFrom(publisher string, seq, at uint64) *session.Entry {
 var again = &session.Origin{PacketID: 7, At: 20, Again: 15}
 
 func note(s *State, node string, notes ...[]byte) any {
-	cmd := NotesCommand()
+	cmd := DedupRecordsCommand()
 	for _, b := range notes {
 		cmd = append(cmd, b...)
 	}
@@ -48,13 +48,13 @@ func note(s *State, node string, notes ...[]byte) any {
 func TestNoteCountsOnce(t *testing.T) {
 	s := inStore()
 	has := func() bool { return s.Delivered.Has("pub", again, client) }
-	require.Nil(t, note(s, "a", NoteHad("client", 1, 0, entryFrom("pub", 3, 10))))
+	require.Nil(t, note(s, "a", RecordDelivered("client", 1, 0, entryFrom("pub", 3, 10))))
 	require.True(t, has())
-	require.Nil(t, note(s, "a", NoteOver("pub", 7, 11)))
+	require.Nil(t, note(s, "a", RecordReleased("pub", 7, 11)))
 	require.False(t, has())
-	require.Nil(t, note(s, "a", NoteHad("client", 1, 0, entryFrom("pub", 3, 10))))
+	require.Nil(t, note(s, "a", RecordDelivered("client", 1, 0, entryFrom("pub", 3, 10))))
 	require.False(t, has())
-	require.Nil(t, note(s, "a", NoteHad("client", 1, 0, entryFrom("pub", 4, 12))))
+	require.Nil(t, note(s, "a", RecordDelivered("client", 1, 0, entryFrom("pub", 4, 12))))
 	require.True(t, has())
 }
 
@@ -63,19 +63,19 @@ func TestNoteCountsOnce(t *testing.T) {
 func TestOlderNoteChangesNothing(t *testing.T) {
 	s := inStore()
 	for _, seq := range []uint64{3, 5, 3} {
-		require.Nil(t, note(s, "a", NoteHad("client", 1, 0, entryFrom("pub", seq, 10))))
+		require.Nil(t, note(s, "a", RecordDelivered("client", 1, 0, entryFrom("pub", seq, 10))))
 	}
-	require.Equal(t, uint64(5), s.kept["client"].Noted)
+	require.Equal(t, uint64(5), s.kept["client"].Recorded)
 }
 
 // Notes about a session are ignored if they come from a node that is not its home.
 func TestNotesOfAnotherAreVoid(t *testing.T) {
 	s := inStore()
-	require.Nil(t, note(s, "b", NoteHad("client", 1, 0, entryFrom("pub", 3, 10))))
-	require.Nil(t, note(s, "a", NoteHad("client", 1, 1, entryFrom("pub", 3, 10))))
-	require.Nil(t, note(s, "a", NoteHad("client", 2, 0, entryFrom("pub", 3, 10))))
+	require.Nil(t, note(s, "b", RecordDelivered("client", 1, 0, entryFrom("pub", 3, 10))))
+	require.Nil(t, note(s, "a", RecordDelivered("client", 1, 1, entryFrom("pub", 3, 10))))
+	require.Nil(t, note(s, "a", RecordDelivered("client", 2, 0, entryFrom("pub", 3, 10))))
 	require.True(t, s.Delivered.IsEmpty())
-	require.Nil(t, NoteHad("client", 1, 0, &session.Entry{Msg: new(session.Message)}))
+	require.Nil(t, RecordDelivered("client", 1, 0, &session.Entry{Msg: new(session.Message)}))
 	require.Error(t, note(s, "a", []byte{77}).(error))
 }
 
@@ -99,14 +99,14 @@ func TestNotesAfterHandingOver(t *testing.T) {
 			if tc.newHome {
 				require.True(t, s.Delivered.Take("second", entryFrom("", 0, 10).Msg.Origin, client, false))
 			}
-			require.Nil(t, note(s, "a", NoteHad("client", 1, 0, entryFrom("first", 3, 10)),
-				NoteHad("client", 1, 0, entryFrom("second", 5, 10))))
+			require.Nil(t, note(s, "a", RecordDelivered("client", 1, 0, entryFrom("first", 3, 10)),
+				RecordDelivered("client", 1, 0, entryFrom("second", 5, 10))))
 			m := Move{ClientID: "client", Claimed: claimed, Expiry: 60, From: tc.from}
 			require.Equal(t, true, s.Apply(3, "b", m.Command()))
 			require.True(t, s.Delivered.Has("first", again, client))
 			require.Equal(t, tc.has, s.Delivered.Has("second", again, client))
 			require.Equal(t, tc.newHome, s.Delivered.HasLocally("second", again, client))
-			require.Nil(t, note(s, "b", NoteHad("client", claimed.Epoch, 0,
+			require.Nil(t, note(s, "b", RecordDelivered("client", claimed.Epoch, 0,
 				entryFrom("third", tc.from+1, 10))))
 			require.True(t, s.Delivered.Has("third", again, client))
 		})
@@ -132,7 +132,7 @@ func TestMoveTellsWhatTheNewHomeHasCollected(t *testing.T) {
 	require.Equal(t, true, s.state.Apply(1, "b", m.Command()))
 	k := s.state.kept["client"]
 	require.Len(t, k.Entries, 2)
-	require.Equal(t, uint64(5), k.Noted)
+	require.Equal(t, uint64(5), k.Recorded)
 	require.True(t, s.state.Delivered.Has("pub", again, client))
 }
 
@@ -140,12 +140,12 @@ func TestMoveTellsWhatTheNewHomeHasCollected(t *testing.T) {
 // stored, but not noted in the log, and records them.
 func TestHeirFindsWhatWasNotNoted(t *testing.T) {
 	s := inStore()
-	in := Inherited{ClientID: "client", Kept: &Session{Noted: 3, Entries: []session.Entry{
+	in := FailoverSession{ClientID: "client", Stored: &Session{Recorded: 3, Entries: []session.Entry{
 		*entryFrom("noted", 3, 10), *entryFrom("not noted", 4, 10),
 		{Seq: 5, Msg: new(session.Message)},
 		{Seq: 6, State: session.Done},
 	}}}
-	s.TakeUnnoted(&in)
+	s.TakeUnrecorded(&in)
 	require.False(t, s.Delivered.Has("noted", again, client))
 	require.True(t, s.Delivered.Has("not noted", again, client))
 }
@@ -157,9 +157,9 @@ func TestHeirAloneKnowsWhatWasNotNotedForAGroup(t *testing.T) {
 	s := inStore()
 	e := entryFrom("pub", 4, 10)
 	e.Share = "$share/g/t"
-	s.TakeUnnoted(&Inherited{ClientID: "client", Kept: &Session{Entries: []session.Entry{*e}}})
+	s.TakeUnrecorded(&FailoverSession{ClientID: "client", Stored: &Session{Entries: []session.Entry{*e}}})
 	group := dedup.Recipient{Kind: dedup.Group, Name: e.Share}
 	require.True(t, s.Delivered.HasLocally("pub", again, group))
-	note(s, "a", NoteHad("client", 1, s.owners["client"].Since, e))
+	note(s, "a", RecordDelivered("client", 1, s.owners["client"].FailoverIndex, e))
 	require.True(t, s.Delivered.HasAgreed("pub", again, group))
 }

@@ -22,16 +22,16 @@ type Route struct {
 // Members counts the members of a shared group on one node. For routes that are not shared, All is
 // 1.
 type Members struct {
-	All    int
-	Online int
-	Keep   int // disconnected members whose sessions keep messages of QoS 1 and 2
+	All     int
+	Online  int
+	Queuing int // disconnected members whose sessions keep messages of QoS 1 and 2
 }
 
 // AnyFor reports whether one of the members could get a message.
-func (m Members) AnyFor(qos packets.QoS) bool { return m.Online > 0 || (qos > 0 && m.Keep > 0) }
+func (m Members) AnyFor(qos packets.QoS) bool { return m.Online > 0 || (qos > 0 && m.Queuing > 0) }
 
 func (m Members) append(b []byte) []byte {
-	for _, n := range []int{m.All, m.Online, m.Keep} {
+	for _, n := range []int{m.All, m.Online, m.Queuing} {
 		b = codec.AppendUint(b, uint64(n))
 	}
 	return b
@@ -56,7 +56,7 @@ func AppendRoute(cmd []byte, filter string, m Members) []byte {
 // them again.
 func (s *State) applyRoutes(node string, r *codec.Reader) any {
 	s.mu.RLock()
-	behind := r.Uint() < s.members[node].Inherited
+	behind := r.Uint() < s.members[node].FailedOver
 	s.mu.RUnlock()
 	var left []string
 	for r.More() {
@@ -193,7 +193,7 @@ func (s *State) Pick(group string, qos packets.QoS, random func(n int) int,
 	weight := func(m Members) int { return m.Online }
 	total := s.weigh(group, except, weight)
 	if total == 0 && qos > 0 {
-		weight = func(m Members) int { return m.Keep }
+		weight = func(m Members) int { return m.Queuing }
 		total = s.weigh(group, except, weight)
 	}
 	if total == 0 {

@@ -121,11 +121,11 @@ func (s *scenario) SessionLacks(clientID string, behind uint64) {
 	s.tell("the session of %s has no messages behind %d", clientID, behind)
 }
 
-func (s *scenario) AwardsChanged(_ uint64, messages []Digest) {
+func (s *scenario) LocksChanged(_ uint64, messages []Digest) {
 	s.tell("%d awards have changed", len(messages))
 }
 
-func (s *scenario) AwardsAged() { s.tell("the awards have aged") }
+func (s *scenario) LocksAged() { s.tell("the awards have aged") }
 
 func (s *scenario) StoreChanged()                    {}
 func (s *scenario) Retain(uint64, *codec.Reader) any { return nil }
@@ -143,7 +143,7 @@ func (s *scenario) do(args []string) []string {
 		result = s.state.Apply(s.step, "", WillDoneCommand(args[1], number(args[2])))
 	case "holds":
 		a := awardsOf(args[1], args[2:])[0]
-		holder, _ := s.state.Holder(a.Message)
+		holder, _ := s.state.LockHolder(a.Message)
 		result = holder == a.Holder
 	case "show":
 		return s.state.describe()
@@ -164,21 +164,21 @@ func (s *scenario) do(args []string) []string {
 // up is the Node's reaction to a new member.
 func (s *scenario) up(node string) {
 	s.step++
-	e := s.state.Reopen(node)
+	e := s.state.PlanRejoin(node)
 	if s.state.Enter(node, Member{Since: s.step}) {
-		e = s.state.Open(node, node)
+		e = s.state.PlanFailover(node, node)
 	}
-	s.state.Lose(s.step, e, "self")
-	s.state.Bequeath(e)
+	s.state.ReassignSessions(s.step, e, "self")
+	s.state.ReassignRoutes(e)
 }
 
 // down is the Node's reaction to the loss of a member.
 func (s *scenario) down(node, adopter string) {
 	s.step++
 	s.state.Leave(s.step, node)
-	e := s.state.Open(node, adopter)
-	s.state.Lose(s.step, e, "self")
-	s.state.Bequeath(e)
+	e := s.state.PlanFailover(node, adopter)
+	s.state.ReassignSessions(s.step, e, "self")
+	s.state.ReassignRoutes(e)
 }
 
 func number(s string) uint64 {
@@ -222,7 +222,7 @@ func commandOf(args []string) ([]byte, error) {
 			if e, is := entryOf(arg); is {
 				m.Tail = append(m.Tail, e)
 			} else if step, is := strings.CutPrefix(arg, "since="); is {
-				m.Since = number(step)
+				m.FailoverIndex = number(step)
 			} else {
 				m.From = number(strings.TrimPrefix(arg, "from="))
 			}
@@ -237,10 +237,10 @@ func commandOf(args []string) ([]byte, error) {
 		e.Add(changesOf(rest))
 		return e.Take(), nil
 	case "bid":
-		o := &Owner{Settled: number(rest[1]), Since: number(rest[2])}
-		return BidCommand(rest[0], o, awardsOf(rest[0], rest[3:])), nil
+		o := &Placement{MovedEpoch: number(rest[1]), FailoverIndex: number(rest[2])}
+		return AcquireLocksCommand(rest[0], o, awardsOf(rest[0], rest[3:])), nil
 	case "forfeit":
-		return ForfeitCommand(awardsOf(rest[0], rest[1:])), nil
+		return ReleaseLocksCommand(awardsOf(rest[0], rest[1:])), nil
 	case "accept":
 		return AcceptCommand(rest[0], number(rest[1])), nil
 	case "begins":
@@ -252,7 +252,7 @@ func commandOf(args []string) ([]byte, error) {
 		for _, arg := range rest[1:] {
 			filter, members, _ := strings.Cut(arg, "=")
 			var m Members
-			if _, err := fmt.Sscanf(members, "%d/%d/%d", &m.All, &m.Online, &m.Keep); err != nil {
+			if _, err := fmt.Sscanf(members, "%d/%d/%d", &m.All, &m.Online, &m.Queuing); err != nil {
 				return nil, err
 			}
 			cmd = AppendRoute(cmd, filter, m)
@@ -277,7 +277,7 @@ func changesOf(args []string) *Changes {
 		case name == "filter":
 			c.Subscriptions = map[string][]byte{value: []byte("subscription")}
 		case name == "away":
-			c.Meta = &Meta{Expiry: 60, Away: 1000}
+			c.Meta = &Meta{Expiry: 60, DisconnectedAt: 1000}
 		case name == "forget":
 			c.Forget = true
 		case name == "over":
@@ -311,9 +311,9 @@ func (s *State) describe() (lines []string) {
 	for _, id := range sortedNames(s.owners) {
 		o := *s.owners[id]
 		line := fmt.Sprintf("%s is connected to %q, its session is at %q, epoch %d, settled %d, "+
-			"inherited in %d", id, o.Node, o.Home, o.Epoch, o.Settled, o.Since)
+			"inherited in %d", id, o.Node, o.Owner, o.Epoch, o.MovedEpoch, o.FailoverIndex)
 		if o.Will != nil {
-			line += fmt.Sprintf(", will%s with %q", begun(o.Will), o.Adopter)
+			line += fmt.Sprintf(", will%s with %q", begun(o.Will), o.Successor)
 		}
 		for _, d := range o.Due {
 			is := "due"
@@ -326,7 +326,7 @@ func (s *State) describe() (lines []string) {
 	}
 	for _, id := range sortedNames(s.kept) {
 		k := s.kept[id]
-		line := fmt.Sprintf("kept of %s: away %d, subscriptions %v, messages", id, k.Away,
+		line := fmt.Sprintf("kept of %s: away %d, subscriptions %v, messages", id, k.DisconnectedAt,
 			sortedNames(k.Subscriptions))
 		for _, e := range k.Entries {
 			if e.State != session.Done {

@@ -18,24 +18,24 @@ import (
 type Session struct {
 	version uint64 // the Session may be changed while this is State.version
 
-	Expiry        uint32  // Session Expiry Interval
-	Creator       Creator // from a change or a store; Owner.Creator has precedence
-	Away          int64   // when the client disconnected, in Unix seconds; 0 while it is connected
-	Subscriptions map[string][]byte
+	Expiry         uint32  // Session Expiry Interval
+	Creator        Creator // from a change or a store; Owner.Creator has precedence
+	DisconnectedAt int64   // when the client disconnected, in Unix seconds; 0 while it is connected
+	Subscriptions  map[string][]byte
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
 	ended   int    // number of Entries that have ended
 	Top     uint64 // the greatest number of all entries so far
-	// Doubt is the number up to which a lost node may have sent entries without telling the others.
-	Doubt uint64
+	// MaybeSentUpTo is the number up to which a lost node may have sent entries without telling the others.
+	MaybeSentUpTo uint64
 	// Epoch is the epoch of the last claim of which a shared store knew when it had Away. It is
 	// only set in a Session that was read from there.
 	Epoch uint64
 	// claimed is the epoch of the last claim, 0 if the client has disconnected since. If the nodes
 	// share a store, the State does not know when clients disconnect.
 	claimed uint64
-	// Noted is the number up to which all entries are noted; see notes.go.
-	Noted    uint64
+	// Recorded is the number up to which all entries are noted; see notes.go.
+	Recorded uint64
 	Received map[uint16]struct{} // packet identifiers of QoS 2 messages from the client
 }
 
@@ -72,13 +72,13 @@ func (k *Session) share() *Session {
 
 // HasEnded reports whether the session has ended with its connection. It is still kept for the
 // messages that it hands on, and no later connection of its client gets these from it.
-func (k *Session) HasEnded() bool { return k.Expiry == 0 && k.Away != 0 }
+func (k *Session) HasEnded() bool { return k.Expiry == 0 && k.DisconnectedAt != 0 }
 
 // suspend records that the home of the session was lost. If the client was connected, the home may
 // have sent all queued messages.
 func (k *Session) suspend() {
 	if k.claimed != 0 {
-		k.Doubt = k.Top
+		k.MaybeSentUpTo = k.Top
 	}
 }
 
@@ -102,7 +102,7 @@ func (k *Session) ForgetConnections() {
 	for i := range k.Entries {
 		e := &k.Entries[i]
 		if e.State == session.Queued && (e.QoS == 1 || (e.QoS == 2 && e.Share == "")) {
-			e.Doubtful = true
+			e.PossiblyDelivered = true
 		}
 	}
 }

@@ -24,12 +24,12 @@ func TestSessionsThatWereHandedOutDoNotChange(t *testing.T) {
 	}
 	do("up a", "claim a client", "move a client 1 - none", "change a client 1 1:one filter=f")
 	write := s.state.Snapshot(nil)
-	in := s.state.Kept("a", "client")
+	in := s.state.Stored("a", "client")
 	do("change a client 1 2:two ended=1 filter=g")
-	require.Len(t, in.Kept.Entries, 1)
-	require.Equal(t, session.Queued, in.Kept.Entries[0].State)
-	require.Len(t, in.Kept.Subscriptions, 1)
-	require.Nil(t, s.state.Kept("b", "client"), "it is not at home there")
+	require.Len(t, in.Stored.Entries, 1)
+	require.Equal(t, session.Queued, in.Stored.Entries[0].State)
+	require.Len(t, in.Stored.Subscriptions, 1)
+	require.Nil(t, s.state.Stored("b", "client"), "it is not at home there")
 
 	var b bytes.Buffer
 	require.NoError(t, write(&b))
@@ -51,7 +51,7 @@ func TestMessagesOfALostNodeAreInDoubt(t *testing.T) {
 		s.do([]string{"move", "a", "client", "1", "-", "none"})
 		s.do([]string{"change", "a", "client", "1", "2:two", change})
 		s.down("a", "self")
-		require.Equal(t, doubt, s.state.kept["client"].Doubt, change)
+		require.Equal(t, doubt, s.state.kept["client"].MaybeSentUpTo, change)
 	}
 }
 
@@ -69,8 +69,8 @@ func TestMessagesOfAnHeirThatTheClientHadChosenAreInDoubt(t *testing.T) {
 	s.down("a", "b")
 	s.do(strings.Fields("change b client 1 away"))
 	s.down("b", "self")
-	require.Equal(t, uint64(2), s.state.kept["client"].Doubt)
-	require.Zero(t, s.state.kept["client"].Away, "the delay of its will would count from then")
+	require.Equal(t, uint64(2), s.state.kept["client"].MaybeSentUpTo)
+	require.Zero(t, s.state.kept["client"].DisconnectedAt, "the delay of its will would count from then")
 }
 
 // Guarantee 3: two nodes claim a session one after another. The first one can no longer move it.
@@ -94,15 +94,15 @@ func TestClaimThatWasOvertakenMovesNothing(t *testing.T) {
 // An Owner remembers only the latest losses of the session's nodes. An existing Owner is not
 // changed, but replaced.
 func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
-	var o Owner
-	for step := range uint64(2*LossesKept + 1) {
-		before, earlier := o, slices.Clone(o.Earlier)
+	var o Placement
+	for step := range uint64(2*MaxFailures + 1) {
+		before, earlier := o, slices.Clone(o.EarlierFailovers)
 		o.inheritedIn(step + 1)
-		require.Equal(t, earlier, before.Earlier)
+		require.Equal(t, earlier, before.EarlierFailovers)
 	}
-	require.Equal(t, uint64(2*LossesKept+1), o.Since)
-	require.Len(t, o.Earlier, LossesKept)
-	require.Equal(t, uint64(2*LossesKept), o.Earlier[LossesKept-1])
+	require.Equal(t, uint64(2*MaxFailures+1), o.FailoverIndex)
+	require.Len(t, o.EarlierFailovers, MaxFailures)
+	require.Equal(t, uint64(2*MaxFailures), o.EarlierFailovers[MaxFailures-1])
 }
 
 // Guarantee 8: when the State says that a node is no longer a member, its step is already that of
@@ -111,10 +111,10 @@ func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
 func TestWhoeverSeesALossSeesItsStep(t *testing.T) {
 	s := newScenario().state
 	s.Enter("a", Member{Since: 7})
-	require.Equal(t, uint64(7), s.Step())
+	require.Equal(t, uint64(7), s.MembershipIndex())
 	s.Leave(9, "a")
 	require.False(t, s.IsMember("a"))
-	require.Equal(t, uint64(9), s.Step())
+	require.Equal(t, uint64(9), s.MembershipIndex())
 }
 
 // [MQTT-3.1.3-9]: the end of a connection is applied after the client has claimed its session
@@ -130,7 +130,7 @@ func TestEndOfAnEarlierConnectionDoesNotCount(t *testing.T) {
 			s.do(strings.Fields(line))
 		}
 		s.down("a", "self")
-		assert.Zero(t, s.state.kept["client"].Away, end)
-		assert.Equal(t, uint64(2), s.state.kept["client"].Doubt, end)
+		assert.Zero(t, s.state.kept["client"].DisconnectedAt, end)
+		assert.Equal(t, uint64(2), s.state.kept["client"].MaybeSentUpTo, end)
 	}
 }

@@ -85,7 +85,7 @@ func (s *State) writeFacts(out *streamWriter, routes []*Route) {
 	}
 	for name, m := range s.members {
 		b := codec.AppendUint(codec.AppendString([]byte{snapMember}, name), m.Since)
-		out.put(codec.AppendUint(codec.AppendString(b, m.Reference), m.Inherited))
+		out.put(codec.AppendUint(codec.AppendString(b, m.Reference), m.FailedOver))
 	}
 	out.put(s.store.append([]byte{snapStore}))
 	s.awards.write(out)
@@ -109,7 +109,7 @@ func (s *State) writeSessions(out *streamWriter) {
 // appendHead appends a session without its entries.
 func (k *Session) appendHead(b []byte) []byte {
 	for _, n := range []uint64{
-		uint64(k.Expiry), uint64(k.Away), k.Top, k.Doubt, k.claimed, k.Noted,
+		uint64(k.Expiry), uint64(k.DisconnectedAt), k.Top, k.MaybeSentUpTo, k.claimed, k.Recorded,
 	} {
 		b = codec.AppendUint(b, n)
 	}
@@ -125,8 +125,8 @@ func (k *Session) appendHead(b []byte) []byte {
 }
 
 func (k *Session) readHead(r *codec.Reader) {
-	k.Expiry, k.Away = r.Uint32(), int64(r.Uint())
-	k.Top, k.Doubt, k.claimed, k.Noted = r.Uint(), r.Uint(), r.Uint(), r.Uint()
+	k.Expiry, k.DisconnectedAt = r.Uint32(), int64(r.Uint())
+	k.Top, k.MaybeSentUpTo, k.claimed, k.Recorded = r.Uint(), r.Uint(), r.Uint(), r.Uint()
 	k.Creator = ReadCreator(r)
 	for range r.Count() {
 		k.SetSubscription(r.String(), r.Bytes())
@@ -208,7 +208,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		s.losses[name] = append(s.losses[name], l)
 	case snapMember:
 		name := r.String()
-		s.members[name] = Member{Since: r.Uint(), Reference: r.String(), Inherited: r.Uint()}
+		s.members[name] = Member{Since: r.Uint(), Reference: r.String(), FailedOver: r.Uint()}
 	case snapStore:
 		s.store = readStore(r)
 	case snapAward:

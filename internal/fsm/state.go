@@ -35,12 +35,12 @@ type Node interface {
 	// home got them after it had handed the session over. It is called like SessionTook, and
 	// before that if the new home has the same messages.
 	SessionLacks(clientID string, behind uint64)
-	// AwardsChanged tells that Holder has changed for messages. index is the command's place in
+	// LocksChanged tells that Holder has changed for messages. index is the command's place in
 	// the replicated log.
-	AwardsChanged(index uint64, messages []Digest)
-	// AwardsAged tells that a new round of awards has begun. The present awards are forgotten
+	LocksChanged(index uint64, messages []Digest)
+	// LocksAged tells that a new round of awards has begun. The present awards are forgotten
 	// within the next rounds.
-	AwardsAged()
+	LocksAged()
 	// StoreChanged tells that Store has changed.
 	StoreChanged()
 	// Retain and Ban apply the commands for which the Node has the state.
@@ -59,10 +59,10 @@ type State struct {
 
 	mu       sync.RWMutex
 	members  map[string]Member
-	losses   map[string][]Loss            // by node, the oldest first; at most LossesKept each
+	losses   map[string][]Failure         // by node, the oldest first; at most MaxFailures each
 	routes   map[string]map[string]*Route // by node, by filter
 	groups   map[string]map[string]*Route // by group, by node
-	owners   map[string]*Owner            // by ClientID; an Owner is replaced, never changed
+	owners   map[string]*Placement        // by ClientID; an Owner is replaced, never changed
 	rewilled []string                     // clients whose Wills the present command has changed
 	kept     map[string]*Session          // by ClientID
 	awards   awards
@@ -83,10 +83,10 @@ func (s *State) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.members = make(map[string]Member)
-	s.losses = make(map[string][]Loss)
+	s.losses = make(map[string][]Failure)
 	s.routes = make(map[string]map[string]*Route)
 	s.groups = make(map[string]map[string]*Route)
-	s.owners = make(map[string]*Owner)
+	s.owners = make(map[string]*Placement)
 	s.kept = make(map[string]*Session)
 	s.awards = awards{byMessage: make(map[Digest]granted)}
 	s.store = Store{}
@@ -183,7 +183,7 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 func (s *State) Applied() uint64 { return s.applied.Load() }
 
 // now returns the moment at which the command that is being applied has been applied.
-func (s *State) now() uint64 { return dedup.MomentAfter(s.applied.Load() + 1) }
+func (s *State) now() uint64 { return dedup.TimeAfter(s.applied.Load() + 1) }
 
 // Epoch returns the last epoch that was given to a claim.
 func (s *State) Epoch() uint64 {
@@ -192,9 +192,9 @@ func (s *State) Epoch() uint64 {
 	return s.epoch
 }
 
-// Step returns the last step in which nodes came or were lost. Whoever has seen by IsMember that a
+// MembershipIndex returns the last step in which nodes came or were lost. Whoever has seen by IsMember that a
 // node was lost gets that step, or a later one, though it may still be under way.
-func (s *State) Step() uint64 {
+func (s *State) MembershipIndex() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.step

@@ -9,11 +9,11 @@ const SharedStore = "shared store"
 type Store struct {
 	// Sessions is where all nodes keep sessions that outlive their connections. The first member of
 	// the cluster decides it. It is "" as long as there is no member.
-	Sessions string
-	Restorer string // the node that copies the contents of the store to the State; "" for none
-	Restored bool   // a Restorer has finished
-	Keeper   string // the node that writes retained messages and bans to the store
-	Since    uint64 // the log index at which the Keeper got this role
+	Sessions     string
+	Restorer     string // the node that copies the contents of the store to the State; "" for none
+	Restored     bool   // a Restorer has finished
+	MirrorWriter string // the node that writes retained messages and bans to the store
+	Since        uint64 // the log index at which the Keeper got this role
 }
 
 // StoreChange is the change that a StoreCommand makes.
@@ -24,9 +24,9 @@ const (
 	StoreAsk   StoreChange = iota // none; the command only returns the Store
 	StoreBegin                    // the proposing node becomes the Restorer, if there is none
 	StoreDone                     // the proposing node, the Restorer, has restored everything
-	// StoreKeep makes the proposing node the Keeper, because the present one cannot write to the
+	// StoreTakeMirror makes the proposing node the Keeper, because the present one cannot write to the
 	// store.
-	StoreKeep
+	StoreTakeMirror
 )
 
 // generationShift is the number of lower bits of an epoch, which count claims. The upper bits are
@@ -45,7 +45,7 @@ func GenerationOf(epoch uint64) uint64 { return epoch >> generationShift }
 func FirstEpochOf(generation uint64) uint64 { return generation << generationShift }
 
 // StoreCommand returns a command whose result is the Store after it. number is the generation of
-// the new cluster for StoreBegin, and Store.Since of the present Keeper for StoreKeep.
+// the new cluster for StoreBegin, and Store.Since of the present Keeper for StoreTakeMirror.
 func StoreCommand(change StoreChange, number uint64) []byte {
 	return codec.AppendUint(append(command(kindStore), byte(change)), number)
 }
@@ -62,8 +62,8 @@ func (s *State) applyStore(index uint64, node string, r *codec.Reader) any {
 		s.epoch = max(s.epoch, FirstEpochOf(number))
 	case change == StoreDone && s.store.Restorer == node:
 		s.store.Restorer, s.store.Restored = "", true
-	case change == StoreKeep && s.store.Since == number && s.isMember(node):
-		s.store.Keeper, s.store.Since = node, index
+	case change == StoreTakeMirror && s.store.Since == number && s.isMember(node):
+		s.store.MirrorWriter, s.store.Since = node, index
 	}
 	now := s.store
 	s.mu.Unlock()
@@ -91,26 +91,26 @@ func (s *State) AgreeOnSessions(where string) {
 func (s *State) sharesStore() bool { return s.store.Sessions == SharedStore }
 
 func (c *Store) enter(node string, step uint64) {
-	if c.Keeper == "" || c.Keeper == node {
-		c.Keeper, c.Since = node, step
+	if c.MirrorWriter == "" || c.MirrorWriter == node {
+		c.MirrorWriter, c.Since = node, step
 	}
 }
 
 // leave makes another member the Keeper if the Keeper has left.
 func (c *Store) leave(step uint64, node string, members map[string]Member) {
-	if c.Keeper != node {
+	if c.MirrorWriter != node {
 		return
 	}
-	c.Keeper, c.Since = "", step
+	c.MirrorWriter, c.Since = "", step
 	if names := sortedNames(members); len(names) > 0 {
-		c.Keeper = names[0]
+		c.MirrorWriter = names[0]
 	}
 }
 
 func (c *Store) append(b []byte) []byte {
 	b = codec.AppendString(b, c.Sessions)
 	b = codec.AppendBool(codec.AppendString(b, c.Restorer), c.Restored)
-	return codec.AppendUint(codec.AppendString(b, c.Keeper), c.Since)
+	return codec.AppendUint(codec.AppendString(b, c.MirrorWriter), c.Since)
 }
 
 func readStore(r *codec.Reader) Store {

@@ -13,12 +13,12 @@ func TestOneNodeReplacesTheKeeper(t *testing.T) {
 	for i, node := range []string{"a", "b", "c"} {
 		s.Enter(node, Member{Since: uint64(i + 1)})
 	}
-	require.Equal(t, "a", s.Store().Keeper)
+	require.Equal(t, "a", s.Store().MirrorWriter)
 	since := s.Store().Since
 	for i, node := range []string{"gone", "c", "b"} {
-		s.Apply(uint64(i+10), node, StoreCommand(StoreKeep, since))
+		s.Apply(uint64(i+10), node, StoreCommand(StoreTakeMirror, since))
 	}
-	require.Equal(t, "c", s.Store().Keeper)
+	require.Equal(t, "c", s.Store().MirrorWriter)
 	require.Equal(t, uint64(11), s.Store().Since)
 }
 

@@ -10,21 +10,21 @@ import (
 // all nodes have stopped, and the replicated log is lost.
 
 // hasWillsOf reports whether two Owners have the same wills. Either may be nil.
-func (o *Owner) hasWillsOf(other *Owner) bool {
+func (o *Placement) hasWillsOf(other *Placement) bool {
 	a, b := o.wills(), other.wills()
 	return slices.EqualFunc(a, b, func(a, b DueWill) bool {
-		return a.Epoch == b.Epoch && a.Adopted == b.Adopted && HasBegun(a.Will) == HasBegun(b.Will)
+		return a.Epoch == b.Epoch && a.FailedOver == b.FailedOver && HasBegun(a.Will) == HasBegun(b.Will)
 	})
 }
 
 // wills returns the wills that are not over, without the nodes that publish them. Adopted is set
 // for those that are due.
-func (o *Owner) wills() (list []DueWill) {
+func (o *Placement) wills() (list []DueWill) {
 	if o == nil {
 		return nil
 	}
 	for _, d := range o.Due {
-		list = append(list, DueWill{Epoch: d.Epoch, Will: d.Will, Adopted: !d.Waits})
+		list = append(list, DueWill{Epoch: d.Epoch, Will: d.Will, FailedOver: !d.Waits})
 	}
 	if o.Will != nil && !o.isConnecting() {
 		list = append(list, DueWill{Epoch: o.Epoch, Will: o.Will})
@@ -45,13 +45,13 @@ func (s *State) tellWills(index uint64) {
 
 // Wills returns the wills of a client that are not over, for WillsCommand; nil if there are none.
 func (s *State) Wills(clientID string) []byte {
-	list := s.Owner(clientID).wills()
+	list := s.Placement(clientID).wills()
 	if len(list) == 0 {
 		return nil
 	}
 	b := codec.AppendString(nil, clientID)
 	for _, w := range list {
-		b = codec.AppendBytes(codec.AppendBool(codec.AppendUint(b, w.Epoch), w.Adopted), w.Will)
+		b = codec.AppendBytes(codec.AppendBool(codec.AppendUint(b, w.Epoch), w.FailedOver), w.Will)
 	}
 	return b
 }
@@ -76,7 +76,7 @@ func WillsCommand(wills []byte) []byte { return append(command(kindWills), wills
 // have their delay [MQTT-3.1.2-8]. It does nothing if an earlier Restorer has restored them.
 func (s *State) applyWills(node string, r *codec.Reader) any {
 	id := r.String()
-	now := new(Owner)
+	now := new(Placement)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if o := s.owners[id]; o != nil {
@@ -87,10 +87,10 @@ func (s *State) applyWills(node string, r *codec.Reader) any {
 	}
 	for r.More() {
 		epoch, due, will := r.Uint(), r.Bool(), readWill(r)
-		if due || now.Home == "" {
-			now.Due = append(now.Due, DueWill{Epoch: epoch, Node: node, Will: will, Adopted: true})
+		if due || now.Owner == "" {
+			now.Due = append(now.Due, DueWill{Epoch: epoch, Node: node, Will: will, FailedOver: true})
 		} else {
-			now.Will, now.Adopter = will, node
+			now.Will, now.Successor = will, node
 		}
 	}
 	if r.Err() != nil {

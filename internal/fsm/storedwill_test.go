@@ -55,7 +55,7 @@ func TestWillsInStore(t *testing.T) {
 		}
 	}
 	due := make(map[string][]bool)
-	for _, w := range s.state.AdoptedWills("b") {
+	for _, w := range s.state.PendingWills("b") {
 		require.True(t, s.state.PublishesWill("b", w.ClientID, w.Epoch))
 		due[w.ClientID] = append(due[w.ClientID], w.Due)
 	}

@@ -119,7 +119,7 @@ func (s *State) applyAccept(node string, r *codec.Reader) any {
 	if r.Err() != nil {
 		return r.Err()
 	}
-	o := s.Owner(id)
+	o := s.Placement(id)
 	if o == nil || o.Epoch != epoch || o.Node != node {
 		return false
 	}
@@ -150,7 +150,7 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 	}
 	now := *o
 	if o.Epoch == epoch {
-		now.Will, now.Adopter = nil, ""
+		now.Will, now.Successor = nil, ""
 	}
 	now.Due = slices.DeleteFunc(slices.Clone(o.Due), func(d DueWill) bool {
 		return d.Epoch == epoch
@@ -161,7 +161,7 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 
 // replaceOwner replaces the Owner of a client, or removes it if the new one is empty. The caller
 // holds s.mu.
-func (s *State) replaceOwner(clientID string, now *Owner) {
+func (s *State) replaceOwner(clientID string, now *Placement) {
 	if old := s.owners[clientID]; s.sharesStore() && !old.hasWillsOf(now) {
 		s.rewilled = append(s.rewilled, clientID)
 	}
@@ -174,14 +174,14 @@ func (s *State) replaceOwner(clientID string, now *Owner) {
 
 // PublishesWill reports whether a node must publish the will of a connection.
 func (s *State) PublishesWill(node, clientID string, epoch uint64) bool {
-	o := s.Owner(clientID)
+	o := s.Placement(clientID)
 	switch {
 	case o == nil:
 		return false
-	case o.Epoch == epoch && o.Will != nil && o.Adopter == "":
+	case o.Epoch == epoch && o.Will != nil && o.Successor == "":
 		return o.Node == node
 	case o.Epoch == epoch && o.Will != nil:
-		return o.Adopter == node
+		return o.Successor == node
 	}
 	return slices.ContainsFunc(o.Due, func(d DueWill) bool {
 		return d.Epoch == epoch && d.Node == node
@@ -215,33 +215,33 @@ func (s *State) ForgetIfOver(publisher string, o *session.Origin) bool {
 	return true
 }
 
-// AdoptedWill is a will that a node must publish because the client's node was lost.
-type AdoptedWill struct {
+// PendingWill is a will that a node must publish because the client's node was lost.
+type PendingWill struct {
 	ClientID string
 	Epoch    uint64 // the epoch of the connection
 	Will     []byte
 	Due      bool // publish the will at once, not after its delay
-	// Away is when the client had disconnected, in Unix seconds; 0 if it was connected when its
+	// DisconnectedAt is when the client had disconnected, in Unix seconds; 0 if it was connected when its
 	// node was lost.
-	Away int64
+	DisconnectedAt int64
 }
 
-// AdoptedWills returns the wills of clients of lost nodes that a node must publish.
-func (s *State) AdoptedWills(node string) (list []AdoptedWill) {
+// PendingWills returns the wills of clients of lost nodes that a node must publish.
+func (s *State) PendingWills(node string) (list []PendingWill) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for id, o := range s.owners {
 		away := int64(0)
 		if k := s.kept[id]; k != nil {
-			away = k.Away
+			away = k.DisconnectedAt
 		}
-		if o.Adopter == node && o.Will != nil {
-			over := o.Home == "" // the session was lost with the node, or has ended
-			list = append(list, AdoptedWill{id, o.Epoch, o.Will, over, away})
+		if o.Successor == node && o.Will != nil {
+			over := o.Owner == "" // the session was lost with the node, or has ended
+			list = append(list, PendingWill{id, o.Epoch, o.Will, over, away})
 		}
 		for _, d := range o.Due {
-			if d.Adopted && d.Node == node {
-				list = append(list, AdoptedWill{id, d.Epoch, d.Will, !d.Waits, away})
+			if d.FailedOver && d.Node == node {
+				list = append(list, PendingWill{id, d.Epoch, d.Will, !d.Waits, away})
 			}
 		}
 	}

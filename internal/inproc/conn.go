@@ -21,9 +21,9 @@ import (
 const subscribeRetry = 200 * time.Millisecond
 
 // subscribeLasting is Subscribe with a Name. id is the ClientID.
-func SubscribeNamed(ctx context.Context, b *engine.Broker, id, skip string, filters []string,
+func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters []string,
 	opts engine.SubscribeOptions,
-) (*NamedSubscription, error) {
+) (*Subscription, error) {
 	if err := opts.Complete(); err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func SubscribeNamed(ctx context.Context, b *engine.Broker, id, skip string, filt
 			b.ReservedIDs().Release(id)
 			return nil, err
 		}
-		l := &NamedSubscription{
+		l := &Subscription{
 			b: b, id: id, skip: skip, follows: follows, opts: opts,
 			answers: make(chan packets.Packet, 4), ended: make(chan struct{}),
 			signal: make(chan struct{}, 1),
@@ -74,7 +74,7 @@ func isTemporary(err error) bool {
 }
 
 // connect begins the connection. After an error it has ended, and the name is still taken.
-func (l *NamedSubscription) connect(ctx context.Context, filters []string) error {
+func (l *Subscription) connect(ctx context.Context, filters []string) error {
 	l.nc, l.c = l.b.ServeLocal(l)
 	l.b.Sessions().AddLocal(l)
 	go l.read()
@@ -90,7 +90,7 @@ func (l *NamedSubscription) connect(ctx context.Context, filters []string) error
 }
 
 // open connects and subscribes.
-func (l *NamedSubscription) open(ctx context.Context, filters []string) error {
+func (l *Subscription) open(ctx context.Context, filters []string) error {
 	expiry := uint32(engine.NeverExpires)
 	if l.opts.Expiry > 0 {
 		expiry = uint32(min((l.opts.Expiry+time.Second-1)/time.Second, engine.NeverExpires-1))
@@ -120,7 +120,7 @@ func (l *NamedSubscription) open(ctx context.Context, filters []string) error {
 	return l.subscribe(ctx, filters)
 }
 
-func (l *NamedSubscription) subscribe(ctx context.Context, filters []string) error {
+func (l *Subscription) subscribe(ctx context.Context, filters []string) error {
 	if len(filters) == 0 {
 		return nil
 	}
@@ -150,14 +150,14 @@ func (l *NamedSubscription) subscribe(ctx context.Context, filters []string) err
 }
 
 // staleFilters returns the subscriptions of the session that are no longer wanted.
-func (l *NamedSubscription) staleFilters(filters []string) (stale []string) {
+func (l *Subscription) staleFilters(filters []string) (stale []string) {
 	return slices.DeleteFunc(l.c.Filters(), func(f string) bool { return slices.Contains(filters, f) })
 }
 
 // LastClaim implements LocalClient.
-func (l *NamedSubscription) LastClaim() uint64 { return l.follows }
+func (l *Subscription) LastClaim() uint64 { return l.follows }
 
-func (l *NamedSubscription) send(p packets.Packet) error {
+func (l *Subscription) send(p packets.Packet) error {
 	b, err := p.Append(nil, packets.V5)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (l *NamedSubscription) send(p packets.Packet) error {
 }
 
 // ask sends a packet and waits for the answer.
-func (l *NamedSubscription) ask(ctx context.Context, p packets.Packet) (packets.Packet, error) {
+func (l *Subscription) ask(ctx context.Context, p packets.Packet) (packets.Packet, error) {
 	if err := l.send(p); err != nil {
 		return nil, l.endedBy(err)
 	}
@@ -187,7 +187,7 @@ func (l *NamedSubscription) ask(ctx context.Context, p packets.Packet) (packets.
 	}
 }
 
-func (l *NamedSubscription) endedBy(err error) error {
+func (l *Subscription) endedBy(err error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
@@ -197,7 +197,7 @@ func (l *NamedSubscription) endedBy(err error) error {
 }
 
 // read handles the packets that the broker sends, except for messages, until the connection ends.
-func (l *NamedSubscription) read() {
+func (l *Subscription) read() {
 	defer close(l.ended)
 	defer l.b.ReservedIDs().Release(l.id)
 	defer l.b.Sessions().RemoveLocal(l)

@@ -74,14 +74,14 @@ func awaitElection(ctx context.Context, b *engine.Broker, id string) (follows ui
 // locateSession returns the node to which the session's client is connected, or otherwise the
 // session's home, and the epoch of the last claim. node is "" if there is no session.
 func locateSession(n *membership.Member, id string) (node string, epoch uint64) {
-	o := n.State().Owner(id)
+	o := n.State().Placement(id)
 	switch {
 	case o == nil:
 		return "", 0
 	case o.Node != "":
 		return o.Node, o.Epoch
 	}
-	return o.Home, o.Epoch
+	return o.Owner, o.Epoch
 }
 
 // askState asks a node for its state of a session.

@@ -19,7 +19,7 @@ import (
 // in memory (see lastingconn.go). A lasting has only one connection. When that ends, it gets no
 // more messages, and unacknowledged ones go to the next Subscription with the same Name, here or
 // on another node.
-type NamedSubscription struct {
+type Subscription struct {
 	b    *engine.Broker
 	id   string // ClientID
 	opts engine.SubscribeOptions
@@ -46,7 +46,7 @@ type NamedSubscription struct {
 
 // delivery is a message that waits for the program's acknowledgement.
 type Delivery struct {
-	l    *NamedSubscription
+	l    *Subscription
 	id   uint16
 	qos  packets.QoS
 	cost int
@@ -54,7 +54,7 @@ type Delivery struct {
 }
 
 // Room implements session.Taker.
-func (l *NamedSubscription) Room(e *core.Entry) bool {
+func (l *Subscription) Room(e *core.Entry) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	room := l.bytes == 0 || l.bytes+e.Msg.Cost() <= l.opts.BufferBytes
@@ -66,7 +66,7 @@ func (l *NamedSubscription) Room(e *core.Entry) bool {
 }
 
 // Take implements session.Taker.
-func (l *NamedSubscription) Take(e *core.Entry, _ bool, now int64) {
+func (l *Subscription) Take(e *core.Entry, _ bool, now int64) {
 	m := engine.MessageOf(e.Msg, now)
 	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
 	cost := e.Msg.Cost()
@@ -82,12 +82,12 @@ func (l *NamedSubscription) Take(e *core.Entry, _ bool, now int64) {
 }
 
 // wake wakes Next. The caller holds l.mu.
-func (l *NamedSubscription) wake() {
+func (l *Subscription) wake() {
 	syncx.Notify(l.signal)
 }
 
 // Next waits for the next message. The delivery is nil unless the caller must finish it.
-func (l *NamedSubscription) Next(ctx context.Context) (engine.Message, *Delivery, error) {
+func (l *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, error) {
 	for {
 		q, ok, err := l.pop()
 		switch {
@@ -118,7 +118,7 @@ type queued struct {
 	delivery *Delivery
 }
 
-func (l *NamedSubscription) pop() (m queued, ok bool, err error) {
+func (l *Subscription) pop() (m queued, ok bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
@@ -152,7 +152,7 @@ func (d *Delivery) Finish(code packets.ReasonCode) {
 }
 
 // end makes Next return err from now on, unless it already returns another error.
-func (l *NamedSubscription) end(err error) {
+func (l *Subscription) end(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err == nil {
@@ -162,7 +162,7 @@ func (l *NamedSubscription) end(err error) {
 }
 
 // close ends the connection, and also the session if remove is set.
-func (l *NamedSubscription) close(remove bool) {
+func (l *Subscription) close(remove bool) {
 	l.end(errs.ErrClosed)
 	d := packets.Disconnect{}
 	if remove {
@@ -181,16 +181,16 @@ func (l *NamedSubscription) close(remove bool) {
 }
 
 // Close ends the subscription and keeps its session.
-func (l *NamedSubscription) Close() error {
+func (l *Subscription) Close() error {
 	l.close(false)
 	return nil
 }
 
 // Remove ends the subscription and deletes its session.
-func (l *NamedSubscription) Remove() { l.close(true) }
+func (l *Subscription) Remove() { l.close(true) }
 
 // ClientID returns the ClientID of the session.
-func (l *NamedSubscription) ClientID() string { return l.id }
+func (l *Subscription) ClientID() string { return l.id }
 
 // Delivered returns the number of messages that Next has returned.
-func (l *NamedSubscription) Delivered() uint64 { return l.delivered.Load() }
+func (l *Subscription) Delivered() uint64 { return l.delivered.Load() }

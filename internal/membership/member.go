@@ -247,15 +247,15 @@ func (n *Member) IsSelf(node Node) bool {
 
 // IsSuperseded reports whether there is a later claim of the ClientID.
 func (n *Member) IsSuperseded(id string, epoch uint64) bool {
-	o := n.state.Owner(id)
+	o := n.state.Placement(id)
 	return o == nil || o.Epoch != epoch
 }
 
 // FailoverIndex returns the log index at which the session's home inherited it from a lost node, 0
 // if it did not.
 func (n *Member) FailoverIndex(id string) uint64 {
-	if o := n.state.Owner(id); o != nil {
-		return o.Since
+	if o := n.state.Placement(id); o != nil {
+		return o.FailoverIndex
 	}
 	return 0
 }

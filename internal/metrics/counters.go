@@ -77,7 +77,6 @@ func (m *Counters) Closed() { m.open.Add(-1) }
 
 // Opened counts a connection that was accepted.
 func (m *Counters) Opened() {
-
 	m.accepted.Add(1)
 	now := m.open.Add(1)
 	for {

@@ -39,8 +39,8 @@ var canaryKey, markerKey = []byte{'s'}, []byte{'m'}
 
 // Canary checks the store for lost data.
 type Canary struct {
-	k *MirrorWriter
-	// rewriteSessions is the argument of MirrorWriter.Start.
+	k *Writer
+	// rewriteSessions is the argument of Writer.Start.
 	rewriteSessions func(context.Context) (int, error)
 
 	space     string
@@ -54,7 +54,7 @@ type Canary struct {
 
 // runCanary checks for lost data, and then writes the data of this node again, until the node
 // stops.
-func (k *MirrorWriter) runCanary(rewriteSessions func(context.Context) (int, error)) {
+func (k *Writer) runCanary(rewriteSessions func(context.Context) (int, error)) {
 	n := k.n
 	w := &Canary{
 		k: k, rewriteSessions: rewriteSessions, space: CanaryPrefix + n.Name(), run: rand.Uint64(),
@@ -172,7 +172,7 @@ func (w *Canary) isPresent(ctx context.Context) (there bool, err error) {
 }
 
 // CanWrite reports whether this node has just written to the store.
-func (k *MirrorWriter) CanWrite() bool {
+func (k *Writer) CanWrite() bool {
 	return !k.log.Fails() && time.Since(time.Unix(0, k.canaryAt.Load())) < 3*canaryInterval
 }
 

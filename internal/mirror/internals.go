@@ -25,7 +25,7 @@ func (w *Canary) Internals() CanaryInternals {
 	}
 }
 
-// MirrorWriterInternals are the private parts of a MirrorWriter.
+// MirrorWriterInternals are the private parts of a Writer.
 type MirrorWriterInternals struct {
 	Resync func(ctx context.Context) error
 	N      *membership.Member
@@ -39,7 +39,7 @@ type MirrorWriterInternals struct {
 }
 
 // Internals is for tests only.
-func (k *MirrorWriter) Internals() MirrorWriterInternals {
+func (k *Writer) Internals() MirrorWriterInternals {
 	return MirrorWriterInternals{
 		Resync: k.resync,
 		N:      k.n,
@@ -69,7 +69,7 @@ func (x *indexWaiter) Internals() IndexWaiterInternals {
 
 // CanaryFixture has the fields of a Canary that tests set.
 type CanaryFixture struct {
-	K               *MirrorWriter
+	K               *Writer
 	RewriteSessions func(context.Context) (int, error)
 	Space           string
 	Run             uint64

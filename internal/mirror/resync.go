@@ -16,7 +16,7 @@ import (
 // keeper deletes them whenever a node has come or was lost, and after a loss of data.
 
 // resync brings the store up to date, unless it is, and deletes sessions that have ended.
-func (k *MirrorWriter) resync(ctx context.Context) error {
+func (k *Writer) resync(ctx context.Context) error {
 	k.mu.Lock()
 	fence, ready := k.fence, k.ready
 	k.mu.Unlock()
@@ -33,7 +33,7 @@ func (k *MirrorWriter) resync(ctx context.Context) error {
 
 // deleteEnded deletes the sessions of the store that the replicated state does not have. The Fence
 // is smaller than that of every session that begins meanwhile.
-func (k *MirrorWriter) deleteEnded(ctx context.Context) error {
+func (k *Writer) deleteEnded(ctx context.Context) error {
 	store := k.log.Store()
 	return store.Spaces(ctx, kv.SessionPrefix, func(space string) error {
 		epoch, ended := k.n.State().EndedBy(space[len(kv.SessionPrefix):])
@@ -47,7 +47,7 @@ func (k *MirrorWriter) deleteEnded(ctx context.Context) error {
 }
 
 // resyncAll writes the retained messages, wills, awards and bans that differ to the store.
-func (k *MirrorWriter) resyncAll(ctx context.Context) error {
+func (k *Writer) resyncAll(ctx context.Context) error {
 	k.mu.Lock()
 	fence, missed := k.fence, k.missed
 	k.mu.Unlock()
@@ -100,7 +100,7 @@ func (k *MirrorWriter) resyncAll(ctx context.Context) error {
 }
 
 // topics returns the topics of all retained messages.
-func (k *MirrorWriter) topics() (names []string) {
+func (k *Writer) topics() (names []string) {
 	for _, m := range k.retained.All {
 		names = append(names, m.TopicName)
 	}
@@ -109,7 +109,7 @@ func (k *MirrorWriter) topics() (names []string) {
 
 // resyncSpace brings a Space up to date. now returns the present value for a key, or nil; keys are
 // all present keys. Changes that happen meanwhile are written as usual.
-func (k *MirrorWriter) resyncSpace(ctx context.Context, space string, fence kv.Fence, keys []string,
+func (k *Writer) resyncSpace(ctx context.Context, space string, fence kv.Fence, keys []string,
 	now func(key string) []byte,
 ) error {
 	level := func(key string, there []byte) {

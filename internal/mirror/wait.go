@@ -17,26 +17,26 @@ import (
 
 // AwaitWritten returns when the present keeper has written the changes up to a log index. If the
 // keeper cannot write to the store, and this node can, this one becomes the keeper.
-func (k *MirrorWriter) AwaitWritten(ctx context.Context, index uint64) error {
+func (k *Writer) AwaitWritten(ctx context.Context, index uint64) error {
 	for {
 		now := k.n.State().Store()
 		err := errNotWriter
-		switch now.Keeper {
+		switch now.MirrorWriter {
 		case "":
 		case k.n.Name():
 			err = k.awaitOwnWrites(ctx, index)
 		default:
-			err = k.askWriter(ctx, now.Keeper, index)
+			err = k.askWriter(ctx, now.MirrorWriter, index)
 		}
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, ErrUnavailable) && now.Keeper != k.n.Name() &&
+		if errors.Is(err, ErrUnavailable) && now.MirrorWriter != k.n.Name() &&
 			k.CanWrite() {
 			k.n.Log().Warn("another node cannot write to the store; this one now writes retained messages and bans there",
-				"node", k.n.Name(), "other", now.Keeper)
+				"node", k.n.Name(), "other", now.MirrorWriter)
 			// This is repeated if it fails.
-			_, _ = k.n.Replicator().Propose(ctx, fsm.StoreCommand(fsm.StoreKeep, now.Since))
+			_, _ = k.n.Replicator().Propose(ctx, fsm.StoreCommand(fsm.StoreTakeMirror, now.Since))
 		}
 		if !syncx.Sleep(ctx, pollInterval) {
 			return errors.Join(ctx.Err(), err)
@@ -45,7 +45,7 @@ func (k *MirrorWriter) AwaitWritten(ctx context.Context, index uint64) error {
 }
 
 // askWriter is AwaitWritten for the keeper on another node.
-func (k *MirrorWriter) askWriter(ctx context.Context, node string, index uint64) error {
+func (k *Writer) askWriter(ctx context.Context, node string, index uint64) error {
 	b, err := k.n.Replicator().Call(ctx, node, codec.AppendUint(membership.NewRequest(membership.CallAwaitMirror), index))
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func (k *MirrorWriter) askWriter(ctx context.Context, node string, index uint64)
 }
 
 // ServeAwait answers CallAwaitMirror.
-func (k *MirrorWriter) ServeAwait(ctx context.Context, index uint64) ([]byte, error) {
+func (k *Writer) ServeAwait(ctx context.Context, index uint64) ([]byte, error) {
 	err := k.awaitOwnWrites(ctx, index)
 	if errors.Is(err, ErrUnavailable) {
 		return codec.AppendBool(record.New(), true), nil
@@ -67,10 +67,10 @@ func (k *MirrorWriter) ServeAwait(ctx context.Context, index uint64) ([]byte, er
 }
 
 // fails reports whether this node cannot write to the store.
-func (k *MirrorWriter) fails() bool { return k.stuck.Load() || k.log.Refuses() }
+func (k *Writer) fails() bool { return k.stuck.Load() || k.log.Refuses() }
 
 // awaitOwnWrites returns when this node, as the keeper, has written the changes up to a log index.
-func (k *MirrorWriter) awaitOwnWrites(ctx context.Context, index uint64) error {
+func (k *Writer) awaitOwnWrites(ctx context.Context, index uint64) error {
 	for {
 		k.mu.Lock()
 		fence, enough := k.fence, k.ready && k.index >= index
@@ -96,7 +96,7 @@ func (k *MirrorWriter) awaitOwnWrites(ctx context.Context, index uint64) error {
 
 // flush returns when all changes so far are written. It fails if this node is no longer the
 // keeper.
-func (k *MirrorWriter) flush(ctx context.Context, fence kv.Fence) error {
+func (k *Writer) flush(ctx context.Context, fence kv.Fence) error {
 	if err := k.log.Flush(ctx); err != nil {
 		return err
 	}
@@ -111,17 +111,17 @@ func (k *MirrorWriter) flush(ctx context.Context, fence kv.Fence) error {
 
 // Await calls then, on another goroutine, when the keeper has written the changes up to a log
 // index.
-func (k *MirrorWriter) Await(index uint64, then func(error)) { k.waits.Add(indexWaiter{index, then}) }
+func (k *Writer) Await(index uint64, then func(error)) { k.waits.Add(indexWaiter{index, then}) }
 
 // runWaits asks the keeper, once for all who wait.
-func (k *MirrorWriter) runWaits() {
+func (k *Writer) runWaits() {
 	for k.waits.Wait(k.n.Context()) {
 		k.finish(nil)
 	}
 	k.finish(errs.ErrClosed)
 }
 
-func (k *MirrorWriter) finish(err error) {
+func (k *Writer) finish(err error) {
 	waits := k.waits.Take()
 	if len(waits) == 0 {
 		return

@@ -26,11 +26,11 @@ import (
 //	Space "client-wills"  key ClientID → the client's wills that are not over; see package fsm
 //	Space "awards"        see award.go
 
-// MirrorWriter writes what belongs to no session to the shared store, if it is this node's turn.
-type MirrorWriter struct {
+// Writer writes what belongs to no session to the shared store, if it is this node's turn.
+type Writer struct {
 	n        *membership.Member
 	log      *kv.FencedWriter // nil if the nodes share no store
-	retained *retain.RetainedStore
+	retained *retain.Store
 	bans     *admission.BanList
 	now      func() int64 // the time of the cluster, in Unix nanoseconds
 
@@ -71,12 +71,12 @@ var ErrUnavailable = errors.New("shoal: the node that writes to the store what b
 var errNotWriter = errors.New("shoal: this node does not write to the store what belongs to all")
 
 // CheckRole checks whether this node is the keeper. It is called on Apply's goroutine.
-func (k *MirrorWriter) CheckRole() {
+func (k *Writer) CheckRole() {
 	if k.log == nil {
 		return
 	}
 	var fence kv.Fence
-	if c := k.n.State().Store(); c.Restored && c.Keeper == k.n.Name() && k.n.IsUp() {
+	if c := k.n.State().Store(); c.Restored && c.MirrorWriter == k.n.Name() && k.n.IsUp() {
 		generation := fsm.GenerationOf(k.n.State().Epoch())
 		fence = kv.Fence{Epoch: fsm.FirstEpochOf(generation), Step: c.Since}
 	}
@@ -90,21 +90,21 @@ func (k *MirrorWriter) CheckRole() {
 
 // Pause stops writing until the next turn, because the state of this node is being replaced.
 // After that, the store is brought up to date.
-func (k *MirrorWriter) Pause() {
+func (k *Writer) Pause() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.fence, k.ready = kv.Fence{}, false
 }
 
 // Apply makes a change in memory, and, on the keeper, writes the Ops that it returns.
-func (k *MirrorWriter) Apply(change func() []kv.Op) {
+func (k *Writer) Apply(change func() []kv.Op) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.write(change())
 }
 
 // expired deletes the retained message of a topic from the store, unless there is one.
-func (k *MirrorWriter) expired(topic string) {
+func (k *Writer) expired(topic string) {
 	k.Apply(func() []kv.Op {
 		if _, known := k.retained.Get(topic); known {
 			return nil
@@ -114,7 +114,7 @@ func (k *MirrorWriter) expired(topic string) {
 }
 
 // write writes ops if this node is the keeper. The caller holds k.mu.
-func (k *MirrorWriter) write(ops []kv.Op) {
+func (k *Writer) write(ops []kv.Op) {
 	if k.fence == (kv.Fence{}) || len(ops) == 0 {
 		return
 	}
@@ -128,25 +128,25 @@ func (k *MirrorWriter) write(ops []kv.Op) {
 }
 
 // scheduleResync makes run bring the store up to date. The caller holds k.mu.
-func (k *MirrorWriter) scheduleResync() {
+func (k *Writer) scheduleResync() {
 	k.ready = false
 	k.notify()
 }
 
 // notify makes run look at the store.
-func (k *MirrorWriter) notify() {
+func (k *Writer) notify() {
 	syncx.Notify(k.wake)
 }
 
 // Advance records the log index of a change.
-func (k *MirrorWriter) Advance(index uint64) {
+func (k *Writer) Advance(index uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.index = index
 }
 
 // LastIndex returns the log index of the last change.
-func (k *MirrorWriter) LastIndex() uint64 {
+func (k *Writer) LastIndex() uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.index
@@ -154,7 +154,7 @@ func (k *MirrorWriter) LastIndex() uint64 {
 
 // run brings the store up to date, whenever this node has become the keeper or has missed
 // changes.
-func (k *MirrorWriter) run() {
+func (k *Writer) run() {
 	life := k.n.Context()
 	for {
 		select {
@@ -175,7 +175,7 @@ func (k *MirrorWriter) run() {
 }
 
 // Wills returns the stored form of a client's wills, nil if there are none.
-func (k *MirrorWriter) Wills(clientID string) []byte {
+func (k *Writer) Wills(clientID string) []byte {
 	wills := k.n.State().Wills(clientID)
 	if wills == nil {
 		return nil
@@ -183,9 +183,9 @@ func (k *MirrorWriter) Wills(clientID string) []byte {
 	return append(record.New(), wills...)
 }
 
-// NewMirrorWriter returns the keeper of a node. If log is nil, it only makes the changes in memory.
-func NewMirrorWriter(n *membership.Member, log *kv.FencedWriter, messages *retain.RetainedStore, banned *admission.BanList, now func() int64) *MirrorWriter {
-	k := &MirrorWriter{
+// NewWriter returns the keeper of a node. If log is nil, it only makes the changes in memory.
+func NewWriter(n *membership.Member, log *kv.FencedWriter, messages *retain.Store, banned *admission.BanList, now func() int64) *Writer {
+	k := &Writer{
 		n: n, log: log, retained: messages, bans: banned, now: now,
 		wake: make(chan struct{}, 1), waits: syncx.NewBatcher[indexWaiter](),
 	}
@@ -195,19 +195,19 @@ func NewMirrorWriter(n *membership.Member, log *kv.FencedWriter, messages *retai
 
 // Start starts the goroutines, which run until the node stops. If the store loses data,
 // rewriteSessions is called to write the sessions of this node again, and returns their number.
-func (k *MirrorWriter) Start(rewriteSessions func(context.Context) (int, error)) {
+func (k *Writer) Start(rewriteSessions func(context.Context) (int, error)) {
 	k.n.Spawn(k.run)
 	k.n.Spawn(k.runWaits)
 	k.n.Spawn(func() { k.runCanary(rewriteSessions) })
 }
 
 // DeliveryLock returns the stored form of an award by its key, nil if there is none.
-func (k *MirrorWriter) DeliveryLock(key string) []byte {
-	var a fsm.Award
+func (k *Writer) DeliveryLock(key string) []byte {
+	var a fsm.DeliveryLock
 	taken := len(key) == len(a.Message)
 	if taken {
 		a.Message = fsm.Digest([]byte(key))
-		a.Holder, taken = k.n.State().Holder(a.Message)
+		a.Holder, taken = k.n.State().LockHolder(a.Message)
 	}
 	if !taken {
 		return nil
@@ -216,8 +216,8 @@ func (k *MirrorWriter) DeliveryLock(key string) []byte {
 }
 
 // lockedKeys returns the keys of all awards.
-func (k *MirrorWriter) lockedKeys() (keys []string) {
-	for _, m := range k.n.State().Awarded() {
+func (k *Writer) lockedKeys() (keys []string) {
+	for _, m := range k.n.State().LockedMessages() {
 		keys = append(keys, string(m[:]))
 	}
 	return keys

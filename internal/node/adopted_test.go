@@ -21,9 +21,9 @@ import (
 func (s *sending) inheritWith(entries []core.Entry, filters ...string) *engine.Session {
 	kept := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
 	for _, filter := range filters {
-		kept.Subscriptions[filter] = engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter, Qos: 1}.Build())
+		kept.Subscriptions[filter] = engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter, QoS: 1}.Build())
 	}
-	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
 }
 
 func sharesOf(s *engine.Session) (list []string) {
@@ -154,7 +154,7 @@ func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	var givingUp sync.WaitGroup
 	n.WithinTerm(func() {
 		givingUp.Go(n.onEvicted)
-		awaitCallOf(t, "(*memberships).end")
+		awaitCallOf(t, "(*terms).end")
 		n.Member.Internals().Announced.Store(true) // as joinAttempt.run does
 		require.False(t, n.Serving())
 	})
@@ -171,11 +171,11 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 		defer (*n.Member.Internals().Cancel)()
 		store := &heldStore{stale: []string{engine.SessionSpace("m")}}
 		shareLog(n.clusterNode, kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil))
-		o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
-		n.State().Facts().Owners["m"] = o
+		o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
+		n.State().Facts().Placements["m"] = o
 		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
 		n.failovers.add(&failover{
-			index: 5, failed: "x", sessions: []engine.FailoverSession{{ClientID: "m", Owner: *o, Kept: kept}},
+			index: 5, failed: "x", sessions: []engine.FailoverSession{{ClientID: "m", Placement: *o, Stored: kept}},
 		})
 		a := waitForOne()
 		n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})

@@ -33,10 +33,10 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 		n := newAgreed(t).n
 		shareStore(n)
 		in := engine.FailoverSession{
-			ClientID: "x", Kept: &fsm.Session{Expiry: 60, Away: n.b.Now().Unix()},
-			Owner: fsm.Owner{Node: connectsTo, Home: "self", Epoch: 9, Settled: 4, Since: 2},
+			ClientID: "x", Stored: &fsm.Session{Expiry: 60, DisconnectedAt: n.b.Now().Unix()},
+			Placement: fsm.Placement{Node: connectsTo, Owner: "self", Epoch: 9, MovedEpoch: 4, FailoverIndex: 2},
 		}
-		in.Kept.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
+		in.Stored.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
 		s := n.RestoreSession(&in)
 		s.FinishRestore()
 		s.Internals().StopExpiry()
@@ -48,7 +48,7 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 		}
 		l.Session.Top = 1
 		applyLoaded(&engine.FailoverSession{Served: 9}, &l.Session)
-		require.Equal(t, doubt, l.Session.Doubt, connectsTo)
+		require.Equal(t, doubt, l.Session.MaybeSentUpTo, connectsTo)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
 		go n.failovers.run()
 		begun := make(chan struct{})
 		n.failovers.add(&failover{index: 3, failed: "self", begun: begun, sessions: []engine.FailoverSession{{
-			ClientID: "x", Kept: &fsm.Session{Expiry: 60}, Owner: fsm.Owner{Home: "self", Since: 3},
+			ClientID: "x", Stored: &fsm.Session{Expiry: 60}, Placement: fsm.Placement{Owner: "self", FailoverIndex: 3},
 		}}})
 		var found *engine.Session
 		go func() {

@@ -26,10 +26,10 @@ func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
 		sc.Internals().Match()
 		n.b.Internals().RouteLocal(sc, false)
 
-		subscribed := engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: "t", Qos: 1}.Build())
+		subscribed := engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())
 		n.failovers.add(&failover{index: 3, failed: "x", sessions: []engine.FailoverSession{{
-			ClientID: "s", Owner: fsm.Owner{Home: "self", Since: 3},
-			Kept: &fsm.Session{Expiry: 60, Subscriptions: map[string][]byte{"t": subscribed}},
+			ClientID: "s", Placement: fsm.Placement{Owner: "self", FailoverIndex: 3},
+			Stored: &fsm.Session{Expiry: 60, Subscriptions: map[string][]byte{"t": subscribed}},
 		}}})
 		synctest.Wait()
 		n.clusterNode.Route(sc)

@@ -79,9 +79,9 @@ func shareLog(n *clusterNode, common *kv.FencedWriter) {
 
 // withdraw removes all messages from a session, as if other members of its groups had them.
 func withdraw(s *engine.Session) []core.Entry {
-	list := s.Queue().Lend(func(*core.Entry) bool { return true })
+	list := s.Queue().Reserve(func(*core.Entry) bool { return true })
 	for i := range list {
-		s.Queue().Given(list[i].Seq)
+		s.Queue().CommitReserved(list[i].Seq)
 	}
 	return list
 }
@@ -145,8 +145,8 @@ func (f forwardedBatch) messages(t *testing.T, fn func(m *engine.Forwarded)) {
 }
 
 // lostAt returns the list of losses of a node that was lost once.
-func lostAt(index uint64, heirs ...string) []fsm.Loss {
-	return []fsm.Loss{{Heirs: heirs, Step: index}}
+func lostAt(index uint64, heirs ...string) []fsm.Failure {
+	return []fsm.Failure{{Successors: heirs, Index: index}}
 }
 
 // C3: a running node that was cut off gets a snapshot. It drops all its sessions, because other
@@ -160,18 +160,18 @@ func TestSnapshotForARunningNode(t *testing.T) {
 				if up {
 					source.Enter("self", fsm.Member{Since: 2, Reference: "self:1883"})
 				}
-				*source.Facts().Step = 8
-				source.Facts().Owners["mine"] = &fsm.Owner{
-					Home: "self", Epoch: 3, Settled: 2, Since: 7,
-					Earlier: []uint64{4, 5},
+				*source.Facts().MembershipIndex = 8
+				source.Facts().Placements["mine"] = &fsm.Placement{
+					Owner: "self", Epoch: 3, MovedEpoch: 2, FailoverIndex: 7,
+					EarlierFailovers: []uint64{4, 5},
 				}
-				source.KeepForTest("mine").Expiry = 60
+				source.StoreForTest("mine").Expiry = 60
 				source.Facts().Sessions["mine"].Add(core.Entry{
 					Msg: &core.Message{TopicName: "t"}, Seq: 1,
 					QoS: 1,
 				})
-				source.Facts().Owners["moved"] = &fsm.Owner{Home: "other", Epoch: 4, Settled: 4}
-				source.KeepForTest("moved").Expiry = 60
+				source.Facts().Placements["moved"] = &fsm.Placement{Owner: "other", Epoch: 4, MovedEpoch: 4}
+				source.StoreForTest("moved").Expiry = 60
 				write, err := (*stateMachine)(source.n).Snapshot()
 				require.NoError(t, err)
 				var buf bytes.Buffer
@@ -236,12 +236,12 @@ func TestRoutesGoToTheHeir(t *testing.T) {
 				a.n.finishChange(uint64(i + 1))
 			}
 			for _, filter := range []string{"t/+", "$share/g/s", "of/guests"} {
-				a.SetRoute("x", filter, fsm.Members{All: 2, Online: 1, Keep: 1})
+				a.SetRoute("x", filter, fsm.Members{All: 2, Online: 1, Queuing: 1})
 			}
-			for i := 0; len(a.Facts().Owners) < 2; i++ { // some go to each survivor
+			for i := 0; len(a.Facts().Placements) < 2; i++ { // some go to each survivor
 				id := fmt.Sprint(i)
-				a.Facts().Owners[id] = &fsm.Owner{Node: "x", Home: "x"}
-				a.KeepForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
+				a.Facts().Placements[id] = &fsm.Placement{Node: "x", Owner: "x"}
+				a.StoreForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
 			}
 			sm.NodeDown(4, membership.Node{Name: "x"}, heirName)
 			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")
@@ -251,7 +251,7 @@ func TestRoutesGoToTheHeir(t *testing.T) {
 			}
 			members := 0
 			for rt := range a.Group("$share/g/s") {
-				require.Equal(t, fsm.Members{All: rt.Members.All, Keep: rt.Members.All}, rt.Members)
+				require.Equal(t, fsm.Members{All: rt.Members.All, Queuing: rt.Members.All}, rt.Members)
 				members += rt.Members.All
 			}
 			require.Equal(t, 2, members)
@@ -293,7 +293,7 @@ func TestNarrowReplication(t *testing.T) {
 	var enc fsm.Encoder
 	enc.Add(n.logStore.Internals().ChangesOf(s, replication.PendingChanges(s)))
 	s.Internals().Mu.Unlock()
-	a.Facts().Owners["x"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
+	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	(*stateMachine)(n).Apply(1, "self", enc.Take())
 	k := a.Facts().Sessions["x"]
 	require.Equal(t, uint32(60), k.Expiry)
@@ -320,6 +320,6 @@ func TestEarlierRunIsNotThisOne(t *testing.T) {
 }
 
 // replicationOf returns the replication of the node that has a session.
-func replicationOf(s *engine.Session) *replication.LogStore {
+func replicationOf(s *engine.Session) *replication.Store {
 	return s.Internals().B.Cluster().Internals().Node.(*clusterNode).logStore
 }

@@ -99,7 +99,6 @@ func (n *clusterNode) onEvicted() {
 func (sm *stateMachine) ServingChanged(serving bool) {
 	n := (*clusterNode)(sm)
 	if serving {
-
 		n.Log().Info("serving clients", "node", n.Name())
 	} else if n.b.Running() == nil {
 		n.Log().Warn("not serving clients: no lease from the cluster's leader", "node", n.Name())
@@ -177,7 +176,7 @@ var _ fsm.Node = (*stateObserver)(nil)
 // ClientClaimed implements fsm.Node.
 func (f *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
 	if n := (*clusterNode)(f); node != n.Name() {
-		n.Fence(clientID, cleanStart)
+		n.FenceClient(clientID, cleanStart)
 	}
 }
 
@@ -258,14 +257,14 @@ func (f *stateObserver) Ban(index uint64, r *codec.Reader) any {
 // applyFailure applies the log entry that removes a lost node: its sessions and routes become those of
 // its heirs. The caller holds n.rerouting.steps.
 func (n *clusterNode) applyFailure(step uint64, lost, adopter string) {
-	estate := n.State().Open(lost, adopter)
+	estate := n.State().PlanFailover(lost, adopter)
 	if lost != n.Name() {
 		sent := n.Forwarder.Rerouting().Begin(lost, estate.Candidates())
 		defer n.Spawn(func() { n.Forwarder.Rerouting().Collect(lost, sent, lost == adopter) })
 	}
 	// Messages that are routed before this are marked with an earlier log index.
 	n.BeginChange(step)
-	n.State().Lose(step, estate, n.Name())
+	n.State().ReassignSessions(step, estate, n.Name())
 	if mine, isHeir := estate.Routes[n.Name()]; isHeir && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
@@ -278,15 +277,15 @@ func (n *clusterNode) applyFailure(step uint64, lost, adopter string) {
 			n.remote.hold(step, n.Name(), filters)
 		}
 	}
-	n.State().Bequeath(estate)
+	n.State().ReassignRoutes(estate)
 	n.finishChange(step)
 }
 
 // applyRejoin applies the log entry with which a lost node comes back. The node adopts the sessions
 // that are still its own because there was no heir. The caller holds n.rerouting.steps.
 func (n *clusterNode) applyRejoin(step uint64, node string) {
-	estate := n.State().Reopen(node)
-	n.State().Lose(step, estate, n.Name())
+	estate := n.State().PlanRejoin(node)
+	n.State().ReassignSessions(step, estate, n.Name())
 	if len(estate.Sessions) > 0 && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
@@ -306,8 +305,8 @@ func (n *clusterNode) finishChange(index uint64) {
 	n.Forwarder.ForgetIdlePeers()
 }
 
-// AwardsChanged implements fsm.Node.
-func (f *stateObserver) AwardsChanged(index uint64, messages []fsm.Digest) {
+// LocksChanged implements fsm.Node.
+func (f *stateObserver) LocksChanged(index uint64, messages []fsm.Digest) {
 	if f.SharedWriter() == nil {
 		return
 	}
@@ -321,9 +320,9 @@ func (f *stateObserver) AwardsChanged(index uint64, messages []fsm.Digest) {
 	f.Mirror().Advance(index)
 }
 
-// AwardsAged implements fsm.Node. It withdraws the copies that have lost while their clients were
+// LocksAged implements fsm.Node. It withdraws the copies that have lost while their clients were
 // away, before their awards are forgotten.
-func (f *stateObserver) AwardsAged() {
+func (f *stateObserver) LocksAged() {
 	if !f.IsUp() {
 		return
 	}

@@ -107,7 +107,7 @@ func TestFailedMoveLeavesTheAgreedDeliveries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newMoving(t)
 			steps(m)
-			m.here.Discard(m.s)
+			m.here.DiscardFetched(m.s)
 			m.here.becomeHeir()
 			require.True(t, m.here.State().Delivered.HasAgreed("p",
 				&core.Origin{PacketID: 7, At: 6, Again: 6},

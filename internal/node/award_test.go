@@ -19,7 +19,7 @@ const awardGroup = "$share/g/t"
 // contested returns the entry seq with a copy of the message number.
 func contested(seq, number uint64) core.Entry {
 	return core.Entry{
-		Seq: seq, QoS: 2, Share: awardGroup, Handed: true,
+		Seq: seq, QoS: 2, Share: awardGroup, Redelivered: true,
 		Msg: &core.Message{ID: engine.MsgID{Origin: 1, Number: number}, TopicName: "t", QoS: 2},
 	}
 }
@@ -27,7 +27,7 @@ func contested(seq, number uint64) core.Entry {
 // award makes the replicated log award a message to the entry of a client.
 func (s *sending) award(clientID string, e core.Entry) {
 	s.t.Helper()
-	cmd := fsm.AwardCommand(fsm.AwardFor(clientID, &e).Append(nil))
+	cmd := fsm.RestoreLockCommand(fsm.LockFor(clientID, &e).Append(nil))
 	require.Nil(s.t, s.State().Apply(1, "x", cmd))
 }
 
@@ -35,11 +35,11 @@ func (s *sending) award(clientID string, e core.Entry) {
 // session has won, even if a member with QoS 1 has acknowledged it, since it may have been sent.
 func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
 	n := newSending(t, "x")
-	in := &engine.FailoverSession{ClientID: "m", Kept: &fsm.Session{Expiry: 60}}
+	in := &engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}}
 	for i := range uint64(2) {
 		e := contested(i+1, i+1)
 		n.Cluster.Internals().Acked.Add(engine.GroupMessage{e.Msg.ID, e.Share})
-		in.Kept.Add(e)
+		in.Stored.Add(e)
 	}
 	n.award("m", contested(1, 1))
 	heir := n.RestoreSession(in)
@@ -53,7 +53,7 @@ func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
 func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	from, n := newSending(t, "x"), newSending(t, "x")
 	old, e := from.member("m", awardGroup), contested(0, 1)
-	e.Handed = false
+	e.Redelivered = false
 	old.Queue().Push(e)
 	whole, err := old.Internals().EncodeTransfer(0, 0)
 	require.NoError(t, err)
@@ -66,7 +66,7 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	m.Internals().Enter(engine.PhaseFetching)
 	require.NoError(t, n.FinishFetch(m, r))
 	require.Equal(t, 1, m.Queue().Len())
-	m.Queue().Entries(func(e *core.Entry) { require.True(t, e.Contested()) })
+	m.Queue().Entries(func(e *core.Entry) { require.True(t, e.NeedsLock()) })
 }
 
 // Guarantee 7: a message is handed on in a batch that fails, but a member has acknowledged it. The
@@ -76,7 +76,7 @@ func TestAcknowledgedMessageIsNotTakenBack(t *testing.T) {
 	m := n.member("m", awardGroup)
 	m.Queue().Push(contested(0, 1))
 	m.Queue().Push(contested(0, 2))
-	lent := m.Queue().Lend(func(*core.Entry) bool { return true })
+	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
 	n.Cluster.Internals().Acked.Add(engine.GroupMessage{lent[0].Msg.ID, awardGroup})
 	for i := range lent {
 		m.Internals().FinishRedelivery(&lent[i], true, packets.ServerUnavailable, n.b.Internals().WatchEviction())
@@ -91,15 +91,15 @@ func TestCopyDoesNotOutliveItsAward(t *testing.T) {
 	m := n.member("m", awardGroup)
 	require.True(t, n.b.Sessions().Internals().PutAfter(nil, m))
 	m.Queue().Push(contested(0, 4))
-	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, Contest: true})
+	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, UseLocks: true})
 	m.Queue().Pump(&outbox.Buffer{Pool: &*n.b.Internals().Pool}, 0)
-	require.Len(t, m.Queue().Bid(), 1)
+	require.Len(t, m.Queue().NextToLock(), 1)
 	n.award("other", contested(1, 4))
 	for i := range uint64(3) {
 		m.Queue().Push(contested(0, i+1))
 	}
 	n.award("m", contested(2, 1))
-	for i := range uint64(fsm.AwardsPerRound) {
+	for i := range uint64(fsm.LocksPerRound) {
 		n.award("other", contested(2, 2+10*i))
 	}
 	n.Member.Internals().Wg.Wait()

@@ -50,7 +50,7 @@ func withBidding(t *testing.T, test func(t *testing.T, n bidding)) {
 		n.Spawn(n.Member.Internals().RunBarriers)
 		defer n.Member.Internals().Wg.Wait()
 		defer (*n.Member.Internals().Cancel)()
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
 		n.State().SetRoute("x", awardGroup, fsm.Members{All: 1, Online: 1})
 		n.m = n.member("m", awardGroup)
 		n.m.Queue().Push(contested(1, 1))
@@ -63,7 +63,7 @@ func (n bidding) memberComes() {
 	n.m.Internals().Mu.Lock()
 	defer n.m.Internals().Mu.Unlock()
 	n.connect(n.m)
-	n.m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, Contest: true})
+	n.m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, UseLocks: true})
 	n.m.Internals().Pump(0)
 }
 

@@ -56,7 +56,7 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 			s.Internals().SetDurable(true)
 			s.Internals().Mu.Unlock()
 			b.Sessions().Internals().Put(s)
-			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", Qos: 1}.Build())
+			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", QoS: 1}.Build())
 			require.NoError(t, err)
 			var wg sync.WaitGroup
 			for range atOnce {
@@ -151,11 +151,11 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 			index += 3
 			synctest.Wait()
 		}
-		require.Len(t, n.State().Facts().Losses, fsm.LostNodesKept)
-		require.Contains(t, n.State().Facts().Losses, fmt.Sprint("pod-", 4*fsm.LostNodesKept-1))
-		require.NotContains(t, n.State().Facts().Losses, fmt.Sprint("pod-", 3*fsm.LostNodesKept-1))
+		require.Len(t, n.State().Facts().Failures, fsm.LostNodesKept)
+		require.Contains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 4*fsm.LostNodesKept-1))
+		require.NotContains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 3*fsm.LostNodesKept-1))
 		require.LessOrEqual(t, len(n.Forwarder.Internals().Peers), fsm.LostNodesKept+2)
-		heirs, _ := n.State().HeirsOf(fmt.Sprint("pod-", 3*fsm.LostNodesKept), 0)
+		heirs, _ := n.State().SuccessorsOf(fmt.Sprint("pod-", 3*fsm.LostNodesKept), 0)
 		require.NotEmpty(t, heirs)
 
 		write, err := sm.Snapshot()
@@ -164,7 +164,7 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 		require.NoError(t, write(&snapshot))
 		other := newAgreed(t)
 		require.NoError(t, (*stateMachine)(other.n).Restore(&snapshot))
-		require.Equal(t, n.State().Facts().Losses, other.Facts().Losses)
+		require.Equal(t, n.State().Facts().Failures, other.Facts().Failures)
 	})
 }
 
@@ -185,9 +185,9 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 			sm.NodeDown(11+2*i, node, "survivor")
 			synctest.Wait()
 		}
-		require.Contains(t, n.State().Facts().Losses, "back")
+		require.Contains(t, n.State().Facts().Failures, "back")
 		require.Same(t, queue, n.Forwarder.Peer("back"))
-		require.Len(t, n.State().Facts().Losses, fsm.LostNodesKept+1)
+		require.Len(t, n.State().Facts().Failures, fsm.LostNodesKept+1)
 	})
 }
 
@@ -220,6 +220,5 @@ func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 		require.Equal(t, 1, had(later))
 		time.Sleep(engine.RerouteTimeout)
 		require.Zero(t, had(later))
-
 	})
 }

@@ -23,7 +23,7 @@ func (withBarrier) Barrier(context.Context) error { return nil }
 // bringFromX lets n fetch the empty session "m" from the node x, and collect one message during the
 // first attempt. It calls asked for each request, and returns the session and the requests.
 func bringFromX(n *sending, asked func(kind byte, old *engine.Session)) (s *engine.Session, kinds []byte) {
-	n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 2}
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 2}
 	old := newSending(n.t).b.Internals().NewSession("m")
 	first := true
 	*n.Member.Internals().Replicator = withBarrier{answering{n.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
@@ -45,7 +45,7 @@ func bringFromX(n *sending, asked func(kind byte, old *engine.Session)) (s *engi
 		}
 		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
 	}}}
-	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Home: "x"}}
+	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Owner: "x"}}
 	s, err := n.fetch(n.t.Context(), &m, false)
 	require.NoError(n.t, err)
 	return s, kinds

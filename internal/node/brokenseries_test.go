@@ -77,7 +77,7 @@ func TestOfferedSessionTakesWhatItsNextHomeCollects(t *testing.T) {
 		h := newFailingHome(t)
 		h.storeIs(kv.RefusingWrites)
 		require.False(t, h.takes(1))
-		_, err := h.s.Offer()
+		_, err := h.s.EncodeOffer()
 		require.NoError(t, err)
 		require.False(t, h.takes(1))
 		require.True(t, h.takes(2))
@@ -123,7 +123,7 @@ func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
 	*h.s.Internals().FailoverIndex = 9
 	h.failovers.advance(9)
 	h.b.Sessions().Internals().Put(h.s)
-	h.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 	settleRoutes(h.sending)
 	arrive := sync.OnceFunc(func() {
 		batch := engine.AppendForward(forward.NewBatchBuffer(), engine.RoutedFixture{
@@ -163,7 +163,7 @@ func TestUnreadSessionsBreakASeries(t *testing.T) {
 func TestSessionIsNotOfferedWhileNeitherHomeCanStore(t *testing.T) {
 	h := newFailingHome(t)
 	h.b.Sessions().Internals().Put(h.s)
-	h.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 	h.storeIs(kv.RefusingWrites)
 	got, err := h.offer(t.Context(), "m", 2, false, false)
 	require.NoError(t, err)

@@ -94,10 +94,10 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 		n.b.Sessions().Get("m").Queue().Entries(func(e *core.Entry) {
 			require.Nil(t, e.Msg.Origin, "the moments of the last cluster mean nothing in this one")
 		})
-		require.Nil(t, n.State().Kept("self", "m"))
+		require.Nil(t, n.State().Stored("self", "m"))
 		log.Writer.Internals().Commit(t.Context())
 		synctest.Wait()
-		require.NotNil(t, n.State().Kept("self", "m"))
+		require.NotNil(t, n.State().Stored("self", "m"))
 		n.b.Sessions().Get("m").Internals().StopExpiry()
 		(*n.Member.Internals().Cancel)()
 	})
@@ -141,7 +141,7 @@ func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
 		n := newRestorer(t, engine.NeverExpires, func(s *oneSession) kv.FencedStorage { return s })
 		(*stateMachine)(n.clusterNode).NodeUp(2, *n.Member.Internals().Self)
 		time.Sleep(2 * routes.SubscribeTimeout)
-		require.NotNil(t, n.State().Kept("self", "m"))
+		require.NotNil(t, n.State().Stored("self", "m"))
 		require.False(t, n.State().Store().Restored)
 
 		n.Spawn(n.Routes().Run)
@@ -202,7 +202,7 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 			time.Sleep(time.Second)
 			require.True(t, n.Serving(), at)
 			require.Nil(t, n.b.Sessions().Get("m"), at)
-			require.False(t, n.State().IsHome("self", "m"), at)
+			require.False(t, n.State().IsOwner("self", "m"), at)
 			for range n.b.RetainedStore().All {
 				require.Fail(t, "the old retained message was restored", at)
 			}
@@ -246,12 +246,12 @@ func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 		n.b.Internals().Cfg.Clock = systemTime{}.Now
 		(*stateMachine)(n.clusterNode).NodeUp(2, *n.Member.Internals().Self)
 		time.Sleep(time.Second)
-		require.NotNil(t, n.State().Kept("self", "m"))
+		require.NotNil(t, n.State().Stored("self", "m"))
 
 		n.Spawn(n.Routes().Run)
 		time.Sleep(time.Minute)
 		require.Nil(t, n.b.Sessions().Get("m"))
-		require.Nil(t, n.State().Owner("m"))
+		require.Nil(t, n.State().Placement("m"))
 	})
 }
 
@@ -309,10 +309,10 @@ func TestHeirEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 			n := newRestorer(t, 0, func(s *oneSession) kv.FencedStorage { return s })
 			n.b.Internals().Cfg.Clock = systemTime{}.Now
 			n.Member.Internals().Up.Store(true)
-			o := &fsm.Owner{Home: "self", Epoch: 3, Settled: 3, Since: 5}
-			n.State().Facts().Owners["m"], n.State().Facts().Store.Restored = o, restored
+			o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
+			n.State().Facts().Placements["m"], n.State().Facts().Store.Restored = o, restored
 			n.failovers.add(&failover{index: 5, failed: "x", sessions: []engine.FailoverSession{
-				{ClientID: "m", Owner: *o, Kept: new(fsm.Session)},
+				{ClientID: "m", Placement: *o, Stored: new(fsm.Session)},
 			}})
 			time.Sleep(time.Minute)
 			s := n.b.Sessions().Get("m")

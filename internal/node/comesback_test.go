@@ -86,9 +86,9 @@ func TestWhatComesBackStaysInOrder(t *testing.T) {
 		n.publish("x", "1")
 		n.publish("x", "2")
 		batches := n.take()
-		n.State().Facts().Losses["x"] = lostAt(9, "x") // it was back at once
+		n.State().Facts().Failures["x"] = lostAt(9, "x") // it was back at once
 		batches[0].fail()
-		n.State().ChangeForTest(func(f fsm.Facts) { f.Losses["x"] = lostAt(11, "y") }) // lost again
+		n.State().ChangeForTest(func(f fsm.Facts) { f.Failures["x"] = lostAt(11, "y") }) // lost again
 		batches[1].fail()
 		time.Sleep(time.Second)
 		synctest.Wait()

@@ -27,7 +27,7 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	m.Queue().Resume(core.Entry{Msg: msg, QoS: 2})
 	m.Queue().Hold(true, m.Queue().Last())
 	m.Queue().Push(core.Entry{Msg: msg, QoS: 2})
-	owner := &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Settled: 4}
+	owner := &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, MovedEpoch: 4}
 	m.MoveIn(owner, 4)
 	n.connect(m)
 	m.Internals().Mu.Lock()

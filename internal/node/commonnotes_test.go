@@ -21,8 +21,8 @@ func noted(t *testing.T, a *agreed) *engine.Session {
 	t.Helper()
 	s := a.n.b.Internals().NewSession("x")
 	*s.Internals().Fence = kv.Fence{Epoch: 4, Step: 2}
-	a.Facts().Owners["x"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 9, Settled: 4, Since: 2}
-	a.KeepForTest("x").Expiry = 60
+	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 4, FailoverIndex: 2}
+	a.StoreForTest("x").Expiry = 60
 	return s
 }
 
@@ -34,7 +34,7 @@ func entryFrom(publisher string, seq, at uint64) *core.Entry {
 }
 
 func (a *agreed) apply(node string, notes ...[]byte) any {
-	cmd := fsm.NotesCommand()
+	cmd := fsm.DedupRecordsCommand()
 	for _, note := range notes {
 		cmd = append(cmd, note...)
 	}
@@ -192,9 +192,9 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 	(*engine.SessionLog)(s).Sent(&e)
 	require.Empty(t, last())
 	(*engine.SessionLog)(s).PubRecReceived(&e)
-	require.Equal(t, fsm.NoteHere(), last())
+	require.Equal(t, fsm.RecordOwner(), last())
 	require.Nil(t, a.apply("self", last(), s.DedupRecordFor(entryFrom("pub", 3, 10))))
-	require.Equal(t, uint64(3), a.Facts().Sessions["x"].Noted)
+	require.Equal(t, uint64(3), a.Facts().Sessions["x"].Recorded)
 }
 
 // When a session moves, the command for the move contains the number of the last message that the
@@ -227,12 +227,12 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	require.Equal(t, 4, s.Queue().Len())
 	require.ErrorIs(t, n.placement.commitMove(t.Context(), s,
 		fsm.Move{
-			Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole,
+			Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole,
 			Expiry: 60,
 		}), engine.ErrSuperseded)
 	require.Len(t, proposed, 1)
 	want := fsm.Move{
-		ClientID: "m", Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, What: fsm.Whole, Expiry: 60,
+		ClientID: "m", Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, What: fsm.Whole, Expiry: 60,
 		From: 3,
 	}
 	require.Equal(t, want.Command(), proposed[0])
@@ -271,8 +271,8 @@ func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 func TestNewSessionHasGreaterNumbersThanTheNotes(t *testing.T) {
 	n := newSending(t)
 	shareStore(n.clusterNode)
-	n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 2}
-	n.State().KeepForTest("m").Noted = 5
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 2}
+	n.State().StoreForTest("m").Recorded = 5
 	s, _, err := n.b.Internals().TakeSession(t.Context(), "m", fsm.Creator{}, nil, true)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, s.Queue().Last(), uint64(5))

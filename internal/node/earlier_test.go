@@ -30,13 +30,13 @@ func TestHeirSkipsOnlyWhatTheLostNodeHadHandled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
 			n.finishChange(5)
-			sub := engine.SubscriptionFixture{Filter: "t", Qos: 1, Watermarks: &engine.Watermarks{
+			sub := engine.SubscriptionFixture{Filter: "t", QoS: 1, Watermarks: &engine.Watermarks{
 				{Origin: 3, Number: 99}, {Origin: 4, Number: 10},
 			}}.Build()
 			kept := &fsm.Session{
 				Expiry: 60, Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil, sub)},
 			}
-			s := n.RestoreSession(&engine.FailoverSession{ClientID: "c", Owner: fsm.Owner{Since: 5}, Kept: kept})
+			s := n.RestoreSession(&engine.FailoverSession{ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5}, Stored: kept})
 			s.FinishRestore()
 			receiveAsHeir(t, n, test.id, test.firstBatch)
 			require.Equal(t, test.comes, len(numbers(s)) == 1)
@@ -69,21 +69,21 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
 			n.finishChange(5)
-			*test.old.Internals().Qos = 1
+			*test.old.Internals().QoS = 1
 			subs := map[string][]byte{test.old.Filter(): engine.AppendSubscription(nil, test.old)}
 			for i := range test.unrelated {
 				filter := fmt.Sprint("unrelated/", i)
 				subs[filter] = engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter}.Build())
 			}
 			s := n.RestoreSession(&engine.FailoverSession{
-				ClientID: "c", Owner: fsm.Owner{Since: 5},
-				Kept: &fsm.Session{Expiry: 60, Subscriptions: subs},
+				ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5},
+				Stored: &fsm.Session{Expiry: 60, Subscriptions: subs},
 			})
 			s.FinishRestore()
 			n.connect(s)
 			*(*s.Internals().Conn).Internals().S = s
 			n.HandledBatches().Add("x", engine.Serial{Origin: 4, Number: 10})
-			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", Qos: 1}.Build())
+			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", QoS: 1}.Build())
 			require.NoError(t, err)
 			require.NotNil(t, s.Internals().Unsubscribe(test.old.Filter()))
 			receiveAsHeir(t, n, engine.MsgID{Origin: 4, Number: 1}, 2)

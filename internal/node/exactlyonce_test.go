@@ -41,8 +41,8 @@ func TestDoubtKeepsTheExchange(t *testing.T) {
 			s := n.b.Internals().NewSession("pub")
 			*s.Internals().Expiry, *s.Internals().Durable = 60, true
 			p := new(engine.AckResult)
-			slot := engine.AckSlot{ID: 7, Typ: packets.TypePubRec, Pending: p}
-			s.Queue().Reserve(7, p)
+			slot := engine.AckSlot{ID: 7, Type: packets.TypePubRec, Pending: p}
+			s.Queue().ReserveID(7, p)
 			s.Internals().Routed(slot, ack.DurabilityMemory, c.code)
 			taken, said := n.logStore.Internals().Changes(s).Received[7]
 			require.Equal(t, c.over, said, "that the identifier is free is for all to hear")
@@ -118,7 +118,7 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			old, s := home.member("m", "t"), here.member("m", "t")
 			*old.Internals().Expiry, *old.Internals().Durable = 60, true
 			home.b.Sessions().Internals().Put(old)
-			home.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+			home.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 			settleRoutes(home)
 			_, err := home.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)

@@ -28,7 +28,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			return changesNow(pub)
 		},
 		"shared store": func(n *clusterNode, pub *engine.Session) []byte {
-			return append(fsm.NotesCommand(), pub.DedupRecordForRelease(7)...)
+			return append(fsm.DedupRecordsCommand(), pub.DedupRecordForRelease(7)...)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -36,8 +36,8 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			n := a.n
 			pub := n.b.Internals().NewSession("pub")
 			*pub.Internals().Epoch = 1
-			a.Facts().Owners["pub"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
-			a.KeepForTest("pub").Expiry = 60
+			a.Facts().Placements["pub"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
+			a.StoreForTest("pub").Expiry = 60
 			first := &core.Origin{PacketID: 7, At: n.Clock().Next()}
 			require.True(t, a.Delivered.Take("pub", first, h, false))
 			require.True(t, a.Delivered.Arrive("pub", first))

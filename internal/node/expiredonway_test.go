@@ -17,7 +17,7 @@ import (
 func TestMessageExpiresOnItsWayFromAnotherNode(t *testing.T) {
 	n := newSending(t, "x")
 	m := n.member("m", "t")
-	*m.Internals().Subs["t"].Internals().Qos = 0
+	*m.Internals().Subs["t"].Internals().QoS = 0
 	n.connect(m)
 	for _, qos := range []packets.QoS{0, 1} {
 		n.receivesExpiring(qos, -time.Second)

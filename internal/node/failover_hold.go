@@ -123,8 +123,8 @@ func (q *failovers) hold(h heldMessage) {
 // are being adopted: one of them may be a member. Then the message is routed to the group again.
 // holdForGroup returns false if no sessions are being adopted.
 func (q *failovers) holdForGroup(sc *engine.Batch, group string) bool {
-	r := &*sc.Internals().Routed
-	if r.Qos() == 0 {
+	r := sc.Routed()
+	if r.QoS() == 0 {
 		return false
 	}
 	q.mu.Lock()
@@ -133,7 +133,7 @@ func (q *failovers) holdForGroup(sc *engine.Batch, group string) bool {
 		return false
 	}
 	if q.unreadable.Load() != nil {
-		code := q.n.refuseUnreadable(q.unreadable.Load(), r.Packet().TopicName, r.Qos(), []string{group}, true)
+		code := q.n.refuseUnreadable(q.unreadable.Load(), r.Packet().TopicName, r.QoS(), []string{group}, true)
 		if code.IsError() {
 			r.Refuse(code)
 		}
@@ -154,7 +154,7 @@ func (n *clusterNode) deliverHeld(h heldMessage) {
 	sc := n.b.NewBatch()
 	defer sc.Release()
 	sc.BeginWaiting(h.msg, h.sequence, h.possiblyDelivered)
-	r := &*sc.Internals().Routed
+	r := sc.Routed()
 	if h.group != "" {
 		if !n.RouteGroup(sc, h.group) {
 			n.b.Drop(metrics.DroppedEvent{

@@ -107,8 +107,8 @@ func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 	n := newSending(t, "x")
 	defer n.Member.Internals().Wg.Wait()
 	defer (*n.Member.Internals().Cancel)()
-	n.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3}
-	n.State().KeepForTest("m").Expiry = 60
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
+	n.State().StoreForTest("m").Expiry = 60
 	sm := (*stateMachine)(n.clusterNode)
 	sm.NodeDown(8, membership.Node{Name: "x"}, "self")
 	sm.NodeDown(9, *n.Member.Internals().Self, "self")
@@ -133,7 +133,7 @@ func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
 	for qos := range packets.QoS(2) {
 		sc := n.b.NewBatch()
 		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p", nil, sc)
-		n.Retain(&*sc.Internals().Routed)
+		n.Retain(sc.Routed())
 		require.Empty(t, *p.proposed)
 		require.True(t, qos == 0 || sc.Routed().Wait().Result().IsError())
 	}
@@ -148,8 +148,8 @@ func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	n.onEvicted()
 	n.Member.Internals().Up.Store(true)
 	for id, home := range map[string]string{"own": "self", "of x": "x"} {
-		n.State().Facts().Owners[id] = &fsm.Owner{Node: home, Home: home, Epoch: 3, Settled: 3}
-		n.State().KeepForTest(id).Expiry = 60
+		n.State().Facts().Placements[id] = &fsm.Placement{Node: home, Owner: home, Epoch: 3, MovedEpoch: 3}
+		n.State().StoreForTest(id).Expiry = 60
 	}
 	n.applyRejoin(7, "self")
 	sm.NodeDown(8, membership.Node{Name: "x"}, "self")

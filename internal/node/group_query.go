@@ -19,7 +19,7 @@ import (
 // sends again, and adds them to r.had. Until the exchange is over, only the node that gave the
 // message to a member knows that for certain.
 func (n *clusterNode) QueryGroups(ctx context.Context, sc *engine.Batch) error {
-	r := &*sc.Internals().Routed
+	r := sc.Routed()
 	var groups []string
 	for _, rt := range n.remote.index.Load().AppendMatches(nil, r.Packet().TopicName) {
 		if rt.Group != "" && !slices.Contains(groups, rt.Group) {
@@ -49,18 +49,18 @@ func (n *clusterNode) QueryGroups(ctx context.Context, sc *engine.Batch) error {
 func (n *clusterNode) anyNodeDelivered(ctx context.Context, m *core.Message, group string) (bool, error) {
 	to := dedup.GroupOf(group)
 	for !n.State().Delivered.Has(m.Publisher, m.Origin, to) {
-		step := n.State().Step()
+		step := n.State().MembershipIndex()
 		for _, node := range n.OtherMembers() {
 			if has, err := n.askDelivered(ctx, node, step, m, group); has || err != nil {
 				return has, err
 			}
 		}
 		has, err := n.hasDelivered(ctx, step, m.Publisher, m.Origin, group)
-		if has || err != nil || n.State().Step() == step {
+		if has || err != nil || n.State().MembershipIndex() == step {
 			return has, err
 		}
 	}
-	return n.hasDelivered(ctx, n.State().Step(), m.Publisher, m.Origin, group)
+	return n.hasDelivered(ctx, n.State().MembershipIndex(), m.Publisher, m.Origin, group)
 }
 
 // groupQueryTimeout is how long one node may take to answer CallGroupHas.

@@ -253,7 +253,7 @@ func (n *clusterNode) relayTo(node string, p *relay) (result byte, code packets.
 		case p.msg.QoS == 0: // at most once, and a member there may have had it
 			n.dropRelay(p, metrics.DropSessionEnded)
 			return relayTaken, packets.Success
-		case !n.IsMember(node) || n.State().IsLostSince(node, step): // it may have joined again
+		case !n.IsMember(node) || n.State().HasFailedSince(node, step): // it may have joined again
 			p.possiblyDelivered = true
 			return relayNoMember, packets.Success
 		case p.timedOut() || n.Context().Err() != nil || !n.State().IsCurrent(n.Name(), p.index):
@@ -376,7 +376,7 @@ func (n *clusterNode) deliverRelayed(group string, m *core.Message, doubtful boo
 	defer sc.Release()
 	tenure := n.LeaseEpoch()
 	sc.BeginWaiting(m, series.ID{}, doubtful)
-	r := &*sc.Internals().Routed
+	r := sc.Routed()
 	r.LimitToGroups()
 	given = &relayDelivery{done: make(chan struct{})}
 	n.mu.Lock()

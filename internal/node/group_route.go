@@ -54,7 +54,7 @@ func (n *clusterNode) toGroup(sc *engine.Batch, name string) bool {
 // pickNearest chooses a member in this order: online on this node, online on another node,
 // offline on this node, offline on another node. It reports whether it has found one.
 func (n *clusterNode) pickNearest(sc *engine.Batch, local *engine.Group, name string, here fsm.Members) bool {
-	qos := sc.Routed().Qos()
+	qos := sc.Routed().QoS()
 	if here.Online > 0 && n.b.DeliverShared(sc, local) {
 		return true
 	}
@@ -64,7 +64,7 @@ func (n *clusterNode) pickNearest(sc *engine.Batch, local *engine.Group, name st
 			return true
 		}
 		if sc.MemberMoving() {
-			n.relayLater(&*sc.Internals().Routed, name)
+			n.relayLater(sc.Routed(), name)
 			return true
 		}
 	}
@@ -96,7 +96,7 @@ func (n *clusterNode) RouteGroup(sc *engine.Batch, name string) (found bool) {
 // chosen this one. It passes the message on if the last member here has left meanwhile, or is
 // offline while another node has one online. It drops the message only for lack of room.
 func (n *clusterNode) receiveForGroup(sc *engine.Batch, name string) {
-	local, qos := n.b.Groups().Get(name), sc.Routed().Qos()
+	local, qos := n.b.Groups().Get(name), sc.Routed().QoS()
 	if here := local.Count(); here.Online > 0 || (here.AnyFor(qos) && !n.GroupOnline(name)) {
 		if n.b.DeliverShared(sc, local) {
 			return
@@ -106,7 +106,7 @@ func (n *clusterNode) receiveForGroup(sc *engine.Batch, name string) {
 			return
 		}
 	}
-	n.relayLater(&*sc.Internals().Routed, name)
+	n.relayLater(sc.Routed(), name)
 }
 
 // shareNode is a node and its number of members of a shared group.
@@ -137,10 +137,10 @@ func (n *clusterNode) pickShareNode(sc *engine.Batch, c engine.Chooser, name str
 	for i := range nodes {
 		total += nodes[i].members.Online
 	}
-	if total == 0 && sc.Routed().Qos() > 0 {
-		weight = func(s *shareNode) int { return s.members.Keep }
+	if total == 0 && sc.Routed().QoS() > 0 {
+		weight = func(s *shareNode) int { return s.members.Queuing }
 		for i := range nodes {
-			total += nodes[i].members.Keep
+			total += nodes[i].members.Queuing
 		}
 	}
 	if total == 0 {

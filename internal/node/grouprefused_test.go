@@ -45,7 +45,7 @@ func whileRefusing(t *testing.T, fn func(t *testing.T, n refusing)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go log.Run(ctx)
 		go n.logStore.Run(ctx)
-		n.State().Facts().Owners["m1"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+		n.State().Facts().Placements["m1"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 		n.m1 = n.member("m1", refusedGroup)
 		n.m1.Internals().Mu.Lock()
 		n.m1.Internals().SetDurable(true)
@@ -151,7 +151,7 @@ func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
 func TestLeftMessageIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newSending(t, "x")
-		m := n.keptMember(fsm.Members{All: 1, Keep: 1})
+		m := n.keptMember(fsm.Members{All: 1, Queuing: 1})
 		go m.End()
 		synctest.Wait()
 		sent := n.take()
@@ -182,7 +182,7 @@ func (agreeing) ProposeAsync(_ []byte, done func(any, error)) {
 func (s *sending) keptMember(others fsm.Members) *engine.Session {
 	s.t.Helper()
 	*s.Member.Internals().Replicator = alone{s.Replicator().(idle), s.State()}
-	s.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+	s.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 	s.State().SetRoute("x", refusedGroup, others)
 	m := s.member("m", refusedGroup)
 	*m.Internals().Expiry, *m.Internals().Epoch = 60, 3

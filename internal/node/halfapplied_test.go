@@ -37,7 +37,7 @@ func TestLostSessionAnswersNothing(t *testing.T) {
 			require.True(t, c.Internals().BeginExchange(sc, &packets.Publish{QoS: 2, PacketID: 1}).Internals().Over)
 		},
 		"PUBLISH that was routed": func(_ *testing.T, c *engine.Conn, sc *engine.Batch) {
-			c.Internals().AckPublish(sc, engine.AckSlot{ID: 1, Typ: packets.TypePubRec}, nil)
+			c.Internals().AckPublish(sc, engine.AckSlot{ID: 1, Type: packets.TypePubRec}, nil)
 		},
 		"UNSUBSCRIBE": func(t *testing.T, c *engine.Conn, _ *engine.Batch) {
 			require.Error(t, (*c.Internals().S).Internals().FlushJournal(t.Context(), ack.DurabilityQuorum))
@@ -203,11 +203,11 @@ func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	*r.Internals().Busy = true
 	p.Internals().Mu.Lock()
 	running.Go(r.Internals().Run)
-	awaitCallOf(t, "(*rerouting).release")
+	awaitCallOf(t, "(*Rerouting).release")
 	r.Internals().Mu.Lock()
 	defer r.Internals().Mu.Unlock()
 	p.Internals().Mu.Unlock()
-	awaitCallOf(t, "(*rerouting).finish")
+	awaitCallOf(t, "(*Rerouting).finish")
 	require.False(t, r.Internals().Changing.TryLock())
 }
 
@@ -233,7 +233,7 @@ func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
 		receiving.Go(func() {
 			(*stateMachine)(n.clusterNode).Receive("x", batch, func(error) { accepted = true })
 		})
-		awaitCallOf(t, "(*session).deliverQueued")
+		awaitCallOf(t, "(*Session).deliverQueued")
 		n.Member.Internals().Up.Store(up)
 		s.Internals().Mu.Unlock()
 		receiving.Wait()
@@ -254,7 +254,7 @@ func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
 		result <- err
 	}()
-	awaitCallOf(t, "(*clusterNode).giveToGroup")
+	awaitCallOf(t, "(*clusterNode).deliverRelayed")
 	n.Member.Internals().Up.Store(false)
 	n.b.Groups().Internals().Mu.Unlock()
 	require.ErrorIs(t, <-result, membership.ErrSentBeforeEviction)
@@ -266,7 +266,7 @@ func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
 		n := newSending(t, "x")
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Since: 8}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, FailoverIndex: 8}
 		n.failovers.add(&failover{index: 8})
 		n.failovers.advance(8)
 		n.failovers.unreadable.Store(topics.NewIndex[string]())
@@ -329,8 +329,8 @@ func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
 func TestAdoptionWaitsUntilTheNodeHasJoined(t *testing.T) {
 	n := newSending(t)
 	defer (*n.Member.Internals().Cancel)()
-	n.State().Facts().Owners["m"] = &fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
-	n.State().KeepForTest("m").Expiry = 60
+	n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+	n.State().StoreForTest("m").Expiry = 60
 	n.applyRejoin(7, "self")
 	begun := n.failovers.queue[0].begun
 	require.NotNil(t, begun)

@@ -43,8 +43,8 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 					n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 					m := n.member("m", group)
 					if c.home != "" {
-						n.State().Facts().Owners["m"] = &fsm.Owner{
-							Node: c.home, Home: c.home,
+						n.State().Facts().Placements["m"] = &fsm.Placement{
+							Node: c.home, Owner: c.home,
 							Epoch: 3,
 						}
 					}
@@ -73,9 +73,9 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 	}{
 		"queued":                       {core.Entry{State: core.Queued}, false},
 		"sent":                         {core.Entry{State: core.Sent}, true},
-		"perhaps sent by another node": {core.Entry{State: core.Queued, Doubtful: true}, true},
+		"perhaps sent by another node": {core.Entry{State: core.Queued, PossiblyDelivered: true}, true},
 		"perhaps sent at QoS 1 before": {core.Entry{State: core.Queued, QoS: 2}, true},
-		"perhaps handed on before":     {core.Entry{State: core.Queued, Handed: true}, true},
+		"perhaps handed on before":     {core.Entry{State: core.Queued, Redelivered: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t, "x")
@@ -118,7 +118,7 @@ func TestHeldForAGroupStaysDoubtful(t *testing.T) {
 		m := n.member("m", group)
 		n.failovers.finish()
 		require.Equal(t, 1, m.Queue().Len())
-		m.Queue().Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.Doubtful) })
+		m.Queue().Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.PossiblyDelivered) })
 	}
 }
 
@@ -157,14 +157,14 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 			n := newSending(t)
 			var proposed [][]byte
 			*n.Member.Internals().Replicator = proposing{n.Replicator().(idle), &proposed}
-			n.State().Facts().Owners["s"] = &fsm.Owner{
-				Node: "self", Home: "self", Epoch: 3,
-				Settled: 3, Since: 3,
+			n.State().Facts().Placements["s"] = &fsm.Placement{
+				Node: "self", Owner: "self", Epoch: 3,
+				MovedEpoch: 3, FailoverIndex: 3,
 			}
-			kept := n.State().KeepForTest("s")
+			kept := n.State().StoreForTest("s")
 			kept.Expiry = 60
 			kept.Subscriptions = map[string][]byte{group: engine.AppendSubscription(nil,
-				engine.SubscriptionFixture{Filter: group, Qos: 2, Shared: true}.Build())}
+				engine.SubscriptionFixture{Filter: group, QoS: 2, Shared: true}.Build())}
 			for i, e := range []core.Entry{tc.first, tc.second} {
 				e.Seq, e.Msg = uint64(1+i), &core.Message{
 					ID:        engine.MsgID{Origin: 5, Number: 7},
@@ -175,7 +175,7 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 				}
 				kept.Add(e)
 			}
-			s := n.RestoreSession(n.State().Kept("self", "s"))
+			s := n.RestoreSession(n.State().Stored("self", "s"))
 			s.FinishRestore()
 			defer s.Internals().StopExpiry()
 			require.Equal(t, tc.left, s.Queue().Len())
@@ -249,7 +249,7 @@ func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			e := core.Entry{
 				Msg: &core.Message{ID: engine.MsgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 1},
-				QoS: 1, Share: group, Doubtful: true,
+				QoS: 1, Share: group, PossiblyDelivered: true,
 			}
 			n := newSending(t, "x")
 			m := n.member("m", group)
@@ -280,7 +280,7 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 	const group = "$share/g/t"
 	for name, first := range map[string]core.Entry{
 		"disconnected": {State: core.Queued},
-		"connected":    {State: core.Queued, Doubtful: true},
+		"connected":    {State: core.Queued, PossiblyDelivered: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newSending(t)
@@ -307,7 +307,7 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 // another member, or even this one, has had it since.
 func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	a := newAgreed(t)
-	a.Facts().Owners["x"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
+	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	s := a.n.b.Internals().NewSession("x")
 	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
 	s.Internals().SetDurable(true)
@@ -320,7 +320,7 @@ func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	}
 	push("$share/g/t")
 	push("")
-	s.Queue().Lend(func(e *core.Entry) bool { return e.Share != "" })
+	s.Queue().Reserve(func(e *core.Entry) bool { return e.Share != "" })
 	for seq := uint64(2); seq < 4; seq++ {
 		a.n.logStore.Sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
 		(*stateMachine)(a.n).Apply(1, "self", changesNow(s))

@@ -58,7 +58,7 @@ func passOnRequests(n *sending, e *core.Entry, reply func() byte) (requests int)
 	sc := n.b.NewBatch()
 	n.b.Internals().PrepareRedelivery(sc, e, e.Msg.Origin)
 	*sc.Routed().Internals().GroupsOnly = true
-	n.relayLater(&*sc.Internals().Routed, returningGroup)
+	n.relayLater(sc.Routed(), returningGroup)
 	sc.Release()
 	time.Sleep(time.Second)
 	(*n.Member.Internals().Cancel)()
@@ -120,7 +120,7 @@ func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
 		n := newSending(t, "x")
 		e := sendForGroup(n)
 		require.Equal(t, 1, passOnRequests(n, &e, func() byte {
-			n.State().Apply(1, "x", fsm.AwardCommand(fsm.AwardFor("winner", &e).Append(nil)))
+			n.State().Apply(1, "x", fsm.RestoreLockCommand(fsm.LockFor("winner", &e).Append(nil)))
 			return relayNoMember
 		}))
 	})

@@ -57,7 +57,7 @@ func connectWhileHandingOn(t *testing.T, ended bool,
 	if ended {
 		m.End()
 	}
-	n.State().Facts().Owners["m"].Epoch = 4
+	n.State().Facts().Placements["m"].Epoch = 4
 	attempt := func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*engine.RedeliverTimeout)
 		defer cancel()
@@ -162,7 +162,7 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 			m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
 		}
 		m.End()
-		n.State().Facts().Owners["m"].Epoch = 4
+		n.State().Facts().Placements["m"].Epoch = 4
 		for _, err := range []error{&errs.Error{ReasonCode: packets.ServerUnavailable}, nil} {
 			for sent := n.take(); len(sent) > 0; sent = n.take() {
 				for _, batch := range sent {
@@ -172,7 +172,7 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 			}
 			time.Sleep(2 * kv.RetryInterval)
 		}
-		require.Zero(t, m.Queue().Lent())
+		require.Zero(t, m.Queue().Reserved())
 	})
 }
 

@@ -26,7 +26,7 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 				var proposed [][]byte
 				*n.Member.Internals().Replicator = proposing{n.Replicator().(idle), &proposed}
 				n.finishChange(4)
-				n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 				m := n.member("m", group)
 				*m.Internals().Expiry = 60
@@ -72,7 +72,7 @@ func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
 			n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
 			msg := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
 			if has {
-				n.RestoreSession(&engine.FailoverSession{ClientID: "m", Kept: &fsm.Session{Entries: []core.Entry{{
+				n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Entries: []core.Entry{{
 					Seq: 1, Fresh: true, Share: group, QoS: 2, Msg: msg,
 				}}}})
 			}

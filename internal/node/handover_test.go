@@ -22,7 +22,7 @@ func TestSessionStaysWhileItHandsOn(t *testing.T) {
 	m.Queue().Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", QoS: 2}, QoS: 2, Share: group,
 	})
-	lent := m.Queue().Lend(func(*core.Entry) bool { return true })
+	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
 	require.Len(t, lent, 1)
 	_, err := m.Internals().EncodeTransfer(0, 1)
 	require.ErrorIs(t, err, engine.ErrSessionBusy)

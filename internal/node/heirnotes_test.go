@@ -39,11 +39,11 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 				Origin: origin,
 			}
 			// The client had disconnected before the message came.
-			kept := &fsm.Session{Expiry: 60, Away: time.Now().Unix()}
+			kept := &fsm.Session{Expiry: 60, DisconnectedAt: time.Now().Unix()}
 			kept.Add(core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
-			o := fsm.Owner{Node: "", Home: "self", Epoch: 3, Settled: 3, Since: 9}
-			n.State().Facts().Owners["m"] = &o
-			in := &engine.FailoverSession{ClientID: "m", Owner: o, Kept: &fsm.Session{}}
+			o := fsm.Placement{Node: "", Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
+			n.State().Facts().Placements["m"] = &o
+			in := &engine.FailoverSession{ClientID: "m", Placement: o, Stored: &fsm.Session{}}
 			applyLoaded(in, kept)
 			m := n.RestoreSession(in)
 			m.FinishRestore()
@@ -52,7 +52,7 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 			defer m.Internals().Mu.Unlock()
 			m.Internals().Pump(n.b.Nano())
 			require.Equal(t, 1, m.Queue().InFlight(), "the client gets it")
-			want := fsm.NoteHad("m", 3, 9,
+			want := fsm.RecordDelivered("m", 3, 9,
 				&core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
 			m.Queue().PubRec(&outbox.Buffer{Pool: &*n.b.Internals().Pool}, 1, packets.Success)
 			require.True(t, m.Queue().PubComp(1))
@@ -72,12 +72,12 @@ func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
 		n := newSending(t, "x")
 		log := kv.NewFencedWriter(new(heldStore), n.b.Internals().Log, nil, nil)
 		*log.Internals().ProposeDedup = func(notes [][]byte, _ *ack.Pending) {
-			cmd := append(fsm.NotesCommand(), bytes.Join(notes, nil)...)
+			cmd := append(fsm.DedupRecordsCommand(), bytes.Join(notes, nil)...)
 			require.Nil(t, (*stateMachine)(n.clusterNode).Apply(1, "self", cmd))
 		}
 		shareLog(n.clusterNode, log)
-		n.State().Facts().Owners["m"] = &fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
-		n.State().KeepForTest("m").Expiry = 60
+		n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+		n.State().StoreForTest("m").Expiry = 60
 		m := n.member("m", group)
 		*m.Internals().Expiry, *m.Internals().Fence = 60, kv.Fence{Epoch: 3}
 		m.Internals().SetDurable(true)
@@ -89,11 +89,11 @@ func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
 		}
 		to := dedup.Recipient{Kind: dedup.Group, Name: group}
 		require.True(t, n.State().Delivered.HasAgreed("p", first, to))
-		over := append(fsm.NotesCommand(), fsm.NoteOver("p", 7, n.Clock().Next())...) // PUBREL
+		over := append(fsm.DedupRecordsCommand(), fsm.RecordReleased("p", 7, n.Clock().Next())...) // PUBREL
 		require.Nil(t, (*stateMachine)(n.clusterNode).Apply(2, "x", over))
 		require.False(t, n.State().Delivered.Has("p", first, to))
 		if takesBack {
-			lent := m.Queue().Lend(func(*core.Entry) bool { return true })
+			lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
 			m.Internals().FinishRedelivery(&lent[0], false, packets.Success, n.b.Internals().WatchEviction())
 			for log.Writer.Internals().Commit(t.Context()) {
 			}
@@ -116,9 +116,9 @@ func TestSessionOfAnotherNodeIsNotEnded(t *testing.T) {
 			var proposed [][]byte
 			*n.Member.Internals().Replicator = proposing{n.Replicator().(idle), &proposed}
 			shareLog(n.clusterNode, kv.NewFencedWriter(&heldStore{stale: stale}, n.b.Internals().Log, nil, nil))
-			o := fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
-			n.State().Facts().Owners["m"] = &o
-			require.False(t, n.loadOne(&engine.FailoverSession{ClientID: "m", Owner: o}, func() {}))
+			o := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+			n.State().Facts().Placements["m"] = &o
+			require.False(t, n.loadOne(&engine.FailoverSession{ClientID: "m", Placement: o}, func() {}))
 			require.Equal(t, stale == nil, len(proposed) == 1)
 		})
 	}

@@ -42,7 +42,7 @@ func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 	n := newAgreed(t).n
 	c := applying{commands: new([][]byte), done: new([]func(any, error))}
 	*n.Member.Internals().Replicator = c
-	n.State().Facts().Owners["s"] = &fsm.Owner{Node: "self", Home: "self"}
+	n.State().Facts().Placements["s"] = &fsm.Placement{Node: "self", Owner: "self"}
 	s, r := n.b.Internals().NewSession("s"), n.logStore
 	*s.Internals().Expiry = 60
 	s.Internals().SetDurable(true)
@@ -60,7 +60,7 @@ func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 		require.False(t, acknowledged)
 		r.Internals().Propose()
 		require.Less(t, c.apply(n), replication.MaxUnreplicatedBytes)
-		require.Len(t, n.State().Kept("self", "s").Kept.Entries, i+1)
+		require.Len(t, n.State().Stored("self", "s").Stored.Entries, i+1)
 	}
 	require.True(t, acknowledged)
 	require.Zero(t, r.Internals().Bytes.Load())
@@ -82,7 +82,7 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 		r := n.logStore
 		for i := range sessions {
 			id := fmt.Sprint(i)
-			n.State().Facts().Owners[id] = &fsm.Owner{Node: "self", Home: "self"}
+			n.State().Facts().Placements[id] = &fsm.Placement{Node: "self", Owner: "self"}
 			s := n.b.Internals().NewSession(id)
 			*s.Internals().Expiry = 60
 			s.Internals().SetDurable(true)
@@ -98,7 +98,7 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 		}
 		require.Less(t, replicated, 2*size)
 		for i := range sessions {
-			require.Len(t, n.State().Kept("self", fmt.Sprint(i)).Kept.Entries, messages)
+			require.Len(t, n.State().Stored("self", fmt.Sprint(i)).Stored.Entries, messages)
 		}
 	}
 }

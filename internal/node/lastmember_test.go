@@ -36,7 +36,7 @@ func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	defer (*n.Member.Internals().Cancel)()
 	others := asked{n.Replicator().(idle), make(chan string, 1)}
 	*n.Member.Internals().Replicator = others
-	n.State().SetRoute("y", name, fsm.Members{All: 1, Keep: 1})
+	n.State().SetRoute("y", name, fsm.Members{All: 1, Queuing: 1})
 	m := n.member("m", name)
 	batch := engine.AppendForward(forward.NewBatchBuffer(),
 		engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build(), []string{name})
@@ -44,7 +44,7 @@ func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	g, accepted := n.b.Groups().Get(name), make(chan error, 1)
 	g.Internals().Mu.Lock()
 	go (*stateMachine)(n.clusterNode).Receive("x", batch, func(err error) { accepted <- err })
-	awaitCallOf(t, "(*group).count")
+	awaitCallOf(t, "(*Group).Count")
 	*m.Internals().Subs[name].Internals().Ended = true
 	n.b.Groups().Internals().Mu.Lock()
 	delete(n.b.Groups().Internals().ByName, name)
@@ -78,7 +78,7 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 			n.b.Groups().Internals().Mu.Lock()
 			defer n.b.Groups().Internals().Mu.Unlock()
 			searching.Go(func() { search(n) })
-			awaitCallOf(t, "(*groups).get")
+			awaitCallOf(t, "(*Groups).Get")
 			require.Equal(t, int64(1), n.Routing().Active())
 		})
 	}

@@ -48,7 +48,7 @@ func TestWillOfALateClaimIsVoid(t *testing.T) {
 func TestTimeOfAnEarlierDisconnectionDoesNotCount(t *testing.T) {
 	for served, want := range map[uint64]int64{3: 100, 4: 0} {
 		in := &engine.FailoverSession{Served: served}
-		applyLoaded(in, &fsm.Session{Expiry: 60, Epoch: 3, Away: 100})
-		require.Equal(t, want, in.Kept.Away)
+		applyLoaded(in, &fsm.Session{Expiry: 60, Epoch: 3, DisconnectedAt: 100})
+		require.Equal(t, want, in.Stored.DisconnectedAt)
 	}
 }

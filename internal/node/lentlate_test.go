@@ -17,8 +17,8 @@ import (
 // client would close each connection.
 func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 	a := newAgreed(t)
-	a.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
-	k := a.KeepForTest("m")
+	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
+	k := a.StoreForTest("m")
 	k.Expiry = 60
 	entry := func(seq uint64) core.Entry {
 		m := &core.Message{ID: core.ID{Number: seq}, TopicName: "t", QoS: 2}
@@ -30,7 +30,7 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 	k.Add(lent)
 	k.Add(later)
 
-	s := a.n.RestoreSession(a.Kept("self", "m"))
+	s := a.n.RestoreSession(a.Stored("self", "m"))
 	s.FinishRestore()
 	defer s.Internals().StopExpiry()
 	s.Queue().Push(entry(3))
@@ -45,6 +45,6 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 	}
 	s.Queue().PubRec(&out, 1, packets.Success)
 	(*stateMachine)(a.n).Apply(2, "self", changesNow(s))
-	heir := a.n.RestoreSession(a.Kept("self", "m"))
+	heir := a.n.RestoreSession(a.Stored("self", "m"))
 	require.Equal(t, []uint16{1}, heir.Queue().Released())
 }

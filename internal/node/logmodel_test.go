@@ -53,7 +53,7 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 		home: "self", epoch: 1,
 	}
 	m.out.Pool = &*m.n.b.Internals().Pool
-	m.Facts().Owners["c"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 1, Settled: 1}
+	m.Facts().Placements["c"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	m.limits = *m.n.b.Internals().Limits.Load().Internals().Core
 	if seed%2 == 1 {
 		m.limits.QueuedMessages, m.limits.DropOldest = 6, seed%4 == 1
@@ -113,7 +113,7 @@ func (m *logModel) acknowledge() {
 }
 
 func (m *logModel) lend() {
-	for _, e := range m.s.Queue().Lend(func(e *core.Entry) bool {
+	for _, e := range m.s.Queue().Reserve(func(e *core.Entry) bool {
 		return e.Share != "" && engine.IsRedeliverable(e)
 	}) {
 		m.lent = append(m.lent, e.Seq)
@@ -124,9 +124,9 @@ func (m *logModel) giveBack() {
 	if len(m.lent) == 0 {
 		return
 	}
-	end := m.s.Queue().Given
+	end := m.s.Queue().CommitReserved
 	if m.IntN(2) == 0 {
-		end = m.s.Queue().TakeBack
+		end = m.s.Queue().RollBack
 	}
 	end(m.lent[0])
 	m.lent = m.lent[1:]
@@ -144,7 +144,7 @@ func (m *logModel) commit() {
 	m.s.Queue().Stored(m.s.Queue().Last())
 	line := func(e *core.Entry) string { return fmt.Sprint(e.Seq, e.QoS, e.State, e.PacketID) }
 	var here, agreed []string
-	m.s.Queue().Kept(func(e *core.Entry) { here = append(here, line(e)) })
+	m.s.Queue().EachStored(func(e *core.Entry) { here = append(here, line(e)) })
 	if k := m.Facts().Sessions["c"]; k != nil {
 		for i := range k.Entries {
 			if e := &k.Entries[i]; e.State != core.Done {
@@ -157,7 +157,7 @@ func (m *logModel) commit() {
 
 // inherit continues the session from what the log has, as after the loss of its node.
 func (m *logModel) inherit() {
-	in := m.Kept(m.home, "c")
+	in := m.Stored(m.home, "c")
 	if in == nil || m.IntN(3) > 0 {
 		return
 	}
@@ -172,10 +172,10 @@ func (m *logModel) inherit() {
 // move moves the session to another node, while both nodes get messages for it.
 func (m *logModel) move() {
 	m.s.Queue().Detach()
-	if m.IntN(3) > 0 || m.s.Queue().Lent() > 0 || m.s.BeginTransfer() != nil {
+	if m.IntN(3) > 0 || m.s.Queue().Reserved() > 0 || m.s.BeginTransfer() != nil {
 		return
 	}
-	kept := m.s.Last()
+	kept := m.s.LastSeq()
 	m.propose()
 	next := m.session()
 	next.Internals().Enter(engine.PhaseFetching)
@@ -193,9 +193,9 @@ func (m *logModel) move() {
 	}
 	m.arrive(m.s, next)
 	m.epoch++
-	c := fsm.Claimed{Epoch: m.epoch, Home: m.home}
+	c := fsm.Claimed{Epoch: m.epoch, Owner: m.home}
 	m.home = map[string]string{"self": "x", "x": "self"}[m.home]
-	m.Facts().Owners["c"] = &fsm.Owner{Node: m.home, Home: c.Home, Epoch: c.Epoch}
+	m.Facts().Placements["c"] = &fsm.Placement{Node: m.home, Owner: c.Owner, Epoch: c.Epoch}
 	p := proposals{made: new([]proposed)}
 	*m.n.Member.Internals().Replicator = p
 	ctx, cancel := context.WithCancel(m.t.Context())

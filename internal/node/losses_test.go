@@ -56,7 +56,7 @@ func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
 				sm = (*stateMachine)(n.clusterNode)
 				require.NoError(t, sm.Restore(&b))
 			}
-			heirs, index := n.State().HeirsOf("x", tc.sent)
+			heirs, index := n.State().SuccessorsOf("x", tc.sent)
 			require.Equal(t, tc.index, index, name)
 			require.Equal(t, tc.heirs, heirs, name)
 		}
@@ -71,8 +71,8 @@ func TestLossesOfANodeAreBounded(t *testing.T) {
 		sm.NodeDown(index, membership.Node{Name: "x"}, "y")
 		sm.NodeUp(index+1, membership.Node{Name: "x"})
 	}
-	require.Len(t, n.State().Facts().Losses["x"], fsm.LossesKept)
-	require.EqualValues(t, 398, n.State().Facts().Losses["x"][fsm.LossesKept-1].Step)
+	require.Len(t, n.State().Facts().Failures["x"], fsm.MaxFailures)
+	require.EqualValues(t, 398, n.State().Facts().Failures["x"][fsm.MaxFailures-1].Index)
 }
 
 // x and z are lost, and each was the heir of the other. Messages that neither has accepted go to y,

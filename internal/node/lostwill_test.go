@@ -55,7 +55,7 @@ func TestOriginsMoveWithTheirSession(t *testing.T) {
 // the will only once.
 func TestLateWillIsKnown(t *testing.T) {
 	n := newSending(t, "x", "y")
-	n.State().Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
+	n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
 	*n.State().Facts().Epoch = 5
 	m := n.member("m", "w")
 	will := func(id, again uint64) []byte {
@@ -81,7 +81,7 @@ func TestLateWillIsKnown(t *testing.T) {
 func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	n := newSending(t, "x")
 	*n.State().Facts().Epoch = 5
-	n.State().Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
+	n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
 	m := &core.Message{TopicName: "w", QoS: 1, Publisher: "ill", Payload: []byte("m"), Origin: o}
 	sc := n.b.NewBatch()
@@ -89,7 +89,7 @@ func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	p := engine.PublishOfShared(m)
 	sc.Routed().Internals().BeginAgain(&p, m, sc.Nano())
 	*sc.Routed().Internals().Origin = o
-	require.True(t, n.RecordArrival(&*sc.Internals().Routed))
+	require.True(t, n.RecordArrival(sc.Routed()))
 	n.State().Apply(9, "x", fsm.WillDoneCommand("ill", 4))
 	s := n.b.Internals().NewSession("client")
 	*s.Internals().Expiry = 60
@@ -191,7 +191,7 @@ func testWillIsPublishedUntilItIsTaken(t *testing.T, qos packets.QoS) {
 			B: n.b, Client: engine.ClientInfo{ClientID: "ill"},
 			Message: engine.Message{TopicName: "w", QoS: qos, Publisher: "ill"}, Epoch: 4,
 		}.Build()
-		n.State().Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
+		n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
 			Epoch: 4, Node: "self", Will: engine.EncodeWill(w, 0),
 		}}}
 		w.Publish()
@@ -226,19 +226,19 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newPublishing(t)
 				encoded := engine.EncodeWill(engine.WillFixture{B: n.b, Message: engine.Message{TopicName: "w", QoS: 1}}.Build(), 0)
-				n.State().Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
+				n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
 					Epoch: 4, Node: "x", Will: encoded,
 				}}}
 				if begun {
 					require.Equal(t, fsm.WillFirst, n.State().Apply(1, "x", fsm.BeginWillCommand("ill", 4)))
 				}
 				n.State().ChangeForTest(func(f fsm.Facts) {
-					due := f.Owners["ill"].Due[0]
-					due.Node, due.Adopted = "self", true
-					f.Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{due}}
+					due := f.Placements["ill"].Due[0]
+					due.Node, due.FailedOver = "self", true
+					f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{due}}
 				})
 				one, zero := n.member("one", "w"), n.member("zero", "w")
-				*zero.Internals().Subs["w"].Internals().Qos = 0
+				*zero.Internals().Subs["w"].Internals().QoS = 0
 				n.connect(zero)
 				n.publishPendingWills()
 				synctest.Wait()
@@ -261,10 +261,10 @@ func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 		shareLog(n.clusterNode, log)
 		lasting, zero := n.member("lasting", "w"), n.member("zero", "w")
 		*lasting.Internals().Expiry, *lasting.Internals().Durable = 60, true
-		*zero.Internals().Subs["w"].Internals().Qos = 0
+		*zero.Internals().Subs["w"].Internals().QoS = 0
 		n.connect(zero)
-		n.State().Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
-			Epoch: 4, Node: "self", Adopted: true,
+		n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
+			Epoch: 4, Node: "self", FailedOver: true,
 			Will: engine.EncodeWill(engine.WillFixture{B: n.b, Message: engine.Message{TopicName: "w", QoS: 1}}.Build(), 0),
 		}}}
 		log.Writer.Internals().Health.Internals().Phase.Store(uint32(kv.RefusingWrites))
@@ -286,16 +286,16 @@ func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 func TestWillIsLeftToItsHeir(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newPublishing(t)
-		n.State().Facts().Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{Epoch: 4, Node: "self"}}}
+		n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{Epoch: 4, Node: "self"}}}
 		w := engine.WillFixture{
 			B: n.b, Client: engine.ClientInfo{ClientID: "ill"},
 			Message: engine.Message{TopicName: "w", QoS: 1, Publisher: "ill"}, Epoch: 4,
 		}.Build()
 		w.Publish()
 		n.State().ChangeForTest(func(f fsm.Facts) {
-			f.Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
+			f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
 				Epoch: 4, Node: "x",
-				Adopted: true,
+				FailedOver: true,
 			}}}
 		})
 		n.take()[0].done(membership.ErrSentBeforeEviction)
@@ -316,8 +316,8 @@ func TestWillThatIsAdoptedTwiceIsPublished(t *testing.T) {
 		encoded := engine.EncodeWill(engine.WillFixture{B: n.b, Message: engine.Message{TopicName: "w", QoS: 1}}.Build(), 0)
 		adopted := func(by string) {
 			n.State().ChangeForTest(func(f fsm.Facts) {
-				f.Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
-					Epoch: 4, Node: by, Adopted: true,
+				f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
+					Epoch: 4, Node: by, FailedOver: true,
 					Will: encoded,
 				}}}
 			})
@@ -353,18 +353,18 @@ func TestWillThatIsOverComesNoMore(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		epoch uint64
-		owner *fsm.Owner
+		owner *fsm.Placement
 		comes bool
 	}{
 		{"of a client that is unknown by now", 4, nil, false},
 		{
 			"of an earlier connection of the client", 4,
-			&fsm.Owner{Node: "x", Epoch: 6, Will: []byte{1}},
+			&fsm.Placement{Node: "x", Epoch: 6, Will: []byte{1}},
 			false,
 		},
-		{"of the present connection", 6, &fsm.Owner{Node: "x", Epoch: 6, Will: []byte{1}}, true},
+		{"of the present connection", 6, &fsm.Placement{Node: "x", Epoch: 6, Will: []byte{1}}, true},
 		{
-			"that is due", 4, &fsm.Owner{
+			"that is due", 4, &fsm.Placement{
 				Node: "x", Epoch: 6,
 				Due: []fsm.DueWill{{Epoch: 4, Node: "x"}},
 			},
@@ -377,7 +377,7 @@ func TestWillThatIsOverComesNoMore(t *testing.T) {
 			own := n.member("own", "t")
 			*n.State().Facts().Epoch = 7
 			if c.owner != nil {
-				n.State().Facts().Owners["ill"] = c.owner
+				n.State().Facts().Placements["ill"] = c.owner
 			}
 			r := engine.RoutedFixture{
 				Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: engine.MsgID{Origin: 4, Number: 1},

@@ -66,7 +66,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 			if c.inCluster {
 				n := newSending(t)
 				defer (*n.Member.Internals().Cancel)()
-				n.State().Facts().Owners["absent"] = &fsm.Owner{Node: "self", Home: "self"}
+				n.State().Facts().Placements["absent"] = &fsm.Placement{Node: "self", Owner: "self"}
 				b = n.b
 			}
 			limits := *b.Internals().Limits.Load()

@@ -19,7 +19,7 @@ type clusterNode struct {
 	*engine.Cluster
 	*forward.Forwarder
 	b         *engine.Broker
-	logStore  *replication.LogStore
+	logStore  *replication.Store
 	placement placement
 
 	remote      remoteRoutes
@@ -38,7 +38,7 @@ type clusterNode struct {
 
 // chooseStore keeps the sessions in the shared store, or in the replicated log if common is nil.
 func (n *clusterNode) chooseStore(common *kv.FencedWriter) {
-	n.logStore = replication.NewLogStore(n.Member, common != nil,
+	n.logStore = replication.NewStore(n.Member, common != nil,
 		func() bool { return n.failovers.unreadable.Load() != nil })
 	if common == nil {
 		n.placement = logPlacement{n}
@@ -92,9 +92,9 @@ func (n *clusterNode) Stop(ctx context.Context) error {
 	return err
 }
 
-// NewNode returns the broker of a node in the cluster c. cfg.Storage must be nil, or a
-// FencedStorage that all nodes share. NewNode does no I/O and starts no goroutine.
-func NewNode(cfg engine.Config, c membership.Replicator) *engine.Broker {
+// New returns the broker of a node in the cluster c. cfg.Storage must be nil, or a
+// FencedStorage that all nodes share. New does no I/O and starts no goroutine.
+func New(cfg engine.Config, c membership.Replicator) *engine.Broker {
 	b := engine.New(cfg)
 	shared, _ := cfg.Storage.(kv.FencedStorage)
 	newClusterNode(b, c, shared)

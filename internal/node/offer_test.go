@@ -28,7 +28,7 @@ func TestSessionIsOfferedOnlyWhenItsRoutesAreKnown(t *testing.T) {
 		s := n.member("m", "t")
 		*s.Internals().Expiry, *s.Internals().Durable = 60, true
 		n.b.Sessions().Internals().Put(s)
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 2}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 		offered := make(chan error, 1)
 		go func() {
 			_, err := n.offer(t.Context(), "m", 2, false, false)

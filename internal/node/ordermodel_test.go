@@ -88,8 +88,8 @@ func newOrderModel(t *testing.T, seed uint64) *orderModel {
 	delete(m.State().Facts().Members, "self") // it must not be an heir
 	for _, home := range m.nodes {
 		id := "session of " + home
-		m.State().KeepForTest(id)
-		m.State().Facts().Owners[id] = &fsm.Owner{Home: home, Epoch: 1, Settled: 1}
+		m.State().StoreForTest(id)
+		m.State().Facts().Placements[id] = &fsm.Placement{Owner: home, Epoch: 1, MovedEpoch: 1}
 		m.sessions[id] = new(modelSession)
 	}
 	m.Member.Internals().BegunAt.Store(m.step)
@@ -114,7 +114,7 @@ func (m *orderModel) one() {
 		m.fail(node)
 	case k == 19:
 		time.Sleep(time.Duration(m.rnd.IntN(30)) * time.Millisecond)
-	case k < 15 || m.step-firstStep >= fsm.LossesKept:
+	case k < 15 || m.step-firstStep >= fsm.MaxFailures:
 	case k == 15 && up && len(members) > 1:
 		others := slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(name string) bool {
 			return name == node
@@ -143,8 +143,8 @@ func (m *orderModel) publish() {
 	m.published++
 	var homes []string
 	for _, id := range slices.Sorted(maps.Keys(m.sessions)) {
-		if o := m.State().Owner(id); !slices.Contains(homes, o.Home) {
-			homes = append(homes, o.Home)
+		if o := m.State().Placement(id); !slices.Contains(homes, o.Owner) {
+			homes = append(homes, o.Owner)
 		}
 	}
 	m.logf("%d is published to %v", m.published, homes)
@@ -185,8 +185,8 @@ func (m *orderModel) cut(node string) {
 
 func (m *orderModel) moved() {
 	for id, s := range m.sessions {
-		if o := m.State().Owner(id); o.Since == m.step {
-			m.logf("  %s is inherited by %s", id, o.Home)
+		if o := m.State().Placement(id); o.FailoverIndex == m.step {
+			m.logf("  %s is inherited by %s", id, o.Owner)
 			s.had = make(map[int]bool)
 			if len(s.got) > 0 {
 				s.passed = slices.Max(s.got)
@@ -216,10 +216,10 @@ func (m *orderModel) accept(node string) {
 		number, err := strconv.Atoi(string(came.Packet.Payload))
 		require.NoError(m.t, err)
 		for id, s := range m.sessions {
-			if o := m.State().Owner(id); o.Home == node {
+			if o := m.State().Placement(id); o.Owner == node {
 				m.arrive(s, number, engine.RoutedFixture{
 					Packet: &came.Packet, SenderIndex: step, FailoverIndex: came.FailoverIndex, SentAt: came.SentAt,
-				}.Build(), engine.SessionFixture{ClientID: id, FailoverIndex: o.Since, EarlierFailovers: o.Earlier}.Build())
+				}.Build(), engine.SessionFixture{ClientID: id, FailoverIndex: o.FailoverIndex, EarlierFailovers: o.EarlierFailovers}.Build())
 			}
 		}
 	}

@@ -35,7 +35,7 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newSending(t, "x", "y")
 				for _, node := range []string{"x", "y"} {
-					n.State().SetRoute(node, group, fsm.Members{All: 1, Keep: 1})
+					n.State().SetRoute(node, group, fsm.Members{All: 1, Queuing: 1})
 				}
 				began := time.Now()
 				var asked []string

@@ -67,7 +67,7 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			require.Equal(t, membership.NewAnswer(relayTaken), b)
 			require.Len(t, withdraw(m), request.comes)
 		}
-		m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: group, Handed: true})
+		m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: group, Redelivered: true})
 		return m
 	}
 	t.Run("by another node", func(t *testing.T) {
@@ -227,7 +227,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 			kept := &fsm.Session{
 				Expiry: 60,
 				Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: "t", Qos: 1}.Build())},
+					engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())},
 			}
 			for seq, e := range []core.Entry{
 				{Msg: &core.Message{ID: id(5, 7), Publisher: "p", TopicName: "t", QoS: 1}},
@@ -248,7 +248,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 				e.Seq, e.QoS = uint64(1+seq), 1
 				kept.Entries = append(kept.Entries, e)
 			}
-			s := n.RestoreSession(&engine.FailoverSession{ClientID: "s", Kept: kept, Owner: fsm.Owner{Since: 3}})
+			s := n.RestoreSession(&engine.FailoverSession{ClientID: "s", Stored: kept, Placement: fsm.Placement{FailoverIndex: 3}})
 			had := s.Queue().Len()
 			tc.m.TopicName, tc.m.QoS = "t", 1
 			a := ack.NewPending(func(packets.ReasonCode) {})
@@ -373,10 +373,10 @@ func TestAnsweredByAnAdoptedMember(t *testing.T) {
 			kept := &fsm.Session{
 				Expiry: 60,
 				Subscriptions: map[string][]byte{group: engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: group, Qos: qos}.Build())},
+					engine.SubscriptionFixture{Filter: group, QoS: qos}.Build())},
 			}
 			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: group, Seq: 1}}
-			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Kept: kept, Owner: fsm.Owner{Since: 5}})
+			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
 			m.FinishRestore()
 			n.connect(m)
 			m.Internals().Pump(0)
@@ -409,7 +409,7 @@ func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 		n := newSending(t, "x")
 		defer (*n.Member.Internals().Cancel)()
 		m := n.member("m", group)
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 		msg := &core.Message{TopicName: "t", QoS: 1, ID: engine.MsgID{Origin: 4, Number: 1}}
 		for attempt := range uint64(2) {

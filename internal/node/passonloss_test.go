@@ -30,7 +30,7 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := newSending(t, "x", "y")
-					n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+					n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 					m := n.member("m", group)
 					msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
 					if passedOn {
@@ -75,11 +75,11 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newSending(t, "x", "y")
 				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-				n.State().Facts().Owners["m"] = &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3}
-				kept := n.State().KeepForTest("m")
+				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
+				kept := n.State().StoreForTest("m")
 				kept.Expiry = 60
 				kept.Subscriptions = map[string][]byte{group: engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: group, Qos: 1, Shared: true}.Build())}
+					engine.SubscriptionFixture{Filter: group, QoS: 1, Shared: true}.Build())}
 				*n.Member.Internals().Replicator = calling{proposing{n.Replicator().(idle), new([][]byte)}, func(string) ([]byte, error) {
 					time.Sleep(100 * time.Millisecond)
 					return nil, errors.New("x is lost")
@@ -96,7 +96,7 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 				synctest.Wait()
 				n.State().Leave(9, "y") // so that this node is the heir
 				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
-				require.True(t, n.State().IsHome("self", "m"))
+				require.True(t, n.State().IsOwner("self", "m"))
 				go func() { // as clusterNode.Start does; "slow" is the time for earlier adoptions
 					time.Sleep(slow)
 					n.failovers.run()
@@ -159,7 +159,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				var members []*engine.Session
 				for _, id := range []string{"m1", "m2"} {
 					m := n.member(id, group)
-					*m.Internals().Subs[group].Internals().Qos = 2
+					*m.Internals().Subs[group].Internals().QoS = 2
 					*m.Internals().Expiry, *m.Internals().Durable = 60, true
 					members = append(members, m)
 				}
@@ -185,7 +185,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 
 				from := newSending(t, "self") // x sends the message to another member
 				from.State().SetRoute("self2", group, fsm.Members{All: 2, Online: 2})
-				e := core.Entry{Msg: msg, QoS: 2, Share: group, Doubtful: true}
+				e := core.Entry{Msg: msg, QoS: 2, Share: group, PossiblyDelivered: true}
 				sc := from.b.NewBatch()
 				from.b.RedeliverOne(sc, &e, o, func(bool, packets.ReasonCode) {})
 				sc.Release()
@@ -197,7 +197,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				synctest.Wait()
 				for _, m := range members {
 					m.Queue().Entries(func(e *core.Entry) {
-						require.True(t, e.Contested(), "a copy is sent without an award")
+						require.True(t, e.NeedsLock(), "a copy is sent without an award")
 					})
 				}
 				require.Positive(t, members[0].Queue().Len()+members[1].Queue().Len())

@@ -348,13 +348,13 @@ func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
 			n := newSending(t, "other")
 			var proposed [][]byte
 			*n.Member.Internals().Replicator = proposing{n.Replicator().(idle), &proposed}
-			n.State().Facts().Owners["client"] = &fsm.Owner{
-				Node: claimedBy, Home: "self", Epoch: 9, Settled: 3,
-				Since: 5,
+			n.State().Facts().Placements["client"] = &fsm.Placement{
+				Node: claimedBy, Owner: "self", Epoch: 9, MovedEpoch: 3,
+				FailoverIndex: 5,
 			}
 			s := n.RestoreSession(&engine.FailoverSession{
-				ClientID: "client", Kept: &fsm.Session{},
-				Owner: *n.State().Facts().Owners["client"],
+				ClientID: "client", Stored: &fsm.Session{},
+				Placement: *n.State().Facts().Placements["client"],
 			})
 			s.FinishRestore()
 			s.End()
@@ -364,7 +364,7 @@ func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
 					(*stateMachine)(n.clusterNode).Apply(1, "self", cmd)
 				}
 			}
-			require.Equal(t, claimedBy != "", n.State().Owner("client") != nil, name)
+			require.Equal(t, claimedBy != "", n.State().Placement("client") != nil, name)
 		})
 	}
 }
@@ -373,8 +373,8 @@ func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
 // its state may be old, so it does not hand over sessions.
 func TestNodeThatIsNotUpHandsOutNoSessions(t *testing.T) {
 	n := newAgreed(t).n
-	n.State().Facts().Owners["client"] = &fsm.Owner{Node: "x", Home: "self", Epoch: 9, Settled: 3}
-	n.State().KeepForTest("client").Expiry = 60
+	n.State().Facts().Placements["client"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 9, MovedEpoch: 3}
+	n.State().StoreForTest("client").Expiry = 60
 	for _, kind := range []byte{membership.CallOffer, membership.CallFetch} {
 		req := codec.AppendUint(codec.AppendString(membership.NewRequest(kind), "client"), 9)
 		_, err := (*stateMachine)(n).Serve(t.Context(), "x",

@@ -81,7 +81,7 @@ func (h logPlacement) transfer(ctx context.Context, s *engine.Session, step uint
 	}
 	// Changes that reach the log after the move have no effect. So the new home proposes all
 	// messages after this one itself.
-	kept := s.Last()
+	kept := s.LastSeq()
 	if err := h.n.b.FlushStore(ctx); err != nil {
 		return nil, err
 	}
@@ -137,8 +137,8 @@ func (h logPlacement) onMoveResult(s *engine.Session, m fsm.Move, result any, er
 // hasMoved reports whether the proposal has made this node the home of the session.
 func (n *clusterNode) hasMoved(id string, epoch uint64, result any, err error) bool {
 	if errors.Is(err, errs.ErrResultUnknown) {
-		o := n.State().Owner(id)
-		return o != nil && o.Home == n.Name() && o.Settled == epoch
+		o := n.State().Placement(id)
+		return o != nil && o.Owner == n.Name() && o.MovedEpoch == epoch
 	}
 	return err == nil && result == true
 }

@@ -28,9 +28,9 @@ func (s *sending) adoptedAt(step uint64, id, filter string) *engine.Session {
 	kept := &fsm.Session{
 		Expiry: 60,
 		Subscriptions: map[string][]byte{filter: engine.AppendSubscription(nil,
-			engine.SubscriptionFixture{Filter: filter, Qos: 1}.Build())},
+			engine.SubscriptionFixture{Filter: filter, QoS: 1}.Build())},
 	}
-	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Kept: kept, Owner: fsm.Owner{Since: step}})
+	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: kept, Placement: fsm.Placement{FailoverIndex: step}})
 	m.FinishRestore()
 	return m
 }
@@ -150,7 +150,7 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 			n := newSending(t, "x")
 			p := proposals{n.Replicator().(idle), new([]proposed)}
 			*n.Member.Internals().Replicator = p
-			n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+			n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 			m := n.member("m", "t")
 			*m.Internals().Expiry = 60
 			m.Internals().SetDurable(true)
@@ -297,7 +297,7 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 				p := proposals{idle{forwarded: n.sent}, new([]proposed)}
 				*n.Member.Internals().Replicator = p
 				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-				n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 3}
+				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 				m := n.member("m", group)
 				*m.Internals().Expiry = max(m.Expiry(), 60)
 				m.Internals().SetDurable(true)
@@ -347,16 +347,16 @@ func TestWhatComesBackFromOneOfTwoLostNodes(t *testing.T) {
 		kept := &fsm.Session{
 			Expiry: 60,
 			Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil,
-				engine.SubscriptionFixture{Filter: "t", Qos: 1}.Build())},
+				engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())},
 		}
-		var o fsm.Owner
+		var o fsm.Placement
 		for _, step := range steps {
-			if o.Since != 0 {
-				o.Earlier = append(o.Earlier, o.Since)
+			if o.FailoverIndex != 0 {
+				o.EarlierFailovers = append(o.EarlierFailovers, o.FailoverIndex)
 			}
-			o.Since = step
+			o.FailoverIndex = step
 		}
-		s := n.RestoreSession(&engine.FailoverSession{ClientID: id, Kept: kept, Owner: o})
+		s := n.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: kept, Placement: o})
 		s.FinishRestore()
 		return s
 	}

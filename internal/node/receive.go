@@ -79,7 +79,7 @@ func (n *clusterNode) throttle(sc *engine.Batch, drain time.Duration) {
 
 // receiveOne routes one forwarded message to the sessions of this node.
 func (n *clusterNode) receiveOne(sc *engine.Batch, rd *codec.Reader, in *inbound) {
-	w, r, step := nodeBatchOf(sc), &*sc.Internals().Routed, in.id.Index
+	w, r, step := nodeBatchOf(sc), sc.Routed(), in.id.Index
 	f := &w.received
 	f.Read(rd, sc.Nano())
 	if rd.Err() != nil {
@@ -93,7 +93,7 @@ func (n *clusterNode) receiveOne(sc *engine.Batch, rd *codec.Reader, in *inbound
 	if x == nil && step > n.failovers.done.Load() {
 		x = n.failovers.unreadable.Load()
 	}
-	if code := n.refuseUnreadable(x, f.Packet.TopicName, r.Qos(), f.Groups, r.GroupsOnly()); code.IsError() {
+	if code := n.refuseUnreadable(x, f.Packet.TopicName, r.QoS(), f.Groups, r.GroupsOnly()); code.IsError() {
 		n.FailedSequences().Add(f.Sequence)
 		in.wait.Fail(code)
 		return

@@ -15,12 +15,12 @@ import (
 // The replicated log must not keep the session for the client's next connection. But a late release
 // must not delete a later session of the client.
 func TestRefusedReleaseIsRepeated(t *testing.T) {
-	ended := fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
-	becomes := func(o fsm.Owner) func(*sending) {
+	ended := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+	becomes := func(o fsm.Placement) func(*sending) {
 		return func(n *sending) {
 			n.Member.Internals().Terms.Internals().Proposing.Lock() // Facts has no lock, and a repetition reads under this one
 			defer n.Member.Internals().Terms.Internals().Proposing.Unlock()
-			n.State().Facts().Owners["m"] = &o
+			n.State().Facts().Placements["m"] = &o
 		}
 	}
 	for name, tc := range map[string]struct {
@@ -29,8 +29,8 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 	}{
 		"nothing happens":          {func(*sending) {}, false},
 		"a will is done":           {becomes(ended), false},
-		"the client has come back": {becomes(fsm.Owner{Home: "self", Epoch: 4, Settled: 4}), true},
-		"the session is inherited": {becomes(fsm.Owner{Home: "self", Epoch: 3, Since: 9}), true},
+		"the client has come back": {becomes(fsm.Placement{Owner: "self", Epoch: 4, MovedEpoch: 4}), true},
+		"the session is inherited": {becomes(fsm.Placement{Owner: "self", Epoch: 3, FailoverIndex: 9}), true},
 		"the node is given up":     {func(n *sending) { n.Member.Internals().Terms.Internals().End() }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -42,7 +42,7 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 				log.fails.Store(true)
 				*n.Member.Internals().Replicator = log
 				becomes(ended)(n)
-				n.State().KeepForTest("m").Expiry = 60
+				n.State().StoreForTest("m").Expiry = 60
 
 				n.b.Internals().NewSession("m").Internals().ProposeEnd(3)
 				time.Sleep(10 * time.Second)
@@ -51,7 +51,7 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 				log.fails.Store(false)
 				time.Sleep(10 * time.Second)
 				synctest.Wait()
-				require.Equal(t, tc.kept, n.State().Kept("self", "m") != nil)
+				require.Equal(t, tc.kept, n.State().Stored("self", "m") != nil)
 			})
 		})
 	}
@@ -67,7 +67,7 @@ func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 		log := failingProposals{n.Replicator().(alone), new(atomic.Bool)}
 		log.fails.Store(true)
 		*n.Member.Internals().Replicator = log
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "y", Home: "self", Epoch: 4}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "y", Owner: "self", Epoch: 4}
 		n.b.Internals().NewSession("m").Internals().ProposeEnd(3)
 
 		p := proposing{log.idle, new([][]byte)}

@@ -20,7 +20,7 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	s := n.member("m", "first")
 	n.subscribeToo(s, "second")
 	n.b.RetainedStore().Set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"}, "")
-	n.State().Facts().Owners["p"] = &fsm.Owner{Creator: fsm.Creator{Known: true}}
+	n.State().Facts().Placements["p"] = &fsm.Placement{Creator: fsm.Creator{Known: true}}
 	replay := func(filter string) {
 		sc := n.b.NewBatch()
 		defer sc.Release()

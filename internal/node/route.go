@@ -26,13 +26,13 @@ import (
 // Route sends the message in sc.r to the other nodes that have subscribers, and to one member of
 // each matching shared group, on any node. It reports whether there were any recipients.
 func (n *clusterNode) Route(sc *engine.Batch) (matched bool) {
-	w, r := nodeBatchOf(sc), &*sc.Internals().Routed
+	w, r := nodeBatchOf(sc), sc.Routed()
 	w.sends = w.sends[:0]
 	var groups []string
 	var held []uint64 // the log indexes whose adopted sessions match
 	for _, rt := range n.matchRoutes(sc) {
 		if rt.isHeld() {
-			if r.Qos() > 0 && !slices.Contains(held, rt.failoverIndex) {
+			if r.QoS() > 0 && !slices.Contains(held, rt.failoverIndex) {
 				held = append(held, rt.failoverIndex)
 			}
 		} else if rt.Group == "" {

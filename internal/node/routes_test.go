@@ -185,11 +185,11 @@ func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
 			n := newSending(t, "x", "y")
 			sm := (*stateMachine)(n.clusterNode)
 			id := ""
-			for ; n.State().Open("y", "x").HeirOf(id) != "x"; id += "i" {
+			for ; n.State().PlanFailover("y", "x").SuccessorOf(id) != "x"; id += "i" {
 			}
-			kept := n.State().KeepForTest(id)
+			kept := n.State().StoreForTest(id)
 			kept.Expiry, kept.Subscriptions = 60, map[string][]byte{"t": {}, group: {}}
-			n.State().Facts().Owners[id] = &fsm.Owner{Node: "y", Home: "y", Epoch: 1}
+			n.State().Facts().Placements[id] = &fsm.Placement{Node: "y", Owner: "y", Epoch: 1}
 			n.State().SetRoute("x", "of others", one)
 			sm.NodeDown(9, membership.Node{Name: "y"}, "x")
 			if restored {

@@ -36,23 +36,23 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 			n := newSending(t, "x")
 			p := proposals{n.Replicator().(idle), new([]proposed)}
 			*n.Member.Internals().Replicator = p
-			n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 9}
+			n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 			s := n.member("m", "t")
 			n.b.Sessions().Internals().Put(s)
 			*s.Internals().Expiry, *s.Internals().Phase = 60, engine.PhaseCommitting
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			m := fsm.Move{
-				Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m",
+				Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m",
 				What: fsm.Whole, Expiry: 60,
 			}
 			require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
 			require.Len(t, *p.made, 1)
 			n.publishHere("1")
 			require.Equal(t, 1, s.Queue().Len(), "the session collects until it is known where it is")
-			n.State().Facts().Owners["m"] = &fsm.Owner{
-				Node: "self", Home: tc.home, Epoch: 9,
-				Settled: 9,
+			n.State().Facts().Placements["m"] = &fsm.Placement{
+				Node: "self", Owner: tc.home, Epoch: 9,
+				MovedEpoch: 9,
 			}
 			(*p.made)[0].done(tc.result, tc.err)
 			n.publishHere("2")
@@ -77,13 +77,13 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	n := newSending(t, "x")
 	p := proposals{n.Replicator().(idle), new([]proposed)}
 	*n.Member.Internals().Replicator = p
-	n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 9}
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 	s := n.member("m", group)
 	n.b.Sessions().Internals().Put(s)
 	*s.Internals().Expiry, *s.Internals().Phase = 60, engine.PhaseCommitting
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole}
+	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole}
 	require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
 	takes := func() (taken, leaving bool) {
 		sc := n.b.NewBatch()
@@ -95,7 +95,7 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	taken, leaving := takes()
 	require.False(t, taken)
 	require.True(t, leaving, "the message waits, or another member gets it")
-	n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 9, Settled: 9}
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 9}
 	(*p.made)[0].done(true, nil)
 	taken, _ = takes()
 	require.True(t, taken)
@@ -108,7 +108,7 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 // move arrives late. It must not change the session of the second one.
 func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	n := newSending(t, "x")
-	n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 10}
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 10}
 	earlier, later := n.member("m", "t"), n.member("m", "t")
 	n.b.Sessions().Internals().Put(later)
 	*later.Internals().Phase = engine.PhaseFetching
@@ -116,7 +116,7 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	require.True(t, n.State().Delivered.Take("pub", held, h, false))
 	m := fsm.Move{
-		Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole,
+		Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole,
 		Expiry: 60,
 	}
 	homes := logPlacement{n.clusterNode}
@@ -134,7 +134,7 @@ func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a := newAgreed(t)
 	p := proposals{made: new([]proposed)}
 	*a.n.Member.Internals().Replicator = p
-	a.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "x", Epoch: 9}
+	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 	s := a.n.b.Internals().NewSession("m")
 	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().LastTransferred = 60, engine.PhaseCommitting, 2
 	limits := *s.Internals().Limits.Internals().Core
@@ -142,14 +142,14 @@ func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	s.Queue().SetLimits(&limits)
 	for seq := range uint64(2) {
 		e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, Seq: seq + 1, QoS: 1}
-		a.KeepForTest("m").Add(e)
+		a.StoreForTest("m").Add(e)
 		s.Queue().Resume(e)
 	}
 	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{
-		Claimed: fsm.Claimed{Epoch: 9, Home: "x"}, ClientID: "m", What: fsm.Whole, Expiry: 60,
+		Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole, Expiry: 60,
 	}
 	require.ErrorIs(t, a.n.placement.commitMove(ctx, s, m), errMoveTimeout)
 	moved := (*p.made)[0]
@@ -179,7 +179,7 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 	var shared []*core.Message
 	for _, id := range []string{"a", "b"} {
 		e := core.Entry{Msg: m, Seq: 1, QoS: 1}
-		to.KeepForTest(id).Add(e)
+		to.StoreForTest(id).Add(e)
 		left := from.n.b.Internals().NewSession(id)
 		left.Queue().Resume(e)
 		whole, err := left.Internals().EncodeTransfer(0, 1)
@@ -205,8 +205,8 @@ func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
 	a := newAgreed(t)
 	c := applying{commands: new([][]byte), done: new([]func(any, error))}
 	*a.n.Member.Internals().Replicator = c
-	a.Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 9, Settled: 4}
-	a.KeepForTest("m")
+	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 4}
+	a.StoreForTest("m")
 	s := a.n.b.Internals().NewSession("m")
 	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().Epoch = 60, engine.PhaseCommitting, 9
 	s.Internals().SetDurable(true)

@@ -120,7 +120,7 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	n, began := j.n, time.Now()
 	// The awards come first, because a session must know its own before it hands messages on.
 	if _, err := j.restoreSpace(ctx, kv.SpaceDeliveryLocks, func(r *codec.Reader) []byte {
-		return fsm.AwardCommand(fsm.ReadAward(r).Append(nil))
+		return fsm.RestoreLockCommand(fsm.ReadLock(r).Append(nil))
 	}); err != nil {
 		return fmt.Errorf("shoal: restore awards: %w", err)
 	}
@@ -233,8 +233,8 @@ func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSess
 			return nil, asError(result)
 		}
 		for _, id := range some {
-			if o := n.State().Owner(id); o != nil && o.Home == n.Name() {
-				own = append(own, engine.FailoverSession{ClientID: id, Owner: *o, Kept: new(fsm.Session)})
+			if o := n.State().Placement(id); o != nil && o.Owner == n.Name() {
+				own = append(own, engine.FailoverSession{ClientID: id, Placement: *o, Stored: new(fsm.Session)})
 			}
 		}
 	}

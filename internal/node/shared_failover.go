@@ -25,15 +25,15 @@ import (
 // the store. The client may have connected to a lost home after the last change that the store has.
 func applyLoaded(in *engine.FailoverSession, kept *fsm.Session) {
 	if in.Served > kept.Epoch && !kept.HasEnded() {
-		kept.Away = 0
+		kept.DisconnectedAt = 0
 	}
-	if kept.Away == 0 {
-		kept.Doubt = kept.Top
+	if kept.DisconnectedAt == 0 {
+		kept.MaybeSentUpTo = kept.Top
 	}
-	if in.Kept != nil {
-		kept.Noted = in.Kept.Noted
+	if in.Stored != nil {
+		kept.Recorded = in.Stored.Recorded
 	}
-	in.Kept = kept
+	in.Stored = kept
 }
 
 // loaders is the number of sessions that are read at the same time.
@@ -47,7 +47,7 @@ func (h sharedPlacement) loadFailover(a *failover) {
 	// kept for markUnreadable, since loadOne replaces it
 	agreed := make([]*fsm.Session, len(a.sessions))
 	for i := range a.sessions {
-		agreed[i] = a.sessions[i].Kept
+		agreed[i] = a.sessions[i].Stored
 	}
 	failed := func() {
 		if n.hasWaited(began) {
@@ -87,7 +87,7 @@ func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, late func(
 	defer cancel()
 	silent := time.AfterFunc(kv.FailureTimeout, cancel)
 	defer silent.Stop()
-	return n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Owner), func() {
+	return n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Placement), func() {
 		silent.Reset(kv.FailureTimeout)
 		late()
 	})
@@ -100,7 +100,7 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, failed func()) bool {
 		return false
 	}
 	for began, said := time.Now(), false; ; said = true {
-		if n.Context().Err() != nil || engine.FenceOf(n.State().Owner(in.ClientID)) != engine.FenceOf(&in.Owner) {
+		if n.Context().Err() != nil || engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
 			return false
 		}
 		kept, err := n.loadWithIdleTimeout(in, failed)
@@ -132,7 +132,7 @@ func (h sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (
 	if err := h.n.b.FlushStore(ctx); err != nil {
 		return false, h.wrapStoreError(err)
 	}
-	kept, err := h.n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Owner), func() {})
+	kept, err := h.n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Placement), func() {})
 	switch {
 	case errors.Is(err, errTakenOver) || (err == nil && kept == nil):
 		return false, nil
@@ -234,7 +234,7 @@ func (q *failovers) markReadable() {
 // list adds the subscriptions of an adoption's sessions.
 func (a *failover) list(x *unreadableIndex) {
 	for i := range a.sessions {
-		listSubscriptions(x, a.sessions[i].Kept)
+		listSubscriptions(x, a.sessions[i].Stored)
 	}
 }
 
@@ -301,8 +301,8 @@ func (n *clusterNode) waitsForStore(id string) bool {
 	if n.failovers.unreadable.Load() == nil {
 		return false
 	}
-	o := n.State().Owner(id)
-	return o != nil && o.Home == n.Name() && o.Since > n.failovers.done.Load()
+	o := n.State().Placement(id)
+	return o != nil && o.Owner == n.Name() && o.FailoverIndex > n.failovers.done.Load()
 }
 
 // hasWaited reports whether reading has taken so long since a given time that nobody should wait

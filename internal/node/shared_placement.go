@@ -103,7 +103,7 @@ func (h sharedPlacement) commitMove(ctx context.Context, s *engine.Session, m fs
 // onMoveResult handles the result of a move. s is nil if the session is new.
 func (h sharedPlacement) onMoveResult(s *engine.Session, id string, epoch uint64, result any, err error) error {
 	n := h.n
-	o := n.State().Owner(id)
+	o := n.State().Placement(id)
 	moved := n.hasMoved(id, epoch, result, err)
 	if errors.Is(err, errs.ErrResultUnknown) {
 		err = nil
@@ -165,7 +165,7 @@ func (n *clusterNode) checkStale(spaces []kv.StaleSpace, done func(packets.Reaso
 func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) packets.ReasonCode {
 	id, isSession := strings.CutPrefix(sp.Space, kv.SessionPrefix)
 	if !isSession {
-		if n.IsUp() && n.State().Store().Keeper != n.Name() {
+		if n.IsUp() && n.State().Store().MirrorWriter != n.Name() {
 			return packets.Success // the next keeper has written what belongs to all
 		}
 		return packets.ServerUnavailable
@@ -189,15 +189,15 @@ func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) pac
 // shared store with a Fence is no longer here. code is an error if messages that the session has
 // got here since may be lost.
 func (n *clusterNode) hasLeft(id string, fence kv.Fence) (code packets.ReasonCode, gone bool) {
-	o := n.State().Owner(id)
+	o := n.State().Placement(id)
 	switch {
 	case !n.IsUp():
 		return packets.ServerUnavailable, true // this node was removed from the cluster
 	case o == nil:
 		return packets.Success, true // the session has ended
-	case o.Home == "":
+	case o.Owner == "":
 		return packets.ServerUnavailable, true // its home was lost, and there is no heir
-	case o.Since > fence.Step:
+	case o.FailoverIndex > fence.Step:
 		return packets.ServerUnavailable, true // its home was lost
 	case engine.FenceOf(o) != fence:
 		return packets.Success, true // the session has moved, or a new one has begun elsewhere

@@ -19,13 +19,13 @@ import (
 // The replicated log also has, for each session, that it exists, its subscriptions, so that
 // messages for its heir can be routed (inheritance.go), and the notes of commonnotes.go.
 type sharedStore struct {
-	engine.NoSteps
+	engine.NoStoreSteps
 	n        *clusterNode
 	log      *kv.FencedWriter
-	logStore *replication.LogStore
+	logStore *replication.Store
 }
 
-var _ engine.SessionStore = (*sharedStore)(nil)
+var _ engine.Store = (*sharedStore)(nil)
 
 // write adds changes of a session's Space.
 func (c *sharedStore) write(s *engine.Session, note []byte, ops ...kv.Op) {
@@ -63,7 +63,7 @@ func (c *sharedStore) Sent(s *engine.Session, e *core.Entry) {
 }
 
 func (c *sharedStore) PubRecReceived(s *engine.Session, e *core.Entry) {
-	c.write(s, fsm.NoteHere(), engine.StateOp(s.ClientID(), e))
+	c.write(s, fsm.RecordOwner(), engine.StateOp(s.ClientID(), e))
 }
 
 func (c *sharedStore) EntryEnded(s *engine.Session, e *core.Entry) {
@@ -128,7 +128,7 @@ func (c *sharedStore) Unreserve(bytes int) {
 	c.log.Release(bytes)
 }
 
-func (c *sharedStore) KvWriter() *kv.Writer { return c.log.Base() }
+func (c *sharedStore) KVWriter() *kv.Writer { return c.log.Base() }
 
 // ReleasedAgain deletes the packet identifier. The store may still have it, if a lost node had
 // released it without telling the cluster.
@@ -207,7 +207,7 @@ func (c *sharedStore) AwaitTaker(r *engine.Routed) {
 
 // proposeDedupRecords proposes notes, in the order of the calls.
 func (n *clusterNode) proposeDedupRecords(notes [][]byte, wait *ack.Pending) {
-	cmd := fsm.NotesCommand()
+	cmd := fsm.DedupRecordsCommand()
 	leave := func() {
 		wait.Add()
 		n.Replicator().ProposeAsync(cmd, func(_ any, err error) {
@@ -223,7 +223,7 @@ func (n *clusterNode) proposeDedupRecords(notes [][]byte, wait *ack.Pending) {
 	for _, note := range notes {
 		if len(cmd)+len(note) > replication.CommandBytes {
 			leave()
-			cmd = fsm.NotesCommand()
+			cmd = fsm.DedupRecordsCommand()
 		}
 		cmd = append(cmd, note...)
 	}

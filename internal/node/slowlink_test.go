@@ -53,9 +53,9 @@ func TestSessionIsReadOverASlowLink(t *testing.T) {
 		store := &slowLink{each: kv.FailureTimeout / 50}
 		store.ops = append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)
 		shareLog(n.clusterNode, kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil))
-		o := &fsm.Owner{Home: "self", Epoch: 1, Settled: 1}
-		n.State().Facts().Owners["m"] = o
-		a := &failover{sessions: []engine.FailoverSession{{ClientID: "m", Owner: *o, Kept: new(fsm.Session)}}}
+		o := &fsm.Placement{Owner: "self", Epoch: 1, MovedEpoch: 1}
+		n.State().Facts().Placements["m"] = o
+		a := &failover{sessions: []engine.FailoverSession{{ClientID: "m", Placement: *o, Stored: new(fsm.Session)}}}
 		done := make(chan struct{})
 		go func() { n.placement.loadFailover(a); close(done) }()
 		time.Sleep(kv.FailureTimeout + time.Second)
@@ -64,7 +64,7 @@ func TestSessionIsReadOverASlowLink(t *testing.T) {
 		(*n.Member.Internals().Cancel)()
 		<-done
 		require.Len(t, a.sessions, 1)
-		require.Len(t, a.sessions[0].Kept.Entries, 100)
+		require.Len(t, a.sessions[0].Stored.Entries, 100)
 		require.Nil(t, n.failovers.unreadable.Load())
 	})
 }

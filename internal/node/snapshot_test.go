@@ -68,8 +68,8 @@ func TestWillBecomesDueInASnapshot(t *testing.T) {
 		w := engine.WillFixture{Message: engine.Message{TopicName: "w", QoS: 1}, Delay: time.Hour}.Build()
 		for _, waits := range []bool{true, false} {
 			n.State().ChangeForTest(func(f fsm.Facts) {
-				f.Owners["ill"] = &fsm.Owner{Due: []fsm.DueWill{{
-					Epoch: 4, Node: "self", Adopted: true, Will: engine.EncodeWill(w, 60), Waits: waits,
+				f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
+					Epoch: 4, Node: "self", FailedOver: true, Will: engine.EncodeWill(w, 60), Waits: waits,
 				}}}
 			})
 			require.Empty(t, n.take())

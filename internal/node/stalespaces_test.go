@@ -18,7 +18,7 @@ import (
 // the message may be lost, and the sender must give it to another member.
 func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 	const group = "$share/g/t"
-	lost := &fsm.Owner{Node: "x", Home: "x", Epoch: 3, Settled: 3, Since: 9}
+	lost := &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
 	for name, c := range map[string]struct {
 		gone string
 		want packets.ReasonCode
@@ -36,9 +36,9 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 			*j.Internals().ProposeDedup = func(_ [][]byte, wait *ack.Pending) {}
 			fence := kv.Fence{Epoch: 3, Step: 2}
 			for _, id := range []string{"m", "other"} {
-				n.State().Facts().Owners[id] = &fsm.Owner{
-					Node: "self", Home: "self",
-					Epoch: 3, Settled: 3, Since: 2,
+				n.State().Facts().Placements[id] = &fsm.Placement{
+					Node: "self", Owner: "self",
+					Epoch: 3, MovedEpoch: 3, FailoverIndex: 2,
 				}
 			}
 			m := n.member("m", group)
@@ -55,7 +55,7 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 				result <- code
 			})
 			require.Empty(t, result)
-			n.State().Facts().Owners[c.gone] = lost
+			n.State().Facts().Placements[c.gone] = lost
 			n.logStore.Internals().Propose()
 			for j.Writer.Internals().Commit(t.Context()) {
 			}

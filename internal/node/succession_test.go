@@ -17,8 +17,8 @@ import (
 
 // becomeHeir makes the node the heir of the session "m", and creates the session.
 func (s *sending) becomeHeir() *engine.Session {
-	s.State().Facts().Owners["m"] = &fsm.Owner{Home: "self", Epoch: 3, Settled: 3}
-	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Kept: &fsm.Session{Expiry: 60}})
+	s.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}})
 }
 
 // Guarantee 5: the home of a moving session gets a QoS 2 message, hands the session over, and is
@@ -49,7 +49,7 @@ func TestInheritedSessionHasNothingOfAFailedMove(t *testing.T) {
 			delivered := &m.here.State().Delivered
 			steps := map[string]func(){
 				"install": func() { _ = m.here.FinishFetch(m.s, whole) },
-				"discard": func() { m.here.Discard(m.s) },
+				"discard": func() { m.here.DiscardFetched(m.s) },
 				"end":     m.s.End,
 				"inherit": func() { m.here.becomeHeir() },
 				"reroute": func() { require.True(t, delivered.Take("p", o, to, true), "lost") },
@@ -75,7 +75,7 @@ func TestMoveDoesNotReplaceAnInheritedSession(t *testing.T) {
 	heir := n.becomeHeir()
 	s, _, err := n.BeginFetch("m", emptyOffer())
 	require.ErrorIs(t, err, engine.ErrRetryMove)
-	n.Discard(s)
+	n.DiscardFetched(s)
 	require.Same(t, heir, n.b.Sessions().Get("m"))
 	require.Equal(t, engine.PhaseRestoring, heir.Phase())
 }
@@ -85,7 +85,7 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 	m := newMoving(t)
 	defer (*m.here.Member.Internals().Cancel)()
 	m.repeat(5)
-	m.here.Discard(m.s)
+	m.here.DiscardFetched(m.s)
 	_, _, err := m.here.BeginFetch("m", emptyOffer())
 	require.NoError(t, err)
 	require.False(t, m.here.State().Delivered.Has("p", &core.Origin{PacketID: 7, At: 6, Again: 6},
@@ -118,7 +118,7 @@ func TestInheritedSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
 		n := newSending(t, "x")
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self", Epoch: 4, Since: 8}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, FailoverIndex: 8}
 		n.b.Sessions().Internals().Put(n.b.Internals().NewSession("m")) // what is left of the move
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // so that every wait is an error
@@ -140,9 +140,9 @@ func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
 	n.b.Sessions().Internals().Put(old)
 	old.Internals().Mu.Lock()
 	go func() { result <- n.Cluster.Internals().PutArriving(n.b.Internals().NewSession("m")) }()
-	awaitCallOf(t, "(*session).abandon")
+	awaitCallOf(t, "(*Session).Abandon")
 	n.State().Enter("y", fsm.Member{}) // locks the State, which Facts does not
-	n.State().Facts().Owners["m"] = &fsm.Owner{Home: "self"}
+	n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self"}
 	old.Internals().Mu.Unlock()
 	require.ErrorIs(t, <-result, engine.ErrRetryMove)
 }

@@ -63,7 +63,7 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	if s, err = n.fetch(ctx, &m, cleanStart); err != nil {
 		return 0, nil, err
 	}
-	if m.Home == n.Name() {
+	if m.Owner == n.Name() {
 		s, err := n.currentSession(ctx, id, cleanStart)
 		return c.Epoch, s, err
 	}
@@ -93,7 +93,7 @@ func (n *clusterNode) ownedSession(ctx context.Context, id string) (*engine.Sess
 		}
 		return s, nil
 	}
-	in := n.State().Kept(n.Name(), id)
+	in := n.State().Stored(n.Name(), id)
 	if in == nil {
 		return nil, nil
 	}
@@ -112,7 +112,7 @@ func asError(v any) error {
 		return errors.New("unexpected answer from the agreed order")
 	case errors.Is(err, fsm.ErrNotCreator):
 		return engine.ErrOtherPrincipal
-	case errors.Is(err, fsm.ErrOutclaimed):
+	case errors.Is(err, fsm.ErrSuperseded):
 		return engine.ErrSuperseded
 	}
 	return err
@@ -178,8 +178,8 @@ func (m *moveLimiter) take(ctx context.Context, node string) (release func(), er
 // ErrStoreUnavailable if the adoption of the session has to wait for the shared store.
 func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 	var step uint64
-	if o := n.State().Owner(id); o != nil && o.Home == n.Name() {
-		step = o.Since
+	if o := n.State().Placement(id); o != nil && o.Owner == n.Name() {
+		step = o.FailoverIndex
 	}
 	// The replicated state names the heir before the adoption is queued.
 	if err := n.failovers.AwaitIndex(ctx, step); err != nil {

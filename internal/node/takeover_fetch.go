@@ -20,29 +20,29 @@ import (
 // sets m.Home and m.Since to what it has found. The session is nil if it has ended, or if this node
 // is its home.
 func (n *clusterNode) fetch(ctx context.Context, m *fsm.Move, cleanStart bool) (*engine.Session, error) {
-	for m.Home != "" && m.Home != n.Name() {
-		release, err := n.moveLimiter.take(ctx, m.Home)
+	for m.Owner != "" && m.Owner != n.Name() {
+		release, err := n.moveLimiter.take(ctx, m.Owner)
 		if err != nil {
 			return nil, err
 		}
-		m.Since = n.FailoverIndex(m.ClientID)
+		m.FailoverIndex = n.FailoverIndex(m.ClientID)
 		s, err := n.fetchOnce(ctx, m.ClientID, m.Claimed, cleanStart)
 		release()
-		o := n.State().Owner(m.ClientID)
-		restarted := o != nil && o.Home == m.Home && o.Since != m.Since
+		o := n.State().Placement(m.ClientID)
+		restarted := o != nil && o.Owner == m.Owner && o.FailoverIndex != m.FailoverIndex
 		if err == nil && !restarted {
 			return s, nil
 		}
-		n.Discard(s)
+		n.DiscardFetched(s)
 		switch {
 		case err != nil && !errors.Is(err, errSessionGone) && !errors.Is(err, engine.ErrRetryMove):
 			return nil, err
 		case o == nil || o.Epoch != m.Epoch:
 			return nil, engine.ErrSuperseded
-		case errors.Is(err, errSessionGone) && o.Home == m.Home && !restarted:
+		case errors.Is(err, errSessionGone) && o.Owner == m.Owner && !restarted:
 			return nil, nil
 		}
-		m.Home = o.Home
+		m.Owner = o.Owner
 	}
 	return nil, nil
 }
@@ -77,7 +77,7 @@ func (n *clusterNode) fetchOnce(ctx context.Context, id string, c fsm.Claimed,
 		whole, err = n.askOwner(ctx, membership.CallFetch, id, c, cleanStart)
 	}
 	if err == nil {
-		err = n.complete(ctx, s, c.Home, whole, began)
+		err = n.complete(ctx, s, c.Owner, whole, began)
 	}
 	return s, err
 }
@@ -90,7 +90,7 @@ func (n *clusterNode) askOwner(ctx context.Context, kind byte, id string, c fsm.
 	// If the home has inherited the session, it must have applied that first.
 	req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.FailoverIndex(id))
 	req = codec.AppendBool(req, n.placement.canWrite())
-	b, err := n.callOwner(ctx, id, c.Home, req)
+	b, err := n.callOwner(ctx, id, c.Owner, req)
 	if err != nil || b == nil {
 		return nil, cmp.Or(err, errSessionGone)
 	}
@@ -137,11 +137,11 @@ func (n *clusterNode) complete(ctx context.Context, s *engine.Session, home stri
 // nil without an error if the node is no longer the session's home.
 func (n *clusterNode) callOwner(ctx context.Context, id, home string, req []byte) ([]byte, error) {
 	for {
-		b, err := n.CallWhile(ctx, home, req, func() bool { return n.State().IsHome(home, id) })
+		b, err := n.CallWhile(ctx, home, req, func() bool { return n.State().IsOwner(home, id) })
 		if err == nil {
 			return b, nil
 		}
-		if !n.State().IsHome(home, id) {
+		if !n.State().IsOwner(home, id) {
 			return nil, nil
 		}
 		select {

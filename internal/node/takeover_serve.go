@@ -63,7 +63,7 @@ func (n *clusterNode) offerInOrder(ctx context.Context, s *engine.Session) ([]by
 	if err := n.learnFailedSequences(ctx, s); err != nil {
 		return nil, err
 	}
-	b, err := s.Offer()
+	b, err := s.EncodeOffer()
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
 		return nil, err
 	}
 	// gather may have ended by a loss that is still being applied. Step is that of the loss then.
-	return n.placement.transfer(ctx, s, n.State().Step(), stores)
+	return n.placement.transfer(ctx, s, n.State().MembershipIndex(), stores)
 }
 
 // propagateDeliveries returns when the next home of a session knows which messages the session has had

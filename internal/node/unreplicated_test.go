@@ -114,7 +114,7 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 	for name, propose := range map[string]func(*sending){
 		"changes": func(n *sending) { n.lastingSession("m") },
-		"notes":   func(n *sending) { n.proposeDedupRecords([][]byte{fsm.NoteHere()}, ack.NewPending(nil)) },
+		"notes":   func(n *sending) { n.proposeDedupRecords([][]byte{fsm.RecordOwner()}, ack.NewPending(nil)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, errs.ErrClosed, func(t *testing.T, n *sending, _ rejecting) {
@@ -181,13 +181,13 @@ func TestVoidChangesDelayNobody(t *testing.T) {
 
 // countedWaits is a SessionStore that counts its waits, and ends only the first thousand.
 type countedWaits struct {
-	engine.SessionStore
+	engine.Store
 	waits *atomic.Int32
 }
 
 func (c countedWaits) Enqueue(a *ack.Pending, d ack.Durability) {
 	if c.waits.Add(1) < 1000 {
-		c.SessionStore.Enqueue(a, d)
+		c.Store.Enqueue(a, d)
 	}
 }
 
@@ -199,8 +199,8 @@ func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *sending, c rejecting) {
 		c.err.Store(nil) // a refusal would cause a pause of its own
 		waits := new(atomic.Int32)
-		n.b.Internals().Journal.SessionStore = countedWaits{n.b.Internals().Journal.SessionStore, waits}
-		n.State().Facts().Owners["m"] = &fsm.Owner{Node: "self", Home: "self"}
+		n.b.Internals().Journal.Store = countedWaits{n.b.Internals().Journal.Store, waits}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
 		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
 		m, origin := n.member("m", group), &core.Origin{PacketID: 7, At: 3}
 		n.State().Delivered.Take("pub", origin, dedup.GroupOf(group), true)

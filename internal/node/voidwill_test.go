@@ -47,8 +47,8 @@ func TestWillStaysVoidWhenItsNodeBeginsAnew(t *testing.T) {
 					B: n.b, Client: engine.ClientInfo{ClientID: "polite"}, Epoch: 4,
 					Message: engine.Message{TopicName: "w", QoS: 1},
 				}.Build()
-				n.State().Facts().Owners["polite"] = &fsm.Owner{Due: []fsm.DueWill{{
-					Epoch: 4, Node: "self", Adopted: true, Waits: !due, Will: engine.EncodeWill(w, 0),
+				n.State().Facts().Placements["polite"] = &fsm.Placement{Due: []fsm.DueWill{{
+					Epoch: 4, Node: "self", FailedOver: true, Waits: !due, Will: engine.EncodeWill(w, 0),
 				}}}
 				voided := w.Internals().CancelByClient()
 				n.publishPendingWills()

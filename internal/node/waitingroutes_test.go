@@ -24,7 +24,7 @@ func TestMessagesWaitForEachAdoptionOfTheirOwn(t *testing.T) {
 		m := &core.Message{TopicName: topic, QoS: 1}
 		p := engine.PublishOfShared(m)
 		sc.Routed().Internals().BeginAgain(&p, m, sc.Nano())
-		require.Equal(t, packets.QoS(1), sc.Routed().Qos())
+		require.Equal(t, packets.QoS(1), sc.Routed().QoS())
 		n.Route(sc)
 		return len(n.failovers.held)
 	}

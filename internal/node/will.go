@@ -29,9 +29,9 @@ type willKey struct {
 
 // publishPendingWills starts the delay of the wills that this node has adopted.
 func (n *clusterNode) publishPendingWills() {
-	for _, o := range n.State().AdoptedWills(n.Name()) {
+	for _, o := range n.State().PendingWills(n.Name()) {
 		key := willKey{o.ClientID, o.Epoch}
-		w, err := n.b.RestoreWill(o.ClientID, o.Epoch, o.Will, o.Away)
+		w, err := n.b.RestoreWill(o.ClientID, o.Epoch, o.Will, o.DisconnectedAt)
 		if err != nil {
 			n.Log().Error("cannot read the will of a client whose node was lost",
 				"client_id", o.ClientID, "error", err)
@@ -57,7 +57,7 @@ func (n *clusterNode) publishPendingWills() {
 		}
 		n.Spawn(func() {
 			w.ConnectionEnded(o.Due)
-			if !o.Due && o.Away == 0 && w.Delay() > 0 {
+			if !o.Due && o.DisconnectedAt == 0 && w.Delay() > 0 {
 				n.placement.willRestored(w)
 			}
 		})
@@ -237,7 +237,7 @@ const dueWillTimeout = time.Second
 // Accept makes the wills of a client's earlier connections void that are still delayed, because its
 // CONNECT is accepted now. epoch is that of its claim.
 func (n *clusterNode) Accept(ctx context.Context, clientID string, epoch uint64) error {
-	if o := n.State().Owner(clientID); o == nil || len(o.Due) == 0 {
+	if o := n.State().Placement(clientID); o == nil || len(o.Due) == 0 {
 		return nil
 	}
 	result, err := n.Replicator().Propose(ctx, fsm.AcceptCommand(clientID, epoch))
@@ -259,7 +259,7 @@ func (n *clusterNode) awaitDueWills(ctx context.Context, clientID string) {
 	ctx, cancel := context.WithTimeout(ctx, dueWillTimeout)
 	defer cancel()
 	for {
-		if o := n.State().Owner(clientID); o == nil || len(o.Due) == 0 {
+		if o := n.State().Placement(clientID); o == nil || len(o.Due) == 0 {
 			return
 		}
 		if !syncx.Sleep(ctx, dueWillTimeout/100) {

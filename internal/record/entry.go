@@ -24,13 +24,13 @@ func AppendEntryHead(b []byte, e *session.Entry) []byte {
 	if e.Retain {
 		flags |= FlagRetain
 	}
-	if e.Doubtful {
+	if e.PossiblyDelivered {
 		flags |= flagDoubtful
 	}
 	if e.Fresh {
 		flags |= flagFresh
 	}
-	if e.Handed {
+	if e.Redelivered {
 		flags |= flagHanded
 	}
 	b = append(b, flags)
@@ -56,7 +56,7 @@ func ReadEntryHead(r *codec.Reader) (e session.Entry) {
 	flags := r.Byte()
 	e.QoS, e.State = packets.QoS(flags&3), session.State(flags>>4&3)
 	e.Retain, e.Fresh = flags&FlagRetain != 0, flags&flagFresh != 0
-	e.Doubtful, e.Handed = flags&flagDoubtful != 0, flags&flagHanded != 0
+	e.PossiblyDelivered, e.Redelivered = flags&flagDoubtful != 0, flags&flagHanded != 0
 	e.Seq = r.Uint()
 	e.PacketID = uint16(r.Uint())
 	e.Share = r.String()

@@ -17,8 +17,8 @@ import (
 // back from a record, also one that is added later.
 func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 	full := session.Entry{
-		Seq: 7, PacketID: 9, QoS: 2, State: session.Released, Retain: true, Doubtful: true,
-		Handed: true, Fresh: true, Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
+		Seq: 7, PacketID: 9, QoS: 2, State: session.Released, Retain: true, PossiblyDelivered: true,
+		Redelivered: true, Fresh: true, Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
 		Msg: &session.Message{
 			ID: session.ID{Origin: 3, Number: 4}, TopicName: "a/b", Payload: []byte("payload"),
 			Publisher: "client", Expires: 12345, QoS: 2, Retain: true, Durability: 3,

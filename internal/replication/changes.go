@@ -17,26 +17,26 @@ type sessionChanges struct {
 	cost  int  // memory used by the entries
 }
 
-func (r *LogStore) Meta(s *engine.Session) { r.changes(s).meta = true }
+func (r *Store) Meta(s *engine.Session) { r.changes(s).meta = true }
 
 // Replace makes the next proposal replace the replicated state of the session.
-func (r *LogStore) Replace(s *engine.Session) {
+func (r *Store) Replace(s *engine.Session) {
 	c := r.changes(s)
 	*c = sessionChanges{whole: true, cost: c.cost}
 }
 
-func (r *LogStore) Forget(s *engine.Session) {
+func (r *Store) Forget(s *engine.Session) {
 	c := r.changes(s)
 	*c = sessionChanges{Changes: fsm.Changes{Over: r.n.Clock().Next()}, cost: c.cost}
 }
 
-func (r *LogStore) Subscribed(s *engine.Session, sub *engine.Subscription) {
+func (r *Store) Subscribed(s *engine.Session, sub *engine.Subscription) {
 	r.subscription(s, sub.Filter(), engine.AppendSubscription(nil, sub))
 }
 
-func (r *LogStore) Unsubscribed(s *engine.Session, filter string) { r.subscription(s, filter, nil) }
+func (r *Store) Unsubscribed(s *engine.Session, filter string) { r.subscription(s, filter, nil) }
 
-func (r *LogStore) subscription(s *engine.Session, filter string, encoded []byte) {
+func (r *Store) subscription(s *engine.Session, filter string, encoded []byte) {
 	c := r.changes(s)
 	if c.whole {
 		return
@@ -47,7 +47,7 @@ func (r *LogStore) subscription(s *engine.Session, filter string, encoded []byte
 	c.Subscriptions[filter] = encoded
 }
 
-func (r *LogStore) Enqueued(s *engine.Session, e *core.Entry) {
+func (r *Store) Enqueued(s *engine.Session, e *core.Entry) {
 	c := r.changes(s)
 	if c.whole {
 		return
@@ -58,7 +58,7 @@ func (r *LogStore) Enqueued(s *engine.Session, e *core.Entry) {
 	r.bytes.Add(int64(cost))
 }
 
-func (r *LogStore) Sent(s *engine.Session, e *core.Entry) {
+func (r *Store) Sent(s *engine.Session, e *core.Entry) {
 	c := r.changes(s)
 	c.Sent = max(c.Sent, e.Seq)
 	if e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
@@ -66,14 +66,14 @@ func (r *LogStore) Sent(s *engine.Session, e *core.Entry) {
 	}
 }
 
-func (r *LogStore) PubRecReceived(s *engine.Session, e *core.Entry) {
+func (r *Store) PubRecReceived(s *engine.Session, e *core.Entry) {
 	c := r.changes(s)
 	c.Released = append(c.Released, e.Seq)
 }
 
 // EntryEnded records that a message has left the queue. If the message itself was not proposed
 // yet, it never is.
-func (r *LogStore) EntryEnded(s *engine.Session, e *core.Entry) {
+func (r *Store) EntryEnded(s *engine.Session, e *core.Entry) {
 	c := r.changes(s)
 	if len(c.Entries) > 0 && e.Seq >= c.Entries[0].Seq {
 		if i, ok := fsm.FindEntry(c.Entries, e.Seq); ok {
@@ -84,16 +84,16 @@ func (r *LogStore) EntryEnded(s *engine.Session, e *core.Entry) {
 	c.Ended = append(c.Ended, e.Seq)
 }
 
-func (r *LogStore) Received(s *engine.Session, packetID uint16) { r.identifier(s, packetID, true) }
+func (r *Store) Received(s *engine.Session, packetID uint16) { r.identifier(s, packetID, true) }
 
-func (r *LogStore) Completed(s *engine.Session, packetID uint16) { r.identifier(s, packetID, false) }
+func (r *Store) Completed(s *engine.Session, packetID uint16) { r.identifier(s, packetID, false) }
 
-func (r *LogStore) identifier(s *engine.Session, packetID uint16, taken bool) {
+func (r *Store) identifier(s *engine.Session, packetID uint16, taken bool) {
 	c := r.changes(s)
 	if c.Received == nil {
 		c.Received = make(map[uint16]fsm.Identifier)
 	}
-	c.Received[packetID] = fsm.Identifier{Taken: taken, Moment: r.n.Clock().Next()}
+	c.Received[packetID] = fsm.Identifier{Taken: taken, Time: r.n.Clock().Next()}
 }
 
 // fitsInto reports whether a command that is large already is to have these changes too, because it
@@ -108,7 +108,7 @@ func (c *sessionChanges) fitsInto(enc *fsm.Encoder) bool {
 // add adds the changes of a session to a group. A Replicator refuses commands that are too large,
 // or too many at once. So messages that do not fit wait for the next group, and so does everybody
 // who waits for this one. The caller holds s.mu.
-func (r *LogStore) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sessionChanges) {
+func (r *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sessionChanges) {
 	cost, now := c.cost, r.changesOf(s, c)
 	fit := 0
 	for ; fit < len(now.Entries); fit++ {
@@ -144,7 +144,7 @@ func (r *LogStore) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *s
 	}
 	if now.Meta != nil {
 		meta := *now.Meta
-		meta.Away = 0 // until the cluster knows which messages were sent, all may have been
+		meta.DisconnectedAt = 0 // until the cluster knows which messages were sent, all may have been
 		first.Meta = &meta
 	}
 	enc.Add(&first)
@@ -155,7 +155,7 @@ func (r *LogStore) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *s
 }
 
 // changesOf returns the changes of a session as they are proposed. The caller holds s.mu.
-func (r *LogStore) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes {
+func (r *Store) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes {
 	switch {
 	case c.whole && !s.Durable(): // a session that has ended is durable until its messages are given
 		*c = sessionChanges{Changes: fsm.Changes{Over: r.n.Clock().Next()}}
@@ -167,7 +167,7 @@ func (r *LogStore) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes 
 		*c = sessionChanges{Changes: s.AsChanges(), meta: true}
 	}
 	if c.Sent > 0 {
-		s.Queue().LentUnsent(func(e *core.Entry) {
+		s.Queue().ReservedUnsent(func(e *core.Entry) {
 			if e.Seq < c.Sent {
 				c.Odd = append(c.Odd, core.Entry{Seq: e.Seq})
 			}

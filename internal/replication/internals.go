@@ -11,7 +11,7 @@ import (
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
 
-// LogStoreInternals are the private parts of a LogStore.
+// LogStoreInternals are the private parts of a Store.
 type LogStoreInternals struct {
 	ChangesOf func(s *engine.Session, c *sessionChanges) *fsm.Changes
 	Dirty     *[]*engine.Session
@@ -22,7 +22,7 @@ type LogStoreInternals struct {
 }
 
 // Internals is for tests only.
-func (r *LogStore) Internals() LogStoreInternals {
+func (r *Store) Internals() LogStoreInternals {
 	return LogStoreInternals{
 		ChangesOf: r.changesOf,
 		Dirty:     &r.dirty,

@@ -18,12 +18,12 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// LogStore proposes the changes of persistent sessions to the replicated log, so that all
+// Store proposes the changes of persistent sessions to the replicated log, so that all
 // nodes know these sessions. Changes gather in each session. While one group of changes is being
 // proposed, the next one gathers, and a message that is acknowledged in that time is not
 // replicated at all. changes.go has the changes of a session, and package fsm applies them.
-type LogStore struct {
-	engine.NoSteps
+type Store struct {
+	engine.NoStoreSteps
 	n *membership.Member
 	// unreadable reports whether this node has inherited sessions that it cannot read.
 	unreadable func() bool
@@ -77,16 +77,16 @@ const (
 	CommandBytes = 1 << 20
 )
 
-// NewLogStore returns the store of a node. For narrow and unreadable, see the fields.
-func NewLogStore(n *membership.Member, narrow bool, unreadable func() bool) *LogStore {
-	return &LogStore{
+// NewStore returns the store of a node. For narrow and unreadable, see the fields.
+func NewStore(n *membership.Member, narrow bool, unreadable func() bool) *Store {
+	return &Store{
 		n: n, metadataOnly: narrow, unreadable: unreadable,
 		idle: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
 // changes returns the changes of a session that are not proposed yet. The caller holds s.mu.
-func (r *LogStore) changes(s *engine.Session) *sessionChanges {
+func (r *Store) changes(s *engine.Session) *sessionChanges {
 	c := PendingChanges(s)
 	if c == nil {
 		c = new(sessionChanges)
@@ -105,13 +105,13 @@ func PendingChanges(s *engine.Session) *sessionChanges {
 	return c
 }
 
-func (r *LogStore) signal() {
+func (r *Store) signal() {
 	syncx.Notify(r.wake)
 }
 
 // Await makes a wait until all changes so far are in the replicated log, and, with
 // DurabilityFsync, on the disks of a majority.
-func (r *LogStore) Await(a *ack.Pending, d ack.Durability) {
+func (r *Store) Await(a *ack.Pending, d ack.Durability) {
 	if d == ack.DurabilityMemory {
 		return
 	}
@@ -132,10 +132,10 @@ func (r *LogStore) Await(a *ack.Pending, d ack.Durability) {
 
 // AwaitDespiteFailure is await, because replication never gives up on changes: they are replicated, or
 // another node has the session.
-func (r *LogStore) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) { r.Await(a, d) }
+func (r *Store) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) { r.Await(a, d) }
 
 // Enqueue calls a.finish, on another goroutine, when the changes so far are replicated.
-func (r *LogStore) Enqueue(a *ack.Pending, d ack.Durability) {
+func (r *Store) Enqueue(a *ack.Pending, d ack.Durability) {
 	stable := d == ack.DurabilityFsync
 	r.mu.Lock()
 	switch {
@@ -153,7 +153,7 @@ func (r *LogStore) Enqueue(a *ack.Pending, d ack.Durability) {
 
 // Park makes new waits last until unpark. It is called while sessions are being adopted, because
 // messages that are held for them are not among the changes yet.
-func (r *LogStore) Park() {
+func (r *Store) Park() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.failovers++
@@ -161,7 +161,7 @@ func (r *LogStore) Park() {
 
 // Later adds one to the count of a and returns true if new waits last until unpark. Then it calls
 // begin, which gives the count back when the wait is over.
-func (r *LogStore) Later(a *ack.Pending, begin func()) bool {
+func (r *Store) Later(a *ack.Pending, begin func()) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.parks() {
@@ -173,17 +173,17 @@ func (r *LogStore) Later(a *ack.Pending, begin func()) bool {
 }
 
 // parkWait makes a wait last until release. The caller holds r.mu.
-func (r *LogStore) parkWait(a *ack.Pending, begin func()) {
+func (r *Store) parkWait(a *ack.Pending, begin func()) {
 	r.parked = append(r.parked, parkedWait{a, begin, r.n.Term()})
 }
 
 // parks reports whether new waits last until unpark. They do not if the sessions cannot be read,
 // because then messages for them are refused. The caller holds r.mu.
-func (r *LogStore) parks() bool {
+func (r *Store) parks() bool {
 	return r.failovers > 0 && !r.unreadable()
 }
 
-func (r *LogStore) Unpark() {
+func (r *Store) Unpark() {
 	r.mu.Lock()
 	r.failovers--
 	r.mu.Unlock()
@@ -191,7 +191,7 @@ func (r *LogStore) Unpark() {
 }
 
 // Release lets parked waits continue if parks is false.
-func (r *LogStore) Release() {
+func (r *Store) Release() {
 	r.mu.Lock()
 	var waiters []parkedWait
 	if !r.parks() {
@@ -209,12 +209,12 @@ func (r *LogStore) Release() {
 	}
 }
 
-func (r *LogStore) KvWriter() *kv.Writer { return nil }
+func (r *Store) KVWriter() *kv.Writer { return nil }
 
-func (r *LogStore) AwaitTaker(to *engine.Routed) { r.Await(to.Pending(), to.Durability()) }
+func (r *Store) AwaitTaker(to *engine.Routed) { r.Await(to.Pending(), to.Durability()) }
 
 // Drop deletes the changes of a session that another node has now. The caller holds s.mu.
-func (r *LogStore) Drop(s *engine.Session) {
+func (r *Store) Drop(s *engine.Session) {
 	if c := PendingChanges(s); c != nil {
 		r.bytes.Add(-int64(c.cost))
 		s.SetChanges(nil)
@@ -222,10 +222,10 @@ func (r *LogStore) Drop(s *engine.Session) {
 }
 
 // Restored stores the time of disconnection of an adopted session.
-func (r *LogStore) Restored(s *engine.Session, _ bool) { s.LogMeta() }
+func (r *Store) Restored(s *engine.Session, _ bool) { s.LogMeta() }
 
 // Run proposes changes until ctx ends. Those who still wait then get an error.
-func (r *LogStore) Run(ctx context.Context) {
+func (r *Store) Run(ctx context.Context) {
 	for {
 		select {
 		case <-r.wake:
@@ -251,7 +251,7 @@ func (r *LogStore) Run(ctx context.Context) {
 }
 
 // fail ends all waits with an error when the node stops.
-func (r *LogStore) fail() {
+func (r *Store) fail() {
 	r.mu.Lock()
 	waiters := slices.Clone(r.waiters)
 	for _, w := range r.parked {
@@ -265,7 +265,7 @@ func (r *LogStore) fail() {
 }
 
 // propose proposes the changes that have gathered, and returns their group, or nil.
-func (r *LogStore) propose() *changeGroup {
+func (r *Store) propose() *changeGroup {
 	r.mu.Lock()
 	if len(r.dirty) == 0 && len(r.waiters) == 0 {
 		r.mu.Unlock()
@@ -286,7 +286,7 @@ func (r *LogStore) propose() *changeGroup {
 
 // sendGroup encodes the changes of a group and gives them to the Replicator. If mustSync is set, it
 // proposes a command even if nothing has changed. It returns ErrEvicted if it has left out sessions.
-func (r *LogStore) sendGroup(g *changeGroup, mustSync bool) (err error) {
+func (r *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
 	enc := new(fsm.Encoder)
 	for _, s := range g.changed {
 		s.Visit(func() {
@@ -320,7 +320,7 @@ func (r *LogStore) sendGroup(g *changeGroup, mustSync bool) (err error) {
 	return err
 }
 
-func (r *LogStore) send(g *changeGroup, cmd []byte) {
+func (r *Store) send(g *changeGroup, cmd []byte) {
 	r.mu.Lock()
 	g.left++
 	g.sent = true
@@ -334,7 +334,7 @@ func (r *LogStore) send(g *changeGroup, cmd []byte) {
 }
 
 // done handles the result of one command, and completes the group after the last one.
-func (r *LogStore) done(g *changeGroup, err error) {
+func (r *Store) done(g *changeGroup, err error) {
 	if errors.Is(err, errs.ErrResultUnknown) {
 		err = nil // it was applied
 	}
@@ -377,10 +377,10 @@ func (r *LogStore) done(g *changeGroup, err error) {
 // The limit on the bytes that wait to be replicated; see MaxUnreplicatedBytes.
 
 // Throttle returns when there is room for more changes, or when ctx ends.
-func (r *LogStore) Throttle(ctx context.Context) { _ = r.Reserve(ctx, 0) }
+func (r *Store) Throttle(ctx context.Context) { _ = r.Reserve(ctx, 0) }
 
 // Reserve waits until there is room for more changes, and then reserves it. giveBack returns it.
-func (r *LogStore) Reserve(ctx context.Context, bytes int) error {
+func (r *Store) Reserve(ctx context.Context, bytes int) error {
 	hasRoom := func() bool { return r.bytes.Load() < MaxUnreplicatedBytes }
 	for {
 		if now := r.bytes.Load(); now >= MaxUnreplicatedBytes {
@@ -394,9 +394,9 @@ func (r *LogStore) Reserve(ctx context.Context, bytes int) error {
 }
 
 // ReserveNow reserves room for another kind of command. giveBack returns it.
-func (r *LogStore) ReserveNow(bytes int) { r.bytes.Add(int64(bytes)) }
+func (r *Store) ReserveNow(bytes int) { r.bytes.Add(int64(bytes)) }
 
-func (r *LogStore) Unreserve(bytes int) {
+func (r *Store) Unreserve(bytes int) {
 	r.bytes.Add(-int64(bytes))
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -409,7 +409,7 @@ func (r *LogStore) Unreserve(bytes int) {
 // again, or fails if the Replicator is closed.
 
 // NoticeClose makes all further waits fail if err says that the Replicator is closed.
-func (r *LogStore) NoticeClose(err error) {
+func (r *Store) NoticeClose(err error) {
 	if !errors.Is(err, errs.ErrClosed) {
 		return
 	}
@@ -420,7 +420,7 @@ func (r *LogStore) NoticeClose(err error) {
 
 // failed records that a group has failed, and returns the result for those who wait. The caller
 // holds r.mu.
-func (r *LogStore) failed(g *changeGroup) packets.ReasonCode {
+func (r *Store) failed(g *changeGroup) packets.ReasonCode {
 	code := packets.ImplementationSpecificError
 	if errors.Is(g.err, errs.ErrClosed) {
 		code = packets.ServerShuttingDown
@@ -442,7 +442,7 @@ func (r *LogStore) failed(g *changeGroup) packets.ReasonCode {
 // retry proposes the whole sessions of a failed group once more, after a pause. If the cluster has
 // removed this node, its sessions have ended by then. Only run calls it, and so proposes nothing
 // before a group that is owed.
-func (r *LogStore) retry(g *changeGroup) {
+func (r *Store) retry(g *changeGroup) {
 	if errors.Is(g.err, errs.ErrClosed) {
 		return
 	}

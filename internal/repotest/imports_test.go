@@ -92,6 +92,32 @@ var allowedRows = map[row][]row{
 	rowExamples:   {rowVocabulary, rowInternal, rowRoot, rowDriver, rowTest, rowExamples},
 }
 
+// brokerRows are the packages below internal of which the broker consists, from the bottom to the
+// top. Each may import only those in lower rows, and the other packages below internal, which
+// import none of these.
+var brokerRows = [][]string{
+	{"errs", "syncx"},
+	{"ack", "metrics"},
+	{"kv"},
+	{"retain", "admission", "sys", "membership"},
+	{"routes", "mirror"},
+	{"engine"},
+	{"forward", "replication", "inproc"},
+	{"node"},
+}
+
+// brokerRow returns the index of a package in brokerRows, or -1.
+func brokerRow(name string) int {
+	return slices.IndexFunc(brokerRows, func(row []string) bool {
+		return slices.Contains(row, strings.TrimPrefix(name, "internal/"))
+	})
+}
+
+// isBelow reports whether one package below internal may be imported by another.
+func isBelow(name, importer string) bool {
+	return brokerRow(name) < 0 || brokerRow(name) < brokerRow(importer)
+}
+
 // driverOf is the driver that a package of rowDriver is part of: the cluster is one, each
 // storage is one.
 func driverOf(name string) string {
@@ -141,6 +167,10 @@ func violations(packages map[string]*listed) (wrong []string) {
 			case !slices.Contains(allowedRows[r], rowOf(q.name())):
 				wrong = append(wrong, fmt.Sprintf("%s (%s) imports %s (%s)", p.ImportPath, r, path,
 					rowOf(q.name())))
+			case r == rowInternal && rowOf(q.name()) == rowInternal && !isBelow(q.name(), p.name()):
+				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is not in a lower row of brokerRows", p.ImportPath, path))
+			case r == rowDriver && rowOf(q.name()) == rowInternal && brokerRow(q.name()) >= 0:
+				wrong = append(wrong, fmt.Sprintf("%s imports %s, a part of the broker", p.ImportPath, path))
 			case r == rowDriver && rowOf(q.name()) == rowDriver &&
 				!mayImportDriver(p.name(), q.name()):
 				wrong = append(wrong, fmt.Sprintf("%s imports another driver, %s", p.ImportPath,
@@ -274,6 +304,11 @@ func TestImportTableSeesViolations(t *testing.T) {
 			imports{"cluster": {"examples/a"}, "examples/a": nil},
 			1,
 		},
+		{"the node imports the engine", imports{"internal/node": {"internal/engine"}, "internal/engine": nil}, 0},
+		{"the engine imports the node", imports{"internal/engine": {"internal/node"}, "internal/node": nil}, 1},
+		{"two packages of one row", imports{"internal/routes": {"internal/mirror"}, "internal/mirror": nil}, 1},
+		{"a helper imports the broker", imports{"internal/x": {"internal/kv"}, "internal/kv": nil}, 1},
+		{"a driver imports the broker", imports{"storage/bolt": {"internal/kv"}, "internal/kv": nil}, 1},
 		{"a package of no row", imports{"util": nil}, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

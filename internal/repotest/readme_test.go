@@ -136,13 +136,12 @@ func manual(t *testing.T) map[string]string {
 func TestArchitectureNamesFiles(t *testing.T) {
 	doc, err := os.ReadFile("docs/architecture.md")
 	require.NoError(t, err)
-	named := regexp.MustCompile(`\b[a-z]+\.go\b`).FindAllString(string(doc), -1)
+	named := regexp.MustCompile(`\b[a-z_/]+\.go\b`).FindAllString(string(doc), -1)
 	require.NotEmpty(t, named)
 	for _, file := range named {
-		require.Condition(t, func() bool {
-			found, _ := filepath.Glob("internal/*/" + file)
-			_, err := os.Stat(file)
-			return err == nil || len(found) > 0
-		}, file)
+		if strings.Contains(file, "/") {
+			file = "internal/" + file
+		}
+		require.FileExists(t, file)
 	}
 }

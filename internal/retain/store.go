@@ -12,8 +12,8 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// RetainedStore has the last retained message of each topic.
-type RetainedStore struct {
+// Store has the last retained message of each topic.
+type Store struct {
 	names atomic.Pointer[topics.Names[*core.Message]]
 
 	// number is that of the last message; see Message.Retained
@@ -35,33 +35,33 @@ type RetainedStore struct {
 	clockReliable func() bool  // Broker.clockReliable
 }
 
-func (r *RetainedStore) Init(totals *quota.Book, now func() int64, timely func() bool) {
+func (r *Store) Init(totals *quota.Book, now func() int64, timely func() bool) {
 	r.totals, r.now, r.clockReliable = totals, now, timely
 	r.names.Store(topics.NewNames[*core.Message]())
 	r.timers = make(map[string]*time.Timer)
 	r.tenants = make(map[string]*quota.Account)
 }
 
-func (r *RetainedStore) Len() int { return r.names.Load().Len() }
+func (r *Store) Len() int { return r.names.Load().Len() }
 
 // Get returns the retained message of a topic.
-func (r *RetainedStore) Get(topic string) (*core.Message, bool) { return r.names.Load().Get(topic) }
+func (r *Store) Get(topic string) (*core.Message, bool) { return r.names.Load().Get(topic) }
 
 // Match calls fn for the messages whose topics match a filter, until it returns false.
-func (r *RetainedStore) Match(filter string, fn func(topic string, m *core.Message) bool) {
+func (r *Store) Match(filter string, fn func(topic string, m *core.Message) bool) {
 	r.names.Load().Match(filter, fn)
 }
 
 // All is an iterator over all messages, by topic.
-func (r *RetainedStore) All(yield func(topic string, m *core.Message) bool) {
+func (r *Store) All(yield func(topic string, m *core.Message) bool) {
 	r.names.Load().All(yield)
 }
 
 // LastNumber returns the number of the last message that was retained; see Message.Retained.
-func (r *RetainedStore) LastNumber() uint64 { return r.number.Load() }
+func (r *Store) LastNumber() uint64 { return r.number.Load() }
 
 // WriteTo makes write store all further changes, in their order.
-func (r *RetainedStore) WriteTo(write func(...kv.Op)) {
+func (r *Store) WriteTo(write func(...kv.Op)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.write = write
@@ -69,11 +69,11 @@ func (r *RetainedStore) WriteTo(write func(...kv.Op)) {
 
 // OnExpired has fn called, without a lock, for the topic of each message that has expired. It must
 // be called before the first message is retained.
-func (r *RetainedStore) OnExpired(fn func(topic string)) { r.expired = fn }
+func (r *Store) OnExpired(fn func(topic string)) { r.expired = fn }
 
 // Has reports whether m is still the retained message of its topic. It always is for $SYS topics,
 // whose messages are created on demand.
-func (r *RetainedStore) Has(m *core.Message) bool {
+func (r *Store) Has(m *core.Message) bool {
 	if m.Retained == 0 {
 		return true
 	}
@@ -83,12 +83,12 @@ func (r *RetainedStore) Has(m *core.Message) bool {
 
 // Set stores m, whose publisher belongs to a tenant, as the retained message of its topic. If m's
 // payload is empty, set removes the topic's message [MQTT-3.3.1-6, -7].
-func (r *RetainedStore) Set(m *core.Message, tenant string) { r.put(m, tenant, r.now()) }
+func (r *Store) Set(m *core.Message, tenant string) { r.put(m, tenant, r.now()) }
 
 // Restore is set for a message that was retained some time ago.
-func (r *RetainedStore) Restore(m *core.Message, tenant string) { r.put(m, tenant, 0) }
+func (r *Store) Restore(m *core.Message, tenant string) { r.put(m, tenant, 0) }
 
-func (r *RetainedStore) put(m *core.Message, tenant string, now int64) {
+func (r *Store) put(m *core.Message, tenant string, now int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.write != nil {
@@ -117,7 +117,7 @@ func (r *RetainedStore) put(m *core.Message, tenant string, now int64) {
 }
 
 // remove removes the message of a topic, if there is one. The caller holds mu.
-func (r *RetainedStore) remove(topic string) {
+func (r *Store) remove(topic string) {
 	old, known := r.names.Load().Get(topic)
 	if !known {
 		return
@@ -134,21 +134,21 @@ func (r *RetainedStore) remove(topic string) {
 }
 
 // expireAfter makes m expire after left. The caller holds mu.
-func (r *RetainedStore) expireAfter(m *core.Message, left time.Duration) {
+func (r *Store) expireAfter(m *core.Message, left time.Duration) {
 	if !r.closed {
 		r.timers[m.TopicName] = time.AfterFunc(max(left, 0), func() { r.expire(m) })
 	}
 }
 
 // expire removes m, if it is still the retained message of its topic.
-func (r *RetainedStore) expire(m *core.Message) {
+func (r *Store) expire(m *core.Message) {
 	if r.removeExpired(m) && r.expired != nil {
 		r.expired(m.TopicName)
 	}
 }
 
 // removeExpired is expire for this node. It reports whether m was removed.
-func (r *RetainedStore) removeExpired(m *core.Message) bool {
+func (r *Store) removeExpired(m *core.Message) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now, ok := r.names.Load().Get(m.TopicName); !ok || now != m {
@@ -172,7 +172,7 @@ func (r *RetainedStore) removeExpired(m *core.Message) bool {
 }
 
 // Clear removes all messages.
-func (r *RetainedStore) Clear() {
+func (r *Store) Clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, t := range r.timers {
@@ -186,7 +186,7 @@ func (r *RetainedStore) Clear() {
 }
 
 // Stop stops the timers when the broker shuts down.
-func (r *RetainedStore) Stop() {
+func (r *Store) Stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.closed = true

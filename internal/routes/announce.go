@@ -21,7 +21,7 @@ import (
 // entry of the replicated log and one barrier.
 type Announcer struct {
 	n         *membership.Member
-	rounds    *SyncRounds
+	rounds    *Rounds
 	failovers FailoverProgress
 	members   func(group string) fsm.Members
 
@@ -255,7 +255,7 @@ type FailoverProgress interface {
 
 // NewAnnouncer returns the routes of a node without subscriptions. members counts the members of
 // a shared group on this node.
-func NewAnnouncer(n *membership.Member, rounds *SyncRounds, restores FailoverProgress,
+func NewAnnouncer(n *membership.Member, rounds *Rounds, restores FailoverProgress,
 	members func(group string) fsm.Members,
 ) *Announcer {
 	return &Announcer{

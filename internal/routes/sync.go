@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/syncx"
 )
 
-// SyncRounds runs rounds in which this node asks all others. After a round, the others have applied
+// Rounds runs rounds in which this node asks all others. After a round, the others have applied
 // what this node had applied when the round began, so they know its subscriptions. And this node
 // has applied all messages that they had retained before they knew these.
 //
@@ -24,7 +24,7 @@ import (
 // retained messages for a SUBSCRIBE are looked up after a round.
 //
 // While one round is in progress, all new callers wait for the next one.
-type SyncRounds struct {
+type Rounds struct {
 	n    *membership.Member
 	wake chan struct{} // capacity 1
 	// begun and over are the numbers of the last rounds that have begun and ended. needed is the
@@ -42,7 +42,7 @@ type SyncRounds struct {
 }
 
 // Await returns after a round that begins after the call.
-func (q *SyncRounds) Await(ctx context.Context) error {
+func (q *Rounds) Await(ctx context.Context) error {
 	q.mu.Lock()
 	if q.next == nil {
 		q.next = make(chan struct{})
@@ -61,18 +61,18 @@ func (q *SyncRounds) Await(ctx context.Context) error {
 }
 
 // NeedRound is called before this node looks for the subscribers of a message with RETAIN.
-func (q *SyncRounds) NeedRound() { syncx.StoreMax(&q.needed, q.begun.Load()+1) }
+func (q *Rounds) NeedRound() { syncx.StoreMax(&q.needed, q.begun.Load()+1) }
 
 // AwaitRetained returns when this node has applied all messages with RETAIN that it had routed
 // before the call.
-func (q *SyncRounds) AwaitRetained(ctx context.Context) error {
+func (q *Rounds) AwaitRetained(ctx context.Context) error {
 	if q.over.Load() >= q.needed.Load() {
 		return nil
 	}
 	return q.Await(ctx)
 }
 
-func (q *SyncRounds) Run() {
+func (q *Rounds) Run() {
 	for {
 		select {
 		case <-q.wake:
@@ -93,7 +93,7 @@ func (q *SyncRounds) Run() {
 }
 
 // sync is one round. It waits for a node until that answers or is lost.
-func (q *SyncRounds) sync(ctx context.Context) error {
+func (q *Rounds) sync(ctx context.Context) error {
 	applied := q.n.State().Applied()
 	var wg sync.WaitGroup
 	for _, node := range q.n.OtherMembers() {
@@ -111,7 +111,7 @@ const detourAfter = 200 * time.Millisecond
 // askSync returns when a node has applied a number of commands, and this node has applied what that
 // one had retained before; or when the node is lost. The link to it may be interrupted although it
 // is a member of the cluster, so its answer may come through another node.
-func (q *SyncRounds) askSync(ctx context.Context, node string, applied uint64) {
+func (q *Rounds) askSync(ctx context.Context, node string, applied uint64) {
 	ctx, cancel := syncx.ContextWhile(ctx, func() bool { return q.n.IsMember(node) })
 	defer cancel()
 	request := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync), node), applied)
@@ -141,7 +141,7 @@ func (q *SyncRounds) askSync(ctx context.Context, node string, applied uint64) {
 	detours.Wait()
 }
 
-func (q *SyncRounds) askSyncOnce(ctx context.Context, via string, request []byte) error {
+func (q *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) error {
 	answer, err := q.n.Replicator().Call(ctx, via, request)
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func (q *SyncRounds) askSyncOnce(ctx context.Context, via string, request []byte
 // ServeSync answers CallSync, when this node has applied as many commands as the caller, and
 // everything that it had retained before. The answer says how many commands include that. If
 // another node is meant, this one passes the question on.
-func (q *SyncRounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
+func (q *Rounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
 	node, applied := r.String(), r.Uint()
 	if r.Err() != nil {
 		return nil, r.Err()
@@ -180,27 +180,27 @@ func (q *SyncRounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, er
 
 // EndRetain is called when this node has applied a message that it has retained, or if it never
 // will.
-func (q *SyncRounds) EndRetain(entered uint32) {
+func (q *Rounds) EndRetain(entered uint32) {
 	syncx.StoreMax(&q.lastRetained, q.n.State().Applied())
 	q.retaining.Leave(entered)
 }
 
-// NewSyncRounds returns the rounds of a node.
-func NewSyncRounds(n *membership.Member) *SyncRounds {
-	q := &SyncRounds{n: n, wake: make(chan struct{}, 1)}
+// NewRounds returns the rounds of a node.
+func NewRounds(n *membership.Member) *Rounds {
+	q := &Rounds{n: n, wake: make(chan struct{}, 1)}
 	q.retaining.Init()
 	return q
 }
 
 // NextRound returns the number of the first round that begins after the call.
-func (q *SyncRounds) NextRound() uint64 { return q.begun.Load() + 1 }
+func (q *Rounds) NextRound() uint64 { return q.begun.Load() + 1 }
 
 // LastRound returns the number of the last round that has ended.
-func (q *SyncRounds) LastRound() uint64 { return q.over.Load() }
+func (q *Rounds) LastRound() uint64 { return q.over.Load() }
 
 // BeginRetain is called before this node proposes a retained message. The result is for EndRetain.
-func (q *SyncRounds) BeginRetain() uint32 { return q.retaining.Enter() }
+func (q *Rounds) BeginRetain() uint32 { return q.retaining.Enter() }
 
 // AwaitProposed returns when the replicated log has the retained messages that this node has
 // proposed so far.
-func (q *SyncRounds) AwaitProposed(ctx context.Context) error { return q.retaining.Wait(ctx) }
+func (q *Rounds) AwaitProposed(ctx context.Context) error { return q.retaining.Wait(ctx) }

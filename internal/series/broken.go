@@ -17,16 +17,16 @@ type ID = session.ID
 type Mark uint64
 
 const (
-	// KeptFor is how long a node remembers a broken series. That is longer than a message can be on
+	// Retention is how long a node remembers a broken series. That is longer than a message can be on
 	// its way between two nodes.
-	KeptFor = time.Minute
+	Retention = time.Minute
 	// limit is the number of series above which the oldest is forgotten early.
 	limit = 1 << 16
 )
 
-// Broken has the broken series of which a node knows. The zero Broken is ready for use, by any
+// Failed has the broken series of which a node knows. The zero Broken is ready for use, by any
 // goroutine.
-type Broken struct {
+type Failed struct {
 	some atomic.Bool // to skip the lock when there are none
 
 	mu    sync.Mutex
@@ -44,7 +44,7 @@ type entry struct {
 }
 
 // Add records that a series is broken.
-func (b *Broken) Add(id ID) {
+func (b *Failed) Add(id ID) {
 	if id.Number == 0 {
 		return
 	}
@@ -63,8 +63,8 @@ func (b *Broken) Add(id ID) {
 }
 
 // forget removes the series that are too old or too many. The caller holds b.mu.
-func (b *Broken) forget() {
-	for len(b.list) > limit || (len(b.list) > 0 && time.Since(b.list[0].at) > KeptFor) {
+func (b *Failed) forget() {
+	for len(b.list) > limit || (len(b.list) > 0 && time.Since(b.list[0].at) > Retention) {
 		delete(b.marks, b.list[0].id)
 		b.list = b.list[1:]
 	}
@@ -75,10 +75,10 @@ func (b *Broken) forget() {
 }
 
 // Has reports whether a series is broken.
-func (b *Broken) Has(id ID) bool { return b.some.Load() && b.HadAt(id, ^Mark(0)) }
+func (b *Failed) Has(id ID) bool { return b.some.Load() && b.HadAt(id, ^Mark(0)) }
 
 // HadAt reports whether a series was already broken at a Mark.
-func (b *Broken) HadAt(id ID, m Mark) bool {
+func (b *Failed) HadAt(id ID, m Mark) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.forget()
@@ -87,7 +87,7 @@ func (b *Broken) HadAt(id ID, m Mark) bool {
 }
 
 // Now returns the present Mark.
-func (b *Broken) Now() Mark {
+func (b *Failed) Now() Mark {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.last
@@ -95,7 +95,7 @@ func (b *Broken) Now() Mark {
 
 // Tell returns when send has succeeded for all series that are broken now, in this call or in
 // another one. Calls take turns, because thousands of sessions may move at the same time.
-func (b *Broken) Tell(ctx context.Context, send func([]ID) error) error {
+func (b *Failed) Tell(ctx context.Context, send func([]ID) error) error {
 	b.mu.Lock()
 	if b.turn == nil {
 		b.turn = make(chan struct{}, 1)
@@ -122,7 +122,7 @@ func (b *Broken) Tell(ctx context.Context, send func([]ID) error) error {
 }
 
 // untold returns the series that Tell has not sent, and the present Mark. The caller has the turn.
-func (b *Broken) untold() (ids []ID, through Mark) {
+func (b *Failed) untold() (ids []ID, through Mark) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.forget()

@@ -14,7 +14,7 @@ import (
 func numbered(n uint64) ID { return ID{Origin: 1, Number: n} }
 
 func TestMarkHidesSeriesThatBreakLater(t *testing.T) {
-	var b Broken
+	var b Failed
 	b.Add(ID{Origin: 1})
 	require.False(t, b.Has(ID{Origin: 1}), "no series")
 	b.Add(numbered(1))
@@ -29,12 +29,12 @@ func TestMarkHidesSeriesThatBreakLater(t *testing.T) {
 
 func TestBrokenSeriesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b Broken
+		var b Failed
 		for n := range uint64(limit + 1) {
 			b.Add(numbered(n + 1))
 		}
 		require.False(t, b.Has(numbered(1)))
-		time.Sleep(KeptFor)
+		time.Sleep(Retention)
 		require.True(t, b.Has(numbered(2)))
 		time.Sleep(time.Second)
 		require.False(t, b.Has(numbered(2)))
@@ -44,7 +44,7 @@ func TestBrokenSeriesAreBounded(t *testing.T) {
 }
 
 func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
-	var b Broken
+	var b Failed
 	tell := func(result error) (told []ID) {
 		send := func(ids []ID) error { told = ids; return result }
 		require.Equal(t, result, b.Tell(t.Context(), send))
@@ -61,7 +61,7 @@ func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
 
 func TestManyCallersSendEachSeriesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var b Broken
+		var b Failed
 		var sent atomic.Int64
 		var callers sync.WaitGroup
 		b.Add(numbered(1))

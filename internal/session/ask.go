@@ -1,16 +1,16 @@
 package session
 
-// With Conn.Ask, a message is sent only after the caller has allowed it. Pump stops at a message
+// With Conn.Intercept, a message is sent only after the caller has allowed it. Pump stops at a message
 // that is not allowed yet, and then Asks returns true. The caller gets the next messages from
-// AppendAsked, decides about them without holding the session's lock, calls Answer for each, and
+// AppendToIntercept, decides about them without holding the session's lock, calls Answer for each, and
 // then Pump again.
 
-// Asks reports whether Pump has stopped at a message that waits only for Answer.
-func (s *Session) Asks() bool { return s.asks }
+// NeedsIntercept reports whether Pump has stopped at a message that waits only for Answer.
+func (s *Session) NeedsIntercept() bool { return s.asks }
 
-// AppendAsked appends copies of the next entries that need an Answer, in order: at most most, and
+// AppendToIntercept appends copies of the next entries that need an Answer, in order: at most most, and
 // no more than the client can receive now.
-func (s *Session) AppendAsked(list []Entry, most int) []Entry {
+func (s *Session) AppendToIntercept(list []Entry, most int) []Entry {
 	if !s.asks {
 		return list
 	}
@@ -24,9 +24,9 @@ func (s *Session) AppendAsked(list []Entry, most int) []Entry {
 	return list
 }
 
-// Answer reports whether the client may get the entry with the number seq. It must be called in
-// the order of AppendAsked. An entry that has ended meanwhile is ignored.
-func (s *Session) Answer(seq uint64, allowed bool) {
+// Intercepted reports whether the client may get the entry with the number seq. It must be called in
+// the order of AppendToIntercept. An entry that has ended meanwhile is ignored.
+func (s *Session) Intercepted(seq uint64, allowed bool) {
 	if allowed {
 		s.answered = max(s.answered, seq)
 		return

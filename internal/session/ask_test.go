@@ -8,14 +8,14 @@ import (
 
 // asked returns the payloads that the session asks about.
 func (d *desk) asked(most int) (list []string) {
-	for _, e := range d.s.AppendAsked(nil, most) {
+	for _, e := range d.s.AppendToIntercept(nil, most) {
 		list = append(list, string(e.Msg.Payload))
 	}
 	return list
 }
 
 func (d *desk) answer(seq uint64, allowed bool) {
-	d.s.Answer(seq, allowed)
+	d.s.Intercepted(seq, allowed)
 	d.pump()
 }
 
@@ -25,9 +25,9 @@ func TestNothingIsSentBeforeItWasAskedAbout(t *testing.T) {
 		d.push(1, name)
 	}
 	require.Empty(t, d.asked(9), "there is no client")
-	d.attach(Conn{Ask: true, ReceiveMaximum: 3})
+	d.attach(Conn{Intercept: true, ReceiveMaximum: 3})
 	d.expect()
-	require.True(t, d.s.Asks())
+	require.True(t, d.s.NeedsIntercept())
 	require.Equal(t, []string{"1", "2", "3"}, d.asked(9), "the client has room for three")
 	require.Equal(t, []string{"1", "2"}, d.asked(2))
 	d.answer(1, true)
@@ -37,16 +37,16 @@ func TestNothingIsSentBeforeItWasAskedAbout(t *testing.T) {
 	d.answer(3, true)
 	d.answer(4, true)
 	d.expect("3", "4")
-	require.False(t, d.s.Asks(), "it waits for the window")
+	require.False(t, d.s.NeedsIntercept(), "it waits for the window")
 	require.Contains(t, d.log.take(), "withheld 2")
 
 	d.detach()
-	d.attach(Conn{Ask: true})
+	d.attach(Conn{Intercept: true})
 	d.expect("1+", "3+", "4+")
 	require.Equal(t, []string{"5"}, d.asked(9))
 	d.detach()
 	d.answer(5, true) // too late: the next connection asks again
-	d.attach(Conn{Ask: true})
+	d.attach(Conn{Intercept: true})
 	d.expect("1+", "3+", "4+")
 	require.Equal(t, []string{"5"}, d.asked(9))
 	d.detach()

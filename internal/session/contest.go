@@ -1,12 +1,12 @@
 package session
 
-// With Conn.Contest, a message of which another member of its shared group may have a copy is sent
+// With Conn.UseLocks, a message of which another member of its shared group may have a copy is sent
 // only after the session has won it. Pump stops at such a message. The caller then gets the next
 // ones from Bid, has them awarded without holding the session's lock, calls Decide, and then Pump
 // again.
 
-// Contested reports whether the session must win the entry before it sends it.
-func (e *Entry) Contested() bool { return e.Handed && e.QoS == 2 && e.State == Queued }
+// NeedsLock reports whether the session must win the entry before it sends it.
+func (e *Entry) NeedsLock() bool { return e.Redelivered && e.QoS == 2 && e.State == Queued }
 
 // contest is the state of the bids of a session.
 type contest struct {
@@ -16,29 +16,29 @@ type contest struct {
 	won    uint64 // the last entry that may be sent
 }
 
-// Verdict is the result of a bid for one entry.
-type Verdict byte
+// LockState is the result of a bid for one entry.
+type LockState byte
 
 // The results of a bid.
 const (
-	Undecided Verdict = iota // the session must bid again
-	Won
-	Lost // another entry sends the message
+	LockFree LockState = iota // the session must bid again
+	LockHeld
+	LockHeldElsewhere // another entry sends the message
 )
 
 // bidReach is the number of entries that one bid looks at.
 const bidReach = 256
 
-// Bid returns copies of the next contested entries, or nil if Pump does not wait for a new bid. It
+// NextToLock returns copies of the next contested entries, or nil if Pump does not wait for a new bid. It
 // returns only entries that are stored, since the other copies of a message are deleted when this
 // one has won. If there are any, the caller must call Decide.
-func (s *Session) Bid() (list []Entry) {
+func (s *Session) NextToLock() (list []Entry) {
 	if !s.contest.wanted || s.contest.open {
 		return nil
 	}
 	for i := s.next; i < min(s.out.n, s.next+bidReach); i++ {
 		e := s.out.at(i)
-		if e.Contested() && e.Seq > s.contest.won && (!s.held || e.Seq <= s.kept) {
+		if e.NeedsLock() && e.Seq > s.contest.won && (!s.held || e.Seq <= s.kept) {
 			list = append(list, *e)
 			s.contest.bid = max(s.contest.bid, e.Seq)
 		}
@@ -47,25 +47,25 @@ func (s *Session) Bid() (list []Entry) {
 	return list
 }
 
-// WasBid reports whether Bid may have returned an entry.
-func (s *Session) WasBid(e *Entry) bool { return e.Contested() && e.Seq <= s.contest.bid }
+// IsLocking reports whether Bid may have returned an entry.
+func (s *Session) IsLocking(e *Entry) bool { return e.NeedsLock() && e.Seq <= s.contest.bid }
 
-// Decide ends a bid. It calls verdict for the entries in order, up to the first that is Undecided,
+// ApplyLocks ends a bid. It calls verdict for the entries in order, up to the first that is Undecided,
 // and withdraws those that have lost. It reports whether all are decided.
-func (s *Session) Decide(verdict func(e *Entry) Verdict) (all bool) {
+func (s *Session) ApplyLocks(verdict func(e *Entry) LockState) (all bool) {
 	s.contest.open = false
 	defer s.tidy()
 	for i := s.next; i < s.out.n && s.out.at(i).Seq <= s.contest.bid; i++ {
 		e := s.out.at(i)
-		if !e.Contested() || e.Seq <= s.contest.won {
+		if !e.NeedsLock() || e.Seq <= s.contest.won {
 			continue
 		}
 		switch verdict(e) {
-		case Undecided:
+		case LockFree:
 			return false
-		case Won:
+		case LockHeld:
 			s.contest.won = e.Seq
-		case Lost:
+		case LockHeldElsewhere:
 			s.finish(e, Withdrawn)
 		}
 	}

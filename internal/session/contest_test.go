@@ -7,21 +7,21 @@ import (
 )
 
 func (d *desk) pushCopy(payload string) {
-	d.s.Push(Entry{Msg: message(payload), QoS: 2, Share: "$share/g/t", Handed: true})
+	d.s.Push(Entry{Msg: message(payload), QoS: 2, Share: "$share/g/t", Redelivered: true})
 	d.pump()
 }
 
 // bid returns the payloads that the session bids for.
 func (d *desk) bid() (list []string) {
-	for _, e := range d.s.Bid() {
+	for _, e := range d.s.NextToLock() {
 		list = append(list, string(e.Msg.Payload))
 	}
 	return list
 }
 
-func (d *desk) decide(verdicts map[string]Verdict) (all bool) {
+func (d *desk) decide(verdicts map[string]LockState) (all bool) {
 	defer d.pump()
-	return d.s.Decide(func(e *Entry) Verdict { return verdicts[string(e.Msg.Payload)] })
+	return d.s.ApplyLocks(func(e *Entry) LockState { return verdicts[string(e.Msg.Payload)] })
 }
 
 // [MQTT-4.8.2-5]
@@ -33,17 +33,17 @@ func TestContestedMessageIsSentOnlyWhenItIsWon(t *testing.T) {
 	}
 	d.push(1, "behind")
 	require.Empty(t, d.bid(), "there is no client")
-	d.attach(Conn{Contest: true})
+	d.attach(Conn{UseLocks: true})
 	d.expect("before")
 	require.Equal(t, []string{"won", "lost", "open", "last"}, d.bid())
 	require.Empty(t, d.bid(), "one bid at a time")
-	require.False(t, d.decide(map[string]Verdict{"won": Won, "lost": Lost, "last": Won}))
+	require.False(t, d.decide(map[string]LockState{"won": LockHeld, "lost": LockHeldElsewhere, "last": LockHeld}))
 	d.expect("won")
 	require.Contains(t, d.log.take(), "withdrawn lost")
 
 	require.Equal(t, []string{"open", "last"}, d.bid())
 	d.pushCopy("later")
-	require.True(t, d.decide(map[string]Verdict{"open": Won, "last": Won, "later": Won}))
+	require.True(t, d.decide(map[string]LockState{"open": LockHeld, "last": LockHeld, "later": LockHeld}))
 	d.expect("open", "last", "behind")
 	require.Equal(t, []string{"later"}, d.bid(), "it was not in the last bid")
 }
@@ -51,26 +51,26 @@ func TestContestedMessageIsSentOnlyWhenItIsWon(t *testing.T) {
 // Pump is not called for a connection that is broken.
 func TestWhatIsWonIsNotBidForAgain(t *testing.T) {
 	d := newDesk(t, roomy())
-	d.attach(Conn{Contest: true})
+	d.attach(Conn{UseLocks: true})
 	d.pushCopy("won")
 	require.Equal(t, []string{"won"}, d.bid())
-	d.s.Decide(func(*Entry) Verdict { return Won })
+	d.s.ApplyLocks(func(*Entry) LockState { return LockHeld })
 	require.Empty(t, d.bid())
 }
 
 func TestOnlyStoredMessagesAreBidFor(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.s.Hold(true, 0)
-	d.attach(Conn{Contest: true})
+	d.attach(Conn{UseLocks: true})
 	d.pushCopy("stored")
 	d.pushCopy("not stored")
 	require.Empty(t, d.bid())
 	d.s.Stored(1)
 	d.pump()
 	require.Equal(t, []string{"stored"}, d.bid())
-	lent := d.s.Lend(func(*Entry) bool { return true })
-	require.True(t, d.s.WasBid(&lent[0]))
-	require.False(t, d.s.WasBid(&lent[1]))
+	lent := d.s.Reserve(func(*Entry) bool { return true })
+	require.True(t, d.s.IsLocking(&lent[0]))
+	require.False(t, d.s.IsLocking(&lent[1]))
 }
 
 func TestNothingIsContestedWithoutContest(t *testing.T) {

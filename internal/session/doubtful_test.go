@@ -24,7 +24,7 @@ func TestExpiredMessageThatMayHaveBeenSentIsReleased(t *testing.T) {
 			d := newDesk(t, roomy())
 			m := message("m")
 			m.Expires, d.now = 5, 6
-			d.s.Resume(Entry{Msg: m, QoS: tc.qos, Seq: 7, Doubtful: tc.doubtful})
+			d.s.Resume(Entry{Msg: m, QoS: tc.qos, Seq: 7, PossiblyDelivered: tc.doubtful})
 			d.attach(Conn{})
 			require.Zero(t, d.s.Len())
 			if !tc.release {

@@ -24,15 +24,15 @@ type Entry struct {
 	Share  string // the TopicFilter "$share/…" of a shared subscription that matched, or ""
 	// number of the entry, which grows with every entry of the session; part of its key in
 	// storage
-	Seq      uint64
-	PacketID uint16 // 0 until it is first sent
-	QoS      packets.QoS
-	Retain   bool // the RETAIN flag to send
-	State    State
-	Doubtful bool // Doubtful is set for a Queued entry that a lost node may already have sent.
-	// Handed is set if another member of the shared group may have the message too: it was handed
+	Seq               uint64
+	PacketID          uint16 // 0 until it is first sent
+	QoS               packets.QoS
+	Retain            bool // the RETAIN flag to send
+	State             State
+	PossiblyDelivered bool // Doubtful is set for a Queued entry that a lost node may already have sent.
+	// Redelivered is set if another member of the shared group may have the message too: it was handed
 	// on, or the session has come from another node.
-	Handed bool
+	Redelivered bool
 	// Fresh is set while the publisher may still publish the message again, because the exchange
 	// of QoS 2 is not complete.
 	Fresh   bool

@@ -41,9 +41,9 @@ func lentOut(n int) func() {
 		s.Push(Entry{Msg: m, QoS: 1, Share: "$share/g/t"})
 	}
 	return func() {
-		lent := s.Lend(func(*Entry) bool { return true })
+		lent := s.Reserve(func(*Entry) bool { return true })
 		for i := range lent {
-			s.Given(lent[len(lent)-1-i].Seq)
+			s.CommitReserved(lent[len(lent)-1-i].Seq)
 		}
 	}
 }
@@ -63,8 +63,8 @@ func TestNothingIsCountedForAnEmptyQueue(t *testing.T) {
 	require.False(t, s.Has(handed.ID, ""))
 	s.Push(Entry{Msg: handed, QoS: 1})
 	require.True(t, s.Has(handed.ID, ""))
-	lent := s.Lend(func(*Entry) bool { return true })
+	lent := s.Reserve(func(*Entry) bool { return true })
 	require.Nil(t, s.present)
-	s.Given(lent[0].Seq)
+	s.CommitReserved(lent[0].Seq)
 	require.Empty(t, s.lent)
 }

@@ -30,10 +30,10 @@ func (s *Session) Pending(id uint16) (token any, duplicate bool) {
 	return r.token, duplicate
 }
 
-// Reserve records the packet identifier of a QoS 2 PUBLISH that is still being delivered to its
+// ReserveID records the packet identifier of a QoS 2 PUBLISH that is still being delivered to its
 // recipients. Pending returns it, but it is not logged, and Unreleased does not return it, until
 // Receive is called.
-func (s *Session) Reserve(id uint16, token any) {
+func (s *Session) ReserveID(id uint16, token any) {
 	if _, known := s.in[id]; !known {
 		s.open++
 		s.take(id, received{token, true})
@@ -74,7 +74,7 @@ func (s *Session) SetToken(id uint16, token any) {
 // Release releases a packet identifier, after PUBREL or because the message was refused. It
 // reports whether the identifier was in use [MQTT-4.3.3-11].
 func (s *Session) Release(id uint16) bool {
-	if !s.Unreserve(id) {
+	if !s.UnreserveID(id) {
 		if _, ok := s.in[id]; !ok {
 			return false
 		}
@@ -84,9 +84,9 @@ func (s *Session) Release(id uint16) bool {
 	return true
 }
 
-// Unreserve releases a reserved packet identifier without logging it, because it is not known
+// UnreserveID releases a reserved packet identifier without logging it, because it is not known
 // whether the recipients have the message. It reports whether the identifier was reserved.
-func (s *Session) Unreserve(id uint16) bool {
+func (s *Session) UnreserveID(id uint16) bool {
 	if !s.in[id].open {
 		return false
 	}

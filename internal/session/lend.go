@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// Lend removes the entries that fn chooses from the queue and returns them, in order, so that the
+// Reserve removes the entries that fn chooses from the queue and returns them, in order, so that the
 // caller can give them to another session. They are no longer sent, but remain in the log and
-// count against the limits until the caller calls Given or TakeBack for each. So no message is
+// count against the limits until the caller calls Given or RollBack for each. So no message is
 // lost in a crash before the other session has it.
-func (s *Session) Lend(fn func(e *Entry) bool) []Entry {
+func (s *Session) Reserve(fn func(e *Entry) bool) []Entry {
 	var lent []Entry
 	for i := range s.out.n {
 		e := s.out.at(i)
@@ -30,11 +30,11 @@ func (s *Session) Lend(fn func(e *Entry) bool) []Entry {
 	return lent
 }
 
-// Lent returns the number of entries that are lent.
-func (s *Session) Lent() int { return len(s.lent) - s.returned }
+// Reserved returns the number of entries that are lent.
+func (s *Session) Reserved() int { return len(s.lent) - s.returned }
 
-// LentUnsent calls fn for the lent entries that were never sent, in the order of their numbers.
-func (s *Session) LentUnsent(fn func(e *Entry)) {
+// ReservedUnsent calls fn for the lent entries that were never sent, in the order of their numbers.
+func (s *Session) ReservedUnsent(fn func(e *Entry)) {
 	for i := range s.lent {
 		if s.lent[i].State == Queued {
 			fn(&s.lent[i])
@@ -42,16 +42,16 @@ func (s *Session) LentUnsent(fn func(e *Entry)) {
 	}
 }
 
-// Given ends a lent entry, because another session has it.
-func (s *Session) Given(seq uint64) {
+// CommitReserved ends a lent entry, because another session has it.
+func (s *Session) CommitReserved(seq uint64) {
 	if e, ok := s.unlend(seq); ok {
 		s.log.Ended(&e, Withdrawn)
 	}
 }
 
-// TakeBack returns a lent entry to the end of the queue, since later entries may have been sent. If
+// RollBack returns a lent entry to the end of the queue, since later entries may have been sent. If
 // the shared group has given the message to this session again meanwhile, it stays only there.
-func (s *Session) TakeBack(seq uint64) {
+func (s *Session) RollBack(seq uint64) {
 	e, ok := s.unlend(seq)
 	if !ok {
 		return
@@ -61,8 +61,8 @@ func (s *Session) TakeBack(seq uint64) {
 		return
 	}
 	again := e
-	again.Doubtful = e.Doubtful || e.State == Sent
-	again.Handed = true // the other session may have it, although this is not certain
+	again.PossiblyDelivered = e.PossiblyDelivered || e.State == Sent
+	again.Redelivered = true // the other session may have it, although this is not certain
 	// All nodes know who has the message, or the exchange with its publisher is over. If the entry
 	// were noted anew, a later exchange with the same packet identifier could be taken for this
 	// one.
@@ -97,9 +97,9 @@ func (s *Session) unlend(seq uint64) (e Entry, ok bool) {
 	return e, true
 }
 
-// Kept calls fn for every message that the log must have, in the order of their numbers: those of
+// EachStored calls fn for every message that the log must have, in the order of their numbers: those of
 // Entries and those that are lent.
-func (s *Session) Kept(fn func(e *Entry)) {
+func (s *Session) EachStored(fn func(e *Entry)) {
 	lent := s.lent
 	give := func() {
 		if lent[0].State != Done {

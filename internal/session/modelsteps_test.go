@@ -158,7 +158,7 @@ func (m *model) withdraw(t *rapid.T) {
 		}
 		return false
 	})
-	lent := m.s.Lend(func(e *Entry) bool { return chosen(e.Share, e.State) })
+	lent := m.s.Reserve(func(e *Entry) bool { return chosen(e.Share, e.State) })
 	for _, e := range lent {
 		got = append(got, string(e.Msg.Payload[:6]))
 	}
@@ -169,10 +169,10 @@ func (m *model) withdraw(t *rapid.T) {
 			left--
 			m.ended = append(m.ended, fmt.Sprintf("%v %s", Withdrawn, got[i]))
 		}
-		m.s.Given(lent[i].Seq)
-		require.Equal(t, left, m.s.Lent())
+		m.s.CommitReserved(lent[i].Seq)
+		require.Equal(t, left, m.s.Reserved())
 		kept := 0
-		m.s.Kept(func(*Entry) { kept++ })
+		m.s.EachStored(func(*Entry) { kept++ })
 		require.Equal(t, len(m.queue)+left, kept)
 	}
 	require.Equal(t, want, got)

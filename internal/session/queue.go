@@ -71,8 +71,8 @@ func (s *Session) over(cost int) int {
 	return over
 }
 
-// Crowded reports whether the queue is over its limits.
-func (s *Session) Crowded() bool {
+// Overfull reports whether the queue is over its limits.
+func (s *Session) Overfull() bool {
 	return s.live > s.limits.QueuedMessages || s.bytes > s.limits.QueuedBytes && s.live > 1
 }
 

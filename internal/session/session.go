@@ -38,10 +38,10 @@ type Conn struct {
 	Mount string
 	// Taker receives the messages instead of the outbox, unless it is nil.
 	Taker Taker
-	// Ask makes every message wait for Answer before it is sent for the first time.
-	Ask bool
-	// Contest makes contested messages wait for Decide before they are sent for the first time.
-	Contest bool
+	// Intercept makes every message wait for Answer before it is sent for the first time.
+	Intercept bool
+	// UseLocks makes contested messages wait for Decide before they are sent for the first time.
+	UseLocks bool
 }
 
 // Taker receives messages without encoding, when the client is the program itself. Its methods
@@ -78,11 +78,11 @@ type Session struct {
 	// that is stored.
 	held bool
 	kept uint64
-	// These are for Conn.Ask: answered is the last entry that may be sent. asks is set while the
+	// These are for Conn.Intercept: answered is the last entry that may be sent. asks is set while the
 	// next entry waits only for Answer.
 	answered uint64
 	asks     bool
-	contest  contest // for Conn.Contest
+	contest  contest // for Conn.UseLocks
 
 	lent     []Entry // lent entries, by number; see Lend
 	returned int     // number of entries in lent that have been returned
@@ -209,18 +209,18 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 		if first && s.held && e.QoS == 2 && e.Seq > s.kept {
 			return
 		}
-		if s.conn.Contest && e.Contested() && e.Seq > s.contest.won {
+		if s.conn.UseLocks && e.NeedsLock() && e.Seq > s.contest.won {
 			s.contest.wanted = true
 			return
 		}
-		if first && s.conn.Ask && e.Seq > s.answered {
+		if first && s.conn.Intercept && e.Seq > s.answered {
 			s.asks = true
 			return
 		}
 		if e.PacketID == 0 && !s.assign(e) {
 			return
 		}
-		if !s.appendPublish(out, e, !first || e.Doubtful, now) { // [MQTT-3.3.1-1]
+		if !s.appendPublish(out, e, !first || e.PossiblyDelivered, now) { // [MQTT-3.3.1-1]
 			s.end(e, TooLarge) // [MQTT-3.1.2-25]
 			continue
 		}

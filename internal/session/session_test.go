@@ -229,25 +229,25 @@ func TestLend(t *testing.T) {
 	d.pump()
 	d.expect("0", "1")
 	d.detach()
-	lent := d.s.Lend(func(e *Entry) bool { return e.Share == "g" })
+	lent := d.s.Reserve(func(e *Entry) bool { return e.Share == "g" })
 	require.Len(t, lent, 3)
 	var kept []string
-	d.s.Kept(func(e *Entry) { kept = append(kept, string(e.Msg.Payload)) })
+	d.s.EachStored(func(e *Entry) { kept = append(kept, string(e.Msg.Payload)) })
 	require.Equal(t, []string{"0", "1", "2", "3", "4", "5"}, kept)
 	require.Equal(t, 6, d.s.Len())
 	for i, e := range lent {
 		require.Equal(t, strconv.Itoa(2*i), string(e.Msg.Payload))
 	}
-	d.s.Given(lent[1].Seq)
-	require.Equal(t, 2, d.s.Lent())
+	d.s.CommitReserved(lent[1].Seq)
+	require.Equal(t, 2, d.s.Reserved())
 	d.attach(Conn{})
 	d.expect("1+", "3", "5")
-	d.s.TakeBack(lent[0].Seq)
-	d.s.TakeBack(lent[2].Seq)
-	d.s.Given(lent[2].Seq) // is not lent any more
+	d.s.RollBack(lent[0].Seq)
+	d.s.RollBack(lent[2].Seq)
+	d.s.CommitReserved(lent[2].Seq) // is not lent any more
 	d.pump()
 	d.expect("0+", "4")
-	require.Zero(t, d.s.Lent())
+	require.Zero(t, d.s.Reserved())
 	require.Equal(t, 5, d.s.Len())
 }
 
@@ -257,11 +257,11 @@ func TestTakeBackWhatHasComeBack(t *testing.T) {
 	d := newDesk(t, roomy())
 	e := Entry{Msg: message("0"), QoS: 2, Share: "g"}
 	d.s.Push(e)
-	lent := d.s.Lend(func(*Entry) bool { return true })
+	lent := d.s.Reserve(func(*Entry) bool { return true })
 	d.s.Push(e)
-	d.s.TakeBack(lent[0].Seq)
+	d.s.RollBack(lent[0].Seq)
 	require.Equal(t, 1, d.s.Len())
-	require.Zero(t, d.s.Lent())
+	require.Zero(t, d.s.Reserved())
 	d.attach(Conn{})
 	d.expect("0")
 }

@@ -33,7 +33,7 @@ func TestMessageOutlivesACrashLoop(t *testing.T) {
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		c.Kill(r.Other)
 		pub.Send(&packets.Publish{TopicName: "t", Payload: []byte("once"), QoS: 1, PacketID: 1})
-		for range fsm.LossesKept + 3 {
+		for range fsm.MaxFailures + 3 {
 			before := incarnation()
 			require.NotZero(t, before)
 			c.StartAgain(r.Other)

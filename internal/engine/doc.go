@@ -1,0 +1,33 @@
+// Package engine is the MQTT broker of one node. It owns the listeners, connections, sessions,
+// subscriptions, shared groups and wills, and the Storage of a broker without a cluster.
+//
+// # Files
+//
+// The first word of a file's name is its subject:
+//
+//	connect, conn_   CONNECT; then reading, writing, acknowledging and closing a connection
+//	publish_         a PUBLISH from a client or from the program, up to its routing
+//	route_           finding the subscribers of a message
+//	deliver_         putting it into a session and sending it
+//	subscribe        SUBSCRIBE and UNSUBSCRIBE; retained_ sends retained messages for them
+//	session_         the life of a session, and the steps of takeover and failover
+//	group_           shared subscriptions
+//	store_           where and when sessions are stored
+//	will_, auth_, limits_, bans
+//
+// # What it may touch
+//
+// The engine calls the program only through Hooks and Access, and never with a lock held. It asks
+// package membership where this node stands, and reaches other nodes through the interface Node.
+//
+// A persistent session is stored in exactly one place, behind the interface Store: the replicated
+// log, a store that all nodes share or, without a cluster, the broker's own Storage.
+//
+// # What others may touch
+//
+// The packages above read a Session and a Routed message through their methods. They neither take a
+// session's lock nor set its fields: each step that changes a session is a method here. A Store is
+// called with the session's lock held, and gets the same for its own work from Session.Visit.
+//
+// A session's lock is taken before that of its connection, and before that of a shared group.
+package engine
