@@ -38,7 +38,7 @@ func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
 	in := &engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}}
 	for i := range uint64(2) {
 		e := contested(i+1, i+1)
-		n.Cluster.Internals().Acked.Add(engine.GroupMessage{e.Msg.ID, e.Share})
+		n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: e.Msg.ID, Group: e.Share})
 		in.Stored.Add(e)
 	}
 	n.award("m", contested(1, 1))
@@ -77,7 +77,7 @@ func TestAcknowledgedMessageIsNotTakenBack(t *testing.T) {
 	m.Queue().Push(contested(0, 1))
 	m.Queue().Push(contested(0, 2))
 	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
-	n.Cluster.Internals().Acked.Add(engine.GroupMessage{lent[0].Msg.ID, awardGroup})
+	n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: lent[0].Msg.ID, Group: awardGroup})
 	for i := range lent {
 		m.Internals().FinishRedelivery(&lent[i], true, packets.ServerUnavailable, n.b.Internals().WatchEviction())
 	}

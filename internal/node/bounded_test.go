@@ -202,7 +202,7 @@ func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 		for i := range uint64(1000) {
 			s.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: i}}})
 		}
-		*s.Internals().Watermarks = map[engine.Stream]uint64{{1, "p"}: 3}
+		*s.Internals().Watermarks = map[engine.Stream]uint64{{Origin: 1, Publisher: "p"}: 3}
 		s.Internals().Mu.Unlock()
 		time.Sleep(engine.RerouteTimeout / 2)
 		later.Internals().Mu.Lock()

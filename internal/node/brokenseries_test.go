@@ -53,7 +53,7 @@ func (h *failingHome) takes(number uint64) bool {
 	}.Build()
 	before := h.s.Queue().Len()
 	batch := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
-	forward.StampBatch(batch, forward.BatchID{h.AppliedIndex(), h.last})
+	forward.StampBatch(batch, forward.BatchID{Index: h.AppliedIndex(), Number: h.last})
 	(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
 	return h.s.Queue().Len() > before
 }
@@ -130,7 +130,7 @@ func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
 			Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p", FailoverIndex: 9,
 			ID: engine.MsgID{Origin: 4, Number: 100}, Sequence: series.ID{Origin: 4, Number: 1}, SequenceFailed: true,
 		}.Build(), nil)
-		forward.StampBatch(batch, forward.BatchID{9, 1})
+		forward.StampBatch(batch, forward.BatchID{Index: 9, Number: 1})
 		(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
 	})
 	*h.Member.Internals().Replicator = answering{h.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {

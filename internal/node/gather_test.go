@@ -31,24 +31,24 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 		then   func(n *sending)
 		last   []forward.BatchID // the last one ends the wait
 	}{
-		"they arrive": {named: []forward.BatchID{{8, 2}}, after: []forward.BatchID{{8, 1}}, last: []forward.BatchID{{8, 2}}},
+		"they arrive": {named: []forward.BatchID{{Index: 8, Number: 2}}, after: []forward.BatchID{{Index: 8, Number: 1}}, last: []forward.BatchID{{Index: 8, Number: 2}}},
 		"a later one arrives": {
-			named: []forward.BatchID{{8, 2}}, before: []forward.BatchID{{8, 1}}, last: []forward.BatchID{{8, 2}, {8, 3}},
+			named: []forward.BatchID{{Index: 8, Number: 2}}, before: []forward.BatchID{{Index: 8, Number: 1}}, last: []forward.BatchID{{Index: 8, Number: 2}, {Index: 8, Number: 3}},
 		},
 		"one has gone back": {
-			named: []forward.BatchID{{8, 1}, {8, 3}}, after: []forward.BatchID{{8, 2}}, last: []forward.BatchID{{8, 3}},
+			named: []forward.BatchID{{Index: 8, Number: 1}, {Index: 8, Number: 3}}, after: []forward.BatchID{{Index: 8, Number: 2}}, last: []forward.BatchID{{Index: 8, Number: 3}},
 		},
 		"x restarts": {
-			named: []forward.BatchID{{8, 5}, {9, 2}}, before: []forward.BatchID{{8, 4}}, then: joins("x"),
-			last: []forward.BatchID{{9, 1}, {9, 2}},
+			named: []forward.BatchID{{Index: 8, Number: 5}, {Index: 9, Number: 2}}, before: []forward.BatchID{{Index: 8, Number: 4}}, then: joins("x"),
+			last: []forward.BatchID{{Index: 9, Number: 1}, {Index: 9, Number: 2}},
 		},
 		"x has restarted, which is not known here": {
-			named: []forward.BatchID{{9, 1}}, before: []forward.BatchID{{8, 4}}, then: joins("x"),
-			last: []forward.BatchID{{9, 1}},
+			named: []forward.BatchID{{Index: 9, Number: 1}}, before: []forward.BatchID{{Index: 8, Number: 4}}, then: joins("x"),
+			last: []forward.BatchID{{Index: 9, Number: 1}},
 		},
 		"this node was removed": {
-			named: []forward.BatchID{{8, 5}, {9, 6}}, before: []forward.BatchID{{8, 4}}, then: joins("self"),
-			last: []forward.BatchID{{9, 6}},
+			named: []forward.BatchID{{Index: 8, Number: 5}, {Index: 9, Number: 6}}, before: []forward.BatchID{{Index: 8, Number: 4}}, then: joins("self"),
+			last: []forward.BatchID{{Index: 9, Number: 6}},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -293,7 +293,7 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 			})
 			acknowledged := &core.Message{ID: engine.MsgID{Origin: 5, Number: 8}, TopicName: "t", QoS: 2}
 			m.Queue().Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: group})
-			n.Cluster.Internals().Acked.Add(engine.GroupMessage{acknowledged.ID, group})
+			n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: acknowledged.ID, Group: group})
 			m.Internals().DropGroupDuplicates()
 			var left []uint64
 			m.Queue().Entries(func(e *core.Entry) { left = append(left, e.Seq) })

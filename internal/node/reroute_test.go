@@ -174,7 +174,7 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 		r.Internals().Mu.Lock()
 		*r.Internals().Busy = true // run has taken the messages, and does not know of the loss
 		r.Internals().Mu.Unlock()
-		early := []forward.ReturnedBatch{{n.Forwarder.Peer("x"), forward.OutgoingBatchFixture{Buf: batches[0].buf, RoutedIndex: 0}.Build()}}
+		early := []forward.ReturnedBatch{{From: n.Forwarder.Peer("x"), Batch: forward.OutgoingBatchFixture{Buf: batches[0].buf, RoutedIndex: 0}.Build()}}
 		require.True(t, r.Internals().Interrupt(early))
 		synctest.Wait()
 		require.Empty(t, n.take())
