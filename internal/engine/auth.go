@@ -47,7 +47,7 @@ type Access struct {
 // and returns that of the server. The exchange has succeeded when it returns a Principal.
 type AuthExchange func(ctx context.Context, data []byte) (response []byte, _ *Principal, _ error)
 
-// Action is the internal form of shoal.Action, which has the documentation.
+// Action is the kind of access that a client asks for: publish or subscribe. See shoal.Action.
 type Action byte
 
 // The values of Action, which are those of package shoal.
@@ -56,7 +56,7 @@ const (
 	ActionSubscribe
 )
 
-// AccessRequest is the internal form of shoal.AccessRequest, which has the documentation.
+// AccessRequest describes what a client wants to do, for Access.Authorize. See shoal.AccessRequest.
 type AccessRequest struct {
 	ClientID  string
 	Principal *Principal

@@ -79,7 +79,7 @@ func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
 	return b.access.Authorize(ctx, *r)
 }
 
-// The rights of a connected client are checked again in these cases: when its session is
+// The authorization of a connected client is checked again in these cases: when its session is
 // resumed, when it re-authenticates, when InvalidateAuthorization is called, and, for its
 // subscriptions, when a message is to be sent more than a minute after the last check. The broker
 // sends nothing to the client until the check is complete. It ends connections and subscriptions
@@ -92,8 +92,8 @@ func (b *Broker) InvalidateAuthorization() {
 	syncx.Notify(b.recheck)
 }
 
-// runAuthorizationChecks checks the existing subscriptions after each change of rights, until the broker
-// has drained.
+// runAuthorizationChecks checks the existing subscriptions after each InvalidateAuthorization,
+// until the broker has drained.
 func (b *Broker) runAuthorizationChecks() {
 	slots := make(chan struct{}, maxRecheckers)
 	for {
@@ -128,20 +128,20 @@ func (b *Broker) runAuthorizationChecks() {
 	}
 }
 
-// maxRecheckers is how many sessions are checked at the same time after a change of rights. Sessions
-// with waiting messages are checked at once.
+// maxRecheckers is how many sessions are checked at the same time after InvalidateAuthorization.
+// Sessions with waiting messages are checked at once.
 const maxRecheckers = 64
 
-// isAuthorized reports whether the rights for the session's subscriptions were checked recently, and
-// since the last change or re-authentication. The caller holds the session's lock.
+// isAuthorized reports whether the session's subscriptions were authorized recently, and since the
+// last change or re-authentication. The caller holds the session's lock.
 func (c *Conn) isAuthorized(now int64) bool {
 	return c.local != nil || (c.b.access.Authorize == nil && c.b.access.Review == nil) ||
 		(c.check.epoch == c.b.authzEpoch.Load() && c.check.who == c.who.Load() &&
 			now < c.check.until)
 }
 
-// setAuthorized records that the subscriptions were checked for who. epoch is the value of authzEpoch
-// before the check. The caller holds the session's lock.
+// setAuthorized records that the subscriptions were checked for who. epoch is the value of
+// authzEpoch before the check. The caller holds the session's lock.
 func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.epoch, c.check.who = epoch, who
 	c.check.until = c.b.Nano() + int64(authCacheTime)
@@ -179,8 +179,8 @@ func (c *Conn) checkLater() {
 	}
 }
 
-// checkAuthorization checks the client's subscriptions. It repeats this if rights change meanwhile, and
-// then sends the waiting messages.
+// checkAuthorization checks the client's subscriptions. It repeats this if permissions change
+// meanwhile, and then sends the waiting messages.
 func (c *Conn) checkAuthorization() {
 	s := c.s
 	for {
@@ -225,9 +225,10 @@ func (c *Conn) review() bool {
 	}
 }
 
-// deniedNow returns the subscriptions that p no longer has the right to. After a change
-// of rights, these include subscriptions for which the Authorizer does not answer. Without a
-// change, its previous answer remains valid until it answers again.
+// deniedNow returns the subscriptions that p no longer has the right to. After
+// InvalidateAuthorization or a re-authentication, these include subscriptions for which the
+// Authorizer does not answer. Without a change, its previous answer remains valid until it answers
+// again.
 func (c *Conn) deniedNow(p *Principal, changed bool) []*Subscription {
 	patience := c.b.limits.Load().ConnectTimeout
 	if !changed {
@@ -242,7 +243,7 @@ func (c *Conn) deniedNow(p *Principal, changed bool) []*Subscription {
 	})
 }
 
-// recheckTimeout is how long messages wait for the Authorizer if rights have not changed.
+// recheckTimeout is how long messages wait for the Authorizer if permissions have not changed.
 const recheckTimeout = time.Second
 
 // review asks the Reviewer. It returns the reason for closing the connection, or nil if the
@@ -348,8 +349,8 @@ func (s *Session) revoke(denied []*Subscription) {
 	}
 }
 
-// revokeIfRefused ends an existing subscription when the client has subscribed to the same filter again and
-// was refused with Not authorized.
+// revokeIfRefused ends an existing subscription when the client has subscribed to the same filter
+// again and was refused with Not authorized.
 func (c *Conn) revokeIfRefused(filter string, err error) {
 	if errs.ReasonCodeOf(err, packets.UnspecifiedError) != packets.NotAuthorized {
 		return

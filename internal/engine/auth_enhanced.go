@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// enhanced is the enhanced authentication of one connection.
+// enhanced is the state of the enhanced authentication of one connection.
 type enhanced struct {
 	method      string
 	credentials Credentials
@@ -217,8 +217,8 @@ func (c *Conn) endReauthentication() {
 	}
 }
 
-// reauthenticatedAs sets the new Principal of the client after a re-authentication, and discards decisions
-// for the old one.
+// reauthenticatedAs sets the new Principal of the client after a re-authentication, and discards
+// decisions for the old one.
 func (c *Conn) reauthenticatedAs(p *Principal) error {
 	if c.creator.Known && c.creator.Name != p.Name {
 		return ErrOtherPrincipal

@@ -10,11 +10,11 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Only the packets of a client know its mount point. The broker adds it to TopicNames,
-// TopicFilters (after the ShareName of a shared subscription), the will's topic and Response
-// Topics when it reads a packet, and removes it when it writes a PUBLISH. All other code uses
-// full topics: the Authorizer, hooks, $SYS, the storage, other nodes and the program. Therefore
-// the mount point is not stored with a session.
+// A mount point exists only at the boundary to the client. The broker adds it to TopicNames,
+// TopicFilters (after the ShareName of a shared subscription), the will's topic and Response Topics
+// when it reads a packet, and removes it when it writes a PUBLISH. All other code uses full topics:
+// the Authorizer, hooks, $SYS, the storage, other nodes and the program. Therefore the mount point
+// is not stored with a session.
 
 // CheckMountPoint returns an error unless mount is empty, or a TopicName that does not begin
 // with "$".

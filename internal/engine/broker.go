@@ -41,7 +41,7 @@ type Broker struct {
 
 	pool         outbox.Pool
 	writeBatches sync.Pool // of *outbox.Batch
-	batches      sync.Pool // of *scratch
+	batches      sync.Pool // of *Batch
 	rings        core.Rings
 
 	index         *topics.Index[target]
@@ -60,15 +60,15 @@ type Broker struct {
 	reservedIDs   ReservedIDs
 
 	journal *journal // nil if nothing is stored
-	// localWriter writes retained messages, bans and wills to the Storage of a broker without a cluster.
-	// It is nil if there is none. Sessions are written through the journal.
+	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
+	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter *kv.Writer
 	cluster     *Cluster // nil without a cluster
 	counters    metrics.Counters
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off
 	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
-	authzEpoch  atomic.Uint32             // changes with every change of rights
-	recheck     chan struct{}             // requests a check of rights; see rights.go
+	authzEpoch  atomic.Uint32             // incremented by InvalidateAuthorization
+	recheck     chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher  ackFlusher
 	// acknowledgements that are delayed because of full queues
 	heldBack *pace.Wheel[*ack.Pending]
@@ -386,9 +386,9 @@ func (b *Broker) Now() time.Time {
 	return b.began.Add(time.Since(b.began)).Round(0)
 }
 
-// Nano returns now in Unix nanoseconds.
+// Nano returns Now in Unix nanoseconds.
 func (b *Broker) Nano() int64 { return b.Now().UnixNano() }
 
-// clockReliable reports whether now is reliable. It is not on a node of a cluster that has just started
-// and does not know the cluster's time yet. Nothing expires while timely is false.
+// clockReliable reports whether Now is reliable. It is not on a node of a cluster that has just
+// started and does not know the cluster's time yet. Nothing expires until then.
 func (b *Broker) clockReliable() bool { return b.cfg.Clock == nil || b.serving() }

@@ -16,10 +16,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Subscriptions of the program with a Name have sessions that are stored, replicated, moved,
-// adopted and limited like those of clients. Only the connection differs: it is inside the
-// process, is not authenticated, and passes messages without encoding them. ClientIDs and topics
-// that begin with ReservedPrefix are reserved for the broker. Clients can neither connect with such a
+// Subscriptions of the program with a Name have sessions that are stored, replicated, moved, failed
+// over and limited like those of clients. Only the connection differs: it is inside the process, is
+// not authenticated, and passes messages without encoding them. ClientIDs and topics that begin
+// with ReservedPrefix are reserved for the broker. Clients can neither connect with such a
 // ClientID, nor publish or subscribe to such a topic.
 
 const ReservedPrefix = "$shoal/"
@@ -99,7 +99,8 @@ func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 // and all other packets over a connection in memory.
 type LocalClient interface {
 	core.Taker
-	// LastClaim returns the epoch of the claim that the client's own claim must follow.
+	// LastClaim returns the epoch that the latest claim of the ClientID must have for this client's
+	// claim to succeed; see fsm.Claim.Follows.
 	LastClaim() uint64
 }
 

@@ -37,15 +37,15 @@ type Cluster struct {
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
 	// that they were.
 	pendingWills syncx.PendingCount
-	// redeliveries counts messages of shared groups that are being handed on or passed on, and
-	// sessions that wait to hand them on.
+	// redeliveries counts messages of shared groups that are being redelivered or relayed, and
+	// sessions that wait to redeliver them.
 	redeliveries syncx.PendingCount
 }
 
 // Routes returns the announcer of this node's filters.
 func (n *Cluster) Routes() *routes.Announcer { return n.routes }
 
-// Rounds returns the rounds in which this node catches up with all others.
+// Rounds returns the sync rounds in which this node catches up with all others.
 func (n *Cluster) Rounds() *routes.Rounds { return n.rounds }
 
 // Mirror returns the writer of retained messages, wills and bans to a shared store.
@@ -69,12 +69,12 @@ func (n *Cluster) Redeliveries() *syncx.PendingCount { return &n.redeliveries }
 // Node is what the engine needs from other nodes. Package node implements it, and
 // documents the methods.
 type Node interface {
-	// Start joins the cluster. DrainGroups and then stop leave it.
+	// Start joins the cluster. DrainGroups and then Stop leave it.
 	Start(ctx context.Context) error
 	DrainGroups(ctx context.Context)
 	Stop(ctx context.Context) error
 
-	// A CONNECT calls claim, and then accept, or CancelRefusedWill if it has a will and is refused.
+	// A CONNECT calls Claim, and then Accept, or CancelRefusedWill if it has a will and is refused.
 	Claim(ctx context.Context, claim fsm.Claim, expiry uint32, w *Will) (uint64, *Session, error)
 	Accept(ctx context.Context, clientID string, epoch uint64) error
 	CancelRefusedWill(w *Will, removed func() bool) bool
@@ -96,7 +96,7 @@ type Node interface {
 	WillDone(clientID string, epoch uint64) <-chan struct{}
 }
 
-// JoinCluster makes a broker that has not been started a node of a cluster. common writes to the
+// JoinCluster makes a broker that has not been started a node of a cluster. shared writes to the
 // store that all nodes share, or is nil. The caller calls UseStore next.
 func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.FailoverProgress,
 	common *kv.FencedWriter,
@@ -109,7 +109,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	return n
 }
 
-// UseStore sets where a node of a cluster keeps its persistent sessions.
+// UseStore sets where a node of a cluster stores its persistent sessions.
 func (b *Broker) UseStore(store Store) { b.journal = &journal{store} }
 
 // FlushStore returns when a majority of the nodes, and a shared store, have all changes of
@@ -121,7 +121,8 @@ func (b *Broker) FlushStore(ctx context.Context) error {
 // RedirectAll disconnects all clients, and sends them to the other nodes.
 func (b *Broker) RedirectAll(reason string) { b.kickAll(b.cluster.redirectReason(reason)) }
 
-// WakeGroupsNamed has the messages handed on that wait for disconnected members of these groups.
+// WakeGroupsNamed triggers the redelivery of messages that wait for disconnected members of these
+// groups.
 func (b *Broker) WakeGroupsNamed(names ...string) { b.waker.add(names...) }
 
 // AwaitRoutes returns when all nodes know these subscriptions, some of which may be nil.

@@ -60,7 +60,7 @@ type Bridges interface {
 	Stop(ctx context.Context)
 }
 
-// Capabilities is the internal form of shoal.Capabilities, which has the documentation.
+// Capabilities turns optional features of MQTT off. See shoal.Capabilities.
 type Capabilities struct {
 	MaximumQoS                packets.Optional[packets.QoS]
 	NoRetain                  bool

@@ -23,8 +23,8 @@ import (
 )
 
 // Conn is one network connection. Its own goroutine (run) reads and handles packets, and ends the
-// connection. Other goroutines append packets to its outbox and write them (see writing.go). They
-// call kick to end the connection.
+// connection. Other goroutines append packets to its outbox and write them (see conn_write.go).
+// They call kick to end the connection.
 type Conn struct {
 	b        *Broker
 	nc       net.Conn
@@ -45,7 +45,7 @@ type Conn struct {
 	limits *activeLimits // limits for this client
 	// principal is replaced by a re-authentication, on the connection's goroutine.
 	principal *Principal
-	creator   fsm.Creator              // the owner of a session that the connection creates
+	creator   fsm.Creator              // recorded in a session that the connection creates
 	who       atomic.Pointer[identity] // for other goroutines
 	enhanced  *enhanced                // nil if the CONNECT had no Authentication Method
 	ticket    *admission.Ticket        // nil for connections of the program, which are not limited
@@ -59,19 +59,19 @@ type Conn struct {
 	keepAlive    time.Duration     // one and a half times the Keep Alive; 0 for none
 	lastRead     time.Time         // arrival of the last packet
 	lastBytes    time.Time         // arrival of the last bytes
-	drainedBytes int               // bytes read since it is being closed; see hearout.go
+	drainedBytes int               // bytes read since it is being closed; see drainInput
 	aliases      map[uint16]string // Topic Aliases that the client has set
 	authCache    authCache
 	will         bool // publish the will when the connection ends; false after a DISCONNECT
 	established  bool
-	since        uint64             // the moment at which the connection began, in a cluster
+	since        uint64             // logical time of the CONNECT, in a cluster
 	caughtUp     bool               // this node has applied everything up to since; see catchUp
 	subscribing  []pendingSubscribe // SUBSCRIBEs of this batch without a SUBACK
 
 	check deliveryCheck
 
 	// local is the program's subscription, if the program is the client, and otherwise nil; see
-	// own.go.
+	// client_local.go.
 	local LocalClient
 
 	closing atomic.Pointer[closeReason] // set by kick
@@ -92,12 +92,12 @@ type Conn struct {
 	acks    ackQueue         // acknowledgements that are not sent yet, oldest first
 	pubRels []*PendingPubRel // PUBRELs that are not sent yet
 	writing bool             // a goroutine is writing, and also writes what is appended meanwhile
-	dirty   bool             // a goroutine is going to call flush
+	dirty   bool             // a goroutine is going to call Flush
 	writes  recentWrite
 	// the session has more messages than fit into the outbox; call pump when it is empty
 	stalled bool
 	// unpumped: the session may have more messages for the outbox, and the connection is dirty, so
-	// that flush calls pump. It is set with s.mu held.
+	// that Flush calls pump. It is set with s.mu held.
 	unpumped atomic.Bool
 	broken   error // why nothing can be written any more
 	idle     chan struct{}
@@ -165,8 +165,8 @@ func (c *Conn) run() {
 	}
 }
 
-// begin reads the remote address, which may block if the connection is code of the embedder, and
-// counts the connection. It returns false if the connection must be closed at once.
+// begin reads the remote address, which may block if the connection is user code, and counts the
+// connection. It returns false if the connection must be closed at once.
 func (c *Conn) begin() bool {
 	c.setDeadline(c.started.Add(c.limits.ConnectTimeout))
 	remote := c.nc.RemoteAddr()
@@ -176,8 +176,8 @@ func (c *Conn) begin() bool {
 	return c.local != nil || c.countConnection()
 }
 
-// serveRecovering calls serve. If code of the embedder panics, the connection ends. Such code that does
-// not run for a connection is called by Broker.guard.
+// serveRecovering calls serve. If user code panics, the connection ends. Such code that does not
+// run for a connection is called by Broker.Guard.
 func (c *Conn) serveRecovering() (end connEnd) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -394,8 +394,8 @@ const (
 	// minArrivalRate is the minimum average rate of an incomplete packet, in bytes per second, to
 	// keep the connection alive beyond the Keep Alive.
 	minArrivalRate = 1 << 10
-	// arrivedReadTimeout is how long a read of bytes that have already arrived may take on a connection
-	// that is not a socket.
+	// arrivedReadTimeout is how long a read of bytes that have already arrived may take on a
+	// connection that is not a socket.
 	arrivedReadTimeout = 20 * time.Millisecond
 )
 
@@ -448,7 +448,7 @@ func (c *Conn) aliveUntil() time.Time {
 	return due
 }
 
-// nextDue returns the next time at which overdue must be called, or zero if there is none.
+// nextDue returns the next time at which checkTimeouts must be called, or zero if there is none.
 func (c *Conn) nextDue() (due time.Time) {
 	if c.keepAlive > 0 {
 		due = c.aliveUntil()

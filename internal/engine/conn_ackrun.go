@@ -5,15 +5,15 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// ackRun is a series of consecutive QoS 1 messages of one client that are in the same batch for
+// ackRun is a run of consecutive QoS 1 messages of one client that are in the same batch for
 // another node, and went nowhere else. The other node accepts or refuses all of them together, so
-// one acceptance is enough for them, and their acknowledgements are queued together.
+// one ack.Pending is enough for them, and their acknowledgements are queued together.
 //
-// A run ends at the latest when the scratch is flushed. Any other answer to the client must end it
+// A run ends at the latest when the Batch is flushed. Any other answer to the client must end it
 // before, since acknowledgements are sent in the order of the packets.
 type ackRun struct {
 	batch any          // identifies the batch
-	wait  *ack.Pending // nil if no run is open; an open one has the router's count
+	wait  *ack.Pending // nil if no run is open; an open run holds one count of it
 	ids   []uint16     // packet identifiers
 	// room is how many more messages the Receive Maximum of the session allowed when it was last
 	// asked. begun are those among them that the session has not counted yet.
@@ -21,7 +21,8 @@ type ackRun struct {
 	leaseEpoch  uint64 // of this node when the first message was routed
 }
 
-// begin is Session.Begin without the session's lock. It returns false if the session must be asked.
+// begin is core.Session.Begin without the session's lock. It returns false if the session must be
+// asked.
 func (run *ackRun) begin() bool {
 	if run.wait == nil || run.begun >= run.room {
 		return false
@@ -30,8 +31,8 @@ func (run *ackRun) begin() bool {
 	return true
 }
 
-// Join records that the message in sc.r is in a batch for another node, if the message may belong
-// to a run. If the run is in the same batch, they wait together.
+// Join records which batch for another node has the routed message, if the message may belong to a
+// run. If the current run is in the same batch, they share one ack.Pending.
 func (sc *Batch) Join(batch any) {
 	if !sc.routed.joins {
 		return
@@ -42,14 +43,15 @@ func (sc *Batch) Join(batch any) {
 	sc.routed.batch = batch
 }
 
-// AllowRun decides whether the message may belong to a run. oneNode says that it goes to exactly
-// one other node, and not for a shared group. Nor may its publisher wait for anybody on this node.
+// AllowRun decides whether the message may belong to a run. That requires oneNode (it goes to
+// exactly one other node, and not for a shared group), and that its acknowledgement waits for
+// nothing on this node.
 func (r *Routed) AllowRun(oneNode bool) {
 	r.joins = r.joins && oneNode && r.wait == nil && !r.store && r.delay == 0
 }
 
-// joinRun queues the acknowledgement of the message in sc.r together with those of the run.
-// If the message is in another batch, it begins a new run.
+// joinRun queues the acknowledgement of the routed message together with those of the run. If the
+// message is in another batch, it begins a new run.
 func (c *Conn) joinRun(sc *Batch, id uint16) {
 	run := &sc.run
 	if run.wait != sc.routed.wait {
@@ -59,9 +61,9 @@ func (c *Conn) joinRun(sc *Batch, id uint16) {
 	run.ids = append(run.ids, id)
 }
 
-// endRun queues the acknowledgements of the run. They are sent when the other node has accepted
-// the messages. If this node may have lost its lease meanwhile, there are no acknowledgements, as
-// in forsake. The caller holds no lock.
+// endRun queues the acknowledgements of the run. They are sent when the other node has accepted the
+// messages. If this node may have lost its lease meanwhile, there are no acknowledgements, as in
+// Conn.closeWithoutAck. The caller holds no lock.
 func (sc *Batch) endRun() {
 	run, c := &sc.run, sc.conn
 	a := run.wait

@@ -146,7 +146,7 @@ func (s *Session) resolve(slot AckSlot, code packets.ReasonCode) {
 	s.resolving(func() { s.recordResult(slot, code) })
 }
 
-// resolveAll is resolve for several complete acceptances.
+// resolveAll is resolve for several pending acknowledgements that are complete.
 func (s *Session) resolveAll(list []*ack.Pending) {
 	s.resolving(func() {
 		for _, a := range list {
@@ -155,10 +155,10 @@ func (s *Session) resolveAll(list []*ack.Pending) {
 	})
 }
 
-// resolving calls settle with s.mu held, and then sends the acknowledgements that are ready.
+// resolving calls record with s.mu held, and then sends the acknowledgements that are ready.
 func (s *Session) resolving(settle func()) {
 	s.mu.Lock()
-	if !s.isValid() { // the client sends the message again to the session's next home
+	if !s.isValid() { // the client sends the message again to the session's next owner node
 		s.mu.Unlock()
 		return
 	}
@@ -220,7 +220,8 @@ func (c *Conn) repeatPubRec(id uint16, token any) {
 	}
 	c.queueAck(slot)
 	if slot.Pending != nil && c.b.journal.steps().HasSequences() {
-		// The message belongs to an earlier series, and may be refused when this one is not.
+		// The message belongs to an earlier publish sequence, and may be refused when this one is
+		// not.
 		c.fenceUntilAllAcked()
 	}
 }
@@ -286,8 +287,9 @@ func (c *Conn) throttle(sc *Batch) {
 	}
 }
 
-// overfullAckFactor replaces the limit of awaitAcks by a multiple of it, for clients whose own queue is
-// over its limits. Two clients that send each other messages could otherwise block each other.
+// overfullAckFactor replaces the limit of awaitAcks by a multiple of it, for clients whose own
+// queue is over its limits. Two clients that send each other messages could otherwise block each
+// other.
 const overfullAckFactor = 16
 
 // isOverfull reports whether the client's own queue is over its limits.
@@ -332,8 +334,8 @@ func (c *Conn) dropAcks() {
 	c.acks, c.pubRels = ackQueue{}, nil
 }
 
-// publishAck is the acknowledgement of a PUBLISH, together with the acceptance that it waits
-// for, so that most messages need one allocation for both.
+// publishAck is the acknowledgement of a PUBLISH, together with the ack.Pending that it waits for,
+// so that most messages need one allocation for both.
 type publishAck struct {
 	wait    ack.Pending
 	s       *Session
@@ -349,7 +351,7 @@ func publishAckOf(a *ack.Pending) *publishAck {
 	return p
 }
 
-// FinishAllAcks calls finish for all acceptances in their order. A batch has many consecutive
+// FinishAllAcks calls Finish for each element of list, in order. A batch has many consecutive
 // messages of one publisher, whose session is locked once for all of them. FinishAllAcks changes
 // list.
 func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
@@ -384,7 +386,7 @@ func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
 
 // ackQueue has the acknowledgements of one connection in the order of its packets.
 type ackQueue struct {
-	slots []AckSlot // slots[:gone] have left
+	slots []AckSlot // slots[:gone] have been sent
 	gone  int
 	held  int // see hold
 }
@@ -407,13 +409,13 @@ func (q *ackQueue) through(p *AckResult) int {
 	return 0
 }
 
-// hold makes isHeld return true until the first n acknowledgements have left.
+// hold makes isHeld return true until the first n acknowledgements have been sent.
 func (q *ackQueue) hold(n int) { q.held = max(q.held, n) }
 
 func (q *ackQueue) isHeld() bool { return q.held > 0 }
 
 // remove removes the first n acknowledgements. The others move to the front only if they are fewer
-// than those that have left, so that the cost does not depend on how many wait.
+// than those that were sent, so that the cost does not depend on how many wait.
 func (q *ackQueue) remove(n int) {
 	q.gone += n
 	q.held = max(0, q.held-n)
@@ -428,7 +430,7 @@ func (q *ackQueue) remove(n int) {
 	}
 }
 
-// A client that has not heard that a message was refused sends it again on its next connection. If
+// A client that was not told that a message was refused sends it again on its next connection. If
 // the broker accepted a later message before that, subscribers would get it first. So a connection
 // accepts no messages from the moment at which one is refused until the client has the answer.
 // Answers are sent in the order of the messages, so this can take a while.
@@ -437,8 +439,8 @@ func (q *ackQueue) remove(n int) {
 // messages again when the answers to refused ones are sent.
 const untilAcked = 1 << 8
 
-// refused is called when a message is refused, or will be when it is settled. The caller holds
-// s.mu.
+// refused is called when a message is refused, or will be when its acknowledgement is complete. It
+// fences the connection, so that no later message overtakes the refused one. The caller holds s.mu.
 func (c *Conn) refused(slot *AckSlot, code packets.ReasonCode) {
 	if !code.IsError() {
 		return
@@ -467,8 +469,8 @@ func (c *Conn) fenceUntilAllAcked() {
 	c.fenced.CompareAndSwap(0, untilAcked)
 }
 
-// isOpen reports whether the connection accepts messages now or later. If not, it ends with the
-// first result.
+// isOpen reports whether the connection accepts messages now or later. If not, the connEnd says how
+// it ends.
 func (c *Conn) isOpen() (connEnd, bool) {
 	code := c.fenced.Load()
 	if code == 0 || code == untilAcked {

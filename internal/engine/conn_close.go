@@ -39,7 +39,7 @@ func (c *Conn) kick(k closeReason) {
 		c.interruptRead()
 		return
 	}
-	// It may be code of the embedder, which may block. It returns when the connection is closed.
+	// It may be user code, which may block. It returns when the connection is closed.
 	go c.interruptRead()
 }
 
@@ -74,8 +74,8 @@ func (c *Conn) context() context.Context {
 	return ctx
 }
 
-// lazyContext creates the context of a connection when it is first needed, since idle connections need
-// none.
+// lazyContext creates the context of a connection when it is first needed, since idle connections
+// need none.
 type lazyContext struct {
 	mu     sync.Mutex
 	ctx    context.Context
@@ -115,8 +115,8 @@ const (
 	drainInputBytes = 8 << 20
 	// DrainInputTimeout is how long that may take.
 	DrainInputTimeout = time.Second
-	// drainInputQuiet is how long a read of the remaining bytes may take on a connection that is not
-	// a socket.
+	// drainInputQuiet is how long a read of the remaining bytes may take on a connection that is
+	// not a socket.
 	drainInputQuiet = 20 * time.Millisecond
 )
 
@@ -142,8 +142,8 @@ func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
 	return false
 }
 
-// readRemaining reads bytes that have already arrived on a connection that is being closed. It returns
-// false if there are no more.
+// readRemaining reads bytes that have already arrived on a connection that is being closed. It
+// returns false if there are no more.
 func (c *Conn) readRemaining(k *closeReason) (connEnd, bool) {
 	if k.drainInput && c.drainedBytes < drainInputBytes {
 		n, err := c.rd.FillArrived(drainInputQuiet)

@@ -67,7 +67,7 @@ func (c *Conn) handlePing(sc *Batch) (connEnd, bool) {
 	if c.s.conn != c { // the client has connected again
 		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
 	}
-	c.s.pumpNow(sc.nano) // the client may take PINGRESP for the end of what had arrived
+	c.s.pumpNow(sc.nano) // PINGRESP follows the messages that have already arrived
 	c.mu.Lock()
 	c.out.Append(pingResp[:])
 	c.mu.Unlock()
@@ -162,7 +162,7 @@ func (c *Conn) handlePubRel(sc *Batch, id uint16) {
 	}
 	// After PUBCOMP, the client may use the identifier for another message. So the journal must
 	// have released it before, also if it was released by an earlier PUBREL. DurabilityMemory makes
-	// no difference: otherwise a message from after a crash could be taken for an earlier one.
+	// no difference: otherwise a message from after a crash could be mistaken for an earlier one.
 	slot.Pending = new(AckResult)
 	c.queueAck(slot)
 	a := ack.NewPending(nil)
@@ -172,8 +172,8 @@ func (c *Conn) handlePubRel(sc *Batch, id uint16) {
 		s.mu.Lock()
 		valid := s.isValid()
 		s.mu.Unlock()
-		// In a cluster, the next home does not know that the identifier is free if the session has
-		// left this node. Otherwise the journal tries again.
+		// In a cluster, the next owner node does not know that the identifier is free if the
+		// session has left this node. Otherwise the journal tries again.
 		if valid && (!code.IsError() || c.b.cluster != nil) {
 			s.resolve(slot, packets.Success)
 		}

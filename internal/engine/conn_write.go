@@ -11,13 +11,13 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Writing. A goroutine that appends to a connection's outbox must flush it, after all packets of
-// its batch. flush writes as much as the socket accepts without blocking. For the rest, it starts
-// a goroutine that waits for the client and ends when the outbox is empty. So only slow clients
-// have such a goroutine.
+// A goroutine that appends to a connection's outbox must flush it, after all packets of its batch.
+// Flush writes as much as the socket accepts without blocking. For the rest, it starts a goroutine
+// that waits for the client and ends when the outbox is empty. So only slow clients have such a
+// goroutine.
 
 // appendPacket appends a packet that is not performance-critical, adapted to the client's limits
-// (see fit.go).
+// (see encodeResponse).
 func (c *Conn) appendPacket(p packets.Packet) {
 	b, err := c.encodeResponse(p)
 	if err != nil {
@@ -103,8 +103,8 @@ func (s *Session) pumpNow(now int64) {
 	}
 }
 
-// pumpSoon has flush call pump, once for all messages and acknowledgements that have arrived
-// together. The caller holds s.mu.
+// pumpSoon makes the next Flush call pump, once for all messages and acknowledgements that have
+// arrived together. The caller holds s.mu.
 func (s *Session) pumpSoon(sc *Batch) {
 	c := s.conn
 	if c == nil || c.unpumped.Load() {
@@ -129,10 +129,10 @@ type recentWrite struct {
 // combined into one write.
 const coalesceWindow = int64(250 * time.Microsecond)
 
-// flushFor flushes the connection after the packets of sc. If several publishers write to it at
+// flushFor flushes the connection after the packets of batch. If several publishers write to it at
 // nearly the same time, a separate goroutine flushes it, after the goroutines that are ready to
-// run. So one write has the messages of all of them. Until then the connection is marked dirty,
-// and nobody else flushes it.
+// run. So one write has the messages of all of them. Until then the connection is marked dirty, and
+// nobody else flushes it.
 func (c *Conn) flushFor(sc *Batch) {
 	from := sc.publisher()
 	if from == 0 || sc.conn == c || !c.isWrittenByMany(recentWrite{from, sc.nano}) {
@@ -297,7 +297,7 @@ type ackFlusher struct {
 	conns *syncx.Batcher[*Conn] // each at most once, since it is marked dirty
 }
 
-// add has c flushed soon, which the caller has just marked dirty. The caller holds no lock.
+// add schedules a flush of c, which the caller has just marked dirty. The caller holds no lock.
 func (l *ackFlusher) add(c *Conn) { l.conns.Add(c) }
 
 // run flushes connections until ctx ends. Remaining acknowledgements are written when their

@@ -207,7 +207,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	}
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	if !c.isAuthorized(c.b.Nano()) { // rights may have changed since the authentication
+	if !c.isAuthorized(c.b.Nano()) { // permissions may have changed since the authentication
 		c.checkLater()
 	}
 	return nil

@@ -49,7 +49,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 		if old != nil && !old.createdBy().Admits(c.creator) {
-			// The session was only in the shared store, so the cluster did not know its owner.
+			// The session was only in the shared store, so the cluster did not know its creator.
 			return ErrOtherPrincipal
 		}
 	}
@@ -97,7 +97,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 
 	s.mu.Lock()
 	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, epoch) {
-		// Another node has claimed the ClientID, or the cluster has removed this node. If that
+		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
 		s.mu.Unlock()
 		return ErrSuperseded
@@ -153,9 +153,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 	return nil
 }
 
-// cancelDelayedWill makes the will of the client's last connection void if it is still delayed, and waits
-// for wills that are due. After this, the CONNECT is refused only if the client connects again at
-// the same time.
+// cancelDelayedWill cancels the will of the client's last connection if it is still delayed, and
+// waits for wills that are due. After this, the CONNECT is refused only if the client connects
+// again at the same time.
 func (b *Broker) cancelDelayedWill(ctx context.Context, s *Session, epoch uint64) error {
 	if b.cluster == nil {
 		b.wills.publishPending(s.clientID)
@@ -172,9 +172,9 @@ func (b *Broker) cancelDelayedWill(ctx context.Context, s *Session, epoch uint64
 	return nil
 }
 
-// takeSession returns the client's session, after it has ended the connection that uses it. If
-// old is nil or has ended, it creates a new session for the creator m. The caller has the claim
-// on the ClientID.
+// takeSession returns the client's session, after it has ended the connection that uses it. If old
+// is nil or has ended, it creates a new session for the creator m. The caller holds the ClientID;
+// see Sessions.Claim.
 func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old *Session,
 	cleanStart bool,
 ) (s *Session, present bool, err error) {
@@ -203,10 +203,11 @@ func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old 
 	return s, false, nil
 }
 
-// CloseOldConn ends the session's connection, if there is one, after its reader has handled the packets
-// that have arrived (see hearout.go). It also ends the session if discard is set or the session
-// was to end with the connection, and reports whether the session has ended. When evict returns,
-// the old connection no longer uses the session. Its error is that of AwaitCleared.
+// CloseOldConn ends the session's connection, if there is one, after its reader has handled the
+// packets that have arrived (see Conn.drainInput). It also ends the session if discard is set or
+// the session was to end with the connection, and reports whether the session has ended. When
+// CloseOldConn returns, the old connection no longer uses the session. Its error is that of
+// AwaitCleared.
 func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool) (over bool, err error) {
 	s.mu.Lock()
 	c := s.conn
@@ -217,8 +218,8 @@ func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool) (ov
 	return true, s.AwaitCleared(ctx) // otherwise a message could match it, and count as delivered
 }
 
-// closeConn is evict for the connection c, which may be nil, except that it does not wait for the
-// end of the session. If the session has another connection by now, that one stays.
+// closeConn is CloseOldConn for the connection c, which may be nil, except that it does not wait
+// for the end of the session. If the session has another connection by now, that one stays.
 func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard bool) (over bool) {
 	if c != nil {
 		c.drainInput(ctx)
@@ -265,8 +266,8 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 // are. A re-authentication as another principal ends the connection. The principal's name is
 // stored with the session. In a cluster, it is replicated when a node claims a client.
 
-// setPrincipal sets the authenticated principal of the connection, which is also the owner of
-// a new session. The caller holds no lock, because tenantOf is code of the embedder.
+// setPrincipal sets the authenticated principal of the connection, which is also the creator of a
+// new session. The caller holds no lock, because Config.TenantOf is user code.
 func (c *Conn) setPrincipal(p *Principal) {
 	c.principal, c.creator = p, fsm.Creator{Queue: queueLimitsOf(p)}
 	if c.b.cfg.TenantOf != nil {
@@ -290,9 +291,8 @@ func queueLimitsOf(p *Principal) (q fsm.QueueLimits) {
 	return q
 }
 
-// setCreator sets the owner of a session that was restored, adopted or moved here. The queue has
-// the limits of that principal until the client connects. The caller is the only one that knows
-// the session.
+// setCreator sets the creator of a session that was restored or moved here. The queue has the
+// limits of that principal until the client connects. No other goroutine knows the session yet.
 func (s *Session) setCreator(c fsm.Creator) {
 	s.creator = c
 	if c.Queue == (fsm.QueueLimits{}) {

@@ -78,14 +78,15 @@ func (b *Broker) deliver(sc *Batch, sub *Subscription, qos packets.QoS, rap bool
 	}
 	qos = b.cfg.Compatibility.outgoing(qos, r.QoS()) // [MQTT-3.8.4-8]
 	if r.precedes(sub.s) && share == "" {
-		// this applies to QoS 0 as well, since the client may have got it from the lost node
+		// this applies to QoS 0 as well, since the client may have got it from the failed node
 		return false
 	}
 	if r.seen && share == "" && (qos == 0 || sub.local != nil) {
 		return false
 	}
 	if qos == 0 && r.origin != nil && r.origin.Will != 0 && r.origin.Again != 0 {
-		// The client may have had the will; see BeginWill. Then its group has had the will, too.
+		// The client may have had the will; see Node.BeginWill. Then its group has had the will,
+		// too.
 		return share != "" && sub.connected()
 	}
 	if r.hasExpired() && (qos == 0 || sub.local != nil) { // the queue of a session checks it, too
@@ -194,8 +195,8 @@ func (s *Session) deliverQoS0(sc *Batch, sub *Subscription, retain bool, ids []u
 	return true
 }
 
-// deferQoS0 is deliverQoS0 for a message that must wait for a check of rights or an interceptor;
-// see clearance.go. The caller holds s.mu.
+// deferQoS0 is deliverQoS0 for a message that must wait for an authorization check or an
+// interceptor; see deliver_check.go. The caller holds s.mu.
 func (s *Session) deferQoS0(sc *Batch, e core.Entry) bool {
 	if !s.conn.deferQoS0(e, sc.nano) {
 		return s.tooSlow(sc, e.Share)
@@ -217,8 +218,8 @@ func (s *Session) tooSlow(sc *Batch, share string) bool {
 }
 
 // deliverQueued puts the message into the session's queue, and sends it if there is room. It
-// returns true if the session has the message, or if the publisher gets an error. The order of
-// the three steps matters: admit must come first, because isDuplicate records the message as received.
+// returns true if the session has the message, or if the publisher gets an error. The order of the
+// three steps matters: admit must come first, because isDuplicate records the message as received.
 func (s *Session) deliverQueued(sc *Batch, sub *Subscription, e core.Entry,
 	filter string,
 ) (taken bool) {
@@ -283,7 +284,7 @@ func (s *Session) admit(sc *Batch, e *core.Entry) (admitted, refused bool) {
 func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
 	r := &sc.routed
 	if r.groupsOnly && (s.queue.Has(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
-		// this is a second copy: a node was lost before it could report the result
+		// this is a second copy: a node failed before it could report the result
 		return true
 	}
 	if r.mayRepeat && s.queue.Has(e.Msg.ID, e.Share) {
@@ -295,7 +296,7 @@ func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
 		return true
 	}
 	if r.failoverIndex != 0 || r.possiblyDelivered {
-		// The lost node may have sent the message to the client without telling any other node.
+		// The failed node may have sent the message to the client without telling any other node.
 		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
 		e.PossiblyDelivered = e.QoS == 1
 	}
@@ -313,7 +314,7 @@ func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
 		} else {
 			s.collect(e, filter, r.origin)
 		}
-		r.store = true // during an adoption, the journal waits for its end
+		r.store = true // during a failover, the journal waits until it is complete
 		return true
 	}
 	s.queue.Expire(e.Msg, sc.nano)

@@ -7,25 +7,26 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
-// Before a message is sent to a client, two things are necessary: the client's rights were
-// checked since they last changed (rights.go), and no DeliverInterceptor refuses the message.
-// Both call code of the embedder, which may block. So they are called only when the message is
-// about to be sent, on goroutines of the receiving connection and without locks. A hook that
-// blocks delays the messages of this client only. The publisher's goroutine does nothing but put
-// the message into the session.
+// Before a message is sent to a client, two things are necessary: the client's authorization was
+// checked since it was last invalidated (auth_check.go), and no DeliverInterceptor refuses the
+// message. Both call user code, which may block. So they are called only when the message is about
+// to be sent, on goroutines of the receiving connection and without locks. A hook that blocks
+// delays the messages of this client only. The publisher's goroutine does nothing but put the
+// message into the session.
 //
 // Messages of QoS 1 and 2 wait in the session's queue; see core.Conn.Intercept. Messages of QoS 0,
 // which have no queue, wait here.
 
-// deliveryCheck is what a connection knows about the right to send messages. It is guarded by the
-// session's lock.
+// deliveryCheck is the state of these two checks for one connection. It is guarded by the session's
+// lock.
 type deliveryCheck struct {
 	// epoch is the value of authzEpoch at the last check of the subscriptions, and who is the
 	// identity that was checked. The check is valid until the time until, in Unix nanoseconds.
 	epoch uint32
 	who   *identity
 	until int64
-	// checking and asking are set while a goroutine checks rights or calls interceptors.
+	// checking and intercepting are set while a goroutine checks the authorization or calls
+	// interceptors.
 	checking, intercepting bool
 	// deferred are waiting messages of QoS 0, numbered by Entry.Seq. bytes is their cost.
 	deferred []core.Entry
@@ -82,8 +83,8 @@ func (cl *deliveryCheck) dropDeferred(drop func(e *core.Entry) bool) {
 	cl.deferred = stay
 }
 
-// interceptLater starts a goroutine that calls the interceptors for the waiting messages. The caller
-// holds s.mu.
+// interceptLater starts a goroutine that calls the interceptors for the waiting messages. The
+// caller holds s.mu.
 func (s *Session) interceptLater(c *Conn) {
 	if !c.check.intercepting && (s.queue.NeedsIntercept() || len(c.check.deferred) > 0) {
 		c.check.intercepting = true
@@ -91,8 +92,8 @@ func (s *Session) interceptLater(c *Conn) {
 	}
 }
 
-// runInterceptors calls the DeliverInterceptors for the waiting messages and sends those that they allow. It
-// returns when there are no more messages that can be sent now.
+// runInterceptors calls the DeliverInterceptors for the waiting messages and sends those that they
+// allow. It returns when there are no more messages that can be sent now.
 func (c *Conn) runInterceptors() {
 	var list []core.Entry
 	var allowed []bool
@@ -114,8 +115,8 @@ func (c *Conn) runInterceptors() {
 	}
 }
 
-// nextToIntercept returns the next messages for the interceptors. If there are none, the caller must
-// return.
+// nextToIntercept returns the next messages for the interceptors. If there are none, the caller
+// must return.
 func (c *Conn) nextToIntercept(list []core.Entry) []core.Entry {
 	s := c.s
 	s.mu.Lock()
@@ -149,7 +150,7 @@ func (c *Conn) sendIntercepted(list []core.Entry, allowed []bool) {
 			s.queue.Intercepted(e.Seq, allowed[i])
 		case !allowed[i]:
 			c.takeDeferred(e.Seq)
-		case !current: // it is checked again when the rights are known
+		case !current: // it is checked again after the authorization check
 		case c.takeDeferred(e.Seq):
 			s.sendQoS0(c, e, now)
 		}

@@ -46,8 +46,8 @@ func (c *Conn) handlePubRec(sc *Batch, id uint16, code packets.ReasonCode) {
 	a.Finish(packets.Success)
 }
 
-// resendPubRels sends the PUBRELs again for which there was no PUBCOMP [MQTT-4.4.0-1]. If kept is
-// set, it first waits for the journal, since the PUBRECs may have arrived just before the last
+// resendPubRels sends the PUBRELs again for which there was no PUBCOMP [MQTT-4.4.0-1]. If durable
+// is set, it first waits for the journal, since the PUBRECs may have arrived just before the last
 // connection ended.
 func (c *Conn) resendPubRels(ids []uint16, kept bool) {
 	if len(ids) == 0 {
@@ -69,8 +69,8 @@ func (c *Conn) resendPubRels(ids []uint16, kept bool) {
 	}
 }
 
-// awaitResumed sends the PUBRELs of resendPubRels when the journal has stored the PUBRECs. While the
-// store fails, it tries again and again, and the client is otherwise served normally.
+// awaitResumed sends the PUBRELs of resendPubRels when the journal has stored the PUBRECs. While
+// the store fails, it tries again and again, and the client is otherwise served normally.
 func (c *Conn) awaitResumed(rel *PendingPubRel) {
 	a := ack.NewPending(func(code packets.ReasonCode) {
 		if !code.IsError() {

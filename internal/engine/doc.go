@@ -18,7 +18,8 @@
 // # What it may touch
 //
 // The engine calls the program only through Hooks and Access, and never with a lock held. It asks
-// package membership where this node stands, and reaches other nodes through the interface Node.
+// package membership whether this node may serve clients, and reaches other nodes through the
+// interface Node.
 //
 // A persistent session is stored in exactly one place, behind the interface Store: the replicated
 // log, a store that all nodes share or, without a cluster, the broker's own Storage.

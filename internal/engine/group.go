@@ -21,7 +21,7 @@ type Group struct {
 	mu             sync.Mutex
 	members        []*Subscription // all, in no order
 	online         []*Subscription // connected members; the first one stays first while it is connected
-	offlineQueuing int             // number of disconnected members with QoS 1 or 2, which keep messages
+	offlineQueuing int             // number of disconnected members with QoS 1 or 2, which queue messages
 	turn           uint64
 }
 
@@ -97,7 +97,7 @@ func (g *Group) add(sub *Subscription) {
 
 // replace replaces the subscription old by sub. The caller holds g.mu.
 func (g *Group) replace(old, sub *Subscription) {
-	g.setOnline(old, true) // so that keep does not count old, whose QoS may differ
+	g.setOnline(old, true) // so that offlineQueuing does not count old, whose QoS may differ
 	sub.place, old.place = old.place, groupPosition{}
 	g.members[sub.place.member-1], g.online[sub.place.online-1] = sub, sub
 	g.refresh(sub)
@@ -189,9 +189,9 @@ func (g *Group) hasOnlineBesides(list []*Subscription) bool {
 	return others > 0
 }
 
-// DeliverShared delivers the message to exactly one member [MQTT-4.8.2-4], and reports whether
-// one has taken it. If not, sc.leaving says that there is a member whose session is moving to
-// another node.
+// DeliverShared delivers the message to exactly one member [MQTT-4.8.2-4], and reports whether one
+// has taken it. If not, Batch.MemberMoving reports whether there is a member whose session is
+// moving to another node.
 func (b *Broker) DeliverShared(sc *Batch, g *Group) bool {
 	sc.memberMoving, sc.dropReason = false, ""
 	c := Chooser{b.StrategyOf(g.name), sc.routed.publisher}
@@ -207,7 +207,8 @@ func (b *Broker) DeliverShared(sc *Batch, g *Group) bool {
 		if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, g.name) {
 			continue
 		}
-		// If all connected members have refused the message, it would be back at once.
+		// If all connected members have refused the message, a redelivery would bring it straight
+		// back.
 		if b.cluster != nil || g.hasOnlineBesides(append(others[:i+1], first)) {
 			b.redeliverIfOffline(sc, m, g.name)
 		}
@@ -235,12 +236,12 @@ func (b *Broker) deliverMember(sc *Batch, m *Subscription, group string) bool {
 	return true
 }
 
-// redeliverIfOffline hands on the message that a member has just taken, if the member has disconnected
-// since it was chosen, unless another member had no room for the message.
+// redeliverIfOffline redelivers the message that a member has just taken, if the member has
+// disconnected since it was chosen, unless another member had no room for the message.
 //
-// A message that another member has had already may be back at once: the node to which it goes may
-// have lost its last connected member, and passes it on to this one again. So it waits a moment,
-// until this node knows of that.
+// A message that was redelivered before could come straight back: the node to which it goes may no
+// longer have a connected member, and relays it to this one again. So the redelivery waits for
+// RelayInterval, to let this node learn of that.
 func (b *Broker) redeliverIfOffline(sc *Batch, m *Subscription, group string) {
 	if sc.dropReason != "" || m.connected() || sc.routed.QoS() == 0 || !b.othersOnline(group) {
 		return
@@ -256,8 +257,8 @@ func (b *Broker) redeliverIfOffline(sc *Batch, m *Subscription, group string) {
 	})
 }
 
-// DropForGroup counts and reports that a message for a shared group was dropped, because no
-// member is connected or keeps messages of this QoS, or because their queues are full.
+// DropForGroup counts and reports that a message for a shared group was dropped, because no member
+// is connected or queues messages of this QoS, or because their queues are full.
 func (b *Broker) DropForGroup(sc *Batch) {
 	reason := metrics.DropOffline
 	if sc.dropReason != "" {
@@ -269,8 +270,8 @@ func (b *Broker) DropForGroup(sc *Batch) {
 	})
 }
 
-// groupWaker has the shared groups that have a connected member again. What waits for disconnected
-// members can then be handed on (guarantee 7).
+// groupWaker has the shared groups that have a connected member again. Messages that wait for
+// disconnected members can then be redelivered (guarantee 7).
 type groupWaker struct {
 	mu     sync.Mutex
 	groups map[string]struct{}
@@ -301,7 +302,7 @@ func (w *groupWaker) take() map[string]struct{} {
 	return groups
 }
 
-// wakeGroups hands on what waits for disconnected members, until the broker stops.
+// wakeGroups redelivers the messages that wait for disconnected members, until the broker stops.
 func (b *Broker) wakeGroups() {
 	for {
 		select {
@@ -317,7 +318,8 @@ func (b *Broker) wakeGroups() {
 	}
 }
 
-// offlineSessions returns the sessions of the disconnected members on this node. A nil group has none.
+// offlineSessions returns the sessions of the disconnected members on this node. A nil group has
+// none.
 func (g *Group) offlineSessions() (list []*Session) {
 	if g == nil {
 		return nil
@@ -337,9 +339,9 @@ func (n *Cluster) GroupOnline(name string) bool {
 	return n.PickNode(name, 0) != nil
 }
 
-// PickNode chooses another node that has a member of a shared group which can get a message of
-// this QoS, or returns nil. The choice is random, weighted by the number of connected members,
-// or, if there are none, by the number of disconnected members that keep messages.
+// PickNode chooses another node that has a member of a shared group which can get a message of this
+// QoS, or returns nil. The choice is random, weighted by the number of connected members, or, if
+// there are none, by the number of disconnected members that queue messages.
 func (n *Cluster) PickNode(group string, qos packets.QoS) *fsm.Route {
 	return n.State().Pick(group, qos, rand.IntN, n.Name())
 }

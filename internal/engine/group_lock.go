@@ -10,31 +10,33 @@ import (
 )
 
 // Only one member of a shared group gets a QoS 2 message (guarantee 7, [MQTT-4.8.2-5]). A message
-// is given to a member before it is withdrawn from another one, so a fault can leave copies. An
-// entry that was handed on, inherited or moved may have such copies. It is sent only when the
-// replicated log has awarded the message to it (package fsm), and the other copies are withdrawn.
+// is given to a member before it is removed from another one, so a fault can leave copies. Only an
+// entry that was redelivered, restored in a failover or moved may have such copies. It is sent only
+// after the replicated log has granted it the delivery lock of the message (package fsm), and the
+// other copies are removed.
 //
-// A session that hands on a message forfeits its award first, and waits until all nodes know that.
-// So a node may withdraw a copy whenever it knows of an award for another entry: that entry sends
+// A session that redelivers a message releases its lock first, and waits until all nodes know that.
+// So a node may remove a copy whenever it knows that another entry holds the lock: that entry sends
 // the message, or its own copy arrives later.
 //
-// If the nodes share a store, the keeper writes the awards there, for a new cluster:
+// If the nodes share a store, the mirror writer copies the locks there, for a new cluster:
 //
 //	Space "awards"  key fsm.DeliveryLock.Message → the fsm.DeliveryLock
 
-// acquireLocks asks for the awards of the next messages, if the session waits for them. The caller holds
-// s.mu.
+// acquireLocks proposes delivery locks for the next QoS 2 group messages, if the session waits for
+// them. The caller holds s.mu.
 func (s *Session) acquireLocks() {
 	entries := s.queue.NextToLock()
 	if len(entries) == 0 {
 		return
 	}
 	n, agreed := s.b.cluster, make(chan error, 1)
-	// The Owner is read first: if the cluster removes this node after the check, the bid is void.
+	// The Placement is read first: if the cluster evicts this node after the check, the proposal
+	// has no effect.
 	if o := n.State().Placement(s.clientID); o == nil || s.IsOutdated() {
 		agreed <- membership.ErrEvicted
 	} else {
-		// The lock is held, so that a forfeit of these awards is proposed after the bid.
+		// s.mu is held, so that a release of these locks is proposed after their acquisition.
 		n.Replicator().ProposeAsync(fsm.AcquireLocksCommand(s.clientID, o, s.locksFor(entries)),
 			func(_ any, err error) { agreed <- err })
 	}
@@ -47,8 +49,8 @@ func (s *Session) acquireLocks() {
 	})
 }
 
-// finishAcquire ends a bid, and sends the messages that the session has won. After an error, or without a
-// verdict, the session bids again after a pause.
+// finishAcquire ends a bid, and sends the messages that the session has won. After an error, or
+// without a verdict, the session bids again after a pause.
 func (s *Session) finishAcquire(err error) {
 	n, verdict := s.b.cluster, s.lockState
 	if err != nil {
@@ -73,7 +75,7 @@ func (s *Session) finishAcquire(err error) {
 	}
 }
 
-// lockState returns to whom the message of an entry is awarded, as far as this node knows.
+// lockState returns who holds the delivery lock of an entry's message, as far as this node knows.
 func (s *Session) lockState(e *core.Entry) core.LockState {
 	own := fsm.LockFor(s.clientID, e)
 	switch holder, taken := s.b.cluster.State().LockHolder(own.Message); {
@@ -85,12 +87,12 @@ func (s *Session) lockState(e *core.Entry) core.LockState {
 	return core.LockHeldElsewhere
 }
 
-// holdsLock reports whether an entry that is not sent yet has the award of its message.
+// holdsLock reports whether an entry that is not sent yet holds the delivery lock of its message.
 func (s *Session) holdsLock(e *core.Entry) bool {
 	return e.Share != "" && e.QoS == 2 && e.State == core.Queued && s.lockState(e) == core.LockHeld
 }
 
-// IsLocked reports whether any entry has the award of a message.
+// IsLocked reports whether any entry holds the delivery lock of a message.
 func (n *Cluster) IsLocked(e *core.Entry) bool {
 	if e.Msg.QoS != 2 {
 		return false
@@ -106,8 +108,9 @@ func (s *Session) locksFor(entries []core.Entry) (list []fsm.DeliveryLock) {
 	return list
 }
 
-// mayBeLocked returns the lent entries that may have an award. This node may not know of it: a bid
-// may be on its way, or a shared store may still have an award that a lost node has forfeited.
+// mayBeLocked returns the reserved entries that may hold a delivery lock. This node may not know of
+// the lock: its proposal may be in flight, or a shared store may still have a lock that a failed
+// node has released.
 func (s *Session) mayBeLocked(lent []core.Entry) (list []core.Entry) {
 	for i := range lent {
 		if s.b.cluster != nil && lent[i].NeedsLock() {
@@ -117,15 +120,16 @@ func (s *Session) mayBeLocked(lent []core.Entry) (list []core.Entry) {
 	return list
 }
 
-// releaseLocks ends the awards of lent entries, and calls then on another goroutine when all nodes and a
-// shared store know that. Like whenReplicated, it does not call then if this node is removed or stops.
+// releaseLocks releases the delivery locks of reserved entries, and calls then on another goroutine
+// when all nodes and a shared store know that. Like whenReplicated, it does not call then if this
+// node is evicted or stops.
 func (s *Session) releaseLocks(entries []core.Entry, removed func() bool, then func()) {
 	n := s.b.cluster
 	n.redeliveries.Add()
 	n.Spawn(func() {
 		defer n.redeliveries.Done()
 		for !removed() && !s.IsOutdated() && n.Context().Err() == nil {
-			// A new cluster may have restored an award from the store once more.
+			// A new cluster may have restored a lock from the store once more.
 			if s.releaseLocksOnce(entries) == nil &&
 				!slices.ContainsFunc(entries, func(e core.Entry) bool { return s.holdsLock(&e) }) {
 				then()
@@ -139,7 +143,7 @@ func (s *Session) releaseLocks(entries []core.Entry, removed func() bool, then f
 func (s *Session) releaseLocksOnce(entries []core.Entry) error {
 	n, result := s.b.cluster, make(chan error, 1)
 	n.WithinTerm(func() {
-		if s.IsOutdated() { // the heir may have sent the messages
+		if s.IsOutdated() { // the successor may have sent the messages
 			result <- membership.ErrEvicted
 			return
 		}
@@ -156,7 +160,7 @@ func (s *Session) releaseLocksOnce(entries []core.Entry) error {
 	return n.awaitLocksStored()
 }
 
-// awaitLocksStored returns when a shared store has the awards as this node knows them.
+// awaitLocksStored returns when a shared store has the delivery locks as this node knows them.
 func (n *Cluster) awaitLocksStored() error {
 	if n.sharedWriter == nil {
 		return nil
@@ -173,17 +177,17 @@ func (s *Session) dropLockedElsewhere() {
 		return
 	}
 	for _, e := range s.queue.Reserve(func(e *core.Entry) bool {
-		// A bid that is on its way may still win, after a forfeit.
+		// A proposal in flight may still get the lock, if the holder releases it.
 		return e.NeedsLock() && !s.queue.IsLocking(e) && s.lockState(e) == core.LockHeldElsewhere
 	}) {
 		s.queue.CommitReserved(e.Seq)
 	}
 }
 
-// After the loss of a node, two members of a shared group may have the same message. A node
+// After the failure of a node, two members of a shared group may have the same message. A node
 // remembers for RerouteTimeout which of these messages its clients have acknowledged. If the other
 // member leaves, this node does not take its copy, since the same client might get it again. For
-// QoS 2, all nodes know who gets the message; see award.go.
+// QoS 2, all nodes know who gets the message; see group_lock.go.
 
 // GroupMessage identifies a message for a shared group.
 type GroupMessage struct {
@@ -193,7 +197,7 @@ type GroupMessage struct {
 
 // recordAcked remembers that a client has acknowledged a message of its shared group which another
 // member may have as well. That includes a message that has come with the session, since its last
-// home may be lost before it has accepted the message. The caller holds s.mu.
+// owner node may fail before it has accepted the message. The caller holds s.mu.
 func (s *Session) recordAcked(e *core.Entry, why core.Why) {
 	if (e.PossiblyDelivered || e.Redelivered || e.Seq <= s.lastTransferred) && e.Share != "" &&
 		(why == core.Acknowledged || why == core.Refused) {
@@ -202,17 +206,18 @@ func (s *Session) recordAcked(e *core.Entry, why core.Why) {
 }
 
 // isSurplus reports whether a copy of a group's message is not needed: a member on this node has
-// acknowledged the message, or it is awarded. e must not be the entry that has the award.
+// acknowledged the message, or an entry holds its delivery lock. e must not be that entry.
 func (n *Cluster) isSurplus(e *core.Entry) bool {
 	return n.acked.Has(GroupMessage{e.Msg.ID, e.Share}) || n.IsLocked(e)
 }
 
-// dropGroupDuplicates removes duplicates from an adopted session: a group's message can be in it
-// twice, if the session lent the message to another member and then got it back, or got it anew,
-// and the node was lost before the first entry was removed. The first entry is the one to remove:
-// at QoS 2 it was never sent, even if it counts as doubtful because the client was connected. A
-// message that a member on this node has acknowledged is removed as well. All other messages of
-// groups are marked as Handed, so that those of QoS 2 need an award. The caller holds s.mu.
+// dropGroupDuplicates removes duplicates from an restored session: a group's message can be in it
+// twice, if the session redelivered the message to another member and then got it back, or got it
+// anew, and the node failed before the first entry was removed. The first entry is the one to
+// remove: at QoS 2 it was never sent, even if it counts as possibly delivered because the client
+// was connected. A message that a member on this node has acknowledged is removed as well. All
+// other messages of groups are marked as Redelivered, so that those of QoS 2 need a delivery lock.
+// The caller holds s.mu.
 func (s *Session) dropGroupDuplicates() {
 	last := make(map[GroupMessage]uint64)
 	s.queue.Entries(func(e *core.Entry) {

@@ -15,14 +15,13 @@ import (
 
 // A message that was given to a member of a shared group belongs to the group until a member has
 // acknowledged it (guarantee 7). If the member disconnects, or its session ends, the message is
-// handed on: another member gets it first, and only when that one has accepted it does the first
+// redelivered: another member gets it first, and only when that one has accepted it does the first
 // session drop it. So a crash in between loses nothing, but both members may get a QoS 1 message.
-// For QoS 2, see award.go.
+// For QoS 2, see group_lock.go.
 
-// redeliverGroups hands on the messages of shared groups that a disconnected client has not
+// redeliverGroups redelivers the messages of shared groups that a disconnected client has not
 // acknowledged, to members that are online. A message that nobody else can take stays in the
-// session. A message of which the other nodes do not know yet that the group has had it, waits
-// until they do.
+// session. A message waits until the other nodes know that the group has had it.
 func (s *Session) redeliverGroups() {
 	if !s.redeliverReplicated() {
 		return
@@ -46,7 +45,7 @@ func (b *Broker) RedeliverGroupMessages(clientID string) {
 // FailedNodes returns the names of the nodes that the cluster has evicted. It needs a cluster.
 func (b *Broker) FailedNodes() []string { return b.cluster.State().FailedNodes() }
 
-// redeliverReplicated is redispatch without waiting. It reports whether messages have to wait.
+// redeliverReplicated is redeliverGroups without waiting. It reports whether messages have to wait.
 func (s *Session) redeliverReplicated() (waits bool) {
 	s.mu.Lock()
 	// The session may have left a group since it got messages from it.
@@ -69,8 +68,8 @@ func (s *Session) redeliverReplicated() (waits bool) {
 	return waits
 }
 
-// redeliver gives lent entries to other members of their groups. removed is the result of watchEviction
-// from before they were lent.
+// redeliver gives reserved entries to other members of their groups. evicted is the result of
+// watchEviction from before they were reserved.
 func (s *Session) redeliver(lent []core.Entry, removed func() bool) {
 	contested := s.mayBeLocked(lent)
 	if len(contested) == 0 {
@@ -90,16 +89,16 @@ func (s *Session) redeliver(lent []core.Entry, removed func() bool) {
 	s.redeliverUnlocked(now, removed)
 }
 
-// redeliverUnlocked is redeliver for entries that have no award.
+// redeliverUnlocked is redeliver for entries that hold no delivery lock.
 func (s *Session) redeliverUnlocked(lent []core.Entry, removed func() bool) {
 	s.b.redeliver(lent, func(e *core.Entry, given bool, code packets.ReasonCode) {
 		s.finishRedelivery(e, given, code, removed)
 	})
 }
 
-// finishRedelivery ends the handing on of one entry: the session drops the entry if another member has it,
-// and otherwise keeps it. If the session has ended meanwhile, the entry is handed on again after a
-// failure, and dropped if there is no other member.
+// finishRedelivery completes the redelivery of one entry: the session drops the entry if another
+// member has it, and otherwise keeps it. If the session has ended meanwhile, the entry is
+// redelivered again after a failure, and dropped if there is no other member.
 func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.ReasonCode,
 	removed func() bool,
 ) {
@@ -112,7 +111,7 @@ func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.Reaso
 		s.pump(s.b.Nano())
 	case s.phase == PhaseEnded && s.b.cluster != nil && s.b.cluster.IsLeaving():
 		s.mu.Unlock()
-		return // the heir hands the entry on, and must find it
+		return // the successor redelivers the entry, and must find it
 	case code.IsError() && s.phase == PhaseEnded && s.b.cluster != nil && !removed():
 		s.mu.Unlock()
 		s.b.cluster.Spawn(func() {
@@ -138,7 +137,7 @@ func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.Reaso
 }
 
 // redeliver routes each entry to its shared group again, and then calls done, perhaps later and on
-// another goroutine. given reports whether a member was chosen, and code is the result.
+// another goroutine. chosen reports whether a member was chosen, and code is the result.
 func (b *Broker) redeliver(list []core.Entry,
 	done func(e *core.Entry, given bool, code packets.ReasonCode),
 ) {
@@ -194,24 +193,24 @@ func (b *Broker) routeRedelivery(sc *Batch, group string,
 	a.Then(func(code packets.ReasonCode) { then(given, code) })
 }
 
-// prepareRedelivery makes sc.r the routing of an entry. For origin, see RedeliverOne.
+// prepareRedelivery makes an entry the routed message of the batch. For origin, see RedeliverOne.
 func (b *Broker) prepareRedelivery(sc *Batch, e *core.Entry, origin *core.Origin) {
 	r := &sc.routed
 	p := PublishOfShared(e.Msg)
 	r.beginAgain(&p, e.Msg, sc.nano)
 	if r.origin = origin; origin == nil {
 		// All nodes know that the group has had the message, or its exchange is over. Where the
-		// message waits or is passed on, nobody must record the exchange again.
+		// message waits or is relayed, nobody must record the exchange again.
 		r.msg = e.Msg.WithoutOrigin()
 	}
-	// The client may have reconnected to another node, and get the message again. A member with
-	// QoS 2 does not record whether one with QoS 1 was sent the message before. A lost node may
-	// have given the message to another member although this one was not connected.
+	// The client may have reconnected to another node, and get the message again. A member with QoS
+	// 2 does not record whether one with QoS 1 was sent the message before. A failed node may have
+	// given the message to another member although this one was not connected.
 	r.possiblyDelivered = e.PossiblyDelivered || e.Redelivered || e.State == core.Sent || e.QoS == 2
 }
 
-// IsRedeliverable reports whether another member of the group may get an entry. It may not get a QoS 2
-// message that was sent to this client, or may have been sent by a lost node.
+// IsRedeliverable reports whether another member of the group may get an entry. It may not get a
+// QoS 2 message that was sent to this client, or may have been sent by a failed node.
 func IsRedeliverable(e *core.Entry) bool {
 	switch e.State {
 	case core.Queued:
@@ -222,17 +221,17 @@ func IsRedeliverable(e *core.Entry) bool {
 	return false
 }
 
-// isKnownOnlyLocally reports whether the publisher may send a message again, and only this node knows
-// that the group has already had it. If the message were handed on and this node lost, the group
-// would get it twice.
+// isKnownOnlyLocally reports whether the publisher may send a message again, and only this node
+// knows that the group has already had it. If the message were redelivered and this node failed,
+// the group would get it twice.
 func (b *Broker) isKnownOnlyLocally(e *core.Entry) bool {
 	return b.cluster != nil && e.Fresh && e.Msg.Origin != nil &&
 		b.cluster.State().Delivered.HasLocally(e.Msg.Publisher, e.Msg.Origin,
 			dedup.GroupOf(e.Share))
 }
 
-// originToSend returns the origin with which an entry of a session is handed on. It is nil unless
-// the session has ended before all nodes knew of the message. They then hear of it from the next
+// originToSend returns the origin with which an entry of a session is redelivered. It is nil unless
+// the session has ended before all nodes knew of the message. They then learn of it from the next
 // member.
 func (b *Broker) originToSend(e *core.Entry) *core.Origin {
 	if b.isKnownOnlyLocally(e) {
@@ -241,9 +240,9 @@ func (b *Broker) originToSend(e *core.Entry) *core.Origin {
 	return nil
 }
 
-// whenReplicated calls fn when all nodes know what has happened on this node so far. It does not call
-// fn if the cluster removes this node before, even if the node has joined again: its heirs then
-// have its sessions. The caller may hold a lock that fn takes.
+// whenReplicated calls fn when all nodes know what has happened on this node so far. It does not
+// call fn if the cluster evicts this node before that, even if the node has joined again: its
+// successors then have its sessions. The caller may hold a lock that fn takes.
 func (b *Broker) whenReplicated(fn func()) { b.whenReplicatedUnless(b.watchEviction(), fn) }
 
 func (b *Broker) whenReplicatedUnless(removed func() bool, fn func()) {
@@ -266,8 +265,8 @@ func (b *Broker) whenReplicatedUnless(removed func() bool, fn func()) {
 	}, ack.DurabilityQuorum)
 }
 
-// watchEviction returns a function that reports whether the cluster has removed this node since, even
-// if the node has joined again. Its heirs then have the sessions that it had.
+// watchEviction returns a function that reports whether the cluster has evicted this node since,
+// even if the node has joined again. Its successors then have the sessions that it had.
 func (b *Broker) watchEviction() func() bool {
 	n := b.cluster
 	if n == nil {
@@ -277,8 +276,8 @@ func (b *Broker) watchEviction() func() bool {
 	return func() bool { return n.WasEvictedSince(step) }
 }
 
-// mayRedeliver reports whether this node may hand on messages of the session: it must be the session's
-// home. After the cluster has removed this node, the heir does it.
+// mayRedeliver reports whether this node may redeliver messages of the session: it must be the
+// session's owner node. After the cluster has evicted this node, the successor does it.
 func (s *Session) mayRedeliver() bool {
 	cl := s.b.cluster
 	return cl == nil || (cl.IsUp() && cl.State().IsOwner(cl.Name(), s.clientID))
@@ -292,17 +291,17 @@ func (b *Broker) othersOnline(name string) bool {
 	return b.cluster != nil && b.cluster.GroupOnline(name)
 }
 
-// A session that ends hands on its messages of shared groups; see handon.go. It stays in the store
-// until other members have them.
+// A session that ends redelivers its messages of shared groups; see the top of this file. It stays
+// in the store until other members have them.
 
 // RedeliverTimeout is how long the end of a session blocks its caller. The end then continues on
 // another goroutine.
 const RedeliverTimeout = 5 * time.Second
 
-// redeliverRemaining hands on left, the messages of shared groups that an ended session has left. It calls
-// then when other members have them, and those that the session had lent before. Until then, the
-// client gets no new session; see AwaitCleared. redeliverRemaining itself returns within RedeliverTimeout.
-// removed is the result of watchEviction from before the session ended.
+// redeliverRemaining redelivers left, the remaining group messages of an ended session. It calls
+// then when other members have them, and those that the session had reserved before. Until then,
+// the client gets no new session; see AwaitCleared. redeliverRemaining itself returns within
+// RedeliverTimeout. evicted is the result of watchEviction from before the session ended.
 func (s *Session) redeliverRemaining(left []core.Entry, removed func() bool, then func()) {
 	give := func() { s.redeliver(left, removed) }
 	if slices.ContainsFunc(left, func(e core.Entry) bool { return s.b.isKnownOnlyLocally(&e) }) {
@@ -325,7 +324,8 @@ func (s *Session) redeliverRemaining(left []core.Entry, removed func() bool, the
 	})
 }
 
-// awaitRedelivered waits up to RedeliverTimeout, and reports whether there is nothing more to wait for.
+// awaitRedelivered waits up to RedeliverTimeout, and reports whether there is nothing more to wait
+// for.
 func (s *Session) awaitRedelivered(life context.Context, removed func() bool) bool {
 	ctx, cancel := context.WithTimeout(life, RedeliverTimeout)
 	defer cancel()
@@ -356,9 +356,10 @@ func (s *Session) clientHasReturned() bool {
 	return s.b.cluster.IsSuperseded(s.clientID, epoch)
 }
 
-// retryRedelivery repeats the handing on of an entry of an ended session. While the queues of all other
-// members are full, the entry waits for room, but only until its client returns: that client may be
-// the one that would work for the group. The entry is then dropped as a new message would be.
+// retryRedelivery repeats the redelivery of an entry of an ended session. While the queues of all
+// other members are full, the entry waits for room, but only until its client returns: that client
+// may be the one that would work for the group. The entry is then dropped as a new message would
+// be.
 func (s *Session) retryRedelivery(e *core.Entry, removed func() bool) {
 	n := s.b.cluster
 	if !s.clientHasReturned() || n.isSurplus(e) {
@@ -376,9 +377,9 @@ func (s *Session) retryRedelivery(e *core.Entry, removed func() bool) {
 	})
 }
 
-// reserveRemaining lends the entries of a session that ends which other members of shared groups may get,
-// and reports the others as dropped. QoS 2 messages that may have been sent to the client must not
-// go to another member [MQTT-4.8.2-5]. The caller holds s.mu.
+// reserveRemaining reserves those entries of an ending session that other members of shared groups
+// may get, and reports the others as dropped. QoS 2 messages that may have been sent to the client
+// must not go to another member [MQTT-4.8.2-5]. The caller holds s.mu.
 func (s *Session) reserveRemaining() []core.Entry {
 	goesOn := func(e *core.Entry) bool { return e.Share != "" && IsRedeliverable(e) }
 	s.queue.Entries(func(e *core.Entry) {

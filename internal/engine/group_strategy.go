@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// SharedStrategy is the internal form of shoal.SharedStrategy, which has the
-// documentation.
+// SharedStrategy chooses the member of a shared group that gets a message. See
+// shoal.SharedStrategy.
 type SharedStrategy byte
 
 // The values of SharedStrategy, which are those of package shoal.

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// ClientInfo is the internal form of shoal.ClientInfo, which has the documentation.
+// ClientInfo describes a client to the hooks. See shoal.ClientInfo.
 type ClientInfo struct {
 	ClientID   string
 	Principal  *Principal
@@ -20,7 +20,7 @@ type ClientInfo struct {
 }
 
 // Guard calls a hook that does not run on the goroutine of a connection, or runs after the
-// connection has ended. If the hook panics, guard logs it and returns false.
+// connection has ended. If the hook panics, Guard logs it and returns false.
 func (b *Broker) Guard(fn func()) (ok bool) {
 	defer func() {
 		if p := recover(); p != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// QueuePolicy is the internal form of shoal.QueuePolicy, which has the documentation.
+// QueuePolicy says what happens to a message for a full queue. See shoal.QueuePolicy.
 type QueuePolicy uint8
 
 // The values of QueuePolicy, which are those of package shoal.
@@ -25,7 +25,7 @@ const (
 	QueueDropOldest
 )
 
-// Limits is the internal form of shoal.Limits, which has the documentation.
+// Limits bounds the resources of one client. See shoal.Limits.
 type Limits struct {
 	ReceiveMaximum       uint16
 	MaximumPacketSize    uint32
@@ -127,7 +127,7 @@ func (b *Broker) SetRateLimits(l admission.RateLimits) {
 // SetTotalLimits replaces the limits of all sessions together, and those of each tenant.
 func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) { b.totals.set(&all, &eachTenant) }
 
-// ClientLimits is the internal form of shoal.ClientLimits, which has the documentation.
+// ClientLimits replaces limits of the broker for one client. See shoal.ClientLimits.
 type ClientLimits struct {
 	Rate                 admission.RateLimit
 	ReceiveMaximum       uint16
@@ -267,8 +267,8 @@ func (b *Broker) awaitMemory(ctx context.Context, n int) bool {
 	return true
 }
 
-// checkMemoryForPacket returns false if there is no memory for the rest of a packet that has not arrived
-// completely. The connection must then end, because the packet cannot be refused.
+// checkMemoryForPacket returns false if there is no memory for the rest of a packet that has not
+// arrived completely. The connection must then end, because the packet cannot be refused.
 func (c *Conn) checkMemoryForPacket() (connEnd, bool) {
 	n := c.rd.Growth()
 	if n == 0 || c.b.memory.Fits(n) || c.b.awaitMemory(c.context(), n) || c.closing.Load() != nil {
@@ -290,7 +290,8 @@ func (b *Broker) mayPublish(ctx context.Context, m *Message, publisher string) e
 	return e
 }
 
-// checkSubscriptionLimits returns an error if a subscription exceeds the Limits, or if there is no free memory.
+// checkSubscriptionLimits returns an error if a subscription exceeds the Limits, or if there is no
+// free memory.
 func (c *Conn) checkSubscriptionLimits(p *packets.Subscription, user []packets.UserProperty) error {
 	switch {
 	case c.b.topicTooLong(p.TopicFilter):

@@ -45,8 +45,8 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 	c.rates, c.rate = r, r.Limiters(c.ownRate, c.listener)
 }
 
-// applyRateLimits applies the rate limits to a PUBLISH. It waits if the limits say so, or returns the
-// reason code with which to refuse the packet.
+// applyRateLimits applies the rate limits to a PUBLISH. It waits if the limits say so, or returns
+// the reason code with which to refuse the packet.
 func (c *Conn) applyRateLimits(sc *Batch, p *packets.Publish) packets.ReasonCode {
 	var wait time.Duration
 	for _, l := range c.rate {

@@ -11,7 +11,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// TotalLimits is the internal form of shoal.TotalLimits, which has the documentation.
+// TotalLimits bounds what all sessions, or those of one tenant, use together. See
+// shoal.TotalLimits.
 type TotalLimits struct {
 	Sessions         int
 	Subscriptions    int
@@ -45,7 +46,7 @@ func (t *totals) set(all, each *TotalLimits) {
 
 // charge is what a session adds to the totals. It is guarded by the session's lock.
 type charge struct {
-	account *quota.Account // nil before enrol and after the end of the session
+	account *quota.Account // nil before the session is counted, and after the end of the session
 	subs    int64
 	bytes   int64
 }
@@ -55,8 +56,8 @@ var errTooManySessions = &errs.Error{
 	Reason:     "there are as many sessions as the server allows",
 }
 
-// countNewInQuota counts a new session, and returns false if there are too many. The caller is the only
-// one that knows the session.
+// countNewInQuota counts a new session, and returns false if there are too many. No other goroutine
+// knows the session yet.
 func (s *Session) countNewInQuota(m fsm.Creator) bool {
 	a := s.b.totals.Open(m.Tenant)
 	if !a.Take(quota.Sessions, 1) {
@@ -67,9 +68,9 @@ func (s *Session) countNewInQuota(m fsm.Creator) bool {
 	return true
 }
 
-// countInQuota counts a session, with its subscriptions and messages, for the tenant of its creator. If
-// it was counted for another tenant, that ends. The caller holds s.mu, or is the only one that
-// knows the session.
+// countInQuota counts a session, with its subscriptions and messages, for the tenant of its
+// creator. If it was counted for another tenant, that ends. The caller holds s.mu, unless no other
+// goroutine knows the session yet.
 func (s *Session) countInQuota() {
 	if s.cleared != nil {
 		return
@@ -100,7 +101,8 @@ func (s *Session) removeFromQuota() {
 	s.charge = charge{}
 }
 
-// updateQueuedBytes updates the count of queued bytes after the queue has changed. The caller holds s.mu.
+// updateQueuedBytes updates the count of queued bytes after the queue has changed. The caller holds
+// s.mu.
 func (s *Session) updateQueuedBytes() {
 	c := &s.charge
 	if now := int64(s.queue.Bytes()); now != c.bytes && c.account != nil {
@@ -124,8 +126,7 @@ func (s *Session) roomFor(m *core.Message) bool {
 }
 
 // takeSubscription counts one more subscription, and returns false if there are too many.
-// Subscriptions of sessions that are restored, adopted or moved are always allowed. The caller
-// holds s.mu.
+// Subscriptions of sessions that are restored or moved are always allowed. The caller holds s.mu.
 func (s *Session) takeSubscription() bool {
 	c := &s.charge
 	switch {
@@ -187,7 +188,7 @@ func (b *Broker) TenantOfPublisher(publisher string) string {
 	return b.creatorOf(publisher).Tenant
 }
 
-// creatorOf returns the owner of a client's session on this node, or, from the replicated state,
+// creatorOf returns the creator of a client's session on this node, or, from the replicated state,
 // on any node.
 func (b *Broker) creatorOf(id string) (c fsm.Creator) {
 	if s := b.sessions.Get(id); s != nil {

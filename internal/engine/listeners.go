@@ -78,8 +78,8 @@ func (b *Broker) ServeConn(nc net.Conn) error {
 	return nil
 }
 
-// checkAccepting returns an error if the broker accepts no connections, which is before Start and after
-// it has begun to drain.
+// checkAccepting returns an error if the broker accepts no connections, which is before Start and
+// after it has begun to drain.
 func (b *Broker) checkAccepting() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Message is the internal form of shoal.Message, which has the documentation.
+// Message is an Application Message as hooks and the program see it. See shoal.Message.
 type Message struct {
 	TopicName  string
 	Payload    []byte

@@ -109,9 +109,9 @@ func (c *Conn) checkPublish(p *packets.Publish) error {
 	return nil
 }
 
-// permit checks rate limits, other limits and rights, and calls the interceptors, which may
-// change p. It returns Success, or the reason code of a refusal, and then sc.reason is the Reason
-// String.
+// permit checks rate limits, other limits and the authorization, and calls the interceptors, which
+// may change p. It returns Success, or the reason code of a refusal, and then batch.reason is the
+// Reason String.
 func (c *Conn) permit(sc *Batch, p *packets.Publish) packets.ReasonCode {
 	b := c.b
 	if r := b.rateLimits.Load(); r != c.rates {
@@ -152,7 +152,7 @@ func (c *Conn) awaitServing(sc *Batch) bool {
 	sc.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()
-	// If the cluster has removed this node meanwhile, its connections have been kicked.
+	// If the cluster has evicted this node meanwhile, its connections have been kicked.
 	return c.b.cluster.AwaitServing(ctx) == nil && !c.mustCloseNow()
 }
 
@@ -281,7 +281,7 @@ func (c *Conn) acceptPublish(sc *Batch, p *packets.Publish) (connEnd, bool) {
 	}
 	sc.routed.joins = qos == 1
 	if sc.routed.reserves = x.reserves; x.reserves {
-		sc.routed.Pending() // the identifier is stored when the acceptance is complete
+		sc.routed.Pending() // the identifier is stored when all recipients have it
 	}
 	if sc.routed.origin = x.origin; x.origin != nil {
 		if x.origin.Again != 0 && c.askGroups(sc) != nil {
@@ -316,8 +316,8 @@ func (c *Conn) acceptPublish(sc *Batch, p *packets.Publish) (connEnd, bool) {
 	return connEnd{}, true
 }
 
-// closeWithoutAck closes the connection without an acknowledgement, because this node may have lost its
-// lease while it routed the message, and cannot say whether all recipients have it. The client
+// closeWithoutAck closes the connection without an acknowledgement, because this node may have lost
+// its lease while it routed the message, and cannot say whether all recipients have it. The client
 // sends the message again.
 func (c *Conn) closeWithoutAck(sc *Batch, slot AckSlot) connEnd {
 	a := sc.routed.wait

@@ -112,7 +112,7 @@ func (b *Broker) CannotPublish(m *Message, publisher string) bool {
 	return b.cannotStore(sc)
 }
 
-// batchFor returns a scratch with which m is routed. Its owner calls releaseMessage.
+// batchFor returns a Batch with which m is routed. Its owner calls releaseMessage.
 func (b *Broker) batchFor(m *Message, publisher string) *Batch {
 	sc := b.NewBatch()
 	sc.pub = publishOf(m)
@@ -126,9 +126,9 @@ func (sc *Batch) releaseMessage() {
 	sc.Release()
 }
 
-// submit routes a message that does not come from a connection. The caller begins to wait for
-// the returned acceptance, which is nil if the message is accepted already. If submit returns
-// an error, no session has the message.
+// submit routes a message that does not come from a connection. The caller begins to wait for the
+// returned ack.Pending, which is nil if the message is accepted already. If submit returns an
+// error, no session has the message.
 func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack.Pending, error) {
 	return b.submitWith(b.batchFor(m, publisher), m, publisher, origin)
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The exchange of a QoS 2 message with a publisher that has a persistent session, on a node of a
-// cluster. Package dedup recognises a message that is published again after this node was lost.
+// This file handles the exchange of a QoS 2 message with a publisher that has a persistent session,
+// on a node of a cluster. Package dedup recognises a message that is published again after this
+// node failed.
 
-// origin returns the origin of a message that c has received, or nil if the message needs none.
-// It needs one if the client may send the message again after this node was lost. The caller
-// holds s.mu.
+// origin returns the origin of a message that c has received, or nil if the message needs none. It
+// needs one if the client may send the message again after this node failed. The caller holds s.mu.
 func (c *Conn) origin(p *packets.Publish) *core.Origin {
 	if !c.reserves(p) {
 		return nil
@@ -67,8 +67,8 @@ var errReceiveMaximum = &packets.Error{
 }
 
 // reserves reports whether the packet identifier of a message is stored only when all recipients
-// have the message. If it were stored before, and this node then lost, the client's next node
-// would take a message for delivered that nobody has. If the session has outlived an earlier
+// have the message. If it were stored before, and this node then failed, the client's next node
+// would consider a message delivered that nobody has. If the session has outlived an earlier
 // connection, but ends with this one, that only matters for messages of the earlier one. The caller
 // holds s.mu.
 func (c *Conn) reserves(p *packets.Publish) bool {
@@ -92,8 +92,8 @@ func (c *Conn) catchUp(sc *Batch, p *packets.Publish) bool {
 }
 
 // routed is called when all recipients have the message, or have refused it. It stores the packet
-// identifier and then sends the answer. Until now the identifier was only reserved, because
-// another node must not take the message for delivered if this node is lost.
+// identifier and then sends the answer. Until now the identifier was only reserved, because another
+// node must not consider the message delivered if this node fails.
 func (s *Session) routed(slot AckSlot, d ack.Durability, code packets.ReasonCode) {
 	p := slot.Pending
 	s.mu.Lock()
@@ -126,8 +126,8 @@ func (s *Session) routed(slot AckSlot, d ack.Durability, code packets.ReasonCode
 	}, d)
 }
 
-// closeWithoutAck closes the connection on which the client waits for an answer, because this node cannot
-// say whether all recipients have the message. The client will send the message again.
+// closeWithoutAck closes the connection on which the client waits for an answer, because this node
+// cannot say whether all recipients have the message. The client will send the message again.
 func (s *Session) closeWithoutAck(slot AckSlot) {
 	p := slot.Pending
 	s.mu.Lock()
@@ -165,9 +165,9 @@ func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
 	a.Then(func(packets.ReasonCode) { s.resolve(later, packets.Success) })
 }
 
-// RecordArrival records that all sessions on this node are getting a message. It returns false if the
-// message is a will that is over, which nobody must get. This happens if two nodes publish it,
-// because the first one was removed from the cluster.
+// RecordArrival records that all sessions on this node are getting a message. It returns false if
+// the message is a will whose publication is complete, which nobody must get. This happens if two
+// nodes publish it, because the first one was evicted.
 func (n *Cluster) RecordArrival(r *Routed) (goesOn bool) {
 	if r.origin == nil || r.failoverIndex != 0 || r.groupsOnly {
 		return true
@@ -205,7 +205,7 @@ func (s *Session) recordFirstDelivery(sc *Batch, e *core.Entry, filter string) b
 	return true
 }
 
-// askGroups is clusterNode.QueryGroups with a timeout.
+// askGroups is Node.QueryGroups with a timeout.
 func (c *Conn) askGroups(sc *Batch) error {
 	sc.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)

@@ -6,7 +6,7 @@ import (
 )
 
 // Recent remembers for RerouteTimeout which messages must not be delivered a second time after the
-// loss of a node. It may be used concurrently.
+// failure of a node. It may be used concurrently.
 type Recent[K comparable] struct {
 	mu    sync.Mutex
 	until map[K]time.Time

@@ -61,14 +61,14 @@ func (b *Broker) Retained(filter string) ([]Message, error) {
 type replay struct {
 	sub   *Subscription
 	dedup *retainedDedup // of sub
-	// upTo is the number of the last retained message when the subscription became known.
+	// lastNumber is the number of the last retained message when the subscription became known.
 	upTo  uint64
 	begun bool
 	// found are the messages that are not sent yet. Those that are replaced do not stay in memory
 	// for a slow client.
 	found []weak.Pointer[core.Message]
 	sys   []*core.Message // those of found for $SYS topics, which nobody else has
-	// allowed: the rights for the first message have been checked.
+	// allowed: the publisher's authorization for the first message has been checked.
 	allowed bool
 	// unsure: the client has got an ordinary message for the topic of the first one, and this node
 	// does not know yet which of them replaces the other.
@@ -250,7 +250,7 @@ func (b *Broker) mayReplay(sc *Batch, rp *replay, m *core.Message) bool {
 	return rp.allowed || b.publisherMayRetain(sc, m)
 }
 
-// What replayOne returns.
+// replayed is the result of replayOne.
 type replayed int
 
 const (

@@ -10,25 +10,25 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
-// retainedDedup lets a new subscription have each message with RETAIN in one way only. Such a message
-// is retained first and then routed, and in a cluster the two take different ways to the node of
+// retainedDedup keeps a new subscription from getting a message with RETAIN twice. Such a message
+// is retained first and then routed, and in a cluster the two take different paths to the node of
 // the subscriber. So a client that subscribes at that moment could get it both as a retained
 // message and as an ordinary one. It gets the copy that is ready first.
 //
-// Another SUBSCRIBE with the same filter has an retainedDedup of its own, because retained messages are
-// sent again for it [MQTT-3.8.4-4].
+// Another SUBSCRIBE with the same filter has a retainedDedup of its own, because retained messages
+// are sent again for it [MQTT-3.8.4-4].
 type retainedDedup struct {
 	mu sync.Mutex
 	// live has the messages that were routed to the subscription since it was made. It is
 	// needed until all retained messages are sent.
 	live map[MsgID]struct{}
 	// latest has, for each topic, the round after which this node has applied the last ordinary
-	// message; see SyncRounds. Until then, the node may still have the retained message that it
+	// message; see routes.Rounds. Until then, the node may still have the retained message that it
 	// replaces. others is for the topics that were removed from latest since they were too many.
 	latest map[string]uint64
 	others uint64
-	// until is when no more messages are added to ordinary, since those that are retained already
-	// have all been routed; 0 before the retained messages are looked up.
+	// until is when no more messages are added to live, since those that are retained already have
+	// all been routed; 0 before the retained messages are looked up.
 	until int64
 	// retained has the messages that were sent as retained ones, and may not have been routed yet.
 	retained map[MsgID]struct{}
@@ -36,7 +36,7 @@ type retainedDedup struct {
 }
 
 // maxRetainedDedup bounds the messages that are remembered for a subscription. If it gets more
-// messages with RETAIN at the moment when it is made, some may come both ways.
+// messages with RETAIN at the moment when it is made, some may come twice.
 const maxRetainedDedup = 1 << 14
 
 // getsRetained reports whether retained messages are sent for a new subscription
@@ -167,9 +167,9 @@ func (sub *Subscription) skipRetained(isNew bool) {
 	}
 }
 
-// skipSentAsRetained is called instead of deliver if the subscriber has had the message as a retained one.
-// The acknowledgement waits until that is stored. If the publisher sends the message again, the
-// subscriber does not get it.
+// skipSentAsRetained is called instead of deliver if the subscriber has had the message as a
+// retained one. The acknowledgement waits until that is stored. If the publisher sends the message
+// again, the subscriber does not get it.
 func (b *Broker) skipSentAsRetained(sc *Batch, sub *Subscription) {
 	r := &sc.routed
 	qos := b.cfg.Compatibility.outgoing(sub.qos, r.QoS())

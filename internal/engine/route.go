@@ -10,12 +10,12 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// target is an entry of the subscription index: a *subscription, or the *group of a shared one.
+// target is an entry of the subscription index: a *Subscription, or the *Group of a shared one.
 type target interface{ isTarget() }
 
-// route sends the message in sc.r to all matching subscribers: sessions on this node, one member
-// of each shared group, and other nodes. If it has RETAIN, route also stores it as retained. It
-// reports whether there are any subscribers. Afterwards sc.r.wait is what must complete before
+// route sends the routed message to all matching subscribers: sessions on this node, one member of
+// each shared group, and other nodes. If it has RETAIN, route also stores it as retained. It
+// reports whether there are any subscribers. Afterwards Routed.Wait is what must complete before
 // the message is acknowledged.
 func (b *Broker) route(sc *Batch) (matched bool) {
 	r := &sc.routed
@@ -62,7 +62,7 @@ func (b *Broker) hold(r *Routed) {
 	b.HoldBack(a, r.delay)
 }
 
-// HoldBack gives back one count of a after d.
+// HoldBack finishes one count of a after d.
 func (b *Broker) HoldBack(a *ack.Pending, d time.Duration) {
 	b.counters.HeldBack.Add(1)
 	if !b.heldBack.Hold(a, d) {
@@ -71,7 +71,7 @@ func (b *Broker) HoldBack(a *ack.Pending, d time.Duration) {
 }
 
 // AwaitStored makes the message wait for the journal if a durable session has taken it. A message
-// that is handed on within a shared group keeps waiting while the store fails. If it were refused
+// that is redelivered within a shared group keeps waiting while the store fails. If it were refused
 // instead, the sender would give it to another member as well.
 func (b *Broker) AwaitStored(r *Routed) {
 	switch {
@@ -83,7 +83,7 @@ func (b *Broker) AwaitStored(r *Routed) {
 	}
 }
 
-// routeLocal delivers the message to the targets in sc.matches. It leaves out the shared groups
+// routeLocal delivers the message to the targets in batch.matches. It leaves out the shared groups
 // unless toGroups is set, because in a cluster their members may be on any node.
 func (b *Broker) routeLocal(sc *Batch, toGroups bool) (matched bool) {
 	r := &sc.routed
@@ -131,7 +131,7 @@ func (b *Broker) routeHere(sc *Batch) {
 	b.routeLocal(sc, true)
 }
 
-// RouteToSessions delivers the message in sc.r to the subscriptions on this node that are not
+// RouteToSessions delivers the routed message to the subscriptions on this node that are not
 // shared.
 func (b *Broker) RouteToSessions(sc *Batch) {
 	sc.match()

@@ -28,7 +28,7 @@ type Batch struct {
 	overfull    bool          // these queues are far over their limits
 	needsRoom   bool          // the batch has packets for which awaitRoom must wait
 	routed      Routed
-	matches     []target // of the message in r; see match
+	matches     []target // of the routed message; see match
 	recent      topics.Recent[target]
 
 	overlap      []*Subscription
@@ -40,10 +40,10 @@ type Batch struct {
 	locals     []*LocalSubscription
 	dirty      []*Conn
 	peers      []Peer    // queues to other nodes that have got messages
-	ext        Extension // nil until extend is called
+	ext        Extension // nil until Extend is called
 	run        ackRun
-	// leaseInDoubt: this node may have lost its lease while it routed messages of own, which therefore
-	// gets no more answers.
+	// leaseInDoubt: this node may have lost its lease while it routed messages of conn, which
+	// therefore gets no more answers.
 	leaseInDoubt bool
 }
 
@@ -95,7 +95,7 @@ func (sc *Batch) serving() bool {
 	return sc.served
 }
 
-// match finds the subscribers and shared groups on this node for the message in sc.r.
+// match finds the subscribers and shared groups on this node for the routed message.
 func (sc *Batch) match() {
 	if cl := sc.b.cluster; cl != nil && sc.routed.packet.Retain {
 		cl.rounds.NeedRound()
@@ -132,10 +132,10 @@ func (sc *Batch) markDirty(c *Conn) {
 	}
 }
 
-// Flush sends everything that has gathered for connections and other nodes. The caller holds no
+// Flush sends everything that is buffered for connections and other nodes. The caller holds no
 // lock.
 func (sc *Batch) Flush() {
-	sc.endRun() // before the batches leave, so that their acceptance completes it
+	sc.endRun() // before the batches leave, so that their acknowledgement completes the run
 	for i, p := range sc.peers {
 		p.Flush()
 		sc.peers[i] = nil
@@ -150,14 +150,14 @@ func (sc *Batch) Flush() {
 
 // Peer is a queue to another node.
 type Peer interface {
-	// Flush sends what has gathered.
+	// Flush sends what is buffered.
 	Flush()
 }
 
-// Extension is working memory of another package. It stays with its scratch in the pool, so that
+// Extension is working memory of another package. It stays with its Batch in the pool, so that
 // nothing is allocated for a message.
 type Extension interface {
-	// Reset is called before the scratch goes back to the pool.
+	// Reset is called before the Batch goes back to the pool.
 	Reset()
 }
 
@@ -172,7 +172,7 @@ func (sc *Batch) FlushLater(p Peer, isNew bool) {
 	}
 }
 
-// AppendGroups appends the names of the shared groups on this node that match the message in sc.r,
+// AppendGroups appends the names of the shared groups on this node that match the routed message,
 // unless names has them already. It needs an earlier call of match.
 func (sc *Batch) AppendGroups(names []string) []string { return appendGroups(names, sc.matches) }
 

@@ -19,10 +19,10 @@ type Forwarded struct {
 	publisher     string
 	expires       int64
 	Groups        []string
-	seenBy        []string // see routing
+	seenBy        []string // see Routed
 	FailoverIndex uint64
-	SentAt        uint64 // see routing
-	FirstBatch    uint64 // see routing
+	SentAt        uint64 // see Routed
+	FirstBatch    uint64 // see Routed
 	Origin        *core.Origin
 }
 
@@ -31,7 +31,7 @@ const (
 	forwardExpires           = 1 << 4
 	forwardGroups            = 1 << 5
 	forwardGroupsOnly        = 1 << 6 // only members of the groups get it
-	forwardFailover          = 1 << 7 // only sessions that were adopted from a lost node get it
+	forwardFailover          = 1 << 7 // only for sessions restored from a failed node
 	forwardOrigin            = 1 << 8
 	ForwardPossiblyDelivered = 1 << 9
 	forwardSeenBy            = 1 << 10 // has the ClientIDs of sessions that have already had it
@@ -167,7 +167,7 @@ func (f *Forwarded) Read(rd *codec.Reader, now int64) {
 	f.Packet.Payload = rd.Bytes()
 }
 
-// SequenceFailed reports whether the sender knows that the series of the message is broken.
+// SequenceFailed reports whether the sender knows that the message's publish sequence has failed.
 func (f *Forwarded) SequenceFailed() bool { return f.flags&forwardSequenceFailed != 0 }
 
 // IsGroupsOnly reports whether only the groups that are named get the message.

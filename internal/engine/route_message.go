@@ -12,8 +12,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Routed is one message while it is being routed. It refers to the memory of the packet it came
-// in. message makes a copy that outlives the packet, when the first session needs one.
+// Routed is one message while it is being routed. It refers to the memory of the packet it came in.
+// Message makes a copy that outlives the packet, when the first session needs one.
 type Routed struct {
 	packet    *packets.Publish
 	publisher string   // ClientID
@@ -33,7 +33,7 @@ type Routed struct {
 	has5   bool
 	wait   *ack.Pending // nil if there is nothing to wait for
 	// delay is how long the publisher's acknowledgement is delayed because the queues of slow but
-	// active subscribers are full. far is set if they are far over their limits.
+	// active subscribers are full. overfull is set if they are far over their limits.
 	delay    time.Duration
 	overfull bool
 	// joins: the message may wait together with others of its publisher. batch is then the batch
@@ -44,7 +44,7 @@ type Routed struct {
 	// durability is how safely the journal must have stored the message before wait ends.
 	durability ack.Durability
 	store      bool // a persistent session has taken the message
-	// taker is the member of the shared group that has taken a message which is handed on.
+	// taker is the member of the shared group that has taken a message which is redelivered.
 	taker *Session
 	// leaseInDoubt is set if this node lost its lease while the message was being routed. The
 	// publisher then gets no answer.
@@ -60,41 +60,42 @@ type Routed struct {
 	// reserves: the packet identifier is stored only when all recipients have the message; see
 	// Session.routed.
 	reserves bool
-	// skippedGroups are the shared groups that got this message when it was published the first time.
+	// skippedGroups are the shared groups that got this message when it was published the first
+	// time.
 	skippedGroups []string
 
 	// borrowed: publisher refers to memory that is reused after the routing.
 	borrowed bool
 	// failoverIndex is a log index. It is set for a message that was on its way to a node that was
-	// lost there. Only sessions that were adopted from that node get the message. With heldBack,
-	// the message was published on this node and had to wait for these sessions.
+	// evicted at that index. Only sessions that were restored from that node get the message. With
+	// heldBack, the message was published on this node and had to wait for these sessions.
 	failoverIndex uint64
 	heldBack      bool
-	// sentAt is set with inherited: the last log index that the sender had begun to apply when it
-	// chose the lost node for the message.
+	// sentAt is set with failoverIndex: the last log index that the sender had begun to apply when
+	// it chose the failed node for the message.
 	sentAt uint64
-	// firstBatch is set with inherited: the Number in the serial of the first batch in which the
-	// message was sent, or 0 if it has not been sent before; see earlier.go.
+	// firstBatch is set with failoverIndex: the Number in the serial of the first batch in which
+	// the message was sent, or 0 if it has not been sent before; see Serial.
 	firstBatch uint64
-	// seenBy are the ClientIDs of the sessions that have already had an inherited message, in
-	// order.
+	// seenBy are the ClientIDs of the sessions that have already had a rerouted message, in order.
 	seenBy []string
-	// routedIndex is the last log index that this node had begun to apply before it chose the nodes that
-	// get the message.
+	// routedIndex is the last log index that this node had begun to apply before it chose the nodes
+	// that get the message.
 	routedIndex uint64
-	// senderIndex is chosen of the node that sent the message here. It is 0 for a message that was
-	// published on this node.
+	// senderIndex is the routedIndex of the node that sent the message here. It is 0 for a message
+	// that was published on this node.
 	senderIndex uint64
-	// possiblyDelivered: the recipient may have had the message already, from a node that was lost before
-	// it could say so.
+	// possiblyDelivered: the recipient may have had the message already, from a node that failed
+	// before it could say so.
 	possiblyDelivered bool
-	// groupsOnly: the message is handed on within a shared group that had it before. Nobody else
+	// groupsOnly: the message is redelivered within a shared group that had it before. Nobody else
 	// gets it.
 	groupsOnly bool
-	// mayDrop: although the message is handed on, it is dropped if all queues of the group are
+	// mayDrop: although the message is redelivered, it is dropped if all queues of the group are
 	// full; see retryRedelivery.
 	mayDrop bool
-	// sequenceFailed: the message goes to an heir, who may not know that its series is broken.
+	// sequenceFailed: the message goes to a successor, which may not know that its publish sequence
+	// has failed.
 	sequenceFailed bool
 }
 
@@ -161,7 +162,7 @@ func (r *Routed) Reset() {
 	*r = Routed{frame3: frame3, frame5: frame5}
 }
 
-// isFor reports whether a session gets an inherited message.
+// isFor reports whether a session gets a rerouted message.
 func (r *Routed) isFor(s *Session) bool {
 	switch {
 	case s == nil || s.failoverIndex < r.failoverIndex:
@@ -173,35 +174,35 @@ func (r *Routed) isFor(s *Session) bool {
 	case s.failoverIndex == r.failoverIndex:
 		return r.wasOnFailedNode(s.earlierFailovers)
 	}
-	// A node that was lost later may have had the session in between, if the session was on the
-	// first lost node.
+	// The session may have failed over again since it was on the node for which the message was
+	// meant.
 	i := slices.Index(s.earlierFailovers, r.failoverIndex)
 	if i < 0 {
-		// If so many nodes were lost since that the first losses are forgotten, for example one
-		// node that crashes again and again, the session may have been there. It must not miss the
+		// If so many nodes failed since that the first failures are forgotten, for example one node
+		// that crashes again and again, the session may have been there. It must not miss the
 		// message, and knows whether it has had it.
 		return len(s.earlierFailovers) == fsm.MaxFailures && r.failoverIndex < s.earlierFailovers[0]
 	}
 	return r.wasOnFailedNode(s.earlierFailovers[:i])
 }
 
-// isSeenBy reports whether the sender of an inherited message knows that the session has had it.
+// isSeenBy reports whether the sender of a rerouted message knows that the session has had it.
 func (r *Routed) isSeenBy(s *Session) bool {
 	_, had := slices.BinarySearch(r.seenBy, s.clientID)
 	return had
 }
 
-// wasOnFailedNode reports whether the session was already on the lost node when the message was sent
-// there, as far as the sender knew. before are the log indexes at which the session had been
-// adopted until then. If the session was still on an earlier node, the message was sent to that
-// one as well, and reaches the session from there, in the right order.
+// wasOnFailedNode reports whether the session was already on the failed node when the message was
+// sent there, as far as the sender knew. before are the log indexes at which the session had failed
+// over until then. If the session was still on an earlier node, the message was sent to that one as
+// well, and reaches the session from there, in the right order.
 func (r *Routed) wasOnFailedNode(before []uint64) bool {
 	return len(before) == 0 || before[len(before)-1] <= r.sentAt
 }
 
-// precedes reports whether another node sent the message before it knew that this node has
-// adopted the session. Then it has also sent the message to the lost node, and sends it here
-// again from there, in the right order.
+// precedes reports whether another node sent the message before it knew that this node has restored
+// the session. Then it has also sent the message to the failed node, and sends it here again from
+// there, in the right order.
 func (r *Routed) precedes(s *Session) bool {
 	return r.senderIndex != 0 && r.failoverIndex == 0 && s != nil && r.senderIndex < s.failoverIndex
 }
@@ -235,8 +236,8 @@ func (r *Routed) beginAgain(p *packets.Publish, m *core.Message, nano int64) {
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(nano)
 }
 
-// Pending returns the acceptance of this message, which a caller uses to delay the
-// acknowledgement to the publisher.
+// Pending returns the pending acknowledgement of this message, and creates it if necessary. A
+// caller adds to it to delay the answer to the publisher.
 func (r *Routed) Pending() *ack.Pending {
 	if r.wait == nil {
 		p := new(publishAck)
@@ -279,8 +280,8 @@ func (r *Routed) frame(v packets.Version) []byte {
 	return *buf
 }
 
-// BeginForwarded prepares r for a message from another node, which had begun to apply step when it
-// chose this one.
+// BeginForwarded prepares r for a message from another node, which had begun to apply the log entry
+// index when it chose this one.
 func (r *Routed) BeginForwarded(f *Forwarded, step uint64, nano int64) {
 	r.beginDecoded(f, nano)
 	r.senderIndex = step
@@ -290,8 +291,8 @@ func (r *Routed) BeginForwarded(f *Forwarded, step uint64, nano int64) {
 	r.possiblyDelivered = f.flags&ForwardPossiblyDelivered != 0
 }
 
-// BeginReturned prepares r for a message that a lost node has not accepted. broken says that its
-// series is broken.
+// BeginReturned prepares r for a message that a failed node has not accepted. failed says that its
+// publish sequence has failed.
 func (r *Routed) BeginReturned(f *Forwarded, to FailoverTarget, broken bool, nano int64) {
 	r.beginDecoded(f, nano)
 	r.sequenceFailed = broken
@@ -305,23 +306,23 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 	r.durability, r.origin = f.durability, f.Origin
 }
 
-// BeginWaiting prepares sc.r for a message that has waited on this node, or was passed on to it.
-// For id and doubtful, see the fields series and doubtful of routing.
+// BeginWaiting prepares batch.r for a message that has waited on this node, or was relayed to it.
+// id is its publish sequence. For possiblyDelivered, see Routed.
 func (sc *Batch) BeginWaiting(m *core.Message, id series.ID, doubtful bool) {
 	p := PublishOfShared(m)
 	sc.routed.beginAgain(&p, m, sc.nano)
 	sc.routed.origin, sc.routed.sequence, sc.routed.possiblyDelivered = m.Origin, id, doubtful
 }
 
-// FailoverTarget says which of the sessions from a lost node get a message. The fields are those of
-// routing.
+// FailoverTarget says which of the sessions from a failed node get a message. The fields are those
+// of Routed.
 type FailoverTarget struct {
 	FailoverIndex, SentAt, FirstBatch uint64
 	SeenBy                            []string
 	HeldBack                          bool
 }
 
-// LimitToRestored gives the message only to sessions that were adopted from a lost node.
+// LimitToRestored gives the message only to sessions that were restored from a failed node.
 func (r *Routed) LimitToRestored(to FailoverTarget) {
 	r.failoverIndex, r.sentAt, r.firstBatch = to.FailoverIndex, to.SentAt, to.FirstBatch
 	r.seenBy, r.heldBack = to.SeenBy, to.HeldBack
@@ -333,6 +334,6 @@ func (r *Routed) LimitToGroups() { r.groupsOnly = true }
 // SkipGroup records that a shared group got the message when it was published the first time.
 func (r *Routed) SkipGroup(name string) { r.skippedGroups = append(r.skippedGroups, name) }
 
-// RoutedAt records the last step that this node had begun to apply when it chose the other nodes
-// that get the message.
+// RoutedAt records the last log index that this node had begun to apply when it chose the other
+// nodes that get the message.
 func (r *Routed) RoutedAt(step uint64) { r.routedIndex = step }

@@ -32,7 +32,7 @@ type Session struct {
 	// several is set while the session has more than one subscription, so that one message can
 	// match several of them.
 	several atomic.Bool
-	// term is that of the node to which the session belongs; see givenup.go.
+	// term is the term of this node in which it got the session; see IsOutdated.
 	term atomic.Uint64
 
 	mu    sync.Mutex // taken before Conn.mu; never held across I/O or user code
@@ -46,8 +46,8 @@ type Session struct {
 	expiry  uint32
 	creator fsm.Creator
 	epoch   uint64 // of the last claim of the ClientID, in a cluster
-	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if the
-	// node has inherited the session and no client has resumed it since.
+	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if
+	// the node has restored the session and no client has resumed it since.
 	servedEpoch    uint64
 	durable        bool // the journal stores the session; see setDurable
 	storing        bool // QoS 2 messages are sent only when they are stored
@@ -57,7 +57,7 @@ type Session struct {
 	timer          *time.Timer
 
 	offered *TransferOffer // nil if no other node has asked for the session
-	// duplicates are the IDs of messages that were dropped since then because the session
+	// duplicates are the IDs of messages that were dropped since the offer because the session
 	// already had them.
 	duplicates []MsgID
 	oldConn    *Conn // the previous connection, until it has stopped
@@ -68,24 +68,23 @@ type Session struct {
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
-	// failoverIndex is the log index at which this node inherited the session from a lost node, 0 if it
-	// did not; see adoption.go.
+	// failoverIndex is the log index at which this node restored the session from a failed node, 0
+	// if it did not; see node/failover.go.
 	failoverIndex uint64
-	// earlierFailovers are the log indexes at which nodes that were lost later had inherited the
-	// session, in order.
+	// earlierFailovers are the log indexes at which the session had failed over before, in order.
 	earlierFailovers []uint64
-	// seen holds the IDs of the messages that the session had when it was adopted. It is kept
-	// until seenUntil, since copies that were on their way to the lost node may still arrive.
+	// seen holds the IDs of the messages that the session had when it was restored. It is kept
+	// until seenUntil, since copies that were on their way to the failed node may still arrive.
 	seen      map[MsgID]struct{}
 	seenUntil int64 // Unix nanoseconds
-	// watermarks is kept for the same time. It says, for each stream, which message was the last one
-	// that the lost node had handled; see raiseWatermark.
+	// watermarks is kept for the same time. It says, for each stream, which message was the last
+	// one that the failed node had handled; see raiseWatermark.
 	watermarks map[Stream]uint64
-	// lastTransferred is the number of the last entry that came with the session from its previous home,
-	// and that all nodes know.
+	// lastTransferred is the number of the last entry that came with the session from its previous
+	// owner node, and that all nodes know.
 	lastTransferred uint64
 	// fence guards this node's writes of the session to a store that all nodes share. move is the
-	// move that brings the session here. See commonmove.go.
+	// move that brings the session here. See store_shared.go.
 	fence   kv.Fence
 	move    *PendingMove
 	replays *replays // retained messages that are still to be sent; nil if there are none
@@ -211,7 +210,7 @@ func (s *Session) pump(now int64) {
 	s.notifyReplays()
 }
 
-// send is pump without the check of the client's rights. The caller holds s.mu.
+// send is pump without the check of the client's authorization. The caller holds s.mu.
 func (s *Session) send(c *Conn, now int64) {
 	c.mu.Lock()
 	if c.broken == nil {
@@ -224,8 +223,8 @@ func (s *Session) send(c *Conn, now int64) {
 	s.interceptLater(c)
 }
 
-// detach separates the session from a connection that has ended. If that makes a will void, it
-// returns the result of Will.cancelByClient.
+// detach separates the session from a connection that has ended. If that cancels a will, it returns
+// the result of Will.cancelByClient.
 func (c *Conn) detach() (voided <-chan struct{}) {
 	s := c.s
 	s.mu.Lock()
@@ -248,7 +247,7 @@ func (c *Conn) detach() (voided <-chan struct{}) {
 		s.startExpiry(time.Duration(s.expiry) * time.Second)
 	}
 	if !over || s.durable {
-		s.LogMeta() // so that an heir knows that nothing more was sent to the client
+		s.LogMeta() // so that a successor knows that nothing more was sent
 	}
 	w := s.will
 	cleanUp := func() {}
@@ -313,7 +312,7 @@ func (s *Session) remainingExpiry() time.Duration {
 	if !s.b.clockReliable() {
 		return retain.ClockRetryInterval
 	}
-	// The clock of the node that set s.away may be slightly ahead.
+	// The clock of the node that set disconnectedAt may be slightly ahead.
 	return time.Duration(s.expiry)*time.Second - max(0, s.b.Now().Sub(s.disconnectedAt))
 }
 
@@ -364,7 +363,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 		left = s.reserveRemaining()
 	}
 	held, removed, stored := s.servedEpoch, s.b.watchEviction(), s.durable
-	moved = moved || (stored && (removed() || s.IsOutdated())) // the heir hands the messages on
+	moved = moved || (stored && (removed() || s.IsOutdated())) // the successor redelivers the messages
 	settled := moved || s.isQuiescent()
 	forget := func() {
 		if s.durable && !moved {
@@ -384,8 +383,9 @@ func (s *Session) markEnded() (cleanUp func()) {
 			return
 		}
 		s.redeliverRemaining(left, removed, func() {
-			// The store keeps the session until now: if this node is lost or stops before, its heir
-			// hands its messages on. The heir may be this node, when it has joined again.
+			// The store keeps the session until now: if this node fails or stops before, its
+			// successor redelivers its messages. The successor may be this node, when it has joined
+			// again.
 			moved = removed() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
 			s.mu.Lock()
 			forget()
@@ -395,8 +395,8 @@ func (s *Session) markEnded() (cleanUp func()) {
 	}
 }
 
-// clear is the last step of the end of a session. held is Session.servedEpoch. stored reports whether the
-// journal had the session, and moved whether another node has it.
+// clear is the last step of the end of a session. held is Session.servedEpoch. stored reports
+// whether the journal had the session, and moved whether another node has it.
 func (s *Session) clear(held uint64, stored, moved bool) {
 	if stored {
 		s.b.journal.AwaitForgotten(s.b.life)
@@ -420,18 +420,18 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 func (s *Session) version() packets.Version { return s.queue.Version() }
 
 // isQuiescent reports whether no message from the client is still being delivered, no message of a
-// shared group is being handed on, and no retained messages remain to be sent. The caller holds
+// shared group is being redelivered, and no retained messages remain to be sent. The caller holds
 // s.mu.
 //
-// The end of a session is recorded when it is settled. All nodes then forget who has had the
-// messages from the client. If a recipient's node were lost after that, before it has accepted such
-// a message, the heir would give it to the recipient a second time.
+// The end of a session is recorded when it is quiescent. All nodes then forget who has had the
+// messages from the client. If a recipient's node failed after that, before it has accepted such a
+// message, the successor would give it to the recipient a second time.
 func (s *Session) isQuiescent() bool {
 	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && (s.replays == nil || s.phase == PhaseEnded)
 }
 
-// notifyIfQuiescent wakes the callers of awaitExchanges if the session is settled. The caller holds
-// s.mu.
+// notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller
+// holds s.mu.
 func (s *Session) notifyIfQuiescent() {
 	if s.quiescent != nil && s.isQuiescent() {
 		close(s.quiescent)
@@ -439,10 +439,10 @@ func (s *Session) notifyIfQuiescent() {
 	}
 }
 
-// AwaitQuiescent returns when the session is settled. Until then it cannot move to another node:
+// AwaitQuiescent returns when the session is quiescent. Until then it cannot move to another node:
 // the client would send unanswered messages again there, and recipients might get both. Messages
-// that are being handed on would stay in the replicated state, and the heir of the next home would
-// find them there, although other members have them.
+// that are being redelivered would stay in the replicated state, and the successor of the next
+// owner node would find them there, although other members have them.
 func (s *Session) AwaitQuiescent(ctx context.Context) error {
 	s.mu.Lock()
 	if s.isQuiescent() {
@@ -469,8 +469,8 @@ func (s *Session) HasEnded() bool {
 	return s.cleared != nil
 }
 
-// AwaitCleared waits until the end of a session is complete. isOver must be true. If it fails, the
-// client must not get a new session on any node: that would replace the stored session, whose
+// AwaitCleared waits until the end of a session is complete. HasEnded must be true. If it fails,
+// the client must not get a new session on any node: that would replace the stored session, whose
 // messages for shared groups no other member may have yet.
 func (s *Session) AwaitCleared(ctx context.Context) error {
 	select {
@@ -531,7 +531,7 @@ func (e sessionEnd) propose() {
 }
 
 // isDue reports whether the command would have an effect, and the ClientID was neither claimed nor
-// inherited since the session ended. The caller holds the membership.
+// failed over since the session ended. It is called inside WithinTerm.
 func (e sessionEnd) isDue() bool {
 	o := e.n.State().Placement(e.clientID)
 	return e.membership == e.n.Term() && e.owner != nil &&

@@ -12,8 +12,8 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// forgetSeen deletes the list if its time is over, and otherwise returns how long it is still
-// needed. The caller holds s.mu.
+// forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
+// how long it is still needed. The caller holds s.mu.
 func (s *Session) forgetSeen(now int64) time.Duration {
 	switch {
 	case s.seen == nil:
@@ -25,7 +25,7 @@ func (s *Session) forgetSeen(now int64) time.Duration {
 	return 0
 }
 
-// expireSeen frees the list when no copy of its messages can arrive any more.
+// expireSeen frees the seen set when no copy of its messages can arrive any more.
 func (s *Session) expireSeen() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,14 +34,15 @@ func (s *Session) expireSeen() {
 	}
 }
 
-// RerouteTimeout is how long after the loss of a node a message may still arrive that was on its way
-// there. Every node sends such messages on as soon as it hears of the loss, so a minute is ample.
+// RerouteTimeout is how long after the failure of a node a message may still arrive that was on its
+// way there. Every node reroutes such messages as soon as it learns of the failure, so a minute is
+// ample.
 const RerouteTimeout = time.Minute
 
-// markSeen records that the session had a message when it was adopted. A copy of the message may
-// arrive from another node after the client has acknowledged it, when the session's queue no
-// longer has it. For messages of shared groups, see groupcopies.go. The caller holds s.mu, or is
-// the only one that knows the session.
+// markSeen records that the session had a message when it was restored. A copy of the message may
+// arrive from another node after the client has acknowledged it, when the session's queue no longer
+// has it. For messages of shared groups, see dropGroupDuplicates. The caller holds s.mu, unless no
+// other goroutine knows the session yet.
 func (s *Session) markSeen(e *core.Entry) {
 	if e.Share != "" {
 		return
@@ -61,12 +62,12 @@ type Stream struct {
 	Publisher string
 }
 
-// raiseWatermark notes which message of its stream an inherited entry is. Since messages arrive in
-// order, the lost node had already handled all earlier ones of the stream. If such a message is
-// not in the session, the client has acknowledged it, or it was published before the
-// subscription. Retained messages are not counted, because they are sent at any time after a
+// raiseWatermark raises the watermark of an entry's stream to that entry, which was restored. Since
+// messages arrive in order, the failed node had already handled all earlier ones of the stream. If
+// such a message is not in the session, the client has acknowledged it, or it was published before
+// the subscription. Retained messages are not counted, because they are sent at any time after a
 // SUBSCRIBE. Nor are those of the program and of bridges, which may publish on several goroutines.
-// The caller is the only one that knows the session.
+// No other goroutine knows the session yet.
 func (s *Session) raiseWatermark(e *core.Entry) {
 	m := e.Msg
 	if e.Share != "" || e.Retain || m.Publisher == "" || isReserved(m.Publisher) {
@@ -79,24 +80,24 @@ func (s *Session) raiseWatermark(e *core.Entry) {
 	s.watermarks[k] = max(s.watermarks[k], m.ID.Number)
 }
 
-// isBelowWatermark reports whether the lost node had already handled a message that was on its way to it.
-// The caller holds s.mu.
+// isBelowWatermark reports whether the failed node had already handled a message that was on its
+// way to it. The caller holds s.mu.
 func (s *Session) isBelowWatermark(m *core.Message) bool {
 	return m.Publisher != "" && m.ID.Number <= s.watermarks[Stream{m.ID.Origin, m.Publisher}]
 }
 
-// failedNodeMayHaveSent reports whether a node that was lost may have sent the client a message of
+// failedNodeMayHaveSent reports whether a node that failed may have sent the client a message of
 // QoS 1 that its publisher repeats. A node sends such messages before they are replicated. If the
-// client acknowledges one at once, no other node ever hears of it.
+// client acknowledges one at once, no other node ever learns of it.
 //
-// For a shared group, the loss of any node counts: the member that has had the message may still
+// For a shared group, the failure of any node counts: the member that has had the message may still
 // get it from the one that takes it now.
 func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 	state := s.b.cluster.State()
 	return state.WasFailedOver(s.clientID) || (e.Share != "" && state.HasFailures())
 }
 
-// wasSeen reports whether an adopted session has already had a message, either from the lost
+// wasSeen reports whether an restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
 	_, had := s.seen[e.Msg.ID]
@@ -106,13 +107,13 @@ func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
 	return had || s.isBelowWatermark(e.Msg) || s.queue.Has(e.Msg.ID, e.Share)
 }
 
-// When a node is lost, its heirs get all messages whose acceptance had not reached their senders.
-// The lost node may have handled some of these before a client subscribed, and may have sent that
-// client later ones. The heir must not deliver the earlier ones now (guarantee 8).
+// When a node fails, its successors get all messages that it had not acknowledged to their senders.
+// The failed node may have handled some of these before a client subscribed, and may have sent that
+// client later ones. The successor must not deliver the earlier ones now (guarantee 8).
 //
-// So a node gives each batch a serial when it sends it, and a message that goes to an heir keeps
-// the serial of its first batch. A subscription of a persistent session records the serial of the
-// last batch from each node that was completely handled before the subscription existed.
+// So a node gives each batch a serial when it sends it, and a message that goes to a successor
+// keeps the serial of its first batch. A subscription of a persistent session records the serial of
+// the last batch from each node that was completely handled before the subscription existed.
 //
 // The IDs of the messages cannot replace the serials, because the messages of different publishers
 // do not arrive in the order of their IDs.
@@ -136,7 +137,7 @@ func (h *HandledBatches) Add(node string, batch Serial) {
 	h.from[node] = batch
 }
 
-// Forget deletes the entry of a lost node, which sends no message again.
+// Forget deletes the entry of a failed node, which sends no message again.
 func (h *HandledBatches) Forget(node string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -157,9 +158,9 @@ func (h *HandledBatches) all() *Watermarks {
 // Watermarks has the last batch from each node that was handled before a subscription existed.
 type Watermarks []Serial
 
-// setWatermarks sets sub.earlier for a subscription that a client makes. The subscription must not be
-// in the index yet, so that none of these batches can have reached it. One that replaces another
-// one continues it [MQTT-3.8.4-4]. The caller holds s.mu.
+// setWatermarks sets sub.watermarks for a subscription that a client makes. The subscription must
+// not be in the index yet, so that none of these batches can have reached it. One that replaces
+// another one continues it [MQTT-3.8.4-4]. The caller holds s.mu.
 func (s *Session) setWatermarks(sub, old *Subscription) {
 	switch {
 	case old != nil:
@@ -202,7 +203,7 @@ func (e *Watermarks) lastOf(origin uint64) uint64 {
 	return 0
 }
 
-// isEarlierThan reports whether the message had been sent to a lost node before the subscription
+// isEarlierThan reports whether the message had been sent to a failed node before the subscription
 // existed.
 func (r *Routed) isEarlierThan(sub *Subscription) bool {
 	return r.firstBatch != 0 && r.firstBatch <= sub.watermarks.lastOf(r.id.Origin)
@@ -225,13 +226,13 @@ func readWatermarks(r *codec.Reader) *Watermarks {
 	return &e
 }
 
-// While a session is moving here, messages for it are collected (takeover.go). The session may
+// While a session is moving here, messages for it are collected (node/takeover.go). The session may
 // already have had some of them, by an earlier transmission (package dedup), and perhaps only its
-// previous home knows that: with a shared store, the replicated log learns it later, and by then
-// the exchange may be complete and forgotten. So the previous home sends, with the session, which
-// messages the session has had by which exchange, and which repetitions it has dropped since the
-// move began. Until the move is agreed, only this counts: the replicated log also has messages that
-// reached the previous home after it had sent the session.
+// previous owner node knows that: with a shared store, the replicated log learns it later, and by
+// then the exchange may be complete and forgotten. So the previous owner node sends, with the
+// session, which messages the session has had by which exchange, and which repetitions it has
+// dropped since the move began. Until the move is committed, only this counts: the replicated log
+// also has messages that reached the previous owner node after it had sent the session.
 
 // Collected is a message that has arrived for a session that is not complete on this node.
 type Collected struct {
@@ -266,8 +267,8 @@ func (s *Session) recordDelivery(m *core.Message, to dedup.Recipient, again bool
 // MaxDuplicates bounds Session.duplicates. If it is reached, the move begins again.
 const MaxDuplicates = 4096
 
-// recordDuplicate records that a message was dropped because the session has had it. The caller holds
-// s.mu.
+// recordDuplicate records that a message was dropped because the session has had it. The caller
+// holds s.mu.
 func (s *Session) recordDuplicate(id MsgID) {
 	if s.offered != nil && s.phase != PhaseFetching && len(s.duplicates) < MaxDuplicates {
 		s.duplicates = append(s.duplicates, id)

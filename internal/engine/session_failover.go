@@ -9,9 +9,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// What an adoption does with each of its sessions; see adoption.go.
+// This file has the steps of a failover that change a session; see node/failover.go.
 
-// RestoreSession creates an inherited session. It collects messages until FinishRestore.
+// RestoreSession creates a session from the stored state of a failed node's session. It collects
+// messages until FinishRestore.
 func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
 	b := n.b
 	old := b.sessions.Get(in.ClientID)
@@ -72,7 +73,7 @@ func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
 	return s
 }
 
-// FinishRestore appends to the inherited queue the messages that were on their way to the lost
+// FinishRestore appends to the restored queue the messages that were on their way to the failed
 // node, and then those that arrived here since.
 func (s *Session) FinishRestore() {
 	s.mu.Lock()
@@ -98,10 +99,10 @@ func (s *Session) FinishRestore() {
 	}
 }
 
-// FailoverSession is a session that this node has inherited.
+// FailoverSession is the stored state of a session that fails over to this node.
 type FailoverSession = fsm.FailoverSession
 
-// RestoreFromColdStart is restoreSession for a session of an earlier cluster.
+// RestoreFromColdStart is RestoreSession for a session of an earlier cluster.
 func (n *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	settled := in.Stored.ForgetExchanges()
 	in.Stored.ForgetConnections()
@@ -112,7 +113,7 @@ func (n *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	return s
 }
 
-// putRestored makes an inherited session the session of its client, in place of old, which was
+// putRestored makes an restored session the session of its client, in place of old, which was
 // abandoned or is nil.
 func (n *Cluster) putRestored(old, s *Session) {
 	for !n.b.sessions.putAfter(old, s) {
@@ -127,8 +128,8 @@ func (n *Cluster) putRestored(old, s *Session) {
 	}
 }
 
-// IsCurrent reports whether this node is still the home of a session and has its latest state, so
-// that the session need not be read.
+// IsCurrent reports whether this node is still the owner node of a session and has its latest
+// state, so that the session need not be read.
 func (n *Cluster) IsCurrent(s *Session) bool {
 	o := n.State().Placement(s.clientID)
 	s.mu.Lock()
@@ -146,18 +147,18 @@ func (s *Session) forgetEarlierDeliveries() {
 	}
 }
 
-// SetTerm sets the term of this node in which it has inherited the session.
+// SetTerm sets the term of this node in which it has restored the session.
 func (s *Session) SetTerm(term uint64) { s.term.Store(term) }
 
-// MarkAllEvicted marks all sessions as lost, after the cluster has removed this node.
+// MarkAllEvicted puts all sessions into PhaseEvicted, after the cluster has evicted this node.
 func (n *Cluster) MarkAllEvicted() {
 	for _, s := range n.b.sessions.all() {
 		s.disown(PhaseEvicted)
 	}
 }
 
-// DiscardAll deletes all sessions after the cluster has removed this node, since its heirs have
-// them.
+// DiscardAll deletes all sessions after the cluster has evicted this node, since its successors
+// have them.
 func (n *Cluster) DiscardAll() {
 	for _, s := range n.b.sessions.all() {
 		if s.IsElsewhere() || n.isStray(s) { // otherwise the session has moved here since
@@ -169,7 +170,7 @@ func (n *Cluster) DiscardAll() {
 }
 
 // isStray reports whether a session exists here although the replicated log never named this node
-// as its home. This happens when its CONNECT was not accepted.
+// as its owner node. This happens when its CONNECT was not accepted.
 func (n *Cluster) isStray(s *Session) bool {
 	s.mu.Lock()
 	arrives := s.phase.arrives()

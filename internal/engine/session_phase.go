@@ -7,38 +7,39 @@ import (
 )
 
 // Phase is the state of a session on this node, between the first CONNECT here and the end of the
-// session. Only enter changes it. The phase decides what happens to a message that arrives for
-// the session; see Session.admit.
+// session. Only enter changes it, and deletes the data of the old phase. The phase decides what
+// happens to a message that arrives for the session; see Session.admit.
 //
 //	           claim elsewhere, nothing to bring
-//	(new) ───────────────────────────────► home ◄──────────────┐
+//	(new) ───────────────────────────────► owner node ◄──────────────┐
 //	(new) ──► gathering ──► settling ──────► │                 │ the move failed
 //	(new) ──► adopting ────────────────────► │ ──► departing ──┘
-//	any of these ──► moved   the session has another home
+//	any of these ──► moved   the session has another owner node
 //	any of these ──► lost    the cluster has given this node up
 //	any of these ──► over    the session has ended
 type Phase uint8
 
 const (
-	// PhaseOwned: this node is the home of the session: it has the whole session.
+	// PhaseOwned: this node owns the session, and has all of it.
 	PhaseOwned Phase = iota
-	// PhaseFetching: another node is the home, and the session is being fetched from it.
+	// PhaseFetching: another node is the owner node, and the session is being fetched from it.
 	// Messages that arrive here are collected until then.
 	PhaseFetching
 	// PhaseCommitting: the whole session is here, but the replicated log (and the store, if the
-	// nodes share one) does not name this node as its home yet.
+	// nodes share one) does not name this node as its owner node yet.
 	PhaseCommitting
-	// PhaseRestoring: this node inherited the session from a lost node. New messages are collected
-	// until those that were on their way to the lost node have arrived.
+	// PhaseRestoring: this node restored the session from a failed node. New messages are collected
+	// until those that were on their way to the failed node have arrived.
 	PhaseRestoring
-	// PhaseTransferring: this node is sending the session to another node, but stays its home until
-	// the replicated log names the other one.
+	// PhaseTransferring: this node is sending the session to another node, but stays its owner node
+	// until the replicated log names the other one.
 	PhaseTransferring
-	// PhaseMoved: another node is the home and has the whole session. What is left here is being
-	// deleted, which changes nothing in the cluster.
+	// PhaseMoved: another node is the owner node and has the whole session. What is left here is
+	// being deleted, which changes nothing in the cluster.
 	PhaseMoved
-	// PhaseEvicted: the cluster has removed this node, and other nodes have inherited the session.
-	// What is left here is being deleted. Whoever waits for a change to be stored gets an error.
+	// PhaseEvicted: the cluster has evicted this node, and the session has failed over to another
+	// node. What is left here is being deleted. Whoever waits for a change to be stored gets an
+	// error.
 	PhaseEvicted
 	// PhaseEnded: the session has ended.
 	PhaseEnded
@@ -51,12 +52,12 @@ type PhaseData struct {
 
 	// PhaseFetching and PhaseRestoring: the messages that have arrived so far.
 	Collected []Collected
-	// PhaseRestoring: the messages that were on their way to the lost node.
+	// PhaseRestoring: the messages that were on their way to the failed node.
 	Early []Collected
-	// PhaseRestoring: the shared store gets the whole session when the adoption ends; see
-	// commonnotes.go.
+	// PhaseRestoring: the shared store gets the whole session when the failover ends; see
+	// WriteRestored.
 	Rewrite bool
-	// PhaseCommitting: which messages the session has had at its previous home.
+	// PhaseCommitting: which messages the session has had at its previous owner node.
 	History *dedup.History
 }
 
@@ -96,9 +97,9 @@ func (p Phase) follows(from Phase) bool {
 	return false
 }
 
-// enter changes the phase. If next cannot follow the present phase, for example because the
-// session has ended, enter changes nothing and returns false. The caller holds s.mu, or is the
-// only one that knows the session.
+// enter changes the phase. If next cannot follow the present phase, for example because the session
+// has ended, enter changes nothing and returns false. The caller holds s.mu, unless no other
+// goroutine knows the session yet.
 func (s *Session) enter(next Phase) bool {
 	if !next.follows(s.phase) {
 		if s.phase.lives() {
@@ -111,13 +112,13 @@ func (s *Session) enter(next Phase) bool {
 	return true
 }
 
-// isValid reports whether the session lives, and this node has not been given up since it got the
+// isValid reports whether the session lives, and this node has not been evicted since it got the
 // session. Otherwise no change of the session is stored, and a wait for the journal may succeed at
-// once. So nothing may be sent that the heir must know of. The caller holds s.mu.
+// once. So nothing may be sent that the successor must know of. The caller holds s.mu.
 func (s *Session) isValid() bool { return s.phase.lives() && !s.IsOutdated() }
 
-// serves reports whether the session may answer the packets of a connection. A session that was
-// lost keeps its connection until the kick has ended it. The caller holds s.mu.
+// serves reports whether the session may answer the packets of a connection. A session in
+// PhaseEvicted keeps its connection until the kick has ended it. The caller holds s.mu.
 func (s *Session) serves(c *Conn) bool { return s.conn == c && s.isValid() }
 
 // isMoving reports whether the session is being moved, from this node or to it. Such a session
@@ -127,7 +128,7 @@ func (s *Session) isMoving() bool {
 	return s.phase.arrives() || (s.phase == PhaseTransferring && s.b.cluster.MoveMayCommit(s.Since))
 }
 
-// IsOutdated reports whether the cluster has given this node up since it created or inherited the
+// IsOutdated reports whether the cluster has evicted this node since it created or restored the
 // session.
 func (s *Session) IsOutdated() bool {
 	n := s.b.cluster

@@ -13,7 +13,7 @@ type Sessions struct {
 	byID    map[string]*Session
 	local   map[Closer]struct{} // subscriptions of the program
 	numbers atomic.Uint64
-	// claims holds a channel for each ClientID that somebody has claimed; see claim.
+	// claims holds a channel for each ClientID that a goroutine holds; see Claim.
 	claims map[string]chan struct{}
 }
 

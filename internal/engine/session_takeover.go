@@ -29,9 +29,9 @@ var ErrSessionBusy = errors.New("shoal: the session is changing, or is at anothe
 // ErrRetryMove makes the new node begin the move of a session again.
 var ErrRetryMove = errors.New("shoal: the move of the session must begin again")
 
-// FenceClient ends the connection of a client that has connected to another node. If there is none, the
-// session must not expire before that node can fetch it. fence is called on Apply's goroutine.
-// cleanStart tells the will whether the session ends.
+// FenceClient ends the connection of a client that has connected to another node. If there is none,
+// the session must not expire before that node can fetch it. FenceClient is called on Apply's
+// goroutine. cleanStart tells the will whether the session ends.
 func (n *Cluster) FenceClient(id string, cleanStart bool) {
 	s := n.b.sessions.Get(id)
 	if s == nil || !n.IsUp() {
@@ -47,7 +47,7 @@ func (n *Cluster) FenceClient(id string, cleanStart bool) {
 	n.Spawn(func() { n.b.closeConn(n.Context(), s, c, cleanStart) })
 }
 
-// UnsharedSubscriptions returns the subscriptions whose messages the next home collects.
+// UnsharedSubscriptions returns the subscriptions whose messages the next owner node collects.
 func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -75,9 +75,9 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	return b, nil
 }
 
-// BeginTransfer begins the departure of the session. From now on it gets no messages of shared groups, and
-// hands on none: if another member did not take them, they would come back when the session has
-// left.
+// BeginTransfer begins to transfer the session to another node. From now on it gets no messages of
+// shared groups, and redelivers none: if another member did not take them, they would come back
+// when the session has left.
 func (s *Session) BeginTransfer() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -94,8 +94,8 @@ func (s *Session) LastSeq() uint64 {
 	return s.queue.Last()
 }
 
-// Transfer is handOver, but fails if the answer may have only some of the copies that a
-// session gets of one message with WithDeliveryPerSubscription. The next home would drop all
+// Transfer is encodeTransfer, but fails if the answer may have only some of the copies that a
+// session gets of one message with WithDeliveryPerSubscription. The next owner node would drop all
 // copies that it has collected.
 func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, error) {
 	before := s.LastSeq()
@@ -117,10 +117,10 @@ func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, erro
 	return b, err
 }
 
-// encodeTransfer returns the answer to CallFetch. step is the log index of the last node that had come or
-// was lost when every node had finished the messages that it had routed here. kept is the number of
-// the last entry that all nodes know. The session may have begun to hand on a message since
-// awaitExchanges has returned, so handOver checks again that it is settled.
+// encodeTransfer returns the answer to CallFetch. index is the membership index at which every node
+// had finished the messages that it had routed here. replicated is the number of the last entry
+// that all nodes know. The session may have begun to redeliver a message since AwaitQuiescent has
+// returned, so encodeTransfer checks again that it is quiescent.
 func (s *Session) encodeTransfer(step, kept uint64) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,7 +153,8 @@ func (s *Session) encodeTransfer(step, kept uint64) ([]byte, error) {
 	return b, nil
 }
 
-// DropTransferred deletes a session that has moved to another node. It is called on Apply's goroutine.
+// DropTransferred deletes a session that has moved to another node. It is called on Apply's
+// goroutine.
 func (n *Cluster) DropTransferred(id string) {
 	s := n.b.sessions.Get(id)
 	if s == nil || !n.IsUp() {
@@ -164,7 +165,8 @@ func (n *Cluster) DropTransferred(id string) {
 	n.Spawn(s.End)
 }
 
-// BeginFetch creates a session that collects, with the subscriptions that its home has sent.
+// BeginFetch creates a session in PhaseFetching, which collects messages for the subscriptions that
+// its owner node has sent.
 func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subscription, error) {
 	b := n.b
 	s := b.newSession(id)
@@ -195,9 +197,9 @@ func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subsc
 }
 
 // putArriving makes a session that is moving here the session of its client. It returns
-// ErrRetryMove if this node has become the heir. The session must not have subscriptions yet.
+// ErrRetryMove if this node has become the successor. The session must not have subscriptions yet.
 func (n *Cluster) putArriving(s *Session) error {
-	old := n.b.sessions.Get(s.clientID) // before the check, so that it is not the inherited one
+	old := n.b.sessions.Get(s.clientID) // before the check, so that it is not the restored one
 	if n.State().IsOwner(n.Name(), s.clientID) {
 		return ErrRetryMove
 	}
@@ -205,7 +207,7 @@ func (n *Cluster) putArriving(s *Session) error {
 		old.Abandon()
 	}
 	s.countInQuota()
-	// If the inheritance has begun meanwhile, it has not seen s. Then s must collect nothing.
+	// If a failover has begun meanwhile, it has not seen s. Then s must collect nothing.
 	if !n.b.sessions.putAfter(old, s) || n.State().IsOwner(n.Name(), s.clientID) {
 		return ErrRetryMove
 	}
@@ -221,11 +223,12 @@ func (s *Session) MayHaveCollected() bool {
 	return len(s.Collected) > 0 || !s.phase.lives()
 }
 
-// FinishFetch puts the messages from the session's home in front of those that were collected here.
+// FinishFetch puts the messages from the session's owner node in front of those that were collected
+// here.
 func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() { // before ReadHistory; see succession.go
+	if !s.phase.lives() { // before ReadHistory, which changes shared state
 		return ErrSuperseded
 	}
 	s.lastTransferred = whole.Uint()
@@ -240,7 +243,8 @@ func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	had := make(map[MsgID]struct{})
 	for _, e := range entries {
 		had[e.Msg.ID] = struct{}{}
-		// If the last home is lost before the sender has its answer, another member gets a copy.
+		// If the last owner node fails before the sender has its answer, another member gets a
+		// copy.
 		e.Redelivered = e.Redelivered || (e.Share != "" && e.QoS == 2)
 		s.queue.Resume(e)
 	}
@@ -269,8 +273,8 @@ func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 }
 
 // ProposeMove completes m with the messages that have arrived since the session left its previous
-// home, and passes it to propose. It does so with the session's lock held, so that later changes
-// are proposed after the move. It returns false if the session has ended here.
+// owner node, and passes it to propose. It does so with the session's lock held, so that later
+// changes are proposed after the move. It returns false if the session has ended here.
 func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -304,7 +308,7 @@ func (s *Session) MoveCommitted() {
 
 // endMissing tells the other nodes which messages the session no longer has, although the
 // replicated log had them when the session moved here: its queue was full, and later messages have
-// replaced them on the way. An heir would otherwise send them after the later ones. The caller
+// replaced them on the way. A successor would otherwise send them after the later ones. The caller
 // holds s.mu.
 func (s *Session) endMissing() {
 	numbers := s.b.cluster.State().Numbers(s.clientID, s.lastTransferred)
@@ -323,17 +327,16 @@ func (s *Session) endMissing() {
 }
 
 // DiscardFetched deletes a session that could not be moved here. The cluster is not told, since the
-// session is still at its home.
+// session is still at its owner node.
 func (n *Cluster) DiscardFetched(s *Session) {
 	if s != nil {
-		s.EndMove(packets.Success) // the home has everything that arrived here
+		s.EndMove(packets.Success) // the owner node has everything that arrived here
 		s.Abandon()
 	}
 }
 
 // DiscardUnlessNewer discards s, unless this node has a newer version of the client's session, or
-// is about to get one: a later CONNECT has brought it here, or this node has inherited it from
-// its home.
+// is about to get one: a later CONNECT has fetched it, or it has failed over to this node.
 func (n *Cluster) DiscardUnlessNewer(s *Session) {
 	if n.b.sessions.Get(s.clientID) == s && !n.State().IsOwner(n.Name(), s.clientID) {
 		n.DiscardFetched(s)

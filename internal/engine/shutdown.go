@@ -117,7 +117,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	case <-done:
 	case <-ctx.Done():
 		for _, c := range b.allConns() {
-			go func() { _ = c.nc.Close() }() // it may be code of the embedder, which may block
+			go func() { _ = c.nc.Close() }() // it may be user code, which may block
 		}
 		<-done
 		err = errors.Join(err, ctx.Err())
@@ -134,7 +134,7 @@ func (b *Broker) stopBridges(ctx context.Context) {
 	}
 }
 
-// DefaultDrainRate is shoal.DefaultDrainRate.
+// DefaultDrainRate is how many connections per second Drain closes by default.
 const DefaultDrainRate = 1000
 
 // Drain closes the listeners, and then rate connections per second; 0 means the default.
@@ -163,8 +163,8 @@ func (b *Broker) closeListeners() {
 	}
 }
 
-// closeAllConns closes all connections and waits until they have ended. If there is another node for
-// the clients, it closes a limited number per second. It returns early when hurry is closed.
+// closeAllConns closes all connections and waits until they have ended. If there is another node
+// for the clients, it closes a limited number per second. It returns early when hurry is closed.
 func (b *Broker) closeAllConns(ctx context.Context, perSecond int, hurry <-chan struct{}) error {
 	paced := false
 	if n := b.cluster; n != nil {

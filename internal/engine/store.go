@@ -9,11 +9,13 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Store stores the sessions that outlive their connections. A broker has exactly one:
+// Store stores the sessions that outlive their connections. A broker has exactly one. In a cluster
+// the first node decides which, and nodes with another one are refused. Sessions are in one of
+// these places:
 //
-//   - localStore uses the Storage of a broker without a cluster.
-//   - replication uses the replicated log, which all nodes of the cluster have.
-//   - sharedStore uses a store that all nodes share, and records in the replicated log that a
+//   - The Storage of a broker without a cluster; see localStore.
+//   - The replicated log, which all nodes of the cluster have.
+//   - A store that all nodes share. The replicated log then records only that a
 //     session exists.
 //
 // Changes are recorded under the session's lock, in order, and without waiting. A caller that
@@ -21,7 +23,8 @@ import (
 type Store interface {
 	sessionSteps
 
-	// the Session Expiry Interval has changed, or the client has connected or disconnected
+	// Meta records that the Session Expiry Interval has changed, or that the client has connected
+	// or disconnected
 	Meta(s *Session)
 	Replace(s *Session) // stores the complete session in place of what was stored of it
 	Forget(s *Session)
@@ -36,29 +39,30 @@ type Store interface {
 
 	// Await makes a wait until everything recorded so far has the durability d.
 	Await(a *ack.Pending, d ack.Durability)
-	// AwaitDespiteFailure is await, except that a does not fail while the store does: it waits as long
-	// as necessary.
+	// AwaitDespiteFailure is Await, except that a does not fail while the store does: it waits as
+	// long as necessary.
 	AwaitDespiteFailure(a *ack.Pending, d ack.Durability)
-	// Enqueue gives back one count of a, always on another goroutine, when await would end.
+	// Enqueue finishes one count of a, always on another goroutine, when Await would end.
 	Enqueue(a *ack.Pending, d ack.Durability)
 	// Throttle returns when there is room for more changes, or when ctx ends.
 	Throttle(ctx context.Context)
-	// Reserve is admit for messages that do not come from a connection. It reserves room until
-	// giveBack. Its error is that of ctx.
+	// Reserve is Throttle for messages that do not come from a connection. It reserves room until
+	// Unreserve. Its error is that of ctx.
 	Reserve(ctx context.Context, bytes int) error
 	Unreserve(bytes int)
 
-	// AwaitTaker makes a message that is handed on within a shared group wait until the member
+	// AwaitTaker makes a message that is redelivered within a shared group wait until the member
 	// that has taken it is stored, also while the store fails.
 	AwaitTaker(r *Routed)
-	// KVWriter returns the log that writes to a Storage, or nil if there is no Storage.
+	// KVWriter returns the writer that writes to a Storage, or nil if there is no Storage.
 	KVWriter() *kv.Writer
 }
 
 // journal is the broker's Store. Code that handles sessions does not know which one it is.
 //
-// Its users limit how much gathers in it. Connections are not read while more than MaxPendingBytes
-// bytes wait (admit), and the program reserves room for the messages that it publishes (enter).
+// Its users limit how much accumulates in it. Connections are not read while more than
+// MaxPendingBytes bytes wait (Throttle), and the program reserves room for the messages that it
+// publishes (Reserve).
 type journal struct{ Store }
 
 // later calls fn when everything recorded so far has the durability d, or has failed. It treats
@@ -93,9 +97,10 @@ type sessionSteps interface {
 	// FirstShare precedes the first write of a session that is stored only because it has joined
 	// a shared group. The caller holds s.mu.
 	FirstShare(s *Session)
-	// HasSequences reports whether the messages of a connection belong to series; see package series.
+	// HasSequences reports whether the messages of a connection form publish sequences; see package
+	// series.
 	HasSequences() bool
-	// RefusesEntry reports whether s refuses the message in sc.r because the store fails, or has
+	// RefusesEntry reports whether s refuses the routed message because the store fails, or has
 	// failed for an earlier message. The caller holds s.mu.
 	RefusesEntry(s *Session, sc *Batch, e *core.Entry) bool
 	// BeginExchange precedes the routing of a QoS 2 message from the client of s. If it returns
@@ -114,8 +119,8 @@ type sessionSteps interface {
 	// Drop discards the changes of a session that are not stored yet, because another node has the
 	// session now. The caller holds s.mu.
 	Drop(s *Session)
-	// Restored stores that the adoption of a session has ended. For rewrite, see PhaseData. The caller
-	// holds s.mu.
+	// Restored stores that the failover of a session is complete. For rewrite, see PhaseData. The
+	// caller holds s.mu.
 	Restored(s *Session, rewrite bool)
 }
 

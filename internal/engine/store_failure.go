@@ -34,7 +34,7 @@ var errCannotStoreSubscription = &errs.Error{
 	Reason:     "the broker's store fails, and the subscription would have to be kept; subscribe again later",
 }
 
-// KVWriter returns the log with which the journal writes to a store, nil if there is no store.
+// KVWriter returns the writer with which the journal writes to a store, nil if there is no store.
 func (j *journal) KVWriter() *kv.Writer {
 	if j == nil {
 		return nil
@@ -42,7 +42,7 @@ func (j *journal) KVWriter() *kv.Writer {
 	return j.Store.KVWriter()
 }
 
-// cannotStore reports whether the store fails and the message in sc.r must be stored.
+// cannotStore reports whether the store fails and the routed message must be stored.
 func (b *Broker) cannotStore(sc *Batch) bool {
 	log := b.journal.KVWriter()
 	if log == nil || !log.Refuses() {
@@ -66,9 +66,9 @@ func (b *Broker) cannotStore(sc *Batch) bool {
 	return false
 }
 
-// mustStoreFor reports whether the message must be stored for a subscription or group. Messages of a
-// group are stored for every member with QoS 1 or 2, also if its session ends with its connection;
-// see storeForGroups.
+// mustStoreFor reports whether the message must be stored for a subscription or group. Messages of
+// a group are stored for every member with QoS 1 or 2, also if its session ends with its
+// connection; see storeForGroups.
 func mustStoreFor(t target, r *Routed) bool {
 	switch t := t.(type) {
 	case *Subscription:
@@ -85,7 +85,7 @@ func mustStoreFor(t target, r *Routed) bool {
 
 // refuseUnstored answers a PUBLISH that cannot be stored. It closes the connection of MQTT 3
 // clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
-// may already have delivered the message, because the client must not take it for refused.
+// may already have delivered the message, because the client must not consider it refused.
 func (c *Conn) refuseUnstored(sc *Batch, p *packets.Publish) (connEnd, bool) {
 	c.dropPublish(p, metrics.DropStoreAway, errCannotStore.ReasonCode)
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
@@ -104,26 +104,29 @@ func (b *Broker) dropUnstored(m *Message, publisher string) {
 	})
 }
 
-// TransferOffer is the last time that another node has fetched the subscriptions of a session. That node
+// TransferOffer records when another node last fetched the subscriptions of a session. That node
 // collects new messages as well.
 type TransferOffer struct {
 	at              time.Time
 	failedSequences series.Mark
 }
 
-// publishSequence is the series of a connection. Only the reader uses it.
+// publishSequence identifies the messages of a connection: once one is refused, the later ones are
+// too. Only the reader uses it.
 type publishSequence struct {
 	number uint64 // see series.ID
 	used   int64  // when the last message joined it, in Unix nanoseconds
 }
 
-// joinSequence is passFence, and then adds the message in sc.r to the series of its connection.
+// joinSequence is passFence, and then adds the routed message to the publish sequence of its
+// connection.
 func (c *Conn) joinSequence(sc *Batch) (connEnd, bool) {
 	end, ok := c.passFence(sc)
 	if !ok || !c.b.journal.steps().HasSequences() {
 		return end, ok
 	}
-	// After a long pause, this node may have forgotten that the series is broken, but not others.
+	// After a long pause, this node may have forgotten that the sequence has failed, while others
+	// remember.
 	paused := c.sequence.number != 0 && sc.nano-c.sequence.used >= int64(series.Retention)
 	id := series.ID{Origin: sc.routed.id.Origin, Number: c.sequence.number}
 	if paused || c.b.cluster.failedSequences.Has(id) {
@@ -146,16 +149,16 @@ func (c *Conn) joinSequence(sc *Batch) (connEnd, bool) {
 	return c.isOpen()
 }
 
-// refuses reports whether the session refuses the message in sc.r because the store fails, or has
+// refuses reports whether the session refuses the routed message because the store fails, or has
 // failed for an earlier message. The caller holds s.mu.
 func (s *Session) refuses(sc *Batch, e *core.Entry) bool {
-	// A message that is handed on may already be acknowledged.
+	// A message that is redelivered may already be acknowledged.
 	return s.b.journal != nil && !sc.routed.groupsOnly && s.b.journal.RefusesEntry(s, sc, e)
 }
 
-// RefusesInSequence reports whether the session refuses the message in sc.r because the shared store
-// fails, or has failed for an earlier message of its series. failed says that the store failed
-// when the message arrived from another node. The caller holds s.mu.
+// RefusesInSequence reports whether the session refuses the routed message because the shared store
+// fails, or has failed for an earlier message of its publish sequence. failed says that the store
+// failed when the message arrived from another node. The caller holds s.mu.
 func (s *Session) RefusesInSequence(sc *Batch, e *core.Entry, failed bool) bool {
 	n, id := s.b.cluster, sc.routed.sequence
 	switch {

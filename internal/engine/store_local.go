@@ -11,8 +11,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// localStore stores the sessions of a broker without a cluster in its Storage. durable.go describes
-// the records.
+// localStore stores the sessions of a broker without a cluster in its Storage. store_records.go
+// describes the records.
 type localStore struct {
 	NoStoreSteps
 	log *kv.Writer
@@ -30,7 +30,7 @@ func (o *localStore) Meta(s *Session) {
 // StoreConnected stores that the client of a session is connected, if unsent messages wait for it.
 // If the broker crashes after it has sent them, it marks them as duplicates after the restart
 // [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
-// until it works again: after a crash, the broker could otherwise hand them on to another member.
+// until it works again: after a crash, the broker could otherwise redeliver them to another member.
 func (o *localStore) StoreConnected(ctx context.Context, s *Session) {
 	fails := o.log.Fails()
 	s.mu.Lock()
@@ -55,9 +55,9 @@ func (o *localStore) StoreConnected(ctx context.Context, s *Session) {
 	}
 }
 
-// storeBeforeWill stores a new persistent session before the will of its client. If the broker crashed
-// with only the will in the store, it would publish the will without its delay, as after the end of
-// a session.
+// storeBeforeWill stores a new persistent session before the will of its client. If the broker
+// crashed with only the will in the store, it would publish the will without its delay, as after
+// the end of a session.
 func (o *localStore) storeBeforeWill(s *Session, expiry uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 //	                          key "r" + identifier   → a QoS 2 message received and not released
 //	                          key "s" + filter       → a subscription
 //	Space "retained"          key TopicName          → the message
-//	Space "wills"             see willstore.go
+//	Space "wills"             see will_store.go
 
 func SessionSpace(id string) string { return kv.SessionPrefix + id }
 
@@ -91,7 +91,7 @@ func appendMeta(b []byte, s *Session) []byte {
 // A session is durable if the journal stores at least a part of it. That is so if it outlives its
 // connection, or has outlived an earlier one. It is also so if it is a member of a shared group:
 // then its messages of the group are stored until the client has acknowledged them, so that another
-// member gets them if this node is lost (guarantee 7). If the session ends with its connection,
+// member gets them if this node fails (guarantee 7). If the session ends with its connection,
 // nothing else of it is stored.
 
 func UnsubscribedOp(client, filter string) kv.Op {

@@ -18,7 +18,8 @@ import (
 	"github.com/shoalmq/shoal/internal/syncx"
 )
 
-// What a broker reads from its Storage when it starts. durable.go describes the records.
+// This file has what a broker reads from its Storage when it starts. store_records.go describes the
+// records.
 
 // openStorage opens the store and restores its contents, before the broker does anything else.
 func (b *Broker) openStorage(ctx context.Context) error {
@@ -38,7 +39,7 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	}
 	b.logAdvice()
 	if b.cluster != nil {
-		// The data belongs to all nodes; see coldstart.go and adoption.go.
+		// The data belongs to all nodes; see node/shared_coldstart.go and node/failover.go.
 		b.runJournal(b.cluster.sharedWriter.Run)
 		return nil
 	}
@@ -190,7 +191,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	defer s.mu.Unlock()
 	s.enter(PhaseOwned)
 	s.setDurable(true)
-	if wasConnected { // the next restart must find when the session was left, and what may be sent
+	if wasConnected { // the next restart must find the time of disconnection and what may have been sent
 		b.localWriter.Write(changed...)
 		s.LogMeta()
 	}

@@ -122,9 +122,9 @@ func (s *Session) storeForGroups() {
 	}
 }
 
-// storeOnConnect stores the session of a client that has just connected. If it was durable, it remains so
-// until it ends, even if that is with this connection: the client may send QoS 2 messages again
-// that a lost node has delivered. The caller holds s.mu.
+// storeOnConnect stores the session of a client that has just connected. If it was durable, it
+// remains so until it ends, even if that is with this connection: the client may send QoS 2
+// messages again that a failed node has delivered. The caller holds s.mu.
 func (s *Session) storeOnConnect() {
 	switch {
 	case s.b.journal == nil || (!s.durable && s.expiry == 0):
@@ -143,8 +143,8 @@ func (s *Session) setDurable(durable bool) {
 	s.queue.Hold(durable, s.queue.Last())
 }
 
-// sendWhenStored sends waiting QoS 2 messages as soon as the journal has stored them. The caller holds
-// s.mu.
+// sendWhenStored sends waiting QoS 2 messages as soon as the journal has stored them. The caller
+// holds s.mu.
 func (s *Session) sendWhenStored() {
 	seq, waiting := s.queue.Unstored()
 	if !waiting || s.storing {
@@ -172,10 +172,10 @@ func (s *Session) sendWhenStored() {
 	}, ack.DurabilityQuorum)
 }
 
-// retryStore calls awaitKept again after a pause, because the journal could not store the messages
-// and will try again. If the cluster has removed this node, the session has ended here by then,
-// and nothing is sent: another node has the session, does not know these messages, and may use
-// their packet identifiers for others.
+// retryStore calls sendWhenStored again after a pause, because the journal could not store the
+// messages and will try again. If the cluster has evicted this node, the session has ended here by
+// then, and nothing is sent: another node has the session, does not know these messages, and may
+// use their packet identifiers for others.
 func (s *Session) retryStore() {
 	time.AfterFunc(StoreRetryInterval, func() {
 		s.mu.Lock()

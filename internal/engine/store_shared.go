@@ -20,17 +20,18 @@ func (s *Session) WriteWhole() {
 	s.b.cluster.sharedWriter.Write(space, s.fence, s.dedupRecords(), ops...)
 }
 
-// WriteRestored stores that the adoption of the session has ended. For rewrite, see PhaseData. The
-// caller holds s.mu.
+// WriteRestored stores that the failover of the session is complete. For rewrite, see PhaseData.
+// The caller holds s.mu.
 func (s *Session) WriteRestored(rewrite bool) {
 	s.queue.Entries(func(e *core.Entry) { rewrite = rewrite || e.PossiblyDelivered })
 	if rewrite {
-		// This also stores, for the next heir, which messages are doubtful, and what the notes
-		// added. The next heir must not find a later time of disconnection without that.
+		// This also stores, for the next successor, which messages are possibly delivered, and what
+		// the deduplication records added. The next successor must not find a later time of
+		// disconnection without that.
 		s.WriteWhole()
 		return
 	}
-	// The last home may have been lost before it could propose the notes.
+	// The last owner node may have failed before it could propose the deduplication records.
 	s.b.cluster.sharedWriter.Write(SessionSpace(s.clientID), s.fence, s.dedupRecords(), s.MetaOp())
 }
 
@@ -52,9 +53,9 @@ func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
 // TakeFence sets the Fence of the session from the replicated state. The caller holds s.mu.
 func (s *Session) TakeFence() { s.fence = FenceOf(s.b.cluster.State().Placement(s.clientID)) }
 
-// BeginNumbers makes the numbers of a new session's entries greater than those of the client's
-// last session here. The replicated log may hear of the end of that session late, or never if this
-// node is lost. Its notes would then count for new entries with the same numbers; see
+// BeginNumbers makes the numbers of a new session's entries greater than those of the client's last
+// session here. The replicated log may learn of the end of that session late, or never if this node
+// fails. Its deduplication records would then count for new entries with the same numbers; see
 // fsm.Session.Recorded.
 func (s *Session) BeginNumbers() {
 	n := s.b.cluster
@@ -69,7 +70,7 @@ func (s *Session) BeginNumbers() {
 func (s *Session) fetchedStored(rest *codec.Reader) {
 	s.lastTransferred = s.queue.Last() // the shared store has all of them
 	stored := s.lastTransferred
-	if rest.More() && rest.Bool() { // the last home could not write to the store
+	if rest.More() && rest.Bool() { // the last owner node could not write to the store
 		stored = 0
 	}
 	s.queue.Hold(true, stored)
@@ -84,8 +85,8 @@ func (s *Session) BeginMove() (collected bool) {
 	return s.queue.Last() > s.lastTransferred
 }
 
-// MoveIn writes a session to the shared store whose home is now this node. o is its present
-// owner, and epoch that of the move.
+// MoveIn writes a session to the shared store whose owner node is now this node. o is its present
+// Placement, and epoch that of the move.
 func (s *Session) MoveIn(o *fsm.Placement, epoch uint64) {
 	s.mu.Lock()
 	m := s.move
@@ -112,7 +113,7 @@ func (s *Session) MoveIn(o *fsm.Placement, epoch uint64) {
 }
 
 // HoldGroupMessages makes QoS 2 messages wait until the store knows that the client is connected,
-// if one of them belongs to a shared group. A new cluster would otherwise hand on a message that
+// if one of them belongs to a shared group. A new cluster would otherwise redeliver a message that
 // the client has got [MQTT-4.8.2-5]. The caller holds s.mu.
 func (s *Session) HoldGroupMessages() {
 	if !s.durable {
@@ -125,9 +126,8 @@ func (s *Session) HoldGroupMessages() {
 	})
 }
 
-// FenceOf returns the Fence with which the home of a session writes to the shared store. The
-// Fence grows with every move, because each has a new epoch, and with every loss of a home. o may
-// be nil.
+// FenceOf returns the Fence with which the owner node of a session writes to the shared store. The
+// Fence grows with every move, because each has a new epoch, and with every failover. o may be nil.
 func FenceOf(o *fsm.Placement) kv.Fence {
 	if o == nil {
 		return kv.Fence{}
@@ -154,7 +154,7 @@ func (m *PendingMove) await(r *Routed) {
 	}
 }
 
-// end ends the move and returns those who have waited.
+// end ends the move and returns the acknowledgements that have waited.
 func (m *PendingMove) end() []*ack.Pending {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -163,8 +163,8 @@ func (m *PendingMove) end() []*ack.Pending {
 	return waits
 }
 
-// EndMove ends the move of a session that will not be stored by this node, with a result for
-// those who wait.
+// EndMove ends the move of a session that will not be stored by this node, with a result for the
+// acknowledgements that wait.
 func (s *Session) EndMove(code packets.ReasonCode) {
 	s.mu.Lock()
 	m := s.move
@@ -178,12 +178,14 @@ func (s *Session) EndMove(code packets.ReasonCode) {
 	}
 }
 
-// DedupRecordFor returns the note for an entry, nil if it needs none. The caller holds s.mu.
+// DedupRecordFor returns the deduplication record for an entry, nil if it needs none. The caller
+// holds s.mu.
 func (s *Session) DedupRecordFor(e *core.Entry) []byte {
 	return fsm.RecordDelivered(s.clientID, s.fence.Epoch, s.fence.Step, e)
 }
 
-// dedupRecords returns the notes for all entries that are in the store. The caller holds s.mu.
+// dedupRecords returns the deduplication records for all entries that are in the store. The caller
+// holds s.mu.
 func (s *Session) dedupRecords() (notes []byte) {
 	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) {
@@ -194,13 +196,13 @@ func (s *Session) dedupRecords() (notes []byte) {
 }
 
 // HasUnrecorded reports whether the session has a message that its publisher may send again, and of
-// which neither a note nor the dedup.History would tell the next home. Such a session must not
-// move. There are two kinds of these messages:
+// which neither a deduplication record nor the dedup.History would tell the next owner node. Such a
+// session must not move. There are two kinds of these messages:
 //
-//   - Messages of shared groups. If this node were lost, the group would get the message twice. If
-//     the next home were lost, this node would still say that the group has it.
-//   - Inherited messages that count as agreed on this node alone; see fsm.State.TakeUnrecorded. The
-//     next home would give the session a repetition as well.
+//   - Messages of shared groups. If this node failed, the group would get the message twice. If
+//     the next owner node failed, this node would still say that the group has it.
+//   - Restored messages that count as committed only here; see fsm.State.TakeUnrecorded. The
+//     next owner node would give the session a repetition as well.
 func (s *Session) HasUnrecorded() (has bool) {
 	n, noted := s.b.cluster, uint64(0)
 	if in := n.State().Stored(n.Name(), s.clientID); in != nil {
@@ -219,8 +221,8 @@ func (s *Session) HasUnrecorded() (has bool) {
 	return has
 }
 
-// DedupRecordForRelease returns the note that the client may now use a packet identifier for another message.
-// The caller holds s.mu.
+// DedupRecordForRelease returns the deduplication record which says that the client may now use a
+// packet identifier for another message. The caller holds s.mu.
 func (s *Session) DedupRecordForRelease(packetID uint16) []byte {
 	return fsm.RecordReleased(s.clientID, packetID, s.b.cluster.Clock().Next())
 }
@@ -247,7 +249,7 @@ func (n *Cluster) RewriteSessions(ctx context.Context) (count int, err error) {
 		s.mu.Lock()
 		switch {
 		case s.phase == PhaseRestoring:
-			s.Rewrite = true // it is written when the adoption ends
+			s.Rewrite = true // it is written when the failover ends
 			count++
 		case s.durable && (s.phase == PhaseOwned || s.phase == PhaseTransferring), s.isEnding():
 			s.WriteWhole()

@@ -80,7 +80,7 @@ func (c *Conn) finishSubscribes(sc *Batch) (connEnd, bool) {
 		return connEnd{}, true
 	}
 	pending := c.subscribing
-	sc.Flush() // settle may take long
+	sc.Flush() // commitSubscriptions may take long
 	var all []*Subscription
 	for i := range pending {
 		all = append(all, pending[i].made...)
@@ -202,8 +202,8 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 		return nil, false, err
 	}
 	for c.local == nil && ctx.Err() == nil && rights != c.b.authzEpoch.Load() {
-		// Rights have changed meanwhile, and the check of existing subscriptions may have missed
-		// this one.
+		// Permissions have changed meanwhile, and the check of existing subscriptions may have
+		// missed this one.
 		rights = c.b.authzEpoch.Load()
 		if err := c.authorizeSubscription(ctx, sub); err != nil {
 			c.s.unsubscribe(sub.filter)
@@ -249,8 +249,8 @@ func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *S
 	return nil
 }
 
-// commitSubscriptions returns when the subscriptions are stored, if their sessions are durable, and all nodes
-// that serve clients know them. The retained messages can then be looked up.
+// commitSubscriptions returns when the subscriptions are stored, if their sessions are durable, and
+// all nodes that serve clients know them. The retained messages can then be looked up.
 func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, d ack.Durability) error {
 	durable, some, retained := false, false, false
 	for _, sub := range subs {

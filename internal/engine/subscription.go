@@ -10,7 +10,7 @@ import (
 )
 
 // Subscription is one subscription of a session, or of the program. Once it is in the index, only
-// over and either change; a new SUBSCRIBE replaces it.
+// ended, place and retainedDedup change; a new SUBSCRIBE replaces it.
 type Subscription struct {
 	s     *Session           // nil for a subscription of the program
 	local *LocalSubscription // nil for a subscription of a session

@@ -17,8 +17,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// SubscribeOptions is the internal form of shoal.SubscribeOptions, which has the
-// documentation.
+// SubscribeOptions configures a subscription of the program. See shoal.SubscribeOptions.
 type SubscribeOptions struct {
 	QoS               packets.QoS
 	Buffer            int
@@ -117,8 +116,8 @@ func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, re
 	return true
 }
 
-// acceptOverfull reports whether a full queue accepts one more message whose publisher is slowed down.
-// The caller holds l.mu.
+// acceptOverfull reports whether a full queue accepts one more message whose publisher is slowed
+// down. The caller holds l.mu.
 func (l *LocalSubscription) acceptOverfull(r *Routed, cost int) bool {
 	if l.b.limits.Load().WhenFull != QueueWait || r.QoS() == 0 {
 		return false

@@ -16,7 +16,7 @@ import (
 )
 
 // Will is the Will Message of one connection, from the CONNECT until the will is published or
-// void.
+// cancelled.
 type Will struct {
 	b       *Broker
 	client  ClientInfo
@@ -27,7 +27,7 @@ type Will struct {
 	mu       sync.Mutex
 	timer    *time.Timer
 	done     bool
-	stored   uint64        // key in the store, 0 if it is not there; see willstore.go
+	stored   uint64        // key in the store, 0 if it is not there; see will_store.go
 	restored bool          // it was in the store when the broker started
 	pause    time.Duration // the last pause between two attempts to publish it
 }
@@ -74,7 +74,7 @@ func (w *Will) ConnectionEnded(over bool) {
 	}
 }
 
-// startDelay returns false if the delay has begun before, or the will is void.
+// startDelay returns false if the delay has begun before, or the will is cancelled.
 func (w *Will) startDelay() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -91,8 +91,8 @@ func (w *Will) startDelay() bool {
 }
 
 // replaced is called when another CONNECT of the client is accepted. A will that is still delayed
-// is void [MQTT-3.1.3-9]. One that was refused because the store fails is tried for the last time:
-// later, it could replace what the client has retained since.
+// is cancelled [MQTT-3.1.3-9]. One that was refused because the store fails is tried for the last
+// time: later, it could replace what the client has retained since.
 func (w *Will) replaced() {
 	w.mu.Lock()
 	due := w.done
@@ -105,8 +105,8 @@ func (w *Will) replaced() {
 	}
 }
 
-// cancelByClient makes the will void because the client has sent DISCONNECT. The channel is closed when the
-// cluster knows that. It is nil if the cluster need not be told.
+// cancelByClient cancels the will because the client has sent DISCONNECT. The channel is closed
+// when the cluster knows that. It is nil if the cluster need not be told.
 func (w *Will) cancelByClient() <-chan struct{} {
 	if !w.Cancel() {
 		return nil
@@ -118,8 +118,9 @@ func (w *Will) cancelByClient() <-chan struct{} {
 	return w.b.cluster.node.WillDone(w.client.ClientID, w.epoch)
 }
 
-// AwaitCancelled waits up to a second for the result of void. A client that waits until the broker
-// closes the connection then knows that the loss of this node will not publish its will.
+// AwaitCancelled waits up to a second for the result of cancelByClient. A client that waits until
+// the broker closes the connection then knows that the failure of this node will not publish its
+// will.
 func AwaitCancelled(voided <-chan struct{}) {
 	if voided == nil {
 		return
@@ -130,8 +131,8 @@ func AwaitCancelled(voided <-chan struct{}) {
 	}
 }
 
-// Cancel makes the will void, and reports whether it was still to be published, for the first time
-// or again.
+// Cancel cancels the will, and reports whether it was still to be published, for the first time or
+// again.
 func (w *Will) Cancel() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -143,7 +144,7 @@ func (w *Will) Cancel() bool {
 	return pending
 }
 
-// setPrincipal changes the Principal with whose rights the will is published.
+// setPrincipal changes the Principal for which the will is authorized.
 func (w *Will) setPrincipal(p *Principal) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -154,8 +155,8 @@ func (w *Will) setPrincipal(p *Principal) {
 // Stop cancels a delayed will when the broker shuts down.
 func (w *Will) Stop() { w.Cancel() }
 
-// Publish publishes the will, unless that has happened. The client's rights are checked as for any
-// message.
+// Publish publishes the will, unless that has happened. The client's authorization is checked as
+// for any message.
 func (w *Will) Publish() {
 	if !w.Cancel() {
 		return
@@ -341,7 +342,7 @@ var errWillInDoubt = errors.New("no CONNACK is sent, because other nodes may pub
 // WithWillInDoubt marks the error of a CONNECT that must not be answered.
 func WithWillInDoubt(err error) error { return fmt.Errorf("%w; %w", err, errWillInDoubt) }
 
-// RestoreWill returns the will of a client whose node was lost. Its delay has not begun.
+// RestoreWill returns the will of a client whose node failed. Its delay has not begun.
 func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, away int64) (*Will, error) {
 	m, delay, principal, err := decodeWill(encoded)
 	if err != nil {

@@ -18,11 +18,11 @@ import (
 )
 
 // A broker without a cluster stores each will in its Storage, from the CONNECT until the will is
-// published or void, also if the session ends with the connection. A crash of the broker ends all
-// connections. So after the restart the wills are published, after their delay, unless the
-// clients reconnect before. A will is removed from the store after it was published. If the
-// broker crashes in between, the will is published again, with the same message ID. So the sessions
-// that have it do not get it twice. Members of shared groups may.
+// published or cancelled, also if the session ends with the connection. A crash of the broker ends
+// all connections. So after the restart the wills are published, after their delay, unless the
+// clients reconnect before. A will is removed from the store after it was published. If the broker
+// crashes in between, the will is published again, with the same message ID. So the sessions that
+// have it do not get it twice. Members of shared groups may.
 //
 //	Space "wills"  key number → ClientID, when it is due, the will
 
@@ -74,7 +74,7 @@ func (w *Will) storeAgain(due int64) {
 	}
 }
 
-// unstore removes a will that was published or is void from the store.
+// unstore removes a will that was published or cancelled from the store.
 func (w *Will) unstore() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
