@@ -103,8 +103,8 @@ func (a Action) String() string {
 // AccessRequest describes what a client wants to do, for an [Authorizer].
 type AccessRequest struct {
 	ClientID string
-	// Principal is that of the client. If the request is about the will of a client whose node
-	// was lost, Principal has only a Name.
+	// Principal is that of the client. If the request is about the will of a client whose node has
+	// failed, Principal has only a Name.
 	Principal *Principal
 	Action    Action
 	// Topic is the TopicName of a PUBLISH, also if the client used a topic alias, or the
@@ -148,7 +148,7 @@ type Reviewer interface {
 	Review(ctx context.Context, p *Principal) error
 }
 
-// InvalidateAuthorization makes changes of rights effective at once. It discards the cached
+// InvalidateAuthorization makes changes of permissions effective at once. It discards the cached
 // decisions of the [Authorizer] and checks all connected clients again:
 //
 //   - If there is a [Reviewer], the broker closes the connections of clients that it refuses.

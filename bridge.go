@@ -145,10 +145,9 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 	}
 }
 
-// PublishAsync publishes a message without waiting for its acceptance. It calls then when all
-// matching sessions have the message, or with an error if they do not get it. then is called on
-// any goroutine and must not block. If PublishAsync itself returns an error, it does not call
-// then.
+// PublishAsync publishes a message without waiting until it is accepted. It calls then when all
+// matching sessions have the message, or with an error if they do not get it. then is called on any
+// goroutine and must not block. If PublishAsync itself returns an error, it does not call then.
 //
 // Messages are routed in the order of the calls. The caller must limit how many are
 // outstanding.

@@ -61,11 +61,11 @@ type SubscribeOptions struct {
 	// Limits.QueuedMessages, QueuedBytes and WhenFull apply to its queue. A Name consists of
 	// letters, digits and the characters - _ .
 	//
-	// In a cluster only one subscription with the same Name is active at a time; Subscribe
-	// waits until this one is. When another one takes over, Next returns ErrTakenOver. When
-	// this node leaves the cluster, Next returns ErrNotServing. In both cases, messages that
-	// were not acknowledged are delivered again. If the node is lost, those that were acknowledged
-	// last may be delivered again too, even at QoS 2.
+	// In a cluster only one subscription with the same Name is active at a time; Subscribe waits
+	// until this one is. When another one takes over, Next returns ErrTakenOver. When this node
+	// leaves the cluster, Next returns ErrNotServing. In both cases, messages that were not
+	// acknowledged are delivered again. If the node fails, those that were acknowledged last may be
+	// delivered again too, even at QoS 2.
 	//
 	// If the session has filters of an earlier subscription that are not among the new ones,
 	// they are removed.

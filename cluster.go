@@ -53,9 +53,9 @@ type Cluster interface {
 	Replicator
 }
 
-// Discovery finds the nodes of the cluster. Package cluster/discovery has implementations that
-// use a static list and DNS; package cluster uses gossip by default. Package
-// cluster/discovery/discoverytest tests an implementation.
+// Discovery is for authors of cluster drivers: it finds the nodes of the cluster. Package
+// cluster/discovery has implementations that use a static list and DNS; package cluster uses gossip
+// by default. Package cluster/discovery/discoverytest tests an implementation.
 type Discovery interface {
 	// Run announces this node to the others, and calls update with all live nodes, this one
 	// included, whenever that set changes. It must not call update concurrently, nor modify a
@@ -68,8 +68,9 @@ type Discovery interface {
 	Run(ctx context.Context, self Node, update func(live []Node)) error
 }
 
-// Replicator replicates a log of commands to all nodes, and sends messages from node to node in
-// order. Package cluster/replicatortest tests an implementation.
+// Replicator is for authors of cluster drivers: it replicates a log of commands to all nodes, and
+// sends messages from node to node in order. Package cluster/replicatortest tests an
+// implementation.
 //
 // After Start has returned, all methods may be called on any goroutine, also concurrently.
 type Replicator interface {
@@ -77,9 +78,9 @@ type Replicator interface {
 	// other nodes or for a leader. ctx limits the time of Start only.
 	Start(ctx context.Context, self Node, sm StateMachine) error
 
-	// SetPeers receives the full set of live nodes from the Discovery, this one included. A
-	// node that is missing there is only suspected to have failed. The cluster gives it up when
-	// its lease has expired.
+	// SetPeers receives the full set of live nodes from the Discovery, this one included. A node
+	// that is missing there is only suspected to have failed. The cluster evicts it when its lease
+	// has expired.
 	SetPeers(live []Node)
 
 	// Propose appends cmd to the replicated log and waits until cmd is committed and applied on
@@ -119,9 +120,9 @@ type Replicator interface {
 	//   - with an error when the node will never accept it: ErrNodeLost (wrapped), ErrClosed,
 	//     or the error with which the node refused it.
 	//
-	// If a node is lost, the batches that it has not accepted fail in their order. The
-	// Replicator drops no batch, so the caller must limit how many are outstanding. It keeps
-	// batch until it calls done.
+	// If a node fails, the batches that it has not accepted fail in their order. The Replicator
+	// drops no batch, so the caller must limit how many are outstanding. It keeps batch until it
+	// calls done.
 	//
 	// done is called on a goroutine of the Replicator, never during the call of Forward,
 	// because the caller may hold a lock that done takes. done must not block.
@@ -136,12 +137,13 @@ type Replicator interface {
 	// calls it for every message, so it must be fast.
 	Serving() bool
 
-	// Close gives up the lease, leaves the cluster and releases all resources, within a limited
+	// Close releases the lease, leaves the cluster and releases all resources, within a limited
 	// time. It may be called more than once.
 	Close() error
 }
 
-// Yielder is an optional interface of a [Replicator] that has a leader.
+// Yielder is for authors of Replicator drivers: an optional interface of a [Replicator] that has a
+// leader.
 type Yielder interface {
 	// Yield transfers the leadership to another node, so that the cluster need not elect a
 	// leader when this node stops. It returns when another node is the leader, and at once if
@@ -149,13 +151,15 @@ type Yielder interface {
 	Yield(ctx context.Context) error
 }
 
-// LogTaker is an optional interface of a [Cluster] that uses the logger of the broker.
+// LogTaker is for authors of Replicator and Discovery drivers: an optional interface of a [Cluster]
+// that uses the logger of the broker.
 type LogTaker interface {
 	// TakeLogger receives the logger of the broker. New calls it.
 	TakeLogger(l *slog.Logger)
 }
 
-// CommandLimiter is an optional interface of a [Replicator] that limits the size of commands.
+// CommandLimiter is for authors of Replicator drivers: an optional interface of a [Replicator] that
+// limits the size of commands.
 type CommandLimiter interface {
 	// MaxCommand returns the size of the largest command that Propose accepts, in bytes. Since
 	// a message must fit into one command, the broker lowers Limits.MaximumPacketSize
@@ -163,8 +167,8 @@ type CommandLimiter interface {
 	MaxCommand() int
 }
 
-// Timekeeper is an optional interface of a [Replicator] that provides a common clock. Without
-// it, the clocks of all nodes should be synchronised.
+// Timekeeper is for authors of Replicator drivers: an optional interface of a [Replicator] that
+// provides a common clock. Without it, the clocks of all nodes should be synchronised.
 type Timekeeper interface {
 	// Now returns the common time of the cluster, which advances steadily even if the clock of
 	// a node is changed. The broker uses it for the expiry of messages, sessions and wills. Now
@@ -172,18 +176,18 @@ type Timekeeper interface {
 	Now() time.Time
 }
 
-// HeldBack is not a failure: the receiving node has accepted a batch, but queues of its clients
-// are full. The broker then delays the acknowledgements to the publishers by the given time,
-// which slows them down. A Replicator that reports nil instead loses no message, but does not
-// slow down publishers.
+// HeldBack is for authors of Replicator drivers: an error that is not a failure. The receiving node
+// has accepted a batch, but queues of its clients are full. The broker then delays the
+// acknowledgements to the publishers by the given time, which slows them down. A Replicator that
+// reports nil instead loses no message, but does not slow down publishers.
 type HeldBack struct{ For time.Duration }
 
 // Error implements error.
 func (e *HeldBack) Error() string { return fmt.Sprintf("accepted; queues are full for %v", e.For) }
 
-// StateMachine is the broker as its [Replicator] sees it. The Replicator calls its methods:
-// with the commands of the replicated log, with changes of the cluster's membership, and with
-// batches and requests of other nodes.
+// StateMachine is for authors of Replicator drivers: it is the broker as its [Replicator] sees it.
+// The Replicator calls its methods: with the commands of the replicated log, with changes of the
+// cluster's membership, and with batches and requests of other nodes.
 type StateMachine interface {
 	// Apply applies one committed command and returns its result. Every node calls it for the
 	// same commands in the same order, on one goroutine. It is deterministic: the result
@@ -199,9 +203,9 @@ type StateMachine interface {
 	// goroutine, to tell the node why it cannot join.
 	Admits(node Node) error
 
-	// NodeUp reports that a node has become a member of the cluster. NodeDown reports that it
-	// was lost or has left. adopter is the name of a node that remains; the broker distributes
-	// the sessions of the lost node among the remaining nodes, or gives all of them to adopter.
+	// NodeUp reports that a node has become a member of the cluster. NodeDown reports that it was
+	// evicted or has left. successor is the name of a node that remains; the broker distributes the
+	// sessions of the evicted node among the remaining nodes, or gives all of them to successor.
 	// All nodes call NodeUp and NodeDown at the same position in the order of commands, on the
 	// goroutine of Apply.
 	//
@@ -215,7 +219,7 @@ type StateMachine interface {
 	// Forward fails with ErrNodeLost only after the call of NodeDown, or of NodeUp with a new
 	// incarnation, has returned.
 	NodeUp(index uint64, node Node)
-	NodeDown(index uint64, node Node, adopter string)
+	NodeDown(index uint64, node Node, successor string)
 
 	// Snapshot returns a function that writes the current state. Snapshot is called on the
 	// goroutine of Apply and must be fast. The function is called later, concurrently with
@@ -228,16 +232,15 @@ type StateMachine interface {
 	// commands after Restore, and calls NodeUp for it again.
 	Restore(r io.Reader) error
 
-	// Receive accepts a batch that another node has sent with Forward. It is called in the
-	// order of the Forward calls, on one goroutine for each sending node. The state machine
-	// keeps batch. Receive blocks while this node has no lease, at the longest until the node is
-	// given up or the broker stops. So the renewal of the lease must not wait for it.
+	// Receive accepts a batch that another node has sent with Forward. It is called in the order of
+	// the Forward calls, on one goroutine for each sending node. The state machine keeps batch.
+	// Receive blocks while this node has no lease, at the longest until the node is evicted or the
+	// broker stops. So the renewal of the lease must not wait for it.
 	//
-	// It calls accepted once, perhaps later and on another goroutine: with nil when every
-	// matching session has the messages of the batch, or with a *HeldBack if their publishers
-	// should also be slowed down. If this node leaves, or is given up by the cluster, before it
-	// has accepted the batch, it never calls accepted; at the sender the batch then fails with
-	// ErrNodeLost.
+	// It calls accepted once, perhaps later and on another goroutine: with nil when every matching
+	// session has the messages of the batch, or with a *HeldBack if their publishers should also be
+	// slowed down. If this node leaves, or is evicted, before it has accepted the batch, it never
+	// calls accepted; at the sender the batch then fails with ErrNodeLost.
 	Receive(node string, batch []byte, accepted func(error))
 
 	// Serve answers a Call of another node. It may be called concurrently.

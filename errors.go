@@ -26,7 +26,7 @@ var (
 	// unknown, because this node received it as part of a snapshot. The error also matches
 	// ErrNotReplicated.
 	ErrResultUnknown = errs.ErrResultUnknown
-	// ErrNodeLost means that the cluster has given up the node to which a message was sent.
+	// ErrNodeLost means that the cluster has evicted the node to which a message was sent.
 	ErrNodeLost = errs.ErrNodeLost
 	// ErrNotServing means that this node has no lease, because it cannot reach the majority of
 	// its cluster.

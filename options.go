@@ -95,8 +95,8 @@ func WithResponseInformation(fn func(ClientInfo) string) Option {
 // client receives a message once, with the highest QoS and all Subscription Identifiers. The
 // specification allows both (section 3.3.4).
 //
-// If a node is lost while a message is on its way there, a client may receive fewer copies than
-// it has matching subscriptions, but at least one.
+// If a node fails while a message is on its way there, a client may receive fewer copies than it
+// has matching subscriptions, but at least one.
 func WithDeliveryPerSubscription() Option { return func(c *config) { c.perSubscription = true } }
 
 // Capabilities turns off features of the protocol. The zero value offers all of them. The
@@ -206,17 +206,17 @@ func validateStrategies(m map[string]SharedStrategy) error {
 // publisher of a QoS 0 message still gets no acknowledgement.
 func WithQoSOfSubscription() Option { return func(c *config) { c.compat.UpgradeQoS = true } }
 
-// WithoutWillOnTakeover does not publish the will of a connection that the broker closes
-// because the same client has connected again. Monitoring programs, for example, then do not
-// take a reconnected client for a lost one. The specification requires the will, unless it has
-// a delay [MQTT-3.1.4-3].
+// WithoutWillOnTakeover does not publish the will of a connection that the broker closes because
+// the same client has connected again. Monitoring programs, for example, then do not mistake a
+// reconnected client for a failed one. The specification requires the will, unless it has a delay
+// [MQTT-3.1.4-3].
 func WithoutWillOnTakeover() Option {
 	return func(c *config) { c.compat.NoWillOnTakeover = true }
 }
 
-// WithRetainedRights checks the rights of the publisher again before a retained message is sent
-// to a new subscriber. If the publisher is no longer allowed to publish to the topic, the
-// message is not sent. This is what the option check_retain_source of mosquitto does.
+// WithRetainedRights authorizes the publisher again before a retained message is sent to a new
+// subscriber. If the publisher is no longer allowed to publish to the topic, the message is not
+// sent. This is what the option check_retain_source of mosquitto does.
 //
 // The [AccessRequest] has the ClientID of the publisher and a Principal with its Name, but
 // without Data. If the publisher's session has ended, its Name is unknown, and the message is

@@ -71,23 +71,24 @@ func (op *Op) Check() error {
 	return nil
 }
 
-// Opener is an optional interface of a [Storage] that does its first I/O when the broker
-// starts, and not when the Storage is made. Broker.Start calls Open once, before any other
-// method, and returns its error.
+// Opener is for authors of Storage drivers: an optional interface of a [Storage] that does its
+// first I/O when the broker starts, and not when the Storage is made. Broker.Start calls Open once,
+// before any other method, and returns its error.
 type Opener interface {
 	Open(ctx context.Context) error
 }
 
-// StorageAdviser is an optional interface of a [Storage] that can detect a bad configuration of
-// its server, such as a Redis that evicts keys. When the store is open, the broker logs a
-// warning for each text that Advice returns. A text says what is wrong and how to correct it.
+// StorageAdviser is for authors of Storage drivers: an optional interface of a [Storage] that can
+// detect a bad configuration of its server, such as a Redis that evicts keys. When the store is
+// open, the broker logs a warning for each text that Advice returns. A text says what is wrong and
+// how to correct it.
 type StorageAdviser interface {
 	Advice() []string
 }
 
-// SharedStorage is an optional interface of a [Storage]. Shared reports whether several brokers
-// can use the same data, as with Redis. Brokers in a cluster need a [FencedStorage] for that;
-// [New] refuses other shared stores.
+// SharedStorage is for authors of Storage drivers: an optional interface of a [Storage]. Shared
+// reports whether several brokers can use the same data, as with Redis. Brokers in a cluster need a
+// [FencedStorage] for that; [New] refuses other shared stores.
 type SharedStorage interface {
 	Shared() bool
 }
@@ -101,7 +102,8 @@ func (f Fence) Compare(g Fence) int {
 	return kv.Fence(f).Compare(kv.Fence(g))
 }
 
-// FencedStorage is a [Storage] that all nodes of a cluster can share.
+// FencedStorage is for authors of Storage drivers: a [Storage] that all nodes of a cluster can
+// share.
 //
 // In a cluster each session, and so its Space, belongs to one node at a time. When a session
 // gets a new owner, the new owner writes with a greater [Fence]. The store refuses writes with
@@ -138,9 +140,10 @@ type FencedStorage interface {
 	Spaces(ctx context.Context, prefix string, fn func(space string) error) error
 }
 
-// RunTeller is an optional interface of a [FencedStorage] whose server may lose its last writes
-// when it restarts, or when a replica takes over. Runs returns an identifier for each run of each
-// server that accepts writes. If there is a new one, the nodes write their data again.
+// RunTeller is for authors of Storage drivers: an optional interface of a [FencedStorage] whose
+// server may lose its last writes when it restarts, or when a replica takes over. Runs returns an
+// identifier for each run of each server that accepts writes. If there is a new one, the nodes
+// write their data again.
 type RunTeller interface {
 	Runs(ctx context.Context) ([]string, error)
 }
@@ -183,9 +186,9 @@ const (
 	// session. If that node fails or restarts, data that it acknowledged shortly before may be
 	// lost.
 	DurabilityMemory
-	// DurabilityQuorum acknowledges when a majority of the cluster's nodes has the data where
-	// it survives the end of the process, but not necessarily on disk. Data is lost only if a
-	// majority of the nodes is lost, or has a power failure within the same 50 ms. A broker
+	// DurabilityQuorum acknowledges when a majority of the cluster's nodes has the data where it
+	// survives the end of the process, but not necessarily on disk. Data is lost only if a majority
+	// of the nodes fails permanently, or has a power failure within the same 50 ms. A broker
 	// without a cluster acknowledges when its Storage has the data.
 	DurabilityQuorum
 	// DurabilityFsync acknowledges when a majority of the cluster's nodes has the data on disk.

@@ -42,19 +42,19 @@ const (
 )
 
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
-func (c *Conn) mayPublish(sc *Batch, p *packets.Publish) packets.ReasonCode {
+func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	a := &c.authCache
 	if epoch := c.b.authzEpoch.Load(); a.decided == nil || a.epoch != epoch ||
-		sc.now.After(a.until) || len(a.decided) >= authCacheSize {
+		batch.now.After(a.until) || len(a.decided) >= authCacheSize {
 		*a = authCache{
-			epoch: epoch, until: sc.now.Add(authCacheTime),
+			epoch: epoch, until: batch.now.Add(authCacheTime),
 			decided: make(map[authKey]verdict),
 		}
 	}
 	key := authKey{p.TopicName, p.QoS, p.Retain}
 	v, known := a.decided[key]
 	if !known {
-		sc.Flush()
+		batch.Flush()
 		err := c.b.authorize(c.context(), &AccessRequest{
 			ClientID: c.clientID, Principal: c.principal, Action: ActionPublish,
 			Topic: strings.Clone(p.TopicName), QoS: p.QoS, Retain: p.Retain,
@@ -68,7 +68,7 @@ func (c *Conn) mayPublish(sc *Batch, p *packets.Publish) packets.ReasonCode {
 			a.decided[key] = v
 		}
 	}
-	sc.reason = v.reason
+	batch.reason = v.reason
 	return v.code
 }
 
@@ -214,12 +214,12 @@ func (c *Conn) review() bool {
 	defer cancel()
 	for {
 		who := c.who.Load()
-		k := c.b.review(ctx, who.principal)
-		if k == nil {
+		why := c.b.review(ctx, who.principal)
+		if why == nil {
 			return true
 		}
 		if c.who.Load() == who { // otherwise the client has re-authenticated meanwhile
-			c.kick(*k)
+			c.kick(*why)
 			return false
 		}
 	}
@@ -230,16 +230,16 @@ func (c *Conn) review() bool {
 // Authorizer does not answer. Without a change, its previous answer remains valid until it answers
 // again.
 func (c *Conn) deniedNow(p *Principal, changed bool) []*Subscription {
-	patience := c.b.limits.Load().ConnectTimeout
+	timeout := c.b.limits.Load().ConnectTimeout
 	if !changed {
-		patience = min(patience, recheckTimeout)
+		timeout = min(timeout, recheckTimeout)
 	}
-	ctx, cancel := context.WithTimeout(c.context(), patience)
+	ctx, cancel := context.WithTimeout(c.context(), timeout)
 	defer cancel()
 	return c.s.denied(ctx, p, func(err error) bool {
-		away := ctx.Err() != nil ||
+		unavailable := ctx.Err() != nil ||
 			errs.ReasonCodeOf(err, packets.NotAuthorized) == packets.ServerUnavailable
-		return changed || !away
+		return changed || !unavailable
 	})
 }
 
@@ -365,7 +365,7 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 
 // publisherMayRetain reports whether the publisher of a retained message still has the right to
 // publish it. Without WithRetainedRights this is always so.
-func (b *Broker) publisherMayRetain(sc *Batch, m *core.Message) bool {
+func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 	if !b.cfg.Compatibility.RetainedRights || b.access.Authorize == nil || m.Publisher == "" {
 		return true
 	}
@@ -373,7 +373,7 @@ func (b *Broker) publisherMayRetain(sc *Batch, m *core.Message) bool {
 	if !who.Known {
 		return true
 	}
-	sc.Flush()
+	batch.Flush()
 	ctx, cancel := context.WithTimeout(b.life, routes.SubscribeTimeout)
 	defer cancel()
 	err := b.authorize(ctx, &AccessRequest{

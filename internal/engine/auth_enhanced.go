@@ -151,7 +151,7 @@ func (e *enhanced) check(p *packets.Auth, want packets.ReasonCode) error {
 
 // handleAuth handles an AUTH after CONNACK, which begins or continues a re-authentication. Other
 // packets are handled as usual meanwhile, and the client keeps its old Principal until the end.
-func (c *Conn) handleAuth(sc *Batch, p *packets.Auth) (connEnd, bool) {
+func (c *Conn) handleAuth(batch *Batch, p *packets.Auth) (connEnd, bool) {
 	e := c.enhanced
 	if e == nil {
 		return c.protocolEnd(&packets.Error{
@@ -167,13 +167,13 @@ func (c *Conn) handleAuth(sc *Batch, p *packets.Auth) (connEnd, bool) {
 	if err := e.check(p, want); err != nil {
 		return c.protocolEnd(err), false
 	}
-	sc.Flush()
+	batch.Flush()
 	if err := c.reauthenticate(e, p.Properties.AuthenticationData); err != nil {
 		end := c.protocolEnd(err) // [MQTT-4.12.1-2]
 		end.reference = errs.ServerReferenceOf(err, end.code)
 		return end, false
 	}
-	sc.markDirty(c)
+	batch.markDirty(c)
 	return connEnd{}, true
 }
 

@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -303,58 +302,18 @@ func (b *Broker) Running() error {
 // serving reports whether this node may accept and acknowledge messages.
 func (b *Broker) serving() bool { return b.cluster == nil || b.cluster.Serving() }
 
-// serve serves a connection on a new goroutine. If foreign is set, methods of nc may block.
-func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
-	b.serveConn(NewConn(b, nc, listener), foreign)
-}
-
-func (b *Broker) serveConn(c *Conn, foreign bool) {
-	nc := c.nc
-	b.mu.Lock()
-	if b.state != stateRunning || b.closing {
-		b.mu.Unlock()
-		_ = nc.Close()
-		return
-	}
-	b.conns[c] = struct{}{}
-	b.wg.Add(1)
-	b.mu.Unlock()
-	begun := true
-	if foreign = foreign && !c.rd.IsSocket(); !foreign {
-		begun = c.begin() // count connections in the order in which they were accepted
-	}
-	go func() {
-		defer b.wg.Done()
-		if begun && (!foreign || c.begin()) {
-			if c.local == nil {
-				b.counters.Opened()
-			}
-			c.run()
-			if c.local == nil {
-				b.counters.Closed()
-			}
-		} else {
-			close(c.stopped)
-			_ = nc.Close()
-		}
-		b.mu.Lock()
-		delete(b.conns, c)
-		b.mu.Unlock()
-	}()
-}
-
 // kickAll closes all connections. If there are other nodes, it distributes the clients among
 // them.
-func (b *Broker) kickAll(k closeReason) {
+func (b *Broker) kickAll(why closeReason) {
 	var refs []string
-	if k.reference != "" {
+	if why.reference != "" {
 		refs = b.cluster.ServerReferences()
 	}
 	for _, c := range b.allConns() {
 		if len(refs) > 0 {
-			k.reference = b.cluster.NextReference(refs)
+			why.reference = b.cluster.NextReference(refs)
 		}
-		c.kick(k)
+		c.kick(why)
 	}
 }
 

@@ -22,6 +22,8 @@ import (
 // with ReservedPrefix are reserved for the broker. Clients can neither connect with such a
 // ClientID, nor publish or subscribe to such a topic.
 
+// ReservedPrefix begins the ClientIDs and topics that are reserved for the broker. Clients can
+// neither connect with such a ClientID, nor publish or subscribe to such a topic.
 const ReservedPrefix = "$shoal/"
 
 // isReserved reports whether a ClientID or a topic is reserved for the broker.
@@ -46,38 +48,40 @@ type ReservedIDs struct {
 }
 
 // Take reserves a ClientID. It returns false if it is in use on this node.
-func (o *ReservedIDs) Take(id string) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if _, used := o.byID[id]; used {
+func (r *ReservedIDs) Take(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, used := r.byID[id]; used {
 		return false
 	}
-	if o.byID == nil {
-		o.byID = make(map[string]struct{})
+	if r.byID == nil {
+		r.byID = make(map[string]struct{})
 	}
-	o.byID[id] = struct{}{}
+	r.byID[id] = struct{}{}
 	return true
 }
 
-func (o *ReservedIDs) Release(id string) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	delete(o.byID, id)
+// Release frees a ClientID that Take has reserved.
+func (r *ReservedIDs) Release(id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byID, id)
 }
 
-func (o *ReservedIDs) Has(id string) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	_, used := o.byID[id]
+// Has reports whether a ClientID is in use on this node.
+func (r *ReservedIDs) Has(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, used := r.byID[id]
 	return used
 }
 
 // ServeLocal starts a connection of the program and returns both of its ends. The client is not
 // authenticated.
-func (b *Broker) ServeLocal(own LocalClient) (client net.Conn, c *Conn) {
+func (b *Broker) ServeLocal(local LocalClient) (client net.Conn, c *Conn) {
 	client, server := pipe.New(InProcess)
 	c = NewConn(b, server, InProcess)
-	c.local = own
+	c.local = local
 	b.serveConn(c, false)
 	return client, c
 }
@@ -86,13 +90,13 @@ func (b *Broker) ServeLocal(own LocalClient) (client net.Conn, c *Conn) {
 func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 	c.setPrincipal(&Principal{Name: p.ClientID})
 	c.who.Store(&identity{c.clientID, c.principal})
-	e := &Terms{SessionExpiryInterval: p.Properties.SessionExpiryInterval.Or(NeverExpires)}
+	terms := &Terms{SessionExpiryInterval: p.Properties.SessionExpiryInterval.Or(NeverExpires)}
 	if cl := c.b.cluster; cl != nil {
 		if err := cl.AwaitServing(ctx); err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 	}
-	return c.b.attach(ctx, c, p, e, false)
+	return c.b.attach(ctx, c, p, terms, false)
 }
 
 // LocalClient is a client inside the program. It gets its messages without their being encoded,

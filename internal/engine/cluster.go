@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Cluster is what the engine knows of its cluster, and shares with the packages that act for
@@ -43,28 +44,28 @@ type Cluster struct {
 }
 
 // Routes returns the announcer of this node's filters.
-func (n *Cluster) Routes() *routes.Announcer { return n.routes }
+func (cl *Cluster) Routes() *routes.Announcer { return cl.routes }
 
 // Rounds returns the sync rounds in which this node catches up with all others.
-func (n *Cluster) Rounds() *routes.Rounds { return n.rounds }
+func (cl *Cluster) Rounds() *routes.Rounds { return cl.rounds }
 
 // Mirror returns the writer of retained messages, wills and bans to a shared store.
-func (n *Cluster) Mirror() *mirror.Writer { return n.mirror }
+func (cl *Cluster) Mirror() *mirror.Writer { return cl.mirror }
 
 // SharedWriter returns the writer to the store that all nodes share, or nil.
-func (n *Cluster) SharedWriter() *kv.FencedWriter { return n.sharedWriter }
+func (cl *Cluster) SharedWriter() *kv.FencedWriter { return cl.sharedWriter }
 
 // FailedSequences returns the publish sequences in which a message was refused.
-func (n *Cluster) FailedSequences() *series.Failed { return &n.failedSequences }
+func (cl *Cluster) FailedSequences() *series.Failed { return &cl.failedSequences }
 
 // HandledBatches returns the last batch from each node that was completely handled.
-func (n *Cluster) HandledBatches() *HandledBatches { return &n.handledBatches }
+func (cl *Cluster) HandledBatches() *HandledBatches { return &cl.handledBatches }
 
 // PendingWills counts wills that are being published, or not yet recorded as published.
-func (n *Cluster) PendingWills() *syncx.PendingCount { return &n.pendingWills }
+func (cl *Cluster) PendingWills() *syncx.PendingCount { return &cl.pendingWills }
 
 // Redeliveries counts messages of shared groups that are on their way to another member.
-func (n *Cluster) Redeliveries() *syncx.PendingCount { return &n.redeliveries }
+func (cl *Cluster) Redeliveries() *syncx.PendingCount { return &cl.redeliveries }
 
 // Node is what the engine needs from other nodes. Package node implements it, and
 // documents the methods.
@@ -77,13 +78,13 @@ type Node interface {
 	// A CONNECT calls Claim, and then Accept, or CancelRefusedWill if it has a will and is refused.
 	Claim(ctx context.Context, claim fsm.Claim, expiry uint32, w *Will) (uint64, *Session, error)
 	Accept(ctx context.Context, clientID string, epoch uint64) error
-	CancelRefusedWill(w *Will, removed func() bool) bool
+	CancelRefusedWill(w *Will, evicted func() bool) bool
 
 	// These send a message that is being routed to other nodes.
-	Route(sc *Batch) (matched bool)
-	RouteGroup(sc *Batch, name string) (found bool)
+	Route(batch *Batch) (matched bool)
+	RouteGroup(batch *Batch, name string) (found bool)
 	Retain(r *Routed)
-	QueryGroups(ctx context.Context, sc *Batch) error
+	QueryGroups(ctx context.Context, batch *Batch) error
 	// AwaitPeers waits while the queue to another node is full.
 	AwaitPeers(ctx context.Context) error
 
@@ -99,14 +100,14 @@ type Node interface {
 // JoinCluster makes a broker that has not been started a node of a cluster. shared writes to the
 // store that all nodes share, or is nil. The caller calls UseStore next.
 func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.FailoverProgress,
-	common *kv.FencedWriter,
+	shared *kv.FencedWriter,
 ) *Cluster {
-	n := &Cluster{Member: m, b: b, node: node, sharedWriter: common, rounds: routes.NewRounds(m)}
-	n.routes = routes.NewAnnouncer(m, n.rounds, restores,
+	cl := &Cluster{Member: m, b: b, node: node, sharedWriter: shared, rounds: routes.NewRounds(m)}
+	cl.routes = routes.NewAnnouncer(m, cl.rounds, restores,
 		func(name string) fsm.Members { return b.groups.Get(name).Count() })
-	n.mirror = mirror.NewWriter(m, common, &b.retainedStore, &b.banList, b.Nano)
-	b.cluster, b.localWriter = n, nil
-	return n
+	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, b.Nano)
+	b.cluster, b.localWriter = cl, nil
+	return cl
 }
 
 // UseStore sets where a node of a cluster stores its persistent sessions.
@@ -126,19 +127,58 @@ func (b *Broker) RedirectAll(reason string) { b.kickAll(b.cluster.redirectReason
 func (b *Broker) WakeGroupsNamed(names ...string) { b.waker.add(names...) }
 
 // AwaitRoutes returns when all nodes know these subscriptions, some of which may be nil.
-func (n *Cluster) AwaitRoutes(ctx context.Context, subs []*Subscription) error {
+func (cl *Cluster) AwaitRoutes(ctx context.Context, subs []*Subscription) error {
 	filters := make([]string, 0, len(subs))
 	for _, sub := range subs {
 		if sub != nil {
 			filters = append(filters, sub.filter)
 		}
 	}
-	return n.routes.AwaitPropagation(ctx, filters)
+	return cl.routes.AwaitPropagation(ctx, filters)
 }
 
 // redirectReason returns the reason for disconnecting a client that this node cannot serve, with a
 // Server Reference if there is one.
-func (n *Cluster) redirectReason(reason string) closeReason {
-	e := n.Redirect(reason)
+func (cl *Cluster) redirectReason(reason string) closeReason {
+	e := cl.Redirect(reason)
 	return closeReason{code: e.ReasonCode, reason: reason, reference: e.ServerReference}
+}
+
+// FailedNodes returns the names of the nodes that the cluster has evicted. It needs a cluster.
+func (b *Broker) FailedNodes() []string { return b.cluster.State().FailedNodes() }
+
+// whenReplicated calls fn when all nodes know what has happened on this node so far. It does not
+// call fn if the cluster evicts this node before that, even if the node has joined again: its
+// successors then have its sessions. The caller may hold a lock that fn takes.
+func (b *Broker) whenReplicated(fn func()) { b.whenReplicatedUnless(b.watchEviction(), fn) }
+
+func (b *Broker) whenReplicatedUnless(evicted func() bool, fn func()) {
+	cl := b.cluster
+	cl.redeliveries.Add()
+	b.journal.later(func(code packets.ReasonCode) {
+		if evicted() || cl.Context().Err() != nil {
+			cl.redeliveries.Done()
+			return
+		}
+		cl.Spawn(func() {
+			defer cl.redeliveries.Done()
+			if code.IsError() { // the store fails, or another node has one of the sessions
+				cl.Sleep(kv.RetryInterval)
+				b.whenReplicatedUnless(evicted, fn)
+				return
+			}
+			fn()
+		})
+	}, ack.DurabilityQuorum)
+}
+
+// watchEviction returns a function that reports whether the cluster has evicted this node since,
+// even if the node has joined again. Its successors then have the sessions that it had.
+func (b *Broker) watchEviction() func() bool {
+	cl := b.cluster
+	if cl == nil {
+		return func() bool { return false }
+	}
+	index := cl.AppliedIndex()
+	return func() bool { return cl.WasEvictedSince(index) }
 }

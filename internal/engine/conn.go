@@ -105,6 +105,7 @@ type Conn struct {
 	wake chan struct{} // wakes a reader that waits for acknowledgements to be sent
 }
 
+// NewConn returns a connection that is not served yet.
 func NewConn(b *Broker, nc net.Conn, listener string) *Conn {
 	limits := b.limits.Load()
 	c := &Conn{
@@ -145,14 +146,14 @@ func (c *Conn) run() {
 	c.dropAcks()
 	c.endReauthentication()
 	c.uncountConnection() // before anybody can know that the client may connect again
-	var voided <-chan struct{}
+	var cancelled <-chan struct{}
 	if c.established {
-		voided = c.detach()
+		cancelled = c.detach()
 	}
 	c.abandonSubscribes()
 	close(c.stopped)
 	if end.err == nil {
-		AwaitCancelled(voided)
+		AwaitCancelled(cancelled)
 	}
 	c.sendDisconnect(end)
 	if c.established {
@@ -192,8 +193,8 @@ func (c *Conn) serveRecovering() (end connEnd) {
 var errPanic = errors.New("shoal: panic while serving the client")
 
 func (c *Conn) serve() connEnd {
-	if k := c.closing.Load(); k != nil {
-		return connEnd{code: k.code, err: ErrConnClosed}
+	if why := c.closing.Load(); why != nil {
+		return connEnd{code: why.code, err: ErrConnClosed}
 	}
 	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
 		ctx, cancel := context.WithTimeout(c.context(), c.limits.ConnectTimeout)
@@ -223,8 +224,8 @@ func (c *Conn) serve() connEnd {
 func (c *Conn) fill() (connEnd, bool) {
 	began := time.Now()
 	for {
-		if k := c.closing.Load(); k != nil {
-			return c.readRemaining(k)
+		if why := c.closing.Load(); why != nil {
+			return c.readRemaining(why)
 		}
 		if end, ok := c.checkMemoryForPacket(); !ok {
 			return end, false
@@ -257,10 +258,10 @@ func (c *Conn) fill() (connEnd, bool) {
 // handleBatch handles all packets that have arrived, and then flushes the connections that have got
 // packets.
 func (c *Conn) handleBatch() (connEnd, bool) {
-	sc := c.b.NewBatch()
-	defer sc.Release()
-	sc.conn = c
-	c.lastBytes = sc.now
+	batch := c.b.NewBatch()
+	defer batch.Release()
+	batch.conn = c
+	c.lastBytes = batch.now
 	for {
 		h, body, ok, err := c.rd.Next()
 		if err != nil {
@@ -269,23 +270,23 @@ func (c *Conn) handleBatch() (connEnd, bool) {
 		if !ok {
 			break
 		}
-		c.lastRead = sc.now
-		if end, ok := c.handle(sc, h, body); !ok {
+		c.lastRead = batch.now
+		if end, ok := c.handle(batch, h, body); !ok {
 			return end, false
 		}
-		if sc.throttleFor > 0 {
-			c.throttle(sc)
+		if batch.throttleFor > 0 {
+			c.throttle(batch)
 		}
 	}
-	if end, ok := c.finishSubscribes(sc); !ok {
+	if end, ok := c.finishSubscribes(batch); !ok {
 		return end, false
 	}
 	c.rd.Release()
 	c.countReceived()
-	if sc.Flush(); sc.leaseInDoubt {
+	if batch.Flush(); batch.leaseInDoubt {
 		return c.endWithoutAck(), false
 	}
-	if sc.needsRoom {
+	if batch.needsRoom {
 		c.awaitRoom()
 	}
 	c.awaitAcks()
@@ -383,90 +384,3 @@ func (c *Conn) info() ClientInfo {
 }
 
 func (c *Conn) logger() *slog.Logger { return c.b.log.With("client_id", c.clientID) }
-
-// The Keep Alive timeout depends on when bytes have arrived, and not on when the reader has
-// handled them, since it may have been busy. An incomplete packet also keeps the connection
-// alive, as long as it arrives fast enough.
-
-var errLoginExpired = errors.New("shoal: the login has expired")
-
-const (
-	// minArrivalRate is the minimum average rate of an incomplete packet, in bytes per second, to
-	// keep the connection alive beyond the Keep Alive.
-	minArrivalRate = 1 << 10
-	// arrivedReadTimeout is how long a read of bytes that have already arrived may take on a
-	// connection that is not a socket.
-	arrivedReadTimeout = 20 * time.Millisecond
-)
-
-// arrivedBefore reads bytes that may have arrived before the reader began to wait.
-func (c *Conn) arrivedBefore(began time.Time) (n int, err error) {
-	if !c.rd.IsSocket() && time.Since(began) >= arrivedReadTimeout {
-		return 0, nil // anything that had arrived would have been read
-	}
-	return c.rd.FillArrived(arrivedReadTimeout)
-}
-
-// checkLoginExpiry returns false if Principal.Expires has passed.
-func (c *Conn) checkLoginExpiry() (connEnd, bool) {
-	if expires := c.principal.Expires; !expires.IsZero() && !time.Now().Before(expires) {
-		return connEnd{
-			code: packets.MaximumConnectTime, err: errLoginExpired, notify: true,
-			reason: "the login has expired",
-		}, false
-	}
-	return connEnd{}, true
-}
-
-// checkTimeouts returns false if the Keep Alive, a re-authentication or the login has expired.
-func (c *Conn) checkTimeouts() (connEnd, bool) {
-	now := time.Now()
-	if e := c.enhanced; e != nil && e.exchange != nil && !now.Before(e.due) {
-		return connEnd{
-			code: packets.NotAuthorized, err: os.ErrDeadlineExceeded, notify: true,
-			reason: "the re-authentication took too long",
-		}, false
-	}
-	if c.keepAlive > 0 && !now.Before(c.aliveUntil()) {
-		return connEnd{
-			code: packets.KeepAliveTimeout, err: os.ErrDeadlineExceeded, notify: true,
-			reason: "no packet within one and a half times the Keep Alive [MQTT-3.1.2-22]",
-		}, false
-	}
-	return c.checkLoginExpiry()
-}
-
-// aliveUntil returns when the Keep Alive expires unless more bytes arrive.
-func (c *Conn) aliveUntil() time.Time {
-	due := c.lastBytes.Add(c.keepAlive)
-	if n := c.rd.Buffered(); n > 0 {
-		whole := c.lastRead.Add(c.keepAlive + time.Duration(n)*time.Second/minArrivalRate)
-		if whole.Before(due) {
-			due = whole
-		}
-	}
-	return due
-}
-
-// nextDue returns the next time at which checkTimeouts must be called, or zero if there is none.
-func (c *Conn) nextDue() (due time.Time) {
-	if c.keepAlive > 0 {
-		due = c.aliveUntil()
-	}
-	if e := c.enhanced; e != nil && e.exchange != nil && (due.IsZero() || e.due.Before(due)) {
-		due = e.due
-	}
-	if expires := c.principal.Expires; !expires.IsZero() && (due.IsZero() || expires.Before(due)) {
-		due = expires
-	}
-	return due
-}
-
-// setDeadline makes the read end at due, or at once if the connection has been kicked.
-func (c *Conn) setDeadline(due time.Time) {
-	// fails only on a closed connection, and then the next read fails
-	_ = c.nc.SetReadDeadline(due)
-	if c.closing.Load() != nil {
-		c.interruptRead()
-	}
-}

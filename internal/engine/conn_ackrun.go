@@ -33,14 +33,14 @@ func (run *ackRun) begin() bool {
 
 // Join records which batch for another node has the routed message, if the message may belong to a
 // run. If the current run is in the same batch, they share one ack.Pending.
-func (sc *Batch) Join(batch any) {
-	if !sc.routed.joins {
+func (batch *Batch) Join(peerBatch any) {
+	if !batch.routed.joins {
 		return
 	}
-	if sc.run.wait != nil && sc.run.batch == batch {
-		sc.routed.wait = sc.run.wait
+	if batch.run.wait != nil && batch.run.batch == peerBatch {
+		batch.routed.wait = batch.run.wait
 	}
-	sc.routed.batch = batch
+	batch.routed.batch = peerBatch
 }
 
 // AllowRun decides whether the message may belong to a run. That requires oneNode (it goes to
@@ -52,11 +52,11 @@ func (r *Routed) AllowRun(oneNode bool) {
 
 // joinRun queues the acknowledgement of the routed message together with those of the run. If the
 // message is in another batch, it begins a new run.
-func (c *Conn) joinRun(sc *Batch, id uint16) {
-	run := &sc.run
-	if run.wait != sc.routed.wait {
-		sc.endRun()
-		run.batch, run.wait, run.leaseEpoch = sc.routed.batch, sc.routed.wait, sc.routed.leaseEpoch
+func (c *Conn) joinRun(batch *Batch, id uint16) {
+	run := &batch.run
+	if run.wait != batch.routed.wait {
+		batch.endRun()
+		run.batch, run.wait, run.leaseEpoch = batch.routed.batch, batch.routed.wait, batch.routed.leaseEpoch
 	}
 	run.ids = append(run.ids, id)
 }
@@ -64,14 +64,14 @@ func (c *Conn) joinRun(sc *Batch, id uint16) {
 // endRun queues the acknowledgements of the run. They are sent when the other node has accepted the
 // messages. If this node may have lost its lease meanwhile, there are no acknowledgements, as in
 // Conn.closeWithoutAck. The caller holds no lock.
-func (sc *Batch) endRun() {
-	run, c := &sc.run, sc.conn
+func (batch *Batch) endRun() {
+	run, c := &batch.run, batch.conn
 	a := run.wait
 	if a == nil {
 		return
 	}
-	sc.leaseInDoubt = sc.leaseInDoubt || !c.b.cluster.IsServingSince(run.leaseEpoch)
-	if sc.leaseInDoubt {
+	batch.leaseInDoubt = batch.leaseInDoubt || !c.b.cluster.IsServingSince(run.leaseEpoch)
+	if batch.leaseInDoubt {
 		a.OnDone(func(packets.ReasonCode) {})
 	} else {
 		c.queueRunAcks(run)

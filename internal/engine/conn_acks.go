@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
-	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -108,13 +107,13 @@ func (c *Conn) appendRefusal(slot *AckSlot) {
 
 // ackPublish queues the acknowledgement of a PUBLISH that was routed. It is sent when a is
 // complete, or at once if a is nil.
-func (c *Conn) ackPublish(sc *Batch, slot AckSlot, a *ack.Pending) {
+func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	s := c.s
 	if a == nil {
 		s.mu.Lock()
 		if s.serves(c) {
 			c.queueAck(slot)
-			sc.markDirty(c)
+			batch.markDirty(c)
 		}
 		s.mu.Unlock()
 		return
@@ -125,9 +124,9 @@ func (c *Conn) ackPublish(sc *Batch, slot AckSlot, a *ack.Pending) {
 	answer.s, answer.slot = s, slot
 	s.mu.Lock()
 	switch {
-	case sc.routed.reserves:
+	case batch.routed.reserves:
 		s.queue.ReserveID(slot.ID, p)
-		d, slot := sc.routed.durability, slot
+		d, slot := batch.routed.durability, slot
 		a.OnDone(func(code packets.ReasonCode) { s.routed(slot, d, code) })
 	case slot.Type == packets.TypePubRec:
 		s.queue.SetToken(slot.ID, p)
@@ -156,13 +155,13 @@ func (s *Session) resolveAll(list []*ack.Pending) {
 }
 
 // resolving calls record with s.mu held, and then sends the acknowledgements that are ready.
-func (s *Session) resolving(settle func()) {
+func (s *Session) resolving(record func()) {
 	s.mu.Lock()
 	if !s.isValid() { // the client sends the message again to the session's next owner node
 		s.mu.Unlock()
 		return
 	}
-	settle()
+	record()
 	c, first := s.conn, false
 	if c != nil {
 		c.mu.Lock()
@@ -258,23 +257,23 @@ const manyAcks = 64
 // would grow without limit, and the subscribers would get no processor time to empty it. There is
 // no pause for a client whose own queue is full as well, because its next packets may be
 // acknowledgements that empty it.
-func (c *Conn) throttle(sc *Batch) {
-	limit := min(sc.throttleFor/2, MaxThrottle)
-	far := sc.overfull
-	sc.throttleFor, sc.overfull = 0, false
+func (c *Conn) throttle(batch *Batch) {
+	limit := min(batch.throttleFor/2, MaxThrottle)
+	overfull := batch.overfull
+	batch.throttleFor, batch.overfull = 0, false
 	c.mu.Lock()
-	far = far || len(c.acks.waiting()) > manyAcks
+	overfull = overfull || len(c.acks.waiting()) > manyAcks
 	c.mu.Unlock()
-	if !far {
+	if !overfull {
 		return
 	}
 	if c.closing.Load() != nil || c.isOverfull() {
 		return
 	}
-	sc.Flush()
+	batch.Flush()
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
-	defer sc.updateClock()
+	defer batch.updateClock()
 	for {
 		select {
 		case <-c.wake:
@@ -427,87 +426,5 @@ func (q *ackQueue) remove(n int) {
 		n := copy(q.slots, rest)
 		clear(q.slots[n:])
 		q.slots, q.gone = q.slots[:n], 0
-	}
-}
-
-// A client that was not told that a message was refused sends it again on its next connection. If
-// the broker accepted a later message before that, subscribers would get it first. So a connection
-// accepts no messages from the moment at which one is refused until the client has the answer.
-// Answers are sent in the order of the messages, so this can take a while.
-
-// untilAcked is a value of Conn.fenced that is not a reason code: the connection accepts
-// messages again when the answers to refused ones are sent.
-const untilAcked = 1 << 8
-
-// refused is called when a message is refused, or will be when its acknowledgement is complete. It
-// fences the connection, so that no later message overtakes the refused one. The caller holds s.mu.
-func (c *Conn) refused(slot *AckSlot, code packets.ReasonCode) {
-	if !code.IsError() {
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	n := len(c.acks.waiting())
-	if slot.Pending != nil {
-		n = c.acks.through(slot.Pending)
-	}
-	switch {
-	case n == 0: // it is answered, or came on an earlier connection
-	case c.closesAt(slot, code):
-		c.fenced.Store(uint32(code))
-	default:
-		c.acks.hold(n)
-		c.fenced.CompareAndSwap(0, untilAcked)
-	}
-}
-
-// fenceUntilAllAcked makes passFence wait for all answers that are pending now.
-func (c *Conn) fenceUntilAllAcked() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.acks.hold(len(c.acks.waiting()))
-	c.fenced.CompareAndSwap(0, untilAcked)
-}
-
-// isOpen reports whether the connection accepts messages now or later. If not, the connEnd says how
-// it ends.
-func (c *Conn) isOpen() (connEnd, bool) {
-	code := c.fenced.Load()
-	if code == 0 || code == untilAcked {
-		return connEnd{}, true
-	}
-	return connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}, false
-}
-
-// passFence returns when the connection may accept a message with QoS 1 or 2. If it never will,
-// passFence returns false and how the connection ends. Messages with QoS 0 need not wait, since
-// there is no order between them and the others. Nor do messages that need no store while the store
-// fails: those that need it, as the refused ones did, are still refused, and the answers may wait
-// for the store.
-func (c *Conn) passFence(sc *Batch) (connEnd, bool) {
-	if log := c.b.journal.KVWriter(); c.fenced.Load() == 0 || (log != nil && log.Refuses()) {
-		return c.isOpen()
-	}
-	sc.Flush()
-	timer := time.NewTimer(membership.LeaseWait)
-	defer timer.Stop()
-	defer sc.updateClock()
-	for {
-		c.mu.Lock()
-		if !c.acks.isHeld() {
-			c.fenced.CompareAndSwap(untilAcked, 0)
-		}
-		c.mu.Unlock()
-		if end, ok := c.isOpen(); !ok || c.fenced.Load() == 0 {
-			return end, ok
-		}
-		if k := c.closing.Load(); k != nil {
-			return c.endFor(k), false
-		}
-		select {
-		case <-c.wake: // kick wakes it as well
-		case <-timer.C:
-			return connEnd{code: packets.ServerBusy, err: ErrConnClosed}, false
-		}
 	}
 }

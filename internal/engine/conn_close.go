@@ -9,30 +9,33 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
+// ErrConnClosed means that the connection has ended, or no longer has its session.
+var ErrConnClosed = errors.New("shoal: connection ended")
+
 // closeReason says why a connection is being closed.
 type closeReason struct {
 	code      packets.ReasonCode
 	reason    string
 	reference string // Server Reference
 	silent    bool   // without a DISCONNECT
-	// drainInput lets the reader handle the packets that have already arrived; see hearout.go.
+	// drainInput lets the reader handle the packets that have already arrived; see Conn.drainInput.
 	drainInput bool
 }
 
 // kick closes the connection. It may be called on any goroutine and with any lock held. Only the
 // first call counts, except that a call without drainInput replaces one with it.
-func (c *Conn) kick(k closeReason) {
+func (c *Conn) kick(why closeReason) {
 	for {
 		old := c.closing.Load()
-		if old != nil && (!old.drainInput || k.drainInput) {
+		if old != nil && (!old.drainInput || why.drainInput) {
 			return
 		}
-		if c.closing.CompareAndSwap(old, &k) {
+		if c.closing.CompareAndSwap(old, &why) {
 			break
 		}
 	}
 	c.wakeReader()
-	if !k.drainInput {
+	if !why.drainInput {
 		c.ctx.end()
 	}
 	if c.rd.IsSocket() {
@@ -52,14 +55,14 @@ func (c *Conn) interruptRead() {
 // mustCloseNow reports whether the connection must end now, without handling packets that have
 // arrived.
 func (c *Conn) mustCloseNow() bool {
-	k := c.closing.Load()
-	return k != nil && !k.drainInput
+	why := c.closing.Load()
+	return why != nil && !why.drainInput
 }
 
-func (c *Conn) endFor(k *closeReason) connEnd {
+func (c *Conn) endFor(why *closeReason) connEnd {
 	return connEnd{
-		code: k.code, reason: k.reason, reference: k.reference, notify: !k.silent,
-		err: errors.New("ended by the server: " + k.code.String()),
+		code: why.code, reason: why.reason, reference: why.reference, notify: !why.silent,
+		err: errors.New("ended by the server: " + why.code.String()),
 	}
 }
 
@@ -83,25 +86,25 @@ type lazyContext struct {
 	over   bool
 }
 
-func (w *lazyContext) context() context.Context {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.ctx == nil {
-		w.ctx, w.cancel = context.WithCancel(context.Background())
-		if w.over {
-			w.cancel()
+func (l *lazyContext) context() context.Context {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.ctx == nil {
+		l.ctx, l.cancel = context.WithCancel(context.Background())
+		if l.over {
+			l.cancel()
 		}
 	}
-	return w.ctx
+	return l.ctx
 }
 
 // end ends the context, also if it is created later.
-func (w *lazyContext) end() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.over = true
-	if w.cancel != nil {
-		w.cancel()
+func (l *lazyContext) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.over = true
+	if l.cancel != nil {
+		l.cancel()
 	}
 }
 
@@ -144,8 +147,8 @@ func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
 
 // readRemaining reads bytes that have already arrived on a connection that is being closed. It
 // returns false if there are no more.
-func (c *Conn) readRemaining(k *closeReason) (connEnd, bool) {
-	if k.drainInput && c.drainedBytes < drainInputBytes {
+func (c *Conn) readRemaining(why *closeReason) (connEnd, bool) {
+	if why.drainInput && c.drainedBytes < drainInputBytes {
 		n, err := c.rd.FillArrived(drainInputQuiet)
 		c.drainedBytes += n
 		switch {

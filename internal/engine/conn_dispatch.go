@@ -8,22 +8,22 @@ import (
 )
 
 // handle handles one packet after CONNECT. It returns false when the connection must end.
-func (c *Conn) handle(sc *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
+func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
 	if len(c.subscribing) > 0 && h.Type != packets.TypeSubscribe {
-		if end, ok := c.finishSubscribes(sc); !ok {
+		if end, ok := c.finishSubscribes(batch); !ok {
 			return end, false
 		}
 	}
 	switch h.Type {
 	case packets.TypePublish, packets.TypeSubscribe, packets.TypeUnsubscribe:
-		sc.needsRoom = true
+		batch.needsRoom = true
 	}
 	if h.Type == packets.TypePublish {
-		return c.handlePublish(sc, h, body)
+		return c.handlePublish(batch, h, body)
 	}
 	if len(body) == 2 && h.Type >= packets.TypePubAck && h.Type <= packets.TypePubComp {
 		if id := uint16(body[0])<<8 | uint16(body[1]); id != 0 {
-			c.handleAck(sc, h.Type, id, packets.Success) // the usual form, without properties
+			c.handleAck(batch, h.Type, id, packets.Success) // the usual form, without properties
 			return connEnd{}, true
 		}
 	}
@@ -33,23 +33,23 @@ func (c *Conn) handle(sc *Batch, h packets.FixedHeader, body []byte) (connEnd, b
 	}
 	switch p := p.(type) {
 	case *packets.PubAck:
-		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+		c.handleAck(batch, h.Type, p.PacketID, p.ReasonCode)
 	case *packets.PubRec:
-		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+		c.handleAck(batch, h.Type, p.PacketID, p.ReasonCode)
 	case *packets.PubRel:
-		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+		c.handleAck(batch, h.Type, p.PacketID, p.ReasonCode)
 	case *packets.PubComp:
-		c.handleAck(sc, h.Type, p.PacketID, p.ReasonCode)
+		c.handleAck(batch, h.Type, p.PacketID, p.ReasonCode)
 	case *packets.Subscribe:
 		return c.handleSubscribe(p)
 	case *packets.Unsubscribe:
-		return c.handleUnsubscribe(sc, p)
+		return c.handleUnsubscribe(batch, p)
 	case *packets.PingReq:
-		return c.handlePing(sc)
+		return c.handlePing(batch)
 	case *packets.Disconnect:
 		return c.handleDisconnect(p)
 	case *packets.Auth:
-		return c.handleAuth(sc, p)
+		return c.handleAuth(batch, p)
 	default:
 		return c.protocolEnd(unexpected(h.Type)), false
 	}
@@ -58,8 +58,8 @@ func (c *Conn) handle(sc *Batch, h packets.FixedHeader, body []byte) (connEnd, b
 
 // handlePing answers a PINGREQ [MQTT-3.12.4-1]. If this node has no lease, it closes the
 // connection instead, because the client should connect to another node.
-func (c *Conn) handlePing(sc *Batch) (connEnd, bool) {
-	if !c.b.serving() && !c.awaitServing(sc) {
+func (c *Conn) handlePing(batch *Batch) (connEnd, bool) {
+	if !c.b.serving() && !c.awaitServing(batch) {
 		return c.endFor(new(c.b.cluster.redirectReason("this node has no contact with the majority of its cluster"))), false
 	}
 	c.s.mu.Lock()
@@ -67,27 +67,27 @@ func (c *Conn) handlePing(sc *Batch) (connEnd, bool) {
 	if c.s.conn != c { // the client has connected again
 		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
 	}
-	c.s.pumpNow(sc.nano) // PINGRESP follows the messages that have already arrived
+	c.s.pumpNow(batch.nano) // PINGRESP follows the messages that have already arrived
 	c.mu.Lock()
 	c.out.Append(pingResp[:])
 	c.mu.Unlock()
-	sc.markDirty(c)
+	batch.markDirty(c)
 	return connEnd{}, true
 }
 
 var pingResp = [2]byte{byte(packets.TypePingResp) << 4, 0}
 
 // handleAck handles PUBACK, PUBREC, PUBREL and PUBCOMP.
-func (c *Conn) handleAck(sc *Batch, t packets.Type, id uint16, code packets.ReasonCode) {
+func (c *Conn) handleAck(batch *Batch, t packets.Type, id uint16, code packets.ReasonCode) {
 	switch t {
 	case packets.TypePubAck:
-		c.s.acknowledged(sc, func() { c.s.queue.PubAck(id, code) })
+		c.s.acknowledged(batch, func() { c.s.queue.PubAck(id, code) })
 	case packets.TypePubRec:
-		c.handlePubRec(sc, id, code)
+		c.handlePubRec(batch, id, code)
 	case packets.TypePubRel:
-		c.handlePubRel(sc, id)
+		c.handlePubRel(batch, id)
 	case packets.TypePubComp:
-		c.s.acknowledged(sc, func() { c.s.queue.PubComp(id) })
+		c.s.acknowledged(batch, func() { c.s.queue.PubComp(id) })
 	}
 }
 
@@ -122,20 +122,20 @@ func unexpected(t packets.Type) error {
 
 // acknowledged runs fn, which handles an acknowledgement from the client, and sends the next
 // messages if there is room now.
-func (s *Session) acknowledged(sc *Batch, fn func()) {
+func (s *Session) acknowledged(batch *Batch, fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.serves(sc.conn) {
+	if !s.serves(batch.conn) {
 		return // another connection or node has the session, so nothing is acknowledged here
 	}
 	fn()
-	s.pumpSoon(sc)
+	s.pumpSoon(batch)
 }
 
 // handlePubRel handles the PUBREL for a QoS 2 message from the client [MQTT-4.3.3-11].
-func (c *Conn) handlePubRel(sc *Batch, id uint16) {
+func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	s := c.s
-	sc.endRun()
+	batch.endRun()
 	s.mu.Lock()
 	if !s.serves(c) {
 		s.mu.Unlock()
@@ -157,7 +157,7 @@ func (c *Conn) handlePubRel(sc *Batch, id uint16) {
 	if !s.isPersistent() {
 		c.queueAck(slot)
 		s.mu.Unlock()
-		sc.markDirty(c)
+		batch.markDirty(c)
 		return
 	}
 	// After PUBCOMP, the client may use the identifier for another message. So the journal must

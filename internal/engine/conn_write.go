@@ -105,7 +105,7 @@ func (s *Session) pumpNow(now int64) {
 
 // pumpSoon makes the next Flush call pump, once for all messages and acknowledgements that have
 // arrived together. The caller holds s.mu.
-func (s *Session) pumpSoon(sc *Batch) {
+func (s *Session) pumpSoon(batch *Batch) {
 	c := s.conn
 	if c == nil || c.unpumped.Load() {
 		return
@@ -113,7 +113,7 @@ func (s *Session) pumpSoon(sc *Batch) {
 	c.unpumped.Store(true)
 	c.mu.Lock()
 	if c.markDirty() {
-		sc.dirty = append(sc.dirty, c)
+		batch.dirty = append(batch.dirty, c)
 	}
 	c.mu.Unlock()
 }
@@ -133,9 +133,9 @@ const coalesceWindow = int64(250 * time.Microsecond)
 // nearly the same time, a separate goroutine flushes it, after the goroutines that are ready to
 // run. So one write has the messages of all of them. Until then the connection is marked dirty, and
 // nobody else flushes it.
-func (c *Conn) flushFor(sc *Batch) {
-	from := sc.publisher()
-	if from == 0 || sc.conn == c || !c.isWrittenByMany(recentWrite{from, sc.nano}) {
+func (c *Conn) flushFor(batch *Batch) {
+	from := batch.publisher()
+	if from == 0 || batch.conn == c || !c.isWrittenByMany(recentWrite{from, batch.nano}) {
 		c.Flush()
 		return
 	}
@@ -298,14 +298,14 @@ type ackFlusher struct {
 }
 
 // add schedules a flush of c, which the caller has just marked dirty. The caller holds no lock.
-func (l *ackFlusher) add(c *Conn) { l.conns.Add(c) }
+func (f *ackFlusher) add(c *Conn) { f.conns.Add(c) }
 
 // run flushes connections until ctx ends. Remaining acknowledgements are written when their
 // connections end.
-func (l *ackFlusher) run(ctx context.Context) {
-	for l.conns.Wait(ctx) {
+func (f *ackFlusher) run(ctx context.Context) {
+	for f.conns.Wait(ctx) {
 		runtime.Gosched() // more acknowledgements may become ready for the same connections
-		for _, c := range l.conns.Take() {
+		for _, c := range f.conns.Take() {
 			c.Flush()
 		}
 	}

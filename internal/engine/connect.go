@@ -82,8 +82,8 @@ func (c *Conn) nextPacket() (packets.FixedHeader, []byte, error) {
 		if err := c.rd.Fill(); err != nil {
 			return h, nil, err
 		}
-		if k := c.closing.Load(); k != nil {
-			return h, nil, &errs.Error{ReasonCode: k.code, Reason: k.reason}
+		if why := c.closing.Load(); why != nil {
+			return h, nil, &errs.Error{ReasonCode: why.code, Reason: why.reason}
 		}
 	}
 }
@@ -173,27 +173,27 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.applyPrincipal(p); err != nil {
 		return err
 	}
-	e := Terms{
+	terms := Terms{
 		SessionExpiryInterval: c.sessionExpiry(p), KeepAlive: p.KeepAlive, Will: willMessage(p),
 	}
 	asked := p.Properties.RequestResponseInformation.Or(0) == 1
 	if fn := c.b.cfg.ResponseInformation; asked && fn != nil {
-		e.ResponseInformation = fn(c.info())
+		terms.ResponseInformation = fn(c.info())
 	}
 	if intercept := c.b.hooks.InterceptConnect; intercept != nil {
-		if e, err = intercept(ctx, c.info(), p, e); err != nil {
+		if terms, err = intercept(ctx, c.info(), p, terms); err != nil {
 			return errs.WithCode(err, packets.NotAuthorized)
 		}
 	}
 	if !asked {
-		e.ResponseInformation = "" // [MQTT-3.1.2-28]
+		terms.ResponseInformation = "" // [MQTT-3.1.2-28]
 	}
-	e.SessionExpiryInterval = min(e.SessionExpiryInterval, c.limits.SessionExpiryMaximum)
-	if limit := c.limits.KeepAliveMaximum; limit > 0 && (e.KeepAlive == 0 || e.KeepAlive > limit) {
-		e.KeepAlive = limit
+	terms.SessionExpiryInterval = min(terms.SessionExpiryInterval, c.limits.SessionExpiryMaximum)
+	if limit := c.limits.KeepAliveMaximum; limit > 0 && (terms.KeepAlive == 0 || terms.KeepAlive > limit) {
+		terms.KeepAlive = limit
 	}
 	// One and a half times the Keep Alive needs more than 16 bits.
-	c.keepAlive = time.Duration(e.KeepAlive) * time.Second * 3 / 2
+	c.keepAlive = time.Duration(terms.KeepAlive) * time.Second * 3 / 2
 	if cl := c.b.cluster; cl != nil {
 		if err := cl.AwaitServing(ctx); err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
@@ -202,7 +202,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.checkFlapping(); err != nil {
 		return err
 	}
-	if err := c.b.attach(ctx, c, p, &e, assigned); err != nil {
+	if err := c.b.attach(ctx, c, p, &terms, assigned); err != nil {
 		return err
 	}
 	c.s.mu.Lock()
@@ -303,7 +303,7 @@ func (c *Conn) sessionExpiry(p *packets.Connect) uint32 {
 }
 
 // connAck returns the CONNACK for an accepted CONNECT.
-func (c *Conn) connAck(p *packets.Connect, e *Terms, assigned,
+func (c *Conn) connAck(p *packets.Connect, terms *Terms, assigned,
 	present bool,
 ) *packets.ConnAck {
 	ack := &packets.ConnAck{SessionPresent: present}
@@ -312,8 +312,8 @@ func (c *Conn) connAck(p *packets.Connect, e *Terms, assigned,
 	}
 	b := c.b
 	pr := &ack.Properties
-	if asked := p.Properties.SessionExpiryInterval.Or(0); asked != e.SessionExpiryInterval {
-		pr.SessionExpiryInterval = packets.Some(e.SessionExpiryInterval)
+	if asked := p.Properties.SessionExpiryInterval.Or(0); asked != terms.SessionExpiryInterval {
+		pr.SessionExpiryInterval = packets.Some(terms.SessionExpiryInterval)
 	}
 	pr.ReceiveMaximum = packets.Some(c.limits.ReceiveMaximum)
 	pr.MaximumPacketSize = packets.Some(c.limits.MaximumPacketSize)
@@ -336,14 +336,14 @@ func (c *Conn) connAck(p *packets.Connect, e *Terms, assigned,
 	pr.WildcardSubscriptionAvailable = off(b.caps.NoWildcardSubscriptions)
 	pr.SubscriptionIdentifierAvailable = off(b.caps.NoSubscriptionIdentifiers)
 	pr.SharedSubscriptionAvailable = off(b.caps.NoSharedSubscriptions)
-	if e.ResponseInformation != "" {
-		pr.ResponseInformation = packets.Some(e.ResponseInformation)
+	if terms.ResponseInformation != "" {
+		pr.ResponseInformation = packets.Some(terms.ResponseInformation)
 	}
 	if assigned {
 		pr.AssignedClientIdentifier = packets.Some(p.ClientID)
 	}
-	if e.KeepAlive != p.KeepAlive {
-		pr.ServerKeepAlive = packets.Some(e.KeepAlive)
+	if terms.KeepAlive != p.KeepAlive {
+		pr.ServerKeepAlive = packets.Some(terms.KeepAlive)
 	}
 	return ack
 }

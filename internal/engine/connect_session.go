@@ -11,7 +11,7 @@ import (
 
 // attach attaches the connection to the client's session, which it finds, fetches or creates, and
 // answers with CONNACK.
-func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Terms,
+func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms *Terms,
 	assigned bool,
 ) (err error) {
 	release, err := b.sessions.Claim(p.ClientID, ctx.Done())
@@ -22,10 +22,10 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 		}
 	}
 	defer release()
-	if _, err := c.encodeResponse(c.connAck(p, e, assigned, false)); err != nil {
+	if _, err := c.encodeResponse(c.connAck(p, terms, assigned, false)); err != nil {
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
-	w := newWill(b, c, p, e.Will)
+	w := newWill(b, c, p, terms.Will)
 	var epoch uint64
 	old := b.sessions.Get(p.ClientID)
 	if old != nil && !old.createdBy().Admits(c.creator) {
@@ -35,9 +35,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 		return errTooManySessions // before the claim
 	}
 	if b.cluster != nil {
-		removed := b.watchEviction()
+		evicted := b.watchEviction()
 		defer func() {
-			if err != nil && w != nil && w.epoch != 0 && !b.cluster.node.CancelRefusedWill(w, removed) {
+			if err != nil && w != nil && w.epoch != 0 && !b.cluster.node.CancelRefusedWill(w, evicted) {
 				err = WithWillInDoubt(err)
 			}
 		}()
@@ -45,7 +45,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 		if c.local != nil {
 			claim.Follows = new(c.local.LastClaim())
 		}
-		if epoch, old, err = b.cluster.node.Claim(ctx, claim, e.SessionExpiryInterval, w); err != nil {
+		if epoch, old, err = b.cluster.node.Claim(ctx, claim, terms.SessionExpiryInterval, w); err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 		if old != nil && !old.createdBy().Admits(c.creator) {
@@ -66,13 +66,13 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 			Reason:     "the connection was told to end while it was being set up",
 		}
 	}
-	if log := b.journal.KVWriter(); log != nil && e.SessionExpiryInterval > 0 && !present &&
-		log.Full() {
+	if writer := b.journal.KVWriter(); writer != nil && terms.SessionExpiryInterval > 0 && !present &&
+		writer.Full() {
 		s.End()
 		return ErrStoreUnavailable // the journal has no room for new sessions while the store fails
 	}
 	store := b.journal.steps()
-	if err := store.StoreNew(ctx, s, epoch, e.SessionExpiryInterval, present); err != nil {
+	if err := store.StoreNew(ctx, s, epoch, terms.SessionExpiryInterval, present); err != nil {
 		return err
 	}
 	if present {
@@ -86,14 +86,14 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 		return err
 	}
 	if w != nil {
-		store.StoreWill(ctx, s, e.SessionExpiryInterval, w, c.durability)
+		store.StoreWill(ctx, s, terms.SessionExpiryInterval, w, c.durability)
 	}
 	defer func() {
 		if err != nil && w != nil {
 			w.unstore()
 		}
 	}()
-	ack := c.connAck(p, e, assigned, present)
+	ack := c.connAck(p, terms, assigned, present)
 
 	s.mu.Lock()
 	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, epoch) {
@@ -111,7 +111,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 		}
 	}
 	s.stopExpiry()
-	s.conn, s.expiry, s.will, s.epoch, s.servedEpoch = c, e.SessionExpiryInterval, w, epoch, epoch
+	s.conn, s.expiry, s.will, s.epoch, s.servedEpoch = c, terms.SessionExpiryInterval, w, epoch, epoch
 	if !s.creator.Known && s.creator.Tenant == "" {
 		s.creator = c.creator
 	}
@@ -138,12 +138,12 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, e *Ter
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
 	})
 	s.setOnline(true)
-	released, kept := s.queue.Released(), s.durable
+	released, durable := s.queue.Released(), s.durable
 	s.pump(b.Nano())
 	s.mu.Unlock()
 
 	c.established = true
-	c.resendPubRels(released, kept)
+	c.resendPubRels(released, durable)
 	c.Flush()
 	b.log.Debug("client connected", "client_id", c.clientID, "version", p.ProtocolVersion,
 		"session_present", present)
@@ -173,9 +173,9 @@ func (b *Broker) cancelDelayedWill(ctx context.Context, s *Session, epoch uint64
 }
 
 // takeSession returns the client's session, after it has ended the connection that uses it. If old
-// is nil or has ended, it creates a new session for the creator m. The caller holds the ClientID;
-// see Sessions.Claim.
-func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old *Session,
+// is nil or has ended, it creates a new session for creator. The caller holds the ClientID; see
+// Sessions.Claim.
+func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator, old *Session,
 	cleanStart bool,
 ) (s *Session, present bool, err error) {
 	if old != nil {
@@ -196,7 +196,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, m fsm.Creator, old 
 	}
 	s = b.newSession(id)
 	b.journal.steps().Created(s)
-	if !s.countNewInQuota(m) {
+	if !s.countNewInQuota(creator) {
 		return nil, false, errTooManySessions
 	}
 	b.sessions.put(s)
@@ -230,7 +230,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 		return false
 	}
 	s.takeConn()
-	cut, w := s.oldConn, s.will // the session keeps the will, since the new CONNECT may be refused
+	old, w := s.oldConn, s.will // the session keeps the will, since the new CONNECT may be refused
 	if s.cleared != nil {
 		s.mu.Unlock()
 		return true
@@ -240,13 +240,13 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 		s.awaitConnect()
 	}
 	s.mu.Unlock()
-	if cut != nil {
-		cut.kick(closeReason{code: packets.SessionTakenOver, reason: reasonTakenOver})
-		if cut.awaitStopped(ctx, CloseTimeout) {
+	if old != nil {
+		old.kick(closeReason{code: packets.SessionTakenOver, reason: reasonTakenOver})
+		if old.awaitStopped(ctx, CloseTimeout) {
 			s.mu.Lock()
 			s.oldConn = nil
 			s.mu.Unlock()
-			if w != nil && (!cut.will || b.cfg.Compatibility.NoWillOnTakeover) {
+			if w != nil && (!old.will || b.cfg.Compatibility.NoWillOnTakeover) {
 				w.cancelByClient() // the client has sent DISCONNECT, or has reconnected
 				w = nil
 			}

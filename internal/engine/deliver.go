@@ -13,8 +13,8 @@ import (
 // deliverOverlapping delivers the message to sessions that may have several matching
 // subscriptions. Each session gets it once, with the highest QoS and all Subscription Identifiers
 // of these subscriptions [MQTT-3.3.4-2, -4].
-func (b *Broker) deliverOverlapping(sc *Batch) {
-	subs := sc.overlap
+func (b *Broker) deliverOverlapping(batch *Batch) {
+	subs := batch.overlap
 	if len(subs) > 1 {
 		slices.SortStableFunc(subs, func(x, y *Subscription) int {
 			return cmp.Compare(x.s.number, y.s.number)
@@ -25,14 +25,14 @@ func (b *Broker) deliverOverlapping(sc *Batch) {
 		for n < len(subs) && subs[n].s == subs[0].s {
 			n++
 		}
-		b.deliverMerged(sc, subs[:n])
+		b.deliverMerged(batch, subs[:n])
 		subs = subs[n:]
 	}
 }
 
-func (b *Broker) deliverMerged(sc *Batch, subs []*Subscription) {
+func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	if len(subs) == 1 {
-		b.deliverTo(sc, subs[0])
+		b.deliverTo(batch, subs[0])
 		return
 	}
 	var first *Subscription
@@ -40,7 +40,7 @@ func (b *Broker) deliverMerged(sc *Batch, subs []*Subscription) {
 	var rap bool
 	var ids []uint32
 	for _, sub := range subs {
-		if (sub.noLocal && sub.s == sc.routed.from) || sc.routed.isEarlierThan(sub) {
+		if (sub.noLocal && sub.s == batch.routed.from) || batch.routed.isEarlierThan(sub) {
 			continue
 		}
 		if first == nil {
@@ -50,26 +50,26 @@ func (b *Broker) deliverMerged(sc *Batch, subs []*Subscription) {
 		rap = rap || sub.retainAsPublished
 		ids = append(ids, sub.ids...)
 	}
-	if first != nil && !b.deliver(sc, first, qos, rap, ids, "") && sc.routed.packet.Retain {
+	if first != nil && !b.deliver(batch, first, qos, rap, ids, "") && batch.routed.packet.Retain {
 		for _, sub := range subs {
-			sub.undoAcceptLive(&sc.routed)
+			sub.undoAcceptLive(&batch.routed)
 		}
 	}
 }
 
 // deliverTo delivers the message to the session of one subscription that is not shared.
-func (b *Broker) deliverTo(sc *Batch, sub *Subscription) {
-	if !b.deliver(sc, sub, sub.qos, sub.retainAsPublished, sub.ids, "") && sc.routed.packet.Retain {
-		sub.undoAcceptLive(&sc.routed)
+func (b *Broker) deliverTo(batch *Batch, sub *Subscription) {
+	if !b.deliver(batch, sub, sub.qos, sub.retainAsPublished, sub.ids, "") && batch.routed.packet.Retain {
+		sub.undoAcceptLive(&batch.routed)
 	}
 }
 
 // deliver delivers the message to the session of one subscription, and reports whether the
 // session has taken it. share is the TopicFilter of a shared subscription, or "".
-func (b *Broker) deliver(sc *Batch, sub *Subscription, qos packets.QoS, rap bool, ids []uint32,
+func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap bool, ids []uint32,
 	share string,
 ) bool {
-	r := &sc.routed
+	r := &batch.routed
 	if sub.noLocal && sub.s == r.from && r.from != nil {
 		return false // [MQTT-3.8.3-3]
 	}
@@ -98,12 +98,12 @@ func (b *Broker) deliver(sc *Batch, sub *Subscription, qos packets.QoS, rap bool
 	case sub.local != nil:
 		if taken = sub.local.push(r, r.Message(), qos, retain, ids,
 			share != ""); !taken && share != "" {
-			sc.dropReason = metrics.DropQueueFull
+			batch.dropReason = metrics.DropQueueFull
 		}
 	case qos == 0:
-		taken = sub.s.deliverQoS0(sc, sub, retain, ids, share)
+		taken = sub.s.deliverQoS0(batch, sub, retain, ids, share)
 	default:
-		taken = b.deliverAcked(sc, sub, qos, retain, ids, share)
+		taken = b.deliverAcked(batch, sub, qos, retain, ids, share)
 	}
 	if taken {
 		b.counters.Delivered.Add(1)
@@ -123,44 +123,44 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 }
 
 // deliverAcked delivers a message of QoS 1 or 2.
-func (b *Broker) deliverAcked(sc *Batch, sub *Subscription, qos packets.QoS, retain bool,
+func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, retain bool,
 	ids []uint32, share string,
 ) bool {
-	r := &sc.routed
+	r := &batch.routed
 	filter := ""
 	if b.cfg.PerSubscription {
 		filter = sub.filter
 	}
-	return sub.s.deliverQueued(sc, sub, core.Entry{
+	return sub.s.deliverQueued(batch, sub, core.Entry{
 		Msg: r.Message(), QoS: qos, Retain: retain,
 		SubIDs: ids, Share: share,
 	}, filter)
 }
 
 // deliverQoS0 puts the message into the outbox of a connected session.
-func (s *Session) deliverQoS0(sc *Batch, sub *Subscription, retain bool, ids []uint32,
+func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids []uint32,
 	share string,
 ) bool {
-	r := &sc.routed
+	r := &batch.routed
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.conn
 	if c == nil || !s.stillGets(sub, r.packet.TopicName) {
 		return false // QoS 0 messages are not queued for disconnected clients
 	}
-	if !c.sendsAtOnce(sc.nano) {
-		return s.deferQoS0(sc, core.Entry{
+	if !c.sendsAtOnce(batch.nano) {
+		return s.deferQoS0(batch, core.Entry{
 			Msg: r.Message(), Retain: retain, SubIDs: ids, Share: share,
 		})
 	}
-	s.pumpNow(sc.nano) // what came before, whatever its QoS
+	s.pumpNow(batch.nano) // what came before, whatever its QoS
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.broken != nil {
 		return false
 	}
 	if c.out.Len() >= s.limits.QoS0Bytes {
-		return s.tooSlow(sc, share)
+		return s.tooSlow(batch, share)
 	}
 	var frame []byte
 	if !retain && len(ids) == 0 {
@@ -172,14 +172,14 @@ func (s *Session) deliverQoS0(sc *Batch, sub *Subscription, retain bool, ids []u
 	case !s.queue.SendQoS0(&c.out, &core.Entry{
 		Msg: r.Message(), Retain: retain, SubIDs: ids,
 		Share: share,
-	}, sc.nano):
+	}, batch.nano):
 		reason := metrics.DropTooLarge
 		if c.local != nil {
 			reason = metrics.DropQueueFull
 		}
 		if share != "" { // another member of the group may take it [MQTT-3.1.2-25]
-			if sc.dropReason != metrics.DropQueueFull { // DeliverShared may still make room in that queue
-				sc.dropReason = reason
+			if batch.dropReason != metrics.DropQueueFull { // DeliverShared may still make room in that queue
+				batch.dropReason = reason
 			}
 			return false
 		}
@@ -190,29 +190,29 @@ func (s *Session) deliverQoS0(sc *Batch, sub *Subscription, retain bool, ids []u
 		return false
 	}
 	if c.markDirty() {
-		sc.dirty = append(sc.dirty, c)
+		batch.dirty = append(batch.dirty, c)
 	}
 	return true
 }
 
 // deferQoS0 is deliverQoS0 for a message that must wait for an authorization check or an
 // interceptor; see deliver_check.go. The caller holds s.mu.
-func (s *Session) deferQoS0(sc *Batch, e core.Entry) bool {
-	if !s.conn.deferQoS0(e, sc.nano) {
-		return s.tooSlow(sc, e.Share)
+func (s *Session) deferQoS0(batch *Batch, e core.Entry) bool {
+	if !s.conn.deferQoS0(e, batch.nano) {
+		return s.tooSlow(batch, e.Share)
 	}
 	return true
 }
 
 // tooSlow returns false. It reports the message as dropped, unless another member of the shared
 // group may take it.
-func (s *Session) tooSlow(sc *Batch, share string) bool {
+func (s *Session) tooSlow(batch *Batch, share string) bool {
 	if share != "" {
-		sc.dropReason = metrics.DropSlowConsumer
+		batch.dropReason = metrics.DropSlowConsumer
 		return false
 	}
 	s.b.Drop(metrics.DroppedEvent{
-		ClientID: s.clientID, TopicName: sc.routed.Message().TopicName, Reason: metrics.DropSlowConsumer,
+		ClientID: s.clientID, TopicName: batch.routed.Message().TopicName, Reason: metrics.DropSlowConsumer,
 	})
 	return false
 }
@@ -220,7 +220,7 @@ func (s *Session) tooSlow(sc *Batch, share string) bool {
 // deliverQueued puts the message into the session's queue, and sends it if there is room. It
 // returns true if the session has the message, or if the publisher gets an error. The order of the
 // three steps matters: admit must come first, because isDuplicate records the message as received.
-func (s *Session) deliverQueued(sc *Batch, sub *Subscription, e core.Entry,
+func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e core.Entry,
 	filter string,
 ) (taken bool) {
 	s.mu.Lock()
@@ -228,22 +228,22 @@ func (s *Session) deliverQueued(sc *Batch, sub *Subscription, e core.Entry,
 	if !s.stillGets(sub, e.Msg.TopicName) {
 		return false
 	}
-	admitted, refused := s.admit(sc, &e)
+	admitted, refused := s.admit(batch, &e)
 	if !admitted {
 		return refused
 	}
-	if s.move != nil && sc.routed.durability != ack.DurabilityMemory {
-		s.move.await(&sc.routed)
+	if s.move != nil && batch.routed.durability != ack.DurabilityMemory {
+		s.move.await(&batch.routed)
 	}
-	if taken = s.isDuplicate(sc, &e, filter); taken {
-		sc.routed.store = sc.routed.store || s.stores(&e) || s.phase.collects()
+	if taken = s.isDuplicate(batch, &e, filter); taken {
+		batch.routed.store = batch.routed.store || s.stores(&e) || s.phase.collects()
 	} else {
-		taken = s.take(sc, e, filter)
+		taken = s.take(batch, e, filter)
 	}
-	if taken && e.Share != "" && sc.routed.groupsOnly {
-		sc.routed.taker = s
+	if taken && e.Share != "" && batch.routed.groupsOnly {
+		batch.routed.taker = s
 	}
-	if taken && e.Share != "" && sc.routed.origin != nil {
+	if taken && e.Share != "" && batch.routed.origin != nil {
 		s.b.cluster.RecordGroupDelivery(e.Msg, e.Share) // not if it was refused, since it comes again
 	}
 	return taken
@@ -251,15 +251,15 @@ func (s *Session) deliverQueued(sc *Batch, sub *Subscription, e core.Entry,
 
 // admit reports whether the session's phase and the store admit the message. If not, refused
 // reports whether the publisher gets an error. The caller holds s.mu.
-func (s *Session) admit(sc *Batch, e *core.Entry) (admitted, refused bool) {
+func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 	switch {
 	case !s.phase.lives():
 		return false, false
 	case e.Share != "" && s.isMoving():
-		sc.memberMoving = true
+		batch.memberMoving = true
 		return false, false
-	case s.refuses(sc, e):
-		sc.routed.Refuse(packets.ImplementationSpecificError)
+	case s.refuses(batch, e):
+		batch.routed.Refuse(packets.ImplementationSpecificError)
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropStoreAway,
@@ -268,7 +268,7 @@ func (s *Session) admit(sc *Batch, e *core.Entry) (admitted, refused bool) {
 	case s.roomFor(e.Msg):
 		return true, false
 	case e.Share != "":
-		sc.dropReason = metrics.DropBrokerFull // another member of the group may take it
+		batch.dropReason = metrics.DropBrokerFull // another member of the group may take it
 	default:
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
@@ -281,8 +281,8 @@ func (s *Session) admit(sc *Batch, e *core.Entry) (admitted, refused bool) {
 // isDuplicate reports whether the session, or the member of the shared group, has already had the
 // message. Otherwise it records that it has now. It also sets the flags of e that depend on this.
 // The caller holds s.mu.
-func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
-	r := &sc.routed
+func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
+	r := &batch.routed
 	if r.groupsOnly && (s.queue.Has(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
 		// this is a second copy: a node failed before it could report the result
 		return true
@@ -291,7 +291,7 @@ func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
 		return true
 	}
 	e.Redelivered = e.Share != "" && r.groupsOnly
-	if r.origin != nil && !s.recordFirstDelivery(sc, e, filter) {
+	if r.origin != nil && !s.recordFirstDelivery(batch, e, filter) {
 		s.recordDuplicate(e.Msg.ID)
 		return true
 	}
@@ -300,14 +300,14 @@ func (s *Session) isDuplicate(sc *Batch, e *core.Entry, filter string) bool {
 		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
 		e.PossiblyDelivered = e.QoS == 1
 	}
-	s.forgetSeen(sc.nano)
+	s.forgetSeen(batch.nano)
 	return !s.phase.collects() && s.wasSeen(r, e)
 }
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
 // messages. The caller holds s.mu.
-func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
-	r := &sc.routed
+func (s *Session) take(batch *Batch, e core.Entry, filter string) (taken bool) {
+	r := &batch.routed
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
 			s.Early = append(s.Early, Collected{Entry: e})
@@ -317,9 +317,9 @@ func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
 		r.store = true // during a failover, the journal waits until it is complete
 		return true
 	}
-	s.queue.Expire(e.Msg, sc.nano)
-	if e.Share != "" && !sc.allowOverfull && s.queue.Full(e.Msg) {
-		sc.dropReason = metrics.DropQueueFull // another member of the group may take it
+	s.queue.Expire(e.Msg, batch.nano)
+	if e.Share != "" && !batch.allowOverfull && s.queue.Full(e.Msg) {
+		batch.dropReason = metrics.DropQueueFull // another member of the group may take it
 		return false
 	}
 	if r.QoS() == 0 { // a publisher of QoS 0 waits for no acknowledgement that could be delayed
@@ -327,8 +327,8 @@ func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
 			return false
 		}
 	} else {
-		delay, far, taken := s.queue.Offer(e, sc.nano)
-		r.holdBack(delay, far)
+		delay, overfull, taken := s.queue.Offer(e, batch.nano)
+		r.holdBack(delay, overfull)
 		if !taken {
 			return false
 		}
@@ -338,8 +338,8 @@ func (s *Session) take(sc *Batch, e core.Entry, filter string) (taken bool) {
 	}
 	r.store = r.store || s.stores(&e)
 	if s.queue.DropsUnsent() {
-		s.pump(sc.nano)
+		s.pump(batch.nano)
 	}
-	s.pumpSoon(sc)
+	s.pumpSoon(batch)
 	return true
 }

@@ -50,17 +50,17 @@ func (c *Conn) sendsAtOnce(now int64) bool {
 // deferQoS0 keeps a message of QoS 0 until it may be sent. It returns false if too many are
 // waiting. The caller holds the session's lock.
 func (c *Conn) deferQoS0(e core.Entry, now int64) bool {
-	cl := &c.check
+	check := &c.check
 	c.mu.Lock()
-	full := c.out.Len()+cl.bytes >= c.limits.QoS0Bytes
+	full := c.out.Len()+check.bytes >= c.limits.QoS0Bytes
 	c.mu.Unlock()
 	if full {
 		return false
 	}
-	cl.seq++
-	e.Seq = cl.seq
-	cl.deferred = append(cl.deferred, e)
-	cl.bytes += e.Msg.Cost()
+	check.seq++
+	e.Seq = check.seq
+	check.deferred = append(check.deferred, e)
+	check.bytes += e.Msg.Cost()
 	if c.isAuthorized(now) {
 		c.s.interceptLater(c)
 	} else {
@@ -70,17 +70,17 @@ func (c *Conn) deferQoS0(e core.Entry, now int64) bool {
 }
 
 // dropDeferred removes the waiting messages of QoS 0 for which drop returns true.
-func (cl *deliveryCheck) dropDeferred(drop func(e *core.Entry) bool) {
-	stay := cl.deferred[:0]
-	for i := range cl.deferred {
-		if e := &cl.deferred[i]; drop(e) {
-			cl.bytes -= e.Msg.Cost()
+func (check *deliveryCheck) dropDeferred(drop func(e *core.Entry) bool) {
+	stay := check.deferred[:0]
+	for i := range check.deferred {
+		if e := &check.deferred[i]; drop(e) {
+			check.bytes -= e.Msg.Cost()
 		} else {
 			stay = append(stay, *e)
 		}
 	}
-	clear(cl.deferred[len(stay):])
-	cl.deferred = stay
+	clear(check.deferred[len(stay):])
+	check.deferred = stay
 }
 
 // interceptLater starts a goroutine that calls the interceptors for the waiting messages. The
@@ -121,15 +121,15 @@ func (c *Conn) nextToIntercept(list []core.Entry) []core.Entry {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	cl := &c.check
+	check := &c.check
 	c.mu.Lock()
 	writes := c.broken == nil
 	c.mu.Unlock()
 	if writes && s.serves(c) && c.isAuthorized(s.b.Nano()) {
-		list = append(list, cl.deferred[:min(len(cl.deferred), maxIntercepted)]...)
+		list = append(list, check.deferred[:min(len(check.deferred), maxIntercepted)]...)
 		list = s.queue.AppendToIntercept(list, maxIntercepted-len(list))
 	}
-	cl.intercepting = len(list) > 0
+	check.intercepting = len(list) > 0
 	return list
 }
 
@@ -161,13 +161,13 @@ func (c *Conn) sendIntercepted(list []core.Entry, allowed []bool) {
 // takeDeferred removes a waiting message of QoS 0. It returns false if the message has been removed
 // already, because the client has lost the right to it.
 func (c *Conn) takeDeferred(seq uint64) bool {
-	cl := &c.check
-	if len(cl.deferred) == 0 || cl.deferred[0].Seq != seq {
+	check := &c.check
+	if len(check.deferred) == 0 || check.deferred[0].Seq != seq {
 		return false
 	}
-	cl.bytes -= cl.deferred[0].Msg.Cost()
-	cl.deferred[0] = core.Entry{}
-	cl.deferred = cl.deferred[1:]
+	check.bytes -= check.deferred[0].Msg.Cost()
+	check.deferred[0] = core.Entry{}
+	check.deferred = check.deferred[1:]
 	return true
 }
 

@@ -18,9 +18,9 @@ type PendingPubRel struct {
 // handlePubRec answers with PUBREL [MQTT-4.3.3-4]. If the session is durable, the journal must
 // have stored the PUBREC before. Otherwise, after a crash, the broker would send the PUBLISH
 // again, to a client that has already forgotten its identifier.
-func (c *Conn) handlePubRec(sc *Batch, id uint16, code packets.ReasonCode) {
+func (c *Conn) handlePubRec(batch *Batch, id uint16, code packets.ReasonCode) {
 	var rel *PendingPubRel
-	c.s.acknowledged(sc, func() {
+	c.s.acknowledged(batch, func() {
 		if !c.s.durable {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -49,7 +49,7 @@ func (c *Conn) handlePubRec(sc *Batch, id uint16, code packets.ReasonCode) {
 // resendPubRels sends the PUBRELs again for which there was no PUBCOMP [MQTT-4.4.0-1]. If durable
 // is set, it first waits for the journal, since the PUBRECs may have arrived just before the last
 // connection ended.
-func (c *Conn) resendPubRels(ids []uint16, kept bool) {
+func (c *Conn) resendPubRels(ids []uint16, durable bool) {
 	if len(ids) == 0 {
 		return
 	}
@@ -62,7 +62,7 @@ func (c *Conn) resendPubRels(ids []uint16, kept bool) {
 	c.mu.Lock()
 	c.pubRels = append(c.pubRels, rel)
 	c.mu.Unlock()
-	if kept {
+	if durable {
 		c.awaitResumed(rel)
 	} else {
 		c.s.release(c, rel, packets.Success)

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -9,7 +8,6 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/syncx"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // Group is a shared subscription and its members on this node.
@@ -35,6 +33,7 @@ type Groups struct {
 
 func (g *Groups) init() { g.byName = make(map[string]*Group) }
 
+// Get returns the group "$share/name/filter", or nil if it has no member on this node.
 func (g *Groups) Get(name string) *Group {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -130,14 +129,14 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 	if online == (sub.place.online != 0) {
 		return
 	}
-	away := 0
+	queuing := 0
 	if sub.qos > 0 {
-		away = 1
+		queuing = 1
 	}
 	if online {
 		g.online = append(g.online, sub)
 		sub.place.online = len(g.online)
-		g.offlineQueuing -= away
+		g.offlineQueuing -= queuing
 		if len(g.online) == 1 {
 			g.waker.add(g.name)
 		}
@@ -147,7 +146,7 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 	g.online[sub.place.online-1], last.place.online = last, sub.place.online
 	g.online = shorten(g.online)
 	sub.place.online = 0
-	g.offlineQueuing += away
+	g.offlineQueuing += queuing
 }
 
 // shorten removes the last element.
@@ -192,47 +191,47 @@ func (g *Group) hasOnlineBesides(list []*Subscription) bool {
 // DeliverShared delivers the message to exactly one member [MQTT-4.8.2-4], and reports whether one
 // has taken it. If not, Batch.MemberMoving reports whether there is a member whose session is
 // moving to another node.
-func (b *Broker) DeliverShared(sc *Batch, g *Group) bool {
-	sc.memberMoving, sc.dropReason = false, ""
-	c := Chooser{b.StrategyOf(g.name), sc.routed.publisher}
+func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
+	batch.memberMoving, batch.dropReason = false, ""
+	c := Chooser{b.StrategyOf(g.name), batch.routed.publisher}
 	first := g.pick(c)
 	if first == nil {
 		return false
 	}
-	if b.deliverMember(sc, first, g.name) {
+	if b.deliverMember(batch, first, g.name) {
 		return true
 	}
 	others := g.others(c, first)
 	for i, m := range others {
-		if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, g.name) {
+		if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids, g.name) {
 			continue
 		}
 		// If all connected members have refused the message, a redelivery would bring it straight
 		// back.
 		if b.cluster != nil || g.hasOnlineBesides(append(others[:i+1], first)) {
-			b.redeliverIfOffline(sc, m, g.name)
+			b.redeliverIfOffline(batch, m, g.name)
 		}
 		return true
 	}
-	if sc.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || sc.routed.QoS() == 0 {
+	if batch.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || batch.routed.QoS() == 0 {
 		return false
 	}
 	// The queues of all suitable members are full. Try those whose client is still taking
 	// messages, or drop older messages of the first one.
-	sc.allowOverfull = true
-	defer func() { sc.allowOverfull = false }()
-	return b.deliverMember(sc, first, g.name) ||
+	batch.allowOverfull = true
+	defer func() { batch.allowOverfull = false }()
+	return b.deliverMember(batch, first, g.name) ||
 		slices.ContainsFunc(others, func(m *Subscription) bool {
-			return b.deliverMember(sc, m, g.name)
+			return b.deliverMember(batch, m, g.name)
 		})
 }
 
 // deliverMember delivers the message to one member.
-func (b *Broker) deliverMember(sc *Batch, m *Subscription, group string) bool {
-	if !b.deliver(sc, m, m.qos, m.retainAsPublished, m.ids, group) {
+func (b *Broker) deliverMember(batch *Batch, m *Subscription, group string) bool {
+	if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids, group) {
 		return false
 	}
-	b.redeliverIfOffline(sc, m, group)
+	b.redeliverIfOffline(batch, m, group)
 	return true
 }
 
@@ -242,11 +241,11 @@ func (b *Broker) deliverMember(sc *Batch, m *Subscription, group string) bool {
 // A message that was redelivered before could come straight back: the node to which it goes may no
 // longer have a connected member, and relays it to this one again. So the redelivery waits for
 // RelayInterval, to let this node learn of that.
-func (b *Broker) redeliverIfOffline(sc *Batch, m *Subscription, group string) {
-	if sc.dropReason != "" || m.connected() || sc.routed.QoS() == 0 || !b.othersOnline(group) {
+func (b *Broker) redeliverIfOffline(batch *Batch, m *Subscription, group string) {
+	if batch.dropReason != "" || m.connected() || batch.routed.QoS() == 0 || !b.othersOnline(group) {
 		return
 	}
-	if !sc.routed.groupsOnly || b.cluster == nil {
+	if !batch.routed.groupsOnly || b.cluster == nil {
 		m.s.redeliverGroups()
 		return
 	}
@@ -259,13 +258,13 @@ func (b *Broker) redeliverIfOffline(sc *Batch, m *Subscription, group string) {
 
 // DropForGroup counts and reports that a message for a shared group was dropped, because no member
 // is connected or queues messages of this QoS, or because their queues are full.
-func (b *Broker) DropForGroup(sc *Batch) {
+func (b *Broker) DropForGroup(batch *Batch) {
 	reason := metrics.DropOffline
-	if sc.dropReason != "" {
-		reason = sc.dropReason
+	if batch.dropReason != "" {
+		reason = batch.dropReason
 	}
 	b.Drop(metrics.DroppedEvent{
-		TopicName: strings.Clone(sc.routed.packet.TopicName), QoS: sc.routed.QoS(),
+		TopicName: strings.Clone(batch.routed.packet.TopicName), QoS: batch.routed.QoS(),
 		Reason: reason,
 	})
 }
@@ -332,16 +331,4 @@ func (g *Group) offlineSessions() (list []*Session) {
 		}
 	}
 	return list
-}
-
-// GroupOnline reports whether another node has a member of a group that is online.
-func (n *Cluster) GroupOnline(name string) bool {
-	return n.PickNode(name, 0) != nil
-}
-
-// PickNode chooses another node that has a member of a shared group which can get a message of this
-// QoS, or returns nil. The choice is random, weighted by the number of connected members, or, if
-// there are none, by the number of disconnected members that queue messages.
-func (n *Cluster) PickNode(group string, qos packets.QoS) *fsm.Route {
-	return n.State().Pick(group, qos, rand.IntN, n.Name())
 }

@@ -30,40 +30,40 @@ func (s *Session) acquireLocks() {
 	if len(entries) == 0 {
 		return
 	}
-	n, agreed := s.b.cluster, make(chan error, 1)
+	cl, committed := s.b.cluster, make(chan error, 1)
 	// The Placement is read first: if the cluster evicts this node after the check, the proposal
 	// has no effect.
-	if o := n.State().Placement(s.clientID); o == nil || s.IsOutdated() {
-		agreed <- membership.ErrEvicted
+	if placed := cl.State().Placement(s.clientID); placed == nil || s.IsOutdated() {
+		committed <- membership.ErrEvicted
 	} else {
 		// s.mu is held, so that a release of these locks is proposed after their acquisition.
-		n.Replicator().ProposeAsync(fsm.AcquireLocksCommand(s.clientID, o, s.locksFor(entries)),
-			func(_ any, err error) { agreed <- err })
+		cl.Replicator().ProposeAsync(fsm.AcquireLocksCommand(s.clientID, placed, s.locksFor(entries)),
+			func(_ any, err error) { committed <- err })
 	}
-	n.Spawn(func() {
-		err := n.ResultOf(agreed)
+	cl.Spawn(func() {
+		err := cl.ResultOf(committed)
 		if err == nil {
-			err = n.awaitLocksStored()
+			err = cl.awaitLocksStored()
 		}
 		s.finishAcquire(err)
 	})
 }
 
-// finishAcquire ends a bid, and sends the messages that the session has won. After an error, or
-// without a verdict, the session bids again after a pause.
+// finishAcquire handles the result of acquireLocks, and sends the messages whose locks the session
+// now holds. After an error, or if a lock is still free, the session tries again after a pause.
 func (s *Session) finishAcquire(err error) {
-	n, verdict := s.b.cluster, s.lockState
+	cl, stateOf := s.b.cluster, s.lockState
 	if err != nil {
-		n.Sleep(kv.RetryInterval)
-		verdict = func(*core.Entry) core.LockState { return core.LockFree }
+		cl.Sleep(kv.RetryInterval)
+		stateOf = func(*core.Entry) core.LockState { return core.LockFree }
 	}
 	s.mu.Lock()
-	all := !s.phase.lives() || s.queue.ApplyLocks(verdict)
+	all := !s.phase.lives() || s.queue.ApplyLocks(stateOf)
 	s.mu.Unlock()
 	if !all && err == nil {
-		n.Sleep(RelayInterval)
+		cl.Sleep(RelayInterval)
 	}
-	if n.Context().Err() != nil {
+	if cl.Context().Err() != nil {
 		return
 	}
 	s.mu.Lock()
@@ -77,11 +77,11 @@ func (s *Session) finishAcquire(err error) {
 
 // lockState returns who holds the delivery lock of an entry's message, as far as this node knows.
 func (s *Session) lockState(e *core.Entry) core.LockState {
-	own := fsm.LockFor(s.clientID, e)
-	switch holder, taken := s.b.cluster.State().LockHolder(own.Message); {
+	lock := fsm.LockFor(s.clientID, e)
+	switch holder, taken := s.b.cluster.State().LockHolder(lock.Message); {
 	case !taken:
 		return core.LockFree
-	case holder == own.Holder:
+	case holder == lock.Holder:
 		return core.LockHeld
 	}
 	return core.LockHeldElsewhere
@@ -93,11 +93,11 @@ func (s *Session) holdsLock(e *core.Entry) bool {
 }
 
 // IsLocked reports whether any entry holds the delivery lock of a message.
-func (n *Cluster) IsLocked(e *core.Entry) bool {
+func (cl *Cluster) IsLocked(e *core.Entry) bool {
 	if e.Msg.QoS != 2 {
 		return false
 	}
-	_, taken := n.State().LockHolder(fsm.MessageOf(e))
+	_, taken := cl.State().LockHolder(fsm.MessageOf(e))
 	return taken
 }
 
@@ -111,10 +111,10 @@ func (s *Session) locksFor(entries []core.Entry) (list []fsm.DeliveryLock) {
 // mayBeLocked returns the reserved entries that may hold a delivery lock. This node may not know of
 // the lock: its proposal may be in flight, or a shared store may still have a lock that a failed
 // node has released.
-func (s *Session) mayBeLocked(lent []core.Entry) (list []core.Entry) {
-	for i := range lent {
-		if s.b.cluster != nil && lent[i].NeedsLock() {
-			list = append(list, lent[i])
+func (s *Session) mayBeLocked(reserved []core.Entry) (list []core.Entry) {
+	for i := range reserved {
+		if s.b.cluster != nil && reserved[i].NeedsLock() {
+			list = append(list, reserved[i])
 		}
 	}
 	return list
@@ -123,53 +123,61 @@ func (s *Session) mayBeLocked(lent []core.Entry) (list []core.Entry) {
 // releaseLocks releases the delivery locks of reserved entries, and calls then on another goroutine
 // when all nodes and a shared store know that. Like whenReplicated, it does not call then if this
 // node is evicted or stops.
-func (s *Session) releaseLocks(entries []core.Entry, removed func() bool, then func()) {
-	n := s.b.cluster
-	n.redeliveries.Add()
-	n.Spawn(func() {
-		defer n.redeliveries.Done()
-		for !removed() && !s.IsOutdated() && n.Context().Err() == nil {
+func (s *Session) releaseLocks(entries []core.Entry, evicted func() bool, then func()) {
+	cl := s.b.cluster
+	cl.redeliveries.Add()
+	cl.Spawn(func() {
+		defer cl.redeliveries.Done()
+		for !evicted() && !s.IsOutdated() && cl.Context().Err() == nil {
 			// A new cluster may have restored a lock from the store once more.
 			if s.releaseLocksOnce(entries) == nil &&
 				!slices.ContainsFunc(entries, func(e core.Entry) bool { return s.holdsLock(&e) }) {
 				then()
 				return
 			}
-			n.Sleep(kv.RetryInterval)
+			cl.Sleep(kv.RetryInterval)
 		}
 	})
 }
 
 func (s *Session) releaseLocksOnce(entries []core.Entry) error {
-	n, result := s.b.cluster, make(chan error, 1)
-	n.WithinTerm(func() {
+	cl, result := s.b.cluster, make(chan error, 1)
+	cl.WithinTerm(func() {
 		if s.IsOutdated() { // the successor may have sent the messages
 			result <- membership.ErrEvicted
 			return
 		}
-		n.Replicator().ProposeAsync(fsm.ReleaseLocksCommand(s.locksFor(entries)),
+		cl.Replicator().ProposeAsync(fsm.ReleaseLocksCommand(s.locksFor(entries)),
 			func(_ any, err error) { result <- err })
 	})
-	if err := n.ResultOf(result); err != nil {
+	if err := cl.ResultOf(result); err != nil {
 		return err
 	}
-	n.AfterBarrier(func(err error) { result <- err })
-	if err := n.ResultOf(result); err != nil {
+	cl.AfterBarrier(func(err error) { result <- err })
+	if err := cl.ResultOf(result); err != nil {
 		return err
 	}
-	return n.awaitLocksStored()
+	return cl.awaitLocksStored()
 }
 
 // awaitLocksStored returns when a shared store has the delivery locks as this node knows them.
-func (n *Cluster) awaitLocksStored() error {
-	if n.sharedWriter == nil {
+func (cl *Cluster) awaitLocksStored() error {
+	if cl.sharedWriter == nil {
 		return nil
 	}
-	kept := make(chan error, 1)
-	n.mirror.Await(n.mirror.LastIndex(), func(err error) { kept <- err })
-	return n.ResultOf(kept)
+	stored := make(chan error, 1)
+	cl.mirror.Await(cl.mirror.LastIndex(), func(err error) { stored <- err })
+	return cl.ResultOf(stored)
 }
 
+// DropAllLockedElsewhere calls dropLockedElsewhere for all sessions.
+func (cl *Cluster) DropAllLockedElsewhere() {
+	for _, s := range cl.b.sessions.all() {
+		s.dropLockedElsewhere()
+	}
+}
+
+// dropLockedElsewhere removes the entries whose delivery lock another entry holds.
 func (s *Session) dropLockedElsewhere() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -187,7 +195,7 @@ func (s *Session) dropLockedElsewhere() {
 // After the failure of a node, two members of a shared group may have the same message. A node
 // remembers for RerouteTimeout which of these messages its clients have acknowledged. If the other
 // member leaves, this node does not take its copy, since the same client might get it again. For
-// QoS 2, all nodes know who gets the message; see group_lock.go.
+// QoS 2, the delivery lock tells all nodes who gets the message.
 
 // GroupMessage identifies a message for a shared group.
 type GroupMessage struct {
@@ -207,8 +215,8 @@ func (s *Session) recordAcked(e *core.Entry, why core.Why) {
 
 // isSurplus reports whether a copy of a group's message is not needed: a member on this node has
 // acknowledged the message, or an entry holds its delivery lock. e must not be that entry.
-func (n *Cluster) isSurplus(e *core.Entry) bool {
-	return n.acked.Has(GroupMessage{e.Msg.ID, e.Share}) || n.IsLocked(e)
+func (cl *Cluster) isSurplus(e *core.Entry) bool {
+	return cl.acked.Has(GroupMessage{e.Msg.ID, e.Share}) || cl.IsLocked(e)
 }
 
 // dropGroupDuplicates removes duplicates from an restored session: a group's message can be in it
@@ -237,13 +245,6 @@ func (s *Session) dropGroupDuplicates() {
 		s.queue.CommitReserved(twice[i].Seq)
 	}
 	s.queue.Entries(func(e *core.Entry) {
-		e.Redelivered = e.Share != "" // the lost node may have handed it on to another member
+		e.Redelivered = e.Share != "" // the failed node may have redelivered it
 	})
-}
-
-// DropAllLockedElsewhere calls dropLockedElsewhere for all sessions.
-func (n *Cluster) DropAllLockedElsewhere() {
-	for _, s := range n.b.sessions.all() {
-		s.dropLockedElsewhere()
-	}
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/metrics"
@@ -42,9 +41,6 @@ func (b *Broker) RedeliverGroupMessages(clientID string) {
 	}
 }
 
-// FailedNodes returns the names of the nodes that the cluster has evicted. It needs a cluster.
-func (b *Broker) FailedNodes() []string { return b.cluster.State().FailedNodes() }
-
 // redeliverReplicated is redeliverGroups without waiting. It reports whether messages have to wait.
 func (s *Session) redeliverReplicated() (waits bool) {
 	s.mu.Lock()
@@ -53,7 +49,7 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		s.mu.Unlock()
 		return false
 	}
-	lent := s.queue.Reserve(func(e *core.Entry) bool {
+	reserved := s.queue.Reserve(func(e *core.Entry) bool {
 		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
 			return false
 		}
@@ -64,47 +60,47 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		return true
 	})
 	s.mu.Unlock()
-	s.redeliver(lent, s.b.watchEviction())
+	s.redeliver(reserved, s.b.watchEviction())
 	return waits
 }
 
 // redeliver gives reserved entries to other members of their groups. evicted is the result of
 // watchEviction from before they were reserved.
-func (s *Session) redeliver(lent []core.Entry, removed func() bool) {
-	contested := s.mayBeLocked(lent)
-	if len(contested) == 0 {
-		s.redeliverUnlocked(lent, removed)
+func (s *Session) redeliver(reserved []core.Entry, evicted func() bool) {
+	locked := s.mayBeLocked(reserved)
+	if len(locked) == 0 {
+		s.redeliverUnlocked(reserved, evicted)
 		return
 	}
 	// The messages of QoS 2 stay in their order, and the others do not wait for them.
 	var now, later []core.Entry
-	for _, e := range lent {
+	for _, e := range reserved {
 		if e.QoS == 2 {
 			later = append(later, e)
 		} else {
 			now = append(now, e)
 		}
 	}
-	s.releaseLocks(contested, removed, func() { s.redeliverUnlocked(later, removed) })
-	s.redeliverUnlocked(now, removed)
+	s.releaseLocks(locked, evicted, func() { s.redeliverUnlocked(later, evicted) })
+	s.redeliverUnlocked(now, evicted)
 }
 
 // redeliverUnlocked is redeliver for entries that hold no delivery lock.
-func (s *Session) redeliverUnlocked(lent []core.Entry, removed func() bool) {
-	s.b.redeliver(lent, func(e *core.Entry, given bool, code packets.ReasonCode) {
-		s.finishRedelivery(e, given, code, removed)
+func (s *Session) redeliverUnlocked(reserved []core.Entry, evicted func() bool) {
+	s.b.redeliver(reserved, func(e *core.Entry, chosen bool, code packets.ReasonCode) {
+		s.finishRedelivery(e, chosen, code, evicted)
 	})
 }
 
 // finishRedelivery completes the redelivery of one entry: the session drops the entry if another
 // member has it, and otherwise keeps it. If the session has ended meanwhile, the entry is
 // redelivered again after a failure, and dropped if there is no other member.
-func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.ReasonCode,
-	removed func() bool,
+func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.ReasonCode,
+	evicted func() bool,
 ) {
 	s.mu.Lock()
 	switch {
-	case given && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
+	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
 	case s.phase.lives():
 		s.queue.RollBack(e.Seq)
@@ -112,11 +108,11 @@ func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.Reaso
 	case s.phase == PhaseEnded && s.b.cluster != nil && s.b.cluster.IsLeaving():
 		s.mu.Unlock()
 		return // the successor redelivers the entry, and must find it
-	case code.IsError() && s.phase == PhaseEnded && s.b.cluster != nil && !removed():
+	case code.IsError() && s.phase == PhaseEnded && s.b.cluster != nil && !evicted():
 		s.mu.Unlock()
 		s.b.cluster.Spawn(func() {
 			s.b.cluster.Sleep(kv.RetryInterval)
-			s.retryRedelivery(e, removed)
+			s.retryRedelivery(e, evicted)
 		})
 		return
 	default:
@@ -139,20 +135,20 @@ func (s *Session) finishRedelivery(e *core.Entry, given bool, code packets.Reaso
 // redeliver routes each entry to its shared group again, and then calls done, perhaps later and on
 // another goroutine. chosen reports whether a member was chosen, and code is the result.
 func (b *Broker) redeliver(list []core.Entry,
-	done func(e *core.Entry, given bool, code packets.ReasonCode),
+	done func(e *core.Entry, chosen bool, code packets.ReasonCode),
 ) {
 	if len(list) == 0 {
 		return
 	}
-	sc := b.NewBatch()
-	defer sc.Release()
+	batch := b.NewBatch()
+	defer batch.Release()
 	for i := range list {
 		e := &list[i]
 		if b.cluster != nil {
 			b.cluster.redeliveries.Add()
 		}
-		b.RedeliverOne(sc, e, b.originToSend(e), func(given bool, code packets.ReasonCode) {
-			done(e, given, code)
+		b.RedeliverOne(batch, e, b.originToSend(e), func(chosen bool, code packets.ReasonCode) {
+			done(e, chosen, code)
 			if b.cluster != nil {
 				b.cluster.redeliveries.Done()
 			}
@@ -162,42 +158,42 @@ func (b *Broker) redeliver(list []core.Entry,
 
 // RedeliverOne routes an entry to its shared group again. It calls then once, which gets whether a
 // member was chosen, and the result. origin is sent with the message, and may be nil.
-func (b *Broker) RedeliverOne(sc *Batch, e *core.Entry, origin *core.Origin,
-	then func(given bool, code packets.ReasonCode),
+func (b *Broker) RedeliverOne(batch *Batch, e *core.Entry, origin *core.Origin,
+	then func(chosen bool, code packets.ReasonCode),
 ) {
 	if b.cluster != nil && b.cluster.isSurplus(e) {
 		then(true, packets.Success)
 		return
 	}
-	b.prepareRedelivery(sc, e, origin)
-	b.routeRedelivery(sc, e.Share, then)
+	b.prepareRedelivery(batch, e, origin)
+	b.routeRedelivery(batch, e.Share, then)
 }
 
 // routeRedelivery routes the message of prepareRedelivery to a group. For then, see RedeliverOne.
-func (b *Broker) routeRedelivery(sc *Batch, group string,
-	then func(given bool, code packets.ReasonCode),
+func (b *Broker) routeRedelivery(batch *Batch, group string,
+	then func(chosen bool, code packets.ReasonCode),
 ) {
-	r, given := &sc.routed, false
+	r, chosen := &batch.routed, false
 	if b.cluster != nil {
-		given = b.cluster.node.RouteGroup(sc, group)
+		chosen = b.cluster.node.RouteGroup(batch, group)
 	} else if g := b.groups.Get(group); g != nil {
-		given = b.DeliverShared(sc, g)
+		chosen = b.DeliverShared(batch, g)
 		r.groupsOnly = true // for AwaitStored
 	}
 	b.AwaitStored(r)
 	a := r.wait
 	if a == nil {
-		then(given, packets.Success)
+		then(chosen, packets.Success)
 		return
 	}
-	a.Then(func(code packets.ReasonCode) { then(given, code) })
+	a.Then(func(code packets.ReasonCode) { then(chosen, code) })
 }
 
 // prepareRedelivery makes an entry the routed message of the batch. For origin, see RedeliverOne.
-func (b *Broker) prepareRedelivery(sc *Batch, e *core.Entry, origin *core.Origin) {
-	r := &sc.routed
+func (b *Broker) prepareRedelivery(batch *Batch, e *core.Entry, origin *core.Origin) {
+	r := &batch.routed
 	p := PublishOfShared(e.Msg)
-	r.beginAgain(&p, e.Msg, sc.nano)
+	r.beginAgain(&p, e.Msg, batch.nano)
 	if r.origin = origin; origin == nil {
 		// All nodes know that the group has had the message, or its exchange is over. Where the
 		// message waits or is relayed, nobody must record the exchange again.
@@ -240,42 +236,6 @@ func (b *Broker) originToSend(e *core.Entry) *core.Origin {
 	return nil
 }
 
-// whenReplicated calls fn when all nodes know what has happened on this node so far. It does not
-// call fn if the cluster evicts this node before that, even if the node has joined again: its
-// successors then have its sessions. The caller may hold a lock that fn takes.
-func (b *Broker) whenReplicated(fn func()) { b.whenReplicatedUnless(b.watchEviction(), fn) }
-
-func (b *Broker) whenReplicatedUnless(removed func() bool, fn func()) {
-	n := b.cluster
-	n.redeliveries.Add()
-	b.journal.later(func(code packets.ReasonCode) {
-		if removed() || n.Context().Err() != nil {
-			n.redeliveries.Done()
-			return
-		}
-		n.Spawn(func() {
-			defer n.redeliveries.Done()
-			if code.IsError() { // the store fails, or another node has one of the sessions
-				n.Sleep(kv.RetryInterval)
-				b.whenReplicatedUnless(removed, fn)
-				return
-			}
-			fn()
-		})
-	}, ack.DurabilityQuorum)
-}
-
-// watchEviction returns a function that reports whether the cluster has evicted this node since,
-// even if the node has joined again. Its successors then have the sessions that it had.
-func (b *Broker) watchEviction() func() bool {
-	n := b.cluster
-	if n == nil {
-		return func() bool { return false }
-	}
-	step := n.AppliedIndex()
-	return func() bool { return n.WasEvictedSince(step) }
-}
-
 // mayRedeliver reports whether this node may redeliver messages of the session: it must be the
 // session's owner node. After the cluster has evicted this node, the successor does it.
 func (s *Session) mayRedeliver() bool {
@@ -302,23 +262,23 @@ const RedeliverTimeout = 5 * time.Second
 // then when other members have them, and those that the session had reserved before. Until then,
 // the client gets no new session; see AwaitCleared. redeliverRemaining itself returns within
 // RedeliverTimeout. evicted is the result of watchEviction from before the session ended.
-func (s *Session) redeliverRemaining(left []core.Entry, removed func() bool, then func()) {
-	give := func() { s.redeliver(left, removed) }
+func (s *Session) redeliverRemaining(left []core.Entry, evicted func() bool, then func()) {
+	give := func() { s.redeliver(left, evicted) }
 	if slices.ContainsFunc(left, func(e core.Entry) bool { return s.b.isKnownOnlyLocally(&e) }) {
 		s.b.whenReplicated(give)
 	} else {
 		give()
 	}
-	n, life := s.b.cluster, s.b.life
-	if n != nil {
-		life = n.Context()
+	cl, life := s.b.cluster, s.b.life
+	if cl != nil {
+		life = cl.Context()
 	}
-	if s.awaitRedelivered(life, removed) {
+	if s.awaitRedelivered(life, evicted) {
 		then()
 		return
 	}
-	n.Spawn(func() {
-		for !s.awaitRedelivered(life, removed) {
+	cl.Spawn(func() {
+		for !s.awaitRedelivered(life, evicted) {
 		}
 		then()
 	})
@@ -326,21 +286,21 @@ func (s *Session) redeliverRemaining(left []core.Entry, removed func() bool, the
 
 // awaitRedelivered waits up to RedeliverTimeout, and reports whether there is nothing more to wait
 // for.
-func (s *Session) awaitRedelivered(life context.Context, removed func() bool) bool {
+func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bool {
 	ctx, cancel := context.WithTimeout(life, RedeliverTimeout)
 	defer cancel()
-	if s.AwaitQuiescent(ctx) == nil || life.Err() != nil || removed() {
+	if s.AwaitQuiescent(ctx) == nil || life.Err() != nil || evicted() {
 		return true
 	}
-	n := s.b.cluster
-	if n == nil {
+	cl := s.b.cluster
+	if cl == nil {
 		return true // the journal stores the other members' messages before it deletes the session
 	}
 	s.mu.Lock()
-	lent := s.queue.Reserved()
+	reserved := s.queue.Reserved()
 	s.mu.Unlock()
 	// The unanswered messages of the client itself do not delay its next session any longer.
-	return lent == 0 && s.clientHasReturned()
+	return reserved == 0 && s.clientHasReturned()
 }
 
 // isEnding reports whether the session has ended, and this node still has to keep it in the store.
@@ -360,20 +320,20 @@ func (s *Session) clientHasReturned() bool {
 // other members are full, the entry waits for room, but only until its client returns: that client
 // may be the one that would work for the group. The entry is then dropped as a new message would
 // be.
-func (s *Session) retryRedelivery(e *core.Entry, removed func() bool) {
-	n := s.b.cluster
-	if !s.clientHasReturned() || n.isSurplus(e) {
-		s.redeliverUnlocked([]core.Entry{*e}, removed)
+func (s *Session) retryRedelivery(e *core.Entry, evicted func() bool) {
+	cl := s.b.cluster
+	if !s.clientHasReturned() || cl.isSurplus(e) {
+		s.redeliverUnlocked([]core.Entry{*e}, evicted)
 		return
 	}
-	sc := s.b.NewBatch()
-	defer sc.Release()
-	s.b.prepareRedelivery(sc, e, s.b.originToSend(e))
-	sc.routed.mayDrop = true
-	n.redeliveries.Add()
-	s.b.routeRedelivery(sc, e.Share, func(given bool, code packets.ReasonCode) {
-		s.finishRedelivery(e, given, code, removed)
-		n.redeliveries.Done()
+	batch := s.b.NewBatch()
+	defer batch.Release()
+	s.b.prepareRedelivery(batch, e, s.b.originToSend(e))
+	batch.routed.mayDrop = true
+	cl.redeliveries.Add()
+	s.b.routeRedelivery(batch, e.Share, func(chosen bool, code packets.ReasonCode) {
+		s.finishRedelivery(e, chosen, code, evicted)
+		cl.redeliveries.Done()
 	})
 }
 
@@ -381,9 +341,9 @@ func (s *Session) retryRedelivery(e *core.Entry, removed func() bool) {
 // may get, and reports the others as dropped. QoS 2 messages that may have been sent to the client
 // must not go to another member [MQTT-4.8.2-5]. The caller holds s.mu.
 func (s *Session) reserveRemaining() []core.Entry {
-	goesOn := func(e *core.Entry) bool { return e.Share != "" && IsRedeliverable(e) }
+	redeliverable := func(e *core.Entry) bool { return e.Share != "" && IsRedeliverable(e) }
 	s.queue.Entries(func(e *core.Entry) {
-		if !goesOn(e) {
+		if !redeliverable(e) {
 			s.b.Drop(metrics.DroppedEvent{
 				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 				Reason: metrics.DropSessionEnded,
@@ -393,7 +353,7 @@ func (s *Session) reserveRemaining() []core.Entry {
 	if !s.mayRedeliver() {
 		return nil
 	}
-	return s.queue.Reserve(goesOn)
+	return s.queue.Reserve(redeliverable)
 }
 
 // RelayInterval is the time between two attempts to find a member for the message of a group.

@@ -4,6 +4,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // SharedStrategy chooses the member of a shared group that gets a message. See
@@ -187,4 +190,16 @@ func (sub *Subscription) load() load {
 		c.mu.Unlock()
 	}
 	return l
+}
+
+// GroupOnline reports whether another node has a member of a group that is online.
+func (cl *Cluster) GroupOnline(name string) bool {
+	return cl.PickNode(name, 0) != nil
+}
+
+// PickNode chooses another node that has a member of a shared group which can get a message of this
+// QoS, or returns nil. The choice is random, weighted by the number of connected members, or, if
+// there are none, by the number of disconnected members that queue messages.
+func (cl *Cluster) PickNode(group string, qos packets.QoS) *fsm.Route {
+	return cl.State().Pick(group, qos, rand.IntN, cl.Name())
 }

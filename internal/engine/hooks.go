@@ -10,28 +10,6 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// ClientInfo describes a client to the hooks. See shoal.ClientInfo.
-type ClientInfo struct {
-	ClientID   string
-	Principal  *Principal
-	Version    packets.Version
-	RemoteAddr net.Addr
-	Listener   string
-}
-
-// Guard calls a hook that does not run on the goroutine of a connection, or runs after the
-// connection has ended. If the hook panics, Guard logs it and returns false.
-func (b *Broker) Guard(fn func()) (ok bool) {
-	defer func() {
-		if p := recover(); p != nil {
-			b.log.Error("panic in a hook", "panic", p, "stack", string(debug.Stack()))
-			ok = false
-		}
-	}()
-	fn()
-	return true
-}
-
 // Hooks are the functions with which the engine calls the hooks of the program. A nil function
 // means that there is no such hook. The engine holds no lock while it calls them.
 type Hooks struct {
@@ -56,10 +34,32 @@ type Hooks struct {
 	Dropped      []func(metrics.DroppedEvent)
 }
 
+// ClientInfo describes a client to the hooks. See shoal.ClientInfo.
+type ClientInfo struct {
+	ClientID   string
+	Principal  *Principal
+	Version    packets.Version
+	RemoteAddr net.Addr
+	Listener   string
+}
+
 // Terms are the parts of a CONNECT that the server may change before it accepts the client.
 type Terms struct {
 	SessionExpiryInterval uint32 // seconds
 	KeepAlive             uint16 // seconds
 	Will                  *Message
 	ResponseInformation   string
+}
+
+// Guard calls a hook that does not run on the goroutine of a connection, or runs after the
+// connection has ended. If the hook panics, Guard logs it and returns false.
+func (b *Broker) Guard(fn func()) (ok bool) {
+	defer func() {
+		if p := recover(); p != nil {
+			b.log.Error("panic in a hook", "panic", p, "stack", string(debug.Stack()))
+			ok = false
+		}
+	}()
+	fn()
+	return true
 }

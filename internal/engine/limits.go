@@ -15,16 +15,6 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// QueuePolicy says what happens to a message for a full queue. See shoal.QueuePolicy.
-type QueuePolicy uint8
-
-// The values of QueuePolicy, which are those of package shoal.
-const (
-	QueueWait QueuePolicy = iota
-	QueueDropNewest
-	QueueDropOldest
-)
-
 // Limits bounds the resources of one client. See shoal.Limits.
 type Limits struct {
 	ReceiveMaximum       uint16
@@ -47,6 +37,16 @@ type Limits struct {
 	TopicLength          int
 	UserProperties       int
 }
+
+// QueuePolicy says what happens to a message for a full queue. See shoal.QueuePolicy.
+type QueuePolicy uint8
+
+// The values of QueuePolicy, which are those of package shoal.
+const (
+	QueueWait QueuePolicy = iota
+	QueueDropNewest
+	QueueDropOldest
+)
 
 // commandOverhead is the room that a command of the replicated log needs in addition to its
 // largest message, for smaller messages and headers.
@@ -219,15 +219,15 @@ func (b *Broker) tooManyProperties(p *packets.Properties) bool {
 
 // withinLimits applies the limits of the broker to a PUBLISH, and returns the reason code if one
 // is exceeded.
-func (c *Conn) withinLimits(sc *Batch, p *packets.Publish) packets.ReasonCode {
+func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	e, why := c.b.exceedsLimits(p, c.clientID, func() context.Context {
-		sc.Flush()
+		batch.Flush()
 		return c.context()
 	})
 	if e == nil {
 		return packets.Success
 	}
-	sc.reason = e.Reason
+	batch.reason = e.Reason
 	return c.dropPublish(p, why, e.ReasonCode)
 }
 
@@ -307,11 +307,11 @@ func (c *Conn) checkSubscriptionLimits(p *packets.Subscription, user []packets.U
 
 // mayCreateSession reports whether there is room for a new session. A client that has a session on
 // another node is always admitted.
-func (b *Broker) mayCreateSession(id string, m fsm.Creator) bool {
+func (b *Broker) mayCreateSession(id string, creator fsm.Creator) bool {
 	if b.cluster != nil && b.cluster.State().HasSession(id) {
 		return true
 	}
-	a := b.totals.Open(m.Tenant)
+	a := b.totals.Open(creator.Tenant)
 	defer b.totals.Close(a)
 	if a.Room(quota.Sessions, 1) {
 		return true

@@ -47,26 +47,26 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 
 // applyRateLimits applies the rate limits to a PUBLISH. It waits if the limits say so, or returns
 // the reason code with which to refuse the packet.
-func (c *Conn) applyRateLimits(sc *Batch, p *packets.Publish) packets.ReasonCode {
+func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	var wait time.Duration
 	for _, l := range c.rate {
 		mayWait := l.Limit().Action == admission.RateWait || (l.Limit().Action == admission.RateRefuse &&
 			c.version < packets.V5)
-		w, ok := l.Allow(sc.size, mayWait, sc.now)
+		w, ok := l.Allow(batch.size, mayWait, batch.now)
 		if ok {
 			wait = max(wait, w)
 			continue
 		}
-		sc.reason = l.Limit().Text()
+		batch.reason = l.Limit().Text()
 		c.tooFast = l.Limit().Action == admission.RateDisconnect
 		return c.dropPublish(p, metrics.DropRateLimited, packets.QuotaExceeded)
 	}
 	if wait > 0 {
-		sc.Flush()
+		batch.Flush()
 		c.pause(wait)
-		sc.now = time.Now()
-		sc.nano = sc.b.Nano()
-		c.lastRead, c.lastBytes = sc.now, sc.now
+		batch.now = time.Now()
+		batch.nano = batch.b.Nano()
+		c.lastRead, c.lastBytes = batch.now, batch.now
 	}
 	return packets.Success
 }

@@ -58,8 +58,8 @@ var errTooManySessions = &errs.Error{
 
 // countNewInQuota counts a new session, and returns false if there are too many. No other goroutine
 // knows the session yet.
-func (s *Session) countNewInQuota(m fsm.Creator) bool {
-	a := s.b.totals.Open(m.Tenant)
+func (s *Session) countNewInQuota(creator fsm.Creator) bool {
+	a := s.b.totals.Open(creator.Tenant)
 	if !a.Take(quota.Sessions, 1) {
 		s.b.totals.Close(a)
 		return false

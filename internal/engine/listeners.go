@@ -203,3 +203,43 @@ func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
 	b.serve(server, InProcess, false)
 	return client, nil
 }
+
+// serve serves a connection on a new goroutine. If foreign is set, methods of nc may block.
+func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
+	b.serveConn(NewConn(b, nc, listener), foreign)
+}
+
+func (b *Broker) serveConn(c *Conn, foreign bool) {
+	nc := c.nc
+	b.mu.Lock()
+	if b.state != stateRunning || b.closing {
+		b.mu.Unlock()
+		_ = nc.Close()
+		return
+	}
+	b.conns[c] = struct{}{}
+	b.wg.Add(1)
+	b.mu.Unlock()
+	begun := true
+	if foreign = foreign && !c.rd.IsSocket(); !foreign {
+		begun = c.begin() // count connections in the order in which they were accepted
+	}
+	go func() {
+		defer b.wg.Done()
+		if begun && (!foreign || c.begin()) {
+			if c.local == nil {
+				b.counters.Opened()
+			}
+			c.run()
+			if c.local == nil {
+				b.counters.Closed()
+			}
+		} else {
+			close(c.stopped)
+			_ = nc.Close()
+		}
+		b.mu.Lock()
+		delete(b.conns, c)
+		b.mu.Unlock()
+	}()
+}

@@ -17,6 +17,9 @@ type Message struct {
 	Durability ack.Durability
 }
 
+// MsgID identifies a message in the whole cluster.
+type MsgID = core.ID
+
 // MessageOf converts a message that sessions share into a Message.
 func MessageOf(m *core.Message, now int64) Message {
 	pub := Message{
@@ -40,8 +43,6 @@ func publishOf(m *Message) packets.Publish {
 	p.Properties.SubscriptionIdentifiers = nil
 	return p
 }
-
-type MsgID = core.ID
 
 // PublishOfShared returns the PUBLISH packet for m.
 func PublishOfShared(m *core.Message) packets.Publish {

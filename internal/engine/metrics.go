@@ -69,8 +69,8 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 // may hold a session's lock.
 func (b *Broker) Drop(e metrics.DroppedEvent) {
 	b.counters.CountDropped(e.Reason)
-	if log := b.journal.KVWriter(); log != nil && e.Reason == metrics.DropStoreAway {
-		log.CountRefused()
+	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
+		writer.CountRefused()
 	}
 	if b.dropEvents == nil {
 		return
@@ -114,12 +114,12 @@ func (s *sysSource) Census() sys.Census {
 
 func (s *sysSource) Publish(values []sys.TopicValue) {
 	b := (*Broker)(s)
-	sc := b.NewBatch()
-	defer sc.Release()
+	batch := b.NewBatch()
+	defer batch.Release()
 	for _, v := range values {
 		p := packets.Publish{TopicName: v.Topic, Payload: []byte(v.Text), Retain: true}
-		sc.routed.deliveryQoS = packets.Optional[packets.QoS]{}
-		sc.routed.begin(&p, "", nil, sc)
-		b.routeHere(sc)
+		batch.routed.deliveryQoS = packets.Optional[packets.QoS]{}
+		batch.routed.begin(&p, "", nil, batch)
+		b.routeHere(batch)
 	}
 }

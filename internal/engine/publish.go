@@ -13,9 +13,9 @@ import (
 )
 
 // handlePublish handles a PUBLISH (section 3.3 of the specification).
-func (c *Conn) handlePublish(sc *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
-	p := &sc.pub
-	sc.size = h.Size + h.Remaining
+func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
+	p := &batch.pub
+	batch.size = h.Size + h.Remaining
 	if err := p.Decode(h, body, c.version); err != nil {
 		return c.protocolEnd(err), false
 	}
@@ -30,22 +30,22 @@ func (c *Conn) handlePublish(sc *Batch, h packets.FixedHeader, body []byte) (con
 		c.mountPublish(p)
 	}
 	if p.QoS == 0 {
-		code := c.permit(sc, p)
+		code := c.permit(batch, p)
 		if code.IsError() {
-			return c.refusedPublish(sc, p, code)
+			return c.refusedPublish(batch, p, code)
 		}
 		if end, ok := c.isOpen(); !ok {
 			return end, false
 		}
-		sc.routed.begin(p, c.clientID, c.s, sc)
-		if c.b.cannotStore(sc) {
-			return c.refuseUnstored(sc, p)
+		batch.routed.begin(p, c.clientID, c.s, batch)
+		if c.b.cannotStore(batch) {
+			return c.refuseUnstored(batch, p)
 		}
-		sc.b.route(sc)
+		batch.b.route(batch)
 		c.published(p)
 		return connEnd{}, true
 	}
-	return c.acceptPublish(sc, p)
+	return c.acceptPublish(batch, p)
 }
 
 // resolveAlias replaces a Topic Alias by the TopicName [MQTT-3.3.2-8..12]. All further code sees
@@ -112,21 +112,21 @@ func (c *Conn) checkPublish(p *packets.Publish) error {
 // permit checks rate limits, other limits and the authorization, and calls the interceptors, which
 // may change p. It returns Success, or the reason code of a refusal, and then batch.reason is the
 // Reason String.
-func (c *Conn) permit(sc *Batch, p *packets.Publish) packets.ReasonCode {
+func (c *Conn) permit(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	b := c.b
 	if r := b.rateLimits.Load(); r != c.rates {
 		c.takeRates(r)
 	}
 	if c.rate != nil {
-		if code := c.applyRateLimits(sc, p); code.IsError() {
+		if code := c.applyRateLimits(batch, p); code.IsError() {
 			return code
 		}
 	}
-	if !sc.serving() && !c.awaitServing(sc) {
-		sc.reason = membership.ReasonNotServing
+	if !batch.serving() && !c.awaitServing(batch) {
+		batch.reason = membership.ReasonNotServing
 		return c.dropPublish(p, metrics.DropNotServing, packets.ServerUnavailable)
 	}
-	if code := c.withinLimits(sc, p); code.IsError() {
+	if code := c.withinLimits(batch, p); code.IsError() {
 		return code
 	}
 	if isSys(p.TopicName) || c.outsideMount(p.TopicName) {
@@ -137,19 +137,19 @@ func (c *Conn) permit(sc *Batch, p *packets.Publish) packets.ReasonCode {
 		return packets.Success
 	}
 	if b.access.Authorize != nil {
-		if code := c.mayPublish(sc, p); code.IsError() {
+		if code := c.mayPublish(batch, p); code.IsError() {
 			return c.dropPublish(p, metrics.DropNotAuthorized, code)
 		}
 	}
 	if b.hooks.InterceptPublish == nil {
 		return packets.Success
 	}
-	return c.intercept(sc, p)
+	return c.intercept(batch, p)
 }
 
 // awaitServing waits while the cluster elects a new leader, so that messages need not be refused.
-func (c *Conn) awaitServing(sc *Batch) bool {
-	sc.Flush()
+func (c *Conn) awaitServing(batch *Batch) bool {
+	batch.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()
 	// If the cluster has evicted this node meanwhile, its connections have been kicked.
@@ -168,8 +168,8 @@ func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason,
 
 // intercept calls the interceptors with a copy of the packet. It flushes before, since they may
 // block.
-func (c *Conn) intercept(sc *Batch, p *packets.Publish) packets.ReasonCode {
-	sc.Flush()
+func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
+	batch.Flush()
 	own := p.Clone()
 	var packetID uint16
 	if own.QoS > 0 {
@@ -180,7 +180,7 @@ func (c *Conn) intercept(sc *Batch, p *packets.Publish) packets.ReasonCode {
 		Properties: own.Properties, Publisher: c.clientID,
 	}, packetID)
 	if err != nil {
-		sc.reason = errs.ReasonStringOf(err)
+		batch.reason = errs.ReasonStringOf(err)
 		return c.dropPublish(p, metrics.DropIntercepted,
 			errs.ReasonCodeOf(err, packets.ImplementationSpecificError))
 	}
@@ -192,38 +192,38 @@ func (c *Conn) intercept(sc *Batch, p *packets.Publish) packets.ReasonCode {
 	id, qos := p.PacketID, p.QoS
 	*p = publishOf(&m)
 	p.PacketID = id
-	sc.routed.deliveryQoS = packets.Some(m.QoS)
+	batch.routed.deliveryQoS = packets.Some(m.QoS)
 	p.QoS = qos // the exchange with the publisher keeps its QoS
 	return packets.Success
 }
 
 // refusedPublish answers a PUBLISH that was refused.
-func (c *Conn) refusedPublish(sc *Batch, p *packets.Publish,
+func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	code packets.ReasonCode,
 ) (connEnd, bool) {
 	if c.tooFast {
-		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: sc.reason}),
+		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: batch.reason}),
 			false
 	}
 	switch {
 	case p.QoS == 0:
-	case sc.reason == membership.ReasonNotServing,
+	case batch.reason == membership.ReasonNotServing,
 		code == packets.ServerUnavailable && c.version < packets.V5:
 		// This node may serve again at the next message. If that were accepted, and the connection
 		// ended before the client had the answer to this one, subscribers would get this one later.
 		return connEnd{code: code, err: errs.ErrNotServing}, false
-	case sc.reason == reasonNoMemory && c.version < packets.V5:
+	case batch.reason == reasonNoMemory && c.version < packets.V5:
 		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
 		// is closed.
 		return connEnd{code: code, err: errNoMemoryForMore}, false
 	}
 	if p.QoS == 0 {
-		sc.reason = ""
+		batch.reason = ""
 		return connEnd{}, true
 	}
-	sc.endRun()
-	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: code, reason: sc.reason}
-	sc.reason = ""
+	batch.endRun()
+	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: code, reason: batch.reason}
+	batch.reason = ""
 	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}
@@ -243,75 +243,75 @@ func (c *Conn) refusedPublish(sc *Batch, p *packets.Publish,
 	}
 	c.queueAck(slot)
 	c.refused(&slot, slot.code)
-	sc.markDirty(c)
+	batch.markDirty(c)
 	return connEnd{}, true
 }
 
 // acceptPublish handles a PUBLISH of QoS 1 or 2: the message is routed, and acknowledged when all
 // recipients have it.
-func (c *Conn) acceptPublish(sc *Batch, p *packets.Publish) (connEnd, bool) {
+func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 	s, qos, id := c.s, p.QoS, p.PacketID
-	if !c.catchUp(sc, p) {
+	if !c.catchUp(batch, p) {
 		return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
 	}
 	var x exchange
-	if qos != 1 || !sc.run.begin() {
-		sc.endRun()
-		if x = c.beginExchange(sc, p); x.over {
+	if qos != 1 || !batch.run.begin() {
+		batch.endRun()
+		if x = c.beginExchange(batch, p); x.over {
 			return x.end, x.end.err == nil
 		}
 	}
-	if code := c.permit(sc, p); code.IsError() {
-		return c.refusedPublish(sc, p, code)
+	if code := c.permit(batch, p); code.IsError() {
+		return c.refusedPublish(batch, p, code)
 	}
-	sc.routed.begin(p, c.clientID, s, sc)
-	if c.b.cannotStore(sc) { // before joinSequence, which may wait for the same store
-		return c.refuseUnstored(sc, p)
+	batch.routed.begin(p, c.clientID, s, batch)
+	if c.b.cannotStore(batch) { // before joinSequence, which may wait for the same store
+		return c.refuseUnstored(batch, p)
 	}
-	if end, ok := c.joinSequence(sc); !ok { // the client sends it again on its next connection
+	if end, ok := c.joinSequence(batch); !ok { // the client sends it again on its next connection
 		return end, false
 	}
-	if sc.leaseInDoubt {
+	if batch.leaseInDoubt {
 		return c.endWithoutAck(), false
 	}
-	sc.routed.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
-	if sc.routed.durability == ack.DurabilityMemory {
+	batch.routed.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
+	if batch.routed.durability == ack.DurabilityMemory {
 		// an interceptor has changed the topic to one with another Durability
 		x.origin, x.reserves = nil, false
 	}
-	sc.routed.joins = qos == 1
-	if sc.routed.reserves = x.reserves; x.reserves {
-		sc.routed.Pending() // the identifier is stored when all recipients have it
+	batch.routed.joins = qos == 1
+	if batch.routed.reserves = x.reserves; x.reserves {
+		batch.routed.Pending() // the identifier is stored when all recipients have it
 	}
-	if sc.routed.origin = x.origin; x.origin != nil {
-		if x.origin.Again != 0 && c.askGroups(sc) != nil {
+	if batch.routed.origin = x.origin; x.origin != nil {
+		if x.origin.Again != 0 && c.askGroups(batch) != nil {
 			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
 		}
 	}
 	var matched bool
 	if qos == 2 && !x.reserves {
-		matched = c.routeAndReceive(sc, id)
+		matched = c.routeAndReceive(batch, id)
 	} else {
-		matched = sc.b.route(sc)
+		matched = batch.b.route(batch)
 	}
-	if sc.routed.batch != nil {
-		c.joinRun(sc, id)
+	if batch.routed.batch != nil {
+		c.joinRun(batch, id)
 		c.published(p)
 		return connEnd{}, true
 	}
-	sc.endRun()
+	batch.endRun()
 	slot := AckSlot{ID: id, Type: packets.TypePubAck}
 	if qos == 2 {
 		slot.Type = packets.TypePubRec
 	}
-	if sc.routed.leaseInDoubt || sc.leaseInDoubt {
-		return c.closeWithoutAck(sc, slot), false
+	if batch.routed.leaseInDoubt || batch.leaseInDoubt {
+		return c.closeWithoutAck(batch, slot), false
 	}
 	if !matched && c.version >= packets.V5 {
 		slot.code = packets.NoMatchingSubscribers
 	}
-	sc.throttleFor, sc.overfull = sc.routed.delay, sc.routed.overfull
-	c.ackPublish(sc, slot, sc.routed.wait)
+	batch.throttleFor, batch.overfull = batch.routed.delay, batch.routed.overfull
+	c.ackPublish(batch, slot, batch.routed.wait)
 	c.published(p)
 	return connEnd{}, true
 }
@@ -319,10 +319,10 @@ func (c *Conn) acceptPublish(sc *Batch, p *packets.Publish) (connEnd, bool) {
 // closeWithoutAck closes the connection without an acknowledgement, because this node may have lost
 // its lease while it routed the message, and cannot say whether all recipients have it. The client
 // sends the message again.
-func (c *Conn) closeWithoutAck(sc *Batch, slot AckSlot) connEnd {
-	a := sc.routed.wait
+func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) connEnd {
+	a := batch.routed.wait
 	switch {
-	case sc.routed.reserves:
+	case batch.routed.reserves:
 		p := new(AckResult)
 		slot.Pending = p
 		c.s.mu.Lock()

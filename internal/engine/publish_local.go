@@ -90,10 +90,10 @@ func (b *Broker) publish(m *Message, publisher string, origin *core.Origin,
 	return b.publishWith(b.batchFor(m, publisher), m, publisher, origin, then)
 }
 
-func (b *Broker) publishWith(sc *Batch, m *Message, publisher string, origin *core.Origin,
+func (b *Broker) publishWith(batch *Batch, m *Message, publisher string, origin *core.Origin,
 	then func(packets.ReasonCode),
 ) error {
-	wait, err := b.submitWith(sc, m, publisher, origin)
+	wait, err := b.submitWith(batch, m, publisher, origin)
 	switch {
 	case err != nil:
 		return err
@@ -107,23 +107,23 @@ func (b *Broker) publishWith(sc *Batch, m *Message, publisher string, origin *co
 
 // CannotPublish reports whether submit would refuse a message because the store fails.
 func (b *Broker) CannotPublish(m *Message, publisher string) bool {
-	sc := b.batchFor(m, publisher)
-	defer sc.releaseMessage()
-	return b.cannotStore(sc)
+	batch := b.batchFor(m, publisher)
+	defer batch.releaseMessage()
+	return b.cannotStore(batch)
 }
 
 // batchFor returns a Batch with which m is routed. Its owner calls releaseMessage.
 func (b *Broker) batchFor(m *Message, publisher string) *Batch {
-	sc := b.NewBatch()
-	sc.pub = publishOf(m)
-	sc.routed.deliveryQoS = packets.Optional[packets.QoS]{}
-	sc.routed.begin(&sc.pub, publisher, b.sessions.Get(publisher), sc)
-	return sc
+	batch := b.NewBatch()
+	batch.pub = publishOf(m)
+	batch.routed.deliveryQoS = packets.Optional[packets.QoS]{}
+	batch.routed.begin(&batch.pub, publisher, b.sessions.Get(publisher), batch)
+	return batch
 }
 
-func (sc *Batch) releaseMessage() {
-	sc.pub = packets.Publish{} // its slices belong to the caller
-	sc.Release()
+func (batch *Batch) releaseMessage() {
+	batch.pub = packets.Publish{} // its slices belong to the caller
+	batch.Release()
 }
 
 // submit routes a message that does not come from a connection. The caller begins to wait for the
@@ -134,29 +134,29 @@ func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack
 }
 
 // submitWith is submit with the result of batchFor, which it releases.
-func (b *Broker) submitWith(sc *Batch, m *Message, publisher string, origin *core.Origin) (
+func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *core.Origin) (
 	*ack.Pending, error,
 ) {
-	if b.cannotStore(sc) {
-		sc.releaseMessage()
+	if b.cannotStore(batch) {
+		batch.releaseMessage()
 		b.dropUnstored(m, publisher)
 		return nil, errCannotStore
 	}
-	sc.routed.durability = ack.FirstSet(m.Durability, sc.routed.durability)
-	if sc.routed.durability != ack.DurabilityMemory {
-		sc.routed.origin = origin
+	batch.routed.durability = ack.FirstSet(m.Durability, batch.routed.durability)
+	if batch.routed.durability != ack.DurabilityMemory {
+		batch.routed.origin = origin
 	}
-	if o := sc.routed.origin; o != nil && o.Again != 0 {
+	if o := batch.routed.origin; o != nil && o.Again != 0 {
 		ctx, cancel := context.WithTimeout(b.life, membership.LeaseWait)
-		if err := b.cluster.node.QueryGroups(ctx, sc); err != nil { // better twice than not at all
+		if err := b.cluster.node.QueryGroups(ctx, batch); err != nil { // better twice than not at all
 			b.log.Debug("it is not known whether a shared group has had a will",
 				"client_id", publisher, "error", err)
 		}
 		cancel()
 	}
-	b.route(sc)
-	wait := sc.routed.wait
-	sc.releaseMessage()
+	b.route(batch)
+	wait := batch.routed.wait
+	batch.releaseMessage()
 	return wait, nil
 }
 

@@ -37,7 +37,7 @@ type exchange struct {
 }
 
 // beginExchange counts a PUBLISH of QoS 1 or 2, and answers it if it is a repetition.
-func (c *Conn) beginExchange(sc *Batch, p *packets.Publish) (x exchange) {
+func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 	s, id := c.s, p.PacketID
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,7 +47,7 @@ func (c *Conn) beginExchange(sc *Batch, p *packets.Publish) (x exchange) {
 	if p.QoS == 2 {
 		if token, duplicate := s.queue.Pending(id); duplicate {
 			c.repeatPubRec(id, token)
-			sc.markDirty(c)
+			batch.markDirty(c)
 			return exchange{over: true}
 		}
 	}
@@ -55,7 +55,7 @@ func (c *Conn) beginExchange(sc *Batch, p *packets.Publish) (x exchange) {
 	if !room && c.version >= packets.V5 {
 		return exchange{over: true, end: c.protocolEnd(errReceiveMaximum)}
 	}
-	sc.run.room = s.queue.Room()
+	batch.run.room = s.queue.Room()
 	return exchange{origin: c.origin(p), reserves: c.reserves(p)}
 }
 
@@ -79,12 +79,12 @@ func (c *Conn) reserves(p *packets.Publish) bool {
 // catchUp waits until this node knows everything that was in the replicated log before the
 // connection began, if p may be a message that another node has already received: with that, the
 // node recognises a repetition. It returns false if this takes too long.
-func (c *Conn) catchUp(sc *Batch, p *packets.Publish) bool {
+func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 	cl := c.b.cluster
 	if c.caughtUp || !p.Dup || p.QoS != 2 || cl == nil {
 		return true
 	}
-	sc.Flush()
+	batch.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()
 	c.caughtUp = cl.Replicator().Barrier(ctx) == nil
@@ -117,8 +117,8 @@ func (s *Session) routed(slot AckSlot, d ack.Durability, code packets.ReasonCode
 	}
 	s.notifyIfQuiescent()
 	s.mu.Unlock()
-	s.b.journal.later(func(kept packets.ReasonCode) {
-		if kept.IsError() && !code.IsError() {
+	s.b.journal.later(func(stored packets.ReasonCode) {
+		if stored.IsError() && !code.IsError() {
 			s.ackWhenStored(slot, d)
 			return
 		}
@@ -168,72 +168,72 @@ func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
 // RecordArrival records that all sessions on this node are getting a message. It returns false if
 // the message is a will whose publication is complete, which nobody must get. This happens if two
 // nodes publish it, because the first one was evicted.
-func (n *Cluster) RecordArrival(r *Routed) (goesOn bool) {
+func (cl *Cluster) RecordArrival(r *Routed) (proceed bool) {
 	if r.origin == nil || r.failoverIndex != 0 || r.groupsOnly {
 		return true
 	}
 	m := r.Message()
-	r.seen = !n.State().Delivered.Arrive(m.Publisher, m.Origin)
-	return !n.State().ForgetIfOver(m.Publisher, m.Origin)
+	r.seen = !cl.State().Delivered.Arrive(m.Publisher, m.Origin)
+	return !cl.State().ForgetIfOver(m.Publisher, m.Origin)
 }
 
 // RecordGroupDelivery records that a shared group has got a message that may be published again.
-func (n *Cluster) RecordGroupDelivery(m *core.Message, group string) {
+func (cl *Cluster) RecordGroupDelivery(m *core.Message, group string) {
 	to := dedup.GroupOf(group)
-	n.State().Delivered.Take(m.Publisher, m.Origin, to, true)
-	n.State().ForgetIfOver(m.Publisher, m.Origin)
+	cl.State().Delivered.Take(m.Publisher, m.Origin, to, true)
+	cl.State().ForgetIfOver(m.Publisher, m.Origin)
 }
 
 // recordFirstDelivery records that the session is getting a message that may be published again. It
 // returns false if the session has already had it. The caller holds s.mu.
-func (s *Session) recordFirstDelivery(sc *Batch, e *core.Entry, filter string) bool {
-	lasts := s.stores(e) || s.phase.arrives() || s.phase.collects()
+func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string) bool {
+	persistent := s.stores(e) || s.phase.arrives() || s.phase.collects()
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID, Filter: filter}
 	delivered := &s.b.cluster.State().Delivered
 	switch {
 	case e.Share != "": // recorded for the group; see RecordGroupDelivery
-	case !lasts: // but it may have had the message on an earlier connection
-		return !sc.routed.seen && !delivered.Has(e.Msg.Publisher, e.Msg.Origin, to)
-	case !s.recordDelivery(e.Msg, to, sc.routed.failoverIndex != 0):
+	case !persistent: // but it may have had the message on an earlier connection
+		return !batch.routed.seen && !delivered.Has(e.Msg.Publisher, e.Msg.Origin, to)
+	case !s.recordDelivery(e.Msg, to, batch.routed.failoverIndex != 0):
 		return false
 	case s.b.cluster.State().ForgetIfOver(e.Msg.Publisher, e.Msg.Origin):
 		return false // the will ended after RecordArrival
 	}
-	if e.Fresh = lasts; sc.routed.origin.Again != 0 && s.failedNodeMayHaveSent(e) {
+	if e.Fresh = persistent; batch.routed.origin.Again != 0 && s.failedNodeMayHaveSent(e) {
 		e.PossiblyDelivered = e.QoS == 1
 	}
 	return true
 }
 
 // askGroups is Node.QueryGroups with a timeout.
-func (c *Conn) askGroups(sc *Batch) error {
-	sc.Flush()
+func (c *Conn) askGroups(batch *Batch) error {
+	batch.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()
-	return c.b.cluster.node.QueryGroups(ctx, sc)
+	return c.b.cluster.node.QueryGroups(ctx, batch)
 }
 
 // routeAndReceive routes a QoS 2 message and records its packet identifier.
-func (c *Conn) routeAndReceive(sc *Batch, id uint16) (matched bool) {
+func (c *Conn) routeAndReceive(batch *Batch, id uint16) (matched bool) {
 	if store := c.b.journal.steps(); store.BeginExchange(c.s) {
 		defer store.EndExchange()
 	}
-	matched = sc.b.route(sc)
-	sc.endRun()
-	c.received(sc, id)
+	matched = batch.b.route(batch)
+	batch.endRun()
+	c.received(batch, id)
 	return matched
 }
 
 // received records the packet identifier of a QoS 2 message. This happens after the message was
 // routed: if the connection ends before, a repetition of the message must not count as a
 // duplicate. If the session is persistent, the identifier is stored before PUBREC is sent.
-func (c *Conn) received(sc *Batch, id uint16) {
+func (c *Conn) received(batch *Batch, id uint16) {
 	s := c.s
 	s.mu.Lock()
 	s.queue.Receive(id)
-	lasts := s.isPersistent()
+	persistent := s.isPersistent()
 	s.mu.Unlock()
-	if lasts {
-		sc.b.journal.Await(sc.routed.Pending(), sc.routed.durability)
+	if persistent {
+		batch.b.journal.Await(batch.routed.Pending(), batch.routed.durability)
 	}
 }

@@ -17,6 +17,7 @@ type Recent[K comparable] struct {
 // may be delivered twice.
 const recentLimit = 1 << 14
 
+// Add remembers key for RerouteTimeout from now.
 func (r *Recent[K]) Add(key K) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -36,6 +37,7 @@ func (r *Recent[K]) Add(key K) {
 	r.until[key] = now.Add(RerouteTimeout)
 }
 
+// Has reports whether key is still remembered.
 func (r *Recent[K]) Has(key K) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,35 +12,6 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// retain stores the message that is being routed. This happens before the message is matched, so
-// that a concurrent subscription gets it in at least one of the two ways; see retainedDedup.
-func (b *Broker) retain(sc *Batch) {
-	r := &sc.routed
-	if b.cluster != nil {
-		b.cluster.node.Retain(r)
-		return
-	}
-	m := r.Message()
-	b.retainedStore.Set(m, b.TenantOfPublisher(m.Publisher))
-	r.store = b.journal != nil
-}
-
-// Retained returns the retained messages whose topics match a TopicFilter.
-func (b *Broker) Retained(filter string) ([]Message, error) {
-	if err := topics.ValidateFilter(filter); err != nil || strings.HasPrefix(filter, "$share/") {
-		return nil, &errs.Error{ReasonCode: packets.TopicFilterInvalid, Err: err}
-	}
-	now := b.Nano()
-	var list []Message
-	b.retainedStore.Match(filter, func(_ string, m *core.Message) bool {
-		if !m.Expired(now) {
-			list = append(list, MessageOf(m, now))
-		}
-		return true
-	})
-	return list, nil
-}
-
 // Retained messages for a new subscription [MQTT-3.3.1-9..11] are sent at the speed of the
 // client, for one subscription after another. Only those of the present subscription are looked
 // up, and only a few of them are in the session's queue at a time. The connection's goroutine
@@ -93,7 +64,7 @@ const (
 
 // sendRetained sends the matching retained messages to a new subscription [MQTT-3.3.1-9..11],
 // unless it is shared. Messages for which there is no room now are sent later.
-func (b *Broker) sendRetained(sc *Batch, sub *Subscription, isNew bool) {
+func (b *Broker) sendRetained(batch *Batch, sub *Subscription, isNew bool) {
 	if !sub.getsRetained(isNew) {
 		return
 	}
@@ -101,10 +72,10 @@ func (b *Broker) sendRetained(sc *Batch, sub *Subscription, isNew bool) {
 	if rp.dedup == nil { // the connection was replaced when it sent the SUBSCRIBE
 		rp.dedup = new(retainedDedup)
 	}
-	rp.dedup.begin(sc.nano)
+	rp.dedup.begin(batch.nano)
 	rp.upTo = b.retainedStore.LastNumber()
 	if sub.local != nil {
-		b.findRetained(sc, rp)
+		b.findRetained(batch, rp)
 		sub.local.replays = append(sub.local.replays, rp)
 		return
 	}
@@ -118,7 +89,7 @@ func (b *Broker) sendRetained(sc *Batch, sub *Subscription, isNew bool) {
 	s.replays = &replays{wake: make(chan struct{}, 1)}
 	s.addReplay(rp)
 	s.mu.Unlock()
-	if !b.replay(sc, s, rp) {
+	if !b.replay(batch, s, rp) {
 		b.wg.Go(s.replayRest)
 		return
 	}
@@ -168,10 +139,10 @@ func (s *Session) replayRest() {
 	rp, wake := s.replays.list[0], s.replays.wake
 	s.mu.Unlock()
 	for rp != nil {
-		sc := s.b.NewBatch()
-		through := s.b.replay(sc, s, rp)
-		sc.Release()
-		if through {
+		batch := s.b.NewBatch()
+		done := s.b.replay(batch, s, rp)
+		batch.Release()
+		if done {
 			rp = s.endReplay(rp)
 			continue
 		}
@@ -198,19 +169,19 @@ func (s *Session) notifyReplays() {
 }
 
 // replay sends as many messages as there is room for. It returns false if some remain.
-func (b *Broker) replay(sc *Batch, s *Session, rp *replay) (through bool) {
+func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 	if !rp.begun {
-		b.findRetained(sc, rp)
+		b.findRetained(batch, rp)
 	}
 	for ; len(rp.found) > 0; rp.next() {
 		m := rp.found[0].Value()
-		if m == nil || !b.mayReplay(sc, rp, m) {
+		if m == nil || !b.mayReplay(batch, rp, m) {
 			continue
 		}
 		rp.allowed = true
-		went := s.replayOne(sc, rp, m)
-		rp.unsure = went == replayUnsure
-		switch went {
+		result := s.replayOne(batch, rp, m)
+		rp.unsure = result == replayUnsure
+		switch result {
 		case replayWaits, replayUnsure:
 			return false
 		case replayOver:
@@ -222,7 +193,7 @@ func (b *Broker) replay(sc *Batch, s *Session, rp *replay) (through bool) {
 }
 
 // findRetained looks up the messages to send.
-func (b *Broker) findRetained(sc *Batch, rp *replay) {
+func (b *Broker) findRetained(batch *Batch, rp *replay) {
 	rp.begun = true
 	b.retainedStore.Match(rp.sub.match, func(_ string, m *core.Message) bool {
 		if m.Retained <= rp.upTo {
@@ -230,7 +201,7 @@ func (b *Broker) findRetained(sc *Batch, rp *replay) {
 		}
 		return true
 	})
-	rp.sys = b.sys.Messages(rp.sub.match, sc.now)
+	rp.sys = b.sys.Messages(rp.sub.match, batch.now)
 	for _, m := range rp.sys {
 		rp.found = append(rp.found, weak.Make(m))
 	}
@@ -240,14 +211,14 @@ func (rp *replay) next() { rp.found, rp.allowed = rp.found[1:], false }
 
 // mayReplay reports whether m, the first message, is still retained, and its publisher still has
 // the right to it. The latter may call the Authorizer, so the caller must hold no lock.
-func (b *Broker) mayReplay(sc *Batch, rp *replay, m *core.Message) bool {
+func (b *Broker) mayReplay(batch *Batch, rp *replay, m *core.Message) bool {
 	sub := rp.sub
 	switch {
-	case !b.retainedStore.Has(m), m.Expired(sc.nano), sub.noLocal && m.Publisher == sub.owner() &&
+	case !b.retainedStore.Has(m), m.Expired(batch.nano), sub.noLocal && m.Publisher == sub.owner() &&
 		m.Publisher != "":
 		return false
 	}
-	return rp.allowed || b.publisherMayRetain(sc, m)
+	return rp.allowed || b.publisherMayRetain(batch, m)
 }
 
 // replayed is the result of replayOne.
@@ -263,20 +234,20 @@ const (
 
 // replayOne sends m, the first message, unless the client has got it as an ordinary message
 // meanwhile.
-func (s *Session) replayOne(sc *Batch, rp *replay, m *core.Message) replayed {
+func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayed {
 	sub := rp.sub
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() || s.subs[sub.filter] == nil {
 		return replayOver
 	}
-	w := rp.dedup
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	d := rp.dedup
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	switch cl := s.b.cluster; {
-	case w.wasRouted(m):
+	case d.wasRouted(m):
 		return replayGoesOn
-	case cl != nil && w.awaits(m.TopicName, cl.rounds):
+	case cl != nil && d.awaits(m.TopicName, cl.rounds):
 		return replayUnsure
 	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since mayReplay
 		return replayGoesOn
@@ -284,18 +255,18 @@ func (s *Session) replayOne(sc *Batch, rp *replay, m *core.Message) replayed {
 	e := core.Entry{
 		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true, SubIDs: sub.ids,
 	}
-	went := s.sendReplay(sc, &e)
-	if went != replaySent {
-		return went
+	result := s.sendReplay(batch, &e)
+	if result != replaySent {
+		return result
 	}
-	w.wasRetained(m, sc.nano)
+	d.wasRetained(m, batch.nano)
 	s.gotRetained(&e, sub)
 	return replayGoesOn
 }
 
 // sendReplay sends a retained message, or puts it into the queue of a client that is not connected.
 // The caller holds s.mu.
-func (s *Session) sendReplay(sc *Batch, e *core.Entry) replayed {
+func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayed {
 	c := s.conn
 	if c == nil {
 		if e.QoS > 0 && s.expiry > 0 && s.queue.Push(*e) { // otherwise Push reports it as dropped
@@ -304,7 +275,7 @@ func (s *Session) sendReplay(sc *Batch, e *core.Entry) replayed {
 		return replayGoesOn
 	}
 	switch {
-	case !c.isAuthorized(sc.nano):
+	case !c.isAuthorized(batch.nano):
 		c.checkLater()
 		return replayWaits
 	case e.QoS > 0:
@@ -312,23 +283,23 @@ func (s *Session) sendReplay(sc *Batch, e *core.Entry) replayed {
 			return replayWaits
 		}
 		s.replays.last = s.queue.PushRetained(*e)
-		s.send(c, sc.nano)
-	case !c.sendsAtOnce(sc.nano):
-		if len(c.check.deferred) >= replayAhead || !c.deferQoS0(*e, sc.nano) {
+		s.send(c, batch.nano)
+	case !c.sendsAtOnce(batch.nano):
+		if len(c.check.deferred) >= replayAhead || !c.deferQoS0(*e, batch.nano) {
 			return replayWaits
 		}
 	default:
-		if went := s.replayQoS0(sc, c, e); went != replaySent {
-			return went
+		if result := s.replayQoS0(batch, c, e); result != replaySent {
+			return result
 		}
 	}
 	s.b.counters.Delivered.Add(1)
-	sc.markDirty(c)
+	batch.markDirty(c)
 	return replaySent
 }
 
 // replayQoS0 sends a message of QoS 0 if there is room. The caller holds s.mu.
-func (s *Session) replayQoS0(sc *Batch, c *Conn, e *core.Entry) replayed {
+func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayed {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -337,7 +308,7 @@ func (s *Session) replayQoS0(sc *Batch, c *Conn, e *core.Entry) replayed {
 	case c.out.Len() >= s.limits.OutboxBytes || (c.local != nil && !s.queue.TakerHasRoom(e)):
 		c.stalled = true
 		return replayWaits
-	case !s.queue.SendQoS0(&c.out, e, sc.nano):
+	case !s.queue.SendQoS0(&c.out, e, batch.nano):
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropTooLarge,
 		})
@@ -361,4 +332,33 @@ func (s *Session) replayHasRoom(cost int) bool {
 	r.count++
 	r.bytes += cost
 	return true
+}
+
+// retain stores the message that is being routed. This happens before the message is matched, so
+// that a concurrent subscription gets it in at least one of the two ways; see retainedDedup.
+func (b *Broker) retain(batch *Batch) {
+	r := &batch.routed
+	if b.cluster != nil {
+		b.cluster.node.Retain(r)
+		return
+	}
+	m := r.Message()
+	b.retainedStore.Set(m, b.TenantOfPublisher(m.Publisher))
+	r.store = b.journal != nil
+}
+
+// Retained returns the retained messages whose topics match a TopicFilter.
+func (b *Broker) Retained(filter string) ([]Message, error) {
+	if err := topics.ValidateFilter(filter); err != nil || strings.HasPrefix(filter, "$share/") {
+		return nil, &errs.Error{ReasonCode: packets.TopicFilterInvalid, Err: err}
+	}
+	now := b.Nano()
+	var list []Message
+	b.retainedStore.Match(filter, func(_ string, m *core.Message) bool {
+		if !m.Expired(now) {
+			list = append(list, MessageOf(m, now))
+		}
+		return true
+	})
+	return list, nil
 }

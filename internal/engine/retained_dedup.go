@@ -48,130 +48,130 @@ func (sub *Subscription) getsRetained(isNew bool) bool {
 // acceptLive reports whether the subscription gets a message with RETAIN that is being routed.
 // It does not if the message was sent as a retained one.
 func (sub *Subscription) acceptLive(r *Routed) bool {
-	w := sub.retainedDedup.Load()
-	if w == nil {
+	d := sub.retainedDedup.Load()
+	if d == nil {
 		return true
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if _, had := w.retained[r.id]; had {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if _, seen := d.retained[r.id]; seen {
 		return false
 	}
 	switch {
-	case w.done:
-		if len(w.retained) == 0 {
-			sub.retainedDedup.CompareAndSwap(w, nil)
+	case d.done:
+		if len(d.retained) == 0 {
+			sub.retainedDedup.CompareAndSwap(d, nil)
 		}
-	case (w.until == 0 || r.nano < w.until) && len(w.live) < maxRetainedDedup:
-		if w.live == nil {
-			w.live = make(map[MsgID]struct{})
+	case (d.until == 0 || r.nano < d.until) && len(d.live) < maxRetainedDedup:
+		if d.live == nil {
+			d.live = make(map[MsgID]struct{})
 		}
-		w.live[r.id] = struct{}{}
+		d.live[r.id] = struct{}{}
 	}
-	if s := sub.s; !w.done && s != nil && s.b.cluster != nil {
-		w.replaces(r.packet.TopicName, s.b.cluster.rounds.NextRound())
+	if s := sub.s; !d.done && s != nil && s.b.cluster != nil {
+		d.replaces(r.packet.TopicName, s.b.cluster.rounds.NextRound())
 	}
 	return true
 }
 
 // replaces records that a message came for a topic, and the first round that begins after that. The
-// caller holds w.mu.
-func (w *retainedDedup) replaces(topic string, round uint64) {
-	if len(w.latest) >= maxRetainedDedup {
-		w.latest, w.others = nil, round
+// caller holds d.mu.
+func (d *retainedDedup) replaces(topic string, round uint64) {
+	if len(d.latest) >= maxRetainedDedup {
+		d.latest, d.others = nil, round
 	}
-	if w.latest == nil {
-		w.latest = make(map[string]uint64)
+	if d.latest == nil {
+		d.latest = make(map[string]uint64)
 	}
-	if _, known := w.latest[topic]; !known {
+	if _, known := d.latest[topic]; !known {
 		topic = strings.Clone(topic) // it may be in the same memory as a payload
 	}
-	w.latest[topic] = round
+	d.latest[topic] = round
 }
 
 // awaits reports whether an ordinary message may still replace the retained message of a topic. The
-// caller holds w.mu.
-func (w *retainedDedup) awaits(topic string, rounds *routes.Rounds) bool {
-	return max(w.latest[topic], w.others) > rounds.LastRound()
+// caller holds d.mu.
+func (d *retainedDedup) awaits(topic string, rounds *routes.Rounds) bool {
+	return max(d.latest[topic], d.others) > rounds.LastRound()
 }
 
 // undoAcceptLive is called if the message could not be delivered after acceptLive. The
 // subscriber may still get it as a retained message.
 func (sub *Subscription) undoAcceptLive(r *Routed) {
-	if w := sub.retainedDedup.Load(); w != nil {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		delete(w.live, r.id)
+	if d := sub.retainedDedup.Load(); d != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		delete(d.live, r.id)
 	}
 }
 
 // begin is called when the retained messages are looked up.
-func (w *retainedDedup) begin(now int64) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.until = now + int64(RerouteTimeout)
+func (d *retainedDedup) begin(now int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.until = now + int64(RerouteTimeout)
 }
 
-// wasRouted reports whether the subscriber has a message already. The caller holds w.mu until it
+// wasRouted reports whether the subscriber has a message already. The caller holds d.mu until it
 // has sent the message and called wasRetained.
-func (w *retainedDedup) wasRouted(m *core.Message) bool {
-	_, had := w.live[m.ID]
-	return had
+func (d *retainedDedup) wasRouted(m *core.Message) bool {
+	_, seen := d.live[m.ID]
+	return seen
 }
 
 // wasRetained records that a message was sent as a retained one, unless it is so old that it was
-// routed long ago. The caller holds w.mu.
-func (w *retainedDedup) wasRetained(m *core.Message, now int64) {
-	if int64(m.Retained)+int64(RerouteTimeout) < now || len(w.retained) >= maxRetainedDedup {
+// routed long ago. The caller holds d.mu.
+func (d *retainedDedup) wasRetained(m *core.Message, now int64) {
+	if int64(m.Retained)+int64(RerouteTimeout) < now || len(d.retained) >= maxRetainedDedup {
 		return
 	}
-	if w.retained == nil {
-		w.retained = make(map[MsgID]struct{})
+	if d.retained == nil {
+		d.retained = make(map[MsgID]struct{})
 	}
-	w.retained[m.ID] = struct{}{}
+	d.retained[m.ID] = struct{}{}
 }
 
 // takesRetained reports whether the subscriber gets a retained message, and records that.
-func (w *retainedDedup) takesRetained(m *core.Message, now int64) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.wasRouted(m) {
+func (d *retainedDedup) takesRetained(m *core.Message, now int64) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.wasRouted(m) {
 		return false
 	}
-	w.wasRetained(m, now)
+	d.wasRetained(m, now)
 	return true
 }
 
-// end is called when all retained messages are sent, or when none will be. Those that were sent
-// may still be on their way as ordinary ones. After that, sub needs w no more.
-func (w *retainedDedup) end(sub *Subscription) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.live, w.latest, w.done = nil, nil, true
-	if len(w.retained) == 0 {
-		sub.retainedDedup.CompareAndSwap(w, nil)
+// end is called when all retained messages are sent, or when none will be. Those that were sent may
+// still be on their way as ordinary ones. After that, sub no longer needs d.
+func (d *retainedDedup) end(sub *Subscription) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.live, d.latest, d.done = nil, nil, true
+	if len(d.retained) == 0 {
+		sub.retainedDedup.CompareAndSwap(d, nil)
 		return
 	}
 	time.AfterFunc(RerouteTimeout, func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.retained = nil
-		sub.retainedDedup.CompareAndSwap(w, nil)
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.retained = nil
+		sub.retainedDedup.CompareAndSwap(d, nil)
 	})
 }
 
 // skipRetained is called instead of Broker.sendRetained if the SUBSCRIBE has failed.
 func (sub *Subscription) skipRetained(isNew bool) {
-	if w := sub.retainedDedup.Load(); w != nil && sub.getsRetained(isNew) {
-		w.end(sub)
+	if d := sub.retainedDedup.Load(); d != nil && sub.getsRetained(isNew) {
+		d.end(sub)
 	}
 }
 
 // skipSentAsRetained is called instead of deliver if the subscriber has had the message as a
 // retained one. The acknowledgement waits until that is stored. If the publisher sends the message
 // again, the subscriber does not get it.
-func (b *Broker) skipSentAsRetained(sc *Batch, sub *Subscription) {
-	r := &sc.routed
+func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
+	r := &batch.routed
 	qos := b.cfg.Compatibility.outgoing(sub.qos, r.QoS())
 	if qos == 0 || sub.s == nil {
 		return
@@ -185,7 +185,7 @@ func (b *Broker) skipSentAsRetained(sc *Batch, sub *Subscription) {
 	defer s.mu.Unlock()
 	r.store = r.store || s.stores(&e)
 	if r.origin != nil {
-		s.recordFirstDelivery(sc, &e, filter)
+		s.recordFirstDelivery(batch, &e, filter)
 	}
 }
 

@@ -17,34 +17,34 @@ type target interface{ isTarget() }
 // each shared group, and other nodes. If it has RETAIN, route also stores it as retained. It
 // reports whether there are any subscribers. Afterwards Routed.Wait is what must complete before
 // the message is acknowledged.
-func (b *Broker) route(sc *Batch) (matched bool) {
-	r := &sc.routed
+func (b *Broker) route(batch *Batch) (matched bool) {
+	r := &batch.routed
 	if r.packet.Retain {
-		b.retain(sc)
+		b.retain(batch)
 	}
-	if n := b.cluster; n != nil {
-		gate := n.Routing().Enter()
-		defer n.Routing().Leave(gate)
-		tenure := n.LeaseEpoch()
+	if cl := b.cluster; cl != nil {
+		slot := cl.Routing().Enter()
+		defer cl.Routing().Leave(slot)
+		leaseEpoch := cl.LeaseEpoch()
 		defer func() {
 			if r.batch != nil {
-				r.leaseEpoch = tenure // endRun does this for several messages
+				r.leaseEpoch = leaseEpoch // endRun does this for several messages
 				return
 			}
-			if r.leaseInDoubt = !n.IsServingSince(tenure); r.leaseInDoubt {
+			if r.leaseInDoubt = !cl.IsServingSince(leaseEpoch); r.leaseInDoubt {
 				// The lease ended, or the state of the node was replaced, while the message was
 				// being routed. So there may be subscribers that this node did not know.
 				r.Refuse(packets.ServerUnavailable)
 			}
 		}()
-		if !n.RecordArrival(r) {
+		if !cl.RecordArrival(r) {
 			return false
 		}
 	}
-	sc.match()
-	matched = b.routeLocal(sc, b.cluster == nil)
+	batch.match()
+	matched = b.routeLocal(batch, b.cluster == nil)
 	if b.cluster != nil {
-		matched = b.cluster.node.Route(sc) || matched
+		matched = b.cluster.node.Route(batch) || matched
 	}
 	b.AwaitStored(r)
 	b.hold(r)
@@ -85,10 +85,10 @@ func (b *Broker) AwaitStored(r *Routed) {
 
 // routeLocal delivers the message to the targets in batch.matches. It leaves out the shared groups
 // unless toGroups is set, because in a cluster their members may be on any node.
-func (b *Broker) routeLocal(sc *Batch, toGroups bool) (matched bool) {
-	r := &sc.routed
-	sc.overlap, sc.locals = sc.overlap[:0], sc.locals[:0]
-	for _, t := range sc.matches {
+func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
+	r := &batch.routed
+	batch.overlap, batch.locals = batch.overlap[:0], batch.locals[:0]
+	for _, t := range batch.matches {
 		switch t := t.(type) {
 		case *Subscription:
 			if r.groupsOnly {
@@ -96,46 +96,46 @@ func (b *Broker) routeLocal(sc *Batch, toGroups bool) (matched bool) {
 			}
 			matched = true
 			if t.local != nil && len(t.local.subs) > 1 {
-				if slices.Contains(sc.locals, t.local) {
+				if slices.Contains(batch.locals, t.local) {
 					continue // another filter of the same subscription has matched
 				}
-				sc.locals = append(sc.locals, t.local)
+				batch.locals = append(batch.locals, t.local)
 			}
 			if r.packet.Retain && !t.acceptLive(r) {
-				b.skipSentAsRetained(sc, t)
+				b.skipSentAsRetained(batch, t)
 				continue
 			}
 			if t.s != nil && t.s.several.Load() && !b.cfg.PerSubscription {
-				sc.overlap = append(sc.overlap, t)
+				batch.overlap = append(batch.overlap, t)
 				continue
 			}
-			b.deliverTo(sc, t)
+			b.deliverTo(batch, t)
 		case *Group:
 			if toGroups {
 				matched = true
-				if !b.DeliverShared(sc, t) {
-					b.DropForGroup(sc)
+				if !b.DeliverShared(batch, t) {
+					b.DropForGroup(batch)
 				}
 			}
 		}
 	}
-	if len(sc.overlap) > 0 {
-		b.deliverOverlapping(sc)
+	if len(batch.overlap) > 0 {
+		b.deliverOverlapping(batch)
 	}
 	return matched
 }
 
 // routeHere routes a message of the broker to the sessions and shared groups of this node.
-func (b *Broker) routeHere(sc *Batch) {
-	sc.match()
-	b.routeLocal(sc, true)
+func (b *Broker) routeHere(batch *Batch) {
+	batch.match()
+	b.routeLocal(batch, true)
 }
 
 // RouteToSessions delivers the routed message to the subscriptions on this node that are not
 // shared.
-func (b *Broker) RouteToSessions(sc *Batch) {
-	sc.match()
-	b.routeLocal(sc, false)
+func (b *Broker) RouteToSessions(batch *Batch) {
+	batch.match()
+	b.routeLocal(batch, false)
 }
 
 // isSys reports whether a TopicName is reserved for the broker.

@@ -48,104 +48,106 @@ type Batch struct {
 }
 
 // Nano returns the time of the batch, in Unix nanoseconds.
-func (sc *Batch) Nano() int64 { return sc.nano }
+func (batch *Batch) Nano() int64 { return batch.nano }
 
 // Routed returns the message that is being routed.
-func (sc *Batch) Routed() *Routed { return &sc.routed }
+func (batch *Batch) Routed() *Routed { return &batch.routed }
 
 // MemberMoving reports whether DeliverShared has met a member whose session is moving.
-func (sc *Batch) MemberMoving() bool { return sc.memberMoving }
+func (batch *Batch) MemberMoving() bool { return batch.memberMoving }
 
 // DropReason returns why DeliverShared found no member with room, or "" if it asked none.
-func (sc *Batch) DropReason() metrics.DropReason { return sc.dropReason }
+func (batch *Batch) DropReason() metrics.DropReason { return batch.dropReason }
 
 // Ext returns the argument of Extend, or nil.
-func (sc *Batch) Ext() Extension { return sc.ext }
+func (batch *Batch) Ext() Extension { return batch.ext }
 
 // NewBatch returns working memory with the present time.
 func (b *Broker) NewBatch() *Batch {
-	sc, ok := b.batches.Get().(*Batch)
+	batch, ok := b.batches.Get().(*Batch)
 	if !ok {
-		sc = &Batch{b: b}
+		batch = &Batch{b: b}
 	}
-	sc.updateClock()
-	return sc
+	batch.updateClock()
+	return batch
 }
 
 // publisher returns the number of the session whose packets these are. For messages from another
 // node, it returns the number of their batch, as if each batch had its own publisher. It is 0 if no
 // client has sent the packets.
-func (sc *Batch) publisher() uint64 {
+func (batch *Batch) publisher() uint64 {
 	switch {
-	case sc.conn != nil:
-		return sc.conn.s.number
-	case sc.routed.senderIndex != 0:
-		return sc.routed.id.Number
+	case batch.conn != nil:
+		return batch.conn.s.number
+	case batch.routed.senderIndex != 0:
+		return batch.routed.id.Number
 	}
 	return 0
 }
 
 // updateClock updates the time.
-func (sc *Batch) updateClock() { sc.now, sc.nano, sc.served = time.Now(), sc.b.Nano(), false }
+func (batch *Batch) updateClock() {
+	batch.now, batch.nano, batch.served = time.Now(), batch.b.Nano(), false
+}
 
 // serving reports whether this node may accept messages. It asks once for all packets that arrived
 // together. If the lease ends meanwhile, Broker.route notices it.
-func (sc *Batch) serving() bool {
-	sc.served = sc.served || sc.b.serving()
-	return sc.served
+func (batch *Batch) serving() bool {
+	batch.served = batch.served || batch.b.serving()
+	return batch.served
 }
 
 // match finds the subscribers and shared groups on this node for the routed message.
-func (sc *Batch) match() {
-	if cl := sc.b.cluster; cl != nil && sc.routed.packet.Retain {
+func (batch *Batch) match() {
+	if cl := batch.b.cluster; cl != nil && batch.routed.packet.Retain {
 		cl.rounds.NeedRound()
 	}
-	sc.matches = sc.recent.Matches(sc.b.index, sc.routed.packet.TopicName)
+	batch.matches = batch.recent.Matches(batch.b.index, batch.routed.packet.TopicName)
 }
 
 // Release flushes what is left and returns the memory to the pool.
-func (sc *Batch) Release() {
-	sc.Flush()
-	sc.conn, sc.reason, sc.throttleFor, sc.needsRoom = nil, "", 0, false
-	sc.leaseInDoubt = false
-	sc.routed.Reset()
-	sc.matches = nil
-	sc.recent.Forget()
-	if sc.ext != nil {
-		sc.ext.Reset()
+func (batch *Batch) Release() {
+	batch.Flush()
+	batch.conn, batch.reason, batch.throttleFor, batch.needsRoom = nil, "", 0, false
+	batch.leaseInDoubt = false
+	batch.routed.Reset()
+	batch.matches = nil
+	batch.recent.Forget()
+	if batch.ext != nil {
+		batch.ext.Reset()
 	}
-	clear(sc.overlap[:cap(sc.overlap)])
-	clear(sc.locals[:cap(sc.locals)])
-	if cap(sc.overlap) > 4096 {
-		sc.overlap = nil
+	clear(batch.overlap[:cap(batch.overlap)])
+	clear(batch.locals[:cap(batch.locals)])
+	if cap(batch.overlap) > 4096 {
+		batch.overlap = nil
 	}
-	sc.b.batches.Put(sc)
+	batch.b.batches.Put(batch)
 }
 
 // markDirty records that c has something to write.
-func (sc *Batch) markDirty(c *Conn) {
+func (batch *Batch) markDirty(c *Conn) {
 	c.mu.Lock()
 	first := c.markDirty()
 	c.mu.Unlock()
 	if first {
-		sc.dirty = append(sc.dirty, c)
+		batch.dirty = append(batch.dirty, c)
 	}
 }
 
 // Flush sends everything that is buffered for connections and other nodes. The caller holds no
 // lock.
-func (sc *Batch) Flush() {
-	sc.endRun() // before the batches leave, so that their acknowledgement completes the run
-	for i, p := range sc.peers {
+func (batch *Batch) Flush() {
+	batch.endRun() // before the batches leave, so that their acknowledgement completes the run
+	for i, p := range batch.peers {
 		p.Flush()
-		sc.peers[i] = nil
+		batch.peers[i] = nil
 	}
-	sc.peers = sc.peers[:0]
-	for i, c := range sc.dirty {
-		c.flushFor(sc)
-		sc.dirty[i] = nil
+	batch.peers = batch.peers[:0]
+	for i, c := range batch.dirty {
+		c.flushFor(batch)
+		batch.dirty[i] = nil
 	}
-	sc.dirty = sc.dirty[:0]
+	batch.dirty = batch.dirty[:0]
 }
 
 // Peer is a queue to another node.
@@ -162,19 +164,19 @@ type Extension interface {
 }
 
 // Extend adds working memory of another package.
-func (sc *Batch) Extend(ext Extension) { sc.ext = ext }
+func (batch *Batch) Extend(ext Extension) { batch.ext = ext }
 
 // FlushLater makes the next flush include a queue to another node. isNew says that the queue
 // cannot have been added already, which saves the search.
-func (sc *Batch) FlushLater(p Peer, isNew bool) {
-	if isNew || !slices.Contains(sc.peers, p) {
-		sc.peers = append(sc.peers, p)
+func (batch *Batch) FlushLater(p Peer, isNew bool) {
+	if isNew || !slices.Contains(batch.peers, p) {
+		batch.peers = append(batch.peers, p)
 	}
 }
 
 // AppendGroups appends the names of the shared groups on this node that match the routed message,
 // unless names has them already. It needs an earlier call of match.
-func (sc *Batch) AppendGroups(names []string) []string { return appendGroups(names, sc.matches) }
+func (batch *Batch) AppendGroups(names []string) []string { return appendGroups(names, batch.matches) }
 
 func appendGroups(names []string, targets []target) []string {
 	for _, t := range targets {

@@ -9,6 +9,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
+// This file has the encoding of a message in a batch for another node.
+
 // Forwarded is one message from another node. Its strings and bytes refer to the batch.
 type Forwarded struct {
 	flags         uint64
@@ -40,6 +42,8 @@ const (
 	forwardMayDrop           = 1 << 14
 )
 
+// AppendForward appends the encoding of r for another node. groups are the shared groups for which
+// that node chooses a member.
 func AppendForward(b []byte, r *Routed, groups []string) []byte {
 	p := &r.packet.Properties
 	flags := r.forwardFlags()

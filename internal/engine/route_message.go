@@ -145,18 +145,19 @@ func (r *Routed) GroupsOnly() bool { return r.groupsOnly }
 func (r *Routed) MayDrop() bool { return r.mayDrop }
 
 // begin prepares r for a new message. The caller must not change p until route has returned.
-func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, sc *Batch) {
+func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batch *Batch) {
 	qos := r.deliveryQoS
 	r.Reset()
 	r.deliveryQoS = qos
-	r.packet, r.publisher, r.from, r.nano = p, publisher, from, sc.nano
-	r.id = sc.b.NewID()
-	r.durability = sc.b.cfg.Durabilities.ForTopic(p.TopicName, sc.b.durability)
+	r.packet, r.publisher, r.from, r.nano = p, publisher, from, batch.nano
+	r.id = batch.b.NewID()
+	r.durability = batch.b.cfg.Durabilities.ForTopic(p.TopicName, batch.b.durability)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		r.expires = r.nano + int64(v)*1_000_000_000
 	}
 }
 
+// Reset clears r, but keeps its buffers.
 func (r *Routed) Reset() {
 	frame3, frame5 := r.frame3[:0], r.frame5[:0]
 	*r = Routed{frame3: frame3, frame5: frame5}
@@ -188,8 +189,8 @@ func (r *Routed) isFor(s *Session) bool {
 
 // isSeenBy reports whether the sender of a rerouted message knows that the session has had it.
 func (r *Routed) isSeenBy(s *Session) bool {
-	_, had := slices.BinarySearch(r.seenBy, s.clientID)
-	return had
+	_, seen := slices.BinarySearch(r.seenBy, s.clientID)
+	return seen
 }
 
 // wasOnFailedNode reports whether the session was already on the failed node when the message was
@@ -210,6 +211,7 @@ func (r *Routed) precedes(s *Session) bool {
 // hasExpired reports whether the message has expired on its way to this node [MQTT-3.3.2-5].
 func (r *Routed) hasExpired() bool { return r.expires != 0 && r.expires < r.nano }
 
+// QoS returns the QoS of the message, which an interceptor may have changed.
 func (r *Routed) QoS() packets.QoS { return r.deliveryQoS.Or(r.packet.QoS) }
 
 // Message returns the message in memory that outlives the packet.
@@ -248,8 +250,8 @@ func (r *Routed) Pending() *ack.Pending {
 }
 
 // holdBack delays the acknowledgement to the publisher because a queue is full.
-func (r *Routed) holdBack(delay time.Duration, far bool) {
-	r.delay, r.overfull = max(r.delay, delay), r.overfull || far
+func (r *Routed) holdBack(delay time.Duration, overfull bool) {
+	r.delay, r.overfull = max(r.delay, delay), r.overfull || overfull
 }
 
 // Refuse records that the message was not accepted, so that the publisher gets an error.
@@ -282,9 +284,9 @@ func (r *Routed) frame(v packets.Version) []byte {
 
 // BeginForwarded prepares r for a message from another node, which had begun to apply the log entry
 // index when it chose this one.
-func (r *Routed) BeginForwarded(f *Forwarded, step uint64, nano int64) {
+func (r *Routed) BeginForwarded(f *Forwarded, index uint64, nano int64) {
 	r.beginDecoded(f, nano)
-	r.senderIndex = step
+	r.senderIndex = index
 	r.failoverIndex, r.sentAt, r.firstBatch, r.seenBy = f.FailoverIndex, f.SentAt, f.FirstBatch, f.seenBy
 	r.groupsOnly = f.IsGroupsOnly()
 	r.mayDrop = f.flags&forwardMayDrop != 0
@@ -293,9 +295,9 @@ func (r *Routed) BeginForwarded(f *Forwarded, step uint64, nano int64) {
 
 // BeginReturned prepares r for a message that a failed node has not accepted. failed says that its
 // publish sequence has failed.
-func (r *Routed) BeginReturned(f *Forwarded, to FailoverTarget, broken bool, nano int64) {
+func (r *Routed) BeginReturned(f *Forwarded, to FailoverTarget, failed bool, nano int64) {
 	r.beginDecoded(f, nano)
-	r.sequenceFailed = broken
+	r.sequenceFailed = failed
 	r.LimitToRestored(to)
 }
 
@@ -308,10 +310,10 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 
 // BeginWaiting prepares batch.r for a message that has waited on this node, or was relayed to it.
 // id is its publish sequence. For possiblyDelivered, see Routed.
-func (sc *Batch) BeginWaiting(m *core.Message, id series.ID, doubtful bool) {
+func (batch *Batch) BeginWaiting(m *core.Message, id series.ID, possiblyDelivered bool) {
 	p := PublishOfShared(m)
-	sc.routed.beginAgain(&p, m, sc.nano)
-	sc.routed.origin, sc.routed.sequence, sc.routed.possiblyDelivered = m.Origin, id, doubtful
+	batch.routed.beginAgain(&p, m, batch.nano)
+	batch.routed.origin, batch.routed.sequence, batch.routed.possiblyDelivered = m.Origin, id, possiblyDelivered
 }
 
 // FailoverTarget says which of the sessions from a failed node get a message. The fields are those
@@ -336,4 +338,4 @@ func (r *Routed) SkipGroup(name string) { r.skippedGroups = append(r.skippedGrou
 
 // RoutedAt records the last log index that this node had begun to apply when it chose the other
 // nodes that get the message.
-func (r *Routed) RoutedAt(step uint64) { r.routedIndex = step }
+func (r *Routed) RoutedAt(index uint64) { r.routedIndex = index }

@@ -1,15 +1,10 @@
 package engine
 
 import (
-	"context"
-	"errors"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
@@ -17,8 +12,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-var ErrConnClosed = errors.New("shoal: connection ended")
 
 // Session is a client's session on this node: the protocol state (core), and what the broker
 // knows about it.
@@ -121,6 +114,8 @@ func (s *Session) LastTransferred() uint64 { return s.lastTransferred }
 
 // Fence returns the Fence for writes to a shared store. The caller holds the session's lock.
 func (s *Session) Fence() kv.Fence { return s.fence }
+
+func (s *Session) version() packets.Version { return s.queue.Version() }
 
 // detachConn detaches the session's connection and returns it, or nil if there is none. After this,
 // the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3].
@@ -225,7 +220,7 @@ func (s *Session) send(c *Conn, now int64) {
 
 // detach separates the session from a connection that has ended. If that cancels a will, it returns
 // the result of Will.cancelByClient.
-func (c *Conn) detach() (voided <-chan struct{}) {
+func (c *Conn) detach() (cancelled <-chan struct{}) {
 	s := c.s
 	s.mu.Lock()
 	if s.conn != c {
@@ -239,7 +234,7 @@ func (c *Conn) detach() (voided <-chan struct{}) {
 	s.queue.Detach()
 	s.disconnectedAt = now
 	if s.will != nil && (!c.will || c.suppressesWill()) {
-		voided = s.will.cancelByClient() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
+		cancelled = s.will.cancelByClient() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
 		s.will = nil
 	}
 	over := s.expiry == 0
@@ -264,7 +259,7 @@ func (c *Conn) detach() (voided <-chan struct{}) {
 		w.ConnectionEnded(over)
 	}
 	cleanUp()
-	return voided
+	return cancelled
 }
 
 // startExpiry ends the session after d, unless the client connects before. The caller holds s.mu.
@@ -336,205 +331,4 @@ func (s *Session) stopExpiry() {
 		s.timer.Stop()
 		s.timer = nil
 	}
-}
-
-// End ends the session and deletes its state [MQTT-4.1.0-2]. It may be called twice.
-func (s *Session) End() {
-	s.mu.Lock()
-	cleanUp := s.markEnded()
-	s.mu.Unlock()
-	cleanUp()
-}
-
-// markEnded ends the session, so that no client can resume it. The caller holds s.mu, and calls
-// cleanUp after it has released the lock.
-func (s *Session) markEnded() (cleanUp func()) {
-	if s.cleared != nil {
-		return func() {}
-	}
-	moved := !s.enter(PhaseEnded) // another node has the session
-	s.cleared = make(chan struct{})
-	s.recordLastNumber()
-	s.removeFromQuota()
-	s.stopExpiry()
-	subs := slices.Collect(maps.Values(s.subs))
-	var left []core.Entry
-	if !moved {
-		left = s.reserveRemaining()
-	}
-	held, removed, stored := s.servedEpoch, s.b.watchEviction(), s.durable
-	moved = moved || (stored && (removed() || s.IsOutdated())) // the successor redelivers the messages
-	settled := moved || s.isQuiescent()
-	forget := func() {
-		if s.durable && !moved {
-			s.b.journal.Forget(s)
-		}
-		s.durable = false
-	}
-	if settled {
-		forget()
-	}
-	return func() {
-		for _, sub := range subs {
-			s.b.removeSubscription(sub)
-		}
-		if settled {
-			s.clear(held, stored, moved)
-			return
-		}
-		s.redeliverRemaining(left, removed, func() {
-			// The store keeps the session until now: if this node fails or stops before, its
-			// successor redelivers its messages. The successor may be this node, when it has joined
-			// again.
-			moved = removed() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
-			s.mu.Lock()
-			forget()
-			s.mu.Unlock()
-			s.clear(held, stored, moved)
-		})
-	}
-}
-
-// clear is the last step of the end of a session. held is Session.servedEpoch. stored reports
-// whether the journal had the session, and moved whether another node has it.
-func (s *Session) clear(held uint64, stored, moved bool) {
-	if stored {
-		s.b.journal.AwaitForgotten(s.b.life)
-	}
-	s.b.sessions.remove(s)
-	close(s.cleared)
-	if moved {
-		return
-	}
-	if s.b.cluster != nil {
-		s.proposeEnd(held)
-	}
-	if isReserved(s.clientID) {
-		return
-	}
-	for _, observe := range s.b.hooks.SessionEnded {
-		s.b.Guard(func() { observe(s.clientID) })
-	}
-}
-
-func (s *Session) version() packets.Version { return s.queue.Version() }
-
-// isQuiescent reports whether no message from the client is still being delivered, no message of a
-// shared group is being redelivered, and no retained messages remain to be sent. The caller holds
-// s.mu.
-//
-// The end of a session is recorded when it is quiescent. All nodes then forget who has had the
-// messages from the client. If a recipient's node failed after that, before it has accepted such a
-// message, the successor would give it to the recipient a second time.
-func (s *Session) isQuiescent() bool {
-	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && (s.replays == nil || s.phase == PhaseEnded)
-}
-
-// notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller
-// holds s.mu.
-func (s *Session) notifyIfQuiescent() {
-	if s.quiescent != nil && s.isQuiescent() {
-		close(s.quiescent)
-		s.quiescent = nil
-	}
-}
-
-// AwaitQuiescent returns when the session is quiescent. Until then it cannot move to another node:
-// the client would send unanswered messages again there, and recipients might get both. Messages
-// that are being redelivered would stay in the replicated state, and the successor of the next
-// owner node would find them there, although other members have them.
-func (s *Session) AwaitQuiescent(ctx context.Context) error {
-	s.mu.Lock()
-	if s.isQuiescent() {
-		s.mu.Unlock()
-		return nil
-	}
-	if s.quiescent == nil {
-		s.quiescent = make(chan struct{})
-	}
-	exchanged := s.quiescent
-	s.mu.Unlock()
-	select {
-	case <-exchanged:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// HasEnded reports whether the session has ended on this node.
-func (s *Session) HasEnded() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.cleared != nil
-}
-
-// AwaitCleared waits until the end of a session is complete. HasEnded must be true. If it fails,
-// the client must not get a new session on any node: that would replace the stored session, whose
-// messages for shared groups no other member may have yet.
-func (s *Session) AwaitCleared(ctx context.Context) error {
-	select {
-	case <-s.cleared:
-		return nil
-	case <-ctx.Done():
-		return ErrStillEnding
-	}
-}
-
-// How a node tells the cluster that a session has ended.
-
-// proposeEnd tells the cluster that a session has ended; see SessionEnded.
-func (s *Session) proposeEnd(held uint64) {
-	n := s.b.cluster
-	n.WithinTerm(func() {
-		if !s.IsOutdated() {
-			n.SessionEnded(s.clientID, held)
-		}
-	})
-}
-
-// SessionEnded tells the cluster that a session has ended. held is the epoch of the last claim
-// for which this node served it, 0 if there was none. A node that has claimed the client since
-// keeps its claim.
-func (n *Cluster) SessionEnded(id string, held uint64) {
-	sessionEnd{n, id, held, n.Term(), n.State().Placement(id)}.propose()
-}
-
-// sessionEnd has the command that ends a session, and what was true when the session ended.
-type sessionEnd struct {
-	n          *Cluster
-	clientID   string
-	held       uint64
-	membership uint64
-	owner      *fsm.Placement // may be nil
-}
-
-// propose proposes the command. If the Replicator refuses it, the replicated log still has the
-// session. So propose tries again, for as long as the command cannot end a later session.
-func (e sessionEnd) propose() {
-	n := e.n
-	n.Replicator().ProposeAsync(fsm.ReleaseCommand(e.clientID, e.held), func(_ any, err error) {
-		if err == nil || errors.Is(err, errs.ErrResultUnknown) || n.IsLeaving() {
-			return
-		}
-		n.Spawn(func() {
-			if !n.Sleep(StoreRetryInterval) {
-				return
-			}
-			n.WithinTerm(func() {
-				if e.isDue() {
-					e.propose()
-				}
-			})
-		})
-	})
-}
-
-// isDue reports whether the command would have an effect, and the ClientID was neither claimed nor
-// failed over since the session ended. It is called inside WithinTerm.
-func (e sessionEnd) isDue() bool {
-	o := e.n.State().Placement(e.clientID)
-	return e.membership == e.n.Term() && e.owner != nil &&
-		o.IsReleasedBy(e.n.Name(), e.held) && o.Epoch == e.owner.Epoch &&
-		o.FailoverIndex == e.owner.FailoverIndex && o.Node == e.owner.Node
 }

@@ -12,27 +12,8 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
-// how long it is still needed. The caller holds s.mu.
-func (s *Session) forgetSeen(now int64) time.Duration {
-	switch {
-	case s.seen == nil:
-		return 0
-	case now <= s.seenUntil:
-		return time.Duration(s.seenUntil-now) + 1
-	}
-	s.seen, s.watermarks = nil, nil
-	return 0
-}
-
-// expireSeen frees the seen set when no copy of its messages can arrive any more.
-func (s *Session) expireSeen() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if left := s.forgetSeen(s.b.Nano()); left > 0 && s.b.cluster.Context().Err() == nil {
-		time.AfterFunc(left, s.expireSeen)
-	}
-}
+// A failover or a move can bring a session the same message twice, or an old one late. The seen
+// set, the watermarks and the deduplication history in this file recognise such messages.
 
 // RerouteTimeout is how long after the failure of a node a message may still arrive that was on its
 // way there. Every node reroutes such messages as soon as it learns of the failure, so a minute is
@@ -53,6 +34,28 @@ func (s *Session) markSeen(e *core.Entry) {
 		time.AfterFunc(RerouteTimeout, s.expireSeen)
 	}
 	s.seen[e.Msg.ID] = struct{}{}
+}
+
+// forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
+// how long it is still needed. The caller holds s.mu.
+func (s *Session) forgetSeen(now int64) time.Duration {
+	switch {
+	case s.seen == nil:
+		return 0
+	case now <= s.seenUntil:
+		return time.Duration(s.seenUntil-now) + 1
+	}
+	s.seen, s.watermarks = nil, nil
+	return 0
+}
+
+// expireSeen frees the seen set when no copy of its messages can arrive any more.
+func (s *Session) expireSeen() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if left := s.forgetSeen(s.b.Nano()); left > 0 && s.b.cluster.Context().Err() == nil {
+		time.AfterFunc(left, s.expireSeen)
+	}
 }
 
 // Stream identifies the messages that one publisher sent through one node. They reach every other
@@ -100,11 +103,11 @@ func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 // wasSeen reports whether an restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
-	_, had := s.seen[e.Msg.ID]
+	_, seen := s.seen[e.Msg.ID]
 	if r.failoverIndex == 0 {
-		return had && e.Share == ""
+		return seen && e.Share == ""
 	}
-	return had || s.isBelowWatermark(e.Msg) || s.queue.Has(e.Msg.ID, e.Share)
+	return seen || s.isBelowWatermark(e.Msg) || s.queue.Has(e.Msg.ID, e.Share)
 }
 
 // When a node fails, its successors get all messages that it had not acknowledged to their senders.
@@ -128,6 +131,7 @@ type HandledBatches struct {
 	from map[string]Serial
 }
 
+// Add records that a batch from node was completely handled.
 func (h *HandledBatches) Add(node string, batch Serial) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -174,27 +178,27 @@ func (s *Session) setWatermarks(sub, old *Subscription) {
 // one excludes no message. So it may get one late, but loses none.
 const maxOverlapChecks = 64
 
-// withoutOverlap removes from e the batches that the session gets through a subscription that
+// withoutOverlap removes from marks the batches that the session gets through a subscription that
 // overlaps sub, since the client may replace that one by sub. The caller holds s.mu.
-func (s *Session) withoutOverlap(sub *Subscription, e *Watermarks) *Watermarks {
-	if e == nil || len(s.subs) > maxOverlapChecks {
+func (s *Session) withoutOverlap(sub *Subscription, marks *Watermarks) *Watermarks {
+	if marks == nil || len(s.subs) > maxOverlapChecks {
 		return nil
 	}
 	for _, other := range s.subs {
 		if other == sub || other.shared || !topics.Overlap(other.match, sub.match) {
 			continue
 		}
-		for i, last := range *e {
-			(*e)[i].Number = min(last.Number, other.watermarks.lastOf(last.Origin))
+		for i, last := range *marks {
+			(*marks)[i].Number = min(last.Number, other.watermarks.lastOf(last.Origin))
 		}
 	}
-	return e
+	return marks
 }
 
-// lastOf returns the Number of the last earlier batch with this Origin, or 0. e may be nil.
-func (e *Watermarks) lastOf(origin uint64) uint64 {
-	if e != nil {
-		for _, last := range *e {
+// lastOf returns the Number of the last earlier batch with this Origin, or 0. marks may be nil.
+func (marks *Watermarks) lastOf(origin uint64) uint64 {
+	if marks != nil {
+		for _, last := range *marks {
 			if last.Origin == origin {
 				return last.Number
 			}
@@ -209,9 +213,9 @@ func (r *Routed) isEarlierThan(sub *Subscription) bool {
 	return r.firstBatch != 0 && r.firstBatch <= sub.watermarks.lastOf(r.id.Origin)
 }
 
-func (e *Watermarks) appendTo(b []byte) []byte {
-	b = codec.AppendUint(b, uint64(len(*e)))
-	for _, last := range *e {
+func (marks *Watermarks) appendTo(b []byte) []byte {
+	b = codec.AppendUint(b, uint64(len(*marks)))
+	for _, last := range *marks {
 		b = codec.AppendUint(codec.AppendUint(b, last.Origin), last.Number)
 	}
 	return b
@@ -219,11 +223,11 @@ func (e *Watermarks) appendTo(b []byte) []byte {
 
 // readWatermarks reads what appendTo wrote.
 func readWatermarks(r *codec.Reader) *Watermarks {
-	var e Watermarks
+	var marks Watermarks
 	for range r.Count() {
-		e = append(e, Serial{Origin: r.Uint(), Number: r.Uint()})
+		marks = append(marks, Serial{Origin: r.Uint(), Number: r.Uint()})
 	}
-	return &e
+	return &marks
 }
 
 // While a session is moving here, messages for it are collected (node/takeover.go). The session may

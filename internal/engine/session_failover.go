@@ -11,10 +11,13 @@ import (
 
 // This file has the steps of a failover that change a session; see node/failover.go.
 
+// FailoverSession is the stored state of a session that fails over to this node.
+type FailoverSession = fsm.FailoverSession
+
 // RestoreSession creates a session from the stored state of a failed node's session. It collects
 // messages until FinishRestore.
-func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
-	b := n.b
+func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
+	b := cl.b
 	old := b.sessions.Get(in.ClientID)
 	if old != nil {
 		old.Abandon() // the replicated state is newer
@@ -69,7 +72,7 @@ func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
 		}
 	}
 	s.countInQuota()
-	n.putRestored(old, s)
+	cl.putRestored(old, s)
 	return s
 }
 
@@ -78,14 +81,14 @@ func (n *Cluster) RestoreSession(in *FailoverSession) *Session {
 func (s *Session) FinishRestore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	adopting := s.PhaseData
+	restoring := s.PhaseData
 	if !s.enter(PhaseOwned) {
 		return
 	}
 	s.setDurable(true)
 	s.dropGroupDuplicates()
-	s.b.journal.Restored(s, adopting.Rewrite)
-	for i, list := range [][]Collected{adopting.Early, adopting.Collected} {
+	s.b.journal.Restored(s, restoring.Rewrite)
+	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
 			if !s.queue.Has(e.Msg.ID, e.Share) && (i > 0 || !s.isBelowWatermark(e.Msg)) {
 				s.queue.Push(e.Entry)
@@ -94,30 +97,27 @@ func (s *Session) FinishRestore() {
 		}
 	}
 	s.startExpiry(max(0, s.remainingExpiry()))
-	if o := s.b.cluster.State().Placement(s.clientID); o != nil && o.Node != "" && o.Epoch > o.MovedEpoch {
+	if placed := s.b.cluster.State().Placement(s.clientID); placed != nil && placed.Node != "" && placed.Epoch > placed.MovedEpoch {
 		s.deferExpiry() // the client has been connecting since before the session was here
 	}
 }
 
-// FailoverSession is the stored state of a session that fails over to this node.
-type FailoverSession = fsm.FailoverSession
-
 // RestoreFromColdStart is RestoreSession for a session of an earlier cluster.
-func (n *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
-	settled := in.Stored.ForgetExchanges()
+func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
+	changed := in.Stored.ForgetExchanges()
 	in.Stored.ForgetConnections()
-	s := n.RestoreSession(in)
+	s := cl.RestoreSession(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.Rewrite = s.Rewrite || settled // the store needs this change
+	s.Rewrite = s.Rewrite || changed // the store needs this change
 	return s
 }
 
 // putRestored makes an restored session the session of its client, in place of old, which was
 // abandoned or is nil.
-func (n *Cluster) putRestored(old, s *Session) {
-	for !n.b.sessions.putAfter(old, s) {
-		if old = n.b.sessions.Get(s.clientID); old == nil {
+func (cl *Cluster) putRestored(old, s *Session) {
+	for !cl.b.sessions.putAfter(old, s) {
+		if old = cl.b.sessions.Get(s.clientID); old == nil {
 			continue
 		}
 		if old.isOwned() {
@@ -130,11 +130,11 @@ func (n *Cluster) putRestored(old, s *Session) {
 
 // IsCurrent reports whether this node is still the owner node of a session and has its latest
 // state, so that the session need not be read.
-func (n *Cluster) IsCurrent(s *Session) bool {
-	o := n.State().Placement(s.clientID)
+func (cl *Cluster) IsCurrent(s *Session) bool {
+	placed := cl.State().Placement(s.clientID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return o != nil && o.Owner == n.Name() && FenceOf(o) == s.fence && s.phase.lives()
+	return placed != nil && placed.Owner == cl.Name() && FenceOf(placed) == s.fence && s.phase.lives()
 }
 
 // forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this
@@ -151,31 +151,31 @@ func (s *Session) forgetEarlierDeliveries() {
 func (s *Session) SetTerm(term uint64) { s.term.Store(term) }
 
 // MarkAllEvicted puts all sessions into PhaseEvicted, after the cluster has evicted this node.
-func (n *Cluster) MarkAllEvicted() {
-	for _, s := range n.b.sessions.all() {
+func (cl *Cluster) MarkAllEvicted() {
+	for _, s := range cl.b.sessions.all() {
 		s.disown(PhaseEvicted)
 	}
 }
 
 // DiscardAll deletes all sessions after the cluster has evicted this node, since its successors
 // have them.
-func (n *Cluster) DiscardAll() {
-	for _, s := range n.b.sessions.all() {
-		if s.IsElsewhere() || n.isStray(s) { // otherwise the session has moved here since
+func (cl *Cluster) DiscardAll() {
+	for _, s := range cl.b.sessions.all() {
+		if s.IsElsewhere() || cl.isStray(s) { // otherwise the session has moved here since
 			s.Abandon()
 		}
 	}
-	_ = n.Routing().Wait(n.Context())
-	n.State().Delivered.ForgetLocal()
+	_ = cl.Routing().Wait(cl.Context())
+	cl.State().Delivered.ForgetLocal()
 }
 
 // isStray reports whether a session exists here although the replicated log never named this node
 // as its owner node. This happens when its CONNECT was not accepted.
-func (n *Cluster) isStray(s *Session) bool {
+func (cl *Cluster) isStray(s *Session) bool {
 	s.mu.Lock()
 	arrives := s.phase.arrives()
 	s.mu.Unlock()
-	return !arrives && !n.State().IsOwner(n.Name(), s.clientID)
+	return !arrives && !cl.State().IsOwner(cl.Name(), s.clientID)
 }
 
 // disown records that another node has the session, so that this node no longer stores its

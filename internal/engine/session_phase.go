@@ -10,20 +10,21 @@ import (
 // session. Only enter changes it, and deletes the data of the old phase. The phase decides what
 // happens to a message that arrives for the session; see Session.admit.
 //
-//	           claim elsewhere, nothing to bring
-//	(new) ───────────────────────────────► owner node ◄──────────────┐
-//	(new) ──► gathering ──► settling ──────► │                 │ the move failed
-//	(new) ──► adopting ────────────────────► │ ──► departing ──┘
-//	any of these ──► moved   the session has another owner node
-//	any of these ──► lost    the cluster has given this node up
-//	any of these ──► over    the session has ended
+//	      claim, nothing to fetch
+//	(new) ───────────────────────────────► Owned ◄────────────────┐
+//	(new) ──► Fetching ──► Committing ─────► │                    │ the move failed
+//	(new) ──► Restoring ───────────────────► │ ──► Transferring ──┘
+//	any of these ──► Moved     the session has another owner node
+//	any of these ──► Evicted   the cluster has evicted this node
+//	any of these ──► Ended     the session has ended
 type Phase uint8
 
+// The phases of a session.
 const (
 	// PhaseOwned: this node owns the session, and has all of it.
 	PhaseOwned Phase = iota
-	// PhaseFetching: another node is the owner node, and the session is being fetched from it.
-	// Messages that arrive here are collected until then.
+	// PhaseFetching: another node owns the session, which is being fetched from it. Messages that
+	// arrive here are collected until then.
 	PhaseFetching
 	// PhaseCommitting: the whole session is here, but the replicated log (and the store, if the
 	// nodes share one) does not name this node as its owner node yet.
@@ -34,8 +35,8 @@ const (
 	// PhaseTransferring: this node is sending the session to another node, but stays its owner node
 	// until the replicated log names the other one.
 	PhaseTransferring
-	// PhaseMoved: another node is the owner node and has the whole session. What is left here is
-	// being deleted, which changes nothing in the cluster.
+	// PhaseMoved: another node owns the session, and has all of it. What is left here is being
+	// deleted, which changes nothing in the cluster.
 	PhaseMoved
 	// PhaseEvicted: the cluster has evicted this node, and the session has failed over to another
 	// node. What is left here is being deleted. Whoever waits for a change to be stored gets an
@@ -131,8 +132,8 @@ func (s *Session) isMoving() bool {
 // IsOutdated reports whether the cluster has evicted this node since it created or restored the
 // session.
 func (s *Session) IsOutdated() bool {
-	n := s.b.cluster
-	return n != nil && s.term.Load() != n.Term()
+	cl := s.b.cluster
+	return cl != nil && s.term.Load() != cl.Term()
 }
 
 // IsElsewhere reports whether the state of the session on this node is no longer valid, because

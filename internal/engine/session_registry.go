@@ -122,12 +122,14 @@ func (r *Sessions) stopTimers() {
 // Closer is a subscription of the program.
 type Closer interface{ Close() error }
 
+// AddLocal registers a subscription of the program, so that Shutdown closes it.
 func (r *Sessions) AddLocal(l Closer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.local[l] = struct{}{}
 }
 
+// RemoveLocal undoes AddLocal.
 func (r *Sessions) RemoveLocal(l Closer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

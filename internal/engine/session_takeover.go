@@ -10,9 +10,13 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
+
+// This file has the steps of a takeover that change a session. node/takeover.go describes their
+// order.
 
 // Answers to CallOffer and CallFetch begin with the version of the encoding and one of these.
 const (
@@ -32,9 +36,9 @@ var ErrRetryMove = errors.New("shoal: the move of the session must begin again")
 // FenceClient ends the connection of a client that has connected to another node. If there is none,
 // the session must not expire before that node can fetch it. FenceClient is called on Apply's
 // goroutine. cleanStart tells the will whether the session ends.
-func (n *Cluster) FenceClient(id string, cleanStart bool) {
-	s := n.b.sessions.Get(id)
-	if s == nil || !n.IsUp() {
+func (cl *Cluster) FenceClient(id string, cleanStart bool) {
+	s := cl.b.sessions.Get(id)
+	if s == nil || !cl.IsUp() {
 		return
 	}
 	s.mu.Lock()
@@ -44,7 +48,7 @@ func (n *Cluster) FenceClient(id string, cleanStart bool) {
 	if c == nil {
 		return
 	}
-	n.Spawn(func() { n.b.closeConn(n.Context(), s, c, cleanStart) })
+	cl.Spawn(func() { cl.b.closeConn(cl.Context(), s, c, cleanStart) })
 }
 
 // UnsharedSubscriptions returns the subscriptions whose messages the next owner node collects.
@@ -57,6 +61,13 @@ func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 		}
 	}
 	return subs
+}
+
+// TransferOffer records when another node last fetched the subscriptions of a session. That node
+// collects new messages as well.
+type TransferOffer struct {
+	at              time.Time
+	failedSequences series.Mark
 }
 
 // EncodeOffer returns the answer to CallOffer.
@@ -97,9 +108,9 @@ func (s *Session) LastSeq() uint64 {
 // Transfer is encodeTransfer, but fails if the answer may have only some of the copies that a
 // session gets of one message with WithDeliveryPerSubscription. The next owner node would drop all
 // copies that it has collected.
-func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, error) {
+func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byte, error) {
 	before := s.LastSeq()
-	b, err := s.encodeTransfer(step, kept)
+	b, err := s.encodeTransfer(index, replicated)
 	if err != nil || !s.b.cfg.PerSubscription {
 		return b, err
 	}
@@ -107,12 +118,12 @@ func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, erro
 	err = s.b.cluster.Routing().Wait(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	handed := make(map[MsgID]bool)
+	transferred := make(map[MsgID]bool)
 	s.queue.Entries(func(e *core.Entry) {
-		if e.Seq > before && handed[e.Msg.ID] {
+		if e.Seq > before && transferred[e.Msg.ID] {
 			err = ErrSessionBusy
 		}
-		handed[e.Msg.ID] = e.Seq <= after
+		transferred[e.Msg.ID] = e.Seq <= after
 	})
 	return b, err
 }
@@ -121,7 +132,7 @@ func (s *Session) Transfer(ctx context.Context, step, kept uint64) ([]byte, erro
 // had finished the messages that it had routed here. replicated is the number of the last entry
 // that all nodes know. The session may have begun to redeliver a message since AwaitQuiescent has
 // returned, so encodeTransfer checks again that it is quiescent.
-func (s *Session) encodeTransfer(step, kept uint64) ([]byte, error) {
+func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil || s.phase.arrives() || !s.isQuiescent() || !s.enter(PhaseTransferring) {
@@ -130,8 +141,8 @@ func (s *Session) encodeTransfer(step, kept uint64) ([]byte, error) {
 	if len(s.duplicates) >= MaxDuplicates {
 		return membership.NewAnswer(AnswerRetry), nil
 	}
-	b := codec.AppendUint(membership.NewAnswer(AnswerSession), step)
-	b = codec.AppendUint(b, kept)
+	b := codec.AppendUint(membership.NewAnswer(AnswerSession), index)
+	b = codec.AppendUint(b, replicated)
 	count := 0
 	var entries []byte
 	s.queue.Entries(func(e *core.Entry) {
@@ -155,20 +166,20 @@ func (s *Session) encodeTransfer(step, kept uint64) ([]byte, error) {
 
 // DropTransferred deletes a session that has moved to another node. It is called on Apply's
 // goroutine.
-func (n *Cluster) DropTransferred(id string) {
-	s := n.b.sessions.Get(id)
-	if s == nil || !n.IsUp() {
+func (cl *Cluster) DropTransferred(id string) {
+	s := cl.b.sessions.Get(id)
+	if s == nil || !cl.IsUp() {
 		return
 	}
 	s.disown(PhaseMoved)
-	n.State().Delivered.ForgetLocalOf(id)
-	n.Spawn(s.End)
+	cl.State().Delivered.ForgetLocalOf(id)
+	cl.Spawn(s.End)
 }
 
 // BeginFetch creates a session in PhaseFetching, which collects messages for the subscriptions that
 // its owner node has sent.
-func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subscription, error) {
-	b := n.b
+func (cl *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subscription, error) {
+	b := cl.b
 	s := b.newSession(id)
 	s.setCreator(b.cluster.State().CreatorOf(id))
 	s.expiry = offer.Uint32()
@@ -185,7 +196,7 @@ func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subsc
 		sub.s = s
 		subs = append(subs, sub)
 	}
-	if err := n.putArriving(s); err != nil {
+	if err := cl.putArriving(s); err != nil {
 		return s, nil, err
 	}
 	for _, sub := range subs {
@@ -198,9 +209,9 @@ func (n *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subsc
 
 // putArriving makes a session that is moving here the session of its client. It returns
 // ErrRetryMove if this node has become the successor. The session must not have subscriptions yet.
-func (n *Cluster) putArriving(s *Session) error {
-	old := n.b.sessions.Get(s.clientID) // before the check, so that it is not the restored one
-	if n.State().IsOwner(n.Name(), s.clientID) {
+func (cl *Cluster) putArriving(s *Session) error {
+	old := cl.b.sessions.Get(s.clientID) // before the check, so that it is not the restored one
+	if cl.State().IsOwner(cl.Name(), s.clientID) {
 		return ErrRetryMove
 	}
 	if old != nil { // from an earlier move
@@ -208,7 +219,7 @@ func (n *Cluster) putArriving(s *Session) error {
 	}
 	s.countInQuota()
 	// If a failover has begun meanwhile, it has not seen s. Then s must collect nothing.
-	if !n.b.sessions.putAfter(old, s) || n.State().IsOwner(n.Name(), s.clientID) {
+	if !cl.b.sessions.putAfter(old, s) || cl.State().IsOwner(cl.Name(), s.clientID) {
 		return ErrRetryMove
 	}
 	s.forgetEarlierDeliveries()
@@ -225,7 +236,7 @@ func (s *Session) MayHaveCollected() bool {
 
 // FinishFetch puts the messages from the session's owner node in front of those that were collected
 // here.
-func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
+func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() { // before ReadHistory, which changes shared state
@@ -239,10 +250,10 @@ func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	if whole.Err() != nil {
 		return whole.Err()
 	}
-	n.State().Share(s.clientID, entries)
-	had := make(map[MsgID]struct{})
+	cl.State().Share(s.clientID, entries)
+	seen := make(map[MsgID]struct{})
 	for _, e := range entries {
-		had[e.Msg.ID] = struct{}{}
+		seen[e.Msg.ID] = struct{}{}
 		// If the last owner node fails before the sender has its answer, another member gets a
 		// copy.
 		e.Redelivered = e.Redelivered || (e.Share != "" && e.QoS == 2)
@@ -252,19 +263,19 @@ func (n *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	for range whole.Count() {
 		s.queue.ResumeReceived(uint16(whole.Uint()))
 	}
-	known := n.State().Delivered.ReadHistory(whole, s.clientID)
+	known := cl.State().Delivered.ReadHistory(whole, s.clientID)
 	for range whole.Count() {
-		had[MsgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
+		seen[MsgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
 	}
-	if n.sharedWriter != nil {
+	if cl.sharedWriter != nil {
 		s.fetchedStored(whole)
 	}
-	gathered := s.Collected
+	collected := s.Collected
 	s.enter(PhaseCommitting)
 	s.History = known
-	for i := range gathered {
-		c := &gathered[i]
-		_, twice := had[c.Msg.ID]
+	for i := range collected {
+		c := &collected[i]
+		_, twice := seen[c.Msg.ID]
 		if !twice && !known.Has(c.Msg.Publisher, c.origin, c.filter, c.free) {
 			s.queue.Push(c.Entry)
 		}
@@ -328,7 +339,7 @@ func (s *Session) endMissing() {
 
 // DiscardFetched deletes a session that could not be moved here. The cluster is not told, since the
 // session is still at its owner node.
-func (n *Cluster) DiscardFetched(s *Session) {
+func (cl *Cluster) DiscardFetched(s *Session) {
 	if s != nil {
 		s.EndMove(packets.Success) // the owner node has everything that arrived here
 		s.Abandon()
@@ -337,8 +348,8 @@ func (n *Cluster) DiscardFetched(s *Session) {
 
 // DiscardUnlessNewer discards s, unless this node has a newer version of the client's session, or
 // is about to get one: a later CONNECT has fetched it, or it has failed over to this node.
-func (n *Cluster) DiscardUnlessNewer(s *Session) {
-	if n.b.sessions.Get(s.clientID) == s && !n.State().IsOwner(n.Name(), s.clientID) {
-		n.DiscardFetched(s)
+func (cl *Cluster) DiscardUnlessNewer(s *Session) {
+	if cl.b.sessions.Get(s.clientID) == s && !cl.State().IsOwner(cl.Name(), s.clientID) {
+		cl.DiscardFetched(s)
 	}
 }

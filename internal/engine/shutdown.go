@@ -164,12 +164,12 @@ func (b *Broker) closeListeners() {
 }
 
 // closeAllConns closes all connections and waits until they have ended. If there is another node
-// for the clients, it closes a limited number per second. It returns early when hurry is closed.
-func (b *Broker) closeAllConns(ctx context.Context, perSecond int, hurry <-chan struct{}) error {
+// for the clients, it closes a limited number per second. It returns early when abort is closed.
+func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan struct{}) error {
 	paced := false
-	if n := b.cluster; n != nil {
-		n.Yield(ctx)
-		paced = n.ServerReference() != ""
+	if cl := b.cluster; cl != nil {
+		cl.Yield(ctx)
+		paced = cl.ServerReference() != ""
 	}
 	conns := b.allConns()
 	rate := float64(perSecond)
@@ -193,7 +193,7 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, hurry <-chan 
 			case <-t.C:
 			case <-c.stopped:
 				continue // it ended by itself
-			case <-hurry:
+			case <-abort:
 				return nil
 			case <-ctx.Done():
 				return ctx.Err()
@@ -204,7 +204,7 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, hurry <-chan 
 	for _, c := range conns { // their wills must be published before the node leaves
 		select {
 		case <-c.stopped:
-		case <-hurry:
+		case <-abort:
 			return nil
 		case <-ctx.Done():
 			return ctx.Err()
@@ -216,13 +216,13 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, hurry <-chan 
 // shutdownReason returns the reason for disconnecting a client when the node stops, with the Server
 // Reference of another node if there is one.
 func (b *Broker) shutdownReason() closeReason {
-	k := closeReason{code: packets.ServerShuttingDown, reason: "the server is shutting down"}
+	why := closeReason{code: packets.ServerShuttingDown, reason: "the server is shutting down"}
 	if b.cluster != nil {
-		if k.reference = b.cluster.ServerReference(); k.reference != "" {
-			k.code = packets.UseAnotherServer
+		if why.reference = b.cluster.ServerReference(); why.reference != "" {
+			why.code = packets.UseAnotherServer
 		}
 	}
-	return k
+	return why
 }
 
 // CloseTimeout is how long to wait until a connection that was closed has stopped, because it

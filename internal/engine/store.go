@@ -65,6 +65,14 @@ type Store interface {
 // publishes (Reserve).
 type journal struct{ Store }
 
+// KVWriter returns the writer with which the journal writes to a store, nil if there is no store.
+func (j *journal) KVWriter() *kv.Writer {
+	if j == nil {
+		return nil
+	}
+	return j.Store.KVWriter()
+}
+
 // later calls fn when everything recorded so far has the durability d, or has failed. It treats
 // DurabilityMemory as DurabilityQuorum. fn is never called before later returns, so the caller
 // may hold a lock that fn takes.
@@ -102,7 +110,7 @@ type sessionSteps interface {
 	HasSequences() bool
 	// RefusesEntry reports whether s refuses the routed message because the store fails, or has
 	// failed for an earlier message. The caller holds s.mu.
-	RefusesEntry(s *Session, sc *Batch, e *core.Entry) bool
+	RefusesEntry(s *Session, batch *Batch, e *core.Entry) bool
 	// BeginExchange precedes the routing of a QoS 2 message from the client of s. If it returns
 	// true, the store writes all changes up to EndExchange in one commit.
 	BeginExchange(s *Session) bool
@@ -135,32 +143,47 @@ func (j *journal) steps() sessionSteps {
 // NoStoreSteps does nothing. A store embeds it, and implements the steps that it needs.
 type NoStoreSteps struct{}
 
+// Created does nothing.
 func (NoStoreSteps) Created(*Session) {}
 
+// StoreNew does nothing.
 func (NoStoreSteps) StoreNew(context.Context, *Session, uint64, uint32, bool) error { return nil }
 
+// StoreConnected does nothing.
 func (NoStoreSteps) StoreConnected(context.Context, *Session) {}
 
+// StoreWill does nothing.
 func (NoStoreSteps) StoreWill(context.Context, *Session, uint32, *Will, ack.Durability) {}
 
+// Attached does nothing.
 func (NoStoreSteps) Attached(*Session) {}
 
+// FirstShare does nothing.
 func (NoStoreSteps) FirstShare(*Session) {}
 
+// HasSequences returns false.
 func (NoStoreSteps) HasSequences() bool { return false }
 
+// RefusesEntry returns false.
 func (NoStoreSteps) RefusesEntry(*Session, *Batch, *core.Entry) bool { return false }
 
+// BeginExchange returns false.
 func (NoStoreSteps) BeginExchange(*Session) bool { return false }
 
+// EndExchange does nothing.
 func (NoStoreSteps) EndExchange() {}
 
+// AcksWhenStored returns false.
 func (NoStoreSteps) AcksWhenStored(*Session, AckSlot) bool { return false }
 
+// ReleasedAgain does nothing.
 func (NoStoreSteps) ReleasedAgain(*Session, uint16) {}
 
+// AwaitForgotten returns at once.
 func (NoStoreSteps) AwaitForgotten(context.Context) {}
 
+// Drop does nothing.
 func (NoStoreSteps) Drop(*Session) {}
 
+// Restored does nothing.
 func (NoStoreSteps) Restored(*Session, bool) {}

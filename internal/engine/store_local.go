@@ -20,8 +20,8 @@ type localStore struct {
 
 var _ Store = (*localStore)(nil)
 
-func (o *localStore) Meta(s *Session) {
-	o.log.Write(kv.Op{
+func (ls *localStore) Meta(s *Session) {
+	ls.log.Write(kv.Op{
 		Space: kv.SpaceSessions, Key: []byte(s.clientID),
 		Value: s.creator.Append(appendMeta(record.New(), s)),
 	})
@@ -31,18 +31,18 @@ func (o *localStore) Meta(s *Session) {
 // If the broker crashes after it has sent them, it marks them as duplicates after the restart
 // [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
 // until it works again: after a crash, the broker could otherwise redeliver them to another member.
-func (o *localStore) StoreConnected(ctx context.Context, s *Session) {
-	fails := o.log.Fails()
+func (ls *localStore) StoreConnected(ctx context.Context, s *Session) {
+	fails := ls.log.Fails()
 	s.mu.Lock()
 	waits := false
 	if s.durable {
 		s.queue.Entries(func(e *core.Entry) { waits = waits || e.State == core.Queued })
 	}
 	if waits && !fails {
-		away := s.disconnectedAt
+		since := s.disconnectedAt
 		s.disconnectedAt = time.Time{}
 		s.LogMeta()
-		s.disconnectedAt = away
+		s.disconnectedAt = since
 	}
 	s.mu.Unlock()
 	if !waits || (!fails && s.b.journal.flush(ctx, ack.DurabilityQuorum) == nil) {
@@ -58,95 +58,97 @@ func (o *localStore) StoreConnected(ctx context.Context, s *Session) {
 // storeBeforeWill stores a new persistent session before the will of its client. If the broker
 // crashed with only the will in the store, it would publish the will without its delay, as after
 // the end of a session.
-func (o *localStore) storeBeforeWill(s *Session, expiry uint32) {
+func (ls *localStore) storeBeforeWill(s *Session, expiry uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.durable && s.phase.lives() {
 		s.expiry = expiry
 		s.setDurable(true)
-		o.Replace(s)
+		ls.Replace(s)
 	}
 }
 
 // AwaitForgotten returns when the store has forgotten a session that has ended. After a crash, the
 // client could otherwise find it in place of its next one.
-func (o *localStore) AwaitForgotten(ctx context.Context) {
+func (ls *localStore) AwaitForgotten(ctx context.Context) {
 	// an error means that the store fails, or that the broker stops
-	_ = ack.Await(ctx, func(a *ack.Pending) { o.Await(a, ack.DurabilityQuorum) })
+	_ = ack.Await(ctx, func(a *ack.Pending) { ls.Await(a, ack.DurabilityQuorum) })
 }
 
-func (o *localStore) BeginExchange(s *Session) bool {
-	lasts := s.checkPersistent()
-	if lasts {
-		o.log.BeginAtomic()
+func (ls *localStore) BeginExchange(s *Session) bool {
+	persistent := s.checkPersistent()
+	if persistent {
+		ls.log.BeginAtomic()
 	}
-	return lasts
+	return persistent
 }
 
-func (o *localStore) EndExchange() { o.log.EndAtomic() }
+func (ls *localStore) EndExchange() { ls.log.EndAtomic() }
 
-func (o *localStore) AwaitTaker(r *Routed) { o.AwaitDespiteFailure(r.Pending(), r.durability) }
+func (ls *localStore) AwaitTaker(r *Routed) { ls.AwaitDespiteFailure(r.Pending(), r.durability) }
 
-func (o *localStore) KVWriter() *kv.Writer { return o.log }
+func (ls *localStore) KVWriter() *kv.Writer { return ls.log }
 
-func (o *localStore) Replace(s *Session) {
+func (ls *localStore) Replace(s *Session) {
 	ops := append([]kv.Op{{Space: SessionSpace(s.clientID)}}, s.wholeOps()...)
-	o.log.Write(ops...)
-	o.Meta(s)
+	ls.log.Write(ops...)
+	ls.Meta(s)
 }
 
-func (o *localStore) Forget(s *Session) {
-	o.log.Write(kv.Op{Space: SessionSpace(s.clientID)},
+func (ls *localStore) Forget(s *Session) {
+	ls.log.Write(kv.Op{Space: SessionSpace(s.clientID)},
 		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
 }
 
-func (o *localStore) Subscribed(s *Session, sub *Subscription) {
-	o.log.Write(SubscriptionOp(s.clientID, sub))
+func (ls *localStore) Subscribed(s *Session, sub *Subscription) {
+	ls.log.Write(SubscriptionOp(s.clientID, sub))
 }
 
-func (o *localStore) Unsubscribed(s *Session, filter string) {
-	o.log.Write(UnsubscribedOp(s.clientID, filter))
+func (ls *localStore) Unsubscribed(s *Session, filter string) {
+	ls.log.Write(UnsubscribedOp(s.clientID, filter))
 }
 
-func (o *localStore) Enqueued(s *Session, e *core.Entry) { o.log.Write(EntryOp(s.clientID, e)) }
+func (ls *localStore) Enqueued(s *Session, e *core.Entry) { ls.log.Write(EntryOp(s.clientID, e)) }
 
-func (o *localStore) Sent(s *Session, e *core.Entry) { o.log.Write(StateOp(s.clientID, e)) }
+func (ls *localStore) Sent(s *Session, e *core.Entry) { ls.log.Write(StateOp(s.clientID, e)) }
 
-func (o *localStore) PubRecReceived(s *Session, e *core.Entry) { o.log.Write(StateOp(s.clientID, e)) }
+func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) { ls.log.Write(StateOp(s.clientID, e)) }
 
-func (o *localStore) EntryEnded(s *Session, e *core.Entry) { o.log.Write(EndOps(s.clientID, e)...) }
+func (ls *localStore) EntryEnded(s *Session, e *core.Entry) { ls.log.Write(EndOps(s.clientID, e)...) }
 
-func (o *localStore) Received(s *Session, packetID uint16) {
-	o.log.Write(ReceivedOp(s.clientID, packetID, true))
+func (ls *localStore) Received(s *Session, packetID uint16) {
+	ls.log.Write(ReceivedOp(s.clientID, packetID, true))
 }
 
-func (o *localStore) Completed(s *Session, packetID uint16) {
-	o.log.Write(ReceivedOp(s.clientID, packetID, false))
+func (ls *localStore) Completed(s *Session, packetID uint16) {
+	ls.log.Write(ReceivedOp(s.clientID, packetID, false))
 }
 
-func (o *localStore) Await(a *ack.Pending, d ack.Durability) {
+func (ls *localStore) Await(a *ack.Pending, d ack.Durability) {
 	if d != ack.DurabilityMemory {
-		o.log.Await(a)
+		ls.log.Await(a)
 	}
 }
 
-func (o *localStore) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) {
+func (ls *localStore) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) {
 	if d != ack.DurabilityMemory {
-		o.log.AwaitDespiteFailure(a)
+		ls.log.AwaitDespiteFailure(a)
 	}
 }
 
-func (o *localStore) Enqueue(a *ack.Pending, _ ack.Durability) { o.log.Enqueue(a) }
+func (ls *localStore) Enqueue(a *ack.Pending, _ ack.Durability) { ls.log.Enqueue(a) }
 
-func (o *localStore) Throttle(ctx context.Context) { o.log.Throttle(ctx) }
+func (ls *localStore) Throttle(ctx context.Context) { ls.log.Throttle(ctx) }
 
-func (o *localStore) Reserve(ctx context.Context, bytes int) error { return o.log.Reserve(ctx, bytes) }
+func (ls *localStore) Reserve(ctx context.Context, bytes int) error {
+	return ls.log.Reserve(ctx, bytes)
+}
 
-func (o *localStore) Unreserve(bytes int) { o.log.Release(bytes) }
+func (ls *localStore) Unreserve(bytes int) { ls.log.Release(bytes) }
 
 // AcksWhenStored handles a QoS 2 message that the client sends again after it could not be
 // stored: the message is answered when the store works. The caller holds s.mu.
-func (o *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
+func (ls *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
 	again := new(AckResult)
 	slot.Pending = again
 	s.queue.SetToken(slot.ID, again)
@@ -159,17 +161,17 @@ func (o *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
 			s.resolve(slot, code)
 		}
 	})
-	o.log.EnqueueDespiteFailure(a)
+	ls.log.EnqueueDespiteFailure(a)
 	return true
 }
 
 // StoreWill stores a will before its CONNECT is answered. While the store fails, the CONNECT does
 // not wait: the will is stored when the store works again, or not at all if the journal is full.
-func (o *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will, d ack.Durability) {
+func (ls *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will, d ack.Durability) {
 	if w.delay > 0 && expiry > 0 {
-		o.storeBeforeWill(s, expiry)
+		ls.storeBeforeWill(s, expiry)
 	}
-	if o.log.Full() {
+	if ls.log.Full() {
 		return
 	}
 	b := s.b
@@ -179,11 +181,11 @@ func (o *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w
 	b.wills.mu.Unlock()
 	w.mu.Lock()
 	w.stored = number
-	o.log.Write(w.op(0))
+	ls.log.Write(w.op(0))
 	w.mu.Unlock()
-	if !o.log.Fails() {
+	if !ls.log.Fails() {
 		_ = b.journal.flush(ctx, d) // an error means that the store has begun to fail
 	}
 }
 
-func newLocalJournal(own *kv.Writer) *journal { return &journal{&localStore{log: own}} }
+func newLocalJournal(w *kv.Writer) *journal { return &journal{&localStore{log: w}} }

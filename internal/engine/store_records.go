@@ -23,12 +23,14 @@ import (
 //	Space "retained"          key TopicName          → the message
 //	Space "wills"             see will_store.go
 
+// SessionSpace returns the name of the Space that has the records of a session.
 func SessionSpace(id string) string { return kv.SessionPrefix + id }
 
 func numberKey(kind byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{kind}, n) }
 
 func receivedKey(id uint16) []byte { return binary.BigEndian.AppendUint16([]byte{'r'}, id) }
 
+// EntryOp returns the Op that stores an entry of a client's queue.
 func EntryOp(client string, e *core.Entry) kv.Op {
 	return kv.Op{
 		Space: SessionSpace(client), Key: numberKey('q', e.Seq),
@@ -36,6 +38,7 @@ func EntryOp(client string, e *core.Entry) kv.Op {
 	}
 }
 
+// StateOp returns the Op that stores the packet identifier and the state of an entry.
 func StateOp(client string, e *core.Entry) kv.Op {
 	v := codec.AppendUint(record.New(), uint64(e.PacketID))
 	return kv.Op{
@@ -44,6 +47,7 @@ func StateOp(client string, e *core.Entry) kv.Op {
 	}
 }
 
+// EndOps returns the Ops that delete an entry.
 func EndOps(client string, e *core.Entry) []kv.Op {
 	ops := []kv.Op{{Space: SessionSpace(client), Key: numberKey('q', e.Seq)}}
 	if e.PacketID != 0 {
@@ -52,6 +56,8 @@ func EndOps(client string, e *core.Entry) []kv.Op {
 	return ops
 }
 
+// ReceivedOp returns the Op that stores the packet identifier of a QoS 2 message from the client,
+// or deletes it unless taken is set.
 func ReceivedOp(client string, packetID uint16, taken bool) kv.Op {
 	op := kv.Op{Space: SessionSpace(client), Key: receivedKey(packetID)}
 	if taken {
@@ -88,16 +94,12 @@ func appendMeta(b []byte, s *Session) []byte {
 	return codec.AppendUint(codec.AppendUint(b, uint64(s.expiry)), uint64(s.disconnectedUnix()))
 }
 
-// A session is durable if the journal stores at least a part of it. That is so if it outlives its
-// connection, or has outlived an earlier one. It is also so if it is a member of a shared group:
-// then its messages of the group are stored until the client has acknowledged them, so that another
-// member gets them if this node fails (guarantee 7). If the session ends with its connection,
-// nothing else of it is stored.
-
+// UnsubscribedOp returns the Op that deletes a subscription.
 func UnsubscribedOp(client, filter string) kv.Op {
 	return kv.Op{Space: SessionSpace(client), Key: append([]byte{'s'}, filter...)}
 }
 
+// SubscriptionOp returns the Op that stores a subscription.
 func SubscriptionOp(client string, sub *Subscription) kv.Op {
 	return kv.Op{
 		Space: SessionSpace(client), Key: append([]byte{'s'}, sub.filter...),
@@ -112,6 +114,7 @@ const (
 	subHasWatermarks = 1 << 6
 )
 
+// AppendSubscription appends the encoding of a subscription.
 func AppendSubscription(b []byte, sub *Subscription) []byte {
 	flags := byte(sub.qos) | sub.retainHandling<<subHandlingShift
 	if sub.noLocal {
@@ -148,9 +151,9 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 	for range r.Count() {
 		ids = append(ids, r.Uint32())
 	}
-	var earlier *Watermarks
+	var watermarks *Watermarks
 	if flags&subHasWatermarks != 0 {
-		earlier = readWatermarks(r)
+		watermarks = readWatermarks(r)
 	}
 	if r.Err() != nil {
 		return nil, r.Err()
@@ -162,7 +165,7 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 			"topic", p.TopicFilter, "error", err)
 		return nil, nil
 	}
-	sub.watermarks = earlier
+	sub.watermarks = watermarks
 	return sub, nil
 }
 
@@ -232,6 +235,7 @@ type SessionLoader struct {
 	records queueReader
 }
 
+// NewSessionLoader returns a loader for one session.
 func NewSessionLoader() *SessionLoader {
 	l := new(SessionLoader)
 	l.records = queueReader{
@@ -242,6 +246,7 @@ func NewSessionLoader() *SessionLoader {
 	return l
 }
 
+// Read reads one record. Records must come in the order of their keys.
 func (l *SessionLoader) Read(key, value []byte) error {
 	if bytes.Equal(key, metaKey) {
 		l.Found, l.Session.Expiry = true, NeverExpires // unless the record can be read
@@ -252,11 +257,11 @@ func (l *SessionLoader) Read(key, value []byte) error {
 func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {
 	switch {
 	case bytes.Equal(key, metaKey):
-		expiry, away := r.Uint32(), int64(r.Uint())
+		expiry, disconnectedAt := r.Uint32(), int64(r.Uint())
 		if r.Err() != nil {
 			return r.Err()
 		}
-		l.Session.Expiry, l.Session.DisconnectedAt = expiry, away
+		l.Session.Expiry, l.Session.DisconnectedAt = expiry, disconnectedAt
 		l.Session.Creator = fsm.ReadLastCreator(r)
 		if r.More() { // the first format has no epoch
 			l.Session.Epoch = r.Uint()

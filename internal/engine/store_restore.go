@@ -106,10 +106,10 @@ func (b *Broker) runJournal(run func(context.Context)) {
 
 func (b *Broker) restoreSessions(ctx context.Context) error {
 	type meta struct {
-		id      string
-		expiry  uint32
-		creator fsm.Creator
-		away    int64
+		id             string
+		expiry         uint32
+		creator        fsm.Creator
+		disconnectedAt int64
 	}
 	var metas []meta
 	err := b.cfg.Storage.Scan(ctx, kv.SpaceSessions, nil, func(key, value []byte) error {
@@ -118,7 +118,7 @@ func (b *Broker) restoreSessions(ctx context.Context) error {
 			return err
 		}
 		metas = append(metas, meta{
-			id: string(key), expiry: r.Uint32(), away: int64(r.Uint()),
+			id: string(key), expiry: r.Uint32(), disconnectedAt: int64(r.Uint()),
 			creator: fsm.ReadLastCreator(r),
 		})
 		return r.Err()
@@ -132,13 +132,13 @@ func (b *Broker) restoreSessions(ctx context.Context) error {
 		s := b.newSession(m.id)
 		s.setCreator(m.creator)
 		s.expiry, s.durable, s.disconnectedAt = m.expiry, true, now
-		if m.away != 0 {
-			s.disconnectedAt = time.Unix(m.away, 0)
+		if m.disconnectedAt != 0 {
+			s.disconnectedAt = time.Unix(m.disconnectedAt, 0)
 		}
 		if s.disconnectedAt.After(now) {
 			s.disconnectedAt = now // a clock that was set back must not prolong the session
 		}
-		if err := b.restoreSession(ctx, s, m.away == 0); err != nil {
+		if err := b.restoreSession(ctx, s, m.disconnectedAt == 0); err != nil {
 			return fmt.Errorf("session %q: %w", m.id, err)
 		}
 		s.countInQuota()

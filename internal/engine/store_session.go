@@ -10,12 +10,19 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
+// A session is durable if the journal stores at least a part of it. That is so if it outlives its
+// connection, or has outlived an earlier one. It is also so if it is a member of a shared group:
+// then its messages of the group are stored until the client has acknowledged them, so that another
+// member gets them if this node fails (guarantee 7). If the session ends with its connection,
+// nothing else of it is stored.
+
 // SessionLog implements core.Log. It passes changes of the queue to the journal, and reports
 // dropped messages. All methods are called with s.mu held.
 type SessionLog Session
 
 var _ core.Log = (*SessionLog)(nil)
 
+// Enqueued records that an entry was added to the queue.
 func (l *SessionLog) Enqueued(e *core.Entry) {
 	(*Session)(l).updateQueuedBytes()
 	if (*Session)(l).stores(e) {
@@ -23,30 +30,35 @@ func (l *SessionLog) Enqueued(e *core.Entry) {
 	}
 }
 
+// Sent records that an entry was sent to the client.
 func (l *SessionLog) Sent(e *core.Entry) {
 	if (*Session)(l).stores(e) {
 		l.b.journal.Sent((*Session)(l), e)
 	}
 }
 
+// PubRecReceived records the client's PUBREC for an entry.
 func (l *SessionLog) PubRecReceived(e *core.Entry) {
 	if (*Session)(l).stores(e) {
 		l.b.journal.PubRecReceived((*Session)(l), e)
 	}
 }
 
+// Received records the packet identifier of a QoS 2 message from the client.
 func (l *SessionLog) Received(packetID uint16) {
 	if (*Session)(l).isPersistent() {
 		l.b.journal.Received((*Session)(l), packetID)
 	}
 }
 
+// Completed records that the client has released a packet identifier.
 func (l *SessionLog) Completed(packetID uint16) {
 	if (*Session)(l).isPersistent() {
 		l.b.journal.Completed((*Session)(l), packetID)
 	}
 }
 
+// Ended records that an entry has left the queue, and reports it if it was dropped.
 func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	(*Session)(l).updateQueuedBytes()
 	if l.b.cluster != nil {

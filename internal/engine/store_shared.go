@@ -13,6 +13,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
+// This file has the steps that change or read a session for a store that all nodes share.
+
 // WriteWhole replaces the contents of the session's Space in one commit. The caller holds s.mu.
 func (s *Session) WriteWhole() {
 	space := SessionSpace(s.clientID)
@@ -58,9 +60,9 @@ func (s *Session) TakeFence() { s.fence = FenceOf(s.b.cluster.State().Placement(
 // fails. Its deduplication records would then count for new entries with the same numbers; see
 // fsm.Session.Recorded.
 func (s *Session) BeginNumbers() {
-	n := s.b.cluster
-	s.queue.BeginAfter(n.lastNumber.Load())
-	if in := n.State().Stored(n.Name(), s.clientID); in != nil {
+	cl := s.b.cluster
+	s.queue.BeginAfter(cl.lastNumber.Load())
+	if in := cl.State().Stored(cl.Name(), s.clientID); in != nil {
 		s.queue.BeginAfter(in.Stored.Recorded) // the last session may have been only in the store
 	}
 }
@@ -85,13 +87,13 @@ func (s *Session) BeginMove() (collected bool) {
 	return s.queue.Last() > s.lastTransferred
 }
 
-// MoveIn writes a session to the shared store whose owner node is now this node. o is its present
-// Placement, and epoch that of the move.
-func (s *Session) MoveIn(o *fsm.Placement, epoch uint64) {
+// MoveIn writes a session to the shared store whose owner node is now this node. placed is its
+// present Placement, and epoch that of the move.
+func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	s.mu.Lock()
 	m := s.move
 	s.move = nil
-	if m == nil || o == nil || o.MovedEpoch != epoch || !s.enter(PhaseOwned) {
+	if m == nil || placed == nil || placed.MovedEpoch != epoch || !s.enter(PhaseOwned) {
 		s.mu.Unlock()
 		if m != nil {
 			for _, a := range m.end() {
@@ -100,7 +102,7 @@ func (s *Session) MoveIn(o *fsm.Placement, epoch uint64) {
 		}
 		return
 	}
-	s.epoch, s.servedEpoch, s.fence = epoch, epoch, FenceOf(o)
+	s.epoch, s.servedEpoch, s.fence = epoch, epoch, FenceOf(placed)
 	s.durable = true
 	s.WriteWhole()
 	if s.conn == nil && s.timer == nil {
@@ -127,12 +129,13 @@ func (s *Session) HoldGroupMessages() {
 }
 
 // FenceOf returns the Fence with which the owner node of a session writes to the shared store. The
-// Fence grows with every move, because each has a new epoch, and with every failover. o may be nil.
-func FenceOf(o *fsm.Placement) kv.Fence {
-	if o == nil {
+// Fence grows with every move, because each has a new epoch, and with every failover. placed may be
+// nil.
+func FenceOf(placed *fsm.Placement) kv.Fence {
+	if placed == nil {
 		return kv.Fence{}
 	}
-	return kv.Fence{Epoch: o.MovedEpoch, Step: o.FailoverIndex}
+	return kv.Fence{Epoch: placed.MovedEpoch, Step: placed.FailoverIndex}
 }
 
 // PendingMove is the move of a session to this node, from its arrival until the session is in the
@@ -186,13 +189,13 @@ func (s *Session) DedupRecordFor(e *core.Entry) []byte {
 
 // dedupRecords returns the deduplication records for all entries that are in the store. The caller
 // holds s.mu.
-func (s *Session) dedupRecords() (notes []byte) {
+func (s *Session) dedupRecords() (records []byte) {
 	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) {
-			notes = append(notes, s.DedupRecordFor(e)...)
+			records = append(records, s.DedupRecordFor(e)...)
 		}
 	})
-	return notes
+	return records
 }
 
 // HasUnrecorded reports whether the session has a message that its publisher may send again, and of
@@ -204,9 +207,9 @@ func (s *Session) dedupRecords() (notes []byte) {
 //   - Restored messages that count as committed only here; see fsm.State.TakeUnrecorded. The
 //     next owner node would give the session a repetition as well.
 func (s *Session) HasUnrecorded() (has bool) {
-	n, noted := s.b.cluster, uint64(0)
-	if in := n.State().Stored(n.Name(), s.clientID); in != nil {
-		noted = in.Stored.Recorded
+	cl, recorded := s.b.cluster, uint64(0)
+	if in := cl.State().Stored(cl.Name(), s.clientID); in != nil {
+		recorded = in.Stored.Recorded
 	}
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
 	s.mu.Lock()
@@ -214,8 +217,8 @@ func (s *Session) HasUnrecorded() (has bool) {
 	s.queue.Entries(func(e *core.Entry) {
 		if e.Share != "" {
 			has = has || s.b.isKnownOnlyLocally(e)
-		} else if e.Fresh && e.Seq > noted {
-			has = has || n.State().Delivered.HasAgreed(e.Msg.Publisher, e.Msg.Origin, to)
+		} else if e.Fresh && e.Seq > recorded {
+			has = has || cl.State().Delivered.HasAgreed(e.Msg.Publisher, e.Msg.Origin, to)
 		}
 	})
 	return has
@@ -229,9 +232,9 @@ func (s *Session) DedupRecordForRelease(packetID uint16) []byte {
 
 // recordLastNumber records the numbers that a session has used. The caller holds s.mu.
 func (s *Session) recordLastNumber() {
-	for n := s.b.cluster; n != nil; {
-		last := n.lastNumber.Load()
-		if last >= s.queue.Last() || n.lastNumber.CompareAndSwap(last, s.queue.Last()) {
+	for cl := s.b.cluster; cl != nil; {
+		last := cl.lastNumber.Load()
+		if last >= s.queue.Last() || cl.lastNumber.CompareAndSwap(last, s.queue.Last()) {
 			return
 		}
 	}
@@ -239,11 +242,11 @@ func (s *Session) recordLastNumber() {
 
 // RewriteSessions writes the sessions of this node to a shared store that has lost them. The
 // journal never has more than a part of them, whether the store works or not.
-func (n *Cluster) RewriteSessions(ctx context.Context) (count int, err error) {
-	j := n.sharedWriter
+func (cl *Cluster) RewriteSessions(ctx context.Context) (count int, err error) {
+	w := cl.sharedWriter
 
-	for _, s := range n.b.sessions.all() {
-		if err := j.AwaitRoom(ctx); err != nil {
+	for _, s := range cl.b.sessions.all() {
+		if err := w.AwaitRoom(ctx); err != nil {
 			return count, err
 		}
 		s.mu.Lock()

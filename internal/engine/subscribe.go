@@ -75,12 +75,12 @@ func (c *Conn) refuseSubscription(ps *pendingSubscribe, i int, err error,
 
 // finishSubscribes waits until all nodes know the new subscriptions (guarantee 1), and sends
 // SUBACK.
-func (c *Conn) finishSubscribes(sc *Batch) (connEnd, bool) {
+func (c *Conn) finishSubscribes(batch *Batch) (connEnd, bool) {
 	if len(c.subscribing) == 0 {
 		return connEnd{}, true
 	}
 	pending := c.subscribing
-	sc.Flush() // commitSubscriptions may take long
+	batch.Flush() // commitSubscriptions may take long
 	var all []*Subscription
 	for i := range pending {
 		all = append(all, pending[i].made...)
@@ -97,10 +97,10 @@ func (c *Conn) finishSubscribes(sc *Batch) (connEnd, bool) {
 	for i := range pending {
 		ps := &pending[i]
 		c.appendPacket(ps.ack)
-		sc.markDirty(c)
+		batch.markDirty(c)
 		for j, sub := range ps.made {
 			if sub != nil {
-				c.b.sendRetained(sc, sub, ps.isNew[j])
+				c.b.sendRetained(batch, sub, ps.isNew[j])
 			}
 		}
 		c.observeSubscribed(ps)
@@ -184,13 +184,13 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	if err := c.checkSubscriptionLimits(p, user); err != nil {
 		return nil, false, err
 	}
-	rights := c.b.authzEpoch.Load()
+	epoch := c.b.authzEpoch.Load()
 	if c.local == nil {
 		if err := c.maySubscribe(ctx, p, sub, user); err != nil {
 			return nil, false, err
 		}
 	}
-	if log := c.b.journal.KVWriter(); log != nil && log.Refuses() && c.s.checkPersistent() {
+	if writer := c.b.journal.KVWriter(); writer != nil && writer.Refuses() && c.s.checkPersistent() {
 		return nil, false, errCannotStoreSubscription
 	}
 	if c.bridge && !sub.shared {
@@ -201,10 +201,10 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	if isNew, err = c.s.subscribe(sub); err != nil {
 		return nil, false, err
 	}
-	for c.local == nil && ctx.Err() == nil && rights != c.b.authzEpoch.Load() {
+	for c.local == nil && ctx.Err() == nil && epoch != c.b.authzEpoch.Load() {
 		// Permissions have changed meanwhile, and the check of existing subscriptions may have
 		// missed this one.
-		rights = c.b.authzEpoch.Load()
+		epoch = c.b.authzEpoch.Load()
 		if err := c.authorizeSubscription(ctx, sub); err != nil {
 			c.s.unsubscribe(sub.filter)
 			return nil, false, err
@@ -294,7 +294,7 @@ func (s *Session) isDetached(c *Conn) bool {
 }
 
 // handleUnsubscribe handles an UNSUBSCRIBE.
-func (c *Conn) handleUnsubscribe(sc *Batch, p *packets.Unsubscribe) (connEnd, bool) {
+func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) (connEnd, bool) {
 	ack := &packets.UnsubAck{
 		PacketID:    p.PacketID,
 		ReasonCodes: make([]packets.ReasonCode, len(p.TopicFilters)),
@@ -314,7 +314,7 @@ func (c *Conn) handleUnsubscribe(sc *Batch, p *packets.Unsubscribe) (connEnd, bo
 	ctx, cancel := context.WithTimeout(c.context(), routes.SubscribeTimeout)
 	defer cancel()
 	if cl := c.b.cluster; cl != nil && len(gone) > 0 {
-		sc.Flush()
+		batch.Flush()
 		// The subscription no longer exists on this node. An error in telling the others is not
 		// worth a refusal.
 		_ = cl.AwaitRoutes(ctx, gone)
@@ -323,7 +323,7 @@ func (c *Conn) handleUnsubscribe(sc *Batch, p *packets.Unsubscribe) (connEnd, bo
 		return connEnd{code: packets.ImplementationSpecificError, err: err, notify: true}, false
 	}
 	c.appendPacket(ack)
-	sc.markDirty(c)
+	batch.markDirty(c)
 	return connEnd{}, true
 }
 

@@ -78,10 +78,10 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	if err := b.commitSubscriptions(ctx, l.subs, b.durability); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	sc := b.NewBatch()
-	defer sc.Release()
+	batch := b.NewBatch()
+	defer batch.Release()
 	for _, sub := range l.subs {
-		b.sendRetained(sc, sub, true)
+		b.sendRetained(batch, sub, true)
 	}
 	l.beginReplays()
 	return l, nil
@@ -122,8 +122,8 @@ func (l *LocalSubscription) acceptOverfull(r *Routed, cost int) bool {
 	if l.b.limits.Load().WhenFull != QueueWait || r.QoS() == 0 {
 		return false
 	}
-	delay, getsOn := l.progress.Delay(max(1, len(l.queue)+1-l.opts.Buffer), r.nano)
-	if !getsOn {
+	delay, progressing := l.progress.Delay(max(1, len(l.queue)+1-l.opts.Buffer), r.nano)
+	if !progressing {
 		return false
 	}
 	r.holdBack(delay, false)
@@ -225,17 +225,17 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 	if len(l.replays) == 0 {
 		return m, false
 	}
-	sc := l.b.NewBatch()
-	defer sc.Release()
+	batch := l.b.NewBatch()
+	defer batch.Release()
 	for ; len(l.replays) > 0; l.replays = l.replays[1:] {
 		for rp := l.replays[0]; len(rp.found) > 0; {
 			found := rp.found[0].Value()
-			may := found != nil && l.b.mayReplay(sc, rp, found)
+			may := found != nil && l.b.mayReplay(batch, rp, found)
 			rp.next()
-			if !may || !l.retainedDedup.takesRetained(found, sc.nano) {
+			if !may || !l.retainedDedup.takesRetained(found, batch.nano) {
 				continue
 			}
-			m = MessageOf(found, sc.nano)
+			m = MessageOf(found, batch.nano)
 			m.QoS, m.Retain = l.b.cfg.Compatibility.outgoing(rp.sub.qos, found.QoS), true
 			m.Properties.SubscriptionIdentifiers = rp.sub.ids
 			l.b.counters.Delivered.Add(1)

@@ -121,12 +121,12 @@ func (w *Will) cancelByClient() <-chan struct{} {
 // AwaitCancelled waits up to a second for the result of cancelByClient. A client that waits until
 // the broker closes the connection then knows that the failure of this node will not publish its
 // will.
-func AwaitCancelled(voided <-chan struct{}) {
-	if voided == nil {
+func AwaitCancelled(cancelled <-chan struct{}) {
+	if cancelled == nil {
 		return
 	}
 	select {
-	case <-voided:
+	case <-cancelled:
 	case <-time.After(time.Second):
 	}
 }
@@ -221,9 +221,9 @@ func (w *Will) PublishNow() {
 func (w *Will) send(m *Message) {
 	cl := w.b.cluster
 	if cl == nil {
-		sc := w.b.batchFor(m, w.client.ClientID)
-		w.identify(&sc.routed)
-		err := w.b.publishWith(sc, m, w.client.ClientID, nil, w.accepted)
+		batch := w.b.batchFor(m, w.client.ClientID)
+		w.identify(&batch.routed)
+		err := w.b.publishWith(batch, m, w.client.ClientID, nil, w.accepted)
 		if err != nil {
 			w.retry()
 			return
@@ -277,8 +277,8 @@ func (w *Will) intercept(m *Message, client ClientInfo) bool {
 // suppressesWill reports whether the connection's will must not be published because the client has
 // reconnected; see WithoutWillOnTakeover.
 func (c *Conn) suppressesWill() bool {
-	k := c.closing.Load()
-	return c.b.cfg.Compatibility.NoWillOnTakeover && k != nil && k.code == packets.SessionTakenOver
+	why := c.closing.Load()
+	return c.b.cfg.Compatibility.NoWillOnTakeover && why != nil && why.code == packets.SessionTakenOver
 }
 
 // EncodeWill returns the encoding of a will for a claim, nil for none.
@@ -343,14 +343,14 @@ var errWillInDoubt = errors.New("no CONNACK is sent, because other nodes may pub
 func WithWillInDoubt(err error) error { return fmt.Errorf("%w; %w", err, errWillInDoubt) }
 
 // RestoreWill returns the will of a client whose node failed. Its delay has not begun.
-func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, away int64) (*Will, error) {
+func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disconnectedAt int64) (*Will, error) {
 	m, delay, principal, err := decodeWill(encoded)
 	if err != nil {
 		return nil, err
 	}
 	m.Publisher = clientID
-	if away != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
-		delay = max(0, delay-max(0, b.Now().Sub(time.Unix(away, 0))))
+	if disconnectedAt != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
+		delay = max(0, delay-max(0, b.Now().Sub(time.Unix(disconnectedAt, 0))))
 	}
 	return &Will{
 		b: b, client: ClientInfo{ClientID: clientID, Principal: &Principal{Name: principal}},
@@ -375,12 +375,12 @@ func (w *Will) Backdate(began time.Time) {
 		return
 	}
 	s.mu.Lock()
-	away, connected := s.disconnectedAt, s.conn != nil
+	since, connected := s.disconnectedAt, s.conn != nil
 	s.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !connected && !away.IsZero() && away.Before(began) && w.timer != nil && w.timer.Stop() {
-		w.timer.Reset(away.Add(w.delay).Sub(w.b.Now()))
+	if !connected && !since.IsZero() && since.Before(began) && w.timer != nil && w.timer.Stop() {
+		w.timer.Reset(since.Add(w.delay).Sub(w.b.Now()))
 	}
 }
 

@@ -89,25 +89,25 @@ func (w *Will) unstore() {
 	w.stored = 0
 }
 
-func (l *storedWills) forget(w *Will) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.due, w)
+func (wills *storedWills) forget(w *Will) {
+	wills.mu.Lock()
+	defer wills.mu.Unlock()
+	delete(wills.due, w)
 	id := w.client.ClientID
-	left := slices.DeleteFunc(l.refused[id], func(o *Will) bool { return o == w })
+	left := slices.DeleteFunc(wills.refused[id], func(o *Will) bool { return o == w })
 	if len(left) == 0 {
-		delete(l.refused, id)
+		delete(wills.refused, id)
 		return
 	}
-	l.refused[id] = left
+	wills.refused[id] = left
 }
 
 // replaceRefused is called when a client connects whose wills may have been refused. Their sessions
 // may have ended.
-func (l *storedWills) replaceRefused(clientID string) {
-	l.mu.Lock()
-	list := slices.Clone(l.refused[clientID])
-	l.mu.Unlock()
+func (wills *storedWills) replaceRefused(clientID string) {
+	wills.mu.Lock()
+	list := slices.Clone(wills.refused[clientID])
+	wills.mu.Unlock()
 	for _, w := range list {
 		w.replaced()
 	}
@@ -115,29 +115,29 @@ func (l *storedWills) replaceRefused(clientID string) {
 
 // publishAfter calls publish after d, unless the broker stops before.
 func (w *Will) publishAfter(d time.Duration, publish func()) {
-	l := &w.b.wills
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
+	wills := &w.b.wills
+	wills.mu.Lock()
+	defer wills.mu.Unlock()
+	if wills.closed {
 		return
 	}
-	if l.due == nil {
-		l.due = make(map[*Will]struct{})
+	if wills.due == nil {
+		wills.due = make(map[*Will]struct{})
 	}
-	l.due[w] = struct{}{}
+	wills.due[w] = struct{}{}
 	w.timer = time.AfterFunc(d, publish)
 }
 
 // stop cancels the delayed wills when the broker shuts down. They remain in the store.
-func (l *storedWills) stop() {
-	l.mu.Lock()
-	l.closed = true
+func (wills *storedWills) stop() {
+	wills.mu.Lock()
+	wills.closed = true
 	var list []*Will
-	for w := range l.due {
+	for w := range wills.due {
 		list = append(list, w)
 	}
-	l.due = nil
-	l.mu.Unlock()
+	wills.due = nil
+	wills.mu.Unlock()
 	for _, w := range list {
 		w.Stop()
 	}
@@ -149,14 +149,14 @@ func (w *Will) retry() {
 	defer w.mu.Unlock()
 	w.pause = min(max(2*w.pause, minWillRetry), MaxWillRetry)
 	w.publishAfter(w.pause, w.PublishNow)
-	l := &w.b.wills
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if id := w.client.ClientID; !slices.Contains(l.refused[id], w) {
-		if l.refused == nil {
-			l.refused = make(map[string][]*Will)
+	wills := &w.b.wills
+	wills.mu.Lock()
+	defer wills.mu.Unlock()
+	if id := w.client.ClientID; !slices.Contains(wills.refused[id], w) {
+		if wills.refused == nil {
+			wills.refused = make(map[string][]*Will)
 		}
-		l.refused[id] = append(l.refused[id], w)
+		wills.refused[id] = append(wills.refused[id], w)
 	}
 }
 
@@ -253,51 +253,51 @@ func (s *Session) restoreWill(w *Will, due time.Time) bool {
 	return true
 }
 
-func (l *storedWills) addPending(w *Will) {
-	if l.pending == nil {
-		l.pending = make(map[string]*pendingWills)
+func (wills *storedWills) addPending(w *Will) {
+	if wills.pending == nil {
+		wills.pending = make(map[string]*pendingWills)
 	}
-	o := l.pending[w.client.ClientID]
+	o := wills.pending[w.client.ClientID]
 	if o == nil {
 		o = &pendingWills{done: make(chan struct{})}
-		l.pending[w.client.ClientID] = o
+		wills.pending[w.client.ClientID] = o
 	}
 	o.list = append(o.list, w)
 }
 
 // publishRestored publishes the wills that were due when the broker started.
 func (b *Broker) publishRestored() {
-	l := &b.wills
-	l.mu.Lock()
-	ids := slices.Collect(maps.Keys(l.pending))
-	l.mu.Unlock()
+	wills := &b.wills
+	wills.mu.Lock()
+	ids := slices.Collect(maps.Keys(wills.pending))
+	wills.mu.Unlock()
 	for _, id := range ids {
 		if b.life.Err() != nil {
 			return // the others remain in the store
 		}
-		l.publishPending(id)
+		wills.publishPending(id)
 	}
 }
 
 // publishPending publishes the wills of a client that were due when the broker started. It is also
 // called when the client connects. Otherwise its will could replace what it retains from then on.
-func (l *storedWills) publishPending(clientID string) {
-	l.mu.Lock()
-	o := l.pending[clientID]
+func (wills *storedWills) publishPending(clientID string) {
+	wills.mu.Lock()
+	o := wills.pending[clientID]
 	if o == nil || o.begun {
-		l.mu.Unlock()
+		wills.mu.Unlock()
 		if o != nil {
 			<-o.done
 		}
 		return
 	}
 	o.begun = true
-	l.mu.Unlock()
+	wills.mu.Unlock()
 	for _, w := range o.list {
 		w.Publish()
 	}
 	close(o.done)
-	l.mu.Lock()
-	delete(l.pending, clientID)
-	l.mu.Unlock()
+	wills.mu.Lock()
+	delete(wills.pending, clientID)
+	wills.mu.Unlock()
 }
