@@ -26,7 +26,7 @@ func TestAwardsOfOldRoundsAreForgotten(t *testing.T) {
 			next++
 		}
 		s.told = nil
-		require.Nil(t, s.state.Apply(1, "a", RestoreLockCommand(appendAwards(nil, list))))
+		require.Nil(t, s.state.Apply(1, "a", RestoreLockCommand(appendLocks(nil, list))))
 		return s.told
 	}
 	has := func(number uint64) bool {

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/session"
 )
@@ -9,34 +10,34 @@ import (
 // Changes are the changes of one session since the last command with Changes of it.
 type Changes struct {
 	ClientID string
-	Epoch    uint64 // epoch of the claim with which the session came to its home
-	// Forget deletes the kept session before the other Changes are applied.
+	Epoch    uint64 // epoch of the claim with which the session came to its owner
+	// Forget deletes the stored session before the other Changes are applied.
 	Forget bool
-	// Over is the moment (see package dedup) at which the session ceased to be kept, 0 if it has
-	// not.
+	// Over is the logical time (see package dedup) at which the session ceased to be stored, 0 if
+	// it has not.
 	Over          uint64
 	Meta          *Meta             // nil if unchanged
 	Subscriptions map[string][]byte // by filter, encoded; nil if the client has unsubscribed
 	Entries       []session.Entry   // new entries; an entry without a message has already ended
 	// Sent is the number up to which entries have been sent. Odd has the exceptions: entries whose
 	// packet identifiers do not follow from their numbers, those that were sent after later ones,
-	// and, with the identifier 0, those that were not sent because they are being handed on within
-	// a shared group.
+	// and, with the identifier 0, those that were not sent because they are being redelivered
+	// within a shared group.
 	Sent            uint64
 	Odd             []session.Entry
 	Released, Ended []uint64              // numbers of entries that are released, or have ended
 	Received        map[uint16]Identifier // changes of the packet identifiers that the client uses
 }
 
-// Meta is the part of a kept session without its queue and subscriptions.
+// Meta is the part of a stored session without its queue and subscriptions.
 type Meta struct {
 	Expiry         uint32 // Session Expiry Interval
 	DisconnectedAt int64  // when the client disconnected, in Unix seconds; 0 while it is connected
 	Creator        Creator
 }
 
-// Identifier is the state of a packet identifier that the client uses for QoS 2 messages. Of the
-// exchanges with it that began before Moment, all are over, or have their message kept.
+// Identifier is the state of a packet identifier that the client uses for QoS 2 messages. Every
+// exchange with it that began before the logical time Time is over, or its message is stored.
 type Identifier struct {
 	Taken bool
 	Time  uint64
@@ -79,9 +80,9 @@ type Encoder struct {
 }
 
 // EncoderAfterMove returns an Encoder for one command with Changes of sessions whose Move has no
-// result yet. These Changes count only if the Move has succeeded. If it has failed because the last
-// home was lost, the proposing node may have inherited the session, and so be its home as well. But
-// then it continues the kept session, which uses the same numbers for other entries.
+// result yet. These Changes count only if the Move has succeeded. If it has not, because the
+// previous owner failed, the proposing node may be the successor, and so own the session all the
+// same. But then it continues the stored session, which uses the same numbers for other entries.
 func EncoderAfterMove() *Encoder { return &Encoder{buf: command(kindChangesAfterMove)} }
 
 // Len returns how many bytes the command has so far.
@@ -116,7 +117,8 @@ func (e *Encoder) Add(c *Changes) {
 		b = codec.AppendUint(b, c.Over)
 	}
 	if has&hasMeta != 0 {
-		b = codec.AppendUint(codec.AppendUint(b, uint64(c.Meta.Expiry)), uint64(c.Meta.DisconnectedAt))
+		b = codec.AppendUint(b, uint64(c.Meta.Expiry))
+		b = codec.AppendUint(b, uint64(c.Meta.DisconnectedAt))
 	}
 	if has&hasCreator != 0 {
 		b = c.Meta.Creator.Append(b)
@@ -192,4 +194,207 @@ func appendNumbers(b []byte, ns []uint64) []byte {
 		last = n
 	}
 	return b
+}
+
+// decoder reads what an Encoder wrote. The zero decoder with a Reader is ready for use.
+type decoder struct {
+	r       *codec.Reader
+	msgs    []*session.Message
+	changes Changes // result of next, which reuses its slices and maps
+	meta    Meta
+}
+
+// entry reads an entry. It copies the message, since the State must not keep memory of the command.
+func (d *decoder) entry() session.Entry {
+	e := record.ReadEntryHead(d.r)
+	at := d.r.Uint()
+	switch {
+	case at == 0:
+		e.Msg = record.ReadMessage(d.r)
+		e.Msg.Payload = append([]byte(nil), e.Msg.Payload...)
+		d.msgs = append(d.msgs, e.Msg)
+	case at <= uint64(len(d.msgs)):
+		e.Msg = d.msgs[at-1]
+	default:
+		d.r.Fail()
+		e.Msg = new(session.Message)
+	}
+	return e
+}
+
+// next reads the Changes of one session. It returns false at the end, or if they are malformed.
+func (d *decoder) next() bool {
+	r, c := d.r, &d.changes
+	if !r.More() {
+		return false
+	}
+	clear(c.Subscriptions)
+	clear(c.Received)
+	*c = Changes{
+		ClientID: r.String(), Epoch: r.Uint(), Subscriptions: c.Subscriptions, Received: c.Received,
+		Entries: c.Entries[:0], Odd: c.Odd[:0], Released: c.Released[:0], Ended: c.Ended[:0],
+	}
+	has := r.Byte()
+	c.Forget = has&hasForget != 0
+	if has&hasOver != 0 {
+		c.Over = r.Uint()
+	}
+	if has&hasMeta != 0 {
+		d.meta = Meta{Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint())}
+		c.Meta = &d.meta
+	}
+	if has&hasCreator != 0 {
+		d.meta.Creator = ReadCreator(r)
+	}
+	if has&hasSubscriptions != 0 {
+		d.subscriptions()
+	}
+	if has&hasEntries != 0 {
+		for range r.Count() {
+			c.Entries = append(c.Entries, d.entry())
+		}
+	}
+	if has&hasProgress != 0 {
+		c.Sent = r.Uint()
+		for range r.Count() {
+			c.Odd = append(c.Odd, session.Entry{Seq: r.Uint(), PacketID: uint16(r.Uint())})
+		}
+		c.Released, c.Ended = readNumbers(c.Released, r), readNumbers(c.Ended, r)
+	}
+	if has&hasReceived != 0 {
+		d.received()
+	}
+	return r.Err() == nil
+}
+
+func (d *decoder) subscriptions() {
+	if d.changes.Subscriptions == nil {
+		d.changes.Subscriptions = make(map[string][]byte)
+	}
+	for range d.r.Count() {
+		d.changes.Subscriptions[d.r.String()] = d.r.Bytes()
+	}
+}
+
+func (d *decoder) received() {
+	if d.changes.Received == nil {
+		d.changes.Received = make(map[uint16]Identifier)
+	}
+	for range d.r.Count() {
+		id := uint16(d.r.Uint())
+		d.changes.Received[id] = Identifier{Taken: d.r.Bool(), Time: d.r.Uint()}
+	}
+}
+
+// readNumbers appends what appendNumbers wrote to ns.
+func readNumbers(ns []uint64, r *codec.Reader) []uint64 {
+	last := uint64(0)
+	for range r.Count() {
+		last += r.Uint()
+		ns = append(ns, last)
+	}
+	return ns
+}
+
+// applyChanges applies the Changes that a node has proposed for its sessions. It ignores Changes of
+// sessions that have left the node since they were proposed, even if the session has come back. For
+// afterMove, see EncoderAfterMove.
+func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error {
+	d := decoder{r: r}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for d.next() {
+		c := &d.changes
+		p := s.placements[c.ClientID]
+		if p != nil && p.Owner == node && c.Epoch >= p.MovedEpoch &&
+			(!afterMove || c.Epoch == p.MovedEpoch) {
+			s.change(p, c)
+		}
+	}
+	return r.Err()
+}
+
+// change applies the Changes of a session at its owner. The caller holds s.mu.
+func (s *State) change(p *Placement, c *Changes) {
+	id := c.ClientID
+	if c.Over != 0 {
+		delete(s.sessions, id)
+		s.Delivered.EndAll(id, c.Over)
+		return
+	}
+	if c.Forget {
+		if old := s.sessions[id]; old != nil {
+			delete(s.sessions, id)
+			sess := s.ensureSession(id)
+			sess.Recorded, sess.claimed = old.Recorded, old.claimed
+		}
+	}
+	sess := s.mutableSession(id)
+	if sess == nil && c.Meta != nil {
+		sess = s.ensureSession(id)
+	}
+	if sess == nil {
+		sess = new(Session) // the session is not stored, and only the end of its exchanges matters
+	}
+	sess.apply(c)
+	for i := range c.Entries {
+		s.recordEntry(id, &c.Entries[i])
+		sess.Add(c.Entries[i])
+	}
+	sess.progress(c)
+	for packetID, i := range c.Received {
+		sess.SetReceived(packetID, i.Taken)
+		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
+	}
+	if !p.Creator.Known && sess.Creator.Known { // the session comes from a store
+		now := *p
+		now.Creator = sess.Creator
+		s.setPlacement(id, &now)
+	}
+}
+
+// apply applies the changes of the session's properties and subscriptions.
+func (sess *Session) apply(c *Changes) {
+	if m := c.Meta; m != nil {
+		sess.Expiry = m.Expiry
+		if m.DisconnectedAt == 0 {
+			sess.claimed, sess.DisconnectedAt = max(sess.claimed, c.Epoch), 0
+		} else if c.Epoch >= sess.claimed { // otherwise the client has connected again since
+			sess.claimed, sess.DisconnectedAt = 0, m.DisconnectedAt
+		}
+		if m.Creator.Known || !sess.Creator.Known {
+			sess.Creator = m.Creator
+		}
+	}
+	for filter, encoded := range c.Subscriptions {
+		sess.SetSubscription(filter, encoded)
+	}
+}
+
+// progress applies the new states of entries.
+func (sess *Session) progress(c *Changes) {
+	if c.Sent > 0 {
+		sess.sent(c.Sent)
+	}
+	for _, odd := range c.Odd {
+		if i, ok := sess.findLive(odd.Seq); ok {
+			e := &sess.Entries[i]
+			e.PacketID = odd.PacketID
+			switch {
+			case odd.PacketID == 0 && e.State == session.Sent:
+				e.State = session.Queued
+			case odd.PacketID != 0 && e.State == session.Queued:
+				e.State = session.Sent
+			}
+		}
+	}
+	for _, seq := range c.Released {
+		if i, ok := sess.findLive(seq); ok {
+			sess.Entries[i].State = session.Released
+		}
+	}
+	for _, seq := range c.Ended {
+		sess.end(seq)
+	}
+	sess.compact()
 }

@@ -22,9 +22,9 @@ type Claim struct {
 	Will       []byte
 	CleanStart bool
 	By         Creator
-	// Follows is the Epoch of the Owner on which the node based its decision, 0 if there was no
-	// Owner. The claim is refused if a node has claimed the client since. A claim without Follows
-	// is never refused for this reason.
+	// Follows is the Epoch of the Placement on which the node based its decision, 0 if there was
+	// none. The claim is refused if a node has claimed the client since. A claim without Follows is
+	// never refused for this reason.
 	Follows *uint64
 }
 
@@ -56,7 +56,7 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	old := s.owners[id]
+	old := s.placements[id]
 	if old == nil {
 		old = &Placement{}
 	}
@@ -71,17 +71,18 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 	s.epoch++
 	now := &Placement{
 		Creator: old.Creator, Node: node, Owner: old.Owner, Epoch: s.epoch, Will: will,
-		MovedEpoch: old.MovedEpoch, FailoverIndex: old.FailoverIndex, EarlierFailovers: old.EarlierFailovers,
-		Due: old.dueNext(cleanStart), // the earlier connection ends now, if not before
+		MovedEpoch: old.MovedEpoch, FailoverIndex: old.FailoverIndex,
+		EarlierFailovers: old.EarlierFailovers,
+		Due:              old.dueNext(cleanStart), // the earlier connection ends now, if not before
 	}
 	if old.Owner == "" { // otherwise the session may have a creator that is not known
 		now.Creator = by
 	}
 	now.Creator.Queue = by.Queue
-	s.replaceOwner(id, now)
+	s.setPlacement(id, now)
 	if old.Owner == node { // otherwise the session must move before anything is sent to the client
-		if k := s.changeable(id); k != nil && !k.HasEnded() {
-			k.claimed, k.DisconnectedAt = now.Epoch, 0
+		if sess := s.mutableSession(id); sess != nil && !sess.HasEnded() {
+			sess.claimed, sess.DisconnectedAt = now.Epoch, 0
 		}
 	}
 	s.mu.Unlock()
@@ -103,35 +104,36 @@ func willDelay(will []byte) uint32 {
 	return r.Uint32()
 }
 
-// Move is the command with which a node that has claimed a client becomes the home of its session.
+// Move is the command with which a node that has claimed a client becomes the owner of its session.
 type Move struct {
 	ClientID string
 	Claimed         // the result of the claim
-	What     Moving // what has happened to the session of the last home
+	What     Moving // what has happened to the session of the previous owner
 	Expiry   uint32 // Session Expiry Interval
-	// FailoverIndex is Owner.FailoverIndex from before the last home was asked for the session.
+	// FailoverIndex is Placement.FailoverIndex from before the previous owner was asked for the
+	// session.
 	FailoverIndex uint64
-	// From is the number of the last entry that the last home knows to be agreed. Tail replaces all
-	// entries after it.
+	// From is the number of the last entry that the previous owner knows to be committed. Tail
+	// replaces all entries after it.
 	From uint64
 	Tail []session.Entry
 }
 
-// Moving says what has happened to the session that the last home had.
+// Moving says what has happened to the session that the previous owner had.
 type Moving byte
 
 // The values of Moving.
 const (
-	Whole     Moving = iota // the new home has it
-	None                    // the last home had no session, or it had ended
+	Whole     Moving = iota // the new owner has it
+	None                    // the previous owner had no session, or it had ended
 	Discarded               // the client wants a new session
 )
 
-// Command returns the command. Its result is a bool: whether the proposing node is now the home of
-// the session. It is false if a node has claimed the client since, if the proposing node has been
-// lost since, or if the last home has been lost, so that its heir has the session. The heir may be
-// the next run of the same node: it does not know of the move, and takes messages of shared groups.
-// The result is also false if What is None although the session is kept.
+// Command returns the command. Its result is a bool: whether the proposing node now owns the
+// session. It is false if a node has claimed the client since, if the proposing node has been
+// evicted since, or if the previous owner has failed, so that its successor has the session. The
+// successor may be the same node after a restart: it does not know of the move, and takes messages
+// of shared groups. The result is also false if What is None although the session is stored.
 func (m *Move) Command() []byte {
 	cmd := codec.AppendUint(codec.AppendString(command(kindMove), m.ClientID), m.Epoch)
 	cmd = codec.AppendUint(append(codec.AppendString(cmd, m.Owner), byte(m.What)), m.FailoverIndex)
@@ -151,51 +153,52 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	o := s.owners[m.ClientID]
-	if o == nil || o.Epoch != m.Epoch || o.Node != node || o.Owner != m.Owner ||
-		(m.Owner != "" && o.FailoverIndex > m.FailoverIndex) || (m.What == None && s.kept[m.ClientID] != nil) {
+	p := s.placements[m.ClientID]
+	if p == nil || p.Epoch != m.Epoch || p.Node != node || p.Owner != m.Owner ||
+		(m.Owner != "" && p.FailoverIndex > m.FailoverIndex) ||
+		(m.What == None && s.sessions[m.ClientID] != nil) {
 		s.mu.Unlock()
 		return false
 	}
-	now := *o
+	now := *p
 	now.Owner, now.MovedEpoch, now.EarlierFailovers = node, m.Epoch, nil
-	s.replaceOwner(m.ClientID, &now)
-	s.moveKept(&m)
+	s.setPlacement(m.ClientID, &now)
+	s.moveStored(&m)
 	s.mu.Unlock()
-	if o.Owner != node {
-		s.node.SessionMoved(m.ClientID, o.Owner, node)
+	if p.Owner != node {
+		s.node.SessionMoved(m.ClientID, p.Owner, node)
 	}
 	return true
 }
 
-// moveKept updates the kept session after a move. The caller holds s.mu.
-func (s *State) moveKept(m *Move) {
+// moveStored updates the stored session after a move. The caller holds s.mu.
+func (s *State) moveStored(m *Move) {
 	if m.What != Whole {
-		delete(s.kept, m.ClientID)
+		delete(s.sessions, m.ClientID)
 		s.Delivered.EndAll(m.ClientID, s.now())
 		if m.Expiry == 0 {
 			return
 		}
 	}
-	k := s.keep(m.ClientID)
-	k.Expiry, k.DisconnectedAt, k.claimed = m.Expiry, 0, m.Epoch
+	sess := s.ensureSession(m.ClientID)
+	sess.Expiry, sess.DisconnectedAt, sess.claimed = m.Expiry, 0, m.Epoch
 	if m.What != Whole {
 		return
 	}
-	// The last home received later entries after it had handed the session over. The new home may
-	// not have them yet.
+	// The previous owner received later entries after it had transferred the session. The new owner
+	// may not have them yet.
 	s.node.SessionLacks(m.ClientID, m.From)
-	if k.Recorded > m.From {
-		k.Recorded = m.From
+	if sess.Recorded > m.From {
+		sess.Recorded = m.From
 		s.Delivered.Retract(m.ClientID, m.From)
 	}
 	if s.sharesStore() {
 		return // the entries and their numbers are in the store
 	}
-	k.cut(m.From)
+	sess.truncate(m.From)
 	for _, e := range m.Tail {
-		s.noteEntry(m.ClientID, &e)
-		k.Add(e)
+		s.recordEntry(m.ClientID, &e)
+		sess.Add(e)
 	}
 }
 
@@ -207,8 +210,8 @@ func ReleaseCommand(clientID string, epoch uint64) []byte {
 }
 
 // IsReleasedBy reports whether a ReleaseCommand of a node ends the session. o may be nil.
-func (o *Placement) IsReleasedBy(node string, epoch uint64) bool {
-	return o != nil && o.Owner == node && (o.Node == "" || (o.Node == node && o.Epoch == epoch))
+func (p *Placement) IsReleasedBy(node string, epoch uint64) bool {
+	return p != nil && p.Owner == node && (p.Node == "" || (p.Node == node && p.Epoch == epoch))
 }
 
 func (s *State) applyRelease(node string, r *codec.Reader) any {
@@ -217,15 +220,15 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	o := s.owners[id]
-	if !o.IsReleasedBy(node, epoch) {
+	p := s.placements[id]
+	if !p.IsReleasedBy(node, epoch) {
 		s.mu.Unlock()
 		return nil
 	}
-	delete(s.kept, id)
+	delete(s.sessions, id)
 	s.Delivered.EndAll(id, s.now())
-	now := &Placement{Due: o.dueNext(true)}
-	s.replaceOwner(id, now)
+	now := &Placement{Due: p.dueNext(true)}
+	s.setPlacement(id, now)
 	s.mu.Unlock()
 	for _, d := range now.Due {
 		if d.FailedOver { // otherwise the connection's node knows that the session has ended
@@ -250,22 +253,22 @@ func (s *State) applySessions(node string, r *codec.Reader) any {
 		if r.Err() != nil {
 			return r.Err()
 		}
-		o := s.owners[id]
-		if o == nil {
-			o = new(Placement)
+		p := s.placements[id]
+		if p == nil {
+			p = new(Placement)
 		}
-		if o.Owner == node && (o.Node == node || o.Node == "") {
-			epochs = append(epochs, o.Epoch)
+		if p.Owner == node && (p.Node == node || p.Node == "") {
+			epochs = append(epochs, p.Epoch)
 			continue
 		}
-		if o.Node != "" || o.Owner != "" {
+		if p.Node != "" || p.Owner != "" {
 			epochs = append(epochs, 0)
 			continue
 		}
 		s.epoch++
-		s.replaceOwner(id, &Placement{
+		s.setPlacement(id, &Placement{
 			Owner: node, Epoch: s.epoch, MovedEpoch: s.epoch,
-			Due: o.dueNext(true), // an earlier session has ended
+			Due: p.dueNext(true), // an earlier session has ended
 		})
 		epochs = append(epochs, s.epoch)
 	}

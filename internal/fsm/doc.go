@@ -3,17 +3,17 @@
 //
 // A State records
 //
-//   - which nodes are members (Member), and which nodes inherited the sessions of lost ones (Loss,
-//     Estate);
+//   - which nodes are members (Member), and which are the successors of failed ones (Failure,
+//     FailoverPlan);
 //   - which node has subscribers for which TopicFilter (Route);
-//   - which node serves a client, and which node has its session (Owner);
-//   - the sessions that outlive their connections, with their queues (Session), unless the nodes
-//     share a store that has them;
-//   - who has had which QoS 2 message that its publisher may send again (package dedup);
-//   - which member of a shared group gets a QoS 2 message of which there may be copies (Award).
+//   - which node serves a client, which node owns its session, and its wills (Placement);
+//   - the persistent sessions with their queues (Session), unless they are in a shared store;
+//   - who has received which QoS 2 message that its publisher may send again (package dedup);
+//   - which member of a shared group gets a QoS 2 message of which there may be copies
+//     (DeliveryLock).
 //
-// All nodes also agree on retained messages and bans. A Node implements these, since a broker
-// without a cluster needs them too.
+// Retained messages and bans are replicated too. A Node implements these, since a broker without a
+// cluster needs them as well.
 //
 // The effect of a command depends only on the command and the State. The package uses no clock, no
 // configuration, no I/O and no randomness, so that all nodes have the same State. A State calls its
@@ -22,4 +22,11 @@
 // The Command functions and methods create commands, and State.Apply applies them. All methods that
 // change a State are called on the goroutine of the Replicator. The others may be called from any
 // goroutine.
+//
+// A membership index is the log index at which a node joined or was evicted.
+//
+// Because there is no I/O, the tests can try every order of events in a small cluster: a session
+// moves while messages arrive and one node fails; a client publishes at QoS 2 while its node, the
+// subscriber's node or both fail. The files in testdata show step by step what happens to sessions,
+// wills and routes.
 package fsm

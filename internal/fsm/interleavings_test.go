@@ -155,7 +155,7 @@ func (w *walker) check(m *model, path []string) {
 	require.NotNil(w.t, o, path)
 	require.Equal(w.t, m.takes, o.Owner, path)
 	var kept []uint64
-	for _, e := range s.kept["client"].Entries {
+	for _, e := range s.sessions["client"].Entries {
 		kept = append(kept, number(string(e.Msg.Payload)))
 	}
 	require.True(w.t, slices.IsSorted(kept), "%v: %v", path, kept)
@@ -237,7 +237,7 @@ func (m *model) connect(node string) {
 func (m *model) handOver() {
 	mv := m.moving
 	mv.handed, m.takes = true, ""
-	if k := m.state().state.kept["client"]; k != nil {
+	if k := m.state().state.sessions["client"]; k != nil {
 		mv.from = k.Top
 	}
 	move := Move{ClientID: "client", Claimed: mv.claimed, Expiry: 60, From: mv.from}

@@ -2,39 +2,40 @@ package fsm
 
 import "slices"
 
-// Member is a node that takes part.
+// Member is a node of the cluster.
 type Member struct {
-	Since     uint64 // the step in which it came
+	Since     uint64 // the membership index at which it joined
 	Reference string // the node's ServerReference
-	// FailedOver is the last step in which the node got sessions of a lost node, or its own back.
+	// FailedOver is the last membership index at which the node got sessions of a failed node, or
+	// its own back.
 	FailedOver uint64
 }
 
-// Enter notes that a node takes part from here on, and returns whether it did before.
+// Enter records that a node has joined, and reports whether it was a member already.
 func (s *State) Enter(node string, m Member) (was bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, was = s.members[node]
-	s.members[node], s.step = m, m.Since
-	if losses := s.losses[node]; !was && len(losses) > 0 {
-		losses = slices.Clone(losses) // readers hold no lock while they look at them
-		losses[len(losses)-1].Back = m.Since
-		s.losses[node] = losses
+	s.members[node], s.membershipIndex = m, m.Since
+	if failures := s.failures[node]; !was && len(failures) > 0 {
+		failures = slices.Clone(failures) // readers hold no lock while they look at them
+		failures[len(failures)-1].Back = m.Since
+		s.failures[node] = failures
 	}
 	s.store.enter(node, m.Since)
 	return was
 }
 
-// Leave notes that a node does not take part any more.
+// Leave records that a node is no longer a member.
 func (s *State) Leave(index uint64, node string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.members, node)
-	s.step = index
+	s.membershipIndex = index
 	s.store.leave(index, node, s.members)
 }
 
-// IsMember reports whether a node takes part.
+// IsMember reports whether a node is a member.
 func (s *State) IsMember(node string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -47,14 +48,14 @@ func (s *State) isMember(node string) bool {
 	return is
 }
 
-// Members returns the names of the nodes that take part, in order.
+// Members returns the names of the members, sorted.
 func (s *State) Members() []string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return sortedNames(s.members)
 }
 
-// References returns the ServerReferences of the nodes that take part and have one, by name.
+// References returns the ServerReferences of the members that have one, by name.
 func (s *State) References() map[string]string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -67,12 +68,13 @@ func (s *State) References() map[string]string {
 	return refs
 }
 
-// IsCurrent reports whether what a node has sent is still good that had taken a step by then: the
-// node has taken part since, without a break. What a node sent before the cluster gave it up comes
-// late when a link heals; its publishers have not been answered, and send it again elsewhere.
-func (s *State) IsCurrent(node string, step uint64) bool {
+// IsCurrent reports whether a node has been a member without interruption since a membership index,
+// so that what it sent at that index is still valid. What a node sent before its eviction may
+// arrive late, when a link heals. Its publishers have no acknowledgement, and send it again
+// elsewhere.
+func (s *State) IsCurrent(node string, index uint64) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	m, is := s.members[node]
-	return is && step >= m.Since
+	return is && index >= m.Since
 }

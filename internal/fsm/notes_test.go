@@ -65,7 +65,7 @@ func TestOlderNoteChangesNothing(t *testing.T) {
 	for _, seq := range []uint64{3, 5, 3} {
 		require.Nil(t, note(s, "a", RecordDelivered("client", 1, 0, entryFrom("pub", seq, 10))))
 	}
-	require.Equal(t, uint64(5), s.kept["client"].Recorded)
+	require.Equal(t, uint64(5), s.sessions["client"].Recorded)
 }
 
 // Notes about a session are ignored if they come from a node that is not its home.
@@ -130,7 +130,7 @@ func TestMoveTellsWhatTheNewHomeHasCollected(t *testing.T) {
 	m := Move{ClientID: "client", Claimed: Claimed{2, "a"}, Expiry: 60, From: 4}
 	m.Tail = []session.Entry{*entryFrom("pub", 5, 10)}
 	require.Equal(t, true, s.state.Apply(1, "b", m.Command()))
-	k := s.state.kept["client"]
+	k := s.state.sessions["client"]
 	require.Len(t, k.Entries, 2)
 	require.Equal(t, uint64(5), k.Recorded)
 	require.True(t, s.state.Delivered.Has("pub", again, client))
@@ -160,6 +160,6 @@ func TestHeirAloneKnowsWhatWasNotNotedForAGroup(t *testing.T) {
 	s.TakeUnrecorded(&FailoverSession{ClientID: "client", Stored: &Session{Entries: []session.Entry{*e}}})
 	group := dedup.Recipient{Kind: dedup.Group, Name: e.Share}
 	require.True(t, s.Delivered.HasLocally("pub", again, group))
-	note(s, "a", RecordDelivered("client", 1, s.owners["client"].FailoverIndex, e))
+	note(s, "a", RecordDelivered("client", 1, s.placements["client"].FailoverIndex, e))
 	require.True(t, s.Delivered.HasAgreed("pub", again, group))
 }

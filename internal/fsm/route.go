@@ -41,16 +41,16 @@ func readMembers(r *codec.Reader) Members {
 	return Members{int(r.Uint32()), int(r.Uint32()), int(r.Uint32())}
 }
 
-// RoutesCommand begins a command with the routes of a node. step is the last step whose inherited
-// sessions these routes include.
-func RoutesCommand(step uint64) []byte { return codec.AppendUint(command(kindRoutes), step) }
+// RoutesCommand begins a command with the routes of a node. index is the membership index of the
+// last failover whose sessions these routes include.
+func RoutesCommand(index uint64) []byte { return codec.AppendUint(command(kindRoutes), index) }
 
 // AppendRoute adds a filter to a RoutesCommand. Members of zero remove the route.
 func AppendRoute(cmd []byte, filter string, m Members) []byte {
 	return m.append(codec.AppendString(cmd, filter))
 }
 
-// applyRoutes updates the routes of a node. If the node has inherited more sessions since it
+// applyRoutes updates the routes of a node. If the node has got sessions in a failover since it
 // counted its subscribers, a lower count would be wrong. Then applyRoutes leaves the routes that
 // may be affected as they are, and returns their filters as []string, so that the node proposes
 // them again.

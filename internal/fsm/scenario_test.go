@@ -299,8 +299,8 @@ func (s *State) describe() (lines []string) {
 	for _, node := range sortedNames(s.members) {
 		lines = append(lines, fmt.Sprintf("member %s since %d", node, s.members[node].Since))
 	}
-	for _, node := range sortedNames(s.losses) {
-		lines = append(lines, fmt.Sprintf("losses of %s: %+v", node, s.losses[node]))
+	for _, node := range sortedNames(s.failures) {
+		lines = append(lines, fmt.Sprintf("losses of %s: %+v", node, s.failures[node]))
 	}
 	for _, node := range sortedNames(s.routes) {
 		for _, filter := range sortedNames(s.routes[node]) {
@@ -308,8 +308,8 @@ func (s *State) describe() (lines []string) {
 			lines = append(lines, fmt.Sprintf("route to %s for %s: %v", node, filter, m))
 		}
 	}
-	for _, id := range sortedNames(s.owners) {
-		o := *s.owners[id]
+	for _, id := range sortedNames(s.placements) {
+		o := *s.placements[id]
 		line := fmt.Sprintf("%s is connected to %q, its session is at %q, epoch %d, settled %d, "+
 			"inherited in %d", id, o.Node, o.Owner, o.Epoch, o.MovedEpoch, o.FailoverIndex)
 		if o.Will != nil {
@@ -324,8 +324,8 @@ func (s *State) describe() (lines []string) {
 		}
 		lines = append(lines, line)
 	}
-	for _, id := range sortedNames(s.kept) {
-		k := s.kept[id]
+	for _, id := range sortedNames(s.sessions) {
+		k := s.sessions[id]
 		line := fmt.Sprintf("kept of %s: away %d, subscriptions %v, messages", id, k.DisconnectedAt,
 			sortedNames(k.Subscriptions))
 		for _, e := range k.Entries {

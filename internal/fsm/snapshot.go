@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"bufio"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -14,8 +17,8 @@ const snapshotVersion = 9
 // The kinds of records in a snapshot.
 const (
 	snapRoute byte = iota + 1
-	snapOwner
-	snapLoss
+	snapPlacement
+	snapFailure
 	snapMember
 	snapSession
 	snapEntry // of the last snapSession
@@ -23,8 +26,8 @@ const (
 	snapDelivered
 	snapOther // a record of the Node
 	snapEnded // the end of an exchange
-	snapAward
-	snapAwardCount
+	snapLock
+	snapLockCount
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
@@ -33,9 +36,10 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := State{
-		epoch: s.epoch, step: s.step, store: s.store, members: maps.Clone(s.members),
-		losses: maps.Clone(s.losses), owners: maps.Clone(s.owners), kept: maps.Clone(s.kept),
-		awards: awards{maps.Clone(s.awards.byMessage), s.awards.count},
+		epoch: s.epoch, membershipIndex: s.membershipIndex, store: s.store,
+		members: maps.Clone(s.members), failures: maps.Clone(s.failures),
+		placements: maps.Clone(s.placements), sessions: maps.Clone(s.sessions),
+		locks: lockTable{maps.Clone(s.locks.byMessage), s.locks.count},
 	}
 	var routes []*Route
 	for _, m := range s.routes {
@@ -49,7 +53,7 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 	return func(w io.Writer) error {
 		out := newStreamWriter(w)
 		head := codec.AppendUint(codec.AppendUint(nil, snapshotVersion), c.epoch)
-		out.put(codec.AppendUint(codec.AppendUint(head, c.step), applied))
+		out.put(codec.AppendUint(codec.AppendUint(head, c.membershipIndex), applied))
 		c.writeFacts(out, routes)
 		for _, b := range delivered {
 			out.put(b)
@@ -75,12 +79,12 @@ func (s *State) writeFacts(out *streamWriter, routes []*Route) {
 		b := codec.AppendString(codec.AppendString([]byte{snapRoute}, r.Node), filter)
 		out.put(r.Members.append(b))
 	}
-	for id, o := range s.owners {
-		out.put(appendOwner([]byte{snapOwner}, id, o))
+	for id, p := range s.placements {
+		out.put(appendPlacement([]byte{snapPlacement}, id, p))
 	}
-	for name, losses := range s.losses {
+	for name, losses := range s.failures {
 		for i := range losses {
-			out.put(appendLoss([]byte{snapLoss}, name, &losses[i]))
+			out.put(appendFailure([]byte{snapFailure}, name, &losses[i]))
 		}
 	}
 	for name, m := range s.members {
@@ -88,51 +92,53 @@ func (s *State) writeFacts(out *streamWriter, routes []*Route) {
 		out.put(codec.AppendUint(codec.AppendString(b, m.Reference), m.FailedOver))
 	}
 	out.put(s.store.append([]byte{snapStore}))
-	s.awards.write(out)
+	s.locks.write(out)
 }
 
 func (s *State) writeSessions(out *streamWriter) {
 	var e Encoder // writes each message once, even if several sessions have it
-	for id, k := range s.kept {
-		out.put(k.appendHead(codec.AppendString([]byte{snapSession}, id)))
-		for i := range k.Entries {
-			if k.Entries[i].State == session.Done {
+	for id, sess := range s.sessions {
+		out.put(sess.appendHead(codec.AppendString([]byte{snapSession}, id)))
+		for i := range sess.Entries {
+			if sess.Entries[i].State == session.Done {
 				continue
 			}
 			e.buf = append(e.buf[:0], snapEntry)
-			e.entry(&k.Entries[i])
+			e.entry(&sess.Entries[i])
 			out.put(e.buf)
 		}
 	}
 }
 
 // appendHead appends a session without its entries.
-func (k *Session) appendHead(b []byte) []byte {
+func (sess *Session) appendHead(b []byte) []byte {
 	for _, n := range []uint64{
-		uint64(k.Expiry), uint64(k.DisconnectedAt), k.Top, k.MaybeSentUpTo, k.claimed, k.Recorded,
+		uint64(sess.Expiry), uint64(sess.DisconnectedAt), sess.Top, sess.MaybeSentUpTo,
+		sess.claimed, sess.Recorded,
 	} {
 		b = codec.AppendUint(b, n)
 	}
-	b = codec.AppendUint(k.Creator.Append(b), uint64(len(k.Subscriptions)))
-	for filter, encoded := range k.Subscriptions {
+	b = codec.AppendUint(sess.Creator.Append(b), uint64(len(sess.Subscriptions)))
+	for filter, encoded := range sess.Subscriptions {
 		b = codec.AppendBytes(codec.AppendString(b, filter), encoded)
 	}
-	b = codec.AppendUint(b, uint64(len(k.Received)))
-	for packetID := range k.Received {
+	b = codec.AppendUint(b, uint64(len(sess.Received)))
+	for packetID := range sess.Received {
 		b = codec.AppendUint(b, uint64(packetID))
 	}
 	return b
 }
 
-func (k *Session) readHead(r *codec.Reader) {
-	k.Expiry, k.DisconnectedAt = r.Uint32(), int64(r.Uint())
-	k.Top, k.MaybeSentUpTo, k.claimed, k.Recorded = r.Uint(), r.Uint(), r.Uint(), r.Uint()
-	k.Creator = ReadCreator(r)
+func (sess *Session) readHead(r *codec.Reader) {
+	sess.Expiry, sess.DisconnectedAt = r.Uint32(), int64(r.Uint())
+	sess.Top, sess.MaybeSentUpTo = r.Uint(), r.Uint()
+	sess.claimed, sess.Recorded = r.Uint(), r.Uint()
+	sess.Creator = ReadCreator(r)
 	for range r.Count() {
-		k.SetSubscription(r.String(), r.Bytes())
+		sess.SetSubscription(r.String(), r.Bytes())
 	}
 	for range r.Count() {
-		k.SetReceived(uint16(r.Uint()), true)
+		sess.SetReceived(uint16(r.Uint()), true)
 	}
 }
 
@@ -150,7 +156,7 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 		return fmt.Errorf("shoal: snapshot of version %d, this program reads %d", v,
 			snapshotVersion)
 	}
-	epoch, step, applied := r.Uint(), r.Uint(), r.Uint()
+	epoch, index, applied := r.Uint(), r.Uint(), r.Uint()
 	var rest restoring
 	for {
 		b, err := in.next()
@@ -171,7 +177,7 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.epoch, s.step = epoch, step
+	s.epoch, s.membershipIndex = epoch, index
 	s.applied.Store(applied)
 	return nil
 }
@@ -200,23 +206,23 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch kind {
-	case snapOwner:
-		id, o := readOwner(r)
-		s.owners[id] = o
-	case snapLoss:
-		name, l := readLoss(r)
-		s.losses[name] = append(s.losses[name], l)
+	case snapPlacement:
+		id, p := readPlacement(r)
+		s.placements[id] = p
+	case snapFailure:
+		name, l := readFailure(r)
+		s.failures[name] = append(s.failures[name], l)
 	case snapMember:
 		name := r.String()
 		s.members[name] = Member{Since: r.Uint(), Reference: r.String(), FailedOver: r.Uint()}
 	case snapStore:
 		s.store = readStore(r)
-	case snapAward:
-		s.awards.restore(r)
-	case snapAwardCount:
-		s.awards.count = r.Uint()
+	case snapLock:
+		s.locks.restore(r)
+	case snapLockCount:
+		s.locks.count = r.Uint()
 	case snapSession:
-		rest.session = s.keep(r.String())
+		rest.session = s.ensureSession(r.String())
 		rest.session.readHead(r)
 	case snapEntry:
 		rest.decoder.r = r
@@ -227,4 +233,62 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		return fmt.Errorf("shoal: snapshot has a record of the unknown kind %d", kind)
 	}
 	return r.Err()
+}
+
+// A snapshot is a stream of records, each after its length. It ends with an empty record, so that
+// an incomplete snapshot is detected.
+
+const maxStreamRecord = 1 << 30
+
+type streamWriter struct {
+	w   *bufio.Writer
+	err error
+}
+
+func newStreamWriter(w io.Writer) *streamWriter {
+	return &streamWriter{w: bufio.NewWriterSize(w, 64<<10)}
+}
+
+func (s *streamWriter) put(record []byte) {
+	if s.err != nil {
+		return
+	}
+	var n [binary.MaxVarintLen64]byte
+	if _, s.err = s.w.Write(n[:binary.PutUvarint(n[:], uint64(len(record)))]); s.err == nil {
+		_, s.err = s.w.Write(record)
+	}
+}
+
+func (s *streamWriter) end() error {
+	s.put(nil)
+	if s.err != nil {
+		return s.err
+	}
+	return s.w.Flush()
+}
+
+type streamReader struct{ r *bufio.Reader }
+
+func newStreamReader(r io.Reader) *streamReader {
+	return &streamReader{r: bufio.NewReaderSize(r, 64<<10)}
+}
+
+// next returns the next record, or io.EOF after the last. The caller may keep it.
+func (s *streamReader) next() ([]byte, error) {
+	n, err := binary.ReadUvarint(s.r)
+	if err != nil {
+		return nil, fmt.Errorf("shoal: snapshot ends early: %w",
+			errors.Join(err, io.ErrUnexpectedEOF))
+	}
+	if n == 0 {
+		return nil, io.EOF
+	}
+	if n > maxStreamRecord {
+		return nil, fmt.Errorf("shoal: snapshot is damaged: a record of %d bytes", n)
+	}
+	b := make([]byte, n)
+	if _, err := io.ReadFull(s.r, b); err != nil {
+		return nil, fmt.Errorf("shoal: snapshot ends early: %w", err)
+	}
+	return b, nil
 }

@@ -14,62 +14,62 @@ import (
 // Node is the node that applies the commands. A State calls its methods on the goroutine that
 // applies, without a lock of its own unless a method says otherwise.
 type Node interface {
-	// RouteChanged tells that a node's Route for a filter has changed. old is nil for a new one,
-	// now for one that is gone.
+	// RouteChanged reports that a node's Route for a filter has changed. old is nil for a new
+	// route, and now is nil for one that was removed.
 	RouteChanged(old, now *Route)
-	// ClientClaimed tells that a client has connected to a node.
+	// ClientClaimed reports that a client has connected to a node.
 	ClientClaimed(node, clientID string, cleanStart bool)
 	// WillClaimed tells the node that has the will of an earlier connection that the client has
-	// connected again. The will is void if its delay was not over [MQTT-3.1.3-9]. It is due if it
-	// had no delay, or if the client has begun a new session [MQTT-3.1.2-8].
+	// connected again. The will is cancelled if its delay was not over [MQTT-3.1.3-9]. It is due if
+	// it had no delay, or if the client has begun a new session [MQTT-3.1.2-8].
 	WillClaimed(node, clientID string, epoch uint64, due bool)
-	// WillsChanged tells that Wills has changed for a client. It is called only if the nodes share
-	// a store. index is the command's place in the replicated log.
+	// WillsChanged reports that Wills has changed for a client. It is called only if the nodes
+	// share a store. index is the command's index in the replicated log.
 	WillsChanged(index uint64, clientID string)
-	// SessionMoved tells that a session has moved from one node to another.
+	// SessionMoved reports that a session has moved from one node to another.
 	SessionMoved(clientID, from, to string)
-	// SessionTook tells that a session has an entry of QoS 2. Unlike the other methods it is
+	// SessionTook reports that a session has an entry of QoS 2. Unlike the other methods it is
 	// called with the State locked: it must not ask the State for anything.
 	SessionTook(clientID string, e *session.Entry)
-	// SessionLacks tells that a session has moved without its entries behind a number: its last
-	// home got them after it had handed the session over. It is called like SessionTook, and
-	// before that if the new home has the same messages.
+	// SessionLacks reports that a session has moved without its entries after a number: its
+	// previous owner got them after it had transferred the session. It is called like SessionTook,
+	// and before that if the new owner has the same messages.
 	SessionLacks(clientID string, behind uint64)
-	// LocksChanged tells that Holder has changed for messages. index is the command's place in
-	// the replicated log.
+	// LocksChanged reports that LockHolder has changed for messages. index is the command's index
+	// in the replicated log.
 	LocksChanged(index uint64, messages []Digest)
-	// LocksAged tells that a new round of awards has begun. The present awards are forgotten
+	// LocksAged reports that a new round of locks has begun. The present locks are forgotten
 	// within the next rounds.
 	LocksAged()
-	// StoreChanged tells that Store has changed.
+	// StoreChanged reports that Store has changed.
 	StoreChanged()
 	// Retain and Ban apply the commands for which the Node has the state.
 	Retain(index uint64, r *codec.Reader) any
 	Ban(index uint64, r *codec.Reader) any
 }
 
-// State is what all nodes agree on.
+// State is the replicated state.
 type State struct {
 	node Node
-	// Delivered knows who has had which message that may come again. Part of what it knows is this
-	// node's alone.
+	// Delivered records who has received which message that may be sent again. Part of it is local
+	// to this node.
 	Delivered dedup.Registry
 
-	applied atomic.Uint64 // commands; all nodes count alike
+	applied atomic.Uint64 // the number of commands, which is the same on all nodes
 
-	mu       sync.RWMutex
-	members  map[string]Member
-	losses   map[string][]Failure         // by node, the oldest first; at most MaxFailures each
-	routes   map[string]map[string]*Route // by node, by filter
-	groups   map[string]map[string]*Route // by group, by node
-	owners   map[string]*Placement        // by ClientID; an Owner is replaced, never changed
-	rewilled []string                     // clients whose Wills the present command has changed
-	kept     map[string]*Session          // by ClientID
-	awards   awards
-	store    Store
-	epoch    uint64 // the last that was given to a claim
-	step     uint64 // the last step in which nodes came or were lost
-	version  uint64 // of sessions; grows with every snapshot, see Session
+	mu              sync.RWMutex
+	members         map[string]Member
+	failures        map[string][]Failure         // by node, oldest first; at most MaxFailures each
+	routes          map[string]map[string]*Route // by node, by filter
+	groups          map[string]map[string]*Route // by group, by node
+	placements      map[string]*Placement        // by ClientID; replaced, never changed
+	changedWills    []string                     // clients whose Wills this command has changed
+	sessions        map[string]*Session          // by ClientID
+	locks           lockTable
+	store           Store
+	epoch           uint64 // the last that was given to a claim
+	membershipIndex uint64 // the last membership index
+	version         uint64 // of sessions; grows with every snapshot, see Session
 }
 
 // New returns an empty State that tells node of its changes.
@@ -83,19 +83,19 @@ func (s *State) reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.members = make(map[string]Member)
-	s.losses = make(map[string][]Failure)
+	s.failures = make(map[string][]Failure)
 	s.routes = make(map[string]map[string]*Route)
 	s.groups = make(map[string]map[string]*Route)
-	s.owners = make(map[string]*Placement)
-	s.kept = make(map[string]*Session)
-	s.awards = awards{byMessage: make(map[Digest]granted)}
+	s.placements = make(map[string]*Placement)
+	s.sessions = make(map[string]*Session)
+	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
 	s.Delivered.Reset()
 }
 
-// kind is the kind of a command, the first byte behind the version.
+// kind is the kind of a command, the first byte after the version.
 type kind byte
 
 const (
@@ -109,19 +109,19 @@ const (
 	kindChanges
 	kindBan
 	kindStore
-	kindNotes
+	kindDedupRecords
 	kindWills
 	kindBeginWill
 	kindAccept
 	kindChangesAfterMove
-	kindBid
-	kindForfeit
-	kindAward
+	kindAcquireLocks
+	kindReleaseLocks
+	kindRestoreLock
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
 
-// RetainCommand and BanCommand begin the commands that Node.Retain and Node.Ban apply.
+// RetainCommand begins a command that Node.Retain applies.
 func RetainCommand() []byte { return command(kindRetain) }
 
 // BanCommand begins a command that Node.Ban applies.
@@ -129,14 +129,14 @@ func BanCommand() []byte { return command(kindBan) }
 
 // Apply applies a command that node has proposed and returns its result, which is an error if the
 // command cannot be read. Such a command, from a newer version for example, changes nothing, or the
-// same on all nodes. index is the command's place in the replicated log. Apply does not keep cmd.
+// same on all nodes. index is the command's index in the replicated log. Apply does not keep cmd.
 func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	defer s.applied.Add(1)
 	r, err := record.Open(cmd)
 	if err != nil {
 		return err
 	}
-	defer s.tellWills(index)
+	defer s.notifyWills(index)
 	switch k := kind(r.Byte()); k {
 	case kindRoutes:
 		return s.applyRoutes(node, r)
@@ -160,20 +160,20 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 		return s.node.Ban(index, r)
 	case kindStore:
 		return s.applyStore(index, node, r)
-	case kindNotes:
-		return s.applyNotes(node, r)
+	case kindDedupRecords:
+		return s.applyDedupRecords(node, r)
 	case kindWills:
 		return s.applyWills(node, r)
 	case kindBeginWill:
 		return s.applyBeginWill(node, r)
 	case kindAccept:
 		return s.applyAccept(node, r)
-	case kindBid:
-		return s.applyBid(index, node, r)
-	case kindForfeit:
-		return s.applyForfeit(index, r)
-	case kindAward:
-		return s.applyAwards(index, r)
+	case kindAcquireLocks:
+		return s.applyAcquireLocks(index, node, r)
+	case kindReleaseLocks:
+		return s.applyReleaseLocks(index, r)
+	case kindRestoreLock:
+		return s.grantLocks(index, r)
 	default:
 		return fmt.Errorf("shoal: unknown command %d", k)
 	}
@@ -182,7 +182,7 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 // Applied returns how many commands have been applied.
 func (s *State) Applied() uint64 { return s.applied.Load() }
 
-// now returns the moment at which the command that is being applied has been applied.
+// now returns the first logical time after the command that is being applied.
 func (s *State) now() uint64 { return dedup.TimeAfter(s.applied.Load() + 1) }
 
 // Epoch returns the last epoch that was given to a claim.
@@ -192,10 +192,11 @@ func (s *State) Epoch() uint64 {
 	return s.epoch
 }
 
-// MembershipIndex returns the last step in which nodes came or were lost. Whoever has seen by IsMember that a
-// node was lost gets that step, or a later one, though it may still be under way.
+// MembershipIndex returns the index of the last membership change. A caller that has seen by
+// IsMember that a node was evicted gets that index or a later one, though the change may not be
+// fully applied yet.
 func (s *State) MembershipIndex() uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.step
+	return s.membershipIndex
 }

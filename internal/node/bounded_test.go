@@ -137,7 +137,7 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 		sm := (*stateMachine)(n.clusterNode)
 		*n.b.Internals().Life = n.Context()
 		index := uint64(10)
-		for i := range 4 * fsm.LostNodesKept {
+		for i := range 4 * fsm.MaxFailedNodes {
 			node := membership.Node{Name: fmt.Sprint("pod-", i)}
 			sm.NodeUp(index, node)
 			_, err := sm.Apply(index+1, node.Name,
@@ -151,11 +151,11 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 			index += 3
 			synctest.Wait()
 		}
-		require.Len(t, n.State().Facts().Failures, fsm.LostNodesKept)
-		require.Contains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 4*fsm.LostNodesKept-1))
-		require.NotContains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 3*fsm.LostNodesKept-1))
-		require.LessOrEqual(t, len(n.Forwarder.Internals().Peers), fsm.LostNodesKept+2)
-		heirs, _ := n.State().SuccessorsOf(fmt.Sprint("pod-", 3*fsm.LostNodesKept), 0)
+		require.Len(t, n.State().Facts().Failures, fsm.MaxFailedNodes)
+		require.Contains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 4*fsm.MaxFailedNodes-1))
+		require.NotContains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 3*fsm.MaxFailedNodes-1))
+		require.LessOrEqual(t, len(n.Forwarder.Internals().Peers), fsm.MaxFailedNodes+2)
+		heirs, _ := n.State().SuccessorsOf(fmt.Sprint("pod-", 3*fsm.MaxFailedNodes), 0)
 		require.NotEmpty(t, heirs)
 
 		write, err := sm.Snapshot()
@@ -179,7 +179,7 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 		sm.NodeDown(5, membership.Node{Name: "back"}, "survivor")
 		sm.NodeUp(6, membership.Node{Name: "back"})
 		queue := n.Forwarder.Peer("back")
-		for i := range uint64(2 * fsm.LostNodesKept) {
+		for i := range uint64(2 * fsm.MaxFailedNodes) {
 			node := membership.Node{Name: fmt.Sprint("pod-", i)}
 			sm.NodeUp(10+2*i, node)
 			sm.NodeDown(11+2*i, node, "survivor")
@@ -187,7 +187,7 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 		}
 		require.Contains(t, n.State().Facts().Failures, "back")
 		require.Same(t, queue, n.Forwarder.Peer("back"))
-		require.Len(t, n.State().Facts().Failures, fsm.LostNodesKept+1)
+		require.Len(t, n.State().Facts().Failures, fsm.MaxFailedNodes+1)
 	})
 }
 

@@ -1,19 +1,21 @@
 package fsm
 
-import "github.com/shoalmq/shoal/internal/codec"
+import (
+	"github.com/shoalmq/shoal/internal/codec"
+)
 
 // SharedStore is the value of Store.Sessions if the nodes share a store that has the sessions.
 const SharedStore = "shared store"
 
-// Store is what all nodes agree on about a store that they share.
+// Store is the replicated state that concerns a shared store.
 type Store struct {
-	// Sessions is where all nodes keep sessions that outlive their connections. The first member of
+	// Sessions is where all nodes store persistent sessions. The first member of
 	// the cluster decides it. It is "" as long as there is no member.
 	Sessions     string
 	Restorer     string // the node that copies the contents of the store to the State; "" for none
 	Restored     bool   // a Restorer has finished
 	MirrorWriter string // the node that writes retained messages and bans to the store
-	Since        uint64 // the log index at which the Keeper got this role
+	Since        uint64 // the log index at which the mirror writer got this role
 }
 
 // StoreChange is the change that a StoreCommand makes.
@@ -24,8 +26,8 @@ const (
 	StoreAsk   StoreChange = iota // none; the command only returns the Store
 	StoreBegin                    // the proposing node becomes the Restorer, if there is none
 	StoreDone                     // the proposing node, the Restorer, has restored everything
-	// StoreTakeMirror makes the proposing node the Keeper, because the present one cannot write to the
-	// store.
+	// StoreTakeMirror makes the proposing node the mirror writer, because the present one cannot
+	// write to the store.
 	StoreTakeMirror
 )
 
@@ -45,7 +47,7 @@ func GenerationOf(epoch uint64) uint64 { return epoch >> generationShift }
 func FirstEpochOf(generation uint64) uint64 { return generation << generationShift }
 
 // StoreCommand returns a command whose result is the Store after it. number is the generation of
-// the new cluster for StoreBegin, and Store.Since of the present Keeper for StoreTakeMirror.
+// the new cluster for StoreBegin, and Store.Since of the current mirror writer for StoreTakeMirror.
 func StoreCommand(change StoreChange, number uint64) []byte {
 	return codec.AppendUint(append(command(kindStore), byte(change)), number)
 }
@@ -71,14 +73,14 @@ func (s *State) applyStore(index uint64, node string, r *codec.Reader) any {
 	return now
 }
 
-// Store returns what is agreed about a shared store.
+// Store returns the replicated state that concerns a shared store.
 func (s *State) Store() Store {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.store
 }
 
-// AgreeOnSessions records where a member keeps sessions. The first member decides for all.
+// AgreeOnSessions records where a member stores sessions. The first member decides for all.
 func (s *State) AgreeOnSessions(where string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,18 +92,18 @@ func (s *State) AgreeOnSessions(where string) {
 // sharesStore reports whether the sessions are in a shared store. The caller holds s.mu.
 func (s *State) sharesStore() bool { return s.store.Sessions == SharedStore }
 
-func (c *Store) enter(node string, step uint64) {
+func (c *Store) enter(node string, index uint64) {
 	if c.MirrorWriter == "" || c.MirrorWriter == node {
-		c.MirrorWriter, c.Since = node, step
+		c.MirrorWriter, c.Since = node, index
 	}
 }
 
-// leave makes another member the Keeper if the Keeper has left.
-func (c *Store) leave(step uint64, node string, members map[string]Member) {
+// leave makes another member the mirror writer if the mirror writer has left.
+func (c *Store) leave(index uint64, node string, members map[string]Member) {
 	if c.MirrorWriter != node {
 		return
 	}
-	c.MirrorWriter, c.Since = "", step
+	c.MirrorWriter, c.Since = "", index
 	if names := sortedNames(members); len(names) > 0 {
 		c.MirrorWriter = names[0]
 	}

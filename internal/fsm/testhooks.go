@@ -10,15 +10,15 @@ type Facts struct {
 	Members    map[string]Member
 	Routes     map[string]map[string]*Route
 	Store      *Store
-	// Epoch and Step are the last ones that the State has assigned.
+	// Epoch and MembershipIndex are the last ones that the State has assigned.
 	Epoch, MembershipIndex *uint64
 }
 
 // Facts returns the Facts of a State. They are invalid after Restore.
 func (s *State) Facts() Facts {
 	return Facts{
-		Placements: s.owners, Sessions: s.kept, Failures: s.losses, Members: s.members, Routes: s.routes,
-		Store: &s.store, Epoch: &s.epoch, MembershipIndex: &s.step,
+		Placements: s.placements, Sessions: s.sessions, Failures: s.failures, Members: s.members,
+		Routes: s.routes, Store: &s.store, Epoch: &s.epoch, MembershipIndex: &s.membershipIndex,
 	}
 }
 
@@ -34,5 +34,5 @@ func (s *State) ChangeForTest(change func(f Facts)) {
 func (s *State) StoreForTest(clientID string) *Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.keep(clientID)
+	return s.ensureSession(clientID)
 }
