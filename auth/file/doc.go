@@ -32,8 +32,8 @@
 // Unknown and duplicate keys, invalid rules, and passwords that are not hashes are errors,
 // which contain the line, the column and the field. All errors in a file are reported together.
 // Aliases and tags of YAML are not supported, and a file has one document. Switches may also be
-// yes, no, on and off. All files may be in UTF-8 or UTF-16, with any line ends. Errors never contain
-// a password or a hash.
+// yes, no, on and off. All files may be in UTF-8 or UTF-16, with any line ends. Errors never
+// contain a password or a hash.
 //
 // # Changes
 //

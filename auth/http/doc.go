@@ -39,9 +39,10 @@
 //
 // Other status codes from 400 to 499 reject the request: the client is refused with Server
 // unavailable (0x88), whatever Source.WhenDown says. The service counts as down if it cannot be
-// reached, does not answer in time, or answers 503. After any other failure, such as 500 or a closed
-// connection, the request is sent again with "shoal-probe" as name, password and topic. The service
-// counts as down only if that fails too, so that no input of a client can make it seem to be down.
+// reached, does not answer in time, or answers 503. After any other failure, such as 500 or a
+// closed connection, the request is sent again with "shoal-probe" as name, password and topic. The
+// service counts as down only if that fails too, so that no input of a client can make it seem to
+// be down.
 //
 // By default, the service is asked for all rules of a client at once, and returns a list as in
 // package auth/acl (acl.ParseJSON). With PerTopic, it is asked about each topic. The responses

@@ -71,8 +71,8 @@ func (s *keySet) close() {
 }
 
 // get returns the keys. It fetches them again if they are older than age, or if none of them is
-// wanted. While the known keys may be used, it waits only briefly for new ones, and never fails in a
-// way that counts as an outage, since any client can send an unknown key ID.
+// wanted. While the known keys may be used, it waits only briefly for new ones, and never fails in
+// a way that counts as an outage, since any client can send an unknown key ID.
 func (s *keySet) get(ctx context.Context, age time.Duration,
 	wanted func([]verifier) bool,
 ) ([]verifier, error) {

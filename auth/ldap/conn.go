@@ -26,8 +26,9 @@ const (
 	dialTimeout = 5 * time.Second
 )
 
-// confirmed is with for the input of a client. If fn fails although the directory answers a harmless
-// search, the input may be the cause: servers close the connection after a request that is too large.
+// confirmed is with for the input of a client. If fn fails although the directory answers a
+// harmless search, the input may be the cause: servers close the connection after a request that is
+// too large.
 func (d *directory) confirmed(ctx context.Context, fn func(*conn) error) error {
 	err := d.with(ctx, fn)
 	if err != nil && !aboutUser(err) && ctx.Err() == nil && d.Check(ctx) == nil {

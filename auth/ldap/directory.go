@@ -185,7 +185,8 @@ func (d *directory) name(e *ldap.Entry, asked string) string {
 // fold removes the differences that directories ignore in names (RFC 4518, section 2).
 func fold(name string) string {
 	visible := strings.Map(func(r rune) rune {
-		if !unicode.IsSpace(r) && unicode.In(r, unicode.Cc, unicode.Cf, unicode.Variation_Selector) {
+		if !unicode.IsSpace(r) &&
+			unicode.In(r, unicode.Cc, unicode.Cf, unicode.Variation_Selector) {
 			return -1
 		}
 		return r

@@ -26,7 +26,7 @@
 //
 // The format of the URL is that of rueidis: redis://user:password@host:6379/0, rediss:// for
 // TLS, and redis://host1:26379/0?addr=host2:26379&master_set=main for Sentinel, with
-// sentinel_username, sentinel_password and sentinel_tls=true if the sentinels need them. If there are
-// several addresses, or the server is in cluster mode, Redis Cluster is used. The package
+// sentinel_username, sentinel_password and sentinel_tls=true if the sentinels need them. If there
+// are several addresses, or the server is in cluster mode, Redis Cluster is used. The package
 // connects when the first client connects, and reconnects by itself.
 package redis

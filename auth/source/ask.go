@@ -128,11 +128,13 @@ func query[V any](ctx context.Context, a *Authenticator,
 	return v, err
 }
 
-// rejected counts a rejected query. It logs one per minute at most, since any client can cause them.
+// rejected counts a rejected query. It logs one per minute at most, since any client can cause
+// them.
 func (a *Authenticator) rejected(err error) {
 	total := a.n.rejected.Add(1)
 	now, last := time.Now(), a.lastRejection.Load()
-	if (last == nil || now.Sub(*last) >= time.Minute) && a.lastRejection.CompareAndSwap(last, &now) {
+	if (last == nil || now.Sub(*last) >= time.Minute) &&
+		a.lastRejection.CompareAndSwap(last, &now) {
 		a.cfg.Logger.Warn("a source of users has rejected a query, and the client is refused",
 			"source", a.cfg.Name, "total", total, "error", fmt.Sprintf("%.500s", err))
 	}

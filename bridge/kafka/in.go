@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal"
@@ -45,10 +46,14 @@ func (b *Bridge) runIn(ctx context.Context, h *shoal.BridgeHost, in *In) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		fetches.EachError(func(topic string, partition int32, err error) {
+		for _, e := range fetches.Errors() {
+			if errors.Is(e.Err, kerr.UnknownTopicID) {
+				// Only a new client can read a topic that was deleted and created again.
+				return fmt.Errorf("kafka: read topic %q: %w", e.Topic, e.Err)
+			}
 			h.Logger().Warn("kafka: records cannot be read; the bridge keeps trying",
-				"kafka_topic", topic, "partition", partition, "error", err)
-		})
+				"kafka_topic", e.Topic, "partition", e.Partition, "error", e.Err)
+		}
 		records := fetches.Records()
 		if err := r.publish(ctx, records); err != nil {
 			return err

@@ -24,7 +24,7 @@ func limits(t *testing.T, brokers []string) {
 	var wg sync.WaitGroup
 	for name, test := range map[string]func(*testing.T, []string){
 		"only what fails alone is refused": refusedAlone, "denied topic": deniedTopic,
-		"start of a group": startOfGroup,
+		"start of a group": startOfGroup, "recreated topic": recreatedTopic,
 	} {
 		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, brokers) }) })
 	}
@@ -122,6 +122,35 @@ func deniedTopic(t *testing.T, brokers []string) {
 	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "fixed", QoS: 1}))
 	bridgetest.Eventually(t, "the bridge fails", func() bool { return b.Bridges()[0].Err != nil })
 	require.EqualValues(t, 10, b.Metrics().Dropped[shoal.DropRefused])
+}
+
+// A topic that is deleted and created again has another ID.
+func recreatedTopic(t *testing.T, brokers []string) {
+	const topic = "recreated"
+	admin := open(t, brokers)
+	createTopic(t, admin, topic)
+	b := bridgetest.Start(t, kafka.New(kafka.Config{
+		Brokers: brokers, Out: []kafka.Out{{Filters: []string{"a"}, Topic: topic}},
+		In: []kafka.In{{Topics: []string{topic}, Group: topic, Topic: "in", FromStart: true}},
+	}))
+	send := func() {
+		require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "a", QoS: 1}))
+		bridgetest.Eventually(t, "it is sent", func() bool { return b.Bridges()[0].Queued == 0 })
+	}
+	send()
+	req := kmsg.NewPtrDeleteTopicsRequest()
+	req.TopicNames = []string{topic}
+	req.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: kmsg.StringPtr(topic)}}
+	resp, err := req.RequestWith(t.Context(), admin.cl)
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+	createTopic(t, admin, topic)
+	bridgetest.Eventually(t, "the new topic takes records", func() bool {
+		return admin.cl.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr() == nil
+	})
+	send()
+	require.Zero(t, b.Metrics().Dropped[shoal.DropRefused])
+	bridgetest.Eventually(t, "its record is read", func() bool { return b.Bridges()[0].Published > 0 })
 }
 
 // A new group omits old records. It gets all that are written after its first start, also while the

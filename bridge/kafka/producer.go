@@ -15,9 +15,9 @@ import (
 
 // producer writes records to Kafka in their order, and refuses only those that fail alone.
 //
-// Kafka refuses whole batches, and the library then fails all records that it has for the partition.
-// To send them again without being overtaken, each topic has one batch in flight at a time. A batch
-// that is refused is sent again in smaller ones.
+// Kafka refuses whole batches, and the library then fails all records that it has for the
+// partition. To send them again without being overtaken, each topic has one batch in flight at a
+// time. A batch that is refused is sent again in smaller ones.
 type producer struct {
 	cfg  *Config
 	log  *slog.Logger
@@ -85,9 +85,11 @@ func newProducer(cfg *Config, log *slog.Logger, fail func(error)) (p *producer, 
 
 // OnBrokerRead implements kgo.HookBrokerRead. It delays a response until the library has the whole
 // batch. Otherwise the start of a batch could fail, and its end could then be written.
-func (p *producer) OnBrokerRead(kgo.BrokerMetadata, int16, int, time.Duration, time.Duration, error) {
+func (p *producer) OnBrokerRead(kgo.BrokerMetadata, int16, int, time.Duration, time.Duration,
+	error,
+) {
 	p.handing.RLock()
-	defer p.handing.RUnlock()
+	p.handing.RUnlock() //nolint:gocritic,staticcheck // it only waits
 }
 
 // close waits up to timeout for the remaining records, and closes the client.
@@ -220,12 +222,12 @@ func (p *producer) send(q *queue, batch []*record) error {
 	case err == nil:
 		q.maxRecords = min(8*q.maxRecords, 1<<16)
 		return nil
-	case isAny(err, kerr.InvalidTopicException, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID):
+	case isAny(err, kerr.InvalidTopicException, kerr.UnknownTopicOrPartition):
 		refused, q.maxRecords = waiting, 1
 	case errors.Is(err, kerr.TopicAuthorizationFailed) && failed[0].templated:
 		q.deniedUntil = time.Now().Add(deniedFor)
 	case !tooLarge && !errors.Is(err, kerr.InvalidRecord):
-		return err
+		return err // also UnknownTopicID: only a new client can use a topic that was created again
 	case len(batch) > 1 && tooLarge:
 		q.maxBytes = bytes / 2
 		return nil

@@ -33,7 +33,8 @@ func marked(ctx context.Context) context.Context {
 type offsets map[string]map[int32]int64
 
 // endOffsets returns the ends of the partitions of topics. A topic that does not exist has no
-// partitions. A topic whose ends cannot be read now is omitted, so that it does not delay the others.
+// partitions. A topic whose ends cannot be read now is omitted, so that it does not delay the
+// others.
 func endOffsets(ctx context.Context, cl *kgo.Client, topics []string) (offsets, error) {
 	ask := kmsg.NewPtrMetadataRequest()
 	for _, name := range topics {

@@ -53,7 +53,9 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
-	c.remote = client.New(client.Config{Version: b.cfg.Version, Receive: c.receive, Limited: c.limited})
+	c.remote = client.New(client.Config{
+		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
+	})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.connect(ctx) })

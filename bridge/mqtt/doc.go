@@ -29,11 +29,12 @@
 //
 // # Limits of the other broker
 //
-// The bridge follows the CONNACK, and logs each limit that affects it once. It lowers the QoS to the
-// Maximum QoS, clears RETAIN if retained messages are not available, omits subscriptions that the
-// other broker does not support, and drops messages above its Maximum Packet Size. It also follows
-// Receive Maximum, Topic Alias Maximum, Server Keep Alive and Session Present. A Server Reference is
-// only logged. MQTT 3.1.1 cannot announce limits, so set Rule.QoS to what the other broker supports.
+// The bridge follows the CONNACK, and logs each limit that affects it once. It lowers the QoS to
+// the Maximum QoS, clears RETAIN if retained messages are not available, omits subscriptions that
+// the other broker does not support, and drops messages above its Maximum Packet Size. It also
+// follows Receive Maximum, Topic Alias Maximum, Server Keep Alive and Session Present. A Server
+// Reference is only logged. MQTT 3.1.1 cannot announce limits, so set Rule.QoS to what the other
+// broker supports.
 //
 // # Loops
 //

@@ -71,7 +71,8 @@ func (c *Client) resume(present bool, conn session.Conn) {
 	})
 	if present {
 		for _, id := range old.Released() {
-			l.out.Append(packets.AppendAck(nil, packets.TypePubRel, c.cfg.Version, id, packets.Success))
+			l.out.Append(packets.AppendAck(nil, packets.TypePubRel, c.cfg.Version, id,
+				packets.Success))
 		}
 	}
 	if unchanged {

@@ -118,10 +118,11 @@ func (l *Loaded) readFile(env map[string]string) error {
 	} else {
 		dead["storage-path"] = "the data of a node is in cluster.raft-dir"
 	}
-	d := &decoder{main: true, dead: dead, origins: l.origins, env: func(name string) (string, bool) {
+	d := &decoder{main: true, dead: dead, origins: l.origins}
+	d.env = func(name string) (string, bool) {
 		v, ok := env[name]
 		return v, ok
-	}}
+	}
 	err = d.decodeFile(l.File, &l.Config)
 	l.Dead = append(l.Dead, d.notes...)
 	if err != nil {

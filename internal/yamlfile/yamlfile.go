@@ -118,7 +118,7 @@ func (f *file) syntaxError(err error) error {
 	for i, l := range f.lines {
 		indentation := l[:len(l)-len(strings.TrimLeft(l, " \t"))]
 		switch {
-		case anchor != nil && strings.Contains(l, "*"+anchor[1]): // the name may be a password
+		case len(anchor) == 2 && strings.Contains(l, "*"+anchor[1]): // the name may be a password
 			return fmt.Errorf("%s:%d: a value that begins with * must be in quotes", f.path, i+1)
 		case strings.Contains(indentation, "\t") && i+1 >= line &&
 			(i+1 <= line+1 || strings.Contains(text, "tab character")):

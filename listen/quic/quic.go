@@ -160,8 +160,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. Accepted connections remain open, so that the broker can send their
-// clients a DISCONNECT. The port is free when they are closed too.
+// Close implements net.Listener. Accepted connections remain open, so that the broker can send
+// their clients a DISCONNECT. The port is free when they are closed too.
 func (l *listener) Close() error {
 	l.once.Do(func() {
 		l.cancel(net.ErrClosed)

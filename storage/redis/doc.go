@@ -15,7 +15,8 @@
 //
 // The user, the password and rediss:// are for the data servers. For sentinels, add the parameters
 // sentinel_username, sentinel_password and sentinel_tls=true. With TLS, all certificates must be
-// valid for the host in the URL. Write /, ?, #, & and % in a password as %2F, %3F, %23, %26 and %25.
+// valid for the host in the URL. Write /, ?, #, & and % in a password as %2F, %3F, %23, %26 and
+// %25.
 //
 // Each broker or cluster needs its own prefix for its keys ([WithPrefix]) if several use the
 // same database.
@@ -25,13 +26,15 @@
 //
 // # Servers and commands
 //
-// The package needs Redis 6.2 or later, or Valkey. A user with "+@all -@dangerous" for the keys with
-// the prefix is enough. The commands are:
+// The package needs Redis 6.2 or later, or Valkey. A user with "+@all -@dangerous" for the keys
+// with the prefix is enough. The commands are:
 //
 //   - always: HELLO, PING, SELECT, EVAL, EVALSHA, MULTI, EXEC, GET, SET, EXISTS, UNLINK, HSET,
-//     HDEL, HMGET, ZADD, ZREM, ZRANGEBYLEX, SCAN and CLUSTER SLOTS; with Redis 6, add +cluster|slots
+//     HDEL, HMGET, ZADD, ZREM, ZRANGEBYLEX, SCAN and CLUSTER SLOTS; with Redis 6, add
+//     +cluster|slots
 //   - with a Redis Cluster: CLUSTER SHARDS and ASKING
-//   - with Sentinel: ROLE on the data servers (add +role), and SENTINEL and SUBSCRIBE on the sentinels
+//   - with Sentinel: ROLE on the data servers (add +role), and SENTINEL and SUBSCRIBE on the
+//     sentinels
 //   - optional: CONFIG GET or INFO to check the settings, and INFO to notice each restart of a
 //     server. Without INFO, a cluster notices only restarts that have lost data.
 //
