@@ -214,9 +214,9 @@ func WithoutWillOnTakeover() Option {
 	return func(c *config) { c.compat.NoWillOnTakeover = true }
 }
 
-// WithRetainedRights authorizes the publisher again before a retained message is sent to a new
-// subscriber. If the publisher is no longer allowed to publish to the topic, the message is not
-// sent. This is what the option check_retain_source of mosquitto does.
+// WithRetainedRights checks the authorization of the publisher again before a retained message is
+// sent to a new subscriber. If the publisher is no longer allowed to publish to the topic, the
+// message is not sent. This is what the option check_retain_source of mosquitto does.
 //
 // The [AccessRequest] has the ClientID of the publisher and a Principal with its Name, but
 // without Data. If the publisher's session has ended, its Name is unknown, and the message is

@@ -16,7 +16,8 @@ func (b *Broker) Bans() []admission.Ban { return b.banList.List(time.Now()) }
 
 // ChangeBan adds a ban, or removes it if lift is set, on all nodes. found reports whether the
 // clients were banned before.
-func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool) (found bool, err error) {
+func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
+) (found bool, err error) {
 	if err := b.Running(); err != nil {
 		return false, err
 	}
@@ -168,11 +169,12 @@ func (c *Conn) checkFlapping() error {
 // banLater adds a ban without waiting for the other nodes.
 func (b *Broker) banLater(ban admission.Ban, now time.Time) {
 	if b.cluster != nil {
-		b.cluster.Replicator().ProposeAsync(admission.BanCommand(ban, false, now), func(_ any, err error) {
-			if err != nil && !errors.Is(err, context.Canceled) {
-				b.log.Warn("a ban could not be stored", "client_id", ban.ClientID, "error", err)
-			}
-		})
+		b.cluster.Replicator().ProposeAsync(admission.BanCommand(ban, false, now),
+			func(_ any, err error) {
+				if err != nil && !errors.Is(err, context.Canceled) {
+					b.log.Warn("a ban could not be stored", "client_id", ban.ClientID, "error", err)
+				}
+			})
 		return
 	}
 	if _, err := b.applyBan(ban, false, now); err != nil {

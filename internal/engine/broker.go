@@ -141,7 +141,8 @@ func New(cfg Config) *Broker {
 	b := &Broker{
 		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
 		conns: make(map[*Conn]struct{}), stopped: make(chan struct{}),
-		begun: make(chan struct{}), shuttingDown: make(chan struct{}), recheck: make(chan struct{}, 1),
+		begun: make(chan struct{}), shuttingDown: make(chan struct{}),
+		recheck: make(chan struct{}, 1),
 	}
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()

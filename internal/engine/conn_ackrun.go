@@ -56,7 +56,8 @@ func (c *Conn) joinRun(batch *Batch, id uint16) {
 	run := &batch.run
 	if run.wait != batch.routed.wait {
 		batch.endRun()
-		run.batch, run.wait, run.leaseEpoch = batch.routed.batch, batch.routed.wait, batch.routed.leaseEpoch
+		r := &batch.routed
+		run.batch, run.wait, run.leaseEpoch = r.batch, r.wait, r.leaseEpoch
 	}
 	run.ids = append(run.ids, id)
 }

@@ -199,7 +199,8 @@ func (s *Session) recordQoS2Result(p *AckResult, slot AckSlot, code packets.Reas
 	case !code.IsError():
 		s.queue.SetToken(slot.ID, nil)
 		return
-	case code == errCannotStore.ReasonCode && s.isPersistent() && s.b.journal.AcksWhenStored(s, slot):
+	case code == errCannotStore.ReasonCode && s.isPersistent() &&
+		s.b.journal.AcksWhenStored(s, slot):
 		return
 	}
 	s.queue.Release(slot.ID)

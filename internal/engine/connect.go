@@ -189,7 +189,8 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		terms.ResponseInformation = "" // [MQTT-3.1.2-28]
 	}
 	terms.SessionExpiryInterval = min(terms.SessionExpiryInterval, c.limits.SessionExpiryMaximum)
-	if limit := c.limits.KeepAliveMaximum; limit > 0 && (terms.KeepAlive == 0 || terms.KeepAlive > limit) {
+	if limit := c.limits.KeepAliveMaximum; limit > 0 &&
+		(terms.KeepAlive == 0 || terms.KeepAlive > limit) {
 		terms.KeepAlive = limit
 	}
 	// One and a half times the Keep Alive needs more than 16 bits.

@@ -37,7 +37,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if b.cluster != nil {
 		evicted := b.watchEviction()
 		defer func() {
-			if err != nil && w != nil && w.epoch != 0 && !b.cluster.node.CancelRefusedWill(w, evicted) {
+			if err != nil && w != nil && w.epoch != 0 &&
+				!b.cluster.node.CancelRefusedWill(w, evicted) {
 				err = WithWillInDoubt(err)
 			}
 		}()
@@ -45,7 +46,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		if c.local != nil {
 			claim.Follows = new(c.local.LastClaim())
 		}
-		if epoch, old, err = b.cluster.node.Claim(ctx, claim, terms.SessionExpiryInterval, w); err != nil {
+		epoch, old, err = b.cluster.node.Claim(ctx, claim, terms.SessionExpiryInterval, w)
+		if err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 		if old != nil && !old.createdBy().Admits(c.creator) {
@@ -66,8 +68,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 			Reason:     "the connection was told to end while it was being set up",
 		}
 	}
-	if writer := b.journal.KVWriter(); writer != nil && terms.SessionExpiryInterval > 0 && !present &&
-		writer.Full() {
+	if writer := b.journal.KVWriter(); writer != nil && terms.SessionExpiryInterval > 0 &&
+		!present && writer.Full() {
 		s.End()
 		return ErrStoreUnavailable // the journal has no room for new sessions while the store fails
 	}
@@ -111,7 +113,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		}
 	}
 	s.stopExpiry()
-	s.conn, s.expiry, s.will, s.epoch, s.servedEpoch = c, terms.SessionExpiryInterval, w, epoch, epoch
+	s.conn, s.expiry, s.will = c, terms.SessionExpiryInterval, w
+	s.epoch, s.servedEpoch = epoch, epoch
 	if !s.creator.Known && s.creator.Tenant == "" {
 		s.creator = c.creator
 	}
@@ -208,7 +211,8 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 // the session was to end with the connection, and reports whether the session has ended. When
 // CloseOldConn returns, the old connection no longer uses the session. Its error is that of
 // AwaitCleared.
-func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool) (over bool, err error) {
+func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool,
+) (over bool, err error) {
 	s.mu.Lock()
 	c := s.conn
 	s.mu.Unlock()

@@ -114,7 +114,9 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 // dropExpired reports that a message was dropped because it has expired. It returns true, since no
 // other member of a shared group may get it.
 func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
-	e := metrics.DroppedEvent{TopicName: r.Message().TopicName, QoS: r.QoS(), Reason: metrics.DropExpired}
+	e := metrics.DroppedEvent{
+		TopicName: r.Message().TopicName, QoS: r.QoS(), Reason: metrics.DropExpired,
+	}
 	if sub.s != nil {
 		e.ClientID = sub.s.clientID
 	}
@@ -178,7 +180,8 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 			reason = metrics.DropQueueFull
 		}
 		if share != "" { // another member of the group may take it [MQTT-3.1.2-25]
-			if batch.dropReason != metrics.DropQueueFull { // DeliverShared may still make room in that queue
+			if batch.dropReason != metrics.DropQueueFull {
+				// DeliverShared may still make room in that queue
 				batch.dropReason = reason
 			}
 			return false
@@ -212,7 +215,8 @@ func (s *Session) tooSlow(batch *Batch, share string) bool {
 		return false
 	}
 	s.b.Drop(metrics.DroppedEvent{
-		ClientID: s.clientID, TopicName: batch.routed.Message().TopicName, Reason: metrics.DropSlowConsumer,
+		ClientID: s.clientID, TopicName: batch.routed.Message().TopicName,
+		Reason: metrics.DropSlowConsumer,
 	})
 	return false
 }
@@ -244,7 +248,8 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e core.Entry,
 		batch.routed.taker = s
 	}
 	if taken && e.Share != "" && batch.routed.origin != nil {
-		s.b.cluster.RecordGroupDelivery(e.Msg, e.Share) // not if it was refused, since it comes again
+		// not if it was refused, since it comes again
+		s.b.cluster.RecordGroupDelivery(e.Msg, e.Share)
 	}
 	return taken
 }

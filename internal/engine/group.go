@@ -16,10 +16,12 @@ type Group struct {
 	filter string
 	waker  *groupWaker
 
-	mu             sync.Mutex
-	members        []*Subscription // all, in no order
-	online         []*Subscription // connected members; the first one stays first while it is connected
-	offlineQueuing int             // number of disconnected members with QoS 1 or 2, which queue messages
+	mu      sync.Mutex
+	members []*Subscription // all, in no order
+	// connected members; the first one stays first while it is connected
+	online []*Subscription
+	// number of disconnected members with QoS 1 or 2, which queue messages
+	offlineQueuing int
 	turn           uint64
 }
 
@@ -213,7 +215,8 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 		}
 		return true
 	}
-	if batch.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest || batch.routed.QoS() == 0 {
+	if batch.dropReason != metrics.DropQueueFull || b.limits.Load().WhenFull == QueueDropNewest ||
+		batch.routed.QoS() == 0 {
 		return false
 	}
 	// The queues of all suitable members are full. Try those whose client is still taking

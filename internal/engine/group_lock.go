@@ -37,8 +37,8 @@ func (s *Session) acquireLocks() {
 		committed <- membership.ErrEvicted
 	} else {
 		// s.mu is held, so that a release of these locks is proposed after their acquisition.
-		cl.Replicator().ProposeAsync(fsm.AcquireLocksCommand(s.clientID, placed, s.locksFor(entries)),
-			func(_ any, err error) { committed <- err })
+		cmd := fsm.AcquireLocksCommand(s.clientID, placed, s.locksFor(entries))
+		cl.Replicator().ProposeAsync(cmd, func(_ any, err error) { committed <- err })
 	}
 	cl.Spawn(func() {
 		err := cl.ResultOf(committed)

@@ -50,8 +50,8 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	var wait time.Duration
 	for _, l := range c.rate {
-		mayWait := l.Limit().Action == admission.RateWait || (l.Limit().Action == admission.RateRefuse &&
-			c.version < packets.V5)
+		mayWait := l.Limit().Action == admission.RateWait ||
+			(l.Limit().Action == admission.RateRefuse && c.version < packets.V5)
 		w, ok := l.Allow(batch.size, mayWait, batch.now)
 		if ok {
 			wait = max(wait, w)

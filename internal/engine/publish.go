@@ -202,8 +202,8 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	code packets.ReasonCode,
 ) (connEnd, bool) {
 	if c.tooFast {
-		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: batch.reason}),
-			false
+		err := &errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: batch.reason}
+		return c.protocolEnd(err), false
 	}
 	switch {
 	case p.QoS == 0:

@@ -148,7 +148,8 @@ func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *
 	}
 	if o := batch.routed.origin; o != nil && o.Again != 0 {
 		ctx, cancel := context.WithTimeout(b.life, membership.LeaseWait)
-		if err := b.cluster.node.QueryGroups(ctx, batch); err != nil { // better twice than not at all
+		if err := b.cluster.node.QueryGroups(ctx, batch); err != nil {
+			// better twice than not at all
 			b.log.Debug("it is not known whether a shared group has had a will",
 				"client_id", publisher, "error", err)
 		}
@@ -162,7 +163,8 @@ func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *
 
 // publishAs submits a message of the program or of a bridge, after it has waited until the node
 // may publish.
-func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message) (*ack.Pending, error) {
+func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
+) (*ack.Pending, error) {
 	if err := b.checkPublishable(ctx, m); err != nil {
 		return nil, err
 	}

@@ -42,7 +42,9 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.serves(c) {
-		return exchange{over: true, end: connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}}
+		return exchange{over: true, end: connEnd{
+			code: packets.SessionTakenOver, err: ErrConnClosed,
+		}}
 	}
 	if p.QoS == 2 {
 		if token, duplicate := s.queue.Pending(id); duplicate {

@@ -64,7 +64,8 @@ func (c *Conn) isOpen() (connEnd, bool) {
 // fails: those that need it, as the refused ones did, are still refused, and the answers may wait
 // for the store.
 func (c *Conn) passFence(batch *Batch) (connEnd, bool) {
-	if writer := c.b.journal.KVWriter(); c.fenced.Load() == 0 || (writer != nil && writer.Refuses()) {
+	if writer := c.b.journal.KVWriter(); c.fenced.Load() == 0 ||
+		(writer != nil && writer.Refuses()) {
 		return c.isOpen()
 	}
 	batch.Flush()
@@ -142,7 +143,8 @@ func (s *Session) refuses(batch *Batch, e *core.Entry) bool {
 func (s *Session) RefusesInSequence(batch *Batch, e *core.Entry, failed bool) bool {
 	cl, id := s.b.cluster, batch.routed.sequence
 	switch {
-	case s.offered != nil && s.conn == nil && cl.MoveMayCommit(s.offered.at) && !cl.sharedWriter.Full():
+	case s.offered != nil && s.conn == nil && cl.MoveMayCommit(s.offered.at) &&
+		!cl.sharedWriter.Full():
 		// While the store fails, the publisher gets an error nevertheless.
 		return cl.failedSequences.HadAt(id, s.offered.failedSequences)
 	case s.stores(e) && (failed || cl.sharedWriter.Refuses()):

@@ -105,7 +105,8 @@ func (s *Session) addReplay(rp *replay) {
 	if len(r.list) > 2*len(s.subs)+replayAhead {
 		stand := r.list[:1]
 		for _, other := range r.list[1:] {
-			if now := s.subs[other.sub.filter]; now != nil && now.retainedDedup.Load() == other.dedup {
+			if now := s.subs[other.sub.filter]; now != nil &&
+				now.retainedDedup.Load() == other.dedup {
 				stand = append(stand, other)
 			}
 		}
@@ -214,8 +215,8 @@ func (rp *replay) next() { rp.found, rp.allowed = rp.found[1:], false }
 func (b *Broker) mayReplay(batch *Batch, rp *replay, m *core.Message) bool {
 	sub := rp.sub
 	switch {
-	case !b.retainedStore.Has(m), m.Expired(batch.nano), sub.noLocal && m.Publisher == sub.owner() &&
-		m.Publisher != "":
+	case !b.retainedStore.Has(m), m.Expired(batch.nano),
+		sub.noLocal && m.Publisher == sub.owner() && m.Publisher != "":
 		return false
 	}
 	return rp.allowed || b.publisherMayRetain(batch, m)

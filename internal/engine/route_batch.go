@@ -176,7 +176,9 @@ func (batch *Batch) FlushLater(p Peer, isNew bool) {
 
 // AppendGroups appends the names of the shared groups on this node that match the routed message,
 // unless names has them already. It needs an earlier call of match.
-func (batch *Batch) AppendGroups(names []string) []string { return appendGroups(names, batch.matches) }
+func (batch *Batch) AppendGroups(names []string) []string {
+	return appendGroups(names, batch.matches)
+}
 
 func appendGroups(names []string, targets []target) []string {
 	for _, t := range targets {

@@ -28,6 +28,7 @@ type Forwarded struct {
 	Origin        *core.Origin
 }
 
+// The flags of a forwarded message, in addition to its QoS and record.FlagRetain.
 const (
 	forwardProperties        = 1 << 3
 	forwardExpires           = 1 << 4

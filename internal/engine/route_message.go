@@ -287,7 +287,8 @@ func (r *Routed) frame(v packets.Version) []byte {
 func (r *Routed) BeginForwarded(f *Forwarded, index uint64, nano int64) {
 	r.beginDecoded(f, nano)
 	r.senderIndex = index
-	r.failoverIndex, r.sentAt, r.firstBatch, r.seenBy = f.FailoverIndex, f.SentAt, f.FirstBatch, f.seenBy
+	r.failoverIndex, r.sentAt = f.FailoverIndex, f.SentAt
+	r.firstBatch, r.seenBy = f.FirstBatch, f.seenBy
 	r.groupsOnly = f.IsGroupsOnly()
 	r.mayDrop = f.flags&forwardMayDrop != 0
 	r.possiblyDelivered = f.flags&ForwardPossiblyDelivered != 0
@@ -313,7 +314,8 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 func (batch *Batch) BeginWaiting(m *core.Message, id series.ID, possiblyDelivered bool) {
 	p := PublishOfShared(m)
 	batch.routed.beginAgain(&p, m, batch.nano)
-	batch.routed.origin, batch.routed.sequence, batch.routed.possiblyDelivered = m.Origin, id, possiblyDelivered
+	batch.routed.origin, batch.routed.sequence = m.Origin, id
+	batch.routed.possiblyDelivered = possiblyDelivered
 }
 
 // FailoverTarget says which of the sessions from a failed node get a message. The fields are those

@@ -234,7 +234,8 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	s.queue.Detach()
 	s.disconnectedAt = now
 	if s.will != nil && (!c.will || c.suppressesWill()) {
-		cancelled = s.will.cancelByClient() // the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
+		// the client sent DISCONNECT [MQTT-3.14.4-3], or has reconnected
+		cancelled = s.will.cancelByClient()
 		s.will = nil
 	}
 	over := s.expiry == 0

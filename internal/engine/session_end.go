@@ -36,7 +36,8 @@ func (s *Session) markEnded() (cleanUp func()) {
 		left = s.reserveRemaining()
 	}
 	held, evicted, stored := s.servedEpoch, s.b.watchEviction(), s.durable
-	moved = moved || (stored && (evicted() || s.IsOutdated())) // the successor redelivers the messages
+	// the successor redelivers the messages
+	moved = moved || (stored && (evicted() || s.IsOutdated()))
 	quiescent := moved || s.isQuiescent()
 	forget := func() {
 		if s.durable && !moved {
@@ -98,7 +99,8 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 // messages from the client. If a recipient's node failed after that, before it has accepted such a
 // message, the successor would give it to the recipient a second time.
 func (s *Session) isQuiescent() bool {
-	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && (s.replays == nil || s.phase == PhaseEnded)
+	return s.queue.Open() == 0 && s.queue.Reserved() == 0 &&
+		(s.replays == nil || s.phase == PhaseEnded)
 }
 
 // notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller

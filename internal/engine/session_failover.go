@@ -25,7 +25,8 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	s := b.newSession(in.ClientID)
 	s.enter(PhaseRestoring)
 	s.forgetEarlierDeliveries()
-	s.expiry, s.epoch, s.failoverIndex = in.Stored.Expiry, in.Placement.Epoch, in.Placement.FailoverIndex
+	s.expiry = in.Stored.Expiry
+	s.epoch, s.failoverIndex = in.Placement.Epoch, in.Placement.FailoverIndex
 	if in.Placement.Node != "" && s.epoch > in.Placement.MovedEpoch {
 		s.epoch-- // the client is just connecting, and has got nothing with its last claim
 	}
@@ -41,7 +42,8 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	}
 	for _, e := range in.Stored.Entries {
 		if e.State != core.Done && !in.IsForOthers(&e) {
-			e.PossiblyDelivered = e.PossiblyDelivered || (e.State == core.Queued && e.Seq <= in.Stored.MaybeSentUpTo)
+			e.PossiblyDelivered = e.PossiblyDelivered ||
+				(e.State == core.Queued && e.Seq <= in.Stored.MaybeSentUpTo)
 			s.queue.Resume(e)
 			s.markSeen(&e)
 			s.raiseWatermark(&e)
@@ -134,7 +136,8 @@ func (cl *Cluster) IsCurrent(s *Session) bool {
 	placed := cl.State().Placement(s.clientID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return placed != nil && placed.Owner == cl.Name() && FenceOf(placed) == s.fence && s.phase.lives()
+	return placed != nil && placed.Owner == cl.Name() && FenceOf(placed) == s.fence &&
+		s.phase.lives()
 }
 
 // forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this

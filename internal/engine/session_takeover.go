@@ -23,7 +23,7 @@ const (
 	AnswerNoSession        byte = iota // the session does not exist, or has ended
 	AnswerSession                      // the requested data follows
 	AnswerSuperseded                   // the client has connected again since, to yet another node
-	AnswerStoreUnavailable             // the shared store fails, and does not have the whole session
+	AnswerStoreUnavailable             // the shared store fails, and lacks part of the session
 	AnswerRetry                        // the move must begin again; see MaxDuplicates
 )
 

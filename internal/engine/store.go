@@ -13,7 +13,7 @@ import (
 // the first node decides which, and nodes with another one are refused. Sessions are in one of
 // these places:
 //
-//   - The Storage of a broker without a cluster; see localStore.
+//   - The Storage of a broker without a cluster (localStore). A node of a cluster cannot use it.
 //   - The replicated log, which all nodes of the cluster have.
 //   - A store that all nodes share. The replicated log then records only that a
 //     session exists.

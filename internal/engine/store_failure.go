@@ -40,7 +40,8 @@ func (b *Broker) cannotStore(batch *Batch) bool {
 	switch {
 	case r.packet.Retain && (r.packet.QoS > 0 || writer.Full()):
 		return true
-	case r.packet.QoS == 2 && r.from != nil && r.from.checkPersistent(): // its packet identifier must be stored
+	case r.packet.QoS == 2 && r.from != nil && r.from.checkPersistent():
+		// its packet identifier must be stored
 		return true
 	case r.QoS() == 0:
 		return false

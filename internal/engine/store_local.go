@@ -112,9 +112,13 @@ func (ls *localStore) Enqueued(s *Session, e *core.Entry) { ls.log.Write(EntryOp
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) { ls.log.Write(StateOp(s.clientID, e)) }
 
-func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) { ls.log.Write(StateOp(s.clientID, e)) }
+func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
+	ls.log.Write(StateOp(s.clientID, e))
+}
 
-func (ls *localStore) EntryEnded(s *Session, e *core.Entry) { ls.log.Write(EndOps(s.clientID, e)...) }
+func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
+	ls.log.Write(EndOps(s.clientID, e)...)
+}
 
 func (ls *localStore) Received(s *Session, packetID uint16) {
 	ls.log.Write(ReceivedOp(s.clientID, packetID, true))
@@ -167,7 +171,9 @@ func (ls *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
 
 // StoreWill stores a will before its CONNECT is answered. While the store fails, the CONNECT does
 // not wait: the will is stored when the store works again, or not at all if the journal is full.
-func (ls *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will, d ack.Durability) {
+func (ls *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will,
+	d ack.Durability,
+) {
 	if w.delay > 0 && expiry > 0 {
 		ls.storeBeforeWill(s, expiry)
 	}

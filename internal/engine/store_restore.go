@@ -191,7 +191,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	defer s.mu.Unlock()
 	s.enter(PhaseOwned)
 	s.setDurable(true)
-	if wasConnected { // the next restart must find the time of disconnection and what may have been sent
+	if wasConnected {
+		// the next restart must find the time of disconnection and what may have been sent
 		b.localWriter.Write(changed...)
 		s.LogMeta()
 	}

@@ -190,7 +190,8 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 			return nil, false, err
 		}
 	}
-	if writer := c.b.journal.KVWriter(); writer != nil && writer.Refuses() && c.s.checkPersistent() {
+	if writer := c.b.journal.KVWriter(); writer != nil && writer.Refuses() &&
+		c.s.checkPersistent() {
 		return nil, false, errCannotStoreSubscription
 	}
 	if c.bridge && !sub.shared {
@@ -251,7 +252,8 @@ func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *S
 
 // commitSubscriptions returns when the subscriptions are stored, if their sessions are durable, and
 // all nodes that serve clients know them. The retained messages can then be looked up.
-func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, d ack.Durability) error {
+func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, d ack.Durability,
+) error {
 	durable, some, retained := false, false, false
 	for _, sub := range subs {
 		if sub != nil {

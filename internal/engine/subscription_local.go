@@ -89,8 +89,8 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 
 // push adds a message to the queue, or drops it, and reports whether it was added. If the queue
 // is full, push slows down the publisher through r.
-func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, retain bool, ids []uint32,
-	shared bool,
+func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, retain bool,
+	ids []uint32, shared bool,
 ) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -104,7 +104,9 @@ func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, re
 	full := len(l.queue) >= l.opts.Buffer || (len(l.queue) > 0 && l.bytes+cost > l.opts.BufferBytes)
 	if full && !l.acceptOverfull(r, cost) {
 		if !shared { // otherwise another member of the group may take it
-			l.b.Drop(metrics.DroppedEvent{TopicName: m.TopicName, QoS: qos, Reason: metrics.DropQueueFull})
+			l.b.Drop(metrics.DroppedEvent{
+				TopicName: m.TopicName, QoS: qos, Reason: metrics.DropQueueFull,
+			})
 		}
 		return false
 	}

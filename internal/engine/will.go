@@ -278,7 +278,8 @@ func (w *Will) intercept(m *Message, client ClientInfo) bool {
 // reconnected; see WithoutWillOnTakeover.
 func (c *Conn) suppressesWill() bool {
 	why := c.closing.Load()
-	return c.b.cfg.Compatibility.NoWillOnTakeover && why != nil && why.code == packets.SessionTakenOver
+	return c.b.cfg.Compatibility.NoWillOnTakeover && why != nil &&
+		why.code == packets.SessionTakenOver
 }
 
 // EncodeWill returns the encoding of a will for a claim, nil for none.
@@ -343,7 +344,8 @@ var errWillInDoubt = errors.New("no CONNACK is sent, because other nodes may pub
 func WithWillInDoubt(err error) error { return fmt.Errorf("%w; %w", err, errWillInDoubt) }
 
 // RestoreWill returns the will of a client whose node failed. Its delay has not begun.
-func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disconnectedAt int64) (*Will, error) {
+func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disconnectedAt int64,
+) (*Will, error) {
 	m, delay, principal, err := decodeWill(encoded)
 	if err != nil {
 		return nil, err
