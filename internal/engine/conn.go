@@ -99,7 +99,7 @@ type Conn struct {
 	// unpumped: the session may have more messages for the outbox, and the connection is dirty, so
 	// that Flush calls pump. It is set with s.mu held.
 	unpumped atomic.Bool
-	broken   error // why nothing can be written any more
+	writeErr error // why nothing can be written any more
 	idle     chan struct{}
 
 	wake chan struct{} // wakes a reader that waits for acknowledgements to be sent

@@ -69,7 +69,7 @@ func (c *Conn) appendAck(slot *AckSlot) {
 		c.s.queue.Finish()
 	}
 	if slot.code != packets.Success {
-		slot.code = fit(slot.code, slot.Type)
+		slot.code = allowedCode(slot.code, slot.Type)
 		if slot.reason != "" && c.version >= packets.V5 && !c.quiet {
 			c.appendRefusal(slot)
 			return
@@ -127,7 +127,7 @@ func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	case batch.routed.reserves:
 		s.queue.ReserveID(slot.ID, p)
 		d, slot := batch.routed.durability, slot
-		a.OnDone(func(code packets.ReasonCode) { s.routed(slot, d, code) })
+		a.OnDone(func(code packets.ReasonCode) { s.finishRouted(slot, d, code) })
 	case slot.Type == packets.TypePubRec:
 		s.queue.SetToken(slot.ID, p)
 	}
@@ -233,7 +233,7 @@ func (c *Conn) awaitAcks() {
 	for {
 		c.mu.Lock()
 		waiting := max(len(c.acks.waiting()), len(c.pubRels))
-		if waiting <= int(c.limits.ReceiveMaximum) || c.broken != nil {
+		if waiting <= int(c.limits.ReceiveMaximum) || c.writeErr != nil {
 			c.mu.Unlock()
 			return
 		}
@@ -309,7 +309,7 @@ func (c *Conn) finishAcks() {
 	defer timer.Stop()
 	for {
 		c.mu.Lock()
-		waiting := len(c.acks.waiting()) > 0 && c.broken == nil
+		waiting := len(c.acks.waiting()) > 0 && c.writeErr == nil
 		c.mu.Unlock()
 		if !waiting || c.closing.Load() != nil {
 			return

@@ -19,7 +19,7 @@ func (c *Conn) encodeResponse(p packets.Packet) ([]byte, error) {
 	var others []*packets.Optional[string]
 	switch p := p.(type) {
 	case *packets.ConnAck:
-		p.ReasonCode = fit(p.ReasonCode, p.Type())
+		p.ReasonCode = allowedCode(p.ReasonCode, p.Type())
 		reason = &p.Properties.ReasonString
 		others = []*packets.Optional[string]{
 			&p.Properties.ServerReference,
@@ -30,13 +30,13 @@ func (c *Conn) encodeResponse(p packets.Packet) ([]byte, error) {
 	case *packets.PubRec:
 		reason = &p.Properties.ReasonString
 	case *packets.SubAck:
-		fitAll(p.ReasonCodes, p.Type())
+		allowedCodes(p.ReasonCodes, p.Type())
 		reason = &p.Properties.ReasonString
 	case *packets.UnsubAck:
-		fitAll(p.ReasonCodes, p.Type())
+		allowedCodes(p.ReasonCodes, p.Type())
 		reason = &p.Properties.ReasonString
 	case *packets.Disconnect:
-		p.ReasonCode = fit(p.ReasonCode, p.Type())
+		p.ReasonCode = allowedCode(p.ReasonCode, p.Type())
 		reason = &p.Properties.ReasonString
 		others = []*packets.Optional[string]{&p.Properties.ServerReference}
 	}
@@ -73,14 +73,14 @@ var errTooLarge = &errs.Error{
 	Reason:     "an answer is larger than the Maximum Packet Size of the client",
 }
 
-func fitAll(codes []packets.ReasonCode, t packets.Type) {
+func allowedCodes(codes []packets.ReasonCode, t packets.Type) {
 	for i, code := range codes {
-		codes[i] = fit(code, t)
+		codes[i] = allowedCode(code, t)
 	}
 }
 
-// fit returns code, or the most similar one that packets of type t may have.
-func fit(code packets.ReasonCode, t packets.Type) packets.ReasonCode {
+// allowedCode returns code, or the most similar one that packets of type t may have.
+func allowedCode(code packets.ReasonCode, t packets.Type) packets.ReasonCode {
 	if code.AllowedIn(t) {
 		return code
 	}

@@ -59,7 +59,7 @@ func (c *Conn) Flush() {
 	if c.out.Refused() {
 		c.closeUnsendable(errTooLarge)
 	}
-	if c.writing || c.broken != nil || c.out.Len() == 0 {
+	if c.writing || c.writeErr != nil || c.out.Len() == 0 {
 		c.mu.Unlock()
 		return
 	}
@@ -176,7 +176,7 @@ func (c *Conn) write(batch *outbox.Batch) {
 		batch.Release()
 		c.pumpStalled()
 		c.mu.Lock()
-		if c.out.Len() == 0 || c.broken != nil {
+		if c.out.Len() == 0 || c.writeErr != nil {
 			c.writing = false
 			c.wakeIdle()
 			c.mu.Unlock()
@@ -201,7 +201,7 @@ func (c *Conn) endWrite(batch *outbox.Batch, err error) {
 	batch.Release()
 	c.b.writeBatches.Put(batch)
 	c.mu.Lock()
-	c.broken, c.writing = err, false
+	c.writeErr, c.writing = err, false
 	c.out.Reset()
 	c.wakeIdle()
 	c.mu.Unlock()
@@ -239,7 +239,7 @@ func (c *Conn) writeOut(limit time.Duration) {
 	c.wr.Finish(time.Now().Add(limit)) // also for a write in progress
 	for {
 		c.mu.Lock()
-		if c.broken != nil || (!c.writing && c.out.Len() == 0) {
+		if c.writeErr != nil || (!c.writing && c.out.Len() == 0) {
 			c.mu.Unlock()
 			return
 		}
@@ -274,8 +274,8 @@ func (c *Conn) hasOutput() bool {
 func (c *Conn) discard() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.broken == nil {
-		c.broken = ErrConnClosed
+	if c.writeErr == nil {
+		c.writeErr = ErrConnClosed
 	}
 	if !c.writing {
 		c.out.Reset()

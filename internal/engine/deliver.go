@@ -158,7 +158,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	s.pumpNow(batch.nano) // what came before, whatever its QoS
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.broken != nil {
+	if c.writeErr != nil {
 		return false
 	}
 	if c.out.Len() >= s.limits.QoS0Bytes {

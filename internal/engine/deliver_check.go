@@ -123,7 +123,7 @@ func (c *Conn) nextToIntercept(list []core.Entry) []core.Entry {
 	defer s.mu.Unlock()
 	check := &c.check
 	c.mu.Lock()
-	writes := c.broken == nil
+	writes := c.writeErr == nil
 	c.mu.Unlock()
 	if writes && s.serves(c) && c.isAuthorized(s.b.Nano()) {
 		list = append(list, check.deferred[:min(len(check.deferred), maxIntercepted)]...)
@@ -176,7 +176,7 @@ func (c *Conn) takeDeferred(seq uint64) bool {
 func (s *Session) sendQoS0(c *Conn, e *core.Entry, now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.broken != nil || s.queue.SendQoS0(&c.out, e, now) {
+	if c.writeErr != nil || s.queue.SendQoS0(&c.out, e, now) {
 		return
 	}
 	reason := metrics.DropTooLarge

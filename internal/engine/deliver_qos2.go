@@ -41,7 +41,7 @@ func (c *Conn) handlePubRec(batch *Batch, id uint16, code packets.ReasonCode) {
 	if rel == nil {
 		return
 	}
-	a := ack.NewPending(func(code packets.ReasonCode) { c.s.release(c, rel, code) })
+	a := ack.NewPending(func(code packets.ReasonCode) { c.s.sendPubRel(c, rel, code) })
 	c.b.journal.Await(a, c.durability)
 	a.Finish(packets.Success)
 }
@@ -65,7 +65,7 @@ func (c *Conn) resendPubRels(ids []uint16, durable bool) {
 	if durable {
 		c.awaitResumed(rel)
 	} else {
-		c.s.release(c, rel, packets.Success)
+		c.s.sendPubRel(c, rel, packets.Success)
 	}
 }
 
@@ -74,7 +74,7 @@ func (c *Conn) resendPubRels(ids []uint16, durable bool) {
 func (c *Conn) awaitResumed(rel *PendingPubRel) {
 	a := ack.NewPending(func(code packets.ReasonCode) {
 		if !code.IsError() {
-			c.s.release(c, rel, code)
+			c.s.sendPubRel(c, rel, code)
 			return
 		}
 		time.AfterFunc(pubRelRetryInterval, func() {
@@ -92,9 +92,9 @@ func (c *Conn) awaitResumed(rel *PendingPubRel) {
 
 const pubRelRetryInterval = 100 * time.Millisecond
 
-// release sends a PUBREL that has waited, after those before it [MQTT-4.6.0-4], if the session
+// sendPubRel sends a PUBREL that has waited, after those before it [MQTT-4.6.0-4], if the session
 // still has this connection.
-func (s *Session) release(c *Conn, rel *PendingPubRel, code packets.ReasonCode) {
+func (s *Session) sendPubRel(c *Conn, rel *PendingPubRel, code packets.ReasonCode) {
 	if code.IsError() {
 		// This connection would never get the PUBREL, nor those after it. The next one gets them
 		// when the store works again.

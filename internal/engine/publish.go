@@ -284,7 +284,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 		batch.routed.Pending() // the identifier is stored when all recipients have it
 	}
 	if batch.routed.origin = x.origin; x.origin != nil {
-		if x.origin.Again != 0 && c.askGroups(batch) != nil {
+		if x.origin.Again != 0 && c.queryGroups(batch) != nil {
 			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
 		}
 	}

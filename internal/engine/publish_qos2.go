@@ -93,10 +93,10 @@ func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 	return c.caughtUp
 }
 
-// routed is called when all recipients have the message, or have refused it. It stores the packet
-// identifier and then sends the answer. Until now the identifier was only reserved, because another
-// node must not consider the message delivered if this node fails.
-func (s *Session) routed(slot AckSlot, d ack.Durability, code packets.ReasonCode) {
+// finishRouted is called when all recipients have the message, or have refused it. It stores the
+// packet identifier and then sends the answer. Until now the identifier was only reserved, because
+// another node must not consider the message delivered if this node fails.
+func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.ReasonCode) {
 	p := slot.Pending
 	s.mu.Lock()
 	token, _ := s.queue.Pending(slot.ID)
@@ -207,8 +207,8 @@ func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string
 	return true
 }
 
-// askGroups is Node.QueryGroups with a timeout.
-func (c *Conn) askGroups(batch *Batch) error {
+// queryGroups is Node.QueryGroups with a timeout.
+func (c *Conn) queryGroups(batch *Batch) error {
 	batch.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()

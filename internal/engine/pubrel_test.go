@@ -36,7 +36,7 @@ func TestPubRelsKeepTheirOrder(t *testing.T) {
 		rel  int
 		left []byte
 	}{{1, nil}, {0, []byte{1, 2}}, {3, []byte{1, 2}}, {2, []byte{1, 2, 3, 4}}} {
-		s.release(c, rels[step.rel], packets.Success)
+		s.sendPubRel(c, rels[step.rel], packets.Success)
 		require.Equal(t, step.left, left())
 	}
 	require.Empty(t, c.pubRels)

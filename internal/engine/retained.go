@@ -33,8 +33,8 @@ type replay struct {
 	sub   *Subscription
 	dedup *retainedDedup // of sub
 	// lastNumber is the number of the last retained message when the subscription became known.
-	upTo  uint64
-	begun bool
+	lastNumber uint64
+	begun      bool
 	// found are the messages that are not sent yet. Those that are replaced do not stay in memory
 	// for a slow client.
 	found []weak.Pointer[core.Message]
@@ -73,7 +73,7 @@ func (b *Broker) sendRetained(batch *Batch, sub *Subscription, isNew bool) {
 		rp.dedup = new(retainedDedup)
 	}
 	rp.dedup.begin(batch.nano)
-	rp.upTo = b.retainedStore.LastNumber()
+	rp.lastNumber = b.retainedStore.LastNumber()
 	if sub.local != nil {
 		b.findRetained(batch, rp)
 		sub.local.replays = append(sub.local.replays, rp)
@@ -185,9 +185,9 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 		switch result {
 		case replayWaits, replayUnsure:
 			return false
-		case replayOver:
+		case replayEnded:
 			return true
-		case replayGoesOn:
+		case replayContinue:
 		}
 	}
 	return true
@@ -197,7 +197,7 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 func (b *Broker) findRetained(batch *Batch, rp *replay) {
 	rp.begun = true
 	b.retainedStore.Match(rp.sub.match, func(_ string, m *core.Message) bool {
-		if m.Retained <= rp.upTo {
+		if m.Retained <= rp.lastNumber {
 			rp.found = append(rp.found, weak.Make(m))
 		}
 		return true
@@ -222,36 +222,36 @@ func (b *Broker) mayReplay(batch *Batch, rp *replay, m *core.Message) bool {
 	return rp.allowed || b.publisherMayRetain(batch, m)
 }
 
-// replayed is the result of replayOne.
-type replayed int
+// replayResult is the result of replayOne.
+type replayResult int
 
 const (
-	replayGoesOn replayed = iota
+	replayContinue replayResult = iota
 	replaySent
 	replayWaits  // there is no room
 	replayUnsure // see replay.unsure
-	replayOver   // the subscription or the session has ended
+	replayEnded  // the subscription or the session has ended
 )
 
 // replayOne sends m, the first message, unless the client has got it as an ordinary message
 // meanwhile.
-func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayed {
+func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayResult {
 	sub := rp.sub
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() || s.subs[sub.filter] == nil {
-		return replayOver
+		return replayEnded
 	}
 	d := rp.dedup
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch cl := s.b.cluster; {
 	case d.wasRouted(m):
-		return replayGoesOn
+		return replayContinue
 	case cl != nil && d.awaits(m.TopicName, cl.rounds):
 		return replayUnsure
 	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since mayReplay
-		return replayGoesOn
+		return replayContinue
 	}
 	e := core.Entry{
 		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true, SubIDs: sub.ids,
@@ -262,18 +262,18 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayed 
 	}
 	d.wasRetained(m, batch.nano)
 	s.gotRetained(&e, sub)
-	return replayGoesOn
+	return replayContinue
 }
 
 // sendReplay sends a retained message, or puts it into the queue of a client that is not connected.
 // The caller holds s.mu.
-func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayed {
+func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 	c := s.conn
 	if c == nil {
 		if e.QoS > 0 && s.expiry > 0 && s.queue.Push(*e) { // otherwise Push reports it as dropped
 			return replaySent
 		}
-		return replayGoesOn
+		return replayContinue
 	}
 	switch {
 	case !c.isAuthorized(batch.nano):
@@ -300,11 +300,11 @@ func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayed {
 }
 
 // replayQoS0 sends a message of QoS 0 if there is room. The caller holds s.mu.
-func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayed {
+func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.broken != nil:
+	case c.writeErr != nil:
 		return replayWaits // until the connection has ended
 	case c.out.Len() >= s.limits.OutboxBytes || (c.local != nil && !s.queue.TakerHasRoom(e)):
 		c.stalled = true
@@ -313,7 +313,7 @@ func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayed {
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropTooLarge,
 		})
-		return replayGoesOn
+		return replayContinue
 	}
 	return replaySent
 }

@@ -47,13 +47,14 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 		matched = b.cluster.node.Route(batch) || matched
 	}
 	b.AwaitStored(r)
-	b.hold(r)
+	b.holdBackAck(r)
 	return matched
 }
 
-// hold delays the acknowledgement if the queues of slow but active subscribers are full. It does
-// not delay that of a stored will, which must leave the store before its subscribers forget it.
-func (b *Broker) hold(r *Routed) {
+// holdBackAck delays the acknowledgement if the queues of slow but active subscribers are full. It
+// does not delay that of a stored will, which must leave the store before its subscribers forget
+// it.
+func (b *Broker) holdBackAck(r *Routed) {
 	if r.delay == 0 || r.id.Origin == storedWillOrigin {
 		return
 	}

@@ -58,7 +58,7 @@ type Routed struct {
 	// mayRepeat: sessions may have had the message before the broker restarted.
 	mayRepeat bool
 	// reserves: the packet identifier is stored only when all recipients have the message; see
-	// Session.routed.
+	// Session.finishRouted.
 	reserves bool
 	// skippedGroups are the shared groups that got this message when it was published the first
 	// time.

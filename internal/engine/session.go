@@ -208,7 +208,7 @@ func (s *Session) pump(now int64) {
 // send is pump without the check of the client's authorization. The caller holds s.mu.
 func (s *Session) send(c *Conn, now int64) {
 	c.mu.Lock()
-	if c.broken == nil {
+	if c.writeErr == nil {
 		s.queue.Pump(&c.out, now)
 		s.sendWhenStored()
 		c.stalled = c.out.Len() >= s.limits.OutboxBytes
