@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Recipient is who gets a message: a session that outlives its connection, a shared group, or a
-// topic whose retained message it becomes.
+// Recipient is who gets a message: a persistent session, a shared group, or a topic whose retained
+// message it becomes.
 type Recipient struct {
 	Kind RecipientKind
 	Name string // the ClientID, "$share/{ShareName}/{filter}", or the TopicName
@@ -29,14 +29,14 @@ const (
 	Retained
 )
 
-// delivery records that a recipient has had the message of an exchange. One message may reach every
-// session of the cluster, and one session may have messages of every publisher. So a delivery is
-// found both by its exchange and by its session, without a search through all of them.
+// delivery records that a recipient has received the message of an exchange. One message may reach
+// every session of the cluster, and one session may have messages of every publisher. So a delivery
+// is found both by its exchange and by its session, without a search through all of them.
 type delivery struct {
 	Recipient
 	ex         *exchange
 	at         uint64    // when the exchange with the message began
-	agreed     bool      // all nodes know of the delivery
+	committed  bool      // all nodes know of the delivery
 	local      bool      // this node gave the message to the recipient
 	prev, next *delivery // other deliveries to the same session
 }
@@ -125,10 +125,10 @@ func (l *deliveries) remove(d *delivery) {
 	}
 }
 
-// covers reports whether d is a delivery to a recipient. An agreed delivery to a session counts for
-// all filters of the session.
+// covers reports whether d is a delivery to a recipient. A committed delivery to a session counts
+// for all filters of the session.
 func (d *delivery) covers(to Recipient) bool {
-	return d.id() == to.id() && (d.Filter == to.Filter || d.agreed)
+	return d.id() == to.id() && (d.Filter == to.Filter || d.committed)
 }
 
 // find returns the first delivery to a recipient, nil if there is none.

@@ -1,12 +1,14 @@
 package dedup
 
-import "github.com/shoalmq/shoal/internal/session"
+import (
+	"github.com/shoalmq/shoal/internal/session"
+)
 
-// What is known of an exchange may be late. For example, the last home of a session tells the next
-// one which messages the session has had, or the next home notes a message that both homes have
-// got, and meanwhile the exchange is over. If such a delivery were recorded, nothing would remove
+// News of an exchange may arrive after the exchange is over. For example, the previous owner of a
+// session tells the next one which messages the session has received, or the next owner records a
+// message that both owners have got. If such a late delivery were recorded, nothing would remove
 // it, and the message of a later exchange with the same packet identifier would be taken for a
-// repetition. So the Registry remembers for a while which exchanges have ended.
+// duplicate. So the Registry remembers for a while which exchanges have ended.
 
 // endedLimit is the least number of ends that are remembered. Deliveries are late by seconds only.
 const endedLimit = 1 << 15
@@ -19,8 +21,8 @@ type endedKey struct {
 	exchange  Key // the zero Key stands for all exchanges that are not wills; see EndAll
 }
 
-// add records that an exchange has ended if it began before a moment.
-func (e *ended) add(publisher string, key Key, moment uint64) {
+// add records that an exchange has ended if it began before a logical time.
+func (e *ended) add(publisher string, key Key, at uint64) {
 	if len(e.now) >= endedLimit {
 		e.now, e.before = nil, e.now
 	}
@@ -28,7 +30,7 @@ func (e *ended) add(publisher string, key Key, moment uint64) {
 		e.now = make(map[endedKey]uint64)
 	}
 	id := endedKey{publisher, key}
-	e.now[id] = max(e.now[id], moment)
+	e.now[id] = max(e.now[id], at)
 }
 
 // has reports whether the exchange of a message is over.
@@ -36,7 +38,7 @@ func (e *ended) has(publisher string, o *session.Origin) bool {
 	return o.At < e.last(publisher, o)
 }
 
-// last returns the moment of the last end of an exchange with the Key of a message, or 0.
+// last returns the logical time of the last end of an exchange with the Key of a message, or 0.
 func (e *ended) last(publisher string, o *session.Origin) uint64 {
 	if len(e.now) == 0 {
 		return 0
@@ -46,4 +48,104 @@ func (e *ended) last(publisher string, o *session.Origin) uint64 {
 		return max(e.now[id], e.before[id])
 	}
 	return max(e.now[id], e.before[id], e.now[all], e.before[all])
+}
+
+// End forgets an exchange if it had begun before a logical time.
+func (x *Registry) End(publisher string, key Key, before uint64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ended.add(publisher, key, before)
+	if ex := x.byPublisher[publisher][key]; ex != nil {
+		x.forget(ex, before)
+	}
+}
+
+// EndAll forgets all exchanges that a publisher had begun before a logical time, when its session
+// has ended. Wills are not forgotten, since they are published now.
+func (x *Registry) EndAll(publisher string, before uint64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.ended.add(publisher, Key{}, before)
+	for key, ex := range x.byPublisher[publisher] {
+		if key.Will == 0 {
+			x.forget(ex, before)
+		}
+	}
+}
+
+// forget removes what is known of an exchange from before a logical time. The caller holds x.mu.
+func (x *Registry) forget(ex *exchange, before uint64) {
+	if ex.at < before {
+		ex.at = 0
+	}
+	x.drop(ex, func(d *delivery) bool { return d.at < before })
+	x.removeIfEmpty(ex)
+}
+
+// removeIfEmpty removes an exchange without deliveries. The caller holds x.mu.
+func (x *Registry) removeIfEmpty(ex *exchange) {
+	if ex.at != 0 || ex.deliveries.len() > 0 {
+		return
+	}
+	exchanges := x.byPublisher[ex.publisher]
+	if delete(exchanges, ex.key); len(exchanges) == 0 {
+		delete(x.byPublisher, ex.publisher)
+	}
+}
+
+// Retract removes the committed deliveries of the entries of a session whose numbers are greater
+// than after. An earlier owner received these entries after it had transferred the session, so the
+// session does not have them. If this node, as the next owner, has given the same message to the
+// session, the delivery remains as a local one.
+func (x *Registry) Retract(clientID string, after uint64) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	var next *delivery
+	for d := x.bySession[clientID]; d != nil; d = next {
+		next = d.next
+		switch {
+		case !d.committed || d.Seq <= after:
+		case d.local:
+			d.committed, d.Seq = false, 0
+		default:
+			x.remove(d)
+			x.removeIfEmpty(d.ex)
+		}
+	}
+}
+
+// ForgetLocal forgets all local deliveries when this node has been evicted, since the
+// nodes that now have its sessions may not know of them.
+func (x *Registry) ForgetLocal() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, exchanges := range x.byPublisher {
+		for _, ex := range exchanges {
+			ex.at = 0
+			for d := range ex.deliveries.all() {
+				x.forgetLocal(d)
+			}
+			x.removeIfEmpty(ex)
+		}
+	}
+}
+
+// ForgetLocalOf forgets the local deliveries to a session that leaves this node.
+func (x *Registry) ForgetLocalOf(clientID string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	var next *delivery
+	for d := x.bySession[clientID]; d != nil; d = next {
+		next = d.next
+		x.forgetLocal(d)
+		x.removeIfEmpty(d.ex)
+	}
+}
+
+// forgetLocal leaves of a delivery only what all nodes know, so that Retract removes it here as on
+// the other nodes. The caller holds x.mu.
+func (x *Registry) forgetLocal(d *delivery) {
+	if d.local = false; !d.committed {
+		x.remove(d)
+	}
 }

@@ -6,17 +6,17 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// While a session moves, its new home collects the messages for it. The session may already have
-// had some of them at its last home, from an earlier transmission. The new home cannot always know
-// this from the agreed deliveries: some are local to the last home, and some may be forgotten when
-// the session arrives, because their exchanges are over. So the last home sends its History of the
-// session.
+// While a session moves, its new owner collects the messages for it. The session may already have
+// received some of them at its previous owner, from an earlier transmission. The new owner cannot
+// always know this from the committed deliveries: some are local to the previous owner, and some
+// may be forgotten when the session arrives, because their exchanges are over. So the previous
+// owner sends its History of the session.
 
-// History says which messages a session has had at its last home. The values are the moments at
-// which the exchanges began.
+// History says which messages a session has received at its previous owner. The values are the
+// logical times at which the exchanges began.
 type History struct {
-	byFilter map[historyKey]uint64 // for one filter
-	agreed   map[historyKey]uint64 // for all filters
+	byFilter  map[historyKey]uint64 // for one filter
+	committed map[historyKey]uint64 // for all filters
 }
 
 type historyKey struct {
@@ -25,7 +25,7 @@ type historyKey struct {
 	filter    string
 }
 
-// Has reports whether the session has had a message because of a filter. h and o may be nil. A
+// Has reports whether the session has received a message because of a filter. h and o may be nil. A
 // History does not learn of the ends of exchanges, so Has needs free: the result of FreeSince at
 // the time when the message arrived.
 func (h *History) Has(publisher string, o *session.Origin, filter string, free uint64) bool {
@@ -33,11 +33,11 @@ func (h *History) Has(publisher string, o *session.Origin, filter string, free u
 		return false
 	}
 	repeats := func(at uint64) bool { return at >= free && Repeats(o, at) }
-	return repeats(h.agreed[historyKey{publisher, KeyOf(o), ""}]) ||
+	return repeats(h.committed[historyKey{publisher, KeyOf(o), ""}]) ||
 		repeats(h.byFilter[historyKey{publisher, KeyOf(o), filter}])
 }
 
-// FreeSince returns the moment at which the previous exchange with the packet identifier of a
+// FreeSince returns the logical time at which the previous exchange with the packet identifier of a
 // message ended, or 0 if that is not known.
 func (x *Registry) FreeSince(publisher string, o *session.Origin) uint64 {
 	x.mu.Lock()
@@ -49,9 +49,9 @@ func (x *Registry) FreeSince(publisher string, o *session.Origin) uint64 {
 }
 
 // TakeArriving is Take for a session that is moving to this node. It returns false only if this
-// node has given the session another transmission. What the last home has received does not count:
-// it may have come after the session was handed over, and Retract removes it only when the move is
-// agreed. The History says what came before.
+// node has given the session another transmission. What the previous owner has received does not
+// count: it may have come after the session was transferred, and Retract removes it only when the
+// move is committed. The History says what came before.
 func (x *Registry) TakeArriving(publisher string, o *session.Origin, to Recipient) (first bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -76,7 +76,7 @@ func (x *Registry) AppendHistory(b []byte, clientID string) []byte {
 	var list []byte
 	for d := x.bySession[clientID]; d != nil; d = d.next {
 		n++
-		list = codec.AppendBool(list, d.agreed)
+		list = codec.AppendBool(list, d.committed)
 		list = codec.AppendString(codec.AppendString(list, d.ex.publisher), d.Filter)
 		list = record.AppendOrigin(list, d.ex.origin(d.at))
 	}
@@ -87,21 +87,21 @@ func (ex *exchange) origin(at uint64) *session.Origin {
 	return &session.Origin{PacketID: ex.key.PacketID, Will: ex.key.Will, At: at}
 }
 
-// ReadHistory reads what AppendHistory wrote. It adds the deliveries that were local to the last
-// home, unless their exchanges are over. The agreed ones are in the Registry already, or their
-// exchanges are over. It replaces no delivery, since a History does not say whether two
+// ReadHistory reads what AppendHistory wrote. It adds the deliveries that were local to the
+// previous owner, unless their exchanges are over. The committed ones are in the Registry already,
+// or their exchanges are over. It replaces no delivery, since a History does not say whether two
 // transmissions belong to the same exchange.
 func (x *Registry) ReadHistory(r *codec.Reader, clientID string) *History {
 	h := &History{make(map[historyKey]uint64), make(map[historyKey]uint64)}
 	for range r.Count() {
-		agreed, publisher, filter := r.Bool(), r.String(), r.String()
+		committed, publisher, filter := r.Bool(), r.String(), r.String()
 		o := record.ReadOrigin(r)
 		if r.Err() != nil {
 			break
 		}
 		key := historyKey{publisher: publisher, exchange: KeyOf(o)}
-		if agreed {
-			h.agreed[key] = max(h.agreed[key], o.At)
+		if committed {
+			h.committed[key] = max(h.committed[key], o.At)
 			continue
 		}
 		key.filter = filter

@@ -6,8 +6,8 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// Registry records who has had the messages of the exchanges that are not over. All methods may be
-// called from any goroutine.
+// Registry records who has received the messages of the exchanges that are not over. All methods
+// may be called from any goroutine.
 type Registry struct {
 	mu          sync.Mutex
 	byPublisher map[string]map[Key]*exchange
@@ -17,7 +17,7 @@ type Registry struct {
 }
 
 // Key identifies an exchange among those of one publisher. A will counts as an exchange, which is
-// over when the will has been published or has become void.
+// over when the will has been published or was cancelled.
 type Key struct {
 	PacketID uint16
 	Will     uint64 // the epoch of the will's connection; 0 for a PUBLISH
@@ -30,15 +30,16 @@ func KeyOf(o *session.Origin) Key { return Key{o.PacketID, o.Will} }
 type exchange struct {
 	publisher string
 	key       Key
-	// at is for the sessions of this node that end with their connections. It is the moment at
-	// which the last exchange began whose message they have had, 0 if there was none.
+	// at is for the sessions of this node that end with their connections. It is the logical time
+	// at which the last exchange began whose message they have received, 0 if there was none.
 	at         uint64
 	deliveries deliveries
 }
 
-// Repeats reports whether a message repeats that of an exchange which began at a moment. Otherwise
-// it belongs to a later exchange with the same packet identifier. A will has no later exchange, but
-// its moments may differ, if two nodes publish it that have applied different numbers of commands.
+// Repeats reports whether a message repeats that of an exchange which began at a logical time.
+// Otherwise it belongs to a later exchange with the same packet identifier. A will has no later
+// exchange, but its logical times may differ, if two nodes publish it that have applied different
+// numbers of commands.
 func Repeats(o *session.Origin, at uint64) bool {
 	return at != 0 && (o.Will != 0 || o.At <= at || at < o.Again)
 }
@@ -69,7 +70,7 @@ func (x *Registry) exchange(publisher string, key Key) *exchange {
 }
 
 // Arrive records that a message is being given to the sessions of this node that end with their
-// connections. It returns false if they have had the message before.
+// connections. It returns false if they have received the message before.
 func (x *Registry) Arrive(publisher string, o *session.Origin) (first bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -85,10 +86,10 @@ func (x *Registry) Arrive(publisher string, o *session.Origin) (first bool) {
 }
 
 // Take records that this node gives a message to a recipient, unless the exchange is over. It
-// returns false if the recipient has had the message from another transmission. If again is set,
-// Take also returns false if the recipient has had the message from the same transmission: while a
-// session moves, one transmission goes to both its old and its new home, since the old one may not
-// have kept the message.
+// returns false if the recipient has received the message from another transmission. If again is
+// set, Take also returns false if the recipient has received the message from the same
+// transmission: while a session moves, one transmission goes to both its old and its new owner,
+// since the old one may not have stored the message.
 func (x *Registry) Take(publisher string, o *session.Origin, to Recipient,
 	again bool,
 ) (first bool) {
@@ -101,7 +102,7 @@ func (x *Registry) TakeAgreed(publisher string, o *session.Origin, to Recipient)
 }
 
 func (x *Registry) take(publisher string, o *session.Origin, to Recipient,
-	again, agreed bool,
+	again, committed bool,
 ) (first bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -116,14 +117,14 @@ func (x *Registry) take(publisher string, o *session.Origin, to Recipient,
 	}
 	old := ex.find(to)
 	if old == nil {
-		x.add(&delivery{Recipient: to, ex: ex, at: o.At, local: true, agreed: agreed})
+		x.add(&delivery{Recipient: to, ex: ex, at: o.At, local: true, committed: committed})
 		return true
 	}
-	if old.agreed && old.at == o.At {
-		old.local = true // the session's last home has it too, and all nodes know that already
+	if old.committed && old.at == o.At {
+		old.local = true // the session's previous owner has it too, and all nodes know that already
 		return true
 	}
-	old.Recipient, old.at, old.local, old.agreed = to, o.At, true, agreed
+	old.Recipient, old.at, old.local, old.committed = to, o.At, true, committed
 	return true
 }
 
@@ -136,39 +137,39 @@ func (x *Registry) Agree(publisher string, o *session.Origin, to Recipient) {
 	}
 	ex := x.exchange(publisher, KeyOf(o))
 	switch old := ex.find(to); {
-	case old != nil && to.Kind == Session && !old.agreed && old.at != o.At && Repeats(o, old.at):
-		// The two homes of a moving session have different transmissions.
-		x.add(&delivery{Recipient: to, ex: ex, at: o.At, agreed: true})
+	case old != nil && to.Kind == Session && !old.committed && old.at != o.At && Repeats(o, old.at):
+		// The two owners of a moving session have different transmissions.
+		x.add(&delivery{Recipient: to, ex: ex, at: o.At, committed: true})
 	case old != nil && old.at <= o.At:
-		old.at, old.Seq, old.agreed = o.At, to.Seq, true
-	case old == nil, to.Kind == Session && !old.agreed: // ForgetLocalOf may remove old
-		x.add(&delivery{Recipient: to, ex: ex, at: o.At, agreed: true})
+		old.at, old.Seq, old.committed = o.At, to.Seq, true
+	case old == nil, to.Kind == Session && !old.committed: // ForgetLocalOf may remove old
+		x.add(&delivery{Recipient: to, ex: ex, at: o.At, committed: true})
 	}
 }
 
-// Has reports whether a recipient has had a message. o may be nil.
+// Has reports whether a recipient has received a message. o may be nil.
 func (x *Registry) Has(publisher string, o *session.Origin, who Recipient) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.find(publisher, o, who) != nil
 }
 
-// HasAgreed reports whether all nodes know that a recipient has had a message. o may be nil. It
-// returns false if the exchange is over, since a delivery then belongs to a later one.
+// HasAgreed reports whether all nodes know that a recipient has received a message. o may be nil.
+// It returns false if the exchange is over, since a delivery then belongs to a later one.
 func (x *Registry) HasAgreed(publisher string, o *session.Origin, who Recipient) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	d := x.find(publisher, o, who)
-	return d != nil && d.agreed && !x.ended.has(publisher, o)
+	return d != nil && d.committed && !x.ended.has(publisher, o)
 }
 
-// HasLocally reports whether a recipient has had a message, and only this node knows of it. It
+// HasLocally reports whether a recipient has received a message, and only this node knows of it. It
 // returns false if the exchange is over, since a delivery then belongs to a later one.
 func (x *Registry) HasLocally(publisher string, o *session.Origin, who Recipient) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	d := x.find(publisher, o, who)
-	return d != nil && !d.agreed && !x.ended.has(publisher, o)
+	return d != nil && !d.committed && !x.ended.has(publisher, o)
 }
 
 // find returns the delivery of a message to a recipient, nil if there was none. The caller holds

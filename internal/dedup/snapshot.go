@@ -8,14 +8,14 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// Records returns the agreed deliveries, one record for each. Each record begins with prefix.
+// Records returns the committed deliveries, one record for each. Each record begins with prefix.
 func (x *Registry) Records(prefix byte) (list [][]byte) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for publisher, exchanges := range x.byPublisher {
 		for key, ex := range exchanges {
 			for d := range ex.deliveries.all() {
-				if !d.agreed {
+				if !d.committed {
 					continue
 				}
 				b := codec.AppendString([]byte{prefix}, publisher)
@@ -49,9 +49,9 @@ func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		b := []byte{prefix}
 		for _, ends := range []map[endedKey]uint64{before, now} {
-			for id, moment := range ends {
+			for id, at := range ends {
 				b = codec.AppendString(b[:1], id.publisher)
-				for _, n := range []uint64{uint64(id.exchange.PacketID), id.exchange.Will, moment} {
+				for _, n := range []uint64{uint64(id.exchange.PacketID), id.exchange.Will, at} {
 					b = codec.AppendUint(b, n)
 				}
 				if !yield(b) {
@@ -65,9 +65,9 @@ func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 // RestoreEnd reads a record of EndRecords, after its prefix.
 func (x *Registry) RestoreEnd(r *codec.Reader) {
 	publisher, key := r.String(), Key{PacketID: uint16(r.Uint()), Will: r.Uint()}
-	if moment := r.Uint(); r.Err() == nil {
+	if at := r.Uint(); r.Err() == nil {
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		x.ended.add(publisher, key, moment)
+		x.ended.add(publisher, key, at)
 	}
 }

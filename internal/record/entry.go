@@ -6,11 +6,11 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Bits of the first byte of an entry. The lower two are its QoS, the two between these its state.
+// Bits of the first byte of an entry. Bits 0 and 1 are its QoS, and bits 4 and 5 its state.
 const (
-	flagFresh    = 1 << 3
-	flagDoubtful = 1 << 6
-	flagHanded   = 1 << 7
+	flagFresh             = 1 << 3
+	flagPossiblyDelivered = 1 << 6
+	flagRedelivered       = 1 << 7
 )
 
 // AppendEntry appends an entry of a session's queue.
@@ -25,13 +25,13 @@ func AppendEntryHead(b []byte, e *session.Entry) []byte {
 		flags |= FlagRetain
 	}
 	if e.PossiblyDelivered {
-		flags |= flagDoubtful
+		flags |= flagPossiblyDelivered
 	}
 	if e.Fresh {
 		flags |= flagFresh
 	}
 	if e.Redelivered {
-		flags |= flagHanded
+		flags |= flagRedelivered
 	}
 	b = append(b, flags)
 	b = codec.AppendUint(b, e.Seq)
@@ -56,7 +56,8 @@ func ReadEntryHead(r *codec.Reader) (e session.Entry) {
 	flags := r.Byte()
 	e.QoS, e.State = packets.QoS(flags&3), session.State(flags>>4&3)
 	e.Retain, e.Fresh = flags&FlagRetain != 0, flags&flagFresh != 0
-	e.PossiblyDelivered, e.Redelivered = flags&flagDoubtful != 0, flags&flagHanded != 0
+	e.PossiblyDelivered = flags&flagPossiblyDelivered != 0
+	e.Redelivered = flags&flagRedelivered != 0
 	e.Seq = r.Uint()
 	e.PacketID = uint16(r.Uint())
 	e.Share = r.String()

@@ -8,7 +8,7 @@ import (
 
 // Bits of the first byte of a message. The lower two are its QoS.
 const (
-	// FlagRetain is set where RETAIN is. Other records of messages use the same bit.
+	// FlagRetain is the RETAIN flag. Other records of messages use the same bit.
 	FlagRetain     = 1 << 2
 	flagProperties = 1 << 3
 	flagExpires    = 1 << 4

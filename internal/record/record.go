@@ -1,5 +1,5 @@
 // Package record encodes application messages and the entries of session queues, as the broker
-// stores them and as nodes send them to each other. It adds what MQTT knows to package codec.
+// stores them and as nodes send them to each other. It builds on package codec.
 //
 // A record begins with a version (New, Open). Messages and entries are parts of records and have
 // no version of their own. What a Read function returns may refer to the memory of the record;

@@ -22,16 +22,16 @@ type Entry struct {
 	// not change.
 	SubIDs []uint32
 	Share  string // the TopicFilter "$share/…" of a shared subscription that matched, or ""
-	// number of the entry, which grows with every entry of the session; part of its key in
-	// storage
+	// Seq is the number of the entry, which grows with every entry of the session. It is part of
+	// the entry's key in storage.
 	Seq               uint64
 	PacketID          uint16 // 0 until it is first sent
 	QoS               packets.QoS
 	Retain            bool // the RETAIN flag to send
 	State             State
-	PossiblyDelivered bool // Doubtful is set for a Queued entry that a lost node may already have sent.
-	// Redelivered is set if another member of the shared group may have the message too: it was handed
-	// on, or the session has come from another node.
+	PossiblyDelivered bool // it is Queued, but a failed node may already have sent it
+	// Redelivered is set if another member of the shared group may have the message too: it comes
+	// from such a member, or the session has come from another node.
 	Redelivered bool
 	// Fresh is set while the publisher may still publish the message again, because the exchange
 	// of QoS 2 is not complete.
@@ -51,7 +51,7 @@ const (
 	Outside                 // its topic is not below the client's mount point
 	QueueFull               // no room in the queue
 	Withdrawn               // another session has it
-	Withheld                // Answer did not allow it
+	Withheld                // the caller of Intercepted did not allow it
 )
 
 // String returns the name of the reason in metrics and events.

@@ -66,5 +66,5 @@ func TestNothingIsCountedForAnEmptyQueue(t *testing.T) {
 	lent := s.Reserve(func(*Entry) bool { return true })
 	require.Nil(t, s.present)
 	s.CommitReserved(lent[0].Seq)
-	require.Empty(t, s.lent)
+	require.Empty(t, s.reserved)
 }

@@ -1,6 +1,6 @@
 package session
 
-// Begin counts a PUBLISH of QoS 1 or 2 that is not a repetition. It returns false if the client
+// Begin counts a PUBLISH of QoS 1 or 2 that is not a duplicate. It returns false if the client
 // has more unacknowledged messages than the Receive Maximum allows [MQTT-3.3.4-9].
 func (s *Session) Begin() bool {
 	s.inWindow++
@@ -24,7 +24,7 @@ type received struct {
 
 // Pending reports whether a QoS 2 PUBLISH with this packet identifier was received and not yet
 // released. Then another PUBLISH with it is a duplicate, and must not be published again
-// [MQTT-4.3.3-10]. token is the last value that SetToken or Reserve has attached.
+// [MQTT-4.3.3-10]. token is the last value that SetToken or ReserveID has attached.
 func (s *Session) Pending(id uint16) (token any, duplicate bool) {
 	r, duplicate := s.in[id]
 	return r.token, duplicate

@@ -8,14 +8,14 @@ import (
 
 // ID identifies a message in the whole cluster.
 type ID struct {
-	Origin uint64 // the run of the node that accepted the message from its publisher
+	Origin uint64 // the incarnation of the node that accepted the message from its publisher
 	Number uint64
 }
 
-// Origin identifies a publication independently of the ID of its Message. It is used if the
-// message may be published again through another node, where it gets another ID. It is either the
-// exchange of QoS 2 with the publisher, or, for a will, the connection. All times are moments on
-// which the nodes of a cluster agree.
+// Origin identifies a publication independently of the ID of its Message. It is used if the message
+// may be published again through another node, where it gets another ID. It is either the exchange
+// of QoS 2 with the publisher, or, for a will, the connection. All times are logical times; see
+// package dedup.
 type Origin struct {
 	PacketID uint16
 	Will     uint64 // the epoch of the connection if the message is a will; otherwise 0

@@ -44,10 +44,11 @@ func (s *Session) PubRec(out *outbox.Buffer, id uint16, code packets.ReasonCode)
 		packets.Success))
 }
 
-// releaseDoubtful appends a PUBREL if a lost node may have sent a QoS 2 message that is not sent
-// again. Otherwise the client would keep its packet identifier [MQTT-4.3.3-10].
-func (s *Session) releaseDoubtful(out *outbox.Buffer, e *Entry) {
-	if id := idOf(e.Seq); e.PossiblyDelivered && e.QoS == 2 && s.conn.Taker == nil && s.find(id) == nil {
+// releasePossiblyDelivered appends a PUBREL if a failed node may have sent a QoS 2 message that is
+// not sent again. Otherwise the client would keep its packet identifier [MQTT-4.3.3-10].
+func (s *Session) releasePossiblyDelivered(out *outbox.Buffer, e *Entry) {
+	if id := idOf(e.Seq); e.PossiblyDelivered && e.QoS == 2 && s.conn.Taker == nil &&
+		s.find(id) == nil {
 		out.Commit(packets.AppendAck(out.Reserve(8), packets.TypePubRel, s.conn.Version, id,
 			packets.Success))
 	}

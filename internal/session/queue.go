@@ -23,11 +23,10 @@ func (s *Session) Push(e Entry) bool {
 func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
-// accepts more messages as long as the client acknowledges some. delay is how long the
-// publisher's acknowledgement must then be delayed, whether the message was taken or not. far is
-// set if the queue is far over its limits, and means that the publisher should not be read for a
-// while.
-func (s *Session) Offer(e Entry, now int64) (delay time.Duration, far, taken bool) {
+// accepts more messages as long as the client acknowledges some. delay is how long the publisher's
+// acknowledgement must then be delayed, whether the message was taken or not. overfull is set if
+// the queue is far over its limits, and means that the publisher should not be read for a while.
+func (s *Session) Offer(e Entry, now int64) (delay time.Duration, overfull, taken bool) {
 	switch {
 	case s.live == 0:
 		s.progress.Empty(now)
@@ -43,22 +42,24 @@ func (s *Session) Offer(e Entry, now int64) (delay time.Duration, far, taken boo
 	return 0, false, s.Push(e)
 }
 
-func (s *Session) offerFull(e Entry, cost int, now int64) (delay time.Duration, far, taken bool) {
-	over, getsOn := s.over(cost), false
+func (s *Session) offerFull(e Entry, cost int, now int64,
+) (delay time.Duration, overfull, taken bool) {
+	over, progresses := s.over(cost), false
 	if s.attached {
-		if delay, getsOn = s.progress.Delay(over, now); !getsOn {
+		if delay, progresses = s.progress.Delay(over, now); !progresses {
 			delay = 0
 		}
 	}
-	far = getsOn && (over > s.limits.QueuedMessages/2 || s.bytes+cost > s.limits.QueuedBytes/2*3)
-	if !getsOn || over > s.limits.QueuedMessages || s.bytes+cost > 2*s.limits.QueuedBytes {
+	overfull = progresses && (over > s.limits.QueuedMessages/2 ||
+		s.bytes+cost > s.limits.QueuedBytes/2*3)
+	if !progresses || over > s.limits.QueuedMessages || s.bytes+cost > 2*s.limits.QueuedBytes {
 		if e.Share == "" { // otherwise another member of the group may take it
 			s.refuse(e)
 		}
-		return delay, far, false
+		return delay, overfull, false
 	}
 	s.push(e)
-	return delay, far, true
+	return delay, overfull, true
 }
 
 // over returns how many messages must leave the queue before one of this cost fits into the
@@ -110,7 +111,7 @@ func (s *Session) Expire(m *Message, now int64) {
 			s.expiresAt(e.Msg.Expires)
 		}
 	}
-	s.tidy()
+	s.compact()
 }
 
 // expiresAt updates firstExpiry for a new entry.
@@ -153,14 +154,14 @@ func (s *Session) dropOldest() bool {
 // end ends the delivery of an entry, and removes completed entries from the front of the queue.
 func (s *Session) end(e *Entry, why Why) {
 	s.finish(e, why)
-	s.tidy()
+	s.compact()
 }
 
 // finish ends the delivery of an entry without moving any entries.
 func (s *Session) finish(e *Entry, why Why) {
 	if e.counted {
 		s.window--
-		s.flying -= e.Msg.Cost()
+		s.windowBytes -= e.Msg.Cost()
 	}
 	if why == Acknowledged {
 		s.progress.Taken()
@@ -173,7 +174,7 @@ func (s *Session) finish(e *Entry, why Why) {
 	e.Msg, e.SubIDs = nil, nil
 }
 
-func (s *Session) tidy() {
+func (s *Session) compact() {
 	for s.out.n > 0 && s.out.at(0).State == Done {
 		s.out.pop()
 		s.next, s.sent, s.gap = max(0, s.next-1), max(0, s.sent-1), max(0, s.gap-1)

@@ -22,7 +22,7 @@ func (r *Rings) get(size int) []Entry {
 	return make([]Entry, size)
 }
 
-// put takes a slice of get back. Its entries must be empty.
+// put returns a slice to the pool. Its entries must be empty.
 func (r *Rings) put(buf []Entry) {
 	if r != nil && len(buf) > keptRing {
 		r.ofSize[bits.Len(uint(len(buf)))].Put(&buf)

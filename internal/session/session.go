@@ -38,9 +38,10 @@ type Conn struct {
 	Mount string
 	// Taker receives the messages instead of the outbox, unless it is nil.
 	Taker Taker
-	// Intercept makes every message wait for Answer before it is sent for the first time.
+	// Intercept makes every message wait for Intercepted before it is sent for the first time.
 	Intercept bool
-	// UseLocks makes contested messages wait for Decide before they are sent for the first time.
+	// UseLocks makes the entries that need a delivery lock wait for ApplyLocks before they are sent
+	// for the first time.
 	UseLocks bool
 }
 
@@ -59,13 +60,13 @@ type Session struct {
 	limits *Limits
 	log    Log
 
-	out    ring
-	sent   int // number of entries at the front that have a packet identifier
-	next   int // number of entries at the front that Pump has handled on this connection
-	gap    int // no Queued entry comes before this one; dropOldest begins here
-	window int // number of entries that count against the client's Receive Maximum
-	flying int // cost of these entries
-	bytes  int // cost of all live entries
+	out         ring
+	sent        int // number of entries at the front that have a packet identifier
+	next        int // number of entries at the front that Pump has handled on this connection
+	gap         int // no Queued entry comes before this one; dropOldest begins here
+	window      int // number of entries that count against the client's Receive Maximum
+	windowBytes int // cost of these entries
+	bytes       int // cost of all live entries
 	// firstExpiry is a time before which no queued message expires; 0 means never.
 	firstExpiry int64
 	nextSearch  int64 // a time before which Expire does not search the queue again
@@ -74,19 +75,19 @@ type Session struct {
 	// entries; see assign.
 	scattered bool
 	seq       uint64
-	// held is set if QoS 2 entries must be stored before they are sent. kept is the last entry
+	// held is set if QoS 2 entries must be stored before they are sent. stored is the last entry
 	// that is stored.
-	held bool
-	kept uint64
-	// These are for Conn.Intercept: answered is the last entry that may be sent. asks is set while the
-	// next entry waits only for Answer.
-	answered uint64
-	asks     bool
-	contest  contest // for Conn.UseLocks
+	held   bool
+	stored uint64
+	// These are for Conn.Intercept: allowedUpTo is the last entry that may be sent. needsIntercept
+	// is set while the next entry waits only for Intercepted.
+	allowedUpTo    uint64
+	needsIntercept bool
+	locking        locking // for Conn.UseLocks
 
-	lent     []Entry // lent entries, by number; see Lend
-	returned int     // number of entries in lent that have been returned
-	present  present // nil until Has is called
+	reserved   []Entry // sorted by number; see Reserve
+	unreserved int     // number of entries in reserved that are committed or rolled back
+	present    present // nil until Has is called
 
 	progress pace.Progress // how fast the client acknowledges messages
 
@@ -112,8 +113,8 @@ func (s *Session) SetLimits(limits *Limits) { s.limits = limits }
 func (s *Session) Attach(c Conn) {
 	s.conn, s.attached = c, true
 	s.aliases = topicAliases{max: c.TopicAliasMaximum}
-	s.next, s.window, s.flying, s.inWindow = 0, 0, 0, 0
-	s.answered, s.asks = 0, false
+	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
+	s.allowedUpTo, s.needsIntercept = 0, false
 	for i := range s.out.n {
 		s.out.at(i).counted = false
 	}
@@ -172,8 +173,8 @@ func (s *Session) Unsent() uint64 {
 	return 0
 }
 
-// IsLate reports whether later entries were sent before the one that Log.Sent is just told of. That
-// is so if a shared group was being given this one when the session's node was lost.
+// IsLate reports, during Log.Sent, whether later entries were sent before this one. That happens if
+// the entry was being redelivered to its shared group when the session's node failed.
 func (s *Session) IsLate() bool { return s.next < s.sent }
 
 // TakerHasRoom reports whether the client's Taker has room for a message.
@@ -184,7 +185,7 @@ func (s *Session) TakerHasRoom(e *Entry) bool { return s.takerHasRoom(e) }
 // [MQTT-4.4.0-1]. The caller must call it when messages were pushed or acknowledged, or when the
 // outbox has room again.
 func (s *Session) Pump(out *outbox.Buffer, now int64) {
-	s.asks, s.contest.wanted = false, false
+	s.needsIntercept, s.locking.wanted = false, false
 	for s.attached && s.next < s.out.n {
 		e := s.out.at(s.next)
 		switch e.State {
@@ -193,12 +194,12 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 			continue
 		}
 		if s.window >= s.conn.ReceiveMaximum || out.Len() >= s.limits.OutboxBytes ||
-			!s.takerHasRoom(e) || !s.mayFly(e) {
+			!s.takerHasRoom(e) || !s.fitsInFlight(e) {
 			return
 		}
 		first := e.State == Queued
 		if first && e.Msg.Expired(now) {
-			s.releaseDoubtful(out, e)
+			s.releasePossiblyDelivered(out, e)
 			s.end(e, Expired) // [MQTT-3.3.2-5]
 			continue
 		}
@@ -206,15 +207,15 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 			s.end(e, Outside)
 			continue
 		}
-		if first && s.held && e.QoS == 2 && e.Seq > s.kept {
+		if first && s.held && e.QoS == 2 && e.Seq > s.stored {
 			return
 		}
-		if s.conn.UseLocks && e.NeedsLock() && e.Seq > s.contest.won {
-			s.contest.wanted = true
+		if s.conn.UseLocks && e.NeedsLock() && e.Seq > s.locking.held {
+			s.locking.wanted = true
 			return
 		}
-		if first && s.conn.Intercept && e.Seq > s.answered {
-			s.asks = true
+		if first && s.conn.Intercept && e.Seq > s.allowedUpTo {
+			s.needsIntercept = true
 			return
 		}
 		if e.PacketID == 0 && !s.assign(e) {
@@ -227,7 +228,7 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 		s.next++
 		s.sent = max(s.sent, s.next)
 		s.window++
-		s.flying += e.Msg.Cost()
+		s.windowBytes += e.Msg.Cost()
 		e.counted, e.State = true, Sent
 		if first {
 			s.log.Sent(e)
@@ -235,23 +236,23 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 	}
 }
 
-// mayFly reports whether InFlightBytes allows another message in flight.
-func (s *Session) mayFly(e *Entry) bool {
+// fitsInFlight reports whether InFlightBytes allows another message in flight.
+func (s *Session) fitsInFlight(e *Entry) bool {
 	return s.limits.InFlightBytes == 0 || s.window == 0 ||
-		s.flying+e.Msg.Cost() <= s.limits.InFlightBytes
+		s.windowBytes+e.Msg.Cost() <= s.limits.InFlightBytes
 }
 
 // Hold sets whether QoS 2 messages must be stored before they are sent. Without this, the broker
-// could forget in a crash that a client has had a message, and deliver it again when its
+// could forget in a crash that a client has received a message, and deliver it again when its
 // publisher repeats it. The entries up to stored are stored already.
-func (s *Session) Hold(held bool, stored uint64) { s.held, s.kept = held, stored }
+func (s *Session) Hold(held bool, stored uint64) { s.held, s.stored = held, stored }
 
-// Stored reports that the entries up to seq have been stored.
-func (s *Session) Stored(seq uint64) { s.kept = max(s.kept, seq) }
+// Stored records that the entries up to seq have been stored.
+func (s *Session) Stored(seq uint64) { s.stored = max(s.stored, seq) }
 
 // Unstored returns the number of the last entry, and whether there are entries that wait for
 // Stored.
-func (s *Session) Unstored() (seq uint64, waiting bool) { return s.seq, s.held && s.seq > s.kept }
+func (s *Session) Unstored() (seq uint64, waiting bool) { return s.seq, s.held && s.seq > s.stored }
 
 // Last returns the number of the last entry, 0 if there was none.
 func (s *Session) Last() uint64 { return s.seq }

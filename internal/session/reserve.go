@@ -1,0 +1,121 @@
+package session
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Reserve removes the entries that fn chooses from the queue and returns them, in order, so that
+// the caller can give them to another session. They are no longer sent, but remain in the log and
+// count against the limits until the caller calls CommitReserved or RollBack for each. So no
+// message is lost in a crash before the other session has it.
+func (s *Session) Reserve(fn func(e *Entry) bool) []Entry {
+	var reserved []Entry
+	for i := range s.out.n {
+		e := s.out.at(i)
+		if e.State == Done || !fn(e) {
+			continue
+		}
+		if e.counted {
+			s.window--
+			s.windowBytes -= e.Msg.Cost()
+		}
+		reserved = append(reserved, *e)
+		s.leaves(e)
+		e.State, e.counted, e.Msg, e.SubIDs = Done, false, nil, nil
+	}
+	s.reserved = append(s.reserved, reserved...)
+	slices.SortFunc(s.reserved, func(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) })
+	s.compact()
+	return reserved
+}
+
+// Reserved returns the number of entries that are reserved.
+func (s *Session) Reserved() int { return len(s.reserved) - s.unreserved }
+
+// ReservedUnsent calls fn for the reserved entries that were never sent, in the order of their
+// numbers.
+func (s *Session) ReservedUnsent(fn func(e *Entry)) {
+	for i := range s.reserved {
+		if s.reserved[i].State == Queued {
+			fn(&s.reserved[i])
+		}
+	}
+}
+
+// CommitReserved ends a reserved entry, because another session has it.
+func (s *Session) CommitReserved(seq uint64) {
+	if e, ok := s.unreserve(seq); ok {
+		s.log.Ended(&e, Withdrawn)
+	}
+}
+
+// RollBack returns a reserved entry to the end of the queue, since later entries may have been
+// sent. If the shared group has delivered the message to this session again meanwhile, it stays
+// only there.
+func (s *Session) RollBack(seq uint64) {
+	e, ok := s.unreserve(seq)
+	if !ok {
+		return
+	}
+	if e.Share != "" && s.Has(e.Msg.ID, e.Share) {
+		s.log.Ended(&e, Withdrawn)
+		return
+	}
+	again := e
+	again.PossiblyDelivered = e.PossiblyDelivered || e.State == Sent
+	again.Redelivered = true // the other session may have it, although this is not certain
+	// All nodes know who has the message, or the exchange with its publisher is over. If the entry
+	// were recorded again, a later exchange with the same packet identifier could be taken for this
+	// one.
+	again.Fresh = false
+	s.push(again)
+	s.log.Ended(&e, Withdrawn)
+}
+
+func (s *Session) unreserve(seq uint64) (e Entry, ok bool) {
+	i, ok := slices.BinarySearchFunc(s.reserved, seq, func(e Entry, seq uint64) int {
+		return cmp.Compare(e.Seq, seq)
+	})
+	if !ok || s.reserved[i].State == Done {
+		return e, false
+	}
+	e = s.reserved[i]
+	s.live--
+	s.bytes -= e.Msg.Cost()
+	s.reserved[i] = Entry{Seq: seq, State: Done} // the list is shortened only occasionally
+	s.unreserved++
+	for len(s.reserved) > 0 && s.reserved[0].State == Done { // usually they end in order
+		s.reserved = s.reserved[1:]
+		s.unreserved--
+	}
+	if s.unreserved > 64 && s.unreserved > len(s.reserved)/2 {
+		s.reserved = slices.DeleteFunc(s.reserved, func(e Entry) bool { return e.State == Done })
+		s.unreserved = 0
+	}
+	if len(s.reserved) == 0 {
+		s.reserved = nil
+	}
+	return e, true
+}
+
+// EachStored calls fn for every message that the log must have, in the order of their numbers:
+// those of Entries and those that are reserved.
+func (s *Session) EachStored(fn func(e *Entry)) {
+	reserved := s.reserved
+	next := func() {
+		if reserved[0].State != Done {
+			fn(&reserved[0])
+		}
+		reserved = reserved[1:]
+	}
+	s.Entries(func(e *Entry) {
+		for len(reserved) > 0 && reserved[0].Seq < e.Seq {
+			next()
+		}
+		fn(e)
+	})
+	for len(reserved) > 0 {
+		next()
+	}
+}
