@@ -102,7 +102,8 @@ func (a clusterAdapter) Run(ctx context.Context, self membership.Node,
 	})
 }
 
-func (a clusterAdapter) Start(ctx context.Context, self membership.Node, sm membership.StateMachine) error {
+func (a clusterAdapter) Start(ctx context.Context, self membership.Node, sm membership.StateMachine,
+) error {
 	return a.Cluster.Start(ctx, Node(self), stateMachineAdapter{sm})
 }
 
@@ -120,7 +121,9 @@ func (a clusterAdapter) Yield(ctx context.Context) error {
 // stateMachineAdapter converts the arguments of the node's StateMachine.
 type stateMachineAdapter struct{ membership.StateMachine }
 
-func (a stateMachineAdapter) Admits(n Node) error { return a.StateMachine.Admits(membership.Node(n)) }
+func (a stateMachineAdapter) Admits(n Node) error {
+	return a.StateMachine.Admits(membership.Node(n))
+}
 
 func (a stateMachineAdapter) NodeUp(index uint64, n Node) {
 	a.StateMachine.NodeUp(index, membership.Node(n))

@@ -151,7 +151,9 @@ func (l *ClientLimits) toEngine() *engine.ClientLimits {
 }
 
 func (l *ConnectionLimits) toEngine() admission.ConnectionLimits {
-	convert := func(l ConnectionLimit) admission.ConnectionLimit { return admission.ConnectionLimit(l) }
+	convert := func(l ConnectionLimit) admission.ConnectionLimit {
+		return admission.ConnectionLimit(l)
+	}
 	return admission.ConnectionLimits{
 		Broker:    convert(l.Broker),
 		Listener:  convert(l.Listener),

@@ -286,7 +286,8 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 			errs = append(errs, errors.New("shoal: WithListener: nil"))
 		}
 	}
-	errs = append(errs, c.limits.validate(), c.validateTotals(), validateIDPrefix(c.compat.IDPrefix),
+	errs = append(errs, c.limits.validate(), c.validateTotals(),
+		validateIDPrefix(c.compat.IDPrefix),
 		c.caps.validate(), validateStrategies(c.strategies))
 	names := c.listenerNames()
 	errs = append(errs, c.flapping.validate(), c.connLimits.validate(names),
