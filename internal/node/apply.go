@@ -18,7 +18,7 @@ import (
 )
 
 // stateMachine is the node as its Replicator sees it. Package fsm applies commands to the
-// replicated state. This file and inheritance.go do what follows from that on this node.
+// replicated state. This file does what follows from that on this node.
 type stateMachine clusterNode
 
 var _ membership.StateMachine = (*stateMachine)(nil)
@@ -31,16 +31,17 @@ func (sm *stateMachine) Apply(index uint64, node string, cmd []byte) any {
 
 // Admits implements StateMachine.
 func (sm *stateMachine) Admits(node membership.Node) error {
-	agreed, own := sm.State().Store().Sessions, node.Attributes[membership.AttributeSessions]
-	if agreed == "" || own == agreed {
+	required, own := sm.State().Store().Sessions, node.Attributes[membership.AttributeSessions]
+	if required == "" || own == required {
 		return nil
 	}
 	remedy := "start it without WithStorage"
-	if agreed == membership.SessionsInStore {
+	if required == membership.SessionsInStore {
 		remedy = "start it with WithStorage of the store that the others share"
 	}
-	return fmt.Errorf("shoal: node %s keeps sessions in a %s, and this cluster keeps them in a %s: %s",
-		node.Name, own, agreed, remedy)
+	return fmt.Errorf("shoal: node %s keeps sessions in a %s, and this cluster keeps them in "+
+		"a %s: %s",
+		node.Name, own, required, remedy)
 }
 
 // NodeUp implements StateMachine.
@@ -63,14 +64,14 @@ func (sm *stateMachine) NodeUp(index uint64, node membership.Node) {
 }
 
 // NodeDown implements StateMachine.
-func (sm *stateMachine) NodeDown(index uint64, node membership.Node, adopter string) {
+func (sm *stateMachine) NodeDown(index uint64, node membership.Node, successor string) {
 	n := (*clusterNode)(sm)
 	if n.IsSelf(node) {
 		n.onEvicted()
 	}
 	n.Forwarder.Rerouting().ChangeMembers(func() {
 		n.State().Leave(index, node.Name)
-		n.applyFailure(index, node.Name, adopter)
+		n.applyFailure(index, node.Name, successor)
 	})
 	n.HandledBatches().Forget(node.Name)
 	if n.IsUp() {
@@ -84,11 +85,11 @@ func (sm *stateMachine) NodeDown(index uint64, node membership.Node, adopter str
 	}
 }
 
-// onEvicted ends the service for all clients, after the cluster has removed this node. Other nodes
-// have inherited the sessions, or this node inherits them itself when it comes back.
+// onEvicted disconnects all clients and drops their sessions, after the cluster has evicted this
+// node. Its successors now own the sessions, or this node restores them itself when it rejoins.
 func (n *clusterNode) onEvicted() {
 	n.Evicted()
-	// This comes before the connections end, because this node may no longer hand on the messages
+	// This comes before the connections end, because this node may no longer redeliver the messages
 	// that their clients have not acknowledged.
 	n.MarkAllEvicted()
 	n.b.RedirectAll("this node was separated from its cluster")
@@ -112,7 +113,7 @@ const (
 	snapBan
 	_ // no longer used
 	_
-	snapMirrorIndex // see MirrorWriter.index
+	snapMirrorIndex // see mirror.Writer.LastIndex
 )
 
 // Snapshot implements StateMachine.
@@ -134,10 +135,11 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 	if n.IsUp() {
 		// While the state is being replaced, no message may be routed, and sessions may exist
 		// here that the new state does not have. So this node drops them. The Replicator then
-		// announces the node again, and it inherits its sessions as after a restart.
+		// announces the node again, and it restores its sessions as after a restart.
 		n.onEvicted()
 	}
-	// The snapshot does not tell who has had the messages that this node was sending; see isOver.
+	// The snapshot does not tell who has received the messages that this node was sending; see
+	// Forwarder.isFromEarlierTerm.
 	n.ForgetJoinIndex()
 	n.Mirror().Pause()
 	n.b.RetainedStore().Clear()
@@ -168,59 +170,60 @@ func (n *clusterNode) restoreRecord(r *codec.Reader) error {
 	return r.Err()
 }
 
-// stateObserver is the node as package fsm sees it. Its methods are called for changes of the State.
+// stateObserver is the node as package fsm sees it. Its methods are called for changes of the
+// State.
 type stateObserver clusterNode
 
 var _ fsm.Node = (*stateObserver)(nil)
 
 // ClientClaimed implements fsm.Node.
-func (f *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
-	if n := (*clusterNode)(f); node != n.Name() {
+func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
+	if n := (*clusterNode)(ob); node != n.Name() {
 		n.FenceClient(clientID, cleanStart)
 	}
 }
 
 // WillClaimed implements fsm.Node.
-func (f *stateObserver) WillClaimed(node, clientID string, epoch uint64, due bool) {
-	if n := (*clusterNode)(f); node == n.Name() && n.IsUp() {
+func (ob *stateObserver) WillClaimed(node, clientID string, epoch uint64, due bool) {
+	if n := (*clusterNode)(ob); node == n.Name() && n.IsUp() {
 		n.clientReturned(clientID, epoch, due)
 	}
 }
 
 // WillsChanged implements fsm.Node.
-func (f *stateObserver) WillsChanged(index uint64, clientID string) {
-	f.Mirror().Apply(func() []kv.Op {
+func (ob *stateObserver) WillsChanged(index uint64, clientID string) {
+	ob.Mirror().Apply(func() []kv.Op {
 		op := kv.Op{Space: kv.SpaceClientWills, Key: []byte(clientID)}
-		op.Value = f.Mirror().Wills(clientID)
+		op.Value = ob.Mirror().Wills(clientID)
 		return []kv.Op{op}
 	})
-	f.Mirror().Advance(index)
+	ob.Mirror().Advance(index)
 }
 
 // SessionMoved implements fsm.Node.
-func (f *stateObserver) SessionMoved(clientID, from, _ string) {
-	if n := (*clusterNode)(f); from == n.Name() {
+func (ob *stateObserver) SessionMoved(clientID, from, _ string) {
+	if n := (*clusterNode)(ob); from == n.Name() {
 		n.DropTransferred(clientID)
 	}
 }
 
 // SessionTook implements fsm.Node.
-func (f *stateObserver) SessionTook(clientID string, e *core.Entry) {
-	f.Forwarder.Unacked().Taken(clientID, e)
+func (ob *stateObserver) SessionTook(clientID string, e *core.Entry) {
+	ob.Forwarder.Unacked().Taken(clientID, e)
 }
 
 // SessionLacks implements fsm.Node.
-func (f *stateObserver) SessionLacks(clientID string, behind uint64) {
-	f.Forwarder.Unacked().Truncate(clientID, behind)
+func (ob *stateObserver) SessionLacks(clientID string, after uint64) {
+	ob.Forwarder.Unacked().Truncate(clientID, after)
 }
 
 // StoreChanged implements fsm.Node.
-func (f *stateObserver) StoreChanged() { f.Mirror().CheckRole() }
+func (ob *stateObserver) StoreChanged() { ob.Mirror().CheckRole() }
 
 // Retain implements fsm.Node. All nodes have the retained messages in memory, in the same order
 // (guarantee 6). After a restart, nodes get them from the replicated log, or from the store that
-// all nodes share, into which one of them writes them (keeper.go).
-func (f *stateObserver) Retain(index uint64, r *codec.Reader) any {
+// all nodes share, into which one of them writes them (package mirror).
+func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 	m := record.ReadMessage(r)
 	if r.Err() != nil {
 		return r.Err()
@@ -231,74 +234,73 @@ func (f *stateObserver) Retain(index uint64, r *codec.Reader) any {
 	if o := m.Origin; o != nil {
 		// A message that is published again must not be retained again, because a newer one may
 		// have replaced it.
-		first = f.State().Delivered.TakeAgreed(m.Publisher, o, to)
-		over := f.State().ForgetIfOver(m.Publisher, o)
+		first = ob.State().Delivered.TakeAgreed(m.Publisher, o, to)
+		over := ob.State().ForgetIfOver(m.Publisher, o)
 		first = first && !(over && o.Again != 0)
 	}
 	if first {
-		tenant := f.b.TenantOfPublisher(m.Publisher)
-		f.Mirror().Apply(func() []kv.Op {
-			f.b.RetainedStore().Set(m, tenant)
+		tenant := ob.b.TenantOfPublisher(m.Publisher)
+		ob.Mirror().Apply(func() []kv.Op {
+			ob.b.RetainedStore().Set(m, tenant)
 			return []kv.Op{retain.OpFor(m)}
 		})
 	}
-	f.Mirror().Advance(index)
+	ob.Mirror().Advance(index)
 	return index
 }
 
 // Ban implements fsm.Node.
-func (f *stateObserver) Ban(index uint64, r *codec.Reader) any {
-	defer f.Mirror().Advance(index)
-	return f.b.ApplyBanCommand(r)
+func (ob *stateObserver) Ban(index uint64, r *codec.Reader) any {
+	defer ob.Mirror().Advance(index)
+	return ob.b.ApplyBanCommand(r)
 }
 
-// What this node does when a node joins or is lost. Package fsm decides who inherits what.
-
-// applyFailure applies the log entry that removes a lost node: its sessions and routes become those of
-// its heirs. The caller holds n.rerouting.steps.
-func (n *clusterNode) applyFailure(step uint64, lost, adopter string) {
-	estate := n.State().PlanFailover(lost, adopter)
-	if lost != n.Name() {
-		sent := n.Forwarder.Rerouting().Begin(lost, estate.Candidates())
-		defer n.Spawn(func() { n.Forwarder.Rerouting().Collect(lost, sent, lost == adopter) })
+// applyFailure applies the log entry that evicts a failed node: its sessions and routes go to its
+// successors, as package fsm decides. It runs within Rerouting.ChangeMembers.
+func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
+	plan := n.State().PlanFailover(failed, successor)
+	if failed != n.Name() {
+		sent := n.Forwarder.Rerouting().Begin(failed, plan.Candidates())
+		defer n.Spawn(func() { n.Forwarder.Rerouting().Collect(failed, sent, failed == successor) })
 	}
 	// Messages that are routed before this are marked with an earlier log index.
-	n.BeginChange(step)
-	n.State().ReassignSessions(step, estate, n.Name())
-	if mine, isHeir := estate.Routes[n.Name()]; isHeir && n.IsUp() {
+	n.BeginChange(index)
+	n.State().ReassignSessions(index, plan, n.Name())
+	if mine, isSuccessor := plan.Routes[n.Name()]; isSuccessor && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
 		filters := slices.Collect(maps.Keys(mine))
 		n.failovers.add(&failover{
-			index: step, failed: lost, sessions: estate.Sessions, filters: filters, begun: begun,
+			index: index, failed: failed, sessions: plan.Sessions, filters: filters, begun: begun,
 			term: n.Term(),
 		})
-		if lost != adopter {
-			n.remote.hold(step, n.Name(), filters)
+		if failed != successor {
+			n.remote.hold(index, n.Name(), filters)
 		}
 	}
-	n.State().ReassignRoutes(estate)
-	n.finishChange(step)
+	n.State().ReassignRoutes(plan)
+	n.finishChange(index)
 }
 
-// applyRejoin applies the log entry with which a lost node comes back. The node adopts the sessions
-// that are still its own because there was no heir. The caller holds n.rerouting.steps.
-func (n *clusterNode) applyRejoin(step uint64, node string) {
-	estate := n.State().PlanRejoin(node)
-	n.State().ReassignSessions(step, estate, n.Name())
-	if len(estate.Sessions) > 0 && n.IsUp() {
+// applyRejoin applies the log entry with which a failed node rejoins. The node restores the
+// sessions that it still owns because there was no successor. It runs within
+// Rerouting.ChangeMembers.
+func (n *clusterNode) applyRejoin(index uint64, node string) {
+	plan := n.State().PlanRejoin(node)
+	n.State().ReassignSessions(index, plan, n.Name())
+	if len(plan.Sessions) > 0 && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
 		n.failovers.add(&failover{
-			index: step, failed: node, sessions: estate.Sessions, begun: begun,
+			index: index, failed: node, sessions: plan.Sessions, begun: begun,
 			term:    n.Term(),
-			filters: slices.Collect(maps.Keys(estate.Routes[node])),
+			filters: slices.Collect(maps.Keys(plan.Routes[node])),
 		})
 	}
-	n.finishChange(step)
+	n.finishChange(index)
 }
 
-// finishChange completes a log entry with which a node has joined or was lost.
+// finishChange completes a log entry with which a node has joined or was evicted.
 func (n *clusterNode) finishChange(index uint64) {
 	n.Mirror().CheckRole()
 	n.failovers.advance(index)
@@ -306,25 +308,28 @@ func (n *clusterNode) finishChange(index uint64) {
 }
 
 // LocksChanged implements fsm.Node.
-func (f *stateObserver) LocksChanged(index uint64, messages []fsm.Digest) {
-	if f.SharedWriter() == nil {
+func (ob *stateObserver) LocksChanged(index uint64, messages []fsm.Digest) {
+	if ob.SharedWriter() == nil {
 		return
 	}
-	f.Mirror().Apply(func() (ops []kv.Op) {
+	ob.Mirror().Apply(func() (ops []kv.Op) {
 		for _, m := range messages {
 			key := m[:]
-			ops = append(ops, kv.Op{Space: kv.SpaceDeliveryLocks, Key: key, Value: f.Mirror().DeliveryLock(string(key))})
+			ops = append(ops, kv.Op{
+				Space: kv.SpaceDeliveryLocks, Key: key,
+				Value: ob.Mirror().DeliveryLock(string(key)),
+			})
 		}
 		return ops
 	})
-	f.Mirror().Advance(index)
+	ob.Mirror().Advance(index)
 }
 
-// LocksAged implements fsm.Node. It withdraws the copies that have lost while their clients were
-// away, before their awards are forgotten.
-func (f *stateObserver) LocksAged() {
-	if !f.IsUp() {
+// LocksAged implements fsm.Node. Sessions of disconnected clients may have copies of messages that
+// are locked elsewhere. It withdraws these before the locks are forgotten.
+func (ob *stateObserver) LocksAged() {
+	if !ob.IsUp() {
 		return
 	}
-	f.Spawn(f.DropAllLockedElsewhere)
+	ob.Spawn(ob.DropAllLockedElsewhere)
 }

@@ -11,55 +11,57 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Sessions of lost nodes (guarantee 5). When the cluster removes a lost node, the remaining nodes
-// are its heirs: each inherits some of its persistent sessions (inheritance.go). A node that
-// comes back after a restart inherits its own sessions. One entry of the replicated log gives the
-// sessions and their routes to the heirs. From then on messages are routed to an heir, which may
-// not have created the sessions yet:
+// Failover restores the sessions of failed nodes (guarantee 5). When the cluster evicts a node, the
+// remaining nodes are its successors: each gets some of its persistent sessions (see applyFailure).
+// A node that rejoins after a restart restores its own sessions.
 //
-//   - A message from another node carries the log index that its sender had applied. The heir
-//     accepts it only when it has applied the same index, and has created the sessions that it
-//     inherited there.
-//   - A message from a publisher that is connected to the heir itself is held until the
-//     sessions exist.
+// One entry of the replicated log gives the sessions and their routes to the successors. From then
+// on messages are routed to a successor, which may not have restored the sessions yet:
 //
-// Messages that were sent to the lost node, and that it had not accepted, are sent to all its
-// heirs, for the adopted sessions only. They arrive before everything that is sent to an heir
-// later (reroute.go). If a message reaches a session both ways, its ID shows that.
+//   - A message from another node carries the membership index that its sender had applied. The
+//     successor accepts it only when it has applied the same index, and has restored the sessions
+//     that it got there.
+//   - A message from a publisher that is connected to the successor itself is held until the
+//     sessions exist (failover_hold.go).
+//
+// Messages that were sent to the failed node, and that it had not accepted, are sent to all its
+// successors, for the restored sessions only. They arrive before everything that is sent to a
+// successor later (forward/reroute.go). If a message reaches a session both ways, its ID shows
+// that.
 
-// failover is what this node does for one entry of the replicated log: it adopts sessions, or, if
-// the cluster has removed this node, deletes all its sessions.
+// failover is what this node does for one entry of the replicated log: it restores sessions, or, if
+// the cluster has evicted this node, deletes all its sessions.
 type failover struct {
 	index    uint64
 	failed   string
 	discard  bool
 	sessions []engine.FailoverSession
-	filters  []string // routes that this node may have inherited too
+	filters  []string // routes that this node may have got with them
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}
-	term      uint64 // of this node; see givenup.go
-	coldStart bool   // the sessions are those of an earlier cluster; see coldstart.go
+	term      uint64 // of this node; see Member.Term
+	coldStart bool   // the sessions are those of an earlier cluster; see shared_coldstart.go
 }
 
-// failovers carries out the adoptions one after another. A step is a log index at which a node
-// has joined or was lost.
+// failovers runs the failovers of this node one after another.
 type failovers struct {
 	n *clusterNode
-	// done is the last step for which all adoptions are complete.
+	// done is the last membership index for which all failovers are complete.
 	done atomic.Uint64
 
 	mu    sync.Mutex
 	queue []*failover
 	busy  bool
-	// restoring is the step whose sessions are being created; 0 if there is none.
+	// restoring is the membership index whose sessions are being restored; 0 if there is none.
 	restoring uint64
-	// ending is set while the held messages are delivered after the last adoption. Messages are
+	// ending is set while the held messages are delivered after the last failover. Messages are
 	// not held for longer then.
 	ending bool
 	held   []heldMessage
-	// sessions that cannot be read because the shared store fails; nil if there are none
+	// unreadable has the sessions that cannot be read because the shared store fails; nil if there
+	// are none.
 	unreadable atomic.Pointer[unreadableIndex]
-	idle       chan struct{} // closed, and replaced, when the state of the adoptions changes
+	idle       chan struct{} // closed, and replaced, when the state of the failovers changes
 
 	wake chan struct{}
 }
@@ -68,14 +70,14 @@ func (q *failovers) init(n *clusterNode) {
 	q.n, q.idle, q.wake = n, make(chan struct{}), make(chan struct{}, 1)
 }
 
-// add queues adoptions that belong together. It is called on Apply's goroutine, or while the
-// membership is held.
-func (q *failovers) add(steps ...*failover) {
+// add queues failovers that belong together. It is called on Apply's goroutine, or within
+// Member.WithinTerm.
+func (q *failovers) add(list ...*failover) {
 	q.mu.Lock()
-	q.queue = append(q.queue, steps...)
+	q.queue = append(q.queue, list...)
 	if x := q.unreadable.Load(); x != nil {
-		for _, a := range steps {
-			a.list(x)
+		for _, f := range list {
+			f.list(x)
 		}
 	}
 	q.mu.Unlock()
@@ -83,7 +85,7 @@ func (q *failovers) add(steps ...*failover) {
 	syncx.Notify(q.wake)
 }
 
-// advance records a step, after its adoptions have been queued.
+// advance records a membership index, after its failovers have been queued.
 func (q *failovers) advance(index uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -94,10 +96,10 @@ func (q *failovers) advance(index uint64) {
 	q.notify()
 }
 
-// pending reports whether adoptions are queued or in progress. The caller holds q.mu.
+// pending reports whether failovers are queued or in progress. The caller holds q.mu.
 func (q *failovers) pending() bool { return q.busy || len(q.queue) > 0 }
 
-// inProgress reports whether sessions are being adopted.
+// inProgress reports whether sessions are being restored.
 func (q *failovers) inProgress() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,21 +112,21 @@ func (q *failovers) notify() {
 	q.idle = make(chan struct{})
 }
 
-// Await returns when all sessions that this node has inherited so far are ready.
+// Await returns when the sessions of all failovers so far are ready.
 func (q *failovers) Await(ctx context.Context) error {
 	return q.until(ctx, func() bool { return !q.pending() })
 }
 
-// awaitReadable is await, except that it does not wait for sessions that cannot be read.
+// awaitReadable is Await, except that it does not wait for sessions that cannot be read.
 func (q *failovers) awaitReadable(ctx context.Context) error {
 	return q.until(ctx, func() bool { return !q.pending() || q.unreadable.Load() != nil })
 }
 
 // awaitReadableIndex is awaitDone, except that it does not wait for sessions that cannot be read.
 //
-// When this node leaves, it returns ErrClosed from some moment on, even if the step is readable.
-// Otherwise a message could be accepted behind one that was not. The heirs would then take the
-// earlier one for a message that its session has had, and it would be lost; see isBelowWatermark.
+// Once this node has stopped receiving, it always returns ErrClosed. Otherwise a message could be
+// accepted after one that was not. The successors would then take the earlier one for a message
+// that its session has received, and it would be lost; see isBelowWatermark in package engine.
 func (q *failovers) awaitReadableIndex(ctx context.Context, index uint64) error {
 	select {
 	case <-q.n.StoppedReceiving():
@@ -139,14 +141,14 @@ func (q *failovers) awaitReadableIndex(ctx context.Context, index uint64) error 
 	})
 }
 
-// AwaitIndex returns when this node has applied a step. It does not wait for the sessions that this
-// node has inherited in it.
+// AwaitIndex returns when this node has applied a membership change. It does not wait for the
+// sessions that this node must restore because of it.
 func (q *failovers) AwaitIndex(ctx context.Context, index uint64) error {
 	return q.until(ctx, func() bool { return index <= q.n.AppliedIndex() })
 }
 
-// awaitDone returns when this node has applied a step, and the sessions that it inherited in it
-// are ready.
+// awaitDone returns when this node has applied a membership change, and has restored the sessions
+// that it got by it.
 func (q *failovers) awaitDone(ctx context.Context, index uint64) error {
 	if index <= q.done.Load() {
 		return nil
@@ -172,40 +174,40 @@ func (q *failovers) until(ctx context.Context, enough func() bool) error {
 	}
 }
 
-// RestoredIndex returns the last step up to which this node has created all sessions that it has
-// inherited. Messages that are held for them may not have been delivered yet.
+// RestoredIndex returns the last membership index up to which this node has restored all sessions.
+// Messages that are held for them may not have been delivered yet.
 func (q *failovers) RestoredIndex() uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.restoring != 0 {
 		return q.restoring - 1
 	}
-	for _, a := range q.queue {
-		if !a.discard {
-			return a.index - 1
+	for _, f := range q.queue {
+		if !f.discard {
+			return f.index - 1
 		}
 	}
 	return q.n.AppliedIndex()
 }
 
-// markRestored records that the sessions of the present step exist.
+// markRestored records that the sessions of the current failover exist.
 func (q *failovers) markRestored() {
 	q.mu.Lock()
 	q.restoring = 0
 	q.mu.Unlock()
 }
 
-// run carries out the adoptions until the node stops.
+// run runs the failovers until the node stops.
 func (q *failovers) run() {
 	for {
 		q.mu.Lock()
-		var a *failover
+		var f *failover
 		if len(q.queue) > 0 {
-			a, q.queue, q.busy = q.queue[0], q.queue[1:], true
-			q.restoring = a.index
+			f, q.queue, q.busy = q.queue[0], q.queue[1:], true
+			q.restoring = f.index
 		}
 		q.mu.Unlock()
-		if a == nil {
+		if f == nil {
 			select {
 			case <-q.wake:
 				continue
@@ -214,20 +216,20 @@ func (q *failovers) run() {
 				return
 			}
 		}
-		if a.discard {
+		if f.discard {
 			q.n.DiscardAll()
 			// These messages were held for sessions that this node no longer has.
 			q.abandon(packets.ServerUnavailable)
 		} else {
-			q.n.runFailover(a)
+			q.n.runFailover(f)
 		}
 		q.n.logStore.Unpark()
 		q.finish()
 	}
 }
 
-// finish ends an adoption. After the last one, it delivers the messages that are still held, and
-// those that arrive meanwhile behind them.
+// finish ends a failover. After the last one, it delivers the messages that are still held, and
+// those that arrive meanwhile after them.
 func (q *failovers) finish() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -248,47 +250,47 @@ func (q *failovers) finish() {
 	q.notify()
 }
 
-// runFailover creates the sessions of one step.
-func (n *clusterNode) runFailover(a *failover) {
-	if a.begun != nil {
-		<-a.begun
+// runFailover restores the sessions of one failover.
+func (n *clusterNode) runFailover(f *failover) {
+	if f.begun != nil {
+		<-f.begun
 	}
-	n.placement.loadFailover(a)
+	n.placement.loadFailover(f)
 	create := n.RestoreSession
-	if a.coldStart {
+	if f.coldStart {
 		create = n.RestoreFromColdStart
 	}
-	made := make([]*engine.Session, 0, len(a.sessions))
-	for i := range a.sessions {
-		made = append(made, create(&a.sessions[i]))
-		made[i].SetTerm(a.term)
+	restored := make([]*engine.Session, 0, len(f.sessions))
+	for i := range f.sessions {
+		restored = append(restored, create(&f.sessions[i]))
+		restored[i].SetTerm(f.term)
 	}
 	n.failovers.markRestored()
-	if a.failed != n.Name() {
-		// Now all messages that this node had sent to the lost one are held, in front of later
+	if f.failed != n.Name() {
+		// Now all messages that this node had sent to the failed one are held, in front of later
 		// ones.
 		_, _ = n.Forwarder.Rerouting().Await(n.Context())
 	}
-	n.Routes().AnnounceAgain(a.filters)
+	n.Routes().AnnounceAgain(f.filters)
 	// A message that is just being routed may have been matched before these sessions existed. It
 	// must still find the routes to them.
 	_ = n.Routing().Wait(n.Context())
-	n.remote.release(a.index)
+	n.remote.release(f.index)
 	_ = n.Routing().Wait(n.Context())
-	for _, h := range n.failovers.release(a.index) {
+	for _, h := range n.failovers.release(f.index) {
 		n.deliverHeld(h)
 	}
-	for _, s := range made {
+	for _, s := range restored {
 		s.FinishRestore()
 		if s.Expiry() == 0 && !n.placement.isColdStart() {
 			// The session was to end with its connection. Messages that it had for shared groups
-			// are handed on to other members. During a cold start, these may not exist yet, and the
-			// session expires when the node serves clients.
+			// are redelivered to other members. During a cold start, these may not exist yet, and
+			// the session expires when the node serves clients.
 			n.Spawn(s.End)
 		}
 	}
-	n.b.WakeGroupsNamed(a.filters...) // the lost node may have been handing on
-	if len(made) > 0 {
-		n.Log().Info("sessions adopted", "node", a.failed, "sessions", len(made))
+	n.b.WakeGroupsNamed(f.filters...) // the failed node may have been redelivering
+	if len(restored) > 0 {
+		n.Log().Info("sessions adopted", "node", f.failed, "sessions", len(restored))
 	}
 }

@@ -12,27 +12,26 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Messages that wait until the sessions of a lost node have been adopted.
-
-// heldMessage is one of these messages.
+// heldMessage is a message that waits until the sessions of a failed node have been restored.
 type heldMessage struct {
 	msg           *core.Message
 	sequence      series.ID
-	failoverIndex uint64 // for sessions adopted at this log index
+	failoverIndex uint64 // for sessions restored at this membership index
 	sentAt        uint64 // see Routed.sentAt
 	// firstBatch is Routed.firstBatch.
 	firstBatch uint64
 	wait       *ack.Pending
-	// seenBy are the ClientIDs of sessions that have already had the message; see routing.
+	// seenBy are the ClientIDs of sessions that have already received the message; see
+	// engine.FailoverTarget.
 	seenBy []string
 	// group is the shared group that the message is for; "" if it is for other subscriptions.
 	group string
-	// returned: the message had been sent to the lost node, and is delivered before messages that
+	// returned: the message had been sent to the failed node, and is delivered before messages that
 	// were routed later.
 	returned bool
-	// possiblyDelivered: a member of the group may already have had the message.
+	// possiblyDelivered: a member of the group may already have received the message.
 	possiblyDelivered bool
-	// term is that of this node when the message began to wait; see givenup.go.
+	// term is that of this node when the message began to wait; see Member.Term.
 	term uint64
 }
 
@@ -54,22 +53,24 @@ func inOrder(held []heldMessage) []heldMessage {
 // target returns which sessions get the message.
 func (h *heldMessage) target() engine.FailoverTarget {
 	return engine.FailoverTarget{
-		FailoverIndex: h.failoverIndex, SentAt: h.sentAt, FirstBatch: h.firstBatch, SeenBy: h.seenBy,
+		FailoverIndex: h.failoverIndex, SentAt: h.sentAt, FirstBatch: h.firstBatch,
+		SeenBy:   h.seenBy,
 		HeldBack: !h.returned,
 	}
 }
 
-// HoldReturned is hold for a message that this node had sent to the lost one.
+// HoldReturned is hold for a message that this node had sent to the failed one.
 func (q *failovers) HoldReturned(m forward.ReturnedMessage) {
 	q.hold(heldMessage{
 		msg: m.Msg, sequence: m.Sequence, wait: m.Wait, returned: true,
-		failoverIndex: m.To.FailoverIndex, sentAt: m.To.SentAt, firstBatch: m.To.FirstBatch, seenBy: m.To.SeenBy,
+		failoverIndex: m.To.FailoverIndex, sentAt: m.To.SentAt, firstBatch: m.To.FirstBatch,
+		seenBy: m.To.SeenBy,
 	})
 }
 
-// release returns the messages that wait for sessions which were adopted up to a log index.
-// Messages for later ones stay. If more adoptions are queued, returned messages also stay, since
-// the session they are for may have moved on to another node that was lost.
+// release returns the messages that wait for sessions which were restored up to a membership index.
+// Messages for later ones stay. If more failovers are queued, returned messages also stay, since
+// the session they are for may have moved on to another node that failed.
 func (q *failovers) release(index uint64) (held []heldMessage) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -100,7 +101,7 @@ func (q *failovers) abandon(code packets.ReasonCode) {
 	}
 }
 
-// hold keeps a message until the current adoptions are complete, or delivers it at once if there
+// hold keeps a message until the current failovers are complete, or delivers it at once if there
 // are none. h.wait is finished when the sessions have the message.
 func (q *failovers) hold(h heldMessage) {
 	h.term = q.n.Term()
@@ -119,11 +120,11 @@ func (q *failovers) hold(h heldMessage) {
 	q.n.deliverHeld(h)
 }
 
-// holdForGroup keeps the message in sc.r, for which a shared group has no member, while sessions
-// are being adopted: one of them may be a member. Then the message is routed to the group again.
-// holdForGroup returns false if no sessions are being adopted.
-func (q *failovers) holdForGroup(sc *engine.Batch, group string) bool {
-	r := sc.Routed()
+// holdForGroup keeps the message in the batch, for which a shared group has no member, while
+// sessions are being restored: one of them may be a member. Then the message is routed to the group
+// again. holdForGroup returns false if no sessions are being restored.
+func (q *failovers) holdForGroup(batch *engine.Batch, group string) bool {
+	r := batch.Routed()
 	if r.QoS() == 0 {
 		return false
 	}
@@ -133,7 +134,8 @@ func (q *failovers) holdForGroup(sc *engine.Batch, group string) bool {
 		return false
 	}
 	if q.unreadable.Load() != nil {
-		code := q.n.refuseUnreadable(q.unreadable.Load(), r.Packet().TopicName, r.QoS(), []string{group}, true)
+		code := q.n.refuseUnreadable(q.unreadable.Load(), r.Packet().TopicName, r.QoS(),
+			[]string{group}, true)
 		if code.IsError() {
 			r.Refuse(code)
 		}
@@ -148,15 +150,15 @@ func (q *failovers) holdForGroup(sc *engine.Batch, group string) bool {
 	return true
 }
 
-// deliverHeld delivers a message that was on its way to a lost node to the sessions that
-// were adopted from it. If the message is for a shared group, it is routed to the group again.
+// deliverHeld delivers a message that was in flight to a failed node to the sessions that
+// were restored from it. If the message is for a shared group, it is routed to the group again.
 func (n *clusterNode) deliverHeld(h heldMessage) {
-	sc := n.b.NewBatch()
-	defer sc.Release()
-	sc.BeginWaiting(h.msg, h.sequence, h.possiblyDelivered)
-	r := sc.Routed()
+	batch := n.b.NewBatch()
+	defer batch.Release()
+	batch.BeginWaiting(h.msg, h.sequence, h.possiblyDelivered)
+	r := batch.Routed()
 	if h.group != "" {
-		if !n.RouteGroup(sc, h.group) {
+		if !n.RouteGroup(batch, h.group) {
 			n.b.Drop(metrics.DroppedEvent{
 				TopicName: h.msg.TopicName, QoS: h.msg.QoS,
 				Reason: metrics.DropSessionEnded,
@@ -164,11 +166,11 @@ func (n *clusterNode) deliverHeld(h heldMessage) {
 		}
 	} else {
 		r.LimitToRestored(h.target())
-		n.b.RouteToSessions(sc)
+		n.b.RouteToSessions(batch)
 	}
 	n.b.AwaitStored(r)
 	if !n.IsUp() || n.Term() != h.term {
-		r.Refuse(packets.ServerUnavailable) // the next heir does not have the message
+		r.Refuse(packets.ServerUnavailable) // the next successor does not have the message
 	}
 	if a := r.Wait(); a != nil {
 		a.Then(h.wait.Finish)

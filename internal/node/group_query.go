@@ -15,11 +15,11 @@ import (
 	"github.com/shoalmq/shoal/internal/syncx"
 )
 
-// QueryGroups asks all nodes which shared groups have already had a message that its publisher
-// sends again, and adds them to r.had. Until the exchange is over, only the node that gave the
-// message to a member knows that for certain.
-func (n *clusterNode) QueryGroups(ctx context.Context, sc *engine.Batch) error {
-	r := sc.Routed()
+// QueryGroups asks all nodes which shared groups have already received a message that its publisher
+// sends again, and marks them to be skipped. Until the exchange is over, only the node that gave
+// the message to a member knows that for certain.
+func (n *clusterNode) QueryGroups(ctx context.Context, batch *engine.Batch) error {
+	r := batch.Routed()
 	var groups []string
 	for _, rt := range n.remote.index.Load().AppendMatches(nil, r.Packet().TopicName) {
 		if rt.Group != "" && !slices.Contains(groups, rt.Group) {
@@ -43,20 +43,21 @@ func (n *clusterNode) QueryGroups(ctx context.Context, sc *engine.Batch) error {
 	return nil
 }
 
-// anyNodeDelivered reports whether any node has given a message to a member of a group. If a node is lost
-// meanwhile, the nodes that inherit its sessions may have answered before they had them, so all are
-// asked again.
-func (n *clusterNode) anyNodeDelivered(ctx context.Context, m *core.Message, group string) (bool, error) {
+// anyNodeDelivered reports whether any node has given a message to a member of a group. If a node
+// fails meanwhile, the nodes that restore its sessions may have answered before they had them, so
+// all are asked again.
+func (n *clusterNode) anyNodeDelivered(ctx context.Context, m *core.Message, group string,
+) (bool, error) {
 	to := dedup.GroupOf(group)
 	for !n.State().Delivered.Has(m.Publisher, m.Origin, to) {
-		step := n.State().MembershipIndex()
+		index := n.State().MembershipIndex()
 		for _, node := range n.OtherMembers() {
-			if has, err := n.askDelivered(ctx, node, step, m, group); has || err != nil {
+			if has, err := n.askDelivered(ctx, node, index, m, group); has || err != nil {
 				return has, err
 			}
 		}
-		has, err := n.hasDelivered(ctx, step, m.Publisher, m.Origin, group)
-		if has || err != nil || n.State().MembershipIndex() == step {
+		has, err := n.hasDelivered(ctx, index, m.Publisher, m.Origin, group)
+		if has || err != nil || n.State().MembershipIndex() == index {
 			return has, err
 		}
 	}
@@ -66,11 +67,12 @@ func (n *clusterNode) anyNodeDelivered(ctx context.Context, m *core.Message, gro
 // groupQueryTimeout is how long one node may take to answer CallGroupHas.
 const groupQueryTimeout = time.Second
 
-// askDelivered asks one node until it answers or is lost.
-func (n *clusterNode) askDelivered(ctx context.Context, node string, step uint64, m *core.Message,
+// askDelivered asks one node until it answers or fails.
+func (n *clusterNode) askDelivered(ctx context.Context, node string, index uint64, m *core.Message,
 	group string,
 ) (bool, error) {
-	req := codec.AppendString(codec.AppendUint(membership.NewRequest(membership.CallGroupHas), step), m.Publisher)
+	req := codec.AppendString(codec.AppendUint(membership.NewRequest(membership.CallGroupHas),
+		index), m.Publisher)
 	req = record.AppendOrigin(codec.AppendString(req, group), m.Origin)
 	for {
 		has, err := n.askDeliveredOnce(ctx, node, req)
@@ -99,26 +101,27 @@ func (n *clusterNode) askDeliveredOnce(ctx context.Context, node string, req []b
 
 // serveGroupHas answers CallGroupHas.
 func (n *clusterNode) serveGroupHas(ctx context.Context, r *codec.Reader) ([]byte, error) {
-	step, publisher, group, o := r.Uint(), r.String(), r.String(), record.ReadOrigin(r)
+	index, publisher, group, o := r.Uint(), r.String(), r.String(), record.ReadOrigin(r)
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	has, err := n.hasDelivered(ctx, step, publisher, o, group)
+	has, err := n.hasDelivered(ctx, index, publisher, o, group)
 	return codec.AppendBool(record.New(), has), err
 }
 
-// hasDelivered reports whether this node knows, after a step of the replicated log, that a member of a
-// group has got a message.
-func (n *clusterNode) hasDelivered(ctx context.Context, step uint64, publisher string, o *core.Origin,
+// hasDelivered reports whether this node knows, once it has applied a membership index, that a
+// member of a group has got a message.
+func (n *clusterNode) hasDelivered(ctx context.Context, index uint64, publisher string,
+	o *core.Origin,
 	group string,
 ) (bool, error) {
 	if err := n.Routing().Wait(ctx); err != nil {
-		// Messages from a node that was lost since must reach their sessions first.
+		// Messages from a node that failed since must reach their sessions first.
 		return false, err
 	}
-	// With a shared store, this node knows which messages its adopted sessions had when it has read
-	// them.
-	if err := n.failovers.awaitDone(ctx, step); err != nil {
+	// With a shared store, this node knows which messages its restored sessions had when it has
+	// read them.
+	if err := n.failovers.awaitDone(ctx, index); err != nil {
 		return false, err
 	}
 	if err := n.failovers.Await(ctx); err != nil {

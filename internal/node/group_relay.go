@@ -22,13 +22,15 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// When a message for a shared group reaches a node that can no longer deliver it, the node passes
-// it on to another one. This happens if the last member has just left, is moving to another node,
-// or is offline while members elsewhere are online. The node passes the message on by a request
-// (callRelay), and not in the stream of forwarded messages: nodes accept forwarded messages in
-// order, and two nodes that passed messages on to each other would wait for each other for ever.
+// When a message for a shared group reaches a node that can no longer deliver it, the node relays
+// it to another one. This happens if the last member has just left, is moving to another node, or
+// is offline while members elsewhere are online.
+//
+// The node relays the message by a request (CallRelay), and not in the stream of forwarded
+// messages: nodes accept forwarded messages in order, and two nodes that relayed messages to each
+// other would wait for each other for ever.
 
-// relay is a message that is being passed on.
+// relay is a message that is being relayed.
 type relay struct {
 	msg   *core.Message
 	group string
@@ -37,29 +39,29 @@ type relay struct {
 	origin  *core.Origin
 	unacked *forward.UnackedMessage // as in GroupPick.unacked
 	until   time.Time               // deadline for finding a member
-	// index is the one that this node had applied when it got the message; see adoptions.
+	// index is the membership index that this node had applied when it got the message.
 	index uint64
-	// possiblyDelivered: a member of the group may already have had the message.
+	// possiblyDelivered: a member of the group may already have received the message.
 	possiblyDelivered bool
-	// redelivery: the sender is handing on a message that the group had before. It waits until the
-	// result is certain, even after the deadline.
+	// redelivery: the sender is redelivering a message that the group had before. It waits until
+	// the result is certain, even after the deadline.
 	redelivery bool
 	mayDrop    bool // see Routed.mayDrop
 	// full: while the message was waiting, all queues of the group were full.
 	full bool
-	// attempt identifies the requests for this message, which are repeated if an answer is lost.
-	// The message itself may come to the same node again, after it has left it.
+	// attempt identifies the requests for this message, which are repeated if an answer does not
+	// arrive. The message itself may come to the same node again, after it has left it.
 	attempt uint64
 }
 
 const (
 	relayCallTimeout = 5 * time.Second // for one request
-	// relayTimeout is how long a node tries to pass a message on. After that it refuses the
+	// relayTimeout is how long a node tries to relay a message. After that it refuses the
 	// message.
 	relayTimeout = 5 * time.Second
 )
 
-// Answers to callRelay.
+// Answers to CallRelay.
 const (
 	relayNoMember byte = iota // this node has no member of the group
 	relayTaken                // a member of the group has the message
@@ -67,19 +69,20 @@ const (
 	relayFull                 // the members on this node have no room for the message
 )
 
-// relayLater queues the message in r to be passed on, behind others for the same group. The queue
+// relayLater queues the message in r to be relayed, behind others for the same group. The queue
 // needs no limit of its own, since publishers wait for the acknowledgement of these messages.
 func (n *clusterNode) relayLater(r *engine.Routed, group string) {
 	a := r.Pending()
 	a.Add()
 	n.Redeliveries().Add()
-	exact := n.Forwarder.Unacked().Add(r)
+	unacked := n.Forwarder.Unacked().Add(r)
 	n.mu.Lock()
 	list, busy := n.relays[group]
 	n.relays[group] = append(list, relay{
-		msg: r.Message(), group: group, wait: a, origin: r.Origin(), unacked: exact,
-		until: time.Now().Add(relayTimeout), index: n.AppliedIndex(), possiblyDelivered: r.PossiblyDelivered(),
-		redelivery: r.GroupsOnly(), mayDrop: r.MayDrop(), attempt: rand.Uint64(),
+		msg: r.Message(), group: group, wait: a, origin: r.Origin(), unacked: unacked,
+		until: time.Now().Add(relayTimeout), index: n.AppliedIndex(),
+		possiblyDelivered: r.PossiblyDelivered(),
+		redelivery:        r.GroupsOnly(), mayDrop: r.MayDrop(), attempt: rand.Uint64(),
 	})
 	n.mu.Unlock()
 	if !busy {
@@ -87,21 +90,21 @@ func (n *clusterNode) relayLater(r *engine.Routed, group string) {
 	}
 }
 
-// runRelays passes on the queued messages for one group, in order. A message stays in the queue until
+// runRelays relays the queued messages for one group, in order. A message stays in the queue until
 // the result is certain; see awaitRelay.
 func (n *clusterNode) runRelays(group string) {
 	n.mu.Lock()
 	for len(n.relays[group]) > 0 {
-		p := n.relays[group][0]
+		rl := n.relays[group][0]
 		n.mu.Unlock()
-		code := n.relayOne(&p)
-		if p.unacked != nil {
-			n.Forwarder.Unacked().Release([]*forward.UnackedMessage{p.unacked})
+		code := n.relayOne(&rl)
+		if rl.unacked != nil {
+			n.Forwarder.Unacked().Release([]*forward.UnackedMessage{rl.unacked})
 		}
-		if !code.IsError() && p.origin != nil {
-			n.RecordGroupDelivery(p.msg, group)
+		if !code.IsError() && rl.origin != nil {
+			n.RecordGroupDelivery(rl.msg, group)
 		}
-		p.wait.Finish(code)
+		rl.wait.Finish(code)
 		n.Redeliveries().Done()
 		n.mu.Lock()
 		list := n.relays[group]
@@ -112,7 +115,7 @@ func (n *clusterNode) runRelays(group string) {
 	n.mu.Unlock()
 }
 
-// awaitRelay waits while this node passes on the message of an exchange to another member of a
+// awaitRelay waits while this node relays the message of an exchange to another member of a
 // group. Only then is it certain whether the group has the message.
 func (n *clusterNode) awaitRelay(ctx context.Context, publisher string, o *core.Origin,
 	group string,
@@ -128,30 +131,31 @@ func (n *clusterNode) awaitRelay(ctx context.Context, publisher string, o *core.
 func (n *clusterNode) isRelaying(publisher string, o *core.Origin, group string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.ContainsFunc(n.relays[group], func(p relay) bool {
-		return p.origin != nil && p.msg.Publisher == publisher &&
-			dedup.KeyOf(p.origin) == dedup.KeyOf(o) && dedup.Repeats(o, p.origin.At)
+	return slices.ContainsFunc(n.relays[group], func(rl relay) bool {
+		return rl.origin != nil && rl.msg.Publisher == publisher &&
+			dedup.KeyOf(rl.origin) == dedup.KeyOf(o) && dedup.Repeats(o, rl.origin.At)
 	})
 }
 
-func (n *clusterNode) relayOne(p *relay) packets.ReasonCode {
-	m, group := p.msg, p.group
+func (n *clusterNode) relayOne(rl *relay) packets.ReasonCode {
+	m, group := rl.msg, rl.group
 	for {
 		if n.Context().Err() != nil {
 			return packets.ServerShuttingDown
 		}
-		if !n.State().IsCurrent(n.Name(), p.index) {
-			// The sender knows of the loss of this node, and has sent the message elsewhere.
+		if !n.State().IsCurrent(n.Name(), rl.index) {
+			// The sender knows of the eviction of this node, and has sent the message elsewhere.
 			return packets.ServerUnavailable
 		}
-		if n.State().Delivered.HasAgreed(m.Publisher, p.origin, dedup.GroupOf(group)) ||
-			n.Forwarder.Unacked().GroupHas(p.unacked, group) || n.IsLocked(&core.Entry{Msg: m, Share: group}) {
-			return packets.Success // a member has it from a node that was lost
+		if n.State().Delivered.HasAgreed(m.Publisher, rl.origin, dedup.GroupOf(group)) ||
+			n.Forwarder.Unacked().GroupHas(rl.unacked, group) ||
+			n.IsLocked(&core.Entry{Msg: m, Share: group}) {
+			return packets.Success // a member has it from a node that failed
 		}
-		if done, code := n.tryAllNodes(p); done {
+		if done, code := n.tryAllNodes(rl); done {
 			return code
 		}
-		if time.Now().After(p.until) {
+		if time.Now().After(rl.until) {
 			return packets.ServerUnavailable // no member has it
 		}
 		n.Sleep(engine.RelayInterval)
@@ -160,50 +164,50 @@ func (n *clusterNode) relayOne(p *relay) packets.ReasonCode {
 
 // tryAllNodes asks the nodes that have members of the group, one after another, to give the message
 // to one of them. done means that relayOne is finished and returns code. If all queues are full, or
-// there is no member, the message is dropped; one that is handed on stays in its session instead.
-func (n *clusterNode) tryAllNodes(p *relay) (done bool, code packets.ReasonCode) {
-	if p.full && !p.waitsForRoom() {
-		n.dropRelay(p, metrics.DropQueueFull)
+// there is no member, the message is dropped; one that is redelivered stays in its session instead.
+func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode) {
+	if rl.full && !rl.waitsForRoom() {
+		n.dropRelay(rl, metrics.DropQueueFull)
 		return true, packets.Success
 	}
-	step := n.AppliedIndex()
+	index := n.AppliedIndex()
 	mayChange, full, here := n.failovers.inProgress(), false, false
-	waiting := n.countRelays(p.group)
+	waiting := n.countRelays(rl.group)
 	asked := []string{n.Name()}
 	for {
 		entered := n.Routing().Enter()
-		rt := n.State().Pick(p.group, p.msg.QoS, rand.IntN, asked...)
+		rt := n.State().Pick(rl.group, rl.msg.QoS, rand.IntN, asked...)
 		var given *relayDelivery
 		if !here && (rt == nil || rt.Members.Online == 0) {
 			var why byte
-			given, why = n.deliverRelayed(p.group, p.msg, p.possiblyDelivered, p.attempt)
+			given, why = n.deliverRelayed(rl.group, rl.msg, rl.possiblyDelivered, rl.attempt)
 			mayChange, full, here = mayChange || why == relayMoving, full || why == relayFull, true
 		}
 		n.Routing().Leave(entered)
 		switch {
 		case given != nil:
-			return true, p.await(n.Context(), given)
+			return true, rl.await(n.Context(), given)
 		case rt != nil:
 			asked = append(asked, rt.Node)
-			if result, code := n.relayTo(rt.Node, p); result != relayFull {
+			if result, code := n.relayTo(rt.Node, rl); result != relayFull {
 				return result == relayTaken, code // without relayTaken, something has just changed
 			}
 			full = true
-		case mayChange || n.BegunIndex() != step || (full && p.waitsForRoom()):
+		case mayChange || n.BegunIndex() != index || (full && rl.waitsForRoom()):
 			return false, packets.Success
 		case full:
-			n.groupIsFull(p, waiting)
-			n.dropRelay(p, metrics.DropQueueFull)
+			n.groupIsFull(rl, waiting)
+			n.dropRelay(rl, metrics.DropQueueFull)
 			return true, packets.Success
 		default:
-			n.dropRelay(p, metrics.DropSessionEnded)
+			n.dropRelay(rl, metrics.DropSessionEnded)
 			return true, packets.Success
 		}
 	}
 }
 
-func (n *clusterNode) dropRelay(p *relay, reason metrics.DropReason) {
-	n.b.Drop(metrics.DroppedEvent{TopicName: p.msg.TopicName, QoS: p.msg.QoS, Reason: reason})
+func (n *clusterNode) dropRelay(rl *relay, reason metrics.DropReason) {
+	n.b.Drop(metrics.DroppedEvent{TopicName: rl.msg.TopicName, QoS: rl.msg.QoS, Reason: reason})
 }
 
 func (n *clusterNode) countRelays(group string) int {
@@ -215,26 +219,26 @@ func (n *clusterNode) countRelays(group string) int {
 // groupIsFull records that no member had room for p. Then there was none either for the messages
 // that were already waiting behind it, unless they are smaller. If each of them took a request to
 // every node, all other messages of their senders would have to wait for that.
-func (n *clusterNode) groupIsFull(p *relay, waiting int) {
+func (n *clusterNode) groupIsFull(rl *relay, waiting int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	list := n.relays[p.group]
+	list := n.relays[rl.group]
 	for i := range min(waiting, len(list)) {
 		m := list[i].msg
-		list[i].full = m.QoS == p.msg.QoS && m.Cost() >= p.msg.Cost()
+		list[i].full = m.QoS == rl.msg.QoS && m.Cost() >= rl.msg.Cost()
 	}
 }
 
-func (p *relay) waitsForRoom() bool { return p.redelivery && !p.mayDrop }
+func (rl *relay) waitsForRoom() bool { return rl.redelivery && !rl.mayDrop }
 
 // timedOut reports whether the sender no longer waits for the result.
-func (p *relay) timedOut() bool { return !p.redelivery && time.Now().After(p.until) }
+func (rl *relay) timedOut() bool { return !rl.redelivery && time.Now().After(rl.until) }
 
 // await returns the result for a message that was given to a member on this node.
-func (p *relay) await(ctx context.Context, g *relayDelivery) packets.ReasonCode {
-	if !p.redelivery {
+func (rl *relay) await(ctx context.Context, g *relayDelivery) packets.ReasonCode {
+	if !rl.redelivery {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, p.until)
+		ctx, cancel = context.WithDeadline(ctx, rl.until)
 		defer cancel()
 	}
 	return g.wait(ctx)
@@ -243,33 +247,33 @@ func (p *relay) await(ctx context.Context, g *relayDelivery) packets.ReasonCode 
 // relayTo asks a node to give a message to a member of the group. Until the node answers, no other
 // node is asked, since a member there may already have the message. After the result
 // relayTaken, relayOne is finished and returns code.
-func (n *clusterNode) relayTo(node string, p *relay) (result byte, code packets.ReasonCode) {
-	step := n.AppliedIndex()
+func (n *clusterNode) relayTo(node string, rl *relay) (result byte, code packets.ReasonCode) {
+	index := n.AppliedIndex()
 	for {
-		answered, result := n.callRelay(node, p, step)
+		answered, result := n.callRelay(node, rl, index)
 		switch {
 		case answered:
 			return result, packets.Success
-		case p.msg.QoS == 0: // at most once, and a member there may have had it
-			n.dropRelay(p, metrics.DropSessionEnded)
+		case rl.msg.QoS == 0: // at most once, and a member there may have received it
+			n.dropRelay(rl, metrics.DropSessionEnded)
 			return relayTaken, packets.Success
-		case !n.IsMember(node) || n.State().HasFailedSince(node, step): // it may have joined again
-			p.possiblyDelivered = true
+		case !n.IsMember(node) || n.State().HasFailedSince(node, index): // it may have joined again
+			rl.possiblyDelivered = true
 			return relayNoMember, packets.Success
-		case p.timedOut() || n.Context().Err() != nil || !n.State().IsCurrent(n.Name(), p.index):
+		case rl.timedOut() || n.Context().Err() != nil || !n.State().IsCurrent(n.Name(), rl.index):
 			return relayTaken, packets.ServerUnavailable
 		}
 		n.Sleep(engine.RelayInterval)
 	}
 }
 
-// callRelay sends one request to give a message to a member of a group. step is that of the first
-// request.
-func (n *clusterNode) callRelay(node string, p *relay, step uint64) (answered bool, result byte) {
-	m := p.msg
+// callRelay sends one request to give a message to a member of a group. index is the membership
+// index of the first request.
+func (n *clusterNode) callRelay(node string, rl *relay, index uint64) (answered bool, result byte) {
+	m := rl.msg
 	ctx, cancel := context.WithTimeout(n.Context(), relayCallTimeout)
 	defer cancel()
-	b, err := n.Replicator().Call(ctx, node, relayRequest(step, p))
+	b, err := n.Replicator().Call(ctx, node, relayRequest(index, rl))
 	if err != nil {
 		n.Log().Debug("a message for a shared group was not passed on", "node", node,
 			"topic", m.TopicName, "error", err)
@@ -283,48 +287,46 @@ func (n *clusterNode) callRelay(node string, p *relay, step uint64) (answered bo
 	return r.Err() == nil, result
 }
 
-// relayRequest returns a callRelay. taken is the last step of the replicated log that this node has
-// applied.
-func relayRequest(taken uint64, p *relay) []byte {
-	req := codec.AppendUint(codec.AppendFixed64(membership.NewRequest(membership.CallRelay), taken), p.index)
-	req = codec.AppendBool(codec.AppendString(req, p.group), p.possiblyDelivered)
-	return record.AppendMessage(codec.AppendFixed64(req, p.attempt), p.msg)
+// relayRequest returns a CallRelay. applied is the membership index that this node has applied.
+func relayRequest(applied uint64, rl *relay) []byte {
+	req := codec.AppendUint(codec.AppendFixed64(membership.NewRequest(membership.CallRelay),
+		applied), rl.index)
+	req = codec.AppendBool(codec.AppendString(req, rl.group), rl.possiblyDelivered)
+	return record.AppendMessage(codec.AppendFixed64(req, rl.attempt), rl.msg)
 }
 
-// Messages for shared groups that are passed on to members on this node; see passon.go.
-
-// serveRelay answers callRelay.
+// serveRelay answers CallRelay: it gives a relayed message to a member on this node.
 func (n *clusterNode) serveRelay(ctx context.Context, node string,
 	r *codec.Reader,
 ) ([]byte, error) {
-	step, from, group, doubtful := r.Fixed64(), r.Uint(), r.String(), r.Bool()
+	index, from, group, possiblyDelivered := r.Fixed64(), r.Uint(), r.String(), r.Bool()
 	attempt := r.Fixed64()
 	m := record.ReadMessage(r)
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
 	m.Payload = append([]byte(nil), m.Payload...) // m refers to the request, which is reused
-	if err := n.failovers.awaitReadableIndex(ctx, step); err != nil {
+	if err := n.failovers.awaitReadableIndex(ctx, index); err != nil {
 		return nil, err
 	}
-	if err := n.AwaitLease(ctx, step); err != nil {
+	if err := n.AwaitLease(ctx, index); err != nil {
 		return nil, err
 	}
-	if !n.State().IsCurrent(node, from) || !n.State().IsCurrent(n.Name(), step) {
+	if !n.State().IsCurrent(node, from) || !n.State().IsCurrent(n.Name(), index) {
 		return nil, membership.ErrSentBeforeEviction
 	}
-	unread := n.failovers.unreadable.Load()
-	if n.refuseUnreadable(unread, m.TopicName, m.QoS, []string{group}, true).IsError() {
+	unreadable := n.failovers.unreadable.Load()
+	if n.refuseUnreadable(unreadable, m.TopicName, m.QoS, []string{group}, true).IsError() {
 		return nil, engine.ErrStoreUnavailable
 	}
-	if n.attempts.Has(attempt) { // this node has answered before, but the answer was lost
+	if n.attempts.Has(attempt) { // this node has answered before, but the answer did not arrive
 		return membership.NewAnswer(relayTaken), nil
 	}
 	g := n.relayedBy(attempt)
 	if g == nil {
 		var why byte
-		if g, why = n.deliverRelayed(group, m, doubtful, attempt); g == nil {
-			if n.WasEvictedSince(step) { // the members may have been here a moment ago
+		if g, why = n.deliverRelayed(group, m, possiblyDelivered, attempt); g == nil {
+			if n.WasEvictedSince(index) { // the members may have been here just before
 				return nil, membership.ErrSentBeforeEviction
 			}
 			return membership.NewAnswer(why), nil
@@ -356,7 +358,7 @@ func (g *relayDelivery) wait(ctx context.Context) packets.ReasonCode {
 	return g.code
 }
 
-// relayedBy returns the giving for a relay.attempt, or nil.
+// relayedBy returns the relayDelivery for a relay.attempt, or nil.
 func (n *clusterNode) relayedBy(attempt uint64) *relayDelivery {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -364,27 +366,27 @@ func (n *clusterNode) relayedBy(attempt uint64) *relayDelivery {
 }
 
 // deliverRelayed gives a message to a member of a group on this node. If that is not possible, it
-// returns nil and the answer to callRelay.
-func (n *clusterNode) deliverRelayed(group string, m *core.Message, doubtful bool,
+// returns nil and the answer to CallRelay.
+func (n *clusterNode) deliverRelayed(group string, m *core.Message, possiblyDelivered bool,
 	attempt uint64,
 ) (given *relayDelivery, why byte) {
 	g := n.b.Groups().Get(group)
 	if g == nil {
 		return nil, relayNoMember
 	}
-	sc := n.b.NewBatch()
-	defer sc.Release()
-	tenure := n.LeaseEpoch()
-	sc.BeginWaiting(m, series.ID{}, doubtful)
-	r := sc.Routed()
+	batch := n.b.NewBatch()
+	defer batch.Release()
+	leaseEpoch := n.LeaseEpoch()
+	batch.BeginWaiting(m, series.ID{}, possiblyDelivered)
+	r := batch.Routed()
 	r.LimitToGroups()
 	given = &relayDelivery{done: make(chan struct{})}
 	n.mu.Lock()
 	n.relayed[attempt] = given
 	n.mu.Unlock()
-	taken := n.b.DeliverShared(sc, g)
+	taken := n.b.DeliverShared(batch, g)
 	n.b.AwaitStored(r)
-	if n.LeaseEpoch() != tenure {
+	if n.LeaseEpoch() != leaseEpoch {
 		// The member's session may no longer belong to this node.
 		r.Refuse(packets.ServerUnavailable)
 	}
@@ -393,9 +395,9 @@ func (n *clusterNode) deliverRelayed(group string, m *core.Message, doubtful boo
 		a.Then(func(packets.ReasonCode) {})
 		n.finishRelayed(attempt, given, packets.ServerUnavailable)
 		switch {
-		case sc.MemberMoving():
+		case batch.MemberMoving():
 			return nil, relayMoving
-		case sc.DropReason() != "":
+		case batch.DropReason() != "":
 			return nil, relayFull
 		}
 		return nil, relayNoMember

@@ -13,100 +13,104 @@ import (
 )
 
 // A node looks for a member of a shared group in three places: its own sessions, the routes of the
-// other nodes, and the adoptions. A member gets from one of them to another only after the gate was
-// passed. So a search that does not leave n.gate finds a member that has subscribed before it.
+// other nodes, and the failovers. A member gets from one of them to another only after a wait for
+// the in-flight tracker, Routing. So a search that stays within Routing finds a member that has
+// subscribed before it.
 
 // pickGroup chooses a member of a shared group for the message, by the group's strategy
-// (guarantee 7). If that member is on another node, pickGroup adds the node to sc.sends.
-func (n *clusterNode) pickGroup(sc *engine.Batch, name string) bool {
+// (guarantee 7). If that member is on another node, pickGroup adds the node to nodeBatch.sends.
+func (n *clusterNode) pickGroup(batch *engine.Batch, name string) bool {
 	local := n.b.Groups().Get(name)
 	here := local.Count()
 	if strategy := n.b.StrategyOf(name); strategy != engine.SharedLocalFirst {
-		peer, ok := n.pickShareNode(sc, engine.Chooser{Strategy: strategy, Publisher: sc.Routed().Publisher()}, name, here)
+		peer, ok := n.pickShareNode(batch,
+			engine.Chooser{Strategy: strategy, Publisher: batch.Routed().Publisher()}, name, here)
 		if ok && peer != nil {
-			s := nodeBatchOf(sc).sendTo(peer)
+			s := nodeBatchOf(batch).sendTo(peer)
 			s.groups = append(s.groups, name)
 			return true
 		}
-		if ok && n.b.DeliverShared(sc, local) {
+		if ok && n.b.DeliverShared(batch, local) {
 			return true
 		}
 		// No member here could take it: try all nodes.
 	}
-	return n.pickNearest(sc, local, name, here)
+	return n.pickNearest(batch, local, name, here)
 }
 
 // toGroup gives the message to one member of a shared group. If there is none, but sessions are
-// being adopted, the message waits, since one of them may be a member. toGroup returns false if
+// being restored, the message waits, since one of them may be a member. toGroup returns false if
 // the group does not exist. If it exists and no member can take the message, the message is
 // dropped and counted.
-func (n *clusterNode) toGroup(sc *engine.Batch, name string) bool {
+func (n *clusterNode) toGroup(batch *engine.Batch, name string) bool {
 	switch {
-	case n.pickGroup(sc, name) || n.failovers.holdForGroup(sc, name):
+	case n.pickGroup(batch, name) || n.failovers.holdForGroup(batch, name):
 	case n.b.Groups().Get(name) == nil && !n.State().HasGroup(name):
 		return false
 	default:
-		n.b.DropForGroup(sc)
+		n.b.DropForGroup(batch)
 	}
 	return true
 }
 
 // pickNearest chooses a member in this order: online on this node, online on another node,
 // offline on this node, offline on another node. It reports whether it has found one.
-func (n *clusterNode) pickNearest(sc *engine.Batch, local *engine.Group, name string, here fsm.Members) bool {
-	qos := sc.Routed().QoS()
-	if here.Online > 0 && n.b.DeliverShared(sc, local) {
+func (n *clusterNode) pickNearest(batch *engine.Batch, local *engine.Group, name string,
+	here fsm.Members,
+) bool {
+	qos := batch.Routed().QoS()
+	if here.Online > 0 && n.b.DeliverShared(batch, local) {
 		return true
 	}
 	rt := n.PickNode(name, qos)
 	if here.AnyFor(qos) && (rt == nil || rt.Members.Online == 0) {
-		if n.b.DeliverShared(sc, local) {
+		if n.b.DeliverShared(batch, local) {
 			return true
 		}
-		if sc.MemberMoving() {
-			n.relayLater(sc.Routed(), name)
+		if batch.MemberMoving() {
+			n.relayLater(batch.Routed(), name)
 			return true
 		}
 	}
 	if rt == nil {
 		return false
 	}
-	s := nodeBatchOf(sc).sendTo(n.Forwarder.Peer(rt.Node))
+	s := nodeBatchOf(batch).sendTo(n.Forwarder.Peer(rt.Node))
 	s.groups = append(s.groups, name)
 	return true
 }
 
-// RouteGroup routes the message in sc.r to one shared group only, since the other subscribers
-// have had it. It reports whether a member was found, or may be found when sessions have been
-// adopted.
-func (n *clusterNode) RouteGroup(sc *engine.Batch, name string) (found bool) {
+// RouteGroup routes the message in the batch to one shared group only, since the other subscribers
+// have received it. It reports whether a member was found, or may be found when sessions have been
+// restored.
+func (n *clusterNode) RouteGroup(batch *engine.Batch, name string) (found bool) {
 	defer n.Routing().Leave(n.Routing().Enter())
-	sc.Routed().LimitToGroups()
-	sc.Routed().RoutedAt(n.BegunIndex())
-	w := nodeBatchOf(sc)
+	batch.Routed().LimitToGroups()
+	batch.Routed().RoutedAt(n.BegunIndex())
+	w := nodeBatchOf(batch)
 	w.sends = w.sends[:0]
-	found = n.pickGroup(sc, name) || n.failovers.holdForGroup(sc, name)
+	found = n.pickGroup(batch, name) || n.failovers.holdForGroup(batch, name)
 	for i := range w.sends {
-		w.sends[i].peer.Send(sc, w.sends[i].groups)
+		w.sends[i].peer.Send(batch, w.sends[i].groups)
 	}
 	return found
 }
 
-// receiveForGroup gives the message in sc.r to a member of a group, for which another node has
-// chosen this one. It passes the message on if the last member here has left meanwhile, or is
+// receiveForGroup gives the message in the batch to a member of a group, for which another node has
+// chosen this one. It relays the message if the last member here has left meanwhile, or is
 // offline while another node has one online. It drops the message only for lack of room.
-func (n *clusterNode) receiveForGroup(sc *engine.Batch, name string) {
-	local, qos := n.b.Groups().Get(name), sc.Routed().QoS()
+func (n *clusterNode) receiveForGroup(batch *engine.Batch, name string) {
+	local, qos := n.b.Groups().Get(name), batch.Routed().QoS()
 	if here := local.Count(); here.Online > 0 || (here.AnyFor(qos) && !n.GroupOnline(name)) {
-		if n.b.DeliverShared(sc, local) {
+		if n.b.DeliverShared(batch, local) {
 			return
 		}
-		if sc.DropReason() != "" && !sc.MemberMoving() && n.PickNode(name, qos) == nil {
-			n.b.DropForGroup(sc)
+		if batch.DropReason() != "" && !batch.MemberMoving() && n.PickNode(name, qos) == nil {
+			n.b.DropForGroup(batch)
 			return
 		}
 	}
-	n.relayLater(sc.Routed(), name)
+	n.relayLater(batch.Routed(), name)
 }
 
 // shareNode is a node and its number of members of a shared group.
@@ -117,10 +121,10 @@ type shareNode struct {
 
 // pickShareNode chooses the node whose members get the next message of a shared group. peer is
 // nil if it is this node. ok is false if no node has a member that can take the message.
-func (n *clusterNode) pickShareNode(sc *engine.Batch, c engine.Chooser, name string,
+func (n *clusterNode) pickShareNode(batch *engine.Batch, c engine.Chooser, name string,
 	here fsm.Members,
 ) (peer *forward.Queue, ok bool) {
-	w := nodeBatchOf(sc)
+	w := nodeBatchOf(batch)
 	nodes := w.shares[:0]
 	if here.All > 0 {
 		nodes = append(nodes, shareNode{n.Name(), here})
@@ -137,7 +141,7 @@ func (n *clusterNode) pickShareNode(sc *engine.Batch, c engine.Chooser, name str
 	for i := range nodes {
 		total += nodes[i].members.Online
 	}
-	if total == 0 && sc.Routed().QoS() > 0 {
+	if total == 0 && batch.Routed().QoS() > 0 {
 		weight = func(s *shareNode) int { return s.members.Queuing }
 		for i := range nodes {
 			total += nodes[i].members.Queuing
@@ -160,9 +164,9 @@ func (n *clusterNode) pickShareNode(sc *engine.Batch, c engine.Chooser, name str
 }
 
 // DrainGroups waits until other members of shared groups have the messages of members that were
-// connected here, before this node leaves the cluster. Otherwise the heirs would find the messages
-// in the sessions as well, or their senders would give them to a third member. It does not wait for
-// a lease, without which nothing can be handed on.
+// connected here, before this node leaves the cluster. Otherwise the successors would find the
+// messages in the sessions as well, or their senders would give them to a third member. It does not
+// wait for a lease, without which nothing can be redelivered.
 func (n *clusterNode) DrainGroups(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, membership.LeaveTimeout)
 	defer cancel()

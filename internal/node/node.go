@@ -13,8 +13,8 @@ import (
 	"github.com/shoalmq/shoal/internal/replication"
 )
 
-// clusterNode acts for the cluster on this node. It is the state machine of the replicated log,
-// and the ClusterNodeActor of the engine.
+// clusterNode is the part of a broker that acts for the cluster. It is the state machine of the
+// replicated log, and implements engine.Node.
 type clusterNode struct {
 	*engine.Cluster
 	*forward.Forwarder
@@ -30,23 +30,23 @@ type clusterNode struct {
 	turns [256]atomic.Uint64
 
 	mu         sync.Mutex
-	wills      map[willKey]*engine.Will  // adopted, delayed, or done; see WillDone
+	wills      map[willKey]*engine.Will  // restored, delayed, or done; see WillDone
 	willPauses map[willKey]chan struct{} // see RetryWill
 	relays     map[string][]relay        // by shared group
 	relayed    map[uint64]*relayDelivery // by relay.attempt
 }
 
-// chooseStore keeps the sessions in the shared store, or in the replicated log if common is nil.
-func (n *clusterNode) chooseStore(common *kv.FencedWriter) {
-	n.logStore = replication.NewStore(n.Member, common != nil,
+// chooseStore stores the sessions in the shared store, or in the replicated log if writer is nil.
+func (n *clusterNode) chooseStore(writer *kv.FencedWriter) {
+	n.logStore = replication.NewStore(n.Member, writer != nil,
 		func() bool { return n.failovers.unreadable.Load() != nil })
-	if common == nil {
+	if writer == nil {
 		n.placement = logPlacement{n}
 		n.b.UseStore(n.logStore)
 		return
 	}
-	n.placement = sharedPlacement{n, common}
-	n.b.UseStore(&sharedStore{n: n, log: common, logStore: n.logStore})
+	n.placement = sharedPlacement{n, writer}
+	n.b.UseStore(&sharedStore{n: n, log: writer, logStore: n.logStore})
 }
 
 // Start joins the cluster, without waiting for other nodes.
@@ -77,7 +77,7 @@ func (n *clusterNode) Stop(ctx context.Context) error {
 	n.Forwarder.Drain(ctx)
 	if n.Replicator().Serving() {
 		leaving, cancel := context.WithTimeout(ctx, membership.LeaveTimeout)
-		n.PendingWills().Await(leaving) // otherwise the heir publishes the wills again
+		n.PendingWills().Await(leaving) // otherwise the successor publishes the wills again
 		cancel()
 	}
 	n.StopReceiving()
@@ -102,7 +102,8 @@ func New(cfg engine.Config, c membership.Replicator) *engine.Broker {
 }
 
 // newClusterNode makes b a node of the cluster c. shared is nil if the nodes share no store.
-func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedStorage) *clusterNode {
+func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedStorage,
+) *clusterNode {
 	n := &clusterNode{
 		b: b, wills: make(map[willKey]*engine.Will), willPauses: make(map[willKey]chan struct{}),
 		relays: make(map[string][]relay), relayed: make(map[uint64]*relayDelivery),
@@ -110,23 +111,25 @@ func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedS
 	n.remote.Reset()
 	n.failovers.init(n)
 	m := membership.NewMember(membership.Options{
-		Cluster: c, State: fsm.New((*stateObserver)(n)), Logger: b.Logger(), SharedStore: shared != nil,
+		Cluster: c, State: fsm.New((*stateObserver)(n)), Logger: b.Logger(),
+		SharedStore: shared != nil,
 		LeaseExpired: func() {
 			b.RedirectAll("this node has no contact with the majority of its cluster")
 		},
 	})
-	var common *kv.FencedWriter
+	var writer *kv.FencedWriter
 	if shared != nil {
-		common = kv.NewFencedWriter(shared, b.Logger(), n.checkStale, n.proposeDedupRecords)
+		writer = kv.NewFencedWriter(shared, b.Logger(), n.checkStale, n.proposeDedupRecords)
 	}
-	n.Cluster = b.JoinCluster(m, n, &n.failovers, common)
+	n.Cluster = b.JoinCluster(m, n, &n.failovers, writer)
 	n.Forwarder = forward.NewForwarder(b, n.Cluster, &n.failovers)
-	n.chooseStore(common)
+	n.chooseStore(writer)
 	return n
 }
 
 // joinAttempt is what this node does after it has joined the cluster, and before it serves clients.
-// The cluster may give the node up meanwhile, and the node may join again. The earlier joining must
+//
+// The cluster may evict the node meanwhile, and the node may join again. The earlier attempt must
 // then have no further effect. So it changes the node and the replicated state only through
 // ifMember.
 type joinAttempt struct {
@@ -150,10 +153,10 @@ func (j joinAttempt) run() {
 	n.publishPendingWills()
 }
 
-// isOutdated reports whether the cluster has given the node up since.
+// isOutdated reports whether the cluster has evicted the node since.
 func (j joinAttempt) isOutdated() bool { return !j.n.IsUp() || j.n.JoinIndex() != j.since }
 
-// ifMember calls do, unless the joining is over. Then it returns ErrEvicted. do must not block.
+// ifMember calls do, unless the attempt is outdated. Then it returns ErrEvicted. do must not block.
 func (j joinAttempt) ifMember(do func()) (err error) {
 	j.n.WithinTerm(func() {
 		if j.isOutdated() {
@@ -171,13 +174,14 @@ func (j joinAttempt) announceRoutes() error {
 	n := j.n
 	n.Routes().AnnounceAll()
 	for {
-		if err := n.Routes().AwaitAllPropagated(n.Context()); err == nil || n.Context().Err() != nil || j.isOutdated() {
+		if err := n.Routes().AwaitAllPropagated(n.Context()); err == nil ||
+			n.Context().Err() != nil || j.isOutdated() {
 			return err
 		}
 	}
 }
 
-// proposeAsync is Replicator.ProposeAsync. If the joining is over, it calls done at once.
+// proposeAsync is Replicator.ProposeAsync. If the attempt is outdated, it calls done at once.
 func (j joinAttempt) proposeAsync(cmd []byte, done func(any, error)) {
 	if err := j.ifMember(func() { j.n.Replicator().ProposeAsync(cmd, done) }); err != nil {
 		done(nil, err)
@@ -190,7 +194,7 @@ type outcome struct {
 	err    error
 }
 
-// propose is Replicator.Propose. It fails if the joining is over.
+// propose is Replicator.Propose. It fails if the attempt is outdated.
 func (j joinAttempt) propose(ctx context.Context, cmd []byte) (any, error) {
 	done := make(chan outcome, 1)
 	j.proposeAsync(cmd, func(result any, err error) { done <- outcome{result, err} })

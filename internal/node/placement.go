@@ -11,32 +11,32 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// placement is the part of a SessionStore that only a cluster has: it gives sessions another home.
-// takeover.go and adoption.go have the steps, which are the same for both implementations:
-// logPlacement (settle.go) and sharedPlacement (commonmove.go).
+// placement records and changes the owner node of sessions, which depends on where they are stored.
+// takeover.go and failover.go have the procedures, which are the same for both implementations:
+// logPlacement and sharedPlacement (shared_placement.go).
 type placement interface {
 	// transfer returns the answer to CallFetch for a departing session, when the store has all of
-	// it. For step, see Session.encodeTransfer. stores reports whether the next home can write to the
-	// shared store.
-	transfer(ctx context.Context, s *engine.Session, step uint64, stores bool) ([]byte, error)
+	// it. For index, see Session.encodeTransfer. stores reports whether the next owner can write to
+	// the shared store.
+	transfer(ctx context.Context, s *engine.Session, index uint64, stores bool) ([]byte, error)
 	// canWrite reports whether this node can write to a shared store at present.
 	canWrite() bool
 
-	// arrive prepares the move of a session that this node has just fetched from its home.
-	arrive(ctx context.Context, s *engine.Session, home string) error
-	// commitMove proposes this node as the home of a session. s is nil for a new session. If ctx ends
-	// before the proposal is decided, the session stays here until then, because the log may still
-	// accept it.
+	// arrive prepares the move of a session that this node has just fetched from its owner.
+	arrive(ctx context.Context, s *engine.Session, owner string) error
+	// commitMove proposes this node as the owner of a session. s is nil for a new session. If ctx
+	// ends before the proposal is decided, the session stays here until then, because the log may
+	// still accept it.
 	commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error
 
-	// load completes in with what the replicated state does not have of a session whose home is
+	// load completes in with what the replicated state does not have of a session whose owner is
 	// this node. found is false if the session has ended, or with an error.
 	load(ctx context.Context, in *engine.FailoverSession) (found bool, err error)
-	// loadFailover is load for the sessions of an adoption. While the store fails, it waits. It
+	// loadFailover is load for the sessions of a failover. While the store fails, it waits. It
 	// removes from the list those that need not be created.
 	loadFailover(a *failover)
 
-	// willRestored follows the adoption of a will whose delay has begun now, because the replicated
+	// willRestored is called for a restored will whose delay has begun now, because the replicated
 	// state does not know when its client has disconnected.
 	willRestored(w *engine.Will)
 
@@ -44,20 +44,22 @@ type placement interface {
 	// store may have. isColdStart reports whether it does not have all of them yet.
 	begin(ctx context.Context, j joinAttempt) error
 	isColdStart() bool
-	// viewStore returns the view for a batch that a node sent in a step of the replicated log.
-	viewStore(node string, step uint64) (storeView, error)
+	// viewStore returns the view for a batch that a node sent at a membership index.
+	viewStore(node string, index uint64) (storeView, error)
 	// wrapStoreError returns the error for a CONNECT whose session could not be read or written.
 	wrapStoreError(err error) error
 }
 
-// logPlacement is homes for sessions in the replicated log.
+// logPlacement is the placement of sessions in the replicated log.
 type logPlacement struct{ n *clusterNode }
 
 // All nodes have the whole session, so there is nothing to read, or to store before a move.
 
 func (logPlacement) arrive(context.Context, *engine.Session, string) error { return nil }
 
-func (logPlacement) load(context.Context, *engine.FailoverSession) (bool, error) { return true, nil }
+func (logPlacement) load(context.Context, *engine.FailoverSession) (bool, error) {
+	return true, nil
+}
 
 func (logPlacement) loadFailover(*failover) {}
 
@@ -73,33 +75,34 @@ func (logPlacement) wrapStoreError(err error) error { return err }
 
 func (logPlacement) viewStore(string, uint64) (storeView, error) { return storeView{}, nil }
 
-func (h logPlacement) transfer(ctx context.Context, s *engine.Session, step uint64,
+func (p logPlacement) transfer(ctx context.Context, s *engine.Session, index uint64,
 	_ bool,
 ) ([]byte, error) {
-	if err := h.n.propagateDeliveries(ctx); err != nil {
+	if err := p.n.propagateDeliveries(ctx); err != nil {
 		return nil, err
 	}
-	// Changes that reach the log after the move have no effect. So the new home proposes all
+	// Changes that reach the log after the move have no effect. So the new owner proposes all
 	// messages after this one itself.
-	kept := s.LastSeq()
-	if err := h.n.b.FlushStore(ctx); err != nil {
+	stored := s.LastSeq()
+	if err := p.n.b.FlushStore(ctx); err != nil {
 		return nil, err
 	}
-	return s.Transfer(ctx, step, kept)
+	return s.Transfer(ctx, index, stored)
 }
 
-// commitMove also proposes the messages that arrived for the session since it left its previous home.
-func (h logPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error {
+// commitMove also proposes the messages that arrived for the session since it left its previous
+// owner.
+func (p logPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error {
 	done := make(chan error, 1)
 	propose := func(cmd []byte) {
-		h.n.Replicator().ProposeAsync(cmd, func(result any, err error) {
-			done <- h.onMoveResult(s, m, result, err)
+		p.n.Replicator().ProposeAsync(cmd, func(result any, err error) {
+			done <- p.onMoveResult(s, m, result, err)
 		})
 	}
 	if s == nil {
 		propose(m.Command())
-	} else if !s.ProposeMove(m, propose) { // the cluster has removed this node meanwhile
-		h.n.DiscardUnlessNewer(s)
+	} else if !s.ProposeMove(m, propose) { // the cluster has evicted this node meanwhile
+		p.n.DiscardUnlessNewer(s)
 		return engine.ErrSuperseded
 	}
 	return awaitMove(ctx, done)
@@ -115,9 +118,9 @@ func awaitMove(ctx context.Context, done <-chan error) error {
 	}
 }
 
-// onMoveResult handles the result of the proposal that settle made.
-func (h logPlacement) onMoveResult(s *engine.Session, m fsm.Move, result any, err error) error {
-	n := h.n
+// onMoveResult handles the result of the proposal that commitMove made.
+func (p logPlacement) onMoveResult(s *engine.Session, m fsm.Move, result any, err error) error {
+	n := p.n
 	moved := n.hasMoved(m.ClientID, m.Epoch, result, err)
 	if errors.Is(err, errs.ErrResultUnknown) {
 		err = nil
@@ -134,7 +137,7 @@ func (h logPlacement) onMoveResult(s *engine.Session, m fsm.Move, result any, er
 	return engine.ErrSuperseded
 }
 
-// hasMoved reports whether the proposal has made this node the home of the session.
+// hasMoved reports whether the proposal has made this node the owner of the session.
 func (n *clusterNode) hasMoved(id string, epoch uint64, result any, err error) bool {
 	if errors.Is(err, errs.ErrResultUnknown) {
 		o := n.State().Placement(id)
@@ -144,7 +147,7 @@ func (n *clusterNode) hasMoved(id string, epoch uint64, result any, err error) b
 }
 
 // errMoveTimeout refuses a CONNECT that has timed out before the replicated log had the session's
-// home.
+// owner.
 var errMoveTimeout = &errs.Error{
 	ReasonCode: packets.ServerUnavailable,
 	Reason:     "the cluster has not agreed in time; connect again",

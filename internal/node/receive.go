@@ -13,87 +13,89 @@ import (
 )
 
 // Receive implements StateMachine.
-func (sm *stateMachine) Receive(node string, batch []byte, accepted func(error)) {
+func (sm *stateMachine) Receive(node string, data []byte, accepted func(error)) {
 	n := (*clusterNode)(sm)
-	id, r, err := forward.OpenBatch(batch)
+	id, r, err := forward.OpenBatch(data)
 	if err != nil {
-		n.Log().Error("cannot read messages from another node; check that the versions of the nodes are compatible", "node", node, "error", err)
+		n.Log().Error("cannot read messages from another node; check that the versions of the "+
+			"nodes are compatible", "node", node, "error", err)
 		accepted(err)
 		return
 	}
-	step := id.Index
-	// The sender may know of sessions that this node has inherited and not yet created.
-	if err := n.failovers.awaitReadableIndex(n.Context(), step); err != nil {
+	index := id.Index
+	// The sender may know of sessions that this node has yet to restore.
+	if err := n.failovers.awaitReadableIndex(n.Context(), index); err != nil {
 		if n.HasBegunLeaving() {
 			return
 		}
 		accepted(err)
 		return
 	}
-	if n.AwaitLease(n.Context(), step) != nil {
-		return // the sender gives the messages to the heirs; see WasEvictedSince
+	if n.AwaitLease(n.Context(), index) != nil {
+		return // the sender gives the messages to the successors; see WasEvictedSince
 	}
-	store, err := n.placement.viewStore(node, step)
-	if err != nil || n.WasEvictedSince(step) {
+	store, err := n.placement.viewStore(node, index)
+	if err != nil || n.WasEvictedSince(index) {
 		return
 	}
-	gate := n.Routing().Enter() // first, so that whoever has seen the loss of the node waits for this
-	if !n.State().IsCurrent(node, step) {
-		n.Routing().Leave(gate)
+	entered := n.Routing().Enter() // first, so that all who see the eviction wait for this
+	if !n.State().IsCurrent(node, index) {
+		n.Routing().Leave(entered)
 		accepted(errs.Public(membership.ErrSentBeforeEviction))
 		return
 	}
-	sc := n.b.NewBatch()
-	nodeBatchOf(sc).store = store
+	batch := n.b.NewBatch()
+	nodeBatchOf(batch).store = store
 	in := &inbound{n: n, from: node, id: id, accepted: accepted}
 	in.wait.SetUp(in)
 	received := uint64(0)
 	for r.More() {
-		n.receiveOne(sc, r, in)
+		n.receiveOne(batch, r, in)
 		received++
 	}
 	n.b.Counters().FromNodes.Add(received)
-	n.HandledBatches().Add(node, forward.SerialOf(batch))
-	n.Routing().Leave(gate)
+	n.HandledBatches().Add(node, forward.SerialOf(data))
+	n.Routing().Leave(entered)
 	n.Forwarder.Arrivals().Add(node, id)
-	n.throttle(sc, in.drain)
+	n.throttle(batch, in.drain)
 	if in.wait.Result().IsError() {
 		n.Forwarder.Rejections().Add(node, id) // before later messages are accepted
 	}
 	if r.Err() != nil {
 		n.Log().Error("messages from another node are damaged", "node", node, "error", r.Err())
 	}
-	sc.Release()
+	batch.Release()
 	in.wait.Finish(packets.Success)
 }
 
-// throttle pauses for a moment before it accepts more messages from another node, if a queue is
+// throttle pauses briefly before it accepts more messages from another node, if a queue is
 // far over its limits. Delaying acknowledgements is not enough then, because the publishers on
-// the other node may have many messages on their way.
-func (n *clusterNode) throttle(sc *engine.Batch, drain time.Duration) {
+// the other node may have many messages in flight.
+func (n *clusterNode) throttle(batch *engine.Batch, drain time.Duration) {
 	if drain > 0 {
-		sc.Flush()
+		batch.Flush()
 		n.Sleep(min(drain, engine.MaxThrottle))
 	}
 }
 
 // receiveOne routes one forwarded message to the sessions of this node.
-func (n *clusterNode) receiveOne(sc *engine.Batch, rd *codec.Reader, in *inbound) {
-	w, r, step := nodeBatchOf(sc), sc.Routed(), in.id.Index
+func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbound) {
+	w, r, index := nodeBatchOf(batch), batch.Routed(), in.id.Index
 	f := &w.received
-	f.Read(rd, sc.Nano())
+	f.Read(rd, batch.Nano())
 	if rd.Err() != nil {
 		return
 	}
-	r.BeginForwarded(f, step, sc.Nano())
+	r.BeginForwarded(f, index, batch.Nano())
 	if f.SequenceFailed() {
 		n.FailedSequences().Add(f.Sequence)
 	}
 	x := w.store.unreadable
-	if x == nil && step > n.failovers.done.Load() {
+	if x == nil && index > n.failovers.done.Load() {
 		x = n.failovers.unreadable.Load()
 	}
-	if code := n.refuseUnreadable(x, f.Packet.TopicName, r.QoS(), f.Groups, r.GroupsOnly()); code.IsError() {
+	if code := n.refuseUnreadable(x, f.Packet.TopicName, r.QoS(), f.Groups,
+		r.GroupsOnly()); code.IsError() {
 		n.FailedSequences().Add(f.Sequence)
 		in.wait.Fail(code)
 		return
@@ -101,9 +103,9 @@ func (n *clusterNode) receiveOne(sc *engine.Batch, rd *codec.Reader, in *inbound
 	if !n.RecordArrival(r) {
 		return
 	}
-	n.b.RouteToSessions(sc)
+	n.b.RouteToSessions(batch)
 	for _, name := range f.Groups {
-		n.receiveForGroup(sc, name)
+		n.receiveForGroup(batch, name)
 	}
 	n.b.AwaitStored(r)
 	if in.delay = max(in.delay, r.Delay()); r.Overfull() {
@@ -131,7 +133,7 @@ func (in *inbound) Complete(code packets.ReasonCode) {
 	n := in.n
 	switch {
 	case (code.IsError() && n.HasBegunLeaving()) || n.WasEvictedSince(in.id.Index):
-		// If this node was given up, the sessions that have got the messages no longer count.
+		// If this node was evicted, the sessions that have got the messages no longer count.
 	case code.IsError():
 		n.Forwarder.Rejections().Add(in.from, in.id)
 		in.accepted(errs.Public(&errs.Error{ReasonCode: code}))

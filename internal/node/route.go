@@ -23,14 +23,14 @@ import (
 // the topic again. All messages that result from one batch of a client's packets go to a node in
 // one Forward, and are accepted together.
 
-// Route sends the message in sc.r to the other nodes that have subscribers, and to one member of
-// each matching shared group, on any node. It reports whether there were any recipients.
-func (n *clusterNode) Route(sc *engine.Batch) (matched bool) {
-	w, r := nodeBatchOf(sc), sc.Routed()
+// Route sends the message in the batch to the other nodes that have subscribers, and to one member
+// of each matching shared group, on any node. It reports whether there were any recipients.
+func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
+	w, r := nodeBatchOf(batch), batch.Routed()
 	w.sends = w.sends[:0]
 	var groups []string
-	var held []uint64 // the log indexes whose adopted sessions match
-	for _, rt := range n.matchRoutes(sc) {
+	var held []uint64 // the membership indexes whose restored sessions match
+	for _, rt := range n.matchRoutes(batch) {
 		if rt.isHeld() {
 			if r.QoS() > 0 && !slices.Contains(held, rt.failoverIndex) {
 				held = append(held, rt.failoverIndex)
@@ -41,37 +41,41 @@ func (n *clusterNode) Route(sc *engine.Batch) (matched bool) {
 			groups = append(groups, rt.Group)
 		}
 	}
-	groups = sc.AppendGroups(groups)
+	groups = batch.AppendGroups(groups)
 	for _, name := range groups {
 		if slices.Contains(r.SkippedGroups(), name) {
 			matched = true
 			continue
 		}
-		matched = n.toGroup(sc, name) || matched
+		matched = n.toGroup(batch, name) || matched
 	}
 	r.AllowRun(held == nil && len(w.sends) == 1 && len(w.sends[0].groups) == 0)
 	for i := range w.sends {
 		matched = true
-		w.sends[i].peer.Send(sc, w.sends[i].groups)
+		w.sends[i].peer.Send(batch, w.sends[i].groups)
 	}
-	for _, step := range held {
+	for _, index := range held {
 		matched = true
 		a := r.Pending()
 		a.Add()
-		n.failovers.hold(heldMessage{msg: r.Message(), sequence: r.Sequence(), failoverIndex: step, wait: a})
+		n.failovers.hold(heldMessage{
+			msg: r.Message(), sequence: r.Sequence(), failoverIndex: index,
+			wait: a,
+		})
 	}
 	return matched
 }
 
-// matchRoutes finds the routes for the message in sc.r. If a node is lost meanwhile, it begins
-// again: the routes may lead to the heirs only, who would expect a message that was routed before
-// the loss to come back from the lost node.
-func (n *clusterNode) matchRoutes(sc *engine.Batch) []route {
+// matchRoutes finds the routes for the message in the batch. If a node fails meanwhile, it begins
+// again: the routes may lead to the successors only, who would expect a message that was routed
+// before the failure to come back from the failed node.
+func (n *clusterNode) matchRoutes(batch *engine.Batch) []route {
 	for {
-		step := n.BegunIndex()
-		found := nodeBatchOf(sc).remote.Matches(n.remote.index.Load(), sc.Routed().Packet().TopicName)
-		if n.BegunIndex() == step {
-			sc.Routed().RoutedAt(step)
+		index := n.BegunIndex()
+		found := nodeBatchOf(batch).remote.Matches(n.remote.index.Load(),
+			batch.Routed().Packet().TopicName)
+		if n.BegunIndex() == index {
+			batch.Routed().RoutedAt(index)
 			return found
 		}
 	}
@@ -89,7 +93,7 @@ func (n *clusterNode) Retain(r *engine.Routed) {
 	m := r.Message()
 	cmd := record.AppendMessage(fsm.RetainCommand(), m)
 	log := n.logStore
-	// This delays the readers of clients when the log is full; see LogStore.Throttle
+	// This delays the readers of clients when the log is full; see replication.Store.Throttle.
 	log.ReserveNow(len(cmd))
 	entered := n.Rounds().BeginRetain()
 	if r.Packet().QoS == 0 {
@@ -139,11 +143,11 @@ type nodeBatch struct {
 }
 
 // nodeBatchOf returns the node's part of sc.
-func nodeBatchOf(sc *engine.Batch) *nodeBatch {
-	w, ok := sc.Ext().(*nodeBatch)
+func nodeBatchOf(batch *engine.Batch) *nodeBatch {
+	w, ok := batch.Ext().(*nodeBatch)
 	if !ok {
 		w = new(nodeBatch)
-		sc.Extend(w)
+		batch.Extend(w)
 	}
 	return w
 }
@@ -167,7 +171,7 @@ func (w *nodeBatch) sendTo(p *forward.Queue) *send {
 
 // remoteRoutes finds the nodes that have subscribers for a topic. It is derived from the routes
 // in the replicated state. Of this node's own routes, it has only those to sessions that are
-// being adopted; the others are in Broker.index.
+// being restored; the others are in Broker.index.
 type remoteRoutes struct {
 	index atomic.Pointer[topics.Index[route]]
 
@@ -179,12 +183,12 @@ type remoteRoutes struct {
 type route struct {
 	*fsm.Route
 	peer *forward.Queue // nil for this node
-	// failoverIndex is the log index at which this node has inherited the sessions that the route leads
-	// to, while it is adopting them; otherwise 0.
+	// failoverIndex is the membership index of the failover whose sessions the route leads to,
+	// while this node is restoring them; otherwise 0.
 	failoverIndex uint64
 }
 
-// isHeld reports whether the route leads to sessions that this node is adopting.
+// isHeld reports whether the route leads to sessions that this node is restoring.
 func (rt route) isHeld() bool { return rt.peer == nil && rt.Group == "" }
 
 func (m *remoteRoutes) Reset() {
@@ -194,9 +198,9 @@ func (m *remoteRoutes) Reset() {
 	m.held = nil
 }
 
-// hold adds the routes to sessions that this node inherits at a log index. They stay until
+// hold adds the routes to the sessions of the failover at a membership index. They stay until
 // release.
-func (m *remoteRoutes) hold(step uint64, self string, filters []string) {
+func (m *remoteRoutes) hold(index uint64, self string, filters []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range filters {
@@ -208,19 +212,19 @@ func (m *remoteRoutes) hold(step uint64, self string, filters []string) {
 			}
 			r.Group, r.Filter = name, s.Filter
 		}
-		rt := route{Route: r, failoverIndex: step}
+		rt := route{Route: r, failoverIndex: index}
 		m.index.Load().Add(r.Filter, rt)
 		m.held = append(m.held, rt)
 	}
 }
 
-// release removes the routes to sessions that were adopted up to a log index.
-func (m *remoteRoutes) release(step uint64) {
+// release removes the routes to sessions that were restored up to a membership index.
+func (m *remoteRoutes) release(index uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var later []route
 	for _, rt := range m.held {
-		if rt.failoverIndex <= step {
+		if rt.failoverIndex <= index {
 			m.index.Load().Remove(rt.Filter, rt)
 		} else {
 			later = append(later, rt)
@@ -230,8 +234,8 @@ func (m *remoteRoutes) release(step uint64) {
 }
 
 // RouteChanged implements fsm.Node.
-func (f *stateObserver) RouteChanged(old, now *fsm.Route) {
-	n := (*clusterNode)(f)
+func (ob *stateObserver) RouteChanged(old, now *fsm.Route) {
+	n := (*clusterNode)(ob)
 	index := n.remote.index.Load()
 	switch {
 	case now == nil && old.Node != n.Name():

@@ -19,7 +19,7 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 	}
 	switch kind := r.Byte(); kind {
 	case membership.CallOffer, membership.CallFetch:
-		id, epoch, cleanStart, step := r.String(), r.Uint(), r.Bool(), r.Uint()
+		id, epoch, cleanStart, index := r.String(), r.Uint(), r.Bool(), r.Uint()
 		stores := r.More() && r.Bool()
 		if r.Err() != nil {
 			return nil, r.Err()
@@ -27,7 +27,7 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		if !n.HasJoined(n.AppliedIndex()) {
 			return nil, membership.ErrNotJoined
 		}
-		if err := n.failovers.awaitReadableIndex(ctx, step); err != nil {
+		if err := n.failovers.awaitReadableIndex(ctx, index); err != nil {
 			return nil, err
 		}
 		if err := n.failovers.awaitReadable(ctx); err != nil {

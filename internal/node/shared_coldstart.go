@@ -28,24 +28,25 @@ const (
 	restoredBytesAtOnce = 16 << 20
 )
 
-// This is for a new cluster whose shared store has the data of an earlier one: all nodes were
-// restarted, and their replicated log was only in memory, or its disks are gone. The replicated
-// log chooses one node, the restorer. Before any node serves clients, the restorer creates the
-// sessions of the store, waits until all nodes know their routes, and proposes the wills, retained
-// messages and bans. Each session later moves to the node to which its client connects.
+// A cold start is the start of a new cluster whose shared store has the data of an earlier one: all
+// nodes were restarted, and their replicated log was only in memory, or its disks are gone.
 //
-// The epochs of the new cluster must be greater than those of the old one, since Fences have
-// them. So the store counts the clusters. This number, the generation, is the upper part of each
-// epoch.
+// The replicated log chooses one node, the restorer. Before any node serves clients, the restorer
+// creates the sessions of the store, waits until all nodes know their routes, and proposes the
+// wills, retained messages and bans. Each session later moves to the node to which its client
+// connects.
+//
+// The epochs of the new cluster must be greater than those of the old one, since Fences have them.
+// So the store counts the clusters. This number, the generation, is the upper part of each epoch.
 
 // isColdStart reports whether the cluster has not restored all data of its shared store yet.
-func (h sharedPlacement) isColdStart() bool { return !h.n.State().Store().Restored }
+func (p sharedPlacement) isColdStart() bool { return !p.n.State().Store().Restored }
 
 // begin returns when the data of the store is in the replicated state. It repeats what
-// fails until ctx ends, or until the joining is over.
+// fails until ctx ends, or until the attempt is outdated.
 func (sharedPlacement) begin(ctx context.Context, j joinAttempt) error {
 	n := j.n
-	for said := false; ; {
+	for logged := false; ; {
 		c, err := j.proposeStoreChange(ctx, fsm.StoreAsk, 0)
 		switch {
 		case err != nil: // ask again
@@ -66,10 +67,10 @@ func (sharedPlacement) begin(ctx context.Context, j joinAttempt) error {
 			return ctx.Err()
 		case j.isOutdated():
 			return membership.ErrEvicted
-		case err != nil && !errors.Is(err, errs.ErrResultUnknown) && !said:
+		case err != nil && !errors.Is(err, errs.ErrResultUnknown) && !logged:
 			n.Log().Error("cannot read the data in the store; retrying",
 				"node", n.Name(), "error", err)
-			said = true
+			logged = true
 		}
 		syncx.Sleep(ctx, mirror.StartInterval)
 	}
@@ -111,14 +112,17 @@ func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
 	if last++; last > fsm.MaxGeneration {
 		return 0, fmt.Errorf("shoal: the store has had %d clusters: it is damaged", last-1)
 	}
-	op := kv.Op{Space: kv.SpaceCluster, Key: kv.GenerationKey, Value: codec.AppendUint(record.New(), last)}
+	op := kv.Op{
+		Space: kv.SpaceCluster, Key: kv.GenerationKey, Value: codec.AppendUint(record.New(), last),
+	}
 	return last, store.Commit(ctx, []kv.Op{op})
 }
 
 // restoreAll restores everything that is in the store.
 func (j joinAttempt) restoreAll(ctx context.Context) error {
 	n, began := j.n, time.Now()
-	// The awards come first, because a session must know its own before it hands messages on.
+	// The delivery locks come first, because a session must know its own before it redelivers
+	// messages.
 	if _, err := j.restoreSpace(ctx, kv.SpaceDeliveryLocks, func(r *codec.Reader) []byte {
 		return fsm.RestoreLockCommand(fsm.ReadLock(r).Append(nil))
 	}); err != nil {
@@ -143,7 +147,7 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 			return nil
 		}
 		// The new cluster does not know the exchange with the publisher. Otherwise the next one
-		// with the same packet identifier would count as its repetition.
+		// with the same packet identifier would count as its duplicate.
 		m.Origin = nil
 		return record.AppendMessage(fsm.RetainCommand(), m)
 	})
@@ -166,7 +170,7 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	return nil
 }
 
-// restoreSessions makes this node the home of all sessions in the store that have none.
+// restoreSessions makes this node the owner of all sessions in the store that have none.
 func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error) {
 	n := j.n
 	own, err := j.claimStored(ctx)
@@ -184,7 +188,7 @@ func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error)
 	if err := n.failovers.Await(ctx); err != nil {
 		return 0, err
 	}
-	// If this node is lost, an heir must not find the old exchanges in the store.
+	// If this node fails, a successor must not find the old exchanges in the store.
 	if err := n.b.FlushStore(ctx); err != nil {
 		return 0, err
 	}
@@ -204,7 +208,7 @@ func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error)
 	return count, nil
 }
 
-// claimStored claims the sessions in the store, and returns those whose home is this node then.
+// claimStored claims the sessions in the store, and returns those whose owner is this node then.
 func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSession, err error) {
 	n := j.n
 	seen := make(map[string]struct{})
@@ -234,7 +238,10 @@ func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSess
 		}
 		for _, id := range some {
 			if o := n.State().Placement(id); o != nil && o.Owner == n.Name() {
-				own = append(own, engine.FailoverSession{ClientID: id, Placement: *o, Stored: new(fsm.Session)})
+				own = append(own, engine.FailoverSession{
+					ClientID: id, Placement: *o,
+					Stored: new(fsm.Session),
+				})
 			}
 		}
 	}

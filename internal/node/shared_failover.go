@@ -18,71 +18,73 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// How a node reads the sessions that it has inherited from a store that all nodes share. It first
+// In a failover with a shared store, the successor reads the sessions from the store. It first
 // raises the Fence of a session's Space, and then reads the Space.
 
-// applyLoaded replaces the replicated state of a session, which has no messages, by what was read from
-// the store. The client may have connected to a lost home after the last change that the store has.
-func applyLoaded(in *engine.FailoverSession, kept *fsm.Session) {
-	if in.Served > kept.Epoch && !kept.HasEnded() {
-		kept.DisconnectedAt = 0
+// applyLoaded replaces the replicated state of a session, which has no messages, by what was read
+// from the store. The client may have connected to a failed owner after the last change that the
+// store has.
+func applyLoaded(in *engine.FailoverSession, stored *fsm.Session) {
+	if in.Served > stored.Epoch && !stored.HasEnded() {
+		stored.DisconnectedAt = 0
 	}
-	if kept.DisconnectedAt == 0 {
-		kept.MaybeSentUpTo = kept.Top
+	if stored.DisconnectedAt == 0 {
+		stored.MaybeSentUpTo = stored.Top
 	}
 	if in.Stored != nil {
-		kept.Recorded = in.Stored.Recorded
+		stored.Recorded = in.Stored.Recorded
 	}
-	in.Stored = kept
+	in.Stored = stored
 }
 
 // loaders is the number of sessions that are read at the same time.
 const loaders = 32
 
-// loadFailover reads the sessions of an adoption from the store. It removes from the list those
+// loadFailover reads the sessions of a failover from the store. It removes from the list those
 // that are not in the store, because their first CONNECT was never answered, and those that this
 // node already has.
-func (h sharedPlacement) loadFailover(a *failover) {
-	n, began := h.n, time.Now()
-	// kept for markUnreadable, since loadOne replaces it
-	agreed := make([]*fsm.Session, len(a.sessions))
-	for i := range a.sessions {
-		agreed[i] = a.sessions[i].Stored
+func (p sharedPlacement) loadFailover(f *failover) {
+	n, began := p.n, time.Now()
+	// These are for markUnreadable, since loadOne replaces Stored.
+	replicated := make([]*fsm.Session, len(f.sessions))
+	for i := range f.sessions {
+		replicated[i] = f.sessions[i].Stored
 	}
 	failed := func() {
 		if n.hasWaited(began) {
-			n.failovers.markUnreadable(agreed)
+			n.failovers.markUnreadable(replicated)
 		}
 	}
 	defer n.failovers.markReadable()
-	made := make([]bool, len(a.sessions))
+	loaded := make([]bool, len(f.sessions))
 	next := make(chan int)
 	var wg sync.WaitGroup
-	for range min(loaders, len(a.sessions)) {
+	for range min(loaders, len(f.sessions)) {
 		wg.Go(func() {
 			for i := range next {
-				made[i] = n.loadOne(&a.sessions[i], failed)
+				loaded[i] = n.loadOne(&f.sessions[i], failed)
 			}
 		})
 	}
-	for i := range a.sessions {
+	for i := range f.sessions {
 		next <- i
 	}
 	close(next)
 	wg.Wait()
 	var list []engine.FailoverSession
-	for i := range a.sessions {
-		if made[i] {
-			list = append(list, a.sessions[i])
+	for i := range f.sessions {
+		if loaded[i] {
+			list = append(list, f.sessions[i])
 		}
 	}
-	a.sessions = list
+	f.sessions = list
 }
 
 // loadWithIdleTimeout reads one session. It gives up when the store has not sent anything for
 // FailureTimeout. A session with many messages may take longer over a slow link. Nobody should wait
 // for that, so it calls late after each record.
-func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, late func()) (*fsm.Session, error) {
+func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, late func(),
+) (*fsm.Session, error) {
 	ctx, cancel := context.WithCancel(n.Context())
 	defer cancel()
 	silent := time.AfterFunc(kv.FailureTimeout, cancel)
@@ -99,25 +101,26 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, failed func()) bool {
 	if s := n.b.Sessions().Get(in.ClientID); s != nil && n.IsCurrent(s) {
 		return false
 	}
-	for began, said := time.Now(), false; ; said = true {
-		if n.Context().Err() != nil || engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
+	for began, logged := time.Now(), false; ; logged = true {
+		if n.Context().Err() != nil ||
+			engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
 			return false
 		}
-		kept, err := n.loadWithIdleTimeout(in, failed)
+		stored, err := n.loadWithIdleTimeout(in, failed)
 		switch {
 		case errors.Is(err, errTakenOver) && time.Since(began) > staleTimeout:
-			// Usually the replicated log says much earlier that this node was given up. Until then,
+			// Usually the replicated log says much earlier that this node was evicted. Until then,
 			// the messages that are held for the session must not be acknowledged.
 			return false
-		case err == nil && kept == nil:
+		case err == nil && stored == nil:
 			n.SessionEnded(in.ClientID, 0)
 			return false
 		case err == nil:
-			applyLoaded(in, kept)
+			applyLoaded(in, stored)
 			return true
 		}
 		failed()
-		if !said {
+		if !logged {
 			n.Log().Error("cannot read a session from the store; retrying",
 				"client_id", in.ClientID, "error", err)
 		}
@@ -125,38 +128,38 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, failed func()) bool {
 	}
 }
 
-// load reads a session whose home is this node but which is only in the store, because the CONNECT
+// load reads a session whose owner is this node but which is only in the store, because the CONNECT
 // that was to move it here has timed out.
-func (h sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (bool, error) {
-	// the session may have ended here
-	if err := h.n.b.FlushStore(ctx); err != nil {
-		return false, h.wrapStoreError(err)
+func (p sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (bool, error) {
+	// The session may have ended here.
+	if err := p.n.b.FlushStore(ctx); err != nil {
+		return false, p.wrapStoreError(err)
 	}
-	kept, err := h.n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Placement), func() {})
+	stored, err := p.n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Placement), func() {})
 	switch {
-	case errors.Is(err, errTakenOver) || (err == nil && kept == nil):
+	case errors.Is(err, errTakenOver) || (err == nil && stored == nil):
 		return false, nil
 	case err != nil:
-		return false, h.wrapStoreError(err)
+		return false, p.wrapStoreError(err)
 	}
-	applyLoaded(in, kept)
+	applyLoaded(in, stored)
 	return true, nil
 }
 
-// Records of a session in a store that all nodes share. They are those of durable.go, except that
-// everything is in the session's own Space, which only one node writes at a time. Space
-// "sessions" is not used, because all nodes would have to write it.
+// Records of a session in a store that all nodes share. They are those of a local store (package
+// engine), except that everything is in the session's own Space, which only one node writes at a
+// time. Space "sessions" is not used, because all nodes would have to write it.
 //
 //	Space "session/ClientID"  key "m"  → Session Expiry Interval, time of disconnection,
 //	                                     creator, epoch of the last claim
 //
 // A Space without "m" is not a session.
 
-// errTakenOver is the result of load if another node has already taken the session over.
+// errTakenOver is the result of loadStored if another node has already taken the session over.
 var errTakenOver = errors.New("shoal: another node already has this session of the store")
 
 // loadStored reads a session. Before that, it raises the Fence of the session's Space, so that no
-// previous home can change it any more. It returns nil without an error if there is no session. It
+// previous owner can change it any more. It returns nil without an error if there is no session. It
 // calls progress after each record.
 func (n *clusterNode) loadStored(ctx context.Context, id string, fence kv.Fence,
 	progress func(),
@@ -173,7 +176,7 @@ func (n *clusterNode) loadStored(ctx context.Context, id string, fence kv.Fence,
 	read := func(key, value []byte) error {
 		progress()
 		if err := l.Read(key, value); err != nil {
-			// otherwise this node could adopt no session any more
+			// An error would block all further failovers on this node.
 			n.Log().Error("a record of a session in the store is damaged, and is ignored",
 				"client_id", id, "key", strconv.Quote(string(key)), "error", err)
 		}
@@ -189,13 +192,13 @@ func (n *clusterNode) loadStored(ctx context.Context, id string, fence kv.Fence,
 	return &l.Session, nil
 }
 
-// Sessions that this node has inherited but cannot read, because the shared store does not
-// answer. The replicated log has their subscriptions. So this node serves everybody else
-// normally, and refuses messages for these sessions, rather than let publishers wait longer than
+// This node may be unable to read the sessions of a failover, because the shared store does not
+// answer. The replicated log has their subscriptions. So this node serves everybody else normally,
+// and refuses messages for these sessions, rather than let publishers wait longer than
 // FailureTimeout.
 
-// unreadableIndex finds the subscriptions of these sessions by topic. It has the names under which they
-// have subscribed: a filter, or "$share/name/filter".
+// unreadableIndex finds the subscriptions of these sessions by topic. It has the names under which
+// they have subscribed: a filter, or "$share/name/filter".
 type unreadableIndex = topics.Index[string]
 
 // markUnreadable records that the store with these sessions does not answer. Messages that wait for
@@ -207,11 +210,11 @@ func (q *failovers) markUnreadable(sessions []*fsm.Session) {
 		return
 	}
 	x := topics.NewIndex[string]()
-	for _, k := range sessions {
-		listSubscriptions(x, k)
+	for _, sess := range sessions {
+		listSubscriptions(x, sess)
 	}
-	for _, a := range q.queue {
-		a.list(x)
+	for _, f := range q.queue {
+		f.list(x)
 	}
 	q.unreadable.Store(x)
 	held := q.held
@@ -231,15 +234,15 @@ func (q *failovers) markReadable() {
 	q.unreadable.Store(nil)
 }
 
-// list adds the subscriptions of an adoption's sessions.
-func (a *failover) list(x *unreadableIndex) {
-	for i := range a.sessions {
-		listSubscriptions(x, a.sessions[i].Stored)
+// list adds the subscriptions of a failover's sessions.
+func (f *failover) list(x *unreadableIndex) {
+	for i := range f.sessions {
+		listSubscriptions(x, f.sessions[i].Stored)
 	}
 }
 
-func listSubscriptions(x *unreadableIndex, k *fsm.Session) {
-	for name := range k.Subscriptions {
+func listSubscriptions(x *unreadableIndex, sess *fsm.Session) {
+	for name := range sess.Subscriptions {
 		filter := name
 		if routes.IsSharedFilter(name) {
 			s, ok, err := topics.ParseShare(name)
@@ -268,9 +271,10 @@ func (q *failovers) refuseOrDeliver(x *unreadableIndex, h heldMessage) {
 	h.wait.Finish(code)
 }
 
-// refuseUnreadable returns an error code if the message is for a session in x, and otherwise Success. x
-// may be nil. groups are the shared groups for which the message was sent to this node.
-func (n *clusterNode) refuseUnreadable(x *unreadableIndex, topic string, qos packets.QoS, groups []string,
+// refuseUnreadable returns an error code if the message is for a session in x, and otherwise
+// Success. x may be nil. groups are the shared groups for which the message was sent to this node.
+func (n *clusterNode) refuseUnreadable(x *unreadableIndex, topic string, qos packets.QoS,
+	groups []string,
 	groupsOnly bool,
 ) packets.ReasonCode {
 	if x == nil || qos == 0 {
@@ -278,7 +282,10 @@ func (n *clusterNode) refuseUnreadable(x *unreadableIndex, topic string, qos pac
 	}
 	for _, name := range x.AppendMatches(nil, topic) {
 		if !routes.IsSharedFilter(name) && !groupsOnly || n.isForUnreadable(name, groups, qos) {
-			n.b.Drop(metrics.DroppedEvent{TopicName: topic, QoS: qos, Reason: metrics.DropStoreAway})
+			n.b.Drop(metrics.DroppedEvent{
+				TopicName: topic, QoS: qos,
+				Reason: metrics.DropStoreAway,
+			})
 			return packets.ImplementationSpecificError
 		}
 	}
@@ -296,7 +303,7 @@ func (n *clusterNode) isForUnreadable(name string, groups []string, qos packets.
 	return false
 }
 
-// waitsForStore reports whether this node has inherited a session and cannot read it.
+// waitsForStore reports whether this node must restore a session and cannot read it.
 func (n *clusterNode) waitsForStore(id string) bool {
 	if n.failovers.unreadable.Load() == nil {
 		return false
@@ -311,11 +318,11 @@ func (n *clusterNode) hasWaited(since time.Time) bool {
 	return time.Since(since) >= kv.FailureTimeout || n.storeRefuses()
 }
 
-// willRestored counts the delay of an adopted will from the disconnection of its client
+// willRestored counts the delay of a restored will from the disconnection of its client
 // [MQTT-3.1.3-9]. Only the shared store knows that time, so this waits until the session is read.
-func (h sharedPlacement) willRestored(w *engine.Will) {
-	began := h.n.b.Now()
-	if h.n.failovers.Await(h.n.Context()) == nil {
+func (p sharedPlacement) willRestored(w *engine.Will) {
+	began := p.n.b.Now()
+	if p.n.failovers.Await(p.n.Context()) == nil {
 		w.Backdate(began)
 	}
 }

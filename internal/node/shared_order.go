@@ -11,20 +11,22 @@ import (
 	"github.com/shoalmq/shoal/internal/series"
 )
 
-// How nodes that share a store use package series. A session that moves must not get a message at
-// its next home that follows one which its last home has refused. So the last home tells all nodes
-// its broken series when it offers the session, and breaks no further series for that session.
+// This file keeps the order of publish sequences (package series) for nodes that share a store. A
+// session that moves must not get a message at its next owner that follows one which its previous
+// owner has refused. So the previous owner tells all nodes its failed sequences when it offers the
+// session, and fails no further sequence for that session.
 
-// learnFailedSequences returns when this node knows the series that the last home of an inherited session
-// had broken before it was lost. The messages that were on their way to that home tell of them.
+// learnFailedSequences returns when this node knows the sequences that had failed at the previous
+// owner of a restored session before its eviction. The messages that were in flight to that owner
+// tell of them.
 func (n *clusterNode) learnFailedSequences(ctx context.Context, s *engine.Session) error {
 	if s.FailoverIndex() == 0 || n.SharedWriter() == nil {
 		return nil
 	}
-	return n.Forwarder.FlushPeers(ctx) // the adoption has waited for this node's own messages
+	return n.Forwarder.FlushPeers(ctx) // the failover has waited for this node's own messages
 }
 
-// announceFailedSequences returns when all nodes know the series that are broken here.
+// announceFailedSequences returns when all nodes know the sequences that have failed here.
 func (n *clusterNode) announceFailedSequences(ctx context.Context) error {
 	return n.FailedSequences().Tell(ctx, func(ids []series.ID) (err error) {
 		req := membership.NewRequest(membership.CallFailedSequences)
@@ -54,29 +56,29 @@ func (n *clusterNode) serveFailedSequences(r *codec.Reader) ([]byte, error) {
 	return record.New(), r.Err()
 }
 
-// storeView is what a node can do with the shared store at the moment at which a batch arrives from
+// storeView is what a node can do with the shared store when a batch arrives from
 // another node. Messages of the batch that could not be stored then are refused, even if the store
-// recovers meanwhile: a message must not be accepted behind one that was refused, because the
+// recovers meanwhile: a message must not be accepted after one that was refused, because the
 // publisher sends the refused one again.
 type storeView struct {
 	refuses    bool             // see health.refuses
 	unreadable *unreadableIndex // sessions that cannot be read; nil if there are none
 }
 
-// viewStore returns the view for a batch that a node sent in a step of the replicated log. If the
-// store works again, viewStore waits until the node has heard of all refusals. It returns
-// ErrClosed if this node leaves the cluster before that.
-func (h sharedPlacement) viewStore(node string, step uint64) (v storeView, err error) {
-	n := h.n
-	if v.refuses = h.log.Refuses(); !v.refuses {
+// viewStore returns the view for a batch that a node sent at a membership index. If the store works
+// again, viewStore waits until the node has heard of all refusals. It returns ErrClosed if this
+// node leaves the cluster before that.
+func (p sharedPlacement) viewStore(node string, index uint64) (v storeView, err error) {
+	n := p.n
+	if v.refuses = p.log.Refuses(); !v.refuses {
 		err = n.Forwarder.AwaitRejectionsKnown(node)
 	}
 	// Sessions that have been read meanwhile may not exist yet.
-	for err == nil && step > n.failovers.done.Load() {
+	for err == nil && index > n.failovers.done.Load() {
 		if v.unreadable = n.failovers.unreadable.Load(); v.unreadable != nil {
 			break
 		}
-		err = n.failovers.awaitReadableIndex(n.Context(), step)
+		err = n.failovers.awaitReadableIndex(n.Context(), index)
 	}
 	return v, err
 }

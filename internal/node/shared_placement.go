@@ -17,59 +17,61 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// How sessions move to this node when the nodes share a store.
+// This file moves sessions to this node when the nodes share a store.
 //
-// From a live node, a session is fetched as described in takeover.go. The old home stores
-// everything before it sends the session. When the replicated log names the new home, that node
+// From a live node, a session is fetched as described in takeover.go. The previous owner stores
+// everything before it sends the session. When the replicated log names the new owner, that node
 // writes the whole session again, in one commit and with a greater Fence, so that late writes of
-// the old home have no effect. Messages that the new home has collected are stored by the old home
-// before the move is proposed. Later ones are acknowledged after the commit of the new home.
+// the previous owner have no effect. Messages that the new owner has collected are stored by the
+// previous owner before the move is proposed. Later ones are acknowledged after the commit of the
+// new owner.
 //
-// From a lost node, a session is read from the store; see commonload.go.
+// From a failed node, a session is read from the store; see shared_failover.go.
 //
-// A node whose write was refused because of a smaller Fence may not know yet that it has lost the
-// session. If the session has moved to a live node, that node has the messages, or waits for them
-// as well, so this node acknowledges them. If a node was lost, it does not.
+// A node whose write was refused because of a smaller Fence may not know yet that it no longer owns
+// the session. If the session has moved to a live node, that node has the messages, or waits for
+// them as well, so this node acknowledges them. If a node failed, it does not.
 
-// sharedPlacement is homes for sessions in a shared store.
+// sharedPlacement is the placement of sessions in a shared store.
 type sharedPlacement struct {
 	n   *clusterNode
 	log *kv.FencedWriter
 }
 
-func (h sharedPlacement) transfer(ctx context.Context, s *engine.Session, step uint64,
+func (p sharedPlacement) transfer(ctx context.Context, s *engine.Session, index uint64,
 	stores bool,
 ) ([]byte, error) {
-	b, err := s.Transfer(ctx, step, 0)
+	b, err := s.Transfer(ctx, index, 0)
 	if err != nil {
 		return nil, err
 	}
-	// If the new home is lost before it has written the session, its heir finds the messages in
-	// the store. If only this node cannot write there, the new home writes all of the session at
+	// If the new owner fails before it has written the session, its successor finds the messages in
+	// the store. If only this node cannot write there, the new owner writes all of the session at
 	// once.
-	if err := h.n.b.FlushStore(ctx); err != nil {
-		if !stores || !h.log.Refuses() || s.HasUnrecorded() {
-			h.n.Log().Warn("a session cannot move to another node, because the store "+
+	if err := p.n.b.FlushStore(ctx); err != nil {
+		if !stores || !p.log.Refuses() || s.HasUnrecorded() {
+			p.n.Log().Warn("a session cannot move to another node, because the store "+
 				"does not answer", "client_id", s.ClientID(), "error", err)
 			return membership.NewAnswer(engine.AnswerStoreUnavailable), nil
 		}
 		b = codec.AppendBool(b, true) // the store may lack something
 	}
-	if err := h.n.propagateDeliveries(ctx); err != nil {
+	if err := p.n.propagateDeliveries(ctx); err != nil {
 		return nil, err
 	}
 	return b, nil
 }
 
-// arrive lets the old home store the messages that this node has collected and accepted. They
-// may still be on their way to the old home, which would drop them after the move. If this node
-// were then lost before its commit, nobody would have them.
-func (h sharedPlacement) arrive(ctx context.Context, s *engine.Session, home string) error {
+// arrive lets the previous owner store the messages that this node has collected and accepted. They
+// may still be in flight to the previous owner, which would drop them after the move. If this node
+// then failed before its commit, nobody would have them.
+func (p sharedPlacement) arrive(ctx context.Context, s *engine.Session, owner string) error {
 	if !s.BeginMove() {
 		return nil
 	}
-	_, err := h.n.callOwner(ctx, s.ClientID(), home, membership.NewRequest(membership.CallStoreRouted))
-	return err // if the home was lost, the replicated log refuses the move
+	_, err := p.n.callOwner(ctx, s.ClientID(), owner,
+		membership.NewRequest(membership.CallStoreRouted))
+	return err // if the owner failed, the replicated log refuses the move
 }
 
 // serveStoreRouted answers CallStoreRouted.
@@ -85,7 +87,7 @@ func (n *clusterNode) serveStoreRouted(ctx context.Context) ([]byte, error) {
 	return record.New(), ctx.Err()
 }
 
-func (h sharedPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error {
+func (p sharedPlacement) commitMove(ctx context.Context, s *engine.Session, m fsm.Move) error {
 	if s != nil {
 		if !s.Lives() {
 			s.EndMove(packets.ServerUnavailable)
@@ -94,15 +96,17 @@ func (h sharedPlacement) commitMove(ctx context.Context, s *engine.Session, m fs
 		m.From = s.LastTransferred() // no Tail, because the entries are in the store
 	}
 	done := make(chan error, 1)
-	h.n.Replicator().ProposeAsync(m.Command(), func(result any, err error) {
-		done <- h.onMoveResult(s, m.ClientID, m.Epoch, result, err)
+	p.n.Replicator().ProposeAsync(m.Command(), func(result any, err error) {
+		done <- p.onMoveResult(s, m.ClientID, m.Epoch, result, err)
 	})
 	return awaitMove(ctx, done)
 }
 
 // onMoveResult handles the result of a move. s is nil if the session is new.
-func (h sharedPlacement) onMoveResult(s *engine.Session, id string, epoch uint64, result any, err error) error {
-	n := h.n
+func (p sharedPlacement) onMoveResult(s *engine.Session, id string, epoch uint64, result any,
+	err error,
+) error {
+	n := p.n
 	o := n.State().Placement(id)
 	moved := n.hasMoved(id, epoch, result, err)
 	if errors.Is(err, errs.ErrResultUnknown) {
@@ -116,7 +120,7 @@ func (h sharedPlacement) onMoveResult(s *engine.Session, id string, epoch uint64
 		return nil
 	}
 	if s != nil {
-		code := packets.Success // the home has all messages that arrived here
+		code := packets.Success // the owner has all messages that arrived here
 		if err != nil {
 			code = packets.ServerUnavailable // the session may have moved here, or still do so
 		}
@@ -133,7 +137,7 @@ func (sharedPlacement) wrapStoreError(err error) error {
 	return fmt.Errorf("%w: %w", engine.ErrStoreUnavailable, err)
 }
 
-func (h sharedPlacement) canWrite() bool { return h.n.Mirror().CanWrite() }
+func (p sharedPlacement) canWrite() bool { return p.n.Mirror().CanWrite() }
 
 const (
 	stalePollInterval = 20 * time.Millisecond
@@ -142,8 +146,8 @@ const (
 	staleTimeout = 30 * time.Second
 )
 
-// checkStale finds out why the store has refused writes to some Spaces, and calls done with the result
-// for those who wait for the writes.
+// checkStale finds out why the store has refused writes to some Spaces, and calls done with the
+// result for those who wait for the writes.
 func (n *clusterNode) checkStale(spaces []kv.StaleSpace, done func(packets.ReasonCode)) {
 	if n.Context().Err() != nil {
 		done(packets.ServerShuttingDown)
@@ -166,7 +170,7 @@ func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) pac
 	id, isSession := strings.CutPrefix(sp.Space, kv.SessionPrefix)
 	if !isSession {
 		if n.IsUp() && n.State().Store().MirrorWriter != n.Name() {
-			return packets.Success // the next keeper has written what belongs to all
+			return packets.Success // the next mirror writer has written it
 		}
 		return packets.ServerUnavailable
 	}
@@ -178,7 +182,8 @@ func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) pac
 		case <-time.After(stalePollInterval):
 		case <-ctx.Done():
 			if n.Context().Err() == nil {
-				n.Log().Error("another cluster may be using the same store: it has a session that belongs to this node", "client_id", id)
+				n.Log().Error("another cluster may be using the same store: it has a session "+
+					"that belongs to this node", "client_id", id)
 			}
 			return packets.ServerUnavailable
 		}
@@ -187,18 +192,18 @@ func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) pac
 
 // hasLeft reports whether the replicated log says that a session which this node writes to the
 // shared store with a Fence is no longer here. code is an error if messages that the session has
-// got here since may be lost.
+// got here since may be missing.
 func (n *clusterNode) hasLeft(id string, fence kv.Fence) (code packets.ReasonCode, gone bool) {
 	o := n.State().Placement(id)
 	switch {
 	case !n.IsUp():
-		return packets.ServerUnavailable, true // this node was removed from the cluster
+		return packets.ServerUnavailable, true // this node was evicted
 	case o == nil:
 		return packets.Success, true // the session has ended
 	case o.Owner == "":
-		return packets.ServerUnavailable, true // its home was lost, and there is no heir
+		return packets.ServerUnavailable, true // its owner failed, and there is no successor
 	case o.FailoverIndex > fence.Step:
-		return packets.ServerUnavailable, true // its home was lost
+		return packets.ServerUnavailable, true // its owner failed
 	case engine.FenceOf(o) != fence:
 		return packets.Success, true // the session has moved, or a new one has begun elsewhere
 	}

@@ -31,17 +31,17 @@ import (
 //     proposes the move to the replicated log. When the log has it, the old node deletes the
 //     session.
 //
-// If a third node is lost between steps 2 and 4, some of its messages may not have reached the
+// If a third node fails between steps 2 and 4, some of its messages may not have reached the
 // old node. They are sent again, but would then be queued behind newer messages of the same
 // publisher that the new node has collected. The new node therefore drops what it has collected
 // and returns to step 2. It does the same if the old node has restarted, since that node no longer
 // knows of the move. The replicated log refuses the move if the restart comes later still.
 //
-// If the new node is lost before step 4, the old node still has the session.
+// If the new node fails before step 4, the old node still has the session.
 
-// Claim makes this node the owner of a ClientID. If another node has the session, claim brings it
-// here, or ends it on a clean start. The session returned is nil if there is none. The caller has
-// the local claim on the ClientID.
+// Claim makes this node the owner of a ClientID. If another node has the session, Claim fetches it,
+// or ends it on a clean start. The session returned is nil if there is none. The caller has the
+// local claim on the ClientID.
 func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32, w *engine.Will) (
 	epoch uint64, s *engine.Session, err error,
 ) {
@@ -79,10 +79,10 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	return c.Epoch, s, nil
 }
 
-// ownedSession returns the session of a client whose home is this node, or nil if it has ended. It
-// waits until adopted sessions are ready. If the session exists only in the replicated state,
-// because the CONNECT that was to move it here was cancelled before the move was agreed, ownedSession
-// creates it from there.
+// ownedSession returns the session of a client whose owner is this node, or nil if it has ended. It
+// waits until restored sessions are ready. If the session exists only in the replicated state,
+// because the CONNECT that was to move it here was cancelled before the move was committed,
+// ownedSession creates it from there.
 func (n *clusterNode) ownedSession(ctx context.Context, id string) (*engine.Session, error) {
 	if err := n.awaitRestored(ctx, id); err != nil {
 		return nil, err
@@ -118,21 +118,22 @@ func asError(v any) error {
 	return err
 }
 
-// moveLimiter limits how many sessions move here from one node at the same time. After the loss of a
-// node, tens of thousands of clients connect at once, and each move needs about a dozen requests.
-// If all moves went on at the same time, each would take as long as all together, so none would be
-// complete before its CONNECT times out, and the clients would begin again and again. Each node has
-// its own limit, so that one that does not answer holds up no moves from others.
+// moveLimiter limits how many sessions move here from one node at the same time. After the failure
+// of a node, tens of thousands of clients connect at once, and each move needs about a dozen
+// requests. If all moves went on at the same time, each would take as long as all together, so none
+// would be complete before its CONNECT times out, and the clients would begin again and again. Each
+// node has its own limit, so that one that does not answer holds up no moves from others.
 type moveLimiter struct {
 	mu   sync.Mutex
 	from map[string]chan struct{} // by node
 }
 
 const (
-	// maxConcurrentMoves is far more than the processors need to be busy, because nodes that are far apart
-	// need time for each request.
+	// maxConcurrentMoves is far more than the processors need to be busy, because nodes that are
+	// far apart need time for each request.
 	maxConcurrentMoves = 1024
-	// moveQueueTimeout is how long a CONNECT waits for its turn. The rest of its time is for the move.
+	// moveQueueTimeout is how long a CONNECT waits for its turn. The rest of its time is for the
+	// move.
 	moveQueueTimeout = 5 * time.Second
 )
 
@@ -165,30 +166,30 @@ func (m *moveLimiter) take(ctx context.Context, node string) (release func(), er
 	return nil, errTooManyMoves
 }
 
-// A session that comes from another node, by a move or by an inheritance, replaces what this node
-// has of the client. Both may happen at the same time: if the home of a moving session is lost,
-// this node may be the heir. These rules hold in every order of the two:
+// A session that comes from another node, by a move or by a failover, replaces what this node
+// has of the client. Both may happen at the same time: if the owner of a moving session fails,
+// this node may be the successor. These rules hold in every order of the two:
 //
-//   - The inherited session stays. It may have messages that nobody else has.
+//   - The restored session stays. It may have messages that nobody else has.
 //   - The local deliveries to a ClientID (package dedup) belong to the session that lives. A
 //     session that comes here forgets all earlier ones, and a session that no longer lives neither
 //     adds nor removes any.
 
-// awaitRestored returns when no adoption will replace the session of a client any more. It returns
-// ErrStoreUnavailable if the adoption of the session has to wait for the shared store.
+// awaitRestored returns when no failover will replace the session of a client any more. It returns
+// ErrStoreUnavailable if the failover of the session has to wait for the shared store.
 func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
-	var step uint64
+	var index uint64
 	if o := n.State().Placement(id); o != nil && o.Owner == n.Name() {
-		step = o.FailoverIndex
+		index = o.FailoverIndex
 	}
-	// The replicated state names the heir before the adoption is queued.
-	if err := n.failovers.AwaitIndex(ctx, step); err != nil {
+	// The replicated state names the successor before the failover is queued.
+	if err := n.failovers.AwaitIndex(ctx, index); err != nil {
 		return err
 	}
 	if err := n.failovers.awaitReadable(ctx); err != nil {
 		return err
 	}
-	if step > n.failovers.done.Load() {
+	if index > n.failovers.done.Load() {
 		return engine.ErrStoreUnavailable
 	}
 	return nil

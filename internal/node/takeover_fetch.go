@@ -14,12 +14,13 @@ import (
 	"github.com/shoalmq/shoal/internal/record"
 )
 
-// The new node's part of the steps 2 to 4 in takeover.go.
+// This file has the new node's part of steps 2 to 4 in takeover.go.
 
-// fetch fetches the session for a move from its home, or from the heir if that node is lost. It
-// sets m.Home and m.Since to what it has found. The session is nil if it has ended, or if this node
-// is its home.
-func (n *clusterNode) fetch(ctx context.Context, m *fsm.Move, cleanStart bool) (*engine.Session, error) {
+// fetch fetches the session for a move from its owner, or from the successor if that node fails. It
+// sets m.Owner and m.FailoverIndex to what it has found. The session is nil if it has ended, or if
+// this node is its owner.
+func (n *clusterNode) fetch(ctx context.Context, m *fsm.Move, cleanStart bool,
+) (*engine.Session, error) {
 	for m.Owner != "" && m.Owner != n.Name() {
 		release, err := n.moveLimiter.take(ctx, m.Owner)
 		if err != nil {
@@ -49,11 +50,11 @@ func (n *clusterNode) fetch(ctx context.Context, m *fsm.Move, cleanStart bool) (
 
 var errSessionGone = errors.New("shoal: the session has ended, or its home was lost")
 
-// fetchOnce is one attempt of bring. After an error, the caller discards the session.
+// fetchOnce is one attempt of fetch. After an error, the caller discards the session.
 func (n *clusterNode) fetchOnce(ctx context.Context, id string, c fsm.Claimed,
 	cleanStart bool,
 ) (*engine.Session, error) {
-	if err := n.Replicator().Barrier(ctx); err != nil { // so that the home has applied the claim
+	if err := n.Replicator().Barrier(ctx); err != nil { // so that the owner has applied the claim
 		return nil, err
 	}
 	began := n.AppliedIndex()
@@ -61,7 +62,7 @@ func (n *clusterNode) fetchOnce(ctx context.Context, id string, c fsm.Claimed,
 	if err != nil {
 		return nil, err
 	}
-	// Messages for the same filters may be on their way to this node already, because it has
+	// Messages for the same filters may be in flight to this node already, because it has
 	// other subscribers, or had this client's session until recently. The old connection may have
 	// delivered them before it was fenced. So they must arrive before this session begins to
 	// collect.
@@ -87,7 +88,7 @@ func (n *clusterNode) askOwner(ctx context.Context, kind byte, id string, c fsm.
 	cleanStart bool,
 ) (*codec.Reader, error) {
 	req := codec.AppendUint(codec.AppendString(membership.NewRequest(kind), id), c.Epoch)
-	// If the home has inherited the session, it must have applied that first.
+	// If the owner got the session in a failover, it must have applied that first.
 	req = codec.AppendUint(codec.AppendBool(req, cleanStart), n.FailoverIndex(id))
 	req = codec.AppendBool(req, n.placement.canWrite())
 	b, err := n.callOwner(ctx, id, c.Owner, req)
@@ -111,42 +112,42 @@ func (n *clusterNode) askOwner(ctx context.Context, kind byte, id string, c fsm.
 	return nil, errSessionGone
 }
 
-// complete does step 4, up to the proposal of the move. began is the last step of the replicated
-// log that this node had applied before step 2.
-func (n *clusterNode) complete(ctx context.Context, s *engine.Session, home string,
+// complete does step 4, up to the proposal of the move. began is the membership index that this
+// node had applied before step 2.
+func (n *clusterNode) complete(ctx context.Context, s *engine.Session, owner string,
 	whole *codec.Reader, began uint64,
 ) error {
-	step := whole.Uint()
-	if err := n.failovers.awaitDone(ctx, step); err != nil {
+	index := whole.Uint()
+	if err := n.failovers.awaitDone(ctx, index); err != nil {
 		return err
 	}
-	// Messages that came with the session may also be on their way here.
+	// Messages that came with the session may also be in flight here.
 	if err := n.Forwarder.FlushPeers(ctx); err != nil {
 		return err
 	}
-	if step > began && s.MayHaveCollected() {
-		return engine.ErrRetryMove // the home has everything that was collected here
+	if index > began && s.MayHaveCollected() {
+		return engine.ErrRetryMove // the owner has everything that was collected here
 	}
 	if err := n.FinishFetch(s, whole); err != nil {
 		return err
 	}
-	return n.placement.arrive(ctx, s, home)
+	return n.placement.arrive(ctx, s, owner)
 }
 
-// callOwner sends a request to the home of a session, and repeats it while that fails. It returns
-// nil without an error if the node is no longer the session's home.
-func (n *clusterNode) callOwner(ctx context.Context, id, home string, req []byte) ([]byte, error) {
+// callOwner sends a request to the owner of a session, and repeats it while that fails. It returns
+// nil without an error if the node is no longer the session's owner.
+func (n *clusterNode) callOwner(ctx context.Context, id, owner string, req []byte) ([]byte, error) {
 	for {
-		b, err := n.CallWhile(ctx, home, req, func() bool { return n.State().IsOwner(home, id) })
+		b, err := n.CallWhile(ctx, owner, req, func() bool { return n.State().IsOwner(owner, id) })
 		if err == nil {
 			return b, nil
 		}
-		if !n.State().IsOwner(home, id) {
+		if !n.State().IsOwner(owner, id) {
 			return nil, nil
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("bring session from node %s: %w", home,
+			return nil, fmt.Errorf("bring session from node %s: %w", owner,
 				errors.Join(ctx.Err(), err))
 		case <-time.After(membership.CallRetryInterval):
 		}

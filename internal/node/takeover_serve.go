@@ -8,7 +8,7 @@ import (
 )
 
 // offer ends the client's connection on this node, and returns the subscriptions of its session.
-// On a clean start it ends the session. For stores, see handOver.
+// On a clean start it ends the session. For stores, see transfer.
 func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	cleanStart, stores bool,
 ) ([]byte, error) {
@@ -32,8 +32,8 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	}
 	// The client's last retained messages, including those of QoS 0, must be in the replicated
 	// log before it is connected to the other node.
-	agreed, cancel := context.WithTimeout(ctx, engine.DrainInputTimeout)
-	_ = n.Rounds().AwaitProposed(agreed)
+	limited, cancel := context.WithTimeout(ctx, engine.DrainInputTimeout)
+	_ = n.Rounds().AwaitProposed(limited)
 	cancel()
 	if s == nil {
 		return membership.NewAnswer(engine.AnswerNoSession), nil
@@ -57,7 +57,7 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	return n.offerInOrder(ctx, s)
 }
 
-// offerInOrder returns the answer to CallOffer when the next home can begin to collect messages
+// offerInOrder returns the answer to CallOffer when the next owner can begin to collect messages
 // without changing their order [MQTT-4.6.0-5].
 func (n *clusterNode) offerInOrder(ctx context.Context, s *engine.Session) ([]byte, error) {
 	if err := n.learnFailedSequences(ctx, s); err != nil {
@@ -67,7 +67,7 @@ func (n *clusterNode) offerInOrder(ctx context.Context, s *engine.Session) ([]by
 	if err != nil {
 		return nil, err
 	}
-	// A SUBSCRIBE may have got no SUBACK. Without its route, the next home would collect messages
+	// A SUBSCRIBE may have got no SUBACK. Without its route, the next owner would collect messages
 	// that this node never gets, and put them behind later ones.
 	if err := n.AwaitRoutes(ctx, s.UnsharedSubscriptions()); err != nil {
 		return nil, err
@@ -75,10 +75,11 @@ func (n *clusterNode) offerInOrder(ctx context.Context, s *engine.Session) ([]by
 	return b, n.announceFailedSequences(ctx)
 }
 
-// currentSession is ownedSession, but first waits until a session that has just ended here is deleted from
-// the replicated state. On a clean start it does not look there.
-func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart bool) (*engine.Session, error) {
-	// An inherited session must not be created beside that of the new connection, which this node
+// currentSession is ownedSession, but first waits until a session that has just ended here is
+// deleted from the replicated state. On a clean start it does not look there.
+func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart bool,
+) (*engine.Session, error) {
+	// A restored session must not be created beside that of the new connection, which this node
 	// would then no longer find.
 	if err := n.awaitRestored(ctx, id); err != nil {
 		return nil, err
@@ -92,7 +93,7 @@ func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart 
 		if cleanStart {
 			return nil, nil
 		}
-		// The session may have ended a moment ago, and still be in the replicated state.
+		// The session may have just ended, and still be in the replicated state.
 		if err := n.b.FlushStore(ctx); err != nil {
 			return nil, n.placement.wrapStoreError(err)
 		}
@@ -101,7 +102,7 @@ func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart 
 }
 
 // transfer returns the whole session. The session stays here and collects messages until the
-// replicated log names the other node as its home. stores reports whether that node can write to
+// replicated log names the other node as its owner. stores reports whether that node can write to
 // the shared store.
 func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
 	stores bool,
@@ -130,12 +131,13 @@ func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
 	if err := n.Forwarder.FlushPeers(ctx); err != nil {
 		return nil, err
 	}
-	// gather may have ended by a loss that is still being applied. Step is that of the loss then.
+	// FlushPeers may have returned because of an eviction that is still being applied.
+	// MembershipIndex is that of the eviction then.
 	return n.placement.transfer(ctx, s, n.State().MembershipIndex(), stores)
 }
 
-// propagateDeliveries returns when the next home of a session knows which messages the session has had
-// that their publishers may repeat.
+// propagateDeliveries returns when the next owner of a session knows which messages the session has
+// received that their publishers may repeat.
 func (n *clusterNode) propagateDeliveries(ctx context.Context) error {
 	if n.State().Delivered.IsEmpty() {
 		return nil

@@ -17,9 +17,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Wills of lost nodes. Each claim of a ClientID has the client's will. When the client's node is
-// lost, another node, the adopter, publishes the will once, after its delay, unless the client
-// connects to any node before (guarantee 5).
+// Each claim of a ClientID has the client's will. When the client's node fails, a successor
+// publishes the will once, after its delay, unless the client connects to any node before
+// (guarantee 5).
 
 // willKey identifies the will of one connection.
 type willKey struct {
@@ -27,7 +27,7 @@ type willKey struct {
 	epoch    uint64
 }
 
-// publishPendingWills starts the delay of the wills that this node has adopted.
+// publishPendingWills starts the delay of the wills that this node must publish for failed nodes.
 func (n *clusterNode) publishPendingWills() {
 	for _, o := range n.State().PendingWills(n.Name()) {
 		key := willKey{o.ClientID, o.Epoch}
@@ -42,7 +42,7 @@ func (n *clusterNode) publishPendingWills() {
 		n.mu.Lock()
 		if known := n.wills[key]; known != nil {
 			n.mu.Unlock()
-			if o.Due { // reclaimed is not called for a snapshot, or while this node is down
+			if o.Due { // clientReturned is not called for a snapshot, or while this node is down
 				n.Spawn(known.Publish)
 			}
 			continue
@@ -50,7 +50,7 @@ func (n *clusterNode) publishPendingWills() {
 		n.wills[key] = w
 		n.mu.Unlock()
 		if !n.State().PublishesWill(n.Name(), o.ClientID, o.Epoch) {
-			// The client has reconnected before the will was in n.wills, where reclaimed would
+			// The client has reconnected before the will was in n.wills, where clientReturned would
 			// have found it.
 			n.forgetWill(key)
 			continue
@@ -67,9 +67,9 @@ func (n *clusterNode) publishPendingWills() {
 // BeginWill tells the cluster that this node begins to publish a will, and returns the origin of
 // the message. It returns nil if this node must not publish the will now.
 //
-// If this node is lost after that, its heir publishes the will as a repetition. Recipients with
-// QoS 1 or 2 know whether they have had the will, but those with QoS 0 do not, and get no
-// repetition. So they get a will once, unless this node is lost at just that moment.
+// If this node fails after that, its successor publishes the will as a duplicate. Recipients with
+// QoS 1 or 2 know whether they have received the will, but those with QoS 0 do not, and get no
+// duplicate. So they get a will once, unless this node fails just then.
 func (n *clusterNode) BeginWill(w *engine.Will, m *engine.Message) *core.Origin {
 	if n.b.CannotPublish(m, w.ClientID()) {
 		n.RetryWill(w)
@@ -106,7 +106,7 @@ func (n *clusterNode) DeferWill(w *engine.Will) {
 // no client that waits for an answer.
 func (n *clusterNode) RetryWill(w *engine.Will) {
 	if n.IsLeaving() {
-		return // the heir publishes it
+		return // the successor publishes it
 	}
 	pause := w.NextPause()
 	k, ended := willKey{w.ClientID(), w.Epoch()}, make(chan struct{})
@@ -138,7 +138,7 @@ func (n *clusterNode) endPause(k willKey) {
 	}
 }
 
-// forgetWill removes an adopted will from this node.
+// forgetWill removes a restored will from this node.
 func (n *clusterNode) forgetWill(k willKey) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -146,7 +146,7 @@ func (n *clusterNode) forgetWill(k willKey) {
 }
 
 // WillMoved reports whether another node publishes a will. If so, it also removes the will
-// from this node, which may adopt it again later.
+// from this node, which may restore it again later.
 func (n *clusterNode) WillMoved(w *engine.Will) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -159,8 +159,8 @@ func (n *clusterNode) WillMoved(w *engine.Will) bool {
 	return true
 }
 
-// WillDelayed records a will whose delay has begun, so that reclaimed finds it. If the client has come
-// back already, or another node publishes the will, it cancels the will.
+// WillDelayed records a will whose delay has begun, so that clientReturned finds it. If the client
+// has come back already, or another node publishes the will, it cancels the will.
 func (n *clusterNode) WillDelayed(w *engine.Will) {
 	n.mu.Lock()
 	n.wills[willKey{w.ClientID(), w.Epoch()}] = w
@@ -170,8 +170,8 @@ func (n *clusterNode) WillDelayed(w *engine.Will) {
 	}
 }
 
-// clientReturned ends the delay of a will whose client has connected again. If due is set, the client
-// has begun a new session, and the will is published. It is called on Apply's goroutine.
+// clientReturned ends the delay of a will whose client has connected again. If due is set, the
+// client has begun a new session, and the will is published. It is called on Apply's goroutine.
 func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 	k := willKey{id, epoch}
 	n.endPause(k) // later, the will could replace what the client retains from now on
@@ -182,7 +182,7 @@ func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 	}
 	n.mu.Unlock()
 	switch {
-	case w == nil: // publishOrphans will find out
+	case w == nil: // publishPendingWills will find out
 	case due:
 		n.Spawn(w.Publish) // [MQTT-3.1.2-8]
 	default:
@@ -193,11 +193,11 @@ func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 // willDoneRetry is the pause before a node tells the cluster again that a will is done.
 const willDoneRetry = 100 * time.Millisecond
 
-// WillDone tells the cluster that a will was published or is void. The channel is closed when the
-// cluster knows that, or when this node stops trying because it leaves.
+// WillDone tells the cluster that a will was published or was cancelled. The channel is closed when
+// the cluster knows that, or when this node stops trying because it leaves.
 //
 // Until then, n.wills has a will in its place that is done. So this node does not publish the will
-// if it inherits it from its earlier incarnation [MQTT-3.14.4-3].
+// if it gets it back from its earlier incarnation [MQTT-3.14.4-3].
 func (n *clusterNode) WillDone(id string, epoch uint64) <-chan struct{} {
 	k := willKey{id, epoch}
 	n.mu.Lock()
@@ -234,7 +234,7 @@ func (n *clusterNode) proposeWillDone(k willKey, then func()) {
 // dueWillTimeout is how long a CONNECT waits for the wills of earlier connections.
 const dueWillTimeout = time.Second
 
-// Accept makes the wills of a client's earlier connections void that are still delayed, because its
+// Accept cancels the wills of a client's earlier connections that are still delayed, because its
 // CONNECT is accepted now. epoch is that of its claim.
 func (n *clusterNode) Accept(ctx context.Context, clientID string, epoch uint64) error {
 	if o := n.State().Placement(clientID); o == nil || len(o.Due) == 0 {
@@ -269,13 +269,13 @@ func (n *clusterNode) awaitDueWills(ctx context.Context, clientID string) {
 }
 
 // A client whose CONNECT is refused has no will [MQTT-3.1.2-7]. But the claim of the ClientID gives
-// the will to the cluster, and other nodes publish it if they give this node up. So the CONNACK
-// that refuses is sent only when the will is certainly void. Otherwise the node closes the
+// the will to the cluster, and other nodes publish it if they evict this node. So the CONNACK
+// that refuses is sent only when the will is certainly cancelled. Otherwise the node closes the
 // connection without a CONNACK, as section 3.1.4 allows. The client then sees the same as if the
-// node had accepted the CONNECT and had been lost.
+// node had accepted the CONNECT and had failed.
 
 // proposeClaim proposes a claim. For one with a will, it waits a second longer than ctx. If the
-// claim is applied later still, proposeClaim makes its will void.
+// claim is applied later still, proposeClaim cancels its will.
 func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, error) {
 	if claim.Will == nil {
 		return n.Replicator().Propose(ctx, claim.Command())
@@ -312,10 +312,10 @@ func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, 
 	return o.result, o.err
 }
 
-// CancelRefusedWill makes the will of a refused CONNECT void. It waits up to a second, and reports
-// whether no node has published the will or will do so. removed is the result of watchEviction from
+// CancelRefusedWill cancels the will of a refused CONNECT. It waits up to a second, and reports
+// whether no node has published the will or will do so. evicted is the result of watchEviction from
 // before the claim.
-func (n *clusterNode) CancelRefusedWill(w *engine.Will, removed func() bool) bool {
+func (n *clusterNode) CancelRefusedWill(w *engine.Will, evicted func() bool) bool {
 	engine.AwaitCancelled(n.WillDone(w.ClientID(), w.Epoch()))
-	return n.State().IsWillOver(w.ClientID(), w.Epoch()) && !removed()
+	return n.State().IsWillOver(w.ClientID(), w.Epoch()) && !evicted()
 }
