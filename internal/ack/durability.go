@@ -43,6 +43,7 @@ func (d *Durabilities) ForTopic(topicName string, general Durability) Durability
 	}
 }
 
+// FirstSet returns the first value that is not DurabilityDefault, if there is one.
 func FirstSet(list ...Durability) Durability {
 	for _, d := range list {
 		if d != DurabilityDefault {

@@ -8,32 +8,32 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Pending counts what must happen before a publisher gets its acknowledgement: other nodes
-// accept the message, the journal stores it, the replicated log has it. The count begins with 1,
-// for the router. The router gives that back last, so that the acceptance cannot complete early.
+// Pending is an acknowledgement that is not sent yet. It counts what must happen first: other nodes
+// accept the message, the store has it, the replicated log has it. The count begins with 1, for the
+// router. The router finishes that last, so that the Pending cannot complete early.
 type Pending struct {
 	left atomic.Int32
 	code atomic.Uint32 // the first reason code of failure, 0 for none
-	// The last call of finish calls then, or completer if then is nil.
+	// The last call of Finish calls callback, or completer if callback is nil.
 	callback  func(packets.ReasonCode)
 	completer Completer
 }
 
-// Completer receives the result of an acceptance. A struct that has the acceptance as a field and
+// Completer receives the result of a Pending. A struct that has the Pending as a field and
 // is its completer needs one allocation, where a function would need a second one.
 type Completer interface {
 	Complete(code packets.ReasonCode)
 }
 
-// NewPending returns an acceptance that calls then when it is complete. then may be nil if the
-// caller passes it to begin or OnDone later.
+// NewPending returns a Pending that calls then when it is complete. then may be nil if the
+// caller passes it to Then or OnDone later.
 func NewPending(then func(packets.ReasonCode)) *Pending {
 	a := &Pending{callback: then}
 	a.left.Store(1)
 	return a
 }
 
-// SetUp prepares an acceptance that is a field of c.
+// SetUp prepares a Pending that is a field of c.
 func (a *Pending) SetUp(c Completer) {
 	a.left.Store(1)
 	a.completer = c
@@ -51,7 +51,7 @@ func (a *Pending) Receiver() Completer {
 	return a.completer
 }
 
-// Deliver passes on the result, after giveBack has returned true.
+// Deliver reports the result, after Decrement has returned true.
 func (a *Pending) Deliver() {
 	if a.callback != nil {
 		a.callback(a.Result())
@@ -60,7 +60,7 @@ func (a *Pending) Deliver() {
 	a.completer.Complete(a.Result())
 }
 
-// Then gives back the count of the router. then is called as soon as the count is 0.
+// Then finishes the count of the router. then is called as soon as the count is 0.
 func (a *Pending) Then(then func(packets.ReasonCode)) {
 	a.callback = then
 	a.Finish(packets.Success)
@@ -69,14 +69,14 @@ func (a *Pending) Then(then func(packets.ReasonCode)) {
 // Add adds one to the count.
 func (a *Pending) Add() { a.left.Add(1) }
 
-// Finish gives back one. code is Success or the reason code of a failure.
+// Finish subtracts one from the count. code is Success or the reason code of a failure.
 func (a *Pending) Finish(code packets.ReasonCode) {
 	if a.Decrement(code) {
 		a.Deliver()
 	}
 }
 
-// Decrement gives back one, and reports whether it was the last. The caller then completes a.
+// Decrement is Finish, but only reports whether the count is 0 now. The caller then calls Deliver.
 func (a *Pending) Decrement(code packets.ReasonCode) bool {
 	a.Fail(code)
 	return a.left.Add(-1) == 0
@@ -89,16 +89,18 @@ func (a *Pending) Fail(code packets.ReasonCode) {
 	}
 }
 
-// Include makes a wait for part, and begins part. A failure that is known already counts at once.
+// Include makes a wait for part, and finishes the first count of part. A failure that is known
+// already counts at once.
 func (a *Pending) Include(part *Pending) {
 	a.Fail(part.Result())
 	a.Add()
 	part.Then(a.Finish)
 }
 
+// Result returns the reason code of the first failure so far, or Success.
 func (a *Pending) Result() packets.ReasonCode { return packets.ReasonCode(a.code.Load()) }
 
-// Await lets await add to a new acceptance, and waits until that is complete.
+// Await lets await add to a new Pending, and waits until that is complete.
 func Await(ctx context.Context, await func(*Pending)) error {
 	done := make(chan packets.ReasonCode, 1)
 	a := NewPending(func(c packets.ReasonCode) { done <- c })
@@ -107,7 +109,8 @@ func Await(ctx context.Context, await func(*Pending)) error {
 	select {
 	case c := <-done:
 		if c.IsError() {
-			return &errs.Error{ReasonCode: c, Reason: "the broker could not store the change; try again"}
+			return &errs.Error{ReasonCode: c, Reason: "the broker could not store the change; " +
+				"try again"}
 		}
 		return nil
 	case <-ctx.Done():

@@ -44,13 +44,15 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 	}
 	const longest = 65_535 // the longest MQTT string
 	if name := ban.ClientID + ban.Principal; len(name) > longest || len(ban.Reason) > longest {
-		return ban, fmt.Errorf("shoal: Ban: a name of %d bytes and a Reason of %d; at most %d each are possible", len(name), len(ban.Reason), longest)
+		return ban, fmt.Errorf("shoal: Ban: a name of %d bytes and a Reason of %d; at most %d "+
+			"each are possible", len(name), len(ban.Reason), longest)
 	}
 	if lift {
 		return Ban{ClientID: ban.ClientID, Principal: ban.Principal, Address: ban.Address}, nil
 	}
 	if !ban.Until.IsZero() && !ban.Until.After(now) {
-		return ban, errors.New("shoal: Ban: Until has passed; leave it zero for a ban without an end")
+		return ban, errors.New("shoal: Ban: Until has passed; leave it zero for a ban " +
+			"without an end")
 	}
 	if !ban.Until.IsZero() {
 		ban.Until = time.Unix(0, ban.Until.UnixNano())
@@ -154,7 +156,8 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 		if len(l.all) >= MaxBans {
 			return false, swept, &errs.Error{
 				ReasonCode: packets.QuotaExceeded,
-				Reason:     "there are as many bans as the server keeps; lift some, or ban ranges of addresses",
+				Reason: "there are as many bans as the server keeps; lift some, or ban " +
+					"ranges of addresses",
 			}
 		}
 	}
@@ -205,7 +208,7 @@ func (l *BanList) add(key banKey, ban Ban) {
 	}
 }
 
-// Snapshot returns all bans, including those that have ended. Those are removed only by change, so
+// Snapshot returns all bans, including those that have ended. Those are removed only by Change, so
 // that all nodes have the same ones.
 func (l *BanList) Snapshot() []Ban {
 	l.mu.RLock()
@@ -213,6 +216,7 @@ func (l *BanList) Snapshot() []Ban {
 	return slices.Collect(maps.Values(l.all))
 }
 
+// Clear removes all bans.
 func (l *BanList) Clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

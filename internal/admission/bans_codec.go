@@ -12,6 +12,7 @@ import (
 
 // The encoding of bans in the store and in the replicated log.
 
+// AppendBan appends a ban, as it is encoded in the store and in the replicated log.
 func AppendBan(b []byte, ban *Ban) []byte {
 	key := ban.key()
 	b = append(b, key.kind)
@@ -27,6 +28,7 @@ func AppendBan(b []byte, ban *Ban) []byte {
 	return codec.AppendString(codec.AppendUint(b, until), ban.Reason)
 }
 
+// ReadBan reads what AppendBan wrote.
 func ReadBan(r *codec.Reader) (ban Ban) {
 	switch kind, name := r.Byte(), r.String(); kind {
 	case banForClient:
@@ -62,7 +64,7 @@ func (ban *Ban) Op(lift bool) kv.Op {
 	return op
 }
 
-// Stored returns the value that the store should have for a key of op, nil if there is no such
+// Stored returns the value that the store should have for a key of Ban.Op, nil if there is no such
 // ban.
 func (l *BanList) Stored(storeKey string) []byte {
 	key := banKey{kind: storeKey[0], name: storeKey[1:]}
@@ -82,6 +84,7 @@ func (l *BanList) Stored(storeKey string) []byte {
 	return AppendBan(record.New(), &ban)
 }
 
+// BanCommand returns the command that adds a ban, or removes it if lift is set.
 func BanCommand(ban Ban, lift bool, now time.Time) []byte {
 	cmd := codec.AppendUint(codec.AppendBool(fsm.BanCommand(), lift), uint64(now.UnixNano()))
 	return AppendBan(cmd, &ban)

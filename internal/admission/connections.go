@@ -46,6 +46,7 @@ type ConnectionLimiter struct {
 // are closed without.
 const maxRejecting = 256
 
+// NewConnectionLimiter returns a limiter without connections.
 func NewConnectionLimiter(cfg *ConnectionLimits) *ConnectionLimiter {
 	l := &ConnectionLimiter{cfg: *cfg, listeners: make(map[string]*counter)}
 	l.broker.limit = &l.cfg.Broker
@@ -239,7 +240,7 @@ func refusalText(code packets.ReasonCode, who string) string {
 		"; close some, or connect again later"
 }
 
-// Leave undoes what admit and identify have counted for a connection.
+// Leave undoes what Admit and Identify have counted for a connection.
 func (l *ConnectionLimiter) Leave(c *Ticket) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

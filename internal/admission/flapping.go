@@ -21,6 +21,7 @@ type FlapDetector struct {
 	count map[string]flap
 }
 
+// NewFlapDetector returns a detector that has counted no connections.
 func NewFlapDetector(f Flapping) *FlapDetector { return &FlapDetector{Flapping: f} }
 
 type flap struct {

@@ -33,6 +33,7 @@ const (
 	RateDisconnect
 )
 
+// IsZero reports whether l limits nothing.
 func (l *RateLimit) IsZero() bool { return l.MessagesPerSecond == 0 && l.BytesPerSecond == 0 }
 
 // RateLimiters are the limiters of a broker.
@@ -109,7 +110,7 @@ func newLimiter(l *RateLimit, now time.Time) *Limiter {
 }
 
 // Allow counts a message and returns how long the message must wait. If mayWait is false and the
-// message exceeds the limit, pass counts nothing and returns false.
+// message exceeds the limit, Allow counts nothing and returns false.
 func (l *Limiter) Allow(size int, mayWait bool, now time.Time) (wait time.Duration, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,6 +131,7 @@ func (l *Limiter) Allow(size int, mayWait bool, now time.Time) (wait time.Durati
 	return wait, true
 }
 
+// Text returns the Reason String for a client that exceeds the limit.
 func (l *RateLimit) Text() string {
 	switch {
 	case l.BytesPerSecond == 0:

@@ -15,37 +15,39 @@ import (
 type OutgoingBatch struct {
 	buf   []byte
 	waits []*ack.Pending
-	// picks are the messages for shared groups. If the node is lost, other members get them.
+	// picks are the messages for shared groups. If the node fails, other members get them.
 	picks []GroupPick
 	qos2  []*UnackedMessage // the QoS 2 messages in it; see Unacked.Add
-	// redelivery: the messages are handed on within a shared group, and may wait long for a store;
-	// see AwaitStored.
+	// redelivery: the messages are redelivered within a shared group, and may wait long for a
+	// store; see engine.Broker.AwaitStored.
 	redelivery bool
 	mayDrop    bool // see Routed.mayDrop
-	// routedIndex is the last log index that this node had begun to apply when it chose the recipients
-	// of the messages.
+	// routedIndex is the index of the last membership change that this node had begun to apply when
+	// it chose the recipients of the messages.
 	routedIndex uint64
 }
 
 // accepts reports whether the message in r may join the batch, which has one result for all.
 func (o *OutgoingBatch) accepts(r *engine.Routed) bool {
-	return o.redelivery == r.GroupsOnly() && o.mayDrop == r.MayDrop() && o.routedIndex == r.RoutedIndex()
+	return o.redelivery == r.GroupsOnly() && o.mayDrop == r.MayDrop() &&
+		o.routedIndex == r.RoutedIndex()
 }
 
+// GroupPick is a message for shared groups, for which the receiving node was chosen.
 type GroupPick struct {
 	Groups []string
 	Msg    *core.Message
 	Wait   *ack.Pending
 	// Origin is the origin that was sent with the message. It is nil if the message is being
-	// handed on from a session here: then the replicated log already says that the group has had
-	// the message, so it does not show whether the lost node delivered it.
+	// redelivered from a session here: then the replicated log already says that the group has
+	// received the message, so it does not show whether the failed node delivered it.
 	Origin  *core.Origin
-	unacked *UnackedMessage // nil if the message needs no entry in unaccepted
+	unacked *UnackedMessage // nil if the message needs no entry in Unacked
 }
 
-// remember adds the message in r to unaccepted until the batch is accepted.
-func (o *OutgoingBatch) remember(n *Forwarder, r *engine.Routed) *UnackedMessage {
-	m := n.unacked.Add(r)
+// remember adds the message in r to Unacked until the batch is accepted.
+func (o *OutgoingBatch) remember(f *Forwarder, r *engine.Routed) *UnackedMessage {
+	m := f.unacked.Add(r)
 	if m != nil {
 		o.qos2 = append(o.qos2, m)
 	}

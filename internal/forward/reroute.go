@@ -18,32 +18,32 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Rerouting has the messages that were on their way to nodes when these were lost. It sends them to
-// the heirs, for the sessions that they inherit (guarantee 5), and before newer messages
+// Rerouting has the messages that were in flight to nodes when these failed. It sends them to the
+// successors, for the sessions that they restore (guarantee 5), and before newer messages
 // (guarantee 8):
 //
-//  1. A node is lost. From now on the queues to all nodes that may be heirs are held.
-//  2. Everything that was on its way to the lost node comes back, or has been accepted.
+//  1. A node is evicted. From now on the queues to all possible successors are held.
+//  2. Everything that was in flight to the failed node comes back, or has been accepted.
 //  3. The messages are sent, the oldest first, to the nodes that have the sessions now.
 //  4. The queues continue.
 //
-// If another node is lost before the end, for example an heir, this begins again with step 1. What
-// that node had been sent comes back too, and is sorted together with the rest.
+// If another node fails before the end, for example a successor, this begins again with step 1.
+// What that node had been sent comes back too, and is sorted together with the rest.
 type Rerouting struct {
 	n *Forwarder
-	// changing is held while a node joins or is lost, and while messages are sent to heirs. So all
-	// these messages go to the heirs of the same moment.
+	// changing is held while a node joins or is evicted, and while messages are sent to successors.
+	// So all these messages see the same successors.
 	changing sync.Mutex
 
 	mu       sync.Mutex
 	failures uint64 // that have begun so far
-	open     int    // losses after which batches may still come back
+	open     int    // failures after which batches may still come back
 	returned []ReturnedBatch
 	busy     bool
 	idle     syncx.Broadcast // nothing is left to do
 }
 
-// ReturnedBatch is a batch that a lost node has not accepted.
+// ReturnedBatch is a batch that a failed node has not accepted.
 type ReturnedBatch struct {
 	From  *Queue
 	Batch *OutgoingBatch
@@ -53,28 +53,28 @@ type ReturnedBatch struct {
 // open.
 const reroutePause = 20 * time.Millisecond
 
-// Begin holds the queues to a node that is being lost, and to its possible heirs. It returns the
-// number of batches that the lost node had been sent. The caller holds r.steps.
-func (r *Rerouting) Begin(lost string, heirs []string) (sent uint64) {
+// Begin holds the queues to a node that is being evicted, and to its possible successors. It
+// returns the number of batches that the failed node had been sent. It runs within ChangeMembers.
+func (r *Rerouting) Begin(failed string, successors []string) (sent uint64) {
 	r.mu.Lock()
 	r.failures++
 	r.open++
 	r.mu.Unlock()
-	for _, name := range heirs {
-		if name != lost && name != r.n.Name() {
+	for _, name := range successors {
+		if name != failed && name != r.n.Name() {
 			r.n.Peer(name).hold()
 		}
 	}
-	return r.n.Peer(lost).hold()
+	return r.n.Peer(failed).hold()
 }
 
-// Collect waits until everything that the lost node has not accepted has come back. sent is the
-// result of begin. restarts is set if the node is its own heir.
-func (r *Rerouting) Collect(lost string, sent uint64, restarts bool) {
-	_ = r.n.Routing().Wait(r.n.Context()) // a message may just be routed to the lost node
-	p := r.n.Peer(lost)
-	p.returnUnsent()
-	_ = p.await(r.n.Context(), func() bool { return p.sent.Through() >= sent })
+// Collect waits until everything that the failed node has not accepted has come back. sent is the
+// result of Begin. restarts is set if the node is its own successor.
+func (r *Rerouting) Collect(failed string, sent uint64, restarts bool) {
+	_ = r.n.Routing().Wait(r.n.Context()) // a message may just be routed to the failed node
+	q := r.n.Peer(failed)
+	q.returnUnsent()
+	_ = q.await(r.n.Context(), func() bool { return q.sent.Through() >= sent })
 	if restarts && r.n.IsUp() {
 		r.pause()
 	}
@@ -89,15 +89,15 @@ func (r *Rerouting) Collect(lost string, sent uint64, restarts bool) {
 
 func (r *Rerouting) pause() { r.n.Sleep(reroutePause) }
 
-// ChangeMembers calls apply, which applies the joining or the loss of a node. Meanwhile no
-// messages are sent to heirs.
+// ChangeMembers calls apply, which applies the joining or the eviction of a node. Meanwhile no
+// messages are sent to successors.
 func (r *Rerouting) ChangeMembers(apply func()) {
 	r.changing.Lock()
 	defer r.changing.Unlock()
 	apply()
 }
 
-// add adds a batch that a lost node has not accepted.
+// add adds a batch that a failed node has not accepted.
 func (r *Rerouting) add(from *Queue, o *OutgoingBatch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -112,8 +112,8 @@ func (r *Rerouting) add(from *Queue, o *OutgoingBatch) {
 	}
 }
 
-// run sends what has come back to the heirs, and then lets the queues continue. It returns early if
-// another node is being lost.
+// run sends what has come back to the successors, and then lets the queues continue. It returns
+// early if another node is being evicted.
 func (r *Rerouting) run() {
 	for {
 		r.mu.Lock()
@@ -130,7 +130,7 @@ func (r *Rerouting) run() {
 		}
 		if len(list) == 0 {
 			r.release()
-			finished := r.finish() // before the next loss, which must start its own run
+			finished := r.finish() // before the next failure, which must start its own run
 			r.changing.Unlock()
 			if finished {
 				return
@@ -147,7 +147,8 @@ func (r *Rerouting) run() {
 	}
 }
 
-// interrupt ends run if a node is being lost. Then list waits for what comes back from that node.
+// interrupt ends run if a node is being evicted. Then list waits for what comes back from that
+// node.
 func (r *Rerouting) interrupt(list []ReturnedBatch) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -159,14 +160,14 @@ func (r *Rerouting) interrupt(list []ReturnedBatch) bool {
 	return true
 }
 
-// release lets the queues continue. The caller holds r.steps.
+// release lets the queues continue. The caller holds r.changing.
 func (r *Rerouting) release() {
-	for _, p := range r.n.allPeers() {
-		p.release()
+	for _, q := range r.n.allPeers() {
+		q.release()
 	}
 }
 
-// finish ends run, unless something has come back since. The caller holds r.steps.
+// finish ends run, unless something has come back since. The caller holds r.changing.
 func (r *Rerouting) finish() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -180,60 +181,60 @@ func (r *Rerouting) finish() bool {
 	return true
 }
 
-// Await returns when the heirs have been sent everything that lost nodes had not accepted. losses
-// is the number of losses so far.
-func (r *Rerouting) Await(ctx context.Context) (losses uint64, err error) {
+// Await returns when the successors have been sent everything that failed nodes had not accepted.
+// failures is the number of failures so far.
+func (r *Rerouting) Await(ctx context.Context) (failures uint64, err error) {
 	err = r.idle.Until(ctx, &r.mu, func() bool {
-		losses = r.failures
+		failures = r.failures
 		return r.open == 0 && !r.busy
 	})
-	return losses, err
+	return failures, err
 }
 
-// isIdleSince reports whether no node was lost since await returned losses.
-func (r *Rerouting) isIdleSince(losses uint64) bool {
+// isIdleSince reports whether no node failed since Await returned failures.
+func (r *Rerouting) isIdleSince(failures uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.failures == losses && !r.busy
+	return r.failures == failures && !r.busy
 }
 
 // hold makes messages for the node wait, and returns the number of batches that were sent before.
-func (p *Queue) hold() (sent uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.held = true
-	return p.sent.Last()
+func (q *Queue) hold() (sent uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.held = true
+	return q.sent.Last()
 }
 
 // release ends hold.
-func (p *Queue) release() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.held = false
-	p.submitUnlessHeld()
+func (q *Queue) release() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.held = false
+	q.submitUnlessHeld()
 }
 
-// returnUnsent gives what has gathered for the node to rerouting, if the node was lost since. What was
-// routed to a later run of the node stays.
-func (p *Queue) returnUnsent() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.endBatch()
-	p.full = slices.DeleteFunc(p.full, func(o *OutgoingBatch) bool {
-		if !p.n.State().HasFailedSince(p.node, o.routedIndex) {
+// returnUnsent gives the unsent batches for the node to Rerouting, if the node has failed since.
+// What was routed after the node had rejoined stays.
+func (q *Queue) returnUnsent() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.endBatch()
+	q.full = slices.DeleteFunc(q.full, func(o *OutgoingBatch) bool {
+		if !q.n.State().HasFailedSince(q.node, o.routedIndex) {
 			return false
 		}
-		p.n.rerouting.add(p, o)
+		q.n.rerouting.add(q, o)
 		return true
 	})
 }
 
-// distribution sends messages that have come back from lost nodes to the heirs.
+// distribution sends messages that have come back from failed nodes to the successors.
 type distribution struct {
 	n        *Forwarder
 	messages []returnedRecord
 	next     map[string]*OutgoingBatch // by node
-	own      []ReturnedMessage         // for sessions that this node inherits
+	own      []ReturnedMessage         // for sessions that this node restores
 	ended    []completion
 }
 
@@ -244,20 +245,20 @@ type returnedRecord struct {
 	wait       *ack.Pending
 	o          *OutgoingBatch
 	successors []string
-	failedAt   uint64 // when its node was lost
+	failedAt   uint64 // the membership index at which its node was evicted
 }
 
-// completion is a message that needs no heir, or has none.
+// completion is a message that needs no successor, or has none.
 type completion struct {
 	wait *ack.Pending
 	code packets.ReasonCode
 }
 
-// maxReroutedBytes is the size in bytes above which a batch for an heir is complete.
+// maxReroutedBytes is the size in bytes above which a batch for a successor is complete.
 const maxReroutedBytes = 256 << 10
 
 // distribute sends the messages in the order in which this node had routed them. The caller holds
-// n.rerouting.steps.
+// Rerouting.changing.
 func (d *distribution) distribute(list []ReturnedBatch) {
 	for i := range list {
 		d.read(list[i].From, list[i].Batch)
@@ -265,48 +266,48 @@ func (d *distribution) distribute(list []ReturnedBatch) {
 	slices.SortStableFunc(d.messages, func(a, b returnedRecord) int {
 		return cmp.Compare(a.number, b.number)
 	})
-	sc := d.n.b.NewBatch()
-	defer sc.Release()
+	work := d.n.b.NewBatch()
+	defer work.Release()
 	for i := range d.messages {
-		d.toSuccessors(sc, &d.messages[i])
+		d.toSuccessors(work, &d.messages[i])
 	}
 	for _, to := range slices.Sorted(maps.Keys(d.next)) {
 		d.n.Peer(to).forward(d.next[to])
 	}
 }
 
-// read finds the messages of a batch, and their heirs.
+// read finds the messages of a batch, and their successors.
 func (d *distribution) read(from *Queue, o *OutgoingBatch) {
-	heirs, lost := d.n.State().SuccessorsOf(from.node, o.routedIndex)
+	successors, failed := d.n.State().SuccessorsOf(from.node, o.routedIndex)
 	_, rd, err := OpenBatch(o.buf)
 	switch {
 	case d.n.Context().Err() != nil || err != nil: // this node has encoded it, so it is valid
 		d.end(o.waits, packets.ServerShuttingDown)
 		return
-	case d.n.isFromEarlierTerm(o) || len(heirs) == 0:
+	case d.n.isFromEarlierTerm(o) || len(successors) == 0:
 		d.end(o.waits, packets.ServerUnavailable)
 		return
 	}
 	for i := 0; rd.More(); {
-		var f engine.Forwarded
+		var fwd engine.Forwarded
 		rest := rd.Rest()
-		f.Read(rd, 0)
+		fwd.Read(rd, 0)
 		if rd.Err() != nil {
 			break
 		}
-		if !isAwaited(f.Packet.QoS, f.Origin) {
+		if !isAwaited(fwd.Packet.QoS, fwd.Origin) {
 			continue
 		}
 		m := returnedRecord{
-			record: rest[:len(rest)-len(rd.Rest())], wait: o.waits[i], o: o, successors: heirs,
-			failedAt: lost,
+			record: rest[:len(rest)-len(rd.Rest())], wait: o.waits[i], o: o, successors: successors,
+			failedAt: failed,
 		}
 		i++
-		if f.ID.Origin == d.n.b.Origin() {
-			m.number = f.ID.Number
+		if fwd.ID.Origin == d.n.b.Origin() {
+			m.number = fwd.ID.Number
 		}
-		if f.Packet.QoS == 0 || f.IsGroupsOnly() {
-			// Only another member of the group may get it; see repick.
+		if fwd.Packet.QoS == 0 || fwd.IsGroupsOnly() {
+			// Only another member of the group may get it; see redeliverGroups.
 			d.end([]*ack.Pending{m.wait}, packets.Success)
 			continue
 		}
@@ -320,51 +321,51 @@ func (d *distribution) end(waits []*ack.Pending, code packets.ReasonCode) {
 	}
 }
 
-// toSuccessors adds a message to the next batch for each heir.
-func (d *distribution) toSuccessors(sc *engine.Batch, m *returnedRecord) {
-	n := d.n
-	var f engine.Forwarded
-	f.Read(codec.NewReader(m.record), sc.Nano())
-	broken := n.FailedSequences().Has(f.Sequence)
-	if broken {
-		// The lost node may have refused the message for a session that has moved away since.
+// toSuccessors adds a message to the next batch for each successor.
+func (d *distribution) toSuccessors(work *engine.Batch, m *returnedRecord) {
+	f := d.n
+	var fwd engine.Forwarded
+	fwd.Read(codec.NewReader(m.record), work.Nano())
+	sequenceFailed := f.FailedSequences().Has(fwd.Sequence)
+	if sequenceFailed {
+		// The failed node may have refused the message for a session that has moved on since.
 		m.wait.Fail(packets.ServerUnavailable)
 	}
 	sessions := engine.FailoverTarget{
-		FailoverIndex: m.failedAt, SentAt: m.o.routedIndex, SeenBy: n.unacked.sessionsWith(f.ID),
-		FirstBatch: cmp.Or(f.FirstBatch, SerialOf(m.o.buf).Number),
+		FailoverIndex: m.failedAt, SentAt: m.o.routedIndex, SeenBy: f.unacked.sessionsWith(fwd.ID),
+		FirstBatch: cmp.Or(fwd.FirstBatch, SerialOf(m.o.buf).Number),
 	}
-	if f.FailoverIndex != 0 {
-		sessions.FailoverIndex, sessions.SentAt = f.FailoverIndex, f.SentAt
+	if fwd.FailoverIndex != 0 {
+		sessions.FailoverIndex, sessions.SentAt = fwd.FailoverIndex, fwd.SentAt
 	}
-	r := sc.Routed()
-	r.BeginReturned(&f, sessions, broken, sc.Nano())
+	r := work.Routed()
+	r.BeginReturned(&fwd, sessions, sequenceFailed, work.Nano())
 	for range len(m.successors) - 1 {
 		m.wait.Add()
 	}
 	for _, to := range m.successors {
-		if to == n.Name() {
+		if to == f.Name() {
 			d.own = append(d.own, ReturnedMessage{
-				Msg: r.Message(), Sequence: f.Sequence, To: sessions, Wait: m.wait,
+				Msg: r.Message(), Sequence: fwd.Sequence, To: sessions, Wait: m.wait,
 			})
 			continue
 		}
 		o := d.next[to]
 		if o != nil && len(o.buf) > maxReroutedBytes {
-			n.Peer(to).forward(o)
+			f.Peer(to).forward(o)
 			o = nil
 		}
 		if o == nil {
-			o = &OutgoingBatch{buf: NewBatchBuffer(), routedIndex: n.BegunIndex()}
+			o = &OutgoingBatch{buf: NewBatchBuffer(), routedIndex: f.BegunIndex()}
 			d.next[to] = o
 		}
 		o.buf = engine.AppendForward(o.buf, r, nil)
 		o.waits = append(o.waits, m.wait)
-		o.remember(n, r)
+		o.remember(f, r)
 	}
 }
 
-// finish does what must not be done while the caller holds n.rerouting.steps.
+// finish does what must not be done while the caller holds Rerouting.changing.
 func (d *distribution) finish() {
 	for i := range d.own {
 		d.n.failover.HoldReturned(d.own[i])
@@ -374,35 +375,37 @@ func (d *distribution) finish() {
 	}
 }
 
-// redeliverGroups gives messages for shared groups to other members, after the node that had been chosen
-// was lost. Publishers get their acknowledgement when those have the messages.
-func (n *Forwarder) redeliverGroups(o *OutgoingBatch) {
+// redeliverGroups gives messages for shared groups to other members, after the node that had been
+// chosen failed. Publishers get their acknowledgement when those have the messages.
+func (f *Forwarder) redeliverGroups(o *OutgoingBatch) {
 	picks := o.picks
 	o.picks = nil
-	if len(picks) == 0 || n.isFromEarlierTerm(o) {
+	if len(picks) == 0 || f.isFromEarlierTerm(o) {
 		return
 	}
-	defer n.Routing().Leave(n.Routing().Enter())
-	sc := n.b.NewBatch()
-	defer sc.Release()
-	has := n.State().Delivered.Has
+	defer f.Routing().Leave(f.Routing().Enter())
+	work := f.b.NewBatch()
+	defer work.Release()
+	has := f.State().Delivered.Has
 	if o.redelivery { // a member on this node had the message before
-		has = n.State().Delivered.HasAgreed
+		has = f.State().Delivered.HasAgreed
 	}
 	for i := range picks {
 		for _, g := range picks[i].Groups {
-			e := core.Entry{Msg: picks[i].Msg, QoS: picks[i].Msg.QoS, Share: g, PossiblyDelivered: true}
-			if has(e.Msg.Publisher, picks[i].Origin, dedup.GroupOf(g)) {
-				continue // a member with a persistent session has it from the lost node
+			e := core.Entry{
+				Msg: picks[i].Msg, QoS: picks[i].Msg.QoS, Share: g, PossiblyDelivered: true,
 			}
-			if n.unacked.GroupHas(picks[i].unacked, g) {
+			if has(e.Msg.Publisher, picks[i].Origin, dedup.GroupOf(g)) {
+				continue // a member with a persistent session has it from the failed node
+			}
+			if f.unacked.GroupHas(picks[i].unacked, g) {
 				continue
 			}
 			wait := picks[i].Wait
 			wait.Add()
-			n.b.RedeliverOne(sc, &e, picks[i].Origin, func(given bool, code packets.ReasonCode) {
+			f.b.RedeliverOne(work, &e, picks[i].Origin, func(given bool, code packets.ReasonCode) {
 				if !given && !code.IsError() {
-					n.b.Drop(metrics.DroppedEvent{
+					f.b.Drop(metrics.DroppedEvent{
 						TopicName: e.Msg.TopicName, QoS: e.QoS,
 						Reason: metrics.DropSessionEnded,
 					})

@@ -10,18 +10,19 @@ import (
 )
 
 // Unacked has the QoS 2 messages that this node has sent to other nodes and that are not
-// accepted yet, with the sessions and shared groups that have nevertheless had them. This node
+// accepted yet, with the sessions and shared groups that have nevertheless received them. This node
 // learns of those from the replicated log, which has each QoS 2 message of a persistent session
 // before the client gets it.
 //
-// If the receiver is lost, this node sends the message to the heirs. A client may have completed
-// the message by then, which the heirs could not know, so this node tells them who must not get
-// it again.
+// If the receiver fails, this node sends the message to the successors. A client may have completed
+// the message by then, which the successors could not know, so this node tells them who must not
+// get it again.
 //
-// Messages with an Origin are not in here: package dedup knows who has had those. Nor are messages
-// that are handed on within a shared group. The member of which the replicated log tells may be one
-// that has given the message away since. So such a message is always handed on again after a loss,
-// and its award keeps a second member with QoS 2 from getting it; see award.go.
+// Messages with an Origin are not in here: package dedup knows who has received those. Nor are
+// messages that are redelivered within a shared group. The member of which the replicated log tells
+// may be one that has redelivered the message since. So such a message is always redelivered again
+// after a failure, and its delivery lock keeps a second member with QoS 2 from getting it; see
+// fsm.DeliveryLock.
 type Unacked struct {
 	some atomic.Int64 // number of messages, to skip the lock when there are none
 
@@ -29,6 +30,7 @@ type Unacked struct {
 	byID map[engine.MsgID]*UnackedMessage
 }
 
+// UnackedMessage is a message in Unacked, with the sessions and groups that have received it.
 type UnackedMessage struct {
 	id       engine.MsgID
 	batches  int // number of batches that have the message
@@ -97,9 +99,9 @@ func (u *Unacked) Taken(clientID string, e *core.Entry) {
 	}
 }
 
-// Truncate records that a session has moved without its entries behind a number. It is called on
+// Truncate records that a session has moved without its entries after a number. It is called on
 // Apply's goroutine.
-func (u *Unacked) Truncate(clientID string, behind uint64) {
+func (u *Unacked) Truncate(clientID string, after uint64) {
 	if u.some.Load() == 0 {
 		return
 	}
@@ -107,12 +109,12 @@ func (u *Unacked) Truncate(clientID string, behind uint64) {
 	defer u.mu.Unlock()
 	for _, m := range u.byID {
 		m.sessions = slices.DeleteFunc(m.sessions, func(h holder) bool {
-			return h.clientID == clientID && h.seq > behind
+			return h.clientID == clientID && h.seq > after
 		})
 	}
 }
 
-// sessionsWith returns the ClientIDs of the sessions that have had a message, in order.
+// sessionsWith returns the ClientIDs of the sessions that have received a message, in order.
 func (u *Unacked) sessionsWith(id engine.MsgID) []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -128,7 +130,7 @@ func (u *Unacked) sessionsWith(id engine.MsgID) []string {
 	return slices.Compact(list)
 }
 
-// GroupHas reports whether a member of a shared group has had a message. m may be nil.
+// GroupHas reports whether a member of a shared group has received a message. m may be nil.
 func (u *Unacked) GroupHas(m *UnackedMessage, group string) bool {
 	if m == nil {
 		return false

@@ -14,13 +14,13 @@ import (
 )
 
 // A Subscription with a Name connects to its session like a client: it waits until this node may
-// have the session (turn.go), sends CONNECT, unsubscribes from filters that are no longer wanted,
-// and subscribes.
+// have the session (election.go), sends CONNECT, unsubscribes from filters that are no longer
+// wanted, and subscribes.
 
 // subscribeRetry is the pause after a refusal that may be temporary.
 const subscribeRetry = 200 * time.Millisecond
 
-// subscribeLasting is Subscribe with a Name. id is the ClientID.
+// Subscribe begins a subscription with a Name. id is the ClientID.
 func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters []string,
 	opts engine.SubscribeOptions,
 ) (*Subscription, error) {
@@ -33,10 +33,12 @@ func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters [
 		}
 	}
 	if opts.Expiry < 0 {
-		return nil, fmt.Errorf("shoal: Subscribe: Expiry is %v; it must not be negative, 0 means never", opts.Expiry)
+		return nil, fmt.Errorf("shoal: Subscribe: Expiry is %v; it must not be negative, 0 "+
+			"means never", opts.Expiry)
 	}
 	if !b.ReservedIDs().Take(id) {
-		return nil, fmt.Errorf("shoal: Subscribe: the Name %q is in use on this node; close that subscription first", opts.Name)
+		return nil, fmt.Errorf("shoal: Subscribe: the Name %q is in use on this node; close "+
+			"that subscription first", opts.Name)
 	}
 	for {
 		follows, err := awaitElection(ctx, b, id)
@@ -44,14 +46,14 @@ func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters [
 			b.ReservedIDs().Release(id)
 			return nil, err
 		}
-		l := &Subscription{
+		s := &Subscription{
 			b: b, id: id, skip: skip, follows: follows, opts: opts,
 			answers: make(chan packets.Packet, 4), ended: make(chan struct{}),
 			signal: make(chan struct{}, 1),
 		}
-		err = l.connect(ctx, filters)
+		err = s.connect(ctx, filters)
 		if err == nil {
-			return l, nil
+			return s, nil
 		}
 		if !isTemporary(err) || ctx.Err() != nil {
 			b.ReservedIDs().Release(id)
@@ -74,15 +76,15 @@ func isTemporary(err error) bool {
 }
 
 // connect begins the connection. After an error it has ended, and the name is still taken.
-func (l *Subscription) connect(ctx context.Context, filters []string) error {
-	l.nc, l.c = l.b.ServeLocal(l)
-	l.b.Sessions().AddLocal(l)
-	go l.read()
-	if err := l.open(ctx, filters); err != nil {
-		l.close(false)
-		if !l.b.ReservedIDs().Take(l.id) { // read has released it
+func (s *Subscription) connect(ctx context.Context, filters []string) error {
+	s.nc, s.c = s.b.ServeLocal(s)
+	s.b.Sessions().AddLocal(s)
+	go s.read()
+	if err := s.open(ctx, filters); err != nil {
+		s.close(false)
+		if !s.b.ReservedIDs().Take(s.id) { // read has released it
 			return fmt.Errorf("shoal: Subscribe: the Name %q has come into use on this node",
-				l.opts.Name)
+				s.opts.Name)
 		}
 		return err
 	}
@@ -90,15 +92,15 @@ func (l *Subscription) connect(ctx context.Context, filters []string) error {
 }
 
 // open connects and subscribes.
-func (l *Subscription) open(ctx context.Context, filters []string) error {
+func (s *Subscription) open(ctx context.Context, filters []string) error {
 	expiry := uint32(engine.NeverExpires)
-	if l.opts.Expiry > 0 {
-		expiry = uint32(min((l.opts.Expiry+time.Second-1)/time.Second, engine.NeverExpires-1))
+	if s.opts.Expiry > 0 {
+		expiry = uint32(min((s.opts.Expiry+time.Second-1)/time.Second, engine.NeverExpires-1))
 	}
-	connect := &packets.Connect{ProtocolVersion: packets.V5, ClientID: l.id}
+	connect := &packets.Connect{ProtocolVersion: packets.V5, ClientID: s.id}
 	connect.Properties.SessionExpiryInterval = packets.Some(expiry)
-	connect.Properties.ReceiveMaximum = packets.Some(uint16(min(l.opts.Buffer, 65535)))
-	answer, err := l.ask(ctx, connect)
+	connect.Properties.ReceiveMaximum = packets.Some(uint16(min(s.opts.Buffer, 65535)))
+	answer, err := s.ask(ctx, connect)
 	if err != nil {
 		return err
 	}
@@ -109,18 +111,18 @@ func (l *Subscription) open(ctx context.Context, filters []string) error {
 	if ack.ReasonCode.IsError() {
 		return &errs.Error{ReasonCode: ack.ReasonCode, Reason: ack.Properties.ReasonString.Or("")}
 	}
-	if stale := l.staleFilters(filters); len(stale) > 0 {
-		if _, err := l.ask(ctx, &packets.Unsubscribe{
+	if stale := s.staleFilters(filters); len(stale) > 0 {
+		if _, err := s.ask(ctx, &packets.Unsubscribe{
 			PacketID:     1,
 			TopicFilters: stale,
 		}); err != nil {
 			return err
 		}
 	}
-	return l.subscribe(ctx, filters)
+	return s.subscribe(ctx, filters)
 }
 
-func (l *Subscription) subscribe(ctx context.Context, filters []string) error {
+func (s *Subscription) subscribe(ctx context.Context, filters []string) error {
 	if len(filters) == 0 {
 		return nil
 	}
@@ -128,11 +130,11 @@ func (l *Subscription) subscribe(ctx context.Context, filters []string) error {
 	for _, f := range filters {
 		_, shared, _ := topics.ParseShare(f)
 		p.Subscriptions = append(p.Subscriptions, packets.Subscription{
-			TopicFilter: f, QoS: l.opts.QoS, RetainHandling: l.opts.RetainHandling,
-			RetainAsPublished: l.opts.RetainAsPublished, NoLocal: l.skip != "" && !shared,
+			TopicFilter: f, QoS: s.opts.QoS, RetainHandling: s.opts.RetainHandling,
+			RetainAsPublished: s.opts.RetainAsPublished, NoLocal: s.skip != "" && !shared,
 		})
 	}
-	answer, err := l.ask(ctx, p)
+	answer, err := s.ask(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -150,58 +152,59 @@ func (l *Subscription) subscribe(ctx context.Context, filters []string) error {
 }
 
 // staleFilters returns the subscriptions of the session that are no longer wanted.
-func (l *Subscription) staleFilters(filters []string) (stale []string) {
-	return slices.DeleteFunc(l.c.Filters(), func(f string) bool { return slices.Contains(filters, f) })
+func (s *Subscription) staleFilters(filters []string) (stale []string) {
+	return slices.DeleteFunc(s.c.Filters(),
+		func(f string) bool { return slices.Contains(filters, f) })
 }
 
 // LastClaim implements LocalClient.
-func (l *Subscription) LastClaim() uint64 { return l.follows }
+func (s *Subscription) LastClaim() uint64 { return s.follows }
 
-func (l *Subscription) send(p packets.Packet) error {
+func (s *Subscription) send(p packets.Packet) error {
 	b, err := p.Append(nil, packets.V5)
 	if err != nil {
 		return err
 	}
-	_ = l.nc.SetWriteDeadline(time.Now().Add(engine.CloseTimeout)) // cannot fail
-	_, err = l.nc.Write(b)
+	_ = s.nc.SetWriteDeadline(time.Now().Add(engine.CloseTimeout)) // cannot fail
+	_, err = s.nc.Write(b)
 	return err
 }
 
 // ask sends a packet and waits for the answer.
-func (l *Subscription) ask(ctx context.Context, p packets.Packet) (packets.Packet, error) {
-	if err := l.send(p); err != nil {
-		return nil, l.endedBy(err)
+func (s *Subscription) ask(ctx context.Context, p packets.Packet) (packets.Packet, error) {
+	if err := s.send(p); err != nil {
+		return nil, s.endedBy(err)
 	}
 	select {
-	case answer := <-l.answers:
+	case answer := <-s.answers:
 		return answer, nil
-	case <-l.ended:
+	case <-s.ended:
 		select {
-		case answer := <-l.answers:
+		case answer := <-s.answers:
 			return answer, nil
 		default:
-			return nil, l.endedBy(errs.ErrClosed)
+			return nil, s.endedBy(errs.ErrClosed)
 		}
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 }
 
-func (l *Subscription) endedBy(err error) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err != nil {
-		return l.err
+func (s *Subscription) endedBy(err error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err != nil {
+		return s.err
 	}
 	return err
 }
 
 // read handles the packets that the broker sends, except for messages, until the connection ends.
-func (l *Subscription) read() {
-	defer close(l.ended)
-	defer l.b.ReservedIDs().Release(l.id)
-	defer l.b.Sessions().RemoveLocal(l)
-	rd := l.b.NewReader(l.nc)
+func (s *Subscription) read() {
+	defer close(s.ended)
+	defer s.b.ReservedIDs().Release(s.id)
+	defer s.b.Sessions().RemoveLocal(s)
+	rd := s.b.NewReader(s.nc)
 	defer rd.Close()
 	why := errs.ErrClosed
 	for {
@@ -210,8 +213,8 @@ func (l *Subscription) read() {
 			err = rd.Fill()
 		}
 		if err != nil {
-			l.end(why)
-			_ = l.nc.Close()
+			s.end(why)
+			_ = s.nc.Close()
 			return
 		}
 		if !ok {
@@ -220,18 +223,18 @@ func (l *Subscription) read() {
 		p := packets.New(h.Type)
 		if err := p.Decode(h, body, packets.V5); err != nil {
 			why = err
-			l.end(why)
-			_ = l.nc.Close()
+			s.end(why)
+			_ = s.nc.Close()
 			return
 		}
 		switch p := p.(type) {
 		case *packets.Disconnect:
 			why = whyDisconnected(p)
 		case *packets.PubRel: // of an earlier connection
-			_ = l.send(&packets.PubComp{PacketID: p.PacketID}) // otherwise the PUBREL comes again
+			_ = s.send(&packets.PubComp{PacketID: p.PacketID}) // otherwise the PUBREL comes again
 		default:
 			select {
-			case l.answers <- p:
+			case s.answers <- p:
 			default:
 			}
 		}

@@ -13,14 +13,14 @@ import (
 
 // In a cluster, programs on several nodes may have a Subscription with the same Name. Only one of
 // them has the session at a time, and the others wait. A node may take the session if it is the
-// session's home, which happens after the loss of another node, or if no program on the home has
-// such a Subscription any more. If several nodes try at once, the replicated log decides, because
-// each claim has the condition that there was no other claim since (fsm.Claim.Follows).
+// session's owner, which happens after the failure of another node, or if no program on the owner
+// has such a Subscription any more. If several nodes try at once, the replicated log decides,
+// because each claim has the condition that there was no other claim since (fsm.Claim.Follows).
 
 const (
 	// electionInterval is the time between two checks.
 	electionInterval = 250 * time.Millisecond
-	// electionTimeout is how long the others wait while the Subscription on the session's home is
+	// electionTimeout is how long the others wait while the Subscription on the session's owner is
 	// not connected, since the program there may be restarting.
 	electionTimeout = 10 * time.Second
 )
@@ -72,9 +72,9 @@ func awaitElection(ctx context.Context, b *engine.Broker, id string) (follows ui
 }
 
 // locateSession returns the node to which the session's client is connected, or otherwise the
-// session's home, and the epoch of the last claim. node is "" if there is no session.
-func locateSession(n *membership.Member, id string) (node string, epoch uint64) {
-	o := n.State().Placement(id)
+// session's owner, and the epoch of the last claim. node is "" if there is no session.
+func locateSession(m *membership.Member, id string) (node string, epoch uint64) {
+	o := m.State().Placement(id)
 	switch {
 	case o == nil:
 		return "", 0
@@ -85,10 +85,11 @@ func locateSession(n *membership.Member, id string) (node string, epoch uint64) 
 }
 
 // askState asks a node for its state of a session.
-func askState(ctx context.Context, n *membership.Member, node, id string) byte {
+func askState(ctx context.Context, m *membership.Member, node, id string) byte {
 	ctx, cancel := context.WithTimeout(ctx, membership.LeaseWait)
 	defer cancel()
-	answer, err := n.Replicator().Call(ctx, node, codec.AppendString(membership.NewRequest(membership.CallNamedState), id))
+	answer, err := m.Replicator().Call(ctx, node,
+		codec.AppendString(membership.NewRequest(membership.CallNamedState), id))
 	if err != nil {
 		return stateUnknown
 	}

@@ -14,18 +14,19 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// lasting is a Subscription with a Name. It is the client of a persistent session whose ClientID
-// is reserved for the broker. It gets messages by Take, and all other packets over a connection
-// in memory (see lastingconn.go). A lasting has only one connection. When that ends, it gets no
-// more messages, and unacknowledged ones go to the next Subscription with the same Name, here or
-// on another node.
+// Subscription is a subscription of the program that has a Name. It is the client of a persistent
+// session whose ClientID is reserved for the broker. It gets messages by Take, and all other
+// packets over a connection in memory (see conn.go).
+//
+// A Subscription has only one connection. When that ends, it gets no more messages, and
+// unacknowledged ones go to the next Subscription with the same Name, here or on another node.
 type Subscription struct {
 	b    *engine.Broker
 	id   string // ClientID
 	opts engine.SubscribeOptions
 	skip string // messages of this publisher are acknowledged and not returned; "" for none
-	// follows is the epoch of the session's last claim when this node got its turn, 0 if there
-	// was none; see turn.go.
+	// follows is the epoch of the session's last claim when this node won the election, 0 if there
+	// was none; see election.go.
 	follows uint64
 
 	nc net.Conn     // the client's end of the connection
@@ -44,7 +45,7 @@ type Subscription struct {
 	signal  chan struct{}
 }
 
-// delivery is a message that waits for the program's acknowledgement.
+// Delivery is a message that waits for the program's acknowledgement.
 type Delivery struct {
 	l    *Subscription
 	id   uint16
@@ -54,58 +55,58 @@ type Delivery struct {
 }
 
 // Room implements session.Taker.
-func (l *Subscription) Room(e *core.Entry) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	room := l.bytes == 0 || l.bytes+e.Msg.Cost() <= l.opts.BufferBytes
+func (s *Subscription) Room(e *core.Entry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	room := s.bytes == 0 || s.bytes+e.Msg.Cost() <= s.opts.BufferBytes
 	if e.QoS == 0 {
-		room = room && len(l.queue) < l.opts.Buffer
+		room = room && len(s.queue) < s.opts.Buffer
 	}
-	l.stalled = l.stalled || !room
-	return room || l.err != nil
+	s.stalled = s.stalled || !room
+	return room || s.err != nil
 }
 
 // Take implements session.Taker.
-func (l *Subscription) Take(e *core.Entry, _ bool, now int64) {
+func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
 	m := engine.MessageOf(e.Msg, now)
 	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
 	cost := e.Msg.Cost()
-	d := &Delivery{l: l, id: e.PacketID, qos: e.QoS, cost: cost}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err != nil {
+	d := &Delivery{l: s, id: e.PacketID, qos: e.QoS, cost: cost}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err != nil {
 		return // the message stays in the session
 	}
-	l.queue = append(l.queue, queued{m, d})
-	l.bytes += cost
-	l.wake()
+	s.queue = append(s.queue, queued{m, d})
+	s.bytes += cost
+	s.wake()
 }
 
-// wake wakes Next. The caller holds l.mu.
-func (l *Subscription) wake() {
-	syncx.Notify(l.signal)
+// wake wakes Next. The caller holds s.mu.
+func (s *Subscription) wake() {
+	syncx.Notify(s.signal)
 }
 
 // Next waits for the next message. The delivery is nil unless the caller must finish it.
-func (l *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, error) {
+func (s *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, error) {
 	for {
-		q, ok, err := l.pop()
+		q, ok, err := s.pop()
 		switch {
 		case err != nil:
 			return engine.Message{}, nil, err
-		case ok && l.skip != "" && q.message.Publisher == l.skip:
+		case ok && s.skip != "" && q.message.Publisher == s.skip:
 			q.delivery.Finish(packets.Success)
 			continue
 		case ok:
-			if q.message.QoS == 0 || !l.opts.AcknowledgeByHand {
+			if q.message.QoS == 0 || !s.opts.AcknowledgeByHand {
 				q.delivery.Finish(packets.Success)
 				q.delivery = nil
 			}
-			l.delivered.Add(1)
+			s.delivered.Add(1)
 			return q.message, q.delivery, nil
 		}
 		select {
-		case <-l.signal:
+		case <-s.signal:
 		case <-ctx.Done():
 			return engine.Message{}, nil, ctx.Err()
 		}
@@ -118,79 +119,79 @@ type queued struct {
 	delivery *Delivery
 }
 
-func (l *Subscription) pop() (m queued, ok bool, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err != nil {
-		return m, false, l.err
+func (s *Subscription) pop() (m queued, ok bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err != nil {
+		return m, false, s.err
 	}
-	if len(l.queue) == 0 {
+	if len(s.queue) == 0 {
 		return m, false, nil
 	}
-	m = l.queue[0]
-	l.queue[0] = queued{}
-	l.queue = l.queue[1:]
+	m = s.queue[0]
+	s.queue[0] = queued{}
+	s.queue = s.queue[1:]
 	return m, true, nil
 }
 
-// finish acknowledges a message, or refuses it if code is 0x80 or more. Then the session can send
-// more messages. If the session has another connection by now, or none, finish has no effect.
+// Finish acknowledges a message, or refuses it if code is 0x80 or more. Then the session can send
+// more messages. If the session has another connection by now, or none, Finish has no effect.
 func (d *Delivery) Finish(code packets.ReasonCode) {
 	if d.done.Swap(true) {
 		return
 	}
-	l := d.l
-	l.mu.Lock()
-	l.bytes -= d.cost
-	stalled := l.stalled
-	l.stalled = false
-	l.mu.Unlock()
+	s := d.l
+	s.mu.Lock()
+	s.bytes -= d.cost
+	stalled := s.stalled
+	s.stalled = false
+	s.mu.Unlock()
 	if d.qos == 0 && !stalled {
 		return
 	}
-	l.c.Acknowledge(d.qos, d.id, code)
+	s.c.Acknowledge(d.qos, d.id, code)
 }
 
 // end makes Next return err from now on, unless it already returns another error.
-func (l *Subscription) end(err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.err == nil {
-		l.err, l.queue = err, nil
-		l.wake()
+func (s *Subscription) end(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil {
+		s.err, s.queue = err, nil
+		s.wake()
 	}
 }
 
 // close ends the connection, and also the session if remove is set.
-func (l *Subscription) close(remove bool) {
-	l.end(errs.ErrClosed)
+func (s *Subscription) close(remove bool) {
+	s.end(errs.ErrClosed)
 	d := packets.Disconnect{}
 	if remove {
 		d.Properties.SessionExpiryInterval = packets.Some(uint32(0))
 	}
-	_ = l.send(&d) // an error means that it has ended already
+	_ = s.send(&d) // an error means that it has ended already
 	timer := time.NewTimer(engine.CloseTimeout)
 	defer timer.Stop()
 	select {
-	case <-l.ended:
+	case <-s.ended:
 	case <-timer.C:
-		l.c.Abort()
-		_ = l.nc.Close()
-		<-l.ended
+		s.c.Abort()
+		_ = s.nc.Close()
+		<-s.ended
 	}
 }
 
 // Close ends the subscription and keeps its session.
-func (l *Subscription) Close() error {
-	l.close(false)
+func (s *Subscription) Close() error {
+	s.close(false)
 	return nil
 }
 
 // Remove ends the subscription and deletes its session.
-func (l *Subscription) Remove() { l.close(true) }
+func (s *Subscription) Remove() { s.close(true) }
 
 // ClientID returns the ClientID of the session.
-func (l *Subscription) ClientID() string { return l.id }
+func (s *Subscription) ClientID() string { return s.id }
 
 // Delivered returns the number of messages that Next has returned.
-func (l *Subscription) Delivered() uint64 { return l.delivered.Load() }
+func (s *Subscription) Delivered() uint64 { return s.delivered.Load() }

@@ -12,100 +12,100 @@ import (
 )
 
 // Run commits changes until ctx ends, and then once more.
-func (j *Writer) Run(ctx context.Context) {
+func (w *Writer) Run(ctx context.Context) {
 	retry := time.NewTimer(0)
 	defer retry.Stop()
 	for {
 		select {
-		case <-j.wake:
-			if j.health.fails() { // new changes are no reason to try earlier
-				if j.Refuses() {
-					finishAll(j.takeWaiters(false), packets.ImplementationSpecificError)
+		case <-w.wake:
+			if w.health.fails() { // new changes are no reason to try earlier
+				if w.Refuses() {
+					finishAll(w.takeWaiters(false), packets.ImplementationSpecificError)
 				}
 				continue
 			}
 		case <-retry.C:
 		case <-ctx.Done():
-			for j.commit(ctx) {
+			for w.commit(ctx) {
 			}
-			j.failWaiters()
+			w.failWaiters()
 			return
 		}
-		for j.commit(ctx) {
+		for w.commit(ctx) {
 		}
-		if j.health.fails() {
-			j.mu.Lock()
-			pause := j.health.pause
-			j.mu.Unlock()
+		if w.health.fails() {
+			w.mu.Lock()
+			pause := w.health.pause
+			w.mu.Unlock()
 			retry.Reset(pause)
 		}
 	}
 }
 
 // failWaiters ends all waits when the broker stops.
-func (j *Writer) failWaiters() {
-	j.mu.Lock()
-	j.health.stop()
-	j.mu.Unlock()
-	finishAll(j.takeWaiters(true), packets.ServerShuttingDown)
+func (w *Writer) failWaiters() {
+	w.mu.Lock()
+	w.health.stop()
+	w.mu.Unlock()
+	finishAll(w.takeWaiters(true), packets.ServerShuttingDown)
 }
 
-// take returns the units to commit next. They stay in j.units until they are committed.
-func (j *Writer) take() []unit {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.awaitGroups()
-	defer j.resumeGroups()
-	if j.health.fails() && j.bytes > 2*j.compact {
-		j.units = compacted(j.units)
-		j.bytes = 0
-		for i := range j.units {
-			j.bytes += j.units[i].bytes
+// take returns the units to commit next. They stay in w.units until they are committed.
+func (w *Writer) take() []unit {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.awaitGroups()
+	defer w.resumeGroups()
+	if w.health.fails() && w.bytes > 2*w.compact {
+		w.units = compacted(w.units)
+		w.bytes = 0
+		for i := range w.units {
+			w.bytes += w.units[i].bytes
 		}
-		j.compact = j.bytes
+		w.compact = w.bytes
 	}
 	bytes, n := 0, 0
-	for n < len(j.units) && bytes < j.chunk {
-		bytes += j.units[n].bytes
+	for n < len(w.units) && bytes < w.chunk {
+		bytes += w.units[n].bytes
 		n++
 	}
-	j.committing, j.began = n, time.Now()
-	return j.units[:n:n]
+	w.committing, w.began = n, time.Now()
+	return w.units[:n:n]
 }
 
-// commit commits the gathered changes, or a part of them. It reports whether there are more.
-func (j *Writer) commit(life context.Context) (more bool) {
-	units := j.take()
+// commit commits the pending changes, or a part of them. It reports whether there are more.
+func (w *Writer) commit(life context.Context) (more bool) {
+	units := w.take()
 	var then func(*ack.Pending)
 	if len(units) > 0 {
-		began, patience := j.began, j.timeout+hangTimeout
-		if j.Refuses() {
-			patience = RetryInterval // nobody waits for a further attempt
+		began, timeout := w.began, w.timeout+hangTimeout
+		if w.Refuses() {
+			timeout = RetryInterval // nobody waits for a further attempt
 		}
-		hangs := time.AfterFunc(patience, func() { j.hangs(began) })
-		ctx, cancel := j.contextFor(life, units[0].bytes)
+		hangs := time.AfterFunc(timeout, func() { w.hangs(began) })
+		ctx, cancel := w.contextFor(life, units[0].bytes)
 		var err error
-		then, err = j.put(ctx, units)
+		then, err = w.put(ctx, units)
 		cancel()
 		hangs.Stop()
 		if err != nil {
-			j.failed(began, err)
+			w.failed(began, err)
 			return false
 		}
 	}
-	waiters := j.committed(units)
+	waiters := w.committed(units)
 	wait := ack.NewPending(func(code packets.ReasonCode) { finishAll(waiters, code) })
 	if then == nil {
-		then = j.afterCommit
+		then = w.afterCommit
 	}
 	if then != nil {
 		then(wait)
 	}
 	wait.Finish(packets.Success)
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.completing = false
-	return len(j.units) > 0
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.completing = false
+	return len(w.units) > 0
 }
 
 // maxTimeoutFactor is how many times the time limit a commit may get at most.
@@ -113,110 +113,111 @@ const maxTimeoutFactor = 32
 
 // contextFor returns the context of a commit whose first unit has a size. A unit cannot be divided.
 // So it gets the time limit once for each chunk that it has, unless the broker stops.
-func (j *Writer) contextFor(life context.Context, bytes int) (context.Context, func()) {
-	j.mu.Lock()
-	chunks := min(bytes/j.chunk, maxTimeoutFactor)
-	j.mu.Unlock()
+func (w *Writer) contextFor(life context.Context, bytes int) (context.Context, func()) {
+	w.mu.Lock()
+	chunks := min(bytes/w.chunk, maxTimeoutFactor)
+	w.mu.Unlock()
 	if chunks <= 1 || life.Err() != nil {
-		return context.WithTimeout(context.WithoutCancel(life), j.timeout)
+		return context.WithTimeout(context.WithoutCancel(life), w.timeout)
 	}
-	return context.WithTimeout(life, time.Duration(chunks)*j.timeout)
+	return context.WithTimeout(life, time.Duration(chunks)*w.timeout)
 }
 
 // committed removes units that were committed, and returns their waiters.
-func (j *Writer) committed(units []unit) (done []waiter) {
+func (w *Writer) committed(units []unit) (done []waiter) {
 	tell := func() {}
-	j.mu.Lock()
+	w.mu.Lock()
 	defer func() { tell() }()
-	defer j.mu.Unlock()
-	j.committing, j.compact, j.completing = 0, 0, true
+	defer w.mu.Unlock()
+	w.committing, w.compact, w.completing = 0, 0, true
 	if len(units) > 0 {
-		if time.Since(j.began) < j.timeout/4 {
-			j.chunk = min(2*j.chunk, MaxCommitBytes)
+		if time.Since(w.began) < w.timeout/4 {
+			w.chunk = min(2*w.chunk, MaxCommitBytes)
 		}
 		for i := range units {
-			j.bytes -= units[i].bytes
+			w.bytes -= units[i].bytes
 		}
-		clear(j.units[:len(units)])
-		if j.units = j.units[len(units):]; len(j.units) == 0 {
-			j.units = nil
+		clear(w.units[:len(units)])
+		if w.units = w.units[len(units):]; len(w.units) == 0 {
+			w.units = nil
 		}
-		tell = j.health.works()
+		tell = w.health.works()
 	}
-	j.notifyRoom()
-	upTo := j.last
-	if len(j.units) > 0 {
-		upTo = j.units[0].number - 1
+	w.notifyRoom()
+	upTo := w.last
+	if len(w.units) > 0 {
+		upTo = w.units[0].number - 1
 	}
 	n := 0
-	for n < len(j.waiters) && j.waiters[n].upTo <= upTo {
+	for n < len(w.waiters) && w.waiters[n].upTo <= upTo {
 		n++
 	}
-	done, j.waiters = j.waiters[:n:n], j.waiters[n:]
+	done, w.waiters = w.waiters[:n:n], w.waiters[n:]
 	return done
 }
 
 // notifyRoom wakes those who wait for room. The caller holds mu.
-func (j *Writer) notifyRoom() { j.room.WakeAll() }
+func (w *Writer) notifyRoom() { w.room.WakeAll() }
 
 // failed records that a commit has failed. The changes stay, and are tried again. If the store
 // has failed for too long, the waiters get an error.
-func (j *Writer) failed(began time.Time, err error) {
-	j.mu.Lock()
-	j.committing = 0
-	if time.Since(began) >= j.timeout {
-		j.chunk = max(j.chunk/2, minCommitBytes)
+func (w *Writer) failed(began time.Time, err error) {
+	w.mu.Lock()
+	w.committing = 0
+	if time.Since(began) >= w.timeout {
+		w.chunk = max(w.chunk/2, minCommitBytes)
 	}
-	tell := j.health.failed(began, err, j.expire)
-	if errors.Is(err, errs.ErrStorageClosed) || j.bytes >= MaxPendingBytes {
-		j.health.refuse()
+	tell := w.health.failed(began, err, w.expire)
+	if errors.Is(err, errs.ErrStorageClosed) || w.bytes >= MaxPendingBytes {
+		w.health.refuse()
 	}
-	j.notifyRoom()
-	j.mu.Unlock()
+	w.notifyRoom()
+	w.mu.Unlock()
 	tell()
-	if j.Refuses() {
-		finishAll(j.takeWaiters(false), packets.ImplementationSpecificError)
+	if w.Refuses() {
+		finishAll(w.takeWaiters(false), packets.ImplementationSpecificError)
 	}
 }
 
 // expire is called when the store has failed for too long, also during a further attempt. The
 // waiters get an error.
-func (j *Writer) expire() {
-	j.mu.Lock()
-	fails := j.health.refuse()
-	j.notifyRoom()
-	j.mu.Unlock()
+func (w *Writer) expire() {
+	w.mu.Lock()
+	fails := w.health.refuse()
+	w.notifyRoom()
+	w.mu.Unlock()
 	if fails {
-		finishAll(j.takeWaiters(false), packets.ImplementationSpecificError)
+		finishAll(w.takeWaiters(false), packets.ImplementationSpecificError)
 	}
 }
 
 // hangs is called when a commit has not returned in time, and again and again until it returns. The
 // waiters get an error, also those that have come since the last call.
-func (j *Writer) hangs(began time.Time) {
-	j.mu.Lock()
-	if j.committing == 0 || j.began != began {
-		j.mu.Unlock()
+func (w *Writer) hangs(began time.Time) {
+	w.mu.Lock()
+	if w.committing == 0 || w.began != began {
+		w.mu.Unlock()
 		return
 	}
 	tell := func() {}
-	if !j.Refuses() {
-		tell = j.health.failed(began, errStoreHangs, j.expire)
-		j.health.refuse()
-		j.notifyRoom()
+	if !w.Refuses() {
+		tell = w.health.failed(began, errStoreHangs, w.expire)
+		w.health.refuse()
+		w.notifyRoom()
 	}
-	j.mu.Unlock()
+	w.mu.Unlock()
 	tell()
-	finishAll(j.takeWaiters(false), packets.ImplementationSpecificError)
-	time.AfterFunc(RetryInterval, func() { j.hangs(began) })
+	finishAll(w.takeWaiters(false), packets.ImplementationSpecificError)
+	time.AfterFunc(RetryInterval, func() { w.hangs(began) })
 }
 
-// While a store fails, the journal removes changes that later ones replace. So its size depends
+// While a store fails, the Writer removes changes that later ones replace. So its size depends
 // on the amount of data, and not on the number of changes.
 
-// compacted returns units without changes that later ones replace. For a fenced store, all
-// changes of one Space are combined in the place of the first one, since the order of Spaces does
-// not matter. Units with notes keep their places, since notes have an order.
+// compacted returns units without changes that later ones replace. For a fenced store, all changes
+// of one Space are combined in the place of the first one, since the order of Spaces does not
+// matter. Units with deduplication records keep their places, since deduplication records have an
+// order.
 func compacted(units []unit) []unit {
 	places := make(map[string]int)
 	var merged []unit
@@ -230,7 +231,7 @@ func compacted(units []unit) []unit {
 		}
 		m := &merged[at]
 		switch c := u.fence.Compare(m.fence); {
-		case c < 0: // void: from before the session left this node and came back
+		case c < 0: // obsolete: from before the session left this node and came back
 		case c > 0:
 			m.fence, m.ops, m.dedupRecord = u.fence, u.ops, nil
 		default:

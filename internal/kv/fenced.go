@@ -9,14 +9,14 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// FencedWriter is the journal of a node in a cluster whose nodes share one store. It is built on
-// storeLog, and commits the changes of each session with the session's Fence. If another node has
-// taken over a session, late writes of this node therefore have no effect. commonsession.go
-// describes the records, and commonmove.go how a session moves between nodes.
+// FencedWriter is the Writer of a node in a cluster whose nodes share one store. It commits the
+// changes of each session with the session's Fence. If another node has taken over a session, late
+// writes of this node therefore have no effect. node/shared_failover.go describes the records, and
+// node/shared_placement.go how a session moves between nodes.
 //
-// While the store fails, changes gather and publishers wait. After FailureTimeout, or when too
-// much has gathered, messages for persistent sessions are refused. Everything else continues.
-// When the store works again, so do these sessions.
+// While the store fails, changes collect and publishers wait. After FailureTimeout, or when too
+// much has collected, messages for persistent sessions are refused. Everything else continues. When
+// the store works again, so do these sessions.
 type FencedWriter struct {
 	Writer
 	store FencedStorage
@@ -24,20 +24,20 @@ type FencedWriter struct {
 	// node has taken them over. It calls done once, perhaps later, with the result for those who
 	// wait for the writes.
 	stale func(spaces []StaleSpace, done func(packets.ReasonCode))
-	// proposeDedup proposes notes about committed changes to the replicated log, in the order of the
-	// calls, and finishes wait when the log has them; see commonnotes.go.
-	proposeDedup func(notes [][]byte, wait *ack.Pending)
+	// proposeDedup proposes deduplication records about committed changes to the replicated log, in
+	// the order of the calls, and finishes wait when the log has them; see package fsm.
+	proposeDedup func(records [][]byte, wait *ack.Pending)
 
-	proposing *waiters // the notes that are being proposed; nil if there are none. Guarded by mu
+	proposing *waiters // for the records being proposed; nil if there are none. Guarded by mu
 	// staleChecks are the calls of stale that are not done. Guarded by mu.
 	staleChecks []*waiters
 }
 
 // Store returns the store, for reads and for writes that need no order.
-func (j *FencedWriter) Store() FencedStorage { return j.store }
+func (w *FencedWriter) Store() FencedStorage { return w.store }
 
-// waiters has those who wait for notes that are being proposed, or for the result of stale, in
-// addition to the waiters of the same commit.
+// waiters has those who wait for deduplication records that are being proposed, or for the result
+// of stale, in addition to the waiters of the same commit.
 type waiters struct{ waits []*ack.Pending }
 
 // StaleSpace is a Space that this node may no longer write, with the Fence that it has used.
@@ -46,38 +46,43 @@ type StaleSpace struct {
 	Fence Fence
 }
 
-// NewFencedWriter returns the writer for a shared store. For stale and note, see the fields.
+// NewFencedWriter returns the writer for a shared store. For stale and proposeDedup, see the
+// fields.
 func NewFencedWriter(s FencedStorage, log *slog.Logger,
 	stale func(spaces []StaleSpace, done func(packets.ReasonCode)),
-	note func(notes [][]byte, wait *ack.Pending),
+	proposeDedup func(records [][]byte, wait *ack.Pending),
 ) *FencedWriter {
-	j := &FencedWriter{store: s, stale: stale, proposeDedup: note}
-	j.init(log, FailureTimeout, FailureTimeout)
-	j.put, j.afterCommit = j.putFenced, func(wait *ack.Pending) {
-		j.awaitStaleChecks(nil, wait)
-		j.awaitDedupRecords(nil, wait)
+	w := &FencedWriter{store: s, stale: stale, proposeDedup: proposeDedup}
+	w.init(log, FailureTimeout, FailureTimeout)
+	w.put, w.afterCommit = w.putFenced, func(wait *ack.Pending) {
+		w.awaitStaleChecks(nil, wait)
+		w.awaitDedupRecords(nil, wait)
 	}
-	j.mustWait = func() bool { return j.proposing != nil || len(j.staleChecks) > 0 }
-	return j
+	w.mustWait = func() bool { return w.proposing != nil || len(w.staleChecks) > 0 }
+	return w
 }
 
-// Write adds changes of one Space, which are committed together, and the note to propose after
-// the commit. It never blocks. The caller must not change note and ops afterwards.
-func (j *FencedWriter) Write(space string, fence Fence, note []byte, ops ...Op) {
-	u := unit{space: space, fence: fence, ops: ops, dedupRecord: note, bytes: len(note) + SizeOf(ops)}
-	j.mu.Lock()
-	j.add(u)
-	j.mu.Unlock()
-	j.signal()
+// Write adds changes of one Space, which are committed together, and the deduplication record to
+// propose after the commit. It never blocks. The caller must not change dedupRecord and ops
+// afterwards.
+func (w *FencedWriter) Write(space string, fence Fence, dedupRecord []byte, ops ...Op) {
+	u := unit{
+		space: space, fence: fence, ops: ops, dedupRecord: dedupRecord,
+		bytes: len(dedupRecord) + SizeOf(ops),
+	}
+	w.mu.Lock()
+	w.add(u)
+	w.mu.Unlock()
+	w.signal()
 }
 
 // putFenced commits units. After that, then handles the Spaces that the store has refused, and
-// proposes the notes of the others.
-func (j *FencedWriter) putFenced(ctx context.Context,
+// proposes the deduplication records of the others.
+func (w *FencedWriter) putFenced(ctx context.Context,
 	units []unit,
 ) (then func(wait *ack.Pending), err error) {
 	ops, fences := mergeUnits(units)
-	names, err := j.store.CommitFenced(ctx, ops, fences)
+	names, err := w.store.CommitFenced(ctx, ops, fences)
 	if err != nil {
 		return nil, err
 	}
@@ -86,82 +91,83 @@ func (j *FencedWriter) putFenced(ctx context.Context,
 		stale = append(stale, StaleSpace{name, fences[name]})
 		delete(fences, name)
 	}
-	notes := dedupRecordsOf(units, fences)
+	records := dedupRecordsOf(units, fences)
 	return func(wait *ack.Pending) {
-		j.awaitStaleChecks(stale, wait)
-		j.awaitDedupRecords(notes, wait)
+		w.awaitStaleChecks(stale, wait)
+		w.awaitDedupRecords(records, wait)
 	}, nil
 }
 
-// awaitStaleChecks makes wait also wait until it is known why the store has refused Spaces, now or earlier.
-// Until then, this node may still have sessions that it has lost, and whose last messages the store
-// does not have.
-func (j *FencedWriter) awaitStaleChecks(stale []StaleSpace, wait *ack.Pending) {
-	j.mu.Lock()
+// awaitStaleChecks makes wait also wait until it is known why the store has refused Spaces, now or
+// earlier. Until then, this node may still have sessions that it no longer owns, and whose last
+// messages the store does not have.
+func (w *FencedWriter) awaitStaleChecks(stale []StaleSpace, wait *ack.Pending) {
+	w.mu.Lock()
 	mine := new(waiters)
 	if len(stale) > 0 {
-		j.staleChecks = append(j.staleChecks, mine)
+		w.staleChecks = append(w.staleChecks, mine)
 	}
-	for _, r := range j.staleChecks {
+	for _, r := range w.staleChecks {
 		wait.Add()
 		r.waits = append(r.waits, wait)
 	}
-	j.mu.Unlock()
+	w.mu.Unlock()
 	if len(stale) == 0 {
 		return
 	}
-	j.stale(stale, func(code packets.ReasonCode) {
-		j.mu.Lock()
-		j.staleChecks = slices.DeleteFunc(j.staleChecks, func(r *waiters) bool { return r == mine })
+	w.stale(stale, func(code packets.ReasonCode) {
+		w.mu.Lock()
+		w.staleChecks = slices.DeleteFunc(w.staleChecks, func(r *waiters) bool { return r == mine })
 		waits := mine.waits
-		j.mu.Unlock()
-		for _, w := range waits {
-			w.Finish(code)
+		w.mu.Unlock()
+		for _, wt := range waits {
+			wt.Finish(code)
 		}
 	})
 }
 
-// dedupRecordsOf returns the notes of the units that were committed. fences has only the Spaces that the
-// store has accepted.
-func dedupRecordsOf(units []unit, fences map[string]Fence) (notes [][]byte) {
+// dedupRecordsOf returns the deduplication records of the units that were committed. fences has
+// only the Spaces that the store has accepted.
+func dedupRecordsOf(units []unit, fences map[string]Fence) (records [][]byte) {
 	for i := range units {
 		if f, committed := fences[units[i].space]; committed && len(units[i].dedupRecord) > 0 &&
 			units[i].fence == f {
-			notes = append(notes, units[i].dedupRecord)
+			records = append(records, units[i].dedupRecord)
 		}
 	}
-	return notes
+	return records
 }
 
-// awaitDedupRecords proposes notes, and makes wait also wait for them and for earlier ones.
-func (j *FencedWriter) awaitDedupRecords(notes [][]byte, wait *ack.Pending) {
-	j.mu.Lock()
-	if len(notes) == 0 {
-		if j.proposing != nil {
+// awaitDedupRecords proposes deduplication records, and makes wait also wait for them and for
+// earlier ones.
+func (w *FencedWriter) awaitDedupRecords(records [][]byte, wait *ack.Pending) {
+	w.mu.Lock()
+	if len(records) == 0 {
+		if w.proposing != nil {
 			wait.Add()
-			j.proposing.waits = append(j.proposing.waits, wait)
+			w.proposing.waits = append(w.proposing.waits, wait)
 		}
-		j.mu.Unlock()
+		w.mu.Unlock()
 		return
 	}
 	mine := new(waiters)
-	j.proposing = mine
-	j.mu.Unlock()
-	agreed := ack.NewPending(func(code packets.ReasonCode) {
-		j.mu.Lock()
-		if j.proposing == mine {
-			j.proposing = nil
+	w.proposing = mine
+	w.mu.Unlock()
+	proposed := ack.NewPending(func(code packets.ReasonCode) {
+		w.mu.Lock()
+		if w.proposing == mine {
+			w.proposing = nil
 		}
 		waits := mine.waits
-		j.mu.Unlock()
+		w.mu.Unlock()
 		wait.Finish(code)
-		for _, w := range waits {
-			w.Finish(code)
+		for _, wt := range waits {
+			wt.Finish(code)
 		}
 	})
 	wait.Add()
-	j.proposeDedup(notes, agreed)
-	agreed.Finish(packets.Success)
+	w.proposeDedup(records, proposed)
+	proposed.Finish(packets.Success)
 }
 
 // mergeUnits combines units into one commit. For each Space it uses the greatest Fence. Units with
@@ -183,5 +189,5 @@ func mergeUnits(units []unit) ([]Op, map[string]Fence) {
 	return ops, fences
 }
 
-// Base returns the storeLog on which j is built.
-func (j *FencedWriter) Base() *Writer { return &j.Writer }
+// Base returns the Writer on which w is built.
+func (w *FencedWriter) Base() *Writer { return &w.Writer }

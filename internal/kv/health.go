@@ -10,6 +10,7 @@ import (
 // HealthState is the state of a store.
 type HealthState uint32
 
+// The states of a store.
 const (
 	Healthy HealthState = iota // the last commit succeeded
 	// failing: the last commit failed. Waiters continue to wait.
@@ -23,9 +24,9 @@ const (
 	// FailureTimeout is how long messages and CONNECTs wait for a shared store that fails, before
 	// they are refused.
 	FailureTimeout = 5 * time.Second
-	// The pause after a failed commit grows from RetryInterval to MaxRetryInterval. If a store fails
-	// again within stablePeriod after it has recovered, the pause is not reset, so that an
-	// unreliable store does not cause an attempt and a log line every moment.
+	// The pause after a failed commit grows from RetryInterval to MaxRetryInterval. If a store
+	// fails again within stablePeriod after it has recovered, the pause is not reset, so that an
+	// unreliable store does not cause an attempt and a log line all the time.
 	RetryInterval    = 200 * time.Millisecond
 	MaxRetryInterval = time.Second
 	stablePeriod     = 10 * time.Second
@@ -33,7 +34,7 @@ const (
 
 var errStoreHangs = errors.New("the commit has not returned in time")
 
-// health keeps the state of a store. The journal calls fails and refuses at any time, and
+// health has the state of a store. The Writer calls fails and refuses at any time, and
 // all other methods with its lock held.
 type health struct {
 	log     *slog.Logger
@@ -46,7 +47,7 @@ type health struct {
 	recovered time.Time     // when the last failure ended
 	pause     time.Duration // before the next attempt
 	tries     int
-	expiry    *time.Timer // runs until patience is over
+	expiry    *time.Timer // runs until timeout is over
 }
 
 // fails reports whether the last commit failed.
@@ -55,7 +56,7 @@ func (h *health) fails() bool { return HealthState(h.phase.Load()) != Healthy }
 // refuses reports whether messages that must be stored are refused.
 func (h *health) refuses() bool { return HealthState(h.phase.Load()) == RefusingWrites }
 
-// failed records a failed commit, which had begun at began. expired is called when patience is
+// failed records a failed commit, which had begun at began. expired is called when the timeout is
 // over. The caller must call tell after it has released the lock; it logs the failure if it is
 // the first one.
 func (h *health) failed(began time.Time, err error, expired func()) (tell func()) {
@@ -76,14 +77,15 @@ func (h *health) failed(began time.Time, err error, expired func()) (tell func()
 	} else {
 		h.phase.Store(uint32(RefusingWrites))
 	}
-	patience := h.timeout
+	timeout := h.timeout
 	return func() {
-		h.log.Error("the store fails; messages that must be stored wait, and are refused after the time in patience",
-			"patience", patience, "error", err)
+		h.log.Error("the store fails; messages that must be stored wait, and are refused after "+
+			"the time in patience",
+			"patience", timeout, "error", err)
 	}
 }
 
-// refuse starts to refuse messages before patience is over. It returns false if the store works.
+// refuse starts to refuse messages before the timeout is over. It returns false if the store works.
 func (h *health) refuse() bool {
 	if h.since.IsZero() {
 		return false

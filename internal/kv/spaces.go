@@ -18,10 +18,11 @@ const SpaceClientWills = "client-wills"
 // SpaceBans has the bans.
 const SpaceBans = "bans"
 
-// SpaceDeliveryLocks has the awards of QoS 2 messages to members of shared groups.
+// SpaceDeliveryLocks has the delivery locks of QoS 2 messages for shared groups.
 const SpaceDeliveryLocks = "awards"
 
 // SpaceCluster has the generation of the cluster, under GenerationKey.
 const SpaceCluster = "cluster"
 
+// GenerationKey is the key of the cluster's generation in SpaceCluster.
 var GenerationKey = []byte("generation")

@@ -11,16 +11,16 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Writer collects the changes of all sessions and commits them in groups. While one group is
-// being written, the next one gathers, so the cost per message falls as the load rises. A broker
-// without a cluster uses it as its journal. commonLog is built on it.
+// Writer collects the changes of all sessions and commits them in groups. While one group is being
+// written, the next one collects, so the cost per message falls as the load rises. A broker without
+// a cluster uses it directly. FencedWriter is built on it.
 //
-// While the store fails (storehealth.go), changes gather, and are tried again until they are
-// committed. Two things limit how much gathers: changes that later ones replace are removed
-// (compact.go), and messages that would have to be stored are refused (refusal.go).
+// While the store fails (health.go), changes collect, and are tried again until they are committed.
+// Two things limit how much collects: changes that later ones replace are removed (see compacted),
+// and messages that would have to be stored are refused (see Refuses).
 type Writer struct {
 	// put commits units. It returns a function that is called before their waiters are told, or
-	// nil to call settle.
+	// nil to call afterCommit.
 	put func(ctx context.Context, units []unit) (then func(wait *ack.Pending), err error)
 	// afterCommit makes wait also wait for everything that was committed before. It may be nil.
 	afterCommit func(wait *ack.Pending)
@@ -35,12 +35,12 @@ type Writer struct {
 	began      time.Time // when that commit began
 	bytes      int       // of units
 	groups     atomicGroups
-	reserved   int // bytes that are reserved; see enter
+	reserved   int // bytes that are reserved; see Reserve
 	compact    int // the value of bytes after the last compaction
 	last       uint64
 	waiters    []waiter
-	// completing is set from the commit of units until then or settle has added what their waiters
-	// must also wait for.
+	// completing is set from the commit of units until then or afterCommit has added what their
+	// waiters must also wait for.
 	completing bool
 	// mustWait reports whether waiters must wait although there are no units. It is called with
 	// mu held.
@@ -57,7 +57,7 @@ type unit struct {
 	space       string
 	fence       Fence
 	ops         []Op
-	dedupRecord []byte // to propose after the commit, or nil; see commonnotes.go
+	dedupRecord []byte // to propose after the commit, or nil
 	bytes       int
 }
 
@@ -70,13 +70,14 @@ type waiter struct {
 }
 
 const (
-	// MaxPendingBytes is the number of bytes above which a journal has no room.
+	// MaxPendingBytes is the number of bytes above which a Writer has no room.
 	MaxPendingBytes = 64 << 20
 	// maxReservedBytes is how many bytes the program may reserve while messages that must be stored
 	// are refused.
 	maxReservedBytes = 16 << 20
-	// MaxCommitBytes is the approximate number of bytes of one commit. After one that has taken longer
-	// than its limit, the next ones are smaller, down to minCommitBytes, since the link may be slow.
+	// MaxCommitBytes is the approximate number of bytes of one commit. After one that has taken
+	// longer than its limit, the next ones are smaller, down to minCommitBytes, since the link may
+	// be slow.
 	MaxCommitBytes = 8 << 20
 	minCommitBytes = 64 << 10
 	// localCommitTimeout is how long one commit may take in a broker without a cluster.
@@ -85,62 +86,63 @@ const (
 	hangTimeout = time.Second
 )
 
-// NewWriter returns the journal of a broker without a cluster.
+// NewWriter returns the Writer of a broker without a cluster.
 func NewWriter(s Storage, log *slog.Logger) *Writer {
-	j := new(Writer)
-	j.init(log, localCommitTimeout, 0)
-	j.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
+	w := new(Writer)
+	w.init(log, localCommitTimeout, 0)
+	w.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
 		ops := units[0].ops
 		for i := range units[1:] {
 			ops = append(ops[:len(ops):len(ops)], units[i+1].ops...)
 		}
 		return nil, s.Commit(ctx, ops)
 	}
-	return j
+	return w
 }
 
-func (j *Writer) init(log *slog.Logger, limit, patience time.Duration) {
-	j.chunk = MaxCommitBytes
-	j.log, j.timeout, j.wake, j.mustWait = log, limit, make(chan struct{}, 1), func() bool {
+func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration) {
+	w.chunk = MaxCommitBytes
+	w.log, w.timeout, w.wake, w.mustWait = log, limit, make(chan struct{}, 1), func() bool {
 		return false
 	}
-	j.health.log, j.health.timeout = log, patience
+	w.health.log, w.health.timeout = log, failureTimeout
 }
 
 // Write adds changes, in order. It never blocks. The caller must not change the slices in ops
 // afterwards.
-func (j *Writer) Write(ops ...Op) {
+func (w *Writer) Write(ops ...Op) {
 	size := SizeOf(ops)
-	j.mu.Lock()
-	if n := len(j.units); n > j.committing && j.units[n-1].space == "" &&
-		(j.units[n-1].bytes < MaxCommitBytes || j.groups.open > 0) {
-		u := &j.units[n-1]
-		j.last++ // u.number stays that of its first change: see committed
+	w.mu.Lock()
+	if n := len(w.units); n > w.committing && w.units[n-1].space == "" &&
+		(w.units[n-1].bytes < MaxCommitBytes || w.groups.open > 0) {
+		u := &w.units[n-1]
+		w.last++ // u.number stays that of its first change: see committed
 		u.ops = append(u.ops, ops...)
 		u.bytes += size
-		j.grow(size)
+		w.grow(size)
 	} else {
-		j.add(unit{ops: append([]Op(nil), ops...), bytes: size})
+		w.add(unit{ops: append([]Op(nil), ops...), bytes: size})
 	}
-	j.mu.Unlock()
-	j.signal()
+	w.mu.Unlock()
+	w.signal()
 }
 
 // add adds a unit. The caller holds mu.
-func (j *Writer) add(u unit) {
-	j.last++
-	u.number = j.last
-	j.units = append(j.units, u)
-	j.grow(u.bytes)
+func (w *Writer) add(u unit) {
+	w.last++
+	u.number = w.last
+	w.units = append(w.units, u)
+	w.grow(u.bytes)
 }
 
 // grow counts added bytes. The caller holds mu.
-func (j *Writer) grow(size int) {
-	if j.bytes += size; j.bytes >= MaxPendingBytes {
-		j.health.refuse()
+func (w *Writer) grow(size int) {
+	if w.bytes += size; w.bytes >= MaxPendingBytes {
+		w.health.refuse()
 	}
 }
 
+// SizeOf returns the approximate memory that ops need, in bytes.
 func SizeOf(ops []Op) (size int) {
 	for i := range ops {
 		size += opCost + len(ops[i].Space) + len(ops[i].Key) + len(ops[i].Value)
@@ -152,123 +154,126 @@ func SizeOf(ops []Op) (size int) {
 const opCost = 64
 
 // Full reports whether the store fails and there is no more room for changes.
-func (j *Writer) Full() bool {
-	if !j.health.fails() {
+func (w *Writer) Full() bool {
+	if !w.health.fails() {
 		return false
 	}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return j.bytes >= MaxPendingBytes
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.bytes >= MaxPendingBytes
 }
 
 // Await makes a wait until everything written so far is durable.
-func (j *Writer) Await(a *ack.Pending) { j.AwaitWritten(a, false) }
+func (w *Writer) Await(a *ack.Pending) { w.AwaitWritten(a, false) }
 
-// AwaitDespiteFailure is await for a waiter that keeps waiting while the store fails.
-func (j *Writer) AwaitDespiteFailure(a *ack.Pending) { j.AwaitWritten(a, true) }
+// AwaitDespiteFailure is Await for a waiter that keeps waiting while the store fails.
+func (w *Writer) AwaitDespiteFailure(a *ack.Pending) { w.AwaitWritten(a, true) }
 
-func (j *Writer) AwaitWritten(a *ack.Pending, patient bool) {
-	j.mu.Lock()
-	nothing := len(j.units) == 0 && !j.completing && !j.mustWait()
-	j.mu.Unlock()
+// AwaitWritten makes a wait until everything written so far is durable. With despiteFailure, it
+// keeps waiting while the store fails.
+func (w *Writer) AwaitWritten(a *ack.Pending, despiteFailure bool) {
+	w.mu.Lock()
+	nothing := len(w.units) == 0 && !w.completing && !w.mustWait()
+	w.mu.Unlock()
 	if !nothing {
 		a.Add()
-		j.AddWaiter(a, patient)
+		w.AddWaiter(a, despiteFailure)
 	}
 }
 
 // Flush returns when everything written so far is durable.
-func (j *Writer) Flush(ctx context.Context) error { return ack.Await(ctx, j.Await) }
+func (w *Writer) Flush(ctx context.Context) error { return ack.Await(ctx, w.Await) }
 
-// Enqueue gives back one count of a, on another goroutine, when everything written so far is
-// durable.
-func (j *Writer) Enqueue(a *ack.Pending) { j.AddWaiter(a, false) }
+// Enqueue calls a.Finish, on another goroutine, when everything written so far is durable.
+func (w *Writer) Enqueue(a *ack.Pending) { w.AddWaiter(a, false) }
 
-// EnqueueDespiteFailure is enqueue for a waiter that keeps waiting while the store fails, until the
+// EnqueueDespiteFailure is Enqueue for a waiter that keeps waiting while the store fails, until the
 // broker stops.
-func (j *Writer) EnqueueDespiteFailure(a *ack.Pending) { j.AddWaiter(a, true) }
+func (w *Writer) EnqueueDespiteFailure(a *ack.Pending) { w.AddWaiter(a, true) }
 
-func (j *Writer) AddWaiter(a *ack.Pending, patient bool) {
-	j.mu.Lock()
-	j.waiters = append(j.waiters, waiter{j.last, a, patient})
-	j.mu.Unlock()
-	j.signal()
+// AddWaiter is Enqueue, or EnqueueDespiteFailure if despiteFailure is set.
+func (w *Writer) AddWaiter(a *ack.Pending, despiteFailure bool) {
+	w.mu.Lock()
+	w.waiters = append(w.waiters, waiter{w.last, a, despiteFailure})
+	w.mu.Unlock()
+	w.signal()
 }
 
 // Refuses reports whether messages that must be stored are refused at present.
-func (j *Writer) Refuses() bool { return j.health.refuses() }
+func (w *Writer) Refuses() bool { return w.health.refuses() }
 
 // Fails reports whether the last commit has failed.
-func (j *Writer) Fails() bool { return j.health.fails() }
+func (w *Writer) Fails() bool { return w.health.fails() }
 
 // CountRefused counts a message that was refused because the store fails, for the log.
-func (j *Writer) CountRefused() { j.health.refused.Add(1) }
+func (w *Writer) CountRefused() { w.health.refused.Add(1) }
 
-// Throttle returns when the journal has room, or when ctx ends. While messages that must be stored
+// Throttle returns when the Writer has room, or when ctx ends. While messages that must be stored
 // are refused, it does not wait.
-func (j *Writer) Throttle(ctx context.Context) { _ = j.Reserve(ctx, 0) }
+func (w *Writer) Throttle(ctx context.Context) { _ = w.Reserve(ctx, 0) }
 
-// Reserve reserves room in the journal until giveBack.
-func (j *Writer) Reserve(ctx context.Context, bytes int) error {
-	return j.until(ctx, func() bool {
-		ok := j.bytes+j.reserved < MaxPendingBytes || (j.Refuses() && j.reserved < maxReservedBytes)
+// Reserve reserves room in the Writer until Release.
+func (w *Writer) Reserve(ctx context.Context, bytes int) error {
+	return w.until(ctx, func() bool {
+		ok := w.bytes+w.reserved < MaxPendingBytes || (w.Refuses() && w.reserved < maxReservedBytes)
 		if ok {
-			j.reserved += bytes
+			w.reserved += bytes
 		}
 		return ok
 	})
 }
 
-// AwaitRoom returns when the journal has room, even while the store fails.
-func (j *Writer) AwaitRoom(ctx context.Context) error {
-	return j.until(ctx, func() bool { return j.bytes < MaxPendingBytes })
+// AwaitRoom returns when the Writer has room, even while the store fails.
+func (w *Writer) AwaitRoom(ctx context.Context) error {
+	return w.until(ctx, func() bool { return w.bytes < MaxPendingBytes })
 }
 
 // until returns when enough returns true. It calls enough, with mu held, whenever there may be more
 // room.
-func (j *Writer) until(ctx context.Context, enough func() bool) error {
-	return j.room.Until(ctx, &j.mu, enough)
+func (w *Writer) until(ctx context.Context, enough func() bool) error {
+	return w.room.Until(ctx, &w.mu, enough)
 }
 
-// Release returns the room that enter has reserved, because the change has been written or is
+// Release returns the room that Reserve has reserved, because the change has been written or is
 // not needed.
-func (j *Writer) Release(bytes int) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.reserved -= bytes
-	j.notifyRoom()
+func (w *Writer) Release(bytes int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.reserved -= bytes
+	w.notifyRoom()
 }
 
-func (j *Writer) signal() {
-	syncx.Notify(j.wake)
+func (w *Writer) signal() {
+	syncx.Notify(w.wake)
 }
 
-// takeWaiters removes and returns the waiters, and the patient ones only if patient is set.
-func (j *Writer) takeWaiters(patient bool) (taken []waiter) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
+// takeWaiters removes and returns the waiters. It includes those that survive a failure only if all
+// is set.
+func (w *Writer) takeWaiters(all bool) (taken []waiter) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	var left []waiter
-	for _, w := range j.waiters {
-		if w.survivesFailure && !patient {
-			left = append(left, w)
+	for _, wt := range w.waiters {
+		if wt.survivesFailure && !all {
+			left = append(left, wt)
 		} else {
-			taken = append(taken, w)
+			taken = append(taken, wt)
 		}
 	}
-	j.waiters = left
+	w.waiters = left
 	return taken
 }
 
 func finishAll(waiters []waiter, code packets.ReasonCode) {
-	for _, w := range waiters {
-		w.a.Finish(code)
+	for _, wt := range waiters {
+		wt.a.Finish(code)
 	}
 }
 
-// When a client publishes a QoS 2 message, the journal gets the queue entries of the subscribers,
+// When a client publishes a QoS 2 message, the Writer gets the queue entries of the subscribers,
 // and then the packet identifier. If the broker crashed after it had stored only the entries, the
 // client would send the message again after the restart, and the subscribers would get it twice. So
-// the journal of a broker without a cluster begins no commit in between, and puts all of them into
+// the Writer of a broker without a cluster begins no commit in between, and puts all of them into
 // one unit, however large it becomes.
 
 // atomicGroups counts the QoS 2 messages whose changes are being written. It is guarded by
@@ -286,51 +291,51 @@ type atomicGroups struct {
 const groupTimeout = time.Second
 
 // BeginAtomic is called before the first change of an exchange is written.
-func (j *Writer) BeginAtomic() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for j.groups.cut != nil {
-		cut := j.groups.cut
-		j.mu.Unlock()
+func (w *Writer) BeginAtomic() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for w.groups.cut != nil {
+		cut := w.groups.cut
+		w.mu.Unlock()
 		<-cut
-		j.mu.Lock()
+		w.mu.Lock()
 	}
-	j.groups.open++
+	w.groups.open++
 }
 
 // EndAtomic is called after the last change of an exchange was written.
-func (j *Writer) EndAtomic() {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	j.groups.open--
-	if j.groups.open == 0 && j.groups.none != nil {
-		close(j.groups.none)
-		j.groups.none = nil
+func (w *Writer) EndAtomic() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.groups.open--
+	if w.groups.open == 0 && w.groups.none != nil {
+		close(w.groups.none)
+		w.groups.none = nil
 	}
 }
 
 // awaitGroups returns when no exchange is being written, at the latest after groupTimeout. The
 // caller holds mu, and calls resumeGroups when it has taken the changes.
-func (j *Writer) awaitGroups() {
-	if j.groups.open == 0 {
+func (w *Writer) awaitGroups() {
+	if w.groups.open == 0 {
 		return
 	}
 	none := make(chan struct{})
-	j.groups.cut, j.groups.none = make(chan struct{}), none
-	j.mu.Unlock()
+	w.groups.cut, w.groups.none = make(chan struct{}), none
+	w.mu.Unlock()
 	limit := time.NewTimer(groupTimeout)
 	defer limit.Stop()
 	select {
 	case <-none:
 	case <-limit.C:
 	}
-	j.mu.Lock()
+	w.mu.Lock()
 }
 
 // resumeGroups lets exchanges begin again. The caller holds mu.
-func (j *Writer) resumeGroups() {
-	if j.groups.cut != nil {
-		close(j.groups.cut)
-		j.groups.cut, j.groups.none = nil, nil
+func (w *Writer) resumeGroups() {
+	if w.groups.cut != nil {
+		close(w.groups.cut)
+		w.groups.cut, w.groups.none = nil, nil
 	}
 }

@@ -24,7 +24,7 @@ type Member struct {
 	self       Node
 	state      *fsm.State
 	log        *slog.Logger
-	// leaseExpired is called when this node has had no lease for LeaseWait.
+	// leaseExpired is called when this node has received no lease for LeaseWait.
 	leaseExpired func()
 
 	// routing counts the messages that are being routed.
@@ -41,11 +41,11 @@ type Member struct {
 	// joinedAt is the log index at which this node last joined the cluster. Messages that it routed
 	// before that are not sent any more.
 	joinedAt atomic.Uint64
-	// appliedAt is the last step that this node has applied. begun is the step that is being applied,
-	// or was applied last: a message that was sent before it was routed without it.
+	// appliedAt is the membership index that this node has applied. begunAt is the one that is
+	// being applied, or was applied last: a message that was sent before it was routed without it.
 	appliedAt, begunAt atomic.Uint64
 	// epoch changes whenever the node stops serving clients: when it loses its lease, when the
-	// cluster removes it, and when its state is replaced.
+	// cluster evicts it, and when its state is replaced.
 	epoch atomic.Uint64
 	// leasedAt is when the node got its lease, in Unix nanoseconds; the greatest value after it has
 	// lost it.
@@ -63,7 +63,7 @@ type Member struct {
 	changed    chan struct{}   // closed, and replaced, whenever serving may have changed
 	live       map[string]Node // the nodes that discovery sees
 	aloneSince time.Time       // since when discovery sees no other node; zero otherwise
-	leaseTimer *time.Timer     // runs while there is no lease; see lapse
+	leaseTimer *time.Timer     // runs while there is no lease; see watchLease
 
 	context context.Context
 	cancel  context.CancelFunc
@@ -71,25 +71,25 @@ type Member struct {
 }
 
 // Replicator returns the replicated log and the links to the other nodes.
-func (n *Member) Replicator() Replicator { return n.replicator }
+func (m *Member) Replicator() Replicator { return m.replicator }
 
 // State returns the replicated state.
-func (n *Member) State() *fsm.State { return n.state }
+func (m *Member) State() *fsm.State { return m.state }
 
 // Log returns the logger.
-func (n *Member) Log() *slog.Logger { return n.log }
+func (m *Member) Log() *slog.Logger { return m.log }
 
 // Routing returns the tracker of the messages that are being routed on this node.
-func (n *Member) Routing() *syncx.InFlight { return &n.routing }
+func (m *Member) Routing() *syncx.InFlight { return &m.routing }
 
 // Clock returns the logical clock, whose times all nodes can compare.
-func (n *Member) Clock() *dedup.Clock { return n.clock }
+func (m *Member) Clock() *dedup.Clock { return m.clock }
 
 // AppliedCommands returns the number of applied commands, which can be waited for.
-func (n *Member) AppliedCommands() *syncx.WatchedCount { return &n.appliedCommands }
+func (m *Member) AppliedCommands() *syncx.WatchedCount { return &m.appliedCommands }
 
 // Context returns a context that ends when the node has stopped. It is nil before Open.
-func (n *Member) Context() context.Context { return n.context }
+func (m *Member) Context() context.Context { return m.context }
 
 // Options has the arguments of NewMember.
 type Options struct {
@@ -97,62 +97,63 @@ type Options struct {
 	State       *fsm.State
 	Logger      *slog.Logger
 	SharedStore bool // the nodes keep their sessions in a store that all of them share
-	// LeaseExpired is called, on a goroutine of its own, when this node has had no lease for
+	// LeaseExpired is called, on a goroutine of its own, when this node has received no lease for
 	// LeaseWait.
 	LeaseExpired func()
 }
 
 // NewMember returns the membership of a node that has not joined its cluster yet.
 func NewMember(cfg Options) *Member {
-	n := &Member{
+	m := &Member{
 		replicator: cfg.Cluster, state: cfg.State, log: cfg.Logger, leaseExpired: cfg.LeaseExpired,
 		clock: dedup.NewClock(cfg.State.Applied), barriers: syncx.NewBatcher[func(error)](),
 		end: make(chan struct{}), changed: make(chan struct{}), live: make(map[string]Node),
 	}
-	n.self, _ = n.replicator.Self() // package shoal has checked it
-	n.self.Attributes = maps.Clone(n.self.Attributes)
-	if n.self.Attributes == nil {
-		n.self.Attributes = make(map[string]string)
+	m.self, _ = m.replicator.Self() // package shoal has checked it
+	m.self.Attributes = maps.Clone(m.self.Attributes)
+	if m.self.Attributes == nil {
+		m.self.Attributes = make(map[string]string)
 	}
-	n.self.Attributes[AttributeRun] = strconv.FormatUint(rand.Uint64(), 36)
-	n.self.Attributes[AttributeSessions] = SessionsInLog
+	m.self.Attributes[AttributeRun] = strconv.FormatUint(rand.Uint64(), 36)
+	m.self.Attributes[AttributeSessions] = SessionsInLog
 	if cfg.SharedStore {
-		n.self.Attributes[AttributeSessions] = SessionsInStore
+		m.self.Attributes[AttributeSessions] = SessionsInStore
 	}
-	n.appliedCommands.Follow(n.state.Applied)
-	n.routing.Init()
-	return n
+	m.appliedCommands.Follow(m.state.Applied)
+	m.routing.Init()
+	return m
 }
 
 // Name returns the name of this node.
-func (n *Member) Name() string { return n.self.Name }
+func (m *Member) Name() string { return m.self.Name }
 
 // Open starts the Replicator, which applies the log to sm from now on.
-func (n *Member) Open(ctx context.Context, sm StateMachine) error {
-	n.context, n.cancel = context.WithCancel(context.Background())
-	if err := n.replicator.Start(ctx, n.self, sm); err != nil {
-		n.cancel()
+func (m *Member) Open(ctx context.Context, sm StateMachine) error {
+	m.context, m.cancel = context.WithCancel(context.Background())
+	if err := m.replicator.Start(ctx, m.self, sm); err != nil {
+		m.cancel()
 		return err
 	}
-	n.Spawn(n.runBarriers)
+	m.Spawn(m.runBarriers)
 	return nil
 }
 
 // Discover announces this node, and begins to look for the others.
-func (n *Member) Discover() {
-	self := n.announcedSelf()
-	n.Spawn(func() {
-		if err := n.replicator.Run(n.context, self, n.setLive); err != nil && n.context.Err() == nil {
-			n.log.Error("discovery of nodes ended", "node", n.self.Name, "error", err)
+func (m *Member) Discover() {
+	self := m.announcedSelf()
+	m.Spawn(func() {
+		if err := m.replicator.Run(m.context, self, m.setLive); err != nil &&
+			m.context.Err() == nil {
+			m.log.Error("discovery of nodes ended", "node", m.self.Name, "error", err)
 		}
 	})
 }
 
 // announcedSelf returns this node as Discovery announces it, with the addresses that the
 // Replicator listens on.
-func (n *Member) announcedSelf() Node {
-	self := n.self
-	bound, err := n.replicator.Self()
+func (m *Member) announcedSelf() Node {
+	self := m.self
+	bound, err := m.replicator.Self()
 	if err != nil {
 		return self
 	}
@@ -161,106 +162,108 @@ func (n *Member) announcedSelf() Node {
 	if self.Attributes == nil {
 		self.Attributes = make(map[string]string)
 	}
-	maps.Copy(self.Attributes, n.self.Attributes)
+	maps.Copy(self.Attributes, m.self.Attributes)
 	return self
 }
 
-func (n *Member) setLive(live []Node) {
-	n.mu.Lock()
-	clear(n.live)
+func (m *Member) setLive(live []Node) {
+	m.mu.Lock()
+	clear(m.live)
 	for _, node := range live {
-		n.live[node.Name] = node
+		m.live[node.Name] = node
 	}
 	switch {
 	case len(live) > 1:
-		n.aloneSince = time.Time{}
-	case n.aloneSince.IsZero():
-		n.aloneSince = time.Now()
+		m.aloneSince = time.Time{}
+	case m.aloneSince.IsZero():
+		m.aloneSince = time.Now()
 	}
-	n.mu.Unlock()
-	n.replicator.SetPeers(live)
+	m.mu.Unlock()
+	m.replicator.SetPeers(live)
 }
 
 // Spawn runs fn on a goroutine that ShutDown waits for. fn must return when the node's context
 // ends.
-func (n *Member) Spawn(fn func()) { n.wg.Go(fn) }
+func (m *Member) Spawn(fn func()) { m.wg.Go(fn) }
 
-// Sleep pauses, and reports whether the node still runs.
-func (n *Member) Sleep(d time.Duration) bool { return syncx.Sleep(n.context, d) }
+// Sleep waits for d. It returns false if the node has stopped.
+func (m *Member) Sleep(d time.Duration) bool { return syncx.Sleep(m.context, d) }
 
 // Yield transfers the leadership of the cluster to another node.
-func (n *Member) Yield(ctx context.Context) {
-	y, ok := n.replicator.(Yielder)
+func (m *Member) Yield(ctx context.Context) {
+	y, ok := m.replicator.(Yielder)
 	if !ok {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, LeaveTimeout)
 	defer cancel()
 	if err := y.Yield(ctx); err != nil {
-		n.log.Debug("leadership is not given up", "node", n.self.Name, "error", err)
+		m.log.Debug("leadership is not given up", "node", m.self.Name, "error", err)
 	}
 }
 
 // BeginLeaving is the first step of leaving the cluster.
-func (n *Member) BeginLeaving() { n.leaving.Store(true) }
+func (m *Member) BeginLeaving() { m.leaving.Store(true) }
 
 // HasBegunLeaving reports whether BeginLeaving was called.
-func (n *Member) HasBegunLeaving() bool { return n.leaving.Load() }
+func (m *Member) HasBegunLeaving() bool { return m.leaving.Load() }
 
 // IsLeaving reports whether this node leaves the cluster, or has left it.
-func (n *Member) IsLeaving() bool { return n.leaving.Load() || n.context.Err() != nil }
+func (m *Member) IsLeaving() bool { return m.leaving.Load() || m.context.Err() != nil }
 
 // StopReceiving is the second step: this node accepts nothing more from the others.
-func (n *Member) StopReceiving() { close(n.end) }
+func (m *Member) StopReceiving() { close(m.end) }
 
 // StoppedReceiving returns a channel that StopReceiving closes.
-func (n *Member) StoppedReceiving() <-chan struct{} { return n.end }
+func (m *Member) StoppedReceiving() <-chan struct{} { return m.end }
 
 // ShutDown is the last step. It closes the Replicator, and waits for the node's goroutines.
-func (n *Member) ShutDown() error {
-	n.announced.Store(false)
-	err := n.replicator.Close()
-	n.cancel()
-	n.watchLease(true)
-	n.wg.Wait()
+func (m *Member) ShutDown() error {
+	m.announced.Store(false)
+	err := m.replicator.Close()
+	m.cancel()
+	m.watchLease(true)
+	m.wg.Wait()
 	return err
 }
 
 // LeaveTimeout bounds how long a node that stops waits for the others to have its sessions.
 const LeaveTimeout = 5 * time.Second
 
-// OtherMembers returns the other nodes that take part in the cluster, according to the replicated log.
-func (n *Member) OtherMembers() []string {
-	return slices.DeleteFunc(n.state.Members(), func(name string) bool {
-		return name == n.self.Name
+// OtherMembers returns the other nodes that are members of the cluster, according to the replicated
+// log.
+func (m *Member) OtherMembers() []string {
+	return slices.DeleteFunc(m.state.Members(), func(name string) bool {
+		return name == m.self.Name
 	})
 }
 
-func (n *Member) IsMember(node string) bool { return n.state.IsMember(node) }
+// IsMember reports whether a node is a member of the cluster, according to the replicated log.
+func (m *Member) IsMember(node string) bool { return m.state.IsMember(node) }
 
 // IsSelf reports whether node is the present process. The log may also have earlier runs of this
 // node.
-func (n *Member) IsSelf(node Node) bool {
-	return node.Name == n.self.Name &&
-		node.Attributes[AttributeRun] == n.self.Attributes[AttributeRun]
+func (m *Member) IsSelf(node Node) bool {
+	return node.Name == m.self.Name &&
+		node.Attributes[AttributeRun] == m.self.Attributes[AttributeRun]
 }
 
 // IsSuperseded reports whether there is a later claim of the ClientID.
-func (n *Member) IsSuperseded(id string, epoch uint64) bool {
-	o := n.state.Placement(id)
+func (m *Member) IsSuperseded(id string, epoch uint64) bool {
+	o := m.state.Placement(id)
 	return o == nil || o.Epoch != epoch
 }
 
-// FailoverIndex returns the log index at which the session's home inherited it from a lost node, 0
-// if it did not.
-func (n *Member) FailoverIndex(id string) uint64 {
-	if o := n.state.Placement(id); o != nil {
+// FailoverIndex returns the membership index at which the session's owner got it from a failed
+// node, 0 if it did not.
+func (m *Member) FailoverIndex(id string) uint64 {
+	if o := m.state.Placement(id); o != nil {
 		return o.FailoverIndex
 	}
 	return 0
 }
 
 // Generation returns the number of the cluster from the replicated state.
-func (n *Member) Generation() uint64 {
-	return fsm.GenerationOf(n.state.Epoch())
+func (m *Member) Generation() uint64 {
+	return fsm.GenerationOf(m.state.Epoch())
 }

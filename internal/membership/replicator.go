@@ -52,7 +52,7 @@ type StateMachine interface {
 	Apply(index uint64, node string, cmd []byte) any
 	Admits(node Node) error
 	NodeUp(index uint64, node Node)
-	NodeDown(index uint64, node Node, adopter string)
+	NodeDown(index uint64, node Node, successor string)
 	Snapshot() (write func(w io.Writer) error, err error)
 	Restore(r io.Reader) error
 	Receive(node string, batch []byte, accepted func(error))

@@ -16,63 +16,65 @@ const (
 	CallFetch                           // fetch the whole session
 	CallFlush                           // send all messages that were routed to the caller
 	CallRelay                           // give a message to a member of a shared group
-	CallAwaitMirror                     // wait until the shared store has all retained messages and bans
-	CallGroupHas                        // ask whether a shared group has had a message
+	CallAwaitMirror                     // wait until the mirror writer has written the changes
+	CallGroupHas                        // ask whether a shared group has received a message
 	CallNamedState                      // ask whether a session of the program is connected
 	CallAwaitRejected                   // wait until the receiver has heard of refused messages
-	CallSync                            // see SyncRounds
+	CallSync                            // see routes.Rounds
 	CallStoreRouted                     // store all messages that were routed to the receiver
-	CallFailedSequences                 // learn of broken series; see announceFailedSequences
+	CallFailedSequences                 // learn of failed publish sequences
 )
 
+// NewRequest begins a request of a kind.
 func NewRequest(kind byte) []byte { return append(record.New(), kind) }
 
+// NewAnswer begins an answer of a kind.
 func NewAnswer(kind byte) []byte { return append(record.New(), kind) }
 
-// CallRetryInterval is the time between attempts, and between two checks whether the node is still the
-// session's home.
+// CallRetryInterval is the time between attempts, and between two checks whether the node is still
+// the session's owner.
 const CallRetryInterval = 50 * time.Millisecond
 
-// CallWhile is Call, but ends early when holds returns false: a node that was lost may not answer
+// CallWhile is Call, but ends early when holds returns false: a node that failed may not answer
 // for a long time.
-func (n *Member) CallWhile(ctx context.Context, node string, req []byte,
+func (m *Member) CallWhile(ctx context.Context, node string, req []byte,
 	holds func() bool,
 ) ([]byte, error) {
 	ctx, cancel := syncx.ContextWhile(ctx, holds)
 	defer cancel()
-	return n.replicator.Call(ctx, node, req)
+	return m.replicator.Call(ctx, node, req)
 }
 
 // ResultOf waits for a result until this node stops. A command that was applied has no error.
-func (n *Member) ResultOf(result <-chan error) error {
+func (m *Member) ResultOf(result <-chan error) error {
 	select {
 	case err := <-result:
 		if errors.Is(err, errs.ErrResultUnknown) {
 			return nil
 		}
 		return err
-	case <-n.context.Done():
+	case <-m.context.Done():
 		return errs.ErrClosed
 	}
 }
 
 // AfterBarrier calls fn, on another goroutine, when every node that serves clients has applied
 // everything that this node had applied before the call.
-func (n *Member) AfterBarrier(fn func(error)) { n.barriers.Add(fn) }
+func (m *Member) AfterBarrier(fn func(error)) { m.barriers.Add(fn) }
 
 // runBarriers runs one barrier for all callers of AfterBarrier that wait at the same time.
-func (n *Member) runBarriers() {
-	for n.barriers.Wait(n.context) {
-		waiting := n.barriers.Take()
+func (m *Member) runBarriers() {
+	for m.barriers.Wait(m.context) {
+		waiting := m.barriers.Take()
 		if len(waiting) == 0 {
 			continue
 		}
-		err := n.replicator.Barrier(n.context)
+		err := m.replicator.Barrier(m.context)
 		for _, fn := range waiting {
 			fn(err)
 		}
 	}
-	for _, fn := range n.barriers.Take() {
+	for _, fn := range m.barriers.Take() {
 		fn(errs.ErrClosed)
 	}
 }

@@ -43,6 +43,7 @@ type Snapshot struct {
 	Refused              map[string]uint64
 }
 
+// Counters are the counters of a broker. The zero value is ready for use.
 type Counters struct {
 	accepted, Received, Delivered, Forwarded, FromNodes, HeldBack, EventsLost, Expired,
 	Clients atomic.Uint64
@@ -55,11 +56,12 @@ type Counters struct {
 	dropped map[DropReason]uint64
 }
 
-// Traffic count the packets of one direction.
+// Traffic counts the packets of one direction.
 type Traffic struct {
 	packets, bytes, publishes, publishBytes atomic.Uint64
 }
 
+// Add adds the packets that t has counted.
 func (c *Traffic) Add(t *outbox.Traffic) {
 	if t.Packets == 0 {
 		return

@@ -10,33 +10,33 @@ import (
 	"github.com/shoalmq/shoal/internal/record"
 )
 
-// When a session ends, its home deletes it from the shared store. If the store fails at that
-// moment, and the home is lost before it works again, the session stays there. It would live again
-// after a restart of all nodes. An old backup of the store may have such sessions too. So the
-// keeper deletes them whenever a node has come or was lost, and after a loss of data.
+// When a session ends, its owner deletes it from the shared store. If the store fails just then,
+// and the owner fails before it works again, the session stays there. It would live again after a
+// restart of all nodes. An old backup of the store may have such sessions too. So the mirror writer
+// deletes them whenever a node has joined or failed, and after a loss of data.
 
 // resync brings the store up to date, unless it is, and deletes sessions that have ended.
-func (k *Writer) resync(ctx context.Context) error {
-	k.mu.Lock()
-	fence, ready := k.fence, k.ready
-	k.mu.Unlock()
+func (w *Writer) resync(ctx context.Context) error {
+	w.mu.Lock()
+	fence, ready := w.fence, w.ready
+	w.mu.Unlock()
 	if fence == (kv.Fence{}) {
 		return nil
 	}
 	if !ready {
-		if err := k.resyncAll(ctx); err != nil {
+		if err := w.resyncAll(ctx); err != nil {
 			return err
 		}
 	}
-	return k.deleteEnded(ctx)
+	return w.deleteEnded(ctx)
 }
 
 // deleteEnded deletes the sessions of the store that the replicated state does not have. The Fence
 // is smaller than that of every session that begins meanwhile.
-func (k *Writer) deleteEnded(ctx context.Context) error {
-	store := k.log.Store()
+func (w *Writer) deleteEnded(ctx context.Context) error {
+	store := w.log.Store()
 	return store.Spaces(ctx, kv.SessionPrefix, func(space string) error {
-		epoch, ended := k.n.State().EndedBy(space[len(kv.SessionPrefix):])
+		epoch, ended := w.n.State().EndedBy(space[len(kv.SessionPrefix):])
 		if !ended {
 			return nil
 		}
@@ -46,13 +46,13 @@ func (k *Writer) deleteEnded(ctx context.Context) error {
 	})
 }
 
-// resyncAll writes the retained messages, wills, awards and bans that differ to the store.
-func (k *Writer) resyncAll(ctx context.Context) error {
-	k.mu.Lock()
-	fence, missed := k.fence, k.missed
-	k.mu.Unlock()
+// resyncAll writes the retained messages, wills, delivery locks and bans that differ to the store.
+func (w *Writer) resyncAll(ctx context.Context) error {
+	w.mu.Lock()
+	fence, missed := w.fence, w.missed
+	w.mu.Unlock()
 	first, cancel := context.WithTimeout(ctx, kv.FailureTimeout)
-	stale, err := k.log.Store().CommitFenced(first, nil, map[string]kv.Fence{
+	stale, err := w.log.Store().CommitFenced(first, nil, map[string]kv.Fence{
 		kv.SpaceRetained:      fence,
 		kv.SpaceBans:          fence,
 		kv.SpaceClientWills:   fence,
@@ -63,45 +63,46 @@ func (k *Writer) resyncAll(ctx context.Context) error {
 		return err
 	}
 	if len(stale) > 0 {
-		// this node has not yet learned that there is a new keeper
+		// This node has not yet learned that there is a new mirror writer.
 		return fmt.Errorf("%w any more", errNotWriter)
 	}
 	retained := func(key string) []byte {
-		m, ok := k.retained.Get(key)
-		if !ok || m.Expired(k.now()) {
+		m, ok := w.retained.Get(key)
+		if !ok || m.Expired(w.now()) {
 			return nil
 		}
 		return record.AppendMessage(record.New(), m)
 	}
-	if err := k.resyncSpace(ctx, kv.SpaceRetained, fence, k.topics(), retained); err != nil {
+	if err := w.resyncSpace(ctx, kv.SpaceRetained, fence, w.topics(), retained); err != nil {
 		return err
 	}
-	err = k.resyncSpace(ctx, kv.SpaceClientWills, fence, k.n.State().ClientsWithWills(), k.Wills)
+	err = w.resyncSpace(ctx, kv.SpaceClientWills, fence, w.n.State().ClientsWithWills(), w.Wills)
 	if err != nil {
 		return err
 	}
-	if err := k.resyncSpace(ctx, kv.SpaceDeliveryLocks, fence, k.lockedKeys(), k.DeliveryLock); err != nil {
+	if err := w.resyncSpace(ctx, kv.SpaceDeliveryLocks, fence, w.lockedKeys(),
+		w.DeliveryLock); err != nil {
 		return err
 	}
 	var keys []string
-	for _, ban := range k.bans.Snapshot() {
+	for _, ban := range w.bans.Snapshot() {
 		keys = append(keys, string(ban.Op(false).Key))
 	}
-	if err := k.resyncSpace(ctx, kv.SpaceBans, fence, keys, k.bans.Stored); err != nil {
+	if err := w.resyncSpace(ctx, kv.SpaceBans, fence, keys, w.bans.Stored); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.missed != missed {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.missed != missed {
 		return errWriterBehind
 	}
-	k.ready = k.ready || k.fence == fence
+	w.ready = w.ready || w.fence == fence
 	return nil
 }
 
 // topics returns the topics of all retained messages.
-func (k *Writer) topics() (names []string) {
-	for _, m := range k.retained.All {
+func (w *Writer) topics() (names []string) {
+	for _, m := range w.retained.All {
 		names = append(names, m.TopicName)
 	}
 	return names
@@ -109,21 +110,21 @@ func (k *Writer) topics() (names []string) {
 
 // resyncSpace brings a Space up to date. now returns the present value for a key, or nil; keys are
 // all present keys. Changes that happen meanwhile are written as usual.
-func (k *Writer) resyncSpace(ctx context.Context, space string, fence kv.Fence, keys []string,
+func (w *Writer) resyncSpace(ctx context.Context, space string, fence kv.Fence, keys []string,
 	now func(key string) []byte,
 ) error {
-	level := func(key string, there []byte) {
-		k.log.Throttle(ctx)
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		if want := now(key); k.fence == fence && !bytes.Equal(want, there) {
-			k.write([]kv.Op{{Space: space, Key: []byte(key), Value: want}})
+	resyncKey := func(key string, present []byte) {
+		w.log.Throttle(ctx)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if want := now(key); w.fence == fence && !bytes.Equal(want, present) {
+			w.write([]kv.Op{{Space: space, Key: []byte(key), Value: want}})
 		}
 	}
 	seen := make(map[string]struct{})
-	err := k.log.Store().Scan(ctx, space, nil, func(key, value []byte) error {
+	err := w.log.Store().Scan(ctx, space, nil, func(key, value []byte) error {
 		seen[string(key)] = struct{}{}
-		level(string(key), value)
+		resyncKey(string(key), value)
 		return nil
 	})
 	if err != nil {
@@ -131,7 +132,7 @@ func (k *Writer) resyncSpace(ctx context.Context, space string, fence kv.Fence, 
 	}
 	for _, key := range keys {
 		if _, was := seen[key]; !was {
-			level(key, nil)
+			resyncKey(key, nil)
 		}
 	}
 	return nil

@@ -13,30 +13,32 @@ import (
 	"github.com/shoalmq/shoal/internal/syncx"
 )
 
-// How a node learns that the keeper has written something, and takes its place if it cannot.
+// This file lets a node wait for the mirror writer, and take over its role if it cannot write.
 
-// AwaitWritten returns when the present keeper has written the changes up to a log index. If the
-// keeper cannot write to the store, and this node can, this one becomes the keeper.
-func (k *Writer) AwaitWritten(ctx context.Context, index uint64) error {
+// AwaitWritten returns when the present mirror writer has written the changes up to a log index. If
+// the mirror writer cannot write to the store, and this node can, this one becomes the mirror
+// writer.
+func (w *Writer) AwaitWritten(ctx context.Context, index uint64) error {
 	for {
-		now := k.n.State().Store()
+		now := w.n.State().Store()
 		err := errNotWriter
 		switch now.MirrorWriter {
 		case "":
-		case k.n.Name():
-			err = k.awaitOwnWrites(ctx, index)
+		case w.n.Name():
+			err = w.awaitOwnWrites(ctx, index)
 		default:
-			err = k.askWriter(ctx, now.MirrorWriter, index)
+			err = w.askWriter(ctx, now.MirrorWriter, index)
 		}
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, ErrUnavailable) && now.MirrorWriter != k.n.Name() &&
-			k.CanWrite() {
-			k.n.Log().Warn("another node cannot write to the store; this one now writes retained messages and bans there",
-				"node", k.n.Name(), "other", now.MirrorWriter)
+		if errors.Is(err, ErrUnavailable) && now.MirrorWriter != w.n.Name() &&
+			w.CanWrite() {
+			w.n.Log().Warn("another node cannot write to the store; this one now writes "+
+				"retained messages and bans there",
+				"node", w.n.Name(), "other", now.MirrorWriter)
 			// This is repeated if it fails.
-			_, _ = k.n.Replicator().Propose(ctx, fsm.StoreCommand(fsm.StoreTakeMirror, now.Since))
+			_, _ = w.n.Replicator().Propose(ctx, fsm.StoreCommand(fsm.StoreTakeMirror, now.Since))
 		}
 		if !syncx.Sleep(ctx, pollInterval) {
 			return errors.Join(ctx.Err(), err)
@@ -44,9 +46,10 @@ func (k *Writer) AwaitWritten(ctx context.Context, index uint64) error {
 	}
 }
 
-// askWriter is AwaitWritten for the keeper on another node.
-func (k *Writer) askWriter(ctx context.Context, node string, index uint64) error {
-	b, err := k.n.Replicator().Call(ctx, node, codec.AppendUint(membership.NewRequest(membership.CallAwaitMirror), index))
+// askWriter is AwaitWritten for the mirror writer on another node.
+func (w *Writer) askWriter(ctx context.Context, node string, index uint64) error {
+	b, err := w.n.Replicator().Call(ctx, node,
+		codec.AppendUint(membership.NewRequest(membership.CallAwaitMirror), index))
 	if err != nil {
 		return err
 	}
@@ -58,8 +61,8 @@ func (k *Writer) askWriter(ctx context.Context, node string, index uint64) error
 }
 
 // ServeAwait answers CallAwaitMirror.
-func (k *Writer) ServeAwait(ctx context.Context, index uint64) ([]byte, error) {
-	err := k.awaitOwnWrites(ctx, index)
+func (w *Writer) ServeAwait(ctx context.Context, index uint64) ([]byte, error) {
+	err := w.awaitOwnWrites(ctx, index)
 	if errors.Is(err, ErrUnavailable) {
 		return codec.AppendBool(record.New(), true), nil
 	}
@@ -67,25 +70,26 @@ func (k *Writer) ServeAwait(ctx context.Context, index uint64) ([]byte, error) {
 }
 
 // fails reports whether this node cannot write to the store.
-func (k *Writer) fails() bool { return k.stuck.Load() || k.log.Refuses() }
+func (w *Writer) fails() bool { return w.stuck.Load() || w.log.Refuses() }
 
-// awaitOwnWrites returns when this node, as the keeper, has written the changes up to a log index.
-func (k *Writer) awaitOwnWrites(ctx context.Context, index uint64) error {
+// awaitOwnWrites returns when this node, as the mirror writer, has written the changes up to a log
+// index.
+func (w *Writer) awaitOwnWrites(ctx context.Context, index uint64) error {
 	for {
-		k.mu.Lock()
-		fence, enough := k.fence, k.ready && k.index >= index
-		k.mu.Unlock()
+		w.mu.Lock()
+		fence, enough := w.fence, w.ready && w.index >= index
+		w.mu.Unlock()
 		if fence == (kv.Fence{}) {
 			return errNotWriter
 		}
 		if enough {
-			err := k.flush(ctx, fence)
-			if err != nil && k.fails() {
+			err := w.flush(ctx, fence)
+			if err != nil && w.fails() {
 				err = ErrUnavailable
 			}
 			return err
 		}
-		if k.fails() {
+		if w.fails() {
 			return ErrUnavailable
 		}
 		if !syncx.Sleep(ctx, pollInterval) {
@@ -95,47 +99,47 @@ func (k *Writer) awaitOwnWrites(ctx context.Context, index uint64) error {
 }
 
 // flush returns when all changes so far are written. It fails if this node is no longer the
-// keeper.
-func (k *Writer) flush(ctx context.Context, fence kv.Fence) error {
-	if err := k.log.Flush(ctx); err != nil {
+// mirror writer.
+func (w *Writer) flush(ctx context.Context, fence kv.Fence) error {
+	if err := w.log.Flush(ctx); err != nil {
 		return err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	// turn may not have been called yet for the next keeper
-	if k.fence != fence || k.n.State().Store().Since != fence.Step {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	// CheckRole may not have been called yet for the next mirror writer.
+	if w.fence != fence || w.n.State().Store().Since != fence.Step {
 		return errNotWriter
 	}
 	return nil
 }
 
-// Await calls then, on another goroutine, when the keeper has written the changes up to a log
-// index.
-func (k *Writer) Await(index uint64, then func(error)) { k.waits.Add(indexWaiter{index, then}) }
+// Await calls then, on another goroutine, when the mirror writer has written the changes up to a
+// log index.
+func (w *Writer) Await(index uint64, then func(error)) { w.waits.Add(indexWaiter{index, then}) }
 
-// runWaits asks the keeper, once for all who wait.
-func (k *Writer) runWaits() {
-	for k.waits.Wait(k.n.Context()) {
-		k.finish(nil)
+// runWaits asks the mirror writer, once for all who wait.
+func (w *Writer) runWaits() {
+	for w.waits.Wait(w.n.Context()) {
+		w.finish(nil)
 	}
-	k.finish(errs.ErrClosed)
+	w.finish(errs.ErrClosed)
 }
 
-func (k *Writer) finish(err error) {
-	waits := k.waits.Take()
+func (w *Writer) finish(err error) {
+	waits := w.waits.Take()
 	if len(waits) == 0 {
 		return
 	}
 	if err == nil {
 		index := uint64(0)
-		for _, w := range waits {
-			index = max(index, w.index)
+		for _, wt := range waits {
+			index = max(index, wt.index)
 		}
-		ctx, cancel := context.WithTimeout(k.n.Context(), waitTimeout)
-		err = k.AwaitWritten(ctx, index)
+		ctx, cancel := context.WithTimeout(w.n.Context(), waitTimeout)
+		err = w.AwaitWritten(ctx, index)
 		cancel()
 	}
-	for _, w := range waits {
-		w.then(err)
+	for _, wt := range waits {
+		wt.then(err)
 	}
 }

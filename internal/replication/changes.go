@@ -17,27 +17,31 @@ type sessionChanges struct {
 	cost  int  // memory used by the entries
 }
 
-func (r *Store) Meta(s *engine.Session) { r.changes(s).meta = true }
+// Meta implements engine.Store.
+func (st *Store) Meta(s *engine.Session) { st.changes(s).meta = true }
 
 // Replace makes the next proposal replace the replicated state of the session.
-func (r *Store) Replace(s *engine.Session) {
-	c := r.changes(s)
+func (st *Store) Replace(s *engine.Session) {
+	c := st.changes(s)
 	*c = sessionChanges{whole: true, cost: c.cost}
 }
 
-func (r *Store) Forget(s *engine.Session) {
-	c := r.changes(s)
-	*c = sessionChanges{Changes: fsm.Changes{Over: r.n.Clock().Next()}, cost: c.cost}
+// Forget implements engine.Store.
+func (st *Store) Forget(s *engine.Session) {
+	c := st.changes(s)
+	*c = sessionChanges{Changes: fsm.Changes{Over: st.n.Clock().Next()}, cost: c.cost}
 }
 
-func (r *Store) Subscribed(s *engine.Session, sub *engine.Subscription) {
-	r.subscription(s, sub.Filter(), engine.AppendSubscription(nil, sub))
+// Subscribed implements engine.Store.
+func (st *Store) Subscribed(s *engine.Session, sub *engine.Subscription) {
+	st.subscription(s, sub.Filter(), engine.AppendSubscription(nil, sub))
 }
 
-func (r *Store) Unsubscribed(s *engine.Session, filter string) { r.subscription(s, filter, nil) }
+// Unsubscribed implements engine.Store.
+func (st *Store) Unsubscribed(s *engine.Session, filter string) { st.subscription(s, filter, nil) }
 
-func (r *Store) subscription(s *engine.Session, filter string, encoded []byte) {
-	c := r.changes(s)
+func (st *Store) subscription(s *engine.Session, filter string, encoded []byte) {
+	c := st.changes(s)
 	if c.whole {
 		return
 	}
@@ -47,34 +51,37 @@ func (r *Store) subscription(s *engine.Session, filter string, encoded []byte) {
 	c.Subscriptions[filter] = encoded
 }
 
-func (r *Store) Enqueued(s *engine.Session, e *core.Entry) {
-	c := r.changes(s)
+// Enqueued implements engine.Store.
+func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
+	c := st.changes(s)
 	if c.whole {
 		return
 	}
 	c.Entries = append(c.Entries, *e)
 	cost := e.Msg.Cost()
 	c.cost += cost
-	r.bytes.Add(int64(cost))
+	st.bytes.Add(int64(cost))
 }
 
-func (r *Store) Sent(s *engine.Session, e *core.Entry) {
-	c := r.changes(s)
+// Sent implements engine.Store.
+func (st *Store) Sent(s *engine.Session, e *core.Entry) {
+	c := st.changes(s)
 	c.Sent = max(c.Sent, e.Seq)
 	if e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
 		c.Odd = append(c.Odd, core.Entry{Seq: e.Seq, PacketID: e.PacketID})
 	}
 }
 
-func (r *Store) PubRecReceived(s *engine.Session, e *core.Entry) {
-	c := r.changes(s)
+// PubRecReceived implements engine.Store.
+func (st *Store) PubRecReceived(s *engine.Session, e *core.Entry) {
+	c := st.changes(s)
 	c.Released = append(c.Released, e.Seq)
 }
 
 // EntryEnded records that a message has left the queue. If the message itself was not proposed
 // yet, it never is.
-func (r *Store) EntryEnded(s *engine.Session, e *core.Entry) {
-	c := r.changes(s)
+func (st *Store) EntryEnded(s *engine.Session, e *core.Entry) {
+	c := st.changes(s)
 	if len(c.Entries) > 0 && e.Seq >= c.Entries[0].Seq {
 		if i, ok := fsm.FindEntry(c.Entries, e.Seq); ok {
 			c.Entries[i].Msg = nil
@@ -84,16 +91,18 @@ func (r *Store) EntryEnded(s *engine.Session, e *core.Entry) {
 	c.Ended = append(c.Ended, e.Seq)
 }
 
-func (r *Store) Received(s *engine.Session, packetID uint16) { r.identifier(s, packetID, true) }
+// Received implements engine.Store.
+func (st *Store) Received(s *engine.Session, packetID uint16) { st.identifier(s, packetID, true) }
 
-func (r *Store) Completed(s *engine.Session, packetID uint16) { r.identifier(s, packetID, false) }
+// Completed implements engine.Store.
+func (st *Store) Completed(s *engine.Session, packetID uint16) { st.identifier(s, packetID, false) }
 
-func (r *Store) identifier(s *engine.Session, packetID uint16, taken bool) {
-	c := r.changes(s)
+func (st *Store) identifier(s *engine.Session, packetID uint16, taken bool) {
+	c := st.changes(s)
 	if c.Received == nil {
 		c.Received = make(map[uint16]fsm.Identifier)
 	}
-	c.Received[packetID] = fsm.Identifier{Taken: taken, Time: r.n.Clock().Next()}
+	c.Received[packetID] = fsm.Identifier{Taken: taken, Time: st.n.Clock().Next()}
 }
 
 // fitsInto reports whether a command that is large already is to have these changes too, because it
@@ -108,8 +117,8 @@ func (c *sessionChanges) fitsInto(enc *fsm.Encoder) bool {
 // add adds the changes of a session to a group. A Replicator refuses commands that are too large,
 // or too many at once. So messages that do not fit wait for the next group, and so does everybody
 // who waits for this one. The caller holds s.mu.
-func (r *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sessionChanges) {
-	cost, now := c.cost, r.changesOf(s, c)
+func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sessionChanges) {
+	cost, now := c.cost, st.changesOf(s, c)
 	fit := 0
 	for ; fit < len(now.Entries); fit++ {
 		if m := now.Entries[fit].Msg; m != nil && !enc.Has(m) {
@@ -123,12 +132,12 @@ func (r *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sess
 		enc.Add(now)
 		return
 	}
-	later := r.changes(s)
+	later := st.changes(s)
 	later.meta = now.Meta != nil
 	later.Changes = fsm.Changes{
 		Entries: slices.Clone(now.Entries[fit:]), Sent: now.Sent, Released: now.Released,
 		Ended: now.Ended, Received: now.Received,
-		// changesOf finds the entries that are lent again.
+		// changesOf finds the entries that are reserved again.
 		Odd: slices.DeleteFunc(now.Odd, func(e core.Entry) bool { return e.PacketID == 0 }),
 	}
 	for i := range later.Entries {
@@ -144,22 +153,23 @@ func (r *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sess
 	}
 	if now.Meta != nil {
 		meta := *now.Meta
-		meta.DisconnectedAt = 0 // until the cluster knows which messages were sent, all may have been
+		// Until the cluster knows which messages were sent, all may have been.
+		meta.DisconnectedAt = 0
 		first.Meta = &meta
 	}
 	enc.Add(&first)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.waiters, g.waiters = append(g.waiters, r.waiters...), nil
-	r.stable = r.stable || g.stable
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.waiters, g.waiters = append(g.waiters, st.waiters...), nil
+	st.stable = st.stable || g.stable
 }
 
 // changesOf returns the changes of a session as they are proposed. The caller holds s.mu.
-func (r *Store) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes {
+func (st *Store) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes {
 	switch {
-	case c.whole && !s.Durable(): // a session that has ended is durable until its messages are given
-		*c = sessionChanges{Changes: fsm.Changes{Over: r.n.Clock().Next()}}
-	case c.whole && r.metadataOnly:
+	case c.whole && !s.Durable(): // an ended session is durable until its redeliveries end
+		*c = sessionChanges{Changes: fsm.Changes{Over: st.n.Clock().Next()}}
+	case c.whole && st.metadataOnly:
 		*c = sessionChanges{
 			Changes: fsm.Changes{Forget: true, Subscriptions: s.EncodedSubscriptions()}, meta: true,
 		}

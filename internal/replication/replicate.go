@@ -19,13 +19,13 @@ import (
 )
 
 // Store proposes the changes of persistent sessions to the replicated log, so that all
-// nodes know these sessions. Changes gather in each session. While one group of changes is being
-// proposed, the next one gathers, and a message that is acknowledged in that time is not
+// nodes know these sessions. Changes collect in each session. While one group of changes is being
+// proposed, the next one collects, and a message that is acknowledged in that time is not
 // replicated at all. changes.go has the changes of a session, and package fsm applies them.
 type Store struct {
 	engine.NoStoreSteps
 	n *membership.Member
-	// unreadable reports whether this node has inherited sessions that it cannot read.
+	// unreadable reports whether this node must restore sessions that it cannot read.
 	unreadable func() bool
 	// metadataOnly is set if the nodes share a store. The replicated log then records only that a
 	// session exists, and the store has its messages.
@@ -38,8 +38,8 @@ type Store struct {
 	// behind is set if the disks of a majority may not have everything that was proposed.
 	behind    bool
 	closed    error           // the error of a Replicator that was closed
-	parked    []parkedWait    // waits that begin after the adoptions
-	failovers int             // number of adoptions in progress
+	parked    []parkedWait    // waits that begin after the failovers
+	failovers int             // number of failovers in progress
 	bytes     atomic.Int64    // of messages whose changes are not replicated yet
 	room      syncx.Broadcast // bytes has fallen
 	last      *changeGroup    // the group that is being proposed; nil if there is none
@@ -56,15 +56,15 @@ type changeGroup struct {
 	owed    bool // it has failed, and the next group begins with its sessions
 	waiters []*ack.Pending
 	changed []*engine.Session
-	bytes   int // to be given back
+	bytes   int // to be subtracted from Store.bytes
 	size    int // of the messages in it; see add
 }
 
-// parkedWait is an acceptance that will wait later, when begin is called.
+// parkedWait is a pending acknowledgement whose wait begins later, when begin is called.
 type parkedWait struct {
 	a     *ack.Pending
 	begin func()
-	// term is that of this node when the wait was parked; see givenup.go.
+	// term is that of this node when the wait was parked; see Member.Term.
 	term uint64
 }
 
@@ -77,24 +77,24 @@ const (
 	CommandBytes = 1 << 20
 )
 
-// NewStore returns the store of a node. For narrow and unreadable, see the fields.
-func NewStore(n *membership.Member, narrow bool, unreadable func() bool) *Store {
+// NewStore returns the store of a node. For metadataOnly and unreadable, see the fields.
+func NewStore(n *membership.Member, metadataOnly bool, unreadable func() bool) *Store {
 	return &Store{
-		n: n, metadataOnly: narrow, unreadable: unreadable,
+		n: n, metadataOnly: metadataOnly, unreadable: unreadable,
 		idle: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
 // changes returns the changes of a session that are not proposed yet. The caller holds s.mu.
-func (r *Store) changes(s *engine.Session) *sessionChanges {
+func (st *Store) changes(s *engine.Session) *sessionChanges {
 	c := PendingChanges(s)
 	if c == nil {
 		c = new(sessionChanges)
 		s.SetChanges(c)
-		r.mu.Lock()
-		r.dirty = append(r.dirty, s)
-		r.mu.Unlock()
-		r.signal()
+		st.mu.Lock()
+		st.dirty = append(st.dirty, s)
+		st.mu.Unlock()
+		st.signal()
 	}
 	return c
 }
@@ -105,139 +105,142 @@ func PendingChanges(s *engine.Session) *sessionChanges {
 	return c
 }
 
-func (r *Store) signal() {
-	syncx.Notify(r.wake)
+func (st *Store) signal() {
+	syncx.Notify(st.wake)
 }
 
 // Await makes a wait until all changes so far are in the replicated log, and, with
 // DurabilityFsync, on the disks of a majority.
-func (r *Store) Await(a *ack.Pending, d ack.Durability) {
+func (st *Store) Await(a *ack.Pending, d ack.Durability) {
 	if d == ack.DurabilityMemory {
 		return
 	}
 	stable := d == ack.DurabilityFsync
-	r.mu.Lock()
-	nothing := !r.parks() && len(r.dirty) == 0 && r.last == nil && !(stable && r.behind)
-	closed := r.closed != nil
-	r.mu.Unlock()
+	st.mu.Lock()
+	nothing := !st.parks() && len(st.dirty) == 0 && st.last == nil && !(stable && st.behind)
+	closed := st.closed != nil
+	st.mu.Unlock()
 	switch {
-	case closed: // run may have ended
+	case closed: // Run may have ended
 		a.Add()
 		a.Finish(packets.ServerShuttingDown)
 	case !nothing:
 		a.Add()
-		r.Enqueue(a, d)
+		st.Enqueue(a, d)
 	}
 }
 
-// AwaitDespiteFailure is await, because replication never gives up on changes: they are replicated, or
-// another node has the session.
-func (r *Store) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) { r.Await(a, d) }
+// AwaitDespiteFailure is Await, because replication never gives up on changes: they are replicated,
+// or another node has the session.
+func (st *Store) AwaitDespiteFailure(a *ack.Pending, d ack.Durability) { st.Await(a, d) }
 
-// Enqueue calls a.finish, on another goroutine, when the changes so far are replicated.
-func (r *Store) Enqueue(a *ack.Pending, d ack.Durability) {
+// Enqueue calls a.Finish, on another goroutine, when the changes so far are replicated.
+func (st *Store) Enqueue(a *ack.Pending, d ack.Durability) {
 	stable := d == ack.DurabilityFsync
-	r.mu.Lock()
+	st.mu.Lock()
 	switch {
-	case r.parks():
-		r.parkWait(a, func() { r.Enqueue(a, d) })
-	case len(r.dirty) == 0 && r.last != nil && (r.last.stable || !stable):
-		r.last.waiters = append(r.last.waiters, a)
+	case st.parks():
+		st.parkWait(a, func() { st.Enqueue(a, d) })
+	case len(st.dirty) == 0 && st.last != nil && (st.last.stable || !stable):
+		st.last.waiters = append(st.last.waiters, a)
 	default:
-		r.waiters = append(r.waiters, a)
-		r.stable = r.stable || stable
+		st.waiters = append(st.waiters, a)
+		st.stable = st.stable || stable
 	}
-	r.mu.Unlock()
-	r.signal()
+	st.mu.Unlock()
+	st.signal()
 }
 
-// Park makes new waits last until unpark. It is called while sessions are being adopted, because
+// Park postpones new waits until Unpark. It is called while sessions are being restored, because
 // messages that are held for them are not among the changes yet.
-func (r *Store) Park() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.failovers++
+func (st *Store) Park() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.failovers++
 }
 
-// Later adds one to the count of a and returns true if new waits last until unpark. Then it calls
-// begin, which gives the count back when the wait is over.
-func (r *Store) Later(a *ack.Pending, begin func()) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.parks() {
+// Later postpones a wait if new waits are parked, and reports whether it has. It then adds one to
+// the count of a, and later calls begin, which finishes that count when the wait is over.
+func (st *Store) Later(a *ack.Pending, begin func()) bool {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if !st.parks() {
 		return false
 	}
 	a.Add()
-	r.parkWait(a, begin)
+	st.parkWait(a, begin)
 	return true
 }
 
-// parkWait makes a wait last until release. The caller holds r.mu.
-func (r *Store) parkWait(a *ack.Pending, begin func()) {
-	r.parked = append(r.parked, parkedWait{a, begin, r.n.Term()})
+// parkWait postpones a wait until Release. The caller holds st.mu.
+func (st *Store) parkWait(a *ack.Pending, begin func()) {
+	st.parked = append(st.parked, parkedWait{a, begin, st.n.Term()})
 }
 
-// parks reports whether new waits last until unpark. They do not if the sessions cannot be read,
-// because then messages for them are refused. The caller holds r.mu.
-func (r *Store) parks() bool {
-	return r.failovers > 0 && !r.unreadable()
+// parks reports whether new waits are postponed until Unpark. They are not if the sessions cannot
+// be read, because then messages for them are refused. The caller holds st.mu.
+func (st *Store) parks() bool {
+	return st.failovers > 0 && !st.unreadable()
 }
 
-func (r *Store) Unpark() {
-	r.mu.Lock()
-	r.failovers--
-	r.mu.Unlock()
-	r.Release()
+// Unpark undoes one call of Park.
+func (st *Store) Unpark() {
+	st.mu.Lock()
+	st.failovers--
+	st.mu.Unlock()
+	st.Release()
 }
 
 // Release lets parked waits continue if parks is false.
-func (r *Store) Release() {
-	r.mu.Lock()
+func (st *Store) Release() {
+	st.mu.Lock()
 	var waiters []parkedWait
-	if !r.parks() {
-		waiters, r.parked = r.parked, nil
+	if !st.parks() {
+		waiters, st.parked = st.parked, nil
 	}
-	r.mu.Unlock()
+	st.mu.Unlock()
 	for _, w := range waiters {
 		w.a.Add()
 		w.begin()
 		code := packets.Success
-		if w.term != r.n.Term() { // the changes may have been dropped
+		if w.term != st.n.Term() { // the changes may have been dropped
 			code = packets.ServerUnavailable
 		}
 		w.a.Finish(code)
 	}
 }
 
-func (r *Store) KVWriter() *kv.Writer { return nil }
+// KVWriter returns nil, since this store writes to no Storage.
+func (st *Store) KVWriter() *kv.Writer { return nil }
 
-func (r *Store) AwaitTaker(to *engine.Routed) { r.Await(to.Pending(), to.Durability()) }
+// AwaitTaker implements engine.Store.
+func (st *Store) AwaitTaker(to *engine.Routed) { st.Await(to.Pending(), to.Durability()) }
 
 // Drop deletes the changes of a session that another node has now. The caller holds s.mu.
-func (r *Store) Drop(s *engine.Session) {
+func (st *Store) Drop(s *engine.Session) {
 	if c := PendingChanges(s); c != nil {
-		r.bytes.Add(-int64(c.cost))
+		st.bytes.Add(-int64(c.cost))
 		s.SetChanges(nil)
 	}
 }
 
-// Restored stores the time of disconnection of an adopted session.
-func (r *Store) Restored(s *engine.Session, _ bool) { s.LogMeta() }
+// Restored stores the time of disconnection of a restored session.
+func (st *Store) Restored(s *engine.Session, _ bool) { s.LogMeta() }
 
 // Run proposes changes until ctx ends. Those who still wait then get an error.
-func (r *Store) Run(ctx context.Context) {
+func (st *Store) Run(ctx context.Context) {
 	for {
 		select {
-		case <-r.wake:
+		case <-st.wake:
 		case <-ctx.Done():
-			r.fail()
+			st.fail()
 			return
 		}
-		g := r.propose()
-		// The next group gathers while this one is on its way.
-		r.mu.Lock()
-		idle, busy := r.idle, r.last != nil
-		r.mu.Unlock()
+		g := st.propose()
+		// The next group collects while this one is in flight.
+		st.mu.Lock()
+		idle, busy := st.idle, st.last != nil
+		st.mu.Unlock()
 		if busy {
 			select {
 			case <-idle:
@@ -245,48 +248,49 @@ func (r *Store) Run(ctx context.Context) {
 			}
 		}
 		if g != nil && ctx.Err() == nil && g.err != nil {
-			r.retry(g)
+			st.retry(g)
 		}
 	}
 }
 
 // fail ends all waits with an error when the node stops.
-func (r *Store) fail() {
-	r.mu.Lock()
-	waiters := slices.Clone(r.waiters)
-	for _, w := range r.parked {
+func (st *Store) fail() {
+	st.mu.Lock()
+	waiters := slices.Clone(st.waiters)
+	for _, w := range st.parked {
 		waiters = append(waiters, w.a)
 	}
-	r.waiters, r.parked = nil, nil
-	r.mu.Unlock()
+	st.waiters, st.parked = nil, nil
+	st.mu.Unlock()
 	for _, a := range waiters {
 		a.Finish(packets.ServerShuttingDown)
 	}
 }
 
-// propose proposes the changes that have gathered, and returns their group, or nil.
-func (r *Store) propose() *changeGroup {
-	r.mu.Lock()
-	if len(r.dirty) == 0 && len(r.waiters) == 0 {
-		r.mu.Unlock()
+// propose proposes the changes that have collected, and returns their group, or nil.
+func (st *Store) propose() *changeGroup {
+	st.mu.Lock()
+	if len(st.dirty) == 0 && len(st.waiters) == 0 {
+		st.mu.Unlock()
 		return nil
 	}
 	g := &changeGroup{
-		left: 1, stable: r.stable, err: r.closed, waiters: r.waiters, changed: r.dirty,
+		left: 1, stable: st.stable, err: st.closed, waiters: st.waiters, changed: st.dirty,
 	}
-	r.dirty, r.waiters, r.stable = nil, nil, false
-	r.last = g
-	mustSync := g.stable && r.behind
-	r.mu.Unlock()
+	st.dirty, st.waiters, st.stable = nil, nil, false
+	st.last = g
+	mustSync := g.stable && st.behind
+	st.mu.Unlock()
 	var err error
-	r.n.WithinTerm(func() { err = r.sendGroup(g, mustSync) })
-	r.done(g, err)
+	st.n.WithinTerm(func() { err = st.sendGroup(g, mustSync) })
+	st.done(g, err)
 	return g
 }
 
 // sendGroup encodes the changes of a group and gives them to the Replicator. If mustSync is set, it
-// proposes a command even if nothing has changed. It returns ErrEvicted if it has left out sessions.
-func (r *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
+// proposes a command even if nothing has changed. It returns ErrEvicted if it has left out
+// sessions.
+func (st *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
 	enc := new(fsm.Encoder)
 	for _, s := range g.changed {
 		s.Visit(func() {
@@ -296,17 +300,17 @@ func (r *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
 				g.bytes += c.cost
 			}
 			if enc.Len() >= CommandBytes && !c.fitsInto(enc) {
-				r.send(g, enc.Take())
+				st.send(g, enc.Take())
 			}
 			switch {
 			case s.Phase() == engine.PhaseEvicted || s.IsOutdated():
 				err = membership.ErrEvicted
 			case c != nil && s.Phase() == engine.PhaseCommitting:
 				own := fsm.EncoderAfterMove()
-				r.add(own, g, s, c)
-				r.send(g, own.Take())
-			case c != nil && s.Phase() != engine.PhaseMoved: // otherwise the new home has the changes
-				r.add(enc, g, s, c)
+				st.add(own, g, s, c)
+				st.send(g, own.Take())
+			case c != nil && s.Phase() != engine.PhaseMoved: // otherwise the new owner has them
+				st.add(enc, g, s, c)
 			}
 		})
 	}
@@ -315,92 +319,92 @@ func (r *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
 		cmd = fsm.NoChangesCommand() // makes a majority write the earlier entries to disk
 	}
 	if cmd != nil {
-		r.send(g, cmd)
+		st.send(g, cmd)
 	}
 	return err
 }
 
-func (r *Store) send(g *changeGroup, cmd []byte) {
-	r.mu.Lock()
+func (st *Store) send(g *changeGroup, cmd []byte) {
+	st.mu.Lock()
 	g.left++
 	g.sent = true
-	r.behind = true
-	r.mu.Unlock()
-	propose := r.n.Replicator().ProposeAsync
+	st.behind = true
+	st.mu.Unlock()
+	propose := st.n.Replicator().ProposeAsync
 	if g.stable {
-		propose = r.n.Replicator().ProposeStable
+		propose = st.n.Replicator().ProposeStable
 	}
-	propose(cmd, func(_ any, err error) { r.done(g, err) })
+	propose(cmd, func(_ any, err error) { st.done(g, err) })
 }
 
 // done handles the result of one command, and completes the group after the last one.
-func (r *Store) done(g *changeGroup, err error) {
+func (st *Store) done(g *changeGroup, err error) {
 	if errors.Is(err, errs.ErrResultUnknown) {
 		err = nil // it was applied
 	}
-	r.NoticeClose(err)
-	r.mu.Lock()
+	st.NoticeClose(err)
+	st.mu.Lock()
 	if err != nil {
 		g.err = errors.Join(g.err, err)
 	}
 	g.left--
 	if g.left > 0 {
-		r.mu.Unlock()
+		st.mu.Unlock()
 		return
 	}
 	waiters := g.waiters
 	g.waiters = nil
-	if r.last == g {
-		r.last = nil
+	if st.last == g {
+		st.last = nil
 	}
 	code := packets.Success
 	if g.err != nil {
-		code = r.failed(g)
+		code = st.failed(g)
 	}
 	if g.sent && g.stable && g.err == nil {
-		r.behind = false
+		st.behind = false
 	}
-	r.bytes.Add(-int64(g.bytes))
-	r.room.WakeAll()
-	close(r.idle)
-	r.idle = make(chan struct{})
-	again := len(r.dirty) > 0 || len(r.waiters) > 0
-	r.mu.Unlock()
+	st.bytes.Add(-int64(g.bytes))
+	st.room.WakeAll()
+	close(st.idle)
+	st.idle = make(chan struct{})
+	again := len(st.dirty) > 0 || len(st.waiters) > 0
+	st.mu.Unlock()
 	for _, a := range waiters {
 		a.Finish(code)
 	}
 	if again {
-		r.signal()
+		st.signal()
 	}
 }
 
-// The limit on the bytes that wait to be replicated; see MaxUnreplicatedBytes.
+// Throttle returns when there is room for more changes (see MaxUnreplicatedBytes), or when ctx
+// ends.
+func (st *Store) Throttle(ctx context.Context) { _ = st.Reserve(ctx, 0) }
 
-// Throttle returns when there is room for more changes, or when ctx ends.
-func (r *Store) Throttle(ctx context.Context) { _ = r.Reserve(ctx, 0) }
-
-// Reserve waits until there is room for more changes, and then reserves it. giveBack returns it.
-func (r *Store) Reserve(ctx context.Context, bytes int) error {
-	hasRoom := func() bool { return r.bytes.Load() < MaxUnreplicatedBytes }
+// Reserve waits until there is room for more changes, and then reserves it. Unreserve returns it.
+func (st *Store) Reserve(ctx context.Context, bytes int) error {
+	hasRoom := func() bool { return st.bytes.Load() < MaxUnreplicatedBytes }
 	for {
-		if now := r.bytes.Load(); now >= MaxUnreplicatedBytes {
-			if err := r.room.Until(ctx, &r.mu, hasRoom); err != nil {
+		if now := st.bytes.Load(); now >= MaxUnreplicatedBytes {
+			if err := st.room.Until(ctx, &st.mu, hasRoom); err != nil {
 				return err
 			}
-		} else if r.bytes.CompareAndSwap(now, now+int64(bytes)) {
+		} else if st.bytes.CompareAndSwap(now, now+int64(bytes)) {
 			return nil
 		}
 	}
 }
 
-// ReserveNow reserves room for another kind of command. giveBack returns it.
-func (r *Store) ReserveNow(bytes int) { r.bytes.Add(int64(bytes)) }
+// ReserveNow reserves room for another kind of command. Unreserve returns it.
+func (st *Store) ReserveNow(bytes int) { st.bytes.Add(int64(bytes)) }
 
-func (r *Store) Unreserve(bytes int) {
-	r.bytes.Add(-int64(bytes))
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.room.WakeAll()
+// Unreserve returns room that was reserved.
+func (st *Store) Unreserve(bytes int) {
+	st.bytes.Add(-int64(bytes))
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.room.WakeAll()
 }
 
 // Those who wait for a group of changes get an error if the Replicator does not accept it. But a
@@ -409,50 +413,50 @@ func (r *Store) Unreserve(bytes int) {
 // again, or fails if the Replicator is closed.
 
 // NoticeClose makes all further waits fail if err says that the Replicator is closed.
-func (r *Store) NoticeClose(err error) {
+func (st *Store) NoticeClose(err error) {
 	if !errors.Is(err, errs.ErrClosed) {
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.closed = err
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.closed = err
 }
 
 // failed records that a group has failed, and returns the result for those who wait. The caller
-// holds r.mu.
-func (r *Store) failed(g *changeGroup) packets.ReasonCode {
+// holds st.mu.
+func (st *Store) failed(g *changeGroup) packets.ReasonCode {
 	code := packets.ImplementationSpecificError
 	if errors.Is(g.err, errs.ErrClosed) {
 		code = packets.ServerShuttingDown
 	}
-	for _, a := range r.waiters { // they wait for all changes so far, too
+	for _, a := range st.waiters { // they wait for all changes so far, too
 		a.Fail(code)
 	}
-	// Nobody waits for a repetition that cannot succeed: one session that is too large, or lost,
-	// would stop all others.
+	// Nobody waits for a retry that cannot succeed: one session that is too large, or no longer
+	// owned, would stop all others.
 	g.owed = !errors.Is(g.err, errs.ErrClosed) && !errors.Is(g.err, errs.ErrCommandTooLarge) &&
 		!errors.Is(g.err, membership.ErrEvicted) &&
 		slices.ContainsFunc(g.changed, func(s *engine.Session) bool { return !s.IsOutdated() })
 	if g.owed {
-		r.dirty = append(r.dirty, g.changed...)
+		st.dirty = append(st.dirty, g.changed...)
 	}
 	return code
 }
 
 // retry proposes the whole sessions of a failed group once more, after a pause. If the cluster has
-// removed this node, its sessions have ended by then. Only run calls it, and so proposes nothing
-// before a group that is owed.
-func (r *Store) retry(g *changeGroup) {
+// evicted this node, its sessions have ended by then. Only Run calls it, and so proposes nothing
+// before a group that must be retried.
+func (st *Store) retry(g *changeGroup) {
 	if errors.Is(g.err, errs.ErrClosed) {
 		return
 	}
-	r.n.Log().Warn("the cluster did not accept changes of sessions; they are sent again",
+	st.n.Log().Warn("the cluster did not accept changes of sessions; they are sent again",
 		"sessions", len(g.changed), "error", g.err)
 	repeat := func() {
 		for _, s := range g.changed {
 			s.Visit(func() {
-				if s.NeedsStoring() && r.n.Context().Err() == nil {
-					r.Replace(s)
+				if s.NeedsStoring() && st.n.Context().Err() == nil {
+					st.Replace(s)
 				}
 			})
 		}
@@ -461,6 +465,6 @@ func (r *Store) retry(g *changeGroup) {
 		time.AfterFunc(engine.StoreRetryInterval, repeat)
 		return
 	}
-	r.n.Sleep(engine.StoreRetryInterval)
+	st.n.Sleep(engine.StoreRetryInterval)
 	repeat()
 }

@@ -16,7 +16,7 @@ import (
 type Store struct {
 	names atomic.Pointer[topics.Names[*core.Message]]
 
-	// number is that of the last message; see Message.Retained
+	// number is that of the last message; see Message.Retained.
 	number atomic.Uint64
 
 	mu     sync.Mutex // serialises changes
@@ -35,166 +35,170 @@ type Store struct {
 	clockReliable func() bool  // Broker.clockReliable
 }
 
-func (r *Store) Init(totals *quota.Book, now func() int64, timely func() bool) {
-	r.totals, r.now, r.clockReliable = totals, now, timely
-	r.names.Store(topics.NewNames[*core.Message]())
-	r.timers = make(map[string]*time.Timer)
-	r.tenants = make(map[string]*quota.Account)
+// Init prepares a zero Store. Messages count against totals, and expire by the clock now, but only
+// while clockReliable returns true.
+func (s *Store) Init(totals *quota.Book, now func() int64, clockReliable func() bool) {
+	s.totals, s.now, s.clockReliable = totals, now, clockReliable
+	s.names.Store(topics.NewNames[*core.Message]())
+	s.timers = make(map[string]*time.Timer)
+	s.tenants = make(map[string]*quota.Account)
 }
 
-func (r *Store) Len() int { return r.names.Load().Len() }
+// Len returns the number of retained messages.
+func (s *Store) Len() int { return s.names.Load().Len() }
 
 // Get returns the retained message of a topic.
-func (r *Store) Get(topic string) (*core.Message, bool) { return r.names.Load().Get(topic) }
+func (s *Store) Get(topic string) (*core.Message, bool) { return s.names.Load().Get(topic) }
 
 // Match calls fn for the messages whose topics match a filter, until it returns false.
-func (r *Store) Match(filter string, fn func(topic string, m *core.Message) bool) {
-	r.names.Load().Match(filter, fn)
+func (s *Store) Match(filter string, fn func(topic string, m *core.Message) bool) {
+	s.names.Load().Match(filter, fn)
 }
 
 // All is an iterator over all messages, by topic.
-func (r *Store) All(yield func(topic string, m *core.Message) bool) {
-	r.names.Load().All(yield)
+func (s *Store) All(yield func(topic string, m *core.Message) bool) {
+	s.names.Load().All(yield)
 }
 
 // LastNumber returns the number of the last message that was retained; see Message.Retained.
-func (r *Store) LastNumber() uint64 { return r.number.Load() }
+func (s *Store) LastNumber() uint64 { return s.number.Load() }
 
 // WriteTo makes write store all further changes, in their order.
-func (r *Store) WriteTo(write func(...kv.Op)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.write = write
+func (s *Store) WriteTo(write func(...kv.Op)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.write = write
 }
 
 // OnExpired has fn called, without a lock, for the topic of each message that has expired. It must
 // be called before the first message is retained.
-func (r *Store) OnExpired(fn func(topic string)) { r.expired = fn }
+func (s *Store) OnExpired(fn func(topic string)) { s.expired = fn }
 
 // Has reports whether m is still the retained message of its topic. It always is for $SYS topics,
 // whose messages are created on demand.
-func (r *Store) Has(m *core.Message) bool {
+func (s *Store) Has(m *core.Message) bool {
 	if m.Retained == 0 {
 		return true
 	}
-	now, ok := r.names.Load().Get(m.TopicName)
+	now, ok := s.names.Load().Get(m.TopicName)
 	return ok && now == m
 }
 
 // Set stores m, whose publisher belongs to a tenant, as the retained message of its topic. If m's
-// payload is empty, set removes the topic's message [MQTT-3.3.1-6, -7].
-func (r *Store) Set(m *core.Message, tenant string) { r.put(m, tenant, r.now()) }
+// payload is empty, Set removes the topic's message [MQTT-3.3.1-6, -7].
+func (s *Store) Set(m *core.Message, tenant string) { s.put(m, tenant, s.now()) }
 
-// Restore is set for a message that was retained some time ago.
-func (r *Store) Restore(m *core.Message, tenant string) { r.put(m, tenant, 0) }
+// Restore is Set for a message that was retained some time ago.
+func (s *Store) Restore(m *core.Message, tenant string) { s.put(m, tenant, 0) }
 
-func (r *Store) put(m *core.Message, tenant string, now int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.write != nil {
-		r.write(OpFor(m))
+func (s *Store) put(m *core.Message, tenant string, now int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.write != nil {
+		s.write(OpFor(m))
 	}
-	if t := r.timers[m.TopicName]; t != nil {
+	if t := s.timers[m.TopicName]; t != nil {
 		t.Stop()
-		delete(r.timers, m.TopicName)
+		delete(s.timers, m.TopicName)
 	}
-	r.remove(m.TopicName)
+	s.remove(m.TopicName)
 	if len(m.Payload) == 0 {
 		return
 	}
-	m.Retained = max(r.number.Load()+1, uint64(now))
-	r.number.Store(m.Retained)
-	r.names.Load().Set(m.TopicName, m)
-	a := r.totals.Open(tenant)
+	m.Retained = max(s.number.Load()+1, uint64(now))
+	s.number.Store(m.Retained)
+	s.names.Load().Set(m.TopicName, m)
+	a := s.totals.Open(tenant)
 	a.Add(quota.RetainedMessages, 1)
 	a.Add(quota.RetainedBytes, MessageSize(m))
 	if tenant != "" {
-		r.tenants[m.TopicName] = a
+		s.tenants[m.TopicName] = a
 	}
 	if m.Expires != 0 {
-		r.expireAfter(m, time.Duration(m.Expires-r.now()))
+		s.expireAfter(m, time.Duration(m.Expires-s.now()))
 	}
 }
 
 // remove removes the message of a topic, if there is one. The caller holds mu.
-func (r *Store) remove(topic string) {
-	old, known := r.names.Load().Get(topic)
+func (s *Store) remove(topic string) {
+	old, known := s.names.Load().Get(topic)
 	if !known {
 		return
 	}
-	r.names.Load().Delete(topic)
-	a := &r.totals.Whole
-	if tenant := r.tenants[topic]; tenant != nil {
+	s.names.Load().Delete(topic)
+	a := &s.totals.Whole
+	if tenant := s.tenants[topic]; tenant != nil {
 		a = tenant
-		delete(r.tenants, topic)
+		delete(s.tenants, topic)
 	}
 	a.Add(quota.RetainedMessages, -1)
 	a.Add(quota.RetainedBytes, -MessageSize(old))
-	r.totals.Close(a)
+	s.totals.Close(a)
 }
 
 // expireAfter makes m expire after left. The caller holds mu.
-func (r *Store) expireAfter(m *core.Message, left time.Duration) {
-	if !r.closed {
-		r.timers[m.TopicName] = time.AfterFunc(max(left, 0), func() { r.expire(m) })
+func (s *Store) expireAfter(m *core.Message, left time.Duration) {
+	if !s.closed {
+		s.timers[m.TopicName] = time.AfterFunc(max(left, 0), func() { s.expire(m) })
 	}
 }
 
 // expire removes m, if it is still the retained message of its topic.
-func (r *Store) expire(m *core.Message) {
-	if r.removeExpired(m) && r.expired != nil {
-		r.expired(m.TopicName)
+func (s *Store) expire(m *core.Message) {
+	if s.removeExpired(m) && s.expired != nil {
+		s.expired(m.TopicName)
 	}
 }
 
 // removeExpired is expire for this node. It reports whether m was removed.
-func (r *Store) removeExpired(m *core.Message) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if now, ok := r.names.Load().Get(m.TopicName); !ok || now != m {
+func (s *Store) removeExpired(m *core.Message) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now, ok := s.names.Load().Get(m.TopicName); !ok || now != m {
 		return false
 	}
-	if !r.clockReliable() {
-		r.expireAfter(m, ClockRetryInterval)
+	if !s.clockReliable() {
+		s.expireAfter(m, ClockRetryInterval)
 		return false
 	}
-	if left := time.Duration(m.Expires - r.now()); left > 0 {
-		// the clock was not yet known to be right when the timer was set
-		r.expireAfter(m, left)
+	if left := time.Duration(m.Expires - s.now()); left > 0 {
+		// The clock was not yet known to be right when the timer was set.
+		s.expireAfter(m, left)
 		return false
 	}
-	r.remove(m.TopicName)
-	delete(r.timers, m.TopicName)
-	if r.write != nil {
-		r.write(kv.Op{Space: kv.SpaceRetained, Key: []byte(m.TopicName)})
+	s.remove(m.TopicName)
+	delete(s.timers, m.TopicName)
+	if s.write != nil {
+		s.write(kv.Op{Space: kv.SpaceRetained, Key: []byte(m.TopicName)})
 	}
 	return true
 }
 
 // Clear removes all messages.
-func (r *Store) Clear() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, t := range r.timers {
+func (s *Store) Clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.timers {
 		t.Stop()
 	}
-	clear(r.timers)
-	for topic := range r.names.Load().All {
-		r.remove(topic)
+	clear(s.timers)
+	for topic := range s.names.Load().All {
+		s.remove(topic)
 	}
-	r.names.Store(topics.NewNames[*core.Message]())
+	s.names.Store(topics.NewNames[*core.Message]())
 }
 
 // Stop stops the timers when the broker shuts down.
-func (r *Store) Stop() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.closed = true
-	for _, t := range r.timers {
+func (s *Store) Stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for _, t := range s.timers {
 		t.Stop()
 	}
 }
 
+// OpFor returns the Op that stores m, or that deletes the message of its topic if m has no payload.
 func OpFor(m *core.Message) kv.Op {
 	if len(m.Payload) == 0 {
 		return kv.Op{Space: kv.SpaceRetained, Key: []byte(m.TopicName)}
@@ -205,8 +209,9 @@ func OpFor(m *core.Message) kv.Op {
 	}
 }
 
+// MessageSize returns what a retained message counts against quotas, in bytes.
 func MessageSize(m *core.Message) int64 { return int64(len(m.TopicName) + len(m.Payload)) }
 
-// ClockRetryInterval is the time until the next check of something that may have expired while timely was
-// false.
+// ClockRetryInterval is the time until the next check of something that may have expired while the
+// clock was not reliable.
 const ClockRetryInterval = time.Second

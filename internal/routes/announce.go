@@ -15,10 +15,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Announcer are the TopicFilters that this node has subscribers for, and how many of them the
-// other nodes know. Changes gather while an earlier announcement is in progress, and are then
-// announced together, in order. So a thousand SUBSCRIBEs that arrive at the same time need one
-// entry of the replicated log and one barrier.
+// Announcer counts the TopicFilters that this node has subscribers for, and announces them to the
+// other nodes. Changes collect while an earlier announcement is in progress, and are then announced
+// together, in order. So a thousand SUBSCRIBEs that arrive at the same time need one entry of the
+// replicated log and one barrier.
 type Announcer struct {
 	n         *membership.Member
 	rounds    *Rounds
@@ -31,8 +31,8 @@ type Announcer struct {
 	queue      []string          // filters to be announced
 	seq        uint64            // number of the last filter in queue; they are numbered in order
 	propagated uint64            // all nodes know the changes up to this number
-	changed    map[string]uint64 // number of the last change of a filter that is not settled
-	done       chan struct{}     // closed, and replaced, when settled grows
+	changed    map[string]uint64 // number of a filter's last change, until it is propagated
+	done       chan struct{}     // closed, and replaced, when propagated grows
 	wake       chan struct{}
 }
 
@@ -40,104 +40,105 @@ type Announcer struct {
 // enough for one command, and so that the first SUBSCRIBE does not wait for all later ones.
 const MaxAnnouncementBytes = 1 << 20
 
-// Add counts a subscription that the caller has added to the index. remove does the reverse.
-func (l *Announcer) Add(filter string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	m := l.counts(filter)
+// Add counts a subscription that the caller has added to the index. Remove does the reverse.
+func (a *Announcer) Add(filter string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	m := a.counts(filter)
 	m[filter]++
 	if IsSharedFilter(filter) || m[filter] == 1 {
-		l.enqueue(filter)
+		a.enqueue(filter)
 	}
 }
 
-func (l *Announcer) Remove(filter string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	m := l.counts(filter)
+// Remove undoes Add.
+func (a *Announcer) Remove(filter string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	m := a.counts(filter)
 	if m[filter]--; m[filter] <= 0 {
 		delete(m, filter)
 	}
 	if IsSharedFilter(filter) || m[filter] == 0 {
-		l.enqueue(filter)
+		a.enqueue(filter)
 	}
 }
 
-func (l *Announcer) counts(filter string) map[string]int {
+func (a *Announcer) counts(filter string) map[string]int {
 	if IsSharedFilter(filter) {
-		return l.groups
+		return a.groups
 	}
-	return l.plain
+	return a.plain
 }
 
 // Refresh announces a shared group again, because a member has connected or disconnected.
-func (l *Announcer) Refresh(group string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.enqueue(group)
+func (a *Announcer) Refresh(group string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.enqueue(group)
 }
 
-// enqueue queues a route to be announced. The caller holds l.mu.
-func (l *Announcer) enqueue(filter string) {
-	if l.changed[filter] > l.seq-uint64(len(l.queue)) {
+// enqueue queues a route to be announced. The caller holds a.mu.
+func (a *Announcer) enqueue(filter string) {
+	if a.changed[filter] > a.seq-uint64(len(a.queue)) {
 		return // it is already in the queue, and is announced with its state at that time
 	}
-	l.seq++
-	l.queue = append(l.queue, filter)
-	l.changed[filter] = l.seq
-	syncx.Notify(l.wake)
+	a.seq++
+	a.queue = append(a.queue, filter)
+	a.changed[filter] = a.seq
+	syncx.Notify(a.wake)
 }
 
-// AnnounceAll announces all routes again, after the cluster has removed this node.
-func (l *Announcer) AnnounceAll() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for f := range l.plain {
-		l.enqueue(f)
+// AnnounceAll announces all routes again, after the cluster has evicted this node.
+func (a *Announcer) AnnounceAll() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for f := range a.plain {
+		a.enqueue(f)
 	}
-	for f := range l.groups {
-		l.enqueue(f)
+	for f := range a.groups {
+		a.enqueue(f)
 	}
 }
 
 // AnnounceAgain announces the present state of these routes.
-func (l *Announcer) AnnounceAgain(filters []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (a *Announcer) AnnounceAgain(filters []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	for _, f := range filters {
-		l.enqueue(f)
+		a.enqueue(f)
 	}
 }
 
 // AwaitPropagation returns when all nodes know these subscriptions.
-func (l *Announcer) AwaitPropagation(ctx context.Context, filters []string) error {
+func (a *Announcer) AwaitPropagation(ctx context.Context, filters []string) error {
 	var want uint64
-	l.mu.Lock()
+	a.mu.Lock()
 	for _, filter := range filters {
-		want = max(want, l.changed[filter])
+		want = max(want, a.changed[filter])
 	}
-	l.mu.Unlock()
-	return l.await(ctx, want)
+	a.mu.Unlock()
+	return a.await(ctx, want)
 }
 
 // AwaitAllPropagated returns when all nodes know the present routes.
-func (l *Announcer) AwaitAllPropagated(ctx context.Context) error {
-	l.mu.Lock()
-	want := l.seq
-	l.mu.Unlock()
-	return l.await(ctx, want)
+func (a *Announcer) AwaitAllPropagated(ctx context.Context) error {
+	a.mu.Lock()
+	want := a.seq
+	a.mu.Unlock()
+	return a.await(ctx, want)
 }
 
-// await returns when the changes up to seq are settled. It fails when ctx ends, or if no change
-// at all is settled within SubscribeTimeout.
-func (l *Announcer) await(ctx context.Context, seq uint64) error {
+// await returns when the changes up to seq are propagated. It fails when ctx ends, or if no change
+// at all is propagated within SubscribeTimeout.
+func (a *Announcer) await(ctx context.Context, seq uint64) error {
 	stalled := time.NewTimer(SubscribeTimeout)
 	defer stalled.Stop()
 	for {
-		l.mu.Lock()
-		settled, done := l.propagated >= seq, l.done
-		l.mu.Unlock()
-		if settled {
+		a.mu.Lock()
+		propagated, done := a.propagated >= seq, a.done
+		a.mu.Unlock()
+		if propagated {
 			return nil
 		}
 		stalled.Reset(SubscribeTimeout)
@@ -158,22 +159,22 @@ func (l *Announcer) await(ctx context.Context, seq uint64) error {
 }
 
 // Run announces the queued routes until the node stops.
-func (l *Announcer) Run() {
+func (a *Announcer) Run() {
 	for {
 		select {
-		case <-l.wake:
-		case <-l.n.Context().Done():
+		case <-a.wake:
+		case <-a.n.Context().Done():
 			return
 		}
 		for {
-			more, err := l.announceOnce()
+			more, err := a.announceOnce()
 			if err == nil && !more {
 				break
 			}
 			if err == nil {
 				continue
 			}
-			if !syncx.Sleep(l.n.Context(), announceRetryInterval) {
+			if !syncx.Sleep(a.n.Context(), announceRetryInterval) {
 				return
 			}
 		}
@@ -185,59 +186,59 @@ func (l *Announcer) Run() {
 const announceRetryInterval = 100 * time.Millisecond
 
 // announceOnce announces the first part of the queue, and reports whether there is more.
-func (l *Announcer) announceOnce() (more bool, err error) {
-	l.mu.Lock()
-	if len(l.queue) == 0 {
-		l.mu.Unlock()
+func (a *Announcer) announceOnce() (more bool, err error) {
+	a.mu.Lock()
+	if len(a.queue) == 0 {
+		a.mu.Unlock()
 		return false, nil
 	}
-	cmd, n := fsm.RoutesCommand(l.failovers.RestoredIndex()), 0
-	for n < len(l.queue) && len(cmd) < MaxAnnouncementBytes {
-		cmd = l.appendRoute(cmd, l.queue[n])
+	cmd, n := fsm.RoutesCommand(a.failovers.RestoredIndex()), 0
+	for n < len(a.queue) && len(cmd) < MaxAnnouncementBytes {
+		cmd = a.appendRoute(cmd, a.queue[n])
 		n++
 	}
-	filters := l.queue[:n:n]
-	l.queue = l.queue[n:]
-	upTo := l.seq - uint64(len(l.queue))
-	l.mu.Unlock()
+	filters := a.queue[:n:n]
+	a.queue = a.queue[n:]
+	upTo := a.seq - uint64(len(a.queue))
+	a.mu.Unlock()
 
-	result, err := l.n.Replicator().Propose(l.n.Context(), cmd)
+	result, err := a.n.Replicator().Propose(a.n.Context(), cmd)
 	if err == nil {
-		err = l.rounds.Await(l.n.Context())
+		err = a.rounds.Await(a.n.Context())
 	}
 	if left, _ := result.([]string); len(left) > 0 {
-		l.n.Spawn(func() {
-			if l.failovers.Await(l.n.Context()) == nil {
-				l.AnnounceAgain(left)
+		a.n.Spawn(func() {
+			if a.failovers.Await(a.n.Context()) == nil {
+				a.AnnounceAgain(left)
 			}
 		})
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if err != nil {
-		// a route that has changed meanwhile is then queued twice, which does no harm
-		l.queue = slices.Concat(filters, l.queue)
+		// A route that has changed meanwhile is then queued twice, which does no harm.
+		a.queue = slices.Concat(filters, a.queue)
 		return true, err
 	}
-	l.propagated = upTo
+	a.propagated = upTo
 	for _, filter := range filters {
-		if l.changed[filter] <= upTo {
-			delete(l.changed, filter)
+		if a.changed[filter] <= upTo {
+			delete(a.changed, filter)
 		}
 	}
-	if len(l.queue) == 0 {
-		l.queue = nil
+	if len(a.queue) == 0 {
+		a.queue = nil
 	}
-	close(l.done)
-	l.done = make(chan struct{})
-	return len(l.queue) > 0, nil
+	close(a.done)
+	a.done = make(chan struct{})
+	return len(a.queue) > 0, nil
 }
 
-// appendRoute appends the present state of one route. The caller holds l.mu.
-func (l *Announcer) appendRoute(cmd []byte, filter string) []byte {
-	members := fsm.Members{All: min(l.plain[filter], 1)}
+// appendRoute appends the present state of one route. The caller holds a.mu.
+func (a *Announcer) appendRoute(cmd []byte, filter string) []byte {
+	members := fsm.Members{All: min(a.plain[filter], 1)}
 	if IsSharedFilter(filter) {
-		members = l.members(filter)
+		members = a.members(filter)
 	}
 	return fsm.AppendRoute(cmd, filter, members)
 }
@@ -245,21 +246,22 @@ func (l *Announcer) appendRoute(cmd []byte, filter string) []byte {
 // IsSharedFilter reports whether a TopicFilter is that of a shared subscription.
 func IsSharedFilter(filter string) bool { return strings.HasPrefix(filter, "$share/") }
 
-// FailoverProgress tells how far this node has come with the sessions of lost nodes.
+// FailoverProgress tells how far this node has come with the sessions of failed nodes.
 type FailoverProgress interface {
-	// RestoredIndex returns the last step up to which this node has created all sessions that it inherited.
+	// RestoredIndex returns the last membership index up to which this node has restored all
+	// sessions.
 	RestoredIndex() uint64
-	// Await returns when all sessions that this node has inherited so far are ready.
+	// Await returns when the sessions of all failovers so far are ready.
 	Await(ctx context.Context) error
 }
 
-// NewAnnouncer returns the routes of a node without subscriptions. members counts the members of
+// NewAnnouncer returns the Announcer of a node without subscriptions. members counts the members of
 // a shared group on this node.
-func NewAnnouncer(n *membership.Member, rounds *Rounds, restores FailoverProgress,
+func NewAnnouncer(n *membership.Member, rounds *Rounds, failovers FailoverProgress,
 	members func(group string) fsm.Members,
 ) *Announcer {
 	return &Announcer{
-		n: n, rounds: rounds, failovers: restores, members: members,
+		n: n, rounds: rounds, failovers: failovers, members: members,
 		plain: make(map[string]int), groups: make(map[string]int), changed: make(map[string]uint64),
 		done: make(chan struct{}), wake: make(chan struct{}, 1),
 	}

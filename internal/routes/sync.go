@@ -42,64 +42,65 @@ type Rounds struct {
 }
 
 // Await returns after a round that begins after the call.
-func (q *Rounds) Await(ctx context.Context) error {
-	q.mu.Lock()
-	if q.next == nil {
-		q.next = make(chan struct{})
-		syncx.Notify(q.wake)
+func (rs *Rounds) Await(ctx context.Context) error {
+	rs.mu.Lock()
+	if rs.next == nil {
+		rs.next = make(chan struct{})
+		syncx.Notify(rs.wake)
 	}
-	over := q.next
-	q.mu.Unlock()
+	over := rs.next
+	rs.mu.Unlock()
 	select {
 	case <-over:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-q.n.Context().Done():
+	case <-rs.n.Context().Done():
 		return errs.ErrClosed
 	}
 }
 
 // NeedRound is called before this node looks for the subscribers of a message with RETAIN.
-func (q *Rounds) NeedRound() { syncx.StoreMax(&q.needed, q.begun.Load()+1) }
+func (rs *Rounds) NeedRound() { syncx.StoreMax(&rs.needed, rs.begun.Load()+1) }
 
 // AwaitRetained returns when this node has applied all messages with RETAIN that it had routed
 // before the call.
-func (q *Rounds) AwaitRetained(ctx context.Context) error {
-	if q.over.Load() >= q.needed.Load() {
+func (rs *Rounds) AwaitRetained(ctx context.Context) error {
+	if rs.over.Load() >= rs.needed.Load() {
 		return nil
 	}
-	return q.Await(ctx)
+	return rs.Await(ctx)
 }
 
-func (q *Rounds) Run() {
+// Run runs the rounds until the node stops.
+func (rs *Rounds) Run() {
 	for {
 		select {
-		case <-q.wake:
-		case <-q.n.Context().Done():
+		case <-rs.wake:
+		case <-rs.n.Context().Done():
 			return
 		}
-		q.mu.Lock()
-		over := q.next
-		q.next = nil
-		q.mu.Unlock()
-		number := q.begun.Add(1)
-		if q.sync(q.n.Context()) != nil {
+		rs.mu.Lock()
+		over := rs.next
+		rs.next = nil
+		rs.mu.Unlock()
+		number := rs.begun.Add(1)
+		if rs.sync(rs.n.Context()) != nil {
 			return // without closing over, which would mean success
 		}
-		q.over.Store(number)
+		rs.over.Store(number)
 		close(over)
 	}
 }
 
-// sync is one round. It waits for a node until that answers or is lost.
-func (q *Rounds) sync(ctx context.Context) error {
-	applied := q.n.State().Applied()
+// sync is one round. It waits for a node until that answers or is evicted.
+func (rs *Rounds) sync(ctx context.Context) error {
+	applied := rs.n.State().Applied()
 	var wg sync.WaitGroup
-	for _, node := range q.n.OtherMembers() {
-		wg.Go(func() { q.askSync(ctx, node, applied) })
+	for _, node := range rs.n.OtherMembers() {
+		wg.Go(func() { rs.askSync(ctx, node, applied) })
 	}
-	err := q.retaining.Wait(ctx)
+	err := rs.retaining.Wait(ctx)
 	wg.Wait()
 	return errors.Join(err, ctx.Err())
 }
@@ -109,15 +110,16 @@ func (q *Rounds) sync(ctx context.Context) error {
 const detourAfter = 200 * time.Millisecond
 
 // askSync returns when a node has applied a number of commands, and this node has applied what that
-// one had retained before; or when the node is lost. The link to it may be interrupted although it
-// is a member of the cluster, so its answer may come through another node.
-func (q *Rounds) askSync(ctx context.Context, node string, applied uint64) {
-	ctx, cancel := syncx.ContextWhile(ctx, func() bool { return q.n.IsMember(node) })
+// one had retained before; or when the node is evicted. The link to it may be interrupted although
+// it is a member of the cluster, so its answer may come through another node.
+func (rs *Rounds) askSync(ctx context.Context, node string, applied uint64) {
+	ctx, cancel := syncx.ContextWhile(ctx, func() bool { return rs.n.IsMember(node) })
 	defer cancel()
-	request := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync), node), applied)
+	request := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync),
+		node), applied)
 	ask := func(via string) {
 		for ctx.Err() == nil {
-			if q.askSyncOnce(ctx, via, request) == nil {
+			if rs.askSyncOnce(ctx, via, request) == nil {
 				cancel()
 				return
 			}
@@ -128,7 +130,7 @@ func (q *Rounds) askSync(ctx context.Context, node string, applied uint64) {
 	detours.Add(1)
 	late := time.AfterFunc(detourAfter, func() {
 		defer detours.Done()
-		for _, via := range q.n.OtherMembers() {
+		for _, via := range rs.n.OtherMembers() {
 			if via != node {
 				detours.Go(func() { ask(via) })
 			}
@@ -141,8 +143,8 @@ func (q *Rounds) askSync(ctx context.Context, node string, applied uint64) {
 	detours.Wait()
 }
 
-func (q *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) error {
-	answer, err := q.n.Replicator().Call(ctx, via, request)
+func (rs *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) error {
+	answer, err := rs.n.Replicator().Call(ctx, via, request)
 	if err != nil {
 		return err
 	}
@@ -154,35 +156,36 @@ func (q *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) er
 	if r.Err() != nil {
 		return r.Err()
 	}
-	return q.n.AppliedCommands().Await(ctx, retained)
+	return rs.n.AppliedCommands().Await(ctx, retained)
 }
 
 // ServeSync answers CallSync, when this node has applied as many commands as the caller, and
 // everything that it had retained before. The answer says how many commands include that. If
-// another node is meant, this one passes the question on.
-func (q *Rounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
+// another node is meant, this one relays the request.
+func (rs *Rounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
 	node, applied := r.String(), r.Uint()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	if node != q.n.Name() {
-		return q.n.Replicator().Call(ctx, node,
-			codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync), node), applied))
+	if node != rs.n.Name() {
+		return rs.n.Replicator().Call(ctx, node,
+			codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync), node),
+				applied))
 	}
-	if err := q.n.AppliedCommands().Await(ctx, applied); err != nil {
+	if err := rs.n.AppliedCommands().Await(ctx, applied); err != nil {
 		return nil, err
 	}
-	if err := q.retaining.Wait(ctx); err != nil {
+	if err := rs.retaining.Wait(ctx); err != nil {
 		return nil, err
 	}
-	return codec.AppendUint(record.New(), q.lastRetained.Load()), nil
+	return codec.AppendUint(record.New(), rs.lastRetained.Load()), nil
 }
 
 // EndRetain is called when this node has applied a message that it has retained, or if it never
 // will.
-func (q *Rounds) EndRetain(entered uint32) {
-	syncx.StoreMax(&q.lastRetained, q.n.State().Applied())
-	q.retaining.Leave(entered)
+func (rs *Rounds) EndRetain(entered uint32) {
+	syncx.StoreMax(&rs.lastRetained, rs.n.State().Applied())
+	rs.retaining.Leave(entered)
 }
 
 // NewRounds returns the rounds of a node.
@@ -193,14 +196,14 @@ func NewRounds(n *membership.Member) *Rounds {
 }
 
 // NextRound returns the number of the first round that begins after the call.
-func (q *Rounds) NextRound() uint64 { return q.begun.Load() + 1 }
+func (rs *Rounds) NextRound() uint64 { return rs.begun.Load() + 1 }
 
 // LastRound returns the number of the last round that has ended.
-func (q *Rounds) LastRound() uint64 { return q.over.Load() }
+func (rs *Rounds) LastRound() uint64 { return rs.over.Load() }
 
 // BeginRetain is called before this node proposes a retained message. The result is for EndRetain.
-func (q *Rounds) BeginRetain() uint32 { return q.retaining.Enter() }
+func (rs *Rounds) BeginRetain() uint32 { return rs.retaining.Enter() }
 
 // AwaitProposed returns when the replicated log has the retained messages that this node has
 // proposed so far.
-func (q *Rounds) AwaitProposed(ctx context.Context) error { return q.retaining.Wait(ctx) }
+func (rs *Rounds) AwaitProposed(ctx context.Context) error { return rs.retaining.Wait(ctx) }

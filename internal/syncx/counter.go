@@ -11,34 +11,34 @@ import (
 // commands, and all of them have its index.
 type WatchedCount struct {
 	count   func() uint64
-	waiting atomic.Int32 // callers of await
+	waiting atomic.Int32 // callers of Await
 
 	mu      sync.Mutex
 	changed Broadcast
 }
 
 // Notify is called after count has changed.
-func (a *WatchedCount) Notify() {
-	if a.waiting.Load() == 0 {
+func (c *WatchedCount) Notify() {
+	if c.waiting.Load() == 0 {
 		return // who begins to wait now sees the new count
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.changed.WakeAll()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changed.WakeAll()
 }
 
 // Await returns when this node has applied as many commands as want.
-func (a *WatchedCount) Await(ctx context.Context, want uint64) error {
-	if a.count() >= want {
+func (c *WatchedCount) Await(ctx context.Context, want uint64) error {
+	if c.count() >= want {
 		return nil
 	}
-	a.waiting.Add(1)
-	defer a.waiting.Add(-1)
-	return a.changed.Until(ctx, &a.mu, func() bool { return a.count() >= want })
+	c.waiting.Add(1)
+	defer c.waiting.Add(-1)
+	return c.changed.Until(ctx, &c.mu, func() bool { return c.count() >= want })
 }
 
 // Follow makes a wait for the value that count returns. count must not block.
-func (a *WatchedCount) Follow(count func() uint64) { a.count = count }
+func (c *WatchedCount) Follow(count func() uint64) { c.count = count }
 
 // StoreMax sets v to value, unless it is greater already.
 func StoreMax(v *atomic.Uint64, value uint64) {

@@ -8,56 +8,59 @@ import (
 
 // InFlight waits for operations that have begun, such as the routing of messages, without a lock
 // around them. There are two counters. An operation counts in the one that is current when it
-// begins, and pass switches to the other one and waits until the first is 0.
+// begins, and Wait switches to the other one and waits until the first is 0.
 type InFlight struct {
 	phase  atomic.Uint32
 	active [2]atomic.Int64
 	empty  chan struct{}
-	turn   chan struct{} // one caller of pass at a time
+	turn   chan struct{} // one caller of Wait at a time
 }
 
-func (g *InFlight) Init() {
-	g.empty = make(chan struct{}, 1)
-	g.turn = make(chan struct{}, 1)
+// Init prepares a zero InFlight.
+func (f *InFlight) Init() {
+	f.empty = make(chan struct{}, 1)
+	f.turn = make(chan struct{}, 1)
 }
 
-func (g *InFlight) Enter() uint32 {
+// Enter counts an operation that begins. The result is for Leave.
+func (f *InFlight) Enter() uint32 {
 	for {
-		p := g.phase.Load()
-		g.active[p&1].Add(1)
-		if g.phase.Load() == p {
+		p := f.phase.Load()
+		f.active[p&1].Add(1)
+		if f.phase.Load() == p {
 			return p
 		}
-		g.Leave(p)
+		f.Leave(p)
 	}
 }
 
-func (g *InFlight) Leave(p uint32) {
-	if g.active[p&1].Add(-1) == 0 {
-		Notify(g.empty)
+// Leave counts the end of the operation for which Enter has returned p.
+func (f *InFlight) Leave(p uint32) {
+	if f.active[p&1].Add(-1) == 0 {
+		Notify(f.empty)
 	}
 }
 
 // Wait returns when all operations that had entered before have left.
-func (g *InFlight) Wait(ctx context.Context) error {
+func (f *InFlight) Wait(ctx context.Context) error {
 	select {
-	case g.turn <- struct{}{}:
+	case f.turn <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-g.turn }()
-	// The last caller may have given up before its counter was 0.
-	if err := g.drain(ctx, g.phase.Load()+1); err != nil {
+	defer func() { <-f.turn }()
+	// The last caller may have stopped waiting before its counter was 0.
+	if err := f.drain(ctx, f.phase.Load()+1); err != nil {
 		return err
 	}
-	return g.drain(ctx, g.phase.Add(1)-1)
+	return f.drain(ctx, f.phase.Add(1)-1)
 }
 
 // drain returns when the counter of a phase that is not current is 0.
-func (g *InFlight) drain(ctx context.Context, phase uint32) error {
-	for g.active[phase&1].Load() != 0 {
+func (f *InFlight) drain(ctx context.Context, phase uint32) error {
+	for f.active[phase&1].Load() != 0 {
 		select {
-		case <-g.empty:
+		case <-f.empty:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -73,30 +76,30 @@ type PendingCount struct {
 }
 
 // Add counts an operation that begins.
-func (t *PendingCount) Add() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.n++
+func (c *PendingCount) Add() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.n++
 }
 
 // Done counts an operation that has ended.
-func (t *PendingCount) Done() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.n--; t.n == 0 {
-		t.none.WakeAll()
+func (c *PendingCount) Done() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.n--; c.n == 0 {
+		c.none.WakeAll()
 	}
 }
 
 // Await returns when no operation is in progress, or when ctx ends.
-func (t *PendingCount) Await(ctx context.Context) {
-	t.mu.Lock()
-	if t.n == 0 {
-		t.mu.Unlock()
+func (c *PendingCount) Await(ctx context.Context) {
+	c.mu.Lock()
+	if c.n == 0 {
+		c.mu.Unlock()
 		return
 	}
-	none := t.none.Next()
-	t.mu.Unlock()
+	none := c.none.Next()
+	c.mu.Unlock()
 	select {
 	case <-none:
 	case <-ctx.Done():

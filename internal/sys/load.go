@@ -8,8 +8,8 @@ import (
 	"github.com/shoalmq/shoal/internal/metrics"
 )
 
-// loadAverages has the moving averages of the $SYS tree: values per minute, averaged over 1, 5 and 15
-// minutes with exponential decay, like the load averages of Unix. The goroutine of the tree
+// loadAverages has the moving averages of the $SYS tree: values per minute, averaged over 1, 5 and
+// 15 minutes with exponential decay, like the load averages of Unix. The goroutine of the tree
 // updates them; any goroutine may read them.
 type loadAverages struct {
 	mu    sync.Mutex

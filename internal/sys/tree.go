@@ -25,6 +25,7 @@ import (
 // Clients cannot publish to these topics, but the program can.
 
 const (
+	// TopicPrefix begins all topics of the tree.
 	TopicPrefix = "$SYS/"
 	// defaultInterval is the default interval, which is that of mosquitto.
 	defaultInterval = 10 * time.Second
@@ -67,6 +68,8 @@ func (t *Tree) recentValues(now time.Time) []TopicValue {
 	return r.list
 }
 
+// NewTree returns the tree of a broker, or nil if interval is negative. 0 means the default
+// interval.
 func NewTree(b Source, interval time.Duration) *Tree {
 	if interval == 0 {
 		interval = defaultInterval
@@ -136,6 +139,7 @@ func (t *Tree) Messages(filter string, now time.Time) []*core.Message {
 	return found
 }
 
+// TopicValue is a topic of the tree with its value.
 type TopicValue struct{ Topic, Text string }
 
 // values returns the present values of the whole tree. It may be called on any goroutine.
@@ -147,7 +151,10 @@ func (t *Tree) values(now time.Time) []TopicValue {
 	online := m.Sessions - m.SessionsOffline
 
 	list := make([]TopicValue, 0, 96)
-	text := func(name, value string) { list = append(list, TopicValue{"$SYS/broker/" + name, value}) }
+	text := func(name, value string) {
+		list = append(list,
+			TopicValue{"$SYS/broker/" + name, value})
+	}
 	number := func(name string, n uint64) { text(name, strconv.FormatUint(n, 10)) }
 	count := func(name string, n int) { text(name, strconv.Itoa(n)) }
 
@@ -241,14 +248,14 @@ func Version() string {
 
 // Source is what the tree needs from its broker.
 type Source interface {
-	// Snapshot is cheap; the time that census takes grows with the number of sessions.
+	// Snapshot is cheap; the time that Census takes grows with the number of sessions.
 	Snapshot() metrics.Snapshot
 	Census() Census
 	// Publish sends the values to the subscribers on this node.
 	Publish(values []TopicValue)
 }
 
-// Census has the values of the tree that are not among the Metrics.
+// Census has the values of the tree that are not in a metrics.Snapshot.
 type Census struct {
 	Node                          string // "" without a cluster
 	InFlight, Queued, QueuedBytes int    // messages in the sessions of this node
