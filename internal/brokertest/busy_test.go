@@ -220,7 +220,6 @@ func TestKeepAliveOfAPacketThatArrives(t *testing.T) {
 // the buffer of the kernel is so full that no write succeeds. A client that does not read is
 // disconnected.
 func TestWriteTimeoutCountsProgress(t *testing.T) {
-	t.Parallel()
 	ended := make(chan shoal.DisconnectedEvent, 1)
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"),
 		shoal.WithLimits(shoal.Limits{WriteTimeout: 1500 * time.Millisecond}),
@@ -236,17 +235,20 @@ func TestWriteTimeoutCountsProgress(t *testing.T) {
 	slow.Connect(&packets.Connect{ClientID: "slow", CleanStart: true})
 	slow.Subscribe(1, "t")
 	stop, stopped := make(chan struct{}), make(chan struct{})
-	go func() { // a megabyte a second
+	// It reads a megabyte a second by the clock, so it catches up after it was not scheduled.
+	go func() {
 		defer close(stopped)
 		buf := make([]byte, 25_000)
-		for {
-			if _, err := conn.Read(buf); err != nil {
+		for read, began := 0, time.Now(); ; {
+			n, err := conn.Read(buf)
+			if err != nil {
 				return
 			}
+			read += n
 			select {
 			case <-stop:
 				return
-			case <-time.After(25 * time.Millisecond):
+			case <-time.After(time.Duration(read)*time.Microsecond - time.Since(began)):
 			}
 		}
 	}()
