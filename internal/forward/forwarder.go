@@ -64,7 +64,7 @@ func NewForwarder(b *engine.Broker, cluster *engine.Cluster, failover FailoverQu
 		Cluster: cluster, b: b, failover: failover,
 		peers: make(map[string]*Queue),
 	}
-	f.rerouting.n = f
+	f.rerouting.forwarder = f
 	return f
 }
 
@@ -88,7 +88,7 @@ func (f *Forwarder) Peer(node string) *Queue {
 	defer f.mu.Unlock()
 	q := f.peers[node]
 	if q == nil {
-		q = &Queue{n: f, node: node, mu: lock.New()}
+		q = &Queue{forwarder: f, node: node, mu: lock.New()}
 		f.peers[node] = q
 	}
 	return q

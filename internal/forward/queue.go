@@ -21,8 +21,8 @@ import (
 // Queue has the messages for one other node: it collects them in batches, and sends these in
 // order.
 type Queue struct {
-	n    *Forwarder
-	node string
+	forwarder *Forwarder
+	node      string
 
 	mu    *lock.Mutex
 	batch *OutgoingBatch
@@ -100,18 +100,19 @@ func (q *Queue) endBatch() {
 // submit passes a batch to the Replicator. The caller holds q.mu.
 func (q *Queue) submit(o *OutgoingBatch) {
 	code := packets.ServerUnavailable
-	if !q.n.isFromEarlierTerm(o) {
+	if !q.forwarder.isFromEarlierTerm(o) {
 		number := q.sent.Last() + 1
 		StampBatch(o.buf, BatchID{o.routedIndex, number})
-		SetSerial(o.buf, q.n.b.NewID())
-		if q.n.Replicator().Forward(q.node, o.buf, func(err error) { q.accepted(o, number, err) }) {
+		SetSerial(o.buf, q.forwarder.b.NewID())
+		if q.forwarder.Replicator().Forward(q.node, o.buf,
+			func(err error) { q.accepted(o, number, err) }) {
 			q.sent.Begin()
 			return
 		}
 		code = packets.ServerShuttingDown
 	}
 	// This runs on another goroutine, since the caller may hold locks that refuse needs.
-	q.n.Spawn(func() { q.refuse(o, code) })
+	q.forwarder.Spawn(func() { q.refuse(o, code) })
 }
 
 // forward sends a batch with messages that come back from a failed node, perhaps this one. It does
@@ -133,10 +134,10 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 	case isHeld:
 		q.finish(o)
 		for _, a := range o.waits {
-			q.n.b.HoldBack(a, held.For)
+			q.forwarder.b.HoldBack(a, held.For)
 		}
 	case errors.Is(err, errs.ErrNodeLost):
-		q.n.rerouting.add(q, o)
+		q.forwarder.rerouting.add(q, o)
 	case errors.Is(err, errs.ErrClosed):
 		q.refuse(o, packets.ServerShuttingDown)
 	default: // the cluster has evicted the other node, or this one
@@ -150,14 +151,14 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 
 // refuse finishes a batch whose messages nobody gets.
 func (q *Queue) refuse(o *OutgoingBatch, code packets.ReasonCode) {
-	q.n.failSequences(o.buf)
+	q.forwarder.failSequences(o.buf)
 	q.finish(o)
 	engine.FinishAllAcks(o.waits, code)
 }
 
 // finish removes a batch from the outstanding ones.
 func (q *Queue) finish(o *OutgoingBatch) {
-	q.n.unacked.Release(o.qos2)
+	q.forwarder.unacked.Release(o.qos2)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.count(-len(o.buf))
@@ -173,9 +174,9 @@ func (q *Queue) count(delta int) {
 	q.outstanding += delta
 	switch after := q.outstanding >= PauseAbove; {
 	case after && !before:
-		q.n.congested.Add(1)
+		q.forwarder.congested.Add(1)
 	case before && !after:
-		q.n.congested.Add(-1)
+		q.forwarder.congested.Add(-1)
 	}
 }
 
@@ -207,7 +208,7 @@ func (q *Queue) advance(ctx context.Context) bool {
 // the number of the last batch, or 0 if all batches are answered.
 func (q *Queue) sendAll(ctx context.Context) (last uint64, err error) {
 	for {
-		failures, err := q.n.rerouting.Await(ctx)
+		failures, err := q.forwarder.rerouting.Await(ctx)
 		if err != nil {
 			return 0, err
 		}
@@ -217,7 +218,7 @@ func (q *Queue) sendAll(ctx context.Context) (last uint64, err error) {
 			last = 0
 		}
 		q.mu.Unlock()
-		if q.n.rerouting.isIdleSince(failures) {
+		if q.forwarder.rerouting.isIdleSince(failures) {
 			return last, nil
 		}
 	}
@@ -241,7 +242,7 @@ func (q *Queue) Send(work *engine.Batch, groups []string) {
 	}
 	if qos == 0 && q.outstanding > DropQoS0Above {
 		q.mu.Unlock()
-		q.n.b.Drop(metrics.DroppedEvent{
+		q.forwarder.b.Drop(metrics.DroppedEvent{
 			TopicName: strings.Clone(r.Packet().TopicName),
 			Reason:    metrics.DropPeerQueueFull,
 		})
@@ -267,7 +268,7 @@ func (q *Queue) Send(work *engine.Batch, groups []string) {
 		a := r.Pending()
 		a.Add()
 		o.waits = append(o.waits, a)
-		m := o.remember(q.n, r)
+		m := o.remember(q.forwarder, r)
 		if len(groups) > 0 && qos > 0 {
 			o.picks = append(o.picks, GroupPick{
 				Groups: slices.Clone(groups), Msg: r.Message(), Wait: a,
@@ -276,6 +277,6 @@ func (q *Queue) Send(work *engine.Batch, groups []string) {
 		}
 	}
 	q.mu.Unlock()
-	q.n.b.Counters().Forwarded.Add(1)
+	q.forwarder.b.Counters().Forwarded.Add(1)
 	work.FlushLater(q, first)
 }

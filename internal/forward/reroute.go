@@ -30,7 +30,7 @@ import (
 // If another node fails before the end, for example a successor, this begins again with step 1.
 // What that node had been sent comes back too, and is sorted together with the rest.
 type Rerouting struct {
-	n *Forwarder
+	forwarder *Forwarder
 	// changing is held while a node joins or is evicted, and while messages are sent to successors.
 	// So all these messages see the same successors.
 	changing sync.Mutex
@@ -61,21 +61,22 @@ func (r *Rerouting) Begin(failed string, successors []string) (sent uint64) {
 	r.open++
 	r.mu.Unlock()
 	for _, name := range successors {
-		if name != failed && name != r.n.Name() {
-			r.n.Peer(name).hold()
+		if name != failed && name != r.forwarder.Name() {
+			r.forwarder.Peer(name).hold()
 		}
 	}
-	return r.n.Peer(failed).hold()
+	return r.forwarder.Peer(failed).hold()
 }
 
 // Collect waits until everything that the failed node has not accepted has come back. sent is the
 // result of Begin. restarts is set if the node is its own successor.
 func (r *Rerouting) Collect(failed string, sent uint64, restarts bool) {
-	_ = r.n.Routing().Wait(r.n.Context()) // a message may just be routed to the failed node
-	q := r.n.Peer(failed)
+	// A message may just be being routed to the failed node.
+	_ = r.forwarder.Routing().Wait(r.forwarder.Context())
+	q := r.forwarder.Peer(failed)
 	q.returnUnsent()
-	_ = q.await(r.n.Context(), func() bool { return q.sent.Through() >= sent })
-	if restarts && r.n.IsUp() {
+	_ = q.await(r.forwarder.Context(), func() bool { return q.sent.Through() >= sent })
+	if restarts && r.forwarder.IsUp() {
 		r.pause()
 	}
 	r.mu.Lock()
@@ -83,11 +84,11 @@ func (r *Rerouting) Collect(failed string, sent uint64, restarts bool) {
 	r.open--
 	if r.open == 0 && !r.busy {
 		r.busy = true
-		r.n.Spawn(r.run)
+		r.forwarder.Spawn(r.run)
 	}
 }
 
-func (r *Rerouting) pause() { r.n.Sleep(reroutePause) }
+func (r *Rerouting) pause() { r.forwarder.Sleep(reroutePause) }
 
 // ChangeMembers calls apply, which applies the joining or the eviction of a node. Meanwhile no
 // messages are sent to successors.
@@ -105,7 +106,7 @@ func (r *Rerouting) add(from *Queue, o *OutgoingBatch) {
 	if r.open == 0 && !r.busy {
 		// The batch was sent before the link to the node was open.
 		r.busy = true
-		r.n.Spawn(func() {
+		r.forwarder.Spawn(func() {
 			r.pause()
 			r.run()
 		})
@@ -121,7 +122,7 @@ func (r *Rerouting) run() {
 		r.returned = nil
 		r.mu.Unlock()
 		for i := range list {
-			r.n.redeliverGroups(list[i].Batch) // messages for shared groups go to other members
+			r.forwarder.redeliverGroups(list[i].Batch) // other members get these
 		}
 		r.changing.Lock()
 		if r.interrupt(list) {
@@ -137,7 +138,7 @@ func (r *Rerouting) run() {
 			}
 			continue
 		}
-		d := distribution{n: r.n, next: make(map[string]*OutgoingBatch)}
+		d := distribution{forwarder: r.forwarder, next: make(map[string]*OutgoingBatch)}
 		d.distribute(list)
 		r.changing.Unlock()
 		d.finish()
@@ -162,7 +163,7 @@ func (r *Rerouting) interrupt(list []ReturnedBatch) bool {
 
 // release lets the queues continue. The caller holds r.changing.
 func (r *Rerouting) release() {
-	for _, q := range r.n.allPeers() {
+	for _, q := range r.forwarder.allPeers() {
 		q.release()
 	}
 }
@@ -221,21 +222,21 @@ func (q *Queue) returnUnsent() {
 	defer q.mu.Unlock()
 	q.endBatch()
 	q.full = slices.DeleteFunc(q.full, func(o *OutgoingBatch) bool {
-		if !q.n.State().HasFailedSince(q.node, o.routedIndex) {
+		if !q.forwarder.State().HasFailedSince(q.node, o.routedIndex) {
 			return false
 		}
-		q.n.rerouting.add(q, o)
+		q.forwarder.rerouting.add(q, o)
 		return true
 	})
 }
 
 // distribution sends messages that have come back from failed nodes to the successors.
 type distribution struct {
-	n        *Forwarder
-	messages []returnedRecord
-	next     map[string]*OutgoingBatch // by node
-	own      []ReturnedMessage         // for sessions that this node restores
-	ended    []completion
+	forwarder *Forwarder
+	messages  []returnedRecord
+	next      map[string]*OutgoingBatch // by node
+	own       []ReturnedMessage         // for sessions that this node restores
+	ended     []completion
 }
 
 // returnedRecord is a message that has come back.
@@ -243,7 +244,7 @@ type returnedRecord struct {
 	number     uint64 // of its ID, or 0 if another node has routed it first
 	record     []byte
 	wait       *ack.Pending
-	o          *OutgoingBatch
+	batch      *OutgoingBatch
 	successors []string
 	failedAt   uint64 // the membership index at which its node was evicted
 }
@@ -266,25 +267,25 @@ func (d *distribution) distribute(list []ReturnedBatch) {
 	slices.SortStableFunc(d.messages, func(a, b returnedRecord) int {
 		return cmp.Compare(a.number, b.number)
 	})
-	work := d.n.b.NewBatch()
+	work := d.forwarder.b.NewBatch()
 	defer work.Release()
 	for i := range d.messages {
 		d.toSuccessors(work, &d.messages[i])
 	}
 	for _, to := range slices.Sorted(maps.Keys(d.next)) {
-		d.n.Peer(to).forward(d.next[to])
+		d.forwarder.Peer(to).forward(d.next[to])
 	}
 }
 
 // read finds the messages of a batch, and their successors.
 func (d *distribution) read(from *Queue, o *OutgoingBatch) {
-	successors, failed := d.n.State().SuccessorsOf(from.node, o.routedIndex)
+	successors, failed := d.forwarder.State().SuccessorsOf(from.node, o.routedIndex)
 	_, rd, err := OpenBatch(o.buf)
 	switch {
-	case d.n.Context().Err() != nil || err != nil: // this node has encoded it, so it is valid
+	case d.forwarder.Context().Err() != nil || err != nil: // this node has encoded it, so err is nil
 		d.end(o.waits, packets.ServerShuttingDown)
 		return
-	case d.n.isFromEarlierTerm(o) || len(successors) == 0:
+	case d.forwarder.isFromEarlierTerm(o) || len(successors) == 0:
 		d.end(o.waits, packets.ServerUnavailable)
 		return
 	}
@@ -299,11 +300,12 @@ func (d *distribution) read(from *Queue, o *OutgoingBatch) {
 			continue
 		}
 		m := returnedRecord{
-			record: rest[:len(rest)-len(rd.Rest())], wait: o.waits[i], o: o, successors: successors,
-			failedAt: failed,
+			record: rest[:len(rest)-len(rd.Rest())], wait: o.waits[i], batch: o,
+			successors: successors,
+			failedAt:   failed,
 		}
 		i++
-		if fwd.ID.Origin == d.n.b.Origin() {
+		if fwd.ID.Origin == d.forwarder.b.Origin() {
 			m.number = fwd.ID.Number
 		}
 		if fwd.Packet.QoS == 0 || fwd.IsGroupsOnly() {
@@ -323,7 +325,7 @@ func (d *distribution) end(waits []*ack.Pending, code packets.ReasonCode) {
 
 // toSuccessors adds a message to the next batch for each successor.
 func (d *distribution) toSuccessors(work *engine.Batch, m *returnedRecord) {
-	f := d.n
+	f := d.forwarder
 	var fwd engine.Forwarded
 	fwd.Read(codec.NewReader(m.record), work.Nano())
 	sequenceFailed := f.FailedSequences().Has(fwd.Sequence)
@@ -332,8 +334,9 @@ func (d *distribution) toSuccessors(work *engine.Batch, m *returnedRecord) {
 		m.wait.Fail(packets.ServerUnavailable)
 	}
 	sessions := engine.FailoverTarget{
-		FailoverIndex: m.failedAt, SentAt: m.o.routedIndex, SeenBy: f.unacked.sessionsWith(fwd.ID),
-		FirstBatch: cmp.Or(fwd.FirstBatch, SerialOf(m.o.buf).Number),
+		FailoverIndex: m.failedAt, SentAt: m.batch.routedIndex,
+		SeenBy:     f.unacked.sessionsWith(fwd.ID),
+		FirstBatch: cmp.Or(fwd.FirstBatch, SerialOf(m.batch.buf).Number),
 	}
 	if fwd.FailoverIndex != 0 {
 		sessions.FailoverIndex, sessions.SentAt = fwd.FailoverIndex, fwd.SentAt
@@ -368,7 +371,7 @@ func (d *distribution) toSuccessors(work *engine.Batch, m *returnedRecord) {
 // finish does what must not be done while the caller holds Rerouting.changing.
 func (d *distribution) finish() {
 	for i := range d.own {
-		d.n.failover.HoldReturned(d.own[i])
+		d.forwarder.failover.HoldReturned(d.own[i])
 	}
 	for _, e := range d.ended {
 		e.wait.Finish(e.code)

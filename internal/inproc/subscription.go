@@ -47,7 +47,7 @@ type Subscription struct {
 
 // Delivery is a message that waits for the program's acknowledgement.
 type Delivery struct {
-	l    *Subscription
+	sub  *Subscription
 	id   uint16
 	qos  packets.QoS
 	cost int
@@ -71,7 +71,7 @@ func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
 	m := engine.MessageOf(e.Msg, now)
 	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
 	cost := e.Msg.Cost()
-	d := &Delivery{l: s, id: e.PacketID, qos: e.QoS, cost: cost}
+	d := &Delivery{sub: s, id: e.PacketID, qos: e.QoS, cost: cost}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err != nil {
@@ -140,7 +140,7 @@ func (d *Delivery) Finish(code packets.ReasonCode) {
 	if d.done.Swap(true) {
 		return
 	}
-	s := d.l
+	s := d.sub
 	s.mu.Lock()
 	s.bytes -= d.cost
 	stalled := s.stalled

@@ -24,10 +24,11 @@ const (
 	// FailureTimeout is how long messages and CONNECTs wait for a shared store that fails, before
 	// they are refused.
 	FailureTimeout = 5 * time.Second
-	// The pause after a failed commit grows from RetryInterval to MaxRetryInterval. If a store
-	// fails again within stablePeriod after it has recovered, the pause is not reset, so that an
-	// unreliable store does not cause an attempt and a log line all the time.
-	RetryInterval    = 200 * time.Millisecond
+	// RetryInterval is the first pause after a failed commit; it grows to MaxRetryInterval. If a
+	// store fails again within stablePeriod after it has recovered, the pause is not reset, so that
+	// an unreliable store does not cause an attempt and a log line all the time.
+	RetryInterval = 200 * time.Millisecond
+	// MaxRetryInterval is the longest pause after a failed commit.
 	MaxRetryInterval = time.Second
 	stablePeriod     = 10 * time.Second
 )

@@ -40,7 +40,7 @@ var canaryKey, markerKey = []byte{'s'}, []byte{'m'}
 
 // Canary checks the store for lost data.
 type Canary struct {
-	k *Writer
+	writer *Writer
 	// rewriteSessions is the argument of Writer.Start.
 	rewriteSessions func(context.Context) (int, error)
 
@@ -56,9 +56,10 @@ type Canary struct {
 // runCanary checks for lost data, and then writes the data of this node again, until the node
 // stops.
 func (w *Writer) runCanary(rewriteSessions func(context.Context) (int, error)) {
-	n := w.n
+	n := w.member
 	c := &Canary{
-		k: w, rewriteSessions: rewriteSessions, space: CanaryPrefix + n.Name(), run: rand.Uint64(),
+		writer: w, rewriteSessions: rewriteSessions, space: CanaryPrefix + n.Name(),
+		run:   rand.Uint64(),
 		fence: kv.Fence{Epoch: uint64(time.Now().UnixNano())},
 	}
 	for {
@@ -79,7 +80,7 @@ func (w *Writer) runCanary(rewriteSessions func(context.Context) (int, error)) {
 // of this node again, so that the next call also notices a loss that happens meanwhile. Errors are
 // ignored, since the next call tries again.
 func (c *Canary) check() {
-	ctx, cancel := context.WithTimeout(c.k.n.Context(), kv.FailureTimeout)
+	ctx, cancel := context.WithTimeout(c.writer.member.Context(), kv.FailureTimeout)
 	defer cancel()
 	if c.confirmed > 0 {
 		present, err := c.isPresent(ctx)
@@ -88,21 +89,23 @@ func (c *Canary) check() {
 		}
 		if !present {
 			c.confirmed, c.lost = 0, true
-			c.k.n.Log().Error("THE STORE HAS LOST DATA: it was emptied, or it restarted without "+
+			c.writer.member.Log().Error("THE STORE HAS LOST DATA: it was emptied, or it "+
+				"restarted without "+
 				"data that it had confirmed. This node writes its data again.  "+
 				"Configure the store so that it keeps all data: appendonly yes, "+
 				"maxmemory-policy noeviction",
-				"node", c.k.n.Name())
+				"node", c.writer.member.Name())
 		}
 	}
 	if c.restarted(ctx) && !c.lost {
 		c.lost = true
-		c.k.n.Log().Warn("the store has restarted, or another server has taken over. This node "+
+		c.writer.member.Log().Warn("the store has restarted, or another server has taken over. "+
+			"This node "+
 			"writes its data again, since the last writes may be missing.",
-			"node", c.k.n.Name())
+			"node", c.writer.member.Name())
 	}
 	c.number++
-	store := c.k.log.Store()
+	store := c.writer.shared.Store()
 	value := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(record.New(), c.run),
 		c.number)
 	ops := []kv.Op{{Space: c.space, Key: canaryKey, Value: value}}
@@ -111,7 +114,7 @@ func (c *Canary) check() {
 	}
 	// The store may also have lost its data while no node was running. The generation is 0 while
 	// the replicated state is being replaced.
-	if generation := c.k.n.Generation(); c.confirmed == 0 && generation > 0 {
+	if generation := c.writer.member.Generation(); c.confirmed == 0 && generation > 0 {
 		ops = append(ops, kv.Op{
 			Space: kv.SpaceCluster, Key: kv.GenerationKey,
 			Value: codec.AppendUint(record.New(), generation),
@@ -124,7 +127,7 @@ func (c *Canary) check() {
 		c.fence.Epoch += fenceIncrement
 	default:
 		c.confirmed = c.number
-		c.k.canaryAt.Store(time.Now().UnixNano())
+		c.writer.canaryAt.Store(time.Now().UnixNano())
 		if c.lost {
 			c.lost = false
 			c.rewrite()
@@ -134,7 +137,7 @@ func (c *Canary) check() {
 
 // restarted reports whether a server of the store has begun a new run since the last call.
 func (c *Canary) restarted(ctx context.Context) (is bool) {
-	teller, ok := c.k.log.Store().(kv.RunTeller)
+	teller, ok := c.writer.shared.Store().(kv.RunTeller)
 	if !ok {
 		return false
 	}
@@ -158,7 +161,7 @@ func (c *Canary) restarted(ctx context.Context) (is bool) {
 // a later one.
 func (c *Canary) isPresent(ctx context.Context) (present bool, err error) {
 	hasMarker, hasCanary := false, false
-	err = c.k.log.Store().Scan(ctx, c.space, nil, func(key, value []byte) error {
+	err = c.writer.shared.Store().Scan(ctx, c.space, nil, func(key, value []byte) error {
 		r, err := record.Open(value)
 		if err != nil {
 			return err
@@ -177,13 +180,13 @@ func (c *Canary) isPresent(ctx context.Context) (present bool, err error) {
 
 // CanWrite reports whether this node has just written to the store.
 func (w *Writer) CanWrite() bool {
-	return !w.log.Fails() && time.Since(time.Unix(0, w.canaryAt.Load())) < 3*canaryInterval
+	return !w.shared.Fails() && time.Since(time.Unix(0, w.canaryAt.Load())) < 3*canaryInterval
 }
 
 // rewrite writes the data of this node to a store that has lost it.
 func (c *Canary) rewrite() {
-	w := c.k
-	count, err := c.rewriteSessions(w.n.Context())
+	w := c.writer
+	count, err := c.rewriteSessions(w.member.Context())
 	if err != nil {
 		return
 	}
@@ -193,7 +196,7 @@ func (c *Canary) rewrite() {
 		w.scheduleResync()
 	}
 	w.mu.Unlock()
-	w.n.Log().Info("the store gets the data of this node again", "node", w.n.Name(),
+	w.member.Log().Info("the store gets the data of this node again", "node", w.member.Name(),
 		"sessions", count, "retained_and_bans", isWriter)
 }
 

@@ -42,8 +42,8 @@ type MirrorWriterInternals struct {
 func (k *Writer) Internals() MirrorWriterInternals {
 	return MirrorWriterInternals{
 		Resync: k.resync,
-		N:      k.n,
-		Log:    &k.log,
+		N:      k.member,
+		Log:    &k.shared,
 		Mu:     &k.mu,
 		Fence:  &k.fence,
 		Ready:  &k.ready,
@@ -78,7 +78,7 @@ type CanaryFixture struct {
 // Build is for tests only.
 func (f CanaryFixture) Build() *Canary {
 	return &Canary{
-		k:               f.K,
+		writer:          f.K,
 		rewriteSessions: f.RewriteSessions,
 		space:           f.Space,
 		run:             f.Run,

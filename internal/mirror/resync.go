@@ -34,9 +34,9 @@ func (w *Writer) resync(ctx context.Context) error {
 // deleteEnded deletes the sessions of the store that the replicated state does not have. The Fence
 // is smaller than that of every session that begins meanwhile.
 func (w *Writer) deleteEnded(ctx context.Context) error {
-	store := w.log.Store()
+	store := w.shared.Store()
 	return store.Spaces(ctx, kv.SessionPrefix, func(space string) error {
-		epoch, ended := w.n.State().EndedBy(space[len(kv.SessionPrefix):])
+		epoch, ended := w.member.State().EndedBy(space[len(kv.SessionPrefix):])
 		if !ended {
 			return nil
 		}
@@ -52,7 +52,7 @@ func (w *Writer) resyncAll(ctx context.Context) error {
 	fence, missed := w.fence, w.missed
 	w.mu.Unlock()
 	first, cancel := context.WithTimeout(ctx, kv.FailureTimeout)
-	stale, err := w.log.Store().CommitFenced(first, nil, map[string]kv.Fence{
+	stale, err := w.shared.Store().CommitFenced(first, nil, map[string]kv.Fence{
 		kv.SpaceRetained:      fence,
 		kv.SpaceBans:          fence,
 		kv.SpaceClientWills:   fence,
@@ -76,7 +76,8 @@ func (w *Writer) resyncAll(ctx context.Context) error {
 	if err := w.resyncSpace(ctx, kv.SpaceRetained, fence, w.topics(), retained); err != nil {
 		return err
 	}
-	err = w.resyncSpace(ctx, kv.SpaceClientWills, fence, w.n.State().ClientsWithWills(), w.Wills)
+	err = w.resyncSpace(ctx, kv.SpaceClientWills, fence, w.member.State().ClientsWithWills(),
+		w.Wills)
 	if err != nil {
 		return err
 	}
@@ -114,7 +115,7 @@ func (w *Writer) resyncSpace(ctx context.Context, space string, fence kv.Fence, 
 	now func(key string) []byte,
 ) error {
 	resyncKey := func(key string, present []byte) {
-		w.log.Throttle(ctx)
+		w.shared.Throttle(ctx)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if want := now(key); w.fence == fence && !bytes.Equal(want, present) {
@@ -122,7 +123,7 @@ func (w *Writer) resyncSpace(ctx context.Context, space string, fence kv.Fence, 
 		}
 	}
 	seen := make(map[string]struct{})
-	err := w.log.Store().Scan(ctx, space, nil, func(key, value []byte) error {
+	err := w.shared.Store().Scan(ctx, space, nil, func(key, value []byte) error {
 		seen[string(key)] = struct{}{}
 		resyncKey(string(key), value)
 		return nil

@@ -20,11 +20,11 @@ import (
 // writer.
 func (w *Writer) AwaitWritten(ctx context.Context, index uint64) error {
 	for {
-		now := w.n.State().Store()
+		now := w.member.State().Store()
 		err := errNotWriter
 		switch now.MirrorWriter {
 		case "":
-		case w.n.Name():
+		case w.member.Name():
 			err = w.awaitOwnWrites(ctx, index)
 		default:
 			err = w.askWriter(ctx, now.MirrorWriter, index)
@@ -32,13 +32,14 @@ func (w *Writer) AwaitWritten(ctx context.Context, index uint64) error {
 		if err == nil {
 			return nil
 		}
-		if errors.Is(err, ErrUnavailable) && now.MirrorWriter != w.n.Name() &&
+		if errors.Is(err, ErrUnavailable) && now.MirrorWriter != w.member.Name() &&
 			w.CanWrite() {
-			w.n.Log().Warn("another node cannot write to the store; this one now writes "+
+			w.member.Log().Warn("another node cannot write to the store; this one now writes "+
 				"retained messages and bans there",
-				"node", w.n.Name(), "other", now.MirrorWriter)
+				"node", w.member.Name(), "other", now.MirrorWriter)
 			// This is repeated if it fails.
-			_, _ = w.n.Replicator().Propose(ctx, fsm.StoreCommand(fsm.StoreTakeMirror, now.Since))
+			_, _ = w.member.Replicator().Propose(ctx,
+				fsm.StoreCommand(fsm.StoreTakeMirror, now.Since))
 		}
 		if !syncx.Sleep(ctx, pollInterval) {
 			return errors.Join(ctx.Err(), err)
@@ -48,7 +49,7 @@ func (w *Writer) AwaitWritten(ctx context.Context, index uint64) error {
 
 // askWriter is AwaitWritten for the mirror writer on another node.
 func (w *Writer) askWriter(ctx context.Context, node string, index uint64) error {
-	b, err := w.n.Replicator().Call(ctx, node,
+	b, err := w.member.Replicator().Call(ctx, node,
 		codec.AppendUint(membership.NewRequest(membership.CallAwaitMirror), index))
 	if err != nil {
 		return err
@@ -70,7 +71,7 @@ func (w *Writer) ServeAwait(ctx context.Context, index uint64) ([]byte, error) {
 }
 
 // fails reports whether this node cannot write to the store.
-func (w *Writer) fails() bool { return w.stuck.Load() || w.log.Refuses() }
+func (w *Writer) fails() bool { return w.stuck.Load() || w.shared.Refuses() }
 
 // awaitOwnWrites returns when this node, as the mirror writer, has written the changes up to a log
 // index.
@@ -101,13 +102,13 @@ func (w *Writer) awaitOwnWrites(ctx context.Context, index uint64) error {
 // flush returns when all changes so far are written. It fails if this node is no longer the
 // mirror writer.
 func (w *Writer) flush(ctx context.Context, fence kv.Fence) error {
-	if err := w.log.Flush(ctx); err != nil {
+	if err := w.shared.Flush(ctx); err != nil {
 		return err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	// CheckRole may not have been called yet for the next mirror writer.
-	if w.fence != fence || w.n.State().Store().Since != fence.Step {
+	if w.fence != fence || w.member.State().Store().Since != fence.Step {
 		return errNotWriter
 	}
 	return nil
@@ -119,7 +120,7 @@ func (w *Writer) Await(index uint64, then func(error)) { w.waits.Add(indexWaiter
 
 // runWaits asks the mirror writer, once for all who wait.
 func (w *Writer) runWaits() {
-	for w.waits.Wait(w.n.Context()) {
+	for w.waits.Wait(w.member.Context()) {
 		w.finish(nil)
 	}
 	w.finish(errs.ErrClosed)
@@ -135,7 +136,7 @@ func (w *Writer) finish(err error) {
 		for _, wt := range waits {
 			index = max(index, wt.index)
 		}
-		ctx, cancel := context.WithTimeout(w.n.Context(), waitTimeout)
+		ctx, cancel := context.WithTimeout(w.member.Context(), waitTimeout)
 		err = w.AwaitWritten(ctx, index)
 		cancel()
 	}

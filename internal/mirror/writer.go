@@ -29,8 +29,8 @@ import (
 
 // Writer writes what belongs to no session to the shared store, if this node is the mirror writer.
 type Writer struct {
-	n        *membership.Member
-	log      *kv.FencedWriter // nil if the nodes share no store
+	member   *membership.Member
+	shared   *kv.FencedWriter // nil if the nodes share no store
 	retained *retain.Store
 	bans     *admission.BanList
 	now      func() int64 // the time of the cluster, in Unix nanoseconds
@@ -74,12 +74,13 @@ var errNotWriter = errors.New("shoal: this node does not write to the store what
 
 // CheckRole checks whether this node is the mirror writer. It is called on Apply's goroutine.
 func (w *Writer) CheckRole() {
-	if w.log == nil {
+	if w.shared == nil {
 		return
 	}
 	var fence kv.Fence
-	if c := w.n.State().Store(); c.Restored && c.MirrorWriter == w.n.Name() && w.n.IsUp() {
-		generation := fsm.GenerationOf(w.n.State().Epoch())
+	if c := w.member.State().Store(); c.Restored && c.MirrorWriter == w.member.Name() &&
+		w.member.IsUp() {
+		generation := fsm.GenerationOf(w.member.State().Epoch())
 		fence = kv.Fence{Epoch: fsm.FirstEpochOf(generation), Step: c.Since}
 	}
 	w.mu.Lock()
@@ -120,7 +121,7 @@ func (w *Writer) write(ops []kv.Op) {
 	if w.fence == (kv.Fence{}) || len(ops) == 0 {
 		return
 	}
-	log := w.log
+	log := w.shared
 	if log.Full() {
 		w.missed++
 		w.scheduleResync()
@@ -157,7 +158,7 @@ func (w *Writer) LastIndex() uint64 {
 // run brings the store up to date, whenever this node has become the mirror writer or has missed
 // changes.
 func (w *Writer) run() {
-	ctx := w.n.Context()
+	ctx := w.member.Context()
 	for {
 		select {
 		case <-w.wake:
@@ -170,8 +171,8 @@ func (w *Writer) run() {
 			if err == nil {
 				break
 			}
-			w.n.Log().Warn("cannot write retained messages and bans to the store; retrying",
-				"node", w.n.Name(), "error", err)
+			w.member.Log().Warn("cannot write retained messages and bans to the store; retrying",
+				"node", w.member.Name(), "error", err)
 			syncx.Sleep(ctx, time.Second)
 		}
 	}
@@ -179,7 +180,7 @@ func (w *Writer) run() {
 
 // Wills returns the stored form of a client's wills, nil if there are none.
 func (w *Writer) Wills(clientID string) []byte {
-	wills := w.n.State().Wills(clientID)
+	wills := w.member.State().Wills(clientID)
 	if wills == nil {
 		return nil
 	}
@@ -191,7 +192,7 @@ func NewWriter(n *membership.Member, log *kv.FencedWriter, messages *retain.Stor
 	banned *admission.BanList, now func() int64,
 ) *Writer {
 	w := &Writer{
-		n: n, log: log, retained: messages, bans: banned, now: now,
+		member: n, shared: log, retained: messages, bans: banned, now: now,
 		wake: make(chan struct{}, 1), waits: syncx.NewBatcher[indexWaiter](),
 	}
 	messages.OnExpired(w.expired)
@@ -201,9 +202,9 @@ func NewWriter(n *membership.Member, log *kv.FencedWriter, messages *retain.Stor
 // Start starts the goroutines, which run until the node stops. If the store loses data,
 // rewriteSessions is called to write the sessions of this node again, and returns their number.
 func (w *Writer) Start(rewriteSessions func(context.Context) (int, error)) {
-	w.n.Spawn(w.run)
-	w.n.Spawn(w.runWaits)
-	w.n.Spawn(func() { w.runCanary(rewriteSessions) })
+	w.member.Spawn(w.run)
+	w.member.Spawn(w.runWaits)
+	w.member.Spawn(func() { w.runCanary(rewriteSessions) })
 }
 
 // DeliveryLock returns the stored form of a delivery lock by its key, nil if there is none.
@@ -212,7 +213,7 @@ func (w *Writer) DeliveryLock(key string) []byte {
 	locked := len(key) == len(a.Message)
 	if locked {
 		a.Message = fsm.Digest([]byte(key))
-		a.Holder, locked = w.n.State().LockHolder(a.Message)
+		a.Holder, locked = w.member.State().LockHolder(a.Message)
 	}
 	if !locked {
 		return nil
@@ -222,7 +223,7 @@ func (w *Writer) DeliveryLock(key string) []byte {
 
 // lockedKeys returns the keys of all delivery locks.
 func (w *Writer) lockedKeys() (keys []string) {
-	for _, m := range w.n.State().LockedMessages() {
+	for _, m := range w.member.State().LockedMessages() {
 		keys = append(keys, string(m[:]))
 	}
 	return keys

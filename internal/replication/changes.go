@@ -8,9 +8,9 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
-// sessionChanges are the changes of one session that have not been proposed yet. They are guarded
+// SessionChanges are the changes of one session that have not been proposed yet. They are guarded
 // by the session's lock.
-type sessionChanges struct {
+type SessionChanges struct {
 	fsm.Changes
 	whole bool // propose the whole session, which replaces its replicated state
 	meta  bool // expiry, creator or the time of disconnection has changed
@@ -23,13 +23,13 @@ func (st *Store) Meta(s *engine.Session) { st.changes(s).meta = true }
 // Replace makes the next proposal replace the replicated state of the session.
 func (st *Store) Replace(s *engine.Session) {
 	c := st.changes(s)
-	*c = sessionChanges{whole: true, cost: c.cost}
+	*c = SessionChanges{whole: true, cost: c.cost}
 }
 
 // Forget implements engine.Store.
 func (st *Store) Forget(s *engine.Session) {
 	c := st.changes(s)
-	*c = sessionChanges{Changes: fsm.Changes{Over: st.n.Clock().Next()}, cost: c.cost}
+	*c = SessionChanges{Changes: fsm.Changes{Over: st.member.Clock().Next()}, cost: c.cost}
 }
 
 // Subscribed implements engine.Store.
@@ -102,12 +102,12 @@ func (st *Store) identifier(s *engine.Session, packetID uint16, taken bool) {
 	if c.Received == nil {
 		c.Received = make(map[uint16]fsm.Identifier)
 	}
-	c.Received[packetID] = fsm.Identifier{Taken: taken, Time: st.n.Clock().Next()}
+	c.Received[packetID] = fsm.Identifier{Taken: taken, Time: st.member.Clock().Next()}
 }
 
 // fitsInto reports whether a command that is large already is to have these changes too, because it
 // is large by their messages. The next command would have the same messages again. c may be nil.
-func (c *sessionChanges) fitsInto(enc *fsm.Encoder) bool {
+func (c *SessionChanges) fitsInto(enc *fsm.Encoder) bool {
 	return c != nil && enc.Len() < CommandBytes+c.cost && !c.whole && len(c.Subscriptions) == 0 &&
 		!slices.ContainsFunc(c.Entries, func(e core.Entry) bool {
 			return e.Msg != nil && !enc.Has(e.Msg)
@@ -117,7 +117,7 @@ func (c *sessionChanges) fitsInto(enc *fsm.Encoder) bool {
 // add adds the changes of a session to a group. A Replicator refuses commands that are too large,
 // or too many at once. So messages that do not fit wait for the next group, and so does everybody
 // who waits for this one. The caller holds s.mu.
-func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *sessionChanges) {
+func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *SessionChanges) {
 	cost, now := c.cost, st.changesOf(s, c)
 	fit := 0
 	for ; fit < len(now.Entries); fit++ {
@@ -165,16 +165,16 @@ func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *ses
 }
 
 // changesOf returns the changes of a session as they are proposed. The caller holds s.mu.
-func (st *Store) changesOf(s *engine.Session, c *sessionChanges) *fsm.Changes {
+func (st *Store) changesOf(s *engine.Session, c *SessionChanges) *fsm.Changes {
 	switch {
 	case c.whole && !s.Durable(): // an ended session is durable until its redeliveries end
-		*c = sessionChanges{Changes: fsm.Changes{Over: st.n.Clock().Next()}}
+		*c = SessionChanges{Changes: fsm.Changes{Over: st.member.Clock().Next()}}
 	case c.whole && st.metadataOnly:
-		*c = sessionChanges{
+		*c = SessionChanges{
 			Changes: fsm.Changes{Forget: true, Subscriptions: s.EncodedSubscriptions()}, meta: true,
 		}
 	case c.whole:
-		*c = sessionChanges{Changes: s.AsChanges(), meta: true}
+		*c = SessionChanges{Changes: s.AsChanges(), meta: true}
 	}
 	if c.Sent > 0 {
 		s.Queue().ReservedUnsent(func(e *core.Entry) {

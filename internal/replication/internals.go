@@ -13,10 +13,10 @@ import (
 
 // LogStoreInternals are the private parts of a Store.
 type LogStoreInternals struct {
-	ChangesOf func(s *engine.Session, c *sessionChanges) *fsm.Changes
+	ChangesOf func(s *engine.Session, c *SessionChanges) *fsm.Changes
 	Dirty     *[]*engine.Session
 	Bytes     *atomic.Int64
-	Changes   func(s *engine.Session) *sessionChanges
+	Changes   func(s *engine.Session) *SessionChanges
 	Propose   func() *changeGroup
 	Done      func(g *changeGroup, err error)
 }

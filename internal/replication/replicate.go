@@ -24,7 +24,7 @@ import (
 // replicated at all. changes.go has the changes of a session, and package fsm applies them.
 type Store struct {
 	engine.NoStoreSteps
-	n *membership.Member
+	member *membership.Member
 	// unreadable reports whether this node must restore sessions that it cannot read.
 	unreadable func() bool
 	// metadataOnly is set if the nodes share a store. The replicated log then records only that a
@@ -49,15 +49,15 @@ type Store struct {
 
 // changeGroup is a group of changes that is proposed together.
 type changeGroup struct {
-	left    int // commands without a result, plus 1 while more are being added
-	stable  bool
-	sent    bool // at least one command was proposed
-	err     error
-	owed    bool // it has failed, and the next group begins with its sessions
-	waiters []*ack.Pending
-	changed []*engine.Session
-	bytes   int // to be subtracted from Store.bytes
-	size    int // of the messages in it; see add
+	left      int // commands without a result, plus 1 while more are being added
+	stable    bool
+	sent      bool // at least one command was proposed
+	err       error
+	mustRetry bool // it has failed, and the next group begins with its sessions
+	waiters   []*ack.Pending
+	changed   []*engine.Session
+	bytes     int // to be subtracted from Store.bytes
+	size      int // of the messages in it; see add
 }
 
 // parkedWait is a pending acknowledgement whose wait begins later, when begin is called.
@@ -80,16 +80,16 @@ const (
 // NewStore returns the store of a node. For metadataOnly and unreadable, see the fields.
 func NewStore(n *membership.Member, metadataOnly bool, unreadable func() bool) *Store {
 	return &Store{
-		n: n, metadataOnly: metadataOnly, unreadable: unreadable,
+		member: n, metadataOnly: metadataOnly, unreadable: unreadable,
 		idle: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
 
 // changes returns the changes of a session that are not proposed yet. The caller holds s.mu.
-func (st *Store) changes(s *engine.Session) *sessionChanges {
+func (st *Store) changes(s *engine.Session) *SessionChanges {
 	c := PendingChanges(s)
 	if c == nil {
-		c = new(sessionChanges)
+		c = new(SessionChanges)
 		s.SetChanges(c)
 		st.mu.Lock()
 		st.dirty = append(st.dirty, s)
@@ -100,8 +100,8 @@ func (st *Store) changes(s *engine.Session) *sessionChanges {
 }
 
 // PendingChanges is changes, but returns nil if there are none. The caller holds s.mu.
-func PendingChanges(s *engine.Session) *sessionChanges {
-	c, _ := s.Changes().(*sessionChanges)
+func PendingChanges(s *engine.Session) *SessionChanges {
+	c, _ := s.Changes().(*SessionChanges)
 	return c
 }
 
@@ -174,7 +174,7 @@ func (st *Store) Later(a *ack.Pending, begin func()) bool {
 
 // parkWait postpones a wait until Release. The caller holds st.mu.
 func (st *Store) parkWait(a *ack.Pending, begin func()) {
-	st.parked = append(st.parked, parkedWait{a, begin, st.n.Term()})
+	st.parked = append(st.parked, parkedWait{a, begin, st.member.Term()})
 }
 
 // parks reports whether new waits are postponed until Unpark. They are not if the sessions cannot
@@ -203,7 +203,7 @@ func (st *Store) Release() {
 		w.a.Add()
 		w.begin()
 		code := packets.Success
-		if w.term != st.n.Term() { // the changes may have been dropped
+		if w.term != st.member.Term() { // the changes may have been dropped
 			code = packets.ServerUnavailable
 		}
 		w.a.Finish(code)
@@ -282,7 +282,7 @@ func (st *Store) propose() *changeGroup {
 	mustSync := g.stable && st.behind
 	st.mu.Unlock()
 	var err error
-	st.n.WithinTerm(func() { err = st.sendGroup(g, mustSync) })
+	st.member.WithinTerm(func() { err = st.sendGroup(g, mustSync) })
 	st.done(g, err)
 	return g
 }
@@ -330,9 +330,9 @@ func (st *Store) send(g *changeGroup, cmd []byte) {
 	g.sent = true
 	st.behind = true
 	st.mu.Unlock()
-	propose := st.n.Replicator().ProposeAsync
+	propose := st.member.Replicator().ProposeAsync
 	if g.stable {
-		propose = st.n.Replicator().ProposeStable
+		propose = st.member.Replicator().ProposeStable
 	}
 	propose(cmd, func(_ any, err error) { st.done(g, err) })
 }
@@ -434,10 +434,10 @@ func (st *Store) failed(g *changeGroup) packets.ReasonCode {
 	}
 	// Nobody waits for a retry that cannot succeed: one session that is too large, or no longer
 	// owned, would stop all others.
-	g.owed = !errors.Is(g.err, errs.ErrClosed) && !errors.Is(g.err, errs.ErrCommandTooLarge) &&
+	g.mustRetry = !errors.Is(g.err, errs.ErrClosed) && !errors.Is(g.err, errs.ErrCommandTooLarge) &&
 		!errors.Is(g.err, membership.ErrEvicted) &&
 		slices.ContainsFunc(g.changed, func(s *engine.Session) bool { return !s.IsOutdated() })
-	if g.owed {
+	if g.mustRetry {
 		st.dirty = append(st.dirty, g.changed...)
 	}
 	return code
@@ -450,21 +450,21 @@ func (st *Store) retry(g *changeGroup) {
 	if errors.Is(g.err, errs.ErrClosed) {
 		return
 	}
-	st.n.Log().Warn("the cluster did not accept changes of sessions; they are sent again",
+	st.member.Log().Warn("the cluster did not accept changes of sessions; they are sent again",
 		"sessions", len(g.changed), "error", g.err)
 	repeat := func() {
 		for _, s := range g.changed {
 			s.Visit(func() {
-				if s.NeedsStoring() && st.n.Context().Err() == nil {
+				if s.NeedsStoring() && st.member.Context().Err() == nil {
 					st.Replace(s)
 				}
 			})
 		}
 	}
-	if !g.owed {
+	if !g.mustRetry {
 		time.AfterFunc(engine.StoreRetryInterval, repeat)
 		return
 	}
-	st.n.Sleep(engine.StoreRetryInterval)
+	st.member.Sleep(engine.StoreRetryInterval)
 	repeat()
 }

@@ -20,7 +20,7 @@ import (
 // together, in order. So a thousand SUBSCRIBEs that arrive at the same time need one entry of the
 // replicated log and one barrier.
 type Announcer struct {
-	n         *membership.Member
+	member    *membership.Member
 	rounds    *Rounds
 	failovers FailoverProgress
 	members   func(group string) fsm.Members
@@ -163,7 +163,7 @@ func (a *Announcer) Run() {
 	for {
 		select {
 		case <-a.wake:
-		case <-a.n.Context().Done():
+		case <-a.member.Context().Done():
 			return
 		}
 		for {
@@ -174,7 +174,7 @@ func (a *Announcer) Run() {
 			if err == nil {
 				continue
 			}
-			if !syncx.Sleep(a.n.Context(), announceRetryInterval) {
+			if !syncx.Sleep(a.member.Context(), announceRetryInterval) {
 				return
 			}
 		}
@@ -202,13 +202,13 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 	upTo := a.seq - uint64(len(a.queue))
 	a.mu.Unlock()
 
-	result, err := a.n.Replicator().Propose(a.n.Context(), cmd)
+	result, err := a.member.Replicator().Propose(a.member.Context(), cmd)
 	if err == nil {
-		err = a.rounds.Await(a.n.Context())
+		err = a.rounds.Await(a.member.Context())
 	}
 	if left, _ := result.([]string); len(left) > 0 {
-		a.n.Spawn(func() {
-			if a.failovers.Await(a.n.Context()) == nil {
+		a.member.Spawn(func() {
+			if a.failovers.Await(a.member.Context()) == nil {
 				a.AnnounceAgain(left)
 			}
 		})
@@ -261,7 +261,7 @@ func NewAnnouncer(n *membership.Member, rounds *Rounds, failovers FailoverProgre
 	members func(group string) fsm.Members,
 ) *Announcer {
 	return &Announcer{
-		n: n, rounds: rounds, failovers: failovers, members: members,
+		member: n, rounds: rounds, failovers: failovers, members: members,
 		plain: make(map[string]int), groups: make(map[string]int), changed: make(map[string]uint64),
 		done: make(chan struct{}), wake: make(chan struct{}, 1),
 	}

@@ -25,8 +25,8 @@ import (
 //
 // While one round is in progress, all new callers wait for the next one.
 type Rounds struct {
-	n    *membership.Member
-	wake chan struct{} // capacity 1
+	member *membership.Member
+	wake   chan struct{} // capacity 1
 	// begun and over are the numbers of the last rounds that have begun and ended. needed is the
 	// first one after which this node has applied all messages with RETAIN that it has routed.
 	begun, over, needed atomic.Uint64
@@ -55,7 +55,7 @@ func (rs *Rounds) Await(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-rs.n.Context().Done():
+	case <-rs.member.Context().Done():
 		return errs.ErrClosed
 	}
 }
@@ -77,7 +77,7 @@ func (rs *Rounds) Run() {
 	for {
 		select {
 		case <-rs.wake:
-		case <-rs.n.Context().Done():
+		case <-rs.member.Context().Done():
 			return
 		}
 		rs.mu.Lock()
@@ -85,7 +85,7 @@ func (rs *Rounds) Run() {
 		rs.next = nil
 		rs.mu.Unlock()
 		number := rs.begun.Add(1)
-		if rs.sync(rs.n.Context()) != nil {
+		if rs.sync(rs.member.Context()) != nil {
 			return // without closing over, which would mean success
 		}
 		rs.over.Store(number)
@@ -95,9 +95,9 @@ func (rs *Rounds) Run() {
 
 // sync is one round. It waits for a node until that answers or is evicted.
 func (rs *Rounds) sync(ctx context.Context) error {
-	applied := rs.n.State().Applied()
+	applied := rs.member.State().Applied()
 	var wg sync.WaitGroup
-	for _, node := range rs.n.OtherMembers() {
+	for _, node := range rs.member.OtherMembers() {
 		wg.Go(func() { rs.askSync(ctx, node, applied) })
 	}
 	err := rs.retaining.Wait(ctx)
@@ -113,7 +113,7 @@ const detourAfter = 200 * time.Millisecond
 // one had retained before; or when the node is evicted. The link to it may be interrupted although
 // it is a member of the cluster, so its answer may come through another node.
 func (rs *Rounds) askSync(ctx context.Context, node string, applied uint64) {
-	ctx, cancel := syncx.ContextWhile(ctx, func() bool { return rs.n.IsMember(node) })
+	ctx, cancel := syncx.ContextWhile(ctx, func() bool { return rs.member.IsMember(node) })
 	defer cancel()
 	request := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync),
 		node), applied)
@@ -130,7 +130,7 @@ func (rs *Rounds) askSync(ctx context.Context, node string, applied uint64) {
 	detours.Add(1)
 	late := time.AfterFunc(detourAfter, func() {
 		defer detours.Done()
-		for _, via := range rs.n.OtherMembers() {
+		for _, via := range rs.member.OtherMembers() {
 			if via != node {
 				detours.Go(func() { ask(via) })
 			}
@@ -144,7 +144,7 @@ func (rs *Rounds) askSync(ctx context.Context, node string, applied uint64) {
 }
 
 func (rs *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) error {
-	answer, err := rs.n.Replicator().Call(ctx, via, request)
+	answer, err := rs.member.Replicator().Call(ctx, via, request)
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (rs *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) e
 	if r.Err() != nil {
 		return r.Err()
 	}
-	return rs.n.AppliedCommands().Await(ctx, retained)
+	return rs.member.AppliedCommands().Await(ctx, retained)
 }
 
 // ServeSync answers CallSync, when this node has applied as many commands as the caller, and
@@ -167,12 +167,12 @@ func (rs *Rounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	if node != rs.n.Name() {
-		return rs.n.Replicator().Call(ctx, node,
+	if node != rs.member.Name() {
+		return rs.member.Replicator().Call(ctx, node,
 			codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync), node),
 				applied))
 	}
-	if err := rs.n.AppliedCommands().Await(ctx, applied); err != nil {
+	if err := rs.member.AppliedCommands().Await(ctx, applied); err != nil {
 		return nil, err
 	}
 	if err := rs.retaining.Wait(ctx); err != nil {
@@ -184,13 +184,13 @@ func (rs *Rounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error
 // EndRetain is called when this node has applied a message that it has retained, or if it never
 // will.
 func (rs *Rounds) EndRetain(entered uint32) {
-	syncx.StoreMax(&rs.lastRetained, rs.n.State().Applied())
+	syncx.StoreMax(&rs.lastRetained, rs.member.State().Applied())
 	rs.retaining.Leave(entered)
 }
 
 // NewRounds returns the rounds of a node.
 func NewRounds(n *membership.Member) *Rounds {
-	q := &Rounds{n: n, wake: make(chan struct{}, 1)}
+	q := &Rounds{member: n, wake: make(chan struct{}, 1)}
 	q.retaining.Init()
 	return q
 }
