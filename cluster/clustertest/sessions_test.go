@@ -274,3 +274,74 @@ func TestLossIsNoticedLaterThanTheSessionLasts(t *testing.T) {
 		all.Wait()
 	})
 }
+
+// TestTakeoverByAnotherNodeHearsTheOldConnectionOut checks that everything that a client has sent
+// to one node is handled before another node accepts its next connection. After a DISCONNECT, the
+// will is not published, and the session ends if it should [MQTT-3.1.4-3] [MQTT-3.14.4-3].
+func TestTakeoverByAnotherNodeHearsTheOldConnectionOut(t *testing.T) {
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		witness := mqtt.Connect(t, c, 2, "witness", mqtt.Clean)
+		witness.Subscribe(0, "said")
+		witness.Subscribe(0, "will")
+		for i := range 50 {
+			id, said := fmt.Sprint("c", i), fmt.Sprint(i)
+			old := mqtt.Connect(t, c, i%2, id, mqtt.Clean, mqtt.Will("will", id, 0, 0))
+			old.Subscribe(0, "mine")
+			var b []byte
+			for _, p := range []packets.Packet{
+				&packets.Publish{TopicName: "said", Payload: []byte(said)},
+				&packets.Publish{TopicName: "kept", Retain: true, Payload: []byte(said)},
+				&packets.Disconnect{},
+			} {
+				var err error
+				b, err = packets.Append(b, p, packets.V5)
+				require.NoError(t, err)
+			}
+			_, err := old.Conn.Write(b)
+			require.NoError(t, err)
+			old.Drop()
+			again := mqtt.Connect(t, c, 1-i%2, id)
+			require.False(t, again.Ack.SessionPresent)
+			p := witness.Next()
+			require.Equal(t, "said "+said, p.TopicName+" "+string(p.Payload))
+			again.Subscribe(0, "kept")
+			require.Equal(t, said, string(again.Next().Payload))
+			again.Send(&packets.Disconnect{})
+		}
+	})
+}
+
+// Guarantee 4: a session moves to a node that receives nothing from the session's home, which is
+// the leader. The new node is declared lost during the move. Whatever happens to the CONNECT, the
+// session must still exist.
+func TestClaimOfDeafNode(t *testing.T) {
+	for _, lasts := range []time.Duration{
+		500 * time.Millisecond, 2 * time.Second, 3 * time.Second,
+		5 * time.Second,
+	} {
+		t.Run(lasts.String(), func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				there := mqtt.Connect(t, c, r.Leader, "mover", mqtt.Expiry(600))
+				there.Subscribe(1, "t")
+				there.Drop()
+				pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Clean)
+				require.Equal(t, packets.Success, pub.Post("t", "before", 1, false))
+				c.Cut(r.Leader, r.Other)
+				deaf := mqtt.Dial(t, c, r.Other)
+				deaf.SendConnect("mover", mqtt.Expiry(600))
+				time.Sleep(lasts)
+				c.Heal()
+				ack := mqtt.Expect[*packets.ConnAck](deaf)
+				if !ack.ReasonCode.IsError() {
+					require.True(t, ack.SessionPresent, "where nothing was heard")
+				}
+				deaf.Drop()
+				c.AwaitServing(r.Other)
+				again := mqtt.Connect(t, c, r.Publisher, "mover", mqtt.Expiry(600))
+				require.True(t, again.Ack.SessionPresent, "after %s", ack.ReasonCode)
+				require.Equal(t, "before", string(again.Receive().Payload))
+			})
+		})
+	}
+}

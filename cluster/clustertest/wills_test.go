@@ -1,7 +1,10 @@
 package clustertest_test
 
 import (
+	"errors"
 	"fmt"
+	"io"
+	"sync"
 	"testing"
 	"time"
 
@@ -11,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -112,4 +116,312 @@ func TestWillIsVoidWhenTheConnectionIsClosed(t *testing.T) {
 		c.Kill(r.Other)
 		sub.Silent(10 * time.Second)
 	})
+}
+
+// A client prolongs its session when it disconnects with a will, and its node is then lost. The
+// will must come after its delay, or when the session ends, and not when the session would have
+// ended before.
+func TestWillOfAProlongedSessionWaitsForItsDelay(t *testing.T) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Clean)
+		sub.Subscribe(1, "will/#")
+		mqtt.Connect(t, c, r.Publisher, "short", mqtt.Expiry(5),
+			mqtt.Will("will/short", "x", 1, 100))
+		left := mqtt.Connect(t, c, r.Publisher, "left", mqtt.Expiry(5),
+			mqtt.Will("will/left", "x", 1, 100))
+		bye := &packets.Disconnect{ReasonCode: packets.DisconnectWithWillMessage}
+		bye.Properties.SessionExpiryInterval = packets.Some[uint32](600)
+		left.Send(bye)
+		time.Sleep(time.Second)
+		c.Kill(r.Publisher)
+		began := time.Now()
+		require.Equal(t, "will/short", sub.Receive().TopicName)
+		require.Less(t, time.Since(began), 20*time.Second)
+		sub.Silent(50 * time.Second)
+		time.Sleep(50 * time.Second)
+		require.Equal(t, "will/left", sub.Receive().TopicName)
+	})
+}
+
+// Guarantee 5: a will could not be published for a long time, because the shared store failed. When
+// the client is back, the will must come before what the client publishes then.
+func TestRefusedWillComesBeforeTheClientIsBack(t *testing.T) {
+	s := clustertest.NewSharedStorage()
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		watch := mqtt.Connect(t, c, 0, "watch", mqtt.Expiry(600))
+		watch.Subscribe(1, "state")
+		x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Will("state", "offline", 1, 0))
+		s.FailWrites(errors.New("full"))
+		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Post("state", "noticed", 1, false)
+		watch.Receive()
+		x.Drop()
+		time.Sleep(35 * time.Second)
+		s.FailWrites(nil)
+		time.Sleep(6 * time.Second)
+		x = mqtt.Connect(t, c, 1, "x", mqtt.Clean)
+		require.Equal(t, packets.Success, x.Post("state", "online", 1, false))
+		require.Equal(t, "offline", string(watch.Receive().Payload))
+		require.Equal(t, "online", string(watch.Receive().Payload))
+	}, clustertest.WithSharedStorage(s))
+}
+
+// Guarantee 5: each CONNECT of a client ends the pause before its refused will is published again.
+// These pauses do not count, so the will comes soon after the store works again.
+func TestRefusedWillIsNotDelayedByConnects(t *testing.T) {
+	s := clustertest.NewSharedStorage()
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		watch := mqtt.Connect(t, c, 0, "watch", mqtt.Expiry(600))
+		watch.Subscribe(1, "state")
+		x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Will("state", "offline", 1, 0))
+		s.FailWrites(errors.New("full"))
+		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Post("state", "noticed", 1, false)
+		watch.Receive()
+		x.Drop()
+		for range 8 {
+			time.Sleep(100 * time.Millisecond)
+			mqtt.Connect(t, c, 1, "x", mqtt.Clean).Leave()
+		}
+		s.FailWrites(nil)
+		recovered := time.Now()
+		p, err := watch.Read(2 * time.Minute)
+		require.NoError(t, err)
+		require.Equal(t, "offline", string(p.(*packets.Publish).Payload))
+		require.Less(t, time.Since(recovered), 10*time.Second)
+	}, clustertest.WithSharedStorage(s))
+}
+
+// Guarantee 5: the connection of a client with a delayed will breaks, and the next CONNECT is
+// refused, because its node cannot reach the home of the session. The client does not come back.
+// The will comes once, after its delay, also if a node is lost.
+func TestWillComesAfterARefusedConnect(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow with the race detector")
+	}
+	refuse := func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+		t.Helper()
+		ack := mqtt.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
+		require.True(t, ack.ReasonCode.IsError())
+	}
+	cases := map[string]func(*testing.T, *clustertest.Cluster, bubble.Roles){
+		"no loss": refuse,
+		"refused again and again": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+			for range 3 {
+				refuse(t, c, r)
+				c.Heal() // otherwise the leader relays the connection before long
+			}
+		},
+		"home lost": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+			refuse(t, c, r)
+			c.Kill(r.Publisher)
+		},
+		"home restarts": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+			refuse(t, c, r)
+			c.Kill(r.Publisher)
+			c.Restart(r.Publisher)
+		},
+		"next node lost later": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+			refuse(t, c, r)
+			c.Kill(r.Other)
+		},
+		"next node lost at once": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+			connectToDeafNode(t, c, r)
+			time.Sleep(time.Second)
+			c.Kill(r.Other)
+		},
+	}
+	for name, happens := range longtest.Cases(t, cases, "home lost") {
+		t.Run(name, func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
+				sub.Subscribe(1, "will")
+				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600),
+					mqtt.Will("will", "last words", 1, 60)).Drop()
+				began := time.Now()
+				happens(t, c, r)
+				sub.Silent(time.Until(began.Add(59 * time.Second)))
+				require.Equal(t, "last words", string(sub.Receive().Payload))
+				sub.Silent(time.Minute)
+			})
+		})
+	}
+}
+
+// The same, but the client comes back in time. Its will is void [MQTT-3.1.3-9].
+func TestWillIsVoidAfterARefusedConnect(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow with the race detector")
+	}
+	for _, lost := range []bool{false, true} {
+		t.Run(map[bool]string{false: "no loss", true: "home lost"}[lost], func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
+				sub.Subscribe(1, "will")
+				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600),
+					mqtt.Will("will", "last words", 1, 60)).Drop()
+				refused := mqtt.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
+				require.True(t, refused.ReasonCode.IsError())
+				c.Heal()
+				if lost {
+					c.Kill(r.Publisher)
+				}
+				back := mqtt.Connect(t, c, r.Other, "ill", mqtt.Expiry(600))
+				require.True(t, back.Ack.SessionPresent)
+				sub.Silent(time.Minute)
+			})
+		})
+	}
+}
+
+// connectToDeafNode sends the CONNECT of a client to a node that cannot reach the home of its
+// session. The will is the same as that of the last connection.
+func connectToDeafNode(t *testing.T, c *clustertest.Cluster, r bubble.Roles) *mqtt.Client {
+	t.Helper()
+	time.Sleep(100 * time.Millisecond)
+	c.Cut(r.Publisher, r.Other)
+	c.Cut(r.Other, r.Publisher)
+	again := mqtt.Dial(t, c, r.Other)
+	again.SendConnect("ill", mqtt.Expiry(600), mqtt.Will("will", "last words", 1, 60))
+	return again
+}
+
+// [MQTT-3.1.2-7]: a client whose CONNECT was refused has no will. A node that loses its cluster
+// during the CONNECT cannot keep the others from publishing the will, so it sends no refusal.
+func TestWillOfARefusedConnectDoesNotCome(t *testing.T) {
+	for name, tc := range map[string]struct {
+		before, after func(*clustertest.Cluster, bubble.Roles)
+		refused       bool
+	}{
+		"the node can tell the others": {refused: true},
+		"the node stops before its claim is agreed": {
+			before: func(c *clustertest.Cluster, r bubble.Roles) {
+				bubble.DelayAll(c, 40*time.Millisecond)
+			},
+			after:   func(c *clustertest.Cluster, r bubble.Roles) { c.Stop(r.Other) },
+			refused: true,
+		},
+		"the node does not hear that its claim is agreed": {
+			before: func(c *clustertest.Cluster, r bubble.Roles) { c.Cut(r.Leader, r.Other) },
+		},
+		"the node is cut off after that": {after: isolate},
+		"the node is back when the will has come": {
+			after: func(c *clustertest.Cluster, r bubble.Roles) {
+				c.Pause(r.Other)
+				time.Sleep(5 * time.Second)
+				c.Resume(r.Other)
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
+				sub.Subscribe(1, "will")
+				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600)).Leave()
+				c.Cut(r.Publisher, r.Other) // the session cannot move, so the CONNECT fails
+				c.Cut(r.Other, r.Publisher)
+				if tc.before != nil {
+					tc.before(c, r)
+				}
+				ill := mqtt.Dial(t, c, r.Other)
+				ill.SendConnect("ill", mqtt.Expiry(600), mqtt.Will("will", "once", 1, 0))
+				time.Sleep(100 * time.Millisecond)
+				var fault sync.WaitGroup
+				if tc.after != nil {
+					fault.Go(func() { tc.after(c, r) })
+				}
+				answer, err := ill.Read(time.Minute)
+				fault.Wait()
+				if !tc.refused {
+					require.ErrorIs(t, err, io.EOF, "the client got %v", answer)
+					mqtt.Once(sub)
+					return
+				}
+				require.NoError(t, err)
+				require.True(t, answer.(*packets.ConnAck).ReasonCode.IsError())
+				if c.Node(r.Other).Broker() != nil {
+					c.Kill(r.Other)
+				}
+				sub.Silent(time.Minute)
+			})
+		})
+	}
+}
+
+func isolate(c *clustertest.Cluster, r bubble.Roles) {
+	c.Partition([]int{r.Other}, []int{r.Leader, r.Publisher})
+}
+
+// Guarantee 6: a client says "online" and has the will "offline", both retained. Its node is killed
+// and starts again at once. The client connects to another node and says "online" again. The will
+// of the earlier connection must not replace that.
+func TestWillDoesNotReplaceWhatTheClientRetainedAfterwards(t *testing.T) {
+	will := func(p *packets.Connect) {
+		p.Will = &packets.Will{
+			TopicName: "status", Payload: []byte("offline"), QoS: 1, Retain: true,
+		}
+	}
+	for name, opts := range map[string][]mqtt.ConnectOption{
+		"clean": {mqtt.Clean, will}, "persistent": {mqtt.Expiry(600), will},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				pub := mqtt.Connect(t, c, r.Publisher, "pub", opts...)
+				require.False(t, pub.Post("status", "online", 1, true).IsError())
+				time.Sleep(500 * time.Millisecond)
+				c.Kill(r.Publisher)
+				pub.Drop()
+				time.Sleep(100 * time.Millisecond)
+				for _, to := range []int{r.Leader, r.Other} { // as between two data centres
+					c.Network().SetDelay(c.Node(r.Publisher).Name, c.Node(to).Name,
+						20*time.Millisecond)
+				}
+				c.StartAgain(r.Publisher)
+				again := mqtt.Connect(t, c, r.Other, "pub", opts...)
+				require.False(t, again.Post("status", "online again", 1, true).IsError())
+				time.Sleep(10 * time.Second)
+				reader := mqtt.Connect(t, c, r.Leader, "reader", mqtt.Clean)
+				reader.Subscribe(1, "status")
+				require.Equal(t, "online again", string(reader.Next().Payload))
+			})
+		})
+	}
+}
+
+// Guarantee 6: a client says "online" and has the will "offline" with a delay of 30 s, both
+// retained. It connects again with Clean Start, and says "online again". That ends the old session,
+// so the old will is due at once [MQTT-3.1.2-8], and must not replace what the client says later.
+func TestDelayedWillEndsWithTheSession(t *testing.T) {
+	will := func(p *packets.Connect) {
+		p.Will = &packets.Will{
+			TopicName: "status", Payload: []byte("offline"), QoS: 1, Retain: true,
+		}
+		p.Will.Properties.WillDelayInterval = packets.Some(uint32(30))
+	}
+	for name, end := range longtest.Cases(t, map[string]func(*clustertest.Cluster, int){
+		"control: connection lost": func(*clustertest.Cluster, int) {},
+		"node lost":                (*clustertest.Cluster).Kill,
+		"node stopped":             (*clustertest.Cluster).Stop,
+	}, "node lost") {
+		t.Run(name, func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600), will)
+				require.False(t, pub.Post("status", "online", 1, true).IsError())
+				time.Sleep(500 * time.Millisecond)
+				end(c, r.Publisher)
+				pub.Drop()
+				time.Sleep(10 * time.Second)
+				again := mqtt.Connect(t, c, r.Other, "pub", mqtt.Clean, mqtt.Expiry(600), will)
+				require.False(t, again.Post("status", "online again", 1, true).IsError())
+				time.Sleep(time.Minute)
+				reader := mqtt.Connect(t, c, r.Leader, "reader", mqtt.Clean)
+				reader.Subscribe(1, "status")
+				require.Equal(t, "online again", string(reader.Next().Payload))
+			})
+		})
+	}
 }

@@ -134,3 +134,42 @@ func TestEndOfAnEarlierConnectionDoesNotCount(t *testing.T) {
 		assert.Equal(t, uint64(2), s.state.sessions["client"].MaybeSentUpTo, end)
 	}
 }
+
+// EndedBy never returns an epoch with which somebody could delete a session that exists or begins
+// later, not even while the state is being restored.
+func TestEndedBy(t *testing.T) {
+	c := newScenario()
+	s := c.state
+	do := func(line string) { c.do(strings.Fields(line)) }
+	do("up a")
+	epoch, ended := s.EndedBy("x")
+	require.True(t, ended)
+	require.Equal(t, s.Epoch(), epoch)
+	do("claim a x")
+	claimed := s.Epoch()
+	_, ended = s.EndedBy("x")
+	require.False(t, ended, "its session may still begin")
+	s.Apply(1, "a", (&Move{ClientID: "x", Claimed: Claimed{Epoch: claimed}, What: None}).Command())
+	require.True(t, s.IsOwner("a", "x"))
+	_, ended = s.EndedBy("x")
+	require.False(t, ended, "its home may not have written it yet")
+	s.StoreForTest("x")
+	_, ended = s.EndedBy("x")
+	require.False(t, ended)
+
+	require.Error(t, s.Restore(strings.NewReader(""), nil), "the snapshot has not arrived")
+	epoch, _ = s.EndedBy("x")
+	require.Less(t, epoch, claimed)
+}
+
+// An entry that has ended has no message. If a late change revived it, the next snapshot would
+// panic.
+func TestEndedEntryStaysEnded(t *testing.T) {
+	var k Session
+	for seq := range uint64(3) {
+		k.Add(session.Entry{Seq: seq + 1, QoS: 2, Msg: new(session.Message)})
+	}
+	k.progress(&Changes{Ended: []uint64{2}})
+	k.progress(&Changes{Released: []uint64{2}})
+	require.Equal(t, session.Done, k.Entries[1].State)
+}

@@ -1,26 +1,238 @@
 package node
 
 import (
+	"bytes"
+	"fmt"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
 )
+
+// testNode is a node on which publishers send messages to other nodes.
+type testNode struct {
+	*clusterNode
+	t    *testing.T
+	sent *forwardedBatches
+	acks atomic.Int64
+}
+
+func newTestNode(t *testing.T, others ...string) *testNode {
+	t.Helper()
+	n := newBareNode(t).n
+	n.Member.Internals().Up.Store(true)
+	for _, node := range append(others, "self") {
+		n.State().Enter(node, fsm.Member{})
+	}
+	return &testNode{clusterNode: n, t: t, sent: n.Replicator().(stubCluster).forwarded}
+}
+
+// publish sends one message to a node, in a batch of its own, and expects that it is acknowledged
+// with success.
+func (s *testNode) publish(to, payload string) { s.publishThen(to, payload, packets.Success) }
+
+// publishThen is publish for a message that is acknowledged with another reason code.
+func (s *testNode) publishThen(to, payload string, want packets.ReasonCode) {
+	sc := s.b.NewBatch()
+	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
+	sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
+	*sc.Routed().Internals().RoutedIndex = s.Member.Internals().BegunAt.Load()
+	s.Forwarder.Peer(to).Send(sc, nil)
+	a := sc.Routed().Wait()
+	a.OnDone(func(code packets.ReasonCode) {
+		require.Equal(s.t, want, code)
+		s.acks.Add(1)
+	})
+	sc.Release()
+	a.Finish(packets.Success)
+}
+
+// takeBatches returns the batches that were forwarded since the last call.
+func (s *testNode) takeBatches() []forwardedBatch {
+	s.sent.mu.Lock()
+	defer s.sent.mu.Unlock()
+	list := s.sent.list
+	s.sent.list = nil
+	return list
+}
+
+// accept accepts batches, all of which must have been sent to the same node, and returns their
+// payloads.
+func (s *testNode) accept(node string, batches []forwardedBatch) (payloads []string) {
+	s.t.Helper()
+	for _, f := range batches {
+		require.Equal(s.t, node, f.node)
+		payloads = append(payloads, f.payloads(s.t)...)
+		f.done(nil)
+	}
+	return payloads
+}
+
+// Guarantee 8: two messages were sent to a node that is lost. The node restarts, and is lost again
+// while the first message waits for it. Both messages then go to the heir, in their order.
+func TestWhatComesBackStaysInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x", "y")
+		n.publish("x", "1")
+		n.publish("x", "2")
+		batches := n.takeBatches()
+		n.State().Facts().Failures["x"] = failureAt(9, "x") // it was back at once
+		batches[0].fail()
+		n.State().ChangeForTest(func(f fsm.Facts) { f.Failures["x"] = failureAt(11, "y") }) // lost again
+		batches[1].fail()
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.Equal(t, []string{"1", "2"}, n.accept("y", n.takeBatches()))
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// Guarantee 8: messages that a lost node had not accepted are sent to its heir, before newer
+// messages. They are marked as messages for the inherited sessions.
+func TestWhatComesBackGoesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x", "y")
+		n.publish("x", "1")
+		n.publish("x", "2")
+		batches := n.takeBatches()
+		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.publish("y", "3")
+		for _, f := range batches {
+			f.fail()
+		}
+		batches = n.takeBatches()
+		require.Equal(t, []string{"1", "2", "3"}, n.accept("y", batches))
+		require.EqualValues(t, 3, n.acks.Load())
+		id, r, err := forward.OpenBatch(batches[0].buf)
+		require.NoError(t, err)
+		require.Equal(t, uint64(9), id.Index)
+		var f engine.Forwarded
+		f.Read(r, 0)
+		require.Equal(t, uint64(9), f.FailoverIndex)
+		(*n.Member.Internals().Cancel)()
+	})
+}
+
+// Guarantee 8: x is lost, and then its heir y, before y was sent none, one or both of the messages
+// that x had not accepted. In each case, z gets all messages in their order, each for the sessions
+// of the node that it was sent to first.
+func TestWhatComesBackFromALostHeirGoesFirst(t *testing.T) {
+	for before := range 3 {
+		t.Run(fmt.Sprint("after ", before), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t, "x", "y", "z")
+				n.publish("x", "1")
+				n.publish("x", "2")
+				fromX := n.takeBatches()
+				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+				n.publish("y", "3")
+				for _, f := range fromX[:before] {
+					f.fail()
+				}
+				toY := n.takeBatches()
+				(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "z")
+				n.publish("z", "4")
+				for _, f := range fromX[before:] {
+					f.fail()
+				}
+				var toZ []forwardedBatch
+				for on := slices.Concat(toY, n.takeBatches()); len(on) > 0; on = on[1:] {
+					if on[0].node == "z" {
+						toZ = append(toZ, on[0])
+						continue
+					}
+					on[0].fail()
+					on = append(on, n.takeBatches()...)
+				}
+				require.Equal(t, []string{"1", "2", "3", "4"}, n.accept("z", toZ))
+				var lost []uint64
+				for _, f := range toZ {
+					lost = append(lost, f.failoverIndexes(t)...)
+				}
+				require.Equal(t, []uint64{9, 9, 11, 0}, lost)
+				synctest.Wait()
+				require.EqualValues(t, 4, n.acks.Load())
+				(*n.Member.Internals().Cancel)()
+				n.Member.Internals().Wg.Wait()
+			})
+		})
+	}
+}
+
+// If a message cannot be forwarded because this node is stopping, its publisher gets an error at
+// once.
+func TestForwardWhileStopping(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newBareNode(t).n
+		*n.Member.Internals().Replicator = stubCluster{} // closed
+		sc := n.b.NewBatch()
+		p := packets.Publish{TopicName: "t", QoS: 1}
+		sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
+		*sc.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+		n.Forwarder.Peer("x").Send(sc, nil)
+		a, code := sc.Routed().Wait(), packets.Success
+		a.OnDone(func(c packets.ReasonCode) { code = c })
+		sc.Release()
+		a.Finish(packets.Success)
+		n.Member.Internals().Wg.Wait()
+		require.Equal(t, packets.ServerShuttingDown, code)
+		require.NoError(t, n.Forwarder.Peer("x").Internals().Await(t.Context(), func() bool { return true }))
+		(*n.Member.Internals().Cancel)()
+	})
+}
+
+// Guarantee 2: a message was sent to x, which has restarted before it accepted the message. x wants
+// to hand over a session, and asks this node to send everything first. This node has not heard of
+// the restart yet. Its answer must wait until the message has been sent again, and tell x to wait
+// for it.
+func TestRestartedNodeGetsWhatItWasSentBeforeItHandsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		n.publish("x", "1")
+		batches := n.takeBatches()
+		var answer []byte
+		go func() {
+			answer, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+				codec.AppendUint(membership.NewRequest(membership.CallFlush), 9))
+		}()
+		synctest.Wait()
+		(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.Nil(t, answer)
+		batches[0].fail()
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.Equal(t, codec.AppendUint(codec.AppendUint(record.New(), 9), 2), answer)
+		require.Equal(t, []string{"1"}, n.accept("x", n.takeBatches()))
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
 
 // Guarantee 8: a node restarts. It is sent again what its earlier run had not accepted. A newer
 // message waits until all of this has left, also if the first part has already been accepted.
 func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x")
+		n := newTestNode(t, "x")
 		n.finishChange(8)
 		for _, payload := range []string{"1", "2", "3", "4"} {
 			n.publish("x", payload)
 		}
-		batches := n.take()
+		batches := n.takeBatches()
 		(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
 		n.publish("x", "5")
 		var got []string
@@ -30,10 +242,10 @@ func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			synctest.Wait()
-			got = append(got, n.accepted("x", n.take())...)
+			got = append(got, n.accept("x", n.takeBatches())...)
 			synctest.Wait()
 		}
-		got = append(got, n.accepted("x", n.take())...)
+		got = append(got, n.accept("x", n.takeBatches())...)
 		require.Equal(t, []string{"1", "2", "3", "4", "5"}, got)
 		(*n.Member.Internals().Cancel)()
 		n.Member.Internals().Wg.Wait()
@@ -45,12 +257,12 @@ func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 // them, they would be lost.
 func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x")
+		n := newTestNode(t, "x")
 		n.finishChange(8)
 		for _, payload := range []string{"1", "2", "3"} {
 			n.publish("x", payload)
 		}
-		batches := n.take()
+		batches := n.takeBatches()
 		(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
 		var last forward.BatchID
 		go func() { last, _ = n.Forwarder.Internals().FlushTo(t.Context(), "x", 9) }()
@@ -65,7 +277,7 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		require.Equal(t, forward.BatchID{Index: 9, Number: 4}, last)
-		require.Equal(t, []string{"1", "2", "3"}, n.accepted("x", n.take()))
+		require.Equal(t, []string{"1", "2", "3"}, n.accept("x", n.takeBatches()))
 		(*n.Member.Internals().Cancel)()
 		n.Member.Internals().Wg.Wait()
 	})
@@ -75,10 +287,10 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 // goes to the heir of the heir, before newer messages.
 func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x", "y", "z")
+		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
 		n.publish("x", "2")
-		batches := n.take()
+		batches := n.takeBatches()
 		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
 		(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "z")
 		n.publish("z", "3")
@@ -86,7 +298,7 @@ func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
 		for _, f := range batches {
 			f.fail()
 		}
-		require.Equal(t, []string{"1", "2", "3"}, n.accepted("z", n.take()))
+		require.Equal(t, []string{"1", "2", "3"}, n.accept("z", n.takeBatches()))
 		(*n.Member.Internals().Cancel)()
 		n.Member.Internals().Wg.Wait()
 	})
@@ -96,10 +308,10 @@ func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
 // newer messages until the older ones have come back.
 func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x", "y")
+		n := newTestNode(t, "x", "y")
 		go n.failovers.run()
 		n.publish("x", "1")
-		batches := n.take()
+		batches := n.takeBatches()
 		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
 		(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "self")
 		synctest.Wait()
@@ -115,17 +327,17 @@ func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
 // message is for the heir, and waits until the heir has been sent the first one.
 func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x", "y")
+		n := newTestNode(t, "x", "y")
 		routing := n.Routing().Enter()
 		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
 		synctest.Wait()
 		n.publish("x", "1")
 		n.publish("y", "2")
 		synctest.Wait()
-		require.Empty(t, n.take())
+		require.Empty(t, n.takeBatches())
 		n.Routing().Leave(routing)
 		synctest.Wait()
-		require.Equal(t, []string{"1", "2"}, n.accepted("y", n.take()))
+		require.Equal(t, []string{"1", "2"}, n.accept("y", n.takeBatches()))
 		(*n.Member.Internals().Cancel)()
 		n.Member.Internals().Wg.Wait()
 	})
@@ -136,9 +348,9 @@ func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
 // goes to z, behind the earlier one. A message for new subscribers on y goes there.
 func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x", "y", "z")
+		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
-		fromX := n.take()
+		fromX := n.takeBatches()
 		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
 		n.publish("y", "2")
 		(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "z")
@@ -149,9 +361,9 @@ func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		got := make(map[string][]string)
-		for batches := n.take(); len(batches) > 0; batches = n.take() {
+		for batches := n.takeBatches(); len(batches) > 0; batches = n.takeBatches() {
 			for _, f := range batches {
-				got[f.node] = append(got[f.node], n.accepted(f.node, []forwardedBatch{f})...)
+				got[f.node] = append(got[f.node], n.accept(f.node, []forwardedBatch{f})...)
 			}
 			synctest.Wait()
 		}
@@ -165,10 +377,10 @@ func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
 // lost. They wait for what comes back from that one.
 func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newSending(t, "x", "y", "z")
+		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
 		n.publish("y", "2")
-		batches := n.take()
+		batches := n.takeBatches()
 		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "y"}, "z")
 		r := &*n.Forwarder.Internals().Rerouting
 		r.Internals().Mu.Lock()
@@ -177,11 +389,152 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 		early := []forward.ReturnedBatch{{From: n.Forwarder.Peer("x"), Batch: forward.OutgoingBatchFixture{Buf: batches[0].buf, RoutedIndex: 0}.Build()}}
 		require.True(t, r.Internals().Interrupt(early))
 		synctest.Wait()
-		require.Empty(t, n.take())
+		require.Empty(t, n.takeBatches())
 		require.Len(t, r.Internals().Returned, 1)
 		batches[1].fail()
 		synctest.Wait()
 		require.Empty(t, r.Internals().Returned)
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// Guarantee 5: x and z are lost several times, and inherit from each other. A sender learns of all
+// this at once. A message that it had sent to x must go to the nodes that now have the sessions
+// which were on x at that time.
+func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
+	n := newTestNode(t, "x", "y", "z")
+	sm := (*stateMachine)(n.clusterNode)
+	sm.NodeDown(9, membership.Node{Name: "x"}, "z")
+	sm.NodeUp(15, membership.Node{Name: "x"})
+	sm.NodeDown(18, membership.Node{Name: "z"}, "x")
+	sm.NodeDown(20, membership.Node{Name: "x"}, "y")
+	sm.NodeUp(30, membership.Node{Name: "x"})
+	sm.NodeUp(40, membership.Node{Name: "x"}) // it began anew at once
+	sm.NodeUp(41, membership.Node{Name: "z"})
+	sm.NodeDown(50, membership.Node{Name: "x"}, "y")
+	for name, tc := range map[string]struct {
+		sent  uint64
+		heirs []string
+		index uint64
+	}{
+		"before all":                       {8, []string{"y"}, 9}, // by way of z, and of x again
+		"routed before the loss":           {9, []string{"y"}, 9},
+		"routed before, and late":          {14, []string{"y"}, 9},
+		"when it was back":                 {15, []string{"y"}, 20},
+		"before the second loss":           {19, []string{"y"}, 20},
+		"routed before the second loss":    {29, []string{"y"}, 20},
+		"when it was back the second time": {30, []string{"y"}, 40},
+		"before it began anew":             {39, []string{"y"}, 40},
+		"when it had begun anew":           {40, []string{"y"}, 50},
+		"long after it had begun anew":     {44, []string{"y"}, 50},
+	} {
+		for _, restored := range []bool{false, true} {
+			if restored {
+				write, err := sm.Snapshot()
+				require.NoError(t, err)
+				var b bytes.Buffer
+				require.NoError(t, write(&b))
+				n = newTestNode(t)
+				sm = (*stateMachine)(n.clusterNode)
+				require.NoError(t, sm.Restore(&b))
+			}
+			heirs, index := n.State().SuccessorsOf("x", tc.sent)
+			require.Equal(t, tc.index, index, name)
+			require.Equal(t, tc.heirs, heirs, name)
+		}
+	}
+}
+
+// If a node is lost again and again, only the last losses are remembered.
+func TestLossesOfANodeAreBounded(t *testing.T) {
+	n := newTestNode(t, "x", "y")
+	sm := (*stateMachine)(n.clusterNode)
+	for index := uint64(10); index < 400; index += 2 {
+		sm.NodeDown(index, membership.Node{Name: "x"}, "y")
+		sm.NodeUp(index+1, membership.Node{Name: "x"})
+	}
+	require.Len(t, n.State().Facts().Failures["x"], fsm.MaxFailures)
+	require.EqualValues(t, 398, n.State().Facts().Failures["x"][fsm.MaxFailures-1].Index)
+}
+
+// x and z are lost, and each was the heir of the other. Messages that neither has accepted go to y,
+// which has inherited from both. The queues for x and z must not wait for each other.
+func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x", "y", "z")
+		n.finishChange(4)
+		n.publish("x", "1")
+		n.publish("z", "2")
+		n.publish("x", "3")
+		sent := n.takeBatches()
+		sm := (*stateMachine)(n.clusterNode)
+		sm.NodeDown(9, membership.Node{Name: "x"}, "z")
+		sm.NodeUp(15, membership.Node{Name: "x"})
+		sm.NodeDown(18, membership.Node{Name: "z"}, "x")
+		sm.NodeDown(20, membership.Node{Name: "x"}, "y")
+		for _, f := range sent {
+			f.fail()
+		}
+		synctest.Wait()
+		require.ElementsMatch(t, []string{"1", "2", "3"}, n.accept("y", n.takeBatches()))
+		synctest.Wait()
+		require.EqualValues(t, 3, n.acks.Load())
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// A node that restarts is its own heir. If it restarts twice, messages for its earlier runs are
+// sent to the current one, and do not wait for each other.
+func TestNodeThatBeganAnewTwiceDoesNotWaitForItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		n.finishChange(9)
+		n.publish("x", "1")
+		sent := n.takeBatches()
+		sm := (*stateMachine)(n.clusterNode)
+		sm.NodeUp(9, membership.Node{Name: "x"})
+		sm.NodeUp(12, membership.Node{Name: "x"})
+		sent[0].fail()
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.Equal(t, []string{"1"}, n.accept("x", n.takeBatches()))
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// Guarantee 4: the cluster declares this node lost, and it joins again. It still has messages that
+// it routed before the loss, in several queues. It must not send them to anyone, because their
+// publishers may have sent them again through other nodes and completed the exchange. The
+// publishers here get an error.
+func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x", "y", "z")
+		sm := (*stateMachine)(n.clusterNode)
+		sm.NodeUp(2, *n.Member.Internals().Self)
+		n.publishThen("x", "on its way to x, which is lost", packets.ServerUnavailable)
+		toGroup := forward.GroupPick{
+			Groups: []string{"$share/g/t"}, Msg: &core.Message{TopicName: "t", QoS: 1},
+			Wait: ack.NewPending(nil),
+		}
+		n.Forwarder.Peer("x").Internals().Forward(forward.OutgoingBatchFixture{Buf: forward.NewBatchBuffer(), RoutedIndex: 2, Picks: []forward.GroupPick{toGroup}}.Build())
+		batches := n.takeBatches()
+		require.Len(t, batches, 2)
+		n.Forwarder.Peer("z").Internals().Hold()
+		n.publishThen("z", "held up", packets.ServerUnavailable)
+		sm.NodeDown(5, membership.Node{Name: "x"}, "y")
+		sm.NodeDown(6, *n.Member.Internals().Self, "y")
+		sm.NodeUp(9, *n.Member.Internals().Self)
+		n.State().SetRoute("z", "$share/g/t", fsm.Members{All: 1, Online: 1})
+		n.publish("z", "new")
+		batches[0].fail()
+		batches[1].fail()
+		n.Forwarder.Peer("z").Internals().Release()
+		synctest.Wait()
+		require.Equal(t, []string{"new"}, n.accept("z", n.takeBatches()))
+		require.EqualValues(t, 3, n.acks.Load(), "the publishers of the others are told")
 		(*n.Member.Internals().Cancel)()
 		n.Member.Internals().Wg.Wait()
 	})

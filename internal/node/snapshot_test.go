@@ -2,17 +2,23 @@ package node
 
 import (
 	"bytes"
+	"fmt"
+	"io"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // A node that has restored a snapshot must decide like one that has applied the whole log.
@@ -24,7 +30,7 @@ func restoredFrom(t *testing.T, source *clusterNode) *clusterNode {
 	require.NoError(t, err)
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
-	n := newAgreed(t).n
+	n := newBareNode(t).n
 	require.NoError(t, (*stateMachine)(n).Restore(&buf))
 	return n
 }
@@ -32,7 +38,7 @@ func restoredFrom(t *testing.T, source *clusterNode) *clusterNode {
 // A delivery becomes known after its exchange has ended. The next message with the same packet
 // identifier is not taken for a repetition.
 func TestSnapshotHasTheEndsOfExchanges(t *testing.T) {
-	source := newAgreed(t).n
+	source := newBareNode(t).n
 	source.State().Delivered.End("pub", dedup.Key{PacketID: 7}, 20)
 	source.State().Delivered.EndAll("gone", 20)
 	to := dedup.Recipient{Kind: dedup.Session, Name: "sub"}
@@ -47,7 +53,7 @@ func TestSnapshotHasTheEndsOfExchanges(t *testing.T) {
 
 // A publisher may wait for a retained message that the keeper has only from a snapshot.
 func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
-	source := newAgreed(t).n
+	source := newBareNode(t).n
 	source.Mirror().Advance(7)
 	require.Equal(t, uint64(7), restoredFrom(t, source).Mirror().LastIndex())
 }
@@ -55,14 +61,14 @@ func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
 // A snapshot does not tell which sessions have had the messages that this node was sending. So the
 // node does not send them again to the heirs of a lost node.
 func TestMessagesFromBeforeASnapshotAreOver(t *testing.T) {
-	require.True(t, restoredFrom(t, newAgreed(t).n).Forwarder.Internals().IsFromEarlierTerm(forward.OutgoingBatchFixture{RoutedIndex: 5}.Build()))
+	require.True(t, restoredFrom(t, newBareNode(t).n).Forwarder.Internals().IsFromEarlierTerm(forward.OutgoingBatchFixture{RoutedIndex: 5}.Build()))
 }
 
 // The client of a delayed will has begun a new session, and this node learns that only from a
 // snapshot. It publishes the will at once [MQTT-3.1.2-8].
 func TestWillBecomesDueInASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newPublishing(t)
+		n := newWillNode(t)
 		defer n.Member.Internals().Wg.Wait()
 		defer (*n.Member.Internals().Cancel)()
 		w := engine.WillFixture{Message: engine.Message{TopicName: "w", QoS: 1}, Delay: time.Hour}.Build()
@@ -72,11 +78,160 @@ func TestWillBecomesDueInASnapshot(t *testing.T) {
 					Epoch: 4, Node: "self", FailedOver: true, Will: engine.EncodeWill(w, 60), Waits: waits,
 				}}}
 			})
-			require.Empty(t, n.take())
+			require.Empty(t, n.takeBatches())
 			n.publishPendingWills()
 			n.publishPendingWills()
 			synctest.Wait()
 		}
-		require.Len(t, n.take(), 1)
+		require.Len(t, n.takeBatches(), 1)
 	})
+}
+
+// readHook calls fn at the first Read.
+type readHook struct {
+	io.Reader
+	fn func()
+}
+
+func (d *readHook) Read(b []byte) (int, error) {
+	if d.fn != nil {
+		d.fn()
+		d.fn = nil
+	}
+	return d.Reader.Read(b)
+}
+
+// Guarantees 1 and 2: while a serving node restores its state from a snapshot, it does not know the
+// subscribers of the other nodes. It must not acknowledge a message that arrives in the meantime,
+// nor one that it began to route before.
+func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
+	a := newBareNode(t)
+	n := a.n
+	n.State().Enter("self", fsm.Member{})
+	a.SetRoute("other", "t", fsm.Members{All: 1})
+	n.Member.Internals().Up.Store(true)
+	n.Member.Internals().Announced.Store(true)
+	write, err := (*stateMachine)(n).Snapshot()
+	require.NoError(t, err)
+	var snapshot bytes.Buffer
+	require.NoError(t, write(&snapshot))
+
+	var meanwhile packets.ReasonCode
+	publish := func(code *packets.ReasonCode) {
+		require.NoError(t, n.b.Internals().Publish(&engine.Message{TopicName: "t", QoS: 1}, "pub", nil,
+			func(c packets.ReasonCode) { *code = c }))
+	}
+	read := &readHook{Reader: &snapshot, fn: func() { publish(&meanwhile) }}
+	tenure := n.Member.Internals().Epoch.Load()
+	require.NoError(t, (*stateMachine)(n).Restore(read))
+	require.Equal(t, packets.ServerUnavailable, meanwhile)
+	require.NotEqual(t, tenure, n.Member.Internals().Epoch.Load(),
+		"what was being matched before is not acknowledged either")
+	require.False(t, n.Serving(), "it is up again by a NodeUp of its own")
+	require.False(t, n.IsUp())
+	require.Contains(t, a.Facts().Routes["other"], "t")
+}
+
+// A node that restores a snapshot also has the retained messages whose topics begin with '$', which
+// the filter "#" does not match.
+func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
+	source, n := newBareNode(t).n, newBareNode(t).n
+	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
+		source.b.RetainedStore().Set(&core.Message{TopicName: topic, Payload: []byte("x")}, "")
+	}
+	write, err := (*stateMachine)(source).Snapshot()
+	require.NoError(t, err)
+	var buf bytes.Buffer
+	require.NoError(t, write(&buf))
+	n.b.RetainedStore().Set(&core.Message{TopicName: "$app/old", Payload: []byte("x")}, "")
+	require.NoError(t, (*stateMachine)(n).Restore(&buf))
+	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
+		_, has := n.b.RetainedStore().Get(topic)
+		require.True(t, has, topic)
+	}
+	require.Equal(t, 3, n.b.RetainedStore().Len())
+}
+
+// Bans are created and removed by commands in the replicated log, and are part of snapshots.
+func TestBansInSnapshots(t *testing.T) {
+	a := newBareNode(t)
+	sm := (*stateMachine)(a.n)
+	now := time.Unix(1000, 0)
+	for i, ban := range []admission.Ban{
+		{ClientID: "c"},
+		{Principal: "p", Until: time.Unix(2000, 5)},
+		{Address: netip.MustParsePrefix("10.0.0.0/8"), Reason: "r"},
+		{ClientID: "d"},
+	} {
+		require.Equal(t, false, sm.Apply(uint64(i), "a", admission.BanCommand(ban, false, now)))
+	}
+	require.Equal(t, true, sm.Apply(5, "b", admission.BanCommand(admission.Ban{ClientID: "d"}, true, now)))
+	require.Equal(t, false, sm.Apply(6, "b", admission.BanCommand(admission.Ban{ClientID: "d"}, true, now)))
+	write, err := sm.Snapshot()
+	require.NoError(t, err)
+	var buf bytes.Buffer
+	require.NoError(t, write(&buf))
+	again := newBareNode(t)
+	again.n.b.BanList().Put(admission.Ban{ClientID: "stale"})
+	require.NoError(t, (*stateMachine)(again.n).Restore(&buf))
+	require.ElementsMatch(t, a.n.b.BanList().Snapshot(), again.n.b.BanList().Snapshot())
+	require.Len(t, again.n.b.BanList().Snapshot(), 3)
+	require.NotNil(t, again.n.b.BanList().Find("", "", netip.MustParseAddr("10.1.2.3"), now))
+	for _, broken := range [][]byte{
+		append(fsm.BanCommand(), 0), append(fsm.BanCommand(), 0, 0, 'x', 0, 0, 0),
+		append(fsm.BanCommand(), 0, 0, 'a', 1, 'x', 0, 0),
+	} {
+		require.Error(t, sm.Apply(7, "a", broken).(error))
+	}
+}
+
+// The number of bans is limited. Bans that have ended make room for new ones.
+func TestBansAreBounded(t *testing.T) {
+	var l admission.BanList
+	now := time.Unix(1000, 0)
+	for i := range admission.MaxBans {
+		ban := admission.Ban{ClientID: fmt.Sprint(i)}
+		if i%1000 == 0 {
+			ban = admission.Ban{Address: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i / 1000), 0}),
+				24), Until: now.Add(time.Second)}
+		}
+		_, _, err := l.Change(ban, false, now)
+		require.NoError(t, err)
+	}
+	_, _, err := l.Change(admission.Ban{ClientID: "one more"}, false, now)
+	require.Equal(t, packets.QuotaExceeded, errs.ReasonCodeOf(err, packets.Success))
+	found, _, err := l.Change(admission.Ban{ClientID: "1", Reason: "again"}, false, now)
+	require.NoError(t, err)
+	require.True(t, found)
+	_, swept, err := l.Change(admission.Ban{ClientID: "one more"}, false, now.Add(time.Second))
+	require.NoError(t, err)
+	require.Len(t, swept, admission.MaxBans/1000)
+	require.Empty(t, l.Internals().Bits)
+}
+
+// If several ranges of addresses are banned, those that contain the address are found.
+func TestFindBan(t *testing.T) {
+	var l admission.BanList
+	now := time.Unix(1000, 0)
+	for _, p := range []string{
+		"10.0.0.0/8", "192.0.2.1/32", "0.0.0.0/32", "2001:db8::/32",
+		"::/128",
+	} {
+		l.Put(admission.Ban{Address: netip.MustParsePrefix(p)})
+	}
+	for addr, want := range map[string]string{
+		"10.255.0.1": "10.0.0.0/8", "192.0.2.1": "192.0.2.1/32", "192.0.2.2": "",
+		"2001:db8:1::1": "2001:db8::/32", "2001:db9::": "", "::1": "", "a00::1": "",
+	} {
+		ban := l.Find("", "", netip.MustParseAddr(addr), now)
+		if want == "" {
+			require.Nil(t, ban, addr)
+		} else {
+			require.Equal(t, want, ban.Address.String())
+		}
+	}
+	require.Nil(t, l.Find("", "", netip.Addr{}, now))
+	l.Put(admission.Ban{Address: netip.MustParsePrefix("0.0.0.0/0")})
+	require.NotNil(t, l.Find("", "", netip.MustParseAddr("192.0.2.2"), now))
+	require.Nil(t, l.Find("", "", netip.MustParseAddr("::1"), now))
 }

@@ -41,7 +41,7 @@
 //	CHAOS_SEED=7 go test ./cluster/clustertest/nemesis -run '^TestChaos$' -count=10 -failfast
 //
 // CHAOS_KINDS names the kinds of faults, with commas between. TestEachFault tries each kind with
-// one of the clusters in houses_test.go, or with all of them if CHAOS_ALL is set.
+// one of the clusters in topologies_test.go, or with all of them if CHAOS_ALL is set.
 //
 // CHAOS_LATENCY=1 sets Options.Latency in all tests.
 //

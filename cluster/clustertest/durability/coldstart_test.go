@@ -1,0 +1,97 @@
+package durability_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// All nodes lose their data, and restore a retained message from the shared store. Its publisher
+// then replaces it, and uses the same packet identifier as before.
+func TestRetainedMessageIsReplacedAfterALossOfAll(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+		busy := mqtt.Connect(t, c, 0, "busy", mqtt.Clean)
+		for range 200 { // so that the log of the new cluster is shorter
+			busy.Post("busy", "x", 1, true)
+		}
+		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(3600))
+		require.False(t, pub.Post("kept", "old", 2, true).IsError())
+		restartAll(c)
+		pub = mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(3600))
+		require.False(t, pub.Post("kept", "new", 2, true).IsError())
+		sub := mqtt.Connect(t, c, 2, "sub", mqtt.Clean)
+		sub.Subscribe(1, "kept")
+		require.Equal(t, "new", string(sub.Receive().Payload))
+	})
+}
+
+// If all nodes are lost with their replicated log, the store that they share has the wills. A will
+// with a delay waits for its client [MQTT-3.1.3-9].
+func TestWillsSurviveLossOfAll(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(2, "will/#")
+		with := func(node int, id string, delay uint32) *mqtt.Client {
+			return mqtt.Connect(t, c, node, id, mqtt.Clean, mqtt.Expiry(3600),
+				mqtt.Will("will/"+id, id, 2, delay))
+		}
+		with(1, "left", 0).Leave()
+		with(2, "waits", 60)
+		with(1, "returns", 60)
+		with(0, "dropped", 60).Drop()
+		mqtt.Connect(t, c, 1, "guest", mqtt.Clean, mqtt.Will("will/guest", "guest", 2, 60))
+		restartAll(c)
+		mqtt.Connect(t, c, 2, "returns", mqtt.Expiry(3600))
+		watch := mqtt.Connect(t, c, 1, "watch", mqtt.Expiry(3600))
+		require.True(t, watch.Ack.SessionPresent)
+		require.Equal(t, "guest", string(watch.Receive().Payload), "its session ended at once")
+		watch.Silent(40 * time.Second)
+		time.Sleep(30 * time.Second)
+		late := []string{string(watch.Receive().Payload), string(watch.Receive().Payload)}
+		require.ElementsMatch(t, []string{"waits", "dropped"}, late)
+		watch.Silent(2 * time.Minute)
+		restartAll(c)
+		watch = mqtt.Connect(t, c, 0, "watch", mqtt.Expiry(3600))
+		watch.Silent(2 * time.Minute)
+	})
+}
+
+// A client with a will gets its CONNACK when the store has the will. If the store has lost its data
+// meanwhile, the nodes write the will again.
+func TestConnackWaitsForTheStoredWill(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
+		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "will")
+		s.Hang()
+		guest := mqtt.Dial(t, c, 1)
+		guest.SendConnect("guest", mqtt.Clean, mqtt.Will("will", "guest", 1, 0))
+		guest.Silent(time.Second)
+		s.Resume()
+		require.Equal(t, packets.Success, mqtt.Expect[*packets.ConnAck](guest).ReasonCode)
+		time.Sleep(5 * time.Second) // the nodes notice a loss only after their first look at the store
+		s.Empty()
+		time.Sleep(5 * time.Second)
+		restartAll(c)
+		watch := mqtt.Connect(t, c, 2, "watch", mqtt.Expiry(3600))
+		require.Equal(t, "guest", string(watch.Receive().Payload))
+	})
+}
+
+// The delay of a will counts from the disconnection of its client, also in the next cluster
+// [MQTT-3.1.3-9].
+func TestWillDelayOverLossOfAll(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "will")
+		mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600), mqtt.Will("will", "x", 1, 60)).Drop()
+		went := time.Now()
+		time.Sleep(25 * time.Second)
+		restartAll(c)
+		watch := mqtt.Connect(t, c, 2, "watch", mqtt.Expiry(3600))
+		watch.Silent(59*time.Second - time.Since(went))
+		require.Equal(t, "x", string(watch.Receive().Payload))
+		require.Less(t, time.Since(went), 62*time.Second)
+	})
+}

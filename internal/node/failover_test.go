@@ -1,0 +1,450 @@
+package node
+
+import (
+	"context"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A node that leaves the cluster first refuses messages for sessions that it has not created yet.
+// From then on, it must refuse all messages, or it would accept one behind another that it has
+// refused. The node that inherits the session would take the earlier one for a repetition.
+func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
+	n := newBareNode(t).n
+	q := &n.failovers
+	q.done.Store(5)
+	require.NoError(t, q.awaitReadableIndex(t.Context(), 5))
+	n.StopReceiving()
+	require.ErrorIs(t, q.awaitReadableIndex(t.Context(), 6), errs.ErrClosed)
+	require.ErrorIs(t, q.awaitReadableIndex(t.Context(), 5), errs.ErrClosed)
+}
+
+// [MQTT-3.3.1-1]: a client is connecting to a node while an heir inherits its session. The node may
+// be lost before the shared store knows that the client is connected. The next heir then sees that
+// the client may have got everything that was in the queue.
+func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
+	for connectsTo, doubt := range map[string]uint64{"self": 1, "other": 1, "": 0} {
+		n := newBareNode(t).n
+		useSharedStore(n)
+		in := engine.FailoverSession{
+			ClientID: "x", Stored: &fsm.Session{Expiry: 60, DisconnectedAt: n.b.Now().Unix()},
+			Placement: fsm.Placement{Node: connectsTo, Owner: "self", Epoch: 9, MovedEpoch: 4, FailoverIndex: 2},
+		}
+		in.Stored.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
+		s := n.RestoreSession(&in)
+		s.FinishRestore()
+		s.Internals().StopExpiry()
+		l := engine.NewSessionLoader()
+		for _, u := range n.SharedWriter().Writer.Internals().Units {
+			for _, op := range u.Internals().Ops {
+				require.NoError(t, l.Read(op.Key, op.Value))
+			}
+		}
+		l.Session.Top = 1
+		applyLoaded(&engine.FailoverSession{Served: 9}, &l.Session)
+		require.Equal(t, doubt, l.Session.MaybeSentUpTo, connectsTo)
+	}
+}
+
+// Guarantee 3: a client connects with Clean Start to the heir of its session, which has not created
+// that session yet. The connection waits for it. Otherwise there would be two sessions of the
+// client, and the node might not find the one with the connection when another node claims the
+// client.
+func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		go n.failovers.run()
+		begun := make(chan struct{})
+		n.failovers.add(&failover{index: 3, failed: "self", begun: begun, sessions: []engine.FailoverSession{{
+			ClientID: "x", Stored: &fsm.Session{Expiry: 60}, Placement: fsm.Placement{Owner: "self", FailoverIndex: 3},
+		}}})
+		var found *engine.Session
+		go func() {
+			found, _ = n.currentSession(t.Context(), "x", true)
+		}()
+		synctest.Wait()
+		require.Nil(t, found)
+		close(begun)
+		synctest.Wait()
+		require.NotNil(t, found)
+		require.Same(t, n.b.Sessions().Get("x"), found)
+
+		late := n.b.Internals().NewSession("x") // for example because the store could not be read until now
+		require.False(t, n.b.Sessions().Internals().PutAfter(nil, late))
+		require.True(t, n.b.Sessions().Internals().PutAfter(found, late))
+		found.Internals().StopExpiry()
+		(*n.Member.Internals().Cancel)()
+	})
+}
+
+// Guarantee 8: the store works again, and the inherited sessions are read while a batch waits. The
+// batch also waits until these sessions exist.
+func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		useSharedStore(n.clusterNode)
+		n.failovers.busy = true
+		n.failovers.advance(3)
+		looked := make(chan error, 1)
+		go func() {
+			_, err := n.placement.viewStore("x", 3)
+			looked <- err
+		}()
+		synctest.Wait()
+		require.Empty(t, looked)
+		n.failovers.finish()
+		require.NoError(t, <-looked)
+	})
+}
+
+// Guarantee 5: this node creates an inherited session while it delivers a message to other
+// sessions. When it looked for subscribers, there was no such session, so the message must be held
+// for it.
+func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		go n.failovers.run()
+		n.remote.hold(3, "self", []string{"t"})
+		sc := n.b.NewBatch()
+		p := packets.Publish{TopicName: "t", QoS: 1}
+		sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
+		entered := n.Routing().Enter() // as in Broker.route
+		sc.Internals().Match()
+		n.b.Internals().RouteLocal(sc, false)
+
+		subscribed := engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())
+		n.failovers.add(&failover{index: 3, failed: "x", sessions: []engine.FailoverSession{{
+			ClientID: "s", Placement: fsm.Placement{Owner: "self", FailoverIndex: 3},
+			Stored: &fsm.Session{Expiry: 60, Subscriptions: map[string][]byte{"t": subscribed}},
+		}}})
+		synctest.Wait()
+		n.clusterNode.Route(sc)
+		n.Routing().Leave(entered)
+		sc.Release()
+		synctest.Wait()
+		s := n.b.Sessions().Get("s")
+		require.Len(t, numbers(s), 1)
+		s.Internals().StopExpiry()
+		(*n.Member.Internals().Cancel)()
+	})
+}
+
+// A Replicator fails the commands that were proposed until NodeDown has returned, and applies later
+// ones when the node has joined again. The node may then have inherited its own sessions, without
+// these changes. All nodes would note that the sessions have had QoS 2 messages that they never
+// get. See TestChaosOfOne with the seed 1798266998627768.
+
+// Guarantee 5: changes that were encoded before the node was given up are proposed before NodeDown
+// returns.
+func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
+	n := newTestNode(t)
+	entered, resume, down := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	*n.Member.Internals().Replicator = proposalHook{n.Replicator().(stubCluster), func([]byte) { // a goroutine that is suspended before it enqueues
+		close(entered)
+		<-resume
+	}}
+	n.persistentSession("m")
+	go n.logStore.Internals().Propose()
+	<-entered
+	require.False(t, n.Member.Internals().Terms.Internals().Proposing.TryLock(), "the proposal does not hold the membership")
+	go func() {
+		(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+		close(down)
+	}()
+	for lock := &*n.Member.Internals().Terms.Internals().Proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
+		lock.RUnlock()
+		select {
+		case <-down:
+			close(resume)
+			t.Fatal("NodeDown has returned, so the changes count for the next incarnation")
+		default:
+		}
+	}
+	require.Zero(t, n.Term())
+	close(resume)
+	<-down
+}
+
+// Guarantee 5: changes that were not proposed when the node was given up never are, and whoever
+// waits for them gets an error.
+func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
+	for name, before := range map[string]func(*engine.Session){
+		"session lives":     func(*engine.Session) {},
+		"session has ended": (*engine.Session).End,
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			defer (*n.Member.Internals().Cancel)()
+			before(n.persistentSession("m"))
+			p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
+			*n.Member.Internals().Replicator = p
+			r, a := n.logStore, ack.NewPending(nil)
+			r.Await(a, ack.DurabilityQuorum)
+			var result packets.ReasonCode
+			a.Then(func(code packets.ReasonCode) { result = code })
+
+			(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+			r.Internals().Propose()
+			require.Empty(t, *p.proposed)
+			require.True(t, result.IsError())
+		})
+	}
+}
+
+// persistentSession returns a persistent session with changes that have not been proposed.
+func (s *testNode) persistentSession(id string) *engine.Session {
+	m := s.b.Internals().NewSession(id)
+	s.b.Sessions().Internals().Put(m)
+	m.Internals().Mu.Lock()
+	defer m.Internals().Mu.Unlock()
+	*m.Internals().Expiry, *m.Internals().Durable = 60, true
+	s.logStore.Replace(m)
+	return m
+}
+
+// Guarantee 5: a session that ends while its node is given up is inherited as the replicated log
+// has it. Its end must not delete the inherited session from the log.
+func TestOutdatedSessionIsNotReleased(t *testing.T) {
+	n := newTestNode(t)
+	m := n.persistentSession("m")
+	m.Internals().Mu.Lock()
+	cleanUp := m.Internals().MarkEnded()
+	m.Internals().Mu.Unlock()
+	p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
+	*n.Member.Internals().Replicator = p
+	(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+	cleanUp()
+	require.Empty(t, *p.proposed)
+}
+
+// Guarantee 5: the node creates inherited sessions only after it was given up. They are as outdated
+// as those that existed before.
+func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
+	n := newTestNode(t, "x")
+	defer n.Member.Internals().Wg.Wait()
+	defer (*n.Member.Internals().Cancel)()
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
+	n.State().StoreForTest("m").Expiry = 60
+	sm := (*stateMachine)(n.clusterNode)
+	sm.NodeDown(8, membership.Node{Name: "x"}, "self")
+	sm.NodeDown(9, *n.Member.Internals().Self, "self")
+	p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
+	*n.Member.Internals().Replicator = p
+
+	n.runFailover(n.failovers.queue[0])
+	require.NotNil(t, n.b.Sessions().Get("m"))
+	n.logStore.Internals().Propose()
+	require.Empty(t, *p.proposed)
+	n.DiscardAll()
+	require.Nil(t, n.b.Sessions().Get("m"))
+}
+
+// Guarantee 6: a retained message that is being routed when the node is given up must not wait for
+// the node's return. It could replace one that its client has published elsewhere since.
+func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
+	n := newTestNode(t)
+	p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
+	*n.Member.Internals().Replicator = p
+	(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+	for qos := range packets.QoS(2) {
+		sc := n.b.NewBatch()
+		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p", nil, sc)
+		n.Retain(sc.Routed())
+		require.Empty(t, *p.proposed)
+		require.True(t, qos == 0 || sc.Routed().Wait().Result().IsError())
+	}
+}
+
+// Guarantee 5: sessions that a node inherits or creates after it has joined again are replicated.
+func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
+	n := newTestNode(t, "x")
+	defer n.Member.Internals().Wg.Wait()
+	defer (*n.Member.Internals().Cancel)()
+	sm := (*stateMachine)(n.clusterNode)
+	n.onEvicted()
+	n.Member.Internals().Up.Store(true)
+	for id, home := range map[string]string{"own": "self", "of x": "x"} {
+		n.State().Facts().Placements[id] = &fsm.Placement{Node: home, Owner: home, Epoch: 3, MovedEpoch: 3}
+		n.State().StoreForTest(id).Expiry = 60
+	}
+	n.applyRejoin(7, "self")
+	sm.NodeDown(8, membership.Node{Name: "x"}, "self")
+	for _, a := range n.failovers.queue[1:] { // the first one discards the earlier sessions
+		n.runFailover(a)
+	}
+	n.persistentSession("new")
+	for _, id := range []string{"own", "of x", "new"} {
+		s := n.b.Sessions().Get(id)
+		require.False(t, s.IsOutdated(), id)
+		s.Internals().StopExpiry()
+	}
+}
+
+// proposalHook is a cluster that calls a function with each proposed command.
+type proposalHook struct {
+	stubCluster
+	propose func(cmd []byte)
+}
+
+func (p proposalHook) ProposeAsync(cmd []byte, _ func(any, error)) { p.propose(cmd) }
+
+// becomeSuccessor makes the node the heir of the session "m", and creates the session.
+func (s *testNode) becomeSuccessor() *engine.Session {
+	s.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}})
+}
+
+// Guarantee 5: the home of a moving session gets a QoS 2 message, hands the session over, and is
+// lost before the replicated log has the message. The node to which the session was moving is the
+// heir. The inherited session lacks the message, so it must take it when the sender gives it to the
+// heir, and only then. See TestChaos with the seed 1798329676326103.
+func TestInheritedSessionHasNothingOfAFailedMove(t *testing.T) {
+	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
+	for _, order := range []string{
+		"install discard inherit reroute",
+		"install inherit discard reroute",
+		"install inherit reroute discard",
+		"inherit install discard reroute",
+		"inherit install reroute discard",
+		"inherit reroute install discard",
+		"install end inherit discard reroute",
+	} {
+		t.Run(order, func(t *testing.T) {
+			m := newSessionMove(t)
+			defer (*m.here.Member.Internals().Cancel)()
+			m.here.b.Sessions().Internals().Put(m.s)
+			m.owner.State().Delivered.Take("p", o, to, false)
+			m.transfer()
+			whole, err := record.Open(m.whole)
+			require.NoError(t, err)
+			whole.Byte()
+			whole.Uint()
+			delivered := &m.here.State().Delivered
+			steps := map[string]func(){
+				"install": func() { _ = m.here.FinishFetch(m.s, whole) },
+				"discard": func() { m.here.DiscardFetched(m.s) },
+				"end":     m.s.End,
+				"inherit": func() { m.here.becomeSuccessor() },
+				"reroute": func() { require.True(t, delivered.Take("p", o, to, true), "lost") },
+			}
+			for step := range strings.FieldsSeq(order) {
+				steps[step]()
+			}
+			require.False(t, delivered.Take("p", o, to, true), "taken twice")
+		})
+	}
+}
+
+// emptyOffer is the answer to CallOffer for a session without subscriptions.
+func emptyOffer() *codec.Reader {
+	return codec.NewReader(codec.AppendUint(codec.AppendUint(nil, 60), 0))
+}
+
+// Guarantee 5: the offer of a session is handled only after this node has inherited the session.
+// The inherited one may have messages by then, so it stays.
+func TestMoveDoesNotReplaceAnInheritedSession(t *testing.T) {
+	n := newTestNode(t, "x")
+	defer (*n.Member.Internals().Cancel)()
+	heir := n.becomeSuccessor()
+	s, _, err := n.BeginFetch("m", emptyOffer())
+	require.ErrorIs(t, err, engine.ErrRetryMove)
+	n.DiscardFetched(s)
+	require.Same(t, heir, n.b.Sessions().Get("m"))
+	require.Equal(t, engine.PhaseRestoring, heir.Phase())
+}
+
+// Guarantee 4: a second move of a session has nothing of the first one, which has failed.
+func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
+	m := newSessionMove(t)
+	defer (*m.here.Member.Internals().Cancel)()
+	m.repeat(5)
+	m.here.DiscardFetched(m.s)
+	_, _, err := m.here.BeginFetch("m", emptyOffer())
+	require.NoError(t, err)
+	require.False(t, m.here.State().Delivered.Has("p", &core.Origin{PacketID: 7, At: 6, Again: 6},
+		dedup.Recipient{Kind: dedup.Session, Name: "m"}))
+}
+
+// Guarantee 5: a move puts its session in place while the node is creating the inherited one.
+func TestInheritedSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
+	for other, stays := range map[engine.Phase]bool{
+		engine.PhaseFetching: false, engine.PhaseMoved: false, engine.PhaseOwned: true,
+	} {
+		t.Run(other.String(), func(t *testing.T) {
+			n := newTestNode(t, "x")
+			defer (*n.Member.Internals().Cancel)()
+			first, heir := n.b.Internals().NewSession("m"), n.b.Internals().NewSession("m")
+			*first.Internals().Phase, *heir.Internals().Phase = other, engine.PhaseRestoring
+			n.b.Sessions().Internals().Put(first)
+			n.Cluster.Internals().PutRestored(nil, heir)
+			require.Equal(t, stays, n.b.Sessions().Get("m") == first)
+			require.Equal(t, stays, first.Phase().Internals().Lives())
+			require.Equal(t, !stays, n.b.Sessions().Get("m") == heir)
+			require.Equal(t, !stays, heir.Phase().Internals().Lives())
+		})
+	}
+}
+
+// Guarantee 5: the replicated state names this node as the heir a moment before the adoption is
+// queued. A CONNECT must wait for the adoption even then. Otherwise the adoption would bring back a
+// session that the client has discarded, or the CONNECT would replace the adopted session.
+func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
+	for _, cleanStart := range []bool{true, false} {
+		n := newTestNode(t, "x")
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, FailoverIndex: 8}
+		n.b.Sessions().Internals().Put(n.b.Internals().NewSession("m")) // what is left of the move
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // so that every wait is an error
+		_, err := n.currentSession(ctx, "m", cleanStart)
+		require.ErrorIs(t, err, context.Canceled)
+		n.failovers.advance(8)
+		_, err = n.currentSession(ctx, "m", cleanStart)
+		require.NoError(t, err)
+		(*n.Member.Internals().Cancel)()
+	}
+}
+
+// Guarantee 5: the node becomes the heir while a move removes what is left of an earlier one. The
+// moving session must not begin to collect then.
+func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
+	n := newTestNode(t, "x")
+	defer (*n.Member.Internals().Cancel)()
+	old, result := n.b.Internals().NewSession("m"), make(chan error, 1)
+	n.b.Sessions().Internals().Put(old)
+	old.Internals().Mu.Lock()
+	go func() { result <- n.Cluster.Internals().PutArriving(n.b.Internals().NewSession("m")) }()
+	awaitCallOf(t, "(*Session).Abandon")
+	n.State().Enter("y", fsm.Member{}) // locks the State, which Facts does not
+	n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self"}
+	old.Internals().Mu.Unlock()
+	require.ErrorIs(t, <-result, engine.ErrRetryMove)
+}
+
+// Guarantee 5: a moving session was replaced before it could forget the earlier deliveries. They
+// are those of the inherited session by now.
+func TestReplacedSessionForgetsNoDeliveries(t *testing.T) {
+	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
+	n := newTestNode(t, "x")
+	defer (*n.Member.Internals().Cancel)()
+	replaced := n.b.Internals().NewSession("m")
+	n.b.Sessions().Internals().Put(replaced)
+	n.becomeSuccessor()
+	n.State().Delivered.Take("p", o, to, true)
+	replaced.Internals().ForgetEarlierDeliveries()
+	require.True(t, n.State().Delivered.Has("p", o, to))
+}

@@ -1,0 +1,309 @@
+package node
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/mirror"
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const testGroup = "$share/g/t"
+
+// copyNeedingLock returns the entry seq with a copy of the message number.
+func copyNeedingLock(seq, number uint64) core.Entry {
+	return core.Entry{
+		Seq: seq, QoS: 2, Share: testGroup, Redelivered: true,
+		Msg: &core.Message{ID: engine.MsgID{Origin: 1, Number: number}, TopicName: "t", QoS: 2},
+	}
+}
+
+// grantLock makes the replicated log award a message to the entry of a client.
+func (s *testNode) grantLock(clientID string, e core.Entry) {
+	s.t.Helper()
+	cmd := fsm.RestoreLockCommand(fsm.LockFor(clientID, &e).Append(nil))
+	require.Nil(s.t, s.State().Apply(1, "x", cmd))
+}
+
+// Guarantee 7: the messages of an inherited session may have copies. The heir keeps one that the
+// session has won, even if a member with QoS 1 has acknowledged it, since it may have been sent.
+func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
+	n := newTestNode(t, "x")
+	in := &engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}}
+	for i := range uint64(2) {
+		e := copyNeedingLock(i+1, i+1)
+		n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: e.Msg.ID, Group: e.Share})
+		in.Stored.Add(e)
+	}
+	n.grantLock("m", copyNeedingLock(1, 1))
+	heir := n.RestoreSession(in)
+	heir.FinishRestore()
+	heir.Internals().StopExpiry()
+	require.Equal(t, []uint64{1}, numbers(heir))
+}
+
+// Guarantee 7: a session moves here with a QoS 2 message of its group. Its last home may be lost
+// before the sender of the message has an answer, which then gives it to another member.
+func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
+	from, n := newTestNode(t, "x"), newTestNode(t, "x")
+	old, e := from.subscriber("m", testGroup), copyNeedingLock(0, 1)
+	e.Redelivered = false
+	old.Queue().Push(e)
+	whole, err := old.Internals().EncodeTransfer(0, 0)
+	require.NoError(t, err)
+	r, err := record.Open(whole)
+	require.NoError(t, err)
+	r.Byte()
+	r.Uint()
+
+	m := n.b.Internals().NewSession("m")
+	m.Internals().Enter(engine.PhaseFetching)
+	require.NoError(t, n.FinishFetch(m, r))
+	require.Equal(t, 1, m.Queue().Len())
+	m.Queue().Entries(func(e *core.Entry) { require.True(t, e.NeedsLock()) })
+}
+
+// Guarantee 7: a message is handed on in a batch that fails, but a member has acknowledged it. The
+// session does not take it back.
+func TestAcknowledgedMessageIsNotTakenBack(t *testing.T) {
+	n := newTestNode(t, "x")
+	m := n.subscriber("m", testGroup)
+	m.Queue().Push(copyNeedingLock(0, 1))
+	m.Queue().Push(copyNeedingLock(0, 2))
+	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
+	n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: lent[0].Msg.ID, Group: testGroup})
+	for i := range lent {
+		m.Internals().FinishRedelivery(&lent[i], true, packets.ServerUnavailable, n.b.Internals().WatchEviction())
+	}
+	require.Equal(t, []uint64{2}, numbers(m))
+}
+
+// Guarantee 7: a member that is away for long does not keep a copy until its award is forgotten. A
+// copy stays while its bid is on its way, which may win after a forfeit.
+func TestCopyDoesNotOutliveItsAward(t *testing.T) {
+	n := newTestNode(t, "x")
+	m := n.subscriber("m", testGroup)
+	require.True(t, n.b.Sessions().Internals().PutAfter(nil, m))
+	m.Queue().Push(copyNeedingLock(0, 4))
+	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, UseLocks: true})
+	m.Queue().Pump(&outbox.Buffer{Pool: &*n.b.Internals().Pool}, 0)
+	require.Len(t, m.Queue().NextToLock(), 1)
+	n.grantLock("other", copyNeedingLock(1, 4))
+	for i := range uint64(3) {
+		m.Queue().Push(copyNeedingLock(0, i+1))
+	}
+	n.grantLock("m", copyNeedingLock(2, 1))
+	for i := range uint64(fsm.LocksPerRound) {
+		n.grantLock("other", copyNeedingLock(2, 2+10*i))
+	}
+	n.Member.Internals().Wg.Wait()
+	require.Equal(t, []uint64{4, 1, 3}, numbers(m))
+}
+
+// Guarantee 7: the last session of a client has had a message. Its new session must not take a
+// copy, whose entry would have the same number, and so the award.
+func TestNextSessionOfTheWinnerTakesNoCopy(t *testing.T) {
+	n := newTestNode(t, "x")
+	n.grantLock("m", copyNeedingLock(1, 1))
+	m := n.subscriber("m", testGroup)
+	for i := range uint64(2) {
+		r := engine.RoutedFixture{
+			Packet: &packets.Publish{TopicName: "t", QoS: 2},
+			ID:     engine.MsgID{Origin: 1, Number: i + 1}, GroupsOnly: true,
+		}.Build()
+		(*stateMachine)(n.clusterNode).Receive("x",
+			engine.AppendForward(forward.NewBatchBuffer(), r, []string{testGroup}), func(err error) {
+				require.NoError(t, err)
+			})
+	}
+	require.Equal(t, []uint64{2}, numbers(m))
+}
+
+// manualCluster is a cluster whose commands and barriers wait for the test.
+type manualCluster struct {
+	stubCluster
+	commands chan func(s *fsm.State)
+	barrier  chan struct{}
+}
+
+func (c manualCluster) ProposeAsync(cmd []byte, done func(any, error)) {
+	c.commands <- func(s *fsm.State) { done(s.Apply(1, "self", cmd), nil) }
+}
+
+func (c manualCluster) Barrier(context.Context) error {
+	<-c.barrier
+	return nil
+}
+
+// lockingNode is a node with the member m, which has a contested message. Another member is on x.
+type lockingNode struct {
+	*testNode
+	cluster manualCluster
+	m       *engine.Session
+}
+
+// withLockingNode runs a test in virtual time.
+func withLockingNode(t *testing.T, test func(t *testing.T, n lockingNode)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		n := lockingNode{testNode: newTestNode(t, "x")}
+		n.cluster = manualCluster{n.Replicator().(stubCluster), make(chan func(*fsm.State), 2), make(chan struct{})}
+		*n.Member.Internals().Replicator = n.cluster
+		n.Spawn(n.Member.Internals().RunBarriers)
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
+		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+		n.m = n.subscriber("m", testGroup)
+		n.m.Queue().Push(copyNeedingLock(1, 1))
+		test(t, n)
+	})
+}
+
+// memberConnects connects m, which takes one message at a time.
+func (n lockingNode) memberConnects() {
+	n.m.Internals().Mu.Lock()
+	defer n.m.Internals().Mu.Unlock()
+	n.connect(n.m)
+	n.m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, UseLocks: true})
+	n.m.Internals().Pump(0)
+}
+
+func (n lockingNode) memberLeaves() {
+	n.m.Internals().Mu.Lock()
+	*n.m.Internals().Conn = nil
+	n.m.Queue().Detach()
+	n.m.Internals().Mu.Unlock()
+	n.m.Internals().RedeliverGroups()
+	synctest.Wait()
+}
+
+func (n lockingNode) inFlight() int {
+	n.m.Internals().Mu.Lock()
+	defer n.m.Internals().Mu.Unlock()
+	return n.m.Queue().InFlight()
+}
+
+// apply applies the next command, after the pause in which one is repeated.
+func (n lockingNode) apply() {
+	n.t.Helper()
+	select {
+	case command := <-n.cluster.commands:
+		command(n.State())
+	case <-time.After(2 * kv.RetryInterval):
+		n.t.Fatal("no command was proposed")
+	}
+	synctest.Wait()
+}
+
+// mirrorAnswers ends the wait for the keeper.
+func (n lockingNode) mirrorAnswers(err error) {
+	n.t.Helper()
+	waits := n.Mirror().Internals().Waits.Take()
+	require.Len(n.t, waits, 1)
+	waits[0].Internals().Then(err)
+	synctest.Wait()
+}
+
+// Guarantee 7: a member leaves while its bid is on its way. The message is handed on only when all
+// nodes know that it has no award, since they would otherwise take it for a surplus copy.
+func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
+	withLockingNode(t, func(t *testing.T, n lockingNode) {
+		e := copyNeedingLock(1, 1)
+		n.m.Queue().Push(core.Entry{QoS: 1, Share: testGroup, Msg: &core.Message{QoS: 1}})
+		n.memberConnects()
+		n.memberLeaves()
+		require.Len(t, n.takeBatches(), 1, "the message of QoS 1 does not wait")
+		n.apply()
+		require.True(t, n.IsLocked(&e))
+		n.apply()
+		require.False(t, n.IsLocked(&e))
+		require.Empty(t, n.takeBatches())
+		close(n.cluster.barrier)
+		synctest.Wait()
+		require.Len(t, n.takeBatches(), 1)
+	})
+}
+
+// Guarantee 7: a new cluster knows only the awards that the shared store has. So a message is sent,
+// or handed on, only when the keeper has written the change of its award.
+func TestAwardsWaitForTheSharedStore(t *testing.T) {
+	withLockingNode(t, func(t *testing.T, n lockingNode) {
+		useSharedStore(n.clusterNode)
+		close(n.cluster.barrier)
+		n.m.Queue().Push(copyNeedingLock(2, 2))
+		n.memberConnects()
+		n.apply()
+		waits := n.Mirror().Internals().Waits.Take()
+		require.Equal(t, uint64(1), waits[0].Internals().Index)
+		n.Mirror().Internals().Waits.Add(waits[0])
+		require.Zero(t, n.inFlight())
+		n.mirrorAnswers(nil)
+		require.Equal(t, 1, n.inFlight())
+		n.memberLeaves()
+		n.apply()
+		require.Empty(t, n.takeBatches())
+		n.mirrorAnswers(nil)
+		require.Len(t, n.takeBatches(), 1)
+	})
+}
+
+// Guarantee 7: the replicated log has the award, but the keeper cannot write it.
+func TestFailedBidIsRepeated(t *testing.T) {
+	withLockingNode(t, func(t *testing.T, n lockingNode) {
+		useSharedStore(n.clusterNode)
+		n.memberConnects()
+		n.apply()
+		n.mirrorAnswers(mirror.ErrUnavailable)
+		n.apply()
+		require.Zero(t, n.inFlight())
+		n.mirrorAnswers(nil)
+		require.Equal(t, 1, n.inFlight())
+	})
+}
+
+// Guarantee 7: the next member would withdraw a message whose award is still in the shared store,
+// or was restored from there.
+func TestForfeitIsRepeated(t *testing.T) {
+	withLockingNode(t, func(t *testing.T, n lockingNode) {
+		useSharedStore(n.clusterNode)
+		close(n.cluster.barrier)
+		n.memberLeaves()
+		n.apply()
+		n.mirrorAnswers(mirror.ErrUnavailable)
+		require.Empty(t, n.takeBatches())
+		n.apply()
+		n.grantLock("m", copyNeedingLock(1, 1))
+		n.mirrorAnswers(nil)
+		n.apply()
+		require.Empty(t, n.takeBatches())
+		n.mirrorAnswers(nil)
+		require.Len(t, n.takeBatches(), 1)
+	})
+}
+
+// Guarantee 7: after the removal of this node, only the heir of a session bids and forfeits.
+func TestRemovedNodeLeavesAwardsAlone(t *testing.T) {
+	withLockingNode(t, func(t *testing.T, n lockingNode) {
+		n.Member.Internals().Terms.Internals().End()
+		n.memberConnects()
+		require.Empty(t, n.cluster.commands, "a bid")
+		result := make(chan error, 1)
+		go func() { result <- n.m.Internals().ReleaseLocksOnce([]core.Entry{copyNeedingLock(1, 1)}) }()
+		synctest.Wait()
+		require.Empty(t, n.cluster.commands, "a forfeit")
+		require.ErrorIs(t, <-result, membership.ErrEvicted)
+	})
+}

@@ -1,0 +1,552 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantees 5 and 7: when a member of a shared group leaves, its unacknowledged messages go to
+// other members. Only the home of the member's session may pass them on. If a node that has lost
+// the session did so too, the group would get the messages twice.
+func TestOnlyTheHomeHandsOn(t *testing.T) {
+	const group = "$share/g/t"
+	for name, c := range map[string]struct {
+		home string
+		up   bool
+		want int
+	}{
+		"at home":                 {"self", true, 1},
+		"its heir has it":         {"x", true, 0},
+		"given up a moment ago":   {"self", false, 0},
+		"not kept, and node lost": {"", true, 0},
+	} {
+		for how, goes := range map[string]func(*engine.Session){
+			"client away":  func(s *engine.Session) { s.Internals().RedeliverGroups() },
+			"session over": (*engine.Session).End,
+		} {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newTestNode(t, "x")
+					n.Member.Internals().Up.Store(c.up)
+					n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+					m := n.subscriber("m", group)
+					if c.home != "" {
+						n.State().Facts().Placements["m"] = &fsm.Placement{
+							Node: c.home, Owner: c.home,
+							Epoch: 3,
+						}
+					}
+					m.Queue().Push(core.Entry{
+						Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1,
+						Share: group,
+					})
+					go goes(m)
+					synctest.Wait()
+					require.Len(t, n.takeBatches(), c.want)
+					time.Sleep(engine.RedeliverTimeout) // for somebody to accept it
+				})
+			})
+		}
+	}
+}
+
+// [MQTT-3.3.1-1]: if a member was sent a message and has not acknowledged it, the message is passed
+// on with a mark that a client may have had it. The next member gets it with DUP, because it may be
+// the same client, connected to another node.
+func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
+	const group = "$share/g/t"
+	for name, c := range map[string]struct {
+		e   core.Entry
+		dup bool
+	}{
+		"queued":                       {core.Entry{State: core.Queued}, false},
+		"sent":                         {core.Entry{State: core.Sent}, true},
+		"perhaps sent by another node": {core.Entry{State: core.Queued, PossiblyDelivered: true}, true},
+		"perhaps sent at QoS 1 before": {core.Entry{State: core.Queued, QoS: 2}, true},
+		"perhaps handed on before":     {core.Entry{State: core.Queued, Redelivered: true}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t, "x")
+			n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			c.e.QoS, c.e.Share = max(1, c.e.QoS), group
+			c.e.Msg = &core.Message{TopicName: "t", QoS: c.e.QoS}
+			n.b.Internals().Redeliver([]core.Entry{c.e}, func(*core.Entry, bool, packets.ReasonCode) {})
+			batches := n.takeBatches()
+			require.Len(t, batches, 1)
+			f := firstOfBatch(t, batches[0].buf)
+			require.Equal(t, c.dup, f.Internals().Flags&engine.ForwardPossiblyDelivered != 0)
+		})
+	}
+}
+
+func firstOfBatch(t *testing.T, batch []byte) (f engine.Forwarded) {
+	t.Helper()
+	_, r, err := forward.OpenBatch(batch)
+	require.NoError(t, err)
+	f.Read(r, 0)
+	return f
+}
+
+// A message for a shared group may have to wait until this node has restored inherited sessions. If
+// it was marked as one that a client may have had, it must keep this mark.
+func TestHeldForAGroupStaysDoubtful(t *testing.T) {
+	const group = "$share/g/t"
+	for _, doubtful := range []bool{false, true} {
+		n := newTestNode(t)
+		n.failovers.busy = true
+		sc := n.b.NewBatch()
+		p := engine.PublishOfShared(&core.Message{TopicName: "t", QoS: 1})
+		sc.Routed().Internals().BeginAgain(&p, &core.Message{TopicName: "t", QoS: 1}, sc.Nano())
+		*sc.Routed().Internals().PossiblyDelivered = doubtful
+		n.RouteGroup(sc, group)
+		a := sc.Routed().Wait()
+		a.OnDone(func(code packets.ReasonCode) { require.Equal(t, packets.Success, code) })
+		sc.Release()
+		a.Finish(packets.Success)
+		m := n.subscriber("m", group)
+		n.failovers.finish()
+		require.Equal(t, 1, m.Queue().Len())
+		m.Queue().Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.PossiblyDelivered) })
+	}
+}
+
+// Guarantee 4: a member passes a message to its group, and the group chooses the same member. Its
+// node is lost before it has removed the first copy, so the replicated state has two. The heir
+// keeps one of them, and removes the other from the replicated state. It keeps both if they are for
+// different groups, or if the delivery of the first one has begun.
+func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
+	const group = "$share/g/t"
+	for name, tc := range map[string]struct {
+		first, second core.Entry
+		left          int
+	}{
+		"QoS 2": {
+			core.Entry{QoS: 2, State: core.Queued},
+			core.Entry{QoS: 2, State: core.Sent, PacketID: 7},
+			1,
+		},
+		"QoS 1": {
+			core.Entry{QoS: 1, State: core.Sent, PacketID: 6},
+			core.Entry{QoS: 1, State: core.Queued},
+			1,
+		},
+		"of another group": {
+			core.Entry{QoS: 2, State: core.Queued},
+			core.Entry{QoS: 2, State: core.Queued, Share: "$share/h/t"},
+			2,
+		},
+		"its delivery began": {
+			core.Entry{QoS: 2, State: core.Sent, PacketID: 6},
+			core.Entry{QoS: 2, State: core.Queued},
+			2,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			var proposed [][]byte
+			*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), &proposed}
+			n.State().Facts().Placements["s"] = &fsm.Placement{
+				Node: "self", Owner: "self", Epoch: 3,
+				MovedEpoch: 3, FailoverIndex: 3,
+			}
+			kept := n.State().StoreForTest("s")
+			kept.Expiry = 60
+			kept.Subscriptions = map[string][]byte{group: engine.AppendSubscription(nil,
+				engine.SubscriptionFixture{Filter: group, QoS: 2, Shared: true}.Build())}
+			for i, e := range []core.Entry{tc.first, tc.second} {
+				e.Seq, e.Msg = uint64(1+i), &core.Message{
+					ID:        engine.MsgID{Origin: 5, Number: 7},
+					Publisher: "p", TopicName: "t", QoS: 2,
+				}
+				if e.Share == "" {
+					e.Share = group
+				}
+				kept.Add(e)
+			}
+			s := n.RestoreSession(n.State().Stored("self", "s"))
+			s.FinishRestore()
+			defer s.Internals().StopExpiry()
+			require.Equal(t, tc.left, s.Queue().Len())
+			n.logStore.Internals().Propose()
+			for _, cmd := range proposed {
+				(*stateMachine)(n.clusterNode).Apply(9, "self", cmd)
+			}
+			live := 0
+			for i := range n.State().Facts().Sessions["s"].Entries {
+				if n.State().Facts().Sessions["s"].Entries[i].State != core.Done {
+					live++
+				}
+			}
+			require.Equal(t, tc.left, live)
+		})
+	}
+}
+
+// Guarantee 7: a member passes a message on to another node, and that node is lost before it has
+// accepted the message. The message must come back to the group, although all nodes know that the
+// group had it. A message that was sent to the lost node at first, and not passed on, does not come
+// back: all nodes know then that a member has it.
+func TestHandedOnAndLost(t *testing.T) {
+	const group = "$share/g/t"
+	for name, want := range map[string]int{"handed on": 1, "given at first": 0} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t, "x")
+				m := n.subscriber("m", group)
+				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				msg := &core.Message{
+					ID: engine.MsgID{Origin: 1, Number: 1}, Publisher: "p",
+					TopicName: "t", QoS: 2, Origin: &core.Origin{PacketID: 7, At: 3},
+				}
+				n.State().Delivered.Agree("p", msg.Origin,
+					dedup.Recipient{Kind: dedup.Group, Name: group})
+				if name == "handed on" {
+					n.b.Internals().Redeliver([]core.Entry{{Msg: msg, QoS: 2, Share: group}},
+						func(*core.Entry, bool, packets.ReasonCode) {})
+				} else {
+					sc := n.b.NewBatch()
+					p := engine.PublishOfShared(msg)
+					sc.Routed().Internals().BeginAgain(&p, msg, sc.Nano())
+					*sc.Routed().Internals().Origin = msg.Origin
+					n.RouteGroup(sc, group)
+					sc.Routed().Wait().OnDone(func(packets.ReasonCode) {})
+					sc.Release()
+				}
+				n.Forwarder.Peer("x").Flush()
+				synctest.Wait()
+				sent := n.takeBatches()
+				require.Len(t, sent, 1)
+				require.Zero(t, m.Queue().Len())
+				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+				sent[0].fail()
+				synctest.Wait()
+				require.Equal(t, want, m.Queue().Len())
+				(*n.Member.Internals().Cancel)()
+				n.Member.Internals().Wg.Wait()
+			})
+		})
+	}
+}
+
+// Guarantee 7: a node passed a message on to a member here, who has taken it to another node, and
+// handed it on from there to a node that is lost. When the message comes here again, the group gets
+// it, unless the member still has it.
+func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
+	const group = "$share/g/t"
+	for name, left := range map[string]bool{"it has left": true, "it is still here": false} {
+		t.Run(name, func(t *testing.T) {
+			e := core.Entry{
+				Msg: &core.Message{ID: engine.MsgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 1},
+				QoS: 1, Share: group, PossiblyDelivered: true,
+			}
+			n := newTestNode(t, "x")
+			m := n.subscriber("m", group)
+			_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+				relayRequest(0, &relay{group: group, msg: e.Msg, attempt: 1}))
+			require.NoError(t, err)
+			if left {
+				require.Len(t, takeAll(m), 1)
+			}
+			from := newTestNode(t, "x")
+			from.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			sc := from.b.NewBatch()
+			from.b.RedeliverOne(sc, &e, nil, func(bool, packets.ReasonCode) {})
+			sc.Release()
+			batches := from.takeBatches()
+			require.Len(t, batches, 1)
+			(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf,
+				func(err error) { require.NoError(t, err) })
+			require.Equal(t, 1, m.Queue().Len())
+		})
+	}
+}
+
+// Guarantee 4: a member lent a QoS 2 message of its group to another one, and got it back. Its node
+// was lost before it had removed the first entry, so the heir has both. The client gets only one,
+// also if it was connected when the node was lost.
+func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
+	const group = "$share/g/t"
+	for name, first := range map[string]core.Entry{
+		"disconnected": {State: core.Queued},
+		"connected":    {State: core.Queued, PossiblyDelivered: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			m := n.subscriber("m", group)
+			msg := &core.Message{ID: engine.MsgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 2}
+			first.Seq, first.Msg, first.QoS, first.Share = 1, msg, 2, group
+			m.Queue().Resume(first)
+			m.Queue().Resume(core.Entry{
+				Seq: 2, Msg: msg, QoS: 2, Share: group, State: core.Sent, PacketID: 2,
+			})
+			acknowledged := &core.Message{ID: engine.MsgID{Origin: 5, Number: 8}, TopicName: "t", QoS: 2}
+			m.Queue().Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: group})
+			n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: acknowledged.ID, Group: group})
+			m.Internals().DropGroupDuplicates()
+			var left []uint64
+			m.Queue().Entries(func(e *core.Entry) { left = append(left, e.Seq) })
+			require.Equal(t, []uint64{2}, left)
+		})
+	}
+}
+
+// Guarantee 4: a member has lent a message to its group, and is sent a later one. The lent message
+// must not count as sent: the heir of the session would send it again to the client, although
+// another member, or even this one, has had it since.
+func TestLentMessageDoesNotCountAsSent(t *testing.T) {
+	a := newBareNode(t)
+	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
+	s := a.n.b.Internals().NewSession("x")
+	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
+	s.Internals().SetDurable(true)
+	s.Internals().Mu.Lock()
+	defer s.Internals().Mu.Unlock()
+	s.LogMeta()
+	push := func(share string) {
+		msg := &core.Message{TopicName: "t", QoS: 2}
+		require.True(t, s.Queue().Push(core.Entry{Msg: msg, QoS: 2, Share: share}))
+	}
+	push("$share/g/t")
+	push("")
+	s.Queue().Reserve(func(e *core.Entry) bool { return e.Share != "" })
+	for seq := uint64(2); seq < 4; seq++ {
+		a.n.logStore.Sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
+		(*stateMachine)(a.n).Apply(1, "self", changesNow(s))
+		entries := a.Facts().Sessions["x"].Entries
+		require.Equal(t, core.Queued, entries[0].State)
+		require.Zero(t, entries[0].PacketID)
+		require.Equal(t, core.Sent, entries[1].State)
+		push("")
+	}
+}
+
+// Guarantee 7: a member of a shared group disconnects, and its message waits to be handed on until
+// all nodes know that the group has had it. If the cluster removes this node before, its heirs have
+// the message. This node must not hand it on as well, even if it has joined again.
+func TestRemovedNodeDoesNotHandOn(t *testing.T) {
+	for name, removed := range map[string]bool{"removed": true, "not removed": false} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t, "x")
+			n.finishChange(4)
+			called := false
+			n.b.Internals().WhenReplicated(func() { called = true })
+			if removed {
+				n.State().Leave(5, "self")
+				n.State().Enter("self", fsm.Member{Since: 6})
+				n.finishChange(6)
+			}
+			n.logStore.Internals().Propose()
+			n.Member.Internals().Wg.Wait()
+			require.Equal(t, !removed, called)
+		})
+	}
+}
+
+// Guarantee 4: a client connects again with Clean Start, and its session ends before all nodes know
+// which QoS 2 message it had from a shared group. The next member's node hears that the publisher
+// may send the message again. If the next member's node is lost, the message goes to another one.
+func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
+	const group = "$share/g/t"
+	o := &core.Origin{PacketID: 7, At: 3}
+	to := dedup.Recipient{Kind: dedup.Group, Name: group}
+	for name, agreed := range map[string]bool{"all know": true, "this node knows": false} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t, "x", "y")
+			n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			n.State().Delivered.Take("pub", o, to, true)
+			if agreed {
+				n.State().Delivered.Agree("pub", o, to)
+			}
+			n.b.Internals().Redeliver([]core.Entry{{
+				State: core.Sent, QoS: 1, Share: group, Fresh: true,
+				Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
+			}}, func(*core.Entry, bool, packets.ReasonCode) {})
+			batches := n.takeBatches()
+			require.Len(t, batches, 1)
+			f := firstOfBatch(t, batches[0].buf)
+			require.Equal(t, agreed, f.Origin == nil)
+			n.State().SetRoute("x", group, fsm.Members{})
+			n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+			lost := forward.OutgoingBatchFixture{Redelivery: true, Picks: []forward.GroupPick{{
+				Groups: []string{group}, Wait: ack.NewPending(nil), Origin: f.Origin,
+				Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
+			}}}.Build()
+			n.Forwarder.Internals().RedeliverGroups(lost)
+			require.Len(t, n.takeBatches(), 1, "the next one after that")
+		})
+	}
+}
+
+const returningGroup = "$share/g/t"
+
+// sendForGroup sends a QoS 2 message to x for a member there, and x does not answer. The replicated
+// log says that the member has the message. The result is an entry with this message.
+func sendForGroup(n *testNode) core.Entry {
+	n.State().SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
+	sc := n.b.NewBatch()
+	sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 2}, "pub", nil, sc)
+	n.Forwarder.Peer("x").Send(sc, []string{returningGroup})
+	e := core.Entry{QoS: 2, Share: returningGroup, Msg: sc.Routed().Message()}
+	sc.Release()
+	require.Len(n.t, n.takeBatches(), 1)
+	(*stateObserver)(n.clusterNode).SessionTook("first", &e)
+	return e
+}
+
+// redeliverAfterFailure hands an entry on to x, calls meanwhile, and lets x be lost before it answers. It
+// returns the batches that are then sent to y, which has another member.
+func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwardedBatch {
+	n.State().SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
+	sc := n.b.NewBatch()
+	n.b.Internals().PrepareRedelivery(sc, e, nil)
+	require.True(n.t, n.RouteGroup(sc, returningGroup))
+	batch := n.Forwarder.Peer("x").Internals().Batch
+	sc.Release()
+	require.Len(n.t, n.takeBatches(), 1)
+	meanwhile()
+	n.State().SetRoute("x", returningGroup, fsm.Members{})
+	n.State().SetRoute("y", returningGroup, fsm.Members{All: 1, Online: 1})
+	n.Forwarder.Internals().RedeliverGroups(batch)
+	return n.takeBatches()
+}
+
+// relayRequests passes an entry on to a member on x, and returns the number of requests for that.
+// reply is called for each of them. The caller runs in a bubble.
+func relayRequests(n *testNode, e *core.Entry, reply func() byte) (requests int) {
+	n.State().SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
+	*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+		requests++
+		return membership.NewAnswer(reply()), nil
+	}, new([]string)}
+	sc := n.b.NewBatch()
+	n.b.Internals().PrepareRedelivery(sc, e, e.Msg.Origin)
+	*sc.Routed().Internals().GroupsOnly = true
+	n.relayLater(sc.Routed(), returningGroup)
+	sc.Release()
+	time.Sleep(time.Second)
+	(*n.Member.Internals().Cancel)()
+	n.Member.Internals().Wg.Wait()
+	return requests
+}
+
+func memberTakes() byte { return relayTaken }
+
+// Guarantee 7: before x has answered, its member has handed the message on to a member here. That
+// one leaves too, and hands the message back to x, which is lost. What the replicated log has said
+// of the first member is outdated, so another member must get the message.
+func TestMessageThatIsHandedBackSurvivesTheLossOfTheNode(t *testing.T) {
+	n := newTestNode(t, "x", "y")
+	e := sendForGroup(n)
+	require.Len(t, redeliverAfterFailure(n, &e, func() {}), 1, "no member has the message")
+}
+
+// Guarantee 7: the same holds if the message is passed on by a request, because the member that
+// should get it is moving to another node.
+func TestMessageThatIsHandedBackIsPassedOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		e := sendForGroup(n)
+		require.Equal(t, 1, relayRequests(n, &e, memberTakes), "no member has the message")
+	})
+}
+
+// Guarantee 7: a message is handed on with its origin. Meanwhile its exchange ends, and the group
+// gets the publisher's next message with the same packet identifier. That says nothing about the
+// first message.
+func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
+	first := core.Entry{QoS: 2, Share: returningGroup, Fresh: true, Msg: &core.Message{
+		TopicName: "t", QoS: 2, Publisher: "pub", Origin: &core.Origin{PacketID: 7, At: 3},
+	}}
+	reuse := func(n *testNode) {
+		n.State().Delivered.End("pub", dedup.Key{PacketID: 7}, 5)
+		next := &core.Origin{PacketID: 7, At: 9}
+		n.State().Delivered.Agree("pub", next, dedup.GroupOf(returningGroup))
+	}
+	t.Run("after a loss", func(t *testing.T) {
+		n := newTestNode(t, "x", "y")
+		n.RecordGroupDelivery(first.Msg, returningGroup)
+		require.Len(t, redeliverAfterFailure(n, &first, func() { reuse(n) }), 1)
+	})
+	t.Run("passed on", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newTestNode(t, "x")
+			reuse(n)
+			require.Equal(t, 1, relayRequests(n, &first, memberTakes))
+		})
+	})
+}
+
+// Guarantee 7: a member on x wins a message that is passed on, but this node gets no such answer.
+// The message goes to no other member, which might need no award for it.
+func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		e := sendForGroup(n)
+		require.Equal(t, 1, relayRequests(n, &e, func() byte {
+			n.State().Apply(1, "x", fsm.RestoreLockCommand(fsm.LockFor("winner", &e).Append(nil)))
+			return relayNoMember
+		}))
+	})
+}
+
+// Guarantee 7: a member hands on a message whose exchange with the publisher ended so long ago that
+// no node remembers the end. The message waits for an adoption, or is passed on, before the next
+// member gets it. No node may record the exchange again: nothing would end it, and a later message
+// with the same packet identifier could count as its repetition.
+func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
+	const group = "$share/g/t"
+	for name, give := range map[string]func(n *testNode){
+		"held": func(n *testNode) { n.failovers.finish() },
+		"passed on": func(n *testNode) {
+			m := n.failovers.held[0].msg // what routing has made of the entry
+			n.failovers.held, n.failovers.busy = nil, false
+			n.deliverRelayed(group, m, false, 1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t)
+			n.failovers.busy = true
+			o := &core.Origin{PacketID: 7, At: 3}
+			old := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
+			n.b.Internals().Redeliver([]core.Entry{{QoS: 1, Share: group, Fresh: true, Msg: old}},
+				func(*core.Entry, bool, packets.ReasonCode) {})
+			m := n.subscriber("m", group)
+			give(n)
+			require.Equal(t, 1, m.Queue().Len())
+			require.Zero(t, n.State().Delivered.Len())
+			require.Same(t, o, old.Origin, "other sessions share the message")
+		})
+	}
+}
+
+// Guarantee 7: the publisher uses the packet identifier of a queued message again, and only this
+// node knows so far that the group has the new message. The old message is handed on without its
+// origin. Otherwise it would count as one that a member has, as soon as all nodes know of the new
+// one, and nobody would get it after a node was lost.
+func TestOldMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
+	const group = "$share/g/t"
+	n := newTestNode(t, "x")
+	n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+	old, next := &core.Origin{PacketID: 7, At: 3}, &core.Origin{PacketID: 7, At: 100}
+	n.State().Delivered.End("pub", dedup.KeyOf(old), 50)
+	n.State().Delivered.Take("pub", next, dedup.GroupOf(group), true)
+	n.b.Internals().Redeliver([]core.Entry{{
+		QoS: 2, Share: group, Fresh: true,
+		Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: old},
+	}}, func(*core.Entry, bool, packets.ReasonCode) {})
+	batches := n.takeBatches()
+	require.Len(t, batches, 1)
+	require.Nil(t, firstOfBatch(t, batches[0].buf).Origin)
+}

@@ -1,0 +1,576 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// subscriber returns a session with one subscription, which may be a shared one.
+func (s *testNode) subscriber(id, filter string) *engine.Session {
+	s.t.Helper()
+	m := s.b.Internals().NewSession(id)
+	s.subscribe(m, filter)
+	m.Internals().Mu.Lock()
+	defer m.Internals().Mu.Unlock()
+	m.Internals().SetDurable(false) // nothing commits here
+	return m
+}
+
+// subscribe adds a subscription to a session.
+func (s *testNode) subscribe(m *engine.Session, filter string) {
+	s.t.Helper()
+	sub, err := s.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: filter, QoS: 1}, nil)
+	require.NoError(s.t, err)
+	*sub.Internals().S = m
+	_, err = m.Internals().Subscribe(sub)
+	require.NoError(s.t, err)
+}
+
+// Guarantee 7: x gets a message for a shared group, passes it to a member on this node, and is lost
+// before it has told the sender. The sender then sends the message again, to the same member. The
+// group must not get it twice. The sender is another node in the first case, and this node in the
+// second.
+func TestPassedOnAndSentAgain(t *testing.T) {
+	const group = "$share/g/t"
+	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	pass := func(t *testing.T, n *testNode) *engine.Session {
+		t.Helper()
+		m := n.subscriber("m", group)
+		for _, request := range []struct {
+			attempt uint64
+			comes   int
+		}{
+			{1, 1},
+			{1, 0}, // the first answer may have been lost
+			{2, 1}, // the message has left this node, and comes back
+		} {
+			b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+				relayRequest(0, &relay{group: group, msg: msg, attempt: request.attempt}))
+			require.NoError(t, err)
+			require.Equal(t, membership.NewAnswer(relayTaken), b)
+			require.Len(t, takeAll(m), request.comes)
+		}
+		m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: group, Redelivered: true})
+		return m
+	}
+	t.Run("by another node", func(t *testing.T) {
+		n := newTestNode(t, "x", "y")
+		m := pass(t, n)
+		for _, c := range []struct {
+			number uint64
+			has    int
+		}{{2, 1}, {3, 2}} {
+			r := engine.RoutedFixture{
+				Packet: &packets.Publish{TopicName: "t", QoS: 1},
+				ID:     engine.MsgID{Origin: 4, Number: c.number}, GroupsOnly: true,
+			}.Build()
+			accepted := false
+			(*stateMachine)(n.clusterNode).Receive("y",
+				engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) {
+					require.NoError(t, err)
+					accepted = true
+				})
+			require.True(t, accepted)
+			require.Equal(t, c.has, m.Queue().Len())
+		}
+	})
+	t.Run("by this node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newTestNode(t, "x")
+			m := pass(t, n)
+			a, answered := ack.NewPending(nil), false
+			a.OnDone(func(code packets.ReasonCode) { answered = code == packets.Success })
+			r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: msg.ID, GroupsOnly: true}.Build()
+			n.Forwarder.Peer("x").Internals().Forward(forward.OutgoingBatchFixture{
+				Buf:   engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}),
+				Waits: []*ack.Pending{a}, Picks: []forward.GroupPick{{
+					Groups: []string{group}, Msg: msg,
+					Wait: a,
+				}},
+			}.Build())
+			(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+			n.takeBatches()[0].fail()
+			synctest.Wait()
+			require.True(t, answered)
+			require.Equal(t, 1, m.Queue().Len())
+			(*n.Member.Internals().Cancel)()
+			n.Member.Internals().Wg.Wait()
+		})
+	})
+}
+
+// Guarantees 5 and 7: the cluster declared this node lost, and it has joined again. It must not
+// deliver or pass on messages that it was sent before the loss, because their senders have sent
+// them to other nodes since.
+func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
+	const group = "$share/g/t"
+	batch := func(step uint64) []byte {
+		r := engine.RoutedFixture{
+			Packet: &packets.Publish{TopicName: "t", QoS: 1},
+			ID:     engine.MsgID{Origin: 4, Number: step},
+		}.Build()
+		b := engine.AppendForward(forward.NewBatchBuffer(), r, []string{group})
+		forward.StampBatch(b, forward.BatchID{Index: step})
+		return b
+	}
+	// back makes a node that was given up in step 5 and has come back in step 7.
+	back := func(t *testing.T) *testNode {
+		t.Helper()
+		n := newTestNode(t, "x", "y")
+		n.State().Enter("self", fsm.Member{Since: 7})
+		n.finishChange(8)
+		return n
+	}
+	receive := func(n *testNode, step uint64) (answered bool) {
+		(*stateMachine)(n.clusterNode).Receive("x", batch(step), func(err error) {
+			require.NoError(n.t, err)
+			answered = true
+		})
+		return answered
+	}
+	pass := func(t *testing.T, n *testNode, taken, from uint64) error {
+		t.Helper()
+		msg := &core.Message{ID: engine.MsgID{Origin: 5, Number: taken}, TopicName: "t", QoS: 1}
+		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+			relayRequest(taken, &relay{index: from, group: group, msg: msg, attempt: taken}))
+		return err
+	}
+	t.Run("forwarded", func(t *testing.T) {
+		n := back(t)
+		m := n.subscriber("m", group)
+		require.False(t, receive(n, 4), "it comes back to x with everything that was sent here")
+		require.Zero(t, m.Queue().Len())
+		require.True(t, receive(n, 8))
+		require.Equal(t, 1, m.Queue().Len())
+	})
+	t.Run("passed on to it", func(t *testing.T) {
+		n := back(t)
+		m := n.subscriber("m", group)
+		require.ErrorIs(t, pass(t, n, 4, 4), errs.ErrNotServing)
+		require.Zero(t, m.Queue().Len())
+		require.NoError(t, pass(t, n, 8, 4), "that x has had it for longer does no harm")
+		require.Equal(t, 1, m.Queue().Len())
+	})
+	t.Run("passed on by another that was given up", func(t *testing.T) {
+		n := back(t)
+		m := n.subscriber("m", group)
+		n.State().Enter("x", fsm.Member{Since: 8})
+		require.ErrorIs(t, pass(t, n, 8, 4), errs.ErrNotServing)
+		require.Zero(t, m.Queue().Len())
+	})
+	t.Run("to be passed on", func(t *testing.T) {
+		n := back(t)
+		m := n.subscriber("m", group)
+		msg := &core.Message{TopicName: "t", QoS: 1}
+		require.Equal(t, packets.ServerUnavailable,
+			n.relayOne(&relay{msg: msg, group: group, index: 4, until: time.Now()}))
+		require.Zero(t, m.Queue().Len())
+		require.Equal(t, packets.Success, n.relayOne(&relay{
+			msg: msg, group: group, index: 8,
+			until: time.Now(),
+		}))
+		require.Equal(t, 1, m.Queue().Len())
+	})
+	t.Run("held for sessions that were being adopted", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newTestNode(t)
+			var code packets.ReasonCode
+			a := ack.NewPending(func(c packets.ReasonCode) { code = c })
+			n.failovers.held = []heldMessage{{msg: &core.Message{TopicName: "t", QoS: 1}, wait: a}}
+			n.onEvicted()
+			go n.failovers.run()
+			synctest.Wait()
+			require.Equal(t, packets.ServerUnavailable, code)
+			(*n.Member.Internals().Cancel)()
+		})
+	})
+}
+
+// The lost node received the messages of each publisher in order. If an inherited session has a
+// message of a publisher, the lost node had handled all earlier messages of this publisher as well.
+// They are not delivered when they come back, because the session may have subscribed after them.
+// This does not apply to messages that arrived in another way.
+func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
+	id := func(origin, number uint64) engine.MsgID { return engine.MsgID{Origin: origin, Number: number} }
+	for name, tc := range map[string]struct {
+		m    core.Message
+		want bool
+	}{
+		"before":                 {core.Message{ID: id(5, 6), Publisher: "p"}, false},
+		"after":                  {core.Message{ID: id(5, 8), Publisher: "p"}, true},
+		"another publisher":      {core.Message{ID: id(5, 6), Publisher: "other"}, true},
+		"by another node":        {core.Message{ID: id(4, 6), Publisher: "p"}, true},
+		"behind what was passed": {core.Message{ID: id(5, 4), Publisher: "group"}, true},
+		"behind what was kept":   {core.Message{ID: id(5, 4), Publisher: "retained"}, true},
+		"of a bridge":            {core.Message{ID: id(5, 6), Publisher: engine.ReservedPrefix + "bridge/"}, true},
+		"of nobody":              {core.Message{ID: id(5, 6)}, true},
+	} {
+		for _, early := range []bool{false, true} {
+			n := newTestNode(t)
+			kept := &fsm.Session{
+				Expiry: 60,
+				Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil,
+					engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())},
+			}
+			for seq, e := range []core.Entry{
+				{Msg: &core.Message{ID: id(5, 7), Publisher: "p", TopicName: "t", QoS: 1}},
+				{Msg: &core.Message{ID: id(5, 9), Publisher: engine.ReservedPrefix + "bridge/", TopicName: "t", QoS: 1}},
+				{
+					Msg:   &core.Message{ID: id(5, 7), Publisher: "group", TopicName: "t", QoS: 1},
+					Share: "$share/g/t",
+				},
+				{
+					Msg: &core.Message{
+						ID: id(5, 7), Publisher: "retained", TopicName: "t",
+						QoS: 1,
+					},
+					Retain: true,
+				},
+				{Msg: &core.Message{ID: id(5, 7), TopicName: "t", QoS: 1}},
+			} {
+				e.Seq, e.QoS = uint64(1+seq), 1
+				kept.Entries = append(kept.Entries, e)
+			}
+			s := n.RestoreSession(&engine.FailoverSession{ClientID: "s", Stored: kept, Placement: fsm.Placement{FailoverIndex: 3}})
+			had := s.Queue().Len()
+			tc.m.TopicName, tc.m.QoS = "t", 1
+			a := ack.NewPending(func(packets.ReasonCode) {})
+			if !early {
+				s.FinishRestore()
+			}
+			n.deliverHeld(heldMessage{msg: &tc.m, failoverIndex: 3, wait: a})
+			if early {
+				s.FinishRestore()
+			}
+			require.Equal(t, tc.want, s.Queue().Len() > had, "%s, early %v", name, early)
+		}
+	}
+}
+
+// callRecorder is a cluster whose nodes respond with the result of answer. It records which nodes were
+// called.
+type callRecorder struct {
+	membership.Replicator
+	answer func(node string) ([]byte, error)
+	asked  *[]string
+}
+
+func (c callRecorder) Call(_ context.Context, node string, _ []byte) ([]byte, error) {
+	*c.asked = append(*c.asked, node)
+	return c.answer(node)
+}
+
+// Guarantee 7: a message for a shared group is passed to a node whose store fails. Until that node
+// says what has become of the message, it may have it. So the sender must ask the same node again,
+// and not another one, and only one member there may get the message.
+func TestPassedOnWhileTheStoreFails(t *testing.T) {
+	const group = "$share/g/t"
+	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
+	t.Run("to this node", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			n := newTestNode(t, "x")
+			var members []*engine.Session
+			for _, id := range []string{"m1", "m2"} {
+				m := n.subscriber(id, group)
+				*m.Internals().Expiry, *m.Internals().Durable = 60, true
+				members = append(members, m)
+			}
+			log := kv.NewFencedWriter(new(acceptingStore), n.b.Internals().Log, nil, nil)
+			*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
+			useSharedWriter(n.clusterNode, log)
+			log.Writer.Internals().Health.Internals().Phase.Store(uint32(kv.RefusingWrites))
+			pass := func(limit time.Duration) ([]byte, error) {
+				ctx, cancel := context.WithTimeout(t.Context(), limit)
+				defer cancel()
+				return (*stateMachine)(n.clusterNode).Serve(ctx, "x",
+					relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
+			}
+			for range 3 {
+				_, err := pass(time.Second)
+				require.Error(t, err)
+			}
+			answered := make(chan []byte, 1)
+			go func() {
+				b, _ := pass(time.Hour)
+				answered <- b
+			}()
+			synctest.Wait()
+			require.Empty(t, answered)
+			log.Writer.Internals().Commit(t.Context())
+			require.Equal(t, membership.NewAnswer(relayTaken), <-answered)
+			b, err := pass(time.Second)
+			require.NoError(t, err)
+			require.Equal(t, membership.NewAnswer(relayTaken), b)
+			require.Equal(t, 1, members[0].Queue().Len()+members[1].Queue().Len())
+			require.Empty(t, n.relayed)
+		})
+	})
+	t.Run("from this node", func(t *testing.T) {
+		for name, c := range map[string]struct {
+			patient bool
+			fails   int
+			want    packets.ReasonCode
+			asked   int
+		}{
+			"its publisher has a limit":    {false, 1000, packets.ServerUnavailable, 0},
+			"the answer was lost":          {false, 3, packets.Success, 4},
+			"a member leaves it to others": {true, 1000, packets.Success, 1001},
+		} {
+			t.Run(name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					n := newTestNode(t, "x", "y")
+					for _, node := range []string{"x", "y"} {
+						n.State().SetRoute(node, group, fsm.Members{All: 1, Online: 1})
+					}
+					var asked []string
+					*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+						if len(asked) > c.fails {
+							return membership.NewAnswer(relayTaken), nil
+						}
+						return nil, errors.New("the store fails")
+					}, &asked}
+					p := &relay{
+						msg: msg, group: group, until: time.Now().Add(relayTimeout),
+						redelivery: c.patient,
+					}
+					require.Equal(t, c.want, n.relayOne(p))
+					if c.asked > 0 {
+						require.Len(t, asked, c.asked)
+					}
+					require.Len(t, slices.Compact(asked), 1, "whoever was asked may have it")
+				})
+			})
+		}
+	})
+}
+
+// Guarantee 7: a node is lost while it passes a message from one of its members to another node.
+// This node inherits the member's session, and the client acknowledges the message here. When the
+// message then arrives from the other node, the group must not get it again.
+func TestAnsweredByAnAdoptedMember(t *testing.T) {
+	const group = "$share/g/t"
+	for _, qos := range []packets.QoS{1, 2} {
+		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
+			n := newTestNode(t, "x")
+			msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
+			kept := &fsm.Session{
+				Expiry: 60,
+				Subscriptions: map[string][]byte{group: engine.AppendSubscription(nil,
+					engine.SubscriptionFixture{Filter: group, QoS: qos}.Build())},
+			}
+			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: group, Seq: 1}}
+			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
+			m.FinishRestore()
+			n.connect(m)
+			m.Internals().Pump(0)
+			if qos == 1 {
+				require.True(t, m.Queue().PubAck(1, packets.Success))
+			} else {
+				m.Queue().PubRec((*m.Internals().Conn).Internals().Out, 1, packets.Success)
+				require.True(t, m.Queue().PubComp(1))
+			}
+			require.Zero(t, m.Queue().Len())
+			r := engine.RoutedFixture{
+				Packet: &packets.Publish{TopicName: "t", QoS: qos}, ID: msg.ID,
+				GroupsOnly: true, PossiblyDelivered: true,
+			}.Build()
+			(*stateMachine)(n.clusterNode).Receive("x",
+				engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) {
+					require.NoError(t, err)
+				})
+			require.Zero(t, m.Queue().Len())
+		})
+	}
+}
+
+// The only member on this node is offline, and gets a message that x has passed on, because x has
+// no connected member any more. This node does not know that yet. It must not send the message to x
+// and back in a loop without a pause. See TestChaosOfTwo with the seed 1798103527389515.
+func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const group = "$share/g/t"
+		n := newTestNode(t, "x")
+		defer (*n.Member.Internals().Cancel)()
+		m := n.subscriber("m", group)
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
+		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		msg := &core.Message{TopicName: "t", QoS: 1, ID: engine.MsgID{Origin: 4, Number: 1}}
+		for attempt := range uint64(2) {
+			given, _ := n.deliverRelayed(group, msg, false, attempt)
+			require.NotNil(t, given)
+			synctest.Wait()
+			require.Empty(t, n.takeBatches())
+			require.Equal(t, 1, m.Queue().Len())
+			time.Sleep(2 * engine.RelayInterval)
+			batches := n.takeBatches()
+			require.Len(t, batches, 1, "x has a connected member, as far as this node knows")
+			batches[0].done(nil)
+			synctest.Wait()
+			require.Zero(t, m.Queue().Len())
+		}
+	})
+}
+
+// Guarantee 7: a message for a shared group was sent to a node that is lost, and a member on this
+// node gets it instead. This node records that the group has the message, so that the group does
+// not get it again when the publisher repeats it.
+func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
+	const group = "$share/g/t"
+	n := newTestNode(t, "x")
+	m := n.subscriber("m", group)
+	origin := &core.Origin{PacketID: 7, At: 3}
+	msg := &core.Message{
+		ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
+		Origin: origin,
+	}
+	n.Forwarder.Internals().RedeliverGroups(forward.OutgoingBatchFixture{
+		Picks: []forward.GroupPick{{Groups: []string{group}, Msg: msg, Wait: ack.NewPending(nil), Origin: origin}},
+	}.Build())
+	require.Equal(t, 1, m.Queue().Len())
+	*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
+	go n.logStore.Run(t.Context())
+	has, err := n.anyNodeDelivered(t.Context(), &core.Message{
+		Publisher: "p",
+		Origin:    &core.Origin{PacketID: 7, At: 9, Again: 5},
+	}, group)
+	require.NoError(t, err)
+	require.True(t, has)
+}
+
+// Guarantees 6 and 7: this node passes a QoS 2 message for a shared group on to another node. The
+// group has the message only when a member has it. If the publisher sends the message again
+// meanwhile, it must not be taken for a repetition before that is certain.
+func TestGroupHasWhatIsPassedOnWhenAMemberHasIt(t *testing.T) {
+	const group = "$share/g/t"
+	for name, taken := range map[string]bool{"taken": true, "refused": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t, "x", "y")
+				n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+				begin := time.Now()
+				*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+					if taken && time.Since(begin) > relayTimeout/2 {
+						return membership.NewAnswer(relayTaken), nil
+					}
+					return nil, errors.New("the store fails")
+				}, new([]string)}
+				r := engine.RoutedFixture{
+					Packet: &packets.Publish{TopicName: "t", QoS: 2},
+					ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p",
+					Origin: &core.Origin{PacketID: 7, At: 3},
+				}.Build()
+				var result error
+				(*stateMachine)(n.clusterNode).Receive("x",
+					engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) { result = err })
+				has, err := n.hasDelivered(t.Context(), 0, "p",
+					&core.Origin{PacketID: 7, At: 9, Again: 5}, group)
+				require.NoError(t, err)
+				require.Equal(t, taken, has)
+				synctest.Wait()
+				require.Equal(t, taken, result == nil)
+			})
+		})
+	}
+}
+
+// Guarantee 7: x hands a QoS 2 message on to a member here, which is gone, so this node passes it
+// on to y. Only now does the log say that the session on x has the message. That is where it comes
+// from, so the group does not have it yet.
+func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
+	const group = "$share/g/t"
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x", "y")
+		n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+		r := engine.RoutedFixture{
+			Packet: &packets.Publish{TopicName: "t", QoS: 2},
+			ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p", GroupsOnly: true,
+		}.Build()
+		asked := 0
+		*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+			if asked++; asked > 1 {
+				return membership.NewAnswer(relayTaken), nil
+			}
+			(*stateObserver)(n.clusterNode).SessionTook("m", &core.Entry{
+				QoS: 2, Share: group, Msg: &core.Message{ID: r.ID()},
+			})
+			return membership.NewAnswer(relayNoMember), nil
+		}, new([]string)}
+		accepted := false
+		batch := engine.AppendForward(forward.NewBatchBuffer(), r, []string{group})
+		forward.StampBatch(batch, forward.BatchID{Index: 1})
+		n.finishChange(1)
+		(*stateMachine)(n.clusterNode).Receive("x", batch, func(error) { accepted = true })
+		time.Sleep(time.Second)
+		synctest.Wait()
+		require.True(t, accepted)
+		require.Equal(t, 2, asked, "no member has the message")
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+}
+
+// Guarantees 7 and 11: x and y have the members of a shared group, and cannot take a message. Only
+// if the queues on both are full, it is dropped, and at once. A message that is handed on from a
+// session is kept waiting instead, since its session still has it.
+func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
+	const group = "$share/g/t"
+	for name, c := range map[string]struct {
+		x, y    byte // their answers for two seconds, after which x takes the message
+		patient bool
+		takes   time.Duration
+	}{
+		"all are full":               {x: relayFull, y: relayFull},
+		"one has room":               {x: relayFull, y: relayTaken},
+		"a member moves":             {x: relayMoving, y: relayFull, takes: 2 * time.Second},
+		"this is not known yet":      {x: relayNoMember, y: relayFull, takes: 2 * time.Second},
+		"handed on, and all is full": {x: relayFull, y: relayFull, patient: true, takes: 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t, "x", "y")
+				for _, node := range []string{"x", "y"} {
+					n.State().SetRoute(node, group, fsm.Members{All: 1, Queuing: 1})
+				}
+				began := time.Now()
+				var asked []string
+				*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(node string) ([]byte, error) {
+					switch {
+					case node == "y":
+						return membership.NewAnswer(c.y), nil
+					case time.Since(began) >= 2*time.Second:
+						return membership.NewAnswer(relayTaken), nil
+					}
+					return membership.NewAnswer(c.x), nil
+				}, &asked}
+				p := &relay{
+					msg: &core.Message{TopicName: "t", QoS: 1}, group: group, redelivery: c.patient,
+					until: time.Now().Add(relayTimeout),
+				}
+				require.Equal(t, packets.Success, n.relayOne(p))
+				require.InDelta(t, c.takes, time.Since(began), float64(2*engine.RelayInterval))
+				if c.takes == 0 && c.y == relayFull {
+					slices.Sort(asked)
+					require.Equal(t, []string{"x", "y"}, asked)
+				}
+				(*n.Member.Internals().Cancel)()
+			})
+		})
+	}
+}

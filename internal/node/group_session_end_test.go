@@ -1,0 +1,439 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantee 7: a member's session ends, x does not accept its message for a long time, and the
+// client connects again. The new session would replace the record that has the only stored copy of
+// the message. So the client is refused until x has accepted the message.
+func TestNewSessionWaitsUntilTheGroupHasWhatTheLastOneLeft(t *testing.T) {
+	connects := map[string]func(context.Context, *testNode) error{
+		"to another node": func(ctx context.Context, n *testNode) error {
+			_, err := n.offer(ctx, "m", 4, true, false)
+			return err
+		},
+		"to this node": func(ctx context.Context, n *testNode) error {
+			old, err := n.currentSession(ctx, "m", true)
+			if err == nil {
+				_, _, err = n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, old, true)
+			}
+			return err
+		},
+		"while the session ends": func(ctx context.Context, n *testNode) error {
+			_, _, err := n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, n.b.Sessions().Get("m"), true)
+			return err
+		},
+	}
+	for where, connect := range connects {
+		for how, ended := range map[string]bool{"has ended": true, "clean start": false} {
+			t.Run(where+"/"+how, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { connectDuringRedelivery(t, ended, connect) })
+			})
+		}
+	}
+}
+
+func connectDuringRedelivery(t *testing.T, ended bool,
+	connect func(context.Context, *testNode) error,
+) {
+	n := newTestNode(t, "x")
+	defer n.Member.Internals().Wg.Wait()
+	defer (*n.Member.Internals().Cancel)()
+	m := n.storedMember(fsm.Members{All: 1, Online: 1})
+	n.b.Sessions().Internals().Put(m)
+	if ended {
+		m.End()
+	}
+	n.State().Facts().Placements["m"].Epoch = 4
+	attempt := func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*engine.RedeliverTimeout)
+		defer cancel()
+		return connect(ctx, n)
+	}
+	isStored := func() bool {
+		n.logStore.Internals().Propose()
+		return n.State().Facts().Sessions["m"] != nil
+	}
+
+	err := attempt()
+	time.Sleep(time.Minute)
+	require.True(t, isStored(), "if this node is lost now, nobody has the message")
+	require.ErrorIs(t, err, engine.ErrStillEnding)
+	require.Same(t, m, n.b.Sessions().Get("m"))
+
+	sent := n.takeBatches()
+	require.Len(t, sent, 1)
+	sent[0].done(nil)
+	synctest.Wait()
+	require.False(t, isStored())
+	require.NoError(t, attempt())
+}
+
+// Guarantee 7: a session ends before the replicated log has got its latest changes, which replace
+// all of it. The log must still have the message that x has not accepted.
+func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		m := n.storedMember(fsm.Members{All: 1, Online: 1})
+		*m.Internals().Expiry = 0 // as the CONNECT of a client does that resumes the session for the last time
+		m.Internals().StoreOnConnect()
+		m.End()
+		n.logStore.Internals().Propose()
+		stored := n.State().Facts().Sessions["m"]
+		require.NotNil(t, stored)
+		require.Len(t, stored.Entries, 1)
+	})
+}
+
+// The cluster removes this node just after a session has ended, and the node joins again. The
+// session is now its heir's, so its client must not wait for this node any longer.
+func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		n.finishChange(4)
+		m := n.storedMember(fsm.Members{All: 1, Online: 1})
+		m.Internals().Mu.Lock()
+		cleanUp := m.Internals().MarkEnded()
+		m.Internals().Mu.Unlock()
+		n.State().Leave(5, "self")
+		n.State().Enter("self", fsm.Member{Since: 6})
+		n.finishChange(6)
+		cleanUp()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, m.AwaitCleared(ctx))
+	})
+}
+
+// Guarantee 7: the replicated log refuses the last changes of a session that has ended, and x has
+// not accepted its message. The changes are proposed again.
+func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
+	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
+		m := n.persistentSession("m")
+		m.Internals().Mu.Lock()
+		m.Internals().Enter(engine.PhaseEnded)
+		m.Internals().Mu.Unlock()
+		n.replicate()
+		c.err.Store(nil)
+		time.Sleep(2 * engine.StoreRetryInterval)
+		require.Equal(t, int32(1), c.accepted.Load())
+	})
+}
+
+// The heir of a removed node has the sessions that had ended there, and may have deleted them.
+func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
+	n := mirrorNode(t, new(emptyStore), 0)
+	s := n.b.Internals().NewSession("m")
+	*s.Internals().Phase, *s.Internals().Durable = engine.PhaseEnded, true
+	n.b.Sessions().Internals().Put(s)
+	n.Member.Internals().Terms.Internals().End()
+	_, err := n.RewriteSessions(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, n.SharedWriter().Writer.Internals().Units)
+}
+
+// Many messages of an ended session were refused, and its client has returned. They are sent again
+// without waiting for each other, so that the client waits for one round trip only.
+func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		m := n.storedMember(fsm.Members{All: 1, Online: 1})
+		for i := range uint64(100) {
+			msg := &core.Message{TopicName: "t", QoS: 1, ID: engine.MsgID{Number: i + 1}}
+			m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
+		}
+		m.End()
+		n.State().Facts().Placements["m"].Epoch = 4
+		for _, err := range []error{&errs.Error{ReasonCode: packets.ServerUnavailable}, nil} {
+			for sent := n.takeBatches(); len(sent) > 0; sent = n.takeBatches() {
+				for _, batch := range sent {
+					batch.done(err)
+				}
+				synctest.Wait()
+			}
+			time.Sleep(2 * kv.RetryInterval)
+		}
+		require.Zero(t, m.Queue().Reserved())
+	})
+}
+
+// A batch has one result. A message whose client waits must not fail with one that waits for room.
+func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
+	n := newTestNode(t, "x")
+	sc := n.b.NewBatch()
+	for _, mayDrop := range []bool{false, true} {
+		n.b.Internals().PrepareRedelivery(sc, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
+		*sc.Routed().Internals().GroupsOnly, *sc.Routed().Internals().MayDrop = true, mayDrop
+		n.Forwarder.Peer("x").Send(sc, []string{refusedGroup})
+	}
+	sc.Release()
+	require.Len(t, n.takeBatches(), 2)
+}
+
+// Guarantees 4 and 7: the session of a member ends, and other members get its messages. Meanwhile
+// the cluster removes this node, which joins again and inherits the session with these messages.
+// The end must not delete it.
+func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
+	const group = "$share/g/t"
+	for name, removed := range map[string]bool{"removed": true, "not removed": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t, "x")
+				var proposed [][]byte
+				*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), &proposed}
+				n.finishChange(4)
+				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
+				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				m := n.subscriber("m", group)
+				*m.Internals().Expiry = 60
+				m.Internals().SetDurable(true)
+				m.Queue().Push(core.Entry{
+					Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: group,
+				})
+				n.logStore.Internals().Propose()
+				go m.End()
+				synctest.Wait()
+				if removed {
+					n.State().Leave(5, "self")
+					n.State().Enter("self", fsm.Member{Since: 6})
+					n.finishChange(6)
+				}
+				count := func() int {
+					n.sent.mu.Lock()
+					defer n.sent.mu.Unlock()
+					return len(proposed)
+				}
+				before := count()
+				if !removed {
+					n.takeBatches()[0].done(nil) // x accepts the message
+				}
+				time.Sleep(2 * engine.RedeliverTimeout)
+				synctest.Wait()
+				n.logStore.Internals().Propose()
+				require.Equal(t, removed, count() == before)
+			})
+		})
+	}
+}
+
+// Guarantee 7: this node was sending a message to a member on a node that is lost, and has
+// inherited the member's session from the shared store, with the message. No other member may get
+// it, even if no other node knows of it yet.
+func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
+	const group = "$share/g/t"
+	o := &core.Origin{PacketID: 7, At: 3}
+	for name, has := range map[string]bool{"it has it": true, "it does not": false} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t, "x", "y")
+			n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+			msg := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
+			if has {
+				n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Entries: []core.Entry{{
+					Seq: 1, Fresh: true, Share: group, QoS: 2, Msg: msg,
+				}}}})
+			}
+			n.Forwarder.Internals().RedeliverGroups(forward.OutgoingBatchFixture{Picks: []forward.GroupPick{{
+				Groups: []string{group}, Wait: ack.NewPending(nil), Origin: o, Msg: msg,
+			}}}.Build())
+			require.Equal(t, has, len(n.takeBatches()) == 0)
+		})
+	}
+}
+
+// refusingNode is a node whose shared store fails. Member m1 of a group has got a QoS 2 message, which
+// the node has refused, because it could not store the message.
+type refusingNode struct {
+	*testNode
+	store *failingStore
+	m1    *engine.Session
+}
+
+// repetition is the origin of the message when its publisher sends it again.
+var repetition = &core.Origin{PacketID: 7, At: 9, Again: 5}
+
+const refusedGroup = "$share/g/t"
+
+// whileRefusing calls fn in virtual time.
+func whileRefusing(t *testing.T, fn func(t *testing.T, n refusingNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := refusingNode{testNode: newTestNode(t, "x"), store: new(failingStore)}
+		n.store.fails.Store(true)
+		log := kv.NewFencedWriter(n.store, n.b.Internals().Log, nil, nil)
+		*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
+		useSharedWriter(n.clusterNode, log)
+		*n.Member.Internals().Replicator = acceptingCluster{n.Replicator().(stubCluster)}
+		ctx, cancel := context.WithCancel(t.Context())
+		go log.Run(ctx)
+		go n.logStore.Run(ctx)
+		n.State().Facts().Placements["m1"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
+		n.m1 = n.subscriber("m1", refusedGroup)
+		n.m1.Internals().Mu.Lock()
+		n.m1.Internals().SetDurable(true)
+		n.m1.Internals().Mu.Unlock()
+		r := engine.RoutedFixture{
+			Packet: &packets.Publish{TopicName: "t", QoS: 2},
+			ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p", Durability: ack.DurabilityQuorum,
+			Origin: &core.Origin{PacketID: 7, At: 3},
+		}.Build()
+		var result error
+		(*stateMachine)(n.clusterNode).Receive("x",
+			engine.AppendForward(forward.NewBatchBuffer(), r, []string{refusedGroup}), func(err error) { result = err })
+		time.Sleep(2 * kv.FailureTimeout)
+		synctest.Wait()
+		require.Error(t, result)
+		fn(t, n)
+		cancel()
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+		synctest.Wait()
+	})
+}
+
+// Guarantee 7: the publisher of a refused message sends it again to another node, which asks
+// whether the group has it. If so, exactly one member must have it, also if the first one has left
+// since.
+func TestGroupGetsWhatCouldNotBeStored(t *testing.T) {
+	for name, leaves := range map[string]bool{"member stays": false, "member leaves": true} {
+		t.Run(name, func(t *testing.T) {
+			whileRefusing(t, func(t *testing.T, n refusingNode) {
+				members := []*engine.Session{n.m1, n.subscriber("m2", refusedGroup)}
+				if leaves {
+					n.m1.End()
+					members = members[1:]
+				}
+				n.store.fails.Store(false)
+				time.Sleep(2 * engine.RedeliverTimeout)
+				has, err := n.hasDelivered(t.Context(), 0, "p", repetition, refusedGroup)
+				require.NoError(t, err)
+				require.True(t, has)
+				got := 0
+				for _, m := range members {
+					got += m.Queue().Len()
+				}
+				require.Equal(t, 1, got)
+			})
+		})
+	}
+}
+
+type failingStore struct {
+	kv.FencedStorage
+	fails atomic.Bool
+}
+
+func (f *failingStore) CommitFenced(context.Context, []kv.Op, map[string]kv.Fence) ([]string, error) {
+	if f.fails.Load() {
+		return nil, errors.New("the store fails")
+	}
+	return nil, nil
+}
+
+// Guarantee 7: as long as the message is only in memory, this node must not tell another one that
+// the group has it.
+func TestGroupHasOnlyWhatIsStored(t *testing.T) {
+	whileRefusing(t, func(t *testing.T, n refusingNode) {
+		ctx, cancel := context.WithTimeout(t.Context(), groupQueryTimeout)
+		defer cancel()
+		_, err := n.hasDelivered(ctx, 0, "p", repetition, refusedGroup)
+		require.Error(t, err)
+	})
+}
+
+// Guarantee 7: a member has disconnected, and its message is on its way to x. Before x has accepted
+// it, the member's session ends. The replicated log must keep the message until x has it, as it
+// does if the message is not yet on its way when the session ends (control).
+func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
+	for name, lent := range map[string]bool{"control": false, "on its way already": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t, "x")
+				m := n.storedMember(fsm.Members{All: 1, Online: 1})
+				require.Len(t, n.State().Facts().Sessions["m"].Entries, 1)
+				if lent {
+					m.Internals().RedeliverGroups()
+				}
+				go m.End() // for example by a CONNECT with Clean Start
+				synctest.Wait()
+				time.Sleep(engine.RedeliverTimeout / 2)
+				n.logStore.Internals().Propose()
+				require.Len(t, n.takeBatches(), 1, "x has not accepted it yet")
+				require.NotNil(t, n.State().Facts().Sessions["m"],
+					"if this node is lost now, nobody has the message")
+				time.Sleep(engine.RedeliverTimeout)
+				synctest.Wait()
+			})
+		})
+	}
+}
+
+// Guarantee 7: a session ends, and x refuses its messages for a group, because it cannot read its
+// members' sessions from the shared store at the moment.
+func TestLeftMessageIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		m := n.storedMember(fsm.Members{All: 1, Queuing: 1})
+		go m.End()
+		synctest.Wait()
+		sent := n.takeBatches()
+		require.Len(t, sent, 1)
+		go sent[0].done(&errs.Error{ReasonCode: packets.ImplementationSpecificError})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		n.logStore.Internals().Propose()
+		again := len(n.takeBatches())
+		require.True(t, again > 0 || n.State().Facts().Sessions["m"] != nil,
+			"the message is neither sent again nor kept")
+		time.Sleep(2 * engine.RedeliverTimeout)
+		synctest.Wait()
+	})
+}
+
+// acceptingCluster is idle, except that every command is agreed at once, without effect.
+type acceptingCluster struct{ stubCluster }
+
+func (acceptingCluster) ProposeAsync(_ []byte, done func(any, error)) {
+	if done != nil {
+		done(nil, nil)
+	}
+}
+
+// storedMember returns a member of a group with one message, which the replicated log has. Node x has
+// other members.
+func (s *testNode) storedMember(others fsm.Members) *engine.Session {
+	s.t.Helper()
+	*s.Member.Internals().Replicator = singleNodeCluster{s.Replicator().(stubCluster), s.State()}
+	s.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
+	s.State().SetRoute("x", refusedGroup, others)
+	m := s.subscriber("m", refusedGroup)
+	*m.Internals().Expiry, *m.Internals().Epoch = 60, 3
+	m.Internals().SetDurable(true)
+	m.LogMeta()
+	m.Queue().Push(core.Entry{
+		Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: refusedGroup,
+	})
+	s.logStore.Internals().Propose()
+	return m
+}

@@ -1,0 +1,541 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/replication"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// TestDurabilityOf checks that the most specific setting applies.
+func TestDurabilityOf(t *testing.T) {
+	const m, q, f = ack.DurabilityMemory, ack.DurabilityQuorum, ack.DurabilityFsync
+	all := ack.Durabilities{
+		Broker:    m,
+		Listeners: map[string]ack.Durability{"quorum": q, "default": ack.DurabilityDefault},
+		Topics: map[string]ack.Durability{
+			"a": f, "a/b": m, "a/b/c": q, "x/y": f,
+			"a/d": ack.DurabilityDefault, "/": f,
+		},
+	}
+	for _, tc := range []struct {
+		d               ack.Durabilities
+		listener, topic string
+		want            ack.Durability
+	}{
+		{ack.Durabilities{}, "any", "t", q},
+		{ack.Durabilities{Broker: f}, "any", "t", f},
+		{all, "", "t", m},
+		{all, "unnamed", "t", m},
+		{all, "default", "t", m},
+		{all, "quorum", "t", q},
+		{all, "quorum", "a", f},
+		{all, "quorum", "a/", f},
+		{all, "quorum", "a/x/y/z", f},
+		{all, "quorum", "ab", q},
+		{all, "quorum", "a/b", m},
+		{all, "quorum", "a/bc", f},
+		{all, "quorum", "a/b/x", m},
+		{all, "quorum", "a/b/c/d", q},
+		{all, "quorum", "a/d/e", f},
+		{all, "quorum", "x", q},
+		{all, "quorum", "x/y", f},
+		{all, "quorum", "/", f},
+		{all, "quorum", "/a", q},
+	} {
+		require.Equal(t, tc.want, tc.d.ForTopic(tc.topic, tc.d.ForListener(tc.listener)),
+			"listener %q, topic %q", tc.listener, tc.topic)
+	}
+}
+
+// proposalRecorder is a cluster that records what is proposed, and whether it must be on disk.
+type proposalRecorder struct {
+	stubCluster
+	made *[]proposal
+}
+
+type proposal struct {
+	cmd    []byte
+	stable bool
+	done   func(any, error)
+}
+
+func (p proposalRecorder) ProposeAsync(cmd []byte, done func(any, error)) {
+	*p.made = append(*p.made, proposal{cmd, false, done})
+}
+
+func (p proposalRecorder) ProposeStable(cmd []byte, done func(any, error)) {
+	*p.made = append(*p.made, proposal{cmd, true, done})
+}
+
+// TestReplicationWaitsForDisks checks that a change with the durability fsync waits until it and
+// all earlier changes are on disk, and that other changes do not wait.
+func TestReplicationWaitsForDisks(t *testing.T) {
+	a := newBareNode(t)
+	p := proposalRecorder{made: new([]proposal)}
+	*a.n.Member.Internals().Replicator = p
+	r := a.n.logStore
+	s := a.n.b.Internals().NewSession("client")
+	*s.Internals().Expiry = max(s.Expiry(), 60)
+	s.Internals().SetDurable(true)
+	change := func() {
+		s.Internals().Mu.Lock()
+		defer s.Internals().Mu.Unlock()
+		r.Meta(s)
+	}
+	wait := func(d ack.Durability) *packets.ReasonCode {
+		code := new(packets.ReasonCode)
+		*code = 0xff
+		w := ack.NewPending(func(c packets.ReasonCode) { *code = c })
+		a.n.b.Internals().Journal.Await(w, d)
+		w.Finish(packets.Success)
+		return code
+	}
+	propose := func(stable ...bool) (list []proposal) {
+		t.Helper()
+		r.Internals().Propose()
+		list = *p.made
+		*p.made = nil
+		require.Len(t, list, len(stable))
+		for i, want := range stable {
+			require.Equal(t, want, list[i].stable)
+		}
+		return list
+	}
+	const pending = packets.ReasonCode(0xff)
+
+	require.Equal(t, packets.Success, *wait(ack.DurabilityFsync), "nothing has changed")
+	change()
+	memory, quorum := wait(ack.DurabilityMemory), wait(ack.DurabilityQuorum)
+	require.Equal(t, packets.Success, *memory)
+	first := propose(false)
+	joined, fsync := wait(ack.DurabilityQuorum), wait(ack.DurabilityFsync)
+	require.Equal(t, pending, *quorum)
+	first[0].done(nil, nil)
+	require.Equal(t, packets.Success, *quorum)
+	require.Equal(t, packets.Success, *joined)
+	require.Equal(t, pending, *fsync, "it is not on the disks")
+	second := propose(true)
+	second[0].done(nil, nil)
+	require.Equal(t, packets.Success, *fsync)
+	require.Equal(t, packets.Success, *wait(ack.DurabilityFsync), "it is on the disks")
+	propose()
+
+	change()
+	quorum, fsync = wait(ack.DurabilityQuorum), wait(ack.DurabilityFsync)
+	third := propose(true)
+	joined = wait(ack.DurabilityFsync)
+	third[0].done(nil, errors.New("broken"))
+	for _, code := range []*packets.ReasonCode{quorum, fsync, joined} {
+		require.Equal(t, packets.ImplementationSpecificError, *code)
+	}
+	require.Equal(t, pending, *wait(ack.DurabilityFsync),
+		"it has failed, and nothing is known of the disks")
+}
+
+// TestDurabilityTravels checks that a forwarded message has the same durability on the other node,
+// also when it is sent again after a loss.
+func TestDurabilityTravels(t *testing.T) {
+	for d := ack.DurabilityDefault; d <= ack.DurabilityFsync; d++ {
+		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("x")}
+		r := engine.RoutedFixture{Packet: &p, Durability: d}.Build()
+		var f engine.Forwarded
+		f.Read(codec.NewReader(engine.AppendForward(nil, r, nil)), 0)
+		require.Equal(t, d, f.Internals().Durability)
+		require.Equal(t, p.Payload, f.Packet.Payload)
+		m := r.Message()
+		require.Equal(t, byte(d), m.Durability)
+		for _, flags := range []core.Message{{QoS: 2, Retain: true, Expires: 1}, {}} {
+			flags.Durability = byte(d)
+			got := record.ReadMessage(codec.NewReader(record.AppendMessage(nil, &flags)))
+			flags.Payload = got.Payload
+			require.Equal(t, &flags, got)
+		}
+		var again engine.Routed
+		again.Internals().BeginAgain(&p, m, 0)
+		require.Equal(t, d, again.Durability())
+	}
+}
+
+// TestDurabilityOfConnection checks that a connection has the durability of its listener.
+func TestDurabilityOfConnection(t *testing.T) {
+	b := engine.New(engine.Config{Durabilities: ack.Durabilities{
+		Broker: ack.DurabilityMemory, Listeners: map[string]ack.Durability{"tcp://127.0.0.1:0": ack.DurabilityFsync},
+	}})
+	one, other := net.Pipe()
+	defer func() { _, _ = one.Close(), other.Close() }()
+	require.Equal(t, ack.DurabilityFsync, engine.NewConn(b, one, "tcp://127.0.0.1:0").Internals().Durability)
+	require.Equal(t, ack.DurabilityMemory, engine.NewConn(b, one, engine.InProcess).Internals().Durability)
+}
+
+// deferredCluster is a cluster that applies commands when the test calls apply.
+type deferredCluster struct {
+	stubCluster
+	commands *[][]byte
+	done     *[]func(any, error)
+}
+
+func (a deferredCluster) ProposeAsync(cmd []byte, done func(any, error)) {
+	*a.commands, *a.done = append(*a.commands, cmd), append(*a.done, done)
+}
+
+// apply applies the commands that were proposed since the last call, and returns their size.
+func (a deferredCluster) apply(n *clusterNode) (size int) {
+	commands, done := *a.commands, *a.done
+	*a.commands, *a.done = nil, nil
+	for i, cmd := range commands {
+		size += len(cmd)
+		done[i](n.State().Apply(1, "self", cmd), nil)
+	}
+	return size
+}
+
+// Large messages for one session that arrive together are replicated one after another. Their
+// publishers wait until all of them are. A Replicator would refuse them together, again and again.
+func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
+	n := newBareNode(t).n
+	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
+	*n.Member.Internals().Replicator = c
+	n.State().Facts().Placements["s"] = &fsm.Placement{Node: "self", Owner: "self"}
+	s, r := n.b.Internals().NewSession("s"), n.logStore
+	*s.Internals().Expiry = 60
+	s.Internals().SetDurable(true)
+	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
+	r.Meta(s)
+	payload := make([]byte, 20<<20)
+	for range 3 {
+		s.Queue().PushRetained(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", Payload: payload}})
+	}
+	acknowledged := false
+	wait := ack.NewPending(func(packets.ReasonCode) { acknowledged = true })
+	r.Await(wait, ack.DurabilityQuorum)
+	wait.Finish(packets.Success)
+	for i := range 3 {
+		require.False(t, acknowledged)
+		r.Internals().Propose()
+		require.Less(t, c.apply(n), replication.MaxUnreplicatedBytes)
+		require.Len(t, n.State().Stored("self", "s").Stored.Entries, i+1)
+	}
+	require.True(t, acknowledged)
+	require.Zero(t, r.Internals().Bytes.Load())
+}
+
+// A large message for many sessions is replicated once, and not once for each of them. So are many
+// messages that are large together.
+func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
+	for _, messages := range []int{1, 20} {
+		n := newBareNode(t).n
+		c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
+		*n.Member.Internals().Replicator = c
+		const sessions, size = 30, 3 << 20
+		payload := make([]byte, size/messages)
+		var list []*core.Message
+		for i := range messages {
+			list = append(list, &core.Message{ID: engine.MsgID{Number: uint64(i)}, Payload: payload})
+		}
+		r := n.logStore
+		for i := range sessions {
+			id := fmt.Sprint(i)
+			n.State().Facts().Placements[id] = &fsm.Placement{Node: "self", Owner: "self"}
+			s := n.b.Internals().NewSession(id)
+			*s.Internals().Expiry = 60
+			s.Internals().SetDurable(true)
+			r.Meta(s)
+			for _, m := range list {
+				s.Queue().PushRetained(core.Entry{QoS: 1, Msg: m})
+			}
+		}
+		replicated := 0
+		for r.Internals().Bytes.Load() > 0 {
+			r.Internals().Propose()
+			replicated += c.apply(n)
+		}
+		require.Less(t, replicated, 2*size)
+		for i := range sessions {
+			require.Len(t, n.State().Stored("self", fmt.Sprint(i)).Stored.Entries, messages)
+		}
+	}
+}
+
+// rejectingCluster is a cluster whose commands fail with an error while it is set.
+type rejectingCluster struct {
+	stubCluster
+	err      *atomic.Pointer[error]
+	accepted *atomic.Int32
+}
+
+func (c rejectingCluster) ProposeAsync(_ []byte, done func(any, error)) {
+	if err := c.err.Load(); err != nil {
+		go done(nil, fmt.Errorf("%w: %w", errs.ErrNotReplicated, *err))
+		return
+	}
+	c.accepted.Add(1)
+	go done(nil, nil)
+}
+
+// withRejection runs a test in virtual time, on a node whose commands fail with err.
+func withRejection(t *testing.T, err error, test func(*testing.T, *testNode, rejectingCluster)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		c := rejectingCluster{n.Replicator().(stubCluster), new(atomic.Pointer[error]), new(atomic.Int32)}
+		c.err.Store(&err)
+		*n.Member.Internals().Replicator = c
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		test(t, n, c)
+	})
+}
+
+// replicate starts to propose changes, and returns when those so far have their result.
+func (s *testNode) replicate() {
+	s.Member.Internals().Wg.Go(func() { s.logStore.Run(s.Context()) })
+	synctest.Wait()
+}
+
+// Guarantee 2: a wait may begin after the changes that it is for have failed. It ends only when
+// they have been proposed again.
+func TestWaitAfterARefusalLastsUntilTheRepetition(t *testing.T) {
+	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
+		n.persistentSession("m")
+		n.replicate()
+		c.err.Store(nil)
+		require.NoError(t, n.b.Internals().Journal.Internals().Flush(t.Context(), ack.DurabilityQuorum))
+		require.Equal(t, int32(1), c.accepted.Load())
+	})
+}
+
+// Guarantee 2: the node is given up before it can repeat the changes.
+func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
+	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
+		m := n.persistentSession("m")
+		n.replicate()
+		c.err.Store(nil)
+		time.AfterFunc(engine.StoreRetryInterval/2, func() {
+			n.Member.Internals().Terms.Internals().End()
+			m.Internals().Disown(engine.PhaseEvicted)
+		})
+		require.Error(t, n.b.Internals().Journal.Internals().Flush(t.Context(), ack.DurabilityQuorum))
+	})
+}
+
+// Guarantee 5: the node is given up, and joins again, before it can repeat the changes. The earlier
+// sessions do not keep the new ones from being replicated.
+func TestReplicationGoesOnAfterARepetitionWasVoid(t *testing.T) {
+	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
+		old := n.persistentSession("old")
+		n.replicate()
+		c.err.Store(nil)
+		n.Member.Internals().Terms.Internals().End()
+		old.Internals().Disown(engine.PhaseEvicted)
+		n.persistentSession("new")
+		time.Sleep(5 * engine.StoreRetryInterval)
+		require.NoError(t, n.b.Internals().Journal.Internals().Flush(t.Context(), ack.DurabilityQuorum))
+	})
+}
+
+// Guarantee 2: a wait for the next group of changes is also one for the group that is on its way.
+func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		(*n.Member.Internals().Cancel)()
+		r, a := n.logStore, ack.NewPending(nil)
+		n.persistentSession("m")
+		g := r.Internals().Propose()
+		r.Await(a, ack.DurabilityFsync)
+		r.Internals().Done(g, errs.ErrNotReplicated)
+		require.True(t, a.Result().IsError())
+	})
+}
+
+// Guarantee 2: what a closed Replicator has refused is never replicated, so all later waits fail.
+func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
+	for name, propose := range map[string]func(*testNode){
+		"changes": func(n *testNode) { n.persistentSession("m") },
+		"notes":   func(n *testNode) { n.proposeDedupRecords([][]byte{fsm.RecordOwner()}, ack.NewPending(nil)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRejection(t, errs.ErrClosed, func(t *testing.T, n *testNode, _ rejectingCluster) {
+				propose(n)
+				n.replicate()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+				defer cancel()
+				result := make(chan packets.ReasonCode)
+				n.b.Internals().Journal.Internals().Later(func(c packets.ReasonCode) { result <- c }, ack.DurabilityQuorum)
+				require.Equal(t, packets.ServerShuttingDown, <-result)
+				(*n.Member.Internals().Cancel)()
+				synctest.Wait()
+				var refusal *errs.Error
+				require.ErrorAs(t, n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum), &refusal)
+			})
+		})
+	}
+}
+
+// Other sessions do not wait for a repetition that cannot succeed.
+func TestHopelessChangesDelayNobody(t *testing.T) {
+	for name, c := range map[string]struct {
+		err    error
+		before func(*testNode)
+	}{
+		"too large": {errs.ErrCommandTooLarge, func(*testNode) {}},
+		"session is lost": {errs.ErrNotReplicated, func(n *testNode) {
+			n.persistentSession("lost").Internals().Disown(engine.PhaseEvicted)
+		}},
+		"node has joined again": {errs.ErrNotReplicated, func(n *testNode) {
+			n.Member.Internals().Terms.Internals().End()
+			n.persistentSession("new")
+		}},
+		"node was given up": {errs.ErrNotReplicated, func(n *testNode) { n.Member.Internals().Terms.Internals().End() }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRejection(t, c.err, func(t *testing.T, n *testNode, _ rejectingCluster) {
+				n.persistentSession("m")
+				c.before(n)
+				n.replicate()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+				defer cancel()
+				require.NoError(t, n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum))
+			})
+		})
+	}
+}
+
+// Changes that were on their way when the node was given up do not delay its next sessions.
+func TestVoidChangesDelayNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		defer (*n.Member.Internals().Cancel)()
+		r := n.logStore
+		n.persistentSession("m")
+		g := r.Internals().Propose()
+		n.Member.Internals().Terms.Internals().End()
+		r.Internals().Done(g, errs.ErrNotReplicated)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		require.NoError(t, n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum))
+	})
+}
+
+// countedWaits is a SessionStore that counts its waits, and ends only the first thousand.
+type countedWaits struct {
+	engine.Store
+	waits *atomic.Int32
+}
+
+func (c countedWaits) Enqueue(a *ack.Pending, d ack.Durability) {
+	if c.waits.Add(1) < 1000 {
+		c.Store.Enqueue(a, d)
+	}
+}
+
+// Guarantee 7: the other nodes have not heard of a message, although no change is waiting. The node
+// hands the message on when they have, and does not keep a core busy until then. See TestChaosOfTwo
+// with the seed 1798302260652691.
+func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
+	const group = "$share/g/t"
+	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
+		c.err.Store(nil) // a refusal would cause a pause of its own
+		waits := new(atomic.Int32)
+		n.b.Internals().Journal.Store = countedWaits{n.b.Internals().Journal.Store, waits}
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
+		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		m, origin := n.subscriber("m", group), &core.Origin{PacketID: 7, At: 3}
+		n.State().Delivered.Take("pub", origin, dedup.GroupOf(group), true)
+		m.Queue().Push(core.Entry{
+			QoS: 1, Share: group, Fresh: true,
+			Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: origin},
+		})
+		n.replicate()
+		m.Internals().RedeliverGroups()
+		time.Sleep(time.Second)
+		require.Less(t, waits.Load(), int32(100))
+		require.Empty(t, n.takeBatches())
+		n.State().Delivered.Agree("pub", origin, dedup.GroupOf(group))
+		time.Sleep(time.Second)
+		require.Len(t, n.takeBatches(), 1)
+	})
+}
+
+// [MQTT-4.1.0-2]: a session ends while the Replicator refuses commands, since too much is waiting.
+// The replicated log must not keep the session for the client's next connection. But a late release
+// must not delete a later session of the client.
+func TestRefusedReleaseIsRepeated(t *testing.T) {
+	ended := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+	becomes := func(o fsm.Placement) func(*testNode) {
+		return func(n *testNode) {
+			n.Member.Internals().Terms.Internals().Proposing.Lock() // Facts has no lock, and a repetition reads under this one
+			defer n.Member.Internals().Terms.Internals().Proposing.Unlock()
+			n.State().Facts().Placements["m"] = &o
+		}
+	}
+	for name, tc := range map[string]struct {
+		meanwhile func(*testNode)
+		kept      bool
+	}{
+		"nothing happens":          {func(*testNode) {}, false},
+		"a will is done":           {becomes(ended), false},
+		"the client has come back": {becomes(fsm.Placement{Owner: "self", Epoch: 4, MovedEpoch: 4}), true},
+		"the session is inherited": {becomes(fsm.Placement{Owner: "self", Epoch: 3, FailoverIndex: 9}), true},
+		"the node is given up":     {func(n *testNode) { n.Member.Internals().Terms.Internals().End() }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := newWillNode(t)
+				defer n.Member.Internals().Wg.Wait()
+				defer (*n.Member.Internals().Cancel)()
+				log := failingProposals{n.Replicator().(singleNodeCluster), new(atomic.Bool)}
+				log.fails.Store(true)
+				*n.Member.Internals().Replicator = log
+				becomes(ended)(n)
+				n.State().StoreForTest("m").Expiry = 60
+
+				n.b.Internals().NewSession("m").Internals().ProposeEnd(3)
+				time.Sleep(10 * time.Second)
+				synctest.Wait()
+				tc.meanwhile(n)
+				log.fails.Store(false)
+				time.Sleep(10 * time.Second)
+				synctest.Wait()
+				require.Equal(t, tc.kept, n.State().Stored("self", "m") != nil)
+			})
+		})
+	}
+}
+
+// Guarantee 5: the client has begun a new session on y, so the release of the old one has no
+// effect. It is not repeated, because it would delete the new session if this node inherits that.
+func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newWillNode(t)
+		defer n.Member.Internals().Wg.Wait()
+		defer (*n.Member.Internals().Cancel)()
+		log := failingProposals{n.Replicator().(singleNodeCluster), new(atomic.Bool)}
+		log.fails.Store(true)
+		*n.Member.Internals().Replicator = log
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "y", Owner: "self", Epoch: 4}
+		n.b.Internals().NewSession("m").Internals().ProposeEnd(3)
+
+		p := commandRecorder{log.stubCluster, new([][]byte)}
+		*n.Member.Internals().Replicator = p
+		time.Sleep(10 * time.Second)
+		require.Empty(t, *p.proposed)
+	})
+}

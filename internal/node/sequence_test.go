@@ -1,0 +1,172 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/series"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// ownerWithStore is a node with the persistent session "m", and with a shared store that can fail.
+type ownerWithStore struct {
+	*testNode
+	s    *engine.Session
+	last uint64
+}
+
+func newOwnerWithStore(t *testing.T) *ownerWithStore {
+	t.Helper()
+	h := &ownerWithStore{testNode: newTestNode(t, "x")}
+	useSharedStore(h.clusterNode)
+	h.s = h.subscriber("m", "t")
+	*h.s.Internals().Expiry, *h.s.Internals().Durable = 60, true
+	*h.Member.Internals().Replicator = callHandler{h.Replicator(), func(context.Context, string, []byte) ([]byte, error) {
+		return record.New(), nil // the other node has heard of all refusals
+	}}
+	return h
+}
+
+func (h *ownerWithStore) storeIs(p kv.HealthState) {
+	h.SharedWriter().Writer.Internals().Health.Internals().Phase.Store(uint32(p))
+}
+
+// takes reports whether the session takes the next message of a series.
+func (h *ownerWithStore) takes(number uint64) bool {
+	h.last++
+	r := engine.RoutedFixture{
+		Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p",
+		ID: engine.MsgID{Origin: 4, Number: h.last}, Sequence: series.ID{Origin: 4, Number: number},
+	}.Build()
+	before := h.s.Queue().Len()
+	batch := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
+	forward.StampBatch(batch, forward.BatchID{Index: h.AppliedIndex(), Number: h.last})
+	(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
+	return h.s.Queue().Len() > before
+}
+
+// [MQTT-4.6.0-5]: after a refusal, a session takes nothing of the same series, although the store
+// works again.
+func TestSessionTakesNothingOfABrokenSeries(t *testing.T) {
+	h := newOwnerWithStore(t)
+	require.True(t, h.takes(1))
+	h.storeIs(kv.RefusingWrites)
+	require.False(t, h.takes(1))
+	h.storeIs(kv.Healthy)
+	require.False(t, h.takes(1))
+	require.True(t, h.takes(2))
+}
+
+// [MQTT-4.3.3-10]: the next home collects all messages except those of the series that were broken
+// at the offer. The last home takes the same ones, since only it recognises repetitions.
+func TestOfferedSessionTakesWhatItsNextHomeCollects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newOwnerWithStore(t)
+		h.storeIs(kv.RefusingWrites)
+		require.False(t, h.takes(1))
+		_, err := h.s.EncodeOffer()
+		require.NoError(t, err)
+		require.False(t, h.takes(1))
+		require.True(t, h.takes(2))
+		time.Sleep(membership.MoveTimeout)
+		require.False(t, h.takes(2), "the move has failed")
+	})
+}
+
+// [MQTT-4.6.0-5]: a node has refused a message and is lost. The next message of the series tells
+// the heir that the series is broken, and its publisher gets an error.
+func TestHeirLearnsOfABrokenSeries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, id := newTestNode(t, "x", "y"), series.ID{Origin: 4, Number: 1}
+		defer (*n.Member.Internals().Cancel)()
+		var codes []packets.ReasonCode
+		for range 2 {
+			sc := n.b.NewBatch()
+			sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
+			*sc.Routed().Internals().Sequence, id.Origin = id, sc.Routed().ID().Origin
+			n.Forwarder.Peer("x").Send(sc, nil)
+			a := sc.Routed().Wait()
+			sc.Release()
+			a.Then(func(code packets.ReasonCode) { codes = append(codes, code) })
+		}
+		batches := n.takeBatches()
+		batches[0].done(&errs.Error{ReasonCode: packets.ImplementationSpecificError})
+		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		batches[1].fail()
+		synctest.Wait()
+		again, heir := n.takeBatches()[0], newTestNode(t, "x")
+		heir.failovers.advance(9)
+		(*stateMachine)(heir.clusterNode).Receive("x", again.buf, again.done)
+		require.True(t, heir.FailedSequences().Has(id))
+		require.Len(t, codes, 2)
+		require.True(t, codes[1].IsError())
+	})
+}
+
+// [MQTT-4.6.0-5]: a node has refused a message and is lost. The next message of the series is still
+// on its way to the heir when another node asks for the session. The session must not get it.
+func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
+	h := newOwnerWithStore(t)
+	*h.s.Internals().FailoverIndex = 9
+	h.failovers.advance(9)
+	h.b.Sessions().Internals().Put(h.s)
+	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
+	propagateRoutes(h.testNode)
+	arrive := sync.OnceFunc(func() {
+		batch := engine.AppendForward(forward.NewBatchBuffer(), engine.RoutedFixture{
+			Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p", FailoverIndex: 9,
+			ID: engine.MsgID{Origin: 4, Number: 100}, Sequence: series.ID{Origin: 4, Number: 1}, SequenceFailed: true,
+		}.Build(), nil)
+		forward.StampBatch(batch, forward.BatchID{Index: 9, Number: 1})
+		(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
+	})
+	*h.Member.Internals().Replicator = callHandler{h.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
+		if bytes.HasPrefix(req, membership.NewRequest(membership.CallFlush)) {
+			arrive()
+		}
+		return append(record.New(), 0, 0), nil // all batches are answered
+	}}
+	_, err := h.offer(t.Context(), "m", 2, false, true)
+	require.NoError(t, err)
+	arrive()
+	require.Zero(t, h.s.Queue().Len())
+	h.last = 1
+	require.False(t, h.takes(1))
+	require.True(t, h.takes(2))
+}
+
+// [MQTT-4.6.0-5]: a message that is refused for sessions which cannot be read breaks its series.
+func TestUnreadSessionsBreakASeries(t *testing.T) {
+	h := newOwnerWithStore(t)
+	works := storeFailures["it could not read sessions"](h.testNode)
+	require.False(t, h.takes(1))
+	works()
+	require.False(t, h.takes(1))
+	require.True(t, h.takes(2))
+}
+
+// An offered session takes messages that it cannot store. So it is not offered if the next home
+// cannot store them either.
+func TestSessionIsNotOfferedWhileNeitherHomeCanStore(t *testing.T) {
+	h := newOwnerWithStore(t)
+	h.b.Sessions().Internals().Put(h.s)
+	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
+	h.storeIs(kv.RefusingWrites)
+	got, err := h.offer(t.Context(), "m", 2, false, false)
+	require.NoError(t, err)
+	require.Equal(t, membership.NewAnswer(engine.AnswerStoreUnavailable), got)
+	require.False(t, h.takes(1))
+}

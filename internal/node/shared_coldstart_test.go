@@ -1,0 +1,369 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/retain"
+	"github.com/shoalmq/shoal/internal/routes"
+	core "github.com/shoalmq/shoal/internal/session"
+)
+
+// unknownResultCluster is a cluster that does not know the result of the first command.
+type unknownResultCluster struct {
+	stubCluster
+	asked int
+}
+
+func (u *unknownResultCluster) ProposeAsync(_ []byte, done func(any, error)) {
+	if u.asked++; u.asked == 1 {
+		done(nil, errs.ErrResultUnknown)
+		return
+	}
+	done(fsm.Store{Restored: true}, nil)
+}
+
+// A node asks whether the data of the shared store is restored, and the result of the command is
+// unknown. It must ask again. Otherwise it would never serve clients.
+func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, c := newTestNode(t), new(unknownResultCluster)
+		*n.Member.Internals().Replicator = c
+		require.NoError(t, sharedPlacement{}.begin(t.Context(), joinAttempt{n: n.clusterNode}))
+		require.Equal(t, 2, c.asked)
+	})
+}
+
+// oneSessionStore is a store that has one session.
+type oneSessionStore struct {
+	acceptingStore
+	ops []kv.Op
+}
+
+func (o *oneSessionStore) Spaces(_ context.Context, _ string, fn func(string) error) error {
+	return fn(o.ops[0].Space)
+}
+
+func (o *oneSessionStore) Commit(context.Context, []kv.Op) error { return nil }
+
+func (o *oneSessionStore) Scan(_ context.Context, space string, _ []byte,
+	fn func(_, _ []byte) error,
+) error {
+	for _, op := range o.ops {
+		if op.Space != space {
+			continue
+		}
+		if err := fn(op.Key, op.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Guarantee 5: a new cluster begins with the sessions in the store, and the node that restores them
+// is lost. Its heirs must not take the messages that were accepted in the last cluster for ones
+// that were not. So the log has a session only when the store no longer has the old exchanges.
+func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
+		s := n.b.Internals().NewSession("m")
+		*s.Internals().Expiry, *s.Internals().Durable = 60, true
+		s.Queue().Push(core.Entry{QoS: 2, Share: "$share/g/t", Fresh: true, Msg: &core.Message{
+			TopicName: "t", QoS: 2, Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 3},
+		}})
+		log := kv.NewFencedWriter(&oneSessionStore{ops: append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)}, n.b.Internals().Log, nil, nil)
+		*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
+		useSharedWriter(n.clusterNode, log)
+		go n.logStore.Run(n.Context())
+		go n.failovers.run()
+		go func() { _, _ = joinAttempt{n: n.clusterNode}.restoreSessions(n.Context()) }()
+		synctest.Wait()
+		require.Equal(t, 1, n.b.Sessions().Get("m").Queue().Len())
+		n.b.Sessions().Get("m").Queue().Entries(func(e *core.Entry) {
+			require.Nil(t, e.Msg.Origin, "the moments of the last cluster mean nothing in this one")
+		})
+		require.Nil(t, n.State().Stored("self", "m"))
+		log.Writer.Internals().Commit(t.Context())
+		synctest.Wait()
+		require.NotNil(t, n.State().Stored("self", "m"))
+		n.b.Sessions().Get("m").Internals().StopExpiry()
+		(*n.Member.Internals().Cancel)()
+	})
+}
+
+// newRestorer returns a node that has not joined yet, and whose store has one session with a
+// subscription. Nothing announces the routes of the node.
+func newRestorer(t *testing.T, expiry uint32, store func(*oneSessionStore) kv.FencedStorage) *testNode {
+	t.Helper()
+	n := newTestNode(t)
+	s := n.subscriber("m", "t")
+	*s.Internals().Expiry, *s.Internals().Durable = expiry, true
+	ops := append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)
+
+	n = newTestNode(t)
+	n.Member.Internals().Up.Store(false)
+	n.State().Leave(1, "self")
+	*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
+	log := kv.NewFencedWriter(store(&oneSessionStore{ops: ops}), n.b.Internals().Log, nil, nil)
+	*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
+	useSharedWriter(n.clusterNode, log)
+	n.Spawn(func() { n.logStore.Run(n.Context()) })
+	n.Spawn(n.failovers.run)
+	n.Spawn(n.Rounds().Run)
+	n.Spawn(func() {
+		for n.Sleep(time.Millisecond) {
+			log.Writer.Internals().Commit(n.Context())
+		}
+	})
+	t.Cleanup(func() {
+		(*n.Member.Internals().Cancel)()
+		n.Member.Internals().Wg.Wait()
+	})
+	return n
+}
+
+// Guarantee 2: the other nodes serve clients as soon as the store is restored. Without the routes
+// of the restored sessions, they would acknowledge messages that these sessions never get.
+func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newRestorer(t, engine.NeverExpires, func(s *oneSessionStore) kv.FencedStorage { return s })
+		(*stateMachine)(n.clusterNode).NodeUp(2, *n.Member.Internals().Self)
+		time.Sleep(2 * routes.SubscribeTimeout)
+		require.NotNil(t, n.State().Stored("self", "m"))
+		require.False(t, n.State().Store().Restored)
+
+		n.Spawn(n.Routes().Run)
+		require.NoError(t, n.AwaitServing(t.Context()))
+		require.True(t, n.State().Store().Restored)
+		require.True(t, n.State().HasRoute("self", "t"))
+	})
+}
+
+// stoppingStore is a store that stops answering when a Space is read, until goOn is closed. It has
+// a retained message.
+type stoppingStore struct {
+	*oneSessionStore
+	at   string
+	goOn chan struct{}
+}
+
+func (s stoppingStore) Spaces(ctx context.Context, prefix string, fn func(string) error) error {
+	if prefix == s.at {
+		<-s.goOn
+	}
+	return s.oneSessionStore.Spaces(ctx, prefix, fn)
+}
+
+func (s stoppingStore) Scan(ctx context.Context, space string, from []byte,
+	fn func(_, _ []byte) error,
+) error {
+	if space == s.at {
+		<-s.goOn
+	}
+	if space == kv.SpaceRetained {
+		op := retain.OpFor(&core.Message{TopicName: "r", Payload: []byte("old"), Retain: true})
+		return fn(op.Key, op.Value)
+	}
+	return s.oneSessionStore.Scan(ctx, space, from, fn)
+}
+
+// Guarantees 2 and 6: the restorer is given up while it reads the store, and joins again. Another
+// node has restored the store since. The first one must not go on: it would become the home of
+// sessions for which nobody waits, or replace a newer retained message.
+func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
+	for _, at := range []string{kv.SessionPrefix, kv.SessionPrefix + "m", kv.SpaceRetained} {
+		synctest.Test(t, func(t *testing.T) {
+			goOn := make(chan struct{})
+			n := newRestorer(t, engine.NeverExpires, func(s *oneSessionStore) kv.FencedStorage {
+				return stoppingStore{s, at, goOn}
+			})
+			sm := (*stateMachine)(n.clusterNode)
+			n.Spawn(n.Routes().Run)
+			sm.NodeUp(2, *n.Member.Internals().Self)
+			time.Sleep(time.Second)
+			sm.NodeDown(3, *n.Member.Internals().Self, "")
+			n.State().Apply(4, "x", fsm.StoreCommand(fsm.StoreBegin, 2))
+			n.State().Apply(5, "x", fsm.StoreCommand(fsm.StoreDone, 0))
+			sm.NodeUp(6, *n.Member.Internals().Self)
+			time.Sleep(time.Second)
+			close(goOn)
+			time.Sleep(time.Second)
+			require.True(t, n.Serving(), at)
+			require.Nil(t, n.b.Sessions().Get("m"), at)
+			require.False(t, n.State().IsOwner("self", "m"), at)
+			for range n.b.RetainedStore().All {
+				require.Fail(t, "the old retained message was restored", at)
+			}
+		})
+	}
+}
+
+// Guarantee 2: a node is given up before the others know its routes, and joins again. It must not
+// serve clients before it has adopted its sessions, even if the earlier announcement succeeds now.
+func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		defer (*n.Member.Internals().Cancel)()
+		*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
+		sm := (*stateMachine)(n.clusterNode)
+		n.Routes().Add("t")
+		n.Member.Internals().Up.Store(false)
+		n.State().Leave(1, "self")
+		sm.NodeUp(2, *n.Member.Internals().Self)
+		synctest.Wait()
+		sm.NodeDown(3, *n.Member.Internals().Self, "") // nothing carries out the adoptions from here on
+		sm.NodeUp(4, *n.Member.Internals().Self)
+		go n.Routes().Run()
+		go n.Rounds().Run()
+		synctest.Wait()
+		require.True(t, n.State().HasRoute("self", "t"))
+		require.False(t, n.Serving())
+	})
+}
+
+type systemTime struct{}
+
+func (systemTime) Now() time.Time { return time.Now() }
+
+// Guarantees 5 and 7: a restored session has ended with its connection. It needs an heir until the
+// node serves clients, because only then can it hand on the messages of its groups. After that the
+// replicated state must learn of its end, for which a will may wait [MQTT-3.1.2-8].
+func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
+		n.b.Internals().Cfg.Clock = systemTime{}.Now
+		(*stateMachine)(n.clusterNode).NodeUp(2, *n.Member.Internals().Self)
+		time.Sleep(time.Second)
+		require.NotNil(t, n.State().Stored("self", "m"))
+
+		n.Spawn(n.Routes().Run)
+		time.Sleep(time.Minute)
+		require.Nil(t, n.b.Sessions().Get("m"))
+		require.Nil(t, n.State().Placement("m"))
+	})
+}
+
+// largeStore is a store with many large retained messages.
+type largeStore struct{ acceptingStore }
+
+func (*largeStore) Scan(_ context.Context, _ string, _ []byte, fn func(_, _ []byte) error) error {
+	op := retain.OpFor(&core.Message{TopicName: "r", Payload: make([]byte, 1<<20), Retain: true})
+	for range 100 {
+		if err := fn(op.Key, op.Value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// boundedLog is a cluster that refuses commands while those that wait have more than 64 MiB.
+type boundedLog struct {
+	stubCluster
+	waiting atomic.Int64
+}
+
+func (l *boundedLog) ProposeAsync(cmd []byte, done func(any, error)) {
+	size := int64(len(cmd))
+	var err error
+	if l.waiting.Add(size) > 64<<20 {
+		err = errs.ErrNotReplicated
+	}
+	time.AfterFunc(time.Second, func() {
+		l.waiting.Add(-size)
+		done(nil, err)
+	})
+}
+
+// The store has more than the replicated log accepts at once. If the restorer proposed it all, it
+// would fail and begin again for ever, and no node would serve clients.
+func TestLargeStoreIsRestoredInParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		defer (*n.Member.Internals().Cancel)()
+		*n.Member.Internals().Replicator = new(boundedLog)
+		useSharedWriter(n.clusterNode, kv.NewFencedWriter(new(largeStore), n.b.Internals().Log, nil, nil))
+		count, err := joinAttempt{n: n.clusterNode}.restoreSpace(t.Context(), kv.SpaceRetained,
+			func(r *codec.Reader) []byte { return r.Rest() })
+		require.NoError(t, err)
+		require.Equal(t, 100, count)
+	})
+}
+
+// Guarantee 7: the restorer is lost when the replicated log has only some of the sessions. An heir
+// must not hand on the messages of one of them, since the other members are not restored yet.
+func TestHeirEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
+	for _, restored := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
+			n.b.Internals().Cfg.Clock = systemTime{}.Now
+			n.Member.Internals().Up.Store(true)
+			o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
+			n.State().Facts().Placements["m"], n.State().Facts().Store.Restored = o, restored
+			n.failovers.add(&failover{index: 5, failed: "x", sessions: []engine.FailoverSession{
+				{ClientID: "m", Placement: *o, Stored: new(fsm.Session)},
+			}})
+			time.Sleep(time.Minute)
+			s := n.b.Sessions().Get("m")
+			require.Equal(t, restored, s == nil)
+			n.b.Sessions().Internals().StopTimers()
+		})
+	}
+}
+
+// unopenedStore is a store that cannot be opened for a while.
+type unopenedStore struct {
+	emptyStore
+	why    atomic.Pointer[error]
+	opened atomic.Bool
+}
+
+func (u *unopenedStore) Open(context.Context) error {
+	if why := u.why.Load(); why != nil {
+		return *why
+	}
+	u.opened.Store(true)
+	return nil
+}
+
+func (u *unopenedStore) because(why error) { u.why.Store(&why) }
+
+// A node is restarted while the store that all nodes share is away. It must start nevertheless: the
+// others may need it for a majority, and most clients need no store. But it must not start if the
+// store refuses it.
+func TestNodeStartsWhileTheStoreIsAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newBareNode(t).n
+		store := new(unopenedStore)
+		store.because(errors.New("wrong password"))
+		n.b.Internals().Cfg.Storage = store
+		useSharedWriter(n, kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil))
+		require.ErrorContains(t, n.b.Internals().OpenStorage(t.Context()), "wrong password")
+		store.because(&net.OpError{Op: "dial", Err: errors.New("connection refused")})
+		defer func() {
+			(*n.Member.Internals().Cancel)()
+			n.b.Internals().Wg.Wait()
+			n.b.Internals().JournalEnd()
+			<-n.b.Internals().JournalDone
+		}()
+		require.NoError(t, n.b.Internals().OpenStorage(t.Context()))
+		time.Sleep(time.Minute)
+		require.False(t, store.opened.Load())
+		store.why.Store(nil)
+		time.Sleep(2 * time.Second)
+		require.True(t, store.opened.Load())
+	})
+}

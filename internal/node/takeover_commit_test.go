@@ -1,0 +1,245 @@
+package node
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Guarantees 1 and 3: a CONNECT moves a session to this node, and times out before the cluster has
+// agreed to the move. The move may still be agreed later, and from then on only this node gets the
+// session's messages. So the node keeps the session and collects messages for it, until it knows
+// the result.
+func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
+	for name, tc := range map[string]struct {
+		result any
+		err    error
+		home   string // as all nodes agree afterwards
+		stays  bool
+	}{
+		"agreed":                       {true, nil, "self", true},
+		"agreed, as a snapshot says":   {nil, errs.ErrResultUnknown, "self", true},
+		"another connection was first": {false, nil, "x", false},
+		"it is not known, and not so":  {nil, errs.ErrResultUnknown, "x", false},
+		"this node was given up":       {nil, errs.ErrNotReplicated, "x", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newTestNode(t, "x")
+			p := proposalRecorder{n.Replicator().(stubCluster), new([]proposal)}
+			*n.Member.Internals().Replicator = p
+			n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
+			s := n.subscriber("m", "t")
+			n.b.Sessions().Internals().Put(s)
+			*s.Internals().Expiry, *s.Internals().Phase = 60, engine.PhaseCommitting
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			m := fsm.Move{
+				Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m",
+				What: fsm.Whole, Expiry: 60,
+			}
+			require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
+			require.Len(t, *p.made, 1)
+			n.publishHere("1")
+			require.Equal(t, 1, s.Queue().Len(), "the session collects until it is known where it is")
+			n.State().Facts().Placements["m"] = &fsm.Placement{
+				Node: "self", Owner: tc.home, Epoch: 9,
+				MovedEpoch: 9,
+			}
+			(*p.made)[0].done(tc.result, tc.err)
+			n.publishHere("2")
+			require.Equal(t, tc.stays, n.b.Sessions().Get("m") == s)
+			if tc.stays {
+				require.Equal(t, 2, s.Queue().Len())
+				require.NotNil(t, s.Internals().Timer, "it expires, since nobody has it")
+				s.Internals().StopExpiry()
+			}
+			(*n.Member.Internals().Cancel)()
+			n.Member.Internals().Wg.Wait()
+		})
+	}
+}
+
+// Guarantees 4 and 7: a member of a shared group moves to this node, and the log has not decided
+// yet whether the move counts. If it does not, for example because the last home was lost, what
+// this node has got for the session is void. So the session gets no messages of the group before
+// that.
+func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
+	const group = "$share/g/t"
+	n := newTestNode(t, "x")
+	p := proposalRecorder{n.Replicator().(stubCluster), new([]proposal)}
+	*n.Member.Internals().Replicator = p
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
+	s := n.subscriber("m", group)
+	n.b.Sessions().Internals().Put(s)
+	*s.Internals().Expiry, *s.Internals().Phase = 60, engine.PhaseCommitting
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole}
+	require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
+	takes := func() (taken, leaving bool) {
+		sc := n.b.NewBatch()
+		defer sc.Release()
+		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
+		taken = n.b.DeliverShared(sc, n.b.Groups().Get(group))
+		return taken, sc.MemberMoving()
+	}
+	taken, leaving := takes()
+	require.False(t, taken)
+	require.True(t, leaving, "the message waits, or another member gets it")
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 9}
+	(*p.made)[0].done(true, nil)
+	taken, _ = takes()
+	require.True(t, taken)
+	s.Internals().StopExpiry()
+	(*n.Member.Internals().Cancel)()
+	n.Member.Internals().Wg.Wait()
+}
+
+// A client connects twice, and each CONNECT moves its session to this node. The result of the first
+// move arrives late. It must not change the session of the second one.
+func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
+	n := newTestNode(t, "x")
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 10}
+	earlier, later := n.subscriber("m", "t"), n.subscriber("m", "t")
+	n.b.Sessions().Internals().Put(later)
+	*later.Internals().Phase = engine.PhaseFetching
+	held := &core.Origin{PacketID: 7, At: 10}
+	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
+	require.True(t, n.State().Delivered.Take("pub", held, h, false))
+	m := fsm.Move{
+		Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole,
+		Expiry: 60,
+	}
+	homes := logPlacement{n.clusterNode}
+	require.ErrorIs(t, homes.onMoveResult(earlier, m, false, nil), engine.ErrSuperseded)
+	*earlier.Internals().Phase = engine.PhaseMoved
+	require.ErrorIs(t, n.placement.commitMove(t.Context(), earlier, m), engine.ErrSuperseded)
+	require.Equal(t, engine.PhaseFetching, later.Phase())
+	require.True(t, n.State().Delivered.Has("pub", held, h))
+}
+
+// Guarantee 8: the queue of a session is full, and a message replaces the oldest one while the
+// session moves. The client gets the later messages. If its node is then lost, the heir must not
+// send the oldest one.
+func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
+	a := newBareNode(t)
+	p := proposalRecorder{made: new([]proposal)}
+	*a.n.Member.Internals().Replicator = p
+	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
+	s := a.n.b.Internals().NewSession("m")
+	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().LastTransferred = 60, engine.PhaseCommitting, 2
+	limits := *s.Internals().Limits.Internals().Core
+	limits.QueuedMessages, limits.DropOldest = 2, true
+	s.Queue().SetLimits(&limits)
+	for seq := range uint64(2) {
+		e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, Seq: seq + 1, QoS: 1}
+		a.StoreForTest("m").Add(e)
+		s.Queue().Resume(e)
+	}
+	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	m := fsm.Move{
+		Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole, Expiry: 60,
+	}
+	require.ErrorIs(t, a.n.placement.commitMove(ctx, s, m), errMoveTimeout)
+	moved := (*p.made)[0]
+	moved.done(a.Apply(1, "self", moved.cmd), nil)
+	s.Internals().StopExpiry()
+	s.LogMeta()
+	a.Apply(2, "self", changesNow(s))
+	require.Equal(t, []uint64{2, 3}, a.Numbers("m", 9))
+}
+
+// publishHere routes a message to the sessions of this node.
+func (s *testNode) publishHere(payload string) {
+	s.t.Helper()
+	sc := s.b.NewBatch()
+	defer sc.Release()
+	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
+	sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
+	sc.Internals().Match()
+	s.b.Internals().RouteLocal(sc, false)
+}
+
+// One message waits for many sessions, and all of them move. It is in memory once, as before, and
+// not once for each session.
+func TestMovedSessionsShareTheirMessages(t *testing.T) {
+	from, to := newBareNode(t), newBareNode(t)
+	m := &core.Message{ID: engine.MsgID{Origin: 1, Number: 2}, TopicName: "t", QoS: 1}
+	var shared []*core.Message
+	for _, id := range []string{"a", "b"} {
+		e := core.Entry{Msg: m, Seq: 1, QoS: 1}
+		to.StoreForTest(id).Add(e)
+		left := from.n.b.Internals().NewSession(id)
+		left.Queue().Resume(e)
+		whole, err := left.Internals().EncodeTransfer(0, 1)
+		require.NoError(t, err)
+		r, err := record.Open(whole)
+		require.NoError(t, err)
+		require.Equal(t, engine.AnswerSession, r.Byte())
+		r.Uint() // the step
+		s := to.n.b.Internals().NewSession(id)
+		s.Internals().Enter(engine.PhaseFetching)
+		require.NoError(t, to.n.FinishFetch(s, r))
+		s.Queue().Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
+	}
+	require.Len(t, shared, 2)
+	require.Same(t, m, shared[0])
+	require.Same(t, m, shared[1])
+}
+
+// Guarantee 4: a move fails because the last home is lost, and this node is the heir. What the node
+// has collected behind its proposal must not reach the kept session, which has the same messages
+// under other numbers.
+func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
+	a := newBareNode(t)
+	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
+	*a.n.Member.Internals().Replicator = c
+	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 4}
+	a.StoreForTest("m")
+	s := a.n.b.Internals().NewSession("m")
+	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().Epoch = 60, engine.PhaseCommitting, 9
+	s.Internals().SetDurable(true)
+	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
+	a.n.logStore.Internals().Propose()
+	require.Positive(t, c.apply(a.n))
+	require.Empty(t, a.Numbers("m", 9))
+}
+
+// Guarantee 4: a session moves to this node, and the nodes share a store. A QoS 2 message has
+// arrived here during the move. The client must not get it before the store has it: if this node is
+// lost now, the heir does not find it in the store, and the client gets it again.
+func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
+	n := newTestNode(t)
+	log := kv.NewFencedWriter(new(acceptingStore), n.b.Internals().Log, nil, nil)
+	*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
+	useSharedWriter(n.clusterNode, log)
+	m := n.b.Internals().NewSession("m")
+	*m.Internals().Expiry, *m.Internals().Move = 60, new(engine.PendingMove)
+	m.Internals().Enter(engine.PhaseCommitting)
+	msg := &core.Message{TopicName: "t", QoS: 2}
+	m.Queue().Resume(core.Entry{Msg: msg, QoS: 2})
+	m.Queue().Hold(true, m.Queue().Last())
+	m.Queue().Push(core.Entry{Msg: msg, QoS: 2})
+	owner := &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, MovedEpoch: 4}
+	m.MoveIn(owner, 4)
+	n.connect(m)
+	m.Internals().Mu.Lock()
+	defer m.Internals().Mu.Unlock()
+	m.Internals().Pump(n.b.Nano())
+	var states []core.State
+	m.Queue().Entries(func(e *core.Entry) { states = append(states, e.State) })
+	require.Equal(t, []core.State{core.Sent, core.Queued}, states)
+}

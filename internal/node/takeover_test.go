@@ -1,0 +1,358 @@
+package node
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/forward"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// sessionMove is the session "m" on its way between two nodes, while the client "p" publishes with the
+// packet identifier 7.
+type sessionMove struct {
+	owner, here *testNode
+	old, s      *engine.Session
+	whole       []byte
+}
+
+func newSessionMove(t *testing.T) *sessionMove {
+	t.Helper()
+	m := &sessionMove{owner: newTestNode(t, "x"), here: newTestNode(t, "x")}
+	m.old, m.s = m.owner.subscriber("m", "t"), m.here.subscriber("m", "t")
+	*m.s.Internals().Phase = engine.PhaseFetching
+	return m
+}
+
+// commit lets nodes learn from the replicated log that the last home has the first transmission.
+func (*sessionMove) commit(nodes ...*testNode) {
+	for _, n := range nodes {
+		n.State().Delivered.Agree("p", &core.Origin{PacketID: 7, At: 3},
+			dedup.Recipient{Kind: dedup.Session, Name: "m", Seq: 1})
+	}
+}
+
+func (m *sessionMove) transfer() {
+	var err error
+	m.whole, err = m.old.Internals().EncodeTransfer(1, 0)
+	require.NoError(m.owner.t, err)
+}
+
+func (m *sessionMove) install() {
+	whole, err := record.Open(m.whole)
+	require.NoError(m.here.t, err)
+	require.Equal(m.here.t, engine.AnswerSession, whole.Byte())
+	whole.Uint()
+	require.NoError(m.here.t, m.here.FinishFetch(m.s, whole))
+}
+
+// repeat lets the new home receive a transmission with DUP that began at a moment.
+func (m *sessionMove) repeat(at uint64) {
+	r := engine.RoutedFixture{
+		Packet: &packets.Publish{TopicName: "t", QoS: 2}, Publisher: "p",
+		ID: engine.MsgID{Origin: 4, Number: at}, Origin: &core.Origin{PacketID: 7, At: at, Again: at},
+	}.Build()
+	(*stateMachine)(m.here.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, nil),
+		func(error) {})
+}
+
+// Guarantee 4: a publisher repeats a message while the session of a subscriber moves. The session
+// gets the repetition unless the first transmission came with the session [MQTT-4.3.3-10].
+func TestArrivingSessionHasOnlyWhatWasHandedOver(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		before func(m *sessionMove)
+		gets   int
+	}{
+		{"the last home had it", func(m *sessionMove) { m.commit(m.owner, m.here); m.transfer() }, 0},
+		{"this node is behind the log", func(m *sessionMove) { m.commit(m.owner); m.transfer() }, 0},
+		{"the last home got it late", func(m *sessionMove) { m.transfer(); m.commit(m.owner, m.here) }, 1},
+		{"the packet identifier is used again", func(m *sessionMove) {
+			m.commit(m.owner, m.here)
+			m.transfer()
+			m.here.State().Delivered.End("p", dedup.Key{PacketID: 7}, 4)
+		}, 1},
+	} {
+		for name, arrive := range map[string]func(m *sessionMove){
+			"gathering": func(m *sessionMove) { m.repeat(5); m.repeat(6); m.install() },
+			"settling":  func(m *sessionMove) { m.install(); m.repeat(5); m.repeat(6) },
+			"both":      func(m *sessionMove) { m.repeat(5); m.install(); m.repeat(6) },
+			"over before the session is here": func(m *sessionMove) {
+				m.repeat(5)
+				m.here.State().Delivered.End("p", dedup.Key{PacketID: 7}, 6)
+				m.install()
+			},
+		} {
+			t.Run(c.name+"/"+name, func(t *testing.T) {
+				m := newSessionMove(t)
+				c.before(m)
+				arrive(m)
+				require.Equal(t, c.gets, m.s.Queue().Len())
+			})
+		}
+	}
+}
+
+// If the node inherits a session whose move has failed, it knows what all others know.
+func TestFailedMoveLeavesTheAgreedDeliveries(t *testing.T) {
+	for name, steps := range map[string]func(m *sessionMove){
+		"agreed first":   func(m *sessionMove) { m.commit(m.here); m.repeat(5) },
+		"repeated first": func(m *sessionMove) { m.repeat(5); m.commit(m.here) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newSessionMove(t)
+			steps(m)
+			m.here.DiscardFetched(m.s)
+			m.here.becomeSuccessor()
+			require.True(t, m.here.State().Delivered.HasAgreed("p",
+				&core.Origin{PacketID: 7, At: 6, Again: 6},
+				dedup.Recipient{Kind: dedup.Session, Name: "m"}))
+		})
+	}
+}
+
+type withBarrier struct{ membership.Replicator }
+
+func (withBarrier) Barrier(context.Context) error { return nil }
+
+// fetchFromX lets n fetch the empty session "m" from the node x, and collect one message during the
+// first attempt. It calls asked for each request, and returns the session and the requests.
+func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *engine.Session, kinds []byte) {
+	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 2}
+	old := newTestNode(n.t).b.Internals().NewSession("m")
+	first := true
+	*n.Member.Internals().Replicator = withBarrier{callHandler{n.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
+		kind := req[len(record.New())]
+		kinds = append(kinds, kind)
+		asked(kind, old)
+		switch kind {
+		case membership.CallOffer:
+			*old.Internals().Offered, *old.Internals().Duplicates = new(engine.TransferOffer), nil
+			return codec.AppendUint(codec.AppendUint(membership.NewAnswer(engine.AnswerSession), 60), 0), nil
+		case membership.CallFetch:
+			if first {
+				first = false
+				n.b.Sessions().Get("m").Internals().Collect(core.Entry{QoS: 2, Msg: &core.Message{
+					ID: engine.MsgID{Origin: 1, Number: engine.MaxDuplicates}, TopicName: "t", QoS: 2,
+				}}, "", nil)
+			}
+			return old.Internals().EncodeTransfer(n.AppliedIndex(), 0)
+		}
+		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
+	}}}
+	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Owner: "x"}}
+	s, err := n.fetch(n.t.Context(), &m, false)
+	require.NoError(n.t, err)
+	return s, kinds
+}
+
+// Guarantee 4: if the home cannot tell which repetitions it has dropped since the move began, the
+// next home drops what it has collected, and begins again [MQTT-4.3.3-10].
+func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
+	for name, c := range map[string]struct {
+		meanwhile func(n *testNode, old *engine.Session)
+		gets      int
+	}{
+		"they are known":    {func(*testNode, *engine.Session) {}, 1},
+		"the home restarts": {func(n *testNode, _ *engine.Session) { n.failovers.advance(9) }, 0},
+		"there are too many": {func(_ *testNode, old *engine.Session) {
+			for number := range uint64(engine.MaxDuplicates + 1) {
+				old.Internals().RecordDuplicate(engine.MsgID{Origin: 1, Number: number})
+			}
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n, first := newTestNode(t, "x"), true
+				defer (*n.Member.Internals().Cancel)()
+				s, _ := fetchFromX(n, func(kind byte, old *engine.Session) {
+					if kind == membership.CallFlush && first {
+						first = false
+						c.meanwhile(n, old)
+					}
+				})
+				require.Equal(t, c.gets, s.Queue().Len())
+			})
+		})
+	}
+}
+
+// Guarantee 2: with a shared store, the next home has accepted what it has collected without
+// storing it. The last home stores these messages before the move is proposed.
+func TestLastHomeStoresWhatWasCollected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		defer (*n.Member.Internals().Cancel)()
+		useSharedStore(n.clusterNode)
+		_, kinds := fetchFromX(n, func(kind byte, _ *engine.Session) {
+			if kind == membership.CallStoreRouted {
+				require.NotNil(t, *n.b.Sessions().Get("m").Internals().Move, "later messages wait for this node")
+			}
+		})
+		require.Equal(t, membership.CallStoreRouted, kinds[len(kinds)-1])
+	})
+}
+
+// Guarantee 2: a repetition is accepted only when the first transmission is stored.
+func TestRepetitionWaitsForTheMove(t *testing.T) {
+	m := newSessionMove(t)
+	m.transfer()
+	m.install()
+	*m.s.Internals().Move = new(engine.PendingMove)
+	m.repeat(5)
+	m.repeat(6)
+	require.Len(t, (*m.s.Internals().Move).Internals().Waits, 2)
+	m.s.EndMove(packets.Success)
+}
+
+// Guarantee 8: a batch of a lost node is still being received when the session arrives. Earlier
+// messages of that node may be missing, so the move begins again.
+func TestMoveBeginsAgainAfterALateBatchOfALostNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSessionMove(t)
+		m.here.State().Leave(1, "x")
+		m.here.failovers.advance(1)
+		m.transfer()
+		whole, err := record.Open(m.whole)
+		require.NoError(t, err)
+		whole.Byte()
+		receiving := m.here.Routing().Enter()
+		result := make(chan error, 1)
+		go func() { result <- m.here.complete(t.Context(), m.s, "y", whole, 0) }()
+		synctest.Wait()
+		m.s.Internals().Collect(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t", QoS: 1}}, "", nil)
+		m.here.Routing().Leave(receiving)
+		require.ErrorIs(t, <-result, engine.ErrRetryMove)
+	})
+}
+
+// Guarantee 2: if the cluster removes the next home just before it proposes the move, the messages
+// that wait for the move are refused. Otherwise they would wait for ever.
+func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
+	m := newSessionMove(t)
+	m.transfer()
+	m.install()
+	*m.s.Internals().Move = new(engine.PendingMove)
+	m.repeat(5)
+	a := (*m.s.Internals().Move).Internals().Waits[0]
+	m.s.Internals().Disown(engine.PhaseEvicted)
+	homes := sharedPlacement{n: m.here.clusterNode}
+	require.ErrorIs(t, homes.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)
+	require.Equal(t, packets.ServerUnavailable, a.Result())
+}
+
+// propagateRoutes acts as if all nodes had learned of the node's routes.
+func propagateRoutes(n *testNode) {
+	l := n.Routes()
+	l.Internals().Mu.Lock()
+	defer l.Internals().Mu.Unlock()
+	*l.Internals().Propagated = l.Internals().Seq
+	close(*l.Internals().Done)
+	*l.Internals().Done = make(chan struct{})
+}
+
+// [MQTT-4.6.0-5]: a SUBSCRIBE got no SUBACK, and its client has connected to another node. That
+// node must not collect messages which are not yet routed to the session's home.
+func TestSessionIsOfferedOnlyWhenItsRoutesAreKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		defer (*n.Member.Internals().Cancel)()
+		s := n.subscriber("m", "t")
+		*s.Internals().Expiry, *s.Internals().Durable = 60, true
+		n.b.Sessions().Internals().Put(s)
+		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
+		offered := make(chan error, 1)
+		go func() {
+			_, err := n.offer(t.Context(), "m", 2, false, false)
+			offered <- err
+		}()
+		synctest.Wait()
+		require.Empty(t, offered)
+		propagateRoutes(n)
+		require.NoError(t, <-offered)
+	})
+}
+
+// Only so many sessions move from one node at the same time. The next ones wait for a while. Those
+// from other nodes do not.
+func TestSessionsMoveInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m moveLimiter
+		var release func()
+		for range maxConcurrentMoves {
+			var err error
+			release, err = m.take(t.Context(), "busy")
+			require.NoError(t, err)
+		}
+		_, err := m.take(t.Context(), "other")
+		require.NoError(t, err)
+		began := time.Now()
+		_, err = m.take(t.Context(), "busy")
+		require.ErrorIs(t, err, errTooManyMoves)
+		require.Equal(t, moveQueueTimeout, time.Since(began))
+		time.AfterFunc(time.Second, release)
+		_, err = m.take(t.Context(), "busy")
+		require.NoError(t, err)
+		gone, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, err = m.take(gone, "busy")
+		require.Error(t, err)
+	})
+}
+
+// Guarantee 7: a session does not move while it hands on a message of a shared group. The session
+// that moves would lack the message, and the old home could no longer remove it from the replicated
+// state. If the new home was lost, its heir would give the message to the member, although another
+// one has it.
+func TestSessionStaysWhileItHandsOn(t *testing.T) {
+	const group = "$share/g/t"
+	n := newTestNode(t, "x")
+	m := n.subscriber("m", group)
+	m.Queue().Push(core.Entry{
+		Msg: &core.Message{TopicName: "t", QoS: 2}, QoS: 2, Share: group,
+	})
+	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
+	require.Len(t, lent, 1)
+	_, err := m.Internals().EncodeTransfer(0, 1)
+	require.ErrorIs(t, err, engine.ErrSessionBusy)
+	require.Equal(t, engine.PhaseOwned, m.Phase())
+	m.Internals().FinishRedelivery(&lent[0], true, packets.Success, n.b.Internals().WatchEviction())
+	_, err = m.Internals().EncodeTransfer(0, 1)
+	require.NoError(t, err)
+	require.Equal(t, engine.PhaseTransferring, m.Phase())
+}
+
+// Guarantee 4: with WithDeliveryPerSubscription, a session is not handed over between two copies of
+// one message. The next home would drop both copies that it has collected.
+func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t, "x")
+		n.b.Internals().Cfg.PerSubscription = true
+		m := n.subscriber("m", "t")
+		e := core.Entry{Msg: &core.Message{ID: engine.MsgID{Origin: 4, Number: 1}, QoS: 1}, QoS: 1}
+		routing := n.Routing().Enter()
+		m.Queue().Push(e)
+		result := make(chan error, 1)
+		go func() {
+			_, err := m.Transfer(t.Context(), 0, 0)
+			result <- err
+		}()
+		synctest.Wait()
+		m.Queue().Push(e)
+		n.Routing().Leave(routing)
+		require.ErrorIs(t, <-result, engine.ErrSessionBusy)
+		_, err := m.Transfer(t.Context(), 0, 0)
+		require.NoError(t, err)
+	})
+}
