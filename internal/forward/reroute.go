@@ -282,7 +282,7 @@ func (d *distribution) read(from *Queue, o *OutgoingBatch) {
 	successors, failed := d.forwarder.State().SuccessorsOf(from.node, o.routedIndex)
 	_, rd, err := OpenBatch(o.buf)
 	switch {
-	case d.forwarder.Context().Err() != nil || err != nil: // this node has encoded it, so err is nil
+	case d.forwarder.Context().Err() != nil || err != nil: // this node encoded it validly
 		d.end(o.waits, packets.ServerShuttingDown)
 		return
 	case d.forwarder.isFromEarlierTerm(o) || len(successors) == 0:
