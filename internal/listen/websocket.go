@@ -84,7 +84,8 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 		ConnState: w.young.note,
 		ErrorLog:  log.New(io.Discard, "", 0), // the errors are caused by clients
 	}
-	w.server.SetKeepAlivesEnabled(false)                            // no other requests are expected
+	// No other requests are expected.
+	w.server.SetKeepAlivesEnabled(false)
 	w.served.Go(func() { _ = w.server.Serve(reporting{inner, w}) }) // ends after Close
 	return w
 }
