@@ -7,6 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -89,4 +92,37 @@ func TestBatchesOfAnotherNodeAreOfPublishersOfTheirOwn(t *testing.T) {
 	require.Zero(t, new(Batch).publisher(), "the program's own messages")
 	batch := Batch{routed: Routed{senderIndex: 3, id: MsgID{Number: 11}}}
 	require.EqualValues(t, 11, batch.publisher())
+}
+
+// TestDurabilityOfConnection checks that a connection has the durability of its listener.
+func TestDurabilityOfConnection(t *testing.T) {
+	b := New(Config{Durabilities: ack.Durabilities{
+		Broker: ack.DurabilityMemory, Listeners: map[string]ack.Durability{"tcp://127.0.0.1:0": ack.DurabilityFsync},
+	}})
+	one, other := net.Pipe()
+	defer func() { _, _ = one.Close(), other.Close() }()
+	require.Equal(t, ack.DurabilityFsync, NewConn(b, one, "tcp://127.0.0.1:0").durability)
+	require.Equal(t, ack.DurabilityMemory, NewConn(b, one, InProcess).durability)
+}
+
+// Guarantee 8: a node without a lease refuses a message, and may have a lease again a moment later.
+// It ends the connection and does not answer. If it accepted the next message, and the connection
+// ended before the client had heard of the refusal, subscribers would get the refused message after
+// that one. See TestChaosOnDisk with the seed 1798110101437779.
+func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
+	for _, version := range []packets.Version{packets.V311, packets.V5} {
+		for _, qos := range []packets.QoS{1, 2} {
+			b := New(Config{})
+			s := b.newSession("pub")
+			c := &Conn{b: b, s: s, version: version, limits: s.limits}
+			s.conn = c
+			sc := b.NewBatch()
+			sc.reason = membership.ReasonNotServing
+			end, goesOn := c.refusedPublish(sc, &packets.Publish{QoS: qos, PacketID: 7},
+				packets.ServerUnavailable)
+			require.False(t, goesOn, "MQTT %v, QoS %d", version, qos)
+			require.Equal(t, packets.ServerUnavailable, end.code)
+			require.ErrorIs(t, end.err, errs.ErrNotServing)
+		}
+	}
 }

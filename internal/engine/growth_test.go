@@ -71,7 +71,7 @@ func groupOfMany(t testing.TB) growth.Work {
 func sysOfMany(t testing.TB) growth.Work {
 	return func(n int) func() {
 		b, _ := unconnected(t, n)
-		*b.sys.Internals().Started = time.Now()
+		b.sys.Start()
 		return func() {
 			for range n {
 				if len(b.sys.Messages("$SYS/broker/uptime", time.Now())) != 1 {

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -64,7 +63,7 @@ type SessionInternals struct {
 	Enter                   func(next Phase) bool
 	IsMoving                func() bool
 	EncodeTransfer          func(step uint64, kept uint64) ([]byte, error)
-	DeliverQueued           func(sc *Batch, sub *Subscription, e core.Entry, filter string) (taken bool)
+	DeliverQueued           func(batch *Batch, sub *Subscription, e core.Entry, filter string) (taken bool)
 	Release                 func(c *Conn, rel *PendingPubRel, code packets.ReasonCode)
 	WholeOps                func() (ops []kv.Op)
 	StoreOnConnect          func()
@@ -132,32 +131,30 @@ func (s *Session) Internals() SessionInternals {
 // BrokerInternals are the private parts of a Broker.
 type BrokerInternals struct {
 	Redeliver         func(list []core.Entry, done func(e *core.Entry, given bool, code packets.ReasonCode))
-	PrepareRedelivery func(sc *Batch, e *core.Entry, origin *core.Origin)
+	PrepareRedelivery func(batch *Batch, e *core.Entry, origin *core.Origin)
 	WhenReplicated    func(fn func())
 	WatchEviction     func() func() bool
 	Cfg               *Config
 	Limits            *atomic.Pointer[activeLimits]
-	Log               *slog.Logger
 	Access            *Access
 	Pool              *outbox.Pool
 	Index             *topics.Index[target]
 	Journal           *journal
-	LocalWriter       *kv.Writer
 	Life              *context.Context
 	Wg                *sync.WaitGroup
 	JournalEnd        context.CancelFunc
 	JournalDone       chan struct{}
 	Publish           func(m *Message, publisher string, origin *core.Origin, then func(packets.ReasonCode)) error
 	BatchFor          func(m *Message, publisher string) *Batch
-	SendRetained      func(sc *Batch, sub *Subscription, isNew bool)
-	Route             func(sc *Batch) (matched bool)
-	RouteLocal        func(sc *Batch, toGroups bool) (matched bool)
+	SendRetained      func(batch *Batch, sub *Subscription, isNew bool)
+	Route             func(batch *Batch) (matched bool)
+	RouteLocal        func(batch *Batch, toGroups bool) (matched bool)
 	NewSession        func(id string) *Session
 	TakeSession       func(ctx context.Context, id string, m fsm.Creator, old *Session, cleanStart bool) (s *Session, present bool, err error)
-	Deliver           func(sc *Batch, sub *Subscription, qos packets.QoS, rap bool, ids []uint32, share string) bool
-	DeliverAcked      func(sc *Batch, sub *Subscription, qos packets.QoS, retain bool, ids []uint32, share string) bool
+	Deliver           func(batch *Batch, sub *Subscription, qos packets.QoS, rap bool, ids []uint32, share string) bool
+	DeliverAcked      func(batch *Batch, sub *Subscription, qos packets.QoS, retain bool, ids []uint32, share string) bool
 	RefreshMember     func(sub *Subscription)
-	DeliverMember     func(sc *Batch, m *Subscription, group string) bool
+	DeliverMember     func(batch *Batch, m *Subscription, group string) bool
 	OpenStorage       func(ctx context.Context) error
 	ParseSubscription func(p *packets.Subscription, ids []uint32) (*Subscription, error)
 }
@@ -171,12 +168,10 @@ func (b *Broker) Internals() BrokerInternals {
 		WatchEviction:     b.watchEviction,
 		Cfg:               &b.cfg,
 		Limits:            &b.limits,
-		Log:               b.log,
 		Access:            &b.access,
 		Pool:              &b.pool,
 		Index:             b.index,
 		Journal:           b.journal,
-		LocalWriter:       b.localWriter,
 		Life:              &b.life,
 		Wg:                &b.wg,
 		JournalEnd:        b.journalEnd,
@@ -197,7 +192,7 @@ func (b *Broker) Internals() BrokerInternals {
 	}
 }
 
-// ActiveLimitsInternals are the private parts of a activeLimits.
+// ActiveLimitsInternals are the private parts of an activeLimits.
 type ActiveLimitsInternals struct {
 	Core *core.Limits
 }
@@ -211,39 +206,35 @@ func (x *activeLimits) Internals() ActiveLimitsInternals {
 
 // ConnInternals are the private parts of a Conn.
 type ConnInternals struct {
-	RefusedPublish func(sc *Batch, p *packets.Publish, code packets.ReasonCode) (connEnd, bool)
-	BeginExchange  func(sc *Batch, p *packets.Publish) (x exchange)
-	B              *Broker
-	Durability     ack.Durability
-	S              **Session
-	Version        *packets.Version
-	Out            *outbox.Buffer
-	Acks           *ackQueue
-	Writing        *bool
-	Broken         *error
-	JoinRun        func(sc *Batch, id uint16)
-	AckPublish     func(sc *Batch, slot AckSlot, a *ack.Pending)
-	HandlePubRel   func(sc *Batch, id uint16)
-	HandlePubRec   func(sc *Batch, id uint16, code packets.ReasonCode)
+	BeginExchange func(batch *Batch, p *packets.Publish) (x exchange)
+	B             *Broker
+	S             **Session
+	Version       *packets.Version
+	Out           *outbox.Buffer
+	Acks          *ackQueue
+	Writing       *bool
+	Broken        *error
+	JoinRun       func(batch *Batch, id uint16)
+	AckPublish    func(batch *Batch, slot AckSlot, a *ack.Pending)
+	HandlePubRel  func(batch *Batch, id uint16)
+	HandlePubRec  func(batch *Batch, id uint16, code packets.ReasonCode)
 }
 
 // Internals is for tests only.
 func (c *Conn) Internals() ConnInternals {
 	return ConnInternals{
-		RefusedPublish: c.refusedPublish,
-		BeginExchange:  c.beginExchange,
-		B:              c.b,
-		Durability:     c.durability,
-		S:              &c.s,
-		Version:        &c.version,
-		Out:            &c.out,
-		Acks:           &c.acks,
-		Writing:        &c.writing,
-		Broken:         &c.writeErr,
-		JoinRun:        c.joinRun,
-		AckPublish:     c.ackPublish,
-		HandlePubRel:   c.handlePubRel,
-		HandlePubRec:   c.handlePubRec,
+		BeginExchange: c.beginExchange,
+		B:             c.b,
+		S:             &c.s,
+		Version:       &c.version,
+		Out:           &c.out,
+		Acks:          &c.acks,
+		Writing:       &c.writing,
+		Broken:        &c.writeErr,
+		JoinRun:       c.joinRun,
+		AckPublish:    c.ackPublish,
+		HandlePubRel:  c.handlePubRel,
+		HandlePubRec:  c.handlePubRec,
 	}
 }
 
@@ -251,25 +242,21 @@ func (c *Conn) Internals() ConnInternals {
 type BatchInternals struct {
 	ReleaseMessage func()
 	Conn           **Conn
-	Reason         *string
-	Routed         *Routed
 	LeaseInDoubt   bool
 	Match          func()
 }
 
 // Internals is for tests only.
-func (sc *Batch) Internals() BatchInternals {
+func (batch *Batch) Internals() BatchInternals {
 	return BatchInternals{
-		ReleaseMessage: sc.releaseMessage,
-		Conn:           &sc.conn,
-		Reason:         &sc.reason,
-		Routed:         &sc.routed,
-		LeaseInDoubt:   sc.leaseInDoubt,
-		Match:          sc.match,
+		ReleaseMessage: batch.releaseMessage,
+		Conn:           &batch.conn,
+		LeaseInDoubt:   batch.leaseInDoubt,
+		Match:          batch.match,
 	}
 }
 
-// ExchangeInternals are the private parts of a exchange.
+// ExchangeInternals are the private parts of an exchange.
 type ExchangeInternals struct {
 	Over bool
 }
@@ -291,41 +278,25 @@ type ClusterInternals struct {
 }
 
 // Internals is for tests only.
-func (n *Cluster) Internals() ClusterInternals {
+func (cl *Cluster) Internals() ClusterInternals {
 	return ClusterInternals{
-		Node:         n.node,
-		SharedWriter: &n.sharedWriter,
-		Acked:        &n.acked,
-		PutRestored:  n.putRestored,
-		PutArriving:  n.putArriving,
-	}
-}
-
-// ConnEndInternals are the private parts of a connEnd.
-type ConnEndInternals struct {
-	Code packets.ReasonCode
-	Err  error
-}
-
-// Internals is for tests only.
-func (x *connEnd) Internals() ConnEndInternals {
-	return ConnEndInternals{
-		Code: x.code,
-		Err:  x.err,
+		Node:         cl.node,
+		SharedWriter: &cl.sharedWriter,
+		Acked:        &cl.acked,
+		PutRestored:  cl.putRestored,
+		PutArriving:  cl.putArriving,
 	}
 }
 
 // ForwardedInternals are the private parts of a Forwarded.
 type ForwardedInternals struct {
-	Flags      uint64
-	Durability ack.Durability
+	Flags uint64
 }
 
 // Internals is for tests only.
 func (f *Forwarded) Internals() ForwardedInternals {
 	return ForwardedInternals{
-		Flags:      f.flags,
-		Durability: f.durability,
+		Flags: f.flags,
 	}
 }
 
@@ -367,7 +338,7 @@ func (r *Routed) Internals() RoutedInternals {
 	}
 }
 
-// AckQueueInternals are the private parts of a ackQueue.
+// AckQueueInternals are the private parts of an ackQueue.
 type AckQueueInternals struct {
 	Waiting func() []AckSlot
 }

@@ -7,6 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/record"
+	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -66,4 +70,28 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	sc.releaseMessage()
 	require.True(t, taken)
 	require.Zero(t, first.s.queue.Len())
+}
+
+// TestDurabilityTravels checks that a forwarded message has the same durability on the other node,
+// also when it is sent again after a loss.
+func TestDurabilityTravels(t *testing.T) {
+	for d := ack.DurabilityDefault; d <= ack.DurabilityFsync; d++ {
+		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("x")}
+		r := &Routed{packet: &p, durability: d}
+		var f Forwarded
+		f.Read(codec.NewReader(AppendForward(nil, r, nil)), 0)
+		require.Equal(t, d, f.durability)
+		require.Equal(t, p.Payload, f.Packet.Payload)
+		m := r.Message()
+		require.Equal(t, byte(d), m.Durability)
+		for _, flags := range []core.Message{{QoS: 2, Retain: true, Expires: 1}, {}} {
+			flags.Durability = byte(d)
+			got := record.ReadMessage(codec.NewReader(record.AppendMessage(nil, &flags)))
+			flags.Payload = got.Payload
+			require.Equal(t, &flags, got)
+		}
+		var again Routed
+		again.beginAgain(&p, m, 0)
+		require.Equal(t, d, again.Durability())
+	}
 }

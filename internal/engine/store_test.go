@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,4 +96,69 @@ func TestPublishIsAnExchange(t *testing.T) {
 		j.Internals().Mu.Unlock()
 		pub.Expect(packets.TypePubRec)
 	})
+}
+
+// stuckStore is a Storage whose Commit waits until free is closed.
+type stuckStore struct{ free chan struct{} }
+
+func (s *stuckStore) Commit(ctx context.Context, _ []kv.Op) error {
+	select {
+	case <-s.free:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (*stuckStore) Scan(context.Context, string, []byte, func(key, value []byte) error) error {
+	return nil
+}
+
+func (*stuckStore) Close() error { return nil }
+
+// While the store does not respond, messages that the program publishes wait for room in the
+// journal, or are refused. The journal keeps its limit, whether they are published one after
+// another or at the same time.
+func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
+	for name, atOnce := range map[string]int{"one after another": 1, "at once": 300} {
+		t.Run(name, func(t *testing.T) {
+			store := &stuckStore{make(chan struct{})}
+			b := New(Config{Storage: store, Limits: Limits{QueuedBytes: 1 << 30}})
+			require.NoError(t, b.Start(t.Context()))
+			defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
+			defer close(store.free)
+			s := b.newSession("lasting")
+			s.enter(PhaseOwned)
+			s.expiry = 1000
+			s.mu.Lock()
+			s.setDurable(true)
+			s.mu.Unlock()
+			b.Sessions().put(s)
+			_, err := s.subscribe(&Subscription{s: s, filter: "t", match: "t", qos: 1})
+			require.NoError(t, err)
+			var wg sync.WaitGroup
+			for range atOnce {
+				wg.Go(func() {
+					for range 300 / atOnce {
+						ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+						err := b.Publish(ctx, Message{
+							TopicName: "t", QoS: 1,
+							Payload: make([]byte, 1<<20),
+						})
+						cancel()
+						if err == nil {
+							t.Error("nothing is stored")
+						}
+					}
+				})
+			}
+			wg.Wait()
+			j := b.localWriter
+			j.Internals().Mu.Lock()
+			defer j.Internals().Mu.Unlock()
+			require.LessOrEqual(t, j.Internals().Bytes, kv.MaxPendingBytes+4<<20)
+			require.Greater(t, j.Internals().Bytes, kv.MaxPendingBytes/2)
+			require.Zero(t, j.Internals().Reserved)
+		})
+	}
 }

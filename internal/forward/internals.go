@@ -12,7 +12,7 @@ import (
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
 
-// OutgoingBatchInternals are the private parts of a OutgoingBatch.
+// OutgoingBatchInternals are the private parts of an OutgoingBatch.
 type OutgoingBatchInternals struct {
 	Buf []byte
 }
@@ -34,13 +34,13 @@ type ForwarderInternals struct {
 }
 
 // Internals is for tests only.
-func (n *Forwarder) Internals() ForwarderInternals {
+func (f *Forwarder) Internals() ForwarderInternals {
 	return ForwarderInternals{
-		FlushTo:           n.flushTo,
-		Rerouting:         &n.rerouting,
-		Peers:             n.peers,
-		IsFromEarlierTerm: n.isFromEarlierTerm,
-		RedeliverGroups:   n.redeliverGroups,
+		FlushTo:           f.flushTo,
+		Rerouting:         &f.rerouting,
+		Peers:             f.peers,
+		IsFromEarlierTerm: f.isFromEarlierTerm,
+		RedeliverGroups:   f.redeliverGroups,
 	}
 }
 
@@ -56,15 +56,15 @@ type QueueInternals struct {
 }
 
 // Internals is for tests only.
-func (p *Queue) Internals() QueueInternals {
+func (q *Queue) Internals() QueueInternals {
 	return QueueInternals{
-		Mu:          p.mu,
-		Batch:       p.batch,
-		Outstanding: p.outstanding,
-		Forward:     p.forward,
-		Await:       p.await,
-		Hold:        p.hold,
-		Release:     p.release,
+		Mu:          q.mu,
+		Batch:       q.batch,
+		Outstanding: q.outstanding,
+		Forward:     q.forward,
+		Await:       q.await,
+		Hold:        q.hold,
+		Release:     q.release,
 	}
 }
 
@@ -90,7 +90,7 @@ func (r *Rerouting) Internals() ReroutingInternals {
 	}
 }
 
-// OutgoingBatchFixture has the fields of a OutgoingBatch that tests set.
+// OutgoingBatchFixture has the fields of an OutgoingBatch that tests set.
 type OutgoingBatchFixture struct {
 	Buf         []byte
 	Waits       []*ack.Pending

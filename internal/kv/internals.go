@@ -28,17 +28,17 @@ type WriterInternals struct {
 }
 
 // Internals is for tests only.
-func (j *Writer) Internals() WriterInternals {
+func (w *Writer) Internals() WriterInternals {
 	return WriterInternals{
-		Commit:       j.commit,
-		Health:       &j.health,
-		Mu:           &j.mu,
-		Units:        j.units,
-		Bytes:        j.bytes,
-		Groups:       &j.groups,
-		Reserved:     j.reserved,
-		Last:         j.last,
-		ResumeGroups: j.resumeGroups,
+		Commit:       w.commit,
+		Health:       &w.health,
+		Mu:           &w.mu,
+		Units:        w.units,
+		Bytes:        w.bytes,
+		Groups:       &w.groups,
+		Reserved:     w.reserved,
+		Last:         w.last,
+		ResumeGroups: w.resumeGroups,
 	}
 }
 
@@ -49,10 +49,10 @@ type FencedWriterInternals struct {
 }
 
 // Internals is for tests only.
-func (j *FencedWriter) Internals() FencedWriterInternals {
+func (w *FencedWriter) Internals() FencedWriterInternals {
 	return FencedWriterInternals{
-		Stale:        &j.stale,
-		ProposeDedup: &j.proposeDedup,
+		Stale:        &w.stale,
+		ProposeDedup: &w.proposeDedup,
 	}
 }
 
@@ -60,7 +60,6 @@ func (j *FencedWriter) Internals() FencedWriterInternals {
 type HealthInternals struct {
 	Phase *atomic.Uint32
 	Since *time.Time
-	Fails func() bool
 	Works func() (tell func())
 }
 
@@ -69,7 +68,6 @@ func (h *health) Internals() HealthInternals {
 	return HealthInternals{
 		Phase: &h.phase,
 		Since: &h.since,
-		Fails: h.fails,
 		Works: h.works,
 	}
 }
@@ -88,7 +86,7 @@ func (x *unit) Internals() UnitInternals {
 	}
 }
 
-// AtomicGroupsInternals are the private parts of a atomicGroups.
+// AtomicGroupsInternals are the private parts of an atomicGroups.
 type AtomicGroupsInternals struct {
 	Cut *chan struct{}
 }

@@ -17,10 +17,10 @@ type TermsInternals struct {
 }
 
 // Internals is for tests only.
-func (m *terms) Internals() TermsInternals {
+func (t *terms) Internals() TermsInternals {
 	return TermsInternals{
-		Proposing: &m.proposing,
-		End:       m.end,
+		Proposing: &t.proposing,
+		End:       t.end,
 	}
 }
 
@@ -44,22 +44,22 @@ type MemberInternals struct {
 }
 
 // Internals is for tests only.
-func (n *Member) Internals() MemberInternals {
+func (m *Member) Internals() MemberInternals {
 	return MemberInternals{
-		Replicator:  &n.replicator,
-		Self:        &n.self,
-		Terms:       &n.terms,
-		Up:          &n.up,
-		JoinedAt:    &n.joinedAt,
-		AppliedAt:   &n.appliedAt,
-		BegunAt:     &n.begunAt,
-		Epoch:       &n.epoch,
-		Announced:   &n.announced,
-		Leaving:     &n.leaving,
-		End:         n.end,
-		Context:     &n.context,
-		Cancel:      &n.cancel,
-		Wg:          &n.wg,
-		RunBarriers: n.runBarriers,
+		Replicator:  &m.replicator,
+		Self:        &m.self,
+		Terms:       &m.terms,
+		Up:          &m.up,
+		JoinedAt:    &m.joinedAt,
+		AppliedAt:   &m.appliedAt,
+		BegunAt:     &m.begunAt,
+		Epoch:       &m.epoch,
+		Announced:   &m.announced,
+		Leaving:     &m.leaving,
+		End:         m.end,
+		Context:     &m.context,
+		Cancel:      &m.cancel,
+		Wg:          &m.wg,
+		RunBarriers: m.runBarriers,
 	}
 }

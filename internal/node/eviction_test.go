@@ -1,9 +1,7 @@
 package node
 
 import (
-	"bytes"
 	"fmt"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,8 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/errs"
-	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/membership"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -33,14 +29,14 @@ import (
 // again as a new one [MQTT-4.3.3-6]. After a PUBCOMP, the heir would take the client's next message
 // with that packet identifier for a repetition.
 func TestLostSessionAnswersNothing(t *testing.T) {
-	for name, handle := range map[string]func(t *testing.T, c *engine.Conn, sc *engine.Batch){
-		"PUBREC": func(_ *testing.T, c *engine.Conn, sc *engine.Batch) { c.Internals().HandlePubRec(sc, 1, 0) },
-		"PUBREL": func(_ *testing.T, c *engine.Conn, sc *engine.Batch) { c.Internals().HandlePubRel(sc, 1) },
-		"PUBLISH": func(t *testing.T, c *engine.Conn, sc *engine.Batch) {
-			require.True(t, c.Internals().BeginExchange(sc, &packets.Publish{QoS: 2, PacketID: 1}).Internals().Over)
+	for name, handle := range map[string]func(t *testing.T, c *engine.Conn, batch *engine.Batch){
+		"PUBREC": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) { c.Internals().HandlePubRec(batch, 1, 0) },
+		"PUBREL": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) { c.Internals().HandlePubRel(batch, 1) },
+		"PUBLISH": func(t *testing.T, c *engine.Conn, batch *engine.Batch) {
+			require.True(t, c.Internals().BeginExchange(batch, &packets.Publish{QoS: 2, PacketID: 1}).Internals().Over)
 		},
-		"PUBLISH that was routed": func(_ *testing.T, c *engine.Conn, sc *engine.Batch) {
-			c.Internals().AckPublish(sc, engine.AckSlot{ID: 1, Type: packets.TypePubRec}, nil)
+		"PUBLISH that was routed": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) {
+			c.Internals().AckPublish(batch, engine.AckSlot{ID: 1, Type: packets.TypePubRec}, nil)
 		},
 		"UNSUBSCRIBE": func(t *testing.T, c *engine.Conn, _ *engine.Batch) {
 			require.Error(t, (*c.Internals().S).Internals().FlushJournal(t.Context(), ack.DurabilityQuorum))
@@ -48,7 +44,7 @@ func TestLostSessionAnswersNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			defer (*n.Member.Internals().Cancel)()
+			defer n.cancel()
 			c := n.awaitingPubRec()
 			n.onEvicted()
 			handle(t, c, engine.BatchFixture{B: n.b, Conn: c}.Build())
@@ -66,7 +62,7 @@ func (s *testNode) awaitingPubRec() *engine.Conn {
 	})
 	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 9})
 	c := engine.ConnFixture{B: s.b, S: m, Version: packets.V5, Limits: m.Internals().Limits}.Build()
-	c.Internals().Out.Pool, *m.Internals().Conn = &*s.b.Internals().Pool, c
+	c.Internals().Out.Pool, *m.Internals().Conn = s.b.Internals().Pool, c
 	return c
 }
 
@@ -97,11 +93,11 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			defer (*n.Member.Internals().Cancel)()
+			defer n.cancel()
 			c := n.awaitingPubRec()
 			*c.Internals().Broken = engine.ErrConnClosed // so that nothing is written
 			isAnswered := begin(c)
-			n.Member.Internals().Terms.Internals().End()
+			n.endTerm()
 			require.False(t, isAnswered())
 		})
 	}
@@ -113,20 +109,20 @@ func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 	for _, outdated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t)
-			defer (*n.Member.Internals().Cancel)()
+			defer n.cancel()
 			c := n.awaitingPubRec()
 			s, r := *c.Internals().S, n.logStore
 			*c.Internals().Writing = true // what is sent stays in the outbox
-			s.Internals().Mu.Lock()
+			lockSession(s)
 			s.Queue().Hold(true, 1)
 			s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 2})
 			r.Drop(s)
 			*r.Internals().Dirty = nil
 			if outdated {
-				n.Member.Internals().Terms.Internals().End()
+				n.endTerm()
 			}
 			s.Internals().Send(c, 0)
-			s.Internals().Mu.Unlock()
+			unlockSession(s)
 			r.Internals().Propose()
 			synctest.Wait()
 			_, waits := s.Queue().Unstored()
@@ -146,11 +142,11 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 			})
 		},
 		"held for a group": func(n *testNode, a *ack.Pending) {
-			sc := n.b.NewBatch()
-			defer sc.Release()
-			sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-			n.failovers.holdForGroup(sc, "$share/g/t")
-			a.Include(sc.Routed().Wait())
+			batch := n.b.NewBatch()
+			defer batch.Release()
+			beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
+			n.failovers.holdForGroup(batch, "$share/g/t")
+			a.Include(batch.Routed().Wait())
 		},
 		"parked": func(n *testNode, a *ack.Pending) {
 			n.logStore.Await(a, ack.DurabilityQuorum)
@@ -159,20 +155,20 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 		for _, givenUp := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, "/", givenUp), func(t *testing.T) {
 				n := newTestNode(t)
-				defer (*n.Member.Internals().Cancel)()
-				n.Member.Internals().Terms.Internals().End() // so that the present one is not the zero value
+				defer n.cancel()
+				n.endTerm() // so that the present one is not the zero value
 				n.failovers.add(&failover{index: 8})
 				a := ack.NewPending(nil)
 				wait(n, a)
 				var results []bool
 				a.Then(func(code packets.ReasonCode) { results = append(results, code.IsError()) })
 				if givenUp {
-					n.Member.Internals().Terms.Internals().End()
+					n.endTerm()
 				}
 				n.failovers.queue = nil
 				n.logStore.Unpark()
 				n.failovers.finish()
-				n.logStore.Internals().Propose()
+				n.proposeChanges()
 				require.Equal(t, []bool{givenUp}, results)
 			})
 		}
@@ -186,12 +182,12 @@ func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
 		n := newTestNode(t)
 		s := n.persistentSession("m")
 		n.logStore.Drop(s)
-		n.Member.Internals().Up.Store(up)
-		s.Internals().Mu.Lock()
+		n.setUp(up)
+		lockSession(s)
 		s.Internals().MarkEnded()
-		s.Internals().Mu.Unlock()
+		unlockSession(s)
 		require.Equal(t, up, s.Changes() != nil)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	}
 }
 
@@ -199,8 +195,8 @@ func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
 // of run, it would rely on that run, and the queues would be held for ever.
 func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
-	r, p := &*n.Forwarder.Internals().Rerouting, n.Forwarder.Peer("x")
+	defer n.cancel()
+	r, p := n.Forwarder.Internals().Rerouting, n.Forwarder.Peer("x")
 	var running sync.WaitGroup
 	defer running.Wait()
 	*r.Internals().Busy = true
@@ -214,34 +210,24 @@ func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	require.False(t, r.Internals().Changing.TryLock())
 }
 
-// awaitCallOf returns when a goroutine is in a function, where the test holds it up with a mutex.
-func awaitCallOf(t *testing.T, function string) {
-	t.Helper()
-	stacks := make([]byte, 4<<20)
-	require.Eventually(t, func() bool {
-		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(function+"("))
-	}, time.Minute, time.Millisecond)
-}
-
 // Guarantee 2: the node is given up while it receives a batch. It does not accept the batch, so the
 // sender gives the messages to the heirs.
 func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newTestNode(t, "x")
 		s, accepted := n.subscriber("m", "t"), false
-		batch := engine.AppendForward(forward.NewBatchBuffer(),
-			engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build(), nil)
+		batch := batchOf(engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build())
 		var receiving sync.WaitGroup
-		s.Internals().Mu.Lock()
+		lockSession(s)
 		receiving.Go(func() {
-			(*stateMachine)(n.clusterNode).Receive("x", batch, func(error) { accepted = true })
+			n.machine().Receive("x", batch, func(error) { accepted = true })
 		})
 		awaitCallOf(t, "(*Session).deliverQueued")
-		n.Member.Internals().Up.Store(up)
-		s.Internals().Mu.Unlock()
+		n.setUp(up)
+		unlockSession(s)
 		receiving.Wait()
 		require.Equal(t, up, accepted)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	}
 }
 
@@ -249,16 +235,16 @@ func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
 // there is none, since the sender could drop the message then.
 func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	req := relayRequest(0, &relay{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}})
 	result := make(chan error, 1)
 	n.b.Groups().Internals().Mu.Lock()
 	go func() {
-		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+		_, err := n.machine().Serve(t.Context(), "x", req)
 		result <- err
 	}()
 	awaitCallOf(t, "(*clusterNode).deliverRelayed")
-	n.Member.Internals().Up.Store(false)
+	n.setUp(false)
 	n.b.Groups().Internals().Mu.Unlock()
 	require.ErrorIs(t, <-result, membership.ErrSentBeforeEviction)
 }
@@ -277,7 +263,7 @@ func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 		require.ErrorIs(t, err, engine.ErrStoreUnavailable)
 		_, err = n.currentSession(t.Context(), "another", cleanStart)
 		require.NoError(t, err)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	}
 }
 
@@ -285,14 +271,14 @@ func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 // offers none of them until then.
 func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	n.Member.Internals().JoinedAt.Store(8)
 	req := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallOffer), "m"), 4)
 	req = codec.AppendUint(codec.AppendBool(req, false), 0)
-	_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+	_, err := n.machine().Serve(t.Context(), "x", req)
 	require.ErrorIs(t, err, membership.ErrNotJoined)
 	n.failovers.advance(8)
-	_, err = (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+	_, err = n.machine().Serve(t.Context(), "x", req)
 	require.NoError(t, err)
 }
 
@@ -300,7 +286,7 @@ func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
 // message is not dropped then.
 func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	p := &relay{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}}
 	n.Member.Internals().BegunAt.Store(8)
 	done, _ := n.tryAllNodes(p)
@@ -314,14 +300,14 @@ func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
 // find neither the adopted member nor the adoption, and would be dropped.
 func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	var handing sync.WaitGroup
 	defer handing.Wait()
 	n.failovers.mu.Lock() // so that the message stops before it looks for an adoption
 	defer n.failovers.mu.Unlock()
 	e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: "$share/g/t"}
 	handing.Go(func() {
-		n.b.Internals().Redeliver([]core.Entry{e}, func(*core.Entry, bool, packets.ReasonCode) {})
+		n.redeliver(e)
 	})
 	require.Eventually(t, func() bool { return n.Routing().Active() > 0 },
 		5*time.Second, time.Millisecond)
@@ -331,7 +317,7 @@ func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
 // A session that ended before that would be left to an heir that does not exist.
 func TestAdoptionWaitsUntilTheNodeHasJoined(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
 	n.State().StoreForTest("m").Expiry = 60
 	n.applyRejoin(7, "self")
@@ -353,15 +339,14 @@ func (l leaseSwitch) Serving() bool { return l.held.Load() }
 // Nodes that have not applied the loss still send messages here, and no session may get them before
 // the lease is back. See TestChaosWithSharedStore with the seed 1798265113407604.
 func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
-	const group = "$share/g/t"
 	id := engine.MsgID{Origin: 4, Number: 2}
 	arrivals := map[string]func(sm *stateMachine, accepted func(error)){
 		"forwarded": func(sm *stateMachine, accepted func(error)) {
 			r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: id, Publisher: "p"}.Build()
-			sm.Receive("y", engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), accepted)
+			sm.Receive("y", batchOf(r, testGroup), accepted)
 		},
 		"passed on": func(sm *stateMachine, accepted func(error)) {
-			p := &relay{group: group, msg: &core.Message{ID: id, TopicName: "t", QoS: 1}}
+			p := &relay{group: testGroup, msg: &core.Message{ID: id, TopicName: "t", QoS: 1}}
 			if _, err := sm.Serve(sm.Context(), "y", relayRequest(0, p)); err == nil {
 				accepted(nil)
 			}
@@ -391,12 +376,11 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 			t.Run(way+"/"+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := newTestNode(t, "y")
-					defer n.Member.Internals().Wg.Wait()
-					defer (*n.Member.Internals().Cancel)()
-					m, sm := n.subscriber("m", group), (*stateMachine)(n.clusterNode)
+					defer n.cancelAndWait()
+					m, sm := n.subscriber("m", testGroup), n.machine()
 					var lease, returned atomic.Bool
 					var answers atomic.Int32
-					*n.Member.Internals().Replicator = leaseSwitch{n.Replicator(), &lease}
+					n.useCluster(leaseSwitch{n.Replicator(), &lease})
 					go func() {
 						arrive(sm, func(error) { answers.Add(1) })
 						returned.Store(true)
@@ -416,53 +400,31 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 	}
 }
 
-// Guarantee 8: a node without a lease refuses a message, and may have a lease again a moment later.
-// It ends the connection and does not answer. If it accepted the next message, and the connection
-// ended before the client had heard of the refusal, subscribers would get the refused message after
-// that one. See TestChaosOnDisk with the seed 1798110101437779.
-func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
-	for _, version := range []packets.Version{packets.V311, packets.V5} {
-		for _, qos := range []packets.QoS{1, 2} {
-			n := newTestNode(t)
-			s := n.subscriber("pub", "t")
-			c := engine.ConnFixture{B: n.b, S: s, Version: version, Limits: s.Internals().Limits}.Build()
-			*s.Internals().Conn = c
-			sc := n.b.NewBatch()
-			*sc.Internals().Reason = membership.ReasonNotServing
-			end, goesOn := c.Internals().RefusedPublish(sc, &packets.Publish{QoS: qos, PacketID: 7},
-				packets.ServerUnavailable)
-			require.False(t, goesOn, "MQTT %v, QoS %d", version, qos)
-			require.Equal(t, packets.ServerUnavailable, end.Internals().Code)
-			require.ErrorIs(t, end.Internals().Err, errs.ErrNotServing)
-		}
-	}
-}
-
 // TestNoAcknowledgementIfTheLeaseMayHaveEnded routes three messages to another node, which accepts
 // them. If this node may have lost its lease before that, there may be subscribers that it did not
 // know, and the client gets no acknowledgement.
 func TestNoAcknowledgementIfTheLeaseMayHaveEnded(t *testing.T) {
 	for _, ended := range []bool{false, true} {
 		n := newTestNode(t, "x")
-		n.Member.Internals().Announced.Store(true)
+		n.markAnnounced()
 		s := n.subscriber("pub", "t")
 		n.connect(s)
 		c := *s.Internals().Conn
 		*c.Internals().S, *c.Internals().Version = s, packets.V5
-		sc := n.b.NewBatch()
-		*sc.Internals().Conn = c
+		batch := n.b.NewBatch()
+		*batch.Internals().Conn = c
 		for id := range uint16(3) {
 			p := packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}
-			sc.Routed().Internals().Begin(&p, "pub", s, sc)
-			*sc.Routed().Internals().Joins, *sc.Routed().Internals().LeaseEpoch = true, n.Member.Internals().Epoch.Load()
-			n.Forwarder.Peer("x").Send(sc, nil)
-			c.Internals().JoinRun(sc, id+1)
+			batch.Routed().Internals().Begin(&p, "pub", s, batch)
+			*batch.Routed().Internals().Joins, *batch.Routed().Internals().LeaseEpoch = true, n.Member.Internals().Epoch.Load()
+			n.Forwarder.Peer("x").Send(batch, nil)
+			c.Internals().JoinRun(batch, id+1)
 		}
 		if ended {
 			n.Member.Internals().Epoch.Add(1)
 		}
-		sc.Flush()
-		require.Equal(t, ended, sc.Internals().LeaseInDoubt)
+		batch.Flush()
+		require.Equal(t, ended, batch.Internals().LeaseInDoubt)
 		require.Empty(t, c.Internals().Out.Len(), "acknowledged before the other node had the messages")
 		require.Len(t, n.accept("x", n.takeBatches()), 3)
 		want := []byte{}
@@ -504,21 +466,37 @@ func (l slowLog) Close() error {
 func TestOthersKnowWhatANodeHasBeforeItLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		*n.Member.Internals().Replicator = slowLog{n.Replicator().(stubCluster), t, new(atomic.Int64), new(atomic.Int64)}
-		n.Member.Internals().Announced.Store(true)
+		n.useCluster(slowLog{n.stub(), t, new(atomic.Int64), new(atomic.Int64)})
+		n.markAnnounced()
 		m := n.subscriber("m", "$share/g/t")
-		*m.Internals().Expiry = 60
-		m.Internals().SetDurable(true)
+		makePersistent(m)
 		n.Spawn(func() { n.logStore.Run(n.Context()) })
 		n.PendingWills().Add()
 		stopped := make(chan error)
 		go func() { stopped <- n.Stop(t.Context()) }()
 		synctest.Wait()
-		sc := n.b.NewBatch()
-		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
-		require.True(t, n.b.DeliverShared(sc, n.b.Groups().Get("$share/g/t")))
-		sc.Release()
+		batch := n.b.NewBatch()
+		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "publisher")
+		require.True(t, n.b.DeliverShared(batch, n.b.Groups().Get("$share/g/t")))
+		batch.Release()
 		n.PendingWills().Done()
 		require.NoError(t, <-stopped)
 	})
+}
+
+// A node restarts after its clock was set back, so that its earlier run has a greater incarnation.
+// When it replays the log, it must not take the entries about the earlier run for entries about
+// this one.
+func TestEarlierRunIsNotThisOne(t *testing.T) {
+	n := newBareNode(t).n
+	n.Member.Internals().Self.Incarnation = 100
+	earlier := membership.Node{
+		Name: n.Member.Internals().Self.Name, Incarnation: 200,
+		Attributes: map[string]string{membership.AttributeRun: "earlier"},
+	}
+	n.machine().NodeUp(1, earlier)
+	require.False(t, n.IsUp())
+	n.setUp(true) // as this run does later
+	n.machine().NodeDown(2, earlier, "other")
+	require.True(t, n.IsUp())
 }

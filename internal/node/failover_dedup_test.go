@@ -3,7 +3,6 @@ package node
 import (
 	"encoding/binary"
 	"fmt"
-	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,57 +20,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// restoredAt returns a session with a plain subscription that this node has inherited in a step of
-// the replicated log.
-func (s *testNode) restoredAt(step uint64, id, filter string) *engine.Session {
-	s.t.Helper()
-	kept := &fsm.Session{
-		Expiry: 60,
-		Subscriptions: map[string][]byte{filter: engine.AppendSubscription(nil,
-			engine.SubscriptionFixture{Filter: filter, QoS: 1}.Build())},
-	}
-	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: kept, Placement: fsm.Placement{FailoverIndex: step}})
-	m.FinishRestore()
-	return m
-}
-
-// receives delivers a message that another node has forwarded. step is the last step of the log
-// that the sender had applied. inherited is 0, or the step of a loss: the message is then for the
-// sessions of that lost node only.
-func (s *testNode) receives(step, number, inherited uint64) {
-	s.t.Helper()
-	s.receivesBack(step, number, inherited, inherited)
-}
-
-// receivesBack is receives for a message that the sender had first sent to a lost node, in the step
-// sent.
-func (s *testNode) receivesBack(step, number, inherited, sent uint64) {
-	s.t.Helper()
-	r := engine.RoutedFixture{
-		Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: engine.MsgID{Origin: 4, Number: number},
-		Publisher: "p",
-	}.Build()
-	*r.Internals().FailoverIndex, *r.Internals().SentAt = inherited, sent
-	b := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
-	forward.StampBatch(b, forward.BatchID{Index: step})
-	(*stateMachine)(s.clusterNode).Receive("x", b, func(err error) { require.NoError(s.t, err) })
-}
-
-// numbers returns the numbers of the messages in a session's queue, in their order.
-func numbers(s *engine.Session) (list []uint64) {
-	s.Queue().Entries(func(e *core.Entry) { list = append(list, e.Msg.ID.Number) })
-	return list
-}
-
-// connect gives a session a client that reads nothing, so that sent messages stay in the outbox.
-func (s *testNode) connect(m *engine.Session) {
-	one, other := net.Pipe()
-	s.t.Cleanup(func() { _, _ = one.Close(), other.Close() })
-	*m.Internals().Conn = engine.NewConn(s.b, one, engine.InProcess)
-	*(*m.Internals().Conn).Internals().Writing = true
-	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
-}
 
 // Guarantee 8: a publisher's node forwards a message to this node and to a node that is already
 // lost, because it does not know of the loss yet. The message is not delivered to the inherited
@@ -104,10 +52,10 @@ func TestQoS0SentBeforeTheLossWasKnownComesNotAgain(t *testing.T) {
 			Packet: &packets.Publish{TopicName: "t"}, ID: engine.MsgID{Origin: 4, Number: number},
 			Publisher: "p",
 		}.Build()
-		b := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
+		b := batchOf(r)
 		forward.StampBatch(b, forward.BatchID{Index: step})
-		(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) { require.NoError(t, err) })
-		return (*m.Internals().Conn).Internals().Out.Len()
+		n.machine().Receive("x", b, func(err error) { require.NoError(t, err) })
+		return outboxOf(m).Len()
 	}
 	require.Zero(t, receives(4, 1))
 	require.NotZero(t, receives(5, 2))
@@ -138,35 +86,34 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 		answers bool
 	}{
 		"given up": {func(n *testNode) {
-			(*stateMachine)(n.clusterNode).NodeDown(7, *n.Member.Internals().Self, "x")
+			n.machine().NodeDown(7, n.identity(), "x")
 		}, false},
 		"given up, and back": {func(n *testNode) {
-			(*stateMachine)(n.clusterNode).NodeDown(7, *n.Member.Internals().Self, "x")
-			n.Member.Internals().Up.Store(true)
+			n.machine().NodeDown(7, n.identity(), "x")
+			n.setUp(true)
 			n.State().Enter("self", fsm.Member{Since: 8})
 		}, false},
 		"it cannot keep it": {func(*testNode) {}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "x")
-			p := proposalRecorder{n.Replicator().(stubCluster), new([]proposal)}
-			*n.Member.Internals().Replicator = p
+			p := proposalRecorder{n.stub(), new([]proposal)}
+			n.useCluster(p)
 			n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 			m := n.subscriber("m", "t")
-			*m.Internals().Expiry = 60
-			m.Internals().SetDurable(true)
+			makePersistent(m)
 			n.finishChange(5)
 			var answers []error
 			r := engine.RoutedFixture{
 				Packet: &packets.Publish{TopicName: "t", QoS: 1},
 				ID:     engine.MsgID{Origin: 4, Number: 1}, Publisher: "p",
 			}.Build()
-			b := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
+			b := batchOf(r)
 			forward.StampBatch(b, forward.BatchID{Index: 5})
-			(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) {
+			n.machine().Receive("x", b, func(err error) {
 				answers = append(answers, err)
 			})
-			n.logStore.Internals().Propose()
+			n.proposeChanges()
 			require.Empty(t, answers, name)
 			require.NotEmpty(t, *p.made)
 			tc.happens(n)
@@ -175,8 +122,7 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 			}
 			synctest.Wait()
 			require.Len(t, answers, map[bool]int{true: 1}[tc.answers], name)
-			(*n.Member.Internals().Cancel)()
-			n.Member.Internals().Wg.Wait()
+			n.cancelAndWait()
 		})
 	}
 }
@@ -189,15 +135,15 @@ func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 		n.finishChange(4)
 		n.publish("x", "1")
 		toX := n.takeBatches()
-		sc := n.b.NewBatch()
+		batch := n.b.NewBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("2")}
-		sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
-		*sc.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
-		n.Forwarder.Peer("y").Send(sc, nil)
-		sc.Routed().Wait().OnDone(func(packets.ReasonCode) { n.acks.Add(1) })
-		a := sc.Routed().Wait()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
-		sc.Release()
+		beginPublish(batch, &p, "publisher")
+		*batch.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+		n.Forwarder.Peer("y").Send(batch, nil)
+		batch.Routed().Wait().OnDone(func(packets.ReasonCode) { n.acks.Add(1) })
+		a := batch.Routed().Wait()
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
+		batch.Release()
 		a.Finish(packets.Success)
 		n.publish("y", "3")
 		require.Empty(t, n.takeBatches())
@@ -208,8 +154,7 @@ func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 			require.Equal(t, step, indexOfBatch(batches[i].buf))
 		}
 		require.EqualValues(t, 3, n.acks.Load())
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -217,13 +162,13 @@ func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 func TestHeirWithNothingToWaitFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		synctest.Wait()
 		for _, node := range []string{"y", "z"} {
 			n.publish(node, node)
 			require.Equal(t, []string{node}, n.accept(node, n.takeBatches()))
 		}
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -232,7 +177,6 @@ func TestHeirWithNothingToWaitFor(t *testing.T) {
 // again. If the member leaves without an answer, or if no other member can have had the message,
 // the group gets it again.
 func TestGroupHasAnswered(t *testing.T) {
-	const group = "$share/g/t"
 	for name, tc := range map[string]struct {
 		handed, doubtful bool
 		ends             func(m *engine.Session)
@@ -255,20 +199,20 @@ func TestGroupHasAnswered(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
-			m := n.subscriber("m", group)
+			m := n.subscriber("m", testGroup)
 			comes := func(handed, doubtful bool) {
 				r := engine.RoutedFixture{
 					Packet: &packets.Publish{TopicName: "t", QoS: 1},
 					ID:     engine.MsgID{Origin: 4, Number: 2}, GroupsOnly: handed, PossiblyDelivered: doubtful,
 				}.Build()
-				(*stateMachine)(n.clusterNode).Receive("x",
-					engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) {
+				n.machine().Receive("x",
+					batchOf(r, testGroup), func(err error) {
 						require.NoError(t, err)
 					})
 			}
 			comes(tc.handed, tc.doubtful)
 			m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
-			m.Queue().Pump(&outbox.Buffer{Pool: &*n.b.Internals().Pool}, 0)
+			m.Queue().Pump(&outbox.Buffer{Pool: n.b.Internals().Pool}, 0)
 			require.Equal(t, 1, m.Queue().InFlight())
 			tc.ends(m)
 			comes(true, true)
@@ -283,7 +227,6 @@ func TestGroupHasAnswered(t *testing.T) {
 // so earlier and was lost, the publisher would send the message again, and the group would get it
 // twice.
 func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
-	const group = "$share/g/t"
 	msg := &core.Message{
 		ID: engine.MsgID{Origin: 1, Number: 1}, Publisher: "p", TopicName: "t", QoS: 2,
 		Origin: &core.Origin{PacketID: 7, At: 3},
@@ -296,22 +239,20 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x")
 				p := proposalRecorder{stubCluster{forwarded: n.sent}, new([]proposal)}
-				*n.Member.Internals().Replicator = p
-				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				n.useCluster(p)
+				n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
-				m := n.subscriber("m", group)
-				*m.Internals().Expiry = max(m.Expiry(), 60)
-				m.Internals().SetDurable(true)
-				sc := n.b.NewBatch()
-				pub := engine.PublishOfShared(msg)
-				sc.Routed().Internals().BeginAgain(&pub, msg, sc.Nano())
-				*sc.Routed().Internals().Origin = msg.Origin
-				require.True(t, n.b.DeliverShared(sc, n.b.Groups().Get(group)))
-				sc.Release()
+				m := n.subscriber("m", testGroup)
+				makePersistent(m)
+				batch := n.b.NewBatch()
+				beginAgain(batch, msg)
+				*batch.Routed().Internals().Origin = msg.Origin
+				require.True(t, n.b.DeliverShared(batch, n.b.Groups().Get(testGroup)))
+				batch.Release()
 				go leaves(m)
 				synctest.Wait()
 				require.Empty(t, n.takeBatches(), name)
-				n.logStore.Internals().Propose()
+				n.proposeChanges()
 				require.NotEmpty(t, *p.made)
 				for _, made := range *p.made {
 					if lost {
@@ -319,7 +260,7 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 						continue
 					}
 					n.State().Delivered.Agree("p", msg.Origin,
-						dedup.Recipient{Kind: dedup.Group, Name: group})
+						dedup.Recipient{Kind: dedup.Group, Name: testGroup})
 					made.done(nil, nil)
 				}
 				synctest.Wait()
@@ -330,8 +271,7 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 					require.Len(t, sent, 1, name)
 				}
 				time.Sleep(engine.RedeliverTimeout) // for somebody to accept it
-				(*n.Member.Internals().Cancel)()
-				n.Member.Internals().Wg.Wait()
+				n.cancelAndWait()
 			})
 		}
 	}
@@ -346,9 +286,8 @@ func TestWhatComesBackFromOneOfTwoLostNodes(t *testing.T) {
 	n.finishChange(9)
 	adopted := func(id string, steps ...uint64) *engine.Session {
 		kept := &fsm.Session{
-			Expiry: 60,
-			Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil,
-				engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())},
+			Expiry:        60,
+			Subscriptions: map[string][]byte{"t": storedSubscription("t", 1)},
 		}
 		var o fsm.Placement
 		for _, step := range steps {
@@ -483,7 +422,7 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 			})
 			s.FinishRestore()
 			n.connect(s)
-			*(*s.Internals().Conn).Internals().S = s
+			*connOf(s).Internals().S = s
 			n.HandledBatches().Add("x", engine.Serial{Origin: 4, Number: 10})
 			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", QoS: 1}.Build())
 			require.NoError(t, err)
@@ -497,21 +436,12 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 // receiveAsSuccessor gives the node a message for the topic "t" that was first sent to a lost node.
 func receiveAsSuccessor(t *testing.T, n *testNode, id engine.MsgID, firstBatch uint64) {
 	t.Helper()
-	batch := engine.AppendForward(forward.NewBatchBuffer(), engine.RoutedFixture{
+	batch := batchOf(engine.RoutedFixture{
 		Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: id, Publisher: "p",
 		FailoverIndex: 5, SentAt: 5, FirstBatch: firstBatch,
-	}.Build(), nil)
+	}.Build())
 	forward.StampBatch(batch, forward.BatchID{Index: 5})
-	(*stateMachine)(n.clusterNode).Receive("x", batch, func(err error) { require.NoError(t, err) })
-}
-
-func TestDamagedBatchHasNoSerial(t *testing.T) {
-	batch := forward.NewBatchBuffer()
-	forward.SetSerial(batch, engine.Serial{Origin: 4, Number: 10})
-	require.Equal(t, engine.Serial{Origin: 4, Number: 10}, forward.SerialOf(batch))
-	for size := range len(batch) {
-		require.Zero(t, forward.SerialOf(batch[:size]))
-	}
+	n.machine().Receive("x", batch, func(err error) { require.NoError(t, err) })
 }
 
 // Guarantee 5: a node is lost while it hands on a message of a member that has got later ones. The
@@ -535,19 +465,19 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 
 	s := a.n.RestoreSession(a.Stored("self", "m"))
 	s.FinishRestore()
-	defer s.Internals().StopExpiry()
+	defer stopExpiry(s)
 	s.Queue().Push(entry(3))
 	s.Queue().Stored(3)
-	out := outbox.Buffer{Pool: &*a.n.b.Internals().Pool}
+	out := outbox.Buffer{Pool: a.n.b.Internals().Pool}
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
 	s.Queue().Pump(&out, 0)
-	(*stateMachine)(a.n).Apply(1, "self", changesNow(s))
+	a.n.machine().Apply(1, "self", changesNow(s))
 	for i, e := range a.Facts().Sessions["m"].Entries {
 		require.Equal(t, core.Sent, e.State, i)
 		require.Equal(t, uint16(i+1), e.PacketID)
 	}
 	s.Queue().PubRec(&out, 1, packets.Success)
-	(*stateMachine)(a.n).Apply(2, "self", changesNow(s))
+	a.n.machine().Apply(2, "self", changesNow(s))
 	heir := a.n.RestoreSession(a.Stored("self", "m"))
 	require.Equal(t, []uint16{1}, heir.Queue().Released())
 }

@@ -38,7 +38,7 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 		n := newTestNode(t)
 		q := &n.failovers
 		q.busy = true
-		s := n.b.Internals().NewSession("s")
+		s := n.newSession("s")
 		sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
 		require.NoError(t, err)
 		*sub.Internals().S, *s.Internals().FailoverIndex = s, 9
@@ -68,7 +68,7 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 		var got []string
 		s.Queue().Entries(func(e *core.Entry) { got = append(got, string(e.Msg.Payload)) })
 		require.Equal(t, []string{"1", "2", "3", "4", "5"}, got)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -76,14 +76,14 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 // They are refused, also if the node has joined again since.
 func TestReceiveRefusesWhoWasGivenUp(t *testing.T) {
 	n := newBareNode(t).n
-	n.Member.Internals().Up.Store(true)
+	n.setUp(true)
 	n.State().Enter("self", fsm.Member{Since: 2})
 	n.State().Enter("x", fsm.Member{Since: 3})
 	n.finishChange(4)
 	receive := func(step uint64) (answer error) {
 		batch := forward.NewBatchBuffer()
 		forward.StampBatch(batch, forward.BatchID{Index: step})
-		(*stateMachine)(n).Receive("x", batch, func(err error) { answer = err })
+		n.machine().Receive("x", batch, func(err error) { answer = err })
 		return answer
 	}
 	require.NoError(t, receive(4))
@@ -101,7 +101,7 @@ func TestReceiveRefusesWhoWasGivenUp(t *testing.T) {
 func TestReceiveWaitsForTheStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
-		n.Member.Internals().Up.Store(true)
+		n.setUp(true)
 		n.State().Enter("self", fsm.Member{Since: 2})
 		n.State().Enter("x", fsm.Member{Since: 3})
 		n.finishChange(4)
@@ -109,7 +109,7 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 		receive := func(step uint64) {
 			batch := forward.NewBatchBuffer()
 			forward.StampBatch(batch, forward.BatchID{Index: step})
-			(*stateMachine)(n).Receive("x", batch, func(err error) {
+			n.machine().Receive("x", batch, func(err error) {
 				require.NoError(t, err)
 				accepted++
 			})
@@ -126,7 +126,7 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 		go n.failovers.run()
 		synctest.Wait()
 		require.Equal(t, 2, accepted)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -136,12 +136,12 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 func TestOfferWaitsForTheStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
-		n.Member.Internals().Up.Store(true)
+		n.setUp(true)
 		n.finishChange(4)
 		var answers [][]byte
 		ask := func(step uint64) {
 			req := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallOffer), "client"), 1)
-			b, err := (*stateMachine)(n).Serve(t.Context(), "x",
+			b, err := n.machine().Serve(t.Context(), "x",
 				codec.AppendUint(codec.AppendBool(req, false), step))
 			require.NoError(t, err)
 			answers = append(answers, b)
@@ -153,7 +153,7 @@ func TestOfferWaitsForTheStep(t *testing.T) {
 		n.finishChange(5)
 		synctest.Wait()
 		require.Len(t, answers, 2)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -161,7 +161,7 @@ func TestOfferWaitsForTheStep(t *testing.T) {
 func (s *testNode) restoreWith(entries []core.Entry, filters ...string) *engine.Session {
 	kept := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
 	for _, filter := range filters {
-		kept.Subscriptions[filter] = engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter, QoS: 1}.Build())
+		kept.Subscriptions[filter] = storedSubscription(filter, 1)
 	}
 	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
 }
@@ -175,12 +175,12 @@ func sharesOf(s *engine.Session) (list []string) {
 // that arrives during its adoption is for each of the three [MQTT-4.8.2-4].
 func TestAdoptedSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	m := n.restoreWith(nil, "t", "$share/a/t", "$share/b/t")
-	sc := n.b.NewBatch()
-	defer sc.Release()
-	sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-	n.b.Internals().Route(sc)
+	batch := n.b.NewBatch()
+	defer batch.Release()
+	beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
+	n.b.Internals().Route(batch)
 	m.FinishRestore()
 	require.ElementsMatch(t, []string{"", "$share/a/t", "$share/b/t"}, sharesOf(m))
 }
@@ -201,14 +201,8 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 		}
 		m.FinishRestore()
 		require.Equal(t, []string{name, ""}, sharesOf(m))
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	}
-}
-
-func waitForOne() *ack.Pending {
-	a := ack.NewPending(nil)
-	a.Add()
-	return a
 }
 
 // Guarantee 2: inherited sessions cannot be read, so no message waits for them. A message that does
@@ -232,7 +226,7 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 			n.failovers.hold(h)
 			n.failovers.markUnreadable(unread)
 			require.Equal(t, []string{h.group}, sharesOf(m), what)
-			(*n.Member.Internals().Cancel)()
+			n.cancel()
 		}
 	}
 }
@@ -241,7 +235,7 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 // store recovers at that moment.
 func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	q := &n.failovers
 	q.markUnreadable([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
 	x, a := q.unreadable.Load(), waitForOne()
@@ -254,19 +248,18 @@ func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T
 // lost before it has accepted the message, so the sender gives it to the group again. The member
 // must not get it again on the same connection.
 func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
-	const name = "$share/g/t"
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
-	m := n.subscriber("m", name)
-	m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: name})
+	m := n.subscriber("m", testGroup)
+	m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: testGroup})
 	*m.Internals().LastTransferred = m.Queue().Last()
 	n.connect(m)
 	m.Internals().Pump(0)
 	require.True(t, m.Queue().PubAck(1, packets.Success))
 
 	r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: msg.ID, GroupsOnly: true}.Build()
-	(*stateMachine)(n.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, []string{name}),
+	n.machine().Receive("x", batchOf(r, testGroup),
 		func(err error) { require.NoError(t, err) })
 	require.Zero(t, m.Queue().Len())
 }
@@ -275,12 +268,12 @@ func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
 // that ends then hands on nothing, so it must stay in the store for its heir.
 func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	s := n.persistentSession("m")
 	n.logStore.Drop(s)
-	n.Member.Internals().Terms.Internals().End()
-	s.Internals().Mu.Lock()
-	defer s.Internals().Mu.Unlock()
+	n.endTerm()
+	lockSession(s)
+	defer unlockSession(s)
 	s.Internals().MarkEnded()
 	require.Nil(t, s.Changes())
 }
@@ -289,13 +282,13 @@ func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 // membership cannot end yet.
 func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
-	n.Member.Internals().Announced.Store(true)
+	defer n.cancel()
+	n.markAnnounced()
 	var givingUp sync.WaitGroup
 	n.WithinTerm(func() {
 		givingUp.Go(n.onEvicted)
 		awaitCallOf(t, "(*terms).end")
-		n.Member.Internals().Announced.Store(true) // as joinAttempt.run does
+		n.markAnnounced() // as joinAttempt.run does
 		require.False(t, n.Serving())
 	})
 	givingUp.Wait()
@@ -308,9 +301,9 @@ func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancel()
 		store := &acceptingStore{stale: []string{engine.SessionSpace("m")}}
-		useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil))
+		useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.Log(), nil, nil))
 		o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 		n.State().Facts().Placements["m"] = o
 		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
@@ -329,9 +322,9 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 // Guarantee 2: a message comes back from a lost node when this node is being given up itself.
 func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
-	n.Member.Internals().Up.Store(false)
-	n.Member.Internals().Terms.Internals().End()
+	defer n.cancel()
+	n.setUp(false)
+	n.endTerm()
 	a := waitForOne()
 	n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
 	require.True(t, a.Result().IsError())
@@ -341,7 +334,7 @@ func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
 // accept a batch of that membership in the moment before the replicated state has the new one.
 func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
 	n := newTestNode(t)
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	n.Member.Internals().JoinedAt.Store(9)
 	require.True(t, n.WasEvictedSince(8))
 	require.False(t, n.WasEvictedSince(9))
@@ -357,12 +350,11 @@ func TestMessagesWaitForEachAdoptionOfTheirOwn(t *testing.T) {
 	n.failovers.queue = []*failover{{index: 7}} // not taken yet
 	held := func(topic string) int {
 		n.failovers.held = nil
-		sc := n.b.NewBatch()
+		batch := n.b.NewBatch()
 		m := &core.Message{TopicName: topic, QoS: 1}
-		p := engine.PublishOfShared(m)
-		sc.Routed().Internals().BeginAgain(&p, m, sc.Nano())
-		require.Equal(t, packets.QoS(1), sc.Routed().QoS())
-		n.Route(sc)
+		beginAgain(batch, m)
+		require.Equal(t, packets.QoS(1), batch.Routed().QoS())
+		n.Route(batch)
 		return len(n.failovers.held)
 	}
 	require.Equal(t, 1, held("first"))

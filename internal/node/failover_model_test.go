@@ -45,8 +45,7 @@ func TestOrderWhateverIsLost(t *testing.T) {
 						t.Log(line)
 					}
 				}
-				(*m.Member.Internals().Cancel)()
-				m.Member.Internals().Wg.Wait()
+				m.cancelAndWait()
 			})
 		})
 	}
@@ -148,23 +147,23 @@ func (m *orderModel) publish() {
 		}
 	}
 	m.logf("%d is published to %v", m.published, homes)
-	sc := m.b.NewBatch()
+	batch := m.b.NewBatch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(strconv.Itoa(m.published))}
-	sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
-	*sc.Routed().Internals().RoutedIndex = m.Member.Internals().BegunAt.Load()
+	beginPublish(batch, &p, "publisher")
+	*batch.Routed().Internals().RoutedIndex = m.Member.Internals().BegunAt.Load()
 	for _, home := range homes {
-		m.Forwarder.Peer(home).Send(sc, nil)
+		m.Forwarder.Peer(home).Send(batch, nil)
 	}
-	a := sc.Routed().Wait()
+	a := batch.Routed().Wait()
 	a.OnDone(func(packets.ReasonCode) { m.acks.Add(1) })
-	sc.Release()
+	batch.Release()
 	a.Finish(packets.Success)
 }
 
 func (m *orderModel) evict(node, adopter string) {
 	m.cut(node)
 	m.logf("%d: %s is lost", m.index, node)
-	(*stateMachine)(m.clusterNode).NodeDown(m.index, membership.Node{Name: node}, adopter)
+	m.machine().NodeDown(m.index, membership.Node{Name: node}, adopter)
 	m.moved()
 }
 
@@ -172,7 +171,7 @@ func (m *orderModel) evict(node, adopter string) {
 func (m *orderModel) start(node string) {
 	m.cut(node)
 	m.logf("%d: %s starts", m.index, node)
-	(*stateMachine)(m.clusterNode).NodeUp(m.index, membership.Node{Name: node})
+	m.machine().NodeUp(m.index, membership.Node{Name: node})
 	m.moved()
 }
 

@@ -48,7 +48,7 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 		in.Stored.Add(core.Entry{Msg: &core.Message{TopicName: "t"}, Seq: 1, QoS: 1})
 		s := n.RestoreSession(&in)
 		s.FinishRestore()
-		s.Internals().StopExpiry()
+		stopExpiry(s)
 		l := engine.NewSessionLoader()
 		for _, u := range n.SharedWriter().Writer.Internals().Units {
 			for _, op := range u.Internals().Ops {
@@ -84,11 +84,11 @@ func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
 		require.NotNil(t, found)
 		require.Same(t, n.b.Sessions().Get("x"), found)
 
-		late := n.b.Internals().NewSession("x") // for example because the store could not be read until now
+		late := n.newSession("x") // for example because the store could not be read until now
 		require.False(t, n.b.Sessions().Internals().PutAfter(nil, late))
 		require.True(t, n.b.Sessions().Internals().PutAfter(found, late))
-		found.Internals().StopExpiry()
-		(*n.Member.Internals().Cancel)()
+		stopExpiry(found)
+		n.cancel()
 	})
 }
 
@@ -120,27 +120,27 @@ func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
 		n := newTestNode(t, "x")
 		go n.failovers.run()
 		n.remote.hold(3, "self", []string{"t"})
-		sc := n.b.NewBatch()
+		batch := n.b.NewBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
-		sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
+		beginPublish(batch, &p, "publisher")
 		entered := n.Routing().Enter() // as in Broker.route
-		sc.Internals().Match()
-		n.b.Internals().RouteLocal(sc, false)
+		batch.Internals().Match()
+		n.b.Internals().RouteLocal(batch, false)
 
-		subscribed := engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())
+		subscribed := storedSubscription("t", 1)
 		n.failovers.add(&failover{index: 3, failed: "x", sessions: []engine.FailoverSession{{
 			ClientID: "s", Placement: fsm.Placement{Owner: "self", FailoverIndex: 3},
 			Stored: &fsm.Session{Expiry: 60, Subscriptions: map[string][]byte{"t": subscribed}},
 		}}})
 		synctest.Wait()
-		n.clusterNode.Route(sc)
+		n.clusterNode.Route(batch)
 		n.Routing().Leave(entered)
-		sc.Release()
+		batch.Release()
 		synctest.Wait()
 		s := n.b.Sessions().Get("s")
 		require.Len(t, numbers(s), 1)
-		s.Internals().StopExpiry()
-		(*n.Member.Internals().Cancel)()
+		stopExpiry(s)
+		n.cancel()
 	})
 }
 
@@ -154,19 +154,19 @@ func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
 func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 	n := newTestNode(t)
 	entered, resume, down := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	*n.Member.Internals().Replicator = proposalHook{n.Replicator().(stubCluster), func([]byte) { // a goroutine that is suspended before it enqueues
+	n.useCluster(proposalHook{n.stub(), func([]byte) { // a goroutine that is suspended before it enqueues
 		close(entered)
 		<-resume
-	}}
+	}})
 	n.persistentSession("m")
-	go n.logStore.Internals().Propose()
+	go n.proposeChanges()
 	<-entered
 	require.False(t, n.Member.Internals().Terms.Internals().Proposing.TryLock(), "the proposal does not hold the membership")
 	go func() {
-		(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+		n.machine().NodeDown(9, n.identity(), "self")
 		close(down)
 	}()
-	for lock := &*n.Member.Internals().Terms.Internals().Proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
+	for lock := n.Member.Internals().Terms.Internals().Proposing; lock.TryRLock(); runtime.Gosched() { // until end waits
 		lock.RUnlock()
 		select {
 		case <-down:
@@ -189,16 +189,16 @@ func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			defer (*n.Member.Internals().Cancel)()
+			defer n.cancel()
 			before(n.persistentSession("m"))
-			p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
-			*n.Member.Internals().Replicator = p
+			p := commandRecorder{n.stub(), new([][]byte)}
+			n.useCluster(p)
 			r, a := n.logStore, ack.NewPending(nil)
 			r.Await(a, ack.DurabilityQuorum)
 			var result packets.ReasonCode
 			a.Then(func(code packets.ReasonCode) { result = code })
 
-			(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+			n.machine().NodeDown(9, n.identity(), "self")
 			r.Internals().Propose()
 			require.Empty(t, *p.proposed)
 			require.True(t, result.IsError())
@@ -206,28 +206,17 @@ func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
 	}
 }
 
-// persistentSession returns a persistent session with changes that have not been proposed.
-func (s *testNode) persistentSession(id string) *engine.Session {
-	m := s.b.Internals().NewSession(id)
-	s.b.Sessions().Internals().Put(m)
-	m.Internals().Mu.Lock()
-	defer m.Internals().Mu.Unlock()
-	*m.Internals().Expiry, *m.Internals().Durable = 60, true
-	s.logStore.Replace(m)
-	return m
-}
-
 // Guarantee 5: a session that ends while its node is given up is inherited as the replicated log
 // has it. Its end must not delete the inherited session from the log.
 func TestOutdatedSessionIsNotReleased(t *testing.T) {
 	n := newTestNode(t)
 	m := n.persistentSession("m")
-	m.Internals().Mu.Lock()
+	lockSession(m)
 	cleanUp := m.Internals().MarkEnded()
-	m.Internals().Mu.Unlock()
-	p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
-	*n.Member.Internals().Replicator = p
-	(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+	unlockSession(m)
+	p := commandRecorder{n.stub(), new([][]byte)}
+	n.useCluster(p)
+	n.machine().NodeDown(9, n.identity(), "self")
 	cleanUp()
 	require.Empty(t, *p.proposed)
 }
@@ -236,19 +225,18 @@ func TestOutdatedSessionIsNotReleased(t *testing.T) {
 // as those that existed before.
 func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer n.Member.Internals().Wg.Wait()
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancelAndWait()
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
 	n.State().StoreForTest("m").Expiry = 60
-	sm := (*stateMachine)(n.clusterNode)
+	sm := n.machine()
 	sm.NodeDown(8, membership.Node{Name: "x"}, "self")
-	sm.NodeDown(9, *n.Member.Internals().Self, "self")
-	p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
-	*n.Member.Internals().Replicator = p
+	sm.NodeDown(9, n.identity(), "self")
+	p := commandRecorder{n.stub(), new([][]byte)}
+	n.useCluster(p)
 
 	n.runFailover(n.failovers.queue[0])
 	require.NotNil(t, n.b.Sessions().Get("m"))
-	n.logStore.Internals().Propose()
+	n.proposeChanges()
 	require.Empty(t, *p.proposed)
 	n.DiscardAll()
 	require.Nil(t, n.b.Sessions().Get("m"))
@@ -258,26 +246,25 @@ func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 // the node's return. It could replace one that its client has published elsewhere since.
 func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
 	n := newTestNode(t)
-	p := commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
-	*n.Member.Internals().Replicator = p
-	(*stateMachine)(n.clusterNode).NodeDown(9, *n.Member.Internals().Self, "self")
+	p := commandRecorder{n.stub(), new([][]byte)}
+	n.useCluster(p)
+	n.machine().NodeDown(9, n.identity(), "self")
 	for qos := range packets.QoS(2) {
-		sc := n.b.NewBatch()
-		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p", nil, sc)
-		n.Retain(sc.Routed())
+		batch := n.b.NewBatch()
+		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: qos, Retain: true}, "p")
+		n.Retain(batch.Routed())
 		require.Empty(t, *p.proposed)
-		require.True(t, qos == 0 || sc.Routed().Wait().Result().IsError())
+		require.True(t, qos == 0 || batch.Routed().Wait().Result().IsError())
 	}
 }
 
 // Guarantee 5: sessions that a node inherits or creates after it has joined again are replicated.
 func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer n.Member.Internals().Wg.Wait()
-	defer (*n.Member.Internals().Cancel)()
-	sm := (*stateMachine)(n.clusterNode)
+	defer n.cancelAndWait()
+	sm := n.machine()
 	n.onEvicted()
-	n.Member.Internals().Up.Store(true)
+	n.setUp(true)
 	for id, home := range map[string]string{"own": "self", "of x": "x"} {
 		n.State().Facts().Placements[id] = &fsm.Placement{Node: home, Owner: home, Epoch: 3, MovedEpoch: 3}
 		n.State().StoreForTest(id).Expiry = 60
@@ -291,7 +278,7 @@ func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	for _, id := range []string{"own", "of x", "new"} {
 		s := n.b.Sessions().Get(id)
 		require.False(t, s.IsOutdated(), id)
-		s.Internals().StopExpiry()
+		stopExpiry(s)
 	}
 }
 
@@ -326,8 +313,8 @@ func TestInheritedSessionHasNothingOfAFailedMove(t *testing.T) {
 	} {
 		t.Run(order, func(t *testing.T) {
 			m := newSessionMove(t)
-			defer (*m.here.Member.Internals().Cancel)()
-			m.here.b.Sessions().Internals().Put(m.s)
+			defer m.here.cancel()
+			m.here.register(m.s)
 			m.owner.State().Delivered.Take("p", o, to, false)
 			m.transfer()
 			whole, err := record.Open(m.whole)
@@ -359,7 +346,7 @@ func emptyOffer() *codec.Reader {
 // The inherited one may have messages by then, so it stays.
 func TestMoveDoesNotReplaceAnInheritedSession(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancel()
 	heir := n.becomeSuccessor()
 	s, _, err := n.BeginFetch("m", emptyOffer())
 	require.ErrorIs(t, err, engine.ErrRetryMove)
@@ -371,7 +358,7 @@ func TestMoveDoesNotReplaceAnInheritedSession(t *testing.T) {
 // Guarantee 4: a second move of a session has nothing of the first one, which has failed.
 func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 	m := newSessionMove(t)
-	defer (*m.here.Member.Internals().Cancel)()
+	defer m.here.cancel()
 	m.repeat(5)
 	m.here.DiscardFetched(m.s)
 	_, _, err := m.here.BeginFetch("m", emptyOffer())
@@ -387,10 +374,10 @@ func TestInheritedSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 	} {
 		t.Run(other.String(), func(t *testing.T) {
 			n := newTestNode(t, "x")
-			defer (*n.Member.Internals().Cancel)()
-			first, heir := n.b.Internals().NewSession("m"), n.b.Internals().NewSession("m")
+			defer n.cancel()
+			first, heir := n.newSession("m"), n.newSession("m")
 			*first.Internals().Phase, *heir.Internals().Phase = other, engine.PhaseRestoring
-			n.b.Sessions().Internals().Put(first)
+			n.register(first)
 			n.Cluster.Internals().PutRestored(nil, heir)
 			require.Equal(t, stays, n.b.Sessions().Get("m") == first)
 			require.Equal(t, stays, first.Phase().Internals().Lives())
@@ -407,7 +394,7 @@ func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
 		n := newTestNode(t, "x")
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, FailoverIndex: 8}
-		n.b.Sessions().Internals().Put(n.b.Internals().NewSession("m")) // what is left of the move
+		n.register(n.newSession("m")) // what is left of the move
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel() // so that every wait is an error
 		_, err := n.currentSession(ctx, "m", cleanStart)
@@ -415,7 +402,7 @@ func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 		n.failovers.advance(8)
 		_, err = n.currentSession(ctx, "m", cleanStart)
 		require.NoError(t, err)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	}
 }
 
@@ -423,15 +410,15 @@ func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 // moving session must not begin to collect then.
 func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
-	old, result := n.b.Internals().NewSession("m"), make(chan error, 1)
-	n.b.Sessions().Internals().Put(old)
-	old.Internals().Mu.Lock()
-	go func() { result <- n.Cluster.Internals().PutArriving(n.b.Internals().NewSession("m")) }()
+	defer n.cancel()
+	old, result := n.newSession("m"), make(chan error, 1)
+	n.register(old)
+	lockSession(old)
+	go func() { result <- n.Cluster.Internals().PutArriving(n.newSession("m")) }()
 	awaitCallOf(t, "(*Session).Abandon")
 	n.State().Enter("y", fsm.Member{}) // locks the State, which Facts does not
 	n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self"}
-	old.Internals().Mu.Unlock()
+	unlockSession(old)
 	require.ErrorIs(t, <-result, engine.ErrRetryMove)
 }
 
@@ -440,9 +427,9 @@ func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
 func TestReplacedSessionForgetsNoDeliveries(t *testing.T) {
 	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	n := newTestNode(t, "x")
-	defer (*n.Member.Internals().Cancel)()
-	replaced := n.b.Internals().NewSession("m")
-	n.b.Sessions().Internals().Put(replaced)
+	defer n.cancel()
+	replaced := n.newSession("m")
+	n.register(replaced)
 	n.becomeSuccessor()
 	n.State().Delivered.Take("p", o, to, true)
 	replaced.Internals().ForgetEarlierDeliveries()

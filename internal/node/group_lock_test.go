@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
@@ -19,8 +18,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-const testGroup = "$share/g/t"
 
 // copyNeedingLock returns the entry seq with a copy of the message number.
 func copyNeedingLock(seq, number uint64) core.Entry {
@@ -50,7 +47,7 @@ func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
 	n.grantLock("m", copyNeedingLock(1, 1))
 	heir := n.RestoreSession(in)
 	heir.FinishRestore()
-	heir.Internals().StopExpiry()
+	stopExpiry(heir)
 	require.Equal(t, []uint64{1}, numbers(heir))
 }
 
@@ -68,7 +65,7 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	r.Byte()
 	r.Uint()
 
-	m := n.b.Internals().NewSession("m")
+	m := n.newSession("m")
 	m.Internals().Enter(engine.PhaseFetching)
 	require.NoError(t, n.FinishFetch(m, r))
 	require.Equal(t, 1, m.Queue().Len())
@@ -98,7 +95,7 @@ func TestCopyDoesNotOutliveItsAward(t *testing.T) {
 	require.True(t, n.b.Sessions().Internals().PutAfter(nil, m))
 	m.Queue().Push(copyNeedingLock(0, 4))
 	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, UseLocks: true})
-	m.Queue().Pump(&outbox.Buffer{Pool: &*n.b.Internals().Pool}, 0)
+	m.Queue().Pump(&outbox.Buffer{Pool: n.b.Internals().Pool}, 0)
 	require.Len(t, m.Queue().NextToLock(), 1)
 	n.grantLock("other", copyNeedingLock(1, 4))
 	for i := range uint64(3) {
@@ -108,7 +105,7 @@ func TestCopyDoesNotOutliveItsAward(t *testing.T) {
 	for i := range uint64(fsm.LocksPerRound) {
 		n.grantLock("other", copyNeedingLock(2, 2+10*i))
 	}
-	n.Member.Internals().Wg.Wait()
+	n.wait()
 	require.Equal(t, []uint64{4, 1, 3}, numbers(m))
 }
 
@@ -123,8 +120,8 @@ func TestNextSessionOfTheWinnerTakesNoCopy(t *testing.T) {
 			Packet: &packets.Publish{TopicName: "t", QoS: 2},
 			ID:     engine.MsgID{Origin: 1, Number: i + 1}, GroupsOnly: true,
 		}.Build()
-		(*stateMachine)(n.clusterNode).Receive("x",
-			engine.AppendForward(forward.NewBatchBuffer(), r, []string{testGroup}), func(err error) {
+		n.machine().Receive("x",
+			batchOf(r, testGroup), func(err error) {
 				require.NoError(t, err)
 			})
 	}
@@ -159,11 +156,10 @@ func withLockingNode(t *testing.T, test func(t *testing.T, n lockingNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := lockingNode{testNode: newTestNode(t, "x")}
-		n.cluster = manualCluster{n.Replicator().(stubCluster), make(chan func(*fsm.State), 2), make(chan struct{})}
-		*n.Member.Internals().Replicator = n.cluster
+		n.cluster = manualCluster{n.stub(), make(chan func(*fsm.State), 2), make(chan struct{})}
+		n.useCluster(n.cluster)
 		n.Spawn(n.Member.Internals().RunBarriers)
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancelAndWait()
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
 		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 		n.m = n.subscriber("m", testGroup)
@@ -174,25 +170,25 @@ func withLockingNode(t *testing.T, test func(t *testing.T, n lockingNode)) {
 
 // memberConnects connects m, which takes one message at a time.
 func (n lockingNode) memberConnects() {
-	n.m.Internals().Mu.Lock()
-	defer n.m.Internals().Mu.Unlock()
+	lockSession(n.m)
+	defer unlockSession(n.m)
 	n.connect(n.m)
 	n.m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, UseLocks: true})
 	n.m.Internals().Pump(0)
 }
 
 func (n lockingNode) memberLeaves() {
-	n.m.Internals().Mu.Lock()
+	lockSession(n.m)
 	*n.m.Internals().Conn = nil
 	n.m.Queue().Detach()
-	n.m.Internals().Mu.Unlock()
+	unlockSession(n.m)
 	n.m.Internals().RedeliverGroups()
 	synctest.Wait()
 }
 
 func (n lockingNode) inFlight() int {
-	n.m.Internals().Mu.Lock()
-	defer n.m.Internals().Mu.Unlock()
+	lockSession(n.m)
+	defer unlockSession(n.m)
 	return n.m.Queue().InFlight()
 }
 
@@ -297,7 +293,7 @@ func TestForfeitIsRepeated(t *testing.T) {
 // Guarantee 7: after the removal of this node, only the heir of a session bids and forfeits.
 func TestRemovedNodeLeavesAwardsAlone(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {
-		n.Member.Internals().Terms.Internals().End()
+		n.endTerm()
 		n.memberConnects()
 		require.Empty(t, n.cluster.commands, "a bid")
 		result := make(chan error, 1)

@@ -21,7 +21,6 @@ import (
 // other members. Only the home of the member's session may pass them on. If a node that has lost
 // the session did so too, the group would get the messages twice.
 func TestOnlyTheHomeHandsOn(t *testing.T) {
-	const group = "$share/g/t"
 	for name, c := range map[string]struct {
 		home string
 		up   bool
@@ -39,9 +38,9 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 			t.Run(name+"/"+how, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := newTestNode(t, "x")
-					n.Member.Internals().Up.Store(c.up)
-					n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-					m := n.subscriber("m", group)
+					n.setUp(c.up)
+					n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+					m := n.subscriber("m", testGroup)
 					if c.home != "" {
 						n.State().Facts().Placements["m"] = &fsm.Placement{
 							Node: c.home, Owner: c.home,
@@ -50,7 +49,7 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 					}
 					m.Queue().Push(core.Entry{
 						Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1,
-						Share: group,
+						Share: testGroup,
 					})
 					go goes(m)
 					synctest.Wait()
@@ -66,7 +65,6 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 // on with a mark that a client may have had it. The next member gets it with DUP, because it may be
 // the same client, connected to another node.
 func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
-	const group = "$share/g/t"
 	for name, c := range map[string]struct {
 		e   core.Entry
 		dup bool
@@ -79,10 +77,10 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
-			n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-			c.e.QoS, c.e.Share = max(1, c.e.QoS), group
+			n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+			c.e.QoS, c.e.Share = max(1, c.e.QoS), testGroup
 			c.e.Msg = &core.Message{TopicName: "t", QoS: c.e.QoS}
-			n.b.Internals().Redeliver([]core.Entry{c.e}, func(*core.Entry, bool, packets.ReasonCode) {})
+			n.redeliver(c.e)
 			batches := n.takeBatches()
 			require.Len(t, batches, 1)
 			f := firstOfBatch(t, batches[0].buf)
@@ -91,31 +89,22 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 	}
 }
 
-func firstOfBatch(t *testing.T, batch []byte) (f engine.Forwarded) {
-	t.Helper()
-	_, r, err := forward.OpenBatch(batch)
-	require.NoError(t, err)
-	f.Read(r, 0)
-	return f
-}
-
 // A message for a shared group may have to wait until this node has restored inherited sessions. If
 // it was marked as one that a client may have had, it must keep this mark.
 func TestHeldForAGroupStaysDoubtful(t *testing.T) {
-	const group = "$share/g/t"
 	for _, doubtful := range []bool{false, true} {
 		n := newTestNode(t)
 		n.failovers.busy = true
-		sc := n.b.NewBatch()
+		batch := n.b.NewBatch()
 		p := engine.PublishOfShared(&core.Message{TopicName: "t", QoS: 1})
-		sc.Routed().Internals().BeginAgain(&p, &core.Message{TopicName: "t", QoS: 1}, sc.Nano())
-		*sc.Routed().Internals().PossiblyDelivered = doubtful
-		n.RouteGroup(sc, group)
-		a := sc.Routed().Wait()
+		batch.Routed().Internals().BeginAgain(&p, &core.Message{TopicName: "t", QoS: 1}, batch.Nano())
+		*batch.Routed().Internals().PossiblyDelivered = doubtful
+		n.RouteGroup(batch, testGroup)
+		a := batch.Routed().Wait()
 		a.OnDone(func(code packets.ReasonCode) { require.Equal(t, packets.Success, code) })
-		sc.Release()
+		batch.Release()
 		a.Finish(packets.Success)
-		m := n.subscriber("m", group)
+		m := n.subscriber("m", testGroup)
 		n.failovers.finish()
 		require.Equal(t, 1, m.Queue().Len())
 		m.Queue().Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.PossiblyDelivered) })
@@ -127,7 +116,6 @@ func TestHeldForAGroupStaysDoubtful(t *testing.T) {
 // keeps one of them, and removes the other from the replicated state. It keeps both if they are for
 // different groups, or if the delivery of the first one has begun.
 func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
-	const group = "$share/g/t"
 	for name, tc := range map[string]struct {
 		first, second core.Entry
 		left          int
@@ -156,32 +144,32 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
 			var proposed [][]byte
-			*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), &proposed}
+			n.useCluster(commandRecorder{n.stub(), &proposed})
 			n.State().Facts().Placements["s"] = &fsm.Placement{
 				Node: "self", Owner: "self", Epoch: 3,
 				MovedEpoch: 3, FailoverIndex: 3,
 			}
 			kept := n.State().StoreForTest("s")
 			kept.Expiry = 60
-			kept.Subscriptions = map[string][]byte{group: engine.AppendSubscription(nil,
-				engine.SubscriptionFixture{Filter: group, QoS: 2, Shared: true}.Build())}
+			kept.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
+				engine.SubscriptionFixture{Filter: testGroup, QoS: 2, Shared: true}.Build())}
 			for i, e := range []core.Entry{tc.first, tc.second} {
 				e.Seq, e.Msg = uint64(1+i), &core.Message{
 					ID:        engine.MsgID{Origin: 5, Number: 7},
 					Publisher: "p", TopicName: "t", QoS: 2,
 				}
 				if e.Share == "" {
-					e.Share = group
+					e.Share = testGroup
 				}
 				kept.Add(e)
 			}
 			s := n.RestoreSession(n.State().Stored("self", "s"))
 			s.FinishRestore()
-			defer s.Internals().StopExpiry()
+			defer stopExpiry(s)
 			require.Equal(t, tc.left, s.Queue().Len())
-			n.logStore.Internals().Propose()
+			n.proposeChanges()
 			for _, cmd := range proposed {
-				(*stateMachine)(n.clusterNode).Apply(9, "self", cmd)
+				n.machine().Apply(9, "self", cmd)
 			}
 			live := 0
 			for i := range n.State().Facts().Sessions["s"].Entries {
@@ -199,42 +187,38 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 // group had it. A message that was sent to the lost node at first, and not passed on, does not come
 // back: all nodes know then that a member has it.
 func TestHandedOnAndLost(t *testing.T) {
-	const group = "$share/g/t"
 	for name, want := range map[string]int{"handed on": 1, "given at first": 0} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x")
-				m := n.subscriber("m", group)
-				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				m := n.subscriber("m", testGroup)
+				n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 				msg := &core.Message{
 					ID: engine.MsgID{Origin: 1, Number: 1}, Publisher: "p",
 					TopicName: "t", QoS: 2, Origin: &core.Origin{PacketID: 7, At: 3},
 				}
 				n.State().Delivered.Agree("p", msg.Origin,
-					dedup.Recipient{Kind: dedup.Group, Name: group})
+					dedup.Recipient{Kind: dedup.Group, Name: testGroup})
 				if name == "handed on" {
-					n.b.Internals().Redeliver([]core.Entry{{Msg: msg, QoS: 2, Share: group}},
-						func(*core.Entry, bool, packets.ReasonCode) {})
+					n.redeliver(core.Entry{Msg: msg, QoS: 2, Share: testGroup})
 				} else {
-					sc := n.b.NewBatch()
-					p := engine.PublishOfShared(msg)
-					sc.Routed().Internals().BeginAgain(&p, msg, sc.Nano())
-					*sc.Routed().Internals().Origin = msg.Origin
-					n.RouteGroup(sc, group)
-					sc.Routed().Wait().OnDone(func(packets.ReasonCode) {})
-					sc.Release()
+					batch := n.b.NewBatch()
+					beginAgain(batch, msg)
+					*batch.Routed().Internals().Origin = msg.Origin
+					n.RouteGroup(batch, testGroup)
+					batch.Routed().Wait().OnDone(func(packets.ReasonCode) {})
+					batch.Release()
 				}
 				n.Forwarder.Peer("x").Flush()
 				synctest.Wait()
 				sent := n.takeBatches()
 				require.Len(t, sent, 1)
 				require.Zero(t, m.Queue().Len())
-				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+				n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 				sent[0].fail()
 				synctest.Wait()
 				require.Equal(t, want, m.Queue().Len())
-				(*n.Member.Internals().Cancel)()
-				n.Member.Internals().Wg.Wait()
+				n.cancelAndWait()
 			})
 		})
 	}
@@ -244,29 +228,28 @@ func TestHandedOnAndLost(t *testing.T) {
 // handed it on from there to a node that is lost. When the message comes here again, the group gets
 // it, unless the member still has it.
 func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
-	const group = "$share/g/t"
 	for name, left := range map[string]bool{"it has left": true, "it is still here": false} {
 		t.Run(name, func(t *testing.T) {
 			e := core.Entry{
 				Msg: &core.Message{ID: engine.MsgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 1},
-				QoS: 1, Share: group, PossiblyDelivered: true,
+				QoS: 1, Share: testGroup, PossiblyDelivered: true,
 			}
 			n := newTestNode(t, "x")
-			m := n.subscriber("m", group)
-			_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-				relayRequest(0, &relay{group: group, msg: e.Msg, attempt: 1}))
+			m := n.subscriber("m", testGroup)
+			_, err := n.machine().Serve(t.Context(), "x",
+				relayRequest(0, &relay{group: testGroup, msg: e.Msg, attempt: 1}))
 			require.NoError(t, err)
 			if left {
 				require.Len(t, takeAll(m), 1)
 			}
 			from := newTestNode(t, "x")
-			from.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-			sc := from.b.NewBatch()
-			from.b.RedeliverOne(sc, &e, nil, func(bool, packets.ReasonCode) {})
-			sc.Release()
+			from.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+			batch := from.b.NewBatch()
+			from.b.RedeliverOne(batch, &e, nil, func(bool, packets.ReasonCode) {})
+			batch.Release()
 			batches := from.takeBatches()
 			require.Len(t, batches, 1)
-			(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf,
+			n.machine().Receive("x", batches[0].buf,
 				func(err error) { require.NoError(t, err) })
 			require.Equal(t, 1, m.Queue().Len())
 		})
@@ -277,23 +260,22 @@ func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
 // was lost before it had removed the first entry, so the heir has both. The client gets only one,
 // also if it was connected when the node was lost.
 func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
-	const group = "$share/g/t"
 	for name, first := range map[string]core.Entry{
 		"disconnected": {State: core.Queued},
 		"connected":    {State: core.Queued, PossiblyDelivered: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			m := n.subscriber("m", group)
+			m := n.subscriber("m", testGroup)
 			msg := &core.Message{ID: engine.MsgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 2}
-			first.Seq, first.Msg, first.QoS, first.Share = 1, msg, 2, group
+			first.Seq, first.Msg, first.QoS, first.Share = 1, msg, 2, testGroup
 			m.Queue().Resume(first)
 			m.Queue().Resume(core.Entry{
-				Seq: 2, Msg: msg, QoS: 2, Share: group, State: core.Sent, PacketID: 2,
+				Seq: 2, Msg: msg, QoS: 2, Share: testGroup, State: core.Sent, PacketID: 2,
 			})
 			acknowledged := &core.Message{ID: engine.MsgID{Origin: 5, Number: 8}, TopicName: "t", QoS: 2}
-			m.Queue().Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: group})
-			n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: acknowledged.ID, Group: group})
+			m.Queue().Resume(core.Entry{Seq: 3, Msg: acknowledged, QoS: 2, Share: testGroup})
+			n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: acknowledged.ID, Group: testGroup})
 			m.Internals().DropGroupDuplicates()
 			var left []uint64
 			m.Queue().Entries(func(e *core.Entry) { left = append(left, e.Seq) })
@@ -308,11 +290,11 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	a := newBareNode(t)
 	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
-	s := a.n.b.Internals().NewSession("x")
+	s := a.n.newSession("x")
 	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
 	s.Internals().SetDurable(true)
-	s.Internals().Mu.Lock()
-	defer s.Internals().Mu.Unlock()
+	lockSession(s)
+	defer unlockSession(s)
 	s.LogMeta()
 	push := func(share string) {
 		msg := &core.Message{TopicName: "t", QoS: 2}
@@ -323,7 +305,7 @@ func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	s.Queue().Reserve(func(e *core.Entry) bool { return e.Share != "" })
 	for seq := uint64(2); seq < 4; seq++ {
 		a.n.logStore.Sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
-		(*stateMachine)(a.n).Apply(1, "self", changesNow(s))
+		a.n.machine().Apply(1, "self", changesNow(s))
 		entries := a.Facts().Sessions["x"].Entries
 		require.Equal(t, core.Queued, entries[0].State)
 		require.Zero(t, entries[0].PacketID)
@@ -347,8 +329,8 @@ func TestRemovedNodeDoesNotHandOn(t *testing.T) {
 				n.State().Enter("self", fsm.Member{Since: 6})
 				n.finishChange(6)
 			}
-			n.logStore.Internals().Propose()
-			n.Member.Internals().Wg.Wait()
+			n.proposeChanges()
+			n.wait()
 			require.Equal(t, !removed, called)
 		})
 	}
@@ -358,29 +340,28 @@ func TestRemovedNodeDoesNotHandOn(t *testing.T) {
 // which QoS 2 message it had from a shared group. The next member's node hears that the publisher
 // may send the message again. If the next member's node is lost, the message goes to another one.
 func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
-	const group = "$share/g/t"
 	o := &core.Origin{PacketID: 7, At: 3}
-	to := dedup.Recipient{Kind: dedup.Group, Name: group}
+	to := dedup.Recipient{Kind: dedup.Group, Name: testGroup}
 	for name, agreed := range map[string]bool{"all know": true, "this node knows": false} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x", "y")
-			n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 			n.State().Delivered.Take("pub", o, to, true)
 			if agreed {
 				n.State().Delivered.Agree("pub", o, to)
 			}
-			n.b.Internals().Redeliver([]core.Entry{{
-				State: core.Sent, QoS: 1, Share: group, Fresh: true,
+			n.redeliver(core.Entry{
+				State: core.Sent, QoS: 1, Share: testGroup, Fresh: true,
 				Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
-			}}, func(*core.Entry, bool, packets.ReasonCode) {})
+			})
 			batches := n.takeBatches()
 			require.Len(t, batches, 1)
 			f := firstOfBatch(t, batches[0].buf)
 			require.Equal(t, agreed, f.Origin == nil)
-			n.State().SetRoute("x", group, fsm.Members{})
-			n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+			n.State().SetRoute("x", testGroup, fsm.Members{})
+			n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
 			lost := forward.OutgoingBatchFixture{Redelivery: true, Picks: []forward.GroupPick{{
-				Groups: []string{group}, Wait: ack.NewPending(nil), Origin: f.Origin,
+				Groups: []string{testGroup}, Wait: ack.NewPending(nil), Origin: f.Origin,
 				Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o},
 			}}}.Build()
 			n.Forwarder.Internals().RedeliverGroups(lost)
@@ -389,17 +370,15 @@ func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
 	}
 }
 
-const returningGroup = "$share/g/t"
-
 // sendForGroup sends a QoS 2 message to x for a member there, and x does not answer. The replicated
 // log says that the member has the message. The result is an entry with this message.
 func sendForGroup(n *testNode) core.Entry {
-	n.State().SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
-	sc := n.b.NewBatch()
-	sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 2}, "pub", nil, sc)
-	n.Forwarder.Peer("x").Send(sc, []string{returningGroup})
-	e := core.Entry{QoS: 2, Share: returningGroup, Msg: sc.Routed().Message()}
-	sc.Release()
+	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+	batch := n.b.NewBatch()
+	beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 2}, "pub")
+	n.Forwarder.Peer("x").Send(batch, []string{testGroup})
+	e := core.Entry{QoS: 2, Share: testGroup, Msg: batch.Routed().Message()}
+	batch.Release()
 	require.Len(n.t, n.takeBatches(), 1)
 	(*stateObserver)(n.clusterNode).SessionTook("first", &e)
 	return e
@@ -408,16 +387,16 @@ func sendForGroup(n *testNode) core.Entry {
 // redeliverAfterFailure hands an entry on to x, calls meanwhile, and lets x be lost before it answers. It
 // returns the batches that are then sent to y, which has another member.
 func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwardedBatch {
-	n.State().SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
-	sc := n.b.NewBatch()
-	n.b.Internals().PrepareRedelivery(sc, e, nil)
-	require.True(n.t, n.RouteGroup(sc, returningGroup))
+	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+	routing := n.b.NewBatch()
+	n.b.Internals().PrepareRedelivery(routing, e, nil)
+	require.True(n.t, n.RouteGroup(routing, testGroup))
 	batch := n.Forwarder.Peer("x").Internals().Batch
-	sc.Release()
+	routing.Release()
 	require.Len(n.t, n.takeBatches(), 1)
 	meanwhile()
-	n.State().SetRoute("x", returningGroup, fsm.Members{})
-	n.State().SetRoute("y", returningGroup, fsm.Members{All: 1, Online: 1})
+	n.State().SetRoute("x", testGroup, fsm.Members{})
+	n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
 	n.Forwarder.Internals().RedeliverGroups(batch)
 	return n.takeBatches()
 }
@@ -425,19 +404,18 @@ func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwa
 // relayRequests passes an entry on to a member on x, and returns the number of requests for that.
 // reply is called for each of them. The caller runs in a bubble.
 func relayRequests(n *testNode, e *core.Entry, reply func() byte) (requests int) {
-	n.State().SetRoute("x", returningGroup, fsm.Members{All: 1, Online: 1})
-	*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+	n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 		requests++
 		return membership.NewAnswer(reply()), nil
-	}, new([]string)}
-	sc := n.b.NewBatch()
-	n.b.Internals().PrepareRedelivery(sc, e, e.Msg.Origin)
-	*sc.Routed().Internals().GroupsOnly = true
-	n.relayLater(sc.Routed(), returningGroup)
-	sc.Release()
+	}, new([]string)})
+	batch := n.b.NewBatch()
+	n.b.Internals().PrepareRedelivery(batch, e, e.Msg.Origin)
+	*batch.Routed().Internals().GroupsOnly = true
+	n.relayLater(batch.Routed(), testGroup)
+	batch.Release()
 	time.Sleep(time.Second)
-	(*n.Member.Internals().Cancel)()
-	n.Member.Internals().Wg.Wait()
+	n.cancelAndWait()
 	return requests
 }
 
@@ -466,17 +444,17 @@ func TestMessageThatIsHandedBackIsPassedOn(t *testing.T) {
 // gets the publisher's next message with the same packet identifier. That says nothing about the
 // first message.
 func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
-	first := core.Entry{QoS: 2, Share: returningGroup, Fresh: true, Msg: &core.Message{
+	first := core.Entry{QoS: 2, Share: testGroup, Fresh: true, Msg: &core.Message{
 		TopicName: "t", QoS: 2, Publisher: "pub", Origin: &core.Origin{PacketID: 7, At: 3},
 	}}
 	reuse := func(n *testNode) {
 		n.State().Delivered.End("pub", dedup.Key{PacketID: 7}, 5)
 		next := &core.Origin{PacketID: 7, At: 9}
-		n.State().Delivered.Agree("pub", next, dedup.GroupOf(returningGroup))
+		n.State().Delivered.Agree("pub", next, dedup.GroupOf(testGroup))
 	}
 	t.Run("after a loss", func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
-		n.RecordGroupDelivery(first.Msg, returningGroup)
+		n.RecordGroupDelivery(first.Msg, testGroup)
 		require.Len(t, redeliverAfterFailure(n, &first, func() { reuse(n) }), 1)
 	})
 	t.Run("passed on", func(t *testing.T) {
@@ -506,13 +484,12 @@ func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
 // member gets it. No node may record the exchange again: nothing would end it, and a later message
 // with the same packet identifier could count as its repetition.
 func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
-	const group = "$share/g/t"
 	for name, give := range map[string]func(n *testNode){
 		"held": func(n *testNode) { n.failovers.finish() },
 		"passed on": func(n *testNode) {
 			m := n.failovers.held[0].msg // what routing has made of the entry
 			n.failovers.held, n.failovers.busy = nil, false
-			n.deliverRelayed(group, m, false, 1)
+			n.deliverRelayed(testGroup, m, false, 1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -520,9 +497,8 @@ func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
 			n.failovers.busy = true
 			o := &core.Origin{PacketID: 7, At: 3}
 			old := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
-			n.b.Internals().Redeliver([]core.Entry{{QoS: 1, Share: group, Fresh: true, Msg: old}},
-				func(*core.Entry, bool, packets.ReasonCode) {})
-			m := n.subscriber("m", group)
+			n.redeliver(core.Entry{QoS: 1, Share: testGroup, Fresh: true, Msg: old})
+			m := n.subscriber("m", testGroup)
 			give(n)
 			require.Equal(t, 1, m.Queue().Len())
 			require.Zero(t, n.State().Delivered.Len())
@@ -536,16 +512,15 @@ func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
 // origin. Otherwise it would count as one that a member has, as soon as all nodes know of the new
 // one, and nobody would get it after a node was lost.
 func TestOldMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
-	const group = "$share/g/t"
 	n := newTestNode(t, "x")
-	n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 	old, next := &core.Origin{PacketID: 7, At: 3}, &core.Origin{PacketID: 7, At: 100}
 	n.State().Delivered.End("pub", dedup.KeyOf(old), 50)
-	n.State().Delivered.Take("pub", next, dedup.GroupOf(group), true)
-	n.b.Internals().Redeliver([]core.Entry{{
-		QoS: 2, Share: group, Fresh: true,
+	n.State().Delivered.Take("pub", next, dedup.GroupOf(testGroup), true)
+	n.redeliver(core.Entry{
+		QoS: 2, Share: testGroup, Fresh: true,
 		Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: old},
-	}}, func(*core.Entry, bool, packets.ReasonCode) {})
+	})
 	batches := n.takeBatches()
 	require.Len(t, batches, 1)
 	require.Nil(t, firstOfBatch(t, batches[0].buf).Origin)

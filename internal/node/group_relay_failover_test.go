@@ -13,9 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/metrics"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -26,39 +24,37 @@ import (
 // hands the message on to a member on x. x is lost before it has accepted the message. The message
 // must stay in the group. The control is the same without the passing.
 func TestHandedOnAfterItWasPassedHere(t *testing.T) {
-	const group = "$share/g/t"
 	for name, passedOn := range map[string]bool{"control": false, "passed on here before": true} {
 		for _, qos := range []packets.QoS{1, 2} {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := newTestNode(t, "x", "y")
 					n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
-					m := n.subscriber("m", group)
+					m := n.subscriber("m", testGroup)
 					msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
 					if passedOn {
-						b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
-							relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
+						b, err := n.machine().Serve(t.Context(), "y",
+							relayRequest(0, &relay{group: testGroup, msg: msg, attempt: 1}))
 						require.NoError(t, err)
 						require.Equal(t, membership.NewAnswer(relayTaken), b)
 					} else {
-						m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: group})
+						m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: testGroup})
 					}
 					require.Equal(t, 1, m.Queue().Len())
 
-					n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+					n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 					m.Internals().RedeliverGroups()
 					n.Forwarder.Peer("x").Flush()
 					synctest.Wait()
 					sent := n.takeBatches()
 					require.Len(t, sent, 1)
 
-					(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+					n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 					sent[0].fail()
 					time.Sleep(time.Second)
 					synctest.Wait()
 					require.Equal(t, 1, m.Queue().Len()+len(n.takeBatches()), "the message is gone")
-					(*n.Member.Internals().Cancel)()
-					n.Member.Internals().Wg.Wait()
+					n.cancelAndWait()
 				})
 			})
 		}
@@ -69,35 +65,34 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 // lost, and this node inherits the member's session. It must not drop the message because it has
 // not created the session yet.
 func TestPassedOnDuringAnAdoption(t *testing.T) {
-	const group = "$share/g/t"
 	for name, slow := range map[string]time.Duration{
 		"control": 0, "sessions take a moment": time.Second,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x", "y")
-				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+				n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
 				kept := n.State().StoreForTest("m")
 				kept.Expiry = 60
-				kept.Subscriptions = map[string][]byte{group: engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: group, QoS: 1, Shared: true}.Build())}
-				*n.Member.Internals().Replicator = callRecorder{commandRecorder{n.Replicator().(stubCluster), new([][]byte)}, func(string) ([]byte, error) {
+				kept.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
+					engine.SubscriptionFixture{Filter: testGroup, QoS: 1, Shared: true}.Build())}
+				n.useCluster(callRecorder{commandRecorder{n.stub(), new([][]byte)}, func(string) ([]byte, error) {
 					time.Sleep(100 * time.Millisecond)
 					return nil, errors.New("x is lost")
-				}, new([]string)}
+				}, new([]string)})
 				go n.logStore.Run(n.Context())
 				r := engine.RoutedFixture{
 					Packet: &packets.Publish{TopicName: "t", QoS: 1},
 					ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p",
 				}.Build()
 				acknowledged := false
-				(*stateMachine)(n.clusterNode).Receive("y",
-					engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}),
+				n.machine().Receive("y",
+					batchOf(r, testGroup),
 					func(err error) { acknowledged = err == nil })
 				synctest.Wait()
 				n.State().Leave(9, "y") // so that this node is the heir
-				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+				n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 				require.True(t, n.State().IsOwner("self", "m"))
 				go func() { // as clusterNode.Start does; "slow" is the time for earlier adoptions
 					time.Sleep(slow)
@@ -110,9 +105,8 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 				require.True(t, acknowledged)
 				require.Equal(t, 1, m.Queue().Len(),
 					"the publisher has its acknowledgement, and the group never gets the message")
-				m.Internals().StopExpiry()
-				(*n.Member.Internals().Cancel)()
-				n.Member.Internals().Wg.Wait()
+				stopExpiry(m)
+				n.cancelAndWait()
 			})
 		})
 	}
@@ -121,31 +115,29 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 // Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
 // that, and x is lost before it has answered. No other member may get the message.
 func TestPassedOnToALostNode(t *testing.T) {
-	const group = "$share/g/t"
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
-		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 		o := &core.Origin{PacketID: 7, At: 3}
 		msg := &core.Message{
 			ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
 			Origin: o,
 		}
 		var asked []string
-		*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(node string) ([]byte, error) {
+		n.useCluster(callRecorder{n.Replicator(), func(node string) ([]byte, error) {
 			if node != "x" {
 				return membership.NewAnswer(relayTaken), nil
 			}
 			// what the log says: x's member has the entry, and then x is lost
-			n.State().Delivered.Agree("p", o, dedup.Recipient{Kind: dedup.Group, Name: group})
-			n.State().SetRoute("z", group, fsm.Members{All: 1, Online: 1})
-			(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+			n.State().Delivered.Agree("p", o, dedup.Recipient{Kind: dedup.Group, Name: testGroup})
+			n.State().SetRoute("z", testGroup, fsm.Members{All: 1, Online: 1})
+			n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 			return nil, errors.New("x is lost")
-		}, &asked}
-		p := &relay{msg: msg, group: group, origin: o, until: time.Now().Add(relayTimeout)}
+		}, &asked})
+		p := &relay{msg: msg, group: testGroup, origin: o, until: time.Now().Add(relayTimeout)}
 		require.Equal(t, packets.Success, n.relayOne(p))
 		require.Equal(t, []string{"x"}, asked, "a member of x has the message already")
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -153,21 +145,18 @@ func TestPassedOnToALostNode(t *testing.T) {
 // seconds. y is lost meanwhile, and x, which had sent the message to y, sends it here. Only one
 // member gets it.
 func TestPassedOnButNotYetStored(t *testing.T) {
-	const group = "$share/g/t"
 	for name, held := range map[string]bool{"control": false, "the store fails": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x", "y")
 				var members []*engine.Session
 				for _, id := range []string{"m1", "m2"} {
-					m := n.subscriber(id, group)
-					*m.Internals().Subs[group].Internals().QoS = 2
-					*m.Internals().Expiry, *m.Internals().Durable = 60, true
+					m := n.subscriber(id, testGroup)
+					setQoS(m, testGroup, 2)
+					markPersistent(m)
 					members = append(members, m)
 				}
-				log := kv.NewFencedWriter(new(acceptingStore), n.b.Internals().Log, nil, nil)
-				*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-				useSharedWriter(n.clusterNode, log)
+				log := useStore(n.clusterNode, new(acceptingStore))
 				o := &core.Origin{PacketID: 7, At: 3}
 				msg := &core.Message{
 					ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
@@ -175,27 +164,27 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 					Durability: byte(ack.DurabilityQuorum),
 				}
 				go func() {
-					_, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "y",
-						relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
+					_, _ = n.machine().Serve(t.Context(), "y",
+						relayRequest(0, &relay{group: testGroup, msg: msg, attempt: 1}))
 				}()
 				synctest.Wait()
 				if !held {
-					log.Writer.Internals().Commit(t.Context())
+					commit(t.Context(), log)
 					synctest.Wait()
 				}
 				n.State().Leave(9, "y") // y is lost
 
 				from := newTestNode(t, "self") // x sends the message to another member
-				from.State().SetRoute("self2", group, fsm.Members{All: 2, Online: 2})
-				e := core.Entry{Msg: msg, QoS: 2, Share: group, PossiblyDelivered: true}
-				sc := from.b.NewBatch()
-				from.b.RedeliverOne(sc, &e, o, func(bool, packets.ReasonCode) {})
-				sc.Release()
+				from.State().SetRoute("self2", testGroup, fsm.Members{All: 2, Online: 2})
+				e := core.Entry{Msg: msg, QoS: 2, Share: testGroup, PossiblyDelivered: true}
+				batch := from.b.NewBatch()
+				from.b.RedeliverOne(batch, &e, o, func(bool, packets.ReasonCode) {})
+				batch.Release()
 				batches := from.takeBatches()
 				require.Len(t, batches, 1)
-				(*stateMachine)(n.clusterNode).Receive("x", batches[0].buf, func(error) {})
+				n.machine().Receive("x", batches[0].buf, func(error) {})
 				synctest.Wait()
-				log.Writer.Internals().Commit(t.Context())
+				commit(t.Context(), log)
 				synctest.Wait()
 				for _, m := range members {
 					m.Queue().Entries(func(e *core.Entry) {
@@ -203,9 +192,9 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 					})
 				}
 				require.Positive(t, members[0].Queue().Len()+members[1].Queue().Len())
-				(*n.Member.Internals().Cancel)()
-				(*from.Member.Internals().Cancel)()
-				n.Member.Internals().Wg.Wait()
+				n.cancel()
+				from.cancel()
+				n.wait()
 			})
 		})
 	}
@@ -215,52 +204,48 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 // that, and x is killed before it has answered, and is back at once. This node must not ask it
 // again, since the new process would give the message to another member.
 func TestPassedOnToARestartedNode(t *testing.T) {
-	const group = "$share/g/t"
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
-		n.State().SetRoute("x", group, fsm.Members{All: 2, Online: 2})
+		n.State().SetRoute("x", testGroup, fsm.Members{All: 2, Online: 2})
 		o := &core.Origin{PacketID: 7, At: 3}
 		msg := &core.Message{
 			ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p", Origin: o,
 		}
 		var asked []string
-		*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+		n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 			if len(asked) > 1 {
 				return membership.NewAnswer(relayTaken), nil
 			}
-			n.State().Delivered.Agree("p", o, dedup.GroupOf(group))
-			(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
+			n.State().Delivered.Agree("p", o, dedup.GroupOf(testGroup))
+			n.machine().NodeUp(9, membership.Node{Name: "x"})
 			return nil, errors.New("x was killed")
-		}, &asked}
-		p := &relay{msg: msg, group: group, origin: o, until: time.Now().Add(relayTimeout)}
+		}, &asked})
+		p := &relay{msg: msg, group: testGroup, origin: o, until: time.Now().Add(relayTimeout)}
 		require.Equal(t, packets.Success, n.relayOne(p))
 		require.Equal(t, []string{"x"}, asked)
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
 // Guarantee 7: this node passes a message on to x, which is lost before it has answered. A member
 // there may have had the message, so at QoS 0 no other member gets it (section 4.3.1).
 func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
-	const group = "$share/g/t"
 	for qos, want := range [][]string{{"x"}, {"x", "z"}} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "x", "y", "z")
-			defer n.Member.Internals().Wg.Wait()
-			defer (*n.Member.Internals().Cancel)()
-			n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+			defer n.cancelAndWait()
+			n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 			var asked []string
-			*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(node string) ([]byte, error) {
+			n.useCluster(callRecorder{n.Replicator(), func(node string) ([]byte, error) {
 				if node != "x" {
 					return membership.NewAnswer(relayTaken), nil
 				}
-				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
-				n.State().SetRoute("z", group, fsm.Members{All: 1, Online: 1})
+				n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
+				n.State().SetRoute("z", testGroup, fsm.Members{All: 1, Online: 1})
 				return nil, errors.New("x is lost")
-			}, &asked}
+			}, &asked})
 			msg := &core.Message{TopicName: "t", QoS: packets.QoS(qos)}
-			p := &relay{msg: msg, group: group, until: time.Now().Add(relayTimeout)}
+			p := &relay{msg: msg, group: testGroup, until: time.Now().Add(relayTimeout)}
 			require.Equal(t, packets.Success, n.relayOne(p))
 			require.Equal(t, want, asked, "QoS %d", qos)
 		})
@@ -270,16 +255,14 @@ func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
 // Guarantee 7: the answer of a node that lives is lost. It may not know that it has had the
 // request, for example because its lease ended meanwhile, so a request for QoS 0 is not repeated.
 func TestRequestForQoS0IsNotRepeated(t *testing.T) {
-	const group = "$share/g/t"
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
-		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		defer n.cancelAndWait()
+		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 		var asked []string
-		*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked}
+		n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) { return nil, errors.New("reset") }, &asked})
 		n.relayOne(&relay{
-			msg: &core.Message{TopicName: "t"}, group: group, until: time.Now().Add(relayTimeout),
+			msg: &core.Message{TopicName: "t"}, group: testGroup, until: time.Now().Add(relayTimeout),
 		})
 		require.Len(t, asked, 1)
 		require.Equal(t, uint64(1), n.b.Metrics().Dropped[metrics.DropSessionEnded])
@@ -301,23 +284,21 @@ func (a relayAcceptor) Call(_ context.Context, node string, _ []byte) ([]byte, e
 // Guarantee 7: another node has chosen this one for a shared group. The last member here leaves
 // just after this node has counted it. The message must go to the member on another node.
 func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
-	const name = "$share/g/t"
 	n := newTestNode(t, "x", "y")
-	defer (*n.Member.Internals().Cancel)()
-	others := relayAcceptor{n.Replicator().(stubCluster), make(chan string, 1)}
-	*n.Member.Internals().Replicator = others
-	n.State().SetRoute("y", name, fsm.Members{All: 1, Queuing: 1})
-	m := n.subscriber("m", name)
-	batch := engine.AppendForward(forward.NewBatchBuffer(),
-		engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build(), []string{name})
+	defer n.cancel()
+	others := relayAcceptor{n.stub(), make(chan string, 1)}
+	n.useCluster(others)
+	n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Queuing: 1})
+	m := n.subscriber("m", testGroup)
+	batch := batchOf(engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build(), testGroup)
 
-	g, accepted := n.b.Groups().Get(name), make(chan error, 1)
+	g, accepted := n.b.Groups().Get(testGroup), make(chan error, 1)
 	g.Internals().Mu.Lock()
-	go (*stateMachine)(n.clusterNode).Receive("x", batch, func(err error) { accepted <- err })
+	go n.machine().Receive("x", batch, func(err error) { accepted <- err })
 	awaitCallOf(t, "(*Group).Count")
-	*m.Internals().Subs[name].Internals().Ended = true
+	*m.Internals().Subs[testGroup].Internals().Ended = true
 	n.b.Groups().Internals().Mu.Lock()
-	delete(n.b.Groups().Internals().ByName, name)
+	delete(n.b.Groups().Internals().ByName, testGroup)
 	n.b.Groups().Internals().Mu.Unlock()
 	n.b.Internals().Index.Remove(g.Internals().Filter, g)
 	g.Internals().Mu.Unlock()
@@ -330,19 +311,18 @@ func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 // the other nodes. If a session moved between the two, the node would find none and drop the
 // message. A move waits for the gate, so the search must be inside of it.
 func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
-	const name = "$share/g/t"
 	msg := &core.Message{TopicName: "t", QoS: 1}
 	for what, search := range map[string]func(n *testNode){
-		"passed on": func(n *testNode) { n.tryAllNodes(&relay{msg: msg, group: name}) },
+		"passed on": func(n *testNode) { n.tryAllNodes(&relay{msg: msg, group: testGroup}) },
 		"held": func(n *testNode) {
 			a := ack.NewPending(nil)
 			a.Add()
-			n.deliverHeld(heldMessage{msg: msg, group: name, wait: a})
+			n.deliverHeld(heldMessage{msg: msg, group: testGroup, wait: a})
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
 			n := newTestNode(t)
-			defer (*n.Member.Internals().Cancel)()
+			defer n.cancel()
 			var searching sync.WaitGroup
 			defer searching.Wait()
 			n.b.Groups().Internals().Mu.Lock()
@@ -358,21 +338,20 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 // group. Otherwise the nodes would pass the will to each other until they refused it, and it would
 // be published again for ever.
 func TestRepeatedWillIsNotPassedAroundAmongMembersWithQoS0(t *testing.T) {
-	const name = "$share/g/t"
 	for _, connected := range []bool{true, false} {
 		n := newTestNode(t)
-		m := n.b.Internals().NewSession("m")
-		sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: name}, nil)
+		m := n.newSession("m")
+		sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: testGroup}, nil)
 		require.NoError(t, err)
 		*sub.Internals().S = m
 		_, err = m.Internals().Subscribe(sub)
 		require.NoError(t, err)
 		m.Internals().Online.Store(connected)
-		sc := n.b.NewBatch()
-		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-		*sc.Routed().Internals().Origin = &core.Origin{Will: 3, Again: 1}
-		require.Equal(t, connected, n.b.Internals().DeliverMember(sc, sub, name))
-		sc.Release()
-		(*n.Member.Internals().Cancel)()
+		batch := n.b.NewBatch()
+		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
+		*batch.Routed().Internals().Origin = &core.Origin{Will: 3, Again: 1}
+		require.Equal(t, connected, n.b.Internals().DeliverMember(batch, sub, testGroup))
+		batch.Release()
+		n.cancel()
 	}
 }

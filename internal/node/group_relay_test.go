@@ -22,37 +22,15 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// subscriber returns a session with one subscription, which may be a shared one.
-func (s *testNode) subscriber(id, filter string) *engine.Session {
-	s.t.Helper()
-	m := s.b.Internals().NewSession(id)
-	s.subscribe(m, filter)
-	m.Internals().Mu.Lock()
-	defer m.Internals().Mu.Unlock()
-	m.Internals().SetDurable(false) // nothing commits here
-	return m
-}
-
-// subscribe adds a subscription to a session.
-func (s *testNode) subscribe(m *engine.Session, filter string) {
-	s.t.Helper()
-	sub, err := s.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: filter, QoS: 1}, nil)
-	require.NoError(s.t, err)
-	*sub.Internals().S = m
-	_, err = m.Internals().Subscribe(sub)
-	require.NoError(s.t, err)
-}
-
 // Guarantee 7: x gets a message for a shared group, passes it to a member on this node, and is lost
 // before it has told the sender. The sender then sends the message again, to the same member. The
 // group must not get it twice. The sender is another node in the first case, and this node in the
 // second.
 func TestPassedOnAndSentAgain(t *testing.T) {
-	const group = "$share/g/t"
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 	pass := func(t *testing.T, n *testNode) *engine.Session {
 		t.Helper()
-		m := n.subscriber("m", group)
+		m := n.subscriber("m", testGroup)
 		for _, request := range []struct {
 			attempt uint64
 			comes   int
@@ -61,13 +39,13 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			{1, 0}, // the first answer may have been lost
 			{2, 1}, // the message has left this node, and comes back
 		} {
-			b, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-				relayRequest(0, &relay{group: group, msg: msg, attempt: request.attempt}))
+			b, err := n.machine().Serve(t.Context(), "x",
+				relayRequest(0, &relay{group: testGroup, msg: msg, attempt: request.attempt}))
 			require.NoError(t, err)
 			require.Equal(t, membership.NewAnswer(relayTaken), b)
 			require.Len(t, takeAll(m), request.comes)
 		}
-		m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: group, Redelivered: true})
+		m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: testGroup, Redelivered: true})
 		return m
 	}
 	t.Run("by another node", func(t *testing.T) {
@@ -82,8 +60,8 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 				ID:     engine.MsgID{Origin: 4, Number: c.number}, GroupsOnly: true,
 			}.Build()
 			accepted := false
-			(*stateMachine)(n.clusterNode).Receive("y",
-				engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) {
+			n.machine().Receive("y",
+				batchOf(r, testGroup), func(err error) {
 					require.NoError(t, err)
 					accepted = true
 				})
@@ -99,19 +77,18 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 			a.OnDone(func(code packets.ReasonCode) { answered = code == packets.Success })
 			r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: msg.ID, GroupsOnly: true}.Build()
 			n.Forwarder.Peer("x").Internals().Forward(forward.OutgoingBatchFixture{
-				Buf:   engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}),
+				Buf:   batchOf(r, testGroup),
 				Waits: []*ack.Pending{a}, Picks: []forward.GroupPick{{
-					Groups: []string{group}, Msg: msg,
+					Groups: []string{testGroup}, Msg: msg,
 					Wait: a,
 				}},
 			}.Build())
-			(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "self")
+			n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 			n.takeBatches()[0].fail()
 			synctest.Wait()
 			require.True(t, answered)
 			require.Equal(t, 1, m.Queue().Len())
-			(*n.Member.Internals().Cancel)()
-			n.Member.Internals().Wg.Wait()
+			n.cancelAndWait()
 		})
 	})
 }
@@ -120,13 +97,12 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 // deliver or pass on messages that it was sent before the loss, because their senders have sent
 // them to other nodes since.
 func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
-	const group = "$share/g/t"
 	batch := func(step uint64) []byte {
 		r := engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t", QoS: 1},
 			ID:     engine.MsgID{Origin: 4, Number: step},
 		}.Build()
-		b := engine.AppendForward(forward.NewBatchBuffer(), r, []string{group})
+		b := batchOf(r, testGroup)
 		forward.StampBatch(b, forward.BatchID{Index: step})
 		return b
 	}
@@ -139,7 +115,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		return n
 	}
 	receive := func(n *testNode, step uint64) (answered bool) {
-		(*stateMachine)(n.clusterNode).Receive("x", batch(step), func(err error) {
+		n.machine().Receive("x", batch(step), func(err error) {
 			require.NoError(n.t, err)
 			answered = true
 		})
@@ -148,13 +124,13 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 	pass := func(t *testing.T, n *testNode, taken, from uint64) error {
 		t.Helper()
 		msg := &core.Message{ID: engine.MsgID{Origin: 5, Number: taken}, TopicName: "t", QoS: 1}
-		_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
-			relayRequest(taken, &relay{index: from, group: group, msg: msg, attempt: taken}))
+		_, err := n.machine().Serve(t.Context(), "x",
+			relayRequest(taken, &relay{index: from, group: testGroup, msg: msg, attempt: taken}))
 		return err
 	}
 	t.Run("forwarded", func(t *testing.T) {
 		n := back(t)
-		m := n.subscriber("m", group)
+		m := n.subscriber("m", testGroup)
 		require.False(t, receive(n, 4), "it comes back to x with everything that was sent here")
 		require.Zero(t, m.Queue().Len())
 		require.True(t, receive(n, 8))
@@ -162,7 +138,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 	})
 	t.Run("passed on to it", func(t *testing.T) {
 		n := back(t)
-		m := n.subscriber("m", group)
+		m := n.subscriber("m", testGroup)
 		require.ErrorIs(t, pass(t, n, 4, 4), errs.ErrNotServing)
 		require.Zero(t, m.Queue().Len())
 		require.NoError(t, pass(t, n, 8, 4), "that x has had it for longer does no harm")
@@ -170,20 +146,20 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 	})
 	t.Run("passed on by another that was given up", func(t *testing.T) {
 		n := back(t)
-		m := n.subscriber("m", group)
+		m := n.subscriber("m", testGroup)
 		n.State().Enter("x", fsm.Member{Since: 8})
 		require.ErrorIs(t, pass(t, n, 8, 4), errs.ErrNotServing)
 		require.Zero(t, m.Queue().Len())
 	})
 	t.Run("to be passed on", func(t *testing.T) {
 		n := back(t)
-		m := n.subscriber("m", group)
+		m := n.subscriber("m", testGroup)
 		msg := &core.Message{TopicName: "t", QoS: 1}
 		require.Equal(t, packets.ServerUnavailable,
-			n.relayOne(&relay{msg: msg, group: group, index: 4, until: time.Now()}))
+			n.relayOne(&relay{msg: msg, group: testGroup, index: 4, until: time.Now()}))
 		require.Zero(t, m.Queue().Len())
 		require.Equal(t, packets.Success, n.relayOne(&relay{
-			msg: msg, group: group, index: 8,
+			msg: msg, group: testGroup, index: 8,
 			until: time.Now(),
 		}))
 		require.Equal(t, 1, m.Queue().Len())
@@ -198,7 +174,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 			go n.failovers.run()
 			synctest.Wait()
 			require.Equal(t, packets.ServerUnavailable, code)
-			(*n.Member.Internals().Cancel)()
+			n.cancel()
 		})
 	})
 }
@@ -225,9 +201,8 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 		for _, early := range []bool{false, true} {
 			n := newTestNode(t)
 			kept := &fsm.Session{
-				Expiry: 60,
-				Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())},
+				Expiry:        60,
+				Subscriptions: map[string][]byte{"t": storedSubscription("t", 1)},
 			}
 			for seq, e := range []core.Entry{
 				{Msg: &core.Message{ID: id(5, 7), Publisher: "p", TopicName: "t", QoS: 1}},
@@ -264,43 +239,27 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 	}
 }
 
-// callRecorder is a cluster whose nodes respond with the result of answer. It records which nodes were
-// called.
-type callRecorder struct {
-	membership.Replicator
-	answer func(node string) ([]byte, error)
-	asked  *[]string
-}
-
-func (c callRecorder) Call(_ context.Context, node string, _ []byte) ([]byte, error) {
-	*c.asked = append(*c.asked, node)
-	return c.answer(node)
-}
-
 // Guarantee 7: a message for a shared group is passed to a node whose store fails. Until that node
 // says what has become of the message, it may have it. So the sender must ask the same node again,
 // and not another one, and only one member there may get the message.
 func TestPassedOnWhileTheStoreFails(t *testing.T) {
-	const group = "$share/g/t"
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 	t.Run("to this node", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			var members []*engine.Session
 			for _, id := range []string{"m1", "m2"} {
-				m := n.subscriber(id, group)
-				*m.Internals().Expiry, *m.Internals().Durable = 60, true
+				m := n.subscriber(id, testGroup)
+				markPersistent(m)
 				members = append(members, m)
 			}
-			log := kv.NewFencedWriter(new(acceptingStore), n.b.Internals().Log, nil, nil)
-			*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-			useSharedWriter(n.clusterNode, log)
-			log.Writer.Internals().Health.Internals().Phase.Store(uint32(kv.RefusingWrites))
+			log := useStore(n.clusterNode, new(acceptingStore))
+			setHealth(log, kv.RefusingWrites)
 			pass := func(limit time.Duration) ([]byte, error) {
 				ctx, cancel := context.WithTimeout(t.Context(), limit)
 				defer cancel()
-				return (*stateMachine)(n.clusterNode).Serve(ctx, "x",
-					relayRequest(0, &relay{group: group, msg: msg, attempt: 1}))
+				return n.machine().Serve(ctx, "x",
+					relayRequest(0, &relay{group: testGroup, msg: msg, attempt: 1}))
 			}
 			for range 3 {
 				_, err := pass(time.Second)
@@ -313,7 +272,7 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 			}()
 			synctest.Wait()
 			require.Empty(t, answered)
-			log.Writer.Internals().Commit(t.Context())
+			commit(t.Context(), log)
 			require.Equal(t, membership.NewAnswer(relayTaken), <-answered)
 			b, err := pass(time.Second)
 			require.NoError(t, err)
@@ -337,17 +296,17 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					n := newTestNode(t, "x", "y")
 					for _, node := range []string{"x", "y"} {
-						n.State().SetRoute(node, group, fsm.Members{All: 1, Online: 1})
+						n.State().SetRoute(node, testGroup, fsm.Members{All: 1, Online: 1})
 					}
 					var asked []string
-					*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+					n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 						if len(asked) > c.fails {
 							return membership.NewAnswer(relayTaken), nil
 						}
 						return nil, errors.New("the store fails")
-					}, &asked}
+					}, &asked})
 					p := &relay{
-						msg: msg, group: group, until: time.Now().Add(relayTimeout),
+						msg: msg, group: testGroup, until: time.Now().Add(relayTimeout),
 						redelivery: c.patient,
 					}
 					require.Equal(t, c.want, n.relayOne(p))
@@ -365,17 +324,15 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 // This node inherits the member's session, and the client acknowledges the message here. When the
 // message then arrives from the other node, the group must not get it again.
 func TestAnsweredByAnAdoptedMember(t *testing.T) {
-	const group = "$share/g/t"
 	for _, qos := range []packets.QoS{1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			n := newTestNode(t, "x")
 			msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
 			kept := &fsm.Session{
-				Expiry: 60,
-				Subscriptions: map[string][]byte{group: engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: group, QoS: qos}.Build())},
+				Expiry:        60,
+				Subscriptions: map[string][]byte{testGroup: storedSubscription(testGroup, qos)},
 			}
-			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: group, Seq: 1}}
+			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: testGroup, Seq: 1}}
 			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
 			m.FinishRestore()
 			n.connect(m)
@@ -383,7 +340,7 @@ func TestAnsweredByAnAdoptedMember(t *testing.T) {
 			if qos == 1 {
 				require.True(t, m.Queue().PubAck(1, packets.Success))
 			} else {
-				m.Queue().PubRec((*m.Internals().Conn).Internals().Out, 1, packets.Success)
+				m.Queue().PubRec(outboxOf(m), 1, packets.Success)
 				require.True(t, m.Queue().PubComp(1))
 			}
 			require.Zero(t, m.Queue().Len())
@@ -391,8 +348,8 @@ func TestAnsweredByAnAdoptedMember(t *testing.T) {
 				Packet: &packets.Publish{TopicName: "t", QoS: qos}, ID: msg.ID,
 				GroupsOnly: true, PossiblyDelivered: true,
 			}.Build()
-			(*stateMachine)(n.clusterNode).Receive("x",
-				engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) {
+			n.machine().Receive("x",
+				batchOf(r, testGroup), func(err error) {
 					require.NoError(t, err)
 				})
 			require.Zero(t, m.Queue().Len())
@@ -405,15 +362,14 @@ func TestAnsweredByAnAdoptedMember(t *testing.T) {
 // and back in a loop without a pause. See TestChaosOfTwo with the seed 1798103527389515.
 func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const group = "$share/g/t"
 		n := newTestNode(t, "x")
-		defer (*n.Member.Internals().Cancel)()
-		m := n.subscriber("m", group)
+		defer n.cancel()
+		m := n.subscriber("m", testGroup)
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
-		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
+		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 		msg := &core.Message{TopicName: "t", QoS: 1, ID: engine.MsgID{Origin: 4, Number: 1}}
 		for attempt := range uint64(2) {
-			given, _ := n.deliverRelayed(group, msg, false, attempt)
+			given, _ := n.deliverRelayed(testGroup, msg, false, attempt)
 			require.NotNil(t, given)
 			synctest.Wait()
 			require.Empty(t, n.takeBatches())
@@ -432,24 +388,23 @@ func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 // node gets it instead. This node records that the group has the message, so that the group does
 // not get it again when the publisher repeats it.
 func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
-	const group = "$share/g/t"
 	n := newTestNode(t, "x")
-	m := n.subscriber("m", group)
+	m := n.subscriber("m", testGroup)
 	origin := &core.Origin{PacketID: 7, At: 3}
 	msg := &core.Message{
 		ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
 		Origin: origin,
 	}
 	n.Forwarder.Internals().RedeliverGroups(forward.OutgoingBatchFixture{
-		Picks: []forward.GroupPick{{Groups: []string{group}, Msg: msg, Wait: ack.NewPending(nil), Origin: origin}},
+		Picks: []forward.GroupPick{{Groups: []string{testGroup}, Msg: msg, Wait: ack.NewPending(nil), Origin: origin}},
 	}.Build())
 	require.Equal(t, 1, m.Queue().Len())
-	*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), new([][]byte)}
+	n.useCluster(commandRecorder{n.stub(), new([][]byte)})
 	go n.logStore.Run(t.Context())
 	has, err := n.anyNodeDelivered(t.Context(), &core.Message{
 		Publisher: "p",
 		Origin:    &core.Origin{PacketID: 7, At: 9, Again: 5},
-	}, group)
+	}, testGroup)
 	require.NoError(t, err)
 	require.True(t, has)
 }
@@ -458,29 +413,28 @@ func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
 // group has the message only when a member has it. If the publisher sends the message again
 // meanwhile, it must not be taken for a repetition before that is certain.
 func TestGroupHasWhatIsPassedOnWhenAMemberHasIt(t *testing.T) {
-	const group = "$share/g/t"
 	for name, taken := range map[string]bool{"taken": true, "refused": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x", "y")
-				n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+				n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
 				begin := time.Now()
-				*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+				n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 					if taken && time.Since(begin) > relayTimeout/2 {
 						return membership.NewAnswer(relayTaken), nil
 					}
 					return nil, errors.New("the store fails")
-				}, new([]string)}
+				}, new([]string)})
 				r := engine.RoutedFixture{
 					Packet: &packets.Publish{TopicName: "t", QoS: 2},
 					ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p",
 					Origin: &core.Origin{PacketID: 7, At: 3},
 				}.Build()
 				var result error
-				(*stateMachine)(n.clusterNode).Receive("x",
-					engine.AppendForward(forward.NewBatchBuffer(), r, []string{group}), func(err error) { result = err })
+				n.machine().Receive("x",
+					batchOf(r, testGroup), func(err error) { result = err })
 				has, err := n.hasDelivered(t.Context(), 0, "p",
-					&core.Origin{PacketID: 7, At: 9, Again: 5}, group)
+					&core.Origin{PacketID: 7, At: 9, Again: 5}, testGroup)
 				require.NoError(t, err)
 				require.Equal(t, taken, has)
 				synctest.Wait()
@@ -494,35 +448,33 @@ func TestGroupHasWhatIsPassedOnWhenAMemberHasIt(t *testing.T) {
 // on to y. Only now does the log say that the session on x has the message. That is where it comes
 // from, so the group does not have it yet.
 func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
-	const group = "$share/g/t"
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
-		n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+		n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
 		r := engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t", QoS: 2},
 			ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p", GroupsOnly: true,
 		}.Build()
 		asked := 0
-		*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+		n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 			if asked++; asked > 1 {
 				return membership.NewAnswer(relayTaken), nil
 			}
 			(*stateObserver)(n.clusterNode).SessionTook("m", &core.Entry{
-				QoS: 2, Share: group, Msg: &core.Message{ID: r.ID()},
+				QoS: 2, Share: testGroup, Msg: &core.Message{ID: r.ID()},
 			})
 			return membership.NewAnswer(relayNoMember), nil
-		}, new([]string)}
+		}, new([]string)})
 		accepted := false
-		batch := engine.AppendForward(forward.NewBatchBuffer(), r, []string{group})
+		batch := batchOf(r, testGroup)
 		forward.StampBatch(batch, forward.BatchID{Index: 1})
 		n.finishChange(1)
-		(*stateMachine)(n.clusterNode).Receive("x", batch, func(error) { accepted = true })
+		n.machine().Receive("x", batch, func(error) { accepted = true })
 		time.Sleep(time.Second)
 		synctest.Wait()
 		require.True(t, accepted)
 		require.Equal(t, 2, asked, "no member has the message")
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -530,7 +482,6 @@ func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
 // if the queues on both are full, it is dropped, and at once. A message that is handed on from a
 // session is kept waiting instead, since its session still has it.
 func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
-	const group = "$share/g/t"
 	for name, c := range map[string]struct {
 		x, y    byte // their answers for two seconds, after which x takes the message
 		patient bool
@@ -546,11 +497,11 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x", "y")
 				for _, node := range []string{"x", "y"} {
-					n.State().SetRoute(node, group, fsm.Members{All: 1, Queuing: 1})
+					n.State().SetRoute(node, testGroup, fsm.Members{All: 1, Queuing: 1})
 				}
 				began := time.Now()
 				var asked []string
-				*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(node string) ([]byte, error) {
+				n.useCluster(callRecorder{n.Replicator(), func(node string) ([]byte, error) {
 					switch {
 					case node == "y":
 						return membership.NewAnswer(c.y), nil
@@ -558,9 +509,9 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 						return membership.NewAnswer(relayTaken), nil
 					}
 					return membership.NewAnswer(c.x), nil
-				}, &asked}
+				}, &asked})
 				p := &relay{
-					msg: &core.Message{TopicName: "t", QoS: 1}, group: group, redelivery: c.patient,
+					msg: &core.Message{TopicName: "t", QoS: 1}, group: testGroup, redelivery: c.patient,
 					until: time.Now().Add(relayTimeout),
 				}
 				require.Equal(t, packets.Success, n.relayOne(p))
@@ -569,7 +520,7 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 					slices.Sort(asked)
 					require.Equal(t, []string{"x", "y"}, asked)
 				}
-				(*n.Member.Internals().Cancel)()
+				n.cancel()
 			})
 		})
 	}

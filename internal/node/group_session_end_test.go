@@ -54,10 +54,9 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 	connect func(context.Context, *testNode) error,
 ) {
 	n := newTestNode(t, "x")
-	defer n.Member.Internals().Wg.Wait()
-	defer (*n.Member.Internals().Cancel)()
+	defer n.cancelAndWait()
 	m := n.storedMember(fsm.Members{All: 1, Online: 1})
-	n.b.Sessions().Internals().Put(m)
+	n.register(m)
 	if ended {
 		m.End()
 	}
@@ -68,7 +67,7 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 		return connect(ctx, n)
 	}
 	isStored := func() bool {
-		n.logStore.Internals().Propose()
+		n.proposeChanges()
 		return n.State().Facts().Sessions["m"] != nil
 	}
 
@@ -91,13 +90,12 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancelAndWait()
 		m := n.storedMember(fsm.Members{All: 1, Online: 1})
-		*m.Internals().Expiry = 0 // as the CONNECT of a client does that resumes the session for the last time
+		setExpiry(m, 0) // as the CONNECT of a client does that resumes the session for the last time
 		m.Internals().StoreOnConnect()
 		m.End()
-		n.logStore.Internals().Propose()
+		n.proposeChanges()
 		stored := n.State().Facts().Sessions["m"]
 		require.NotNil(t, stored)
 		require.Len(t, stored.Entries, 1)
@@ -109,13 +107,12 @@ func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
 func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancelAndWait()
 		n.finishChange(4)
 		m := n.storedMember(fsm.Members{All: 1, Online: 1})
-		m.Internals().Mu.Lock()
+		lockSession(m)
 		cleanUp := m.Internals().MarkEnded()
-		m.Internals().Mu.Unlock()
+		unlockSession(m)
 		n.State().Leave(5, "self")
 		n.State().Enter("self", fsm.Member{Since: 6})
 		n.finishChange(6)
@@ -131,9 +128,9 @@ func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
 func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		m := n.persistentSession("m")
-		m.Internals().Mu.Lock()
+		lockSession(m)
 		m.Internals().Enter(engine.PhaseEnded)
-		m.Internals().Mu.Unlock()
+		unlockSession(m)
 		n.replicate()
 		c.err.Store(nil)
 		time.Sleep(2 * engine.StoreRetryInterval)
@@ -144,10 +141,10 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 // The heir of a removed node has the sessions that had ended there, and may have deleted them.
 func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n := mirrorNode(t, new(emptyStore), 0)
-	s := n.b.Internals().NewSession("m")
+	s := n.newSession("m")
 	*s.Internals().Phase, *s.Internals().Durable = engine.PhaseEnded, true
-	n.b.Sessions().Internals().Put(s)
-	n.Member.Internals().Terms.Internals().End()
+	n.register(s)
+	n.endTerm()
 	_, err := n.RewriteSessions(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, n.SharedWriter().Writer.Internals().Units)
@@ -158,12 +155,11 @@ func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancelAndWait()
 		m := n.storedMember(fsm.Members{All: 1, Online: 1})
 		for i := range uint64(100) {
 			msg := &core.Message{TopicName: "t", QoS: 1, ID: engine.MsgID{Number: i + 1}}
-			m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: refusedGroup})
+			m.Queue().Push(core.Entry{Msg: msg, QoS: 1, Share: testGroup})
 		}
 		m.End()
 		n.State().Facts().Placements["m"].Epoch = 4
@@ -183,13 +179,13 @@ func TestLeftMessagesAreRepeatedTogether(t *testing.T) {
 // A batch has one result. A message whose client waits must not fail with one that waits for room.
 func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
 	n := newTestNode(t, "x")
-	sc := n.b.NewBatch()
+	batch := n.b.NewBatch()
 	for _, mayDrop := range []bool{false, true} {
-		n.b.Internals().PrepareRedelivery(sc, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
-		*sc.Routed().Internals().GroupsOnly, *sc.Routed().Internals().MayDrop = true, mayDrop
-		n.Forwarder.Peer("x").Send(sc, []string{refusedGroup})
+		n.b.Internals().PrepareRedelivery(batch, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
+		*batch.Routed().Internals().GroupsOnly, *batch.Routed().Internals().MayDrop = true, mayDrop
+		n.Forwarder.Peer("x").Send(batch, []string{testGroup})
 	}
-	sc.Release()
+	batch.Release()
 	require.Len(t, n.takeBatches(), 2)
 }
 
@@ -197,23 +193,21 @@ func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
 // the cluster removes this node, which joins again and inherits the session with these messages.
 // The end must not delete it.
 func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
-	const group = "$share/g/t"
 	for name, removed := range map[string]bool{"removed": true, "not removed": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x")
 				var proposed [][]byte
-				*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), &proposed}
+				n.useCluster(commandRecorder{n.stub(), &proposed})
 				n.finishChange(4)
 				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
-				n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-				m := n.subscriber("m", group)
-				*m.Internals().Expiry = 60
-				m.Internals().SetDurable(true)
+				n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+				m := n.subscriber("m", testGroup)
+				makePersistent(m)
 				m.Queue().Push(core.Entry{
-					Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: group,
+					Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: testGroup,
 				})
-				n.logStore.Internals().Propose()
+				n.proposeChanges()
 				go m.End()
 				synctest.Wait()
 				if removed {
@@ -232,7 +226,7 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 				}
 				time.Sleep(2 * engine.RedeliverTimeout)
 				synctest.Wait()
-				n.logStore.Internals().Propose()
+				n.proposeChanges()
 				require.Equal(t, removed, count() == before)
 			})
 		})
@@ -243,20 +237,19 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 // inherited the member's session from the shared store, with the message. No other member may get
 // it, even if no other node knows of it yet.
 func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
-	const group = "$share/g/t"
 	o := &core.Origin{PacketID: 7, At: 3}
 	for name, has := range map[string]bool{"it has it": true, "it does not": false} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x", "y")
-			n.State().SetRoute("y", group, fsm.Members{All: 1, Online: 1})
+			n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
 			msg := &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: o}
 			if has {
 				n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Entries: []core.Entry{{
-					Seq: 1, Fresh: true, Share: group, QoS: 2, Msg: msg,
+					Seq: 1, Fresh: true, Share: testGroup, QoS: 2, Msg: msg,
 				}}}})
 			}
 			n.Forwarder.Internals().RedeliverGroups(forward.OutgoingBatchFixture{Picks: []forward.GroupPick{{
-				Groups: []string{group}, Wait: ack.NewPending(nil), Origin: o, Msg: msg,
+				Groups: []string{testGroup}, Wait: ack.NewPending(nil), Origin: o, Msg: msg,
 			}}}.Build())
 			require.Equal(t, has, len(n.takeBatches()) == 0)
 		})
@@ -274,40 +267,35 @@ type refusingNode struct {
 // repetition is the origin of the message when its publisher sends it again.
 var repetition = &core.Origin{PacketID: 7, At: 9, Again: 5}
 
-const refusedGroup = "$share/g/t"
-
 // whileRefusing calls fn in virtual time.
 func whileRefusing(t *testing.T, fn func(t *testing.T, n refusingNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := refusingNode{testNode: newTestNode(t, "x"), store: new(failingStore)}
 		n.store.fails.Store(true)
-		log := kv.NewFencedWriter(n.store, n.b.Internals().Log, nil, nil)
-		*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-		useSharedWriter(n.clusterNode, log)
-		*n.Member.Internals().Replicator = acceptingCluster{n.Replicator().(stubCluster)}
+		log := useStore(n.clusterNode, n.store)
+		n.useCluster(acceptingCluster{n.stub()})
 		ctx, cancel := context.WithCancel(t.Context())
 		go log.Run(ctx)
 		go n.logStore.Run(ctx)
 		n.State().Facts().Placements["m1"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
-		n.m1 = n.subscriber("m1", refusedGroup)
-		n.m1.Internals().Mu.Lock()
+		n.m1 = n.subscriber("m1", testGroup)
+		lockSession(n.m1)
 		n.m1.Internals().SetDurable(true)
-		n.m1.Internals().Mu.Unlock()
+		unlockSession(n.m1)
 		r := engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t", QoS: 2},
 			ID:     engine.MsgID{Origin: 4, Number: 2}, Publisher: "p", Durability: ack.DurabilityQuorum,
 			Origin: &core.Origin{PacketID: 7, At: 3},
 		}.Build()
 		var result error
-		(*stateMachine)(n.clusterNode).Receive("x",
-			engine.AppendForward(forward.NewBatchBuffer(), r, []string{refusedGroup}), func(err error) { result = err })
+		n.machine().Receive("x",
+			batchOf(r, testGroup), func(err error) { result = err })
 		time.Sleep(2 * kv.FailureTimeout)
 		synctest.Wait()
 		require.Error(t, result)
 		fn(t, n)
 		cancel()
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 		synctest.Wait()
 	})
 }
@@ -319,14 +307,14 @@ func TestGroupGetsWhatCouldNotBeStored(t *testing.T) {
 	for name, leaves := range map[string]bool{"member stays": false, "member leaves": true} {
 		t.Run(name, func(t *testing.T) {
 			whileRefusing(t, func(t *testing.T, n refusingNode) {
-				members := []*engine.Session{n.m1, n.subscriber("m2", refusedGroup)}
+				members := []*engine.Session{n.m1, n.subscriber("m2", testGroup)}
 				if leaves {
 					n.m1.End()
 					members = members[1:]
 				}
 				n.store.fails.Store(false)
 				time.Sleep(2 * engine.RedeliverTimeout)
-				has, err := n.hasDelivered(t.Context(), 0, "p", repetition, refusedGroup)
+				has, err := n.hasDelivered(t.Context(), 0, "p", repetition, testGroup)
 				require.NoError(t, err)
 				require.True(t, has)
 				got := 0
@@ -357,7 +345,7 @@ func TestGroupHasOnlyWhatIsStored(t *testing.T) {
 	whileRefusing(t, func(t *testing.T, n refusingNode) {
 		ctx, cancel := context.WithTimeout(t.Context(), groupQueryTimeout)
 		defer cancel()
-		_, err := n.hasDelivered(ctx, 0, "p", repetition, refusedGroup)
+		_, err := n.hasDelivered(ctx, 0, "p", repetition, testGroup)
 		require.Error(t, err)
 	})
 }
@@ -378,7 +366,7 @@ func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
 				go m.End() // for example by a CONNECT with Clean Start
 				synctest.Wait()
 				time.Sleep(engine.RedeliverTimeout / 2)
-				n.logStore.Internals().Propose()
+				n.proposeChanges()
 				require.Len(t, n.takeBatches(), 1, "x has not accepted it yet")
 				require.NotNil(t, n.State().Facts().Sessions["m"],
 					"if this node is lost now, nobody has the message")
@@ -402,38 +390,11 @@ func TestLeftMessageIsRefused(t *testing.T) {
 		go sent[0].done(&errs.Error{ReasonCode: packets.ImplementationSpecificError})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		n.logStore.Internals().Propose()
+		n.proposeChanges()
 		again := len(n.takeBatches())
 		require.True(t, again > 0 || n.State().Facts().Sessions["m"] != nil,
 			"the message is neither sent again nor kept")
 		time.Sleep(2 * engine.RedeliverTimeout)
 		synctest.Wait()
 	})
-}
-
-// acceptingCluster is idle, except that every command is agreed at once, without effect.
-type acceptingCluster struct{ stubCluster }
-
-func (acceptingCluster) ProposeAsync(_ []byte, done func(any, error)) {
-	if done != nil {
-		done(nil, nil)
-	}
-}
-
-// storedMember returns a member of a group with one message, which the replicated log has. Node x has
-// other members.
-func (s *testNode) storedMember(others fsm.Members) *engine.Session {
-	s.t.Helper()
-	*s.Member.Internals().Replicator = singleNodeCluster{s.Replicator().(stubCluster), s.State()}
-	s.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
-	s.State().SetRoute("x", refusedGroup, others)
-	m := s.subscriber("m", refusedGroup)
-	*m.Internals().Expiry, *m.Internals().Epoch = 60, 3
-	m.Internals().SetDurable(true)
-	m.LogMeta()
-	m.Queue().Push(core.Entry{
-		Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: refusedGroup,
-	})
-	s.logStore.Internals().Propose()
-	return m
 }

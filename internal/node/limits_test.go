@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,76 +13,10 @@ import (
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// stuckStore is a Storage whose Commit waits until free is closed.
-type stuckStore struct{ free chan struct{} }
-
-func (s *stuckStore) Commit(ctx context.Context, _ []kv.Op) error {
-	select {
-	case <-s.free:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (*stuckStore) Scan(context.Context, string, []byte, func(key, value []byte) error) error {
-	return nil
-}
-
-func (*stuckStore) Close() error { return nil }
-
-// While the store does not respond, messages that the program publishes wait for room in the
-// journal, or are refused. The journal keeps its limit, whether they are published one after
-// another or at the same time.
-func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
-	for name, atOnce := range map[string]int{"one after another": 1, "at once": 300} {
-		t.Run(name, func(t *testing.T) {
-			store := &stuckStore{make(chan struct{})}
-			b := engine.New(engine.Config{Storage: store, Limits: engine.Limits{QueuedBytes: 1 << 30}})
-			require.NoError(t, b.Start(t.Context()))
-			defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
-			defer close(store.free)
-			s := b.Internals().NewSession("lasting")
-			s.Internals().Enter(engine.PhaseOwned)
-			*s.Internals().Expiry = 1000
-			s.Internals().Mu.Lock()
-			s.Internals().SetDurable(true)
-			s.Internals().Mu.Unlock()
-			b.Sessions().Internals().Put(s)
-			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", QoS: 1}.Build())
-			require.NoError(t, err)
-			var wg sync.WaitGroup
-			for range atOnce {
-				wg.Go(func() {
-					for range 300 / atOnce {
-						ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-						err := b.Publish(ctx, engine.Message{
-							TopicName: "t", QoS: 1,
-							Payload: make([]byte, 1<<20),
-						})
-						cancel()
-						if err == nil {
-							t.Error("nothing is stored")
-						}
-					}
-				})
-			}
-			wg.Wait()
-			j := b.Internals().LocalWriter
-			j.Internals().Mu.Lock()
-			defer j.Internals().Mu.Unlock()
-			require.LessOrEqual(t, j.Internals().Bytes, kv.MaxPendingBytes+4<<20)
-			require.Greater(t, j.Internals().Bytes, kv.MaxPendingBytes/2)
-			require.Zero(t, j.Internals().Reserved)
-		})
-	}
-}
 
 // Messages for the heir of a lost node may have to wait. They count towards the same limits as
 // messages that were sent: above them, QoS 0 messages are dropped and other publishers wait.
@@ -93,14 +26,14 @@ func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
 		p := n.Forwarder.Peer("x")
 		p.Internals().Hold()
 		publish := func(qos packets.QoS) {
-			sc := n.b.NewBatch()
+			routing := n.b.NewBatch()
 			m := packets.Publish{TopicName: "t", QoS: qos, Payload: make([]byte, 1<<20)}
-			sc.Routed().Internals().Begin(&m, "publisher", nil, sc)
-			p.Send(sc, nil)
-			if a := sc.Routed().Wait(); a != nil {
+			beginPublish(routing, &m, "publisher")
+			p.Send(routing, nil)
+			if a := routing.Routed().Wait(); a != nil {
 				a.Then(func(packets.ReasonCode) {})
 			}
-			sc.Release()
+			routing.Release()
 		}
 		for range 300 {
 			publish(0)
@@ -134,8 +67,7 @@ func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
 func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "survivor")
-		sm := (*stateMachine)(n.clusterNode)
-		*n.b.Internals().Life = n.Context()
+		sm := n.machine()
 		index := uint64(10)
 		for i := range 4 * fsm.MaxFailedNodes {
 			node := membership.Node{Name: fmt.Sprint("pod-", i)}
@@ -163,7 +95,7 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 		var snapshot bytes.Buffer
 		require.NoError(t, write(&snapshot))
 		other := newBareNode(t)
-		require.NoError(t, (*stateMachine)(other.n).Restore(&snapshot))
+		require.NoError(t, other.n.machine().Restore(&snapshot))
 		require.Equal(t, n.State().Facts().Failures, other.Facts().Failures)
 	})
 }
@@ -174,8 +106,7 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "survivor", "back")
-		sm := (*stateMachine)(n.clusterNode)
-		*n.b.Internals().Life = n.Context()
+		sm := n.machine()
 		sm.NodeDown(5, membership.Node{Name: "back"}, "survivor")
 		sm.NodeUp(6, membership.Node{Name: "back"})
 		queue := n.Forwarder.Peer("back")
@@ -196,22 +127,21 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		*n.b.Internals().Life = n.Context()
-		s, later := n.b.Internals().NewSession("s"), n.b.Internals().NewSession("later")
-		s.Internals().Mu.Lock()
+		s, later := n.newSession("s"), n.newSession("later")
+		lockSession(s)
 		for i := range uint64(1000) {
 			s.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: i}}})
 		}
 		*s.Internals().Watermarks = map[engine.Stream]uint64{{Origin: 1, Publisher: "p"}: 3}
-		s.Internals().Mu.Unlock()
+		unlockSession(s)
 		time.Sleep(engine.RerouteTimeout / 2)
-		later.Internals().Mu.Lock()
+		lockSession(later)
 		later.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: 1}}})
-		later.Internals().Mu.Unlock()
+		unlockSession(later)
 		had := func(s *engine.Session) int {
 			synctest.Wait()
-			s.Internals().Mu.Lock()
-			defer s.Internals().Mu.Unlock()
+			lockSession(s)
+			defer unlockSession(s)
 			return len(s.Internals().Seen) + len(*s.Internals().Watermarks)
 		}
 		require.Equal(t, 1001, had(s))

@@ -14,11 +14,8 @@ import (
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
-	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/record"
-	"github.com/shoalmq/shoal/internal/replication"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -39,8 +36,8 @@ func TestDoubtKeepsTheExchange(t *testing.T) {
 	} {
 		t.Run(c.code.String(), func(t *testing.T) {
 			n := newTestNode(t)
-			s := n.b.Internals().NewSession("pub")
-			*s.Internals().Expiry, *s.Internals().Durable = 60, true
+			s := n.newSession("pub")
+			markPersistent(s)
 			p := new(engine.AckResult)
 			slot := engine.AckSlot{ID: 7, Type: packets.TypePubRec, Pending: p}
 			s.Queue().ReserveID(7, p)
@@ -60,10 +57,10 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 	for name, arrives := range map[string]func(*engine.Session){
 		"has come": func(s *engine.Session) {
 			known := &s.Internals().B.Cluster().State().Delivered
-			*s.Internals().Phase = engine.PhaseCommitting
+			setPhase(s, engine.PhaseCommitting)
 			s.History = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
 		},
-		"is kept here": func(s *engine.Session) { *s.Internals().Expiry = 60; s.Internals().SetDurable(true) },
+		"is kept here": func(s *engine.Session) { makePersistent(s) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
@@ -80,7 +77,7 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 					Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p",
 					ID: engine.MsgID{Origin: 4, Number: uint64(number)}, Origin: &o,
 				}.Build()
-				(*stateMachine)(n.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, nil),
+				n.machine().Receive("x", batchOf(r),
 					func(error) {})
 				var fresh []bool
 				m.Queue().Entries(func(e *core.Entry) { fresh = append(fresh, e.Fresh) })
@@ -117,20 +114,20 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			home, here := newTestNode(t, "x"), newTestNode(t, "x")
 			old, s := home.subscriber("m", "t"), here.subscriber("m", "t")
-			*old.Internals().Expiry, *old.Internals().Durable = 60, true
-			home.b.Sessions().Internals().Put(old)
+			markPersistent(old)
+			home.register(old)
 			home.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 			propagateRoutes(home)
 			_, err := home.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)
-			*s.Internals().Phase = engine.PhaseFetching
+			setPhase(s, engine.PhaseFetching)
 			receive := func(n *testNode, number uint64, again uint64) {
 				o := core.Origin{PacketID: 7 + uint16(number), At: 5, Again: again}
 				r := engine.RoutedFixture{
 					Packet: &packets.Publish{TopicName: "t", QoS: 2}, Publisher: "p",
 					ID: engine.MsgID{Origin: 4, Number: number}, Origin: &o,
 				}.Build()
-				(*stateMachine)(n.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, nil),
+				n.machine().Receive("x", batchOf(r),
 					func(error) {})
 			}
 			receive(here, 0, 5)
@@ -158,41 +155,30 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 	}
 }
 
-// callHandler is a cluster whose nodes respond to calls with the result of call.
-type callHandler struct {
-	membership.Replicator
-	call func(ctx context.Context, node string, req []byte) ([]byte, error)
-}
-
-func (a callHandler) Call(ctx context.Context, node string, req []byte) ([]byte, error) {
-	return a.call(ctx, node, req)
-}
-
 // Guarantee 4: a node asks the others whether a member of a shared group has a message. One node is
 // lost during the question, and its heir had already answered. The heir is asked again, and answers
 // after it has inherited the sessions.
 func TestHeirIsAskedAgainWhoHasAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const group = "$share/g/t"
 		heir, n := newTestNode(t, "x"), newTestNode(t, "heir", "x")
 		m := &core.Message{Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 9, Again: 5}}
 		asked := 0
-		*n.Member.Internals().Replicator = callHandler{n.Replicator(), func(ctx context.Context, node string, req []byte) ([]byte, error) {
+		n.useCluster(callHandler{n.Replicator(), func(ctx context.Context, node string, req []byte) ([]byte, error) {
 			if node == "heir" {
 				asked++
-				return (*stateMachine)(heir.clusterNode).Serve(ctx, "self", req)
+				return heir.machine().Serve(ctx, "self", req)
 			}
 			n.State().Leave(9, "x")
 			n.finishChange(9)
 			go func() {
 				time.Sleep(100 * time.Millisecond)
 				heir.State().Delivered.Agree("p", &core.Origin{PacketID: 7, At: 3},
-					dedup.Recipient{Kind: dedup.Group, Name: group})
+					dedup.Recipient{Kind: dedup.Group, Name: testGroup})
 				heir.finishChange(9)
 			}()
 			return nil, errs.ErrNodeLost
-		}}
-		has, err := n.anyNodeDelivered(t.Context(), m, group)
+		}})
+		has, err := n.anyNodeDelivered(t.Context(), m, testGroup)
 		require.NoError(t, err)
 		require.True(t, has)
 		require.Equal(t, 2, asked)
@@ -221,7 +207,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			a := newBareNode(t)
 			n := a.n
-			pub := n.b.Internals().NewSession("pub")
+			pub := n.newSession("pub")
 			*pub.Internals().Epoch = 1
 			a.Facts().Placements["pub"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 			a.StoreForTest("pub").Expiry = 60
@@ -233,7 +219,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			second := &core.Origin{PacketID: 7, At: n.Clock().Next()}
 			require.True(t, a.Delivered.Take("pub", second, h, false), "it is another message")
 			require.True(t, a.Delivered.Arrive("pub", second), "it is another message")
-			(*stateMachine)(n).Apply(1, "self", ended)
+			n.machine().Apply(1, "self", ended)
 
 			since := n.Clock().Next()
 			again := &core.Origin{PacketID: 7, At: n.Clock().Next(), Again: since}
@@ -242,12 +228,4 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 				"those whose sessions do not last have had it")
 		})
 	}
-}
-
-// changesNow returns the command that replicates the changes of a session.
-func changesNow(s *engine.Session) []byte {
-	var enc fsm.Encoder
-	enc.Add(replicationOf(s).Internals().ChangesOf(s, replication.PendingChanges(s)))
-	s.SetChanges(nil)
-	return enc.Take()
 }

@@ -3,8 +3,6 @@ package node
 import (
 	"bytes"
 	"errors"
-	"fmt"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -22,139 +20,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// allPhases are all phases, in their order.
-func allPhases() (all []engine.Phase) {
-	for p := engine.PhaseOwned; p <= engine.PhaseEnded; p++ {
-		all = append(all, p)
-	}
-	return all
-}
-
-// A session may change only from certain phases to certain others. A session that has ended, or has
-// moved to another node, stays in that phase.
-func TestPhasesFollow(t *testing.T) {
-	follow := map[engine.Phase][]engine.Phase{
-		engine.PhaseOwned: {
-			engine.PhaseOwned, engine.PhaseFetching, engine.PhaseRestoring, engine.PhaseTransferring, engine.PhaseMoved,
-			engine.PhaseEvicted, engine.PhaseEnded,
-		},
-		engine.PhaseFetching:     {engine.PhaseCommitting, engine.PhaseMoved, engine.PhaseEvicted, engine.PhaseEnded},
-		engine.PhaseCommitting:   {engine.PhaseOwned, engine.PhaseMoved, engine.PhaseEvicted, engine.PhaseEnded},
-		engine.PhaseRestoring:    {engine.PhaseOwned, engine.PhaseMoved, engine.PhaseEvicted, engine.PhaseEnded},
-		engine.PhaseTransferring: {engine.PhaseOwned, engine.PhaseTransferring, engine.PhaseMoved, engine.PhaseEvicted, engine.PhaseEnded},
-		engine.PhaseMoved:        {},
-		engine.PhaseEvicted:      {},
-		engine.PhaseEnded:        {},
-	}
-	n := newBareNode(t).n
-	for _, from := range allPhases() {
-		for _, to := range allPhases() {
-			s := n.b.Internals().NewSession("client")
-			*s.Internals().Phase = from
-			require.Equal(t, s.Internals().Enter(to), slices.Contains(follow[from], to), "%v to %v", from, to)
-		}
-	}
-}
-
-// No phase finds the data of the one before it.
-func TestDataEndsWithItsPhase(t *testing.T) {
-	n := newBareNode(t).n
-	for _, from := range allPhases() {
-		for _, to := range allPhases() {
-			s := n.b.Internals().NewSession("client")
-			*s.Internals().Phase, s.PhaseData = from, engine.PhaseData{
-				Collected: make([]engine.Collected, 1), Early: make([]engine.Collected, 1), Rewrite: true,
-				History: new(dedup.History),
-			}
-			if s.Internals().Enter(to) {
-				require.Equal(t, engine.PhaseData{Since: s.Since}, s.PhaseData, "%v to %v", from, to)
-			}
-		}
-	}
-}
-
-// This table has what happens to a QoS 1 message in each phase of a session, for its own
-// subscriptions and for shared ones.
-func TestPhaseAdmits(t *testing.T) {
-	type fate struct{ taken, queued, collected, leaving bool }
-	gone := fate{}
-	queued := fate{taken: true, queued: true}
-	collected := fate{taken: true, collected: true}
-	leaving := fate{leaving: true}
-	for p, want := range map[engine.Phase][2]fate{ // by its own, by a shared subscription
-		engine.PhaseOwned:        {queued, queued},
-		engine.PhaseFetching:     {collected, leaving},
-		engine.PhaseCommitting:   {queued, leaving},
-		engine.PhaseRestoring:    {collected, collected},
-		engine.PhaseTransferring: {queued, leaving},
-		engine.PhaseMoved:        {gone, gone},
-		engine.PhaseEvicted:      {gone, gone},
-		engine.PhaseEnded:        {gone, gone},
-	} {
-		for i, share := range []string{"", "$share/g/t"} {
-			t.Run(fmt.Sprint(p, share), func(t *testing.T) {
-				n := newTestNode(t)
-				s := n.b.Internals().NewSession("client")
-				*s.Internals().Phase = engine.PhaseOwned
-				s.Internals().Enter(engine.PhaseTransferring) // sets when
-				*s.Internals().Phase = p
-				sc := n.b.NewBatch()
-				defer sc.Release()
-				m := &core.Message{TopicName: "t", QoS: 1}
-				pk := engine.PublishOfShared(m)
-				sc.Routed().Internals().BeginAgain(&pk, m, sc.Nano())
-				taken := s.Internals().DeliverQueued(sc, new(engine.Subscription), core.Entry{Msg: m, QoS: 1, Share: share}, "")
-				got := fate{taken, s.Queue().Len() > 0, len(s.Collected) > 0, sc.MemberMoving()}
-				require.Equal(t, want[i], got)
-			})
-		}
-	}
-}
-
-// Guarantee 7: there is no leader for a long time after a session was handed over. The move may be
-// agreed as soon as there is one, and would delete what the session has got for its groups.
-func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n := newTestNode(t)
-		s := n.b.Internals().NewSession("client")
-		travels := func() bool {
-			s.Internals().Mu.Lock()
-			defer s.Internals().Mu.Unlock()
-			return s.Internals().IsMoving()
-		}
-		s.Internals().Mu.Lock()
-		s.Internals().Enter(engine.PhaseTransferring)
-		s.Internals().StartExpiry(time.Second)
-		s.Internals().Mu.Unlock()
-		(*stateMachine)(n.clusterNode).ServingChanged(false)
-		time.Sleep(2 * membership.MoveTimeout)
-		require.True(t, travels())
-		(*stateMachine)(n.clusterNode).ServingChanged(true)
-		require.True(t, travels())
-		time.Sleep(membership.MoveTimeout)
-		require.False(t, travels())
-		s.End()
-	})
-}
-
-// A subscription ends after a message was routed to it, and before the session has the message. The
-// session gets the message only if it has another subscription for it.
-func TestMessageThatCameTooLateForASubscription(t *testing.T) {
-	for _, other := range []string{"t", "u", "$share/g/t"} {
-		n := newTestNode(t)
-		s := n.subscriber("client", "+")
-		sub := s.Internals().Subs["+"]
-		n.subscribe(s, other)
-		require.NotNil(t, s.Internals().Unsubscribe("+"))
-		sc := n.b.NewBatch()
-		m := &core.Message{TopicName: "t", QoS: 1}
-		pk := engine.PublishOfShared(m)
-		sc.Routed().Internals().BeginAgain(&pk, m, sc.Nano())
-		require.Equal(t, other == "t", n.b.Internals().Deliver(sc, sub, 1, false, nil, ""))
-		sc.Release()
-	}
-}
 
 // storeFailures make a node refuse messages of other nodes, until the returned function is called.
 var storeFailures = map[string]func(n *testNode) (works func()){
@@ -186,26 +51,26 @@ func TestNothingIsAcceptedRightBehindARefusal(t *testing.T) {
 				n := newTestNode(t, "x")
 				useSharedStore(n.clusterNode)
 				s := n.subscriber("m", "t")
-				*s.Internals().Expiry, *s.Internals().Durable = 60, true
+				markPersistent(s)
 				queued := func() int {
-					s.Internals().Mu.Lock()
-					defer s.Internals().Mu.Unlock()
+					lockSession(s)
+					defer unlockSession(s)
 					return s.Queue().Len()
 				}
 				began := time.Now()
-				*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+				n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 					if time.Since(began) < time.Minute {
 						return nil, errors.New("no answer")
 					}
 					return nil, nil
-				}, new([]string)}
+				}, new([]string)})
 				works := refuse(n)
 				var refused atomic.Bool
 				receive := func() {
 					r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: engine.MsgID{Origin: 4}}.Build()
-					b := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
+					b := batchOf(r)
 					forward.StampBatch(b, forward.BatchID{Index: 9, Number: 1})
-					(*stateMachine)(n.clusterNode).Receive("x", b,
+					n.machine().Receive("x", b,
 						func(err error) { refused.Store(err != nil) })
 				}
 				receive()
@@ -234,7 +99,7 @@ func TestRefusalIsHeardWhenTheBatchIsSettled(t *testing.T) {
 		heard := false
 		go func() {
 			req := codec.AppendUint(membership.NewRequest(membership.CallAwaitRejected), 1)
-			_, err := (*stateMachine)(n.clusterNode).Serve(t.Context(), "x", req)
+			_, err := n.machine().Serve(t.Context(), "x", req)
 			heard = err == nil
 		}()
 		synctest.Wait()
@@ -256,11 +121,11 @@ func TestBatchIsRefusedToItsEnd(t *testing.T) {
 			n := newTestNode(t)
 			useSharedStore(n.clusterNode)
 			s := n.subscriber("m", "t")
-			*s.Internals().Expiry, *s.Internals().Durable = 60, true
+			markPersistent(s)
 			works := refuse(n)
-			sc := n.b.NewBatch()
+			batch := n.b.NewBatch()
 			var err error
-			nodeBatchOf(sc).store, err = n.placement.viewStore("x", 9)
+			nodeBatchOf(batch).store, err = n.placement.viewStore("x", 9)
 			require.NoError(t, err)
 			for range 2 {
 				r := engine.RoutedFixture{
@@ -268,7 +133,7 @@ func TestBatchIsRefusedToItsEnd(t *testing.T) {
 				}.Build()
 				in := &inbound{id: forward.BatchID{Index: 9}}
 				in.wait.SetUp(in)
-				n.receiveOne(sc, codec.NewReader(engine.AppendForward(nil, r, nil)), in)
+				n.receiveOne(batch, codec.NewReader(engine.AppendForward(nil, r, nil)), in)
 				code := in.wait.Result()
 				require.Equal(t, packets.ImplementationSpecificError, code)
 				works()
@@ -283,30 +148,28 @@ func TestBatchIsRefusedToItsEnd(t *testing.T) {
 func TestRefusedMessageMayComeAgain(t *testing.T) {
 	n := newTestNode(t)
 	useSharedStore(n.clusterNode)
-	s := n.b.Internals().NewSession("client")
-	*s.Internals().Expiry = max(s.Expiry(), 60)
-	s.Internals().SetDurable(true)
+	s := n.newSession("client")
+	makePersistent(s)
 	deliver := func(again uint64) packets.ReasonCode {
-		sc := n.b.NewBatch()
-		defer sc.Release()
+		batch := n.b.NewBatch()
+		defer batch.Release()
 		m := &core.Message{
 			TopicName: "t", QoS: 2, Publisher: "pub",
 			Origin: &core.Origin{PacketID: 7, At: n.Clock().Next(), Again: again},
 		}
-		pk := engine.PublishOfShared(m)
-		sc.Routed().Internals().BeginAgain(&pk, m, sc.Nano())
-		*sc.Routed().Internals().Origin = m.Origin
-		require.True(t, s.Internals().DeliverQueued(sc, new(engine.Subscription), core.Entry{Msg: m, QoS: 2}, ""))
+		beginAgain(batch, m)
+		*batch.Routed().Internals().Origin = m.Origin
+		require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 2}, ""))
 		code := packets.Success
-		if a := sc.Routed().Wait(); a != nil {
+		if a := batch.Routed().Wait(); a != nil {
 			a.Then(func(c packets.ReasonCode) { code = c })
 		}
 		return code
 	}
-	n.SharedWriter().Writer.Internals().Health.Internals().Phase.Store(uint32(kv.RefusingWrites))
+	setHealth(n.SharedWriter(), kv.RefusingWrites)
 	require.Equal(t, packets.ImplementationSpecificError, deliver(0))
 	require.Zero(t, s.Queue().Len())
-	n.SharedWriter().Writer.Internals().Health.Internals().Phase.Store(uint32(kv.Healthy))
+	setHealth(n.SharedWriter(), kv.Healthy)
 	require.Equal(t, packets.Success, deliver(n.Clock().Next()))
 	require.Equal(t, 1, s.Queue().Len())
 	require.Equal(t, packets.Success, deliver(n.Clock().Next()))
@@ -317,20 +180,18 @@ func TestRefusedMessageMayComeAgain(t *testing.T) {
 func TestRefusedMessageMayComeAgainToAGroup(t *testing.T) {
 	n := newTestNode(t)
 	useSharedStore(n.clusterNode)
-	s := n.b.Internals().NewSession("client")
-	*s.Internals().Expiry = 60
-	s.Internals().SetDurable(true)
+	s := n.newSession("client")
+	makePersistent(s)
 	m := &core.Message{
 		TopicName: "t", QoS: 2, Publisher: "pub",
 		Origin: &core.Origin{PacketID: 7, At: n.Clock().Next()},
 	}
 	for _, phase := range []kv.HealthState{kv.RefusingWrites, kv.Healthy} {
-		n.SharedWriter().Writer.Internals().Health.Internals().Phase.Store(uint32(phase))
-		sc := n.b.NewBatch()
-		pk := engine.PublishOfShared(m)
-		sc.Routed().Internals().BeginAgain(&pk, m, sc.Nano())
-		*sc.Routed().Internals().Origin = m.Origin
-		require.True(t, n.b.Internals().DeliverAcked(sc, engine.SubscriptionFixture{S: s}.Build(), 2, false, nil, "$share/g/t"))
+		setHealth(n.SharedWriter(), phase)
+		batch := n.b.NewBatch()
+		beginAgain(batch, m)
+		*batch.Routed().Internals().Origin = m.Origin
+		require.True(t, n.b.Internals().DeliverAcked(batch, engine.SubscriptionFixture{S: s}.Build(), 2, false, nil, "$share/g/t"))
 		require.Equal(t, phase == kv.Healthy,
 			n.State().Delivered.Has("pub", m.Origin, dedup.GroupOf("$share/g/t")))
 	}
@@ -347,7 +208,7 @@ func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "other")
 			var proposed [][]byte
-			*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), &proposed}
+			n.useCluster(commandRecorder{n.stub(), &proposed})
 			n.State().Facts().Placements["client"] = &fsm.Placement{
 				Node: claimedBy, Owner: "self", Epoch: 9, MovedEpoch: 3,
 				FailoverIndex: 5,
@@ -361,24 +222,10 @@ func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
 			synctest.Wait() // its time is over as well
 			for _, cmd := range proposed {
 				if bytes.HasPrefix(cmd, fsm.ReleaseCommand("client", 0)[:2]) {
-					(*stateMachine)(n.clusterNode).Apply(1, "self", cmd)
+					n.machine().Apply(1, "self", cmd)
 				}
 			}
 			require.Equal(t, claimedBy != "", n.State().Placement("client") != nil, name)
 		})
-	}
-}
-
-// Guarantee 4: a node was killed and has restarted. Until it has caught up with the replicated log,
-// its state may be old, so it does not hand over sessions.
-func TestNodeThatIsNotUpHandsOutNoSessions(t *testing.T) {
-	n := newBareNode(t).n
-	n.State().Facts().Placements["client"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 9, MovedEpoch: 3}
-	n.State().StoreForTest("client").Expiry = 60
-	for _, kind := range []byte{membership.CallOffer, membership.CallFetch} {
-		req := codec.AppendUint(codec.AppendString(membership.NewRequest(kind), "client"), 9)
-		_, err := (*stateMachine)(n).Serve(t.Context(), "x",
-			codec.AppendUint(codec.AppendBool(req, false), 0))
-		require.ErrorIs(t, err, membership.ErrNotJoined)
 	}
 }

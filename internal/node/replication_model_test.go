@@ -30,7 +30,7 @@ func TestReplicatedLogHasWhatTheNodeHas(t *testing.T) {
 		for range 60 {
 			steps[m.IntN(len(steps))]()
 		}
-		(*m.n.Member.Internals().Cancel)()
+		m.n.cancel()
 	}
 }
 
@@ -52,7 +52,7 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 		Rand: rand.New(rand.NewPCG(seed, 1)), bareNode: newBareNode(t), t: t, seed: seed,
 		owner: "self", epoch: 1,
 	}
-	m.out.Pool = &*m.n.b.Internals().Pool
+	m.out.Pool = m.n.b.Internals().Pool
 	m.Facts().Placements["c"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	m.limits = *m.n.b.Internals().Limits.Load().Internals().Core
 	if seed%2 == 1 {
@@ -66,8 +66,8 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 }
 
 func (m *logModel) session() *engine.Session {
-	s := m.n.b.Internals().NewSession("c")
-	*s.Internals().Expiry = 600
+	s := m.n.newSession("c")
+	setExpiry(s, 600)
 	s.Queue().SetLimits(&m.limits)
 	return s
 }
@@ -166,7 +166,7 @@ func (m *logModel) failOver() {
 	m.s = m.n.RestoreSession(in)
 	m.s.Queue().SetLimits(&m.limits)
 	m.s.FinishRestore()
-	m.s.Internals().StopExpiry()
+	stopExpiry(m.s)
 }
 
 // move moves the session to another node, while both nodes get messages for it.
@@ -197,7 +197,7 @@ func (m *logModel) move() {
 	m.owner = map[string]string{"self": "x", "x": "self"}[m.owner]
 	m.Facts().Placements["c"] = &fsm.Placement{Node: m.owner, Owner: c.Owner, Epoch: c.Epoch}
 	p := proposalRecorder{made: new([]proposal)}
-	*m.n.Member.Internals().Replicator = p
+	m.n.useCluster(p)
 	ctx, cancel := context.WithCancel(m.t.Context())
 	cancel()
 	move := fsm.Move{ClientID: "c", Claimed: c, What: fsm.Whole}
@@ -205,7 +205,7 @@ func (m *logModel) move() {
 	m.arrive(m.s, next)
 	moved := (*p.made)[0]
 	moved.done(m.Apply(1, m.owner, moved.cmd), nil)
-	next.Internals().StopExpiry()
+	stopExpiry(next)
 	m.s = next
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,91 +12,27 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/ack"
-	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/replication"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// TestDurabilityOf checks that the most specific setting applies.
-func TestDurabilityOf(t *testing.T) {
-	const m, q, f = ack.DurabilityMemory, ack.DurabilityQuorum, ack.DurabilityFsync
-	all := ack.Durabilities{
-		Broker:    m,
-		Listeners: map[string]ack.Durability{"quorum": q, "default": ack.DurabilityDefault},
-		Topics: map[string]ack.Durability{
-			"a": f, "a/b": m, "a/b/c": q, "x/y": f,
-			"a/d": ack.DurabilityDefault, "/": f,
-		},
-	}
-	for _, tc := range []struct {
-		d               ack.Durabilities
-		listener, topic string
-		want            ack.Durability
-	}{
-		{ack.Durabilities{}, "any", "t", q},
-		{ack.Durabilities{Broker: f}, "any", "t", f},
-		{all, "", "t", m},
-		{all, "unnamed", "t", m},
-		{all, "default", "t", m},
-		{all, "quorum", "t", q},
-		{all, "quorum", "a", f},
-		{all, "quorum", "a/", f},
-		{all, "quorum", "a/x/y/z", f},
-		{all, "quorum", "ab", q},
-		{all, "quorum", "a/b", m},
-		{all, "quorum", "a/bc", f},
-		{all, "quorum", "a/b/x", m},
-		{all, "quorum", "a/b/c/d", q},
-		{all, "quorum", "a/d/e", f},
-		{all, "quorum", "x", q},
-		{all, "quorum", "x/y", f},
-		{all, "quorum", "/", f},
-		{all, "quorum", "/a", q},
-	} {
-		require.Equal(t, tc.want, tc.d.ForTopic(tc.topic, tc.d.ForListener(tc.listener)),
-			"listener %q, topic %q", tc.listener, tc.topic)
-	}
-}
-
-// proposalRecorder is a cluster that records what is proposed, and whether it must be on disk.
-type proposalRecorder struct {
-	stubCluster
-	made *[]proposal
-}
-
-type proposal struct {
-	cmd    []byte
-	stable bool
-	done   func(any, error)
-}
-
-func (p proposalRecorder) ProposeAsync(cmd []byte, done func(any, error)) {
-	*p.made = append(*p.made, proposal{cmd, false, done})
-}
-
-func (p proposalRecorder) ProposeStable(cmd []byte, done func(any, error)) {
-	*p.made = append(*p.made, proposal{cmd, true, done})
-}
 
 // TestReplicationWaitsForDisks checks that a change with the durability fsync waits until it and
 // all earlier changes are on disk, and that other changes do not wait.
 func TestReplicationWaitsForDisks(t *testing.T) {
 	a := newBareNode(t)
 	p := proposalRecorder{made: new([]proposal)}
-	*a.n.Member.Internals().Replicator = p
+	a.n.useCluster(p)
 	r := a.n.logStore
-	s := a.n.b.Internals().NewSession("client")
-	*s.Internals().Expiry = max(s.Expiry(), 60)
-	s.Internals().SetDurable(true)
+	s := a.n.newSession("client")
+	makePersistent(s)
 	change := func() {
-		s.Internals().Mu.Lock()
-		defer s.Internals().Mu.Unlock()
+		lockSession(s)
+		defer unlockSession(s)
 		r.Meta(s)
 	}
 	wait := func(d ack.Durability) *packets.ReasonCode {
@@ -150,73 +85,15 @@ func TestReplicationWaitsForDisks(t *testing.T) {
 		"it has failed, and nothing is known of the disks")
 }
 
-// TestDurabilityTravels checks that a forwarded message has the same durability on the other node,
-// also when it is sent again after a loss.
-func TestDurabilityTravels(t *testing.T) {
-	for d := ack.DurabilityDefault; d <= ack.DurabilityFsync; d++ {
-		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("x")}
-		r := engine.RoutedFixture{Packet: &p, Durability: d}.Build()
-		var f engine.Forwarded
-		f.Read(codec.NewReader(engine.AppendForward(nil, r, nil)), 0)
-		require.Equal(t, d, f.Internals().Durability)
-		require.Equal(t, p.Payload, f.Packet.Payload)
-		m := r.Message()
-		require.Equal(t, byte(d), m.Durability)
-		for _, flags := range []core.Message{{QoS: 2, Retain: true, Expires: 1}, {}} {
-			flags.Durability = byte(d)
-			got := record.ReadMessage(codec.NewReader(record.AppendMessage(nil, &flags)))
-			flags.Payload = got.Payload
-			require.Equal(t, &flags, got)
-		}
-		var again engine.Routed
-		again.Internals().BeginAgain(&p, m, 0)
-		require.Equal(t, d, again.Durability())
-	}
-}
-
-// TestDurabilityOfConnection checks that a connection has the durability of its listener.
-func TestDurabilityOfConnection(t *testing.T) {
-	b := engine.New(engine.Config{Durabilities: ack.Durabilities{
-		Broker: ack.DurabilityMemory, Listeners: map[string]ack.Durability{"tcp://127.0.0.1:0": ack.DurabilityFsync},
-	}})
-	one, other := net.Pipe()
-	defer func() { _, _ = one.Close(), other.Close() }()
-	require.Equal(t, ack.DurabilityFsync, engine.NewConn(b, one, "tcp://127.0.0.1:0").Internals().Durability)
-	require.Equal(t, ack.DurabilityMemory, engine.NewConn(b, one, engine.InProcess).Internals().Durability)
-}
-
-// deferredCluster is a cluster that applies commands when the test calls apply.
-type deferredCluster struct {
-	stubCluster
-	commands *[][]byte
-	done     *[]func(any, error)
-}
-
-func (a deferredCluster) ProposeAsync(cmd []byte, done func(any, error)) {
-	*a.commands, *a.done = append(*a.commands, cmd), append(*a.done, done)
-}
-
-// apply applies the commands that were proposed since the last call, and returns their size.
-func (a deferredCluster) apply(n *clusterNode) (size int) {
-	commands, done := *a.commands, *a.done
-	*a.commands, *a.done = nil, nil
-	for i, cmd := range commands {
-		size += len(cmd)
-		done[i](n.State().Apply(1, "self", cmd), nil)
-	}
-	return size
-}
-
 // Large messages for one session that arrive together are replicated one after another. Their
 // publishers wait until all of them are. A Replicator would refuse them together, again and again.
 func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 	n := newBareNode(t).n
 	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
-	*n.Member.Internals().Replicator = c
+	n.useCluster(c)
 	n.State().Facts().Placements["s"] = &fsm.Placement{Node: "self", Owner: "self"}
-	s, r := n.b.Internals().NewSession("s"), n.logStore
-	*s.Internals().Expiry = 60
-	s.Internals().SetDurable(true)
+	s, r := n.newSession("s"), n.logStore
+	makePersistent(s)
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
 	r.Meta(s)
 	payload := make([]byte, 20<<20)
@@ -243,7 +120,7 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 	for _, messages := range []int{1, 20} {
 		n := newBareNode(t).n
 		c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
-		*n.Member.Internals().Replicator = c
+		n.useCluster(c)
 		const sessions, size = 30, 3 << 20
 		payload := make([]byte, size/messages)
 		var list []*core.Message
@@ -254,9 +131,8 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 		for i := range sessions {
 			id := fmt.Sprint(i)
 			n.State().Facts().Placements[id] = &fsm.Placement{Node: "self", Owner: "self"}
-			s := n.b.Internals().NewSession(id)
-			*s.Internals().Expiry = 60
-			s.Internals().SetDurable(true)
+			s := n.newSession(id)
+			makePersistent(s)
 			r.Meta(s)
 			for _, m := range list {
 				s.Queue().PushRetained(core.Entry{QoS: 1, Msg: m})
@@ -295,11 +171,10 @@ func withRejection(t *testing.T, err error, test func(*testing.T, *testNode, rej
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		c := rejectingCluster{n.Replicator().(stubCluster), new(atomic.Pointer[error]), new(atomic.Int32)}
+		c := rejectingCluster{n.stub(), new(atomic.Pointer[error]), new(atomic.Int32)}
 		c.err.Store(&err)
-		*n.Member.Internals().Replicator = c
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		n.useCluster(c)
+		defer n.cancelAndWait()
 		test(t, n, c)
 	})
 }
@@ -317,7 +192,7 @@ func TestWaitAfterARefusalLastsUntilTheRepetition(t *testing.T) {
 		n.persistentSession("m")
 		n.replicate()
 		c.err.Store(nil)
-		require.NoError(t, n.b.Internals().Journal.Internals().Flush(t.Context(), ack.DurabilityQuorum))
+		require.NoError(t, n.flushJournal(t.Context()))
 		require.Equal(t, int32(1), c.accepted.Load())
 	})
 }
@@ -329,10 +204,10 @@ func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 		n.replicate()
 		c.err.Store(nil)
 		time.AfterFunc(engine.StoreRetryInterval/2, func() {
-			n.Member.Internals().Terms.Internals().End()
+			n.endTerm()
 			m.Internals().Disown(engine.PhaseEvicted)
 		})
-		require.Error(t, n.b.Internals().Journal.Internals().Flush(t.Context(), ack.DurabilityQuorum))
+		require.Error(t, n.flushJournal(t.Context()))
 	})
 }
 
@@ -343,11 +218,11 @@ func TestReplicationGoesOnAfterARepetitionWasVoid(t *testing.T) {
 		old := n.persistentSession("old")
 		n.replicate()
 		c.err.Store(nil)
-		n.Member.Internals().Terms.Internals().End()
+		n.endTerm()
 		old.Internals().Disown(engine.PhaseEvicted)
 		n.persistentSession("new")
 		time.Sleep(5 * engine.StoreRetryInterval)
-		require.NoError(t, n.b.Internals().Journal.Internals().Flush(t.Context(), ack.DurabilityQuorum))
+		require.NoError(t, n.flushJournal(t.Context()))
 	})
 }
 
@@ -355,7 +230,7 @@ func TestReplicationGoesOnAfterARepetitionWasVoid(t *testing.T) {
 func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 		r, a := n.logStore, ack.NewPending(nil)
 		n.persistentSession("m")
 		g := r.Internals().Propose()
@@ -380,10 +255,10 @@ func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 				result := make(chan packets.ReasonCode)
 				n.b.Internals().Journal.Internals().Later(func(c packets.ReasonCode) { result <- c }, ack.DurabilityQuorum)
 				require.Equal(t, packets.ServerShuttingDown, <-result)
-				(*n.Member.Internals().Cancel)()
+				n.cancel()
 				synctest.Wait()
 				var refusal *errs.Error
-				require.ErrorAs(t, n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum), &refusal)
+				require.ErrorAs(t, n.flushJournal(ctx), &refusal)
 			})
 		})
 	}
@@ -400,10 +275,10 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 			n.persistentSession("lost").Internals().Disown(engine.PhaseEvicted)
 		}},
 		"node has joined again": {errs.ErrNotReplicated, func(n *testNode) {
-			n.Member.Internals().Terms.Internals().End()
+			n.endTerm()
 			n.persistentSession("new")
 		}},
-		"node was given up": {errs.ErrNotReplicated, func(n *testNode) { n.Member.Internals().Terms.Internals().End() }},
+		"node was given up": {errs.ErrNotReplicated, func(n *testNode) { n.endTerm() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, c.err, func(t *testing.T, n *testNode, _ rejectingCluster) {
@@ -412,7 +287,7 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 				n.replicate()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				defer cancel()
-				require.NoError(t, n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum))
+				require.NoError(t, n.flushJournal(ctx))
 			})
 		})
 	}
@@ -422,15 +297,15 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 func TestVoidChangesDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancel()
 		r := n.logStore
 		n.persistentSession("m")
 		g := r.Internals().Propose()
-		n.Member.Internals().Terms.Internals().End()
+		n.endTerm()
 		r.Internals().Done(g, errs.ErrNotReplicated)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		require.NoError(t, n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum))
+		require.NoError(t, n.flushJournal(ctx))
 	})
 }
 
@@ -450,17 +325,16 @@ func (c countedWaits) Enqueue(a *ack.Pending, d ack.Durability) {
 // hands the message on when they have, and does not keep a core busy until then. See TestChaosOfTwo
 // with the seed 1798302260652691.
 func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
-	const group = "$share/g/t"
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		c.err.Store(nil) // a refusal would cause a pause of its own
 		waits := new(atomic.Int32)
 		n.b.Internals().Journal.Store = countedWaits{n.b.Internals().Journal.Store, waits}
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
-		n.State().SetRoute("x", group, fsm.Members{All: 1, Online: 1})
-		m, origin := n.subscriber("m", group), &core.Origin{PacketID: 7, At: 3}
-		n.State().Delivered.Take("pub", origin, dedup.GroupOf(group), true)
+		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
+		m, origin := n.subscriber("m", testGroup), &core.Origin{PacketID: 7, At: 3}
+		n.State().Delivered.Take("pub", origin, dedup.GroupOf(testGroup), true)
 		m.Queue().Push(core.Entry{
-			QoS: 1, Share: group, Fresh: true,
+			QoS: 1, Share: testGroup, Fresh: true,
 			Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: origin},
 		})
 		n.replicate()
@@ -468,7 +342,7 @@ func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Less(t, waits.Load(), int32(100))
 		require.Empty(t, n.takeBatches())
-		n.State().Delivered.Agree("pub", origin, dedup.GroupOf(group))
+		n.State().Delivered.Agree("pub", origin, dedup.GroupOf(testGroup))
 		time.Sleep(time.Second)
 		require.Len(t, n.takeBatches(), 1)
 	})
@@ -494,20 +368,19 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 		"a will is done":           {becomes(ended), false},
 		"the client has come back": {becomes(fsm.Placement{Owner: "self", Epoch: 4, MovedEpoch: 4}), true},
 		"the session is inherited": {becomes(fsm.Placement{Owner: "self", Epoch: 3, FailoverIndex: 9}), true},
-		"the node is given up":     {func(n *testNode) { n.Member.Internals().Terms.Internals().End() }, true},
+		"the node is given up":     {func(n *testNode) { n.endTerm() }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newWillNode(t)
-				defer n.Member.Internals().Wg.Wait()
-				defer (*n.Member.Internals().Cancel)()
+				defer n.cancelAndWait()
 				log := failingProposals{n.Replicator().(singleNodeCluster), new(atomic.Bool)}
 				log.fails.Store(true)
-				*n.Member.Internals().Replicator = log
+				n.useCluster(log)
 				becomes(ended)(n)
 				n.State().StoreForTest("m").Expiry = 60
 
-				n.b.Internals().NewSession("m").Internals().ProposeEnd(3)
+				n.newSession("m").Internals().ProposeEnd(3)
 				time.Sleep(10 * time.Second)
 				synctest.Wait()
 				tc.meanwhile(n)
@@ -525,17 +398,29 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancelAndWait()
 		log := failingProposals{n.Replicator().(singleNodeCluster), new(atomic.Bool)}
 		log.fails.Store(true)
-		*n.Member.Internals().Replicator = log
+		n.useCluster(log)
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "y", Owner: "self", Epoch: 4}
-		n.b.Internals().NewSession("m").Internals().ProposeEnd(3)
+		n.newSession("m").Internals().ProposeEnd(3)
 
 		p := commandRecorder{log.stubCluster, new([][]byte)}
-		*n.Member.Internals().Replicator = p
+		n.useCluster(p)
 		time.Sleep(10 * time.Second)
 		require.Empty(t, *p.proposed)
 	})
+}
+
+// The changes of a session that have not been proposed yet count towards a limit. When the node
+// drops the session, they no longer count.
+func TestLettingGoMakesRoom(t *testing.T) {
+	n := newBareNode(t).n
+	r := n.logStore
+	s := n.newSession("client")
+	makePersistent(s)
+	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", Payload: make([]byte, 1000)}, QoS: 1})
+	require.Greater(t, r.Internals().Bytes.Load(), int64(1000))
+	s.Abandon()
+	require.Zero(t, r.Internals().Bytes.Load())
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,65 +21,6 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// testNode is a node on which publishers send messages to other nodes.
-type testNode struct {
-	*clusterNode
-	t    *testing.T
-	sent *forwardedBatches
-	acks atomic.Int64
-}
-
-func newTestNode(t *testing.T, others ...string) *testNode {
-	t.Helper()
-	n := newBareNode(t).n
-	n.Member.Internals().Up.Store(true)
-	for _, node := range append(others, "self") {
-		n.State().Enter(node, fsm.Member{})
-	}
-	return &testNode{clusterNode: n, t: t, sent: n.Replicator().(stubCluster).forwarded}
-}
-
-// publish sends one message to a node, in a batch of its own, and expects that it is acknowledged
-// with success.
-func (s *testNode) publish(to, payload string) { s.publishThen(to, payload, packets.Success) }
-
-// publishThen is publish for a message that is acknowledged with another reason code.
-func (s *testNode) publishThen(to, payload string, want packets.ReasonCode) {
-	sc := s.b.NewBatch()
-	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
-	sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
-	*sc.Routed().Internals().RoutedIndex = s.Member.Internals().BegunAt.Load()
-	s.Forwarder.Peer(to).Send(sc, nil)
-	a := sc.Routed().Wait()
-	a.OnDone(func(code packets.ReasonCode) {
-		require.Equal(s.t, want, code)
-		s.acks.Add(1)
-	})
-	sc.Release()
-	a.Finish(packets.Success)
-}
-
-// takeBatches returns the batches that were forwarded since the last call.
-func (s *testNode) takeBatches() []forwardedBatch {
-	s.sent.mu.Lock()
-	defer s.sent.mu.Unlock()
-	list := s.sent.list
-	s.sent.list = nil
-	return list
-}
-
-// accept accepts batches, all of which must have been sent to the same node, and returns their
-// payloads.
-func (s *testNode) accept(node string, batches []forwardedBatch) (payloads []string) {
-	s.t.Helper()
-	for _, f := range batches {
-		require.Equal(s.t, node, f.node)
-		payloads = append(payloads, f.payloads(s.t)...)
-		f.done(nil)
-	}
-	return payloads
-}
-
 // Guarantee 8: two messages were sent to a node that is lost. The node restarts, and is lost again
 // while the first message waits for it. Both messages then go to the heir, in their order.
 func TestWhatComesBackStaysInOrder(t *testing.T) {
@@ -96,7 +36,7 @@ func TestWhatComesBackStaysInOrder(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		require.Equal(t, []string{"1", "2"}, n.accept("y", n.takeBatches()))
-		n.Member.Internals().Wg.Wait()
+		n.wait()
 	})
 }
 
@@ -108,7 +48,7 @@ func TestWhatComesBackGoesFirst(t *testing.T) {
 		n.publish("x", "1")
 		n.publish("x", "2")
 		batches := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		n.publish("y", "3")
 		for _, f := range batches {
 			f.fail()
@@ -122,7 +62,7 @@ func TestWhatComesBackGoesFirst(t *testing.T) {
 		var f engine.Forwarded
 		f.Read(r, 0)
 		require.Equal(t, uint64(9), f.FailoverIndex)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -137,13 +77,13 @@ func TestWhatComesBackFromALostHeirGoesFirst(t *testing.T) {
 				n.publish("x", "1")
 				n.publish("x", "2")
 				fromX := n.takeBatches()
-				(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+				n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 				n.publish("y", "3")
 				for _, f := range fromX[:before] {
 					f.fail()
 				}
 				toY := n.takeBatches()
-				(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "z")
+				n.machine().NodeDown(11, membership.Node{Name: "y"}, "z")
 				n.publish("z", "4")
 				for _, f := range fromX[before:] {
 					f.fail()
@@ -165,8 +105,7 @@ func TestWhatComesBackFromALostHeirGoesFirst(t *testing.T) {
 				require.Equal(t, []uint64{9, 9, 11, 0}, lost)
 				synctest.Wait()
 				require.EqualValues(t, 4, n.acks.Load())
-				(*n.Member.Internals().Cancel)()
-				n.Member.Internals().Wg.Wait()
+				n.cancelAndWait()
 			})
 		})
 	}
@@ -177,20 +116,20 @@ func TestWhatComesBackFromALostHeirGoesFirst(t *testing.T) {
 func TestForwardWhileStopping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
-		*n.Member.Internals().Replicator = stubCluster{} // closed
-		sc := n.b.NewBatch()
+		n.useCluster(stubCluster{}) // closed
+		batch := n.b.NewBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
-		sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
-		*sc.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
-		n.Forwarder.Peer("x").Send(sc, nil)
-		a, code := sc.Routed().Wait(), packets.Success
+		beginPublish(batch, &p, "publisher")
+		*batch.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+		n.Forwarder.Peer("x").Send(batch, nil)
+		a, code := batch.Routed().Wait(), packets.Success
 		a.OnDone(func(c packets.ReasonCode) { code = c })
-		sc.Release()
+		batch.Release()
 		a.Finish(packets.Success)
-		n.Member.Internals().Wg.Wait()
+		n.wait()
 		require.Equal(t, packets.ServerShuttingDown, code)
 		require.NoError(t, n.Forwarder.Peer("x").Internals().Await(t.Context(), func() bool { return true }))
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -205,11 +144,11 @@ func TestRestartedNodeGetsWhatItWasSentBeforeItHandsOver(t *testing.T) {
 		batches := n.takeBatches()
 		var answer []byte
 		go func() {
-			answer, _ = (*stateMachine)(n.clusterNode).Serve(t.Context(), "x",
+			answer, _ = n.machine().Serve(t.Context(), "x",
 				codec.AppendUint(membership.NewRequest(membership.CallFlush), 9))
 		}()
 		synctest.Wait()
-		(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
+		n.machine().NodeUp(9, membership.Node{Name: "x"})
 		time.Sleep(time.Second)
 		synctest.Wait()
 		require.Nil(t, answer)
@@ -218,8 +157,7 @@ func TestRestartedNodeGetsWhatItWasSentBeforeItHandsOver(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, codec.AppendUint(codec.AppendUint(record.New(), 9), 2), answer)
 		require.Equal(t, []string{"1"}, n.accept("x", n.takeBatches()))
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -233,7 +171,7 @@ func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 			n.publish("x", payload)
 		}
 		batches := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
+		n.machine().NodeUp(9, membership.Node{Name: "x"})
 		n.publish("x", "5")
 		var got []string
 		for _, part := range [][]forwardedBatch{batches[:2], batches[2:]} {
@@ -247,8 +185,7 @@ func TestWhatARestartedNodeIsSentAgainGoesFirst(t *testing.T) {
 		}
 		got = append(got, n.accept("x", n.takeBatches())...)
 		require.Equal(t, []string{"1", "2", "3", "4", "5"}, got)
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -263,7 +200,7 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 			n.publish("x", payload)
 		}
 		batches := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeUp(9, membership.Node{Name: "x"})
+		n.machine().NodeUp(9, membership.Node{Name: "x"})
 		var last forward.BatchID
 		go func() { last, _ = n.Forwarder.Internals().FlushTo(t.Context(), "x", 9) }()
 		for _, part := range [][]forwardedBatch{batches[:2], batches[2:]} {
@@ -278,8 +215,7 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, forward.BatchID{Index: 9, Number: 4}, last)
 		require.Equal(t, []string{"1", "2", "3"}, n.accept("x", n.takeBatches()))
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -291,16 +227,15 @@ func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
 		n.publish("x", "1")
 		n.publish("x", "2")
 		batches := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
-		(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "z")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(11, membership.Node{Name: "y"}, "z")
 		n.publish("z", "3")
 		synctest.Wait()
 		for _, f := range batches {
 			f.fail()
 		}
 		require.Equal(t, []string{"1", "2", "3"}, n.accept("z", n.takeBatches()))
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -312,14 +247,14 @@ func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
 		go n.failovers.run()
 		n.publish("x", "1")
 		batches := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
-		(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "self")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(11, membership.Node{Name: "y"}, "self")
 		synctest.Wait()
 		require.Less(t, n.failovers.done.Load(), uint64(11))
 		batches[0].fail()
 		require.EqualValues(t, 1, n.acks.Load())
 		require.Equal(t, uint64(11), n.failovers.done.Load())
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -329,7 +264,7 @@ func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		routing := n.Routing().Enter()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		synctest.Wait()
 		n.publish("x", "1")
 		n.publish("y", "2")
@@ -338,8 +273,7 @@ func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
 		n.Routing().Leave(routing)
 		synctest.Wait()
 		require.Equal(t, []string{"1", "2"}, n.accept("y", n.takeBatches()))
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -351,10 +285,10 @@ func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
 		fromX := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		n.publish("y", "2")
-		(*stateMachine)(n.clusterNode).NodeDown(11, membership.Node{Name: "y"}, "z")
-		(*stateMachine)(n.clusterNode).NodeUp(12, membership.Node{Name: "y"})
+		n.machine().NodeDown(11, membership.Node{Name: "y"}, "z")
+		n.machine().NodeUp(12, membership.Node{Name: "y"})
 		n.publish("y", "new")
 		n.publish("z", "3")
 		fromX[0].fail()
@@ -368,8 +302,7 @@ func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
 			synctest.Wait()
 		}
 		require.Equal(t, map[string][]string{"y": {"new"}, "z": {"1", "2", "3"}}, got)
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -381,8 +314,8 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 		n.publish("x", "1")
 		n.publish("y", "2")
 		batches := n.takeBatches()
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "y"}, "z")
-		r := &*n.Forwarder.Internals().Rerouting
+		n.machine().NodeDown(9, membership.Node{Name: "y"}, "z")
+		r := n.Forwarder.Internals().Rerouting
 		r.Internals().Mu.Lock()
 		*r.Internals().Busy = true // run has taken the messages, and does not know of the loss
 		r.Internals().Mu.Unlock()
@@ -394,8 +327,7 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 		batches[1].fail()
 		synctest.Wait()
 		require.Empty(t, r.Internals().Returned)
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -404,7 +336,7 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 // which were on x at that time.
 func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
 	n := newTestNode(t, "x", "y", "z")
-	sm := (*stateMachine)(n.clusterNode)
+	sm := n.machine()
 	sm.NodeDown(9, membership.Node{Name: "x"}, "z")
 	sm.NodeUp(15, membership.Node{Name: "x"})
 	sm.NodeDown(18, membership.Node{Name: "z"}, "x")
@@ -436,7 +368,7 @@ func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
 				var b bytes.Buffer
 				require.NoError(t, write(&b))
 				n = newTestNode(t)
-				sm = (*stateMachine)(n.clusterNode)
+				sm = n.machine()
 				require.NoError(t, sm.Restore(&b))
 			}
 			heirs, index := n.State().SuccessorsOf("x", tc.sent)
@@ -449,7 +381,7 @@ func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
 // If a node is lost again and again, only the last losses are remembered.
 func TestLossesOfANodeAreBounded(t *testing.T) {
 	n := newTestNode(t, "x", "y")
-	sm := (*stateMachine)(n.clusterNode)
+	sm := n.machine()
 	for index := uint64(10); index < 400; index += 2 {
 		sm.NodeDown(index, membership.Node{Name: "x"}, "y")
 		sm.NodeUp(index+1, membership.Node{Name: "x"})
@@ -468,7 +400,7 @@ func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
 		n.publish("z", "2")
 		n.publish("x", "3")
 		sent := n.takeBatches()
-		sm := (*stateMachine)(n.clusterNode)
+		sm := n.machine()
 		sm.NodeDown(9, membership.Node{Name: "x"}, "z")
 		sm.NodeUp(15, membership.Node{Name: "x"})
 		sm.NodeDown(18, membership.Node{Name: "z"}, "x")
@@ -480,8 +412,7 @@ func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
 		require.ElementsMatch(t, []string{"1", "2", "3"}, n.accept("y", n.takeBatches()))
 		synctest.Wait()
 		require.EqualValues(t, 3, n.acks.Load())
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -493,15 +424,14 @@ func TestNodeThatBeganAnewTwiceDoesNotWaitForItself(t *testing.T) {
 		n.finishChange(9)
 		n.publish("x", "1")
 		sent := n.takeBatches()
-		sm := (*stateMachine)(n.clusterNode)
+		sm := n.machine()
 		sm.NodeUp(9, membership.Node{Name: "x"})
 		sm.NodeUp(12, membership.Node{Name: "x"})
 		sent[0].fail()
 		time.Sleep(time.Second)
 		synctest.Wait()
 		require.Equal(t, []string{"1"}, n.accept("x", n.takeBatches()))
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -512,8 +442,8 @@ func TestNodeThatBeganAnewTwiceDoesNotWaitForItself(t *testing.T) {
 func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
-		sm := (*stateMachine)(n.clusterNode)
-		sm.NodeUp(2, *n.Member.Internals().Self)
+		sm := n.machine()
+		sm.NodeUp(2, n.identity())
 		n.publishThen("x", "on its way to x, which is lost", packets.ServerUnavailable)
 		toGroup := forward.GroupPick{
 			Groups: []string{"$share/g/t"}, Msg: &core.Message{TopicName: "t", QoS: 1},
@@ -525,8 +455,8 @@ func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
 		n.Forwarder.Peer("z").Internals().Hold()
 		n.publishThen("z", "held up", packets.ServerUnavailable)
 		sm.NodeDown(5, membership.Node{Name: "x"}, "y")
-		sm.NodeDown(6, *n.Member.Internals().Self, "y")
-		sm.NodeUp(9, *n.Member.Internals().Self)
+		sm.NodeDown(6, n.identity(), "y")
+		sm.NodeUp(9, n.identity())
 		n.State().SetRoute("z", "$share/g/t", fsm.Members{All: 1, Online: 1})
 		n.publish("z", "new")
 		batches[0].fail()
@@ -535,7 +465,6 @@ func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, []string{"new"}, n.accept("z", n.takeBatches()))
 		require.EqualValues(t, 3, n.acks.Load(), "the publishers of the others are told")
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"maps"
-	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,11 +37,11 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 		routed := make(chan struct{})
 		go func() {
 			defer close(routed)
-			sc := n.b.NewBatch()
+			batch := n.b.NewBatch()
 			p := packets.Publish{TopicName: "t", QoS: 1}
-			sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
-			n.clusterNode.Route(sc)
-			sc.Release()
+			beginPublish(batch, &p, "publisher")
+			n.clusterNode.Route(batch)
+			batch.Release()
 		}()
 		time.Sleep(time.Duration(i) * 10 * time.Microsecond)
 		n.Member.Internals().BegunAt.Store(9) // as in inherit
@@ -62,162 +60,14 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 	}
 }
 
-// routeRecorder is a cluster that records announced routes. Each command takes a second, or fails if fail
-// is set.
-type routeRecorder struct {
-	membership.Replicator
-	mu       sync.Mutex
-	fail     bool
-	announce []map[string]bool // by filter, whether there are subscribers
-	sizes    []int
-	leave    []string // what is not taken down the first time
-}
-
-func (*routeRecorder) Self() (membership.Node, error) { return membership.Node{Name: "self"}, nil }
-
-func (s *routeRecorder) Propose(_ context.Context, cmd []byte) (any, error) {
-	time.Sleep(time.Second)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.fail {
-		return nil, errs.ErrNotReplicated
-	}
-	s.sizes = append(s.sizes, len(cmd))
-	said := make(map[string]bool)
-	for filter, m := range fsm.Announced(cmd) {
-		said[filter] = m.All > 0
-	}
-	s.announce = append(s.announce, said)
-	left := s.leave
-	s.leave = nil
-	return left, nil
-}
-
-func (s *routeRecorder) failing(fail bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.fail = fail
-}
-
-// known returns what was last announced for each filter.
-func (s *routeRecorder) known() map[string]bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	known := make(map[string]bool)
-	for _, said := range s.announce {
-		maps.Copy(known, said)
-	}
-	return known
-}
-
-func announcingNode(t *testing.T) (*clusterNode, *routeRecorder) {
-	t.Helper()
-	b := engine.New(engine.Config{})
-	s := new(routeRecorder)
-	n := newClusterNode(b, s, nil)
-	*n.Member.Internals().Context, *n.Member.Internals().Cancel = context.WithCancel(t.Context())
-	n.Spawn(n.Routes().Run)
-	n.Spawn(n.Rounds().Run)
-	t.Cleanup(func() {
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
-	})
-	return n, s
-}
-
-// Many subscriptions at once are announced in several commands of limited size, in their order. The
-// first subscriptions do not wait for the last.
-func TestRoutesAreAnnouncedInTurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, s := announcingNode(t)
-		l := n.Routes()
-		subs := make([]string, 50)
-		for i := range subs {
-			subs[i] = fmt.Sprint(strings.Repeat("x", 60_000), i)
-			l.Add(subs[i])
-		}
-		began := time.Now()
-		require.NoError(t, l.AwaitPropagation(t.Context(), subs[:1]))
-		first := time.Since(began)
-		require.NoError(t, l.AwaitPropagation(t.Context(), subs))
-		require.Greater(t, time.Since(began), first, "the first waited for the last")
-		all := make(map[string]bool)
-		for i, said := range s.announce {
-			require.LessOrEqual(t, s.sizes[i], 2*routes.MaxAnnouncementBytes)
-			for f := range said {
-				require.False(t, all[f], "announced twice")
-				all[f] = true
-			}
-		}
-		require.Len(t, all, len(subs))
-		l.Remove(subs[0])
-		require.NoError(t, l.AwaitPropagation(t.Context(), subs[:1]))
-		require.False(t, s.known()[subs[0]])
-		require.Empty(t, l.Internals().Changed, "something is left behind")
-	})
-}
-
-// A subscription waits behind many others for as long as the cluster accepts announcements, even if
-// that takes longer than the timeout. If the cluster accepts none, the subscription is refused
-// after the timeout.
-func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, s := announcingNode(t)
-		l := n.Routes()
-		var last string
-		for i := range 30 * routes.MaxAnnouncementBytes / 50_000 {
-			last = fmt.Sprint(strings.Repeat("x", 50_000), i)
-			l.Add(last)
-		}
-		began := time.Now()
-		require.NoError(t, l.AwaitPropagation(t.Context(), []string{last}))
-		require.Greater(t, time.Since(began), routes.SubscribeTimeout)
-
-		s.failing(true)
-		began = time.Now()
-		l.Add("a")
-		last = "b"
-		l.Add(last)
-		require.ErrorIs(t, l.AwaitPropagation(t.Context(), []string{last}), errs.ErrNotReplicated)
-		require.Equal(t, routes.SubscribeTimeout, time.Since(began))
-		s.failing(false)
-		l.Remove(last)
-		require.NoError(t, l.AwaitAllPropagated(t.Context()), "it goes on by itself")
-		known := s.known()
-		require.True(t, known["a"])
-		require.False(t, known["b"])
-		require.Empty(t, l.Internals().Changed)
-	})
-}
-
-// A node comes up just before the cluster loses its majority for a long time. It must serve clients
-// when the majority is back. See TestChaosWithSharedStoreOnDisk with the seed 1798074237225323.
-func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, s := announcingNode(t)
-		l := n.Routes()
-
-		n.Member.Internals().Up.Store(true)
-		s.failing(true)
-		l.Add("a")
-		n.Spawn(joinAttempt{n: n}.run)
-		time.Sleep(10 * routes.SubscribeTimeout)
-		require.False(t, n.Member.Internals().Announced.Load())
-		s.failing(false)
-		time.Sleep(10 * time.Second)
-		require.True(t, n.Member.Internals().Announced.Load())
-	})
-}
-
 // Guarantee 1: x announces that it has no more subscribers for a filter, and inherits a session
 // with that filter before the announcement is applied. The route must stay until x sends an
 // announcement that takes the inherited session into account.
 func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
-	const group = "$share/g/t"
 	one := fsm.Members{All: 1, Online: 1}
 	routes := func(step uint64, m fsm.Members) []byte {
 		cmd := fsm.RoutesCommand(step)
-		for _, filter := range []string{"t", group, "of others"} {
+		for _, filter := range []string{"t", testGroup, "of others"} {
 			cmd = fsm.AppendRoute(cmd, filter, m)
 		}
 		return cmd
@@ -225,12 +75,12 @@ func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
 	for name, restored := range map[string]bool{"from the log": false, "from a snapshot": true} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x", "y")
-			sm := (*stateMachine)(n.clusterNode)
+			sm := n.machine()
 			id := ""
 			for ; n.State().PlanFailover("y", "x").SuccessorOf(id) != "x"; id += "i" {
 			}
 			kept := n.State().StoreForTest(id)
-			kept.Expiry, kept.Subscriptions = 60, map[string][]byte{"t": {}, group: {}}
+			kept.Expiry, kept.Subscriptions = 60, map[string][]byte{"t": {}, testGroup: {}}
 			n.State().Facts().Placements[id] = &fsm.Placement{Node: "y", Owner: "y", Epoch: 1}
 			n.State().SetRoute("x", "of others", one)
 			sm.NodeDown(9, membership.Node{Name: "y"}, "x")
@@ -240,41 +90,21 @@ func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
 				var b bytes.Buffer
 				require.NoError(t, write(&b))
 				n = newTestNode(t)
-				sm = (*stateMachine)(n.clusterNode)
+				sm = n.machine()
 				require.NoError(t, sm.Restore(&b))
 			}
-			require.ElementsMatch(t, []string{"t", group, "of others"},
+			require.ElementsMatch(t, []string{"t", testGroup, "of others"},
 				sm.Apply(10, "x", routes(8, fsm.Members{})))
 			require.True(t, n.State().HasRoute("x", "t"))
-			require.True(t, n.State().HasRoute("x", group))
+			require.True(t, n.State().HasRoute("x", testGroup))
 			require.Empty(t, sm.Apply(11, "x", fsm.RoutesCommand(8)))
 			require.Empty(t, sm.Apply(12, "x", fsm.AppendRoute(fsm.RoutesCommand(8), "new", one)))
 			require.True(t, n.State().HasRoute("x", "new"), "what comes is true at once")
 			require.Empty(t, sm.Apply(13, "x", routes(9, fsm.Members{})))
 			require.False(t, n.State().HasRoute("x", "t"))
-			require.False(t, n.State().HasRoute("x", group))
+			require.False(t, n.State().HasRoute("x", testGroup))
 		})
 	}
-}
-
-// If the cluster has kept a route that this node wanted to remove, the node announces the removal
-// again.
-func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, s := announcingNode(t)
-		l := n.Routes()
-		s.leave = []string{"gone"}
-		l.Add("gone")
-		l.Remove("gone")
-		time.Sleep(time.Minute)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		announced := s.announce
-		if announced[0]["gone"] { // the first announcement was made before the filter was removed
-			announced = announced[1:]
-		}
-		require.Equal(t, []map[string]bool{{"gone": false}, {"gone": false}}, announced)
-	})
 }
 
 // An announcement of routes says up to which step of the log it includes inherited sessions. A step
@@ -302,8 +132,8 @@ func TestAnnouncementsTellWhatInheritedSessionsTheyCount(t *testing.T) {
 func TestSubscriptionIsNotKnownBeforeItsCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer (*n.Member.Internals().Cancel)()
-		sm := (*stateMachine)(n.clusterNode)
+		defer n.cancel()
+		sm := n.machine()
 		synced := false
 		go func() {
 			req := membership.NewRequest(membership.CallSync)
@@ -326,14 +156,14 @@ func TestSubscriptionIsNotKnownBeforeItsCommand(t *testing.T) {
 func TestMessageExpiresOnItsWayFromAnotherNode(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", "t")
-	*m.Internals().Subs["t"].Internals().QoS = 0
+	setQoS(m, "t", 0)
 	n.connect(m)
 	for _, qos := range []packets.QoS{0, 1} {
 		n.receivesExpiring(qos, -time.Second)
-		require.Zero(t, (*m.Internals().Conn).Internals().Out.Len())
+		require.Zero(t, outboxOf(m).Len())
 		n.receivesExpiring(qos, time.Second)
-		require.NotZero(t, (*m.Internals().Conn).Internals().Out.Len())
-		(*m.Internals().Conn).Internals().Out.Reset()
+		require.NotZero(t, outboxOf(m).Len())
+		outboxOf(m).Reset()
 	}
 	require.EqualValues(t, 2, n.b.Metrics().Dropped[metrics.DropExpired])
 }
@@ -345,6 +175,81 @@ func (s *testNode) receivesExpiring(qos packets.QoS, after time.Duration) {
 		Packet: &packets.Publish{TopicName: "t", QoS: qos}, ID: s.b.NewID(), Publisher: "p",
 		Expires: s.b.Nano() + int64(after),
 	}.Build()
-	b := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
-	(*stateMachine)(s.clusterNode).Receive("x", b, func(err error) { require.NoError(s.t, err) })
+	b := batchOf(r)
+	s.machine().Receive("x", b, func(err error) { require.NoError(s.t, err) })
+}
+
+// quorumSwitch is a cluster whose commands take a second, and fail while it has no majority.
+type quorumSwitch struct {
+	stubCluster
+	hasMajority atomic.Bool
+}
+
+func (c *quorumSwitch) Propose(context.Context, []byte) (any, error) {
+	time.Sleep(time.Second)
+	if !c.hasMajority.Load() {
+		return nil, errs.ErrNotReplicated
+	}
+	return []string(nil), nil
+}
+
+// A node comes up just before the cluster loses its majority for a long time. It must serve clients
+// when the majority is back. See TestChaosWithSharedStoreOnDisk with the seed 1798074237225323.
+func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, cluster := newBareNode(t).n, new(quorumSwitch)
+		n.useCluster(cluster)
+		defer n.cancelAndWait()
+		n.Spawn(n.Routes().Run)
+		n.Spawn(n.Rounds().Run)
+
+		n.setUp(true)
+		n.Routes().Add("a")
+		n.Spawn(joinAttempt{n: n}.run)
+		time.Sleep(10 * routes.SubscribeTimeout)
+		require.False(t, n.Member.Internals().Announced.Load())
+		cluster.hasMajority.Store(true)
+		time.Sleep(10 * time.Second)
+		require.True(t, n.Member.Internals().Announced.Load())
+	})
+}
+
+// Guarantee 5: when a node is lost, its heir gets the routes of the inherited sessions in the same
+// step. So no message is missed before the heir has announced its subscribers itself. Routes that
+// belonged only to sessions that ended with the node are removed.
+func TestRoutesGoToTheHeir(t *testing.T) {
+	for _, heirName := range []string{"y", "self"} {
+		t.Run(heirName, func(t *testing.T) {
+			a := newBareNode(t)
+			a.n.setUp(true)
+			sm := a.n.machine()
+			for i, node := range []string{"self", "x", "y"} {
+				a.Enter(node, fsm.Member{})
+				a.n.finishChange(uint64(i + 1))
+			}
+			for _, filter := range []string{"t/+", "$share/g/s", "of/guests"} {
+				a.SetRoute("x", filter, fsm.Members{All: 2, Online: 1, Queuing: 1})
+			}
+			for i := 0; len(a.Facts().Placements) < 2; i++ { // some go to each survivor
+				id := fmt.Sprint(i)
+				a.Facts().Placements[id] = &fsm.Placement{Node: "x", Owner: "x"}
+				a.StoreForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
+			}
+			sm.NodeDown(4, membership.Node{Name: "x"}, heirName)
+			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")
+			require.NotEmpty(t, found)
+			for _, rt := range found {
+				require.Equal(t, rt.Node == "self", rt.isHeld())
+			}
+			members := 0
+			for rt := range a.Group("$share/g/s") {
+				require.Equal(t, fsm.Members{All: rt.Members.All, Queuing: rt.Members.All}, rt.Members)
+				members += rt.Members.All
+			}
+			require.Equal(t, 2, members)
+			require.Empty(t, a.n.remote.index.Load().AppendMatches(nil, "of/guests"),
+				"of sessions that ended with the node")
+			require.Empty(t, a.Facts().Routes["x"])
+		})
+	}
 }

@@ -33,15 +33,15 @@ func newOwnerWithStore(t *testing.T) *ownerWithStore {
 	h := &ownerWithStore{testNode: newTestNode(t, "x")}
 	useSharedStore(h.clusterNode)
 	h.s = h.subscriber("m", "t")
-	*h.s.Internals().Expiry, *h.s.Internals().Durable = 60, true
-	*h.Member.Internals().Replicator = callHandler{h.Replicator(), func(context.Context, string, []byte) ([]byte, error) {
+	markPersistent(h.s)
+	h.useCluster(callHandler{h.Replicator(), func(context.Context, string, []byte) ([]byte, error) {
 		return record.New(), nil // the other node has heard of all refusals
-	}}
+	}})
 	return h
 }
 
 func (h *ownerWithStore) storeIs(p kv.HealthState) {
-	h.SharedWriter().Writer.Internals().Health.Internals().Phase.Store(uint32(p))
+	setHealth(h.SharedWriter(), p)
 }
 
 // takes reports whether the session takes the next message of a series.
@@ -52,9 +52,9 @@ func (h *ownerWithStore) takes(number uint64) bool {
 		ID: engine.MsgID{Origin: 4, Number: h.last}, Sequence: series.ID{Origin: 4, Number: number},
 	}.Build()
 	before := h.s.Queue().Len()
-	batch := engine.AppendForward(forward.NewBatchBuffer(), r, nil)
+	batch := batchOf(r)
 	forward.StampBatch(batch, forward.BatchID{Index: h.AppliedIndex(), Number: h.last})
-	(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
+	h.machine().Receive("x", batch, func(error) {})
 	return h.s.Queue().Len() > before
 }
 
@@ -91,25 +91,25 @@ func TestOfferedSessionTakesWhatItsNextHomeCollects(t *testing.T) {
 func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, id := newTestNode(t, "x", "y"), series.ID{Origin: 4, Number: 1}
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancel()
 		var codes []packets.ReasonCode
 		for range 2 {
-			sc := n.b.NewBatch()
-			sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "p", nil, sc)
-			*sc.Routed().Internals().Sequence, id.Origin = id, sc.Routed().ID().Origin
-			n.Forwarder.Peer("x").Send(sc, nil)
-			a := sc.Routed().Wait()
-			sc.Release()
+			batch := n.b.NewBatch()
+			beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
+			*batch.Routed().Internals().Sequence, id.Origin = id, batch.Routed().ID().Origin
+			n.Forwarder.Peer("x").Send(batch, nil)
+			a := batch.Routed().Wait()
+			batch.Release()
 			a.Then(func(code packets.ReasonCode) { codes = append(codes, code) })
 		}
 		batches := n.takeBatches()
 		batches[0].done(&errs.Error{ReasonCode: packets.ImplementationSpecificError})
-		(*stateMachine)(n.clusterNode).NodeDown(9, membership.Node{Name: "x"}, "y")
+		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		batches[1].fail()
 		synctest.Wait()
 		again, heir := n.takeBatches()[0], newTestNode(t, "x")
 		heir.failovers.advance(9)
-		(*stateMachine)(heir.clusterNode).Receive("x", again.buf, again.done)
+		heir.machine().Receive("x", again.buf, again.done)
 		require.True(t, heir.FailedSequences().Has(id))
 		require.Len(t, codes, 2)
 		require.True(t, codes[1].IsError())
@@ -122,23 +122,23 @@ func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
 	h := newOwnerWithStore(t)
 	*h.s.Internals().FailoverIndex = 9
 	h.failovers.advance(9)
-	h.b.Sessions().Internals().Put(h.s)
+	h.register(h.s)
 	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 	propagateRoutes(h.testNode)
 	arrive := sync.OnceFunc(func() {
-		batch := engine.AppendForward(forward.NewBatchBuffer(), engine.RoutedFixture{
+		batch := batchOf(engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p", FailoverIndex: 9,
 			ID: engine.MsgID{Origin: 4, Number: 100}, Sequence: series.ID{Origin: 4, Number: 1}, SequenceFailed: true,
-		}.Build(), nil)
+		}.Build())
 		forward.StampBatch(batch, forward.BatchID{Index: 9, Number: 1})
-		(*stateMachine)(h.clusterNode).Receive("x", batch, func(error) {})
+		h.machine().Receive("x", batch, func(error) {})
 	})
-	*h.Member.Internals().Replicator = callHandler{h.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
+	h.useCluster(callHandler{h.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
 		if bytes.HasPrefix(req, membership.NewRequest(membership.CallFlush)) {
 			arrive()
 		}
 		return append(record.New(), 0, 0), nil // all batches are answered
-	}}
+	}})
 	_, err := h.offer(t.Context(), "m", 2, false, true)
 	require.NoError(t, err)
 	arrive()
@@ -162,7 +162,7 @@ func TestUnreadSessionsBreakASeries(t *testing.T) {
 // cannot store them either.
 func TestSessionIsNotOfferedWhileNeitherHomeCanStore(t *testing.T) {
 	h := newOwnerWithStore(t)
-	h.b.Sessions().Internals().Put(h.s)
+	h.register(h.s)
 	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 	h.storeIs(kv.RefusingWrites)
 	got, err := h.offer(t.Context(), "m", 2, false, false)

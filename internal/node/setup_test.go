@@ -3,19 +3,23 @@ package node
 import (
 	"bytes"
 	"context"
-	"fmt"
-	"sync"
+	"net"
+	"runtime"
+	"strconv"
+	"sync/atomic"
 	"testing"
-	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/outbox"
 	"github.com/shoalmq/shoal/internal/replication"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -34,37 +38,6 @@ func newBareNode(t testing.TB) *bareNode {
 	*n.Member.Internals().Context, *n.Member.Internals().Cancel = context.WithCancel(t.Context())
 	*b.Internals().Life = n.Context()
 	return &bareNode{n.State(), n}
-}
-
-// The first node of a cluster decides where sessions are stored: in the replicated log or in a
-// shared store. Nodes with the other setting are refused, also after the state was restored from a
-// snapshot.
-func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
-	node := func(where string) membership.Node {
-		return membership.Node{Name: "x", Attributes: map[string]string{membership.AttributeSessions: where}}
-	}
-	for first, other := range map[string]string{
-		membership.SessionsInLog:   membership.SessionsInStore,
-		membership.SessionsInStore: membership.SessionsInLog,
-	} {
-		a := newBareNode(t)
-		sm := (*stateMachine)(a.n)
-		require.NoError(t, sm.Admits(node(first)))
-		require.NoError(t, sm.Admits(node(other)))
-		sm.NodeUp(1, node(first))
-		require.NoError(t, sm.Admits(node(first)))
-		require.ErrorContains(t, sm.Admits(node(other)), first)
-		require.Equal(t, first == membership.SessionsInStore, (a.Store().Sessions == fsm.SharedStore))
-
-		write, err := sm.Snapshot()
-		require.NoError(t, err)
-		var buf bytes.Buffer
-		require.NoError(t, write(&buf))
-		again := newBareNode(t)
-		require.NoError(t, (*stateMachine)(again.n).Restore(&buf))
-		require.Equal(t, first == membership.SessionsInStore, (again.Store().Sessions == fsm.SharedStore))
-		require.Error(t, (*stateMachine)(again.n).Admits(node(other)))
-	}
 }
 
 // useSharedStore makes the node one of those that share a store.
@@ -86,240 +59,364 @@ func takeAll(s *engine.Session) []core.Entry {
 	return list
 }
 
-// stubCluster is a cluster in which nothing happens by itself. It records what is forwarded.
-type stubCluster struct {
-	membership.Replicator
-	forwarded *forwardedBatches
-}
-
-type forwardedBatches struct {
-	mu   sync.Mutex
-	list []forwardedBatch
-}
-
-type forwardedBatch struct {
-	node string
-	buf  []byte
-	done func(error)
-}
-
-func (stubCluster) Self() (membership.Node, error) { return membership.Node{Name: "self"}, nil }
-
-func (stubCluster) Serving() bool { return true }
-
-func (stubCluster) ProposeAsync([]byte, func(any, error)) {}
-
-func (i stubCluster) Forward(node string, batch []byte, done func(error)) bool {
-	if i.forwarded == nil {
-		return false // closed
-	}
-	i.forwarded.mu.Lock()
-	defer i.forwarded.mu.Unlock()
-	i.forwarded.list = append(i.forwarded.list, forwardedBatch{node, batch, done})
-	return true
-}
-
-// payloads returns the payloads of the messages in a batch.
-func (f forwardedBatch) payloads(t *testing.T) (list []string) {
-	t.Helper()
-	f.messages(t, func(m *engine.Forwarded) { list = append(list, string(m.Packet.Payload)) })
-	return list
-}
-
-// failoverIndexes returns the losses that the messages in a batch belong to, 0 for none.
-func (f forwardedBatch) failoverIndexes(t *testing.T) (list []uint64) {
-	t.Helper()
-	f.messages(t, func(m *engine.Forwarded) { list = append(list, m.FailoverIndex) })
-	return list
-}
-
-func (f forwardedBatch) messages(t *testing.T, fn func(m *engine.Forwarded)) {
-	t.Helper()
-	_, r, err := forward.OpenBatch(f.buf)
-	require.NoError(t, err)
-	for r.More() {
-		var m engine.Forwarded
-		m.Read(r, 0)
-		fn(&m)
-	}
-}
-
 // failureAt returns the list of losses of a node that was lost once.
 func failureAt(index uint64, heirs ...string) []fsm.Failure {
 	return []fsm.Failure{{Successors: heirs, Index: index}}
 }
 
-// C3: a running node that was cut off gets a snapshot. It drops all its sessions, because other
-// nodes may have them. If the snapshot says that it is a member and has sessions, it creates these
-// again when it is up. Until then it accepts no messages.
-func TestSnapshotForARunningNode(t *testing.T) {
-	for name, up := range map[string]bool{"that takes part": true, "that was given up": false} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				source := newBareNode(t)
-				if up {
-					source.Enter("self", fsm.Member{Since: 2, Reference: "self:1883"})
-				}
-				*source.Facts().MembershipIndex = 8
-				source.Facts().Placements["mine"] = &fsm.Placement{
-					Owner: "self", Epoch: 3, MovedEpoch: 2, FailoverIndex: 7,
-					EarlierFailovers: []uint64{4, 5},
-				}
-				source.StoreForTest("mine").Expiry = 60
-				source.Facts().Sessions["mine"].Add(core.Entry{
-					Msg: &core.Message{TopicName: "t"}, Seq: 1,
-					QoS: 1,
-				})
-				source.Facts().Placements["moved"] = &fsm.Placement{Owner: "other", Epoch: 4, MovedEpoch: 4}
-				source.StoreForTest("moved").Expiry = 60
-				write, err := (*stateMachine)(source.n).Snapshot()
-				require.NoError(t, err)
-				var buf bytes.Buffer
-				require.NoError(t, write(&buf))
-
-				n := newBareNode(t).n
-				n.Member.Internals().Up.Store(true)
-				n.finishChange(5)
-				n.b.Sessions().Internals().Put(n.b.Internals().NewSession("moved"))
-				n.b.Sessions().Internals().Put(n.b.Internals().NewSession("mine"))
-				require.NoError(t, (*stateMachine)(n).Restore(&buf))
-				go n.failovers.run()
-				synctest.Wait()
-				require.False(t, n.IsUp())
-				require.Nil(t, n.b.Sessions().Get("moved"))
-				require.Nil(t, n.b.Sessions().Get("mine"))
-				require.Equal(t, uint64(5), n.failovers.done.Load(),
-					"nothing that came later is accepted before it is back")
-				if up {
-					n.Member.Internals().Up.Store(true)
-					n.applyFailure(9, "self", "self")
-					synctest.Wait()
-					require.Nil(t, n.b.Sessions().Get("moved"))
-					s := n.b.Sessions().Get("mine")
-					require.Equal(t, 1, s.Queue().Len())
-					require.True(t, s.Durable())
-					require.Equal(t, uint64(9), s.FailoverIndex())
-					require.Equal(t, uint64(9), n.failovers.done.Load())
-					s.Internals().StopExpiry()
-				}
-				(*n.Member.Internals().Cancel)()
-			})
-		})
-	}
-}
-
-// The changes of a session that have not been proposed yet count towards a limit. When the node
-// drops the session, they no longer count.
-func TestLettingGoMakesRoom(t *testing.T) {
-	n := newBareNode(t).n
-	r := n.logStore
-	s := n.b.Internals().NewSession("client")
-	*s.Internals().Expiry = max(s.Expiry(), 60)
-	s.Internals().SetDurable(true)
-	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", Payload: make([]byte, 1000)}, QoS: 1})
-	require.Greater(t, r.Internals().Bytes.Load(), int64(1000))
-	s.Abandon()
-	require.Zero(t, r.Internals().Bytes.Load())
-}
-
-// Guarantee 5: when a node is lost, its heir gets the routes of the inherited sessions in the same
-// step. So no message is missed before the heir has announced its subscribers itself. Routes that
-// belonged only to sessions that ended with the node are removed.
-func TestRoutesGoToTheHeir(t *testing.T) {
-	for _, heirName := range []string{"y", "self"} {
-		t.Run(heirName, func(t *testing.T) {
-			a := newBareNode(t)
-			a.n.Member.Internals().Up.Store(true)
-			sm := (*stateMachine)(a.n)
-			for i, node := range []string{"self", "x", "y"} {
-				a.Enter(node, fsm.Member{})
-				a.n.finishChange(uint64(i + 1))
-			}
-			for _, filter := range []string{"t/+", "$share/g/s", "of/guests"} {
-				a.SetRoute("x", filter, fsm.Members{All: 2, Online: 1, Queuing: 1})
-			}
-			for i := 0; len(a.Facts().Placements) < 2; i++ { // some go to each survivor
-				id := fmt.Sprint(i)
-				a.Facts().Placements[id] = &fsm.Placement{Node: "x", Owner: "x"}
-				a.StoreForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
-			}
-			sm.NodeDown(4, membership.Node{Name: "x"}, heirName)
-			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")
-			require.NotEmpty(t, found)
-			for _, rt := range found {
-				require.Equal(t, rt.Node == "self", rt.isHeld())
-			}
-			members := 0
-			for rt := range a.Group("$share/g/s") {
-				require.Equal(t, fsm.Members{All: rt.Members.All, Queuing: rt.Members.All}, rt.Members)
-				members += rt.Members.All
-			}
-			require.Equal(t, 2, members)
-			require.Empty(t, a.n.remote.index.Load().AppendMatches(nil, "of/guests"),
-				"of sessions that ended with the node")
-			require.Empty(t, a.Facts().Routes["x"])
-		})
-	}
-}
-
-// fail tells the sender that the node was lost before it accepted the batch.
-func (f forwardedBatch) fail() {
-	go f.done(errs.ErrNodeLost)
-	synctest.Wait()
-}
-
-// If all nodes share a store, the replicated log contains only the expiry and the subscriptions of
-// a session. Its queue is only in the store.
-func TestNarrowReplication(t *testing.T) {
-	a := newBareNode(t)
-	n := a.n
-	useSharedStore(n)
-	s := n.b.Internals().NewSession("x")
-	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
-	*s.Internals().Expiry = max(s.Expiry(), 60)
-	s.Internals().SetDurable(true)
-	n.b.Internals().Journal.Replace(s)
-	sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
-	require.NoError(t, err)
-	*sub.Internals().S = s
-	_, err = s.Internals().Subscribe(sub)
-	require.NoError(t, err)
-	s.Internals().Mu.Lock()
-	s.Queue().Push(core.Entry{
-		Msg: &core.Message{TopicName: "t", Payload: []byte("secret"), QoS: 1},
-		QoS: 1,
-	})
-	s.LogMeta()
-	var enc fsm.Encoder
-	enc.Add(n.logStore.Internals().ChangesOf(s, replication.PendingChanges(s)))
-	s.Internals().Mu.Unlock()
-	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
-	(*stateMachine)(n).Apply(1, "self", enc.Take())
-	k := a.Facts().Sessions["x"]
-	require.Equal(t, uint32(60), k.Expiry)
-	require.Empty(t, k.Entries)
-	require.Contains(t, k.Subscriptions, "t", "they decide what the session's heir is sent")
-	require.Len(t, n.SharedWriter().Writer.Internals().Units, 4, "all of it goes to the store")
-}
-
-// A node restarts after its clock was set back, so that its earlier run has a greater incarnation.
-// When it replays the log, it must not take the entries about the earlier run for entries about
-// this one.
-func TestEarlierRunIsNotThisOne(t *testing.T) {
-	n := newBareNode(t).n
-	n.Member.Internals().Self.Incarnation = 100
-	earlier := membership.Node{
-		Name: n.Member.Internals().Self.Name, Incarnation: 200,
-		Attributes: map[string]string{membership.AttributeRun: "earlier"},
-	}
-	(*stateMachine)(n).NodeUp(1, earlier)
-	require.False(t, n.IsUp())
-	n.Member.Internals().Up.Store(true) // as this run does later
-	(*stateMachine)(n).NodeDown(2, earlier, "other")
-	require.True(t, n.IsUp())
-}
-
 // replicationOf returns the replication of the node that has a session.
 func replicationOf(s *engine.Session) *replication.Store {
 	return s.Internals().B.Cluster().Internals().Node.(*clusterNode).logStore
+}
+
+const testGroup = "$share/g/t"
+
+// testNode is a node on which publishers send messages to other nodes.
+type testNode struct {
+	*clusterNode
+	t    *testing.T
+	sent *forwardedBatches
+	acks atomic.Int64
+}
+
+func newTestNode(t *testing.T, others ...string) *testNode {
+	t.Helper()
+	n := newBareNode(t).n
+	n.setUp(true)
+	for _, node := range append(others, "self") {
+		n.State().Enter(node, fsm.Member{})
+	}
+	return &testNode{clusterNode: n, t: t, sent: n.stub().forwarded}
+}
+
+// publish sends one message to a node, in a batch of its own, and expects that it is acknowledged
+// with success.
+func (s *testNode) publish(to, payload string) { s.publishThen(to, payload, packets.Success) }
+
+// publishThen is publish for a message that is acknowledged with another reason code.
+func (s *testNode) publishThen(to, payload string, want packets.ReasonCode) {
+	batch := s.b.NewBatch()
+	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
+	beginPublish(batch, &p, "publisher")
+	*batch.Routed().Internals().RoutedIndex = s.Member.Internals().BegunAt.Load()
+	s.Forwarder.Peer(to).Send(batch, nil)
+	a := batch.Routed().Wait()
+	a.OnDone(func(code packets.ReasonCode) {
+		require.Equal(s.t, want, code)
+		s.acks.Add(1)
+	})
+	batch.Release()
+	a.Finish(packets.Success)
+}
+
+// publishHere routes a message to the sessions of this node.
+func (s *testNode) publishHere(payload string) {
+	s.t.Helper()
+	batch := s.b.NewBatch()
+	defer batch.Release()
+	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
+	beginPublish(batch, &p, "publisher")
+	batch.Internals().Match()
+	s.b.Internals().RouteLocal(batch, false)
+}
+
+// takeBatches returns the batches that were forwarded since the last call.
+func (s *testNode) takeBatches() []forwardedBatch {
+	s.sent.mu.Lock()
+	defer s.sent.mu.Unlock()
+	list := s.sent.list
+	s.sent.list = nil
+	return list
+}
+
+// accept accepts batches, all of which must have been sent to the same node, and returns their
+// payloads.
+func (s *testNode) accept(node string, batches []forwardedBatch) (payloads []string) {
+	s.t.Helper()
+	for _, f := range batches {
+		require.Equal(s.t, node, f.node)
+		payloads = append(payloads, f.payloads(s.t)...)
+		f.done(nil)
+	}
+	return payloads
+}
+
+// subscriber returns a session with one subscription, which may be a shared one.
+func (s *testNode) subscriber(id, filter string) *engine.Session {
+	s.t.Helper()
+	m := s.newSession(id)
+	s.subscribe(m, filter)
+	lockSession(m)
+	defer unlockSession(m)
+	m.Internals().SetDurable(false) // nothing commits here
+	return m
+}
+
+// subscribe adds a subscription to a session.
+func (s *testNode) subscribe(m *engine.Session, filter string) {
+	s.t.Helper()
+	sub, err := s.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: filter, QoS: 1}, nil)
+	require.NoError(s.t, err)
+	*sub.Internals().S = m
+	_, err = m.Internals().Subscribe(sub)
+	require.NoError(s.t, err)
+}
+
+// connect gives a session a client that reads nothing, so that sent messages stay in the outbox.
+func (s *testNode) connect(m *engine.Session) {
+	one, other := net.Pipe()
+	s.t.Cleanup(func() { _, _ = one.Close(), other.Close() })
+	*m.Internals().Conn = engine.NewConn(s.b, one, engine.InProcess)
+	*connOf(m).Internals().Writing = true
+	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
+}
+
+// persistentSession returns a persistent session with changes that have not been proposed.
+func (s *testNode) persistentSession(id string) *engine.Session {
+	m := s.newSession(id)
+	s.register(m)
+	lockSession(m)
+	defer unlockSession(m)
+	markPersistent(m)
+	s.logStore.Replace(m)
+	return m
+}
+
+// storedMember returns a member of a group with one message, which the replicated log has. Node x has
+// other members.
+func (s *testNode) storedMember(others fsm.Members) *engine.Session {
+	s.t.Helper()
+	s.useCluster(singleNodeCluster{s.stub(), s.State()})
+	s.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
+	s.State().SetRoute("x", testGroup, others)
+	m := s.subscriber("m", testGroup)
+	*m.Internals().Expiry, *m.Internals().Epoch = 60, 3
+	m.Internals().SetDurable(true)
+	m.LogMeta()
+	m.Queue().Push(core.Entry{
+		Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: testGroup,
+	})
+	s.proposeChanges()
+	return m
+}
+
+// restoredAt returns a session with a plain subscription that this node has inherited in a step of
+// the replicated log.
+func (s *testNode) restoredAt(step uint64, id, filter string) *engine.Session {
+	s.t.Helper()
+	kept := &fsm.Session{
+		Expiry:        60,
+		Subscriptions: map[string][]byte{filter: storedSubscription(filter, 1)},
+	}
+	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: kept, Placement: fsm.Placement{FailoverIndex: step}})
+	m.FinishRestore()
+	return m
+}
+
+// receives delivers a message that another node has forwarded. step is the last step of the log
+// that the sender had applied. inherited is 0, or the step of a loss: the message is then for the
+// sessions of that lost node only.
+func (s *testNode) receives(step, number, inherited uint64) {
+	s.t.Helper()
+	s.receivesBack(step, number, inherited, inherited)
+}
+
+// receivesBack is receives for a message that the sender had first sent to a lost node, in the step
+// sent.
+func (s *testNode) receivesBack(step, number, inherited, sent uint64) {
+	s.t.Helper()
+	r := engine.RoutedFixture{
+		Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: engine.MsgID{Origin: 4, Number: number},
+		Publisher: "p",
+	}.Build()
+	*r.Internals().FailoverIndex, *r.Internals().SentAt = inherited, sent
+	b := batchOf(r)
+	forward.StampBatch(b, forward.BatchID{Index: step})
+	s.machine().Receive("x", b, func(err error) { require.NoError(s.t, err) })
+}
+
+// numbers returns the numbers of the messages in a session's queue, in their order.
+func numbers(s *engine.Session) (list []uint64) {
+	s.Queue().Entries(func(e *core.Entry) { list = append(list, e.Msg.ID.Number) })
+	return list
+}
+
+func firstOfBatch(t *testing.T, batch []byte) (f engine.Forwarded) {
+	t.Helper()
+	_, r, err := forward.OpenBatch(batch)
+	require.NoError(t, err)
+	f.Read(r, 0)
+	return f
+}
+
+// changesNow returns the command that replicates the changes of a session.
+func changesNow(s *engine.Session) []byte {
+	var enc fsm.Encoder
+	enc.Add(replicationOf(s).Internals().ChangesOf(s, replication.PendingChanges(s)))
+	s.SetChanges(nil)
+	return enc.Take()
+}
+
+func waitForOne() *ack.Pending {
+	a := ack.NewPending(nil)
+	a.Add()
+	return a
+}
+
+// awaitCallOf returns when a goroutine is in a function, where the test holds it up with a mutex.
+func awaitCallOf(t *testing.T, function string) {
+	t.Helper()
+	stacks := make([]byte, 4<<20)
+	require.Eventually(t, func() bool {
+		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(function+"("))
+	}, time.Minute, time.Millisecond)
+}
+
+// propagateRoutes acts as if all nodes had learned of the node's routes.
+func propagateRoutes(n *testNode) {
+	l := n.Routes()
+	l.Internals().Mu.Lock()
+	defer l.Internals().Mu.Unlock()
+	*l.Internals().Propagated = l.Internals().Seq
+	close(*l.Internals().Done)
+	*l.Internals().Done = make(chan struct{})
+}
+
+// mirrorNode returns a node with a number of bans that is the keeper.
+func mirrorNode(t testing.TB, store kv.FencedStorage, bans int) *clusterNode {
+	n := newBareNode(t).n
+	useSharedWriter(n, kv.NewFencedWriter(store, n.Log(), nil, func([][]byte, *ack.Pending) {}))
+	*n.Mirror().Internals().Fence = kv.Fence{Epoch: 1, Step: 1}
+	for i := range bans {
+		n.b.BanList().Put(admission.Ban{ClientID: strconv.Itoa(i)})
+	}
+	return n
+}
+
+// machine returns the node as the Replicator sees it.
+func (n *clusterNode) machine() *stateMachine { return (*stateMachine)(n) }
+
+// identity returns this run of the node, as it is named in the replicated log.
+func (n *clusterNode) identity() membership.Node { return *n.Member.Internals().Self }
+
+// useCluster replaces the node's Replicator.
+func (n *clusterNode) useCluster(c membership.Replicator) { *n.Member.Internals().Replicator = c }
+
+// stub returns the cluster that the node was created with, to be embedded in another fake.
+func (n *clusterNode) stub() stubCluster { return n.Replicator().(stubCluster) }
+
+// setUp sets whether the node is a member of the cluster.
+func (n *clusterNode) setUp(up bool) { n.Member.Internals().Up.Store(up) }
+
+// markAnnounced acts as if all nodes knew the node's routes, so that it may serve clients.
+func (n *clusterNode) markAnnounced() { n.Member.Internals().Announced.Store(true) }
+
+// endTerm ends the node's term, which is one of the first things that its eviction does.
+func (n *clusterNode) endTerm() { n.Member.Internals().Terms.Internals().End() }
+
+// cancel tells the node's goroutines to end.
+func (n *clusterNode) cancel() { (*n.Member.Internals().Cancel)() }
+
+// wait waits for the node's goroutines.
+func (n *clusterNode) wait() { n.Member.Internals().Wg.Wait() }
+
+func (n *clusterNode) cancelAndWait() {
+	n.cancel()
+	n.wait()
+}
+
+// newSession returns an empty session that is not registered.
+func (n *clusterNode) newSession(id string) *engine.Session { return n.b.Internals().NewSession(id) }
+
+// register makes s the node's session for its ClientID.
+func (n *clusterNode) register(s *engine.Session) { n.b.Sessions().Internals().Put(s) }
+
+// proposeChanges proposes the changes of the node's sessions to the replicated log.
+func (n *clusterNode) proposeChanges() { n.logStore.Internals().Propose() }
+
+// flushJournal waits until a majority has the changes of the node's sessions.
+func (n *clusterNode) flushJournal(ctx context.Context) error {
+	return n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum)
+}
+
+// redeliver gives an entry to another member of its group, and ignores the result.
+func (n *clusterNode) redeliver(e core.Entry) {
+	n.b.Internals().Redeliver([]core.Entry{e}, func(*core.Entry, bool, packets.ReasonCode) {})
+}
+
+// useStore makes store the shared store of a node, and returns its writer. The writer's
+// deduplication records are dropped.
+func useStore(n *clusterNode, store kv.FencedStorage) *kv.FencedWriter {
+	w := kv.NewFencedWriter(store, n.Log(), nil, func([][]byte, *ack.Pending) {})
+	useSharedWriter(n, w)
+	return w
+}
+
+// setHealth sets what a writer believes about its store.
+func setHealth(w *kv.FencedWriter, state kv.HealthState) {
+	w.Writer.Internals().Health.Internals().Phase.Store(uint32(state))
+}
+
+// commit writes what is pending to the store, and reports whether there is more.
+func commit(ctx context.Context, w *kv.FencedWriter) (more bool) {
+	return w.Writer.Internals().Commit(ctx)
+}
+
+// makePersistent gives a session an expiry interval, and makes the node store it.
+func makePersistent(s *engine.Session) {
+	setExpiry(s, 60)
+	s.Internals().SetDurable(true)
+}
+
+// markPersistent is makePersistent for a session that counts as stored already: nothing is written.
+func markPersistent(s *engine.Session) {
+	setExpiry(s, 60)
+	*s.Internals().Durable = true
+}
+
+func setExpiry(s *engine.Session, seconds uint32) { *s.Internals().Expiry = seconds }
+
+// setPhase puts a session into a phase, whether or not it may follow the present one.
+func setPhase(s *engine.Session, p engine.Phase) { *s.Internals().Phase = p }
+
+// setQoS changes the QoS of a subscription.
+func setQoS(s *engine.Session, filter string, qos packets.QoS) {
+	*s.Internals().Subs[filter].Internals().QoS = qos
+}
+
+func lockSession(s *engine.Session) { s.Internals().Mu.Lock() }
+
+func unlockSession(s *engine.Session) { s.Internals().Mu.Unlock() }
+
+func stopExpiry(s *engine.Session) { s.Internals().StopExpiry() }
+
+func connOf(s *engine.Session) *engine.Conn { return *s.Internals().Conn }
+
+// outboxOf returns what was sent to the client of a session; see testNode.connect.
+func outboxOf(s *engine.Session) *outbox.Buffer { return connOf(s).Internals().Out }
+
+// storedOps returns the operations that write all of a session.
+func storedOps(s *engine.Session) []kv.Op {
+	return append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)
+}
+
+// storedSubscription returns a subscription as it is stored.
+func storedSubscription(filter string, qos packets.QoS) []byte {
+	return engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter, QoS: qos}.Build())
+}
+
+// beginPublish makes p the message that a batch routes.
+func beginPublish(batch *engine.Batch, p *packets.Publish, publisher string) {
+	batch.Routed().Internals().Begin(p, publisher, nil, batch)
+}
+
+// beginAgain makes a message that was routed before the one that a batch routes.
+func beginAgain(batch *engine.Batch, m *core.Message) {
+	p := engine.PublishOfShared(m)
+	batch.Routed().Internals().BeginAgain(&p, m, batch.Nano())
+}
+
+// batchOf returns a batch in which another node forwards one message, also to some shared groups.
+func batchOf(r *engine.Routed, groups ...string) []byte {
+	return engine.AppendForward(forward.NewBatchBuffer(), r, groups)
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
@@ -41,7 +40,7 @@ func (u *unknownResultCluster) ProposeAsync(_ []byte, done func(any, error)) {
 func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, c := newTestNode(t), new(unknownResultCluster)
-		*n.Member.Internals().Replicator = c
+		n.useCluster(c)
 		require.NoError(t, sharedPlacement{}.begin(t.Context(), joinAttempt{n: n.clusterNode}))
 		require.Equal(t, 2, c.asked)
 	})
@@ -79,15 +78,13 @@ func (o *oneSessionStore) Scan(_ context.Context, space string, _ []byte,
 func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
-		s := n.b.Internals().NewSession("m")
-		*s.Internals().Expiry, *s.Internals().Durable = 60, true
+		n.useCluster(singleNodeCluster{n.stub(), n.State()})
+		s := n.newSession("m")
+		markPersistent(s)
 		s.Queue().Push(core.Entry{QoS: 2, Share: "$share/g/t", Fresh: true, Msg: &core.Message{
 			TopicName: "t", QoS: 2, Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 3},
 		}})
-		log := kv.NewFencedWriter(&oneSessionStore{ops: append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)}, n.b.Internals().Log, nil, nil)
-		*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-		useSharedWriter(n.clusterNode, log)
+		log := useStore(n.clusterNode, &oneSessionStore{ops: storedOps(s)})
 		go n.logStore.Run(n.Context())
 		go n.failovers.run()
 		go func() { _, _ = joinAttempt{n: n.clusterNode}.restoreSessions(n.Context()) }()
@@ -97,11 +94,11 @@ func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
 			require.Nil(t, e.Msg.Origin, "the moments of the last cluster mean nothing in this one")
 		})
 		require.Nil(t, n.State().Stored("self", "m"))
-		log.Writer.Internals().Commit(t.Context())
+		commit(t.Context(), log)
 		synctest.Wait()
 		require.NotNil(t, n.State().Stored("self", "m"))
 		n.b.Sessions().Get("m").Internals().StopExpiry()
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -112,26 +109,23 @@ func newRestorer(t *testing.T, expiry uint32, store func(*oneSessionStore) kv.Fe
 	n := newTestNode(t)
 	s := n.subscriber("m", "t")
 	*s.Internals().Expiry, *s.Internals().Durable = expiry, true
-	ops := append([]kv.Op{s.MetaOp()}, s.Internals().WholeOps()...)
+	ops := storedOps(s)
 
 	n = newTestNode(t)
-	n.Member.Internals().Up.Store(false)
+	n.setUp(false)
 	n.State().Leave(1, "self")
-	*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
-	log := kv.NewFencedWriter(store(&oneSessionStore{ops: ops}), n.b.Internals().Log, nil, nil)
-	*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-	useSharedWriter(n.clusterNode, log)
+	n.useCluster(singleNodeCluster{n.stub(), n.State()})
+	log := useStore(n.clusterNode, store(&oneSessionStore{ops: ops}))
 	n.Spawn(func() { n.logStore.Run(n.Context()) })
 	n.Spawn(n.failovers.run)
 	n.Spawn(n.Rounds().Run)
 	n.Spawn(func() {
 		for n.Sleep(time.Millisecond) {
-			log.Writer.Internals().Commit(n.Context())
+			commit(n.Context(), log)
 		}
 	})
 	t.Cleanup(func() {
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 	return n
 }
@@ -141,7 +135,7 @@ func newRestorer(t *testing.T, expiry uint32, store func(*oneSessionStore) kv.Fe
 func TestStoreIsRestoredOnlyWhenAllNodesKnowTheRoutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newRestorer(t, engine.NeverExpires, func(s *oneSessionStore) kv.FencedStorage { return s })
-		(*stateMachine)(n.clusterNode).NodeUp(2, *n.Member.Internals().Self)
+		n.machine().NodeUp(2, n.identity())
 		time.Sleep(2 * routes.SubscribeTimeout)
 		require.NotNil(t, n.State().Stored("self", "m"))
 		require.False(t, n.State().Store().Restored)
@@ -191,14 +185,14 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 			n := newRestorer(t, engine.NeverExpires, func(s *oneSessionStore) kv.FencedStorage {
 				return stoppingStore{s, at, goOn}
 			})
-			sm := (*stateMachine)(n.clusterNode)
+			sm := n.machine()
 			n.Spawn(n.Routes().Run)
-			sm.NodeUp(2, *n.Member.Internals().Self)
+			sm.NodeUp(2, n.identity())
 			time.Sleep(time.Second)
-			sm.NodeDown(3, *n.Member.Internals().Self, "")
+			sm.NodeDown(3, n.identity(), "")
 			n.State().Apply(4, "x", fsm.StoreCommand(fsm.StoreBegin, 2))
 			n.State().Apply(5, "x", fsm.StoreCommand(fsm.StoreDone, 0))
-			sm.NodeUp(6, *n.Member.Internals().Self)
+			sm.NodeUp(6, n.identity())
 			time.Sleep(time.Second)
 			close(goOn)
 			time.Sleep(time.Second)
@@ -217,16 +211,16 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		defer (*n.Member.Internals().Cancel)()
-		*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
-		sm := (*stateMachine)(n.clusterNode)
+		defer n.cancel()
+		n.useCluster(singleNodeCluster{n.stub(), n.State()})
+		sm := n.machine()
 		n.Routes().Add("t")
-		n.Member.Internals().Up.Store(false)
+		n.setUp(false)
 		n.State().Leave(1, "self")
-		sm.NodeUp(2, *n.Member.Internals().Self)
+		sm.NodeUp(2, n.identity())
 		synctest.Wait()
-		sm.NodeDown(3, *n.Member.Internals().Self, "") // nothing carries out the adoptions from here on
-		sm.NodeUp(4, *n.Member.Internals().Self)
+		sm.NodeDown(3, n.identity(), "") // nothing carries out the adoptions from here on
+		sm.NodeUp(4, n.identity())
 		go n.Routes().Run()
 		go n.Rounds().Run()
 		synctest.Wait()
@@ -235,18 +229,14 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 	})
 }
 
-type systemTime struct{}
-
-func (systemTime) Now() time.Time { return time.Now() }
-
 // Guarantees 5 and 7: a restored session has ended with its connection. It needs an heir until the
 // node serves clients, because only then can it hand on the messages of its groups. After that the
 // replicated state must learn of its end, for which a will may wait [MQTT-3.1.2-8].
 func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
-		n.b.Internals().Cfg.Clock = systemTime{}.Now
-		(*stateMachine)(n.clusterNode).NodeUp(2, *n.Member.Internals().Self)
+		n.b.Internals().Cfg.Clock = time.Now
+		n.machine().NodeUp(2, n.identity())
 		time.Sleep(time.Second)
 		require.NotNil(t, n.State().Stored("self", "m"))
 
@@ -293,9 +283,9 @@ func (l *boundedLog) ProposeAsync(cmd []byte, done func(any, error)) {
 func TestLargeStoreIsRestoredInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		defer (*n.Member.Internals().Cancel)()
-		*n.Member.Internals().Replicator = new(boundedLog)
-		useSharedWriter(n.clusterNode, kv.NewFencedWriter(new(largeStore), n.b.Internals().Log, nil, nil))
+		defer n.cancel()
+		n.useCluster(new(boundedLog))
+		useSharedWriter(n.clusterNode, kv.NewFencedWriter(new(largeStore), n.Log(), nil, nil))
 		count, err := joinAttempt{n: n.clusterNode}.restoreSpace(t.Context(), kv.SpaceRetained,
 			func(r *codec.Reader) []byte { return r.Rest() })
 		require.NoError(t, err)
@@ -309,8 +299,8 @@ func TestHeirEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 	for _, restored := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
-			n.b.Internals().Cfg.Clock = systemTime{}.Now
-			n.Member.Internals().Up.Store(true)
+			n.b.Internals().Cfg.Clock = time.Now
+			n.setUp(true)
 			o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 			n.State().Facts().Placements["m"], n.State().Facts().Store.Restored = o, restored
 			n.failovers.add(&failover{index: 5, failed: "x", sessions: []engine.FailoverSession{
@@ -350,11 +340,11 @@ func TestNodeStartsWhileTheStoreIsAway(t *testing.T) {
 		store := new(unopenedStore)
 		store.because(errors.New("wrong password"))
 		n.b.Internals().Cfg.Storage = store
-		useSharedWriter(n, kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil))
+		useSharedWriter(n, kv.NewFencedWriter(store, n.Log(), nil, nil))
 		require.ErrorContains(t, n.b.Internals().OpenStorage(t.Context()), "wrong password")
 		store.because(&net.OpError{Op: "dial", Err: errors.New("connection refused")})
 		defer func() {
-			(*n.Member.Internals().Cancel)()
+			n.cancel()
 			n.b.Internals().Wg.Wait()
 			n.b.Internals().JournalEnd()
 			<-n.b.Internals().JournalDone

@@ -1,11 +1,9 @@
 package node
 
 import (
-	"context"
-	"errors"
+	"bytes"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,14 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/ack"
-	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/growth"
 	"github.com/shoalmq/shoal/internal/kv"
-	"github.com/shoalmq/shoal/internal/mirror"
+	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/replication"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -28,7 +25,7 @@ import (
 // fencedSession returns a session of this node in a cluster whose nodes share a store.
 func fencedSession(t *testing.T, a *bareNode) *engine.Session {
 	t.Helper()
-	s := a.n.b.Internals().NewSession("x")
+	s := a.n.newSession("x")
 	*s.Internals().Fence = kv.Fence{Epoch: 4, Step: 2}
 	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 4, FailoverIndex: 2}
 	a.StoreForTest("x").Expiry = 60
@@ -47,105 +44,14 @@ func (a *bareNode) apply(node string, notes ...[]byte) any {
 	for _, note := range notes {
 		cmd = append(cmd, note...)
 	}
-	return (*stateMachine)(a.n).Apply(1, node, cmd)
-}
-
-// acceptingStore is a store that accepts all operations, except those for the Spaces in stale.
-type acceptingStore struct {
-	kv.FencedStorage
-	stale []string
-}
-
-func (h *acceptingStore) CommitFenced(context.Context, []kv.Op, map[string]kv.Fence) ([]string, error) {
-	return h.stale, nil
-}
-
-func (*acceptingStore) Scan(context.Context, string, []byte, func(key, value []byte) error) error {
-	return nil
-}
-
-func (*acceptingStore) Spaces(context.Context, string, func(space string) error) error { return nil }
-
-// A write to the shared store may be followed by a note in the replicated log. Whoever waits for
-// the store also waits for this note, even if nothing else has to be stored.
-func TestStoreWaitsForNotes(t *testing.T) {
-	store := new(acceptingStore)
-	j := kv.NewFencedWriter(store, newBareNode(t).n.b.Internals().Log, nil, nil)
-	var agreed []*ack.Pending
-	var noted [][]byte
-	*j.Internals().ProposeDedup = func(notes [][]byte, wait *ack.Pending) {
-		wait.Add()
-		agreed, noted = append(agreed, wait), append(noted, notes...)
-	}
-	*j.Internals().Stale = func(_ []kv.StaleSpace, done func(packets.ReasonCode)) { done(packets.Success) }
-	results := make(chan packets.ReasonCode, 3)
-	wait := func() {
-		a := ack.NewPending(func(c packets.ReasonCode) { results <- c })
-		j.Await(a)
-		a.Finish(packets.Success)
-	}
-	wait()
-	require.Equal(t, packets.Success, <-results, "there is nothing to wait for")
-
-	j.Write("session/x", kv.Fence{Epoch: 1}, []byte("old"))
-	j.Write("session/x", kv.Fence{Epoch: 2}, []byte("note"), kv.Op{Space: "session/x", Key: []byte("q")})
-	wait()
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
-	require.Equal(t, [][]byte{[]byte("note")}, noted,
-		"what was written before the session came here the last time is void")
-	wait()
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
-	require.Empty(t, results)
-	agreed[0].Finish(packets.Success)
-	require.Equal(t, packets.Success, <-results)
-	require.Equal(t, packets.Success, <-results)
-
-	store.stale = []string{"session/x"}
-	j.Write("session/x", kv.Fence{Epoch: 2}, []byte("refused"),
-		kv.Op{Space: "session/x", Key: []byte("q")})
-	wait()
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
-	require.Equal(t, packets.Success, <-results)
-	require.Len(t, noted, 1)
-
-	store.stale = nil
-	j.Write("session/x", kv.Fence{Epoch: 3}, []byte("fails"))
-	wait()
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
-	agreed[1].Finish(packets.ServerUnavailable)
-	require.Equal(t, packets.ServerUnavailable, <-results)
-}
-
-// A node that is cut off from the others may have lost a session without knowing it. The store then
-// refuses the session's messages. Whoever waits for them later must not take them for stored.
-func TestStoreWaitsForTheReasonOfARefusal(t *testing.T) {
-	store := &acceptingStore{stale: []string{"session/x"}}
-	j := kv.NewFencedWriter(store, newBareNode(t).n.b.Internals().Log, nil, nil)
-	var found func(packets.ReasonCode)
-	*j.Internals().Stale = func(_ []kv.StaleSpace, done func(packets.ReasonCode)) { found = done }
-	results := make(chan packets.ReasonCode, 3)
-	later := func(enqueue func(*ack.Pending)) {
-		a := ack.NewPending(func(c packets.ReasonCode) { results <- c })
-		enqueue(a)
-		require.False(t, j.Writer.Internals().Commit(t.Context()))
-	}
-	j.Write("session/x", kv.Fence{Epoch: 1}, []byte("refused"))
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
-	later(j.Enqueue)
-	later(func(a *ack.Pending) { j.Await(a); a.Finish(packets.Success) })
-	require.Empty(t, results)
-	found(packets.ServerUnavailable)
-	require.Equal(t, packets.ServerUnavailable, <-results)
-	require.Equal(t, packets.ServerUnavailable, <-results)
-	later(j.Enqueue)
-	require.Equal(t, packets.Success, <-results)
+	return a.n.machine().Apply(1, node, cmd)
 }
 
 // A message that arrives while its session is being adopted is written when the adoption ends.
 // Whoever waits for it waits until the store has it.
 func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 	a := newBareNode(t)
-	j := kv.NewFencedWriter(new(acceptingStore), a.n.b.Internals().Log, nil, nil)
+	j := kv.NewFencedWriter(new(acceptingStore), a.n.Log(), nil, nil)
 	useSharedWriter(a.n, j)
 	journal := a.n.b.Internals().Journal
 	results := make(chan packets.ReasonCode, 3)
@@ -160,34 +66,25 @@ func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
 		w.Finish(packets.Success)
 	}
 	journal.Enqueue(wait(), ack.DurabilityQuorum)
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
+	require.False(t, commit(t.Context(), j))
 	j.Write("session/x", kv.Fence{Epoch: 1}, nil, kv.Op{Space: "session/x", Key: []byte("q")})
 	a.n.logStore.Unpark()
-	a.n.logStore.Internals().Propose()
+	a.n.proposeChanges()
 	require.Empty(t, results)
-	require.False(t, j.Writer.Internals().Commit(t.Context()))
+	require.False(t, commit(t.Context(), j))
 	for range 3 {
 		require.Equal(t, packets.Success, <-results)
 	}
-}
-
-// A queued message from a publisher that may repeat it stays marked as such. The mark is written
-// again when the session moves.
-func TestEntryStaysFresh(t *testing.T) {
-	a := newBareNode(t)
-	s := a.n.b.Internals().NewSession("x")
-	s.Queue().Push(*entryFrom("pub", 0, 10))
-	s.Queue().Entries(func(e *core.Entry) { require.True(t, e.Fresh) })
 }
 
 // With a shared store, a QoS 2 message is sent to its subscriber only after the store has it and
 // all nodes know that. This also applies to messages without an Origin.
 func TestQoS2WaitsForTheCluster(t *testing.T) {
 	a := newBareNode(t)
-	j := kv.NewFencedWriter(new(acceptingStore), a.n.b.Internals().Log, nil, nil)
+	j := kv.NewFencedWriter(new(acceptingStore), a.n.Log(), nil, nil)
 	useSharedWriter(a.n, j)
 	s := fencedSession(t, a)
-	*s.Internals().Expiry, *s.Internals().Durable = 60, true
+	markPersistent(s)
 	last := func() []byte {
 		return j.Writer.Internals().Units[len(j.Writer.Internals().Units)-1].Internals().DedupRecord
 	}
@@ -211,7 +108,7 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	n := newTestNode(t, "x")
 	var proposed [][]byte
-	*n.Member.Internals().Replicator = commandRecorder{n.Replicator().(stubCluster), &proposed}
+	n.useCluster(commandRecorder{n.stub(), &proposed})
 	useSharedStore(n.clusterNode)
 	old := n.subscriber("m", "t")
 	for number := range uint64(3) {
@@ -226,7 +123,7 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, engine.AnswerSession, whole.Byte())
 	whole.Uint()
-	s := n.b.Internals().NewSession("m")
+	s := n.newSession("m")
 	s.Internals().Enter(engine.PhaseFetching)
 	s.Collected = []engine.Collected{{Entry: core.Entry{Msg: &core.Message{
 		ID:        engine.MsgID{Origin: 1, Number: 9},
@@ -252,14 +149,14 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 // session comes back, it brings the current knowledge with it.
 func TestHomeForgetsWhatItHandedOver(t *testing.T) {
 	a := newBareNode(t)
-	a.n.Member.Internals().Up.Store(true)
-	s := a.n.b.Internals().NewSession("x")
-	a.n.b.Sessions().Internals().Put(s)
+	a.n.setUp(true)
+	s := a.n.newSession("x")
+	a.n.register(s)
 	h := dedup.Recipient{Kind: dedup.Session, Name: "x"}
 	o := &core.Origin{PacketID: 7, At: 10}
 	require.True(t, a.Delivered.Take("pub", o, h, false))
 	a.n.DropTransferred("x")
-	a.n.Member.Internals().Wg.Wait()
+	a.n.wait()
 	require.False(t, a.Delivered.Has("pub", o, h))
 }
 
@@ -267,7 +164,7 @@ func TestHomeForgetsWhatItHandedOver(t *testing.T) {
 func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 	n := newTestNode(t)
 	useSharedStore(n.clusterNode)
-	old := n.b.Internals().NewSession("m")
+	old := n.newSession("m")
 	old.Queue().Skip(70_000)
 	old.End()
 	s, _, err := n.b.Internals().TakeSession(t.Context(), "m", fsm.Creator{}, nil, true)
@@ -291,7 +188,6 @@ func TestNewSessionHasGreaterNumbersThanTheNotes(t *testing.T) {
 // shared store refuses a session that this node has lost. Only if that is the member's own session,
 // the message may be lost, and the sender must give it to another member.
 func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
-	const group = "$share/g/t"
 	lost := &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
 	for name, c := range map[string]struct {
 		gone string
@@ -302,9 +198,9 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
-			*n.Member.Internals().Replicator = acceptingCluster{n.Replicator().(stubCluster)}
+			n.useCluster(acceptingCluster{n.stub()})
 			store := &acceptingStore{stale: []string{kv.SessionPrefix + c.gone}}
-			j := kv.NewFencedWriter(store, n.b.Internals().Log, nil, nil)
+			j := kv.NewFencedWriter(store, n.Log(), nil, nil)
 			useSharedWriter(n.clusterNode, j)
 			*j.Internals().Stale = n.checkStale
 			*j.Internals().ProposeDedup = func(_ [][]byte, wait *ack.Pending) {}
@@ -315,14 +211,14 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 					Epoch: 3, MovedEpoch: 3, FailoverIndex: 2,
 				}
 			}
-			m := n.subscriber("m", group)
+			m := n.subscriber("m", testGroup)
 			*m.Internals().Expiry, *m.Internals().Fence, *m.Internals().Durable = 60, fence, true
 			j.Write(kv.SessionPrefix+"other", fence, nil, kv.Op{Space: kv.SessionPrefix + "other"})
 
 			result := make(chan packets.ReasonCode, 1)
 			e := core.Entry{
 				Msg: &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1},
-				QoS: 1, Share: group,
+				QoS: 1, Share: testGroup,
 			}
 			n.b.Internals().Redeliver([]core.Entry{e}, func(_ *core.Entry, given bool, code packets.ReasonCode) {
 				require.True(t, given)
@@ -330,84 +226,12 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 			})
 			require.Empty(t, result)
 			n.State().Facts().Placements[c.gone] = lost
-			n.logStore.Internals().Propose()
-			for j.Writer.Internals().Commit(t.Context()) {
+			n.proposeChanges()
+			for commit(t.Context(), j) {
 			}
 			require.Equal(t, c.want, <-result)
 		})
 	}
-}
-
-// lossyStore is a shared Storage that can lose its data just before it writes.
-type lossyStore struct {
-	emptyStore
-	entries map[string][]byte
-	loses   bool
-}
-
-func (s *lossyStore) CommitFenced(_ context.Context, ops []kv.Op,
-	_ map[string]kv.Fence,
-) ([]string, error) {
-	if err := s.err(); err != nil {
-		return nil, err
-	}
-	if s.loses {
-		clear(s.entries)
-	}
-	for _, op := range ops {
-		if op.Space != kv.SpaceCluster {
-			s.entries[string(op.Key)] = op.Value
-		}
-	}
-	return nil, nil
-}
-
-func (s *lossyStore) Scan(_ context.Context, _ string, _ []byte,
-	fn func(key, value []byte) error,
-) error {
-	for key, value := range s.entries {
-		if err := fn([]byte(key), value); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// A node notices that the store has lost its data, even if that happens after the node has looked
-// for its last sign and before it writes the next one.
-func TestLossJustBeforeASignIsNoticed(t *testing.T) {
-	store := &lossyStore{entries: make(map[string][]byte)}
-	k := mirrorNode(t, store, 0).Mirror()
-	w := mirror.CanaryFixture{K: k, RewriteSessions: noSessions, Space: mirror.CanaryPrefix + "x", Run: 1}.Build()
-	w.Internals().Check()
-	w.Internals().Check()
-	*k.Internals().Ready = true
-	store.loses = true
-	w.Internals().Check()
-	store.loses = false
-	w.Internals().Check()
-	require.False(t, *k.Internals().Ready, "the node does not write its data again")
-	*k.Internals().Ready = true
-	w.Internals().Check()
-	require.True(t, *k.Internals().Ready, "it writes its data once")
-}
-
-// The store loses its data twice: the second time after the nodes have begun to write it again, and
-// before it has their next signs.
-func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
-	store := &lossyStore{entries: make(map[string][]byte)}
-	k := mirrorNode(t, store, 0).Mirror()
-	w := mirror.CanaryFixture{K: k, RewriteSessions: noSessions, Space: mirror.CanaryPrefix + "x", Run: 1}.Build()
-	w.Internals().Check()
-	*k.Internals().Ready = true
-	clear(store.entries)
-	store.unavailable.Store(true)
-	w.Internals().Check()
-	*k.Internals().Ready = true // the journal has written everything
-	clear(store.entries)
-	store.unavailable.Store(false)
-	w.Internals().Check()
-	require.False(t, *k.Internals().Ready, "the node does not write its data again")
 }
 
 // The store loses its data while a session is moving to another node, being adopted, or handing on
@@ -417,15 +241,15 @@ func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 		t.Run(p.String(), func(t *testing.T) {
 			n := mirrorNode(t, new(emptyStore), 0)
 			j := n.SharedWriter()
-			s := n.b.Internals().NewSession("x")
+			s := n.newSession("x")
 			*s.Internals().Phase, *s.Internals().Durable, *s.Internals().Expiry, *s.Internals().DisconnectedAt = p, p != engine.PhaseRestoring, 60, n.b.Now()
 			s.Queue().Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
-			n.b.Sessions().Internals().Put(s)
+			n.register(s)
 			_, err := n.RewriteSessions(t.Context())
 			require.NoError(t, err)
 			if p == engine.PhaseRestoring {
 				s.FinishRestore()
-				s.Internals().StopExpiry()
+				stopExpiry(s)
 			}
 			var keys []string
 			for _, u := range j.Writer.Internals().Units {
@@ -449,16 +273,16 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 		const sessions, size = 200, 1 << 20
 		m := &core.Message{TopicName: "t", Payload: make([]byte, size)}
 		for i := range sessions {
-			s := n.b.Internals().NewSession(strconv.Itoa(i))
-			*s.Internals().Durable, *s.Internals().Expiry = true, 60
+			s := n.newSession(strconv.Itoa(i))
+			markPersistent(s)
 			s.Queue().Resume(core.Entry{Seq: 1, QoS: 1, Msg: m})
-			n.b.Sessions().Internals().Put(s)
+			n.register(s)
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() { j.Run(n.Context()) })
 		wg.Go(func() { _, _ = n.RewriteSessions(n.Context()) })
 		defer wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancel()
 		written := func() (waiting int, all uint64) {
 			time.Sleep(time.Minute)
 			j.Writer.Internals().Mu.Lock()
@@ -474,101 +298,66 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 	})
 }
 
-func noSessions(context.Context) (int, error) { return 0, nil }
-
-// emptyStore is a shared Storage that stores nothing.
-type emptyStore struct {
-	acceptingStore
-	unavailable atomic.Bool
-}
-
-func (s *emptyStore) err() error {
-	if s.unavailable.Load() {
-		return errors.New("no connection")
+// The first node of a cluster decides where sessions are stored: in the replicated log or in a
+// shared store. Nodes with the other setting are refused, also after the state was restored from a
+// snapshot.
+func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
+	node := func(where string) membership.Node {
+		return membership.Node{Name: "x", Attributes: map[string]string{membership.AttributeSessions: where}}
 	}
-	return nil
-}
+	for first, other := range map[string]string{
+		membership.SessionsInLog:   membership.SessionsInStore,
+		membership.SessionsInStore: membership.SessionsInLog,
+	} {
+		a := newBareNode(t)
+		sm := a.n.machine()
+		require.NoError(t, sm.Admits(node(first)))
+		require.NoError(t, sm.Admits(node(other)))
+		sm.NodeUp(1, node(first))
+		require.NoError(t, sm.Admits(node(first)))
+		require.ErrorContains(t, sm.Admits(node(other)), first)
+		require.Equal(t, first == membership.SessionsInStore, (a.Store().Sessions == fsm.SharedStore))
 
-func (s *emptyStore) CommitFenced(context.Context, []kv.Op, map[string]kv.Fence) ([]string, error) {
-	return nil, s.err()
-}
-
-func (s *emptyStore) Scan(context.Context, string, []byte, func(key, value []byte) error) error {
-	return s.err()
-}
-
-// mirrorNode returns a node with a number of bans that is the keeper.
-func mirrorNode(t testing.TB, store kv.FencedStorage, bans int) *clusterNode {
-	n := newBareNode(t).n
-	useSharedWriter(n, kv.NewFencedWriter(store, n.Log(), nil, func([][]byte, *ack.Pending) {}))
-	*n.Mirror().Internals().Fence = kv.Fence{Epoch: 1, Step: 1}
-	for i := range bans {
-		n.b.BanList().Put(admission.Ban{ClientID: strconv.Itoa(i)})
-	}
-	return n
-}
-
-// BenchmarkKeeperLevel measures how long it takes to compare the store with the replicated state
-// and to correct it.
-func BenchmarkKeeperLevel(b *testing.B) {
-	for _, bans := range []int{1000, 10_000, 100_000} {
-		b.Run(strconv.Itoa(bans), func(b *testing.B) {
-			for b.Loop() {
-				b.StopTimer()
-				k := mirrorNode(b, new(emptyStore), bans).Mirror()
-				b.StartTimer()
-				require.NoError(b, k.Internals().Resync(b.Context()))
-			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/float64(bans), "ns/ban")
-		})
+		write, err := sm.Snapshot()
+		require.NoError(t, err)
+		var buf bytes.Buffer
+		require.NoError(t, write(&buf))
+		again := newBareNode(t)
+		require.NoError(t, again.n.machine().Restore(&buf))
+		require.Equal(t, first == membership.SessionsInStore, (again.Store().Sessions == fsm.SharedStore))
+		require.Error(t, again.n.machine().Admits(node(other)))
 	}
 }
 
-func TestKeeperLevelGrowsWithWhatThereIs(t *testing.T) {
-	growth.Linear(t, 400, func(bans int) func() {
-		k := mirrorNode(t, new(emptyStore), bans).Mirror()
-		return func() {
-			require.NoError(t, k.Internals().Resync(t.Context()))
-			require.Len(t, (*k.Internals().Log).Writer.Internals().Units, bans)
-		}
+// If all nodes share a store, the replicated log contains only the expiry and the subscriptions of
+// a session. Its queue is only in the store.
+func TestNarrowReplication(t *testing.T) {
+	a := newBareNode(t)
+	n := a.n
+	useSharedStore(n)
+	s := n.newSession("x")
+	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
+	makePersistent(s)
+	n.b.Internals().Journal.Replace(s)
+	sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
+	require.NoError(t, err)
+	*sub.Internals().S = s
+	_, err = s.Internals().Subscribe(sub)
+	require.NoError(t, err)
+	lockSession(s)
+	s.Queue().Push(core.Entry{
+		Msg: &core.Message{TopicName: "t", Payload: []byte("secret"), QoS: 1},
+		QoS: 1,
 	})
-}
-
-// While the store fails, the keeper's pending changes have a limited size. When the store works
-// again, it gets all of them.
-func TestKeeperWritesAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := new(emptyStore)
-		store.unavailable.Store(true)
-		k := mirrorNode(t, store, 3).Mirror()
-		j := *k.Internals().Log
-		var cancel context.CancelFunc
-		*k.Internals().N.Internals().Context, cancel = context.WithCancel(t.Context())
-		*k.Internals().Ready = true
-		done := make(chan struct{}, 2)
-		go func() { j.Run(k.Internals().N.Context()); done <- struct{}{} }()
-		go func() { k.Internals().Run(); done <- struct{}{} }()
-		defer func() { cancel(); <-done; <-done }()
-		for i := range 300 {
-			k.Apply(func() []kv.Op {
-				return []kv.Op{{
-					Space: kv.SpaceRetained, Key: []byte(strconv.Itoa(i)),
-					Value: make([]byte, 1<<20),
-				}}
-			})
-			time.Sleep(time.Second)
-			j.Writer.Internals().Mu.Lock()
-			require.LessOrEqual(t, j.Writer.Internals().Bytes, kv.MaxPendingBytes+2<<20)
-			j.Writer.Internals().Mu.Unlock()
-		}
-		k.Internals().Mu.Lock()
-		require.False(t, *k.Internals().Ready)
-		require.Positive(t, k.Internals().Missed)
-		k.Internals().Mu.Unlock()
-		store.unavailable.Store(false)
-		time.Sleep(10 * time.Second)
-		k.Internals().Mu.Lock()
-		require.True(t, *k.Internals().Ready)
-		k.Internals().Mu.Unlock()
-	})
+	s.LogMeta()
+	var enc fsm.Encoder
+	enc.Add(n.logStore.Internals().ChangesOf(s, replication.PendingChanges(s)))
+	unlockSession(s)
+	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
+	n.machine().Apply(1, "self", enc.Take())
+	k := a.Facts().Sessions["x"]
+	require.Equal(t, uint32(60), k.Expiry)
+	require.Empty(t, k.Entries)
+	require.Contains(t, k.Subscriptions, "t", "they decide what the session's heir is sent")
+	require.Len(t, n.SharedWriter().Writer.Internals().Units, 4, "all of it goes to the store")
 }

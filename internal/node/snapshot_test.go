@@ -2,7 +2,6 @@ package node
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"net/netip"
 	"testing"
@@ -14,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -26,12 +24,12 @@ import (
 // restoredFrom returns a new node that has restored a snapshot of source.
 func restoredFrom(t *testing.T, source *clusterNode) *clusterNode {
 	t.Helper()
-	write, err := (*stateMachine)(source).Snapshot()
+	write, err := source.machine().Snapshot()
 	require.NoError(t, err)
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
 	n := newBareNode(t).n
-	require.NoError(t, (*stateMachine)(n).Restore(&buf))
+	require.NoError(t, n.machine().Restore(&buf))
 	return n
 }
 
@@ -69,8 +67,7 @@ func TestMessagesFromBeforeASnapshotAreOver(t *testing.T) {
 func TestWillBecomesDueInASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
-		defer n.Member.Internals().Wg.Wait()
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancelAndWait()
 		w := engine.WillFixture{Message: engine.Message{TopicName: "w", QoS: 1}, Delay: time.Hour}.Build()
 		for _, waits := range []bool{true, false} {
 			n.State().ChangeForTest(func(f fsm.Facts) {
@@ -109,9 +106,9 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 	n := a.n
 	n.State().Enter("self", fsm.Member{})
 	a.SetRoute("other", "t", fsm.Members{All: 1})
-	n.Member.Internals().Up.Store(true)
-	n.Member.Internals().Announced.Store(true)
-	write, err := (*stateMachine)(n).Snapshot()
+	n.setUp(true)
+	n.markAnnounced()
+	write, err := n.machine().Snapshot()
 	require.NoError(t, err)
 	var snapshot bytes.Buffer
 	require.NoError(t, write(&snapshot))
@@ -123,7 +120,7 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 	}
 	read := &readHook{Reader: &snapshot, fn: func() { publish(&meanwhile) }}
 	tenure := n.Member.Internals().Epoch.Load()
-	require.NoError(t, (*stateMachine)(n).Restore(read))
+	require.NoError(t, n.machine().Restore(read))
 	require.Equal(t, packets.ServerUnavailable, meanwhile)
 	require.NotEqual(t, tenure, n.Member.Internals().Epoch.Load(),
 		"what was being matched before is not acknowledged either")
@@ -139,12 +136,12 @@ func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
 		source.b.RetainedStore().Set(&core.Message{TopicName: topic, Payload: []byte("x")}, "")
 	}
-	write, err := (*stateMachine)(source).Snapshot()
+	write, err := source.machine().Snapshot()
 	require.NoError(t, err)
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
 	n.b.RetainedStore().Set(&core.Message{TopicName: "$app/old", Payload: []byte("x")}, "")
-	require.NoError(t, (*stateMachine)(n).Restore(&buf))
+	require.NoError(t, n.machine().Restore(&buf))
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
 		_, has := n.b.RetainedStore().Get(topic)
 		require.True(t, has, topic)
@@ -155,7 +152,7 @@ func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
 // Bans are created and removed by commands in the replicated log, and are part of snapshots.
 func TestBansInSnapshots(t *testing.T) {
 	a := newBareNode(t)
-	sm := (*stateMachine)(a.n)
+	sm := a.n.machine()
 	now := time.Unix(1000, 0)
 	for i, ban := range []admission.Ban{
 		{ClientID: "c"},
@@ -173,7 +170,7 @@ func TestBansInSnapshots(t *testing.T) {
 	require.NoError(t, write(&buf))
 	again := newBareNode(t)
 	again.n.b.BanList().Put(admission.Ban{ClientID: "stale"})
-	require.NoError(t, (*stateMachine)(again.n).Restore(&buf))
+	require.NoError(t, again.n.machine().Restore(&buf))
 	require.ElementsMatch(t, a.n.b.BanList().Snapshot(), again.n.b.BanList().Snapshot())
 	require.Len(t, again.n.b.BanList().Snapshot(), 3)
 	require.NotNil(t, again.n.b.BanList().Find("", "", netip.MustParseAddr("10.1.2.3"), now))
@@ -185,53 +182,61 @@ func TestBansInSnapshots(t *testing.T) {
 	}
 }
 
-// The number of bans is limited. Bans that have ended make room for new ones.
-func TestBansAreBounded(t *testing.T) {
-	var l admission.BanList
-	now := time.Unix(1000, 0)
-	for i := range admission.MaxBans {
-		ban := admission.Ban{ClientID: fmt.Sprint(i)}
-		if i%1000 == 0 {
-			ban = admission.Ban{Address: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i / 1000), 0}),
-				24), Until: now.Add(time.Second)}
-		}
-		_, _, err := l.Change(ban, false, now)
-		require.NoError(t, err)
-	}
-	_, _, err := l.Change(admission.Ban{ClientID: "one more"}, false, now)
-	require.Equal(t, packets.QuotaExceeded, errs.ReasonCodeOf(err, packets.Success))
-	found, _, err := l.Change(admission.Ban{ClientID: "1", Reason: "again"}, false, now)
-	require.NoError(t, err)
-	require.True(t, found)
-	_, swept, err := l.Change(admission.Ban{ClientID: "one more"}, false, now.Add(time.Second))
-	require.NoError(t, err)
-	require.Len(t, swept, admission.MaxBans/1000)
-	require.Empty(t, l.Internals().Bits)
-}
+// C3: a running node that was cut off gets a snapshot. It drops all its sessions, because other
+// nodes may have them. If the snapshot says that it is a member and has sessions, it creates these
+// again when it is up. Until then it accepts no messages.
+func TestSnapshotForARunningNode(t *testing.T) {
+	for name, up := range map[string]bool{"that takes part": true, "that was given up": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				source := newBareNode(t)
+				if up {
+					source.Enter("self", fsm.Member{Since: 2, Reference: "self:1883"})
+				}
+				*source.Facts().MembershipIndex = 8
+				source.Facts().Placements["mine"] = &fsm.Placement{
+					Owner: "self", Epoch: 3, MovedEpoch: 2, FailoverIndex: 7,
+					EarlierFailovers: []uint64{4, 5},
+				}
+				source.StoreForTest("mine").Expiry = 60
+				source.Facts().Sessions["mine"].Add(core.Entry{
+					Msg: &core.Message{TopicName: "t"}, Seq: 1,
+					QoS: 1,
+				})
+				source.Facts().Placements["moved"] = &fsm.Placement{Owner: "other", Epoch: 4, MovedEpoch: 4}
+				source.StoreForTest("moved").Expiry = 60
+				write, err := source.n.machine().Snapshot()
+				require.NoError(t, err)
+				var buf bytes.Buffer
+				require.NoError(t, write(&buf))
 
-// If several ranges of addresses are banned, those that contain the address are found.
-func TestFindBan(t *testing.T) {
-	var l admission.BanList
-	now := time.Unix(1000, 0)
-	for _, p := range []string{
-		"10.0.0.0/8", "192.0.2.1/32", "0.0.0.0/32", "2001:db8::/32",
-		"::/128",
-	} {
-		l.Put(admission.Ban{Address: netip.MustParsePrefix(p)})
+				n := newBareNode(t).n
+				n.setUp(true)
+				n.finishChange(5)
+				n.register(n.newSession("moved"))
+				n.register(n.newSession("mine"))
+				require.NoError(t, n.machine().Restore(&buf))
+				go n.failovers.run()
+				synctest.Wait()
+				require.False(t, n.IsUp())
+				require.Nil(t, n.b.Sessions().Get("moved"))
+				require.Nil(t, n.b.Sessions().Get("mine"))
+				require.Equal(t, uint64(5), n.failovers.done.Load(),
+					"nothing that came later is accepted before it is back")
+				if up {
+					n.setUp(true)
+					n.applyFailure(9, "self", "self")
+					synctest.Wait()
+					require.Nil(t, n.b.Sessions().Get("moved"))
+					s := n.b.Sessions().Get("mine")
+					require.Equal(t, 1, s.Queue().Len())
+					require.True(t, s.Durable())
+					require.Equal(t, uint64(9), s.FailoverIndex())
+					require.Equal(t, uint64(9), n.failovers.done.Load())
+					stopExpiry(s)
+				}
+				n.cancel()
+			})
+		})
 	}
-	for addr, want := range map[string]string{
-		"10.255.0.1": "10.0.0.0/8", "192.0.2.1": "192.0.2.1/32", "192.0.2.2": "",
-		"2001:db8:1::1": "2001:db8::/32", "2001:db9::": "", "::1": "", "a00::1": "",
-	} {
-		ban := l.Find("", "", netip.MustParseAddr(addr), now)
-		if want == "" {
-			require.Nil(t, ban, addr)
-		} else {
-			require.Equal(t, want, ban.Address.String())
-		}
-	}
-	require.Nil(t, l.Find("", "", netip.Addr{}, now))
-	l.Put(admission.Ban{Address: netip.MustParsePrefix("0.0.0.0/0")})
-	require.NotNil(t, l.Find("", "", netip.MustParseAddr("192.0.2.2"), now))
-	require.Nil(t, l.Find("", "", netip.MustParseAddr("::1"), now))
 }

@@ -6,12 +6,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -36,12 +34,13 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
-			p := proposalRecorder{n.Replicator().(stubCluster), new([]proposal)}
-			*n.Member.Internals().Replicator = p
+			p := proposalRecorder{n.stub(), new([]proposal)}
+			n.useCluster(p)
 			n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 			s := n.subscriber("m", "t")
-			n.b.Sessions().Internals().Put(s)
-			*s.Internals().Expiry, *s.Internals().Phase = 60, engine.PhaseCommitting
+			n.register(s)
+			setExpiry(s, 60)
+			setPhase(s, engine.PhaseCommitting)
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			m := fsm.Move{
@@ -62,10 +61,9 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 			if tc.stays {
 				require.Equal(t, 2, s.Queue().Len())
 				require.NotNil(t, s.Internals().Timer, "it expires, since nobody has it")
-				s.Internals().StopExpiry()
+				stopExpiry(s)
 			}
-			(*n.Member.Internals().Cancel)()
-			n.Member.Internals().Wg.Wait()
+			n.cancelAndWait()
 		})
 	}
 }
@@ -75,24 +73,24 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 // this node has got for the session is void. So the session gets no messages of the group before
 // that.
 func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
-	const group = "$share/g/t"
 	n := newTestNode(t, "x")
-	p := proposalRecorder{n.Replicator().(stubCluster), new([]proposal)}
-	*n.Member.Internals().Replicator = p
+	p := proposalRecorder{n.stub(), new([]proposal)}
+	n.useCluster(p)
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
-	s := n.subscriber("m", group)
-	n.b.Sessions().Internals().Put(s)
-	*s.Internals().Expiry, *s.Internals().Phase = 60, engine.PhaseCommitting
+	s := n.subscriber("m", testGroup)
+	n.register(s)
+	setExpiry(s, 60)
+	setPhase(s, engine.PhaseCommitting)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole}
 	require.ErrorIs(t, n.placement.commitMove(ctx, s, m), errMoveTimeout)
 	takes := func() (taken, leaving bool) {
-		sc := n.b.NewBatch()
-		defer sc.Release()
-		sc.Routed().Internals().Begin(&packets.Publish{TopicName: "t", QoS: 1}, "publisher", nil, sc)
-		taken = n.b.DeliverShared(sc, n.b.Groups().Get(group))
-		return taken, sc.MemberMoving()
+		batch := n.b.NewBatch()
+		defer batch.Release()
+		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "publisher")
+		taken = n.b.DeliverShared(batch, n.b.Groups().Get(testGroup))
+		return taken, batch.MemberMoving()
 	}
 	taken, leaving := takes()
 	require.False(t, taken)
@@ -101,9 +99,8 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	(*p.made)[0].done(true, nil)
 	taken, _ = takes()
 	require.True(t, taken)
-	s.Internals().StopExpiry()
-	(*n.Member.Internals().Cancel)()
-	n.Member.Internals().Wg.Wait()
+	stopExpiry(s)
+	n.cancelAndWait()
 }
 
 // A client connects twice, and each CONNECT moves its session to this node. The result of the first
@@ -112,8 +109,8 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 10}
 	earlier, later := n.subscriber("m", "t"), n.subscriber("m", "t")
-	n.b.Sessions().Internals().Put(later)
-	*later.Internals().Phase = engine.PhaseFetching
+	n.register(later)
+	setPhase(later, engine.PhaseFetching)
 	held := &core.Origin{PacketID: 7, At: 10}
 	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	require.True(t, n.State().Delivered.Take("pub", held, h, false))
@@ -123,7 +120,7 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	}
 	homes := logPlacement{n.clusterNode}
 	require.ErrorIs(t, homes.onMoveResult(earlier, m, false, nil), engine.ErrSuperseded)
-	*earlier.Internals().Phase = engine.PhaseMoved
+	setPhase(earlier, engine.PhaseMoved)
 	require.ErrorIs(t, n.placement.commitMove(t.Context(), earlier, m), engine.ErrSuperseded)
 	require.Equal(t, engine.PhaseFetching, later.Phase())
 	require.True(t, n.State().Delivered.Has("pub", held, h))
@@ -135,9 +132,9 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a := newBareNode(t)
 	p := proposalRecorder{made: new([]proposal)}
-	*a.n.Member.Internals().Replicator = p
+	a.n.useCluster(p)
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
-	s := a.n.b.Internals().NewSession("m")
+	s := a.n.newSession("m")
 	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().LastTransferred = 60, engine.PhaseCommitting, 2
 	limits := *s.Internals().Limits.Internals().Core
 	limits.QueuedMessages, limits.DropOldest = 2, true
@@ -156,21 +153,10 @@ func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	require.ErrorIs(t, a.n.placement.commitMove(ctx, s, m), errMoveTimeout)
 	moved := (*p.made)[0]
 	moved.done(a.Apply(1, "self", moved.cmd), nil)
-	s.Internals().StopExpiry()
+	stopExpiry(s)
 	s.LogMeta()
 	a.Apply(2, "self", changesNow(s))
 	require.Equal(t, []uint64{2, 3}, a.Numbers("m", 9))
-}
-
-// publishHere routes a message to the sessions of this node.
-func (s *testNode) publishHere(payload string) {
-	s.t.Helper()
-	sc := s.b.NewBatch()
-	defer sc.Release()
-	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
-	sc.Routed().Internals().Begin(&p, "publisher", nil, sc)
-	sc.Internals().Match()
-	s.b.Internals().RouteLocal(sc, false)
 }
 
 // One message waits for many sessions, and all of them move. It is in memory once, as before, and
@@ -182,7 +168,7 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 	for _, id := range []string{"a", "b"} {
 		e := core.Entry{Msg: m, Seq: 1, QoS: 1}
 		to.StoreForTest(id).Add(e)
-		left := from.n.b.Internals().NewSession(id)
+		left := from.n.newSession(id)
 		left.Queue().Resume(e)
 		whole, err := left.Internals().EncodeTransfer(0, 1)
 		require.NoError(t, err)
@@ -190,7 +176,7 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, engine.AnswerSession, r.Byte())
 		r.Uint() // the step
-		s := to.n.b.Internals().NewSession(id)
+		s := to.n.newSession(id)
 		s.Internals().Enter(engine.PhaseFetching)
 		require.NoError(t, to.n.FinishFetch(s, r))
 		s.Queue().Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
@@ -206,14 +192,14 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
 	a := newBareNode(t)
 	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
-	*a.n.Member.Internals().Replicator = c
+	a.n.useCluster(c)
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 4}
 	a.StoreForTest("m")
-	s := a.n.b.Internals().NewSession("m")
+	s := a.n.newSession("m")
 	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().Epoch = 60, engine.PhaseCommitting, 9
 	s.Internals().SetDurable(true)
 	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
-	a.n.logStore.Internals().Propose()
+	a.n.proposeChanges()
 	require.Positive(t, c.apply(a.n))
 	require.Empty(t, a.Numbers("m", 9))
 }
@@ -223,10 +209,8 @@ func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
 // lost now, the heir does not find it in the store, and the client gets it again.
 func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	n := newTestNode(t)
-	log := kv.NewFencedWriter(new(acceptingStore), n.b.Internals().Log, nil, nil)
-	*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-	useSharedWriter(n.clusterNode, log)
-	m := n.b.Internals().NewSession("m")
+	useStore(n.clusterNode, new(acceptingStore))
+	m := n.newSession("m")
 	*m.Internals().Expiry, *m.Internals().Move = 60, new(engine.PendingMove)
 	m.Internals().Enter(engine.PhaseCommitting)
 	msg := &core.Message{TopicName: "t", QoS: 2}
@@ -236,8 +220,8 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	owner := &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, MovedEpoch: 4}
 	m.MoveIn(owner, 4)
 	n.connect(m)
-	m.Internals().Mu.Lock()
-	defer m.Internals().Mu.Unlock()
+	lockSession(m)
+	defer unlockSession(m)
 	m.Internals().Pump(n.b.Nano())
 	var states []core.State
 	m.Queue().Entries(func(e *core.Entry) { states = append(states, e.State) })

@@ -56,17 +56,17 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 				n := newTestNode(t, "x")
 				n.failovers.advance(8)
 				named := c.named
-				*n.Member.Internals().Replicator = callRecorder{n.Replicator(), func(string) ([]byte, error) {
+				n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
 					last := named[0]
 					named = named[1:]
 					b := codec.AppendUint(record.New(), last.Index)
 					return codec.AppendUint(b, last.Number), nil
-				}, new([]string)}
+				}, new([]string)})
 				arrive := func(list []forward.BatchID) {
 					for _, id := range list {
 						b := forward.NewBatchBuffer()
 						forward.StampBatch(b, id)
-						(*stateMachine)(n.clusterNode).Receive("x", b, func(err error) {
+						n.machine().Receive("x", b, func(err error) {
 							require.NoError(t, err)
 						})
 					}
@@ -87,7 +87,7 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 				synctest.Wait()
 				require.True(t, gathered)
 				require.Empty(t, named)
-				(*n.Member.Internals().Cancel)()
+				n.cancel()
 			})
 		})
 	}
@@ -97,12 +97,12 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 func TestNodeThatLeavesGathersNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		*n.Member.Internals().Replicator = callRecorder{asked: new([]string), answer: func(string) ([]byte, error) {
+		n.useCluster(callRecorder{asked: new([]string), answer: func(string) ([]byte, error) {
 			return codec.AppendUint(codec.AppendUint(record.New(), 0), 1), nil
-		}}
+		}})
 		time.AfterFunc(time.Second, func() { close(n.Member.Internals().End) })
 		require.ErrorIs(t, n.Forwarder.FlushPeers(t.Context()), errs.ErrClosed)
-		(*n.Member.Internals().Cancel)()
+		n.cancel()
 	})
 }
 
@@ -111,16 +111,16 @@ func TestNodeThatLeavesGathersNothing(t *testing.T) {
 func TestSessionWaitsUntilARestartIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, x := newTestNode(t, "x"), newTestNode(t)
-		defer (*n.Member.Internals().Cancel)()
-		defer (*x.Member.Internals().Cancel)()
+		defer n.cancel()
+		defer x.cancel()
 		n.failovers.advance(8)
 		x.failovers.advance(8)
-		x.Member.Internals().Up.Store(false)
-		*n.Member.Internals().Replicator = callHandler{n.Replicator(), (*stateMachine)(x.clusterNode).Serve}
+		x.setUp(false)
+		n.useCluster(callHandler{n.Replicator(), x.machine().Serve})
 		gathered := make(chan error, 1)
 		go func() { gathered <- n.Forwarder.FlushPeers(t.Context()) }()
 		for _, next := range []func(){
-			func() { x.Member.Internals().JoinedAt.Store(9); x.Member.Internals().Up.Store(true) },
+			func() { x.Member.Internals().JoinedAt.Store(9); x.setUp(true) },
 			func() { x.failovers.advance(9) },
 			func() { n.failovers.advance(9) },
 		} {

@@ -11,7 +11,6 @@ import (
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/record"
@@ -31,7 +30,7 @@ func newSessionMove(t *testing.T) *sessionMove {
 	t.Helper()
 	m := &sessionMove{owner: newTestNode(t, "x"), here: newTestNode(t, "x")}
 	m.old, m.s = m.owner.subscriber("m", "t"), m.here.subscriber("m", "t")
-	*m.s.Internals().Phase = engine.PhaseFetching
+	setPhase(m.s, engine.PhaseFetching)
 	return m
 }
 
@@ -63,7 +62,7 @@ func (m *sessionMove) repeat(at uint64) {
 		Packet: &packets.Publish{TopicName: "t", QoS: 2}, Publisher: "p",
 		ID: engine.MsgID{Origin: 4, Number: at}, Origin: &core.Origin{PacketID: 7, At: at, Again: at},
 	}.Build()
-	(*stateMachine)(m.here.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, nil),
+	m.here.machine().Receive("x", batchOf(r),
 		func(error) {})
 }
 
@@ -130,9 +129,9 @@ func (withBarrier) Barrier(context.Context) error { return nil }
 // first attempt. It calls asked for each request, and returns the session and the requests.
 func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *engine.Session, kinds []byte) {
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 2}
-	old := newTestNode(n.t).b.Internals().NewSession("m")
+	old := newTestNode(n.t).newSession("m")
 	first := true
-	*n.Member.Internals().Replicator = withBarrier{callHandler{n.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
+	n.useCluster(withBarrier{callHandler{n.Replicator(), func(_ context.Context, _ string, req []byte) ([]byte, error) {
 		kind := req[len(record.New())]
 		kinds = append(kinds, kind)
 		asked(kind, old)
@@ -150,7 +149,7 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 			return old.Internals().EncodeTransfer(n.AppliedIndex(), 0)
 		}
 		return codec.AppendUint(codec.AppendUint(record.New(), 0), 0), nil
-	}}}
+	}}})
 	m := fsm.Move{ClientID: "m", Claimed: fsm.Claimed{Epoch: 2, Owner: "x"}}
 	s, err := n.fetch(n.t.Context(), &m, false)
 	require.NoError(n.t, err)
@@ -175,7 +174,7 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n, first := newTestNode(t, "x"), true
-				defer (*n.Member.Internals().Cancel)()
+				defer n.cancel()
 				s, _ := fetchFromX(n, func(kind byte, old *engine.Session) {
 					if kind == membership.CallFlush && first {
 						first = false
@@ -193,7 +192,7 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 func TestLastHomeStoresWhatWasCollected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancel()
 		useSharedStore(n.clusterNode)
 		_, kinds := fetchFromX(n, func(kind byte, _ *engine.Session) {
 			if kind == membership.CallStoreRouted {
@@ -252,25 +251,15 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	require.Equal(t, packets.ServerUnavailable, a.Result())
 }
 
-// propagateRoutes acts as if all nodes had learned of the node's routes.
-func propagateRoutes(n *testNode) {
-	l := n.Routes()
-	l.Internals().Mu.Lock()
-	defer l.Internals().Mu.Unlock()
-	*l.Internals().Propagated = l.Internals().Seq
-	close(*l.Internals().Done)
-	*l.Internals().Done = make(chan struct{})
-}
-
 // [MQTT-4.6.0-5]: a SUBSCRIBE got no SUBACK, and its client has connected to another node. That
 // node must not collect messages which are not yet routed to the session's home.
 func TestSessionIsOfferedOnlyWhenItsRoutesAreKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
-		defer (*n.Member.Internals().Cancel)()
+		defer n.cancel()
 		s := n.subscriber("m", "t")
-		*s.Internals().Expiry, *s.Internals().Durable = 60, true
-		n.b.Sessions().Internals().Put(s)
+		markPersistent(s)
+		n.register(s)
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 		offered := make(chan error, 1)
 		go func() {
@@ -316,11 +305,10 @@ func TestSessionsMoveInTurn(t *testing.T) {
 // state. If the new home was lost, its heir would give the message to the member, although another
 // one has it.
 func TestSessionStaysWhileItHandsOn(t *testing.T) {
-	const group = "$share/g/t"
 	n := newTestNode(t, "x")
-	m := n.subscriber("m", group)
+	m := n.subscriber("m", testGroup)
 	m.Queue().Push(core.Entry{
-		Msg: &core.Message{TopicName: "t", QoS: 2}, QoS: 2, Share: group,
+		Msg: &core.Message{TopicName: "t", QoS: 2}, QoS: 2, Share: testGroup,
 	})
 	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
 	require.Len(t, lent, 1)
@@ -355,4 +343,72 @@ func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
 		_, err := m.Transfer(t.Context(), 0, 0)
 		require.NoError(t, err)
 	})
+}
+
+// Guarantee 4: a session has received and completed a QoS 2 message, and no other node knows this
+// yet. When the session moves, the new home learns it, so that a repetition of the message is not
+// delivered.
+func TestOriginsMoveWithTheirSession(t *testing.T) {
+	o := &core.Origin{PacketID: 7, At: 3}
+	from, to := newBareNode(t), newBareNode(t)
+	s := from.n.newSession("client")
+	had := dedup.Recipient{Kind: dedup.Session, Name: "client", Filter: "f"}
+	from.Delivered.Take("p", o, had, false)
+	from.Delivered.Take("p", o, dedup.Recipient{Kind: dedup.Session, Name: "another", Filter: "f"},
+		false)
+	answer, err := s.Internals().EncodeTransfer(0, 0)
+	require.NoError(t, err)
+	r, err := record.Open(answer)
+	require.NoError(t, err)
+	require.Equal(t, engine.AnswerSession, r.Byte())
+	require.Zero(t, r.Uint())
+	arriving := to.n.newSession("client")
+	arriving.Internals().Enter(engine.PhaseFetching)
+	require.NoError(t, to.n.FinishFetch(arriving, r))
+	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, had, false))
+	require.False(t, to.Delivered.Has("p", o, dedup.Recipient{
+		Kind: dedup.Session, Name: "another",
+		Filter: "f",
+	}))
+	require.False(t, r.More())
+}
+
+// Guarantee 7: there is no leader for a long time after a session was handed over. The move may be
+// agreed as soon as there is one, and would delete what the session has got for its groups.
+func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		s := n.newSession("client")
+		travels := func() bool {
+			lockSession(s)
+			defer unlockSession(s)
+			return s.Internals().IsMoving()
+		}
+		lockSession(s)
+		s.Internals().Enter(engine.PhaseTransferring)
+		s.Internals().StartExpiry(time.Second)
+		unlockSession(s)
+		n.machine().ServingChanged(false)
+		time.Sleep(2 * membership.MoveTimeout)
+		require.True(t, travels())
+		n.machine().ServingChanged(true)
+		require.True(t, travels())
+		time.Sleep(membership.MoveTimeout)
+		require.False(t, travels())
+		s.End()
+	})
+}
+
+// Guarantee 4: a node was killed and has restarted. Until it has caught up with the replicated log,
+// its state may be old, so it does not hand over sessions.
+func TestNodeThatIsNotUpHandsOutNoSessions(t *testing.T) {
+	n := newBareNode(t).n
+	n.State().Facts().Placements["client"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 9, MovedEpoch: 3}
+	n.State().StoreForTest("client").Expiry = 60
+	for _, kind := range []byte{membership.CallOffer, membership.CallFetch} {
+		req := codec.AppendUint(codec.AppendString(membership.NewRequest(kind), "client"), 9)
+		_, err := n.machine().Serve(t.Context(), "x",
+			codec.AppendUint(codec.AppendBool(req, false), 0))
+		require.ErrorIs(t, err, membership.ErrNotJoined)
+	}
 }

@@ -11,11 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/ack"
-	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/errs"
-	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
@@ -23,34 +19,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// Guarantee 4: a session has received and completed a QoS 2 message, and no other node knows this
-// yet. When the session moves, the new home learns it, so that a repetition of the message is not
-// delivered.
-func TestOriginsMoveWithTheirSession(t *testing.T) {
-	o := &core.Origin{PacketID: 7, At: 3}
-	from, to := newBareNode(t), newBareNode(t)
-	s := from.n.b.Internals().NewSession("client")
-	had := dedup.Recipient{Kind: dedup.Session, Name: "client", Filter: "f"}
-	from.Delivered.Take("p", o, had, false)
-	from.Delivered.Take("p", o, dedup.Recipient{Kind: dedup.Session, Name: "another", Filter: "f"},
-		false)
-	answer, err := s.Internals().EncodeTransfer(0, 0)
-	require.NoError(t, err)
-	r, err := record.Open(answer)
-	require.NoError(t, err)
-	require.Equal(t, engine.AnswerSession, r.Byte())
-	require.Zero(t, r.Uint())
-	arriving := to.n.b.Internals().NewSession("client")
-	arriving.Internals().Enter(engine.PhaseFetching)
-	require.NoError(t, to.n.FinishFetch(arriving, r))
-	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, had, false))
-	require.False(t, to.Delivered.Has("p", o, dedup.Recipient{
-		Kind: dedup.Session, Name: "another",
-		Filter: "f",
-	}))
-	require.False(t, r.More())
-}
 
 // Two nodes publish the same will, because one of them was declared lost. One of the two messages
 // arrives so late that the record of the other one was already deleted. Subscribers must still get
@@ -65,10 +33,10 @@ func TestLateWillIsKnown(t *testing.T) {
 			Packet: &packets.Publish{TopicName: "w", QoS: 1}, Publisher: "ill",
 			ID: engine.MsgID{Number: id}, Origin: &core.Origin{Will: 4, At: 3, Again: again},
 		}.Build()
-		return engine.AppendForward(forward.NewBatchBuffer(), r, nil)
+		return batchOf(r)
 	}
 	receive := func(from string, batch []byte) {
-		(*stateMachine)(n.clusterNode).Receive(from, batch, func(err error) {
+		n.machine().Receive(from, batch, func(err error) {
 			require.NoError(t, err)
 		})
 	}
@@ -86,23 +54,21 @@ func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
 	m := &core.Message{TopicName: "w", QoS: 1, Publisher: "ill", Payload: []byte("m"), Origin: o}
-	sc := n.b.NewBatch()
-	defer sc.Release()
-	p := engine.PublishOfShared(m)
-	sc.Routed().Internals().BeginAgain(&p, m, sc.Nano())
-	*sc.Routed().Internals().Origin = o
-	require.True(t, n.RecordArrival(sc.Routed()))
+	batch := n.b.NewBatch()
+	defer batch.Release()
+	beginAgain(batch, m)
+	*batch.Routed().Internals().Origin = o
+	require.True(t, n.RecordArrival(batch.Routed()))
 	n.State().Apply(9, "x", fsm.WillDoneCommand("ill", 4))
-	s := n.b.Internals().NewSession("client")
-	*s.Internals().Expiry = 60
-	s.Internals().SetDurable(true)
-	require.True(t, s.Internals().DeliverQueued(sc, new(engine.Subscription), core.Entry{Msg: m, QoS: 1}, ""))
+	s := n.newSession("client")
+	makePersistent(s)
+	require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 1}, ""))
 	require.Zero(t, s.Queue().Len())
 	has, err := n.hasDelivered(t.Context(), 0, "ill", o, "$share/g/w")
 	require.NoError(t, err)
 	require.True(t, has)
 	cmd := record.AppendMessage(fsm.RetainCommand(), m)
-	(*stateMachine)(n.clusterNode).Apply(10, "x", cmd)
+	n.machine().Apply(10, "x", cmd)
 	require.Zero(t, n.b.RetainedStore().Len())
 	n.RecordGroupDelivery(m, "$share/g/w")
 	require.True(t, n.State().Delivered.IsEmpty())
@@ -117,59 +83,26 @@ func TestWillThatIsOverGoesNowhere(t *testing.T) {
 	member := n.subscriber("m", "w")
 	m := &engine.Message{TopicName: "w", QoS: 1, Publisher: "ill"}
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
-	sc := n.b.Internals().BatchFor(m, "ill")
-	*sc.Routed().Internals().Origin = o
-	require.False(t, n.b.Internals().Route(sc))
-	sc.Routed().Reset()
+	batch := n.b.Internals().BatchFor(m, "ill")
+	*batch.Routed().Internals().Origin = o
+	require.False(t, n.b.Internals().Route(batch))
+	batch.Routed().Reset()
 	r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "w", QoS: 1}, Publisher: "ill", Origin: o}.Build()
 	accepted := false
-	(*stateMachine)(n.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, []string{"$share/g/w"}),
+	n.machine().Receive("x", batchOf(r, "$share/g/w"),
 		func(err error) { accepted = err == nil })
 	require.True(t, accepted)
-	sc.Internals().ReleaseMessage()
+	batch.Internals().ReleaseMessage()
 	require.Empty(t, n.takeBatches())
 	require.Zero(t, member.Queue().Len())
-}
-
-// commandRecorder is idle, and records the commands that are proposed.
-type commandRecorder struct {
-	stubCluster
-	proposed *[][]byte
-}
-
-func (p commandRecorder) ProposeAsync(cmd []byte, done func(any, error)) {
-	p.forwarded.mu.Lock()
-	*p.proposed = append(*p.proposed, cmd)
-	p.forwarded.mu.Unlock()
-	if done != nil {
-		done(nil, nil)
-	}
-}
-
-// singleNodeCluster is idle, and applies the commands that are proposed.
-type singleNodeCluster struct {
-	stubCluster
-	state *fsm.State
-}
-
-func (a singleNodeCluster) Propose(_ context.Context, cmd []byte) (any, error) {
-	return a.state.Apply(1, "self", cmd), nil
-}
-
-func (a singleNodeCluster) ProposeAsync(cmd []byte, done func(any, error)) {
-	result := a.state.Apply(1, "self", cmd)
-	if done != nil {
-		done(result, nil)
-	}
 }
 
 // newWillNode returns a node that publishes wills: x has a subscription for them.
 func newWillNode(t *testing.T) *testNode {
 	t.Helper()
 	n := newTestNode(t, "x")
-	*n.Member.Internals().Replicator = singleNodeCluster{n.Replicator().(stubCluster), n.State()}
-	*n.b.Internals().Life = n.Context()
-	n.Member.Internals().Announced.Store(true)
+	n.useCluster(singleNodeCluster{n.stub(), n.State()})
+	n.markAnnounced()
 	n.State().SetRoute("x", "w", fsm.Members{All: 1})
 	*n.State().Facts().Epoch = 5
 	return n
@@ -214,8 +147,7 @@ func testWillIsPublishedUntilItIsAccepted(t *testing.T, qos packets.QoS) {
 			synctest.Wait()
 		}
 		require.Empty(t, n.takeBatches())
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -240,14 +172,13 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 					f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{due}}
 				})
 				one, zero := n.subscriber("one", "w"), n.subscriber("zero", "w")
-				*zero.Internals().Subs["w"].Internals().QoS = 0
+				setQoS(zero, "w", 0)
 				n.connect(zero)
 				n.publishPendingWills()
 				synctest.Wait()
 				require.Equal(t, 1, one.Queue().Len())
-				require.Equal(t, !begun, (*zero.Internals().Conn).Internals().Out.Len() > 0)
-				(*n.Member.Internals().Cancel)()
-				n.Member.Internals().Wg.Wait()
+				require.Equal(t, !begun, outboxOf(zero).Len() > 0)
+				n.cancelAndWait()
 			})
 		})
 	}
@@ -258,28 +189,25 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
-		log := kv.NewFencedWriter(new(acceptingStore), n.b.Internals().Log, nil, nil)
-		*log.Internals().ProposeDedup = func([][]byte, *ack.Pending) {}
-		useSharedWriter(n.clusterNode, log)
+		log := useStore(n.clusterNode, new(acceptingStore))
 		lasting, zero := n.subscriber("lasting", "w"), n.subscriber("zero", "w")
-		*lasting.Internals().Expiry, *lasting.Internals().Durable = 60, true
-		*zero.Internals().Subs["w"].Internals().QoS = 0
+		markPersistent(lasting)
+		setQoS(zero, "w", 0)
 		n.connect(zero)
 		n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
 			Epoch: 4, Node: "self", FailedOver: true,
 			Will: engine.EncodeWill(engine.WillFixture{B: n.b, Message: engine.Message{TopicName: "w", QoS: 1}}.Build(), 0),
 		}}}
-		log.Writer.Internals().Health.Internals().Phase.Store(uint32(kv.RefusingWrites))
+		setHealth(log, kv.RefusingWrites)
 		n.publishPendingWills()
 		synctest.Wait()
-		require.Zero(t, (*zero.Internals().Conn).Internals().Out.Len())
-		log.Writer.Internals().Health.Internals().Phase.Store(uint32(kv.Healthy))
+		require.Zero(t, outboxOf(zero).Len())
+		setHealth(log, kv.Healthy)
 		time.Sleep(engine.MaxWillRetry)
 		synctest.Wait()
 		require.Equal(t, 1, lasting.Queue().Len())
-		require.Positive(t, (*zero.Internals().Conn).Internals().Out.Len())
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		require.Positive(t, outboxOf(zero).Len())
+		n.cancelAndWait()
 	})
 }
 
@@ -304,8 +232,7 @@ func TestWillIsLeftToItsHeir(t *testing.T) {
 		time.Sleep(engine.MaxWillRetry)
 		synctest.Wait()
 		require.Empty(t, n.takeBatches())
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -343,8 +270,7 @@ func TestWillThatIsAdoptedTwiceIsPublished(t *testing.T) {
 		require.Len(t, batches, 1)
 		batches[0].done(nil)
 		synctest.Wait()
-		(*n.Member.Internals().Cancel)()
-		n.Member.Internals().Wg.Wait()
+		n.cancelAndWait()
 	})
 }
 
@@ -386,27 +312,11 @@ func TestWillThatIsOverComesNoMore(t *testing.T) {
 				Publisher: "ill",
 				Origin:    &core.Origin{Will: c.epoch, At: 3, Again: math.MaxUint64},
 			}.Build()
-			(*stateMachine)(n.clusterNode).Receive("x", engine.AppendForward(forward.NewBatchBuffer(), r, nil),
+			n.machine().Receive("x", batchOf(r),
 				func(err error) { require.NoError(t, err) })
 			require.Equal(t, c.comes, len(numbers(own)) == 1)
 		})
 	}
-}
-
-// failingProposals is alone, but its ProposeAsync fails as long as fails is set.
-type failingProposals struct {
-	singleNodeCluster
-	fails *atomic.Bool
-}
-
-func (f failingProposals) ProposeAsync(cmd []byte, done func(any, error)) {
-	if f.fails.Load() {
-		if done != nil {
-			done(nil, errs.ErrNotReplicated)
-		}
-		return
-	}
-	f.singleNodeCluster.ProposeAsync(cmd, done)
 }
 
 // [MQTT-3.14.4-3]: a client has sent DISCONNECT. Before the cluster knows that, the client's node
@@ -417,11 +327,10 @@ func TestWillStaysVoidWhenItsNodeBeginsAnew(t *testing.T) {
 		t.Run(fmt.Sprint("due ", due), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newWillNode(t)
-				defer n.Member.Internals().Wg.Wait()
-				defer (*n.Member.Internals().Cancel)()
+				defer n.cancelAndWait()
 				log := failingProposals{n.Replicator().(singleNodeCluster), new(atomic.Bool)}
 				log.fails.Store(true)
-				*n.Member.Internals().Replicator = log
+				n.useCluster(log)
 				w := engine.WillFixture{
 					B: n.b, Client: engine.ClientInfo{ClientID: "polite"}, Epoch: 4,
 					Message: engine.Message{TopicName: "w", QoS: 1},
@@ -466,8 +375,8 @@ func (l lateLog) Propose(ctx context.Context, cmd []byte) (any, error) {
 func TestWillOfALateClaimIsVoid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
-		defer (*n.Member.Internals().Cancel)()
-		*n.Member.Internals().Replicator = lateLog{singleNodeCluster{n.Replicator().(stubCluster), n.State()}}
+		defer n.cancel()
+		n.useCluster(lateLog{singleNodeCluster{n.stub(), n.State()}})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		w := engine.WillFixture{Message: engine.Message{TopicName: "w"}}.Build()

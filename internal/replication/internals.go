@@ -22,13 +22,13 @@ type LogStoreInternals struct {
 }
 
 // Internals is for tests only.
-func (r *Store) Internals() LogStoreInternals {
+func (st *Store) Internals() LogStoreInternals {
 	return LogStoreInternals{
-		ChangesOf: r.changesOf,
-		Dirty:     &r.dirty,
-		Bytes:     &r.bytes,
-		Changes:   r.changes,
-		Propose:   r.propose,
-		Done:      r.done,
+		ChangesOf: st.changesOf,
+		Dirty:     &st.dirty,
+		Bytes:     &st.bytes,
+		Changes:   st.changes,
+		Propose:   st.propose,
+		Done:      st.done,
 	}
 }

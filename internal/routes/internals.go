@@ -6,22 +6,20 @@ import "sync"
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
 
-// AnnouncerInternals are the private parts of a Announcer.
+// AnnouncerInternals are the private parts of an Announcer.
 type AnnouncerInternals struct {
 	Mu         *sync.Mutex
 	Seq        uint64
 	Propagated *uint64
-	Changed    map[string]uint64
 	Done       *chan struct{}
 }
 
 // Internals is for tests only.
-func (l *Announcer) Internals() AnnouncerInternals {
+func (a *Announcer) Internals() AnnouncerInternals {
 	return AnnouncerInternals{
-		Mu:         &l.mu,
-		Seq:        l.seq,
-		Propagated: &l.propagated,
-		Changed:    l.changed,
-		Done:       &l.done,
+		Mu:         &a.mu,
+		Seq:        a.seq,
+		Propagated: &a.propagated,
+		Done:       &a.done,
 	}
 }
