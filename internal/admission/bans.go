@@ -25,8 +25,8 @@ type Ban struct {
 	Reason    string
 }
 
-// MaxBans is how many bans a broker, or a cluster, keeps.
-const MaxBans = 100_000
+// maxBans is how many bans a broker, or a cluster, keeps.
+const maxBans = 100_000
 
 // Normalise validates a ban and normalises it for comparison.
 func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
@@ -146,14 +146,14 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 		l.remove(key)
 		return found && old.active(now), nil, nil
 	}
-	if !found && len(l.all) >= MaxBans {
+	if !found && len(l.all) >= maxBans {
 		for k, b := range l.all {
 			if !b.active(now) {
 				swept = append(swept, b)
 				l.remove(k)
 			}
 		}
-		if len(l.all) >= MaxBans {
+		if len(l.all) >= maxBans {
 			return false, swept, &errs.Error{
 				ReasonCode: packets.QuotaExceeded,
 				Reason: "there are as many bans as the server keeps; lift some, or ban " +

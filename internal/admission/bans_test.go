@@ -16,7 +16,7 @@ import (
 func TestBansAreBounded(t *testing.T) {
 	var l BanList
 	now := time.Unix(1000, 0)
-	for i := range MaxBans {
+	for i := range maxBans {
 		ban := Ban{ClientID: fmt.Sprint(i)}
 		if i%1000 == 0 {
 			ban = Ban{Address: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(i / 1000), 0}),
@@ -32,7 +32,7 @@ func TestBansAreBounded(t *testing.T) {
 	require.True(t, found)
 	_, swept, err := l.Change(Ban{ClientID: "one more"}, false, now.Add(time.Second))
 	require.NoError(t, err)
-	require.Len(t, swept, MaxBans/1000)
+	require.Len(t, swept, maxBans/1000)
 	require.Empty(t, l.bits)
 }
 

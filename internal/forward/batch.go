@@ -69,7 +69,7 @@ const (
 	batchHeaderSize = batchSerialAt + 16
 )
 
-// appendBatchHeader appends the version of a batch, and room for what StampBatch and SetSerial
+// appendBatchHeader appends the version of a batch, and room for what StampBatch and setSerial
 // write.
 func appendBatchHeader(b []byte) []byte {
 	return append(record.Append(b), make([]byte, batchHeaderSize-1)...)
@@ -92,8 +92,8 @@ func OpenBatch(b []byte) (BatchID, *codec.Reader, error) {
 	return id, r, nil
 }
 
-// SetSerial writes the serial of a batch into it.
-func SetSerial(b []byte, s engine.Serial) {
+// setSerial writes the serial of a batch into it.
+func setSerial(b []byte, s engine.Serial) {
 	binary.BigEndian.PutUint64(b[batchSerialAt:], s.Origin)
 	binary.BigEndian.PutUint64(b[batchSerialAt+8:], s.Number)
 }

@@ -10,7 +10,7 @@ import (
 
 func TestDamagedBatchHasNoSerial(t *testing.T) {
 	batch := NewBatchBuffer()
-	SetSerial(batch, engine.Serial{Origin: 4, Number: 10})
+	setSerial(batch, engine.Serial{Origin: 4, Number: 10})
 	require.Equal(t, engine.Serial{Origin: 4, Number: 10}, SerialOf(batch))
 	for size := range len(batch) {
 		require.Zero(t, SerialOf(batch[:size]))

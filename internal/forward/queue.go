@@ -103,7 +103,7 @@ func (q *Queue) submit(o *OutgoingBatch) {
 	if !q.forwarder.isFromEarlierTerm(o) {
 		number := q.sent.Last() + 1
 		StampBatch(o.buf, BatchID{o.routedIndex, number})
-		SetSerial(o.buf, q.forwarder.b.NewID())
+		setSerial(o.buf, q.forwarder.b.NewID())
 		if q.forwarder.Replicator().Forward(q.node, o.buf,
 			func(err error) { q.accepted(o, number, err) }) {
 			q.sent.Begin()

@@ -132,7 +132,7 @@ func (w *Writer) committed(units []unit) (done []waiter) {
 	w.committing, w.compact, w.completing = 0, 0, true
 	if len(units) > 0 {
 		if time.Since(w.began) < w.timeout/4 {
-			w.chunk = min(2*w.chunk, MaxCommitBytes)
+			w.chunk = min(2*w.chunk, maxCommitBytes)
 		}
 		for i := range units {
 			w.bytes -= units[i].bytes
@@ -241,7 +241,7 @@ func compacted(units []unit) []unit {
 	for i := range merged {
 		m := &merged[i]
 		m.ops = withoutReplaced(m.ops)
-		m.bytes = len(m.dedupRecord) + SizeOf(m.ops)
+		m.bytes = len(m.dedupRecord) + sizeOf(m.ops)
 	}
 	return merged
 }

@@ -68,7 +68,7 @@ func NewFencedWriter(s FencedStorage, log *slog.Logger,
 func (w *FencedWriter) Write(space string, fence Fence, dedupRecord []byte, ops ...Op) {
 	u := unit{
 		space: space, fence: fence, ops: ops, dedupRecord: dedupRecord,
-		bytes: len(dedupRecord) + SizeOf(ops),
+		bytes: len(dedupRecord) + sizeOf(ops),
 	}
 	w.mu.Lock()
 	w.add(u)

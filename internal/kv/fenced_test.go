@@ -108,7 +108,7 @@ type narrowStore struct {
 
 func (s *narrowStore) CommitFenced(ctx context.Context, ops []Op, _ map[string]Fence) ([]string, error) {
 	select {
-	case <-time.After(FailureTimeout * time.Duration(SizeOf(ops)) / time.Duration(s.bytes)):
+	case <-time.After(FailureTimeout * time.Duration(sizeOf(ops)) / time.Duration(s.bytes)):
 		return nil, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -119,9 +119,9 @@ func (s *narrowStore) CommitFenced(ctx context.Context, ops []Op, _ map[string]F
 // time. Otherwise the node could store nothing any more.
 func TestJournalIsStoredOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := NewFencedWriter(&narrowStore{bytes: MaxCommitBytes / 10}, slog.New(slog.DiscardHandler), nil, nil)
+		j := NewFencedWriter(&narrowStore{bytes: maxCommitBytes / 10}, slog.New(slog.DiscardHandler), nil, nil)
 		j.proposeDedup = func([][]byte, *ack.Pending) {}
-		for i := range 2 * MaxCommitBytes >> 14 {
+		for i := range 2 * maxCommitBytes >> 14 {
 			j.Write(strconv.Itoa(i), Fence{Epoch: 1}, nil,
 				Op{Key: []byte{1}, Value: make([]byte, 1<<14)})
 		}
@@ -145,9 +145,9 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			j := NewFencedWriter(&narrowStore{bytes: MaxCommitBytes / 8}, slog.New(slog.DiscardHandler), nil, nil)
+			j := NewFencedWriter(&narrowStore{bytes: maxCommitBytes / 8}, slog.New(slog.DiscardHandler), nil, nil)
 			j.proposeDedup = func([][]byte, *ack.Pending) {}
-			j.Write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, MaxCommitBytes)})
+			j.Write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, maxCommitBytes)})
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
 			wg.Go(func() { j.Run(ctx) })

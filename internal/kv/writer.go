@@ -75,10 +75,10 @@ const (
 	// maxReservedBytes is how many bytes the program may reserve while messages that must be stored
 	// are refused.
 	maxReservedBytes = 16 << 20
-	// MaxCommitBytes is the approximate number of bytes of one commit. After one that has taken
+	// maxCommitBytes is the approximate number of bytes of one commit. After one that has taken
 	// longer than its limit, the next ones are smaller, down to minCommitBytes, since the link may
 	// be slow.
-	MaxCommitBytes = 8 << 20
+	maxCommitBytes = 8 << 20
 	minCommitBytes = 64 << 10
 	// localCommitTimeout is how long one commit may take in a broker without a cluster.
 	localCommitTimeout = 30 * time.Second
@@ -101,7 +101,7 @@ func NewWriter(s Storage, log *slog.Logger) *Writer {
 }
 
 func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration) {
-	w.chunk = MaxCommitBytes
+	w.chunk = maxCommitBytes
 	w.log, w.timeout, w.wake, w.mustWait = log, limit, make(chan struct{}, 1), func() bool {
 		return false
 	}
@@ -111,10 +111,10 @@ func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration) {
 // Write adds changes, in order. It never blocks. The caller must not change the slices in ops
 // afterwards.
 func (w *Writer) Write(ops ...Op) {
-	size := SizeOf(ops)
+	size := sizeOf(ops)
 	w.mu.Lock()
 	if n := len(w.units); n > w.committing && w.units[n-1].space == "" &&
-		(w.units[n-1].bytes < MaxCommitBytes || w.groups.open > 0) {
+		(w.units[n-1].bytes < maxCommitBytes || w.groups.open > 0) {
 		u := &w.units[n-1]
 		w.last++ // u.number stays that of its first change: see committed
 		u.ops = append(u.ops, ops...)
@@ -142,8 +142,8 @@ func (w *Writer) grow(size int) {
 	}
 }
 
-// SizeOf returns the approximate memory that ops need, in bytes.
-func SizeOf(ops []Op) (size int) {
+// sizeOf returns the approximate memory that ops need, in bytes.
+func sizeOf(ops []Op) (size int) {
 	for i := range ops {
 		size += opCost + len(ops[i].Space) + len(ops[i].Key) + len(ops[i].Value)
 	}

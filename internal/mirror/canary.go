@@ -26,8 +26,8 @@ import (
 //	Space "sign/NAME"  key "s" → the run of the node, number
 
 const (
-	// CanaryPrefix and the name of a node are the name of the Space of its canary.
-	CanaryPrefix = "sign/"
+	// canaryPrefix and the name of a node are the name of the Space of its canary.
+	canaryPrefix = "sign/"
 	// canaryInterval is the time between two checks.
 	canaryInterval = time.Second
 	// fenceIncrement is added to a Fence that was too small because a clock was set back.
@@ -58,7 +58,7 @@ type Canary struct {
 func (w *Writer) runCanary(rewriteSessions func(context.Context) (int, error)) {
 	n := w.member
 	c := &Canary{
-		writer: w, rewriteSessions: rewriteSessions, space: CanaryPrefix + n.Name(),
+		writer: w, rewriteSessions: rewriteSessions, space: canaryPrefix + n.Name(),
 		run:   rand.Uint64(),
 		fence: kv.Fence{Epoch: uint64(time.Now().UnixNano())},
 	}

@@ -49,7 +49,7 @@ func (s *lossyStore) Scan(_ context.Context, _ string, _ []byte,
 func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 	store := &lossyStore{entries: make(map[string][]byte)}
 	w := newTestWriter(t, store, 0)
-	canary := &Canary{writer: w, rewriteSessions: noSessions, space: CanaryPrefix + "x", run: 1}
+	canary := &Canary{writer: w, rewriteSessions: noSessions, space: canaryPrefix + "x", run: 1}
 	canary.check()
 	canary.check()
 	w.ready = true
@@ -68,7 +68,7 @@ func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
 	store := &lossyStore{entries: make(map[string][]byte)}
 	w := newTestWriter(t, store, 0)
-	canary := &Canary{writer: w, rewriteSessions: noSessions, space: CanaryPrefix + "x", run: 1}
+	canary := &Canary{writer: w, rewriteSessions: noSessions, space: canaryPrefix + "x", run: 1}
 	canary.check()
 	w.ready = true
 	clear(store.entries)

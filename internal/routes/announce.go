@@ -36,9 +36,9 @@ type Announcer struct {
 	wake       chan struct{}
 }
 
-// MaxAnnouncementBytes is the approximate number of bytes that are announced together. It is small
+// maxAnnouncementBytes is the approximate number of bytes that are announced together. It is small
 // enough for one command, and so that the first SUBSCRIBE does not wait for all later ones.
-const MaxAnnouncementBytes = 1 << 20
+const maxAnnouncementBytes = 1 << 20
 
 // Add counts a subscription that the caller has added to the index. Remove does the reverse.
 func (a *Announcer) Add(filter string) {
@@ -193,7 +193,7 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 		return false, nil
 	}
 	cmd, n := fsm.RoutesCommand(a.failovers.RestoredIndex()), 0
-	for n < len(a.queue) && len(cmd) < MaxAnnouncementBytes {
+	for n < len(a.queue) && len(cmd) < maxAnnouncementBytes {
 		cmd = a.appendRoute(cmd, a.queue[n])
 		n++
 	}

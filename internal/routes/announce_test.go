@@ -114,7 +114,7 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 		require.Greater(t, time.Since(began), first, "the first waited for the last")
 		all := make(map[string]bool)
 		for i, said := range s.announce {
-			require.LessOrEqual(t, s.sizes[i], 2*MaxAnnouncementBytes)
+			require.LessOrEqual(t, s.sizes[i], 2*maxAnnouncementBytes)
 			for f := range said {
 				require.False(t, all[f], "announced twice")
 				all[f] = true
@@ -135,7 +135,7 @@ func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, s := startAnnouncer(t)
 		var last string
-		for i := range 30 * MaxAnnouncementBytes / 50_000 {
+		for i := range 30 * maxAnnouncementBytes / 50_000 {
 			last = fmt.Sprint(strings.Repeat("x", 50_000), i)
 			l.Add(last)
 		}
