@@ -222,6 +222,7 @@ func TestKeepAliveOfAPacketThatArrives(t *testing.T) {
 // the buffer of the kernel is so full that no write succeeds. A client that does not read is
 // disconnected.
 func TestWriteTimeoutCountsProgress(t *testing.T) {
+	t.Parallel()
 	ended := make(chan shoal.DisconnectedEvent, 1)
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"),
 		shoal.WithLimits(shoal.Limits{WriteTimeout: 1500 * time.Millisecond}),
@@ -236,6 +237,7 @@ func TestWriteTimeoutCountsProgress(t *testing.T) {
 	slow := mqtttest.New(t, conn, packets.V5)
 	slow.Connect(&packets.Connect{ClientID: "slow", CleanStart: true})
 	slow.Subscribe(1, "t")
+	require.NoError(t, conn.SetReadDeadline(time.Time{})) // Subscribe has left one
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	// It reads a megabyte a second by the clock, so it catches up after it was not scheduled.
 	go func() {
