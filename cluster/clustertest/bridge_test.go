@@ -170,8 +170,8 @@ func TestBridgeCrossesOnce(t *testing.T) {
 	}, ferried(f, false))
 }
 
-// When the node with the active bridge is lost, another one continues with the messages that were
-// not acknowledged, in order.
+// When the node with the active bridge fails, another one continues with the messages that were not
+// acknowledged, in order.
 func TestBridgeSurvivesItsNode(t *testing.T) {
 	for name, end := range map[string]func(c *clustertest.Cluster, i int){
 		"killed": (*clustertest.Cluster).Kill, "stopped": (*clustertest.Cluster).Stop,
@@ -242,7 +242,7 @@ func TestBridgeLeavesMinority(t *testing.T) {
 }
 
 // With Spread, the bridge is active on all nodes. Each message still crosses once, and the messages
-// of a lost node cross through others.
+// of a failed node cross through others.
 func TestBridgeSpreads(t *testing.T) {
 	f := &far{slow: 10 * time.Millisecond}
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

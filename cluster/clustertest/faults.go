@@ -68,8 +68,8 @@ func (c *Cluster) Stop(i int) {
 	}
 }
 
-// Leave ends a node gracefully and for good. If the node cannot tell the others, because there is no
-// majority at that moment, another node removes it later, as for [Cluster.Remove].
+// Leave ends a node gracefully and for good. If the node cannot tell the others, because there is
+// no majority at that moment, another node removes it later, as for [Cluster.Remove].
 func (c *Cluster) Leave(i int) {
 	c.t.Helper()
 	c.nodes[i].Cluster().LeaveOnClose()

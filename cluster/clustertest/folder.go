@@ -35,7 +35,7 @@ func (c *Cluster) Dir(i int) string {
 
 // leaveFolder copies the data of a node that was killed, so that the node can start again at once.
 // The broker that was killed still exists in this process, and keeps its files locked for two
-// seconds or more. If the node waited for that, the others would have declared it lost before it
+// seconds or more. If the node waited for that, the others would have evicted it before it
 // returned. The contents of the old files do not change any more, so the copy is complete.
 func (c *Cluster) leaveFolder(n *Node) {
 	if n.dead == nil || c.dir == "" {

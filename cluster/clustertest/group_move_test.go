@@ -115,7 +115,7 @@ func moveTo(t *testing.T, c *clustertest.Cluster, node int, m *mqtt.Client, id s
 }
 
 // Guarantees 4 and 7: a member of a shared group moves to another node. Its old node must not begin
-// to hand on the messages of the group meanwhile, since the next home would not get them.
+// to redeliver the messages of the group meanwhile, since the next owner would not get them.
 func TestMemberMovesWithTheMessagesOfItsGroup(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
@@ -138,7 +138,7 @@ func TestMemberMovesWithTheMessagesOfItsGroup(t *testing.T) {
 		for range 2 {
 			elsewhere.Post("t", "later", 1, false)
 		}
-		time.Sleep(6 * time.Second) // longer than a node tries to hand on a message
+		time.Sleep(6 * time.Second) // longer than a node tries to redeliver a message
 		for string(mover.Receive().Payload) != "kept" {
 			continue
 		}
@@ -150,7 +150,8 @@ func TestMemberMovesWithTheMessagesOfItsGroup(t *testing.T) {
 }
 
 // Guarantees 4 and 7: the only member of a shared group connects to another node, and then to yet
-// another one before the cluster has agreed on the first move. It gets all messages of the group.
+// another one before the cluster has committed on the first move. It gets all messages of the
+// group.
 func TestMemberMovesAgainBeforeItHasMoved(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		const messages = 40

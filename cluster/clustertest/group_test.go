@@ -77,7 +77,7 @@ func TestSharedStrategies(t *testing.T) {
 }
 
 // Guarantees 5 and 7: while the node with all members of a group is being lost, messages for the
-// group wait for the members that another node inherits, also if they are published on that node.
+// group wait for the members that another node takes over, also if they are published on that node.
 func TestSharedSurvivesNodeLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		member := mqtt.Connect(t, c, 2, "member", mqtt.Expiry(600))
@@ -92,7 +92,7 @@ func TestSharedSurvivesNodeLoss(t *testing.T) {
 		var wg sync.WaitGroup
 		for i, pub := range pubs {
 			wg.Go(func() {
-				for n := range 60 { // beyond the moment at which the node is given up
+				for n := range 60 { // beyond the moment at which the node is evicted
 					payload := fmt.Sprint(i, "/", n)
 					pub.Send(&packets.Publish{
 						TopicName: "t", QoS: 1, PacketID: uint16(n + 1),
@@ -169,7 +169,7 @@ func (p *publishers) end(t *testing.T) map[string]bool {
 
 // Guarantees 4 and 7: messages for a shared group whose only member is moving to another node
 // arrive there, wherever they were published. This also holds if the move fails because the new
-// node is lost, at any moment.
+// node fails, at any moment.
 func TestSharedWhileMemberMoves(t *testing.T) {
 	for lostAfter := range 8 {
 		if !longtest.Enabled(t) && lostAfter%4 != 0 {
@@ -343,7 +343,7 @@ func publishMany(pub *mqtt.Client, topic string, count int) {
 
 // TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor checks guarantee 7: the queue of the only
 // connected member of a group is full. The member that is away then gets the messages, without any
-// attempt to hand them on to the full one.
+// attempt to redeliver them to the full one.
 func TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor(t *testing.T) {
 	const queued = 50
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

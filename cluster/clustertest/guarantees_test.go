@@ -180,7 +180,7 @@ func TestSharedOnce(t *testing.T) {
 // Guarantee 7: if a member or its node disconnects, its unacknowledged messages go to another
 // member on another node.
 func TestSharedFailover(t *testing.T) {
-	for _, how := range []string{"member leaves", "node is lost"} {
+	for _, how := range []string{"member leaves", "node fails"} {
 		t.Run(how, func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				first := mqtt.Connect(t, c, 1, "first", mqtt.Clean)

@@ -100,8 +100,8 @@ func TestRestartsNeedNoManualRecovery(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// The routes of a lost or removed node are deleted, and those of the others are kept.
-func TestRoutesOfLostNodesAreDeleted(t *testing.T) {
+// The routes of a lost or evicted node are deleted, and those of the others are kept.
+func TestRoutesOfFailedNodesAreDeleted(t *testing.T) {
 	for _, how := range []string{"kill", "stop"} {
 		t.Run(how, func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -120,7 +120,7 @@ func TestRoutesOfLostNodesAreDeleted(t *testing.T) {
 				began := time.Now()
 				require.Equal(t, packets.Success, pub.Post("both", "y", 1, false))
 				require.Less(t, time.Since(began), 3*time.Second,
-					"publishing waited for the lost node")
+					"publishing waited for the failed node")
 				require.Equal(t, "y", string(stays.Receive().Payload))
 				require.Equal(t, packets.NoMatchingSubscribers,
 					mqtt.AwaitCode(pub, "gone", packets.NoMatchingSubscribers))

@@ -24,7 +24,7 @@ func (tenants) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Pri
 }
 
 // The mount point of a client applies on every node: to its session, shared groups, retained
-// messages, and to its will when its node is lost.
+// messages, and to its will when its node fails.
 func TestMountPointAcrossNodes(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
@@ -46,7 +46,7 @@ func TestMountPointAcrossNodes(t *testing.T) {
 		again := mqtt.Connect(t, c, r.Other, "acme-gone", mqtt.Expiry(3600))
 		require.True(t, again.Ack.SessionPresent)
 		require.Equal(t, packets.Success, stay.Post("jobs", "k", 1, false))
-		for string(again.Receive().Payload) != "k" { // what the lost node had sent may come again
+		for string(again.Receive().Payload) != "k" { // what the failed node had sent may come again
 		}
 		late := mqtt.Connect(t, c, r.Other, "acme-late", mqtt.Clean)
 		late.Subscribe(1, "#")

@@ -68,7 +68,7 @@ func TestTenConnectionsASecond(t *testing.T) {
 	})
 }
 
-// Guarantee 5: the delay of a will begins when the client disconnects, also if its node is lost in
+// Guarantee 5: the delay of a will begins when the client disconnects, also if its node fails in
 // the meantime. If the client returns to any node in time, the will is never published.
 func TestWillDelayOverLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -94,17 +94,17 @@ func TestWillDelayOverLoss(t *testing.T) {
 	})
 }
 
-// Guarantee 5: a node has published a will, and is lost before the others know this. The node that
-// inherits the will does not deliver it again to clients that have had it.
+// Guarantee 5: a node has published a will, and fails before the others know this. The node that
+// takes over the will does not deliver it again to clients that have had it.
 func TestWillOnceOverLoss(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				guest, lasting := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
+				guest, persistent := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
 					mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
 				guest.Subscribe(2, "will")
-				lasting.Subscribe(2, "will")
+				persistent.Subscribe(2, "will")
 				// The client's node has not told any other node that the client has the will.
 				late := mqtt.Connect(t, c, r.Publisher, "late", mqtt.Expiry(600))
 				late.Subscribe(1, "will")
@@ -113,12 +113,12 @@ func TestWillOnceOverLoss(t *testing.T) {
 					mqtt.Will("will", "once", qos, 0))
 				bubble.Delay(c, r.Publisher, r.Other, r.Leader)
 				breaks.Drop()
-				for _, s := range []*mqtt.Client{guest, lasting} {
+				for _, s := range []*mqtt.Client{guest, persistent} {
 					require.Equal(t, "once", string(s.Receive().Payload))
 				}
 				c.Kill(r.Publisher)
 				guest.Silent(10 * time.Second)
-				lasting.Silent(time.Second)
+				persistent.Silent(time.Second)
 				mqtt.Once(mqtt.Connect(t, c, r.Other, "late", mqtt.Expiry(600)))
 			})
 		})

@@ -159,7 +159,7 @@ func TestRetainedMessageIsSentAgain(t *testing.T) {
 	})
 }
 
-// TestRetainedMessageIsSentAgainAfterALoss checks the same if the node of the publisher was lost
+// TestRetainedMessageIsSentAgainAfterALoss checks the same if the node of the publisher failed
 // before it could send the message to the subscriber's node. All nodes have the message in the log.
 func TestRetainedMessageIsSentAgainAfterALoss(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

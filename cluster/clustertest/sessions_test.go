@@ -253,11 +253,11 @@ func TestNoMajorityForLongerThanTheSessionLasts(t *testing.T) {
 }
 
 // Guarantee 5: a client connects to another node before its session expires. The session does not
-// expire until the cluster has noticed that its node is lost.
+// expire until the cluster has noticed that its node fails.
 func TestLossIsNoticedLaterThanTheSessionLasts(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		for i := range 6 { // with different heirs
+		for i := range 6 { // with different successors
 			sub := mqtt.Connect(t, c, r.Other, fmt.Sprint(i), mqtt.Expiry(1))
 			sub.Subscribe(1, "t")
 			sub.Leave()
@@ -275,10 +275,10 @@ func TestLossIsNoticedLaterThanTheSessionLasts(t *testing.T) {
 	})
 }
 
-// TestTakeoverByAnotherNodeHearsTheOldConnectionOut checks that everything that a client has sent
-// to one node is handled before another node accepts its next connection. After a DISCONNECT, the
-// will is not published, and the session ends if it should [MQTT-3.1.4-3] [MQTT-3.14.4-3].
-func TestTakeoverByAnotherNodeHearsTheOldConnectionOut(t *testing.T) {
+// TestTakeoverByAnotherNodeDrainsTheOldConnection checks that everything that a client has sent to
+// one node is handled before another node accepts its next connection. After a DISCONNECT, the will
+// is not published, and the session ends if it should [MQTT-3.1.4-3] [MQTT-3.14.4-3].
+func TestTakeoverByAnotherNodeDrainsTheOldConnection(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		witness := mqtt.Connect(t, c, 2, "witness", mqtt.Clean)
 		witness.Subscribe(0, "said")
@@ -311,9 +311,9 @@ func TestTakeoverByAnotherNodeHearsTheOldConnectionOut(t *testing.T) {
 	})
 }
 
-// Guarantee 4: a session moves to a node that receives nothing from the session's home, which is
-// the leader. The new node is declared lost during the move. Whatever happens to the CONNECT, the
-// session must still exist.
+// Guarantee 4: a session moves to a node that receives nothing from the session's owner, which is
+// the leader. The new node is evicted during the move. Whatever happens to the CONNECT, the session
+// must still exist.
 func TestClaimOfDeafNode(t *testing.T) {
 	for _, lasts := range []time.Duration{
 		500 * time.Millisecond, 2 * time.Second, 3 * time.Second,

@@ -159,7 +159,7 @@ func (p publisher) InterceptDeliver(ctx context.Context, e *shoal.DeliverEvent) 
 }
 
 // TestADeliverInterceptorMayPublish checks that a DeliverInterceptor may publish a message and wait
-// for its acceptance, also while sessions move and while those of a lost node are inherited.
+// for its acceptance, also while sessions move and while those of a failed node fail over.
 func TestADeliverInterceptorMayPublish(t *testing.T) {
 	var c *clustertest.Cluster
 	bubble.In(t, func(t *testing.T, cl *clustertest.Cluster) {

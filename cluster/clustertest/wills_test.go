@@ -74,7 +74,7 @@ func TestWillsReachEachSubscriberOnce(t *testing.T) {
 type nameAuthorizer struct{}
 
 // The wills of a crashed node are published with the rights of their clients.
-func TestWillsOfLostNodesAreAuthorized(t *testing.T) {
+func TestWillsOfFailedNodesAreAuthorized(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean)
 		sub.Subscribe(1, "#")
@@ -89,7 +89,7 @@ func TestWillsOfLostNodesAreAuthorized(t *testing.T) {
 	}))
 }
 
-// Wills are also published if their node returns before it was declared lost.
+// Wills are also published if their node returns before it was evicted.
 func TestWillsOfAQuickRestart(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean)
@@ -103,8 +103,8 @@ func TestWillsOfAQuickRestart(t *testing.T) {
 }
 
 // [MQTT-3.14.4-3]: when the broker closes the connection after a DISCONNECT, the other nodes know
-// that the will is void, even if the links between the nodes are slow.
-func TestWillIsVoidWhenTheConnectionIsClosed(t *testing.T) {
+// that the will is cancelled, even if the links between the nodes are slow.
+func TestWillIsCancelledWhenTheConnectionIsClosed(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Clean)
@@ -192,8 +192,8 @@ func TestRefusedWillIsNotDelayedByConnects(t *testing.T) {
 }
 
 // Guarantee 5: the connection of a client with a delayed will breaks, and the next CONNECT is
-// refused, because its node cannot reach the home of the session. The client does not come back.
-// The will comes once, after its delay, also if a node is lost.
+// refused, because its node cannot reach the owner of the session. The client does not come back.
+// The will comes once, after its delay, also if a node fails.
 func TestWillComesAfterARefusedConnect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow with the race detector")
@@ -204,18 +204,18 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 		require.True(t, ack.ReasonCode.IsError())
 	}
 	cases := map[string]func(*testing.T, *clustertest.Cluster, bubble.Roles){
-		"no loss": refuse,
+		"no failure": refuse,
 		"refused again and again": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
 			for range 3 {
 				refuse(t, c, r)
 				c.Heal() // otherwise the leader relays the connection before long
 			}
 		},
-		"home lost": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+		"owner fails": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
 			refuse(t, c, r)
 			c.Kill(r.Publisher)
 		},
-		"home restarts": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
+		"owner restarts": func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
 			refuse(t, c, r)
 			c.Kill(r.Publisher)
 			c.Restart(r.Publisher)
@@ -230,7 +230,7 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 			c.Kill(r.Other)
 		},
 	}
-	for name, happens := range longtest.Cases(t, cases, "home lost") {
+	for name, happens := range longtest.Cases(t, cases, "owner fails") {
 		t.Run(name, func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
@@ -248,13 +248,13 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 	}
 }
 
-// The same, but the client comes back in time. Its will is void [MQTT-3.1.3-9].
-func TestWillIsVoidAfterARefusedConnect(t *testing.T) {
+// The same, but the client comes back in time. Its will is cancelled [MQTT-3.1.3-9].
+func TestWillIsCancelledAfterARefusedConnect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow with the race detector")
 	}
 	for _, lost := range []bool{false, true} {
-		t.Run(map[bool]string{false: "no loss", true: "home lost"}[lost], func(t *testing.T) {
+		t.Run(map[bool]string{false: "no failure", true: "owner fails"}[lost], func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
 				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
@@ -275,7 +275,7 @@ func TestWillIsVoidAfterARefusedConnect(t *testing.T) {
 	}
 }
 
-// connectToDeafNode sends the CONNECT of a client to a node that cannot reach the home of its
+// connectToDeafNode sends the CONNECT of a client to a node that cannot reach the owner of its
 // session. The will is the same as that of the last connection.
 func connectToDeafNode(t *testing.T, c *clustertest.Cluster, r bubble.Roles) *mqtt.Client {
 	t.Helper()
@@ -295,14 +295,14 @@ func TestWillOfARefusedConnectDoesNotCome(t *testing.T) {
 		refused       bool
 	}{
 		"the node can tell the others": {refused: true},
-		"the node stops before its claim is agreed": {
+		"the node stops before its claim is committed": {
 			before: func(c *clustertest.Cluster, r bubble.Roles) {
 				bubble.DelayAll(c, 40*time.Millisecond)
 			},
 			after:   func(c *clustertest.Cluster, r bubble.Roles) { c.Stop(r.Other) },
 			refused: true,
 		},
-		"the node does not hear that its claim is agreed": {
+		"the node does not hear that its claim is committed": {
 			before: func(c *clustertest.Cluster, r bubble.Roles) { c.Cut(r.Leader, r.Other) },
 		},
 		"the node is cut off after that": {after: isolate},

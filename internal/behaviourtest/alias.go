@@ -59,13 +59,13 @@ func aliasEvery(c *context) {
 }
 
 func aliasConnection(c *context) {
-	pub, _ := c.with(0, kept("pub", true))
+	pub, _ := c.with(0, persistent("pub", true))
 	pub.PublishWith(&packets.Publish{
 		QoS: 1, TopicName: "a",
 		Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
 	})
 	pub.Disconnect()
-	pub, _ = c.with(1, kept("pub", false))
+	pub, _ = c.with(1, persistent("pub", false))
 	pub.PublishAsync(&packets.Publish{
 		QoS:        1,
 		Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},

@@ -96,11 +96,11 @@ func connectAssigned(c *context) {
 	}
 	_, ack := c.with(0, &packets.Connect{ClientID: "mine", CleanStart: true})
 	require.False(c, ack.Properties.AssignedClientIdentifier.Set)
-	cl, ack := c.with(1, kept("", true)) // it is as good as one of the client's own
+	cl, ack := c.with(1, persistent("", true)) // it is as good as one of the client's own
 	cl.Subscribe(1, "t")
 	cl.Disconnect()
 	c.v5(0, "pub").Publish(1, "t", "m")
-	cl, again := c.with(2, kept(ack.Properties.AssignedClientIdentifier.Value, false))
+	cl, again := c.with(2, persistent(ack.Properties.AssignedClientIdentifier.Value, false))
 	require.True(c, again.SessionPresent)
 	cl.ExpectPublish("t", "m")
 }

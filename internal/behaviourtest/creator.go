@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-func belongingCases() []Case {
+func creatorCases() []Case {
 	return []Case{
 		{
 			Name: "belonging/another principal is refused", Options: byUserName,
@@ -44,7 +44,7 @@ func as(name string, p *packets.Connect) *packets.Connect {
 func belongsToItsPrincipal(c *context) {
 	pub := c.v5(2, "pub")
 	for _, connected := range []bool{true, false} {
-		ann, _ := c.with(0, as("ann", kept("c", true)))
+		ann, _ := c.with(0, as("ann", persistent("c", true)))
 		ann.Subscribe(1, "secret")
 		if !connected {
 			ann.Disconnect()
@@ -54,7 +54,7 @@ func belongsToItsPrincipal(c *context) {
 			for _, clean := range []bool{false, true} {
 				bob := c.dial(i, packets.V5)
 				c.code(packets.NotAuthorized, bob.TryConnect(as("bob",
-					kept("c", clean))).ReasonCode)
+					persistent("c", clean))).ReasonCode)
 				bob.ExpectClosed()
 				old := c.dial(i, packets.V311)
 				c.code(packets.NotAuthorized, old.TryConnect(as("bob",
@@ -63,7 +63,7 @@ func belongsToItsPrincipal(c *context) {
 			}
 		}
 		if !connected {
-			again, ack := c.with(1, as("ann", kept("c", false)))
+			again, ack := c.with(1, as("ann", persistent("c", false)))
 			require.True(c, ack.SessionPresent)
 			ann = again
 		}
@@ -88,9 +88,9 @@ func belongsUntilItsEnd(c *context) {
 
 // belongsToAny checks the option WithSessionsOfAnyPrincipal.
 func belongsToAny(c *context) {
-	ann, _ := c.with(0, as("ann", kept("c", true)))
+	ann, _ := c.with(0, as("ann", persistent("c", true)))
 	ann.Subscribe(1, "t")
-	bob, ack := c.with(1, as("bob", kept("c", false)))
+	bob, ack := c.with(1, as("bob", persistent("c", false)))
 	require.True(c, ack.SessionPresent)
 	ann.ExpectDisconnect(packets.SessionTakenOver)
 	c.v5(2, "pub").Publish(1, "t", "1")
@@ -99,8 +99,8 @@ func belongsToAny(c *context) {
 
 // belongsToNobody checks that User Names make no difference with WithAnonymous.
 func belongsToNobody(c *context) {
-	ann, _ := c.with(0, as("ann", kept("c", true)))
-	_, ack := c.with(1, as("bob", kept("c", false)))
+	ann, _ := c.with(0, as("ann", persistent("c", true)))
+	_, ack := c.with(1, as("bob", persistent("c", false)))
 	require.True(c, ack.SessionPresent)
 	ann.ExpectDisconnect(packets.SessionTakenOver)
 }

@@ -6,26 +6,26 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-func heardOutCases() []Case {
+func drainInputCases() []Case {
 	return []Case{
 		{
-			Name:    "takeover/the old connection is heard out",
-			Clauses: []string{"MQTT-3.1.4-3", "MQTT-3.1.2-10", "MQTT-3.14.4-3"}, run: heardOut,
+			Name:    "takeover/the old connection is drained",
+			Clauses: []string{"MQTT-3.1.4-3", "MQTT-3.1.2-10", "MQTT-3.14.4-3"}, run: drainsInput,
 		},
 		{
-			Name:    "takeover/heard out, the session goes on",
-			Clauses: []string{"MQTT-3.1.4-3", "MQTT-3.10.4-1"}, run: heardOutLasting,
+			Name:    "takeover/drained, the session goes on",
+			Clauses: []string{"MQTT-3.1.4-3", "MQTT-3.10.4-1"}, run: drainsInputOfPersistent,
 		},
 		{
-			Name: "takeover/heard out, nothing said", Clauses: []string{"MQTT-3.1.4-3"},
-			run: heardOutSilent,
+			Name: "takeover/drained, nothing said", Clauses: []string{"MQTT-3.1.4-3"},
+			run: drainsInputOfSilent,
 		},
 	}
 }
 
-// heardOut checks that the broker handles everything that a client has sent, including its
+// drainsInput checks that the broker handles everything that a client has sent, including its
 // DISCONNECT, before it accepts the client's next connection on any node.
-func heardOut(c *context) {
+func drainsInput(c *context) {
 	watch := c.v5(2, "watch")
 	watch.Subscribe(1, "will", "said")
 	for i, v := range versions {
@@ -57,11 +57,11 @@ func heardOut(c *context) {
 	}
 }
 
-// heardOutLasting is heardOut for a persistent session: UNSUBSCRIBEs and acknowledgements take
-// effect.
-func heardOutLasting(c *context) {
+// drainsInputOfPersistent is drainsInput for a persistent session: UNSUBSCRIBEs and
+// acknowledgements take effect.
+func drainsInputOfPersistent(c *context) {
 	pub := c.v5(2, "pub")
-	old, _ := c.with(0, kept("c", true))
+	old, _ := c.with(0, persistent("c", true))
 	old.Manual = true
 	old.Subscribe(1, "stays", "goes")
 	pub.Publish(1, "stays", "1")
@@ -69,7 +69,7 @@ func heardOutLasting(c *context) {
 	old.Send(&packets.Unsubscribe{PacketID: 9, TopicFilters: []string{"goes"}})
 	old.Send(&packets.Disconnect{})
 	old.Close()
-	again, ack := c.with(1, kept("c", false))
+	again, ack := c.with(1, persistent("c", false))
 	require.True(c, ack.SessionPresent)
 	c.code(packets.NoMatchingSubscribers, pub.Publish(1, "goes", "2"))
 	pub.Publish(1, "stays", "3")
@@ -77,9 +77,9 @@ func heardOutLasting(c *context) {
 	again.ExpectQuiet()
 }
 
-// heardOutSilent checks that a client which has sent nothing more gets a DISCONNECT when its
+// drainsInputOfSilent checks that a client which has sent nothing more gets a DISCONNECT when its
 // session is taken over, and that its will is published.
-func heardOutSilent(c *context) {
+func drainsInputOfSilent(c *context) {
 	watch := watch(c)
 	old := c.dial(0, packets.V5)
 	old.Connect(withWill("c", 0, 0))

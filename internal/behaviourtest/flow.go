@@ -188,7 +188,7 @@ func receiveMaximumExceeded(c *context) {
 func exceedingLosesNothing(c *context) {
 	sub := c.v5(2, "sub")
 	sub.Subscribe(2, "last")
-	pub, ack := c.with(0, kept("pub", true))
+	pub, ack := c.with(0, persistent("pub", true))
 	limit := int(ack.Properties.ReceiveMaximum.Or(65535))
 	for range limit {
 		pub.Send(&packets.Publish{QoS: 2, PacketID: pub.ID(), TopicName: "t"})
@@ -198,7 +198,7 @@ func exceedingLosesNothing(c *context) {
 	pub.Send(last)
 	pub.ExpectDisconnect(packets.ReceiveMaximumExceeded)
 	pub.Close()
-	pub, ack = c.with(1, kept("pub", false))
+	pub, ack = c.with(1, persistent("pub", false))
 	require.True(c, ack.SessionPresent)
 	last.Dup = true
 	pub.Send(last)

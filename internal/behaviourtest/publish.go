@@ -159,7 +159,7 @@ func order(c *context) {
 		if i%window == window-1 || i == n-1 {
 			// The responses for QoS 1 and 2 are interleaved. PUBACKs and PUBRECs arrive in the
 			// order of the messages [MQTT-4.6.0-2] [MQTT-4.6.0-3].
-			settle(c, pub, sent[settled:i+1])
+			completeExchanges(c, pub, sent[settled:i+1])
 			settled = i + 1
 		}
 	}
@@ -178,9 +178,9 @@ func order(c *context) {
 	sub.ExpectQuiet()
 }
 
-// settle completes the exchanges of sent messages. It sends the PUBRELs after all first responses
-// have arrived.
-func settle(c *context, pub *mqtttest.Client, sent []*packets.Publish) {
+// completeExchanges completes the exchanges of sent messages. It sends the PUBRELs after all first
+// responses have arrived.
+func completeExchanges(c *context, pub *mqtttest.Client, sent []*packets.Publish) {
 	for _, p := range sent {
 		switch p.QoS {
 		case 1:
@@ -219,7 +219,7 @@ func answersInOrder(c *context) {
 			pub.PublishAsync(p)
 			sent = append(sent, p)
 		}
-		settle(c, pub, sent)
+		completeExchanges(c, pub, sent)
 	}
 }
 
@@ -312,7 +312,7 @@ func dupStays(c *context) {
 }
 
 func messageExpiry(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Subscribe(1, "t")
 	sub.Disconnect()
 	pub := c.v5(0, "pub")
@@ -329,7 +329,7 @@ func messageExpiry(c *context) {
 	publish("nothing", 0)
 	pub.Publish(1, "t", "ever")
 	c.pass(20 * time.Second)
-	sub, _ = c.with(2, kept("sub", false))
+	sub, _ = c.with(2, persistent("sub", false))
 	p := sub.ExpectPublish("t", "long")
 	left, ok := p.Properties.MessageExpiryInterval.Get()
 	require.True(c, ok)

@@ -32,7 +32,7 @@ func qos2Twice(c *context) {
 func qos2TwiceReconnected(c *context) {
 	sub := c.v5(2, "sub")
 	sub.Subscribe(2, "t")
-	pub, _ := c.with(0, kept("pub", true))
+	pub, _ := c.with(0, persistent("pub", true))
 	p := &packets.Publish{QoS: 2, PacketID: 7, TopicName: "t", Payload: []byte("m")}
 	pub.Send(p)
 	pub.Expect(packets.TypePubRec)
@@ -40,7 +40,7 @@ func qos2TwiceReconnected(c *context) {
 	for i := range 3 {
 		pub.Close()
 		var ack *packets.ConnAck
-		pub, ack = c.with(1+i, kept("pub", false))
+		pub, ack = c.with(1+i, persistent("pub", false))
 		require.True(c, ack.SessionPresent)
 		p.Dup = true
 		pub.Send(p)
@@ -77,7 +77,7 @@ func pubRelUnknown(c *context) {
 func qos2Expired(c *context) {
 	sub := c.v5(1, "sub")
 	sub.Subscribe(2, "t")
-	pub, _ := c.with(0, kept("pub", true))
+	pub, _ := c.with(0, persistent("pub", true))
 	p := &packets.Publish{
 		QoS: 2, PacketID: 7, TopicName: "t", Payload: []byte("m"),
 		Properties: packets.Properties{MessageExpiryInterval: packets.Some(uint32(1))},
@@ -92,7 +92,7 @@ func qos2Expired(c *context) {
 		c.code(packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
 		if i == 0 {
 			pub.Close()
-			pub, _ = c.with(2, kept("pub", false))
+			pub, _ = c.with(2, persistent("pub", false))
 		}
 	}
 	pub.Send(&packets.PubRel{PacketID: 7})

@@ -11,7 +11,7 @@ import (
 )
 
 func resendQoS1(c *context) {
-	connect := kept("sub", true)
+	connect := persistent("sub", true)
 	connect.Properties.ReceiveMaximum = packets.Some(uint16(5))
 	sub, _ := c.with(1, connect)
 	sub.Manual = true
@@ -48,7 +48,7 @@ func resendQoS1(c *context) {
 }
 
 func resendQoS2(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Manual = true
 	sub.Subscribe(2, "t")
 	pub := c.v5(0, "pub")
@@ -66,7 +66,7 @@ func resendQoS2(c *context) {
 	for i := range 2 {
 		sub.Close()
 		var ack *packets.ConnAck
-		sub, ack = c.with(2+i, kept("sub", false))
+		sub, ack = c.with(2+i, persistent("sub", false))
 		sub.Manual = true
 		require.True(c, ack.SessionPresent)
 		for _, want := range []int{1, 2, 3} {
@@ -88,14 +88,14 @@ func resendQoS2(c *context) {
 	}
 	sub.ExpectQuiet()
 	sub.Close()
-	sub, _ = c.with(1, kept("sub", false))
+	sub, _ = c.with(1, persistent("sub", false))
 	sub.ExpectQuiet()
 }
 
 // sentNeverExpires checks that the exchange of a QoS 2 message is completed once the message was
 // sent, even after its Message Expiry Interval.
 func sentNeverExpires(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Manual = true
 	sub.Subscribe(2, "t")
 	pub := c.v5(0, "pub")
@@ -111,7 +111,7 @@ func sentNeverExpires(c *context) {
 		Properties: brief,
 	})
 	c.pass(20 * time.Second)
-	sub, ack := c.with(2, kept("sub", false))
+	sub, ack := c.with(2, persistent("sub", false))
 	sub.Manual = true
 	require.True(c, ack.SessionPresent)
 	again := sub.ExpectPublish("t", "sent")
@@ -143,7 +143,7 @@ func noRetry(c *context) {
 }
 
 func refusedOnce(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Manual = true
 	sub.Subscribe(2, "t")
 	pub := c.v5(0, "pub")
@@ -164,7 +164,7 @@ func refusedOnce(c *context) {
 		sub.ExpectQuiet()
 	}
 	sub.Close()
-	sub, ack := c.with(2, kept("sub", false))
+	sub, ack := c.with(2, persistent("sub", false))
 	require.True(c, ack.SessionPresent)
 	sub.ExpectQuiet()
 }
@@ -191,7 +191,7 @@ func pubRelOrder(c *context) {
 }
 
 func resendWindow(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Manual = true
 	sub.Subscribe(1, "t")
 	pub := c.v5(0, "pub")
@@ -200,7 +200,7 @@ func resendWindow(c *context) {
 		sub.ExpectPublish("t", payload)
 	}
 	sub.Close()
-	connect := kept("sub", false)
+	connect := persistent("sub", false)
 	connect.Properties.ReceiveMaximum = packets.Some(uint16(2))
 	sub, _ = c.with(2, connect)
 	sub.Manual = true
@@ -215,7 +215,7 @@ func resendWindow(c *context) {
 }
 
 func aliasAndResend(c *context) {
-	connect := kept("sub", true)
+	connect := persistent("sub", true)
 	connect.Properties.TopicAliasMaximum = packets.Some(uint16(10))
 	sub, _ := c.with(1, connect)
 	sub.Manual = true
@@ -226,7 +226,7 @@ func aliasAndResend(c *context) {
 		sub.Expect(packets.TypePublish)
 	}
 	sub.Close()
-	sub, _ = c.with(2, kept("sub", false)) // this connection knows no alias
+	sub, _ = c.with(2, persistent("sub", false)) // this connection knows no alias
 	for range 2 {
 		require.False(c, sub.ExpectPublish("long/topic", "m").Properties.TopicAlias.Set)
 	}

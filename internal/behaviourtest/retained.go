@@ -155,7 +155,7 @@ func retainHandling(c *context) {
 		sub.Disconnect()
 	}
 	// "New" means new for the session, and not for the connection.
-	sub, _ := c.with(1, kept("kept", true))
+	sub, _ := c.with(1, persistent("kept", true))
 	again := &packets.Subscribe{Subscriptions: []packets.Subscription{{
 		TopicFilter: "t", QoS: 1,
 		RetainHandling: 1,
@@ -163,7 +163,7 @@ func retainHandling(c *context) {
 	sub.SubscribeWith(again)
 	sub.ExpectPublish("t", "m")
 	sub.Disconnect()
-	sub, _ = c.with(2, kept("kept", false))
+	sub, _ = c.with(2, persistent("kept", false))
 	sub.SubscribeWith(again)
 	sub.ExpectQuiet()
 }

@@ -60,7 +60,7 @@ func Cases() []Case {
 	for _, some := range [][]Case{
 		connectCases(), publishCases(), flowCases(), subscribeCases(), retainedCases(),
 		sharedCases(), sessionCases(), willCases(),
-		heardOutCases(), packetSizeCases(), belongingCases(), malformedCases(), refusedCases(),
+		drainInputCases(), packetSizeCases(), creatorCases(), malformedCases(), refusedCases(),
 		capabilityCases(), enhancedCases(),
 		byteCases(), versionCases(),
 	} {
@@ -149,8 +149,8 @@ func (c *context) code(want, got packets.ReasonCode) {
 
 const day = 24 * 60 * 60
 
-// kept returns a CONNECT of version 5 with a Session Expiry Interval of one day.
-func kept(id string, clean bool) *packets.Connect {
+// persistent returns a CONNECT of version 5 with a Session Expiry Interval of one day.
+func persistent(id string, clean bool) *packets.Connect {
 	return &packets.Connect{
 		ClientID: id, CleanStart: clean,
 		Properties: packets.Properties{SessionExpiryInterval: packets.Some(uint32(day))},

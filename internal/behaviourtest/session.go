@@ -115,24 +115,24 @@ func sessionCases() []Case {
 }
 
 func sessionPresent(c *context) {
-	cl, ack := c.with(0, kept("c", false))
+	cl, ack := c.with(0, persistent("c", false))
 	require.False(c, ack.SessionPresent)
 	cl.Subscribe(1, "t")
 	cl.Disconnect()
-	cl, ack = c.with(1, kept("c", false))
+	cl, ack = c.with(1, persistent("c", false))
 	require.True(c, ack.SessionPresent)
 	pub := c.v5(2, "pub")
 	pub.Publish(1, "t", "m")
 	cl.ExpectPublish("t", "m")
 	cl.Disconnect()
-	cl, ack = c.with(2, kept("c", true)) // a clean start forgets
+	cl, ack = c.with(2, persistent("c", true)) // a clean start forgets
 	require.False(c, ack.SessionPresent)
 	c.code(packets.NoMatchingSubscribers, pub.Publish(1, "t", "m"))
 	cl.Disconnect()
 	cl, ack = c.with(0, &packets.Connect{ClientID: "c"}) // expiry 0 from here on
 	require.True(c, ack.SessionPresent)
 	cl.Disconnect()
-	_, ack = c.with(1, kept("c", false))
+	_, ack = c.with(1, persistent("c", false))
 	require.False(c, ack.SessionPresent)
 }
 
@@ -167,7 +167,7 @@ func cleanSessionV3(c *context) {
 }
 
 func queueWhileAway(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Subscribe(2, "t/#")
 	sub.Disconnect()
 	pub := c.v5(0, "pub")
@@ -175,7 +175,7 @@ func queueWhileAway(c *context) {
 	for i := range n {
 		pub.Publish(packets.QoS(1+i%2), "t/"+strconv.Itoa(i%3), strconv.Itoa(i))
 	}
-	sub, ack := c.with(2, kept("sub", false))
+	sub, ack := c.with(2, persistent("sub", false))
 	require.True(c, ack.SessionPresent)
 	for i := range n {
 		p := sub.ExpectPublish("t/"+strconv.Itoa(i%3), strconv.Itoa(i))
@@ -250,7 +250,7 @@ func expiryFromZero(c *context) {
 	cl := c.v5(0, "c")
 	cl.Send(&packets.Disconnect{Properties: packets.Properties{SessionExpiryInterval: packets.Some(uint32(40))}})
 	cl.ExpectDisconnect(packets.ProtocolError)
-	_, ack := c.with(1, kept("c", false))
+	_, ack := c.with(1, persistent("c", false))
 	require.False(c, ack.SessionPresent)
 }
 
@@ -276,7 +276,7 @@ func expiredGone(c *context) {
 }
 
 func resumeVersions(c *context) {
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Subscribe(1, "t")
 	sub.Disconnect()
 	pub := c.v5(0, "pub")
@@ -287,7 +287,7 @@ func resumeVersions(c *context) {
 			Properties: packets.Properties{ContentType: packets.Some("x")},
 		})
 		cl := c.dial(i, v)
-		connect := kept("sub", false)
+		connect := persistent("sub", false)
 		if v != packets.V5 {
 			connect.Properties = packets.Properties{}
 		}
@@ -300,21 +300,21 @@ func resumeVersions(c *context) {
 func resumeNoRetained(c *context) {
 	pub := c.v5(0, "pub")
 	retain(pub, "t", "m")
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Subscribe(1, "t")
 	sub.ExpectPublish("t", "m")
 	sub.ExpectQuiet()
-	fresh, _ := c.with(2, kept("sub", false)) // a takeover
+	fresh, _ := c.with(2, persistent("sub", false)) // a takeover
 	fresh.ExpectQuiet()
 	fresh.Disconnect()
-	fresh, _ = c.with(0, kept("sub", false))
+	fresh, _ = c.with(0, persistent("sub", false))
 	fresh.ExpectQuiet()
 }
 
 func qos2Publisher(c *context) {
 	sub := c.v5(2, "sub")
 	sub.Subscribe(2, "t")
-	pub, _ := c.with(0, kept("pub", true))
+	pub, _ := c.with(0, persistent("pub", true))
 	pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: []byte("one")})
 	pub.Expect(packets.TypePubRec)
 	pub.Send(&packets.Publish{QoS: 2, PacketID: 2, TopicName: "t", Payload: []byte("two")})
@@ -322,7 +322,7 @@ func qos2Publisher(c *context) {
 	pub.Send(&packets.PubRel{PacketID: 1})
 	pub.Expect(packets.TypePubComp)
 	pub.Close()
-	pub, ack := c.with(1, kept("pub", false))
+	pub, ack := c.with(1, persistent("pub", false))
 	require.True(c, ack.SessionPresent)
 	pub.Send(&packets.Publish{
 		QoS: 2, PacketID: 2, Dup: true, TopicName: "t",

@@ -176,7 +176,7 @@ func sharedUnsubscribes(c *context) {
 }
 
 func sharedAway(c *context) {
-	away, _ := c.with(1, kept("away", true))
+	away, _ := c.with(1, persistent("away", true))
 	away.Subscribe(1, "$share/g/t")
 	away.Disconnect()
 	here := c.v5(2, "here")
@@ -189,14 +189,14 @@ func sharedAway(c *context) {
 }
 
 func sharedAllAway(c *context) {
-	one, _ := c.with(1, kept("one", true))
+	one, _ := c.with(1, persistent("one", true))
 	one.Subscribe(1, "$share/g/t")
 	one.Disconnect()
 	pub := c.v5(0, "pub")
 	for _, payload := range numbers(10) {
 		c.code(packets.Success, pub.Publish(1, "t", payload))
 	}
-	one, ack := c.with(2, kept("one", false))
+	one, ack := c.with(2, persistent("one", false))
 	require.True(c, ack.SessionPresent)
 	for _, payload := range numbers(10) {
 		one.ExpectPublish("t", payload)
@@ -205,7 +205,7 @@ func sharedAllAway(c *context) {
 }
 
 func sharedQoS2(c *context) {
-	one, _ := c.with(1, kept("one", true))
+	one, _ := c.with(1, persistent("one", true))
 	one.Manual = true
 	one.Subscribe(2, "$share/g/t")
 	pub := c.v5(0, "pub")
@@ -214,7 +214,7 @@ func sharedQoS2(c *context) {
 	two := c.v5(2, "two")
 	two.Subscribe(2, "$share/g/t")
 	one.Close()
-	one, ack := c.with(0, kept("one", false))
+	one, ack := c.with(0, persistent("one", false))
 	require.True(c, ack.SessionPresent)
 	one.Manual = true
 	q := one.ExpectPublish("t", "m")
@@ -229,7 +229,7 @@ func sharedQoS2(c *context) {
 // sharedRefused checks that a message that a member refuses is delivered neither to other members
 // nor again to the same one.
 func sharedRefused(c *context) {
-	one, _ := c.with(1, kept("one", true))
+	one, _ := c.with(1, persistent("one", true))
 	one.Manual = true
 	one.Subscribe(2, "$share/g/t")
 	pub := c.v5(0, "pub")
@@ -243,7 +243,7 @@ func sharedRefused(c *context) {
 	one.ExpectQuiet()
 	two.ExpectQuiet()
 	one.Close()
-	one, _ = c.with(0, kept("one", false))
+	one, _ = c.with(0, persistent("one", false))
 	one.ExpectQuiet()
 	two.ExpectQuiet()
 }
@@ -275,7 +275,7 @@ func sharedExpires(c *context) {
 	one.Disconnect()
 	pub := c.v5(0, "pub")
 	c.code(packets.Success, pub.Publish(1, "t", "m"))
-	two, _ := c.with(2, kept("two", true))
+	two, _ := c.with(2, persistent("two", true))
 	two.Subscribe(1, "$share/g/t")
 	c.pass(30 * time.Second)
 	two.ExpectPublish("t", "m")

@@ -252,7 +252,7 @@ func replacedInFlow(c *context) {
 			Subscriptions: []packets.Subscription{{TopicFilter: "t", QoS: 1}},
 		})
 	}
-	settle(c, pub, sent)
+	completeExchanges(c, pub, sent)
 	for range 100 {
 		sub.Expect(packets.TypeSubAck)
 	}

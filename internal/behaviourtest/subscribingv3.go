@@ -162,7 +162,7 @@ func subscribingV3(c *context) {
 				Subscriptions: []packets.Subscription{{TopicFilter: "t/1", QoS: 1}},
 			})
 		}
-		settle(c, pub, sent)
+		completeExchanges(c, pub, sent)
 		for range 30 {
 			sub.Expect(packets.TypeSubAck)
 		}

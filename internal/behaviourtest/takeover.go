@@ -24,7 +24,7 @@ func takeover(c *context) {
 // doing.
 func takeoverPrompt(c *context) {
 	pub := c.v5(1, "pub")
-	old, _ := c.with(0, kept("c", true))
+	old, _ := c.with(0, persistent("c", true))
 	old.Manual = true
 	for i := range 6 {
 		switch i % 3 {
@@ -43,7 +43,7 @@ func takeoverPrompt(c *context) {
 		began := time.Now()
 		fresh := c.dial(i+1, packets.V5)
 		fresh.Manual = true
-		ack := fresh.Connect(kept("c", false))
+		ack := fresh.Connect(persistent("c", false))
 		require.Less(c, time.Since(began), 100*time.Millisecond)
 		require.True(c, ack.SessionPresent)
 		old.Close()
@@ -52,7 +52,7 @@ func takeoverPrompt(c *context) {
 }
 
 func takeoverInFlight(c *context) {
-	old, _ := c.with(0, kept("c", true))
+	old, _ := c.with(0, persistent("c", true))
 	old.Manual = true
 	old.Subscribe(2, "t")
 	pub := c.v5(1, "pub")
@@ -61,7 +61,7 @@ func takeoverInFlight(c *context) {
 		pub.Publish(2, "t", payload)
 		ids = append(ids, old.ExpectPublish("t", payload).PacketID)
 	}
-	fresh, ack := c.with(2, kept("c", false))
+	fresh, ack := c.with(2, persistent("c", false))
 	fresh.Manual = true
 	require.True(c, ack.SessionPresent)
 	old.ExpectDisconnect(packets.SessionTakenOver)
@@ -108,7 +108,7 @@ func (r *receiver) next(cl *mqtttest.Client) *packets.Publish {
 // takeoverFlow reconnects a subscriber repeatedly while a publisher continues.
 func takeoverFlow(c *context) {
 	const n = 400
-	sub, _ := c.with(1, kept("sub", true))
+	sub, _ := c.with(1, persistent("sub", true))
 	sub.Subscribe(2, "t")
 	pub := c.v5(0, "pub")
 	var wg sync.WaitGroup
@@ -141,7 +141,7 @@ func takeoverFlow(c *context) {
 			moves++
 			var ack *packets.ConnAck
 			// Messages that were being sent on the old connection are lost with it.
-			sub, ack = c.with(moves, kept("sub", false))
+			sub, ack = c.with(moves, persistent("sub", false))
 			require.True(c, ack.SessionPresent)
 			sub.Manual = true
 		}
@@ -150,9 +150,9 @@ func takeoverFlow(c *context) {
 }
 
 func takeoverClean(c *context) {
-	old, _ := c.with(0, kept("c", true))
+	old, _ := c.with(0, persistent("c", true))
 	old.Subscribe(1, "t")
-	fresh, ack := c.with(1, kept("c", true))
+	fresh, ack := c.with(1, persistent("c", true))
 	require.False(c, ack.SessionPresent)
 	old.ExpectDisconnect(packets.SessionTakenOver)
 	pub := c.v5(2, "pub")
@@ -171,7 +171,7 @@ func takeoverRace(c *context) {
 		all = append(all, cl)
 	}
 	for _, cl := range all {
-		cl.Send(kept("c", false))
+		cl.Send(persistent("c", false))
 	}
 	left := 0
 	refused := make(map[*mqtttest.Client]bool)

@@ -199,7 +199,7 @@ func orderV3(c *context) {
 			pub.PublishAsync(p)
 			sent = append(sent, p)
 		}
-		settle(c, pub, sent)
+		completeExchanges(c, pub, sent)
 		// The responses to a client are in the order of its packets. The PUBRELs of the server are
 		// in the order of the PUBRECs.
 		next := [2]int{0, 1}

@@ -18,7 +18,7 @@ func willCases() []Case {
 		}, run: willLost},
 		{
 			Name: "will/void after DISCONNECT", Clauses: []string{"MQTT-3.1.2-10", "MQTT-3.14.4-3"},
-			Timed: true, run: willVoid,
+			Timed: true, run: willDiscarded,
 		},
 		{Name: "will/DISCONNECT 0x04", Clauses: []string{"MQTT-3.1.2-8"}, run: willOnDisconnect},
 		{
@@ -121,7 +121,7 @@ func willLost(c *context) {
 	sub.ExpectQuiet()
 }
 
-func willVoid(c *context) {
+func willDiscarded(c *context) {
 	sub := watch(c)
 	for i, v := range versions {
 		cl := c.dial(i, v)
@@ -228,7 +228,7 @@ func willEveryEnd(c *context) {
 		{"DISCONNECT 0x04 and a session that ends before the delay", func(cl *mqtttest.Client) {
 			cl.DisconnectWith(expiry(withWillMessage(), 5))
 		}, 5},
-		{"DISCONNECT 0x04 and a session that lasts longer", func(cl *mqtttest.Client) {
+		{"DISCONNECT 0x04 and a persistent session longer", func(cl *mqtttest.Client) {
 			cl.DisconnectWith(expiry(withWillMessage(), 1000))
 		}, 10},
 		{"DISCONNECT with an error", func(cl *mqtttest.Client) {
@@ -278,7 +278,7 @@ func willCleanStart(c *context) {
 	sub := watch(c)
 	cl, _ := c.with(0, withWill("c", 1000, 1000))
 	cl.Close()
-	c.with(2, kept("c", true)) // ends the session, and with it the wait
+	c.with(2, persistent("c", true)) // ends the session, and with it the wait
 	sub.ExpectPublish("will", "c")
 	sub.ExpectQuiet()
 }

@@ -141,7 +141,7 @@ func TestRightsAreCheckedWhenASessionIsResumed(t *testing.T) {
 			}
 			return nil
 		}}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Manual = true
 		sub.Subscribe(1, "secret", "public")
 		pub := connect(t, b, "pub")
@@ -154,7 +154,7 @@ func TestRightsAreCheckedWhenASessionIsResumed(t *testing.T) {
 		denied.Store(true)
 		b.InvalidateAuthorization()
 		time.Sleep(time.Second)
-		sub, ack := connectWith(t, b, lasting("sub", false))
+		sub, ack := connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		sub.ExpectPublish("public", "waits")
 		require.Equal(t, packets.NoMatchingSubscribers, pub.Publish(1, "secret", "more"))
@@ -201,7 +201,7 @@ func TestDropsOfASharedGroupAreCountedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithLimits(shoal.Limits{QueuedMessages: 2}))
 		for _, id := range []string{"a", "b", "c"} {
-			cl, _ := connectWith(t, b, lasting(id, true))
+			cl, _ := connectWith(t, b, persistent(id, true))
 			cl.Manual = true
 			cl.Subscribe(1, "$share/g/t")
 		}
@@ -321,7 +321,7 @@ func TestRestoredSessionGetsNothingItMayNotHave(t *testing.T) {
 		var r rights
 		store := keptOpen{memory.New()}
 		b := startWith(t, shoal.WithAuthenticator(r.door()), shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "secret", "public")
 		sub.Close()
 		synctest.Wait()
@@ -331,7 +331,7 @@ func TestRestoredSessionGetsNothingItMayNotHave(t *testing.T) {
 		stop(t, b)
 		r.withdrawn.Store(true)
 		b = startWith(t, shoal.WithAuthenticator(r.door()), shoal.WithStorage(store))
-		sub, ack := connectWith(t, b, lasting("sub", false))
+		sub, ack := connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		sub.ExpectPublish("public", "waits")
 		sub.ExpectQuiet()
@@ -357,7 +357,7 @@ func TestDeliverInterceptorsAreAskedBeforeEachMessageIsSent(t *testing.T) {
 			}
 			return nil
 		})))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "#")
 		pub := connect(t, b, "pub")
 		publish := func(n int, levels packets.QoS) {
@@ -385,7 +385,7 @@ func TestDeliverInterceptorsAreAskedBeforeEachMessageIsSent(t *testing.T) {
 		synctest.Wait()
 		publish(100, 2)
 		require.EqualValues(t, 600, asked.Load(), "nothing is sent to a client that is away")
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		expect(100)
 		require.EqualValues(t, 800, asked.Load())
 	})

@@ -226,7 +226,7 @@ func TestBanKeepsSession(t *testing.T) {
 	b := start(t)
 	sub := connect(t, b, "sub")
 	sub.Subscribe(1, "will")
-	p := lasting("c", false)
+	p := persistent("c", false)
 	p.Will = &packets.Will{TopicName: "will", Payload: []byte("gone")}
 	cl, _ := connectWith(t, b, p)
 	cl.Subscribe(1, "t")
@@ -236,7 +236,7 @@ func TestBanKeepsSession(t *testing.T) {
 	sub.Publish(1, "t", "m")
 	_, err := b.Unban(t.Context(), shoal.Ban{ClientID: "c"})
 	require.NoError(t, err)
-	cl, ack := connectWith(t, b, lasting("c", false))
+	cl, ack := connectWith(t, b, persistent("c", false))
 	require.True(t, ack.SessionPresent)
 	cl.ExpectPublish("t", "m")
 }

@@ -227,7 +227,7 @@ func TestCapabilitiesHoldForMQTT3(t *testing.T) {
 // disconnected, except where No Local forbids it (section 3.3.4).
 func TestDeliveryPerSubscriptionSendsACopyForEach(t *testing.T) {
 	b := start(t, shoal.WithDeliveryPerSubscription())
-	sub, _ := connectWith(t, b, lasting("sub", true))
+	sub, _ := connectWith(t, b, persistent("sub", true))
 	options := []packets.Subscription{
 		{TopicFilter: "a/b", QoS: 2},
 		{TopicFilter: "a/+", QoS: 1},
@@ -260,7 +260,7 @@ func TestDeliveryPerSubscriptionSendsACopyForEach(t *testing.T) {
 	require.Equal(t, map[uint32]packets.QoS{1: 1, 2: 1, 3: 0}, receive(3))
 	sub.Close()
 	pub.Publish(2, "a/b", "m")
-	sub, _ = connectWith(t, b, lasting("sub", false))
+	sub, _ = connectWith(t, b, persistent("sub", false))
 	require.Equal(t, map[uint32]packets.QoS{1: 2, 2: 1, 4: 1}, receive(3))
 }
 
@@ -281,7 +281,7 @@ func TestPropertiesComeOutOfTheStoreAsTheyWentIn(t *testing.T) {
 	}
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "q")
 		sub.Close()
 		pub := connect(t, b, "pub")
@@ -303,7 +303,7 @@ func TestPropertiesComeOutOfTheStoreAsTheyWentIn(t *testing.T) {
 		dying.Send(&packets.Disconnect{ReasonCode: packets.DisconnectWithWillMessage})
 		dying.ExpectClosed()
 		b = restart()
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		for range 2 {
 			require.Equal(t, props, sub.ExpectPublish("q", "").Properties)
 		}

@@ -35,7 +35,7 @@ func TestOutgoingQoSIsTheSubscriptions(t *testing.T) {
 				Payload: []byte("retained"),
 			})
 			pub.Quiesce()
-			sub, _ := connectWith(t, b, lasting("sub", true))
+			sub, _ := connectWith(t, b, persistent("sub", true))
 			sub.Subscribe(1, "t")
 			require.Equal(t, want, sub.ExpectPublish("t", "retained").QoS)
 			pub.Publish(0, "t", "live")
@@ -43,7 +43,7 @@ func TestOutgoingQoSIsTheSubscriptions(t *testing.T) {
 			sub.Disconnect()
 			pub.Publish(0, "t", "queued")
 			pub.Quiesce()
-			sub, _ = connectWith(t, b, lasting("sub", false))
+			sub, _ = connectWith(t, b, persistent("sub", false))
 			if upgrade {
 				require.Equal(t, want, sub.ExpectPublish("t", "queued").QoS)
 			}
@@ -66,7 +66,7 @@ func TestWillOfAConnectionThatIsTakenOver(t *testing.T) {
 					b := start(t, opts...)
 					sub := connect(t, b, "sub")
 					sub.Subscribe(1, "w")
-					p := lasting("ill", clean)
+					p := persistent("ill", clean)
 					p.Will = &packets.Will{TopicName: "w", Payload: []byte("gone")}
 					first, _ := connectWith(t, b, p)
 					second, _ := connectWith(t, b, p)
@@ -148,7 +148,7 @@ func TestRetainedMessagesNeedTheirPublishersRights(t *testing.T) {
 func TestInFlightIsBoundedInBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithLimits(shoal.Limits{InFlightBytes: 5000}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Manual = true
 		sub.Subscribe(1, "t")
 		pub := connect(t, b, "pub")
@@ -166,7 +166,7 @@ func TestInFlightIsBoundedInBytes(t *testing.T) {
 		sub.ExpectQuiet()
 		sub.Manual = false
 		sub.Disconnect()
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		var got []*packets.Publish
 		for len(got) < 10 {
 			got = append(got, sub.Expect(packets.TypePublish).(*packets.Publish)) //nolint:forcetypeassert // it is one
@@ -293,7 +293,7 @@ func TestControlCharactersInTopicsAreTaken(t *testing.T) {
 func TestAnswersOfTheOtherQoSEndNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Manual = true
 		sub.Subscribe(2, "t")
 		pub := connect(t, b, "pub")
@@ -307,7 +307,7 @@ func TestAnswersOfTheOtherQoSEndNothing(t *testing.T) {
 		sub.Send(&packets.PubAck{PacketID: two.PacketID})
 		sub.ExpectQuiet()
 		sub.Disconnect()
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		require.True(t, sub.ExpectPublish("t", "one").Dup)
 		require.True(t, sub.ExpectPublish("t", "two").Dup)
 		sub.ExpectQuiet()

@@ -35,7 +35,7 @@ func TestDeferredAnswersLeaveTogether(t *testing.T) {
 	l, err := net.Listen("unixpacket", filepath.Join(t.TempDir(), "socket"))
 	require.NoError(t, err)
 	b := start(t, shoal.WithStorage(store), shoal.WithListener(l))
-	sub, _ := connectWith(t, b, lasting("sub", true))
+	sub, _ := connectWith(t, b, persistent("sub", true))
 	sub.Subscribe(1, "t")
 	sub.Disconnect()
 	nc, err := net.Dial("unixpacket", l.Addr().String())

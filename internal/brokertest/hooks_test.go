@@ -137,7 +137,7 @@ func TestInterceptOthers(t *testing.T) {
 		ClientID:   "refused",
 		CleanStart: true,
 	}).ReasonCode)
-	cl, ack := connectWith(t, b, lasting("c", true))
+	cl, ack := connectWith(t, b, persistent("c", true))
 	require.EqualValues(t, 7, ack.Properties.ServerKeepAlive.Value)
 	require.Equal(t, packets.Some(uint32(0)), ack.Properties.SessionExpiryInterval)
 	require.Equal(t, []packets.ReasonCode{packets.ImplementationSpecificError, 0, 1},
@@ -249,7 +249,7 @@ func TestPanic(t *testing.T) {
 		cl.Publish(1, "deliver", "refused for the witness")
 		for _, will := range []string{"will", "authorize"} {
 			for delay := range uint32(2) {
-				p := lasting("w", true)
+				p := persistent("w", true)
 				p.Properties.SessionExpiryInterval = packets.Some(uint32(3))
 				p.Will = &packets.Will{
 					TopicName:  will,
@@ -280,10 +280,10 @@ func TestPanicLosesNothing(t *testing.T) {
 	sub := connect(t, b, "sub")
 	sub.Subscribe(2, "t")
 	p := &packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: []byte("m")}
-	pub, _ := connectWith(t, b, lasting("pub", true))
+	pub, _ := connectWith(t, b, persistent("pub", true))
 	pub.Send(p)
 	pub.ExpectDisconnect(packets.UnspecifiedError)
-	pub, _ = connectWith(t, b, lasting("pub", false))
+	pub, _ = connectWith(t, b, persistent("pub", false))
 	p.Dup = true
 	pub.Send(p)
 	require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
@@ -298,8 +298,8 @@ func (*halfHook) Disconnected(shoal.DisconnectedEvent)      {}
 func (halfHook) InterceptPublish(*shoal.PublishEvent) error { return nil }
 func (halfHook) Published() int                             { return 0 } // has another purpose
 
-// New returns an error for a value without a method of a hook, and for methods that have the name of
-// a hook's method, but that the broker would never call.
+// New returns an error for a value without a method of a hook, and for methods that have the name
+// of a hook's method, but that the broker would never call.
 func TestHookThatWouldNotBeCalled(t *testing.T) {
 	refused := func(hook any, want ...string) {
 		t.Helper()

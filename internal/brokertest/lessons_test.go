@@ -66,7 +66,7 @@ func TestMessagesThatWaitedForTheWindowGiveTheirPlaceBack(t *testing.T) {
 // with the message.
 func TestTopicAliasIsNoPartOfAStoredMessage(t *testing.T) {
 	b := start(t)
-	sub, _ := connectWith(t, b, lasting("sub", true))
+	sub, _ := connectWith(t, b, persistent("sub", true))
 	sub.Subscribe(1, "t")
 	sub.Disconnect()
 	pub := connect(t, b, "pub")
@@ -78,7 +78,7 @@ func TestTopicAliasIsNoPartOfAStoredMessage(t *testing.T) {
 		QoS: 1, Retain: true,
 		Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
 	})
-	sub, _ = connectWith(t, b, lasting("sub", false))
+	sub, _ = connectWith(t, b, persistent("sub", false))
 	for range 2 {
 		require.False(t, sub.ExpectPublish("t", "").Properties.TopicAlias.Set)
 	}
@@ -122,7 +122,7 @@ func TestTakeoverSendsConnackFirstAndLosesNothing(t *testing.T) {
 		QoS: 1, Retain: true, TopicName: "t",
 		Payload: []byte("retained"),
 	})
-	sub, _ := connectWith(t, b, lasting("sub", true))
+	sub, _ := connectWith(t, b, persistent("sub", true))
 	sub.Subscribe(1, "t")
 	sub.ExpectPublish("t", "retained")
 	sub.Quiesce()
@@ -137,7 +137,7 @@ func TestTakeoverSendsConnackFirstAndLosesNothing(t *testing.T) {
 	for range 10 {
 		c := dial(t, b, packets.V5)
 		c.Manual = true
-		c.Send(lasting("sub", false))
+		c.Send(persistent("sub", false))
 		ack, ok := c.Next().(*packets.ConnAck)
 		require.True(t, ok, "something came before CONNACK")
 		require.True(t, ack.SessionPresent)
@@ -158,7 +158,7 @@ func TestTakeoverSendsConnackFirstAndLosesNothing(t *testing.T) {
 func TestExpiredSessionLeavesNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
-		p := lasting("c", true)
+		p := persistent("c", true)
 		p.Properties.SessionExpiryInterval = packets.Some(uint32(10))
 		c, _ := connectWith(t, b, p)
 		c.Subscribe(1, "t", "a/#", "$share/g/t", "+")
@@ -218,7 +218,7 @@ func TestDisconnectWithWillSendsItWithPermission(t *testing.T) {
 // TestLongResendKeepsItsOrder checks that many messages are sent again in their order.
 func TestLongResendKeepsItsOrder(t *testing.T) {
 	b := start(t)
-	sub, _ := connectWith(t, b, lasting("sub", true))
+	sub, _ := connectWith(t, b, persistent("sub", true))
 	sub.Manual = true
 	sub.Subscribe(2, "t")
 	pub := connect(t, b, "pub")
@@ -231,7 +231,7 @@ func TestLongResendKeepsItsOrder(t *testing.T) {
 		ids = append(ids, sub.ExpectPublish("t", strconv.Itoa(i)).PacketID)
 	}
 	sub.Close()
-	sub, _ = connectWith(t, b, lasting("sub", false))
+	sub, _ = connectWith(t, b, persistent("sub", false))
 	for i := range n {
 		p := sub.ExpectPublish("t", strconv.Itoa(i))
 		require.Equal(t, ids[i], p.PacketID)

@@ -303,7 +303,7 @@ func TestCapabilities(t *testing.T) {
 		KeepAliveMaximum: 100, SessionExpiryMaximum: 50,
 		ReceiveMaximum: 5, MaximumPacketSize: 500, TopicAliasMaximum: 3, Subscriptions: 2,
 	}))
-	c, ack := connectWith(t, b, lasting("c", true))
+	c, ack := connectWith(t, b, persistent("c", true))
 	p := ack.Properties
 	zero := packets.Some(byte(0))
 	require.Equal(t, packets.Properties{

@@ -50,7 +50,7 @@ func TestEveryMessageThatIsLetInCanBeDelivered(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := start(t, shoal.WithLimits(shoal.Limits{QueuedBytes: 1000, WhenFull: policy}))
 			large := strings.Repeat("x", 100_000)
-			sub, _ := connectWith(t, b, lasting("sub", true))
+			sub, _ := connectWith(t, b, persistent("sub", true))
 			sub.Subscribe(1, "t")
 			own, err := b.Subscribe(t.Context(), []string{"t"},
 				shoal.SubscribeOptions{QoS: 1, BufferBytes: 1000})
@@ -64,7 +64,7 @@ func TestEveryMessageThatIsLetInCanBeDelivered(t *testing.T) {
 			sub.Disconnect()
 			pub.Publish(1, "t", large)
 			pub.Publish(1, "t", large) // does not fit behind, or takes the place of the other
-			sub, _ = connectWith(t, b, lasting("sub", false))
+			sub, _ = connectWith(t, b, persistent("sub", false))
 			sub.ExpectPublish("t", large)
 			sub.ExpectQuiet()
 			require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropQueueFull],
@@ -78,7 +78,7 @@ func TestEveryMessageThatIsLetInCanBeDelivered(t *testing.T) {
 func TestExpiredMessagesGiveUpTheirPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithLimits(shoal.Limits{QueuedMessages: 10}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "t")
 		sub.Disconnect()
 		pub := connect(t, b, "pub")
@@ -94,7 +94,7 @@ func TestExpiredMessagesGiveUpTheirPlace(t *testing.T) {
 		require.EqualValues(t, 1, b.Metrics().Dropped[shoal.DropQueueFull])
 		require.EqualValues(t, 5, b.Metrics().Dropped[shoal.DropExpired])
 		time.Sleep(time.Minute)
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		for range 5 {
 			sub.ExpectPublish("t", "new")
 		}

@@ -60,7 +60,7 @@ var fillings = []struct {
 		4000, func(t testing.TB, b *shoal.Broker, i int, _ []byte) bool {
 			cl := dial(t, b, packets.V5)
 			defer cl.Close()
-			return cl.TryConnect(lasting(fmt.Sprint("s", i), true)).ReasonCode.IsError()
+			return cl.TryConnect(persistent(fmt.Sprint("s", i), true)).ReasonCode.IsError()
 		},
 	},
 	{
@@ -76,7 +76,7 @@ var fillings = []struct {
 func queueOne(t testing.TB, b *shoal.Broker, i int, payload []byte) bool {
 	if i == 0 {
 		cl := dial(t, b, packets.V5)
-		cl.Connect(lasting("away", true))
+		cl.Connect(persistent("away", true))
 		cl.Subscribe(1, "t")
 		cl.Disconnect()
 	}

@@ -141,7 +141,7 @@ func TestSessionLeavesWhatIsOutsideOfANewMountPoint(t *testing.T) {
 	b := startWith(t, shoal.WithAuthenticator(door{enter: func(*shoal.Credentials) (*shoal.Principal, error) {
 		return &shoal.Principal{Name: "u", MountPoint: mount}, nil
 	}}))
-	c, _ := connectWith(t, b, lasting("c", true))
+	c, _ := connectWith(t, b, persistent("c", true))
 	c.Subscribe(1, "secret")
 	c.Close()
 	require.NoError(t, b.Publish(t.Context(), shoal.Message{
@@ -149,7 +149,7 @@ func TestSessionLeavesWhatIsOutsideOfANewMountPoint(t *testing.T) {
 		Payload:   []byte("1"), QoS: 1,
 	}))
 	mount = "other/"
-	c, ack := connectWith(t, b, lasting("c", false))
+	c, ack := connectWith(t, b, persistent("c", false))
 	require.True(t, ack.SessionPresent)
 	require.NoError(t, b.Publish(t.Context(), shoal.Message{
 		TopicName: "acme/secret",
@@ -186,12 +186,12 @@ func TestLimitsOfOneClient(t *testing.T) {
 		}
 		return p, nil
 	}}), shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropNewest}))
-	small, ack := connectWith(t, b, lasting("small", true))
+	small, ack := connectWith(t, b, persistent("small", true))
 	require.EqualValues(t, 3, ack.Properties.ReceiveMaximum.Value)
 	require.EqualValues(t, 200, ack.Properties.MaximumPacketSize.Value)
 	require.EqualValues(t, 60, ack.Properties.SessionExpiryInterval.Value)
 	require.EqualValues(t, 30, ack.Properties.ServerKeepAlive.Value)
-	large, ack := connectWith(t, b, lasting("large", true))
+	large, ack := connectWith(t, b, persistent("large", true))
 	require.EqualValues(t, 1024, ack.Properties.ReceiveMaximum.Value)
 	require.False(t, ack.Properties.ServerKeepAlive.Set)
 

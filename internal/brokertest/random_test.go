@@ -382,7 +382,7 @@ func (p *publisher) reconnect() {
 	p.lose()
 	c := &packets.Connect{ClientID: p.id}
 	if p.version == packets.V5 {
-		c = lasting(p.id, false)
+		c = persistent(p.id, false)
 	}
 	p.open(c)
 	for _, x := range p.inFlight {
@@ -490,7 +490,7 @@ func newSubscriber(l *life, id string, had *receipts, filters ...string) *subscr
 
 // connect resumes the session. A Receive Maximum of 0 stands for the default.
 func (s *subscriber) connect(receiveMaximum uint16) {
-	p := lasting(s.id, false)
+	p := persistent(s.id, false)
 	if receiveMaximum > 0 {
 		p.Properties.ReceiveMaximum = packets.Some(receiveMaximum)
 	}
@@ -556,7 +556,7 @@ func (r *receipts) count(topic string) map[int]int {
 // check checks the messages of a publisher: everything that was acknowledged has arrived, QoS 2
 // messages only once [MQTT-4.3.3-13], and in the order in which they were published [MQTT-4.6.0-5].
 // Two members of a group may get a QoS 2 message if the process is killed, or the store fails,
-// while one hands it on to the other; see the known gaps in docs/guarantees.md.
+// while one redelivers it to the other; see the known gaps in docs/guarantees.md.
 func (r *receipts) check(l *life, who string, p *publisher) {
 	had, count := r.byTopic[p.topic], r.count(p.topic)
 	for n := range p.next {
@@ -603,7 +603,7 @@ func (m *mortal) connect() {
 	m.settle(true)
 	m.delay = time.Duration(m.rand.IntN(2)) * time.Second
 	m.stored = !m.process.failed
-	p := lasting(m.id, false)
+	p := persistent(m.id, false)
 	p.Will = &packets.Will{QoS: 2, TopicName: "will", Payload: []byte(strconv.Itoa(len(m.wills)))}
 	p.Will.Properties.WillDelayInterval = packets.Some(uint32(m.delay / time.Second))
 	m.tell("mortal has will %d with a delay of %v", len(m.wills), m.delay)

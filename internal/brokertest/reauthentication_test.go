@@ -130,8 +130,8 @@ func TestReauthenticationRefused(t *testing.T) {
 	}
 }
 
-// TestReauthenticationAsAnotherPrincipalIsRefused checks that a session stays with the principal that
-// created it, also if the client authenticates again while it is connected.
+// TestReauthenticationAsAnotherPrincipalIsRefused checks that a session stays with the principal
+// that created it, also if the client authenticates again while it is connected.
 func TestReauthenticationAsAnotherPrincipalIsRefused(t *testing.T) {
 	b := startWith(t, shoal.WithAuthenticator(newTurns()))
 	cl := dial(t, b, packets.V5)
@@ -143,8 +143,8 @@ func TestReauthenticationAsAnotherPrincipalIsRefused(t *testing.T) {
 	require.Contains(t, d.Properties.ReasonString.Value, "belongs to another user")
 }
 
-// TestReauthenticationChecksSubscriptionsAgain checks that a client whose new login has fewer rights
-// gets no more messages that it is not allowed to receive.
+// TestReauthenticationChecksSubscriptionsAgain checks that a client whose new login has fewer
+// rights gets no more messages that it is not allowed to receive.
 func TestReauthenticationChecksSubscriptionsAgain(t *testing.T) {
 	for qos := range packets.QoS(3) {
 		a := newTurns()

@@ -191,12 +191,12 @@ func TestRetainedMessagesOfAClientThatGoesAway(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := start(t, shoal.WithLimits(shoal.Limits{QueuedMessages: c.limit, InFlight: 10}))
 				keep(t, b, 500, 100)
-				sub, _ := connectWith(t, b, lasting("sub", true))
+				sub, _ := connectWith(t, b, persistent("sub", true))
 				sendSubscribes(sub, 1, "r/#")
 				sub.Close()
 				synctest.Wait()
 				require.EqualValues(t, c.lost, dropped(b))
-				sub, _ = connectWith(t, b, lasting("sub", false))
+				sub, _ = connectWith(t, b, persistent("sub", false))
 				sub.Manual = true
 				require.Len(t, takeAll(sub), 500-c.lost)
 			})
@@ -213,7 +213,7 @@ func TestRetainedMessageThatIsReplacedMeanwhile(t *testing.T) {
 		sub := connect(t, b, "sub")
 		sendSubscribes(sub, 1, "r/+", "+/100", "r/#")
 		pub := connect(t, b, "pub")
-		for range 5000 { // more than is noted of what comes live
+		for range 5000 { // more than is recorded of what comes live
 			pub.Publish(1, "r/live/x", "")
 		}
 		for i := range 200 {

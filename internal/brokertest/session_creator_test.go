@@ -11,8 +11,8 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// TestBelongingSurvives checks that the owner of a session survives a restart.
-func TestBelongingSurvives(t *testing.T) {
+// TestSessionCreatorSurvivesARestart checks that the owner of a session survives a restart.
+func TestSessionCreatorSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New()
 		begin := func() *shoal.Broker {
@@ -26,15 +26,15 @@ func TestBelongingSurvives(t *testing.T) {
 			return p
 		}
 		b := begin()
-		connectWith(t, b, as("ann", lasting("c", true)))
+		connectWith(t, b, as("ann", persistent("c", true)))
 		stop(t, b)
 		b = begin()
 		defer func() { stop(t, b) }()
 		require.Equal(t, packets.NotAuthorized, dial(t, b, packets.V5).TryConnect(as("bob",
-			lasting("c", true))).ReasonCode)
-		require.Equal(t, packets.NotAuthorized, dial(t, b, packets.V5).TryConnect(lasting("c",
+			persistent("c", true))).ReasonCode)
+		require.Equal(t, packets.NotAuthorized, dial(t, b, packets.V5).TryConnect(persistent("c",
 			false)).ReasonCode)
-		_, ack := connectWith(t, b, as("ann", lasting("c", false)))
+		_, ack := connectWith(t, b, as("ann", persistent("c", false)))
 		require.True(t, ack.SessionPresent)
 	})
 }

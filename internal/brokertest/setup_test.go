@@ -39,8 +39,8 @@ func connectWith(t testing.TB, b *shoal.Broker,
 	return c, c.Connect(p)
 }
 
-// lasting returns a CONNECT with a Session Expiry Interval of one day.
-func lasting(id string, clean bool) *packets.Connect {
+// persistent returns a CONNECT with a Session Expiry Interval of one day.
+func persistent(id string, clean bool) *packets.Connect {
 	return &packets.Connect{
 		ClientID: id, CleanStart: clean,
 		Properties: packets.Properties{SessionExpiryInterval: packets.Some(uint32(86400))},

@@ -74,7 +74,7 @@ func TestLongQueueDrainsByItself(t *testing.T) {
 				shoal.WithLimits(shoal.Limits{OutboxBytes: 5000, InFlight: 5000}))
 			sub := mqtttest.New(t, dialer(b), packets.V5)
 			sub.Manual = true
-			sub.Connect(lasting("sub", true))
+			sub.Connect(persistent("sub", true))
 			sub.Subscribe(1, "t")
 			pub := connect(t, b, "pub")
 			const n = 3000
@@ -88,7 +88,7 @@ func TestLongQueueDrainsByItself(t *testing.T) {
 			sub.ExpectQuiet()
 			sub.Close()
 			sub = mqtttest.New(t, dialer(b), packets.V5)
-			sub.Connect(lasting("sub", false))
+			sub.Connect(persistent("sub", false))
 			for i := range n {
 				require.True(t, sub.ExpectPublish("t", strconv.Itoa(i)+payload).Dup)
 			}
@@ -104,7 +104,7 @@ func TestClientThatTakesNothingIsCutOff(t *testing.T) {
 		ended := make(chan shoal.DisconnectedEvent, 10)
 		b := start(t, shoal.WithLimits(shoal.Limits{WriteTimeout: 10 * time.Second}),
 			shoal.WithHook(onDisconnected(func(e shoal.DisconnectedEvent) { ended <- e })))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "t")
 		pub := connect(t, b, "pub")
 		const n = 100
@@ -114,7 +114,7 @@ func TestClientThatTakesNothingIsCutOff(t *testing.T) {
 		began := time.Now()
 		require.Equal(t, "sub", (<-ended).Client.ClientID)
 		require.LessOrEqual(t, time.Since(began), 15*time.Second)
-		sub, ack := connectWith(t, b, lasting("sub", false))
+		sub, ack := connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		for i := range n {
 			sub.ExpectPublish("t", strconv.Itoa(i)+strings.Repeat("x", 5000))
@@ -136,7 +136,7 @@ func TestFullQueueDropsByItsPolicy(t *testing.T) {
 				shoal.WithHook(onDrop(func(e shoal.DroppedEvent) {
 					dropped = append(dropped, e.ClientID+" "+string(e.Reason))
 				})))
-			sub, _ := connectWith(t, b, lasting("sub", true))
+			sub, _ := connectWith(t, b, persistent("sub", true))
 			sub.Subscribe(1, "t")
 			sub.Disconnect()
 			pub := connect(t, b, "pub")
@@ -147,7 +147,7 @@ func TestFullQueueDropsByItsPolicy(t *testing.T) {
 			require.Len(t, dropped, 5)
 			require.Equal(t, "sub queue_full", dropped[0])
 			require.EqualValues(t, 5, b.Metrics().Dropped[shoal.DropQueueFull])
-			sub, _ = connectWith(t, b, lasting("sub", false))
+			sub, _ = connectWith(t, b, persistent("sub", false))
 			first := 0
 			if policy == shoal.QueueDropOldest {
 				first = 5
@@ -166,7 +166,7 @@ func TestReturnAtTheMomentOfExpiryIsWholeOrNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
 		pub := connect(t, b, "pub")
-		p := lasting("sub", false)
+		p := persistent("sub", false)
 		p.Properties.SessionExpiryInterval = packets.Some(uint32(5))
 		for i := range 50 {
 			sub, ack := connectWith(t, b, p)

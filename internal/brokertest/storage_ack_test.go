@@ -50,7 +50,7 @@ func TestAckAfterStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "kept")
 		pub := connect(t, b, "pub")
 		gate := make(chan struct{})
@@ -90,9 +90,9 @@ func TestPubCompAfterStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 9, TopicName: "t", Payload: []byte("m")})
 		pub.Expect(packets.TypePubRec)
 		sub.ExpectPublish("t", "m")
@@ -122,7 +122,7 @@ func TestPubRelNotStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Manual = true
 		sub.Subscribe(2, "t")
 		require.Equal(t, packets.Success, connect(t, b, "pub").Publish(2, "t", "m"))
@@ -133,7 +133,7 @@ func TestPubRelNotStored(t *testing.T) {
 			mqtttest.Expect[*packets.Disconnect](sub).ReasonCode)
 		sub.ExpectClosed()
 		store.set(nil, nil)
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		sub.Manual = true
 		require.Equal(t, id, mqtttest.Expect[*packets.PubRel](sub).PacketID)
 	})
@@ -146,7 +146,7 @@ func TestPubRelOfTheLastConnectionWaitsForItsPubRec(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Manual = true
 		sub.Subscribe(2, "t")
 		require.Equal(t, packets.Success, connect(t, b, "pub").Publish(2, "t", "m"))
@@ -155,7 +155,7 @@ func TestPubRelOfTheLastConnectionWaitsForItsPubRec(t *testing.T) {
 		store.set(gate, nil)
 		sub.Send(&packets.PubRec{PacketID: id})
 		synctest.Wait()
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		sub.Manual = true
 		sub.ExpectNothing(time.Second)
 		store.set(nil, nil)
@@ -170,7 +170,7 @@ func TestPubRecsThatWaitAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store), shoal.WithLimits(shoal.Limits{ReceiveMaximum: 2}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Manual = true
 		sub.Subscribe(2, "t")
 		require.Equal(t, packets.Success, connect(t, b, "pub").Publish(2, "t", "m"))
@@ -193,13 +193,13 @@ func TestPubRecsThatWaitAreBounded(t *testing.T) {
 	})
 }
 
-// TestNothingUnkeptLeaves checks that a QoS 2 message is sent only after it was stored. Otherwise a
-// restarted broker would not know of it, and could use its packet identifier for another message.
-func TestNothingUnkeptLeaves(t *testing.T) {
+// TestNothingUnstoredLeaves checks that a QoS 2 message is sent only after it was stored. Otherwise
+// a restarted broker would not know of it, and could use its packet identifier for another message.
+func TestNothingUnstoredLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
 		store.set(nil, errors.New("disk full"))
 		pub := connect(t, b, "pub")
@@ -218,15 +218,15 @@ func TestRepeatedWhilePending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		gate := make(chan struct{})
 		store.set(gate, nil)
 		p := &packets.Publish{QoS: 2, PacketID: 5, TopicName: "t", Payload: []byte("m")}
 		pub.Send(p)
 		pub.ExpectNothing(time.Second)
-		pub, ack := connectWith(t, b, lasting("pub", false))
+		pub, ack := connectWith(t, b, persistent("pub", false))
 		require.True(t, ack.SessionPresent)
 		p.Dup = true
 		pub.Send(p)
@@ -249,9 +249,9 @@ func TestReleasedIdentifierIsStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: []byte("first")})
 		pub.Expect(packets.TypePubRec)
 		sub.ExpectPublish("t", "first")
@@ -264,8 +264,8 @@ func TestReleasedIdentifierIsStored(t *testing.T) {
 
 		store.set(nil, nil) // there is room again
 		b = start(t, shoal.WithStorage(&run{Storage: store}))
-		sub, _ = connectWith(t, b, lasting("sub", false))
-		pub, _ = connectWith(t, b, lasting("pub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
+		pub, _ = connectWith(t, b, persistent("pub", false))
 		pub.Send(&packets.PubRel{PacketID: 1})
 		pub.Expect(packets.TypePubComp)
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: []byte("second")})
@@ -293,7 +293,7 @@ func TestStartDoesNotWaitForWills(t *testing.T) {
 		b := startWith(t, rights, shoal.WithStorage(last))
 		for i := range devices {
 			c := dial(t, b, packets.V5)
-			p := lasting("device"+strconv.Itoa(i), false)
+			p := persistent("device"+strconv.Itoa(i), false)
 			p.Will = &packets.Will{
 				TopicName: "status/" + strconv.Itoa(i), Payload: []byte("offline"),
 			}
@@ -316,7 +316,7 @@ func TestRepeatedPubRelWaitsForTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"})
 		pub.Expect(packets.TypePubRec)
 		gate := make(chan struct{})
@@ -325,7 +325,7 @@ func TestRepeatedPubRelWaitsForTheStore(t *testing.T) {
 			pub.Send(&packets.PubRel{PacketID: 1})
 			pub.ExpectNothing(time.Minute)
 			pub.Close()
-			pub, _ = connectWith(t, b, lasting("pub", false))
+			pub, _ = connectWith(t, b, persistent("pub", false))
 		}
 		store.set(nil, nil)
 		close(gate)

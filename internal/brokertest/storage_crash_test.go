@@ -16,14 +16,14 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// TestAckOfAGatheredMessageWaitsForItsOwnCommit checks guarantee 2 when several messages gather
+// TestAckOfABatchedMessageWaitsForItsOwnCommit checks guarantee 2 when several messages queue up
 // while the store writes an earlier one: the end of that earlier commit acknowledges none of them.
 // Then the process is killed, and what was acknowledged is still there.
-func TestAckOfAGatheredMessageWaitsForItsOwnCommit(t *testing.T) {
+func TestAckOfABatchedMessageWaitsForItsOwnCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "t")
 		sub.Disconnect()
 		synctest.Wait()
@@ -39,7 +39,7 @@ func TestAckOfAGatheredMessageWaitsForItsOwnCommit(t *testing.T) {
 					acknowledged <- payload
 				}
 			}()
-			synctest.Wait() // message 0 is being written, 1 and 2 gather behind it
+			synctest.Wait() // message 0 is being written, 1 and 2 queue up behind it
 		}
 		store.set(second, nil)
 		close(first) // the store has message 0, and nothing else
@@ -47,26 +47,27 @@ func TestAckOfAGatheredMessageWaitsForItsOwnCommit(t *testing.T) {
 		n := len(acknowledged)
 		t.Logf("%d messages were acknowledged", n)
 		b = start(t, shoal.WithStorage(&run{Storage: store.Store}))
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		for range n {
 			sub.Expect(packets.TypePublish)
 		}
 	})
 }
 
-// TestNothingUnkeptLeavesAfterARestart is TestNothingUnkeptLeaves for a session that was restored.
-func TestNothingUnkeptLeavesAfterARestart(t *testing.T) {
+// TestNothingUnstoredLeavesAfterARestart is TestNothingUnstoredLeaves for a session that was
+// restored.
+func TestNothingUnstoredLeavesAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
 		sub.Disconnect()
 		stop(t, b)
 
 		process := &run{Storage: store}
 		b = start(t, shoal.WithStorage(process))
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		sub.Manual = true
 		pub := connect(t, b, "pub")
 		synctest.Wait()
@@ -191,7 +192,7 @@ func TestWillOfACrashComesBeforeItsClientIsBack(t *testing.T) {
 			return nil
 		}})
 		device := func(i int) *packets.Connect {
-			p := lasting("device"+strconv.Itoa(i), false)
+			p := persistent("device"+strconv.Itoa(i), false)
 			p.Will = &packets.Will{
 				TopicName: "status/" + strconv.Itoa(i), Payload: []byte("offline"),
 				QoS: 1, Retain: true,
@@ -245,7 +246,7 @@ func TestWillOfACrashComesBeforeItsClientIsBack(t *testing.T) {
 func TestMemberOfAGroupSurvivesTwoRestarts(t *testing.T) {
 	kills(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "$share/g/jobs")
 		sub.Subscribe(1, "news")
 		sub.Disconnect()
@@ -257,7 +258,7 @@ func TestMemberOfAGroupSurvivesTwoRestarts(t *testing.T) {
 			time.Sleep(time.Second)
 			assert.Equal(t, 2, b.Metrics().Subscriptions)
 		}
-		sub, ack := connectWith(t, b, lasting("sub", false))
+		sub, ack := connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		sub.ExpectPublish("news", "1")
 		sub.ExpectPublish("jobs", "2")
@@ -283,7 +284,7 @@ func TestBrokerStartsWhateverItsClientsHaveSubscribedTo(t *testing.T) {
 			return b
 		}
 		b := begin()
-		c, _ := connectWith(t, b, lasting("backend", true))
+		c, _ := connectWith(t, b, persistent("backend", true))
 		for i := range 3 {
 			c.Subscribe(1, "t/"+strconv.Itoa(i))
 		}
@@ -316,22 +317,22 @@ func TestLargeMessageComesOnceOverACrash(t *testing.T) {
 		store := memory.New()
 		b := start(t, shoal.WithStorage(dying{&run{Storage: store}}))
 		for i := range subscribers {
-			c, _ := connectWith(t, b, lasting(strconv.Itoa(i), true))
+			c, _ := connectWith(t, b, persistent(strconv.Itoa(i), true))
 			c.Subscribe(2, "t")
 			c.Disconnect()
 		}
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		m := &packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: make([]byte, 900<<10)}
 		pub.Send(m)
 		time.Sleep(time.Second)
 
 		b = start(t, shoal.WithStorage(&run{Storage: store}))
-		pub, _ = connectWith(t, b, lasting("pub", false))
+		pub, _ = connectWith(t, b, persistent("pub", false))
 		m.Dup = true
 		pub.Send(m)
 		pub.Expect(packets.TypePubRec)
 		for i := range subscribers {
-			c, _ := connectWith(t, b, lasting(strconv.Itoa(i), false))
+			c, _ := connectWith(t, b, persistent(strconv.Itoa(i), false))
 			c.Expect(packets.TypePublish)
 			c.ExpectQuiet()
 			c.Disconnect()
@@ -347,7 +348,7 @@ func TestReleasedIdentifierIsStoredWhateverTheDurability(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store),
 			shoal.WithDurability(shoal.Durabilities{Broker: shoal.DurabilityMemory}))
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"})
 		pub.Expect(packets.TypePubRec)
 		synctest.Wait()
@@ -369,7 +370,7 @@ func TestSessionIsForgottenBeforeTheNextBegins(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				store := &gated{Store: memory.New()}
 				b := start(t, shoal.WithStorage(store))
-				c, _ := connectWith(t, b, lasting("c", true))
+				c, _ := connectWith(t, b, persistent("c", true))
 				c.Subscribe(1, "old")
 				synctest.Wait()
 				gate := make(chan struct{})
@@ -380,7 +381,7 @@ func TestSessionIsForgottenBeforeTheNextBegins(t *testing.T) {
 					}})
 				}
 				next := dial(t, b, packets.V5)
-				next.Send(lasting("c", clean))
+				next.Send(persistent("c", clean))
 				next.ExpectNothing(time.Second)
 				close(gate)
 				require.False(t, mqtttest.Expect[*packets.ConnAck](next).SessionPresent)
@@ -419,7 +420,7 @@ func TestWillComesOnceHoweverSlowOthersAre(t *testing.T) {
 		process := &run{Storage: store}
 		b := start(t, shoal.WithStorage(process),
 			shoal.WithLimits(shoal.Limits{QueuedMessages: 4}))
-		quick, _ := connectWith(t, b, lasting("quick", true))
+		quick, _ := connectWith(t, b, persistent("quick", true))
 		quick.Subscribe(2, "w/#")
 		slow := slowMember(t, b, "slow")
 		slow.Subscribe(1, "#")
@@ -431,18 +432,18 @@ func TestWillComesOnceHoweverSlowOthersAre(t *testing.T) {
 		c, _ := connectWith(t, b, will)
 		c.Close()
 		quick.ExpectPublish("w/c", "will")
-		settled(quick)
+		completeExchanges(quick)
 		process.killed.Store(true)
 
 		b = start(t, shoal.WithStorage(&run{Storage: store}))
-		quick, _ = connectWith(t, b, lasting("quick", false))
+		quick, _ = connectWith(t, b, persistent("quick", false))
 		time.Sleep(time.Minute)
 		quick.ExpectQuiet()
 	})
 }
 
-// settled lets a client complete its exchanges.
-func settled(c *mqtttest.Client) {
+// completeExchanges lets a client complete its exchanges.
+func completeExchanges(c *mqtttest.Client) {
 	for range 5 {
 		c.Quiesce()
 		time.Sleep(time.Millisecond)
@@ -452,7 +453,7 @@ func settled(c *mqtttest.Client) {
 // slowMember connects a client that gets one message, and does not acknowledge it.
 func slowMember(t *testing.T, b *shoal.Broker, id string) *mqtttest.Client {
 	t.Helper()
-	p := lasting(id, false)
+	p := persistent(id, false)
 	p.Properties.ReceiveMaximum = packets.Some(uint16(1))
 	c, _ := connectWith(t, b, p)
 	c.Manual = true

@@ -53,7 +53,7 @@ func (l *logLines) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l
 // The QoS 2 message with which a failure of the store is noticed may have been delivered already.
 // It is not acknowledged, and its packet identifier remains in use. If the client repeats it, it is
 // not delivered again, and it is acknowledged when the store works again [MQTT-4.3.3-10].
-func TestFirstUnkeptMessageGoesOutOnce(t *testing.T) {
+func TestFirstUnstoredMessageGoesOutOnce(t *testing.T) {
 	for name, v := range map[string]packets.Version{"3.1.1": packets.V311, "5.0": packets.V5} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -61,19 +61,19 @@ func TestFirstUnkeptMessageGoesOutOnce(t *testing.T) {
 				b := start(t, shoal.WithStorage(store))
 				live := connect(t, b, "live")
 				live.Subscribe(2, "t")
-				kept, _ := connectWith(t, b, lasting("kept", true))
+				kept, _ := connectWith(t, b, persistent("kept", true))
 				kept.Subscribe(2, "t")
 				kept.Disconnect()
 				again := func(clean bool) *mqtttest.Client {
 					c := dial(t, b, v)
-					p := lasting("pub", clean)
+					p := persistent("pub", clean)
 					if v < packets.V5 {
 						p = &packets.Connect{ClientID: "pub", CleanStart: clean}
 					}
 					c.Connect(p)
 					return c
 				}
-				again(false).Disconnect() // its session lasts
+				again(false).Disconnect() // its session is persistent
 				pub := again(false)
 				synctest.Wait()
 				store.set(nil, errDiskFull)
@@ -97,7 +97,7 @@ func TestFirstUnkeptMessageGoesOutOnce(t *testing.T) {
 				pub.Send(&packets.PubRel{PacketID: 9})
 				pub.Expect(packets.TypePubComp)
 				live.ExpectQuiet()
-				kept, _ = connectWith(t, b, lasting("kept", false))
+				kept, _ = connectWith(t, b, persistent("kept", false))
 				kept.ExpectPublish("t", "first")
 				kept.ExpectQuiet()
 				require.Equal(t, packets.Success, connect(t, b, "other").Publish(2, "t", "later"))
@@ -111,7 +111,7 @@ func TestFirstUnkeptMessageGoesOutOnce(t *testing.T) {
 func fails(t *testing.T, b *shoal.Broker, store *gated) {
 	t.Helper()
 	store.set(nil, errDiskFull)
-	c, _ := connectWith(t, b, lasting("finds out", true))
+	c, _ := connectWith(t, b, persistent("finds out", true))
 	c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{{TopicFilter: "$share/x/nowhere/of/interest", QoS: 1}}})
 	c.Close()
 	synctest.Wait()
@@ -119,17 +119,17 @@ func fails(t *testing.T, b *shoal.Broker, store *gated) {
 
 // A message that cannot be stored is refused with a reason and delivered to nobody. Messages that
 // need not be stored are delivered.
-func TestUnkeptMessagesAreRefusedBeforeTheyGoOut(t *testing.T) {
+func TestUnstoredMessagesAreRefusedBeforeTheyGoOut(t *testing.T) {
 	for name, tc := range map[string]struct {
 		p      packets.Publish
 		lasts  bool // the publisher's session does
 		refuse bool
 	}{
-		"QoS 1 for a session that lasts": {
+		"QoS 1 for a persistent session": {
 			packets.Publish{QoS: 1, TopicName: "kept"},
 			false, true,
 		},
-		"QoS 2 for a session that lasts": {
+		"QoS 2 for a persistent session": {
 			packets.Publish{QoS: 2, TopicName: "kept"},
 			false, true,
 		},
@@ -141,15 +141,15 @@ func TestUnkeptMessagesAreRefusedBeforeTheyGoOut(t *testing.T) {
 			QoS: 1, TopicName: "live",
 			Retain: true,
 		}, false, true},
-		"QoS 2 from a session that lasts": {
+		"QoS 2 from a persistent session": {
 			packets.Publish{QoS: 2, TopicName: "live"},
 			true, true,
 		},
-		"QoS 2 from a session that lasts to nobody": {
+		"QoS 2 from a persistent session to nobody": {
 			packets.Publish{QoS: 2, TopicName: "nobody"},
 			true, true,
 		},
-		"QoS 1 from a session that lasts": {
+		"QoS 1 from a persistent session": {
 			packets.Publish{QoS: 1, TopicName: "live"},
 			true, false,
 		},
@@ -172,14 +172,14 @@ func TestUnkeptMessagesAreRefusedBeforeTheyGoOut(t *testing.T) {
 					b := start(t, shoal.WithStorage(store))
 					live := connect(t, b, "live")
 					live.Subscribe(2, "#")
-					kept, _ := connectWith(t, b, lasting("kept", true))
+					kept, _ := connectWith(t, b, persistent("kept", true))
 					kept.Subscribe(2, "kept")
 					kept.Subscribe(1, "$share/g/group")
 					kept.Subscribe(0, "zero")
 					pub := dial(t, b, v)
 					connect := &packets.Connect{ClientID: "pub", CleanStart: true}
 					if tc.lasts {
-						connect = lasting("pub", true)
+						connect = persistent("pub", true)
 						if v < packets.V5 {
 							connect = &packets.Connect{ClientID: "pub"}
 						}
@@ -232,7 +232,7 @@ func TestFailingStoreIsToldOnce(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		log := new(logLines)
 		b := start(t, shoal.WithStorage(store), shoal.WithLogger(log.logger()))
-		kept, _ := connectWith(t, b, lasting("kept", true))
+		kept, _ := connectWith(t, b, persistent("kept", true))
 		kept.Subscribe(1, "t")
 		kept.Disconnect()
 		synctest.Wait()
@@ -261,7 +261,7 @@ func TestFailingStoreIsToldOnce(t *testing.T) {
 		require.Contains(t, lines[0], "failed_for=")
 		require.Contains(t, lines[0], "refused="+strconv.Itoa(refused-1),
 			"all but the one on which it was found out")
-		kept, _ = connectWith(t, b, lasting("kept", false))
+		kept, _ = connectWith(t, b, persistent("kept", false))
 		kept.ExpectPublish("t", "x")
 		kept.ExpectPublish("t", "last")
 		kept.ExpectQuiet()
@@ -308,7 +308,7 @@ func TestFailingStoreIsLeftInPeace(t *testing.T) {
 		before := store.tried()
 		for range 600 {
 			connect(t, b, "x").Close()
-			c, _ := connectWith(t, b, lasting("y", true))
+			c, _ := connectWith(t, b, persistent("y", true))
 			c.Close()
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -318,12 +318,12 @@ func TestFailingStoreIsLeftInPeace(t *testing.T) {
 }
 
 // A store that does not respond is treated like one that fails, and nothing waits for ever.
-func TestHangingStoreIsGivenUp(t *testing.T) {
+func TestHangingStoreTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		log := new(logLines)
 		b := start(t, shoal.WithStorage(store), shoal.WithLogger(log.logger()))
-		kept, _ := connectWith(t, b, lasting("kept", true))
+		kept, _ := connectWith(t, b, persistent("kept", true))
 		kept.Subscribe(1, "t")
 		synctest.Wait()
 		gate := make(chan struct{})
@@ -359,7 +359,7 @@ func TestClientsAreServedWhileTheStoreHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		kept, _ := connectWith(t, b, lasting("kept", true))
+		kept, _ := connectWith(t, b, persistent("kept", true))
 		kept.Subscribe(1, "t")
 		gate := make(chan struct{})
 		store.set(gate, nil)
@@ -367,7 +367,7 @@ func TestClientsAreServedWhileTheStoreHangs(t *testing.T) {
 		require.Error(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
 		for range 3 {
 			began := time.Now()
-			_, _ = connectWith(t, b, lasting("kept", true))
+			_, _ = connectWith(t, b, persistent("kept", true))
 			require.Less(t, time.Since(began), 5*time.Second)
 			time.Sleep(time.Minute)
 		}
@@ -393,14 +393,14 @@ func TestClientsAreServedWhileTheStoreIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &unreachable{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		kept, _ := connectWith(t, b, lasting("kept", true))
+		kept, _ := connectWith(t, b, persistent("kept", true))
 		kept.Subscribe(1, "t")
 		store.is.Store(true)
 		defer store.is.Store(false)
 		require.Error(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
 		for range 10 {
 			began := time.Now()
-			_, _ = connectWith(t, b, lasting("kept", true))
+			_, _ = connectWith(t, b, persistent("kept", true))
 			require.Less(t, time.Since(began), time.Second)
 			time.Sleep(3 * time.Second)
 		}
@@ -437,11 +437,11 @@ func TestJournalOfAFailingStoreIsBounded(t *testing.T) {
 		require.Greater(t, dropped, uint64(50))
 		lasts := dial(t, b, packets.V5)
 		require.Equal(t, packets.ServerUnavailable,
-			lasts.TryConnect(lasting("new", true)).ReasonCode, "nothing more can be kept")
+			lasts.TryConnect(persistent("new", true)).ReasonCode, "nothing more can be kept")
 		connect(t, b, "clean").Disconnect()
 		store.set(nil, nil)
 		time.Sleep(5 * time.Second)
-		connectWith(t, b, lasting("new", true))
+		connectWith(t, b, persistent("new", true))
 		now, err := b.Retained("#")
 		require.NoError(t, err)
 		stop(t, b)
@@ -511,7 +511,7 @@ func TestPublisherStaysConnectedWhileTheStoreFails(t *testing.T) {
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
 		sub := connect(t, b, "sub")
 		sub.Subscribe(0, "unstored")
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"})
 		pub.Expect(packets.TypePubRec)
 		synctest.Wait()

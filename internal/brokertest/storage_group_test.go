@@ -31,7 +31,7 @@ func TestGroupGetsWhatAFormerMemberLeaves(t *testing.T) {
 		one := slowMember(t, b, "one")
 		one.Subscribe(1, "$share/g/t")
 		publishJobs(t, b, 1)
-		two, _ := connectWith(t, b, lasting("two", true))
+		two, _ := connectWith(t, b, persistent("two", true))
 		two.Subscribe(1, "$share/g/t")
 		one.Unsubscribe("$share/g/t")
 		one.Close()
@@ -42,7 +42,7 @@ func TestGroupGetsWhatAFormerMemberLeaves(t *testing.T) {
 }
 
 // TestGroupGetsAMessageOnceWhileTheStoreFails checks that a shared group gets QoS 2 messages once
-// if the store fails just when a member that disconnects hands them on.
+// if the store fails just when a member that disconnects redelivers them.
 func TestGroupGetsAMessageOnceWhileTheStoreFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
@@ -50,7 +50,7 @@ func TestGroupGetsAMessageOnceWhileTheStoreFails(t *testing.T) {
 		one := slowMember(t, b, "one")
 		one.Subscribe(2, "$share/g/t")
 		publishJobs(t, b, 2)
-		two, _ := connectWith(t, b, lasting("two", true))
+		two, _ := connectWith(t, b, persistent("two", true))
 		two.Subscribe(2, "$share/g/t")
 		synctest.Wait()
 		store.set(nil, errDiskFull)
@@ -59,21 +59,21 @@ func TestGroupGetsAMessageOnceWhileTheStoreFails(t *testing.T) {
 		store.set(nil, nil)
 		two.ExpectPublish("t", "1")
 		two.ExpectPublish("t", "2")
-		one, _ = connectWith(t, b, lasting("one", false))
+		one, _ = connectWith(t, b, persistent("one", false))
 		one.ExpectPublish("t", "0")
-		settled(one)
+		completeExchanges(one)
 		require.Empty(t, one.Stashed())
 	})
 }
 
 // TestMemberReturnsWhileTheStoreFails checks that a shared group gets QoS 2 messages once if a
 // member connects while the store fails, and the broker is then killed. The next broker does not
-// know that the member was connected, and may hand on what it had not got.
+// know that the member was connected, and may redeliver what it had not got.
 func TestMemberReturnsWhileTheStoreFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
-		one, _ := connectWith(t, b, lasting("one", true))
+		one, _ := connectWith(t, b, persistent("one", true))
 		one.Subscribe(2, "$share/g/t")
 		one.Disconnect()
 		publishJobs(t, b, 2)
@@ -81,7 +81,7 @@ func TestMemberReturnsWhileTheStoreFails(t *testing.T) {
 		process := &run{Storage: store}
 		b = start(t, shoal.WithStorage(process))
 		fails(t, b, store)
-		one, _ = connectWith(t, b, lasting("one", false))
+		one, _ = connectWith(t, b, persistent("one", false))
 		one.Manual = true
 		one.Quiesce()
 		had := len(one.Stashed())
@@ -91,7 +91,7 @@ func TestMemberReturnsWhileTheStoreFails(t *testing.T) {
 		b = start(t, shoal.WithStorage(&run{Storage: store}))
 		one = slowMember(t, b, "one")
 		one.ExpectPublish("t", "0")
-		two, _ := connectWith(t, b, lasting("two", true))
+		two, _ := connectWith(t, b, persistent("two", true))
 		two.Subscribe(2, "$share/g/t")
 		one.Close()
 		synctest.Wait()
@@ -100,9 +100,9 @@ func TestMemberReturnsWhileTheStoreFails(t *testing.T) {
 	})
 }
 
-// TestHandedOnMessageHasItsExpiry checks [MQTT-3.3.2-6] for a message that another member of the
+// TestRedeliveredMessageHasItsExpiry checks [MQTT-3.3.2-6] for a message that another member of the
 // group has not acknowledged.
-func TestHandedOnMessageHasItsExpiry(t *testing.T) {
+func TestRedeliveredMessageHasItsExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
 		one := slowMember(t, b, "one")
@@ -153,7 +153,7 @@ func TestMessageThatIsTooLargeForTheConnectedMember(t *testing.T) {
 		drops := make(chan shoal.DropReason, 1000)
 		b := start(t, shoal.WithLimits(shoal.Limits{QueuedMessages: 100}),
 			shoal.WithHook(onDrop(func(e shoal.DroppedEvent) { drops <- e.Reason })))
-		p := lasting("small", true)
+		p := persistent("small", true)
 		p.Properties.MaximumPacketSize = packets.Some(uint32(100))
 		small, _ := connectWith(t, b, p)
 		small.Subscribe(0, "$share/g/t")
@@ -161,12 +161,12 @@ func TestMessageThatIsTooLargeForTheConnectedMember(t *testing.T) {
 		require.NoError(t, b.Publish(t.Context(), large))
 		require.Equal(t, shoal.DropTooLarge, <-drops)
 
-		other, _ := connectWith(t, b, lasting("other", true))
+		other, _ := connectWith(t, b, persistent("other", true))
 		other.Subscribe(1, "$share/g/t")
 		other.Close()
 		synctest.Wait()
 		require.NoError(t, b.Publish(t.Context(), large))
-		other, _ = connectWith(t, b, lasting("other", false))
+		other, _ = connectWith(t, b, persistent("other", false))
 		other.ExpectPublish("t", string(large.Payload))
 		synctest.Wait()
 		require.Empty(t, drops)

@@ -60,7 +60,7 @@ func TestSessionSurvives(t *testing.T) {
 	t.Parallel()
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.SubscribeWith(&packets.Subscribe{
 			Subscriptions: []packets.Subscription{
 				{
@@ -90,7 +90,7 @@ func TestSessionSurvives(t *testing.T) {
 		b = restart()
 		require.Equal(t, 1, b.Metrics().Sessions)
 		require.Equal(t, 2, b.Metrics().Subscriptions)
-		sub, ack := connectWith(t, b, lasting("sub", false))
+		sub, ack := connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		for i := range 50 {
 			p := sub.ExpectPublish("a/b", strconv.Itoa(i))
@@ -109,12 +109,12 @@ func TestSessionSurvives(t *testing.T) {
 		require.Equal(t, packets.NoMatchingSubscribers, pub.Publish(1, "gone", "m"))
 		sub.Disconnect()
 		b = restart()
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		sub.ExpectQuiet() // what was acknowledged is gone
 		sub.Disconnect()
-		connectWith(t, b, lasting("sub", true))
+		connectWith(t, b, persistent("sub", true))
 		b = restart()
-		_, ack = connectWith(t, b, lasting("sub", false))
+		_, ack = connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		require.Zero(t, b.Metrics().Subscriptions) // a clean start forgot them
 	})
@@ -137,12 +137,12 @@ func TestQueueLimitsOfAPrincipalSurvive(t *testing.T) {
 			}))
 		}
 		b := begin()
-		sub, _ := connectWith(t, b, lasting("small", true))
+		sub, _ := connectWith(t, b, persistent("small", true))
 		sub.Subscribe(1, "t")
 		sub.Disconnect()
 		stop(t, b)
 		b = begin()
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		for range 5 {
 			pub.Publish(1, "t", "m")
 		}
@@ -157,12 +157,12 @@ func TestMessagesInFlightSurviveForTheirSubscriber(t *testing.T) {
 	t.Parallel()
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
-		p := lasting("sub", true)
+		p := persistent("sub", true)
 		p.Properties.ReceiveMaximum = packets.Some(uint16(4))
 		sub, _ := connectWith(t, b, p)
 		sub.Manual = true
 		sub.Subscribe(2, "t")
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		for i := range 6 {
 			pub.Publish(packets.QoS(1+i%2), "t", strconv.Itoa(i))
 		}
@@ -177,9 +177,9 @@ func TestMessagesInFlightSurviveForTheirSubscriber(t *testing.T) {
 		sub.Close()
 		for range 2 {
 			b = restart()
-			pub, ack := connectWith(t, b, lasting("pub", false))
+			pub, ack := connectWith(t, b, persistent("pub", false))
 			require.True(t, ack.SessionPresent)
-			sub, _ = connectWith(t, b, lasting("sub", false))
+			sub, _ = connectWith(t, b, persistent("sub", false))
 			sub.Manual = true
 			expect := func(i int, dup bool) {
 				m := sub.ExpectPublish("t", strconv.Itoa(i))
@@ -201,7 +201,7 @@ func TestMessagesInFlightSurviveForTheirSubscriber(t *testing.T) {
 		sub.Send(&packets.PubComp{PacketID: ids[1]})
 		sub.Quiesce()
 		b = restart()
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		for _, i := range []int{0, 3, 4, 5} {
 			sub.ExpectPublish("t", strconv.Itoa(i))
 		}
@@ -224,16 +224,16 @@ func TestDupAfterCrashBehindConnect(t *testing.T) {
 		store := memory.New()
 		first := slow{&run{Storage: store}}
 		b := start(t, shoal.WithStorage(first))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "t")
 		sub.Disconnect()
 		connect(t, b, "pub").Publish(1, "t", "m")
 		time.Sleep(time.Second)
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		sub.Manual = true
 		require.False(t, sub.ExpectPublish("t", "m").Dup)
 		first.killed.Store(true)
-		sub, _ = connectWith(t, start(t, shoal.WithStorage(&run{Storage: store})), lasting("sub", false))
+		sub, _ = connectWith(t, start(t, shoal.WithStorage(&run{Storage: store})), persistent("sub", false))
 		require.True(t, sub.ExpectPublish("t", "m").Dup)
 	})
 }
@@ -243,16 +243,16 @@ func TestDupAfterCrashBehindConnect(t *testing.T) {
 func TestReceivedSurvives(t *testing.T) {
 	restarts(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
 		sub.Disconnect()
-		pub, _ := connectWith(t, b, lasting("pub", true))
+		pub, _ := connectWith(t, b, persistent("pub", true))
 		p := &packets.Publish{QoS: 2, PacketID: 9, TopicName: "t", Payload: []byte("m")}
 		pub.Send(p)
 		pub.Expect(packets.TypePubRec)
 		pub.Close()
 		b = restart()
-		pub, _ = connectWith(t, b, lasting("pub", false))
+		pub, _ = connectWith(t, b, persistent("pub", false))
 		p.Dup = true
 		pub.Send(p)
 		pub.Expect(packets.TypePubRec)
@@ -260,12 +260,12 @@ func TestReceivedSurvives(t *testing.T) {
 		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubComp](pub).ReasonCode)
 		pub.Disconnect()
 		b = restart()
-		pub, _ = connectWith(t, b, lasting("pub", false))
+		pub, _ = connectWith(t, b, persistent("pub", false))
 		p.Dup = false
 		p.Payload = []byte("another")
 		pub.Send(p)
 		pub.Expect(packets.TypePubRec)
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		sub.ExpectPublish("t", "m")
 		sub.ExpectPublish("t", "another")
 		sub.ExpectQuiet()
@@ -379,7 +379,7 @@ func TestStorageFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
 		sub.Disconnect()
 		store.set(nil, errors.New("disk full"))
@@ -393,7 +393,7 @@ func TestStorageFails(t *testing.T) {
 		old.PublishAsync(&packets.Publish{QoS: 1, TopicName: "t"})
 		old.ExpectClosed()
 		require.Error(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
-		kept, _ := connectWith(t, b, lasting("kept", true))
+		kept, _ := connectWith(t, b, persistent("kept", true))
 		require.Equal(t, []packets.ReasonCode{packets.ImplementationSpecificError},
 			kept.SubscribeWith(&packets.Subscribe{
 				Subscriptions: []packets.Subscription{{TopicFilter: "t", QoS: 1}},
@@ -401,7 +401,7 @@ func TestStorageFails(t *testing.T) {
 		store.set(nil, nil)
 		time.Sleep(5 * time.Second) // of the bubble
 		require.Equal(t, packets.Success, pub.Publish(2, "t", "last"))
-		sub, _ = connectWith(t, b, lasting("sub", false))
+		sub, _ = connectWith(t, b, persistent("sub", false))
 		for p := mqtttest.Expect[*packets.Publish](sub); string(p.Payload) != "last"; {
 			p = mqtttest.Expect[*packets.Publish](sub)
 		}

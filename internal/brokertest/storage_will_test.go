@@ -75,7 +75,7 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 	}{
 		"of a session that ends with its connection":            {},
 		"of a session that ends with its connection, and delay": {delay: 60},
-		"of a session that lasts":                               {expiry: 3600},
+		"of a persistent session":                               {expiry: 3600},
 		"after its delay": {
 			expiry: 3600, delay: 60,
 			due: 60 * time.Second,
@@ -116,7 +116,7 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			kills(t, func(t *testing.T, restart func() *shoal.Broker) {
 				b := restart()
-				watch, _ := connectWith(t, b, lasting("watch", true))
+				watch, _ := connectWith(t, b, persistent("watch", true))
 				watch.Subscribe(1, "w/#")
 				c, _ := connectWith(t, b, withWill("c", tc.expiry, tc.delay))
 				synctest.Wait()
@@ -125,7 +125,7 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 				}
 				b = restart()
 				began := time.Now()
-				watch, _ = connectWith(t, b, lasting("watch", false))
+				watch, _ = connectWith(t, b, persistent("watch", false))
 				if tc.after != nil {
 					tc.after(t, b)
 				}
@@ -144,7 +144,7 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 				watch.ExpectQuiet()
 				synctest.Wait()
 				b = restart()
-				watch, _ = connectWith(t, b, lasting("watch", false))
+				watch, _ = connectWith(t, b, persistent("watch", false))
 				time.Sleep(5 * time.Minute)
 				watch.ExpectQuiet()
 			})
@@ -157,7 +157,7 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 func TestWillDelayGoesOnOverRestarts(t *testing.T) {
 	kills(t, func(t *testing.T, restart func() *shoal.Broker) {
 		b := restart()
-		watch, _ := connectWith(t, b, lasting("watch", true))
+		watch, _ := connectWith(t, b, persistent("watch", true))
 		watch.Subscribe(1, "w/#")
 		c, _ := connectWith(t, b, withWill("c", 3600, 60))
 		c.Close()
@@ -167,19 +167,19 @@ func TestWillDelayGoesOnOverRestarts(t *testing.T) {
 			b = restart()
 		}
 		began := time.Now()
-		watch, _ = connectWith(t, b, lasting("watch", false))
+		watch, _ = connectWith(t, b, persistent("watch", false))
 		watch.ExpectNothing(9 * time.Second)
 		watch.ExpectPublish("w/c", "will")
 		require.InDelta(t, 10, time.Since(began).Seconds(), 1)
 	})
 }
 
-// A will that cannot be kept by those who are to have it is published when the store works, once.
+// A will that cannot be stored by those who are to have it is published when the store works, once.
 func TestWillWaitsForAFailingStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		watch, _ := connectWith(t, b, lasting("watch", true))
+		watch, _ := connectWith(t, b, persistent("watch", true))
 		watch.Subscribe(1, "w/#")
 		live := connect(t, b, "live")
 		live.Subscribe(1, "w/#")
@@ -225,7 +225,7 @@ func TestWillComesOnceOverACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New()
 		b := start(t, shoal.WithStorage(&killedAt{&run{Storage: store}, "wills"}))
-		watch, _ := connectWith(t, b, lasting("watch", true))
+		watch, _ := connectWith(t, b, persistent("watch", true))
 		watch.Subscribe(1, "w/#")
 		watch.Disconnect()
 		for range 2 {
@@ -235,7 +235,7 @@ func TestWillComesOnceOverACrash(t *testing.T) {
 			b = start(t, shoal.WithStorage(&run{Storage: store}))
 			time.Sleep(time.Second)
 		}
-		watch, _ = connectWith(t, b, lasting("watch", false))
+		watch, _ = connectWith(t, b, persistent("watch", false))
 		watch.ExpectPublish("w/c", "will")
 		watch.ExpectPublish("w/c", "will")
 		watch.ExpectQuiet()
@@ -262,18 +262,18 @@ func (s slowly) Commit(ctx context.Context, ops []shoal.Op) error {
 func TestWillOfANewSessionKeepsItsDelayOverACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New()
-		device := lasting("device", false)
+		device := persistent("device", false)
 		device.Will = &packets.Will{TopicName: "will", Payload: []byte("gone")}
 		device.Will.Properties.WillDelayInterval = packets.Some(uint32(10))
 		process := &run{Storage: store}
 		b := start(t, shoal.WithStorage(slowly{process}))
-		watcher, _ := connectWith(t, b, lasting("watcher", false))
+		watcher, _ := connectWith(t, b, persistent("watcher", false))
 		watcher.Subscribe(1, "will")
 		connectWith(t, b, device)
 		process.killed.Store(true)
 
 		b = start(t, shoal.WithStorage(&run{Storage: store}))
-		watcher, ack := connectWith(t, b, lasting("watcher", false))
+		watcher, ack := connectWith(t, b, persistent("watcher", false))
 		require.True(t, ack.SessionPresent)
 		time.Sleep(time.Second)
 		connectWith(t, b, device)
@@ -283,16 +283,16 @@ func TestWillOfANewSessionKeepsItsDelayOverACrash(t *testing.T) {
 
 // TestRefusedWillWhenItsClientReturns checks what happens to a will that was refused because the
 // store fails, when its client connects again. If the store works by then, the will is published
-// before the client can publish anything. Otherwise it is void, also after a restart.
+// before the client can publish anything. Otherwise it is cancelled, also after a restart.
 func TestRefusedWillWhenItsClientReturns(t *testing.T) {
 	for name, works := range map[string]bool{"the store works": true, "the store fails": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				store := &gated{Store: memory.New()}
 				b := start(t, shoal.WithStorage(&run{Storage: store}))
-				watch, _ := connectWith(t, b, lasting("watch", true))
+				watch, _ := connectWith(t, b, persistent("watch", true))
 				watch.Subscribe(1, "status")
-				device := lasting("device", false)
+				device := persistent("device", false)
 				device.Will = &packets.Will{TopicName: "status", Payload: []byte("offline"), QoS: 1}
 				c, _ := connectWith(t, b, device)
 				fails(t, b, store)
@@ -314,7 +314,7 @@ func TestRefusedWillWhenItsClientReturns(t *testing.T) {
 				c.Disconnect()
 				stop(t, b)
 				b = start(t, shoal.WithStorage(&run{Storage: store}))
-				watch, _ = connectWith(t, b, lasting("watch", false))
+				watch, _ = connectWith(t, b, persistent("watch", false))
 				watch.ExpectNothing(time.Minute)
 			})
 		})

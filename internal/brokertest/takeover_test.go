@@ -128,7 +128,7 @@ func TestIdleClientWithAFullJournal(t *testing.T) {
 			shoal.WithLimits(shoal.Limits{QueuedBytes: 256 << 20}))
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
-		sub, _ := connectWith(t, b, lasting("sub", true))
+		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(1, "t")
 		sub.Disconnect()
 		idle, pub := connect(t, b, "idle"), connect(t, b, "pub")
@@ -297,10 +297,10 @@ type onPublished func(shoal.PublishedEvent)
 
 func (f onPublished) Published(e shoal.PublishedEvent) { f(e) }
 
-// TestTakeoverHearsTheOldConnectionOut checks that the broker handles everything that a client has
+// TestTakeoverDrainsTheOldConnection checks that the broker handles everything that a client has
 // sent before it accepts the client's next connection. After a DISCONNECT, the will is not
 // published, and the session ends if it should [MQTT-3.1.4-3] [MQTT-3.14.4-3].
-func TestTakeoverHearsTheOldConnectionOut(t *testing.T) {
+func TestTakeoverDrainsTheOldConnection(t *testing.T) {
 	for _, v := range []packets.Version{packets.V311, packets.V5} {
 		t.Run(fmt.Sprint(v), func(t *testing.T) {
 			var wills, routed atomic.Int64

@@ -36,7 +36,7 @@ func (whoeverTheySay) Authenticate(_ context.Context,
 
 // as returns the CONNECT of a user for a persistent session.
 func as(user, id string) *packets.Connect {
-	p := lasting(id, false)
+	p := persistent(id, false)
 	p.UserName = packets.Some(user)
 	return p
 }
@@ -146,11 +146,11 @@ func TestQueuedBytesAreBoundedInTotal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t, shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: 50_000}))
 		for i := range 3 {
-			cl, _ := connectWith(t, b, lasting(fmt.Sprint("away", i), true))
+			cl, _ := connectWith(t, b, persistent(fmt.Sprint("away", i), true))
 			cl.Subscribe(1, "t")
 			cl.Disconnect()
 		}
-		live, _ := connectWith(t, b, lasting("live", true))
+		live, _ := connectWith(t, b, persistent("live", true))
 		live.Subscribe(1, "t")
 		pub := connect(t, b, "pub")
 		for i := range 100 {
@@ -166,7 +166,7 @@ func TestQueuedBytesAreBoundedInTotal(t *testing.T) {
 		require.Greater(t, m.Dropped[shoal.DropBrokerFull], uint64(200))
 		require.Equal(t, m.Dropped[shoal.DropBrokerFull], m.Refused["queued_bytes"])
 		for i := range 3 {
-			cl, _ := connectWith(t, b, lasting(fmt.Sprint("away", i), false))
+			cl, _ := connectWith(t, b, persistent(fmt.Sprint("away", i), false))
 			cl.Quiesce()
 			cl.Disconnect()
 		}

@@ -67,13 +67,13 @@ func (v *visitor) dial() *mqtttest.Client {
 
 func (v *visitor) connect(id string) *mqtttest.Client {
 	cl := v.dial()
-	cl.Connect(lasting(id, true))
+	cl.Connect(persistent(id, true))
 	return cl
 }
 
 // refused returns the reason code with which a client with that User Name is refused.
 func (v *visitor) refused(id, user string) packets.ReasonCode {
-	p := lasting(id, true)
+	p := persistent(id, true)
 	p.UserName = packets.Some(user)
 	return v.dial().TryConnect(p).ReasonCode
 }
@@ -244,7 +244,7 @@ func each[T any](listeners []string, limit T) map[string]T {
 // secondIs checks that a second connection is refused with a code.
 func secondIs(code packets.ReasonCode) func(*visitor) {
 	return func(v *visitor) {
-		first := lasting("first", true)
+		first := persistent("first", true)
 		first.UserName = packets.Some("ann")
 		v.dial().Connect(first)
 		require.Equal(v, code, v.refused("second", "ann"))
@@ -380,7 +380,7 @@ var packetBounds = []bound{
 		name: "topic aliases of the broker", bound: shoal.Limits{OutboundTopicAliases: 1},
 		holds: func(v *visitor) {
 			cl := v.dial()
-			p := lasting("c", true)
+			p := persistent("c", true)
 			p.Properties.TopicAliasMaximum = packets.Some(uint16(10))
 			cl.Connect(p)
 			cl.Subscribe(1, "#")
@@ -469,7 +469,7 @@ var sessionBounds = []bound{
 		holds: func(v *visitor) {
 			queue(shoal.DropQueueFull)(v)
 			cl := v.dial()
-			cl.Connect(lasting("away", false))
+			cl.Connect(persistent("away", false))
 			cl.ExpectPublish("t", "4"+strings.Repeat("x", 1000))
 		},
 	},
@@ -493,7 +493,7 @@ var sessionBounds = []bound{
 	{
 		name: "session expiry", bound: shoal.Limits{SessionExpiryMaximum: 5},
 		holds: func(v *visitor) {
-			ack := v.dial().Connect(lasting("c", true))
+			ack := v.dial().Connect(persistent("c", true))
 			require.Equal(v, packets.Some(uint32(5)), ack.Properties.SessionExpiryInterval)
 		},
 	},

@@ -37,13 +37,13 @@ func TestWebSocket(t *testing.T) {
 			packets.V5)
 	}
 	one := dial()
-	one.Connect(lasting("c", true))
+	one.Connect(persistent("c", true))
 	one.Subscribe(1, "t")
 	large := string(make([]byte, 1<<20))
 	one.Publish(1, "t", large)
 	one.ExpectPublish("t", large)
 	two := dial()
-	require.True(t, two.Connect(lasting("c", false)).SessionPresent)
+	require.True(t, two.Connect(persistent("c", false)).SessionPresent)
 	one.ExpectDisconnect(packets.SessionTakenOver)
 	two.Publish(1, "t", "m")
 	two.ExpectPublish("t", "m")
@@ -118,12 +118,12 @@ func TestWebSocketHandlerServesFromTheProgramsOwnServer(t *testing.T) {
 		return mqtttest.New(t, conn, packets.V5)
 	}
 	one, two := dial(), dial()
-	one.Connect(lasting("one", true))
+	one.Connect(persistent("one", true))
 	one.Subscribe(1, "t")
-	two.Connect(lasting("two", true))
+	two.Connect(persistent("two", true))
 	require.Equal(t, packets.Success, two.Publish(1, "t", "m"))
 	one.ExpectPublish("t", "m")
-	require.Equal(t, packets.ServerBusy, dial().TryConnect(lasting("three", true)).ReasonCode)
+	require.Equal(t, packets.ServerBusy, dial().TryConnect(persistent("three", true)).ReasonCode)
 	stop(t, b)
 	one.ExpectDisconnect(packets.ServerShuttingDown)
 	require.Equal(t, http.StatusServiceUnavailable, get())
@@ -152,7 +152,7 @@ func TestWebSocketListenersAreHeldToConnectTimeout(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, "tcp", addr)
 			})
 		require.NoError(t, err, path)
-		mqtttest.New(t, conn, packets.V5).Connect(lasting("c", true))
+		mqtttest.New(t, conn, packets.V5).Connect(persistent("c", true))
 	}
 	silent, err := listen.DialWebSocket(t.Context(), "ws://"+addr,
 		func(ctx context.Context) (net.Conn, error) {

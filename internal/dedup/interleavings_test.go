@@ -18,7 +18,8 @@ type step struct {
 	agrees bool // all nodes know afterwards that the session has had the message
 }
 
-// readHistoryWith reads the History of a session whose last home alone knows of a transmission.
+// readHistoryWith reads the History of a session whose previous owner alone knows of a
+// transmission.
 func readHistoryWith(x *Registry, o *session.Origin) {
 	last := newRegistry()
 	last.Take("p", o, to("s"), false)
@@ -41,9 +42,9 @@ func stepsWith(transmissions ...*session.Origin) []step {
 	return steps
 }
 
-// Each node may inherit a session, and gets no History then. So it must keep an agreed delivery,
-// whatever it has learned of other transmissions, and in whichever order.
-func TestNoOrderOfStepsLosesAnAgreedDelivery(t *testing.T) {
+// Each node may take over a session, and gets no History then. So it must keep an committed
+// delivery, whatever it has learned of other transmissions, and in whichever order.
+func TestNoOrderOfStepsLosesACommittedDelivery(t *testing.T) {
 	steps := stepsWith(&session.Origin{PacketID: 7, At: 3},
 		&session.Origin{PacketID: 7, At: 6, Again: 5},
 		&session.Origin{PacketID: 7, At: 9, Again: 8})
@@ -88,11 +89,11 @@ func TestHistoryComesBeforeTheEndOfTheLastExchange(t *testing.T) {
 }
 
 // A node collects a message for a session that then moves to a third node without it. If the first
-// node inherits the session later, it must not take the message for a repetition.
+// node takes over the session later, it must not take the message for a repetition.
 func TestRetractedDeliveryDoesNotStayWithASessionThatWasDiscarded(t *testing.T) {
 	for name, discard := range map[string]func(x *Registry){
-		"the move fails":       func(x *Registry) { x.ForgetLocalOf("s") },
-		"the node is given up": (*Registry).ForgetLocal,
+		"the move fails":      func(x *Registry) { x.ForgetLocalOf("s") },
+		"the node is evicted": (*Registry).ForgetLocal,
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}

@@ -28,9 +28,9 @@ func TestRepetitionsAreToldFromLaterMessages(t *testing.T) {
 	x, s := newRegistry(), to("s")
 	require.True(t, x.Take("p", at(10, 0), s, false))
 	require.True(t, x.Take("p", at(10, 0), s, false),
-		"the same transmission, to both homes of a session that moves")
+		"the same transmission, to both owners of a session that moves")
 	require.False(t, x.Take("p", at(10, 0), s, true),
-		"to the heir, after it was lost on the way to the session's home")
+		"to the successor, after it was lost on the way to the session's owner")
 	require.False(t, x.Take("p", at(15, 13), s, false),
 		"sent again on a connection that began later")
 	require.True(t, x.Take("p", at(16, 0), s, false),
@@ -73,9 +73,9 @@ func TestWillComesOnceWhoeverPublishesIt(t *testing.T) {
 	require.True(t, x.IsEmpty())
 }
 
-// TestWhatIsAgreedOutlivesWhatIsLocal checks that a node that discards its sessions deletes only
+// TestWhatIsCommittedOutlivesWhatIsLocal checks that a node that discards its sessions deletes only
 // its local deliveries. Those that all nodes know are kept, also in a snapshot.
-func TestWhatIsAgreedOutlivesWhatIsLocal(t *testing.T) {
+func TestWhatIsCommittedOutlivesWhatIsLocal(t *testing.T) {
 	x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
 	known := Recipient{Kind: Session, Name: "known", Seq: 4}
 	x.Take("p", o, known, false)
@@ -105,10 +105,10 @@ func TestWhatIsAgreedOutlivesWhatIsLocal(t *testing.T) {
 	require.False(t, again.Has("p", o, known))
 }
 
-// TestWhatTheNextHomeCollectsStaysAgreed checks what happens when a session moves: one transmission
-// reaches both homes, and all nodes hear from the last one that the session has the message. They
-// still know that after the next home has got its copy and lost the session again.
-func TestWhatTheNextHomeCollectsStaysAgreed(t *testing.T) {
+// TestWhatTheNextOwnerCollectsStaysCommitted checks what happens when a session moves: one
+// transmission reaches both owners, and all nodes hear from the last one that the session has the
+// message. They still know that after the next owner has got its copy and lost the session again.
+func TestWhatTheNextOwnerCollectsStaysCommitted(t *testing.T) {
 	x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
 	s := Recipient{Kind: Session, Name: "s", Seq: 4}
 	x.Agree("p", o, s)
@@ -117,11 +117,11 @@ func TestWhatTheNextHomeCollectsStaysAgreed(t *testing.T) {
 	require.True(t, x.Has("p", o, to("s")))
 
 	x.Take("p", o, to("s"), false)
-	x.Retract("s", 3) // the last home had got it too late
+	x.Retract("s", 3) // the previous owner had got it too late
 	require.True(t, x.HasLocally("p", o, to("s")))
 }
 
-// TestHistoryGoesWithTheSession checks that the next home of a session knows which messages the
+// TestHistoryGoesWithTheSession checks that the next owner of a session knows which messages the
 // session has had.
 func TestHistoryGoesWithTheSession(t *testing.T) {
 	last, next := newRegistry(), newRegistry()
@@ -200,10 +200,10 @@ func TestDeliveryIsKnownAfterTheEnd(t *testing.T) {
 	require.True(t, last.Take("p", late, to("s"), false))
 	history := last.AppendHistory(nil, "s")
 	learn := map[string]func(x *Registry){
-		"from the last home of the session": func(x *Registry) {
+		"from the previous owner of the session": func(x *Registry) {
 			x.ReadHistory(codec.NewReader(history), "s")
 		},
-		"from a note":                 func(x *Registry) { x.Agree("p", late, to("s")) },
+		"from a deduplication record": func(x *Registry) { x.Agree("p", late, to("s")) },
 		"from a late copy":            func(x *Registry) { x.Take("p", late, to("s"), true) },
 		"by a session that ends soon": func(x *Registry) { x.Arrive("p", late) },
 	}
@@ -233,9 +233,9 @@ func TestFewEndsAreRemembered(t *testing.T) {
 	require.True(t, x.ended.has(fmt.Sprint("p", 9*endedLimit), &session.Origin{PacketID: 7, At: 10}))
 }
 
-// TestTwoHomesHaveDifferentTransmissions checks that the next home of a moving session remembers
-// the first transmission when it learns that the last home has got the second one.
-func TestTwoHomesHaveDifferentTransmissions(t *testing.T) {
+// TestTwoOwnersHaveDifferentTransmissions checks that the next owner of a moving session remembers
+// the first transmission when it learns that the previous owner has got the second one.
+func TestTwoOwnersHaveDifferentTransmissions(t *testing.T) {
 	first := &session.Origin{PacketID: 7, At: 3}
 	second := &session.Origin{PacketID: 7, At: 6, Again: 5}
 	x, s := newRegistry(), to("s")

@@ -48,7 +48,7 @@ func deliverToTestGroup(t *testing.T, b *Broker) {
 }
 
 // Guarantee 7: the only connected member of a group refuses a message, so an absent one takes it.
-// The message stays there. Handed on, it would be refused and come back without end.
+// The message stays there. Redelivered, it would be refused and come back without end.
 func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 	for name, c := range map[string]struct {
 		size   int
@@ -66,7 +66,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 			connectedMember(t, b, "connected", 0, c.size).conn.writeErr = c.broken
 			deliverToTestGroup(t, b)
 			require.Equal(t, 1, absent.Queue().Len())
-			require.Equal(t, uint64(1), absent.Queue().Last(), "the message was handed on")
+			require.Equal(t, uint64(1), absent.Queue().Last(), "the message was redelivered")
 		})
 	}
 }

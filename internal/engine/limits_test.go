@@ -100,8 +100,8 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 	})
 }
 
-// Packets that have not arrived completely need memory as well. Without free memory, the broker reads
-// no more of them, and closes the connections after a while.
+// Packets that have not arrived completely need memory as well. Without free memory, the broker
+// reads no more of them, and closes the connections after a while.
 func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := New(Config{MemoryLimit: 1})

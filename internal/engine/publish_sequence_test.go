@@ -38,7 +38,7 @@ func withUnfinishedMessage(t *testing.T, version packets.Version) (c *Conn, sc *
 // would get those first.
 func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 	const v3, v5, puback, rec = packets.V311, packets.V5, packets.TypePubAck, packets.TypePubRec
-	unkept, full := errCannotStore.ReasonCode, packets.QuotaExceeded
+	unstored, full := errCannotStore.ReasonCode, packets.QuotaExceeded
 	for name, tc := range map[string]struct {
 		version    packets.Version
 		answer     packets.Type
@@ -50,10 +50,10 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 	}{
 		"MQTT 3 cannot refuse":        {v3, puback, full, false, true, false, false},
 		"MQTT 3, in part":             {v3, puback, full, true, true, false, false},
-		"MQTT 5 refuses":              {v5, puback, unkept, false, false, true, false},
-		"MQTT 5 refuses at once":      {v5, puback, unkept, false, false, true, true},
-		"QoS 2, some may have it":     {v5, rec, unkept, false, true, false, false},
-		"QoS 2, in part":              {v5, rec, unkept, true, true, false, false},
+		"MQTT 5 refuses":              {v5, puback, unstored, false, false, true, false},
+		"MQTT 5 refuses at once":      {v5, puback, unstored, false, false, true, true},
+		"QoS 2, some may have it":     {v5, rec, unstored, false, true, false, false},
+		"QoS 2, in part":              {v5, rec, unstored, true, true, false, false},
 		"QoS 2, nobody has it":        {v5, rec, full, false, false, true, false},
 		"MQTT 3, but it was accepted": {v3, puback, packets.Success, false, false, false, false},
 	} {

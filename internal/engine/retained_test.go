@@ -218,7 +218,7 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 }
 
 // What retainedDedup remembers of a message must not keep its payload in memory.
-func TestEitherWayKeepsNoPayload(t *testing.T) {
+func TestRetainedDeduplicationKeepsNoPayload(t *testing.T) {
 	var w retainedDedup
 	p := packets.Publish{TopicName: "a", Payload: bytes.Repeat([]byte("x"), 1<<20)}
 	m := core.NewMessage(&p, "", 0)

@@ -61,7 +61,7 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 		require.NoError(t, err)
 		online(sub.s, true)
 	}
-	synctest.Wait() // wakeGroups has seen the new members, and will not hand the message on
+	synctest.Wait() // wakeGroups has seen the new members, and will not redeliver the message
 	sc := b.batchFor(&Message{TopicName: "t", QoS: 1}, "")
 	first := b.groups.Get(name).pick(Chooser{}) // as in DeliverShared
 	online(first.s, false)                      // as in detach

@@ -9,8 +9,8 @@ import (
 )
 
 // A message does not reach a run of a node that has ended, and reaches the next one, whether the
-// other nodes noticed the loss before the node was back or not.
-func TestMessagesReachOnlyTheNextRunOfALostNode(t *testing.T) {
+// other nodes noticed the failure before the node was back or not.
+func TestMessagesReachOnlyTheNextRunOfAFailedNode(t *testing.T) {
 	for name, steps := range map[string][][]string{
 		"noticed":       {{"up", "a"}, {"up", "b"}, {"down", "a", "b"}, {"up", "a"}},
 		"back at once":  {{"up", "b"}, {"up", "c"}, {"up", "a"}, {"up", "a"}},
@@ -28,8 +28,8 @@ func TestMessagesReachOnlyTheNextRunOfALostNode(t *testing.T) {
 	}
 }
 
-// A session belongs to its home, and after the loss of that to the heir.
-func TestHomeOfASession(t *testing.T) {
+// A session belongs to its owner, and after the loss of that to the successor.
+func TestOwnerOfASession(t *testing.T) {
 	s := newScenario()
 	for _, step := range [][]string{
 		{"up", "a"}, {"up", "b"}, {"claim", "a", "client"}, {"move", "a", "client", "1", "-", "none"},
@@ -70,8 +70,8 @@ func TestEachWillBeginsForItself(t *testing.T) {
 	}
 }
 
-// Only the home of a session ends it, also while its client is away.
-func TestOnlyTheHomeEndsASession(t *testing.T) {
+// Only the owner of a session ends it, also while its client is away.
+func TestOnlyTheOwnerEndsASession(t *testing.T) {
 	s := newScenario()
 	for _, step := range [][]string{
 		{"up", "a"},

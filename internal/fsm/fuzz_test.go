@@ -16,9 +16,9 @@ import (
 func FuzzCommands(f *testing.F) {
 	for _, line := range []string{
 		"claim a client clean by=ann will=3", "move a client 1 a whole from=1 2:two 3:three",
-		"change a client 1 1:one ended=1 away filter=f", "release a client 1", "routes a 1 f=1/1/1",
-		"begins a client 1", "accept a client 1", "settling a client 1 5:five",
-		"bid a client 1 0 1:7 2:8", "forfeit a client 1:7",
+		"change a client 1 1:one ended=1 offline filter=f", "release a client 1", "routes a 1 f=1/1/1",
+		"begins a client 1", "accept a client 1", "committing a client 1 5:five",
+		"lock a client 1 0 1:7 2:8", "unlock a client 1:7",
 	} {
 		cmd, err := commandOf(strings.Fields(line))
 		require.NoError(f, err)
@@ -26,7 +26,7 @@ func FuzzCommands(f *testing.F) {
 	}
 	e := session.Entry{Seq: 3, Fresh: true, Msg: &session.Message{Origin: &session.Origin{At: 1}}}
 	f.Add(append(DedupRecordsCommand(), append(RecordDelivered("client", 1, 0, &e), RecordReleased("p", 7, 9)...)...))
-	f.Add(RestoreLockCommand(awardOf("client", 1, 2).Append(nil)))
+	f.Add(RestoreLockCommand(lockOf("client", 1, 2).Append(nil)))
 	f.Add(StoreCommand(StoreBegin, 7))
 	f.Add(WillsCommand([]byte("\x06client\x01\x00\x02\x01\x00")))
 	f.Fuzz(func(t *testing.T, cmd []byte) {
@@ -83,7 +83,7 @@ func restore(t *testing.T, s *scenario) *scenario {
 	}))
 	require.Equal(t, 1, others)
 	require.Equal(t, s.state.describe(), again.state.describe())
-	again.step = s.step
+	again.index = s.index
 	return again
 }
 
@@ -104,11 +104,11 @@ func (s *scenario) choose(c byte) []string {
 		line = fmt.Sprintf("claim %s %s will=%d", node, client, c>>3&1)
 	case 5, 6, 7:
 		line = fmt.Sprintf("move %s %s %d %s whole from=%d since=%d 9:nine", node, client, epoch,
-			at, c&7, s.step)
+			at, c&7, s.index)
 	case 8, 9, 10:
 		line = fmt.Sprintf("change %s %s %d %d:%d filter=t/%d", node, client, epoch, 10+c&7, c, c&1)
 	case 11:
-		line = fmt.Sprintf("change %s %s %d ended=%d away", node, client, epoch, 10+c&7)
+		line = fmt.Sprintf("change %s %s %d ended=%d offline", node, client, epoch, 10+c&7)
 	case 12:
 		line = fmt.Sprintf("release %s %s %d", node, client, epoch)
 		if c&2 != 0 {
@@ -120,12 +120,12 @@ func (s *scenario) choose(c byte) []string {
 			line = fmt.Sprintf("begins %s %s %d", node, client, epoch)
 		}
 	case 14:
-		line = fmt.Sprintf("forfeit %s %s 1:%d", node, client, c&1)
+		line = fmt.Sprintf("unlock %s %s 1:%d", node, client, c&1)
 		if o := s.state.Placement(client); o != nil && c&8 != 0 {
-			line = fmt.Sprintf("bid %s %s %d %d 1:%d", node, client, o.MovedEpoch, o.FailoverIndex, c&1)
+			line = fmt.Sprintf("lock %s %s %d %d 1:%d", node, client, o.MovedEpoch, o.FailoverIndex, c&1)
 		}
 	default:
-		line = fmt.Sprintf("routes %s %d t/%d=1/0/0 $share/g/t=%d/1/1", node, s.step, c&1, c&3)
+		line = fmt.Sprintf("routes %s %d t/%d=1/0/0 $share/g/t=%d/1/1", node, s.index, c&1, c&3)
 	}
 	return strings.Fields(line)
 }

@@ -13,13 +13,12 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// TestNoInterleavingRepeatsAMessage tries every order of events in which a client publishes two QoS
-// 2 messages, one after another and with the same packet identifier, while the client's node or the
-// node of the only subscriber is lost at any moment. The subscriber's session must get each message
-// exactly once, in order.
+// TestNoInterleavingRepeatsAMessage tries every order of events in which a client publishes two
+// QoS 2 messages, one after another and with the same packet identifier, while the client's node or
+// the node of the only subscriber fails at any moment. The subscriber's session must get each
+// message exactly once, in order.
 //
-// The nodes are reduced to the rules of the broker (exactlyonce.go and reroute.go in the root
-// package):
+// The nodes are reduced to the rules of the broker (engine/publish_qos2.go and forward/reroute.go):
 //
 //   - A node records when each exchange began. For a message with DUP, it also records when the
 //     connection began.
@@ -32,7 +31,7 @@ import (
 //     sent are no longer accepted, and their publisher repeats those that were not answered.
 func TestNoInterleavingRepeatsAMessage(t *testing.T) {
 	for name, losses := range map[string]string{
-		"the publisher's node is lost": "a", "the subscriber's node is lost": "h", "both are": "ah",
+		"the publisher's node fails": "a", "the subscriber's node fails": "h", "both fail": "ah",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -63,15 +62,15 @@ func TestNoInterleavingRepeatsAMessage(t *testing.T) {
 	}
 }
 
-// exchanges is the state of the model: a client that publishes at node a, or at b after a is lost,
-// and a session at node h, or at its heir.
+// exchanges is the state of the model: a client that publishes at node a, or at b after a fails,
+// and a session at node h, or at its successor.
 type exchanges struct {
 	nodes     map[string]*scenario // that are there; all apply the same commands
 	clocks    map[string]*dedup.Clock
 	losses    string
 	at        string // where the client is connected
 	connected uint64 // when, for that node
-	home      string // of the subscriber's session
+	owner     string // of the subscriber's session
 	epoch     uint64 // of the client's last claim
 
 	message  int // that the client publishes now; 3 when it is through
@@ -87,10 +86,10 @@ type transmission struct {
 	from      string // the publisher's node, which is told when the message is accepted
 	payload   string
 	origin    session.Origin
-	inherited bool // it had been sent to a node that was lost
+	inherited bool // it had been sent to a node that failed
 }
 
-// proposed is a change that the home of the session has proposed, and the transmission that caused
+// proposed is a change that the owner of the session has proposed, and the transmission that caused
 // it.
 type proposed struct {
 	cmd []byte
@@ -100,7 +99,7 @@ type proposed struct {
 func newExchanges(losses string) *exchanges {
 	x := &exchanges{
 		nodes: make(map[string]*scenario), clocks: make(map[string]*dedup.Clock), losses: losses,
-		at: "a", home: "h", message: 1,
+		at: "a", owner: "h", message: 1,
 	}
 	for _, node := range []string{"a", "b", "h", "x"} {
 		x.nodes[node] = newScenario()
@@ -123,7 +122,7 @@ func (x *exchanges) everywhere(fn func(s *scenario)) {
 }
 
 func (x *exchanges) apply(node string, cmd []byte) {
-	x.everywhere(func(s *scenario) { _ = s.state.Apply(s.step, node, cmd) })
+	x.everywhere(func(s *scenario) { _ = s.state.Apply(s.index, node, cmd) })
 }
 
 func (x *exchanges) state() *State { return x.nodes["x"].state }
@@ -137,7 +136,7 @@ func (x *exchanges) received() (payloads []string) {
 
 func (x *exchanges) key() string {
 	taken := x.state().sessions["pub"].Received
-	return fmt.Sprint(x.losses, x.at, x.home, x.message, x.answered, x.sent, x.attempts, x.onTheWay,
+	return fmt.Sprint(x.losses, x.at, x.owner, x.message, x.answered, x.sent, x.attempts, x.onTheWay,
 		x.proposed, x.received(), taken)
 }
 
@@ -153,7 +152,7 @@ func (x *exchanges) steps() map[string]func() {
 		steps[fmt.Sprint("arrive ", i)] = func() { x.arrive(i) }
 	}
 	if len(x.proposed) > 0 {
-		steps["agree"] = x.agree
+		steps["commit"] = x.commit
 	}
 	for _, node := range x.losses {
 		steps["lose "+string(node)] = func() { x.lose(string(node)) }
@@ -181,14 +180,14 @@ func (x *exchanges) publish() {
 func (x *exchanges) arrive(i int) {
 	m := x.onTheWay[i]
 	x.onTheWay = slices.Delete(x.onTheWay, i, i+1)
-	home := x.nodes[x.home].state
+	owner := x.nodes[x.owner].state
 	to := dedup.Recipient{Kind: dedup.Session, Name: "sub"}
-	if !home.Delivered.Take("pub", &m.origin, to, m.inherited) {
-		// What the session has may not be agreed yet.
+	if !owner.Delivered.Take("pub", &m.origin, to, m.inherited) {
+		// What the session has may not be committed yet.
 		x.proposed = append(x.proposed, proposed{NoChangesCommand(), m})
 		return
 	}
-	last := home.sessions["sub"].Top
+	last := owner.sessions["sub"].Top
 	last += uint64(len(x.proposed))
 	var e Encoder
 	e.Add(&Changes{ClientID: "sub", Epoch: 2, Entries: []session.Entry{{
@@ -199,10 +198,10 @@ func (x *exchanges) arrive(i int) {
 	x.proposed = append(x.proposed, proposed{e.Take(), m})
 }
 
-func (x *exchanges) agree() {
+func (x *exchanges) commit() {
 	p := x.proposed[0]
 	x.proposed = x.proposed[1:]
-	x.apply(x.home, p.cmd)
+	x.apply(x.owner, p.cmd)
 	x.accept(p.of)
 }
 
@@ -234,17 +233,18 @@ func (x *exchanges) lose(node string) {
 	x.losses = strings.ReplaceAll(x.losses, node, "")
 	delete(x.nodes, node)
 	x.everywhere(func(s *scenario) { s.down(node, "x") })
-	if node == x.home {
-		x.loseHome()
+	if node == x.owner {
+		x.failOwner()
 	}
 	if node == x.at {
 		x.reconnect()
 	}
 }
 
-// loseHome returns messages that were not accepted to their sender, which sends them to the heir.
-func (x *exchanges) loseHome() {
-	x.home = x.state().Placement("sub").Owner
+// failOwner returns messages that were not accepted to their sender, which sends them to the
+// successor.
+func (x *exchanges) failOwner() {
+	x.owner = x.state().Placement("sub").Owner
 	for _, p := range x.proposed {
 		if x.nodes[p.of.from] != nil {
 			x.onTheWay = append(x.onTheWay, p.of)
@@ -258,7 +258,7 @@ func (x *exchanges) loseHome() {
 
 // reconnect connects the client to another node, which gets its session.
 func (x *exchanges) reconnect() {
-	x.onTheWay = nil // what the lost node had sent is not accepted any more
+	x.onTheWay = nil // what the failed node had sent is not accepted any more
 	x.at, x.sent, x.answered = "b", false, false
 	claim := Claim{ClientID: "pub"}
 	x.apply("b", claim.Command())

@@ -12,12 +12,12 @@ import (
 )
 
 // TestNoInterleavingLosesAMessage tries every order of events in a small cluster: a client moves
-// between nodes while messages arrive for its session, and one node is lost at any moment. In each
+// between nodes while messages arrive for its session, and one node fails at any moment. In each
 // case, every acknowledged message must be stored exactly once, in order, and the session must have
-// one home.
+// one owner.
 //
-// The test uses the real State. The nodes are reduced to the rules of a takeover (takeover.go in
-// the root package):
+// The test uses the real State. The nodes are reduced to the rules of a takeover
+// (node/takeover.go):
 //
 //   - A node proposes the messages of its sessions with the epoch of the session, and
 //     acknowledges a message when the proposal is applied. Proposals of one node are applied in
@@ -31,9 +31,9 @@ func TestNoInterleavingLosesAMessage(t *testing.T) {
 			"connect b": 1, "connect a": 1,
 			"message": 3,
 		}},
-		"a move and a loss":    {left: map[string]int{"connect b": 1, "lose a": 1, "message": 3}},
-		"the new home is lost": {left: map[string]int{"connect b": 1, "lose b": 1, "message": 3}},
-		"two moves and a loss": {
+		"a move and a failure": {left: map[string]int{"connect b": 1, "lose a": 1, "message": 3}},
+		"the new owner fails":  {left: map[string]int{"connect b": 1, "lose b": 1, "message": 3}},
+		"two moves and a failure": {
 			left: map[string]int{"connect b": 1, "connect c": 1, "lose a": 1, "message": 2},
 		},
 	} {
@@ -62,10 +62,10 @@ type model struct {
 	acked    []uint64 // numbers of messages
 }
 
-// applied is an applied command, or another step of the log.
+// applied is an applied command, or another log index.
 type applied struct {
 	node string
-	cmd  []byte // nil: the node was lost
+	cmd  []byte // nil: the node failed
 }
 
 type proposal struct {
@@ -77,7 +77,7 @@ type proposal struct {
 type moving struct {
 	to        string
 	claimed   Claimed
-	handed    bool // the last home has handed the session over, up to from
+	handed    bool // the previous owner has transferred the session, up to from
 	from      uint64
 	collected []uint64
 }
@@ -109,7 +109,7 @@ func (m *model) state() *scenario {
 		if e.cmd == nil {
 			s.down(e.node, "c")
 		} else {
-			_ = s.state.Apply(s.step, e.node, e.cmd)
+			_ = s.state.Apply(s.index, e.node, e.cmd)
 		}
 	}
 	return s
@@ -154,14 +154,14 @@ func (w *walker) check(m *model, path []string) {
 	o := s.Placement("client")
 	require.NotNil(w.t, o, path)
 	require.Equal(w.t, m.takes, o.Owner, path)
-	var kept []uint64
+	var stored []uint64
 	for _, e := range s.sessions["client"].Entries {
-		kept = append(kept, number(string(e.Msg.Payload)))
+		stored = append(stored, number(string(e.Msg.Payload)))
 	}
-	require.True(w.t, slices.IsSorted(kept), "%v: %v", path, kept)
-	require.Equal(w.t, kept, slices.Compact(slices.Clone(kept)), path)
+	require.True(w.t, slices.IsSorted(stored), "%v: %v", path, stored)
+	require.Equal(w.t, stored, slices.Compact(slices.Clone(stored)), path)
 	for _, message := range m.acked {
-		require.Contains(w.t, kept, message, "%v: %v", path, kept)
+		require.Contains(w.t, stored, message, "%v: %v", path, stored)
 	}
 }
 
@@ -188,7 +188,7 @@ func (m *model) steps() map[string]func(*model) {
 		}
 	}
 	if mv := m.moving; mv != nil && !mv.handed && len(m.queue[mv.claimed.Owner]) == 0 {
-		steps["hand over"] = (*model).handOver
+		steps["transfer"] = (*model).transfer
 	}
 	return steps
 }
@@ -200,7 +200,7 @@ func (m *model) propose(node string, p proposal) {
 	m.queue[node] = append(m.queue[node], p)
 }
 
-// message publishes a message for the session. Its home gets the message, and so does a new home
+// message publishes a message for the session. Its owner gets the message, and so does a new owner
 // that collects messages.
 func (m *model) message() {
 	m.left["message"]--
@@ -210,7 +210,7 @@ func (m *model) message() {
 		m.moving.collected = append(m.moving.collected, n)
 	}
 	if m.takes == "" {
-		return // handed over: the new home alone has it
+		return // transferred: the new owner alone has it
 	}
 	var e Encoder
 	e.Add(&Changes{ClientID: "client", Epoch: m.epoch, Entries: []session.Entry{entry(n)}})
@@ -226,15 +226,15 @@ func (m *model) connect(node string) {
 	m.left["connect "+node]--
 	c := Claim{ClientID: "client"}
 	s := m.state()
-	result, _ := s.state.Apply(s.step, node, c.Command()).(Claimed)
+	result, _ := s.state.Apply(s.index, node, c.Command()).(Claimed)
 	m.log = append(m.log, applied{node, c.Command()})
 	m.moving = &moving{to: node, claimed: result}
-	if result.Owner == node { // it has inherited the session
+	if result.Owner == node { // it has taken over the session
 		m.takes, m.epoch, m.moving = node, result.Epoch, nil
 	}
 }
 
-func (m *model) handOver() {
+func (m *model) transfer() {
 	mv := m.moving
 	mv.handed, m.takes = true, ""
 	if k := m.state().state.sessions["client"]; k != nil {
@@ -255,11 +255,11 @@ func (m *model) apply(node string) {
 	m.queue[node] = m.queue[node][1:]
 	s := m.state()
 	before := s.state.Placement("client")
-	atHome := before.Owner == node
-	result := s.state.Apply(s.step, node, p.cmd)
+	atOwner := before.Owner == node
+	result := s.state.Apply(s.index, node, p.cmd)
 	m.log = append(m.log, applied{node, p.cmd})
 	switch {
-	case p.message != 0 && atHome:
+	case p.message != 0 && atOwner:
 		m.acked = append(m.acked, p.message)
 	case p.message == 0 && result == true:
 		m.takes, m.epoch = node, m.moving.claimed.Epoch
@@ -276,7 +276,7 @@ func (m *model) apply(node string) {
 	}
 }
 
-// lose declares a node lost. Its proposals that were not applied are void.
+// lose declares a node lost. Its proposals that were not applied are cancelled.
 func (m *model) lose(node string) {
 	m.left["lose "+node]--
 	m.lost = node

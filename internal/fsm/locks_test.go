@@ -9,20 +9,20 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// awardOf returns the Award for the entry seq of a client, with the message number.
-func awardOf(clientID string, seq, number uint64) DeliveryLock {
+// lockOf returns the Lock for the entry seq of a client, with the message number.
+func lockOf(clientID string, seq, number uint64) DeliveryLock {
 	return LockFor(clientID, &session.Entry{
 		Seq: seq, Share: "$share/g/t", Msg: &session.Message{ID: session.ID{Number: number}},
 	})
 }
 
-// The awards are bounded, and a State from a snapshot forgets the same ones at the same moment.
-func TestAwardsOfOldRoundsAreForgotten(t *testing.T) {
+// The locks are bounded, and a State from a snapshot forgets the same ones at the same moment.
+func TestLocksOfOldRoundsAreForgotten(t *testing.T) {
 	s, next := newScenario(), uint64(0)
 	grant := func(count int) (told []string) {
 		var list []DeliveryLock
 		for range count {
-			list = append(list, awardOf("m", next, next))
+			list = append(list, lockOf("m", next, next))
 			next++
 		}
 		s.told = nil
@@ -30,30 +30,30 @@ func TestAwardsOfOldRoundsAreForgotten(t *testing.T) {
 		return s.told
 	}
 	has := func(number uint64) bool {
-		_, taken := s.state.LockHolder(awardOf("m", 0, number).Message)
+		_, taken := s.state.LockHolder(lockOf("m", 0, number).Message)
 		return taken
 	}
-	require.Equal(t, []string{"16384 awards have changed"}, grant(LocksPerRound))
-	require.Contains(t, grant((roundsKept-1)*LocksPerRound), "the awards have aged")
+	require.Equal(t, []string{"16384 locks have changed"}, grant(LocksPerRound))
+	require.Contains(t, grant((roundsKept-1)*LocksPerRound), "the locks have aged")
 	s = restore(t, s)
 	require.True(t, has(0))
-	require.Equal(t, []string{"16385 awards have changed", "the awards have aged"}, grant(1))
+	require.Equal(t, []string{"16385 locks have changed", "the locks have aged"}, grant(1))
 	require.False(t, has(LocksPerRound-1))
 	require.True(t, has(LocksPerRound))
 	require.Len(t, s.state.LockedMessages(), (roundsKept-1)*LocksPerRound+1)
 }
 
-func TestEachGroupHasItsOwnAward(t *testing.T) {
+func TestEachGroupHasItsOwnLock(t *testing.T) {
 	m := &session.Message{ID: session.ID{Origin: 1, Number: 2}}
 	require.NotEqual(t, MessageOf(&session.Entry{Msg: m, Share: "$share/g/t"}),
 		MessageOf(&session.Entry{Msg: m, Share: "$share/h/t"}))
 }
 
-// awardsOf parses "SEQ:MESSAGE …".
-func awardsOf(clientID string, args []string) (list []DeliveryLock) {
+// locksOf parses "SEQ:MESSAGE …".
+func locksOf(clientID string, args []string) (list []DeliveryLock) {
 	for _, arg := range args {
 		seq, message, _ := strings.Cut(arg, ":")
-		list = append(list, awardOf(clientID, number(seq), number(message)))
+		list = append(list, lockOf(clientID, number(seq), number(message)))
 	}
 	return list
 }

@@ -24,19 +24,19 @@ var update = flag.Bool("update", false, "write what scenarios bring into their f
 // -update after a change that is meant, and read the difference.
 //
 //	up NODE                             the node takes part, perhaps again
-//	down NODE ADOPTER                   the node is lost
+//	down NODE SUCCESSOR                 the node is evicted
 //	claim NODE CLIENT [clean] [by=NAME] [will=DELAY] [follows=EPOCH]
-//	move NODE CLIENT EPOCH HOME whole|none|discarded [from=SEQ] [since=STEP] [SEQ:PAYLOAD …]
-//	change NODE CLIENT EPOCH [SEQ:PAYLOAD …] [ended=SEQ] [away] [filter=F] [forget] [over]
-//	settling NODE CLIENT EPOCH …        change, before the node has the result of its move
+//	move NODE CLIENT EPOCH OWNER whole|none|discarded [from=SEQ] [since=INDEX] [SEQ:PAYLOAD …]
+//	change NODE CLIENT EPOCH [SEQ:PAYLOAD …] [ended=SEQ] [offline] [filter=F] [forget] [over]
+//	committing NODE CLIENT EPOCH …      change, before the node has the result of its move
 //	release NODE CLIENT EPOCH           the session has ended
 //	accept NODE CLIENT EPOCH            the node accepts the CONNECT
 //	begins NODE CLIENT EPOCH            the node begins to publish the will
 //	published CLIENT EPOCH              the will was published
-//	routes NODE STEP FILTER=ALL/ONLINE/KEEP …
-//	bid NODE CLIENT SETTLED SINCE SEQ:MESSAGE …
-//	forfeit NODE CLIENT SEQ:MESSAGE …
-//	holds CLIENT SEQ:MESSAGE            whether the entry has the award
+//	routes NODE INDEX FILTER=ALL/ONLINE/QUEUING …
+//	lock NODE CLIENT MOVED SINCE SEQ:MESSAGE …
+//	unlock NODE CLIENT SEQ:MESSAGE …
+//	holds CLIENT SEQ:MESSAGE            whether the entry has the lock
 //	show
 func TestScenarios(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
@@ -71,7 +71,7 @@ func TestScenarios(t *testing.T) {
 // scenario runs commands, and records the calls of the Node by the State.
 type scenario struct {
 	state *State
-	step  uint64
+	index uint64
 	told  []string
 }
 
@@ -122,10 +122,10 @@ func (s *scenario) SessionLacks(clientID string, behind uint64) {
 }
 
 func (s *scenario) LocksChanged(_ uint64, messages []Digest) {
-	s.tell("%d awards have changed", len(messages))
+	s.tell("%d locks have changed", len(messages))
 }
 
-func (s *scenario) LocksAged() { s.tell("the awards have aged") }
+func (s *scenario) LocksAged() { s.tell("the locks have aged") }
 
 func (s *scenario) StoreChanged()                    {}
 func (s *scenario) Retain(uint64, *codec.Reader) any { return nil }
@@ -140,9 +140,9 @@ func (s *scenario) do(args []string) []string {
 	case "down":
 		s.down(args[1], args[2])
 	case "published":
-		result = s.state.Apply(s.step, "", WillDoneCommand(args[1], number(args[2])))
+		result = s.state.Apply(s.index, "", WillDoneCommand(args[1], number(args[2])))
 	case "holds":
-		a := awardsOf(args[1], args[2:])[0]
+		a := locksOf(args[1], args[2:])[0]
 		holder, _ := s.state.LockHolder(a.Message)
 		result = holder == a.Holder
 	case "show":
@@ -152,7 +152,7 @@ func (s *scenario) do(args []string) []string {
 		if err != nil {
 			return []string{err.Error()}
 		}
-		result = s.state.Apply(s.step, args[1], cmd)
+		result = s.state.Apply(s.index, args[1], cmd)
 	}
 	if result != nil {
 		s.told = append([]string{fmt.Sprintf("%+v", result)}, s.told...)
@@ -163,21 +163,21 @@ func (s *scenario) do(args []string) []string {
 
 // up is the Node's reaction to a new member.
 func (s *scenario) up(node string) {
-	s.step++
+	s.index++
 	e := s.state.PlanRejoin(node)
-	if s.state.Enter(node, Member{Since: s.step}) {
+	if s.state.Enter(node, Member{Since: s.index}) {
 		e = s.state.PlanFailover(node, node)
 	}
-	s.state.ReassignSessions(s.step, e, "self")
+	s.state.ReassignSessions(s.index, e, "self")
 	s.state.ReassignRoutes(e)
 }
 
-// down is the Node's reaction to the loss of a member.
-func (s *scenario) down(node, adopter string) {
-	s.step++
-	s.state.Leave(s.step, node)
-	e := s.state.PlanFailover(node, adopter)
-	s.state.ReassignSessions(s.step, e, "self")
+// down is the Node's reaction to the failure of a member.
+func (s *scenario) down(node, successor string) {
+	s.index++
+	s.state.Leave(s.index, node)
+	e := s.state.PlanFailover(node, successor)
+	s.state.ReassignSessions(s.index, e, "self")
 	s.state.ReassignRoutes(e)
 }
 
@@ -216,13 +216,13 @@ func commandOf(args []string) ([]byte, error) {
 		return c.Command(), nil
 	case "move":
 		what := map[string]Moving{"whole": Whole, "none": None, "discarded": Discarded}[rest[3]]
-		m := Move{ClientID: rest[0], Claimed: Claimed{number(rest[1]), home(rest[2])}, What: what}
+		m := Move{ClientID: rest[0], Claimed: Claimed{number(rest[1]), owner(rest[2])}, What: what}
 		m.Expiry = 60
 		for _, arg := range rest[4:] {
 			if e, is := entryOf(arg); is {
 				m.Tail = append(m.Tail, e)
-			} else if step, is := strings.CutPrefix(arg, "since="); is {
-				m.FailoverIndex = number(step)
+			} else if index, is := strings.CutPrefix(arg, "since="); is {
+				m.FailoverIndex = number(index)
 			} else {
 				m.From = number(strings.TrimPrefix(arg, "from="))
 			}
@@ -232,15 +232,15 @@ func commandOf(args []string) ([]byte, error) {
 		var e Encoder
 		e.Add(changesOf(rest))
 		return e.Take(), nil
-	case "settling":
+	case "committing":
 		e := EncoderAfterMove()
 		e.Add(changesOf(rest))
 		return e.Take(), nil
-	case "bid":
+	case "lock":
 		o := &Placement{MovedEpoch: number(rest[1]), FailoverIndex: number(rest[2])}
-		return AcquireLocksCommand(rest[0], o, awardsOf(rest[0], rest[3:])), nil
-	case "forfeit":
-		return ReleaseLocksCommand(awardsOf(rest[0], rest[1:])), nil
+		return AcquireLocksCommand(rest[0], o, locksOf(rest[0], rest[3:])), nil
+	case "unlock":
+		return ReleaseLocksCommand(locksOf(rest[0], rest[1:])), nil
 	case "accept":
 		return AcceptCommand(rest[0], number(rest[1])), nil
 	case "begins":
@@ -262,7 +262,7 @@ func commandOf(args []string) ([]byte, error) {
 	return nil, fmt.Errorf("there is no %q", verb)
 }
 
-func home(arg string) string { return strings.TrimPrefix(arg, "-") }
+func owner(arg string) string { return strings.TrimPrefix(arg, "-") }
 
 func changesOf(args []string) *Changes {
 	c := &Changes{ClientID: args[0], Epoch: number(args[1])}
@@ -276,7 +276,7 @@ func changesOf(args []string) *Changes {
 			c.Ended = append(c.Ended, number(value))
 		case name == "filter":
 			c.Subscriptions = map[string][]byte{value: []byte("subscription")}
-		case name == "away":
+		case name == "offline":
 			c.Meta = &Meta{Expiry: 60, DisconnectedAt: 1000}
 		case name == "forget":
 			c.Forget = true
@@ -300,7 +300,7 @@ func (s *State) describe() (lines []string) {
 		lines = append(lines, fmt.Sprintf("member %s since %d", node, s.members[node].Since))
 	}
 	for _, node := range sortedNames(s.failures) {
-		lines = append(lines, fmt.Sprintf("losses of %s: %+v", node, s.failures[node]))
+		lines = append(lines, fmt.Sprintf("failures of %s: %+v", node, s.failures[node]))
 	}
 	for _, node := range sortedNames(s.routes) {
 		for _, filter := range sortedNames(s.routes[node]) {
@@ -310,8 +310,8 @@ func (s *State) describe() (lines []string) {
 	}
 	for _, id := range sortedNames(s.placements) {
 		o := *s.placements[id]
-		line := fmt.Sprintf("%s is connected to %q, its session is at %q, epoch %d, settled %d, "+
-			"inherited in %d", id, o.Node, o.Owner, o.Epoch, o.MovedEpoch, o.FailoverIndex)
+		line := fmt.Sprintf("%s is connected to %q, its session is at %q, epoch %d, moved in epoch %d, "+
+			"failed over at %d", id, o.Node, o.Owner, o.Epoch, o.MovedEpoch, o.FailoverIndex)
 		if o.Will != nil {
 			line += fmt.Sprintf(", will%s with %q", begun(o.Will), o.Successor)
 		}
@@ -326,7 +326,7 @@ func (s *State) describe() (lines []string) {
 	}
 	for _, id := range sortedNames(s.sessions) {
 		k := s.sessions[id]
-		line := fmt.Sprintf("kept of %s: away %d, subscriptions %v, messages", id, k.DisconnectedAt,
+		line := fmt.Sprintf("stored of %s: disconnected at %d, subscriptions %v, messages", id, k.DisconnectedAt,
 			sortedNames(k.Subscriptions))
 		for _, e := range k.Entries {
 			if e.State != session.Done {

@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/session"
 )
 
-// An heir or a snapshot that has got a session from the State keeps it unchanged while further
+// A successor or a snapshot that has got a session from the State keeps it unchanged while further
 // commands are applied.
 func TestSessionsThatWereHandedOutDoNotChange(t *testing.T) {
 	s := newScenario()
@@ -29,7 +29,7 @@ func TestSessionsThatWereHandedOutDoNotChange(t *testing.T) {
 	require.Len(t, in.Stored.Entries, 1)
 	require.Equal(t, session.Queued, in.Stored.Entries[0].State)
 	require.Len(t, in.Stored.Subscriptions, 1)
-	require.Nil(t, s.state.Stored("b", "client"), "it is not at home there")
+	require.Nil(t, s.state.Stored("b", "client"), "b is not its owner")
 
 	var b bytes.Buffer
 	require.NoError(t, write(&b))
@@ -41,10 +41,10 @@ func TestSessionsThatWereHandedOutDoNotChange(t *testing.T) {
 	require.Equal(t, "two", string(s.state.sessions["client"].Entries[0].Msg.Payload))
 }
 
-// If a client was connected when its node was lost, any queued message may have been sent to it.
-// The entries are marked accordingly.
-func TestMessagesOfALostNodeAreInDoubt(t *testing.T) {
-	for change, doubt := range map[string]uint64{"1:one": 2, "away": 0} {
+// If a client was connected when its node failed, any queued message may have been sent to it. The
+// entries are marked accordingly.
+func TestMessagesOfAFailedNodeArePossiblyDelivered(t *testing.T) {
+	for change, doubt := range map[string]uint64{"1:one": 2, "offline": 0} {
 		s := newScenario()
 		s.do([]string{"up", "a"})
 		s.do([]string{"claim", "a", "client"})
@@ -56,18 +56,18 @@ func TestMessagesOfALostNodeAreInDoubt(t *testing.T) {
 }
 
 // A client connects to a node while its session is still with a lost one, and that node becomes the
-// heir. It then serves the client without another claim. If it is lost before it can tell the
+// successor. It then serves the client without another claim. If it fails before it can tell the
 // others, it may have sent everything to the client.
-func TestMessagesOfAnHeirThatTheClientHadChosenAreInDoubt(t *testing.T) {
+func TestMessagesOfASuccessorThatTheClientHadChosenArePossiblyDelivered(t *testing.T) {
 	s := newScenario()
 	for _, line := range []string{
-		"up a", "up b", "claim a client", "move a client 1 - none", "change a client 1 2:two away",
+		"up a", "up b", "claim a client", "move a client 1 - none", "change a client 1 2:two offline",
 		"claim b client",
 	} {
 		s.do(strings.Fields(line))
 	}
 	s.down("a", "b")
-	s.do(strings.Fields("change b client 1 away"))
+	s.do(strings.Fields("change b client 1 offline"))
 	s.down("b", "self")
 	require.Equal(t, uint64(2), s.state.sessions["client"].MaybeSentUpTo)
 	require.Zero(t, s.state.sessions["client"].DisconnectedAt, "the delay of its will would count from then")
@@ -91,7 +91,7 @@ func TestClaimThatWasOvertakenMovesNothing(t *testing.T) {
 	require.Equal(t, "true", s.do([]string{"move", "b", "client", "3", "a", "whole"})[0])
 }
 
-// An Owner remembers only the latest losses of the session's nodes. An existing Owner is not
+// An Owner remembers only the latest failures of the session's nodes. An existing Owner is not
 // changed, but replaced.
 func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
 	var o Placement
@@ -105,10 +105,10 @@ func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
 	require.Equal(t, uint64(2*MaxFailures), o.EarlierFailovers[MaxFailures-1])
 }
 
-// Guarantee 8: when the State says that a node is no longer a member, its step is already that of
-// the loss. The old home of a session relies on this: it hands the session over with a step that is
-// not older than the losses it has seen.
-func TestWhoeverSeesALossSeesItsStep(t *testing.T) {
+// Guarantee 8: when the State says that a node is no longer a member, its membership index is
+// already that of the failure. The old owner of a session relies on this: it transfers the session
+// with an index that is not older than the failures it has seen.
+func TestWhoeverSeesAFailureSeesItsIndex(t *testing.T) {
 	s := newScenario().state
 	s.Enter("a", Member{Since: 7})
 	require.Equal(t, uint64(7), s.MembershipIndex())
@@ -118,10 +118,10 @@ func TestWhoeverSeesALossSeesItsStep(t *testing.T) {
 }
 
 // [MQTT-3.1.3-9]: the end of a connection is applied after the client has claimed its session
-// again, and the home is lost before it can say that the client is connected. The delay of the new
-// will does not count from that end, and the home may have sent the queued messages.
+// again, and the owner fails before it can say that the client is connected. The delay of the new
+// will does not count from that end, and the owner may have sent the queued messages.
 func TestEndOfAnEarlierConnectionDoesNotCount(t *testing.T) {
-	for _, end := range []string{"away", "away forget 2:two"} {
+	for _, end := range []string{"offline", "offline forget 2:two"} {
 		s := newScenario()
 		for _, line := range []string{
 			"up a", "claim a client", "move a client 1 - none", "change a client 1 2:two",
@@ -152,7 +152,7 @@ func TestEndedBy(t *testing.T) {
 	s.Apply(1, "a", (&Move{ClientID: "x", Claimed: Claimed{Epoch: claimed}, What: None}).Command())
 	require.True(t, s.IsOwner("a", "x"))
 	_, ended = s.EndedBy("x")
-	require.False(t, ended, "its home may not have written it yet")
+	require.False(t, ended, "its owner may not have written it yet")
 	s.StoreForTest("x")
 	_, ended = s.EndedBy("x")
 	require.False(t, ended)

@@ -10,9 +10,9 @@ import (
 	"github.com/shoalmq/shoal/internal/codec"
 )
 
-// A node becomes the Keeper in place of the present one, but not if another node has done so
+// A node becomes the Mirror writer in place of the present one, but not if another node has done so
 // before.
-func TestOneNodeReplacesTheKeeper(t *testing.T) {
+func TestOneNodeReplacesTheMirrorWriter(t *testing.T) {
 	s := newScenario().state
 	for i, node := range []string{"a", "b", "c"} {
 		s.Enter(node, Member{Since: uint64(i + 1)})
@@ -34,8 +34,8 @@ func TestOneNodeRestoresTheStore(t *testing.T) {
 	require.Equal(t, "a", s.Store().Restorer)
 }
 
-// What a node sent before the cluster gave it up is void after its return.
-func TestWhatWasSentBeforeALossIsVoid(t *testing.T) {
+// What a node sent before the cluster evicted it has no effect after its return.
+func TestWhatWasSentBeforeAnEvictionHasNoEffect(t *testing.T) {
 	s := newScenario().state
 	s.Enter("a", Member{Since: 5})
 	require.False(t, s.IsCurrent("a", 4))

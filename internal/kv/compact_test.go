@@ -60,8 +60,8 @@ func TestCompactedChangesLeadToTheSame(t *testing.T) {
 	}
 }
 
-// With Fences, compacted units also lead to the same result: operations that are void remain void,
-// and notes keep their order and their numbers.
+// With Fences, compacted units also lead to the same result: operations that are cancelled stay so,
+// and records keep their order and their numbers.
 func TestCompactedUnitsAreCommittedTheSame(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 2))

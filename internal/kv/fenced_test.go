@@ -25,53 +25,54 @@ func (s *acceptingStore) CommitFenced(context.Context, []Op, map[string]Fence) (
 	return s.stale, nil
 }
 
-// A write to the shared store may be followed by a note in the replicated log. Whoever waits for
-// the store also waits for this note, even if nothing else has to be stored.
-func TestStoreWaitsForNotes(t *testing.T) {
+// A write to the shared store may be followed by a deduplication record in the replicated log.
+// Whoever waits for the store also waits for this deduplication record, even if nothing else has to
+// be stored.
+func TestStoreWaitsForDedupRecords(t *testing.T) {
 	store := new(acceptingStore)
-	j := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)
-	var agreed []*ack.Pending
-	var noted [][]byte
-	j.proposeDedup = func(notes [][]byte, wait *ack.Pending) {
+	w := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)
+	var committed []*ack.Pending
+	var recorded [][]byte
+	w.proposeDedup = func(records [][]byte, wait *ack.Pending) {
 		wait.Add()
-		agreed, noted = append(agreed, wait), append(noted, notes...)
+		committed, recorded = append(committed, wait), append(recorded, records...)
 	}
-	j.stale = func(_ []StaleSpace, done func(packets.ReasonCode)) { done(packets.Success) }
+	w.stale = func(_ []StaleSpace, done func(packets.ReasonCode)) { done(packets.Success) }
 	results := make(chan packets.ReasonCode, 3)
 	wait := func() {
 		a := ack.NewPending(func(c packets.ReasonCode) { results <- c })
-		j.Await(a)
+		w.Await(a)
 		a.Finish(packets.Success)
 	}
 	wait()
 	require.Equal(t, packets.Success, <-results, "there is nothing to wait for")
 
-	j.Write("session/x", Fence{Epoch: 1}, []byte("old"))
-	j.Write("session/x", Fence{Epoch: 2}, []byte("note"), Op{Space: "session/x", Key: []byte("q")})
+	w.Write("session/x", Fence{Epoch: 1}, []byte("old"))
+	w.Write("session/x", Fence{Epoch: 2}, []byte("note"), Op{Space: "session/x", Key: []byte("q")})
 	wait()
-	require.False(t, j.commit(t.Context()))
-	require.Equal(t, [][]byte{[]byte("note")}, noted,
-		"what was written before the session came here the last time is void")
+	require.False(t, w.commit(t.Context()))
+	require.Equal(t, [][]byte{[]byte("note")}, recorded,
+		"what was written before the session came here the last time is cancelled")
 	wait()
-	require.False(t, j.commit(t.Context()))
+	require.False(t, w.commit(t.Context()))
 	require.Empty(t, results)
-	agreed[0].Finish(packets.Success)
+	committed[0].Finish(packets.Success)
 	require.Equal(t, packets.Success, <-results)
 	require.Equal(t, packets.Success, <-results)
 
 	store.stale = []string{"session/x"}
-	j.Write("session/x", Fence{Epoch: 2}, []byte("refused"),
+	w.Write("session/x", Fence{Epoch: 2}, []byte("refused"),
 		Op{Space: "session/x", Key: []byte("q")})
 	wait()
-	require.False(t, j.commit(t.Context()))
+	require.False(t, w.commit(t.Context()))
 	require.Equal(t, packets.Success, <-results)
-	require.Len(t, noted, 1)
+	require.Len(t, recorded, 1)
 
 	store.stale = nil
-	j.Write("session/x", Fence{Epoch: 3}, []byte("fails"))
+	w.Write("session/x", Fence{Epoch: 3}, []byte("fails"))
 	wait()
-	require.False(t, j.commit(t.Context()))
-	agreed[1].Finish(packets.ServerUnavailable)
+	require.False(t, w.commit(t.Context()))
+	committed[1].Finish(packets.ServerUnavailable)
 	require.Equal(t, packets.ServerUnavailable, <-results)
 }
 
@@ -79,24 +80,24 @@ func TestStoreWaitsForNotes(t *testing.T) {
 // refuses the session's messages. Whoever waits for them later must not take them for stored.
 func TestStoreWaitsForTheReasonOfARefusal(t *testing.T) {
 	store := &acceptingStore{stale: []string{"session/x"}}
-	j := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)
+	w := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)
 	var found func(packets.ReasonCode)
-	j.stale = func(_ []StaleSpace, done func(packets.ReasonCode)) { found = done }
+	w.stale = func(_ []StaleSpace, done func(packets.ReasonCode)) { found = done }
 	results := make(chan packets.ReasonCode, 3)
 	later := func(enqueue func(*ack.Pending)) {
 		a := ack.NewPending(func(c packets.ReasonCode) { results <- c })
 		enqueue(a)
-		require.False(t, j.commit(t.Context()))
+		require.False(t, w.commit(t.Context()))
 	}
-	j.Write("session/x", Fence{Epoch: 1}, []byte("refused"))
-	require.False(t, j.commit(t.Context()))
-	later(j.Enqueue)
-	later(func(a *ack.Pending) { j.Await(a); a.Finish(packets.Success) })
+	w.Write("session/x", Fence{Epoch: 1}, []byte("refused"))
+	require.False(t, w.commit(t.Context()))
+	later(w.Enqueue)
+	later(func(a *ack.Pending) { w.Await(a); a.Finish(packets.Success) })
 	require.Empty(t, results)
 	found(packets.ServerUnavailable)
 	require.Equal(t, packets.ServerUnavailable, <-results)
 	require.Equal(t, packets.ServerUnavailable, <-results)
-	later(j.Enqueue)
+	later(w.Enqueue)
 	require.Equal(t, packets.Success, <-results)
 }
 
@@ -119,38 +120,38 @@ func (s *narrowStore) CommitFenced(ctx context.Context, ops []Op, _ map[string]F
 // time. Otherwise the node could store nothing any more.
 func TestJournalIsStoredOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := NewFencedWriter(&narrowStore{bytes: maxCommitBytes / 10}, slog.New(slog.DiscardHandler), nil, nil)
-		j.proposeDedup = func([][]byte, *ack.Pending) {}
+		w := NewFencedWriter(&narrowStore{bytes: maxCommitBytes / 10}, slog.New(slog.DiscardHandler), nil, nil)
+		w.proposeDedup = func([][]byte, *ack.Pending) {}
 		for i := range 2 * maxCommitBytes >> 14 {
-			j.Write(strconv.Itoa(i), Fence{Epoch: 1}, nil,
+			w.Write(strconv.Itoa(i), Fence{Epoch: 1}, nil,
 				Op{Key: []byte{1}, Value: make([]byte, 1<<14)})
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		wg.Go(func() { j.Run(ctx) })
+		wg.Go(func() { w.Run(ctx) })
 		defer wg.Wait()
 		defer cancel()
 		time.Sleep(40 * FailureTimeout)
-		j.mu.Lock()
-		left, fails := j.bytes, j.health.fails()
-		j.mu.Unlock()
+		w.mu.Lock()
+		left, fails := w.bytes, w.health.fails()
+		w.mu.Unlock()
 		require.Zero(t, left)
 		require.False(t, fails)
 	})
 }
 
-// The queue of one session is written at once, and needs longer than FailureTimeout. The commit must
-// get more time. Otherwise the node could store nothing any more. A node that stops does not wait
-// that long.
+// The queue of one session is written at once, and needs longer than FailureTimeout. The commit
+// must get more time. Otherwise the node could store nothing any more. A node that stops does not
+// wait that long.
 func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
 	for _, stops := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			j := NewFencedWriter(&narrowStore{bytes: maxCommitBytes / 8}, slog.New(slog.DiscardHandler), nil, nil)
-			j.proposeDedup = func([][]byte, *ack.Pending) {}
-			j.Write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, maxCommitBytes)})
+			w := NewFencedWriter(&narrowStore{bytes: maxCommitBytes / 8}, slog.New(slog.DiscardHandler), nil, nil)
+			w.proposeDedup = func([][]byte, *ack.Pending) {}
+			w.Write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, maxCommitBytes)})
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
-			wg.Go(func() { j.Run(ctx) })
+			wg.Go(func() { w.Run(ctx) })
 			if stops {
 				time.Sleep(9 * FailureTimeout) // the fourth attempt has begun
 			} else {
@@ -159,7 +160,7 @@ func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
 			cancel()
 			began := time.Now()
 			wg.Wait()
-			require.Equal(t, stops, j.bytes > 0)
+			require.Equal(t, stops, w.bytes > 0)
 			require.LessOrEqual(t, time.Since(began), 2*FailureTimeout)
 		})
 	}

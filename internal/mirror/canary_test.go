@@ -45,8 +45,8 @@ func (s *lossyStore) Scan(_ context.Context, _ string, _ []byte,
 }
 
 // A node notices that the store has lost its data, even if that happens after the node has looked
-// for its last sign and before it writes the next one.
-func TestLossJustBeforeASignIsNoticed(t *testing.T) {
+// for its last canary and before it writes the next one.
+func TestLossJustBeforeACanaryIsNoticed(t *testing.T) {
 	store := &lossyStore{entries: make(map[string][]byte)}
 	w := newTestWriter(t, store, 0)
 	canary := &Canary{writer: w, rewriteSessions: noSessions, space: canaryPrefix + "x", run: 1}
@@ -64,7 +64,7 @@ func TestLossJustBeforeASignIsNoticed(t *testing.T) {
 }
 
 // The store loses its data twice: the second time after the nodes have begun to write it again, and
-// before it has their next signs.
+// before it has their next canaries.
 func TestLossWhileDataIsWrittenAgainIsNoticed(t *testing.T) {
 	store := &lossyStore{entries: make(map[string][]byte)}
 	w := newTestWriter(t, store, 0)

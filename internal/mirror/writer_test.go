@@ -83,9 +83,9 @@ func newTestWriter(t testing.TB, store kv.FencedStorage, bans int) *Writer {
 	return w
 }
 
-// BenchmarkKeeperLevel measures how long it takes to compare the store with the replicated state
-// and to correct it.
-func BenchmarkKeeperLevel(b *testing.B) {
+// BenchmarkResync measures how long it takes to compare the store with the replicated state and to
+// correct it.
+func BenchmarkResync(b *testing.B) {
 	for _, bans := range []int{1000, 10_000, 100_000} {
 		b.Run(strconv.Itoa(bans), func(b *testing.B) {
 			for b.Loop() {
@@ -99,7 +99,7 @@ func BenchmarkKeeperLevel(b *testing.B) {
 	}
 }
 
-func TestKeeperLevelGrowsWithWhatThereIs(t *testing.T) {
+func TestResyncTakesLinearTime(t *testing.T) {
 	growth.Linear(t, 400, func(bans int) func() {
 		w := newTestWriter(t, new(emptyStore), bans)
 		return func() {
@@ -109,9 +109,9 @@ func TestKeeperLevelGrowsWithWhatThereIs(t *testing.T) {
 	})
 }
 
-// While the store fails, the keeper's pending changes have a limited size. When the store works
-// again, it gets all of them.
-func TestKeeperWritesAreBounded(t *testing.T) {
+// While the store fails, the mirror writer's pending changes have a limited size. When the store
+// works again, it gets all of them.
+func TestPendingWritesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(emptyStore)
 		store.unavailable.Store(true)

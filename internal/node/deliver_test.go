@@ -91,7 +91,7 @@ func TestPhaseAdmits(t *testing.T) {
 				n := newTestNode(t)
 				s := n.newSession("client")
 				setPhase(s, engine.PhaseOwned)
-				s.Internals().Enter(engine.PhaseTransferring) // sets when
+				enterPhase(s, engine.PhaseTransferring) // sets when
 				setPhase(s, p)
 				batch := n.b.NewBatch()
 				defer batch.Release()

@@ -21,13 +21,13 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// A goroutine may be suspended between any two statements while another one applies the loss of a
-// node, or completes an adoption. These tests set up what the goroutine finds when it continues.
+// A goroutine may be suspended between any two statements while another one applies the failure of
+// a node, or completes a failover. These tests set up what the goroutine finds when it continues.
 
-// Guarantee 5: the node was given up, and the connection has not noticed its kick yet. The heir
+// Guarantee 5: the node was evicted, and the connection has not noticed its kick yet. The successor
 // knows nothing of what the client sends now. After a PUBREL, the client would get the message
-// again as a new one [MQTT-4.3.3-6]. After a PUBCOMP, the heir would take the client's next message
-// with that packet identifier for a repetition.
+// again as a new one [MQTT-4.3.3-6]. After a PUBCOMP, the successor would take the client's next
+// message with that packet identifier for a repetition.
 func TestLostSessionAnswersNothing(t *testing.T) {
 	for name, handle := range map[string]func(t *testing.T, c *engine.Conn, batch *engine.Batch){
 		"PUBREC": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) { c.Internals().HandlePubRec(batch, 1, 0) },
@@ -104,7 +104,7 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 }
 
 // Guarantee 5: the changes of a session were dropped because the membership has ended, and then a
-// wait for them succeeds. The QoS 2 message is not sent, since the heir would send it again.
+// wait for them succeeds. The QoS 2 message is not sent, since the successor would send it again.
 func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 	for _, outdated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -131,9 +131,9 @@ func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 	}
 }
 
-// Guarantee 2: a message waits for an adoption, and the node is given up meanwhile. The next heir
-// does not have the message, so its publisher gets an error.
-func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
+// Guarantee 2: a message waits for a failover, and the node is evicted meanwhile. The next
+// successor does not have the message, so its publisher gets an error.
+func TestWaitForAFailoverFailsIfTheNodeIsEvicted(t *testing.T) {
 	for name, wait := range map[string]func(n *testNode, a *ack.Pending){
 		"held": func(n *testNode, a *ack.Pending) {
 			a.Add()
@@ -152,8 +152,8 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 			n.logStore.Await(a, ack.DurabilityQuorum)
 		},
 	} {
-		for _, givenUp := range []bool{false, true} {
-			t.Run(fmt.Sprint(name, "/", givenUp), func(t *testing.T) {
+		for _, evicted := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, "/", evicted), func(t *testing.T) {
 				n := newTestNode(t)
 				defer n.cancel()
 				n.endTerm() // so that the present one is not the zero value
@@ -162,22 +162,22 @@ func TestWaitForAnAdoptionFailsIfTheNodeIsGivenUp(t *testing.T) {
 				wait(n, a)
 				var results []bool
 				a.Then(func(code packets.ReasonCode) { results = append(results, code.IsError()) })
-				if givenUp {
+				if evicted {
 					n.endTerm()
 				}
 				n.failovers.queue = nil
 				n.logStore.Unpark()
 				n.failovers.finish()
 				n.proposeChanges()
-				require.Equal(t, []bool{givenUp}, results)
+				require.Equal(t, []bool{evicted}, results)
 			})
 		}
 	}
 }
 
-// Guarantee 7: a session ends while its node is being given up, so it hands on no messages of its
-// groups. It must stay in the store then, for the heir.
-func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
+// Guarantee 7: a session ends while its node is being evicted, so it redelivers no messages of its
+// groups. It must stay in the store then, for the successor.
+func TestSessionThatEndsOnAnEvictedNodeIsNotForgotten(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newTestNode(t)
 		s := n.persistentSession("m")
@@ -191,9 +191,9 @@ func TestSessionThatEndsOnARemovedNodeIsNotForgotten(t *testing.T) {
 	}
 }
 
-// Guarantee 8: the next loss holds the queues again. If it began between their release and the end
-// of run, it would rely on that run, and the queues would be held for ever.
-func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
+// Guarantee 8: the next failure holds the queues again. If it began between their release and the
+// end of run, it would rely on that run, and the queues would be held for ever.
+func TestNoFailureBeginsBeforeReroutingHasEnded(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
 	r, p := n.Forwarder.Internals().Rerouting, n.Forwarder.Peer("x")
@@ -210,9 +210,9 @@ func TestNoLossBeginsBeforeReroutingHasEnded(t *testing.T) {
 	require.False(t, r.Internals().Changing.TryLock())
 }
 
-// Guarantee 2: the node is given up while it receives a batch. It does not accept the batch, so the
-// sender gives the messages to the heirs.
-func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
+// Guarantee 2: the node is evicted while it receives a batch. It does not accept the batch, so the
+// sender gives the messages to the successors.
+func TestBatchIsNotAcceptedIfTheNodeIsEvictedMeanwhile(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newTestNode(t, "x")
 		s, accepted := n.subscriber("m", "t"), false
@@ -231,9 +231,9 @@ func TestBatchIsNotAcceptedIfTheNodeIsGivenUpMeanwhile(t *testing.T) {
 	}
 }
 
-// Guarantee 7: the node is given up while it looks for a member of a group. It does not answer that
+// Guarantee 7: the node is evicted while it looks for a member of a group. It does not answer that
 // there is none, since the sender could drop the message then.
-func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
+func TestEvictedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
 	req := relayRequest(0, &relay{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}})
@@ -249,8 +249,8 @@ func TestRemovedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 	require.ErrorIs(t, <-result, membership.ErrSentBeforeEviction)
 }
 
-// Guarantee 4: a session is inherited, and its adoption has not ended, because the shared store
-// failed. The client gets neither a new session, which the adoption would replace, nor a second
+// Guarantee 4: a session fails over, and its failover has not ended, because the shared store
+// failed. The client gets neither a new session, which the failover would replace, nor a second
 // copy of the old one.
 func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
@@ -267,7 +267,7 @@ func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 	}
 }
 
-// Guarantee 4: a node that joins again is up a moment before it inherits its own sessions. It
+// Guarantee 4: a node that joins again is up a moment before it takes over its own sessions. It
 // offers none of them until then.
 func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
 	n := newTestNode(t, "x")
@@ -282,9 +282,9 @@ func TestNoSessionIsOfferedWhileTheNodeJoins(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// Guarantee 7: while the loss of a node is being applied, a group may seem to have no member. Its
-// message is not dropped then.
-func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
+// Guarantee 7: while the failure of a node is being applied, a group may seem to have no member.
+// Its message is not dropped then.
+func TestGroupMessageIsNotDroppedWhileAFailureIsApplied(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
 	p := &relay{group: "$share/g/t", msg: &core.Message{TopicName: "t", QoS: 1}}
@@ -296,26 +296,26 @@ func TestGroupMessageIsNotDroppedWhileALossIsApplied(t *testing.T) {
 	require.True(t, done)
 }
 
-// Guarantee 7: an adoption waits for a message that is being handed on. Otherwise the message could
-// find neither the adopted member nor the adoption, and would be dropped.
-func TestAdoptionWaitsForAMessageThatIsHandedOn(t *testing.T) {
+// Guarantee 7: a failover waits for a message that is being redelivered. Otherwise the message
+// could find neither the restored member nor the failover, and would be dropped.
+func TestFailoverWaitsForAMessageThatIsRedelivered(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
-	var handing sync.WaitGroup
-	defer handing.Wait()
-	n.failovers.mu.Lock() // so that the message stops before it looks for an adoption
+	var redelivery sync.WaitGroup
+	defer redelivery.Wait()
+	n.failovers.mu.Lock() // so that the message stops before it looks for a failover
 	defer n.failovers.mu.Unlock()
 	e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: "$share/g/t"}
-	handing.Go(func() {
+	redelivery.Go(func() {
 		n.redeliver(e)
 	})
 	require.Eventually(t, func() bool { return n.Routing().Active() > 0 },
 		5*time.Second, time.Millisecond)
 }
 
-// Guarantee 7: a node that comes back adopts its own sessions only when it has applied its return.
-// A session that ended before that would be left to an heir that does not exist.
-func TestAdoptionWaitsUntilTheNodeHasJoined(t *testing.T) {
+// Guarantee 7: a node that comes back restores its own sessions only when it has applied its
+// return. A session that ended before that would be left to a successor that does not exist.
+func TestFailoverWaitsUntilTheNodeHasJoined(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
 	n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
@@ -336,8 +336,8 @@ type leaseSwitch struct {
 func (l leaseSwitch) Serving() bool { return l.held.Load() }
 
 // Guarantee 3: the clients of a node without a lease may be connected to another node already.
-// Nodes that have not applied the loss still send messages here, and no session may get them before
-// the lease is back. See TestChaosWithSharedStore with the seed 1798265113407604.
+// Nodes that have not applied the failure still send messages here, and no session may get them
+// before the lease is back. See TestChaosWithSharedStore with the seed 1798265113407604.
 func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 	id := engine.MsgID{Origin: 4, Number: 2}
 	arrivals := map[string]func(sm *stateMachine, accepted func(error)){
@@ -345,7 +345,7 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 			r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: id, Publisher: "p"}.Build()
 			sm.Receive("y", batchOf(r, testGroup), accepted)
 		},
-		"passed on": func(sm *stateMachine, accepted func(error)) {
+		"relayed": func(sm *stateMachine, accepted func(error)) {
 			p := &relay{group: testGroup, msg: &core.Message{ID: id, TopicName: "t", QoS: 1}}
 			if _, err := sm.Serve(sm.Context(), "y", relayRequest(0, p)); err == nil {
 				accepted(nil)
@@ -363,7 +363,7 @@ func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 		"node gets a snapshot": {func(sm *stateMachine, _ *atomic.Bool) {
 			_ = sm.Restore(strings.NewReader(""))
 		}, 0},
-		"node is given up": {func(sm *stateMachine, _ *atomic.Bool) {
+		"node is evicted": {func(sm *stateMachine, _ *atomic.Bool) {
 			(*clusterNode)(sm).onEvicted()
 		}, 0},
 		"node leaves": {func(sm *stateMachine, _ *atomic.Bool) {

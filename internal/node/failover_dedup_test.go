@@ -16,44 +16,43 @@ import (
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/membership"
-	"github.com/shoalmq/shoal/internal/outbox"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Guarantee 8: a publisher's node forwards a message to this node and to a node that is already
-// lost, because it does not know of the loss yet. The message is not delivered to the inherited
+// lost, because it does not know of the failure yet. The message is not delivered to the restored
 // sessions at once. They get it when the publisher's node sends it again for them, after the
-// earlier messages that only the lost node was sent. Otherwise they would get it out of order, or
+// earlier messages that only the failed node was sent. Otherwise they would get it out of order, or
 // twice.
-func TestWhatWasSentBeforeTheLossWasKnown(t *testing.T) {
+func TestWhatWasSentBeforeTheFailureWasKnown(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(5)
-	own, adopted := n.subscriber("own", "t"), n.restoredAt(5, "adopted", "t")
+	own, restored := n.subscriber("own", "t"), n.restoredAt(5, "adopted", "t")
 	n.receives(4, 2, 0)
 	require.Equal(t, []uint64{2}, numbers(own), "is not for x to send again")
-	require.Empty(t, numbers(adopted))
+	require.Empty(t, numbers(restored))
 	n.receives(5, 1, 5)
 	n.receives(5, 2, 5)
 	n.receives(5, 3, 0)
-	require.Equal(t, []uint64{1, 2, 3}, numbers(adopted))
+	require.Equal(t, []uint64{1, 2, 3}, numbers(restored))
 	require.Equal(t, []uint64{2, 3}, numbers(own))
 }
 
-// A QoS 0 message that was forwarded to this node and to a lost node is delivered to the inherited
+// A QoS 0 message that was forwarded to this node and to a failed node is delivered to the restored
 // sessions at most once. Nobody sends it again for them.
-func TestQoS0SentBeforeTheLossWasKnownComesNotAgain(t *testing.T) {
+func TestQoS0SentBeforeTheFailureWasKnownComesNotAgain(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(5)
 	m := n.restoredAt(5, "adopted", "t")
 	n.connect(m)
-	receives := func(step, number uint64) int {
+	receives := func(index, number uint64) int {
 		r := engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t"}, ID: engine.MsgID{Origin: 4, Number: number},
 			Publisher: "p",
 		}.Build()
 		b := batchOf(r)
-		forward.StampBatch(b, forward.BatchID{Index: step})
+		forward.StampBatch(b, forward.BatchID{Index: index})
 		n.machine().Receive("x", b, func(err error) { require.NoError(t, err) })
 		return outboxOf(m).Len()
 	}
@@ -61,10 +60,10 @@ func TestQoS0SentBeforeTheLossWasKnownComesNotAgain(t *testing.T) {
 	require.NotZero(t, receives(5, 2))
 }
 
-// Guarantee 3: x sends a message again for the inherited sessions, and then the same message also
-// arrives as an ordinary one, because x had routed it before it knew of the loss. The inherited
+// Guarantee 3: x sends a message again for the restored sessions, and then the same message also
+// arrives as an ordinary one, because x had routed it before it knew of the failure. The restored
 // session recognises it by its ID and does not get it twice.
-func TestWhatIsSentAfterTheLossAndCameBack(t *testing.T) {
+func TestWhatIsSentAfterTheFailureAndCameBack(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(5)
 	m := n.restoredAt(5, "adopted", "t")
@@ -76,19 +75,19 @@ func TestWhatIsSentAfterTheLossAndCameBack(t *testing.T) {
 	require.Equal(t, []uint64{2}, numbers(m))
 }
 
-// Guarantees 5 and 8: a node was sent a message, and the cluster declares it lost before it has
-// accepted the message. The node must not answer. The sender then sends the message to the heirs,
-// in order with the others that the node has not accepted. If the node refused the message instead,
+// Guarantees 5 and 8: a node was sent a message, and the cluster evicts it before it has accepted
+// the message. The node must not answer. The sender then sends the message to the successors, in
+// order with the others that the node has not accepted. If the node refused the message instead,
 // the publisher would send it again after newer ones.
-func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
+func TestNodeThatIsEvictedAnswersNothing(t *testing.T) {
 	for name, tc := range map[string]struct {
 		happens func(n *testNode)
 		answers bool
 	}{
-		"given up": {func(n *testNode) {
+		"evicted": {func(n *testNode) {
 			n.machine().NodeDown(7, n.identity(), "x")
 		}, false},
-		"given up, and back": {func(n *testNode) {
+		"evicted, and back": {func(n *testNode) {
 			n.machine().NodeDown(7, n.identity(), "x")
 			n.setUp(true)
 			n.State().Enter("self", fsm.Member{Since: 8})
@@ -127,9 +126,10 @@ func TestNodeThatIsGivenUpAnswersNothing(t *testing.T) {
 	}
 }
 
-// When x is lost, everything for the heir y waits until the messages for x have come back, and is
-// sent after them. What was routed before the loss is marked with the step before it.
-func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
+// When x fails, everything for the successor y waits until the messages for x have come back, and
+// is sent after them. What was routed before the failure is marked with the membership index before
+// it.
+func TestSuccessorIsToldWhatPrecedesTheFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		n.finishChange(4)
@@ -138,7 +138,7 @@ func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 		batch := n.b.NewBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte("2")}
 		beginPublish(batch, &p, "publisher")
-		*batch.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+		n.stampRouted(batch)
 		n.Forwarder.Peer("y").Send(batch, nil)
 		batch.Routed().Wait().OnDone(func(packets.ReasonCode) { n.acks.Add(1) })
 		a := batch.Routed().Wait()
@@ -150,16 +150,16 @@ func TestHeirIsToldWhatPrecedesTheLoss(t *testing.T) {
 		toX[0].fail()
 		batches := n.takeBatches()
 		require.Equal(t, []string{"1", "2", "3"}, n.accept("y", batches))
-		for i, step := range []uint64{9, 4, 9} {
-			require.Equal(t, step, indexOfBatch(batches[i].buf))
+		for i, index := range []uint64{9, 4, 9} {
+			require.Equal(t, index, indexOfBatch(batches[i].buf))
 		}
 		require.EqualValues(t, 3, n.acks.Load())
 		n.cancelAndWait()
 	})
 }
 
-// If nothing was sent to the lost node, messages to its heir do not wait.
-func TestHeirWithNothingToWaitFor(t *testing.T) {
+// If nothing was sent to the failed node, messages to its successor do not wait.
+func TestSuccessorWithNothingToWaitFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
@@ -178,9 +178,9 @@ func TestHeirWithNothingToWaitFor(t *testing.T) {
 // the group gets it again.
 func TestGroupHasAnswered(t *testing.T) {
 	for name, tc := range map[string]struct {
-		handed, doubtful bool
-		ends             func(m *engine.Session)
-		again            int
+		redelivered, possiblyDelivered bool
+		ends                           func(m *engine.Session)
+		again                          int
 	}{
 		"answered": {true, true, func(m *engine.Session) {
 			m.Queue().PubAck(1, packets.Success)
@@ -200,19 +200,19 @@ func TestGroupHasAnswered(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			m := n.subscriber("m", testGroup)
-			comes := func(handed, doubtful bool) {
+			comes := func(redelivered, possiblyDelivered bool) {
 				r := engine.RoutedFixture{
 					Packet: &packets.Publish{TopicName: "t", QoS: 1},
-					ID:     engine.MsgID{Origin: 4, Number: 2}, GroupsOnly: handed, PossiblyDelivered: doubtful,
+					ID:     engine.MsgID{Origin: 4, Number: 2}, GroupsOnly: redelivered, PossiblyDelivered: possiblyDelivered,
 				}.Build()
 				n.machine().Receive("x",
 					batchOf(r, testGroup), func(err error) {
 						require.NoError(t, err)
 					})
 			}
-			comes(tc.handed, tc.doubtful)
+			comes(tc.redelivered, tc.possiblyDelivered)
 			m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
-			m.Queue().Pump(&outbox.Buffer{Pool: n.b.Internals().Pool}, 0)
+			m.Queue().Pump(n.newOutbox(), 0)
 			require.Equal(t, 1, m.Queue().InFlight())
 			tc.ends(m)
 			comes(true, true)
@@ -223,16 +223,16 @@ func TestGroupHasAnswered(t *testing.T) {
 }
 
 // Guarantees 4 and 7: a member of a shared group leaves with an unacknowledged message. This node
-// passes the message to another member only after all nodes know that the group has it. If it did
-// so earlier and was lost, the publisher would send the message again, and the group would get it
+// redelivers the message to another member only after all nodes know that the group has it. If it
+// did so earlier and failed, the publisher would send the message again, and the group would get it
 // twice.
-func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
+func TestWhatIsNotCommittedIsNotRedelivered(t *testing.T) {
 	msg := &core.Message{
 		ID: engine.MsgID{Origin: 1, Number: 1}, Publisher: "p", TopicName: "t", QoS: 2,
 		Origin: &core.Origin{PacketID: 7, At: 3},
 	}
 	for name, leaves := range map[string]func(*engine.Session){
-		"client away":  func(s *engine.Session) { s.Internals().RedeliverGroups() },
+		"client away":  func(s *engine.Session) { redeliverGroups(s) },
 		"session over": (*engine.Session).End,
 	} {
 		for _, lost := range []bool{false, true} {
@@ -246,7 +246,7 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 				makePersistent(m)
 				batch := n.b.NewBatch()
 				beginAgain(batch, msg)
-				*batch.Routed().Internals().Origin = msg.Origin
+				setOrigin(batch, msg.Origin)
 				require.True(t, n.b.DeliverShared(batch, n.b.Groups().Get(testGroup)))
 				batch.Release()
 				go leaves(m)
@@ -277,30 +277,30 @@ func TestWhatIsNotAgreedIsNotHandedOn(t *testing.T) {
 	}
 }
 
-// Guarantee 8: two nodes that were sent the same messages are lost, one soon after the other.
-// Messages that come back from the first one are for the sessions that were there, including those
-// that the second node had inherited in the meantime. The second node's own sessions get theirs
-// when the messages come back from the second node. So each session gets them once and in order.
-func TestWhatComesBackFromOneOfTwoLostNodes(t *testing.T) {
+// Guarantee 8: two nodes that were sent the same messages fail, one soon after the other. Messages
+// that come back from the first one are for the sessions that were there, including those that the
+// second node had taken over in the meantime. The second node's own sessions get theirs when the
+// messages come back from the second node. So each session gets them once and in order.
+func TestWhatComesBackFromOneOfTwoFailedNodes(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(9)
-	adopted := func(id string, steps ...uint64) *engine.Session {
-		kept := &fsm.Session{
+	restored := func(id string, steps ...uint64) *engine.Session {
+		stored := &fsm.Session{
 			Expiry:        60,
 			Subscriptions: map[string][]byte{"t": storedSubscription("t", 1)},
 		}
 		var o fsm.Placement
-		for _, step := range steps {
+		for _, index := range steps {
 			if o.FailoverIndex != 0 {
 				o.EarlierFailovers = append(o.EarlierFailovers, o.FailoverIndex)
 			}
-			o.FailoverIndex = step
+			o.FailoverIndex = index
 		}
-		s := n.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: kept, Placement: o})
+		s := n.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: stored, Placement: o})
 		s.FinishRestore()
 		return s
 	}
-	first, second, both := adopted("first", 5), adopted("second", 7), adopted("both", 5, 7)
+	first, second, both := restored("first", 5), restored("second", 7), restored("both", 5, 7)
 	n.receivesBack(9, 1, 7, 4)
 	n.receivesBack(9, 3, 7, 4)
 	n.receivesBack(9, 2, 5, 4)
@@ -312,10 +312,10 @@ func TestWhatComesBackFromOneOfTwoLostNodes(t *testing.T) {
 		"what was sent to the second node before it had this session is not for it")
 }
 
-// A session may have been on a lost node, and then on a second node that was lost as well. Messages
-// that have come back for the sessions of the first node are kept until this node has also
-// inherited those of the second.
-func TestReturnedWaitsForLaterAdoptions(t *testing.T) {
+// A session may have been on a failed node, and then on a second node that failed as well. Messages
+// that have come back for the sessions of the first node are kept until this node has also taken
+// over those of the second.
+func TestReturnedWaitsForLaterFailovers(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.restoredAt(7, "m", "t")
 	accepted := 0
@@ -353,10 +353,11 @@ func TestReturnedWaitsForLaterAdoptions(t *testing.T) {
 // indexOfBatch returns the log index that StampBatch wrote.
 func indexOfBatch(b []byte) uint64 { return binary.BigEndian.Uint64(b[1:]) }
 
-// Guarantees 2 and 8: the lost node had handled batch 10 of Origin 4 before the subscription
-// existed. The heir skips only the messages of that batch and of earlier ones. The ID of a message
-// does not matter: a message with a low one may have arrived late, and been sent to the client.
-func TestHeirSkipsOnlyWhatTheLostNodeHadHandled(t *testing.T) {
+// Guarantees 2 and 8: the failed node had handled batch 10 of Origin 4 before the subscription
+// existed. The successor skips only the messages of that batch and of earlier ones. The ID of a
+// message does not matter: a message with a low one may have arrived late, and been sent to the
+// client.
+func TestSuccessorSkipsOnlyWhatTheFailedNodeHadHandled(t *testing.T) {
 	for name, test := range map[string]struct {
 		id         engine.MsgID
 		firstBatch uint64
@@ -374,10 +375,10 @@ func TestHeirSkipsOnlyWhatTheLostNodeHadHandled(t *testing.T) {
 			sub := engine.SubscriptionFixture{Filter: "t", QoS: 1, Watermarks: &engine.Watermarks{
 				{Origin: 3, Number: 99}, {Origin: 4, Number: 10},
 			}}.Build()
-			kept := &fsm.Session{
+			stored := &fsm.Session{
 				Expiry: 60, Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil, sub)},
 			}
-			s := n.RestoreSession(&engine.FailoverSession{ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5}, Stored: kept})
+			s := n.RestoreSession(&engine.FailoverSession{ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5}, Stored: stored})
 			s.FinishRestore()
 			receiveAsSuccessor(t, n, test.id, test.firstBatch)
 			require.Equal(t, test.comes, len(numbers(s)) == 1)
@@ -385,14 +386,15 @@ func TestHeirSkipsOnlyWhatTheLostNodeHadHandled(t *testing.T) {
 	}
 }
 
-// Guarantee 2: a message is on its way to a lost node, while the heir handles later batches of the
-// same sender. The client subscribes to a new filter at the heir, and unsubscribes from its old
-// one. One of its filters has matched the message all the time, so the client gets the message.
-func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
-	upTo := func(origin, number uint64) *engine.Watermarks {
+// Guarantee 2: a message is on its way to a failed node, while the successor handles later batches
+// of the same sender. The client subscribes to a new filter at the successor, and unsubscribes from
+// its old one. One of its filters has matched the message all the time, so the client gets the
+// message.
+func TestMessageForAFailedNodeSurvivesAChangeOfTheFilter(t *testing.T) {
+	watermarks := func(origin, number uint64) *engine.Watermarks {
 		return &engine.Watermarks{{Origin: origin, Number: number}}
 	}
-	before, after := upTo(4, 1), upTo(4, 9)
+	before, after := watermarks(4, 1), watermarks(4, 9)
 	for name, test := range map[string]struct {
 		old       *engine.Subscription
 		unrelated int
@@ -400,7 +402,7 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 	}{
 		"old filter matches":    {engine.SubscriptionFixture{Filter: "#", Watermarks: before}.Build(), 0, true},
 		"without serials":       {engine.SubscriptionFixture{Filter: "#"}.Build(), 0, true},
-		"with those of another": {engine.SubscriptionFixture{Filter: "#", Watermarks: upTo(3, 9)}.Build(), 0, true},
+		"with those of another": {engine.SubscriptionFixture{Filter: "#", Watermarks: watermarks(3, 9)}.Build(), 0, true},
 		"among a few":           {engine.SubscriptionFixture{Filter: "#", Watermarks: before}.Build(), 5, true},
 		"among very many":       {engine.SubscriptionFixture{Filter: "#", Watermarks: before}.Build(), 500, true},
 		"made after it":         {engine.SubscriptionFixture{Filter: "#", Watermarks: after}.Build(), 0, false},
@@ -433,7 +435,8 @@ func TestMessageForALostNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 	}
 }
 
-// receiveAsSuccessor gives the node a message for the topic "t" that was first sent to a lost node.
+// receiveAsSuccessor gives the node a message for the topic "t" that was first sent to a failed
+// node.
 func receiveAsSuccessor(t *testing.T, n *testNode, id engine.MsgID, firstBatch uint64) {
 	t.Helper()
 	batch := batchOf(engine.RoutedFixture{
@@ -444,11 +447,11 @@ func receiveAsSuccessor(t *testing.T, n *testNode, id engine.MsgID, firstBatch u
 	n.machine().Receive("x", batch, func(err error) { require.NoError(t, err) })
 }
 
-// Guarantee 5: a node is lost while it hands on a message of a member that has got later ones. The
-// heir sends the message to the member, together with a new one. The other nodes must know its
-// packet identifier. Otherwise the next heir would send a PUBREL with the identifier 0, and the
-// client would close each connection.
-func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
+// Guarantee 5: a node fails while it redelivers a message of a member that has got later ones. The
+// successor sends the message to the member, together with a new one. The other nodes must know its
+// packet identifier. Otherwise the next successor would send a PUBREL with the identifier 0, and
+// the client would close each connection.
+func TestNextSuccessorKnowsWhatTheFirstSuccessorSentLate(t *testing.T) {
 	a := newBareNode(t)
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	k := a.StoreForTest("m")
@@ -457,10 +460,10 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 		m := &core.Message{ID: core.ID{Number: seq}, TopicName: "t", QoS: 2}
 		return core.Entry{Msg: m, Seq: seq, QoS: 2}
 	}
-	lent, later := entry(1), entry(2)
-	lent.Share = "$share/g/t"
+	reserved, later := entry(1), entry(2)
+	reserved.Share = "$share/g/t"
 	later.State, later.PacketID = core.Sent, 2
-	k.Add(lent)
+	k.Add(reserved)
 	k.Add(later)
 
 	s := a.n.RestoreSession(a.Stored("self", "m"))
@@ -468,7 +471,7 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 	defer stopExpiry(s)
 	s.Queue().Push(entry(3))
 	s.Queue().Stored(3)
-	out := outbox.Buffer{Pool: a.n.b.Internals().Pool}
+	out := *a.n.newOutbox()
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
 	s.Queue().Pump(&out, 0)
 	a.n.machine().Apply(1, "self", changesNow(s))
@@ -478,6 +481,6 @@ func TestNextHeirKnowsWhatTheFirstHeirSentLate(t *testing.T) {
 	}
 	s.Queue().PubRec(&out, 1, packets.Success)
 	a.n.machine().Apply(2, "self", changesNow(s))
-	heir := a.n.RestoreSession(a.Stored("self", "m"))
-	require.Equal(t, []uint16{1}, heir.Queue().Released())
+	successor := a.n.RestoreSession(a.Stored("self", "m"))
+	require.Equal(t, []uint16{1}, successor.Queue().Released())
 }

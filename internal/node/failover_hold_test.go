@@ -19,9 +19,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Messages for inherited sessions wait until these are restored. A message for the sessions of a
-// later loss is not delivered together with those of an earlier one.
-func TestHeldMessagesWaitForTheirStep(t *testing.T) {
+// Messages for restored sessions wait until these are restored. A message for the sessions of a
+// later failure is not delivered together with those of an earlier one.
+func TestHeldMessagesWaitForTheirFailover(t *testing.T) {
 	q := &newBareNode(t).n.failovers
 	q.busy = true
 	q.hold(heldMessage{failoverIndex: 5})
@@ -30,9 +30,9 @@ func TestHeldMessagesWaitForTheirStep(t *testing.T) {
 	require.Equal(t, []heldMessage{{failoverIndex: 9}}, q.held)
 }
 
-// Guarantee 8: while inherited sessions are restored, messages for them wait. Those that the lost
-// node had been sent are delivered first, then those that this node has routed since, and last
-// those that arrive during the delivery.
+// Guarantee 8: while the sessions of a failed node are restored, messages for them wait. Those that
+// the failed node had been sent are delivered first, then those that this node has routed since,
+// and last those that arrive during the delivery.
 func TestHeldMessagesStayInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
@@ -72,17 +72,17 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 	})
 }
 
-// Guarantees 3 and 9: a node sent messages, was declared lost, and the messages arrive afterwards.
-// They are refused, also if the node has joined again since.
-func TestReceiveRefusesWhoWasGivenUp(t *testing.T) {
+// Guarantees 3 and 9: a node sent messages, was evicted, and the messages arrive afterwards. They
+// are refused, also if the node has joined again since.
+func TestReceiveRefusesWhoWasEvicted(t *testing.T) {
 	n := newBareNode(t).n
 	n.setUp(true)
 	n.State().Enter("self", fsm.Member{Since: 2})
 	n.State().Enter("x", fsm.Member{Since: 3})
 	n.finishChange(4)
-	receive := func(step uint64) (answer error) {
+	receive := func(index uint64) (answer error) {
 		batch := forward.NewBatchBuffer()
-		forward.StampBatch(batch, forward.BatchID{Index: step})
+		forward.StampBatch(batch, forward.BatchID{Index: index})
 		n.machine().Receive("x", batch, func(err error) { answer = err })
 		return answer
 	}
@@ -96,9 +96,9 @@ func TestReceiveRefusesWhoWasGivenUp(t *testing.T) {
 }
 
 // Guarantee 5: the sender of a message has applied more of the log than this node. The part that is
-// missing here may say that this node has inherited sessions. So the message is accepted only after
+// missing here may say that this node has restored sessions. So the message is accepted only after
 // this node has applied that part and restored the sessions.
-func TestReceiveWaitsForTheStep(t *testing.T) {
+func TestReceiveWaitsForTheIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
 		n.setUp(true)
@@ -106,9 +106,9 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 		n.State().Enter("x", fsm.Member{Since: 3})
 		n.finishChange(4)
 		accepted := 0
-		receive := func(step uint64) {
+		receive := func(index uint64) {
 			batch := forward.NewBatchBuffer()
-			forward.StampBatch(batch, forward.BatchID{Index: step})
+			forward.StampBatch(batch, forward.BatchID{Index: index})
 			n.machine().Receive("x", batch, func(err error) {
 				require.NoError(t, err)
 				accepted++
@@ -130,19 +130,19 @@ func TestReceiveWaitsForTheStep(t *testing.T) {
 	})
 }
 
-// Guarantee 4: another node asks for a session that this node has inherited, but this node has not
+// Guarantee 4: another node asks for a session that this node has taken over, but this node has not
 // applied the log up to there yet. It answers after it has, instead of saying that there is no such
 // session.
-func TestOfferWaitsForTheStep(t *testing.T) {
+func TestOfferWaitsForTheIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
 		n.setUp(true)
 		n.finishChange(4)
 		var answers [][]byte
-		ask := func(step uint64) {
+		ask := func(index uint64) {
 			req := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallOffer), "client"), 1)
 			b, err := n.machine().Serve(t.Context(), "x",
-				codec.AppendUint(codec.AppendBool(req, false), step))
+				codec.AppendUint(codec.AppendBool(req, false), index))
 			require.NoError(t, err)
 			answers = append(answers, b)
 		}
@@ -157,13 +157,13 @@ func TestOfferWaitsForTheStep(t *testing.T) {
 	})
 }
 
-// restoreWith creates a session that is inherited in step 5, with subscriptions of QoS 1.
+// restoreWith creates a session that fails over at index 5, with subscriptions of QoS 1.
 func (s *testNode) restoreWith(entries []core.Entry, filters ...string) *engine.Session {
-	kept := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
+	stored := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
 	for _, filter := range filters {
-		kept.Subscriptions[filter] = storedSubscription(filter, 1)
+		stored.Subscriptions[filter] = storedSubscription(filter, 1)
 	}
-	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
+	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: stored, Placement: fsm.Placement{FailoverIndex: 5}})
 }
 
 func sharesOf(s *engine.Session) (list []string) {
@@ -172,8 +172,8 @@ func sharesOf(s *engine.Session) (list []string) {
 }
 
 // Guarantee 7: a session is a member of two groups, and has an ordinary subscription. A message
-// that arrives during its adoption is for each of the three [MQTT-4.8.2-4].
-func TestAdoptedSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
+// that arrives during its failover is for each of the three [MQTT-4.8.2-4].
+func TestRestoredSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
 	m := n.restoreWith(nil, "t", "$share/a/t", "$share/b/t")
@@ -185,8 +185,8 @@ func TestAdoptedSessionGetsAMessageForEachOfItsGroups(t *testing.T) {
 	require.ElementsMatch(t, []string{"", "$share/a/t", "$share/b/t"}, sharesOf(m))
 }
 
-// Guarantee 5: an inherited session has a message from its group. The copy for its ordinary
-// subscription was still on its way to the lost node, and is no repetition.
+// Guarantee 5: a restored session has a message from its group. The copy for its ordinary
+// subscription was still on its way to the failed node, and is no repetition.
 func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 	const name = "$share/a/t"
 	for _, late := range []bool{false, true} {
@@ -205,7 +205,7 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 	}
 }
 
-// Guarantee 2: inherited sessions cannot be read, so no message waits for them. A message that does
+// Guarantee 2: restored sessions cannot be read, so no message waits for them. A message that does
 // not depend on them must be delivered, and not only acknowledged.
 func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 	const name = "$share/a/t"
@@ -213,7 +213,7 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 	unread := []*fsm.Session{{Subscriptions: map[string][]byte{name: nil}}}
 	for what, h := range map[string]heldMessage{
 		"for a group that has got another member": {msg: msg, group: name},
-		"for a session that was adopted earlier":  {msg: msg, failoverIndex: 5, returned: true},
+		"for a session that was restored earlier": {msg: msg, failoverIndex: 5, returned: true},
 	} {
 		for _, late := range []bool{false, true} {
 			n := newTestNode(t)
@@ -244,8 +244,8 @@ func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T
 	require.True(t, a.Result().IsError())
 }
 
-// Guarantee 7: a member takes a message along to this node, and acknowledges it. Its last home is
-// lost before it has accepted the message, so the sender gives it to the group again. The member
+// Guarantee 7: a member takes a message along to this node, and acknowledges it. Its previous owner
+// fails before it has accepted the message, so the sender gives it to the group again. The member
 // must not get it again on the same connection.
 func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
 	n := newTestNode(t, "x")
@@ -264,8 +264,8 @@ func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
 	require.Zero(t, m.Queue().Len())
 }
 
-// Guarantee 7: an adoption ends only when the node was given up and has joined again. A session
-// that ends then hands on nothing, so it must stay in the store for its heir.
+// Guarantee 7: a failover ends only when the node was evicted and has joined again. A session that
+// ends then redelivers nothing, so it must stay in the store for its successor.
 func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
@@ -278,27 +278,27 @@ func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 	require.Nil(t, s.Changes())
 }
 
-// Guarantee 2: the node serves no clients from the moment at which it is given up, even while its
+// Guarantee 2: the node serves no clients from the moment at which it is evicted, even while its
 // membership cannot end yet.
 func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
 	n.markAnnounced()
-	var givingUp sync.WaitGroup
+	var evicting sync.WaitGroup
 	n.WithinTerm(func() {
-		givingUp.Go(n.onEvicted)
+		evicting.Go(n.onEvicted)
 		awaitCallOf(t, "(*terms).end")
 		n.markAnnounced() // as joinAttempt.run does
 		require.False(t, n.Serving())
 	})
-	givingUp.Wait()
+	evicting.Wait()
 	require.False(t, n.Serving())
 }
 
-// Guarantee 2: an heir was given up, but has not heard of it. The store says that the next heir has
-// the session. A message that was held for the session must not be acknowledged. The adoption ends
-// even if the replicated log never explains this.
-func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
+// Guarantee 2: a successor was evicted, but has not heard of it. The store says that the next
+// successor has the session. A message that was held for the session must not be acknowledged. The
+// failover ends even if the replicated log never explains this.
+func TestHeldMessageIsRefusedIfTheNextSuccessorHasTheSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		defer n.cancel()
@@ -306,9 +306,9 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 		useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.Log(), nil, nil))
 		o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 		n.State().Facts().Placements["m"] = o
-		kept := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
+		stored := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
 		n.failovers.add(&failover{
-			index: 5, failed: "x", sessions: []engine.FailoverSession{{ClientID: "m", Placement: *o, Stored: kept}},
+			index: 5, failed: "x", sessions: []engine.FailoverSession{{ClientID: "m", Placement: *o, Stored: stored}},
 		})
 		a := waitForOne()
 		n.failovers.hold(heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
@@ -319,8 +319,8 @@ func TestHeldMessageIsRefusedIfTheNextHeirHasTheSession(t *testing.T) {
 	})
 }
 
-// Guarantee 2: a message comes back from a lost node when this node is being given up itself.
-func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
+// Guarantee 2: a message comes back from a failed node when this node is being evicted itself.
+func TestReturnedMessageIsRefusedOnANodeThatIsEvicted(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
 	n.setUp(false)
@@ -332,7 +332,7 @@ func TestReturnedMessageIsRefusedOnANodeThatIsGivenUp(t *testing.T) {
 
 // Guarantee 2: the node joins again after a snapshot, which has its last membership. It must not
 // accept a batch of that membership in the moment before the replicated state has the new one.
-func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
+func TestNodeThatIsJoiningWasEvictedBefore(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
 	n.Member.Internals().JoinedAt.Store(9)
@@ -340,10 +340,10 @@ func TestNodeThatIsJoiningWasGivenUpBefore(t *testing.T) {
 	require.False(t, n.WasEvictedSince(9))
 }
 
-// Guarantee 5: two nodes are lost one after another, and this node inherits sessions from both.
+// Guarantee 5: two nodes fail one after another, and this node takes over sessions from both.
 // Messages for the sessions of the second node wait until these are restored, and not only until
 // those of the first one are.
-func TestMessagesWaitForEachAdoptionOfTheirOwn(t *testing.T) {
+func TestMessagesWaitForEachFailoverOfTheirOwn(t *testing.T) {
 	n := newTestNode(t)
 	n.remote.hold(5, "self", []string{"first", "both"})
 	n.remote.hold(7, "self", []string{"second", "both"})

@@ -21,8 +21,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantees 5 and 8: nodes are lost and come back at random moments. Every session gets every
-// message once and in order, wherever it is. ORDER_SEED repeats one run, and shows what happened.
+// Guarantees 5 and 8: nodes fail and come back at random moments. Every session gets every message
+// once and in order, wherever it is. ORDER_SEED repeats one run, and shows what happened.
 func TestOrderWhateverIsLost(t *testing.T) {
 	from, n := uint64(0), uint64(500)
 	if text := os.Getenv("ORDER_SEED"); text != "" {
@@ -51,25 +51,25 @@ func TestOrderWhateverIsLost(t *testing.T) {
 	}
 }
 
-// orderModel is one node that sends, with a model of the others: each accepts batches in order, is
-// lost and comes back, and has persistent sessions that subscribe to everything.
+// orderModel is one node that sends, with a model of the others: each accepts batches in order,
+// fails and comes back, and has persistent sessions that subscribe to everything.
 type orderModel struct {
 	*testNode
 	rnd       *rand.Rand
 	index     uint64
 	nodes     []string
 	links     map[string][]forwardedBatch // on their way to the present run of each node
-	failing   map[string][]forwardedBatch // to nodes or runs that were lost
+	failing   map[string][]forwardedBatch // to nodes or runs that have failed
 	sessions  map[string]*modelSession
 	published int
 	trace     []string
 }
 
-// firstIndex is the log index before the first loss.
+// firstIndex is the log index before the first failure.
 const firstIndex = 10
 
 // modelSession has the numbers of the messages that a session has got. passed is the largest that
-// it had when it moved for the last time, and had are those that came from lost nodes since. Its
+// it had when it moved for the last time, and had are those that came from failed nodes since. Its
 // client acknowledges each message at once, so its node knows nothing else about them.
 type modelSession struct {
 	got       []int
@@ -84,11 +84,11 @@ func newOrderModel(t *testing.T, seed uint64) *orderModel {
 		nodes: []string{"x", "y", "z"}, links: make(map[string][]forwardedBatch),
 		failing: make(map[string][]forwardedBatch), sessions: make(map[string]*modelSession),
 	}
-	delete(m.State().Facts().Members, "self") // it must not be an heir
-	for _, home := range m.nodes {
-		id := "session of " + home
+	delete(m.State().Facts().Members, "self") // it must not be a successor
+	for _, owner := range m.nodes {
+		id := "session of " + owner
 		m.State().StoreForTest(id)
-		m.State().Facts().Placements[id] = &fsm.Placement{Owner: home, Epoch: 1, MovedEpoch: 1}
+		m.State().Facts().Placements[id] = &fsm.Placement{Owner: owner, Epoch: 1, MovedEpoch: 1}
 		m.sessions[id] = new(modelSession)
 	}
 	m.Member.Internals().BegunAt.Store(m.index)
@@ -140,19 +140,19 @@ func (m *orderModel) collect() {
 // publish publishes a message to all sessions.
 func (m *orderModel) publish() {
 	m.published++
-	var homes []string
+	var owners []string
 	for _, id := range slices.Sorted(maps.Keys(m.sessions)) {
-		if o := m.State().Placement(id); !slices.Contains(homes, o.Owner) {
-			homes = append(homes, o.Owner)
+		if o := m.State().Placement(id); !slices.Contains(owners, o.Owner) {
+			owners = append(owners, o.Owner)
 		}
 	}
-	m.logf("%d is published to %v", m.published, homes)
+	m.logf("%d is published to %v", m.published, owners)
 	batch := m.b.NewBatch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(strconv.Itoa(m.published))}
 	beginPublish(batch, &p, "publisher")
-	*batch.Routed().Internals().RoutedIndex = m.Member.Internals().BegunAt.Load()
-	for _, home := range homes {
-		m.Forwarder.Peer(home).Send(batch, nil)
+	m.stampRouted(batch)
+	for _, owner := range owners {
+		m.Forwarder.Peer(owner).Send(batch, nil)
 	}
 	a := batch.Routed().Wait()
 	a.OnDone(func(packets.ReasonCode) { m.acks.Add(1) })
@@ -160,10 +160,10 @@ func (m *orderModel) publish() {
 	a.Finish(packets.Success)
 }
 
-func (m *orderModel) evict(node, adopter string) {
+func (m *orderModel) evict(node, successor string) {
 	m.cut(node)
 	m.logf("%d: %s is lost", m.index, node)
-	m.machine().NodeDown(m.index, membership.Node{Name: node}, adopter)
+	m.machine().NodeDown(m.index, membership.Node{Name: node}, successor)
 	m.moved()
 }
 
@@ -175,7 +175,7 @@ func (m *orderModel) start(node string) {
 	m.moved()
 }
 
-// cut begins a step after which nothing more arrives at the present run of a node.
+// cut begins a change of the members after which nothing more arrives at the present run of a node.
 func (m *orderModel) cut(node string) {
 	m.index++
 	m.failing[node] = append(m.failing[node], m.links[node]...)
@@ -185,7 +185,7 @@ func (m *orderModel) cut(node string) {
 func (m *orderModel) moved() {
 	for id, s := range m.sessions {
 		if o := m.State().Placement(id); o.FailoverIndex == m.index {
-			m.logf("  %s is inherited by %s", id, o.Owner)
+			m.logf("  %s fails over by %s", id, o.Owner)
 			s.seen = make(map[int]bool)
 			if len(s.got) > 0 {
 				s.watermark = slices.Max(s.got)
@@ -207,7 +207,7 @@ func (m *orderModel) accept(node string) {
 	m.links[node] = m.links[node][1:]
 	id, r, err := forward.OpenBatch(f.buf)
 	require.NoError(m.t, err)
-	step := id.Index
+	index := id.Index
 	m.logf("%s accepts %v", node, f.payloads(m.t))
 	for r.More() {
 		var came engine.Forwarded
@@ -217,7 +217,7 @@ func (m *orderModel) accept(node string) {
 		for id, s := range m.sessions {
 			if o := m.State().Placement(id); o.Owner == node {
 				m.arrive(s, number, engine.RoutedFixture{
-					Packet: &came.Packet, SenderIndex: step, FailoverIndex: came.FailoverIndex, SentAt: came.SentAt,
+					Packet: &came.Packet, SenderIndex: index, FailoverIndex: came.FailoverIndex, SentAt: came.SentAt,
 				}.Build(), engine.SessionFixture{ClientID: id, FailoverIndex: o.FailoverIndex, EarlierFailovers: o.EarlierFailovers}.Build())
 			}
 		}

@@ -23,7 +23,7 @@ import (
 
 // A node that leaves the cluster first refuses messages for sessions that it has not created yet.
 // From then on, it must refuse all messages, or it would accept one behind another that it has
-// refused. The node that inherits the session would take the earlier one for a repetition.
+// refused. The node that takes over the session would take the earlier one for a repetition.
 func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
 	n := newBareNode(t).n
 	q := &n.failovers
@@ -34,10 +34,10 @@ func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
 	require.ErrorIs(t, q.awaitReadableIndex(t.Context(), 5), errs.ErrClosed)
 }
 
-// [MQTT-3.3.1-1]: a client is connecting to a node while an heir inherits its session. The node may
-// be lost before the shared store knows that the client is connected. The next heir then sees that
-// the client may have got everything that was in the queue.
-func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
+// [MQTT-3.3.1-1]: a client is connecting to a node while a successor takes over its session. The
+// node may be lost before the shared store knows that the client is connected. The next successor
+// then sees that the client may have got everything that was in the queue.
+func TestSuccessorStoresNoClaimThatWasNotServed(t *testing.T) {
 	for connectsTo, doubt := range map[string]uint64{"self": 1, "other": 1, "": 0} {
 		n := newBareNode(t).n
 		useSharedStore(n)
@@ -61,11 +61,11 @@ func TestHeirStoresNoClaimThatWasNotServed(t *testing.T) {
 	}
 }
 
-// Guarantee 3: a client connects with Clean Start to the heir of its session, which has not created
-// that session yet. The connection waits for it. Otherwise there would be two sessions of the
-// client, and the node might not find the one with the connection when another node claims the
+// Guarantee 3: a client connects with Clean Start to the successor of its session, which has not
+// created that session yet. The connection waits for it. Otherwise there would be two sessions of
+// the client, and the node might not find the one with the connection when another node claims the
 // client.
-func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
+func TestCleanStartWaitsForTheRestoredSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		go n.failovers.run()
@@ -92,7 +92,7 @@ func TestCleanStartWaitsForTheInheritedSession(t *testing.T) {
 	})
 }
 
-// Guarantee 8: the store works again, and the inherited sessions are read while a batch waits. The
+// Guarantee 8: the store works again, and the restored sessions are read while a batch waits. The
 // batch also waits until these sessions exist.
 func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -112,10 +112,9 @@ func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 	})
 }
 
-// Guarantee 5: this node creates an inherited session while it delivers a message to other
-// sessions. When it looked for subscribers, there was no such session, so the message must be held
-// for it.
-func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
+// Guarantee 5: this node creates a restored session while it delivers a message to other sessions.
+// When it looked for subscribers, there was no such session, so the message must be held for it.
+func TestMessageIsRoutedWhileASessionIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		go n.failovers.run()
@@ -145,11 +144,11 @@ func TestMessageIsRoutedWhileASessionIsAdopted(t *testing.T) {
 }
 
 // A Replicator fails the commands that were proposed until NodeDown has returned, and applies later
-// ones when the node has joined again. The node may then have inherited its own sessions, without
-// these changes. All nodes would note that the sessions have had QoS 2 messages that they never
+// ones when the node has joined again. The node may then have taken over its own sessions, without
+// these changes. All nodes would record that the sessions have had QoS 2 messages that they never
 // get. See TestChaosOfOne with the seed 1798266998627768.
 
-// Guarantee 5: changes that were encoded before the node was given up are proposed before NodeDown
+// Guarantee 5: changes that were encoded before the node was evicted are proposed before NodeDown
 // returns.
 func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 	n := newTestNode(t)
@@ -180,9 +179,9 @@ func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 	<-down
 }
 
-// Guarantee 5: changes that were not proposed when the node was given up never are, and whoever
+// Guarantee 5: changes that were not proposed when the node was evicted never are, and whoever
 // waits for them gets an error.
-func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
+func TestChangesOfANodeThatWasEvictedAreCancelled(t *testing.T) {
 	for name, before := range map[string]func(*engine.Session){
 		"session lives":     func(*engine.Session) {},
 		"session has ended": (*engine.Session).End,
@@ -206,8 +205,8 @@ func TestChangesOfANodeThatWasGivenUpAreVoid(t *testing.T) {
 	}
 }
 
-// Guarantee 5: a session that ends while its node is given up is inherited as the replicated log
-// has it. Its end must not delete the inherited session from the log.
+// Guarantee 5: a session that ends while its node is evicted fails over as the replicated log has
+// it. Its end must not delete the restored session from the log.
 func TestOutdatedSessionIsNotReleased(t *testing.T) {
 	n := newTestNode(t)
 	m := n.persistentSession("m")
@@ -221,9 +220,9 @@ func TestOutdatedSessionIsNotReleased(t *testing.T) {
 	require.Empty(t, *p.proposed)
 }
 
-// Guarantee 5: the node creates inherited sessions only after it was given up. They are as outdated
-// as those that existed before.
-func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
+// Guarantee 5: the node restores the sessions of a failed node only after it was evicted. They are
+// as outdated as those that existed before.
+func TestSessionsOfALateFailoverAreOutdated(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancelAndWait()
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
@@ -242,7 +241,7 @@ func TestSessionsOfALateAdoptionAreOutdated(t *testing.T) {
 	require.Nil(t, n.b.Sessions().Get("m"))
 }
 
-// Guarantee 6: a retained message that is being routed when the node is given up must not wait for
+// Guarantee 6: a retained message that is being routed when the node is evicted must not wait for
 // the node's return. It could replace one that its client has published elsewhere since.
 func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
 	n := newTestNode(t)
@@ -258,15 +257,15 @@ func TestRetainedMessageDoesNotWaitForTheNextIncarnation(t *testing.T) {
 	}
 }
 
-// Guarantee 5: sessions that a node inherits or creates after it has joined again are replicated.
+// Guarantee 5: sessions that a node takes over or creates after it has joined again are replicated.
 func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancelAndWait()
 	sm := n.machine()
 	n.onEvicted()
 	n.setUp(true)
-	for id, home := range map[string]string{"own": "self", "of x": "x"} {
-		n.State().Facts().Placements[id] = &fsm.Placement{Node: home, Owner: home, Epoch: 3, MovedEpoch: 3}
+	for id, owner := range map[string]string{"own": "self", "of x": "x"} {
+		n.State().Facts().Placements[id] = &fsm.Placement{Node: owner, Owner: owner, Epoch: 3, MovedEpoch: 3}
 		n.State().StoreForTest(id).Expiry = 60
 	}
 	n.applyRejoin(7, "self")
@@ -290,26 +289,26 @@ type proposalHook struct {
 
 func (p proposalHook) ProposeAsync(cmd []byte, _ func(any, error)) { p.propose(cmd) }
 
-// becomeSuccessor makes the node the heir of the session "m", and creates the session.
+// becomeSuccessor makes the node the successor of the session "m", and creates the session.
 func (s *testNode) becomeSuccessor() *engine.Session {
 	s.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
 	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}})
 }
 
-// Guarantee 5: the home of a moving session gets a QoS 2 message, hands the session over, and is
-// lost before the replicated log has the message. The node to which the session was moving is the
-// heir. The inherited session lacks the message, so it must take it when the sender gives it to the
-// heir, and only then. See TestChaos with the seed 1798329676326103.
-func TestInheritedSessionHasNothingOfAFailedMove(t *testing.T) {
+// Guarantee 5: the owner of a moving session gets a QoS 2 message, transfers the session, and fails
+// before the replicated log has the message. The node to which the session was moving is the
+// successor. The restored session lacks the message, so it must take it when the sender gives it to
+// the successor, and only then. See TestChaos with the seed 1798329676326103.
+func TestRestoredSessionHasNothingOfAFailedMove(t *testing.T) {
 	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	for _, order := range []string{
-		"install discard inherit reroute",
-		"install inherit discard reroute",
-		"install inherit reroute discard",
-		"inherit install discard reroute",
-		"inherit install reroute discard",
-		"inherit reroute install discard",
-		"install end inherit discard reroute",
+		"install discard restore reroute",
+		"install restore discard reroute",
+		"install restore reroute discard",
+		"restore install discard reroute",
+		"restore install reroute discard",
+		"restore reroute install discard",
+		"install end restore discard reroute",
 	} {
 		t.Run(order, func(t *testing.T) {
 			m := newSessionMove(t)
@@ -326,7 +325,7 @@ func TestInheritedSessionHasNothingOfAFailedMove(t *testing.T) {
 				"install": func() { _ = m.here.FinishFetch(m.s, whole) },
 				"discard": func() { m.here.DiscardFetched(m.s) },
 				"end":     m.s.End,
-				"inherit": func() { m.here.becomeSuccessor() },
+				"restore": func() { m.here.becomeSuccessor() },
 				"reroute": func() { require.True(t, delivered.Take("p", o, to, true), "lost") },
 			}
 			for step := range strings.FieldsSeq(order) {
@@ -342,17 +341,17 @@ func emptyOffer() *codec.Reader {
 	return codec.NewReader(codec.AppendUint(codec.AppendUint(nil, 60), 0))
 }
 
-// Guarantee 5: the offer of a session is handled only after this node has inherited the session.
-// The inherited one may have messages by then, so it stays.
-func TestMoveDoesNotReplaceAnInheritedSession(t *testing.T) {
+// Guarantee 5: the offer of a session is handled only after this node has taken over the session.
+// The restored one may have messages by then, so it stays.
+func TestMoveDoesNotReplaceARestoredSession(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
-	heir := n.becomeSuccessor()
+	successor := n.becomeSuccessor()
 	s, _, err := n.BeginFetch("m", emptyOffer())
 	require.ErrorIs(t, err, engine.ErrRetryMove)
 	n.DiscardFetched(s)
-	require.Same(t, heir, n.b.Sessions().Get("m"))
-	require.Equal(t, engine.PhaseRestoring, heir.Phase())
+	require.Same(t, successor, n.b.Sessions().Get("m"))
+	require.Equal(t, engine.PhaseRestoring, successor.Phase())
 }
 
 // Guarantee 4: a second move of a session has nothing of the first one, which has failed.
@@ -367,30 +366,30 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 		dedup.Recipient{Kind: dedup.Session, Name: "m"}))
 }
 
-// Guarantee 5: a move puts its session in place while the node is creating the inherited one.
-func TestInheritedSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
+// Guarantee 5: a move puts its session in place while the node is creating the restored one.
+func TestRestoredSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 	for other, stays := range map[engine.Phase]bool{
 		engine.PhaseFetching: false, engine.PhaseMoved: false, engine.PhaseOwned: true,
 	} {
 		t.Run(other.String(), func(t *testing.T) {
 			n := newTestNode(t, "x")
 			defer n.cancel()
-			first, heir := n.newSession("m"), n.newSession("m")
-			*first.Internals().Phase, *heir.Internals().Phase = other, engine.PhaseRestoring
+			first, successor := n.newSession("m"), n.newSession("m")
+			*first.Internals().Phase, *successor.Internals().Phase = other, engine.PhaseRestoring
 			n.register(first)
-			n.Cluster.Internals().PutRestored(nil, heir)
+			n.Cluster.Internals().PutRestored(nil, successor)
 			require.Equal(t, stays, n.b.Sessions().Get("m") == first)
 			require.Equal(t, stays, first.Phase().Internals().Lives())
-			require.Equal(t, !stays, n.b.Sessions().Get("m") == heir)
-			require.Equal(t, !stays, heir.Phase().Internals().Lives())
+			require.Equal(t, !stays, n.b.Sessions().Get("m") == successor)
+			require.Equal(t, !stays, successor.Phase().Internals().Lives())
 		})
 	}
 }
 
-// Guarantee 5: the replicated state names this node as the heir a moment before the adoption is
-// queued. A CONNECT must wait for the adoption even then. Otherwise the adoption would bring back a
-// session that the client has discarded, or the CONNECT would replace the adopted session.
-func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
+// Guarantee 5: the replicated state names this node as the successor a moment before the failover
+// is queued. A CONNECT must wait for the failover even then. Otherwise the failover would bring
+// back a session that the client has discarded, or the CONNECT would replace the restored session.
+func TestConnectDoesNotOvertakeTheFailover(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
 		n := newTestNode(t, "x")
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 4, FailoverIndex: 8}
@@ -406,9 +405,9 @@ func TestConnectDoesNotOvertakeTheAdoption(t *testing.T) {
 	}
 }
 
-// Guarantee 5: the node becomes the heir while a move removes what is left of an earlier one. The
-// moving session must not begin to collect then.
-func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
+// Guarantee 5: the node becomes the successor while a move removes what is left of an earlier one.
+// The moving session must not begin to collect then.
+func TestMoveNoticesAFailoverThatBeginsMeanwhile(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
 	old, result := n.newSession("m"), make(chan error, 1)
@@ -423,7 +422,7 @@ func TestMoveNoticesAnInheritanceThatBeginsMeanwhile(t *testing.T) {
 }
 
 // Guarantee 5: a moving session was replaced before it could forget the earlier deliveries. They
-// are those of the inherited session by now.
+// are those of the restored session by now.
 func TestReplacedSessionForgetsNoDeliveries(t *testing.T) {
 	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	n := newTestNode(t, "x")

@@ -58,7 +58,7 @@ func (f forwardedBatch) payloads(t *testing.T) (list []string) {
 	return list
 }
 
-// failoverIndexes returns the losses that the messages in a batch belong to, 0 for none.
+// failoverIndexes returns the failures that the messages in a batch belong to, 0 for none.
 func (f forwardedBatch) failoverIndexes(t *testing.T) (list []uint64) {
 	t.Helper()
 	f.messages(t, func(m *engine.Forwarded) { list = append(list, m.FailoverIndex) })
@@ -76,7 +76,7 @@ func (f forwardedBatch) messages(t *testing.T, fn func(m *engine.Forwarded)) {
 	}
 }
 
-// fail tells the sender that the node was lost before it accepted the batch.
+// fail tells the sender that the node failed before it accepted the batch.
 func (f forwardedBatch) fail() {
 	go f.done(errs.ErrNodeLost)
 	synctest.Wait()
@@ -150,7 +150,7 @@ func (f failingProposals) ProposeAsync(cmd []byte, done func(any, error)) {
 	f.singleNodeCluster.ProposeAsync(cmd, done)
 }
 
-// acceptingCluster is idle, except that every command is agreed at once, without effect.
+// acceptingCluster is idle, except that every command is committed at once, without effect.
 type acceptingCluster struct{ stubCluster }
 
 func (acceptingCluster) ProposeAsync(_ []byte, done func(any, error)) {
@@ -191,8 +191,8 @@ func (a callHandler) Call(ctx context.Context, node string, req []byte) ([]byte,
 	return a.call(ctx, node, req)
 }
 
-// callRecorder is a cluster whose nodes respond with the result of answer. It records which nodes were
-// called.
+// callRecorder is a cluster whose nodes respond with the result of answer. It records which nodes
+// were called.
 type callRecorder struct {
 	membership.Replicator
 	answer func(node string) ([]byte, error)

@@ -13,8 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/mirror"
-	"github.com/shoalmq/shoal/internal/outbox"
-	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -27,16 +25,17 @@ func copyNeedingLock(seq, number uint64) core.Entry {
 	}
 }
 
-// grantLock makes the replicated log award a message to the entry of a client.
+// grantLock makes the replicated log lock a message to the entry of a client.
 func (s *testNode) grantLock(clientID string, e core.Entry) {
 	s.t.Helper()
 	cmd := fsm.RestoreLockCommand(fsm.LockFor(clientID, &e).Append(nil))
 	require.Nil(s.t, s.State().Apply(1, "x", cmd))
 }
 
-// Guarantee 7: the messages of an inherited session may have copies. The heir keeps one that the
-// session has won, even if a member with QoS 1 has acknowledged it, since it may have been sent.
-func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
+// Guarantee 7: the messages of a restored session may have copies. The successor keeps one for
+// which the session has the lock, even if a member with QoS 1 has acknowledged it, since it may
+// have been sent.
+func TestSuccessorKeepsWhatTheSessionHasLocked(t *testing.T) {
 	n := newTestNode(t, "x")
 	in := &engine.FailoverSession{ClientID: "m", Stored: &fsm.Session{Expiry: 60}}
 	for i := range uint64(2) {
@@ -45,57 +44,52 @@ func TestHeirKeepsWhatTheSessionHasWon(t *testing.T) {
 		in.Stored.Add(e)
 	}
 	n.grantLock("m", copyNeedingLock(1, 1))
-	heir := n.RestoreSession(in)
-	heir.FinishRestore()
-	stopExpiry(heir)
-	require.Equal(t, []uint64{1}, numbers(heir))
+	successor := n.RestoreSession(in)
+	successor.FinishRestore()
+	stopExpiry(successor)
+	require.Equal(t, []uint64{1}, numbers(successor))
 }
 
-// Guarantee 7: a session moves here with a QoS 2 message of its group. Its last home may be lost
-// before the sender of the message has an answer, which then gives it to another member.
+// Guarantee 7: a session moves here with a QoS 2 message of its group. Its previous owner may be
+// lost before the sender of the message has an answer, which then gives it to another member.
 func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	from, n := newTestNode(t, "x"), newTestNode(t, "x")
 	old, e := from.subscriber("m", testGroup), copyNeedingLock(0, 1)
 	e.Redelivered = false
 	old.Queue().Push(e)
-	whole, err := old.Internals().EncodeTransfer(0, 0)
-	require.NoError(t, err)
-	r, err := record.Open(whole)
-	require.NoError(t, err)
-	r.Byte()
-	r.Uint()
+	r := transferOf(t, old, 0, 0)
 
 	m := n.newSession("m")
-	m.Internals().Enter(engine.PhaseFetching)
+	enterPhase(m, engine.PhaseFetching)
 	require.NoError(t, n.FinishFetch(m, r))
 	require.Equal(t, 1, m.Queue().Len())
 	m.Queue().Entries(func(e *core.Entry) { require.True(t, e.NeedsLock()) })
 }
 
-// Guarantee 7: a message is handed on in a batch that fails, but a member has acknowledged it. The
-// session does not take it back.
-func TestAcknowledgedMessageIsNotTakenBack(t *testing.T) {
+// Guarantee 7: a message is redelivered in a batch that fails, but a member has acknowledged it.
+// The session does not take it back.
+func TestAcknowledgedMessageIsNotRolledBack(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", testGroup)
 	m.Queue().Push(copyNeedingLock(0, 1))
 	m.Queue().Push(copyNeedingLock(0, 2))
-	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
-	n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: lent[0].Msg.ID, Group: testGroup})
-	for i := range lent {
-		m.Internals().FinishRedelivery(&lent[i], true, packets.ServerUnavailable, n.b.Internals().WatchEviction())
+	reserved := m.Queue().Reserve(func(*core.Entry) bool { return true })
+	n.Cluster.Internals().Acked.Add(engine.GroupMessage{ID: reserved[0].Msg.ID, Group: testGroup})
+	for i := range reserved {
+		m.Internals().FinishRedelivery(&reserved[i], true, packets.ServerUnavailable, n.b.Internals().WatchEviction())
 	}
 	require.Equal(t, []uint64{2}, numbers(m))
 }
 
-// Guarantee 7: a member that is away for long does not keep a copy until its award is forgotten. A
-// copy stays while its bid is on its way, which may win after a forfeit.
-func TestCopyDoesNotOutliveItsAward(t *testing.T) {
+// Guarantee 7: a member that is away for long does not keep a copy until its lock is forgotten. A
+// copy stays while its lock request is on its way, which may succeed after the lock was released.
+func TestCopyDoesNotOutliveItsLock(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", testGroup)
 	require.True(t, n.b.Sessions().Internals().PutAfter(nil, m))
 	m.Queue().Push(copyNeedingLock(0, 4))
 	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10, UseLocks: true})
-	m.Queue().Pump(&outbox.Buffer{Pool: n.b.Internals().Pool}, 0)
+	m.Queue().Pump(n.newOutbox(), 0)
 	require.Len(t, m.Queue().NextToLock(), 1)
 	n.grantLock("other", copyNeedingLock(1, 4))
 	for i := range uint64(3) {
@@ -110,8 +104,8 @@ func TestCopyDoesNotOutliveItsAward(t *testing.T) {
 }
 
 // Guarantee 7: the last session of a client has had a message. Its new session must not take a
-// copy, whose entry would have the same number, and so the award.
-func TestNextSessionOfTheWinnerTakesNoCopy(t *testing.T) {
+// copy, whose entry would have the same number, and so the lock.
+func TestNextSessionOfTheLockHolderTakesNoCopy(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.grantLock("m", copyNeedingLock(1, 1))
 	m := n.subscriber("m", testGroup)
@@ -144,7 +138,8 @@ func (c manualCluster) Barrier(context.Context) error {
 	return nil
 }
 
-// lockingNode is a node with the member m, which has a contested message. Another member is on x.
+// lockingNode is a node with the member m, which has a message that needs a lock. Another member is
+// on x.
 type lockingNode struct {
 	*testNode
 	cluster manualCluster
@@ -182,7 +177,7 @@ func (n lockingNode) memberLeaves() {
 	*n.m.Internals().Conn = nil
 	n.m.Queue().Detach()
 	unlockSession(n.m)
-	n.m.Internals().RedeliverGroups()
+	redeliverGroups(n.m)
 	synctest.Wait()
 }
 
@@ -204,7 +199,7 @@ func (n lockingNode) apply() {
 	synctest.Wait()
 }
 
-// mirrorAnswers ends the wait for the keeper.
+// mirrorAnswers ends the wait for the mirror writer.
 func (n lockingNode) mirrorAnswers(err error) {
 	n.t.Helper()
 	waits := n.Mirror().Internals().Waits.Take()
@@ -213,9 +208,10 @@ func (n lockingNode) mirrorAnswers(err error) {
 	synctest.Wait()
 }
 
-// Guarantee 7: a member leaves while its bid is on its way. The message is handed on only when all
-// nodes know that it has no award, since they would otherwise take it for a surplus copy.
-func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
+// Guarantee 7: a member leaves while its lock request is on its way. The message is redelivered
+// only when all nodes know that it has no lock, since they would otherwise take it for a surplus
+// copy.
+func TestMessageIsRedeliveredWhenAllKnowThatItsLockIsReleased(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {
 		e := copyNeedingLock(1, 1)
 		n.m.Queue().Push(core.Entry{QoS: 1, Share: testGroup, Msg: &core.Message{QoS: 1}})
@@ -233,9 +229,9 @@ func TestMessageIsHandedOnWhenAllKnowOfTheForfeit(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a new cluster knows only the awards that the shared store has. So a message is sent,
-// or handed on, only when the keeper has written the change of its award.
-func TestAwardsWaitForTheSharedStore(t *testing.T) {
+// Guarantee 7: a new cluster knows only the locks that the shared store has. So a message is sent,
+// or redelivered, only when the mirror writer has written the change of its lock.
+func TestLocksWaitForTheSharedStore(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {
 		useSharedStore(n.clusterNode)
 		close(n.cluster.barrier)
@@ -256,8 +252,8 @@ func TestAwardsWaitForTheSharedStore(t *testing.T) {
 	})
 }
 
-// Guarantee 7: the replicated log has the award, but the keeper cannot write it.
-func TestFailedBidIsRepeated(t *testing.T) {
+// Guarantee 7: the replicated log has the lock, but the mirror writer cannot write it.
+func TestFailedLockRequestIsRepeated(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {
 		useSharedStore(n.clusterNode)
 		n.memberConnects()
@@ -270,9 +266,9 @@ func TestFailedBidIsRepeated(t *testing.T) {
 	})
 }
 
-// Guarantee 7: the next member would withdraw a message whose award is still in the shared store,
-// or was restored from there.
-func TestForfeitIsRepeated(t *testing.T) {
+// Guarantee 7: the next member would withdraw a message whose lock is still in the shared store, or
+// was restored from there.
+func TestLockReleaseIsRepeated(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {
 		useSharedStore(n.clusterNode)
 		close(n.cluster.barrier)
@@ -290,16 +286,17 @@ func TestForfeitIsRepeated(t *testing.T) {
 	})
 }
 
-// Guarantee 7: after the removal of this node, only the heir of a session bids and forfeits.
-func TestRemovedNodeLeavesAwardsAlone(t *testing.T) {
+// Guarantee 7: after the removal of this node, only the successor of a session acquires and
+// releases locks.
+func TestEvictedNodeLeavesLocksAlone(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {
 		n.endTerm()
 		n.memberConnects()
-		require.Empty(t, n.cluster.commands, "a bid")
+		require.Empty(t, n.cluster.commands, "a lock request")
 		result := make(chan error, 1)
 		go func() { result <- n.m.Internals().ReleaseLocksOnce([]core.Entry{copyNeedingLock(1, 1)}) }()
 		synctest.Wait()
-		require.Empty(t, n.cluster.commands, "a forfeit")
+		require.Empty(t, n.cluster.commands, "a release of the lock")
 		require.ErrorIs(t, <-result, membership.ErrEvicted)
 	})
 }

@@ -18,21 +18,21 @@ import (
 )
 
 // Guarantees 5 and 7: when a member of a shared group leaves, its unacknowledged messages go to
-// other members. Only the home of the member's session may pass them on. If a node that has lost
-// the session did so too, the group would get the messages twice.
-func TestOnlyTheHomeHandsOn(t *testing.T) {
+// other members. Only the owner of the member's session may relay them. If a node that has lost the
+// session did so too, the group would get the messages twice.
+func TestOnlyTheOwnerRedelivers(t *testing.T) {
 	for name, c := range map[string]struct {
-		home string
-		up   bool
-		want int
+		owner string
+		up    bool
+		want  int
 	}{
-		"at home":                 {"self", true, 1},
-		"its heir has it":         {"x", true, 0},
-		"given up a moment ago":   {"self", false, 0},
+		"on its owner":            {"self", true, 1},
+		"its successor has it":    {"x", true, 0},
+		"evicted a moment ago":    {"self", false, 0},
 		"not kept, and node lost": {"", true, 0},
 	} {
 		for how, goes := range map[string]func(*engine.Session){
-			"client away":  func(s *engine.Session) { s.Internals().RedeliverGroups() },
+			"client away":  func(s *engine.Session) { redeliverGroups(s) },
 			"session over": (*engine.Session).End,
 		} {
 			t.Run(name+"/"+how, func(t *testing.T) {
@@ -41,9 +41,9 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 					n.setUp(c.up)
 					n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 					m := n.subscriber("m", testGroup)
-					if c.home != "" {
+					if c.owner != "" {
 						n.State().Facts().Placements["m"] = &fsm.Placement{
-							Node: c.home, Owner: c.home,
+							Node: c.owner, Owner: c.owner,
 							Epoch: 3,
 						}
 					}
@@ -61,10 +61,10 @@ func TestOnlyTheHomeHandsOn(t *testing.T) {
 	}
 }
 
-// [MQTT-3.3.1-1]: if a member was sent a message and has not acknowledged it, the message is passed
-// on with a mark that a client may have had it. The next member gets it with DUP, because it may be
-// the same client, connected to another node.
-func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
+// [MQTT-3.3.1-1]: if a member was sent a message and has not acknowledged it, the message is
+// relayed with a mark that a client may have had it. The next member gets it with DUP, because it
+// may be the same client, connected to another node.
+func TestRedeliveredMessageIsPossiblyDelivered(t *testing.T) {
 	for name, c := range map[string]struct {
 		e   core.Entry
 		dup bool
@@ -73,7 +73,7 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 		"sent":                         {core.Entry{State: core.Sent}, true},
 		"perhaps sent by another node": {core.Entry{State: core.Queued, PossiblyDelivered: true}, true},
 		"perhaps sent at QoS 1 before": {core.Entry{State: core.Queued, QoS: 2}, true},
-		"perhaps handed on before":     {core.Entry{State: core.Queued, Redelivered: true}, true},
+		"perhaps redelivered before":   {core.Entry{State: core.Queued, Redelivered: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
@@ -89,16 +89,16 @@ func TestWhatIsHandedOnMayHaveBeenHad(t *testing.T) {
 	}
 }
 
-// A message for a shared group may have to wait until this node has restored inherited sessions. If
-// it was marked as one that a client may have had, it must keep this mark.
-func TestHeldForAGroupStaysDoubtful(t *testing.T) {
-	for _, doubtful := range []bool{false, true} {
+// A message for a shared group may have to wait until this node has restored the sessions of a
+// failed node. If it was marked as one that a client may have had, it must keep this mark.
+func TestHeldForAGroupStaysPossiblyDelivered(t *testing.T) {
+	for _, possiblyDelivered := range []bool{false, true} {
 		n := newTestNode(t)
 		n.failovers.busy = true
 		batch := n.b.NewBatch()
 		p := engine.PublishOfShared(&core.Message{TopicName: "t", QoS: 1})
 		batch.Routed().Internals().BeginAgain(&p, &core.Message{TopicName: "t", QoS: 1}, batch.Nano())
-		*batch.Routed().Internals().PossiblyDelivered = doubtful
+		*batch.Routed().Internals().PossiblyDelivered = possiblyDelivered
 		n.RouteGroup(batch, testGroup)
 		a := batch.Routed().Wait()
 		a.OnDone(func(code packets.ReasonCode) { require.Equal(t, packets.Success, code) })
@@ -107,15 +107,15 @@ func TestHeldForAGroupStaysDoubtful(t *testing.T) {
 		m := n.subscriber("m", testGroup)
 		n.failovers.finish()
 		require.Equal(t, 1, m.Queue().Len())
-		m.Queue().Entries(func(e *core.Entry) { require.Equal(t, doubtful, e.PossiblyDelivered) })
+		m.Queue().Entries(func(e *core.Entry) { require.Equal(t, possiblyDelivered, e.PossiblyDelivered) })
 	}
 }
 
 // Guarantee 4: a member passes a message to its group, and the group chooses the same member. Its
-// node is lost before it has removed the first copy, so the replicated state has two. The heir
+// node fails before it has removed the first copy, so the replicated state has two. The successor
 // keeps one of them, and removes the other from the replicated state. It keeps both if they are for
 // different groups, or if the delivery of the first one has begun.
-func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
+func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 	for name, tc := range map[string]struct {
 		first, second core.Entry
 		left          int
@@ -149,9 +149,9 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 				Node: "self", Owner: "self", Epoch: 3,
 				MovedEpoch: 3, FailoverIndex: 3,
 			}
-			kept := n.State().StoreForTest("s")
-			kept.Expiry = 60
-			kept.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
+			stored := n.State().StoreForTest("s")
+			stored.Expiry = 60
+			stored.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
 				engine.SubscriptionFixture{Filter: testGroup, QoS: 2, Shared: true}.Build())}
 			for i, e := range []core.Entry{tc.first, tc.second} {
 				e.Seq, e.Msg = uint64(1+i), &core.Message{
@@ -161,7 +161,7 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 				if e.Share == "" {
 					e.Share = testGroup
 				}
-				kept.Add(e)
+				stored.Add(e)
 			}
 			s := n.RestoreSession(n.State().Stored("self", "s"))
 			s.FinishRestore()
@@ -182,12 +182,12 @@ func TestMemberThatWasGivenWhatItHadLentHasItOnce(t *testing.T) {
 	}
 }
 
-// Guarantee 7: a member passes a message on to another node, and that node is lost before it has
+// Guarantee 7: a member relays a message to another node, and that node fails before it has
 // accepted the message. The message must come back to the group, although all nodes know that the
-// group had it. A message that was sent to the lost node at first, and not passed on, does not come
+// group had it. A message that was sent to the failed node at first, and not relayed, does not come
 // back: all nodes know then that a member has it.
-func TestHandedOnAndLost(t *testing.T) {
-	for name, want := range map[string]int{"handed on": 1, "given at first": 0} {
+func TestRedeliveredToANodeThatFails(t *testing.T) {
+	for name, want := range map[string]int{"redelivered": 1, "given at first": 0} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x")
@@ -199,12 +199,12 @@ func TestHandedOnAndLost(t *testing.T) {
 				}
 				n.State().Delivered.Agree("p", msg.Origin,
 					dedup.Recipient{Kind: dedup.Group, Name: testGroup})
-				if name == "handed on" {
+				if name == "redelivered" {
 					n.redeliver(core.Entry{Msg: msg, QoS: 2, Share: testGroup})
 				} else {
 					batch := n.b.NewBatch()
 					beginAgain(batch, msg)
-					*batch.Routed().Internals().Origin = msg.Origin
+					setOrigin(batch, msg.Origin)
 					n.RouteGroup(batch, testGroup)
 					batch.Routed().Wait().OnDone(func(packets.ReasonCode) {})
 					batch.Release()
@@ -224,10 +224,10 @@ func TestHandedOnAndLost(t *testing.T) {
 	}
 }
 
-// Guarantee 7: a node passed a message on to a member here, who has taken it to another node, and
-// handed it on from there to a node that is lost. When the message comes here again, the group gets
+// Guarantee 7: a node relayed a message to a member here, who has taken it to another node, and
+// redelivered it from there to a node that fails. When the message comes here again, the group gets
 // it, unless the member still has it.
-func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
+func TestWhatWasRelayedHereMayComeBack(t *testing.T) {
 	for name, left := range map[string]bool{"it has left": true, "it is still here": false} {
 		t.Run(name, func(t *testing.T) {
 			e := core.Entry{
@@ -256,10 +256,10 @@ func TestWhatWasPassedOnHereMayComeBack(t *testing.T) {
 	}
 }
 
-// Guarantee 4: a member lent a QoS 2 message of its group to another one, and got it back. Its node
-// was lost before it had removed the first entry, so the heir has both. The client gets only one,
-// also if it was connected when the node was lost.
-func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
+// Guarantee 4: a member redelivered a QoS 2 message of its group to another one, and got it back.
+// Its node failed before it had removed the first entry, so the successor has both. The client gets
+// only one, also if it was connected when the node failed.
+func TestSuccessorRemovesTheSecondCopyOfARedelivery(t *testing.T) {
 	for name, first := range map[string]core.Entry{
 		"disconnected": {State: core.Queued},
 		"connected":    {State: core.Queued, PossiblyDelivered: true},
@@ -284,15 +284,15 @@ func TestHeirRemovesWhatWasHandedBack(t *testing.T) {
 	}
 }
 
-// Guarantee 4: a member has lent a message to its group, and is sent a later one. The lent message
-// must not count as sent: the heir of the session would send it again to the client, although
-// another member, or even this one, has had it since.
-func TestLentMessageDoesNotCountAsSent(t *testing.T) {
+// Guarantee 4: a member has reserved a message for redelivery, and is sent a later one. The
+// reserved message must not count as sent: the successor of the session would send it again to the
+// client, although another member, or even this one, has had it since.
+func TestReservedMessageDoesNotCountAsSent(t *testing.T) {
 	a := newBareNode(t)
 	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	s := a.n.newSession("x")
-	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
-	s.Internals().SetDurable(true)
+	setEpoch(s, 1)
+	makePersistent(s)
 	lockSession(s)
 	defer unlockSession(s)
 	s.LogMeta()
@@ -314,10 +314,11 @@ func TestLentMessageDoesNotCountAsSent(t *testing.T) {
 	}
 }
 
-// Guarantee 7: a member of a shared group disconnects, and its message waits to be handed on until
-// all nodes know that the group has had it. If the cluster removes this node before, its heirs have
-// the message. This node must not hand it on as well, even if it has joined again.
-func TestRemovedNodeDoesNotHandOn(t *testing.T) {
+// Guarantee 7: a member of a shared group disconnects, and its message waits to be redelivered
+// until all nodes know that the group has had it. If the cluster evicts this node before, its
+// successors have the message. This node must not redeliver it as well, even if it has joined
+// again.
+func TestEvictedNodeDoesNotRedeliver(t *testing.T) {
 	for name, removed := range map[string]bool{"removed": true, "not removed": false} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
@@ -338,16 +339,16 @@ func TestRemovedNodeDoesNotHandOn(t *testing.T) {
 
 // Guarantee 4: a client connects again with Clean Start, and its session ends before all nodes know
 // which QoS 2 message it had from a shared group. The next member's node hears that the publisher
-// may send the message again. If the next member's node is lost, the message goes to another one.
+// may send the message again. If the next member's node fails, the message goes to another one.
 func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
 	o := &core.Origin{PacketID: 7, At: 3}
 	to := dedup.Recipient{Kind: dedup.Group, Name: testGroup}
-	for name, agreed := range map[string]bool{"all know": true, "this node knows": false} {
+	for name, committed := range map[string]bool{"all know": true, "this node knows": false} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x", "y")
 			n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 			n.State().Delivered.Take("pub", o, to, true)
-			if agreed {
+			if committed {
 				n.State().Delivered.Agree("pub", o, to)
 			}
 			n.redeliver(core.Entry{
@@ -357,7 +358,7 @@ func TestNextMemberTellsWhatTheGroupHas(t *testing.T) {
 			batches := n.takeBatches()
 			require.Len(t, batches, 1)
 			f := firstOfBatch(t, batches[0].buf)
-			require.Equal(t, agreed, f.Origin == nil)
+			require.Equal(t, committed, f.Origin == nil)
 			n.State().SetRoute("x", testGroup, fsm.Members{})
 			n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
 			lost := forward.OutgoingBatchFixture{Redelivery: true, Picks: []forward.GroupPick{{
@@ -384,8 +385,8 @@ func sendForGroup(n *testNode) core.Entry {
 	return e
 }
 
-// redeliverAfterFailure hands an entry on to x, calls meanwhile, and lets x be lost before it answers. It
-// returns the batches that are then sent to y, which has another member.
+// redeliverAfterFailure redelivers an entry to x, calls meanwhile, and lets x be lost before it
+// answers. It returns the batches that are then sent to y, which has another member.
 func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwardedBatch {
 	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 	routing := n.b.NewBatch()
@@ -401,7 +402,7 @@ func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwa
 	return n.takeBatches()
 }
 
-// relayRequests passes an entry on to a member on x, and returns the number of requests for that.
+// relayRequests relays an entry to a member on x, and returns the number of requests for that.
 // reply is called for each of them. The caller runs in a bubble.
 func relayRequests(n *testNode, e *core.Entry, reply func() byte) (requests int) {
 	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
@@ -421,18 +422,18 @@ func relayRequests(n *testNode, e *core.Entry, reply func() byte) (requests int)
 
 func memberTakes() byte { return relayTaken }
 
-// Guarantee 7: before x has answered, its member has handed the message on to a member here. That
-// one leaves too, and hands the message back to x, which is lost. What the replicated log has said
-// of the first member is outdated, so another member must get the message.
-func TestMessageThatIsHandedBackSurvivesTheLossOfTheNode(t *testing.T) {
+// Guarantee 7: before x has answered, its member has redelivered the message to a member here. That
+// one leaves too, and redelivers the message to x, which fails. What the replicated log has said of
+// the first member is outdated, so another member must get the message.
+func TestMessageThatIsSentBackSurvivesTheFailureOfTheNode(t *testing.T) {
 	n := newTestNode(t, "x", "y")
 	e := sendForGroup(n)
 	require.Len(t, redeliverAfterFailure(n, &e, func() {}), 1, "no member has the message")
 }
 
-// Guarantee 7: the same holds if the message is passed on by a request, because the member that
+// Guarantee 7: the same holds if the message is relayed by a request, because the member that
 // should get it is moving to another node.
-func TestMessageThatIsHandedBackIsPassedOn(t *testing.T) {
+func TestMessageThatIsSentBackIsRelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		e := sendForGroup(n)
@@ -440,10 +441,10 @@ func TestMessageThatIsHandedBackIsPassedOn(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a message is handed on with its origin. Meanwhile its exchange ends, and the group
+// Guarantee 7: a message is redelivered with its origin. Meanwhile its exchange ends, and the group
 // gets the publisher's next message with the same packet identifier. That says nothing about the
 // first message.
-func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
+func TestRedeliveredMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
 	first := core.Entry{QoS: 2, Share: testGroup, Fresh: true, Msg: &core.Message{
 		TopicName: "t", QoS: 2, Publisher: "pub", Origin: &core.Origin{PacketID: 7, At: 3},
 	}}
@@ -452,12 +453,12 @@ func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
 		next := &core.Origin{PacketID: 7, At: 9}
 		n.State().Delivered.Agree("pub", next, dedup.GroupOf(testGroup))
 	}
-	t.Run("after a loss", func(t *testing.T) {
+	t.Run("after a failure", func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		n.RecordGroupDelivery(first.Msg, testGroup)
 		require.Len(t, redeliverAfterFailure(n, &first, func() { reuse(n) }), 1)
 	})
-	t.Run("passed on", func(t *testing.T) {
+	t.Run("relayed", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			reuse(n)
@@ -466,9 +467,9 @@ func TestHandedOnMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a member on x wins a message that is passed on, but this node gets no such answer.
-// The message goes to no other member, which might need no award for it.
-func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
+// Guarantee 7: a member on x gets the lock for a message that is relayed, but this node gets no
+// such answer. The message goes to no other member, which might need no lock for it.
+func TestLockedMessageIsNotRelayedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		e := sendForGroup(n)
@@ -479,14 +480,14 @@ func TestAwardedMessageIsNotPassedOnAgain(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a member hands on a message whose exchange with the publisher ended so long ago that
-// no node remembers the end. The message waits for an adoption, or is passed on, before the next
+// Guarantee 7: a member redelivers a message whose exchange with the publisher ended so long ago
+// that no node remembers the end. The message waits for a failover, or is relayed, before the next
 // member gets it. No node may record the exchange again: nothing would end it, and a later message
 // with the same packet identifier could count as its repetition.
-func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
+func TestRedeliveryDoesNotOpenAnExchangeAgain(t *testing.T) {
 	for name, give := range map[string]func(n *testNode){
 		"held": func(n *testNode) { n.failovers.finish() },
-		"passed on": func(n *testNode) {
+		"relayed": func(n *testNode) {
 			m := n.failovers.held[0].msg // what routing has made of the entry
 			n.failovers.held, n.failovers.busy = nil, false
 			n.deliverRelayed(testGroup, m, false, 1)
@@ -508,9 +509,9 @@ func TestHandingOnDoesNotOpenAnExchangeAgain(t *testing.T) {
 }
 
 // Guarantee 7: the publisher uses the packet identifier of a queued message again, and only this
-// node knows so far that the group has the new message. The old message is handed on without its
+// node knows so far that the group has the new message. The old message is redelivered without its
 // origin. Otherwise it would count as one that a member has, as soon as all nodes know of the new
-// one, and nobody would get it after a node was lost.
+// one, and nobody would get it after a node failed.
 func TestOldMessageIsNotTakenForTheNextWithItsIdentifier(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})

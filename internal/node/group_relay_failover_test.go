@@ -20,11 +20,11 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 7: a message had been passed on to member m on this node. m disconnects, and this node
-// hands the message on to a member on x. x is lost before it has accepted the message. The message
-// must stay in the group. The control is the same without the passing.
-func TestHandedOnAfterItWasPassedHere(t *testing.T) {
-	for name, passedOn := range map[string]bool{"control": false, "passed on here before": true} {
+// Guarantee 7: a message had been relayed to member m on this node. m disconnects, and this node
+// redelivers the message to a member on x. x fails before it has accepted the message. The message
+// must stay in the group. The control is the same without the relay.
+func TestRedeliveredAfterItWasRelayedHere(t *testing.T) {
+	for name, relayed := range map[string]bool{"control": false, "relayed here before": true} {
 		for _, qos := range []packets.QoS{1, 2} {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 					n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 					m := n.subscriber("m", testGroup)
 					msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
-					if passedOn {
+					if relayed {
 						b, err := n.machine().Serve(t.Context(), "y",
 							relayRequest(0, &relay{group: testGroup, msg: msg, attempt: 1}))
 						require.NoError(t, err)
@@ -43,7 +43,7 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 					require.Equal(t, 1, m.Queue().Len())
 
 					n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
-					m.Internals().RedeliverGroups()
+					redeliverGroups(m)
 					n.Forwarder.Peer("x").Flush()
 					synctest.Wait()
 					sent := n.takeBatches()
@@ -61,10 +61,10 @@ func TestHandedOnAfterItWasPassedHere(t *testing.T) {
 	}
 }
 
-// Guarantee 7: this node passes a message for a group on to x, which has the only member. x is
-// lost, and this node inherits the member's session. It must not drop the message because it has
-// not created the session yet.
-func TestPassedOnDuringAnAdoption(t *testing.T) {
+// Guarantee 7: this node relays a message for a group to x, which has the only member. x fails, and
+// this node takes over the member's session. It must not drop the message because it has not
+// created the session yet.
+func TestRelayedDuringAFailover(t *testing.T) {
 	for name, slow := range map[string]time.Duration{
 		"control": 0, "sessions take a moment": time.Second,
 	} {
@@ -73,13 +73,13 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 				n := newTestNode(t, "x", "y")
 				n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
-				kept := n.State().StoreForTest("m")
-				kept.Expiry = 60
-				kept.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
+				stored := n.State().StoreForTest("m")
+				stored.Expiry = 60
+				stored.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
 					engine.SubscriptionFixture{Filter: testGroup, QoS: 1, Shared: true}.Build())}
 				n.useCluster(callRecorder{commandRecorder{n.stub(), new([][]byte)}, func(string) ([]byte, error) {
 					time.Sleep(100 * time.Millisecond)
-					return nil, errors.New("x is lost")
+					return nil, errors.New("x fails")
 				}, new([]string)})
 				go n.logStore.Run(n.Context())
 				r := engine.RoutedFixture{
@@ -91,10 +91,10 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 					batchOf(r, testGroup),
 					func(err error) { acknowledged = err == nil })
 				synctest.Wait()
-				n.State().Leave(9, "y") // so that this node is the heir
+				n.State().Leave(9, "y") // so that this node is the successor
 				n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 				require.True(t, n.State().IsOwner("self", "m"))
-				go func() { // as clusterNode.Start does; "slow" is the time for earlier adoptions
+				go func() { // as clusterNode.Start does; "slow" is the time for earlier failovers
 					time.Sleep(slow)
 					n.failovers.run()
 				}()
@@ -112,9 +112,9 @@ func TestPassedOnDuringAnAdoption(t *testing.T) {
 	}
 }
 
-// Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
-// that, and x is lost before it has answered. No other member may get the message.
-func TestPassedOnToALostNode(t *testing.T) {
+// Guarantee 7: this node relays a QoS 2 message to x. A member there gets it, all nodes know that,
+// and x fails before it has answered. No other member may get the message.
+func TestRelayedToAFailedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
@@ -128,11 +128,11 @@ func TestPassedOnToALostNode(t *testing.T) {
 			if node != "x" {
 				return membership.NewAnswer(relayTaken), nil
 			}
-			// what the log says: x's member has the entry, and then x is lost
+			// what the log says: x's member has the entry, and then x fails
 			n.State().Delivered.Agree("p", o, dedup.Recipient{Kind: dedup.Group, Name: testGroup})
 			n.State().SetRoute("z", testGroup, fsm.Members{All: 1, Online: 1})
 			n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
-			return nil, errors.New("x is lost")
+			return nil, errors.New("x fails")
 		}, &asked})
 		p := &relay{msg: msg, group: testGroup, origin: o, until: time.Now().Add(relayTimeout)}
 		require.Equal(t, packets.Success, n.relayOne(p))
@@ -141,10 +141,10 @@ func TestPassedOnToALostNode(t *testing.T) {
 	})
 }
 
-// Guarantee 7: y passes a QoS 2 message on to m1 or m2 on this node, whose store fails for some
-// seconds. y is lost meanwhile, and x, which had sent the message to y, sends it here. Only one
+// Guarantee 7: y relays a QoS 2 message to m1 or m2 on this node, whose store fails for some
+// seconds. y fails meanwhile, and x, which had sent the message to y, sends it here. Only one
 // member gets it.
-func TestPassedOnButNotYetStored(t *testing.T) {
+func TestRelayedButNotYetStored(t *testing.T) {
 	for name, held := range map[string]bool{"control": false, "the store fails": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -172,7 +172,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 					commit(t.Context(), log)
 					synctest.Wait()
 				}
-				n.State().Leave(9, "y") // y is lost
+				n.State().Leave(9, "y") // y fails
 
 				from := newTestNode(t, "self") // x sends the message to another member
 				from.State().SetRoute("self2", testGroup, fsm.Members{All: 2, Online: 2})
@@ -188,7 +188,7 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 				synctest.Wait()
 				for _, m := range members {
 					m.Queue().Entries(func(e *core.Entry) {
-						require.True(t, e.NeedsLock(), "a copy is sent without an award")
+						require.True(t, e.NeedsLock(), "a copy is sent without a lock")
 					})
 				}
 				require.Positive(t, members[0].Queue().Len()+members[1].Queue().Len())
@@ -200,10 +200,10 @@ func TestPassedOnButNotYetStored(t *testing.T) {
 	}
 }
 
-// Guarantee 7: this node passes a QoS 2 message on to x. A member there gets it, all nodes know
-// that, and x is killed before it has answered, and is back at once. This node must not ask it
-// again, since the new process would give the message to another member.
-func TestPassedOnToARestartedNode(t *testing.T) {
+// Guarantee 7: this node relays a QoS 2 message to x. A member there gets it, all nodes know that,
+// and x is killed before it has answered, and is back at once. This node must not ask it again,
+// since the new process would give the message to another member.
+func TestRelayedToARestartedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		n.State().SetRoute("x", testGroup, fsm.Members{All: 2, Online: 2})
@@ -227,9 +227,9 @@ func TestPassedOnToARestartedNode(t *testing.T) {
 	})
 }
 
-// Guarantee 7: this node passes a message on to x, which is lost before it has answered. A member
-// there may have had the message, so at QoS 0 no other member gets it (section 4.3.1).
-func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
+// Guarantee 7: this node relays a message to x, which fails before it has answered. A member there
+// may have had the message, so at QoS 0 no other member gets it (section 4.3.1).
+func TestQoS0IsNotRelayedAgainAfterAFailure(t *testing.T) {
 	for qos, want := range [][]string{{"x"}, {"x", "z"}} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "x", "y", "z")
@@ -242,7 +242,7 @@ func TestQoS0IsNotPassedOnAgainAfterALoss(t *testing.T) {
 				}
 				n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 				n.State().SetRoute("z", testGroup, fsm.Members{All: 1, Online: 1})
-				return nil, errors.New("x is lost")
+				return nil, errors.New("x fails")
 			}, &asked})
 			msg := &core.Message{TopicName: "t", QoS: packets.QoS(qos)}
 			p := &relay{msg: msg, group: testGroup, until: time.Now().Add(relayTimeout)}
@@ -269,7 +269,7 @@ func TestRequestForQoS0IsNotRepeated(t *testing.T) {
 	})
 }
 
-// relayAcceptor is a cluster whose other nodes give each message that is passed on to a member of its
+// relayAcceptor is a cluster whose other nodes give each message that is relayed to a member of its
 // group.
 type relayAcceptor struct {
 	stubCluster
@@ -283,7 +283,7 @@ func (a relayAcceptor) Call(_ context.Context, node string, _ []byte) ([]byte, e
 
 // Guarantee 7: another node has chosen this one for a shared group. The last member here leaves
 // just after this node has counted it. The message must go to the member on another node.
-func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
+func TestMessageIsRelayedIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	n := newTestNode(t, "x", "y")
 	defer n.cancel()
 	others := relayAcceptor{n.stub(), make(chan string, 1)}
@@ -309,11 +309,11 @@ func TestMessageIsPassedOnIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 
 // Guarantee 7: a node looks for a member of a group among its own sessions, and among the routes of
 // the other nodes. If a session moved between the two, the node would find none and drop the
-// message. A move waits for the gate, so the search must be inside of it.
+// message. A move waits for the in-flight tracker, so the search must be registered there.
 func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 	msg := &core.Message{TopicName: "t", QoS: 1}
 	for what, search := range map[string]func(n *testNode){
-		"passed on": func(n *testNode) { n.tryAllNodes(&relay{msg: msg, group: testGroup}) },
+		"relayed": func(n *testNode) { n.tryAllNodes(&relay{msg: msg, group: testGroup}) },
 		"held": func(n *testNode) {
 			a := ack.NewPending(nil)
 			a.Add()
@@ -334,10 +334,10 @@ func TestNoMemberMovesDuringTheSearchForOne(t *testing.T) {
 	}
 }
 
-// Guarantee 5: a member with QoS 0 gets no repetition of a will. That settles the will for the
-// group. Otherwise the nodes would pass the will to each other until they refused it, and it would
-// be published again for ever.
-func TestRepeatedWillIsNotPassedAroundAmongMembersWithQoS0(t *testing.T) {
+// Guarantee 5: a member with QoS 0 gets no repetition of a will. The will then counts as delivered
+// to the group. Otherwise the nodes would relay the will to each other until they refused it, and
+// it would be published again for ever.
+func TestRepeatedWillIsNotRelayedAmongMembersWithQoS0(t *testing.T) {
 	for _, connected := range []bool{true, false} {
 		n := newTestNode(t)
 		m := n.newSession("m")
@@ -349,7 +349,7 @@ func TestRepeatedWillIsNotPassedAroundAmongMembersWithQoS0(t *testing.T) {
 		m.Internals().Online.Store(connected)
 		batch := n.b.NewBatch()
 		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
-		*batch.Routed().Internals().Origin = &core.Origin{Will: 3, Again: 1}
+		setOrigin(batch, &core.Origin{Will: 3, Again: 1})
 		require.Equal(t, connected, n.b.Internals().DeliverMember(batch, sub, testGroup))
 		batch.Release()
 		n.cancel()

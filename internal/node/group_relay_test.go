@@ -22,11 +22,11 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 7: x gets a message for a shared group, passes it to a member on this node, and is lost
+// Guarantee 7: x gets a message for a shared group, relays it to a member on this node, and fails
 // before it has told the sender. The sender then sends the message again, to the same member. The
 // group must not get it twice. The sender is another node in the first case, and this node in the
 // second.
-func TestPassedOnAndSentAgain(t *testing.T) {
+func TestRelayedAndSentAgain(t *testing.T) {
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 	pass := func(t *testing.T, n *testNode) *engine.Session {
 		t.Helper()
@@ -93,20 +93,20 @@ func TestPassedOnAndSentAgain(t *testing.T) {
 	})
 }
 
-// Guarantees 5 and 7: the cluster declared this node lost, and it has joined again. It must not
-// deliver or pass on messages that it was sent before the loss, because their senders have sent
-// them to other nodes since.
-func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
-	batch := func(step uint64) []byte {
+// Guarantees 5 and 7: the cluster evicted this node, and it has joined again. It must not deliver
+// or relay messages that it was sent before the failure, because their senders have sent them to
+// other nodes since.
+func TestWhatCameBeforeAnEvictionIsDropped(t *testing.T) {
+	batch := func(index uint64) []byte {
 		r := engine.RoutedFixture{
 			Packet: &packets.Publish{TopicName: "t", QoS: 1},
-			ID:     engine.MsgID{Origin: 4, Number: step},
+			ID:     engine.MsgID{Origin: 4, Number: index},
 		}.Build()
 		b := batchOf(r, testGroup)
-		forward.StampBatch(b, forward.BatchID{Index: step})
+		forward.StampBatch(b, forward.BatchID{Index: index})
 		return b
 	}
-	// back makes a node that was given up in step 5 and has come back in step 7.
+	// back makes a node that was evicted at index 5 and has come back at index 7.
 	back := func(t *testing.T) *testNode {
 		t.Helper()
 		n := newTestNode(t, "x", "y")
@@ -114,8 +114,8 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		n.finishChange(8)
 		return n
 	}
-	receive := func(n *testNode, step uint64) (answered bool) {
-		n.machine().Receive("x", batch(step), func(err error) {
+	receive := func(n *testNode, index uint64) (answered bool) {
+		n.machine().Receive("x", batch(index), func(err error) {
 			require.NoError(n.t, err)
 			answered = true
 		})
@@ -136,7 +136,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		require.True(t, receive(n, 8))
 		require.Equal(t, 1, m.Queue().Len())
 	})
-	t.Run("passed on to it", func(t *testing.T) {
+	t.Run("relayed to it", func(t *testing.T) {
 		n := back(t)
 		m := n.subscriber("m", testGroup)
 		require.ErrorIs(t, pass(t, n, 4, 4), errs.ErrNotServing)
@@ -144,14 +144,14 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		require.NoError(t, pass(t, n, 8, 4), "that x has had it for longer does no harm")
 		require.Equal(t, 1, m.Queue().Len())
 	})
-	t.Run("passed on by another that was given up", func(t *testing.T) {
+	t.Run("relayed by another that was evicted", func(t *testing.T) {
 		n := back(t)
 		m := n.subscriber("m", testGroup)
 		n.State().Enter("x", fsm.Member{Since: 8})
 		require.ErrorIs(t, pass(t, n, 8, 4), errs.ErrNotServing)
 		require.Zero(t, m.Queue().Len())
 	})
-	t.Run("to be passed on", func(t *testing.T) {
+	t.Run("to be relayed", func(t *testing.T) {
 		n := back(t)
 		m := n.subscriber("m", testGroup)
 		msg := &core.Message{TopicName: "t", QoS: 1}
@@ -164,7 +164,7 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 		}))
 		require.Equal(t, 1, m.Queue().Len())
 	})
-	t.Run("held for sessions that were being adopted", func(t *testing.T) {
+	t.Run("held for sessions that were being restored", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t)
 			var code packets.ReasonCode
@@ -179,11 +179,11 @@ func TestWhatCameBeforeBeingGivenUpIsVoid(t *testing.T) {
 	})
 }
 
-// The lost node received the messages of each publisher in order. If an inherited session has a
-// message of a publisher, the lost node had handled all earlier messages of this publisher as well.
-// They are not delivered when they come back, because the session may have subscribed after them.
-// This does not apply to messages that arrived in another way.
-func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
+// The failed node received the messages of each publisher in order. If a restored session has a
+// message of a publisher, the failed node had handled all earlier messages of this publisher as
+// well. They are not delivered when they come back, because the session may have subscribed after
+// them. This does not apply to messages that arrived in another way.
+func TestWhatTheFailedNodeHadDealtWith(t *testing.T) {
 	id := func(origin, number uint64) engine.MsgID { return engine.MsgID{Origin: origin, Number: number} }
 	for name, tc := range map[string]struct {
 		m    core.Message
@@ -200,7 +200,7 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 	} {
 		for _, early := range []bool{false, true} {
 			n := newTestNode(t)
-			kept := &fsm.Session{
+			stored := &fsm.Session{
 				Expiry:        60,
 				Subscriptions: map[string][]byte{"t": storedSubscription("t", 1)},
 			}
@@ -221,10 +221,10 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 				{Msg: &core.Message{ID: id(5, 7), TopicName: "t", QoS: 1}},
 			} {
 				e.Seq, e.QoS = uint64(1+seq), 1
-				kept.Entries = append(kept.Entries, e)
+				stored.Entries = append(stored.Entries, e)
 			}
-			s := n.RestoreSession(&engine.FailoverSession{ClientID: "s", Stored: kept, Placement: fsm.Placement{FailoverIndex: 3}})
-			had := s.Queue().Len()
+			s := n.RestoreSession(&engine.FailoverSession{ClientID: "s", Stored: stored, Placement: fsm.Placement{FailoverIndex: 3}})
+			seen := s.Queue().Len()
 			tc.m.TopicName, tc.m.QoS = "t", 1
 			a := ack.NewPending(func(packets.ReasonCode) {})
 			if !early {
@@ -234,15 +234,15 @@ func TestWhatTheLostNodeHadDealtWith(t *testing.T) {
 			if early {
 				s.FinishRestore()
 			}
-			require.Equal(t, tc.want, s.Queue().Len() > had, "%s, early %v", name, early)
+			require.Equal(t, tc.want, s.Queue().Len() > seen, "%s, early %v", name, early)
 		}
 	}
 }
 
-// Guarantee 7: a message for a shared group is passed to a node whose store fails. Until that node
+// Guarantee 7: a message for a shared group is relayed to a node whose store fails. Until that node
 // says what has become of the message, it may have it. So the sender must ask the same node again,
 // and not another one, and only one member there may get the message.
-func TestPassedOnWhileTheStoreFails(t *testing.T) {
+func TestRelayedWhileTheStoreFails(t *testing.T) {
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
 	t.Run("to this node", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -283,10 +283,10 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 	})
 	t.Run("from this node", func(t *testing.T) {
 		for name, c := range map[string]struct {
-			patient bool
-			fails   int
-			want    packets.ReasonCode
-			asked   int
+			redelivery bool
+			fails      int
+			want       packets.ReasonCode
+			asked      int
 		}{
 			"its publisher has a limit":    {false, 1000, packets.ServerUnavailable, 0},
 			"the answer was lost":          {false, 3, packets.Success, 4},
@@ -307,7 +307,7 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 					}, &asked})
 					p := &relay{
 						msg: msg, group: testGroup, until: time.Now().Add(relayTimeout),
-						redelivery: c.patient,
+						redelivery: c.redelivery,
 					}
 					require.Equal(t, c.want, n.relayOne(p))
 					if c.asked > 0 {
@@ -320,20 +320,20 @@ func TestPassedOnWhileTheStoreFails(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a node is lost while it passes a message from one of its members to another node.
-// This node inherits the member's session, and the client acknowledges the message here. When the
+// Guarantee 7: a node fails while it redelivers a message from one of its members to another node.
+// This node takes over the member's session, and the client acknowledges the message here. When the
 // message then arrives from the other node, the group must not get it again.
-func TestAnsweredByAnAdoptedMember(t *testing.T) {
+func TestAnsweredByARestoredMember(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			n := newTestNode(t, "x")
 			msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
-			kept := &fsm.Session{
+			stored := &fsm.Session{
 				Expiry:        60,
 				Subscriptions: map[string][]byte{testGroup: storedSubscription(testGroup, qos)},
 			}
-			kept.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: testGroup, Seq: 1}}
-			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: kept, Placement: fsm.Placement{FailoverIndex: 5}})
+			stored.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: testGroup, Seq: 1}}
+			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: stored, Placement: fsm.Placement{FailoverIndex: 5}})
 			m.FinishRestore()
 			n.connect(m)
 			m.Internals().Pump(0)
@@ -357,8 +357,8 @@ func TestAnsweredByAnAdoptedMember(t *testing.T) {
 	}
 }
 
-// The only member on this node is offline, and gets a message that x has passed on, because x has
-// no connected member any more. This node does not know that yet. It must not send the message to x
+// The only member on this node is offline, and gets a message that x has relayed, because x has no
+// connected member any more. This node does not know that yet. It must not send the message to x
 // and back in a loop without a pause. See TestChaosOfTwo with the seed 1798103527389515.
 func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -384,10 +384,10 @@ func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a message for a shared group was sent to a node that is lost, and a member on this
+// Guarantee 7: a message for a shared group was sent to a node that fails, and a member on this
 // node gets it instead. This node records that the group has the message, so that the group does
 // not get it again when the publisher repeats it.
-func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
+func TestGroupHasWhatWasSentToAFailedNode(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", testGroup)
 	origin := &core.Origin{PacketID: 7, At: 3}
@@ -409,10 +409,10 @@ func TestGroupHasWhatWasSentToALostNode(t *testing.T) {
 	require.True(t, has)
 }
 
-// Guarantees 6 and 7: this node passes a QoS 2 message for a shared group on to another node. The
+// Guarantees 6 and 7: this node relays a QoS 2 message for a shared group to another node. The
 // group has the message only when a member has it. If the publisher sends the message again
 // meanwhile, it must not be taken for a repetition before that is certain.
-func TestGroupHasWhatIsPassedOnWhenAMemberHasIt(t *testing.T) {
+func TestGroupHasWhatIsRelayedWhenAMemberHasIt(t *testing.T) {
 	for name, taken := range map[string]bool{"taken": true, "refused": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -444,10 +444,10 @@ func TestGroupHasWhatIsPassedOnWhenAMemberHasIt(t *testing.T) {
 	}
 }
 
-// Guarantee 7: x hands a QoS 2 message on to a member here, which is gone, so this node passes it
-// on to y. Only now does the log say that the session on x has the message. That is where it comes
+// Guarantee 7: x redelivers a QoS 2 message to a member here, which is gone, so this node relays it
+// to y. Only now does the log say that the session on x has the message. That is where it comes
 // from, so the group does not have it yet.
-func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
+func TestRelayedMessageIsStillWhereItComesFrom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		n.State().SetRoute("y", testGroup, fsm.Members{All: 1, Online: 1})
@@ -479,19 +479,19 @@ func TestPassedOnMessageIsStillWhereItComesFrom(t *testing.T) {
 }
 
 // Guarantees 7 and 11: x and y have the members of a shared group, and cannot take a message. Only
-// if the queues on both are full, it is dropped, and at once. A message that is handed on from a
+// if the queues on both are full, it is dropped, and at once. A message that is redelivered from a
 // session is kept waiting instead, since its session still has it.
-func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
+func TestMessageThatIsRelayedWhileQueuesAreFull(t *testing.T) {
 	for name, c := range map[string]struct {
-		x, y    byte // their answers for two seconds, after which x takes the message
-		patient bool
-		takes   time.Duration
+		x, y       byte // their answers for two seconds, after which x takes the message
+		redelivery bool
+		takes      time.Duration
 	}{
-		"all are full":               {x: relayFull, y: relayFull},
-		"one has room":               {x: relayFull, y: relayTaken},
-		"a member moves":             {x: relayMoving, y: relayFull, takes: 2 * time.Second},
-		"this is not known yet":      {x: relayNoMember, y: relayFull, takes: 2 * time.Second},
-		"handed on, and all is full": {x: relayFull, y: relayFull, patient: true, takes: 2 * time.Second},
+		"all are full":                 {x: relayFull, y: relayFull},
+		"one has room":                 {x: relayFull, y: relayTaken},
+		"a member moves":               {x: relayMoving, y: relayFull, takes: 2 * time.Second},
+		"this is not known yet":        {x: relayNoMember, y: relayFull, takes: 2 * time.Second},
+		"redelivered, and all is full": {x: relayFull, y: relayFull, redelivery: true, takes: 2 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -511,7 +511,7 @@ func TestMessageThatIsPassedOnWhileQueuesAreFull(t *testing.T) {
 					return membership.NewAnswer(c.x), nil
 				}, &asked})
 				p := &relay{
-					msg: &core.Message{TopicName: "t", QoS: 1}, group: testGroup, redelivery: c.patient,
+					msg: &core.Message{TopicName: "t", QoS: 1}, group: testGroup, redelivery: c.redelivery,
 					until: time.Now().Add(relayTimeout),
 				}
 				require.Equal(t, packets.Success, n.relayOne(p))

@@ -73,7 +73,7 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 
 	err := attempt()
 	time.Sleep(time.Minute)
-	require.True(t, isStored(), "if this node is lost now, nobody has the message")
+	require.True(t, isStored(), "if this node fails now, nobody has the message")
 	require.ErrorIs(t, err, engine.ErrStillEnding)
 	require.Same(t, m, n.b.Sessions().Get("m"))
 
@@ -87,7 +87,7 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 
 // Guarantee 7: a session ends before the replicated log has got its latest changes, which replace
 // all of it. The log must still have the message that x has not accepted.
-func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
+func TestEndedSessionIsStoredWholeWhileItsMessagesAreReserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		defer n.cancelAndWait()
@@ -102,9 +102,9 @@ func TestEndedSessionIsStoredWholeWhileItsMessagesAreLent(t *testing.T) {
 	})
 }
 
-// The cluster removes this node just after a session has ended, and the node joins again. The
-// session is now its heir's, so its client must not wait for this node any longer.
-func TestEndOfASessionIsCompleteWhenItsNodeWasRemoved(t *testing.T) {
+// The cluster evicts this node just after a session has ended, and the node joins again. The
+// session is now its successor's, so its client must not wait for this node any longer.
+func TestEndOfASessionIsCompleteWhenItsNodeWasEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		defer n.cancelAndWait()
@@ -129,7 +129,7 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		m := n.persistentSession("m")
 		lockSession(m)
-		m.Internals().Enter(engine.PhaseEnded)
+		enterPhase(m, engine.PhaseEnded)
 		unlockSession(m)
 		n.replicate()
 		c.err.Store(nil)
@@ -138,8 +138,9 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 	})
 }
 
-// The heir of a removed node has the sessions that had ended there, and may have deleted them.
-func TestRemovedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
+// The successor of an evicted node has the sessions that had ended there, and may have deleted
+// them.
+func TestEvictedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n := mirrorNode(t, new(emptyStore), 0)
 	s := n.newSession("m")
 	*s.Internals().Phase, *s.Internals().Durable = engine.PhaseEnded, true
@@ -190,9 +191,9 @@ func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
 }
 
 // Guarantees 4 and 7: the session of a member ends, and other members get its messages. Meanwhile
-// the cluster removes this node, which joins again and inherits the session with these messages.
+// the cluster evicts this node, which joins again and takes over the session with these messages.
 // The end must not delete it.
-func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
+func TestEvictedNodeDoesNotForgetWhatItRestores(t *testing.T) {
 	for name, removed := range map[string]bool{"removed": true, "not removed": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -233,10 +234,10 @@ func TestRemovedNodeDoesNotForgetWhatItInherits(t *testing.T) {
 	}
 }
 
-// Guarantee 7: this node was sending a message to a member on a node that is lost, and has
-// inherited the member's session from the shared store, with the message. No other member may get
-// it, even if no other node knows of it yet.
-func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
+// Guarantee 7: this node was sending a message to a member on a node that fails, and has taken over
+// the member's session from the shared store, with the message. No other member may get it, even if
+// no other node knows of it yet.
+func TestSuccessorDoesNotChooseAgainWhatItHas(t *testing.T) {
 	o := &core.Origin{PacketID: 7, At: 3}
 	for name, has := range map[string]bool{"it has it": true, "it does not": false} {
 		t.Run(name, func(t *testing.T) {
@@ -256,8 +257,8 @@ func TestHeirDoesNotChooseAgainWhatItHas(t *testing.T) {
 	}
 }
 
-// refusingNode is a node whose shared store fails. Member m1 of a group has got a QoS 2 message, which
-// the node has refused, because it could not store the message.
+// refusingNode is a node whose shared store fails. Member m1 of a group has got a QoS 2 message,
+// which the node has refused, because it could not store the message.
 type refusingNode struct {
 	*testNode
 	store *failingStore
@@ -353,15 +354,15 @@ func TestGroupHasOnlyWhatIsStored(t *testing.T) {
 // Guarantee 7: a member has disconnected, and its message is on its way to x. Before x has accepted
 // it, the member's session ends. The replicated log must keep the message until x has it, as it
 // does if the message is not yet on its way when the session ends (control).
-func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
-	for name, lent := range map[string]bool{"control": false, "on its way already": true} {
+func TestSessionEndsWhileItsMessagesAreReserved(t *testing.T) {
+	for name, reserved := range map[string]bool{"control": false, "on its way already": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x")
 				m := n.storedMember(fsm.Members{All: 1, Online: 1})
 				require.Len(t, n.State().Facts().Sessions["m"].Entries, 1)
-				if lent {
-					m.Internals().RedeliverGroups()
+				if reserved {
+					redeliverGroups(m)
 				}
 				go m.End() // for example by a CONNECT with Clean Start
 				synctest.Wait()
@@ -369,7 +370,7 @@ func TestSessionEndsWhileItsMessagesAreLent(t *testing.T) {
 				n.proposeChanges()
 				require.Len(t, n.takeBatches(), 1, "x has not accepted it yet")
 				require.NotNil(t, n.State().Facts().Sessions["m"],
-					"if this node is lost now, nobody has the message")
+					"if this node fails now, nobody has the message")
 				time.Sleep(engine.RedeliverTimeout)
 				synctest.Wait()
 			})
@@ -393,7 +394,7 @@ func TestLeftMessageIsRefused(t *testing.T) {
 		n.proposeChanges()
 		again := len(n.takeBatches())
 		require.True(t, again > 0 || n.State().Facts().Sessions["m"] != nil,
-			"the message is neither sent again nor kept")
+			"the message is neither sent again nor stored")
 		time.Sleep(2 * engine.RedeliverTimeout)
 		synctest.Wait()
 	})

@@ -18,9 +18,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Messages for the heir of a lost node may have to wait. They count towards the same limits as
-// messages that were sent: above them, QoS 0 messages are dropped and other publishers wait.
-func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
+// Messages for the successor of a failed node may have to wait. They count towards the same limits
+// as messages that were sent: above them, QoS 0 messages are dropped and other publishers wait.
+func TestBacklogForASuccessorIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "lost")
 		p := n.Forwarder.Peer("x")
@@ -54,7 +54,7 @@ func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
 		}()
 		require.NoError(t, n.Forwarder.AwaitRoom(t.Context()))
 		require.Zero(t, p.Internals().Outstanding)
-		// what comes back from a lost node counts
+		// what comes back from a failed node counts
 		p.Internals().Forward(forward.OutgoingBatchFixture{Buf: append(forward.NewBatchBuffer(), make([]byte, forward.PauseAbove)...)}.Build())
 		require.ErrorIs(t, n.Forwarder.AwaitRoom(ctx), context.DeadlineExceeded)
 		n.takeBatches()[0].done(nil)
@@ -62,8 +62,8 @@ func TestWhatGathersForAnHeirIsBounded(t *testing.T) {
 	})
 }
 
-// If nodes are always replaced by nodes with new names, only the latest lost nodes are remembered.
-// All nodes remember the same ones, also after a snapshot.
+// If nodes are always replaced by nodes with new names, only the latest failed nodes are
+// remembered. All nodes remember the same ones, also after a snapshot.
 func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "survivor")
@@ -87,8 +87,8 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 		require.Contains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 4*fsm.MaxFailedNodes-1))
 		require.NotContains(t, n.State().Facts().Failures, fmt.Sprint("pod-", 3*fsm.MaxFailedNodes-1))
 		require.LessOrEqual(t, len(n.Forwarder.Internals().Peers), fsm.MaxFailedNodes+2)
-		heirs, _ := n.State().SuccessorsOf(fmt.Sprint("pod-", 3*fsm.MaxFailedNodes), 0)
-		require.NotEmpty(t, heirs)
+		successors, _ := n.State().SuccessorsOf(fmt.Sprint("pod-", 3*fsm.MaxFailedNodes), 0)
+		require.NotEmpty(t, successors)
 
 		write, err := sm.Snapshot()
 		require.NoError(t, err)
@@ -100,9 +100,9 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 	})
 }
 
-// A lost node that has joined again is remembered, no matter how many others were lost since. It
-// may have inherited sessions, and messages that were sent to it before its loss still have to find
-// their heirs.
+// A failed node that has joined again is remembered, no matter how many others have failed since.
+// It may have taken over sessions, and messages that were sent to it before its failure still have
+// to find their successors.
 func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "survivor", "back")
@@ -122,9 +122,9 @@ func TestNodesThatAreThereAreNotForgotten(t *testing.T) {
 	})
 }
 
-// An inherited session remembers which messages it has, to recognise those that come back from the
-// lost node. This is deleted when no more messages can come back.
-func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
+// A restored session remembers which messages it has, to recognise those that come back from the
+// failed node. This is deleted when no more messages can come back.
+func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		s, later := n.newSession("s"), n.newSession("later")
@@ -138,17 +138,17 @@ func TestWhatAnAdoptedSessionHadIsForgottenInTime(t *testing.T) {
 		lockSession(later)
 		later.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: 1}}})
 		unlockSession(later)
-		had := func(s *engine.Session) int {
+		seen := func(s *engine.Session) int {
 			synctest.Wait()
 			lockSession(s)
 			defer unlockSession(s)
 			return len(s.Internals().Seen) + len(*s.Internals().Watermarks)
 		}
-		require.Equal(t, 1001, had(s))
+		require.Equal(t, 1001, seen(s))
 		time.Sleep(engine.RerouteTimeout/2 + time.Second)
-		require.Zero(t, had(s))
-		require.Equal(t, 1, had(later))
+		require.Zero(t, seen(s))
+		require.Equal(t, 1, seen(later))
 		time.Sleep(engine.RerouteTimeout)
-		require.Zero(t, had(later))
+		require.Zero(t, seen(later))
 	})
 }

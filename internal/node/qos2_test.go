@@ -15,7 +15,6 @@ import (
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -23,7 +22,7 @@ import (
 // Guarantee 4: if a QoS 2 message is refused for a reason after which some subscribers may have it,
 // its packet identifier stays in use. The client then repeats the message, and those who have it
 // recognise it. If nobody has the message, the identifier is free for the next one.
-func TestDoubtKeepsTheExchange(t *testing.T) {
+func TestPossibleDeliveryKeepsTheExchange(t *testing.T) {
 	for _, c := range []struct {
 		code packets.ReasonCode
 		over bool
@@ -51,7 +50,7 @@ func TestDoubtKeepsTheExchange(t *testing.T) {
 	}
 }
 
-// Guarantee 4: a session moves to this node, and the cluster has not agreed to the move yet. If a
+// Guarantee 4: a session moves to this node, and the cluster has not committed the move yet. If a
 // publisher repeats a message that the session has, the session does not get it again.
 func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 	for name, arrives := range map[string]func(*engine.Session){
@@ -89,36 +88,36 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 }
 
 // Guarantee 4: a publisher repeats a message while the subscriber's session moves to this node.
-// Perhaps only the old home knows that the session has the message. It says so when it hands the
-// session over, even if the exchange is complete by then, and this node drops the repetition.
+// Perhaps only the old owner knows that the session has the message. It says so when it transfers
+// the session, even if the exchange is complete by then, and this node drops the repetition.
 func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
-	for name, knows := range map[string]func(t *testing.T, home *testNode, first *core.Origin,
+	for name, knows := range map[string]func(t *testing.T, owner *testNode, first *core.Origin,
 		again func(*testNode)){
-		"its home alone knows": func(t *testing.T, home *testNode, first *core.Origin,
+		"its owner alone knows": func(t *testing.T, owner *testNode, first *core.Origin,
 			_ func(*testNode),
 		) {
-			require.True(t, home.State().Delivered.Take("p", first, h, false))
+			require.True(t, owner.State().Delivered.Take("p", first, h, false))
 		},
-		"all nodes knew": func(_ *testing.T, home *testNode, first *core.Origin, _ func(*testNode)) {
-			home.State().Delivered.Agree("p", first, h)
+		"all nodes knew": func(_ *testing.T, owner *testNode, first *core.Origin, _ func(*testNode)) {
+			owner.State().Delivered.Agree("p", first, h)
 		},
-		"the exchange is over": func(t *testing.T, home *testNode, first *core.Origin,
+		"the exchange is over": func(t *testing.T, owner *testNode, first *core.Origin,
 			again func(*testNode),
 		) {
-			require.True(t, home.State().Delivered.Take("p", first, h, false))
-			again(home)
-			home.State().Delivered.End("p", dedup.KeyOf(first), math.MaxUint64)
+			require.True(t, owner.State().Delivered.Take("p", first, h, false))
+			again(owner)
+			owner.State().Delivered.End("p", dedup.KeyOf(first), math.MaxUint64)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			home, here := newTestNode(t, "x"), newTestNode(t, "x")
-			old, s := home.subscriber("m", "t"), here.subscriber("m", "t")
+			owner, here := newTestNode(t, "x"), newTestNode(t, "x")
+			old, s := owner.subscriber("m", "t"), here.subscriber("m", "t")
 			markPersistent(old)
-			home.register(old)
-			home.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
-			propagateRoutes(home)
-			_, err := home.offer(t.Context(), "m", 2, false, false)
+			owner.register(old)
+			owner.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
+			propagateRoutes(owner)
+			_, err := owner.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)
 			setPhase(s, engine.PhaseFetching)
 			receive := func(n *testNode, number uint64, again uint64) {
@@ -133,14 +132,9 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			receive(here, 0, 5)
 			receive(here, 1, 0) // another message, with an identifier that was used before
 			require.Len(t, s.Collected, 2)
-			knows(t, home, &core.Origin{PacketID: 7, At: 3}, func(n *testNode) { receive(n, 0, 5) })
-			home.State().Delivered.Agree("p", &core.Origin{PacketID: 8, At: 3}, h)
-			b, err := old.Internals().EncodeTransfer(1, 0)
-			require.NoError(t, err)
-			whole, err := record.Open(b)
-			require.NoError(t, err)
-			require.Equal(t, engine.AnswerSession, whole.Byte())
-			whole.Uint()
+			knows(t, owner, &core.Origin{PacketID: 7, At: 3}, func(n *testNode) { receive(n, 0, 5) })
+			owner.State().Delivered.Agree("p", &core.Origin{PacketID: 8, At: 3}, h)
+			whole := transferOf(t, old, 1, 0)
 			here.State().Delivered.End("p", dedup.Key{PacketID: 7}, math.MaxUint64)
 			require.NoError(t, here.FinishFetch(s, whole))
 			var got []uint64
@@ -155,26 +149,26 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 	}
 }
 
-// Guarantee 4: a node asks the others whether a member of a shared group has a message. One node is
-// lost during the question, and its heir had already answered. The heir is asked again, and answers
-// after it has inherited the sessions.
-func TestHeirIsAskedAgainWhoHasAMessage(t *testing.T) {
+// Guarantee 4: a node asks the others whether a member of a shared group has a message. One node
+// fails during the question, and its successor had already answered. The successor is asked again,
+// and answers after it has taken over the sessions.
+func TestSuccessorIsAskedAgainWhoHasAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		heir, n := newTestNode(t, "x"), newTestNode(t, "heir", "x")
+		successor, n := newTestNode(t, "x"), newTestNode(t, "heir", "x")
 		m := &core.Message{Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 9, Again: 5}}
 		asked := 0
 		n.useCluster(callHandler{n.Replicator(), func(ctx context.Context, node string, req []byte) ([]byte, error) {
 			if node == "heir" {
 				asked++
-				return heir.machine().Serve(ctx, "self", req)
+				return successor.machine().Serve(ctx, "self", req)
 			}
 			n.State().Leave(9, "x")
 			n.finishChange(9)
 			go func() {
 				time.Sleep(100 * time.Millisecond)
-				heir.State().Delivered.Agree("p", &core.Origin{PacketID: 7, At: 3},
+				successor.State().Delivered.Agree("p", &core.Origin{PacketID: 7, At: 3},
 					dedup.Recipient{Kind: dedup.Group, Name: testGroup})
-				heir.finishChange(9)
+				successor.finishChange(9)
 			}()
 			return nil, errs.ErrNodeLost
 		}})
@@ -188,7 +182,7 @@ func TestHeirIsAskedAgainWhoHasAMessage(t *testing.T) {
 // Guarantee 4: a publisher completes a QoS 2 exchange and begins the next one with the same packet
 // identifier. The end of the first exchange is replicated late, after the second message was
 // delivered. It must not delete the record of who has the second message. Otherwise the subscribers
-// would get this message twice if the publisher's node was lost.
+// would get this message twice if the publisher's node failed.
 func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 	h := dedup.Recipient{Kind: dedup.Session, Name: "subscriber"}
 	for name, end := range map[string]func(n *clusterNode, pub *engine.Session) []byte{
@@ -208,7 +202,7 @@ func TestEndOfAnExchangeDoesNotEndTheNext(t *testing.T) {
 			a := newBareNode(t)
 			n := a.n
 			pub := n.newSession("pub")
-			*pub.Internals().Epoch = 1
+			setEpoch(pub, 1)
 			a.Facts().Placements["pub"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 			a.StoreForTest("pub").Expiry = 60
 			first := &core.Origin{PacketID: 7, At: n.Clock().Next()}

@@ -41,9 +41,9 @@ var storeFailures = map[string]func(n *testNode) (works func()){
 }
 
 // Guarantee 5: a node has refused a message of another node while the shared store failed. When the
-// store works again, newer ones wait until that node has heard of the refusal. Otherwise the heir
-// would take the refused message for one that the session has had, and it would be lost. See
-// TestChaosWithSharedStoreOnDisk with the seed 1798050976798391.
+// store works again, newer ones wait until that node has heard of the refusal. Otherwise the
+// successor would take the refused message for one that the session has had, and it would be lost.
+// See TestChaosWithSharedStoreOnDisk with the seed 1798050976798391.
 func TestNothingIsAcceptedRightBehindARefusal(t *testing.T) {
 	for name, refuse := range storeFailures {
 		t.Run(name, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestNothingIsAcceptedRightBehindARefusal(t *testing.T) {
 }
 
 // The sender has heard of a refusal when it has handled the results of all batches up to that one.
-func TestRefusalIsHeardWhenTheBatchIsSettled(t *testing.T) {
+func TestRefusalIsKnownWhenTheBatchHasItsResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		n.publishThen("x", "1", packets.ServerUnavailable)
@@ -158,7 +158,7 @@ func TestRefusedMessageMayComeAgain(t *testing.T) {
 			Origin: &core.Origin{PacketID: 7, At: n.Clock().Next(), Again: again},
 		}
 		beginAgain(batch, m)
-		*batch.Routed().Internals().Origin = m.Origin
+		setOrigin(batch, m.Origin)
 		require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 2}, ""))
 		code := packets.Success
 		if a := batch.Routed().Wait(); a != nil {
@@ -190,17 +190,17 @@ func TestRefusedMessageMayComeAgainToAGroup(t *testing.T) {
 		setHealth(n.SharedWriter(), phase)
 		batch := n.b.NewBatch()
 		beginAgain(batch, m)
-		*batch.Routed().Internals().Origin = m.Origin
+		setOrigin(batch, m.Origin)
 		require.True(t, n.b.Internals().DeliverAcked(batch, engine.SubscriptionFixture{S: s}.Build(), 2, false, nil, "$share/g/t"))
 		require.Equal(t, phase == kv.Healthy,
 			n.State().Delivered.Has("pub", m.Origin, dedup.GroupOf("$share/g/t")))
 	}
 }
 
-// Guarantee 3: a client's session ended with its connection to a lost node. While its heir removes
-// the session, the client connects again. The removal must not delete the record of the new
+// Guarantee 3: a client's session ended with its connection to a failed node. While its successor
+// removes the session, the client connects again. The removal must not delete the record of the new
 // connection.
-func TestEndOfAnInheritedSessionReleasesNobody(t *testing.T) {
+func TestEndOfARestoredSessionReleasesNobody(t *testing.T) {
 	for name, claimedBy := range map[string]string{
 		"claimed here":      "self",
 		"claimed elsewhere": "other", "not claimed": "",

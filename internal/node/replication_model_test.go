@@ -16,8 +16,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// A session gets messages, sends them, lends some of them to its shared group, moves, and is
-// inherited, in random order. Whenever its changes are in the replicated log, the log has the same
+// A session gets messages, sends them, reserves some of them to its shared group, moves, and fails
+// over, in random order. Whenever its changes are in the replicated log, the log has the same
 // messages as the node, in the same states and with the same packet identifiers.
 func TestReplicatedLogHasWhatTheNodeHas(t *testing.T) {
 	for seed := range uint64(1500) {
@@ -59,7 +59,7 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 		m.limits.QueuedMessages, m.limits.DropOldest = 6, seed%4 == 1
 	}
 	m.s = m.session()
-	*m.s.Internals().Epoch = 1
+	setEpoch(m.s, 1)
 	m.s.Internals().SetDurable(true)
 	m.n.b.Internals().Journal.Replace(m.s)
 	return m
@@ -143,19 +143,19 @@ func (m *logModel) commit() {
 	m.propose()
 	m.s.Queue().Stored(m.s.Queue().Last())
 	line := func(e *core.Entry) string { return fmt.Sprint(e.Seq, e.QoS, e.State, e.PacketID) }
-	var here, agreed []string
+	var here, committed []string
 	m.s.Queue().EachStored(func(e *core.Entry) { here = append(here, line(e)) })
 	if k := m.Facts().Sessions["c"]; k != nil {
 		for i := range k.Entries {
 			if e := &k.Entries[i]; e.State != core.Done {
-				agreed = append(agreed, line(e))
+				committed = append(committed, line(e))
 			}
 		}
 	}
-	require.Equal(m.t, here, agreed, "seed %d", m.seed)
+	require.Equal(m.t, here, committed, "seed %d", m.seed)
 }
 
-// failOver continues the session from what the log has, as after the loss of its node.
+// failOver continues the session from what the log has, as after the failure of its node.
 func (m *logModel) failOver() {
 	in := m.Stored(m.owner, "c")
 	if in == nil || m.IntN(3) > 0 {
@@ -175,12 +175,12 @@ func (m *logModel) move() {
 	if m.IntN(3) > 0 || m.s.Queue().Reserved() > 0 || m.s.BeginTransfer() != nil {
 		return
 	}
-	kept := m.s.LastSeq()
+	stored := m.s.LastSeq()
 	m.propose()
 	next := m.session()
-	next.Internals().Enter(engine.PhaseFetching)
+	enterPhase(next, engine.PhaseFetching)
 	m.arrive(m.s)
-	answer, err := m.s.Internals().EncodeTransfer(0, kept)
+	answer, err := m.s.Internals().EncodeTransfer(0, stored)
 	require.NoError(m.t, err)
 	m.arrive(m.s, next)
 	r, err := record.Open(answer)

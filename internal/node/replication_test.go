@@ -197,7 +197,7 @@ func TestWaitAfterARefusalLastsUntilTheRepetition(t *testing.T) {
 	})
 }
 
-// Guarantee 2: the node is given up before it can repeat the changes.
+// Guarantee 2: the node is evicted before it can repeat the changes.
 func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		m := n.persistentSession("m")
@@ -211,9 +211,9 @@ func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 	})
 }
 
-// Guarantee 5: the node is given up, and joins again, before it can repeat the changes. The earlier
+// Guarantee 5: the node is evicted, and joins again, before it can repeat the changes. The earlier
 // sessions do not keep the new ones from being replicated.
-func TestReplicationGoesOnAfterARepetitionWasVoid(t *testing.T) {
+func TestReplicationGoesOnAfterARepetitionWasCancelled(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		old := n.persistentSession("old")
 		n.replicate()
@@ -278,7 +278,7 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 			n.endTerm()
 			n.persistentSession("new")
 		}},
-		"node was given up": {errs.ErrNotReplicated, func(n *testNode) { n.endTerm() }},
+		"node was evicted": {errs.ErrNotReplicated, func(n *testNode) { n.endTerm() }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, c.err, func(t *testing.T, n *testNode, _ rejectingCluster) {
@@ -293,8 +293,8 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 	}
 }
 
-// Changes that were on their way when the node was given up do not delay its next sessions.
-func TestVoidChangesDelayNobody(t *testing.T) {
+// Changes that were on their way when the node was evicted do not delay its next sessions.
+func TestCancelledChangesDelayNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		defer n.cancel()
@@ -322,8 +322,8 @@ func (c countedWaits) Enqueue(a *ack.Pending, d ack.Durability) {
 }
 
 // Guarantee 7: the other nodes have not heard of a message, although no change is waiting. The node
-// hands the message on when they have, and does not keep a core busy until then. See TestChaosOfTwo
-// with the seed 1798302260652691.
+// redelivers the message when they have, and does not keep a core busy until then. See
+// TestChaosOfTwo with the seed 1798302260652691.
 func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		c.err.Store(nil) // a refusal would cause a pause of its own
@@ -338,7 +338,7 @@ func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 			Msg: &core.Message{TopicName: "t", QoS: 2, Publisher: "pub", Origin: origin},
 		})
 		n.replicate()
-		m.Internals().RedeliverGroups()
+		redeliverGroups(m)
 		time.Sleep(time.Second)
 		require.Less(t, waits.Load(), int32(100))
 		require.Empty(t, n.takeBatches())
@@ -362,13 +362,13 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 	}
 	for name, tc := range map[string]struct {
 		meanwhile func(*testNode)
-		kept      bool
+		stored    bool
 	}{
 		"nothing happens":          {func(*testNode) {}, false},
 		"a will is done":           {becomes(ended), false},
 		"the client has come back": {becomes(fsm.Placement{Owner: "self", Epoch: 4, MovedEpoch: 4}), true},
-		"the session is inherited": {becomes(fsm.Placement{Owner: "self", Epoch: 3, FailoverIndex: 9}), true},
-		"the node is given up":     {func(n *testNode) { n.endTerm() }, true},
+		"the session fails over":   {becomes(fsm.Placement{Owner: "self", Epoch: 3, FailoverIndex: 9}), true},
+		"the node is evicted":      {func(n *testNode) { n.endTerm() }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -387,14 +387,14 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 				log.fails.Store(false)
 				time.Sleep(10 * time.Second)
 				synctest.Wait()
-				require.Equal(t, tc.kept, n.State().Stored("self", "m") != nil)
+				require.Equal(t, tc.stored, n.State().Stored("self", "m") != nil)
 			})
 		})
 	}
 }
 
 // Guarantee 5: the client has begun a new session on y, so the release of the old one has no
-// effect. It is not repeated, because it would delete the new session if this node inherits that.
+// effect. It is not repeated, because it would delete the new session if this node takes over that.
 func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
@@ -414,7 +414,7 @@ func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 
 // The changes of a session that have not been proposed yet count towards a limit. When the node
 // drops the session, they no longer count.
-func TestLettingGoMakesRoom(t *testing.T) {
+func TestDroppedSessionFreesItsPendingChanges(t *testing.T) {
 	n := newBareNode(t).n
 	r := n.logStore
 	s := n.newSession("client")

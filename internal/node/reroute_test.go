@@ -21,8 +21,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 8: two messages were sent to a node that is lost. The node restarts, and is lost again
-// while the first message waits for it. Both messages then go to the heir, in their order.
+// Guarantee 8: two messages were sent to a node that fails. The node restarts, and fails again
+// while the first message waits for it. Both messages then go to the successor, in their order.
 func TestWhatComesBackStaysInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
@@ -40,8 +40,8 @@ func TestWhatComesBackStaysInOrder(t *testing.T) {
 	})
 }
 
-// Guarantee 8: messages that a lost node had not accepted are sent to its heir, before newer
-// messages. They are marked as messages for the inherited sessions.
+// Guarantee 8: messages that a failed node had not accepted are sent to its successor, before newer
+// messages. They are marked as messages for the restored sessions.
 func TestWhatComesBackGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
@@ -66,10 +66,10 @@ func TestWhatComesBackGoesFirst(t *testing.T) {
 	})
 }
 
-// Guarantee 8: x is lost, and then its heir y, before y was sent none, one or both of the messages
-// that x had not accepted. In each case, z gets all messages in their order, each for the sessions
-// of the node that it was sent to first.
-func TestWhatComesBackFromALostHeirGoesFirst(t *testing.T) {
+// Guarantee 8: x fails, and then its successor y, before y was sent none, one or both of the
+// messages that x had not accepted. In each case, z gets all messages in their order, each for the
+// sessions of the node that it was sent to first.
+func TestWhatComesBackFromAFailedSuccessorGoesFirst(t *testing.T) {
 	for before := range 3 {
 		t.Run(fmt.Sprint("after ", before), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestForwardWhileStopping(t *testing.T) {
 		batch := n.b.NewBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
 		beginPublish(batch, &p, "publisher")
-		*batch.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+		n.stampRouted(batch)
 		n.Forwarder.Peer("x").Send(batch, nil)
 		a, code := batch.Routed().Wait(), packets.Success
 		a.OnDone(func(c packets.ReasonCode) { code = c })
@@ -134,10 +134,10 @@ func TestForwardWhileStopping(t *testing.T) {
 }
 
 // Guarantee 2: a message was sent to x, which has restarted before it accepted the message. x wants
-// to hand over a session, and asks this node to send everything first. This node has not heard of
+// to transfer a session, and asks this node to send everything first. This node has not heard of
 // the restart yet. Its answer must wait until the message has been sent again, and tell x to wait
 // for it.
-func TestRestartedNodeGetsWhatItWasSentBeforeItHandsOver(t *testing.T) {
+func TestRestartedNodeGetsWhatItWasSentBeforeATransfer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		n.publish("x", "1")
@@ -219,9 +219,9 @@ func TestSessionWaitsForWhatItsRestartedNodeIsSentAgain(t *testing.T) {
 	})
 }
 
-// Guarantee 8: x is lost, and then its heir, before what x had not accepted has come back. That
-// goes to the heir of the heir, before newer messages.
-func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
+// Guarantee 8: x fails, and then its successor, before what x had not accepted has come back. That
+// goes to the successor of the successor, before newer messages.
+func TestWhatAFailedSuccessorWasToGetGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
@@ -239,9 +239,9 @@ func TestWhatALostHeirWasToGetGoesFirst(t *testing.T) {
 	})
 }
 
-// Guarantee 8: the same, if the heir of the heir is this node. The sessions that it adopts collect
-// newer messages until the older ones have come back.
-func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
+// Guarantee 8: the same, if the successor of the successor is this node. The sessions that it
+// restores collect newer messages until the older ones have come back.
+func TestFailoverWaitsForWhatAFailedSuccessorWasToGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		go n.failovers.run()
@@ -258,9 +258,9 @@ func TestAdoptionWaitsForWhatALostHeirWasToGet(t *testing.T) {
 	})
 }
 
-// Guarantee 8: while a message is being routed to a node, that node is lost. The publisher's next
-// message is for the heir, and waits until the heir has been sent the first one.
-func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
+// Guarantee 8: while a message is being routed to a node, that node fails. The publisher's next
+// message is for the successor, and waits until the successor has been sent the first one.
+func TestWhatIsBeingRoutedToAFailedNodeGoesFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y")
 		routing := n.Routing().Enter()
@@ -277,10 +277,10 @@ func TestWhatIsBeingRoutedToALostNodeGoesFirst(t *testing.T) {
 	})
 }
 
-// Guarantee 5: y inherits the sessions of x. A message for them waits until what x had not accepted
-// has been sent. Meanwhile y is lost, so that z inherits the sessions, and comes back. The message
-// goes to z, behind the earlier one. A message for new subscribers on y goes there.
-func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
+// Guarantee 5: y takes over the sessions of x. A message for them waits until what x had not
+// accepted has been sent. Meanwhile y fails, so that z takes over the sessions, and comes back. The
+// message goes to z, behind the earlier one. A message for new subscribers on y goes there.
+func TestWhatWaitedForAFailedSuccessorGoesToTheNextOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
@@ -306,9 +306,9 @@ func TestWhatWaitedForALostHeirGoesToTheNextOne(t *testing.T) {
 	})
 }
 
-// Guarantee 8: messages of one lost node are about to be sent to the heir, when another node is
-// lost. They wait for what comes back from that one.
-func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
+// Guarantee 8: messages of one failed node are about to be sent to the successor, when another node
+// fails. They wait for what comes back from that one.
+func TestWhatHasComeBackWaitsForTheNextFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.publish("x", "1")
@@ -317,7 +317,7 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 		n.machine().NodeDown(9, membership.Node{Name: "y"}, "z")
 		r := n.Forwarder.Internals().Rerouting
 		r.Internals().Mu.Lock()
-		*r.Internals().Busy = true // run has taken the messages, and does not know of the loss
+		*r.Internals().Busy = true // run has taken the messages, and does not know of the failure
 		r.Internals().Mu.Unlock()
 		early := []forward.ReturnedBatch{{From: n.Forwarder.Peer("x"), Batch: forward.OutgoingBatchFixture{Buf: batches[0].buf, RoutedIndex: 0}.Build()}}
 		require.True(t, r.Internals().Interrupt(early))
@@ -331,10 +331,10 @@ func TestWhatHasComeBackWaitsForTheNextLoss(t *testing.T) {
 	})
 }
 
-// Guarantee 5: x and z are lost several times, and inherit from each other. A sender learns of all
+// Guarantee 5: x and z fail several times, and take over from each other. A sender learns of all
 // this at once. A message that it had sent to x must go to the nodes that now have the sessions
 // which were on x at that time.
-func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
+func TestMessageIsForTheSuccessorsOfTheFailureItWasSentBefore(t *testing.T) {
 	n := newTestNode(t, "x", "y", "z")
 	sm := n.machine()
 	sm.NodeDown(9, membership.Node{Name: "x"}, "z")
@@ -346,16 +346,16 @@ func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
 	sm.NodeUp(41, membership.Node{Name: "z"})
 	sm.NodeDown(50, membership.Node{Name: "x"}, "y")
 	for name, tc := range map[string]struct {
-		sent  uint64
-		heirs []string
-		index uint64
+		sent       uint64
+		successors []string
+		index      uint64
 	}{
 		"before all":                       {8, []string{"y"}, 9}, // by way of z, and of x again
-		"routed before the loss":           {9, []string{"y"}, 9},
+		"routed before the failure":        {9, []string{"y"}, 9},
 		"routed before, and late":          {14, []string{"y"}, 9},
 		"when it was back":                 {15, []string{"y"}, 20},
-		"before the second loss":           {19, []string{"y"}, 20},
-		"routed before the second loss":    {29, []string{"y"}, 20},
+		"before the second failure":        {19, []string{"y"}, 20},
+		"routed before the second failure": {29, []string{"y"}, 20},
 		"when it was back the second time": {30, []string{"y"}, 40},
 		"before it began anew":             {39, []string{"y"}, 40},
 		"when it had begun anew":           {40, []string{"y"}, 50},
@@ -371,15 +371,15 @@ func TestMessageIsForTheHeirsOfTheLossItWasSentBefore(t *testing.T) {
 				sm = n.machine()
 				require.NoError(t, sm.Restore(&b))
 			}
-			heirs, index := n.State().SuccessorsOf("x", tc.sent)
+			successors, index := n.State().SuccessorsOf("x", tc.sent)
 			require.Equal(t, tc.index, index, name)
-			require.Equal(t, tc.heirs, heirs, name)
+			require.Equal(t, tc.successors, successors, name)
 		}
 	}
 }
 
-// If a node is lost again and again, only the last losses are remembered.
-func TestLossesOfANodeAreBounded(t *testing.T) {
+// If a node fails again and again, only the last failures are remembered.
+func TestFailuresOfANodeAreBounded(t *testing.T) {
 	n := newTestNode(t, "x", "y")
 	sm := n.machine()
 	for index := uint64(10); index < 400; index += 2 {
@@ -390,9 +390,9 @@ func TestLossesOfANodeAreBounded(t *testing.T) {
 	require.EqualValues(t, 398, n.State().Facts().Failures["x"][fsm.MaxFailures-1].Index)
 }
 
-// x and z are lost, and each was the heir of the other. Messages that neither has accepted go to y,
-// which has inherited from both. The queues for x and z must not wait for each other.
-func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
+// x and z fail, and each was the successor of the other. Messages that neither has accepted go to
+// y, which has taken over from both. The queues for x and z must not wait for each other.
+func TestFailedNodesThatWereEachOthersSuccessorsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		n.finishChange(4)
@@ -416,9 +416,9 @@ func TestLostNodesThatWereEachOthersHeirsDoNotWaitForEachOther(t *testing.T) {
 	})
 }
 
-// A node that restarts is its own heir. If it restarts twice, messages for its earlier runs are
-// sent to the current one, and do not wait for each other.
-func TestNodeThatBeganAnewTwiceDoesNotWaitForItself(t *testing.T) {
+// A node that restarts is its own successor. If it restarts twice, messages for its earlier runs
+// are sent to the current one, and do not wait for each other.
+func TestNodeThatRestartedTwiceDoesNotWaitForItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		n.finishChange(9)
@@ -435,16 +435,16 @@ func TestNodeThatBeganAnewTwiceDoesNotWaitForItself(t *testing.T) {
 	})
 }
 
-// Guarantee 4: the cluster declares this node lost, and it joins again. It still has messages that
-// it routed before the loss, in several queues. It must not send them to anyone, because their
+// Guarantee 4: the cluster evicts this node, and it joins again. It still has messages that it
+// routed before the failure, in several queues. It must not send them to anyone, because their
 // publishers may have sent them again through other nodes and completed the exchange. The
 // publishers here get an error.
-func TestWhatWasRoutedBeforeTheNodeWasGivenUpIsNotSent(t *testing.T) {
+func TestWhatWasRoutedBeforeTheNodeWasEvictedIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x", "y", "z")
 		sm := n.machine()
 		sm.NodeUp(2, n.identity())
-		n.publishThen("x", "on its way to x, which is lost", packets.ServerUnavailable)
+		n.publishThen("x", "on its way to x, which fails", packets.ServerUnavailable)
 		toGroup := forward.GroupPick{
 			Groups: []string{"$share/g/t"}, Msg: &core.Message{TopicName: "t", QoS: 1},
 			Wait: ack.NewPending(nil),

@@ -22,10 +22,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 5: x is lost while a message is being matched with the routes, which takes long because
-// there are many. If the message is sent to the heir of x only, it must say that its sender knew of
-// the loss. Otherwise the heir expects it to come back from x.
-func TestLossWhileAMessageIsMatched(t *testing.T) {
+// Guarantee 5: x fails while a message is being matched with the routes, which takes long because
+// there are many. If the message is sent to the successor of x only, it must say that its sender
+// knew of the failure. Otherwise the successor expects it to come back from x.
+func TestFailureWhileAMessageIsMatched(t *testing.T) {
 	const many = 20_000
 	for i := range 30 {
 		n := newTestNode(t, "x", "y", "z")
@@ -44,7 +44,7 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 			batch.Release()
 		}()
 		time.Sleep(time.Duration(i) * 10 * time.Microsecond)
-		n.Member.Internals().BegunAt.Store(9) // as in inherit
+		n.Member.Internals().BegunAt.Store(9) // as in take over
 		n.State().SetRoute("z", "+", fsm.Members{All: 1})
 		n.State().SetRoute("x", "+", fsm.Members{})
 		<-routed
@@ -60,13 +60,13 @@ func TestLossWhileAMessageIsMatched(t *testing.T) {
 	}
 }
 
-// Guarantee 1: x announces that it has no more subscribers for a filter, and inherits a session
+// Guarantee 1: x announces that it has no more subscribers for a filter, and takes over a session
 // with that filter before the announcement is applied. The route must stay until x sends an
-// announcement that takes the inherited session into account.
-func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
+// announcement that takes the restored session into account.
+func TestRoutesOfRestoredSessionsStayUntilTheirSuccessorHasThem(t *testing.T) {
 	one := fsm.Members{All: 1, Online: 1}
-	routes := func(step uint64, m fsm.Members) []byte {
-		cmd := fsm.RoutesCommand(step)
+	routes := func(index uint64, m fsm.Members) []byte {
+		cmd := fsm.RoutesCommand(index)
 		for _, filter := range []string{"t", testGroup, "of others"} {
 			cmd = fsm.AppendRoute(cmd, filter, m)
 		}
@@ -79,8 +79,8 @@ func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
 			id := ""
 			for ; n.State().PlanFailover("y", "x").SuccessorOf(id) != "x"; id += "i" {
 			}
-			kept := n.State().StoreForTest(id)
-			kept.Expiry, kept.Subscriptions = 60, map[string][]byte{"t": {}, testGroup: {}}
+			stored := n.State().StoreForTest(id)
+			stored.Expiry, stored.Subscriptions = 60, map[string][]byte{"t": {}, testGroup: {}}
 			n.State().Facts().Placements[id] = &fsm.Placement{Node: "y", Owner: "y", Epoch: 1}
 			n.State().SetRoute("x", "of others", one)
 			sm.NodeDown(9, membership.Node{Name: "y"}, "x")
@@ -107,9 +107,9 @@ func TestRoutesOfInheritedSessionsStayUntilTheirHeirHasThem(t *testing.T) {
 	}
 }
 
-// An announcement of routes says up to which step of the log it includes inherited sessions. A step
+// An announcement of routes says up to which log index it includes restored sessions. An index
 // counts only after its sessions were restored.
-func TestAnnouncementsTellWhatInheritedSessionsTheyCount(t *testing.T) {
+func TestAnnouncementsTellWhatRestoredSessionsTheyCount(t *testing.T) {
 	n := newBareNode(t).n
 	q := &n.failovers
 	q.advance(4)
@@ -214,12 +214,12 @@ func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 	})
 }
 
-// Guarantee 5: when a node is lost, its heir gets the routes of the inherited sessions in the same
-// step. So no message is missed before the heir has announced its subscribers itself. Routes that
-// belonged only to sessions that ended with the node are removed.
-func TestRoutesGoToTheHeir(t *testing.T) {
-	for _, heirName := range []string{"y", "self"} {
-		t.Run(heirName, func(t *testing.T) {
+// Guarantee 5: when a node fails, its successor gets the routes of the restored sessions in the
+// same step. So no message is missed before the successor has announced its subscribers itself.
+// Routes that belonged only to sessions that ended with the node are removed.
+func TestRoutesGoToTheSuccessor(t *testing.T) {
+	for _, successorName := range []string{"y", "self"} {
+		t.Run(successorName, func(t *testing.T) {
 			a := newBareNode(t)
 			a.n.setUp(true)
 			sm := a.n.machine()
@@ -235,7 +235,7 @@ func TestRoutesGoToTheHeir(t *testing.T) {
 				a.Facts().Placements[id] = &fsm.Placement{Node: "x", Owner: "x"}
 				a.StoreForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
 			}
-			sm.NodeDown(4, membership.Node{Name: "x"}, heirName)
+			sm.NodeDown(4, membership.Node{Name: "x"}, successorName)
 			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")
 			require.NotEmpty(t, found)
 			for _, rt := range found {

@@ -44,7 +44,7 @@ func (h *ownerWithStore) storeIs(p kv.HealthState) {
 	setHealth(h.SharedWriter(), p)
 }
 
-// takes reports whether the session takes the next message of a series.
+// takes reports whether the session takes the next message of a publish sequence.
 func (h *ownerWithStore) takes(number uint64) bool {
 	h.last++
 	r := engine.RoutedFixture{
@@ -58,9 +58,9 @@ func (h *ownerWithStore) takes(number uint64) bool {
 	return h.s.Queue().Len() > before
 }
 
-// [MQTT-4.6.0-5]: after a refusal, a session takes nothing of the same series, although the store
-// works again.
-func TestSessionTakesNothingOfABrokenSeries(t *testing.T) {
+// [MQTT-4.6.0-5]: after a refusal, a session takes nothing of the same publish sequence, although
+// the store works again.
+func TestSessionTakesNothingOfAFailedSequence(t *testing.T) {
 	h := newOwnerWithStore(t)
 	require.True(t, h.takes(1))
 	h.storeIs(kv.RefusingWrites)
@@ -70,9 +70,10 @@ func TestSessionTakesNothingOfABrokenSeries(t *testing.T) {
 	require.True(t, h.takes(2))
 }
 
-// [MQTT-4.3.3-10]: the next home collects all messages except those of the series that were broken
-// at the offer. The last home takes the same ones, since only it recognises repetitions.
-func TestOfferedSessionTakesWhatItsNextHomeCollects(t *testing.T) {
+// [MQTT-4.3.3-10]: the next owner collects all messages except those of the sequences that had
+// failed at the offer. The previous owner takes the same ones, since only it recognises
+// repetitions.
+func TestOfferedSessionTakesWhatItsNextOwnerCollects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newOwnerWithStore(t)
 		h.storeIs(kv.RefusingWrites)
@@ -86,9 +87,9 @@ func TestOfferedSessionTakesWhatItsNextHomeCollects(t *testing.T) {
 	})
 }
 
-// [MQTT-4.6.0-5]: a node has refused a message and is lost. The next message of the series tells
-// the heir that the series is broken, and its publisher gets an error.
-func TestHeirLearnsOfABrokenSeries(t *testing.T) {
+// [MQTT-4.6.0-5]: a node has refused a message and fails. The next message of the publish sequence
+// tells the successor that the sequence has failed, and its publisher gets an error.
+func TestSuccessorLearnsOfAFailedSequence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, id := newTestNode(t, "x", "y"), series.ID{Origin: 4, Number: 1}
 		defer n.cancel()
@@ -107,18 +108,19 @@ func TestHeirLearnsOfABrokenSeries(t *testing.T) {
 		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		batches[1].fail()
 		synctest.Wait()
-		again, heir := n.takeBatches()[0], newTestNode(t, "x")
-		heir.failovers.advance(9)
-		heir.machine().Receive("x", again.buf, again.done)
-		require.True(t, heir.FailedSequences().Has(id))
+		again, successor := n.takeBatches()[0], newTestNode(t, "x")
+		successor.failovers.advance(9)
+		successor.machine().Receive("x", again.buf, again.done)
+		require.True(t, successor.FailedSequences().Has(id))
 		require.Len(t, codes, 2)
 		require.True(t, codes[1].IsError())
 	})
 }
 
-// [MQTT-4.6.0-5]: a node has refused a message and is lost. The next message of the series is still
-// on its way to the heir when another node asks for the session. The session must not get it.
-func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
+// [MQTT-4.6.0-5]: a node has refused a message and fails. The next message of the publish sequence
+// is still on its way to the successor when another node asks for the session. The session must not
+// get it.
+func TestSuccessorLearnsOfFailedSequencesBeforeItOffers(t *testing.T) {
 	h := newOwnerWithStore(t)
 	*h.s.Internals().FailoverIndex = 9
 	h.failovers.advance(9)
@@ -148,8 +150,9 @@ func TestHeirLearnsOfBrokenSeriesBeforeItOffers(t *testing.T) {
 	require.True(t, h.takes(2))
 }
 
-// [MQTT-4.6.0-5]: a message that is refused for sessions which cannot be read breaks its series.
-func TestUnreadSessionsBreakASeries(t *testing.T) {
+// [MQTT-4.6.0-5]: a message that is refused for sessions which cannot be read makes its publish
+// sequence fail.
+func TestUnreadSessionsFailASequence(t *testing.T) {
 	h := newOwnerWithStore(t)
 	works := storeFailures["it could not read sessions"](h.testNode)
 	require.False(t, h.takes(1))
@@ -158,9 +161,9 @@ func TestUnreadSessionsBreakASeries(t *testing.T) {
 	require.True(t, h.takes(2))
 }
 
-// An offered session takes messages that it cannot store. So it is not offered if the next home
+// An offered session takes messages that it cannot store. So it is not offered if the next owner
 // cannot store them either.
-func TestSessionIsNotOfferedWhileNeitherHomeCanStore(t *testing.T) {
+func TestSessionIsNotOfferedWhileNeitherOwnerCanStore(t *testing.T) {
 	h := newOwnerWithStore(t)
 	h.register(h.s)
 	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}

@@ -14,12 +14,14 @@ import (
 
 	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/admission"
+	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/replication"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -43,10 +45,10 @@ func newBareNode(t testing.TB) *bareNode {
 // useSharedStore makes the node one of those that share a store.
 func useSharedStore(n *clusterNode) { useSharedWriter(n, kv.NewFencedWriter(nil, n.Log(), nil, nil)) }
 
-func useSharedWriter(n *clusterNode, common *kv.FencedWriter) {
-	*n.Cluster.Internals().SharedWriter = common
-	*n.Mirror().Internals().Log = common
-	n.chooseStore(common)
+func useSharedWriter(n *clusterNode, writer *kv.FencedWriter) {
+	*n.Cluster.Internals().SharedWriter = writer
+	*n.Mirror().Internals().Log = writer
+	n.chooseStore(writer)
 	n.State().Facts().Store.Sessions = membership.SessionsInStore
 }
 
@@ -59,9 +61,9 @@ func takeAll(s *engine.Session) []core.Entry {
 	return list
 }
 
-// failureAt returns the list of losses of a node that was lost once.
-func failureAt(index uint64, heirs ...string) []fsm.Failure {
-	return []fsm.Failure{{Successors: heirs, Index: index}}
+// failureAt returns the list of failures of a node that failed once.
+func failureAt(index uint64, successors ...string) []fsm.Failure {
+	return []fsm.Failure{{Successors: successors, Index: index}}
 }
 
 // replicationOf returns the replication of the node that has a session.
@@ -98,7 +100,7 @@ func (s *testNode) publishThen(to, payload string, want packets.ReasonCode) {
 	batch := s.b.NewBatch()
 	p := packets.Publish{TopicName: "t", QoS: 1, Payload: []byte(payload)}
 	beginPublish(batch, &p, "publisher")
-	*batch.Routed().Internals().RoutedIndex = s.Member.Internals().BegunAt.Load()
+	s.stampRouted(batch)
 	s.Forwarder.Peer(to).Send(batch, nil)
 	a := batch.Routed().Wait()
 	a.OnDone(func(code packets.ReasonCode) {
@@ -182,16 +184,16 @@ func (s *testNode) persistentSession(id string) *engine.Session {
 	return m
 }
 
-// storedMember returns a member of a group with one message, which the replicated log has. Node x has
-// other members.
+// storedMember returns a member of a group with one message, which the replicated log has. Node x
+// has other members.
 func (s *testNode) storedMember(others fsm.Members) *engine.Session {
 	s.t.Helper()
 	s.useCluster(singleNodeCluster{s.stub(), s.State()})
 	s.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 3}
 	s.State().SetRoute("x", testGroup, others)
 	m := s.subscriber("m", testGroup)
-	*m.Internals().Expiry, *m.Internals().Epoch = 60, 3
-	m.Internals().SetDurable(true)
+	setEpoch(m, 3)
+	makePersistent(m)
 	m.LogMeta()
 	m.Queue().Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1, Share: testGroup,
@@ -200,38 +202,38 @@ func (s *testNode) storedMember(others fsm.Members) *engine.Session {
 	return m
 }
 
-// restoredAt returns a session with a plain subscription that this node has inherited in a step of
-// the replicated log.
-func (s *testNode) restoredAt(step uint64, id, filter string) *engine.Session {
+// restoredAt returns a session with a plain subscription that this node has taken over in a log
+// index.
+func (s *testNode) restoredAt(index uint64, id, filter string) *engine.Session {
 	s.t.Helper()
-	kept := &fsm.Session{
+	stored := &fsm.Session{
 		Expiry:        60,
 		Subscriptions: map[string][]byte{filter: storedSubscription(filter, 1)},
 	}
-	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: kept, Placement: fsm.Placement{FailoverIndex: step}})
+	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: stored, Placement: fsm.Placement{FailoverIndex: index}})
 	m.FinishRestore()
 	return m
 }
 
-// receives delivers a message that another node has forwarded. step is the last step of the log
-// that the sender had applied. inherited is 0, or the step of a loss: the message is then for the
-// sessions of that lost node only.
-func (s *testNode) receives(step, number, inherited uint64) {
+// receives delivers a message that another node has forwarded. index is the last log index that the
+// sender had applied. failoverIndex is 0, or the log index of a failure: the message is then for
+// the sessions of that failed node only.
+func (s *testNode) receives(index, number, failoverIndex uint64) {
 	s.t.Helper()
-	s.receivesBack(step, number, inherited, inherited)
+	s.receivesBack(index, number, failoverIndex, failoverIndex)
 }
 
-// receivesBack is receives for a message that the sender had first sent to a lost node, in the step
-// sent.
-func (s *testNode) receivesBack(step, number, inherited, sent uint64) {
+// receivesBack is receives for a message that the sender had first sent to a failed node, at the
+// log index sent.
+func (s *testNode) receivesBack(index, number, failoverIndex, sent uint64) {
 	s.t.Helper()
 	r := engine.RoutedFixture{
 		Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: engine.MsgID{Origin: 4, Number: number},
 		Publisher: "p",
 	}.Build()
-	*r.Internals().FailoverIndex, *r.Internals().SentAt = inherited, sent
+	*r.Internals().FailoverIndex, *r.Internals().SentAt = failoverIndex, sent
 	b := batchOf(r)
-	forward.StampBatch(b, forward.BatchID{Index: step})
+	forward.StampBatch(b, forward.BatchID{Index: index})
 	s.machine().Receive("x", b, func(err error) { require.NoError(s.t, err) })
 }
 
@@ -282,7 +284,7 @@ func propagateRoutes(n *testNode) {
 	*l.Internals().Done = make(chan struct{})
 }
 
-// mirrorNode returns a node with a number of bans that is the keeper.
+// mirrorNode returns a node with a number of bans that is the mirror writer.
 func mirrorNode(t testing.TB, store kv.FencedStorage, bans int) *clusterNode {
 	n := newBareNode(t).n
 	useSharedWriter(n, kv.NewFencedWriter(store, n.Log(), nil, func([][]byte, *ack.Pending) {}))
@@ -419,4 +421,39 @@ func beginAgain(batch *engine.Batch, m *core.Message) {
 // batchOf returns a batch in which another node forwards one message, also to some shared groups.
 func batchOf(r *engine.Routed, groups ...string) []byte {
 	return engine.AppendForward(forward.NewBatchBuffer(), r, groups)
+}
+
+func setEpoch(s *engine.Session, epoch uint64) { *s.Internals().Epoch = epoch }
+
+// enterPhase changes the phase of a session as the broker does.
+func enterPhase(s *engine.Session, p engine.Phase) { s.Internals().Enter(p) }
+
+// beginMove makes messages for a session wait until its move is committed.
+func beginMove(s *engine.Session) { *s.Internals().Move = new(engine.PendingMove) }
+
+// redeliverGroups gives the messages of a session's groups to other members, as a disconnect does.
+func redeliverGroups(s *engine.Session) { s.Internals().RedeliverGroups() }
+
+// transferOf returns a session as its owner sends it to the next one, for FinishFetch.
+func transferOf(t *testing.T, s *engine.Session, index, stored uint64) *codec.Reader {
+	t.Helper()
+	answer, err := s.Internals().EncodeTransfer(index, stored)
+	require.NoError(t, err)
+	r, err := record.Open(answer)
+	require.NoError(t, err)
+	require.Equal(t, engine.AnswerSession, r.Byte())
+	require.Equal(t, index, r.Uint())
+	return r
+}
+
+// setOrigin sets the origin of the message that a batch routes.
+func setOrigin(batch *engine.Batch, o *core.Origin) { *batch.Routed().Internals().Origin = o }
+
+// stampRouted marks the message of a batch as routed with the members that the node knows now.
+func (n *clusterNode) stampRouted(batch *engine.Batch) {
+	*batch.Routed().Internals().RoutedIndex = n.Member.Internals().BegunAt.Load()
+}
+
+func (n *clusterNode) newOutbox() *outbox.Buffer {
+	return &outbox.Buffer{Pool: n.b.Internals().Pool}
 }

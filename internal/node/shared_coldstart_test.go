@@ -73,9 +73,9 @@ func (o *oneSessionStore) Scan(_ context.Context, space string, _ []byte,
 }
 
 // Guarantee 5: a new cluster begins with the sessions in the store, and the node that restores them
-// is lost. Its heirs must not take the messages that were accepted in the last cluster for ones
+// fails. Its successors must not take the messages that were accepted in the last cluster for ones
 // that were not. So the log has a session only when the store no longer has the old exchanges.
-func TestRestoredSessionIsStoredBeforeItHasHeirs(t *testing.T) {
+func TestRestoredSessionIsStoredBeforeItHasSuccessors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		n.useCluster(singleNodeCluster{n.stub(), n.State()})
@@ -108,7 +108,8 @@ func newRestorer(t *testing.T, expiry uint32, store func(*oneSessionStore) kv.Fe
 	t.Helper()
 	n := newTestNode(t)
 	s := n.subscriber("m", "t")
-	*s.Internals().Expiry, *s.Internals().Durable = expiry, true
+	setExpiry(s, expiry)
+	*s.Internals().Durable = true
 	ops := storedOps(s)
 
 	n = newTestNode(t)
@@ -175,10 +176,10 @@ func (s stoppingStore) Scan(ctx context.Context, space string, from []byte,
 	return s.oneSessionStore.Scan(ctx, space, from, fn)
 }
 
-// Guarantees 2 and 6: the restorer is given up while it reads the store, and joins again. Another
-// node has restored the store since. The first one must not go on: it would become the home of
+// Guarantees 2 and 6: the restorer is evicted while it reads the store, and joins again. Another
+// node has restored the store since. The first one must not go on: it would become the owner of
 // sessions for which nobody waits, or replace a newer retained message.
-func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
+func TestRestorerThatWasEvictedDoesNotGoOn(t *testing.T) {
 	for _, at := range []string{kv.SessionPrefix, kv.SessionPrefix + "m", kv.SpaceRetained} {
 		synctest.Test(t, func(t *testing.T) {
 			goOn := make(chan struct{})
@@ -206,8 +207,8 @@ func TestRestorerThatWasGivenUpDoesNotGoOn(t *testing.T) {
 	}
 }
 
-// Guarantee 2: a node is given up before the others know its routes, and joins again. It must not
-// serve clients before it has adopted its sessions, even if the earlier announcement succeeds now.
+// Guarantee 2: a node is evicted before the others know its routes, and joins again. It must not
+// serve clients before it has restored its sessions, even if the earlier announcement succeeds now.
 func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
@@ -219,7 +220,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 		n.State().Leave(1, "self")
 		sm.NodeUp(2, n.identity())
 		synctest.Wait()
-		sm.NodeDown(3, n.identity(), "") // nothing carries out the adoptions from here on
+		sm.NodeDown(3, n.identity(), "") // nothing carries out the failovers from here on
 		sm.NodeUp(4, n.identity())
 		go n.Routes().Run()
 		go n.Rounds().Run()
@@ -229,9 +230,9 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 	})
 }
 
-// Guarantees 5 and 7: a restored session has ended with its connection. It needs an heir until the
-// node serves clients, because only then can it hand on the messages of its groups. After that the
-// replicated state must learn of its end, for which a will may wait [MQTT-3.1.2-8].
+// Guarantees 5 and 7: a restored session has ended with its connection. It needs a successor until
+// the node serves clients, because only then can it redeliver the messages of its groups. After
+// that the replicated state must learn of its end, for which a will may wait [MQTT-3.1.2-8].
 func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
@@ -293,9 +294,10 @@ func TestLargeStoreIsRestoredInParts(t *testing.T) {
 	})
 }
 
-// Guarantee 7: the restorer is lost when the replicated log has only some of the sessions. An heir
-// must not hand on the messages of one of them, since the other members are not restored yet.
-func TestHeirEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
+// Guarantee 7: the restorer fails when the replicated log has only some of the sessions. A
+// successor must not redeliver the messages of one of them, since the other members are not
+// restored yet.
+func TestSuccessorEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 	for _, restored := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
@@ -334,7 +336,7 @@ func (u *unopenedStore) because(why error) { u.why.Store(&why) }
 // A node is restarted while the store that all nodes share is away. It must start nevertheless: the
 // others may need it for a majority, and most clients need no store. But it must not start if the
 // store refuses it.
-func TestNodeStartsWhileTheStoreIsAway(t *testing.T) {
+func TestNodeStartsWhileTheStoreIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
 		store := new(unopenedStore)

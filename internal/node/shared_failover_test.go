@@ -15,25 +15,25 @@ import (
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
-	"github.com/shoalmq/shoal/internal/outbox"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// A lost node had stored a QoS 2 message, but the replicated log has no note of it. The heir must
-// propose the note before the client can complete the message: the sender of the message may have
-// no answer yet, and would send it to the next heir if this one is lost too.
-func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
+// A failed node had stored a QoS 2 message, but the replicated log has no deduplication record of
+// it. The successor must propose the deduplication record before the client can complete the
+// message: the sender of the message may have no answer yet, and would send it to the next
+// successor if this one fails too.
+func TestSuccessorRecordsWhatTheFailedNodeHadNot(t *testing.T) {
 	for name, origin := range map[string]*core.Origin{
-		"publisher's session lasts":    {PacketID: 7, At: 3},
-		"publisher's session is clean": nil,
+		"publisher's session is persistent": {PacketID: 7, At: 3},
+		"publisher's session is clean":      nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			log := kv.NewFencedWriter(new(acceptingStore), n.Log(), nil, nil)
-			var noted []byte
-			*log.Internals().ProposeDedup = func(notes [][]byte, _ *ack.Pending) {
-				noted = append(noted, bytes.Join(notes, nil)...)
+			var recorded []byte
+			*log.Internals().ProposeDedup = func(records [][]byte, _ *ack.Pending) {
+				recorded = append(recorded, bytes.Join(records, nil)...)
 			}
 			useSharedWriter(n.clusterNode, log)
 			msg := &core.Message{
@@ -41,12 +41,12 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 				Origin: origin,
 			}
 			// The client had disconnected before the message came.
-			kept := &fsm.Session{Expiry: 60, DisconnectedAt: time.Now().Unix()}
-			kept.Add(core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
+			stored := &fsm.Session{Expiry: 60, DisconnectedAt: time.Now().Unix()}
+			stored.Add(core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
 			o := fsm.Placement{Node: "", Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
 			n.State().Facts().Placements["m"] = &o
 			in := &engine.FailoverSession{ClientID: "m", Placement: o, Stored: &fsm.Session{}}
-			applyLoaded(in, kept)
+			applyLoaded(in, stored)
 			m := n.RestoreSession(in)
 			m.FinishRestore()
 			n.connect(m)
@@ -56,31 +56,32 @@ func TestHeirNotesWhatTheLostNodeHadNot(t *testing.T) {
 			require.Equal(t, 1, m.Queue().InFlight(), "the client gets it")
 			want := fsm.RecordDelivered("m", 3, 9,
 				&core.Entry{Seq: 1, QoS: 2, Msg: msg, Fresh: origin != nil})
-			m.Queue().PubRec(&outbox.Buffer{Pool: n.b.Internals().Pool}, 1, packets.Success)
+			m.Queue().PubRec(n.newOutbox(), 1, packets.Success)
 			require.True(t, m.Queue().PubComp(1))
 			for commit(context.Background(), log) {
 			}
-			require.True(t, bytes.Contains(noted, want), "another node must know that it had it")
+			require.True(t, bytes.Contains(recorded, want), "another node must know that it had it")
 		})
 	}
 }
 
-// A member of a shared group lends a QoS 2 message, and gets it back. The exchange with the
+// A member of a shared group reserves a QoS 2 message, and gets it back. The exchange with the
 // publisher is over. So the packet identifier's next message is a new one, also if it is sent again
-// after the publisher's node was lost, and the group must get it.
-func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
+// after the publisher's node failed, and the group must get it.
+func TestRolledBackMessageIsNotRecordedAgain(t *testing.T) {
 	for _, takesBack := range []bool{false, true} {
 		n := newTestNode(t, "x")
 		log := kv.NewFencedWriter(new(acceptingStore), n.Log(), nil, nil)
-		*log.Internals().ProposeDedup = func(notes [][]byte, _ *ack.Pending) {
-			cmd := append(fsm.DedupRecordsCommand(), bytes.Join(notes, nil)...)
+		*log.Internals().ProposeDedup = func(records [][]byte, _ *ack.Pending) {
+			cmd := append(fsm.DedupRecordsCommand(), bytes.Join(records, nil)...)
 			require.Nil(t, n.machine().Apply(1, "self", cmd))
 		}
 		useSharedWriter(n.clusterNode, log)
 		n.State().Facts().Placements["m"] = &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
 		n.State().StoreForTest("m").Expiry = 60
 		m := n.subscriber("m", testGroup)
-		*m.Internals().Expiry, *m.Internals().Fence = 60, kv.Fence{Epoch: 3}
+		setExpiry(m, 60)
+		*m.Internals().Fence = kv.Fence{Epoch: 3}
 		m.Internals().SetDurable(true)
 		first := &core.Origin{PacketID: 7, At: n.Clock().Next()}
 		m.Queue().Push(core.Entry{Share: testGroup, QoS: 2, Fresh: true, Msg: &core.Message{
@@ -94,8 +95,8 @@ func TestMessageTakenBackIsNotNotedAgain(t *testing.T) {
 		require.Nil(t, n.machine().Apply(2, "x", over))
 		require.False(t, n.State().Delivered.Has("p", first, to))
 		if takesBack {
-			lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
-			m.Internals().FinishRedelivery(&lent[0], false, packets.Success, n.b.Internals().WatchEviction())
+			reserved := m.Queue().Reserve(func(*core.Entry) bool { return true })
+			m.Internals().FinishRedelivery(&reserved[0], false, packets.Success, n.b.Internals().WatchEviction())
 			for commit(t.Context(), log) {
 			}
 		}
@@ -144,9 +145,9 @@ func (s *slowStore) Scan(ctx context.Context, space string, from []byte,
 	})
 }
 
-// Guarantee 5: a node inherits a session, and needs longer than FailureTimeout to read it, because
-// its link to the shared store is slow. It must read the session to its end, and not begin anew
-// each time. Meanwhile nobody waits for the session for longer than FailureTimeout.
+// Guarantee 5: a node takes over a session, and needs longer than FailureTimeout to read it,
+// because its link to the shared store is slow. It must read the session to its end, and not begin
+// anew each time. Meanwhile nobody waits for the session for longer than FailureTimeout.
 func TestSessionIsReadOverASlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
@@ -216,8 +217,8 @@ func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 	})
 }
 
-// Guarantee 5: some records of a session in the shared store are damaged. The heir ignores them.
-// Otherwise it could adopt neither this session nor any later one.
+// Guarantee 5: some records of a session in the shared store are damaged. The successor ignores
+// them. Otherwise it could restore neither this session nor any later one.
 func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
@@ -235,10 +236,10 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 				store.ops[i].Value = value
 				store.ops = append(store.ops, kv.Op{Key: []byte{}, Value: value})
 				useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.Log(), nil, nil))
-				kept, err := n.loadStored(t.Context(), "m", kv.Fence{}, func() {})
+				stored, err := n.loadStored(t.Context(), "m", kv.Fence{}, func() {})
 				require.NoError(t, err)
-				require.Len(t, kept.Entries, 3-min(i, 1))
-				require.GreaterOrEqual(t, kept.Expiry, uint32(60))
+				require.Len(t, stored.Entries, 3-min(i, 1))
+				require.GreaterOrEqual(t, stored.Expiry, uint32(60))
 			}
 		}
 	})

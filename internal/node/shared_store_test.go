@@ -16,7 +16,6 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
-	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/replication"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
@@ -39,17 +38,17 @@ func entryFrom(publisher string, seq, at uint64) *core.Entry {
 	}}
 }
 
-func (a *bareNode) apply(node string, notes ...[]byte) any {
+func (a *bareNode) apply(node string, records ...[]byte) any {
 	cmd := fsm.DedupRecordsCommand()
-	for _, note := range notes {
-		cmd = append(cmd, note...)
+	for _, rec := range records {
+		cmd = append(cmd, rec...)
 	}
 	return a.n.machine().Apply(1, node, cmd)
 }
 
-// A message that arrives while its session is being adopted is written when the adoption ends.
+// A message that arrives while its session is being restored is written when the failover ends.
 // Whoever waits for it waits until the store has it.
-func TestStoreWaitsForTheEndOfAnAdoption(t *testing.T) {
+func TestStoreWaitsForTheEndOfAFailover(t *testing.T) {
 	a := newBareNode(t)
 	j := kv.NewFencedWriter(new(acceptingStore), a.n.Log(), nil, nil)
 	useSharedWriter(a.n, j)
@@ -104,7 +103,7 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 }
 
 // When a session moves, the command for the move contains the number of the last message that the
-// old home has handed over, also if the messages themselves are in a shared store.
+// old owner has transferred, also if the messages themselves are in a shared store.
 func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	n := newTestNode(t, "x")
 	var proposed [][]byte
@@ -117,14 +116,9 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 			TopicName: "t", QoS: 1,
 		}, QoS: 1})
 	}
-	b, err := old.Internals().EncodeTransfer(1, 0)
-	require.NoError(t, err)
-	whole, err := record.Open(b)
-	require.NoError(t, err)
-	require.Equal(t, engine.AnswerSession, whole.Byte())
-	whole.Uint()
+	whole := transferOf(t, old, 1, 0)
 	s := n.newSession("m")
-	s.Internals().Enter(engine.PhaseFetching)
+	enterPhase(s, engine.PhaseFetching)
 	s.Collected = []engine.Collected{{Entry: core.Entry{Msg: &core.Message{
 		ID:        engine.MsgID{Origin: 1, Number: 9},
 		TopicName: "t", QoS: 1,
@@ -145,9 +139,9 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 }
 
 // A node may be the only one that knows which messages a session has received. When the session
-// moves to another node, the node hands over this knowledge and deletes its own copy. If the
-// session comes back, it brings the current knowledge with it.
-func TestHomeForgetsWhatItHandedOver(t *testing.T) {
+// moves to another node, the node transfers this knowledge and deletes its own copy. If the session
+// comes back, it brings the current knowledge with it.
+func TestOwnerForgetsWhatItTransferred(t *testing.T) {
 	a := newBareNode(t)
 	a.n.setUp(true)
 	s := a.n.newSession("x")
@@ -160,7 +154,8 @@ func TestHomeForgetsWhatItHandedOver(t *testing.T) {
 	require.False(t, a.Delivered.Has("pub", o, h))
 }
 
-// The notes of a session that has ended may still be on their way to the replicated log.
+// The deduplication records of a session that has ended may still be on their way to the replicated
+// log.
 func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 	n := newTestNode(t)
 	useSharedStore(n.clusterNode)
@@ -173,8 +168,9 @@ func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 	require.EqualValues(t, 1, core.IDOf(s.Queue().Last()+1))
 }
 
-// The last session of the client was only in the store, and the replicated log has its notes.
-func TestNewSessionHasGreaterNumbersThanTheNotes(t *testing.T) {
+// The last session of the client was only in the store, and the replicated log has its
+// deduplication records.
+func TestNewSessionHasGreaterNumbersThanTheDedupRecords(t *testing.T) {
 	n := newTestNode(t)
 	useSharedStore(n.clusterNode)
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 2}
@@ -184,17 +180,17 @@ func TestNewSessionHasGreaterNumbersThanTheNotes(t *testing.T) {
 	require.GreaterOrEqual(t, s.Queue().Last(), uint64(5))
 }
 
-// Guarantee 7: a member of a shared group gets a message that is handed on. In the same commit, the
-// shared store refuses a session that this node has lost. Only if that is the member's own session,
-// the message may be lost, and the sender must give it to another member.
-func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
+// Guarantee 7: a member of a shared group gets a message that is redelivered. In the same commit,
+// the shared store refuses a session that this node has lost. Only if that is the member's own
+// session, the message may be lost, and the sender must give it to another member.
+func TestOnlyTheFailureOfTheTakerIsAnError(t *testing.T) {
 	lost := &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
 	for name, c := range map[string]struct {
 		gone string
 		want packets.ReasonCode
 	}{
 		"another session is lost": {"other", packets.Success},
-		"the member is lost":      {"m", packets.ServerUnavailable},
+		"the member fails":        {"m", packets.ServerUnavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t)
@@ -234,8 +230,8 @@ func TestOnlyTheLossOfTheTakerIsAnError(t *testing.T) {
 	}
 }
 
-// The store loses its data while a session is moving to another node, being adopted, or handing on
-// its messages after its end. If the session stays, the store must have all of it.
+// The store loses its data while a session is moving to another node, being restored, or
+// redelivering its messages after its end. If the session stays, the store must have all of it.
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 	for _, p := range []engine.Phase{engine.PhaseOwned, engine.PhaseTransferring, engine.PhaseRestoring, engine.PhaseEnded} {
 		t.Run(p.String(), func(t *testing.T) {
@@ -301,7 +297,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 // The first node of a cluster decides where sessions are stored: in the replicated log or in a
 // shared store. Nodes with the other setting are refused, also after the state was restored from a
 // snapshot.
-func TestSessionsAreKeptWhereTheFirstNodeKeepsThem(t *testing.T) {
+func TestSessionsAreStoredWhereTheFirstNodeStoresThem(t *testing.T) {
 	node := func(where string) membership.Node {
 		return membership.Node{Name: "x", Attributes: map[string]string{membership.AttributeSessions: where}}
 	}
@@ -336,7 +332,7 @@ func TestNarrowReplication(t *testing.T) {
 	n := a.n
 	useSharedStore(n)
 	s := n.newSession("x")
-	*s.Internals().Expiry, *s.Internals().Epoch = 60, 1
+	setEpoch(s, 1)
 	makePersistent(s)
 	n.b.Internals().Journal.Replace(s)
 	sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)

@@ -49,15 +49,15 @@ func TestSnapshotHasTheEndsOfExchanges(t *testing.T) {
 	}
 }
 
-// A publisher may wait for a retained message that the keeper has only from a snapshot.
-func TestKeeperHasTheChangesOfASnapshot(t *testing.T) {
+// A publisher may wait for a retained message that the mirror writer has only from a snapshot.
+func TestMirrorWriterHasTheChangesOfASnapshot(t *testing.T) {
 	source := newBareNode(t).n
 	source.Mirror().Advance(7)
 	require.Equal(t, uint64(7), restoredFrom(t, source).Mirror().LastIndex())
 }
 
 // A snapshot does not tell which sessions have had the messages that this node was sending. So the
-// node does not send them again to the heirs of a lost node.
+// node does not send them again to the successors of a failed node.
 func TestMessagesFromBeforeASnapshotAreOver(t *testing.T) {
 	require.True(t, restoredFrom(t, newBareNode(t).n).Forwarder.Internals().IsFromEarlierTerm(forward.OutgoingBatchFixture{RoutedIndex: 5}.Build()))
 }
@@ -119,10 +119,10 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 			func(c packets.ReasonCode) { *code = c }))
 	}
 	read := &readHook{Reader: &snapshot, fn: func() { publish(&meanwhile) }}
-	tenure := n.Member.Internals().Epoch.Load()
+	leaseEpoch := n.Member.Internals().Epoch.Load()
 	require.NoError(t, n.machine().Restore(read))
 	require.Equal(t, packets.ServerUnavailable, meanwhile)
-	require.NotEqual(t, tenure, n.Member.Internals().Epoch.Load(),
+	require.NotEqual(t, leaseEpoch, n.Member.Internals().Epoch.Load(),
 		"what was being matched before is not acknowledged either")
 	require.False(t, n.Serving(), "it is up again by a NodeUp of its own")
 	require.False(t, n.IsUp())
@@ -186,7 +186,7 @@ func TestBansInSnapshots(t *testing.T) {
 // nodes may have them. If the snapshot says that it is a member and has sessions, it creates these
 // again when it is up. Until then it accepts no messages.
 func TestSnapshotForARunningNode(t *testing.T) {
-	for name, up := range map[string]bool{"that takes part": true, "that was given up": false} {
+	for name, up := range map[string]bool{"that takes part": true, "that was evicted": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				source := newBareNode(t)

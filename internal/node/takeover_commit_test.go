@@ -10,27 +10,26 @@ import (
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Guarantees 1 and 3: a CONNECT moves a session to this node, and times out before the cluster has
-// agreed to the move. The move may still be agreed later, and from then on only this node gets the
-// session's messages. So the node keeps the session and collects messages for it, until it knows
-// the result.
-func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
+// committed the move. The move may still be committed later, and from then on only this node gets
+// the session's messages. So the node keeps the session and collects messages for it, until it
+// knows the result.
+func TestSessionStaysWhereItsMoveMayBeCommittedYet(t *testing.T) {
 	for name, tc := range map[string]struct {
 		result any
 		err    error
-		home   string // as all nodes agree afterwards
+		owner  string // as all nodes agree afterwards
 		stays  bool
 	}{
-		"agreed":                       {true, nil, "self", true},
-		"agreed, as a snapshot says":   {nil, errs.ErrResultUnknown, "self", true},
-		"another connection was first": {false, nil, "x", false},
-		"it is not known, and not so":  {nil, errs.ErrResultUnknown, "x", false},
-		"this node was given up":       {nil, errs.ErrNotReplicated, "x", false},
+		"agreed":                        {true, nil, "self", true},
+		"committed, as a snapshot says": {nil, errs.ErrResultUnknown, "self", true},
+		"another connection was first":  {false, nil, "x", false},
+		"it is not known, and not so":   {nil, errs.ErrResultUnknown, "x", false},
+		"this node was evicted":         {nil, errs.ErrNotReplicated, "x", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
@@ -52,7 +51,7 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 			n.publishHere("1")
 			require.Equal(t, 1, s.Queue().Len(), "the session collects until it is known where it is")
 			n.State().Facts().Placements["m"] = &fsm.Placement{
-				Node: "self", Owner: tc.home, Epoch: 9,
+				Node: "self", Owner: tc.owner, Epoch: 9,
 				MovedEpoch: 9,
 			}
 			(*p.made)[0].done(tc.result, tc.err)
@@ -69,9 +68,9 @@ func TestSessionStaysWhereItsMoveMayBeAgreedYet(t *testing.T) {
 }
 
 // Guarantees 4 and 7: a member of a shared group moves to this node, and the log has not decided
-// yet whether the move counts. If it does not, for example because the last home was lost, what
-// this node has got for the session is void. So the session gets no messages of the group before
-// that.
+// yet whether the move counts. If it does not, for example because the previous owner failed, what
+// this node has got for the session is cancelled. So the session gets no messages of the group
+// before that.
 func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	n := newTestNode(t, "x")
 	p := proposalRecorder{n.stub(), new([]proposal)}
@@ -118,8 +117,8 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 		Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole,
 		Expiry: 60,
 	}
-	homes := logPlacement{n.clusterNode}
-	require.ErrorIs(t, homes.onMoveResult(earlier, m, false, nil), engine.ErrSuperseded)
+	owners := logPlacement{n.clusterNode}
+	require.ErrorIs(t, owners.onMoveResult(earlier, m, false, nil), engine.ErrSuperseded)
 	setPhase(earlier, engine.PhaseMoved)
 	require.ErrorIs(t, n.placement.commitMove(t.Context(), earlier, m), engine.ErrSuperseded)
 	require.Equal(t, engine.PhaseFetching, later.Phase())
@@ -127,9 +126,9 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 }
 
 // Guarantee 8: the queue of a session is full, and a message replaces the oldest one while the
-// session moves. The client gets the later messages. If its node is then lost, the heir must not
-// send the oldest one.
-func TestHeirDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
+// session moves. The client gets the later messages. If its node is then lost, the successor must
+// not send the oldest one.
+func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a := newBareNode(t)
 	p := proposalRecorder{made: new([]proposal)}
 	a.n.useCluster(p)
@@ -170,14 +169,9 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 		to.StoreForTest(id).Add(e)
 		left := from.n.newSession(id)
 		left.Queue().Resume(e)
-		whole, err := left.Internals().EncodeTransfer(0, 1)
-		require.NoError(t, err)
-		r, err := record.Open(whole)
-		require.NoError(t, err)
-		require.Equal(t, engine.AnswerSession, r.Byte())
-		r.Uint() // the step
+		r := transferOf(t, left, 0, 1)
 		s := to.n.newSession(id)
-		s.Internals().Enter(engine.PhaseFetching)
+		enterPhase(s, engine.PhaseFetching)
 		require.NoError(t, to.n.FinishFetch(s, r))
 		s.Queue().Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
 	}
@@ -186,10 +180,10 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 	require.Same(t, m, shared[1])
 }
 
-// Guarantee 4: a move fails because the last home is lost, and this node is the heir. What the node
-// has collected behind its proposal must not reach the kept session, which has the same messages
-// under other numbers.
-func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
+// Guarantee 4: a move fails because the previous owner fails, and this node is the successor. What
+// the node has collected behind its proposal must not reach the stored session, which has the same
+// messages under other numbers.
+func TestChangesBehindAFailedMoveAreCancelled(t *testing.T) {
 	a := newBareNode(t)
 	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
 	a.n.useCluster(c)
@@ -205,14 +199,15 @@ func TestChangesBehindAFailedMoveAreVoid(t *testing.T) {
 }
 
 // Guarantee 4: a session moves to this node, and the nodes share a store. A QoS 2 message has
-// arrived here during the move. The client must not get it before the store has it: if this node is
-// lost now, the heir does not find it in the store, and the client gets it again.
+// arrived here during the move. The client must not get it before the store has it: if this node
+// fails now, the successor does not find it in the store, and the client gets it again.
 func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	n := newTestNode(t)
 	useStore(n.clusterNode, new(acceptingStore))
 	m := n.newSession("m")
-	*m.Internals().Expiry, *m.Internals().Move = 60, new(engine.PendingMove)
-	m.Internals().Enter(engine.PhaseCommitting)
+	setExpiry(m, 60)
+	beginMove(m)
+	enterPhase(m, engine.PhaseCommitting)
 	msg := &core.Message{TopicName: "t", QoS: 2}
 	m.Queue().Resume(core.Entry{Msg: msg, QoS: 2})
 	m.Queue().Hold(true, m.Queue().Last())

@@ -15,7 +15,7 @@ import (
 )
 
 // Guarantee 4: before a session moves, this node waits for the batches that x has sent, up to the
-// one that x names. If a batch has gone back to x, or one of the nodes was lost, this node asks x
+// one that x names. If a batch has gone back to x, or one of the nodes failed, this node asks x
 // again.
 func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 	joins := func(name string) func(n *testNode) {
@@ -72,8 +72,8 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 					}
 				}
 				arrive(c.before)
-				gathered := false
-				go func() { gathered = n.Forwarder.FlushPeers(t.Context()) == nil }()
+				flushed := false
+				go func() { flushed = n.Forwarder.FlushPeers(t.Context()) == nil }()
 				synctest.Wait()
 				arrive(c.after)
 				if c.then != nil {
@@ -81,11 +81,11 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				synctest.Wait()
-				require.False(t, gathered)
+				require.False(t, flushed)
 				arrive(c.last)
 				time.Sleep(time.Second)
 				synctest.Wait()
-				require.True(t, gathered)
+				require.True(t, flushed)
 				require.Empty(t, named)
 				n.cancel()
 			})
@@ -94,7 +94,7 @@ func TestSessionWaitsForWhatIsOnItsWay(t *testing.T) {
 }
 
 // A node that leaves the cluster no longer waits, since nothing may arrive there any more.
-func TestNodeThatLeavesGathersNothing(t *testing.T) {
+func TestNodeThatLeavesFlushesNoPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		n.useCluster(callRecorder{asked: new([]string), answer: func(string) ([]byte, error) {
@@ -107,7 +107,7 @@ func TestNodeThatLeavesGathersNothing(t *testing.T) {
 }
 
 // Guarantee 8: x has restarted, and has nothing to send. What its last run had sent may never
-// arrive, so this node must know of the restart before it hands a session over.
+// arrive, so this node must know of the restart before it transfers a session.
 func TestSessionWaitsUntilARestartIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, x := newTestNode(t, "x"), newTestNode(t)
@@ -117,17 +117,17 @@ func TestSessionWaitsUntilARestartIsKnown(t *testing.T) {
 		x.failovers.advance(8)
 		x.setUp(false)
 		n.useCluster(callHandler{n.Replicator(), x.machine().Serve})
-		gathered := make(chan error, 1)
-		go func() { gathered <- n.Forwarder.FlushPeers(t.Context()) }()
+		flushed := make(chan error, 1)
+		go func() { flushed <- n.Forwarder.FlushPeers(t.Context()) }()
 		for _, next := range []func(){
 			func() { x.Member.Internals().JoinedAt.Store(9); x.setUp(true) },
 			func() { x.failovers.advance(9) },
 			func() { n.failovers.advance(9) },
 		} {
 			time.Sleep(time.Second)
-			require.Empty(t, gathered)
+			require.Empty(t, flushed)
 			next()
 		}
-		require.NoError(t, <-gathered)
+		require.NoError(t, <-flushed)
 	})
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// sessionMove is the session "m" on its way between two nodes, while the client "p" publishes with the
-// packet identifier 7.
+// sessionMove is the session "m" on its way between two nodes, while the client "p" publishes with
+// the packet identifier 7.
 type sessionMove struct {
 	owner, here *testNode
 	old, s      *engine.Session
@@ -34,7 +34,8 @@ func newSessionMove(t *testing.T) *sessionMove {
 	return m
 }
 
-// commit lets nodes learn from the replicated log that the last home has the first transmission.
+// commit lets nodes learn from the replicated log that the previous owner has the first
+// transmission.
 func (*sessionMove) commit(nodes ...*testNode) {
 	for _, n := range nodes {
 		n.State().Delivered.Agree("p", &core.Origin{PacketID: 7, At: 3},
@@ -56,7 +57,7 @@ func (m *sessionMove) install() {
 	require.NoError(m.here.t, m.here.FinishFetch(m.s, whole))
 }
 
-// repeat lets the new home receive a transmission with DUP that began at a moment.
+// repeat lets the new owner receive a transmission with DUP that began at a moment.
 func (m *sessionMove) repeat(at uint64) {
 	r := engine.RoutedFixture{
 		Packet: &packets.Publish{TopicName: "t", QoS: 2}, Publisher: "p",
@@ -68,15 +69,15 @@ func (m *sessionMove) repeat(at uint64) {
 
 // Guarantee 4: a publisher repeats a message while the session of a subscriber moves. The session
 // gets the repetition unless the first transmission came with the session [MQTT-4.3.3-10].
-func TestArrivingSessionHasOnlyWhatWasHandedOver(t *testing.T) {
+func TestArrivingSessionHasOnlyWhatWasTransferred(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		before func(m *sessionMove)
 		gets   int
 	}{
-		{"the last home had it", func(m *sessionMove) { m.commit(m.owner, m.here); m.transfer() }, 0},
+		{"the previous owner had it", func(m *sessionMove) { m.commit(m.owner, m.here); m.transfer() }, 0},
 		{"this node is behind the log", func(m *sessionMove) { m.commit(m.owner); m.transfer() }, 0},
-		{"the last home got it late", func(m *sessionMove) { m.transfer(); m.commit(m.owner, m.here) }, 1},
+		{"the previous owner got it late", func(m *sessionMove) { m.transfer(); m.commit(m.owner, m.here) }, 1},
 		{"the packet identifier is used again", func(m *sessionMove) {
 			m.commit(m.owner, m.here)
 			m.transfer()
@@ -103,11 +104,11 @@ func TestArrivingSessionHasOnlyWhatWasHandedOver(t *testing.T) {
 	}
 }
 
-// If the node inherits a session whose move has failed, it knows what all others know.
-func TestFailedMoveLeavesTheAgreedDeliveries(t *testing.T) {
+// If the node takes over a session whose move has failed, it knows what all others know.
+func TestFailedMoveLeavesTheCommittedDeliveries(t *testing.T) {
 	for name, steps := range map[string]func(m *sessionMove){
-		"agreed first":   func(m *sessionMove) { m.commit(m.here); m.repeat(5) },
-		"repeated first": func(m *sessionMove) { m.repeat(5); m.commit(m.here) },
+		"committed first": func(m *sessionMove) { m.commit(m.here); m.repeat(5) },
+		"repeated first":  func(m *sessionMove) { m.repeat(5); m.commit(m.here) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSessionMove(t)
@@ -156,15 +157,15 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 	return s, kinds
 }
 
-// Guarantee 4: if the home cannot tell which repetitions it has dropped since the move began, the
-// next home drops what it has collected, and begins again [MQTT-4.3.3-10].
+// Guarantee 4: if the owner cannot tell which repetitions it has dropped since the move began, the
+// next owner drops what it has collected, and begins again [MQTT-4.3.3-10].
 func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 	for name, c := range map[string]struct {
 		meanwhile func(n *testNode, old *engine.Session)
 		gets      int
 	}{
-		"they are known":    {func(*testNode, *engine.Session) {}, 1},
-		"the home restarts": {func(n *testNode, _ *engine.Session) { n.failovers.advance(9) }, 0},
+		"they are known":     {func(*testNode, *engine.Session) {}, 1},
+		"the owner restarts": {func(n *testNode, _ *engine.Session) { n.failovers.advance(9) }, 0},
 		"there are too many": {func(_ *testNode, old *engine.Session) {
 			for number := range uint64(engine.MaxDuplicates + 1) {
 				old.Internals().RecordDuplicate(engine.MsgID{Origin: 1, Number: number})
@@ -187,9 +188,9 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 	}
 }
 
-// Guarantee 2: with a shared store, the next home has accepted what it has collected without
-// storing it. The last home stores these messages before the move is proposed.
-func TestLastHomeStoresWhatWasCollected(t *testing.T) {
+// Guarantee 2: with a shared store, the next owner has accepted what it has collected without
+// storing it. The previous owner stores these messages before the move is proposed.
+func TestPreviousOwnerStoresWhatWasCollected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
 		defer n.cancel()
@@ -208,16 +209,16 @@ func TestRepetitionWaitsForTheMove(t *testing.T) {
 	m := newSessionMove(t)
 	m.transfer()
 	m.install()
-	*m.s.Internals().Move = new(engine.PendingMove)
+	beginMove(m.s)
 	m.repeat(5)
 	m.repeat(6)
 	require.Len(t, (*m.s.Internals().Move).Internals().Waits, 2)
 	m.s.EndMove(packets.Success)
 }
 
-// Guarantee 8: a batch of a lost node is still being received when the session arrives. Earlier
+// Guarantee 8: a batch of a failed node is still being received when the session arrives. Earlier
 // messages of that node may be missing, so the move begins again.
-func TestMoveBeginsAgainAfterALateBatchOfALostNode(t *testing.T) {
+func TestMoveBeginsAgainAfterALateBatchOfAFailedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newSessionMove(t)
 		m.here.State().Leave(1, "x")
@@ -236,23 +237,23 @@ func TestMoveBeginsAgainAfterALateBatchOfALostNode(t *testing.T) {
 	})
 }
 
-// Guarantee 2: if the cluster removes the next home just before it proposes the move, the messages
+// Guarantee 2: if the cluster evicts the next owner just before it proposes the move, the messages
 // that wait for the move are refused. Otherwise they would wait for ever.
 func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	m := newSessionMove(t)
 	m.transfer()
 	m.install()
-	*m.s.Internals().Move = new(engine.PendingMove)
+	beginMove(m.s)
 	m.repeat(5)
 	a := (*m.s.Internals().Move).Internals().Waits[0]
 	m.s.Internals().Disown(engine.PhaseEvicted)
-	homes := sharedPlacement{n: m.here.clusterNode}
-	require.ErrorIs(t, homes.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)
+	owners := sharedPlacement{n: m.here.clusterNode}
+	require.ErrorIs(t, owners.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)
 	require.Equal(t, packets.ServerUnavailable, a.Result())
 }
 
 // [MQTT-4.6.0-5]: a SUBSCRIBE got no SUBACK, and its client has connected to another node. That
-// node must not collect messages which are not yet routed to the session's home.
+// node must not collect messages which are not yet routed to the session's owner.
 func TestSessionIsOfferedOnlyWhenItsRoutesAreKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
@@ -300,29 +301,29 @@ func TestSessionsMoveInTurn(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a session does not move while it hands on a message of a shared group. The session
-// that moves would lack the message, and the old home could no longer remove it from the replicated
-// state. If the new home was lost, its heir would give the message to the member, although another
-// one has it.
-func TestSessionStaysWhileItHandsOn(t *testing.T) {
+// Guarantee 7: a session does not move while it redelivers a message of a shared group. The session
+// that moves would lack the message, and the old owner could no longer remove it from the
+// replicated state. If the new owner failed, its successor would give the message to the member,
+// although another one has it.
+func TestSessionStaysWhileItRedelivers(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", testGroup)
 	m.Queue().Push(core.Entry{
 		Msg: &core.Message{TopicName: "t", QoS: 2}, QoS: 2, Share: testGroup,
 	})
-	lent := m.Queue().Reserve(func(*core.Entry) bool { return true })
-	require.Len(t, lent, 1)
+	reserved := m.Queue().Reserve(func(*core.Entry) bool { return true })
+	require.Len(t, reserved, 1)
 	_, err := m.Internals().EncodeTransfer(0, 1)
 	require.ErrorIs(t, err, engine.ErrSessionBusy)
 	require.Equal(t, engine.PhaseOwned, m.Phase())
-	m.Internals().FinishRedelivery(&lent[0], true, packets.Success, n.b.Internals().WatchEviction())
+	m.Internals().FinishRedelivery(&reserved[0], true, packets.Success, n.b.Internals().WatchEviction())
 	_, err = m.Internals().EncodeTransfer(0, 1)
 	require.NoError(t, err)
 	require.Equal(t, engine.PhaseTransferring, m.Phase())
 }
 
-// Guarantee 4: with WithDeliveryPerSubscription, a session is not handed over between two copies of
-// one message. The next home would drop both copies that it has collected.
+// Guarantee 4: with WithDeliveryPerSubscription, a session is not transferred between two copies of
+// one message. The next owner would drop both copies that it has collected.
 func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
@@ -346,14 +347,14 @@ func TestSessionStaysBetweenTwoCopiesOfAMessage(t *testing.T) {
 }
 
 // Guarantee 4: a session has received and completed a QoS 2 message, and no other node knows this
-// yet. When the session moves, the new home learns it, so that a repetition of the message is not
+// yet. When the session moves, the new owner learns it, so that a repetition of the message is not
 // delivered.
 func TestOriginsMoveWithTheirSession(t *testing.T) {
 	o := &core.Origin{PacketID: 7, At: 3}
 	from, to := newBareNode(t), newBareNode(t)
 	s := from.n.newSession("client")
-	had := dedup.Recipient{Kind: dedup.Session, Name: "client", Filter: "f"}
-	from.Delivered.Take("p", o, had, false)
+	seen := dedup.Recipient{Kind: dedup.Session, Name: "client", Filter: "f"}
+	from.Delivered.Take("p", o, seen, false)
 	from.Delivered.Take("p", o, dedup.Recipient{Kind: dedup.Session, Name: "another", Filter: "f"},
 		false)
 	answer, err := s.Internals().EncodeTransfer(0, 0)
@@ -363,9 +364,9 @@ func TestOriginsMoveWithTheirSession(t *testing.T) {
 	require.Equal(t, engine.AnswerSession, r.Byte())
 	require.Zero(t, r.Uint())
 	arriving := to.n.newSession("client")
-	arriving.Internals().Enter(engine.PhaseFetching)
+	enterPhase(arriving, engine.PhaseFetching)
 	require.NoError(t, to.n.FinishFetch(arriving, r))
-	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, had, false))
+	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, seen, false))
 	require.False(t, to.Delivered.Has("p", o, dedup.Recipient{
 		Kind: dedup.Session, Name: "another",
 		Filter: "f",
@@ -373,9 +374,9 @@ func TestOriginsMoveWithTheirSession(t *testing.T) {
 	require.False(t, r.More())
 }
 
-// Guarantee 7: there is no leader for a long time after a session was handed over. The move may be
-// agreed as soon as there is one, and would delete what the session has got for its groups.
-func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
+// Guarantee 7: there is no leader for a long time after a session was transferred. The move may be
+// committed as soon as there is one, and would delete what the session has got for its groups.
+func TestSessionTravelsUntilItsMoveCannotBeCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		s := n.newSession("client")
@@ -385,7 +386,7 @@ func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
 			return s.Internals().IsMoving()
 		}
 		lockSession(s)
-		s.Internals().Enter(engine.PhaseTransferring)
+		enterPhase(s, engine.PhaseTransferring)
 		s.Internals().StartExpiry(time.Second)
 		unlockSession(s)
 		n.machine().ServingChanged(false)
@@ -400,7 +401,7 @@ func TestSessionTravelsUntilItsMoveCannotBeAgreed(t *testing.T) {
 }
 
 // Guarantee 4: a node was killed and has restarted. Until it has caught up with the replicated log,
-// its state may be old, so it does not hand over sessions.
+// its state may be old, so it does not transfer sessions.
 func TestNodeThatIsNotUpHandsOutNoSessions(t *testing.T) {
 	n := newBareNode(t).n
 	n.State().Facts().Placements["client"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 9, MovedEpoch: 3}

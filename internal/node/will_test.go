@@ -20,9 +20,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Two nodes publish the same will, because one of them was declared lost. One of the two messages
-// arrives so late that the record of the other one was already deleted. Subscribers must still get
-// the will only once.
+// Two nodes publish the same will, because one of them was evicted. One of the two messages arrives
+// so late that the record of the other one was already deleted. Subscribers must still get the will
+// only once.
 func TestLateWillIsKnown(t *testing.T) {
 	n := newTestNode(t, "x", "y")
 	n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{Epoch: 4, Node: "x"}}}
@@ -57,7 +57,7 @@ func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	batch := n.b.NewBatch()
 	defer batch.Release()
 	beginAgain(batch, m)
-	*batch.Routed().Internals().Origin = o
+	setOrigin(batch, o)
 	require.True(t, n.RecordArrival(batch.Routed()))
 	n.State().Apply(9, "x", fsm.WillDoneCommand("ill", 4))
 	s := n.newSession("client")
@@ -74,9 +74,9 @@ func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	require.True(t, n.State().Delivered.IsEmpty())
 }
 
-// The client connects again just when its will is published a second time, so the will is void.
-// The node must not send it to the others, or pass it on within a shared group. Without its
-// origin, they would take it for a new message.
+// The client connects again just when its will is published a second time, so the will is
+// cancelled. The node must not send it to the others, or relay it within a shared group. Without
+// its origin, they would take it for a new message.
 func TestWillThatIsOverGoesNowhere(t *testing.T) {
 	n := newWillNode(t)
 	n.State().SetRoute("x", "$share/g/w", fsm.Members{All: 1})
@@ -84,7 +84,7 @@ func TestWillThatIsOverGoesNowhere(t *testing.T) {
 	m := &engine.Message{TopicName: "w", QoS: 1, Publisher: "ill"}
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
 	batch := n.b.Internals().BatchFor(m, "ill")
-	*batch.Routed().Internals().Origin = o
+	setOrigin(batch, o)
 	require.False(t, n.b.Internals().Route(batch))
 	batch.Routed().Reset()
 	r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "w", QoS: 1}, Publisher: "ill", Origin: o}.Build()
@@ -151,9 +151,9 @@ func testWillIsPublishedUntilItIsAccepted(t *testing.T, qos packets.QoS) {
 	})
 }
 
-// Guarantee 5: a node was lost while it published a will, and another node publishes the will
-// again. Recipients with QoS 0 may have had the will, and do not get it. If the lost node had not
-// begun, they get it.
+// Guarantee 5: a node failed while it published a will, and another node publishes the will again.
+// Recipients with QoS 0 may have had the will, and do not get it. If the failed node had not begun,
+// they get it.
 func TestWillWithQoS0ComesOnce(t *testing.T) {
 	for _, begun := range []bool{false, true} {
 		t.Run(fmt.Sprint("begun ", begun), func(t *testing.T) {
@@ -184,14 +184,14 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 	}
 }
 
-// Guarantee 5: a will that cannot be kept because the shared store fails waits until it can. Nobody
-// has had it by then, so subscribers with QoS 0 get it as well.
+// Guarantee 5: a will that cannot be stored because the shared store fails waits until it can.
+// Nobody has had it by then, so subscribers with QoS 0 get it as well.
 func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
 		log := useStore(n.clusterNode, new(acceptingStore))
-		lasting, zero := n.subscriber("lasting", "w"), n.subscriber("zero", "w")
-		markPersistent(lasting)
+		persistent, zero := n.subscriber("lasting", "w"), n.subscriber("zero", "w")
+		markPersistent(persistent)
 		setQoS(zero, "w", 0)
 		n.connect(zero)
 		n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
@@ -205,15 +205,15 @@ func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 		setHealth(log, kv.Healthy)
 		time.Sleep(engine.MaxWillRetry)
 		synctest.Wait()
-		require.Equal(t, 1, lasting.Queue().Len())
+		require.Equal(t, 1, persistent.Queue().Len())
 		require.Positive(t, outboxOf(zero).Len())
 		n.cancelAndWait()
 	})
 }
 
-// A node was declared lost while it published a will, and another node is now responsible for the
-// will. The first node does not publish it again.
-func TestWillIsLeftToItsHeir(t *testing.T) {
+// A node was evicted while it published a will, and another node is now responsible for the will.
+// The first node does not publish it again.
+func TestWillIsLeftToItsSuccessor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
 		n.State().Facts().Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{Epoch: 4, Node: "self"}}}
@@ -236,14 +236,14 @@ func TestWillIsLeftToItsHeir(t *testing.T) {
 	})
 }
 
-// Guarantee 5: this node inherits a will, and is declared lost before anyone has accepted the will.
-// Another node inherits the will, is lost, and this node inherits it again. It must then publish
+// Guarantee 5: this node takes over a will, and is evicted before anyone has accepted the will.
+// Another node takes over the will, fails, and this node takes it over again. It must then publish
 // the will once.
-func TestWillThatIsAdoptedTwiceIsPublished(t *testing.T) {
+func TestWillThatIsRestoredTwiceIsPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
 		encoded := engine.EncodeWill(engine.WillFixture{B: n.b, Message: engine.Message{TopicName: "w", QoS: 1}}.Build(), 0)
-		adopted := func(by string) {
+		restored := func(by string) {
 			n.State().ChangeForTest(func(f fsm.Facts) {
 				f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{{
 					Epoch: 4, Node: by, FailedOver: true,
@@ -251,18 +251,18 @@ func TestWillThatIsAdoptedTwiceIsPublished(t *testing.T) {
 				}}}
 			})
 		}
-		adopted("self")
+		restored("self")
 		n.publishPendingWills()
 		synctest.Wait()
 		batches := n.takeBatches()
 		require.Len(t, batches, 1)
-		adopted("x")
+		restored("x")
 		batches[0].done(membership.ErrSentBeforeEviction)
 		time.Sleep(engine.MaxWillRetry)
 		synctest.Wait()
 		require.Empty(t, n.takeBatches(), "it is the other node's")
 		require.Empty(t, n.wills)
-		adopted("self")
+		restored("self")
 		n.publishPendingWills()
 		n.publishPendingWills()
 		synctest.Wait()
@@ -320,9 +320,9 @@ func TestWillThatIsOverComesNoMore(t *testing.T) {
 }
 
 // [MQTT-3.14.4-3]: a client has sent DISCONNECT. Before the cluster knows that, the client's node
-// gets a snapshot, so that its proposals fail and it inherits its own wills. The will is void all
-// the same, and the cluster learns that.
-func TestWillStaysVoidWhenItsNodeBeginsAnew(t *testing.T) {
+// gets a snapshot, so that its proposals fail and it takes over its own wills. The will is
+// cancelled all the same, and the cluster learns that.
+func TestWillStaysCancelledWhenItsNodeRestarts(t *testing.T) {
 	for _, due := range []bool{false, true} {
 		t.Run(fmt.Sprint("due ", due), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -338,18 +338,18 @@ func TestWillStaysVoidWhenItsNodeBeginsAnew(t *testing.T) {
 				n.State().Facts().Placements["polite"] = &fsm.Placement{Due: []fsm.DueWill{{
 					Epoch: 4, Node: "self", FailedOver: true, Waits: !due, Will: engine.EncodeWill(w, 0),
 				}}}
-				voided := w.Internals().CancelByClient()
+				cancelled := w.Internals().CancelByClient()
 				n.publishPendingWills()
 				time.Sleep(time.Minute)
 				synctest.Wait()
 				require.Empty(t, n.takeBatches(), "the will was published")
 				select {
-				case <-voided:
+				case <-cancelled:
 					t.Fatal("the connection was told that the cluster knows")
 				default:
 				}
 				log.fails.Store(false)
-				<-voided
+				<-cancelled
 				require.True(t, n.State().IsWillOver("polite", 4))
 				require.Empty(t, n.wills)
 			})
@@ -371,8 +371,9 @@ func (l lateLog) Propose(ctx context.Context, cmd []byte) (any, error) {
 }
 
 // Guarantee 5: a CONNECT times out, and its claim is applied later. The connection was never
-// accepted, so its will is void [MQTT-3.1.2-7]. Otherwise the node's heir would publish it one day.
-func TestWillOfALateClaimIsVoid(t *testing.T) {
+// accepted, so its will is cancelled [MQTT-3.1.2-7]. Otherwise the node's successor would publish
+// it one day.
+func TestWillOfALateClaimIsCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		defer n.cancel()
@@ -388,7 +389,7 @@ func TestWillOfALateClaimIsVoid(t *testing.T) {
 	})
 }
 
-// Guarantee 5: the client has connected to a lost node again, and the store still has the time at
+// Guarantee 5: the client has connected to a failed node again, and the store still has the time at
 // which it had disconnected before. Neither its session nor the delay of its will count from then.
 func TestTimeOfAnEarlierDisconnectionDoesNotCount(t *testing.T) {
 	for served, want := range map[uint64]int64{3: 100, 4: 0} {

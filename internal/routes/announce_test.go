@@ -18,8 +18,8 @@ import (
 	"github.com/shoalmq/shoal/internal/membership"
 )
 
-// routeRecorder is a cluster that records announced routes. Each command takes a second, or fails if fail
-// is set.
+// routeRecorder is a cluster that records announced routes. Each command takes a second, or fails
+// if fail is set.
 type routeRecorder struct {
 	membership.Replicator
 	mu       sync.Mutex

@@ -13,10 +13,10 @@ import (
 
 func numbered(n uint64) ID { return ID{Origin: 1, Number: n} }
 
-func TestMarkHidesSeriesThatBreakLater(t *testing.T) {
+func TestMarkHidesSequencesThatFailLater(t *testing.T) {
 	var b Failed
 	b.Add(ID{Origin: 1})
-	require.False(t, b.Has(ID{Origin: 1}), "no series")
+	require.False(t, b.Has(ID{Origin: 1}), "no publish sequence")
 	b.Add(numbered(1))
 	mark := b.Now()
 	b.Add(numbered(2))
@@ -27,7 +27,7 @@ func TestMarkHidesSeriesThatBreakLater(t *testing.T) {
 	require.False(t, b.Has(numbered(3)))
 }
 
-func TestBrokenSeriesAreBounded(t *testing.T) {
+func TestFailedSequencesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b Failed
 		for n := range uint64(limit + 1) {
@@ -43,7 +43,7 @@ func TestBrokenSeriesAreBounded(t *testing.T) {
 	})
 }
 
-func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
+func TestEachSequenceIsReportedUntilThatSucceeds(t *testing.T) {
 	var b Failed
 	tell := func(result error) (told []ID) {
 		send := func(ids []ID) error { told = ids; return result }
@@ -59,7 +59,7 @@ func TestEachSeriesIsToldUntilThatSucceeds(t *testing.T) {
 	require.Equal(t, []ID{numbered(3)}, tell(nil))
 }
 
-func TestManyCallersSendEachSeriesOnce(t *testing.T) {
+func TestManyCallersSendEachSequenceOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b Failed
 		var sent atomic.Int64
@@ -73,7 +73,7 @@ func TestManyCallersSendEachSeriesOnce(t *testing.T) {
 					return nil
 				})
 				if sent.Load() == 0 {
-					t.Error("Tell has returned before the series was sent")
+					t.Error("Tell has returned before the publish sequence was sent")
 				}
 			})
 		}

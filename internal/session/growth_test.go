@@ -18,9 +18,9 @@ func (silent) Ended(*Entry, Why)     {}
 func (silent) Received(uint16)       {}
 func (silent) Completed(uint16)      {}
 
-// handedOn gives a session n messages of a shared group that others had before, and which may
-// be there.
-func handedOn(n int) func() {
+// redelivered gives a session n messages of a shared group that others had before, and which may be
+// there.
+func redelivered(n int) func() {
 	s := New(&Limits{QueuedMessages: n, QueuedBytes: 1 << 30}, silent{}, nil)
 	return func() {
 		for i := range n {
@@ -33,28 +33,33 @@ func handedOn(n int) func() {
 	}
 }
 
-// lentOut has a session lend n messages and get none of them back, the last one first.
-func lentOut(n int) func() {
+// reserveAll has a session reserve n messages and get none of them back, the last one first.
+func reserveAll(n int) func() {
 	s := New(&Limits{QueuedMessages: n, QueuedBytes: 1 << 30}, silent{}, nil)
 	m := &Message{TopicName: "t"}
 	for range n {
 		s.Push(Entry{Msg: m, QoS: 1, Share: "$share/g/t"})
 	}
 	return func() {
-		lent := s.Reserve(func(*Entry) bool { return true })
-		for i := range lent {
-			s.CommitReserved(lent[len(lent)-1-i].Seq)
+		reserved := s.Reserve(func(*Entry) bool { return true })
+		for i := range reserved {
+			s.CommitReserved(reserved[len(reserved)-1-i].Seq)
 		}
 	}
 }
 
-func TestHandedOnMessagesAreFoundWithoutSearching(t *testing.T) { growth.Linear(t, 400, handedOn) }
-func BenchmarkHandedOn(b *testing.B) {
-	growth.Benchmark(b, 400, handedOn)
+func TestRedeliveredMessagesAreFoundWithoutSearching(t *testing.T) {
+	growth.Linear(t, 400, redelivered)
 }
-func TestLentMessagesAreFoundWithoutSearching(t *testing.T) { growth.Linear(t, 400, lentOut) }
-func BenchmarkLent(b *testing.B) {
-	growth.Benchmark(b, 400, lentOut)
+
+func BenchmarkRedelivered(b *testing.B) {
+	growth.Benchmark(b, 400, redelivered)
+}
+
+func TestReservedMessagesAreFoundWithoutSearching(t *testing.T) { growth.Linear(t, 400, reserveAll) }
+
+func BenchmarkReserved(b *testing.B) {
+	growth.Benchmark(b, 400, reserveAll)
 }
 
 func TestNothingIsCountedForAnEmptyQueue(t *testing.T) {
@@ -63,9 +68,9 @@ func TestNothingIsCountedForAnEmptyQueue(t *testing.T) {
 	require.False(t, s.Has(handed.ID, ""))
 	s.Push(Entry{Msg: handed, QoS: 1})
 	require.True(t, s.Has(handed.ID, ""))
-	lent := s.Reserve(func(*Entry) bool { return true })
+	reserved := s.Reserve(func(*Entry) bool { return true })
 	require.Nil(t, s.present)
-	s.CommitReserved(lent[0].Seq)
+	s.CommitReserved(reserved[0].Seq)
 	require.Empty(t, s.reserved)
 }
 

@@ -11,8 +11,8 @@ func (d *desk) pushCopy(payload string) {
 	d.pump()
 }
 
-// bid returns the payloads that the session bids for.
-func (d *desk) bid() (list []string) {
+// lockRequests returns the payloads that the session lock requests for.
+func (d *desk) lockRequests() (list []string) {
 	for _, e := range d.s.NextToLock() {
 		list = append(list, string(e.Msg.Payload))
 	}
@@ -25,55 +25,55 @@ func (d *desk) decide(verdicts map[string]LockState) (all bool) {
 }
 
 // [MQTT-4.8.2-5]
-func TestContestedMessageIsSentOnlyWhenItIsWon(t *testing.T) {
+func TestMessageThatNeedsALockIsSentOnlyWithIt(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.push(2, "before")
 	for _, name := range []string{"won", "lost", "open", "last"} {
 		d.pushCopy(name)
 	}
 	d.push(1, "behind")
-	require.Empty(t, d.bid(), "there is no client")
+	require.Empty(t, d.lockRequests(), "there is no client")
 	d.attach(Conn{UseLocks: true})
 	d.expect("before")
-	require.Equal(t, []string{"won", "lost", "open", "last"}, d.bid())
-	require.Empty(t, d.bid(), "one bid at a time")
+	require.Equal(t, []string{"won", "lost", "open", "last"}, d.lockRequests())
+	require.Empty(t, d.lockRequests(), "one lock request at a time")
 	require.False(t, d.decide(map[string]LockState{"won": LockHeld, "lost": LockHeldElsewhere, "last": LockHeld}))
 	d.expect("won")
 	require.Contains(t, d.log.take(), "withdrawn lost")
 
-	require.Equal(t, []string{"open", "last"}, d.bid())
+	require.Equal(t, []string{"open", "last"}, d.lockRequests())
 	d.pushCopy("later")
 	require.True(t, d.decide(map[string]LockState{"open": LockHeld, "last": LockHeld, "later": LockHeld}))
 	d.expect("open", "last", "behind")
-	require.Equal(t, []string{"later"}, d.bid(), "it was not in the last bid")
+	require.Equal(t, []string{"later"}, d.lockRequests(), "it was not in the last lock request")
 }
 
 // Pump is not called for a connection that is broken.
-func TestWhatIsWonIsNotBidForAgain(t *testing.T) {
+func TestLockIsNotRequestedTwice(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.attach(Conn{UseLocks: true})
 	d.pushCopy("won")
-	require.Equal(t, []string{"won"}, d.bid())
+	require.Equal(t, []string{"won"}, d.lockRequests())
 	d.s.ApplyLocks(func(*Entry) LockState { return LockHeld })
-	require.Empty(t, d.bid())
+	require.Empty(t, d.lockRequests())
 }
 
-func TestOnlyStoredMessagesAreBidFor(t *testing.T) {
+func TestOnlyStoredMessagesAreLocked(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.s.Hold(true, 0)
 	d.attach(Conn{UseLocks: true})
 	d.pushCopy("stored")
 	d.pushCopy("not stored")
-	require.Empty(t, d.bid())
+	require.Empty(t, d.lockRequests())
 	d.s.Stored(1)
 	d.pump()
-	require.Equal(t, []string{"stored"}, d.bid())
-	lent := d.s.Reserve(func(*Entry) bool { return true })
-	require.True(t, d.s.IsLocking(&lent[0]))
-	require.False(t, d.s.IsLocking(&lent[1]))
+	require.Equal(t, []string{"stored"}, d.lockRequests())
+	reserved := d.s.Reserve(func(*Entry) bool { return true })
+	require.True(t, d.s.IsLocking(&reserved[0]))
+	require.False(t, d.s.IsLocking(&reserved[1]))
 }
 
-func TestNothingIsContestedWithoutContest(t *testing.T) {
+func TestNothingNeedsALockWithoutLocks(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.attach(Conn{})
 	d.pushCopy("copy")

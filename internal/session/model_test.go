@@ -401,18 +401,18 @@ func (m *model) withdraw(t *rapid.T) {
 		}
 		return false
 	})
-	lent := m.s.Reserve(func(e *Entry) bool { return chosen(e.Share, e.State) })
-	for _, e := range lent {
+	reserved := m.s.Reserve(func(e *Entry) bool { return chosen(e.Share, e.State) })
+	for _, e := range reserved {
 		got = append(got, string(e.Msg.Payload[:6]))
 	}
-	for left, given := len(lent), make(map[int]bool); left > 0; {
-		i := rapid.IntRange(0, len(lent)-1).Draw(t, "given")
+	for left, given := len(reserved), make(map[int]bool); left > 0; {
+		i := rapid.IntRange(0, len(reserved)-1).Draw(t, "given")
 		if !given[i] {
 			given[i] = true
 			left--
 			m.ended = append(m.ended, fmt.Sprintf("%v %s", Withdrawn, got[i]))
 		}
-		m.s.CommitReserved(lent[i].Seq)
+		m.s.CommitReserved(reserved[i].Seq)
 		require.Equal(t, left, m.s.Reserved())
 		kept := 0
 		m.s.EachStored(func(*Entry) { kept++ })

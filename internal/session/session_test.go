@@ -212,9 +212,9 @@ func TestTopicAlias(t *testing.T) {
 	}
 }
 
-// TestLend holds that what is lent is not sent, and is kept and counted, in its place, until
+// TestReserve holds that what is reserved is not sent, and is kept and counted, in its place, until
 // it is given or taken back.
-func TestLend(t *testing.T) {
+func TestReserve(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.attach(Conn{ReceiveMaximum: 2})
 	for i := range 6 {
@@ -229,37 +229,37 @@ func TestLend(t *testing.T) {
 	d.pump()
 	d.expect("0", "1")
 	d.detach()
-	lent := d.s.Reserve(func(e *Entry) bool { return e.Share == "g" })
-	require.Len(t, lent, 3)
+	reserved := d.s.Reserve(func(e *Entry) bool { return e.Share == "g" })
+	require.Len(t, reserved, 3)
 	var kept []string
 	d.s.EachStored(func(e *Entry) { kept = append(kept, string(e.Msg.Payload)) })
 	require.Equal(t, []string{"0", "1", "2", "3", "4", "5"}, kept)
 	require.Equal(t, 6, d.s.Len())
-	for i, e := range lent {
+	for i, e := range reserved {
 		require.Equal(t, strconv.Itoa(2*i), string(e.Msg.Payload))
 	}
-	d.s.CommitReserved(lent[1].Seq)
+	d.s.CommitReserved(reserved[1].Seq)
 	require.Equal(t, 2, d.s.Reserved())
 	d.attach(Conn{})
 	d.expect("1+", "3", "5")
-	d.s.RollBack(lent[0].Seq)
-	d.s.RollBack(lent[2].Seq)
-	d.s.CommitReserved(lent[2].Seq) // is not lent any more
+	d.s.RollBack(reserved[0].Seq)
+	d.s.RollBack(reserved[2].Seq)
+	d.s.CommitReserved(reserved[2].Seq) // is not reserved any more
 	d.pump()
 	d.expect("0+", "4")
 	require.Zero(t, d.s.Reserved())
 	require.Equal(t, 5, d.s.Len())
 }
 
-// Guarantee 7: a shared group gives a message back to the session that has lent it. If the result
-// is an error then, the session has the message only once.
+// Guarantee 7: a shared group gives a message back to the session that has reserved it. If the
+// result is an error then, the session has the message only once.
 func TestTakeBackWhatHasComeBack(t *testing.T) {
 	d := newDesk(t, roomy())
 	e := Entry{Msg: message("0"), QoS: 2, Share: "g"}
 	d.s.Push(e)
-	lent := d.s.Reserve(func(*Entry) bool { return true })
+	reserved := d.s.Reserve(func(*Entry) bool { return true })
 	d.s.Push(e)
-	d.s.RollBack(lent[0].Seq)
+	d.s.RollBack(reserved[0].Seq)
 	require.Equal(t, 1, d.s.Len())
 	require.Zero(t, d.s.Reserved())
 	d.attach(Conn{})

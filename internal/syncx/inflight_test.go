@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A caller of pass gives up while an operation is still in progress. The next callers must wait for
-// this operation as well.
-func TestGateWaitsAfterACallerGaveUp(t *testing.T) {
+// A caller of Wait times out while an operation is still in progress. The next callers must wait
+// for this operation as well.
+func TestInFlightWaitsAfterACallerTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g InFlight
 		g.Init()

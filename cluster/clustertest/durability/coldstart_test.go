@@ -30,8 +30,8 @@ func TestRetainedMessageIsReplacedAfterALossOfAll(t *testing.T) {
 	})
 }
 
-// If all nodes are lost with their replicated log, the store that they share has the wills. A will
-// with a delay waits for its client [MQTT-3.1.3-9].
+// If all nodes fail with their replicated log, the store that they share has the wills. A will with
+// a delay waits for its client [MQTT-3.1.3-9].
 func TestWillsSurviveLossOfAll(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(2, "will/#")

@@ -16,7 +16,7 @@ import (
 
 // TestDurabilityDecidesTheWait checks what each durability waits for: with long delays between the
 // nodes, the PUBACK comes at once or after an exchange with the other nodes. Messages that were
-// acknowledged with quorum or fsync survive the loss of the node, whichever way they have taken.
+// acknowledged with quorum or fsync survive the failure of the node, whichever way they have taken.
 func TestDurabilityDecidesTheWait(t *testing.T) {
 	const delay = 20 * time.Millisecond
 	for _, qos := range []packets.QoS{1, 2} {

@@ -12,9 +12,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 5: a subscriber has completed a QoS 2 message, but its node is lost before the
+// Guarantee 5: a subscriber has completed a QoS 2 message, but its node fails before the
 // publisher's node knows that. Meanwhile the publisher's session has ended. The subscriber must not
-// get the message again from the heir.
+// get the message again from the successor.
 func TestPublishersSessionEndsBeforeTheSubscribersNodeIsLost(t *testing.T) {
 	type ending func(t *testing.T, c *clustertest.Cluster, node int, pub *mqtt.Client)
 	for name, end := range map[string]ending{
@@ -108,8 +108,8 @@ func TestConnectElsewhereJustAfterTheSessionHasEnded(t *testing.T) {
 	})
 }
 
-// Guarantee 5: the node of a publisher is lost when the subscriber has the message. The publisher
-// resumes its session with a Session Expiry Interval of 0, on the heir or on another node, and
+// Guarantee 5: the node of a publisher fails when the subscriber has the message. The publisher
+// resumes its session with a Session Expiry Interval of 0, on the successor or on another node, and
 // sends the message again. The subscriber does not get it twice. When the client has a new session,
 // its messages with the same packet identifier arrive, also if the first attempt was lost on the
 // way.

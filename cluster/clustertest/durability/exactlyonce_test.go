@@ -15,8 +15,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// In these tests, the node of a publisher with a persistent session is lost at different moments of
-// a QoS 2 exchange. Each subscriber must get the message exactly once (guarantees 4 and 5,
+// In these tests, the node of a publisher with a persistent session fails at different moments of a
+// QoS 2 exchange. Each subscriber must get the message exactly once (guarantees 4 and 5,
 // [MQTT-4.3.3-10]).
 
 // exchange is a QoS 2 message that its publisher may send several times.
@@ -57,15 +57,15 @@ func (x *exchange) finish(pub *mqtt.Client) {
 	require.Equal(pub.T, packets.Success, mqtt.Expect[*packets.PubComp](pub).ReasonCode)
 }
 
-// The publisher's node is lost before any other node has heard of the message. When the publisher
+// The publisher's node fails before any other node has heard of the message. When the publisher
 // repeats the message on another node, all subscribers get it.
 func TestPublisherLostBeforeRouting(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		guest, lasting := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
+		guest, persistent := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
 			mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600))
 		guest.Subscribe(2, "t")
-		lasting.Subscribe(2, "t")
+		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		c.Partition([]int{r.Publisher}, []int{r.Other, r.Leader})
 		x := begin(pub, "pub", "t")
@@ -78,8 +78,8 @@ func TestPublisherLostBeforeRouting(t *testing.T) {
 	})
 }
 
-// The publisher's node is lost when one subscriber has the message, and the node of another one
-// does not. The message must not count as published, so that the second subscriber gets it when the
+// The publisher's node fails when one subscriber has the message, and the node of another one does
+// not. The message must not count as published, so that the second subscriber gets it when the
 // publisher repeats it.
 func TestPublisherLostWhileRouting(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -100,7 +100,7 @@ func TestPublisherLostWhileRouting(t *testing.T) {
 	})
 }
 
-// All subscribers have the message, and the publisher's node is lost before it knows this. The
+// All subscribers have the message, and the publisher's node fails before it knows this. The
 // publisher repeats the message on each of the remaining nodes, and no subscriber gets it twice.
 func TestPublisherLostAfterRouting(t *testing.T) {
 	for _, at := range []string{"other", "leader"} {
@@ -113,9 +113,9 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 						mqtt.Connect(t, c, r.Other, "low", mqtt.Clean)
 					guest.Subscribe(2, "t")
 					low.Subscribe(0, "t")
-					lasting, away := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600)),
+					persistent, away := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600)),
 						mqtt.Connect(t, c, r.Other, "away", mqtt.Expiry(600))
-					lasting.Subscribe(2, "t")
+					persistent.Subscribe(2, "t")
 					away.Subscribe(2, "t")
 					away.Leave()
 					least := mqtt.Connect(t, c, r.Other, "least", mqtt.Expiry(600))
@@ -130,20 +130,20 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 					require.Equal(t, "once", string(guest.Receive().Payload))
 					require.Equal(t, "once", string(low.Receive().Payload))
 					// and acknowledges it: nothing of it is left in the session
-					require.Equal(t, "once", string(lasting.Receive().Payload))
+					require.Equal(t, "once", string(persistent.Receive().Payload))
 					// perhaps before any other node has heard of it
 					require.Equal(t, "once", string(least.Receive().Payload))
 					_, err = local.Next(t.Context())
 					require.NoError(t, err)
 					c.Kill(r.Publisher)
 					if moves {
-						lasting, least = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600)),
+						persistent, least = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600)),
 							mqtt.Connect(t, c, r.Leader, "least", mqtt.Expiry(600))
-						require.True(t, lasting.Ack.SessionPresent)
+						require.True(t, persistent.Ack.SessionPresent)
 						require.True(t, least.Ack.SessionPresent)
 					}
 					x.again(t, c, to, true)
-					for _, s := range []*mqtt.Client{guest, low, lasting, least} {
+					for _, s := range []*mqtt.Client{guest, low, persistent, least} {
 						s.Silent(time.Second)
 					}
 					mqtt.Once(mqtt.Connect(t, c, r.Leader, "away", mqtt.Expiry(600)))
@@ -157,7 +157,7 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 	}
 }
 
-// The publisher's node is lost together with subscribers whose sessions have the message. A
+// The publisher's node fails together with subscribers whose sessions have the message. A
 // subscriber on another node has it too. When the publisher repeats the message, each of them has
 // it once.
 func TestPublisherLostWithSubscribers(t *testing.T) {
@@ -165,37 +165,37 @@ func TestPublisherLostWithSubscribers(t *testing.T) {
 		t.Run(fmt.Sprintf("taken %t", taken), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				lasting, guest := mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600)),
+				persistent, guest := mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600)),
 					mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
-				lasting.Subscribe(2, "t")
+				persistent.Subscribe(2, "t")
 				guest.Subscribe(2, "t")
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 				bubble.Delay(c, r.Publisher, r.Other)
 				x := begin(pub, "pub", "t")
 				require.Equal(t, "once", string(guest.Receive().Payload))
 				if taken {
-					require.Equal(t, "once", string(lasting.Receive().Payload))
+					require.Equal(t, "once", string(persistent.Receive().Payload))
 				} else {
-					lasting.Next()
+					persistent.Next()
 				}
 				c.Kill(r.Publisher)
 				x.again(t, c, r.Other, true)
 				guest.Silent(time.Second)
-				lasting = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
-				require.True(t, lasting.Ack.SessionPresent)
+				persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
+				require.True(t, persistent.Ack.SessionPresent)
 				if !taken {
 					// the one that was in flight
-					require.Equal(t, "once", string(lasting.Receive().Payload))
+					require.Equal(t, "once", string(persistent.Receive().Payload))
 				}
-				lasting.Silent(time.Second)
+				persistent.Silent(time.Second)
 			})
 		})
 	}
 }
 
-// The publisher's node is lost, and so is the second node, on which the publisher repeats the
+// The publisher's node fails, and so is the second node, on which the publisher repeats the
 // message. The publisher completes the exchange on a third node.
-func TestPublishersHeirLost(t *testing.T) {
+func TestPublishersSuccessorFails(t *testing.T) {
 	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		first, second := bubble.RolesOf(t, c).Publisher, bubble.RolesOf(t, c).Other
 		var rest []int
@@ -204,39 +204,39 @@ func TestPublishersHeirLost(t *testing.T) {
 				rest = append(rest, i)
 			}
 		}
-		guest, lasting := mqtt.Connect(t, c, rest[0], "guest", mqtt.Clean),
+		guest, persistent := mqtt.Connect(t, c, rest[0], "guest", mqtt.Clean),
 			mqtt.Connect(t, c, rest[1], "lasting", mqtt.Expiry(600))
 		guest.Subscribe(2, "t")
-		lasting.Subscribe(2, "t")
+		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, first, "pub", mqtt.Expiry(600))
 		bubble.Delay(c, first, second, rest[0], rest[1], rest[2])
 		x := begin(pub, "pub", "t")
 		require.Equal(t, "once", string(guest.Receive().Payload))
-		require.Equal(t, "once", string(lasting.Receive().Payload))
+		require.Equal(t, "once", string(persistent.Receive().Payload))
 		c.Kill(first)
-		heir := mqtt.Connect(t, c, second, "pub", mqtt.Expiry(600))
-		require.True(t, heir.Ack.SessionPresent)
+		successor := mqtt.Connect(t, c, second, "pub", mqtt.Expiry(600))
+		require.True(t, successor.Ack.SessionPresent)
 		bubble.Delay(c, second, rest...)
 		x.p.Dup = true
-		heir.Send(x.p)
+		successor.Send(x.p)
 		time.Sleep(100 * time.Millisecond)
 		c.Kill(second)
 		x.again(t, c, rest[2], true)
 		guest.Silent(time.Second)
-		lasting.Silent(time.Second)
+		persistent.Silent(time.Second)
 	})
 }
 
-// The nodes of the publisher and of the subscriber are lost at the same time. The subscriber had
+// The nodes of the publisher and of the subscriber fail at the same time. The subscriber had
 // received nothing, had received the message, or had completed the exchange.
 func TestPublisherAndSubscriberLost(t *testing.T) {
 	for _, has := range []string{"nothing", "the message", "completed it"} {
 		t.Run(has, func(t *testing.T) {
 			bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				lasting, watch := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600)),
+				persistent, watch := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600)),
 					mqtt.Connect(t, c, r.Leader, "watch", mqtt.Clean)
-				lasting.Subscribe(2, "t")
+				persistent.Subscribe(2, "t")
 				watch.Subscribe(2, "t")
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 				for i := range 5 {
@@ -251,21 +251,21 @@ func TestPublisherAndSubscriberLost(t *testing.T) {
 				require.Equal(t, "once", string(watch.Receive().Payload))
 				switch has {
 				case "the message":
-					lasting.Next()
+					persistent.Next()
 				case "completed it":
-					require.Equal(t, "once", string(lasting.Receive().Payload))
+					require.Equal(t, "once", string(persistent.Receive().Payload))
 				}
 				c.Kill(r.Publisher)
 				c.Kill(r.Other)
 				c.Heal()
 				x.again(t, c, r.Leader, true)
 				watch.Silent(time.Second)
-				lasting = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
-				require.True(t, lasting.Ack.SessionPresent)
+				persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
+				require.True(t, persistent.Ack.SessionPresent)
 				if has != "completed it" {
-					require.Equal(t, "once", string(lasting.Receive().Payload))
+					require.Equal(t, "once", string(persistent.Receive().Payload))
 				}
-				lasting.Silent(time.Second)
+				persistent.Silent(time.Second)
 			})
 		})
 	}
@@ -352,10 +352,10 @@ func TestPublisherMovesWhileMessageTravels(t *testing.T) {
 	})
 }
 
-// Guarantees 4, 5 and 7: a subscriber has completed the exchange of a QoS 2 message. Its node is
-// lost before the publisher's node knows that the message was accepted. Nobody gets the message
-// again [MQTT-4.3.3-10], also if the publisher's session ends with its connection, so that no other
-// node knows of its exchange.
+// Guarantees 4, 5 and 7: a subscriber has completed the exchange of a QoS 2 message. Its node fails
+// before the publisher's node knows that the message was accepted. Nobody gets the message again
+// [MQTT-4.3.3-10], also if the publisher's session ends with its connection, so that no other node
+// knows of its exchange.
 func TestSubscriberLostAfterCompletion(t *testing.T) {
 	for _, lasts := range []bool{false, true} {
 		for _, filter := range []string{"t", "$share/g/t"} {
@@ -398,10 +398,10 @@ func TestSubscriberLostAfterCompletion(t *testing.T) {
 func TestIdentifierUsedAgain(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		guest, lasting := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
+		guest, persistent := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
 			mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
 		guest.Subscribe(2, "t")
-		lasting.Subscribe(2, "t")
+		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		bubble.Delay(c, r.Publisher, r.Other, r.Leader)
 		x := begin(pub, "pub", "t")
@@ -423,27 +423,27 @@ func TestIdentifierUsedAgain(t *testing.T) {
 			"once", "0", "lost on the way 0", "1", "lost on the way 1",
 			"2", "lost on the way 2",
 		} {
-			require.Equal(t, want, string(lasting.Receive().Payload))
+			require.Equal(t, want, string(persistent.Receive().Payload))
 		}
-		lasting.Silent(time.Second)
+		persistent.Silent(time.Second)
 	})
 }
 
-// A session moves with a message whose exchange with the publisher is complete. The new home must
+// A session moves with a message whose exchange with the publisher is complete. The new owner must
 // not treat that exchange as open: the publisher's next message with the same identifier is a new
-// one, also if it is repeated after the loss of a node.
+// one, also if it is repeated after the failure of a node.
 func TestIdentifierUsedAgainAfterMove(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		lasting := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
-		lasting.Subscribe(2, "t")
+		persistent := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
+		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		x := begin(pub, "pub", "t")
 		x.finish(pub)
-		require.Equal(t, "once", string(lasting.Next().Payload)) // and does not acknowledge it
-		lasting = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
-		require.True(t, lasting.Ack.SessionPresent)
-		require.Equal(t, "once", string(lasting.Next().Payload))
+		require.Equal(t, "once", string(persistent.Next().Payload)) // and does not acknowledge it
+		persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
+		require.True(t, persistent.Ack.SessionPresent)
+		require.Equal(t, "once", string(persistent.Next().Payload))
 		time.Sleep(time.Second)
 
 		x.p.Payload = []byte("another")
@@ -453,19 +453,19 @@ func TestIdentifierUsedAgainAfterMove(t *testing.T) {
 		c.Kill(r.Publisher)
 		c.Heal()
 		x.again(t, c, r.Other, true)
-		require.Equal(t, "another", string(lasting.Receive().Payload))
+		require.Equal(t, "another", string(persistent.Receive().Payload))
 	})
 }
 
-// The same after all nodes were restarted with the data in the shared store, and after the loss of
-// the node that had loaded all sessions.
+// The same after all nodes were restarted with the data in the shared store, and after the failure
+// of the node that had loaded all sessions.
 func TestIdentifierUsedAgainAfterColdStart(t *testing.T) {
-	for _, node := range []int{1, 2} { // one of which inherits the session
+	for _, node := range []int{1, 2} { // one of which takes over the session
 		t.Run(fmt.Sprint("publisher at ", node), func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
-				lasting := mqtt.Connect(t, c, 0, "lasting", mqtt.Expiry(36000))
-				lasting.Subscribe(2, "t")
-				lasting.Leave()
+				persistent := mqtt.Connect(t, c, 0, "lasting", mqtt.Expiry(36000))
+				persistent.Subscribe(2, "t")
+				persistent.Leave()
 				pub := mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(36000))
 				x := begin(pub, "pub", "t")
 				x.finish(pub)
@@ -483,10 +483,10 @@ func TestIdentifierUsedAgainAfterColdStart(t *testing.T) {
 				c.Kill(node)
 				c.Heal()
 				x.again(t, c, 0, true)
-				lasting = mqtt.Connect(t, c, 0, "lasting", mqtt.Expiry(36000))
-				require.True(t, lasting.Ack.SessionPresent)
-				require.Equal(t, "once", string(lasting.Receive().Payload))
-				require.Equal(t, "another", string(lasting.Receive().Payload))
+				persistent = mqtt.Connect(t, c, 0, "lasting", mqtt.Expiry(36000))
+				require.True(t, persistent.Ack.SessionPresent)
+				require.Equal(t, "once", string(persistent.Receive().Payload))
+				require.Equal(t, "another", string(persistent.Receive().Payload))
 			})
 		})
 	}

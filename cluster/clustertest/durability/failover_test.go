@@ -18,8 +18,8 @@ import (
 )
 
 // Guarantee 5: if any one node is killed with SIGKILL, no persistent session and no acknowledged
-// message is lost. The client of the lost node was connected or not, and reconnects to each of the
-// remaining nodes.
+// message is lost. The client of the failed node was connected or not, and reconnects to each of
+// the remaining nodes.
 func TestSessionSurvivesNodeLoss(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		for lost := range 3 {
@@ -70,8 +70,8 @@ func sessionSurvives(t *testing.T, c *clustertest.Cluster, qos packets.QoS, lost
 	require.Equal(t, "still subscribed", string(sub.Receive().Payload))
 }
 
-// Guarantee 5: messages that a lost node had accepted, but not confirmed to their senders, are not
-// lost.
+// Guarantee 5: messages that a failed node had accepted, but not confirmed to their senders, are
+// not lost.
 func TestLossUnderLoad(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600)).Subscribe(1, "t")
@@ -114,7 +114,7 @@ func TestLossUnderLoad(t *testing.T) {
 	})
 }
 
-// Guarantee 5: the state of QoS 2 exchanges in both directions survives the loss of the node.
+// Guarantee 5: the state of QoS 2 exchanges in both directions survives the failure of the node.
 func TestQoS2StateSurvivesNodeLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		pub, sub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(600)),
@@ -191,8 +191,8 @@ func TestSessionsSurviveLossOfAll(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// An inherited session expires in time, and nothing of it remains.
-func TestAdoptedSessionExpires(t *testing.T) {
+// A restored session expires in time, and nothing of it remains.
+func TestRestoredSessionExpires(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(60)).Subscribe(1, "t")
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
@@ -207,7 +207,7 @@ func TestAdoptedSessionExpires(t *testing.T) {
 	})
 }
 
-// Guarantee 10: a node that stops passes on its sessions with all their contents to the others. All
+// Guarantee 10: a node that stops gives its sessions with all their contents to the others. All
 // nodes are restarted one after another.
 func TestSessionSurvivesStop(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -239,10 +239,10 @@ func TestSessionSurvivesStop(t *testing.T) {
 func TestMessageOutlivesACrashLoop(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		home := c.Node(r.Other).Name
+		owner := c.Node(r.Other).Name
 		incarnation := func() uint64 {
 			for _, n := range c.Node(r.Publisher).Status().Nodes {
-				if n.Name == home {
+				if n.Name == owner {
 					return n.Incarnation
 				}
 			}
@@ -273,8 +273,8 @@ func TestMessageOutlivesACrashLoop(t *testing.T) {
 
 // A QoS 2 message for a persistent session is sent to the client as soon as it is stored. It does
 // not have to wait for the next message. This applies to retained messages, new messages and those
-// for an inherited session.
-func TestQoS2GoesOnceItIsKept(t *testing.T) {
+// for a restored session.
+func TestQoS2GoesOnceItIsStored(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 		require.Equal(t, packets.NoMatchingSubscribers, pub.Post("r", "retained", 2, true))
@@ -285,9 +285,9 @@ func TestQoS2GoesOnceItIsKept(t *testing.T) {
 		require.Equal(t, "live", string(sub.Receive().Payload))
 
 		c.Kill(0)
-		require.Equal(t, packets.Success, pub.Post("t", "to the heir", 2, false))
+		require.Equal(t, packets.Success, pub.Post("t", "to the successor", 2, false))
 		sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600))
-		require.Equal(t, "to the heir", string(sub.Receive().Payload))
+		require.Equal(t, "to the successor", string(sub.Receive().Payload))
 		sub.Silent(time.Second)
 	})
 }
@@ -341,7 +341,7 @@ func TestRunningNodeGetsASnapshot(t *testing.T) {
 }
 
 // A session moves between two nodes many times while messages arrive for it. When one of these
-// nodes is lost, the session still has all messages.
+// nodes fails, the session still has all messages.
 func TestBouncingSessionIsKept(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
@@ -365,7 +365,7 @@ func TestBouncingSessionIsKept(t *testing.T) {
 
 // Guarantees 4 and 5: sessions have moved to a node, which is killed and restarts at once. Their
 // clients connect to other nodes in the meantime, and get their subscriptions and queued messages.
-func TestQuickRestartOfTheHomeOfMovedSessions(t *testing.T) {
+func TestQuickRestartOfTheOwnerOfMovedSessions(t *testing.T) {
 	for _, ms := range []int{10, 100, 400, 1200, 2500} {
 		down := time.Duration(ms) * time.Millisecond
 		t.Run(down.String(), func(t *testing.T) {
@@ -409,11 +409,11 @@ func TestQuickRestartOfTheHomeOfMovedSessions(t *testing.T) {
 	}
 }
 
-// Guarantee 8: a node gets one message before a client subscribes, and one after that. The node is
-// lost before the sender has heard that it has them, so both go to the heir. The client has had the
-// second message, and must not get the first one now. If an older subscription matches, the heir
-// cannot know that the client has acknowledged them, and has to send both again at QoS 1.
-func TestHeirGivesNoEarlierMessageToASubscription(t *testing.T) {
+// Guarantee 8: a node gets one message before a client subscribes, and one after that. The node
+// fails before the sender has heard that it has them, so both go to the successor. The client has
+// had the second message, and must not get the first one now. If an older subscription matches, the
+// successor cannot know that the client has acknowledged them, and has to send both again at QoS 1.
+func TestSuccessorGivesNoEarlierMessageToASubscription(t *testing.T) {
 	second, both := []string{"second"}, []string{"first", "second"}
 	for name, test := range map[string]struct{ before, between, want []string }{
 		"new":             {nil, []string{"t/+"}, second},
@@ -440,7 +440,7 @@ func TestHeirGivesNoEarlierMessageToASubscription(t *testing.T) {
 }
 
 // subscribeBetween returns the n messages that the client gets from its node, and those that it
-// gets from the heir.
+// gets from the successor.
 func subscribeBetween(t *testing.T, c *clustertest.Cluster, qos packets.QoS,
 	before, between []string, n int,
 ) (early, late []string) {
@@ -489,40 +489,40 @@ func subscribeBetween(t *testing.T, c *clustertest.Cluster, qos packets.QoS,
 }
 
 // Guarantee 3: a QoS 2 message reaches the subscriber's node, which stores it, but can tell no
-// other node, and is lost. The client completes the message at the heir, whose answer to the
-// publisher's node is interrupted. When the heir is lost too, that node sends the message to the
-// next heir.
-func TestMessageThatTheFirstHomeCouldNotNote(t *testing.T) {
+// other node, and fails. The client completes the message at the successor, whose answer to the
+// publisher's node is interrupted. When the successor fails too, that node sends the message to the
+// next successor.
+func TestMessageThatTheFirstOwnerCouldNotRecord(t *testing.T) {
 	for name, publisher := range map[string][]mqtt.ConnectOption{
-		"publisher's session lasts":    {mqtt.Clean, mqtt.Expiry(3600)},
-		"publisher's session is clean": {mqtt.Clean},
+		"publisher's session is persistent": {mqtt.Clean, mqtt.Expiry(3600)},
+		"publisher's session is clean":      {mqtt.Clean},
 	} {
-		t.Run(name, func(t *testing.T) { testHeirNotes(t, publisher) })
+		t.Run(name, func(t *testing.T) { testSuccessorRecords(t, publisher) })
 	}
 }
 
-func testHeirNotes(t *testing.T, publisher []mqtt.ConnectOption) {
+func testSuccessorRecords(t *testing.T, publisher []mqtt.ConnectOption) {
 	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		leader := c.Leader()
-		home, heir, sender, last := (leader+1)%5, (leader+2)%5, (leader+3)%5, (leader+4)%5
-		id := clientWithHeirs(c, [][]int{{home}}, []int{heir})
-		x := mqtt.Connect(t, c, home, id, mqtt.Clean, mqtt.Expiry(3600))
+		owner, successor, sender, last := (leader+1)%5, (leader+2)%5, (leader+3)%5, (leader+4)%5
+		id := clientWithSuccessors(c, [][]int{{owner}}, []int{successor})
+		x := mqtt.Connect(t, c, owner, id, mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(2, "t")
 		x.Leave()
 		pub := mqtt.Connect(t, c, sender, "pub", publisher...)
-		for _, i := range []int{leader, heir, last} {
-			c.Cut(home, i)
-			c.Cut(i, home)
+		for _, i := range []int{leader, successor, last} {
+			c.Cut(owner, i)
+			c.Cut(i, owner)
 		}
-		c.Cut(home, sender)
-		c.Cut(heir, sender)
+		c.Cut(owner, sender)
+		c.Cut(successor, sender)
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 501, Payload: []byte("once")})
-		time.Sleep(4 * time.Second) // home is lost
-		x = mqtt.Connect(t, c, heir, id, mqtt.Expiry(3600))
+		time.Sleep(4 * time.Second) // owner is lost
+		x = mqtt.Connect(t, c, successor, id, mqtt.Expiry(3600))
 		require.True(t, x.Ack.SessionPresent)
 		require.Equal(t, "once", string(x.Receive().Payload)) // and completes it
 		x.Silent(500 * time.Millisecond)
-		c.Kill(heir)
+		c.Kill(successor)
 		time.Sleep(4 * time.Second)
 		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
 		x = mqtt.Connect(t, c, last, id, mqtt.Expiry(3600))
@@ -531,24 +531,24 @@ func testHeirNotes(t *testing.T, publisher []mqtt.ConnectOption) {
 	}, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
 }
 
-// Guarantee 5: a node inherits a session, and its connection to the store hangs. The node is
-// removed and joins again. Its heir has read the session meanwhile, and is lost, so that the node
-// inherits the session a second time. The result of its first attempt to read it must not end the
-// session.
+// Guarantee 5: a node takes over a session, and its connection to the store hangs. The node is
+// removed and joins again. Its successor has read the session meanwhile, and fails, so that the
+// node takes over the session a second time. The result of its first attempt to read it must not
+// end the session.
 func TestLateReadDoesNotEndASession(t *testing.T) {
 	s := clustertest.NewSharedStorage()
 	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		leader := c.Leader()
-		home, slow, other, last := (leader+1)%5, (leader+2)%5, (leader+3)%5, (leader+4)%5
-		id := clientWithHeirs(c, [][]int{{home}, {home, slow}, {home, other}},
+		owner, slow, other, last := (leader+1)%5, (leader+2)%5, (leader+3)%5, (leader+4)%5
+		id := clientWithSuccessors(c, [][]int{{owner}, {owner, slow}, {owner, other}},
 			[]int{slow, other, slow})
-		x := mqtt.Connect(t, c, home, id, mqtt.Clean, mqtt.Expiry(3600))
+		x := mqtt.Connect(t, c, owner, id, mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
 		x.Leave()
 		pub := mqtt.Connect(t, c, last, "pub", mqtt.Clean)
 		require.Equal(t, packets.Success, pub.Post("t", "1", 1, false))
 		s.Hold(c.Node(slow).Name)
-		c.Kill(home)
+		c.Kill(owner)
 		time.Sleep(4 * time.Second)
 		c.Partition([]int{slow}, []int{leader, other, last})
 		time.Sleep(4 * time.Second) // other has the session
@@ -564,10 +564,10 @@ func TestLateReadDoesNotEndASession(t *testing.T) {
 	}, clustertest.WithSharedStorage(s))
 }
 
-// clientWithHeirs returns a ClientID whose session goes to heirs[i] while the nodes gone[i] are not
-// members.
-func clientWithHeirs(c *clustertest.Cluster, gone [][]int, heirs []int) string {
-	heir := func(id string, gone []int) string {
+// clientWithSuccessors returns a ClientID whose session goes to successors[i] while the nodes
+// gone[i] are not members.
+func clientWithSuccessors(c *clustertest.Cluster, gone [][]int, successors []int) string {
+	successor := func(id string, gone []int) string {
 		var names []string
 		for i := range c.Nodes() {
 			if !slices.Contains(gone, i) {
@@ -581,8 +581,8 @@ func clientWithHeirs(c *clustertest.Cluster, gone [][]int, heirs []int) string {
 	}
 	for n := 0; ; n++ {
 		id, fits := fmt.Sprint("x", n), true
-		for i, to := range heirs {
-			fits = fits && heir(id, gone[i]) == c.Node(to).Name
+		for i, to := range successors {
+			fits = fits && successor(id, gone[i]) == c.Node(to).Name
 		}
 		if fits {
 			return id

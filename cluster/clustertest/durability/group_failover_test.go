@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 7: a member of a shared group has unacknowledged messages, and its node is lost. The
+// Guarantee 7: a member of a shared group has unacknowledged messages, and its node fails. The
 // other members get these messages, also if the session of the lost member ended with its
 // connection.
 func TestGroupGetsWhatALostMemberHad(t *testing.T) {
@@ -68,8 +68,8 @@ func TestGroupGetsWhatALostMemberHad(t *testing.T) {
 	}
 }
 
-// Guarantee 4: members of shared groups have received a message, and their node is lost before any
-// other node knows. The publisher's node is lost at the same time. When the publisher repeats the
+// Guarantee 4: members of shared groups have received a message, and their node fails before any
+// other node knows. The publisher's node fails at the same time. When the publisher repeats the
 // message, no group gets it twice.
 func TestPublisherAndMembersLost(t *testing.T) {
 	const groups, lost, publisher, survivor = 8, 1, 3, 4
@@ -112,7 +112,7 @@ func TestPublisherAndMembersLost(t *testing.T) {
 // Guarantee 7: a node restarts after it has sent the session of a group's only member to another
 // node. It creates the session again, and that copy gets a message of the group. The move must not
 // delete this message.
-func TestHomeOfAMemberRestartsDuringTheMove(t *testing.T) {
+func TestOwnerOfAMemberRestartsDuringTheMove(t *testing.T) {
 	for i := range 8 { // around the moment at which the session is sent
 		if i%3 != 1 && !longtest.Enabled(t) {
 			continue
@@ -121,18 +121,18 @@ func TestHomeOfAMemberRestartsDuringTheMove(t *testing.T) {
 		t.Run(fmt.Sprint(after), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				home, next := r.Other, r.Publisher
-				m := mqtt.Connect(t, c, home, "m", mqtt.Expiry(600))
+				owner, next := r.Other, r.Publisher
+				m := mqtt.Connect(t, c, owner, "m", mqtt.Expiry(600))
 				m.Subscribe(1, "$share/g/t")
 				pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Clean)
-				for _, to := range []int{home, r.Leader} {
+				for _, to := range []int{owner, r.Leader} {
 					c.Network().SetDelay(c.Node(next).Name, c.Node(to).Name, 50*time.Millisecond)
 				}
 				m = mqtt.Dial(t, c, next)
 				m.SendConnect("m", mqtt.Expiry(600))
 				time.Sleep(after)
-				c.Kill(home)
-				c.StartAgain(home)
+				c.Kill(owner)
+				c.StartAgain(owner)
 				const count = 40
 				for i := range uint16(count) {
 					pub.Send(&packets.Publish{TopicName: "t", QoS: 1, PacketID: i + 1})

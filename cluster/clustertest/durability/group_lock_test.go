@@ -54,9 +54,9 @@ func loseAll(c *clustertest.Cluster, s *clustertest.SharedStorage) {
 	}
 }
 
-// Guarantee 7, [MQTT-4.8.2-5]: a QoS 2 message is handed on, and the shared store never learns that
-// the first member no longer has it. That member must not get it after its node is lost, nor after
-// all nodes have lost their data.
+// Guarantee 7, [MQTT-4.8.2-5]: a QoS 2 message is redelivered, and the shared store never learns
+// that the first member no longer has it. That member must not get it after its node fails, nor
+// after all nodes have lost their data.
 func TestMessageThatWasNotWithdrawnComesOnce(t *testing.T) {
 	for name, all := range map[string]bool{"one node": false, "all nodes": true} {
 		t.Run(name, func(t *testing.T) {
@@ -83,9 +83,9 @@ func TestMessageThatWasNotWithdrawnComesOnce(t *testing.T) {
 	}
 }
 
-// Guarantee 7, [MQTT-4.8.2-5]: a QoS 2 message is handed on twice, and the node of the second
-// member is lost before any other node knows that this member no longer has it.
-func TestMessageThatWasHandedOnTwiceComesOnce(t *testing.T) {
+// Guarantee 7, [MQTT-4.8.2-5]: a QoS 2 message is redelivered twice, and the node of the second
+// member fails before any other node knows that this member no longer has it.
+func TestMessageThatWasRedeliveredTwiceComesOnce(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		first := backlog(t, c, r.Publisher, "taken", "queued")
@@ -93,7 +93,7 @@ func TestMessageThatWasHandedOnTwiceComesOnce(t *testing.T) {
 		first.Drop()
 		require.Equal(t, "taken", string(second.Next().Payload))
 		third := join(t, c, r.Other, "third", mqtt.Expiry(3600))
-		// The forfeit reaches the leader, and the withdrawal does not.
+		// The release reaches the leader, and the withdrawal does not.
 		bubble.Delay(c, r.Other, r.Publisher)
 		second.Drop()
 		time.Sleep(bubble.Slow / 2)
@@ -107,10 +107,11 @@ func TestMessageThatWasHandedOnTwiceComesOnce(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a member has won a QoS 2 message that was handed on to it, and leaves before the
-// message is sent. The next member gets it, also if the node of the second one is lost before.
-func TestMemberThatLeavesForfeitsWhatItHasWon(t *testing.T) {
-	for name, lost := range map[string]bool{"at once": false, "by the heir": true} {
+// Guarantee 7: a member has the lock for a QoS 2 message that was redelivered to it, and leaves
+// before the message is sent. The next member gets it, also if the node of the second one fails
+// before.
+func TestMemberThatLeavesReleasesItsLocks(t *testing.T) {
+	for name, lost := range map[string]bool{"at once": false, "by the successor": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
@@ -160,7 +161,7 @@ func TestMemberReturnsJustBeforeAllNodesAreLost(t *testing.T) {
 
 // Guarantee 7: only the node of a member cannot write to the shared store. The member does not move
 // with a QoS 2 message of which no other node knows that the group has it.
-func TestMemberDoesNotMoveWithAMessageThatIsNotNoted(t *testing.T) {
+func TestMemberDoesNotMoveWithAMessageThatIsNotRecorded(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
 		join(t, c, r.Other, "first", mqtt.Expiry(3600))
@@ -179,8 +180,8 @@ func TestMemberDoesNotMoveWithAMessageThatIsNotNoted(t *testing.T) {
 	})
 }
 
-// The nodes write the awards again when the shared store has lost its data.
-func TestAwardsAreWrittenAgain(t *testing.T) {
+// The nodes write the locks again when the shared store has lost its data.
+func TestLocksAreWrittenAgain(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		first := backlog(t, c, 0, "queued")
 		second := join(t, c, 1, "second", mqtt.Expiry(3600))
@@ -188,18 +189,18 @@ func TestAwardsAreWrittenAgain(t *testing.T) {
 		second.Receive()
 		s.Empty()
 		time.Sleep(10 * time.Second)
-		awards := 0
+		locks := 0
 		err := s.Storage("test").Scan(t.Context(), "awards", nil, func(_, _ []byte) error {
-			awards++
+			locks++
 			return nil
 		})
 		require.NoError(t, err)
-		require.Equal(t, 1, awards)
+		require.Equal(t, 1, locks)
 	})
 }
 
-// Guarantee 7: a node has stored a QoS 2 message for members of shared groups, and is lost before
-// any other node knows. The publisher's node gives the message to other members. The heirs find it
+// Guarantee 7: a node has stored a QoS 2 message for members of shared groups, and fails before any
+// other node knows. The publisher's node gives the message to other members. The successors find it
 // in the store, and must not give it to the first members as well.
 func TestGroupMessageOfWhichOnlyTheStoreKnows(t *testing.T) {
 	t.Run("persistent publisher", func(t *testing.T) { onlyTheStoreKnows(t, mqtt.Expiry(600)) })
@@ -208,7 +209,7 @@ func TestGroupMessageOfWhichOnlyTheStoreKnows(t *testing.T) {
 
 func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
 	t.Helper()
-	const groups = 4 // so that each of the other nodes is an heir
+	const groups = 4 // so that each of the other nodes is a successor
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
 		connect := func(node int, name string, group int) *mqtt.Client {
@@ -244,10 +245,10 @@ func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
 	})
 }
 
-// Guarantee 7: a member begins a new session on its node, which is lost before the replicated log
-// has the end of the old session. The notes of the old session must not count for the entries of
-// the new one, or the group gets a message again that its publisher repeats.
-func TestNotesOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
+// Guarantee 7: a member begins a new session on its node, which fails before the replicated log has
+// the end of the old session. The deduplication records of the old session must not count for the
+// entries of the new one, or the group gets a message again that its publisher repeats.
+func TestDedupRecordsOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
 	const group = "$share/g/t"
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
@@ -298,9 +299,9 @@ func TestMemberMovesBeforeTheNodeStopsThatKnowsOfItsMessage(t *testing.T) {
 	})
 }
 
-// The DUP flag of a publisher is not passed on [MQTT-3.3.1-3], unless a node was lost that may have
+// The DUP flag of a publisher is not relayed [MQTT-3.3.1-3], unless a node failed that may have
 // sent the message.
-func TestRepetitionComesWithoutDUPIfNoLostNodeMayHaveSentIt(t *testing.T) {
+func TestRepetitionComesWithoutDUPIfNoFailedNodeMayHaveSentIt(t *testing.T) {
 	for filter, loses := range map[string]bool{"$share/g/t": false, "t": true} {
 		t.Run(filter, func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
@@ -318,7 +319,7 @@ func TestRepetitionComesWithoutDUPIfNoLostNodeMayHaveSentIt(t *testing.T) {
 	}
 }
 
-// A lost node may have sent a message to one member of a group. When the publisher repeats the
+// A failed node may have sent a message to one member of a group. When the publisher repeats the
 // message, another member may get it, and leave it to the first one. So it has DUP, whichever
 // member gets it.
 func TestRepetitionForAGroupHasDUPAfterTheLossOfAnyNode(t *testing.T) {

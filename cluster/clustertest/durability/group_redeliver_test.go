@@ -14,9 +14,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 7: a QoS 2 message is handed on to a second member of a shared group, whose node is
-// lost before it can say that it has accepted the message. A third member must not get it.
-func TestReceiverOfAHandedOnMessageIsLost(t *testing.T) {
+// Guarantee 7: a QoS 2 message is redelivered to a second member of a shared group, whose node
+// fails before it can say that it has accepted the message. A third member must not get it.
+func TestReceiverOfARedeliveredMessageIsLost(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		first := mqtt.Connect(t, c, r.Publisher, "first", mqtt.Expiry(3600),
@@ -45,10 +45,10 @@ func TestReceiverOfAHandedOnMessageIsLost(t *testing.T) {
 	})
 }
 
-// Guarantee 7: a QoS 2 message is handed on to a second member of a shared group, and the first
-// member's node is lost before any other node knows that it no longer has the message. The first
-// member must not get it from the heir.
-func TestSenderOfAHandedOnMessageIsLost(t *testing.T) {
+// Guarantee 7: a QoS 2 message is redelivered to a second member of a shared group, and the first
+// member's node fails before any other node knows that it no longer has the message. The first
+// member must not get it from the successor.
+func TestSenderOfARedeliveredMessageIsLost(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		first := mqtt.Connect(t, c, r.Publisher, "first", mqtt.Expiry(3600),
@@ -73,7 +73,7 @@ func TestSenderOfAHandedOnMessageIsLost(t *testing.T) {
 // Guarantee 7: a member of a shared group disconnects while the store does not respond, and its
 // unacknowledged message goes to another member. Although this change cannot be stored for a long
 // time, only that member gets the message.
-func TestHandedOnOnceWhileTheStoreStalls(t *testing.T) {
+func TestRedeliveredOnceWhileTheStoreStalls(t *testing.T) {
 	for node, name := range []string{"on the same node", "on another node"} {
 		t.Run(name, func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
@@ -107,14 +107,14 @@ func TestHandedOnOnceWhileTheStoreStalls(t *testing.T) {
 	}
 }
 
-// A message of a shared group is handed on to a member on another node, and waits for the store,
+// A message of a shared group is redelivered to a member on another node, and waits for the store,
 // which does not respond. Messages between these nodes that need no store do not wait with it.
-func TestHandedOnMessageDelaysNoOthers(t *testing.T) {
+func TestRedeliveredMessageDelaysNoOthers(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		first := mqtt.Connect(t, c, 0, "first", mqtt.Clean, mqtt.Expiry(3600))
 		first.Subscribe(1, "$share/g/t")
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "handed on", 1, false))
+		require.Equal(t, packets.Success, pub.Post("t", "redelivered", 1, false))
 		mqtt.Expect[*packets.Publish](first)
 		second := mqtt.Connect(t, c, 1, "second", mqtt.Clean, mqtt.Expiry(3600))
 		second.Subscribe(1, "$share/g/t")
@@ -128,18 +128,18 @@ func TestHandedOnMessageDelaysNoOthers(t *testing.T) {
 			require.Equal(t, fmt.Sprint(i), string(other.Receive().Payload))
 		}
 		s.Resume()
-		require.Equal(t, "handed on", string(second.Receive().Payload))
+		require.Equal(t, "redelivered", string(second.Receive().Payload))
 	})
 }
 
-// handing is a cluster in which one node hands on messages to another. Neither is the leader.
-type handing struct {
+// redelivery is a cluster in which one node redelivers messages to another. Neither is the leader.
+type redelivery struct {
 	*clustertest.Cluster
 	stores                  []*farStore // nil with the replicated log
 	giver, receiver, leader int
 }
 
-func (h *handing) kill(node int) {
+func (h *redelivery) kill(node int) {
 	h.Kill(node)
 	if h.stores != nil {
 		_ = h.stores[node].Close() // the writes that are on their way are lost
@@ -147,7 +147,7 @@ func (h *handing) kill(node int) {
 }
 
 // cut interrupts the link between the two nodes for a while.
-func (h *handing) cut() {
+func (h *redelivery) cut() {
 	h.Cut(h.giver, h.receiver)
 	h.Cut(h.receiver, h.giver)
 	h.Network().ResetStreams(h.Node(h.giver).Host(), h.Node(h.receiver).Host())
@@ -156,29 +156,29 @@ func (h *handing) cut() {
 }
 
 // Guarantee 7, "Give before you withdraw": a member of a shared group leaves with messages of QoS 1
-// and 2, both sent and queued. Whichever step of handing them on a fault interrupts, each message
+// and 2, both sent and queued. Whichever step of redelivering them a fault interrupts, each message
 // reaches a member, those of QoS 2 exactly once. The QoS 2 message that was sent stays with its
 // member [MQTT-4.8.2-5].
-func TestHandOnLosesNothingAtAnyStep(t *testing.T) {
-	faults := map[string]func(h *handing){
-		"giver is killed":    func(h *handing) { h.kill(h.giver) },
-		"receiver is killed": func(h *handing) { h.kill(h.receiver) },
-		"link is cut":        (*handing).cut,
+func TestRedeliveryLosesNothingAtAnyStep(t *testing.T) {
+	faults := map[string]func(h *redelivery){
+		"giver is killed":    func(h *redelivery) { h.kill(h.giver) },
+		"receiver is killed": func(h *redelivery) { h.kill(h.receiver) },
+		"link is cut":        (*redelivery).cut,
 	}
-	for where, shared := range map[string]bool{"agreed order": false, "shared store": true} {
+	for where, shared := range map[string]bool{"committed order": false, "shared store": true} {
 		for name, fault := range faults {
 			t.Run(where+"/"+name, func(t *testing.T) {
 				atEveryStep(t, func(t *testing.T, step int) bool {
-					return breakHandOn(t, newHanding(t, shared), step, fault)
+					return breakRedelivery(t, newRedelivery(t, shared), step, fault)
 				})
 			})
 		}
 	}
 }
 
-func newHanding(t *testing.T, shared bool) *handing {
+func newRedelivery(t *testing.T, shared bool) *redelivery {
 	t.Helper()
-	h := new(handing)
+	h := new(redelivery)
 	if shared {
 		h.Cluster, h.stores = withFarStore(t)
 	} else {
@@ -189,8 +189,8 @@ func newHanding(t *testing.T, shared bool) *handing {
 	return h
 }
 
-// breakHandOn reports whether the messages had been handed on and delivered before the fault.
-func breakHandOn(t *testing.T, h *handing, step int, fault func(*handing)) (ended bool) {
+// breakRedelivery reports whether the messages had been redelivered and delivered before the fault.
+func breakRedelivery(t *testing.T, h *redelivery, step int, fault func(*redelivery)) (ended bool) {
 	leaver := mqtt.Connect(t, h.Cluster, h.giver, "first", mqtt.Expiry(3600),
 		func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(2)) })
 	leaver.Subscribe(2, "$share/g/t")
@@ -214,7 +214,7 @@ func breakHandOn(t *testing.T, h *handing, step int, fault func(*handing)) (ende
 	fault(h)
 
 	bubble.DelayAll(h.Cluster, 0)
-	time.Sleep(5 * time.Second) // until a node that was killed has an heir
+	time.Sleep(5 * time.Second) // until a node that was killed has a successor
 	first := startDevice(t, "first", packets.V5, firstOf(h.Cluster, h.giver, h.leader))
 	time.Sleep(3 * time.Second)
 	a, firstIdle := first.state()
@@ -231,18 +231,18 @@ func breakHandOn(t *testing.T, h *handing, step int, fault func(*handing)) (ende
 // the other member, and its client connects again. Then its node is killed. The new session must
 // not have replaced the stored one, which has the only copy of its messages.
 func TestReturningMemberDoesNotEraseWhatItHasLeft(t *testing.T) {
-	for where, shared := range map[string]bool{"agreed order": false, "shared store": true} {
+	for where, shared := range map[string]bool{"committed order": false, "shared store": true} {
 		for to, same := range map[string]bool{"same node": true, "other node": false} {
 			t.Run(where+"/"+to, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					returnWhileHandingOn(t, newHanding(t, shared), same)
+					returnDuringRedelivery(t, newRedelivery(t, shared), same)
 				})
 			})
 		}
 	}
 }
 
-func returnWhileHandingOn(t *testing.T, h *handing, toSameNode bool) {
+func returnDuringRedelivery(t *testing.T, h *redelivery, toSameNode bool) {
 	leaver := mqtt.Connect(t, h.Cluster, h.giver, "first", mqtt.Clean,
 		func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(1)) })
 	leaver.Subscribe(2, "$share/g/t")
@@ -274,8 +274,8 @@ func returnWhileHandingOn(t *testing.T, h *handing, toSameNode bool) {
 	mqtt.Connect(t, h.Cluster, h.leader, "first", mqtt.Clean)
 }
 
-// share makes the first member of a group get a message, which it does not acknowledge. Then another
-// member connects to another node.
+// share makes the first member of a group get a message, which it does not acknowledge. Then
+// another member connects to another node.
 func share(t *testing.T, c *clustertest.Cluster, r bubble.Roles, first mqtt.ConnectOption,
 ) (has, other *mqtt.Client) {
 	t.Helper()
@@ -301,7 +301,7 @@ func leave(t *testing.T, c *clustertest.Cluster, r bubble.Roles) (other *mqtt.Cl
 }
 
 // Guarantee 7: the message belongs to the group until a member has it, however long that takes. So
-// it is not lost when the node of the first member is lost.
+// it is not lost when the node of the first member fails.
 func TestGroupKeepsWhatASessionHasLeft(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
@@ -349,7 +349,7 @@ func TestStopWithoutALinkToTheNextMember(t *testing.T) {
 }
 
 // While the message is on the way to the next member over a slow link, the client connects to a
-// third node, and then the node that has the message is lost.
+// third node, and then the node that has the message fails.
 func TestGroupKeepsTheRestOfAClientThatReturnsElsewhere(t *testing.T) {
 	for name, opt := range map[string]mqtt.ConnectOption{
 		"new session": mqtt.Clean, "old session": mqtt.Expiry(0),
@@ -368,8 +368,8 @@ func TestGroupKeepsTheRestOfAClientThatReturnsElsewhere(t *testing.T) {
 	}
 }
 
-// The first member accepts only one message at a time, so the second one was never sent. Its heir
-// knows that, and can hand on even a message with QoS 2.
+// The first member accepts only one message at a time, so the second one was never sent. Its
+// successor knows that, and can redeliver even a message with QoS 2.
 func TestStopWithAQueuedMessageForTheNextMember(t *testing.T) {
 	for name, expiry := range map[string]uint32{
 		"session expires later": 3, "session ends with its connection": 0,
@@ -399,9 +399,9 @@ func TestStopWithAQueuedMessageForTheNextMember(t *testing.T) {
 	}
 }
 
-// The node of a disconnected member is lost while its message is on the way to the next one. The
-// heir hands the message on.
-func TestHeirHandsOnWhatADisconnectedMemberHas(t *testing.T) {
+// The node of a disconnected member fails while its message is on the way to the next one. The
+// successor redelivers the message.
+func TestSuccessorRedeliversWhatADisconnectedMemberHas(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		first, other := share(t, c, r, mqtt.Expiry(3600))

@@ -14,12 +14,12 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// [MQTT-3.3.1-1]: if a lost node may have sent a message to the client, the message is sent again
+// [MQTT-3.3.1-1]: if a failed node may have sent a message to the client, the message is sent again
 // with DUP. If no client can have received it, it is sent without DUP.
 func TestDupAfterNodeLoss(t *testing.T) {
 	for _, test := range []struct {
 		name      string
-		connected bool // when the node is lost
+		connected bool // when the node fails
 		// the client has had the message, and acknowledged it, and the node could tell nobody
 		taken bool
 	}{
@@ -73,9 +73,9 @@ func TestDupAfterNodeLoss(t *testing.T) {
 	}
 }
 
-// [MQTT-3.3.1-1]: the lost node gave a QoS 1 message to its client and could tell nobody. When the
-// publisher sends the message again, it comes with DUP, also if the heir of the session was lost in
-// the meantime, and if no other message has ever been in the session's queue.
+// [MQTT-3.3.1-1]: the failed node gave a QoS 1 message to its client and could tell nobody. When
+// the publisher sends the message again, it comes with DUP, also if the successor of the session
+// failed in the meantime, and if no other message has ever been in the session's queue.
 func TestDupAfterChainOfLosses(t *testing.T) {
 	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
@@ -95,13 +95,13 @@ func TestDupAfterChainOfLosses(t *testing.T) {
 		c.Heal()
 		mqtt.Connect(t, c, r.Other, "pub", mqtt.Expiry(600)).Drop()
 		sessions := func(i int) int { return c.Node(i).Broker().Metrics().Sessions }
-		heir := slices.IndexFunc(rest, func(i int) bool { return i != r.Other && sessions(i) == 1 })
-		if heir < 0 {
+		successor := slices.IndexFunc(rest, func(i int) bool { return i != r.Other && sessions(i) == 1 })
+		if successor < 0 {
 			require.Equal(t, 2, sessions(r.Other))
-			heir = slices.Index(rest, r.Other)
+			successor = slices.Index(rest, r.Other)
 		}
-		c.Kill(rest[heir])
-		at := rest[(heir+1)%len(rest)]
+		c.Kill(rest[successor])
+		at := rest[(successor+1)%len(rest)]
 		x.again(t, c, at, true)
 		sub = mqtt.Connect(t, c, at, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
@@ -115,14 +115,14 @@ func TestDupAfterChainOfLosses(t *testing.T) {
 // the time, no other node knows of that. The publisher has no answer from its own node, and sends
 // the message again through another one. If the client gets the message a second time, it comes
 // with DUP, whatever has become of the client's node.
-func TestDupAfterAnyEndOfTheHome(t *testing.T) {
-	for how, ends := range map[string]func(c *clustertest.Cluster, home int, sub *mqtt.Client){
-		"killed":  func(c *clustertest.Cluster, home int, _ *mqtt.Client) { c.Kill(home) },
-		"stopped": func(c *clustertest.Cluster, home int, _ *mqtt.Client) { c.Stop(home) },
-		"killed after the client has left": func(c *clustertest.Cluster, home int, sub *mqtt.Client) {
+func TestDupAfterAnyEndOfTheOwner(t *testing.T) {
+	for how, ends := range map[string]func(c *clustertest.Cluster, owner int, sub *mqtt.Client){
+		"killed":  func(c *clustertest.Cluster, owner int, _ *mqtt.Client) { c.Kill(owner) },
+		"stopped": func(c *clustertest.Cluster, owner int, _ *mqtt.Client) { c.Stop(owner) },
+		"killed after the client has left": func(c *clustertest.Cluster, owner int, sub *mqtt.Client) {
 			sub.Leave()
 			time.Sleep(100 * time.Millisecond)
-			c.Kill(home)
+			c.Kill(owner)
 		},
 	} {
 		t.Run(how, func(t *testing.T) {
@@ -156,8 +156,8 @@ func TestDupAfterAnyEndOfTheHome(t *testing.T) {
 }
 
 // [MQTT-3.3.1-1]: a client connects while the node with its session has just been lost. It gets a
-// message, and the node to which it has connected is lost before it can tell anybody. The session
-// of one client was inherited by that node, and the other had to move there.
+// message, and the node to which it has connected fails before it can tell anybody. The session of
+// one client failed over by that node, and the other had to move there.
 func TestDupAfterAConnectionDuringALoss(t *testing.T) {
 	for _, id := range []string{"sub0", "sub2"} {
 		t.Run(id, func(t *testing.T) {
@@ -185,8 +185,8 @@ func TestDupAfterAConnectionDuringALoss(t *testing.T) {
 }
 
 // [MQTT-3.3.1-1]: a client connects again and gets a QoS 1 message that was queued for it. Its node
-// is lost before the shared store knows of the connection. The heir sends the message again, with
-// DUP.
+// fails before the shared store knows of the connection. The successor sends the message again,
+// with DUP.
 func TestDupAfterAConnectionThatTheStoreDoesNotKnow(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		queueForSub(t, c, 0, "t", 1)
@@ -199,28 +199,28 @@ func TestDupAfterAConnectionThatTheStoreDoesNotKnow(t *testing.T) {
 }
 
 // [MQTT-3.3.1-1]: the same, but all nodes lose their data, so nobody knows of the connection. The
-// new cluster still sends the message with DUP, and so does the heir of its restorer.
+// new cluster still sends the message with DUP, and so does the successor of its restorer.
 func TestDupAfterAConnectionThatNobodyKnowsOf(t *testing.T) {
 	for name, test := range map[string]struct {
-		home   int
-		filter string
-		qos    packets.QoS
-		heir   bool
+		owner     int
+		filter    string
+		qos       packets.QoS
+		successor bool
 	}{
-		"QoS 1":            {0, "t", 1, false},
-		"QoS 1 at an heir": {0, "t", 1, true},
-		"QoS 1 in a group": {0, "$share/g/t", 1, false},
+		"QoS 1":                {0, "t", 1, false},
+		"QoS 1 at a successor": {0, "t", 1, true},
+		"QoS 1 in a group":     {0, "$share/g/t", 1, false},
 		// A QoS 2 message waits for the store, unless it has come with the session.
-		"QoS 2":            {2, "t", 2, false},
-		"QoS 2 at an heir": {2, "t", 2, true},
+		"QoS 2":                {2, "t", 2, false},
+		"QoS 2 at a successor": {2, "t", 2, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
-				queueForSub(t, c, test.home, test.filter, test.qos)
+				queueForSub(t, c, test.owner, test.filter, test.qos)
 				receiveUnknownToTheStore(t, c, s)
 				defer s.Resume()
 				loseAll(c, s)
-				for i := 0; test.heir && i < c.Nodes(); i++ {
+				for i := 0; test.successor && i < c.Nodes(); i++ {
 					c.Kill(i)
 					time.Sleep(10 * time.Second)
 					c.StartAgain(i)
@@ -234,10 +234,10 @@ func TestDupAfterAConnectionThatNobodyKnowsOf(t *testing.T) {
 	}
 }
 
-// queueForSub queues a message at its home for the client "sub", which is not connected.
-func queueForSub(t *testing.T, c *clustertest.Cluster, home int, filter string, qos packets.QoS) {
+// queueForSub queues a message at its owner for the client "sub", which is not connected.
+func queueForSub(t *testing.T, c *clustertest.Cluster, owner int, filter string, qos packets.QoS) {
 	t.Helper()
-	sub := mqtt.Connect(t, c, home, "sub", mqtt.Clean, mqtt.Expiry(600))
+	sub := mqtt.Connect(t, c, owner, "sub", mqtt.Clean, mqtt.Expiry(600))
 	sub.Subscribe(qos, filter)
 	sub.Leave()
 	pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)

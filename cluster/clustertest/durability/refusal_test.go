@@ -23,19 +23,19 @@ import (
 
 // Guarantee 5: a node refuses a message because the shared store fails, and the link on which it
 // says so is interrupted in that direction. The store recovers, the publisher sends a later
-// message, and the node is lost. The publisher's node sends both messages to the heir, and
+// message, and the node fails. The publisher's node sends both messages to the successor, and
 // acknowledges both. So the subscriber must get both.
 func TestRefusalThatIsNotHeardInTime(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		leader := c.Leader()
-		home, sender := (leader+1)%3, (leader+2)%3
-		x := mqtt.Connect(t, c, home, "x", mqtt.Clean, mqtt.Expiry(3600))
+		owner, sender := (leader+1)%3, (leader+2)%3
+		x := mqtt.Connect(t, c, owner, "x", mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
 		x.Drop()
 		pub := mqtt.Connect(t, c, sender, "pub", mqtt.Clean)
 		s.Fail(errors.New("connection refused"))
 		require.True(t, pub.Post("t", "0", 1, false).IsError()) // after 5 s; its entry remains
-		c.Cut(home, sender)
+		c.Cut(owner, sender)
 		send := func(id uint16, payload string) {
 			pub.Send(&packets.Publish{
 				TopicName: "t", QoS: 1, PacketID: id, Payload: []byte(payload),
@@ -44,10 +44,10 @@ func TestRefusalThatIsNotHeardInTime(t *testing.T) {
 		send(501, "1") // refused at once
 		time.Sleep(50 * time.Millisecond)
 		s.Fail(nil)
-		time.Sleep(1100 * time.Millisecond) // home notices it within a second
+		time.Sleep(1100 * time.Millisecond) // owner notices it within a second
 		send(502, "2")
 		time.Sleep(2500 * time.Millisecond)
-		c.Kill(home)
+		c.Kill(owner)
 		for range 2 {
 			require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
 		}
@@ -191,10 +191,10 @@ func refuseAlready(t *testing.T, f failing) {
 	time.Sleep(outage)
 }
 
-// [MQTT-4.6.0-5]: the home of a session cannot reach the shared store, and refuses a message. The
+// [MQTT-4.6.0-5]: the owner of a session cannot reach the shared store, and refuses a message. The
 // session moves, and the publisher sends a second message before its node has heard of the refusal.
 // The publisher sends both again, and the subscriber gets the first one first.
-func TestNextHomeAcceptsNothingBehindARefusal(t *testing.T) {
+func TestNextOwnerAcceptsNothingBehindARefusal(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
 		x := mqtt.Connect(t, c, r.Other, "x", mqtt.Expiry(3600))
@@ -220,7 +220,7 @@ func TestNextHomeAcceptsNothingBehindARefusal(t *testing.T) {
 		for range 2 {
 			require.True(t, mqtt.Expect[*packets.PubAck](pub).ReasonCode.IsError())
 		}
-		time.Sleep(2 * time.Second) // until the route to the last home is gone
+		time.Sleep(2 * time.Second) // until the route to the previous owner is gone
 		for _, payload := range []string{"1", "2"} {
 			require.Equal(t, packets.Success, pub.Post("t", payload, 1, false))
 		}
@@ -231,9 +231,9 @@ func TestNextHomeAcceptsNothingBehindARefusal(t *testing.T) {
 	})
 }
 
-// [MQTT-4.6.0-5]: a QoS 2 message is on its way to a lost node when its series breaks, so the heir
-// refuses it. The publisher has connected again meanwhile, and has sent a second message behind the
-// repetition of the first one. The subscriber gets the first one first.
+// [MQTT-4.6.0-5]: a QoS 2 message is on its way to a failed node when its publish sequence fails,
+// so the successor refuses it. The publisher has connected again meanwhile, and has sent a second
+// message behind the repetition of the first one. The subscriber gets the first one first.
 func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
@@ -271,9 +271,9 @@ func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 	})
 }
 
-// A node learns of a broken series later than the node of its publisher, and so forgets it later.
+// A node learns of a failed sequence later than the node of its publisher, and so forgets it later.
 // It must not refuse a message for that reason when the store has long been working again.
-func TestPublisherBeginsANewSeriesAfterALongPause(t *testing.T) {
+func TestPublisherBeginsANewSequenceAfterALongPause(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		x := mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
@@ -284,14 +284,14 @@ func TestPublisherBeginsANewSeriesAfterALongPause(t *testing.T) {
 		require.True(t, pub.Post("t", "refused", 1, false).IsError())
 		s.Resume()
 		time.Sleep(40 * time.Second)
-		mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600)) // node 1 tells node 2 of the series
+		mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600)) // node 1 tells node 2 of the publish sequence
 		time.Sleep(30 * time.Second)
 		require.Equal(t, packets.Success, pub.Post("t", "later", 1, false))
 	})
 }
 
-// impatient makes a node refuse a CONNECT to which the cluster does not agree in time.
-func impatient(int) []shoal.Option {
+// shortTimeout makes a node refuse a CONNECT to which the cluster does not respond in time.
+func shortTimeout(int) []shoal.Option {
 	return []shoal.Option{
 		shoal.WithAnonymous(),
 		shoal.WithLimits(shoal.Limits{ConnectTimeout: 500 * time.Millisecond}),
@@ -299,7 +299,7 @@ func impatient(int) []shoal.Option {
 }
 
 // refuse sends a CONNECT to a node that refuses it, because it does not hear in time that the
-// cluster agrees to the move of the session. The cluster agrees just after that.
+// cluster commits the move of the session. The cluster commits it just after that.
 func refuse(t *testing.T, c *clustertest.Cluster, r bubble.Roles, id string,
 	opts ...mqtt.ConnectOption,
 ) {
@@ -336,5 +336,5 @@ func TestRefusedConnectDoesNotEndASession(t *testing.T) {
 		sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		require.Equal(t, "kept", string(sub.Next().Payload))
-	}, clustertest.WithBroker(impatient))
+	}, clustertest.WithBroker(shortTimeout))
 }

@@ -31,9 +31,9 @@ func (limited) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Pri
 	}, nil
 }
 
-// TestQueueLimitsOfAPrincipalHoldForItsHeir checks that the limits of a client apply to the queue
-// of its session after another node has inherited the session, before the client reconnects.
-func TestQueueLimitsOfAPrincipalHoldForItsHeir(t *testing.T) {
+// TestQueueLimitsOfAPrincipalHoldForItsSuccessor checks that the limits of a client apply to the
+// queue of its session after another node has taken over the session, before the client reconnects.
+func TestQueueLimitsOfAPrincipalHoldForItsSuccessor(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "away", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
@@ -49,7 +49,7 @@ func TestQueueLimitsOfAPrincipalHoldForItsHeir(t *testing.T) {
 	}))
 }
 
-// A session still belongs to its Principal after its node was lost, and after a new cluster has
+// A session still belongs to its Principal after its node failed, and after a new cluster has
 // started with the data in the store.
 func TestSessionBelongsToItsPrincipal(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

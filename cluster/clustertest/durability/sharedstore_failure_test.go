@@ -43,7 +43,7 @@ func TestStoreGoesAway(t *testing.T) {
 					Payload: []byte("waits"),
 				})
 				_, err := pub.Read(2 * time.Second)
-				require.Error(t, err, "answered while the store is away")
+				require.Error(t, err, "answered while the store is unavailable")
 				back(s)
 				require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
 				accepted = append(accepted, "waits")
@@ -53,7 +53,7 @@ func TestStoreGoesAway(t *testing.T) {
 				require.True(t, pub.Post("t", "refused", 1, false).IsError())
 				require.Greater(t, time.Since(began), 4*time.Second)
 				require.Less(t, time.Since(began), 8*time.Second)
-				for range 50 { // at once, and without being kept for later
+				for range 50 { // at once, and without being stored for later
 					began = time.Now()
 					require.True(t, pub.Post("t", "refused, too", packets.QoS(1), false).IsError())
 					require.Less(t, time.Since(began), 100*time.Millisecond)
@@ -109,9 +109,9 @@ func TestStoreGoesAway(t *testing.T) {
 	}
 }
 
-// If a node is lost while the store is unavailable, its heir waits for the store, and then has
+// If a node fails while the store is unavailable, its successor waits for the store, and then has
 // everything.
-func TestNodeLostWhileStoreIsAway(t *testing.T) {
+func TestNodeLostWhileStoreIsUnavailable(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
@@ -134,8 +134,8 @@ func TestNodeLostWhileStoreIsAway(t *testing.T) {
 }
 
 // Guarantee 4: a node is cut off from the other nodes, but not from the shared store, and completes
-// exchanges there. The other nodes get no answer from it, and send their messages to its heir. No
-// subscriber gets a message twice without DUP.
+// exchanges there. The other nodes get no answer from it, and send their messages to its successor.
+// No subscriber gets a message twice without DUP.
 func TestStoreIsReachedAndNodesAreNot(t *testing.T) {
 	t.Run("QoS 2", func(t *testing.T) {
 		withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
@@ -152,8 +152,8 @@ func TestStoreIsReachedAndNodesAreNot(t *testing.T) {
 			sub.Silent(time.Second)
 		})
 	})
-	// The client has gone away before the node was given up, and all the store tells is that
-	// it has, and that it wants nothing more.
+	// The client has gone away before the node was evicted, and all the store tells is that it has,
+	// and that it wants nothing more.
 	t.Run("QoS 1", func(t *testing.T) {
 		withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 			sub := mqtt.Connect(t, c, 2, "sub", mqtt.Clean, mqtt.Expiry(3600))
@@ -214,11 +214,11 @@ func TestExchangeOutlivesAStoreThatStandsStill(t *testing.T) {
 	}
 }
 
-// Guarantee 5: a node is lost while the shared store is unavailable, so its heirs cannot load its
-// sessions. They continue to accept messages that do not concern these sessions. Messages for them,
-// and the CONNECT of their clients, are refused within five seconds. When the store is available
-// again, the sessions are there.
-func TestHeirServesWithoutStore(t *testing.T) {
+// Guarantee 5: a node fails while the shared store is unavailable, so its successors cannot load
+// its sessions. They continue to accept messages that do not concern these sessions. Messages for
+// them, and the CONNECT of their clients, are refused within five seconds. When the store is
+// available again, the sessions are there.
+func TestSuccessorServesWithoutStore(t *testing.T) {
 	for name, away := range map[string]func(s *clustertest.SharedStorage){
 		"fails": func(s *clustertest.SharedStorage) { s.Fail(errors.New("connection refused")) },
 		"hangs": func(s *clustertest.SharedStorage) { s.Hang() },
@@ -226,11 +226,11 @@ func TestHeirServesWithoutStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 				const quick, limit = 500 * time.Millisecond, 6 * time.Second
-				var lasting []string
-				for _, id := range []string{"a", "b", "c", "d"} { // each survivor inherits some
+				var persistent []string
+				for _, id := range []string{"a", "b", "c", "d"} { // each survivor takes over some
 					x := mqtt.Connect(t, c, 0, id, mqtt.Clean, mqtt.Expiry(3600))
 					x.Subscribe(2, "lasting/"+id)
-					lasting = append(lasting, id)
+					persistent = append(persistent, id)
 				}
 				mqtt.Connect(t, c, 0, "group", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "$share/g/group")
 				mqtt.Connect(t, c, 0, "lost", mqtt.Clean).Subscribe(1, "free")
@@ -243,7 +243,7 @@ func TestHeirServesWithoutStore(t *testing.T) {
 					guest.Subscribe(2, "free")
 					guests = append(guests, guest)
 				}
-				for _, id := range lasting {
+				for _, id := range persistent {
 					require.Equal(t, packets.Success, pubs[0].Post("lasting/"+id, "before", 2, false))
 				}
 				away(s)
@@ -262,7 +262,7 @@ func TestHeirServesWithoutStore(t *testing.T) {
 				for range 3 { // and from now on at once
 					for _, pub := range pubs {
 						require.Equal(t, packets.Success, post(pub, "free", quick))
-						for _, id := range lasting {
+						for _, id := range persistent {
 							require.True(t, post(pub, "lasting/"+id, quick).IsError(), id)
 						}
 						require.True(t, post(pub, "group", quick).IsError(), "for a group")
@@ -285,7 +285,7 @@ func TestHeirServesWithoutStore(t *testing.T) {
 				s.Fail(nil)
 				s.Resume()
 				time.Sleep(3 * time.Second)
-				for _, id := range lasting {
+				for _, id := range persistent {
 					require.Equal(t, packets.Success, post(pubs[1], "lasting/"+id, quick))
 					x := mqtt.Connect(t, c, 2, id, mqtt.Expiry(3600))
 					require.True(t, x.Ack.SessionPresent)
@@ -302,16 +302,16 @@ func TestHeirServesWithoutStore(t *testing.T) {
 // Guarantee 6: the node that writes the retained messages to the store cannot reach it any more,
 // but all others can. One of them takes its place. Otherwise all retained messages would be
 // refused, and clients with a will would wait for their CONNACK.
-func TestKeeperCannotReachTheStore(t *testing.T) {
+func TestMirrorWriterCannotReachTheStore(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
-		keeper := keeperOf(t, c, s)
-		pub := mqtt.Connect(t, c, (keeper+1)%3, "pub", mqtt.Clean)
-		s.Hold(c.Node(keeper).Name)
+		mirrorWriter := mirrorWriterOf(t, c, s)
+		pub := mqtt.Connect(t, c, (mirrorWriter+1)%3, "pub", mqtt.Clean)
+		s.Hold(c.Node(mirrorWriter).Name)
 		require.False(t, pub.Post("r", "0", 1, true).IsError())
 		for i := range 3 {
 			began := time.Now()
 			require.False(t, pub.Post("r", fmt.Sprint(i+1), packets.QoS(1+i%2), true).IsError())
-			w := mqtt.Dial(t, c, (keeper+2)%3)
+			w := mqtt.Dial(t, c, (mirrorWriter+2)%3)
 			w.SendConnect("will", mqtt.Clean, func(p *packets.Connect) {
 				p.Will = &packets.Will{TopicName: "w", QoS: 1}
 			})
@@ -321,15 +321,15 @@ func TestKeeperCannotReachTheStore(t *testing.T) {
 		s.Resume() // the old messages come late
 		time.Sleep(5 * time.Second)
 		restartAll(c)
-		list, err := c.Node(keeper).Broker().Retained("r")
+		list, err := c.Node(mirrorWriter).Broker().Retained("r")
 		require.NoError(t, err)
 		require.Len(t, list, 1)
 		require.Equal(t, "3", string(list[0].Payload))
 	})
 }
 
-// keeperOf returns the node that writes the retained messages to the store.
-func keeperOf(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) int {
+// mirrorWriterOf returns the node that writes the retained messages to the store.
+func mirrorWriterOf(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) int {
 	t.Helper()
 	for node := range c.Nodes() {
 		s.Hold(c.Node(node).Name)
@@ -366,7 +366,7 @@ func TestSessionLeavesANodeThatCannotReachTheStore(t *testing.T) {
 			require.True(t, x.Ack.SessionPresent)
 			require.Equal(t, "before", string(x.Receive().Payload))
 			for pub.Post(id, "after", 1, false).IsError() {
-				time.Sleep(10 * time.Millisecond) // the old home still gets it, and refuses it
+				time.Sleep(10 * time.Millisecond) // the old owner still gets it, and refuses it
 			}
 			receiveUntil(t, x, "after")
 			x.Drop()
@@ -411,7 +411,7 @@ func TestStoreGetsAllRetainedMessagesAgain(t *testing.T) {
 	})
 }
 
-// Guarantee 4: a session ends while the store fails, and its node is lost before it has deleted the
+// Guarantee 4: a session ends while the store fails, and its node fails before it has deleted the
 // session there. The session must not live again after a restart of all nodes.
 func TestSessionThatEndedWhileTheStoreFailedIsOver(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {

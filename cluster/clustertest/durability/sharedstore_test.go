@@ -102,7 +102,7 @@ func TestColdStart(t *testing.T) {
 	})
 }
 
-// After a restart of all nodes, one of them reads the data from the store. If it is lost meanwhile,
+// After a restart of all nodes, one of them reads the data from the store. If it fails meanwhile,
 // another node does this instead, and nothing is lost or restored twice.
 func TestColdStartLosesItsNode(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
@@ -210,10 +210,10 @@ func TestStaleOwnerIsFenced(t *testing.T) {
 	}
 }
 
-// A session moves while writes of its old home are on their way to the store. They must not change
+// A session moves while writes of its old owner are on their way to the store. They must not change
 // the session any more. No message is lost or delivered twice, although some of them reach both
 // nodes.
-func TestLateWritesOfTheOldHome(t *testing.T) {
+func TestLateWritesOfTheOldOwner(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
 		x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600))
@@ -254,12 +254,12 @@ func TestLateWritesOfTheOldHome(t *testing.T) {
 	})
 }
 
-// One node writes the retained messages to the store. If it is lost before it has written all of
+// One node writes the retained messages to the store. If it fails before it has written all of
 // them, the next one writes the rest.
-func TestKeeperIsLost(t *testing.T) {
+func TestMirrorWriterIsLost(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
-		keeper := -1
-		for node := 0; keeper < 0; node++ {
+		mirrorWriter := -1
+		for node := 0; mirrorWriter < 0; node++ {
 			require.Less(t, node, 3, "nobody writes retained messages")
 			s.Hold(c.Node(node).Name)
 			pub := mqtt.Connect(t, c, (node+1)%3, "probe", mqtt.Clean)
@@ -268,14 +268,14 @@ func TestKeeperIsLost(t *testing.T) {
 				Payload: []byte("1"),
 			})
 			if _, err := pub.Read(time.Second); err != nil {
-				keeper = node
+				mirrorWriter = node
 			}
 			s.Resume()
 			pub.Drop()
 		}
-		pub := mqtt.Connect(t, c, (keeper+1)%3, "pub", mqtt.Clean)
+		pub := mqtt.Connect(t, c, (mirrorWriter+1)%3, "pub", mqtt.Clean)
 		pub.Post("r/2", "1", 2, true)
-		s.Hold(c.Node(keeper).Name)
+		s.Hold(c.Node(mirrorWriter).Name)
 		pub.Send(&packets.Publish{
 			TopicName: "r/1", QoS: 1, PacketID: 70, Retain: true,
 			Payload: []byte("2"),
@@ -283,14 +283,14 @@ func TestKeeperIsLost(t *testing.T) {
 		pub.Send(&packets.Publish{TopicName: "r/2", QoS: 1, PacketID: 71, Retain: true})
 		_, err := pub.Read(time.Second)
 		require.Error(t, err, "acknowledged before the store has it")
-		c.Kill(keeper)
+		c.Kill(mirrorWriter)
 		for range 2 {
 			require.False(t, mqtt.Expect[*packets.PubAck](pub).ReasonCode.IsError())
 		}
 		require.False(t, pub.Post("r/3", "3", 1, true).IsError())
-		s.Resume() // what the lost keeper had under way comes late
+		s.Resume() // what the lost mirror writer had under way comes late
 		time.Sleep(time.Second)
-		c.Restart(keeper)
+		c.Restart(mirrorWriter)
 		restartAll(c)
 		for node := range 3 {
 			got := map[string]string{}

@@ -17,9 +17,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 4: a session has just left its home when a QoS 2 message is published there. The
-// message is still on its way to the new home when that is lost. The subscriber gets it once from
-// the heir, although the old home has recorded that the session had it.
+// Guarantee 4: a session has just left its owner when a QoS 2 message is published there. The
+// message is still on its way to the new owner when that fails. The subscriber gets it once from
+// the successor, although the old owner has recorded that the session had it.
 func TestMessageBehindASessionThatMoves(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
@@ -31,7 +31,7 @@ func TestMessageBehindASessionThatMoves(t *testing.T) {
 		sub.Leave()
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		time.Sleep(time.Second)
-		// The session's home answers nine times, and then the proposal goes to the leader.
+		// The session's owner answers nine times, and then the proposal goes to the leader.
 		answer := 40 * time.Millisecond
 		delay(r.Publisher, r.Other, answer)
 		moving := mqtt.Dial(t, c, r.Other)
@@ -51,9 +51,9 @@ func TestMessageBehindASessionThatMoves(t *testing.T) {
 	})
 }
 
-// Guarantee 8: the publisher's node is lost while the subscriber's session moves. Its first message
-// has not reached the old home of the session, and its second message has reached the new one. When
-// the publisher repeats both, the subscriber gets them once and in order.
+// Guarantee 8: the publisher's node fails while the subscriber's session moves. Its first message
+// has not reached the old owner of the session, and its second message has reached the new one.
+// When the publisher repeats both, the subscriber gets them once and in order.
 func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 	test := func(t *testing.T, c *clustertest.Cluster) {
 		x := mqtt.Connect(t, c, 1, "x", mqtt.Clean, mqtt.Expiry(3600))
@@ -86,7 +86,7 @@ func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 		}
 		x.Silent(time.Second)
 	}
-	t.Run("agreed order", func(t *testing.T) { bubble.In(t, test) })
+	t.Run("committed order", func(t *testing.T) { bubble.In(t, test) })
 	t.Run("shared store", func(t *testing.T) {
 		withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 			test(t, c)
@@ -94,8 +94,8 @@ func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 	})
 }
 
-// The shared store fails for all nodes, and the next home of a session has not noticed that. It
-// sends no QoS 2 message that the store does not have: if it were lost, its heir would give the
+// The shared store fails for all nodes, and the next owner of a session has not noticed that. It
+// sends no QoS 2 message that the store does not have: if it failed, its successor would give the
 // packet identifier to another message, and the client would take that one for a repetition.
 func TestSessionMovesWithWhatTheStoreLacks(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
@@ -117,36 +117,37 @@ func TestSessionMovesWithWhatTheStoreLacks(t *testing.T) {
 	})
 }
 
-// Guarantees 4 and 5: an heir finds a message in the store for which there is no note, and then
-// cannot reach the store. The session does not move before the note is agreed, since its next home
-// would not recognise a repetition of the message [MQTT-4.3.3-10].
-func TestHeirKeepsASessionUntilItsMessagesAreNoted(t *testing.T) {
+// Guarantees 4 and 5: a successor finds a message in the store for which there is no deduplication
+// record, and then cannot reach the store. The session does not move before the deduplication
+// record is committed, since its next owner would not recognise a repetition of the message
+// [MQTT-4.3.3-10].
+func TestSuccessorKeepsASessionUntilItsMessagesAreRecorded(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
-		subs := roamersOn(t, c, r.Other, 4) // so that each of the other nodes is an heir
+		subs := roamersOn(t, c, r.Other, 4) // so that each of the other nodes is a successor
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		time.Sleep(time.Second)
 		c.Cut(r.Other, r.Leader)
 		c.Cut(r.Other, r.Publisher)
 		x := begin(pub, "pub", "t")
 		time.Sleep(100 * time.Millisecond)
-		heir := c.Node(r.Leader).Name
-		s.Hold(heir)
+		successor := c.Node(r.Leader).Name
+		s.Hold(successor)
 		defer s.Resume()
 		c.Kill(r.Other)
-		for c.Node(r.Publisher).Broker().Metrics().Sessions == 1 { // until the node is lost
+		for c.Node(r.Publisher).Broker().Metrics().Sessions == 1 { // until the node fails
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(100 * time.Millisecond)
-		s.Resume() // the heir reads its sessions
-		s.Hold(heir)
+		s.Resume() // the successor reads its sessions
+		s.Hold(successor)
 		time.Sleep(2 * time.Second)
 		for _, sub := range subs {
 			mqtt.Dial(t, c, r.Publisher).SendConnect(sub.id, mqtt.Expiry(600))
 		}
 		time.Sleep(2 * time.Second)
 		s.Hold(c.Node(r.Publisher).Name)
-		time.Sleep(2 * time.Second) // the heir has refused the message by now
+		time.Sleep(2 * time.Second) // the successor has refused the message by now
 		x.again(t, c, r.Publisher, false)
 		time.Sleep(time.Second)
 		s.Resume()
@@ -158,9 +159,9 @@ func TestHeirKeepsASessionUntilItsMessagesAreNoted(t *testing.T) {
 	})
 }
 
-// A session whose messages are noted leaves a node that cannot reach the store, although their
+// A session whose messages are recorded leaves a node that cannot reach the store, although their
 // exchanges are not over.
-func TestSessionWithNotedMessagesLeavesANodeWithoutTheStore(t *testing.T) {
+func TestSessionWithRecordedMessagesLeavesANodeWithoutTheStore(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		roamersOn(t, c, 0, 1)
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(600))

@@ -27,7 +27,7 @@ func TestClockIsSet(t *testing.T) {
 			t.Helper()
 			c.SetClock((leaderSeenBy(t, c, 0)+1)%3, off)
 		},
-		// This node inherits the sessions of the leader, or becomes the leader.
+		// This node takes over the sessions of the leader, or becomes the leader.
 		"restarted": func(t *testing.T, c *clustertest.Cluster, off time.Duration) {
 			t.Helper()
 			leader := leaderSeenBy(t, c, 0)
@@ -156,8 +156,8 @@ func ends(t *testing.T, c *clustertest.Cluster, disturb func()) {
 	}
 }
 
-// A node that returns with a wrong clock before it was declared lost counts the time of its clients
-// from then on.
+// A node that returns with a wrong clock before it was evicted counts the time of its clients from
+// then on.
 func TestClockIsWrongAtQuickRestart(t *testing.T) {
 	for name, restarted := range map[string][]int{"one": {1}, "two": {1, 2}} {
 		for _, off := range []time.Duration{time.Hour, -time.Hour} {
@@ -200,8 +200,8 @@ func TestClockIsWrongAtQuickRestart(t *testing.T) {
 	}
 }
 
-// Nodes that could not reach the others, and have begun with their own time, adopt the time of the
-// others when they meet.
+// Nodes that could not reach the others, and have begun with their own time, restore the time of
+// the others when they meet.
 func TestClocksMeet(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		for _, i := range []int{1, 2} {

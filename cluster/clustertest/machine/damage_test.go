@@ -44,7 +44,7 @@ func TestNodeWithAShortenedLogWaitsForTheOthers(t *testing.T) {
 				damaged, behind := (intact+1)%3, (intact+2)%3
 				c.Kill(behind)
 				_, common := logOf(t, c, behind)
-				time.Sleep(3 * time.Second) // the node is declared lost
+				time.Sleep(3 * time.Second) // the node is evicted
 				pub := mqtt.Connect(t, c, intact, "pub", mqtt.Clean)
 				require.False(t, pub.Post("t", "kept", 1, true).IsError())
 				c.Kill(intact)

@@ -68,7 +68,7 @@ func TestFullDisk(t *testing.T) {
 				began := time.Now()
 				mqtt.Connect(t, c, first, "other", mqtt.Clean).Subscribe(1, "t")
 				require.Less(t, time.Since(began), time.Second,
-					"nobody waits for a node that is given up")
+					"nobody waits for a node that is evicted")
 				post(20, 30)
 				c.FullDisk(full, false)
 				c.AwaitServing(full)
@@ -211,8 +211,8 @@ func TestFullDiskCastsNoVote(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// A node whose disk does not respond is declared lost once, whether this happens while it runs or
-// from its start on.
+// A node whose disk does not respond is evicted once, whether this happens while it runs or from
+// its start on.
 func TestStalledDisk(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		leader := leaderSeenBy(t, c, 0)

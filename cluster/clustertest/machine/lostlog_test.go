@@ -20,7 +20,7 @@ func TestNodeWithoutALogWaitsForAVoterThatIsCutOff(t *testing.T) {
 		forgets := leaderSeenBy(t, c, 0)
 		intact, behind := (forgets+1)%3, (forgets+2)%3
 		c.Partition([]int{behind}, []int{forgets, intact})
-		time.Sleep(3 * time.Second) // the node is declared lost
+		time.Sleep(3 * time.Second) // the node is evicted
 		pub := mqtt.Connect(t, c, intact, "pub", mqtt.Clean)
 		require.False(t, pub.Post("t", "kept", 1, true).IsError())
 		c.Kill(forgets)

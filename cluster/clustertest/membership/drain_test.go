@@ -184,14 +184,14 @@ func TestRollingRestartUnderLoad(t *testing.T) {
 	}
 }
 
-// Guarantee 5: a lost node had accepted a message, but its sender did not know. The message
-// therefore reaches the heir on two ways, the second time after the client has completed the first
-// delivery.
-func TestLateMessageOfALostNode(t *testing.T) {
+// Guarantee 5: a failed node had accepted a message, but its sender did not know. The message
+// therefore reaches the successor on two ways, the second time after the client has completed the
+// first delivery.
+func TestLateMessageOfAFailedNode(t *testing.T) {
 	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		// This allows the others to decide without the slow node.
-		heir := leaderOf(t, c)
-		lost, at := (heir+4)%5, (heir+1)%5
+		successor := leaderOf(t, c)
+		lost, at := (successor+4)%5, (successor+1)%5
 		sub := mqtt.Connect(t, c, lost, "sub", mqtt.Expiry(600))
 		sub.Subscribe(2, "t")
 		sub.Leave()
@@ -199,9 +199,9 @@ func TestLateMessageOfALostNode(t *testing.T) {
 		c.Cut(lost, at) // no acknowledgement comes back
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 1, Payload: []byte("once")})
 		time.Sleep(200 * time.Millisecond) // all nodes have it now
-		c.Network().SetDelay(c.Node(at).Host(), c.Node(heir).Host(), 200*time.Millisecond)
+		c.Network().SetDelay(c.Node(at).Host(), c.Node(successor).Host(), 200*time.Millisecond)
 		c.Kill(lost)
-		sub = mqtt.Connect(t, c, heir, "sub", mqtt.Expiry(600))
+		sub = mqtt.Connect(t, c, successor, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		require.Equal(t, "once", string(sub.Receive().Payload))
 		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)

@@ -16,8 +16,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The sessions of a lost node are distributed among all remaining nodes.
-func TestHeirsShare(t *testing.T) {
+// The sessions of a failed node are distributed among all remaining nodes.
+func TestSuccessorsShareTheSessions(t *testing.T) {
 	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		const clients = 80
 		for i := range clients {
@@ -50,8 +50,8 @@ func TestHeirsShare(t *testing.T) {
 	})
 }
 
-// Guarantees 5 and 8: two of five nodes are lost shortly after each other, while messages are being
-// sent to both, and while the second one inherits sessions of the first. No message is lost, all
+// Guarantees 5 and 8: two of five nodes fail shortly after each other, while messages are being
+// sent to both, and while the second one takes over sessions of the first. No message is lost, all
 // are in order, and no QoS 2 message is repeated.
 func TestChainOfLosses(t *testing.T) {
 	pauses := []time.Duration{
@@ -90,7 +90,7 @@ func TestChainOfLosses(t *testing.T) {
 						defer func() { done <- struct{}{} }()
 						for i := range messages {
 							// There are several messages at a time, so that some are being sent
-							// whenever a node is lost.
+							// whenever a node fails.
 							p.Send(&packets.Publish{
 								TopicName: "t", QoS: 2, PacketID: uint16(i + 1),
 								Payload: fmt.Appendf(nil, "%d-%06d", k, i),

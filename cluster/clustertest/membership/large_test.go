@@ -45,7 +45,7 @@ func TestLargestMessage(t *testing.T) {
 			case err := <-done:
 				require.NoError(t, err)
 			case <-time.After(time.Minute):
-				require.Fail(t, "it is not agreed on")
+				require.Fail(t, "it is not committed")
 			}
 		}
 		sub = mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(600))

@@ -180,7 +180,7 @@ func TestNonVotersServeAndArePromoted(t *testing.T) {
 	})
 }
 
-// Remove removes a lost node at once, and refuses to remove a running one. A removed node can
+// Remove removes a failed node at once, and refuses to remove a running one. An evicted node can
 // return, with or without its data.
 func TestRemove(t *testing.T) {
 	for _, wiped := range []bool{false, true} {
@@ -268,7 +268,7 @@ func TestLeaderStopsWithoutElection(t *testing.T) {
 		other := (leader + 1) % 3
 		sub := mqtt.Connect(t, c, other, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Leave() // so that every message is agreed on
+		sub.Leave() // so that every message is committed on
 		tr := startTraffic(t, c, "t", 20*time.Millisecond, func() int { return other })
 		time.Sleep(time.Second)
 		c.Stop(leader)
@@ -276,7 +276,7 @@ func TestLeaderStopsWithoutElection(t *testing.T) {
 		acked := tr.end()
 		t.Logf("the longest acknowledgement took %s", tr.longest)
 		require.Less(t, tr.longest, cluster.DefaultElectionTimeout/2,
-			"of a leader that is lost nobody hears before twice that")
+			"nobody learns of a failed leader before twice that")
 		sub = mqtt.Connect(t, c, other, "sub", mqtt.Expiry(600))
 		tr.arrives(sub, acked)
 	})

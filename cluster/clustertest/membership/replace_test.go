@@ -210,7 +210,7 @@ func TestLeavingForGoodNeedsTheOthers(t *testing.T) {
 }
 
 // One of five nodes keeps its vote when it restarts. Two nodes that are stopped at once lose their
-// votes until they return, so that the others survive one more loss. Lost nodes keep their votes
+// votes until they return, so that the others survive one more loss. Failed nodes keep their votes
 // until RemoveLostAfter.
 func TestVotesOfStoppedNodesComeBackWithThem(t *testing.T) {
 	longtest.Only(t, "a quarter of an hour in the life of five nodes")

@@ -19,8 +19,8 @@
 // listens at the address.
 //
 // A link with losses ([Network.SetLinkLoss]) drops some packets, and slows down streams at
-// irregular intervals. A link with a limited speed ([Network.SetSpeed]) delivers the data of all its
-// streams one after another.
+// irregular intervals. A link with a limited speed ([Network.SetSpeed]) delivers the data of all
+// its streams one after another.
 //
 // # Killed hosts
 //

@@ -20,8 +20,8 @@ func (c *client) act(ctx context.Context, l *link) *link {
 		l.payUp()
 	}
 	c.subscribe(l)
-	impatient := c.like.patience > 0 && len(c.inflight) > 0 &&
-		time.Since(c.inflight[0].since) > c.like.patience
+	shortTimeout := c.like.timeout > 0 && len(c.inflight) > 0 &&
+		time.Since(c.inflight[0].since) > c.like.timeout
 	awaitsFirstSubAck := len(c.asked) > 0 && !c.w.begun.Load()
 	c.mu.Unlock()
 	if settling || awaitsFirstSubAck {
@@ -33,7 +33,7 @@ func (c *client) act(ctx context.Context, l *link) *link {
 			return c.move(ctx, l)
 		}
 	}
-	if impatient {
+	if shortTimeout {
 		l.drop()
 		return nil
 	}

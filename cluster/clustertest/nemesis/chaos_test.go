@@ -19,8 +19,9 @@ import (
 	"github.com/shoalmq/shoal/internal/longtest"
 )
 
-// chaos runs a seed in a house. If the environment names a file in CHAOS_LOG, the nodes log there.
-func chaos(t *testing.T, h house, seed uint64, lasts time.Duration, o history.Options,
+// chaos runs a seed in a topology. If the environment names a file in CHAOS_LOG, the nodes log
+// there.
+func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history.Options,
 	kinds ...nemesis.Kind,
 ) {
 	t.Helper()
@@ -48,14 +49,14 @@ func chaos(t *testing.T, h house, seed uint64, lasts time.Duration, o history.Op
 
 // Without faults there is nothing to excuse.
 func TestCalm(t *testing.T) {
-	for name, h := range longtest.Cases(t, houses, "memory", "shared-disk") {
+	for name, h := range longtest.Cases(t, topologies, "memory", "shared-disk") {
 		t.Run(name, func(t *testing.T) { chaos(t, h, 1, 5*time.Second, history.Options{}) })
 	}
 }
 
-// One kind of fault at a time, each in one of the houses of up to three nodes, in turn; or in all
-// houses, with CHAOS_ALL. The seed is the first, or the one that CHAOS_SEED names. The quick
-// tests try every fifth kind.
+// One kind of fault at a time, each in one of the topologies of up to three nodes, in turn; or in
+// all topologies, with CHAOS_ALL. The seed is the first, or the one that CHAOS_SEED names. The
+// quick tests try every fifth kind.
 func TestEachFault(t *testing.T) {
 	all := os.Getenv("CHAOS_ALL") != ""
 	everyFifth := !all && os.Getenv("CHAOS_KINDS") == "" && !longtest.Enabled(t)
@@ -63,8 +64,8 @@ func TestEachFault(t *testing.T) {
 		if everyFifth && i%5 != 0 {
 			continue
 		}
-		able := slices.DeleteFunc(slices.Sorted(maps.Keys(houses)), func(name string) bool {
-			h := houses[name]
+		able := slices.DeleteFunc(slices.Sorted(maps.Keys(topologies)), func(name string) bool {
+			h := topologies[name]
 			return !slices.Contains(h.chosen(), kind) || (h.nodes > 3 && !all)
 		})
 		if len(able) > 0 && !all {
@@ -72,7 +73,7 @@ func TestEachFault(t *testing.T) {
 		}
 		for _, name := range able {
 			t.Run(name+"/"+string(kind), func(t *testing.T) {
-				chaos(t, houses[name], one(t), 3*time.Second, history.Options{}, kind)
+				chaos(t, topologies[name], one(t), 3*time.Second, history.Options{}, kind)
 			})
 		}
 	}
@@ -167,11 +168,11 @@ func try(t *testing.T, test string, seed uint64) {
 	}
 }
 
-// allKinds has all kinds of faults that are chosen for a house at once.
+// allKinds has all kinds of faults that are chosen for a topology at once.
 func allKinds(name string) run {
 	return func(t *testing.T, seed uint64) {
 		t.Helper()
-		h := houses[name]
+		h := topologies[name]
 		chaos(t, h, seed, 10*time.Second, history.Options{}, h.chosen()...)
 	}
 }
@@ -179,7 +180,7 @@ func allKinds(name string) run {
 // narrowLinks has much data on links that carry little.
 func narrowLinks(t *testing.T, seed uint64) {
 	t.Helper()
-	h := houses[[]string{"memory", "shared-disk", "five", "disk"}[seed%4]]
+	h := topologies[[]string{"memory", "shared-disk", "five", "disk"}[seed%4]]
 	kinds := h.chosen()
 	for range len(kinds) / 3 {
 		kinds = append(kinds, nemesis.Narrow)
@@ -190,7 +191,7 @@ func narrowLinks(t *testing.T, seed uint64) {
 // roamingSessions has faults between the steps with which sessions move.
 func roamingSessions(t *testing.T, seed uint64) {
 	t.Helper()
-	h := houses[[]string{"memory", "shared", "five", "shared-disk", "disk"}[seed%5]]
+	h := topologies[[]string{"memory", "shared", "five", "shared-disk", "disk"}[seed%5]]
 	kinds := h.chosen()
 	for range len(kinds) / 2 {
 		kinds = append(kinds, nemesis.Fade)

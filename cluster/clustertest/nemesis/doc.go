@@ -11,20 +11,28 @@
 // # The clients
 //
 // The same for every seed: publishers and subscribers of all QoS, of MQTT 3.1.1 and 5.0, with
-// sessions that last and that end with their connections, shared groups, clients that come
-// back every moment, on a random node, that let their queue grow, acknowledge late,
-// unsubscribe, connect anew while the old connection is still there, have wills; leavers with
-// delayed wills who never return; and visitors who read the retained messages.
-// They do what a correct client does: they go on with their session when the broker has it and
-// send again, with DUP, what was not acknowledged. Some do not wait long for an acknowledgement
-// before they connect elsewhere, and one acknowledges nothing at all. What they do and when
-// follows from the seed.
+// persistent sessions and others that end with their connections, shared groups, clients that come
+// back every moment, on a random node, that let their queue grow, acknowledge late, unsubscribe,
+// connect anew while the old connection is still there, have wills; leavers with delayed wills who
+// never return; and visitors who read the retained messages. They do what a correct client does:
+// they go on with their session when the broker has it and send again, with DUP, what was not
+// acknowledged. Some do not wait long for an acknowledgement before they connect elsewhere, and one
+// acknowledges nothing at all. What they do and when follows from the seed.
+//
+// One message in 200 has 768 kB. There are three shared groups. All members of one have QoS 2, so
+// that no message may reach two of them. The members of another never disconnect by themselves.
 //
 // # The faults
 //
 // NewSchedule makes a Schedule from a seed: one fault after another (Kind). Afterwards the
 // cluster is made well, and must be well: all clients must get their acknowledgements, and
 // all messages must arrive.
+//
+// In this package's tests, faults of links overlap faults of nodes if the seed is odd. Clusters
+// begin with one, two or three nodes, and in virtual time also with five. With two of three seeds
+// the nodes take a snapshot every few seconds or more often, so they start from snapshots, and a
+// node that has fallen behind gets one from the leader. Cluster.Remove is called only in virtual
+// time. Only processes have clusters that begin as one or two nodes with a shared store.
 //
 // Faults happen to a Target. Run makes one of a cluster in memory; examples/cluster has one
 // of three processes on real sockets, for RunOn, where the same clients and the same checks
@@ -49,6 +57,14 @@
 // history is left in, for cluster/history/check. CHAOS_PACE stretches the time between two acts
 // of a client: 0.1 is ten times the load. .ci/run runs new seeds for twenty seconds, and
 // make chaos for CHAOSTIME, in all kinds of clusters in turn.
+//
+// Some faults show only when goroutines really run in parallel: run more test processes than there
+// are cores, each with a GOMAXPROCS of at least 2. A seed does not determine the pauses of make
+// chaos-pauses, so such a seed seldom fails twice; derive the cause from the history. A seed that
+// never ends means a busy goroutine, since virtual time then stands still.
+//
+// TestRandomLifeOfASingleNode in internal/brokertest does the same for a single broker that is
+// killed or stopped, and whose store fails.
 //
 // # What it cannot do
 //

@@ -196,7 +196,7 @@ func (f *faults) recover(after []Schedule) {
 	}
 	loses := func(s Step) bool { return s.Kind == PacketLoss }
 	if slices.ContainsFunc(slices.Concat(after...), loses) {
-		// a node that will be given up for it may not know yet
+		// a node that will be evicted for it may not know yet
 		time.Sleep(noticed)
 		for i := range f.c.Nodes() {
 			f.c.AwaitServing(i)
@@ -205,5 +205,5 @@ func (f *faults) recover(after []Schedule) {
 	f.rec.Calm()
 }
 
-// noticed is how long it takes at most until the loss of packets has had a node be given up.
+// noticed is how long it takes at most until the loss of packets has caused the eviction of a node.
 const noticed = 6 * time.Second

@@ -24,8 +24,8 @@ const (
 	Flaky     Kind = "flaky"     // a node is cut off and back again several times in a row
 	Pause     Kind = "pause"     // a node stands still, as under SIGSTOP, and goes on
 	Slow      Kind = "slow"      // what goes from or to a node takes its time
-	// The links between a node and the others carry only some data a second. Kinds does not have it,
-	// because it matters only with much data.
+	// The links between a node and the others carry only some data a second. Kinds does not have
+	// it, because it matters only with much data.
 	Narrow Kind = "narrow"
 	Loss   Kind = "loss"  // a share of all packets of gossip is lost
 	Reset  Kind = "reset" // all streams between two nodes break
@@ -35,10 +35,10 @@ const (
 	Clock    Kind = "clock"
 	FullDisk Kind = "full-disk" // a node's disk has no room: for clusters on disk
 
-	// QuickRestart kills a node that is back before the others have given it up. MovedRestart
-	// sends most clients to a node first, by an ordinary reconnect, and to the others while
-	// it is down. CrashLoop kills a node again and again, without waiting until it serves.
-	// KillLeader is QuickRestart of the leader.
+	// QuickRestart kills a node that is back before the others have evicted it. MovedRestart sends
+	// most clients to a node first, by an ordinary reconnect, and to the others while it is down.
+	// CrashLoop kills a node again and again, without waiting until it serves. KillLeader is
+	// QuickRestart of the leader.
 	QuickRestart Kind = "quick-restart"
 	MovedRestart Kind = "moved-restart"
 	CrashLoop    Kind = "crash-loop"

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The other clients with wills return so soon that their delayed wills may always be void
+// The other clients with wills return so soon that their delayed wills may always be cancelled
 // [MQTT-3.1.3-9]. A leaver connects once and never returns, so its delayed will must come.
 
 // sendLeavers starts a leaver about every second, until ctx ends.

@@ -32,8 +32,8 @@ func (f *faults) replace(ctx context.Context, nodes []int, how Farewell, pause t
 	}
 }
 
-// resize makes the cluster one of two nodes more, and one of as many as before, which must
-// then survive the loss of a node.
+// resize makes the cluster one of two nodes more, and one of as many as before, which must then
+// survive the failure of a node.
 func (f *faults) resize(ctx context.Context, a int, how Farewell, pause time.Duration,
 	detail string,
 ) {

@@ -21,7 +21,7 @@ var aloneKinds = []Kind{StoreEmpty}
 var storeFaults = []Kind{StoreCrash, StoreStall, StoreFull, StoreApart}
 
 // schedulesOf returns what is done to a cluster at the same time. With o.Overlap, faults of links
-// happen beside those of nodes: a node is lost while others are cut off, for example.
+// happen beside those of nodes: a node fails while others are cut off, for example.
 func schedulesOf(o Options, nodes int) []Schedule {
 	beside := linkKinds
 	if o.Overlap && o.Seed%4 == 3 {

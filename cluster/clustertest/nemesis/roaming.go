@@ -34,7 +34,7 @@ func (w *workload) populateRoaming() {
 		once := topic{name: "p/" + id + "/2", qos: 2}
 		add(id, profile{
 			topics: []topic{once, once, once, {name: "p/" + id + "/1", qos: 1}},
-			think:  300 * time.Millisecond, moves: 0.05, patience: time.Second, reusesIDs: i%2 == 0,
+			think:  300 * time.Millisecond, moves: 0.05, timeout: time.Second, reusesIDs: i%2 == 0,
 			clean: i == roamingPublishers-1,
 		})
 	}

@@ -14,9 +14,10 @@ type Step struct {
 	Kind  Kind
 	Nodes []int // concerned, in the order in which the kind speaks of them
 	For   time.Duration
-	// Size is how much, for kinds that have a measure: the delay in milliseconds, the speed in KiB a
-	// second, the share that is lost in percent, how many times in a row, the seconds that a clock
-	// is ahead, or, negative, behind. For Damage it is the seed that chooses the file and the damage.
+	// Size is how much, for kinds that have a measure: the delay in milliseconds, the speed in KiB
+	// a second, the share that is lost in percent, how many times in a row, the seconds that a
+	// clock is ahead, or, negative, behind. For Damage it is the seed that chooses the file and the
+	// damage.
 	Size int
 }
 

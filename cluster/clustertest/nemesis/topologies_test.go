@@ -10,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 )
 
-// house is how a cluster keeps what it has.
-type house struct {
+// topology is the size of a cluster, and where it stores its data.
+type topology struct {
 	nodes, voters int
 	onDisk        bool           // the replicated log is on disks, and not in memory
 	shared        bool           // sessions are in a store that all nodes share
@@ -21,7 +21,7 @@ type house struct {
 
 func join(lists ...[]nemesis.Kind) []nemesis.Kind { return slices.Concat(lists...) }
 
-var houses = map[string]house{
+var topologies = map[string]topology{
 	"memory": {nodes: 3, voters: 3, kinds: nemesis.Kinds()},
 	"disk":   {nodes: 3, voters: 3, onDisk: true, kinds: join(nemesis.Kinds(), nemesis.DiskKinds())},
 	"shared": {
@@ -38,7 +38,7 @@ var houses = map[string]house{
 }
 
 // options returns the options of a cluster for a seed, and its shared store, if it has one.
-func (h house) options(seed uint64) (opts []clustertest.Option, store *clustertest.SharedStorage) {
+func (h topology) options(seed uint64) (opts []clustertest.Option, store *clustertest.SharedStorage) {
 	opts = append(opts, clustertest.WithSeed(seed), clustertest.WithConfig(
 		func(_ int, c *cluster.Config) {
 			c.SnapshotBytes = nemesis.SnapshotBytes(seed)
@@ -60,7 +60,7 @@ func (h house) options(seed uint64) (opts []clustertest.Option, store *clusterte
 
 // votersOf returns how many nodes vote. With half of the seeds, all do. The lowest three bits of a
 // seed decide other things.
-func (h house) votersOf(seed uint64) int {
+func (h topology) votersOf(seed uint64) int {
 	if seed/8%2 == 1 {
 		return h.nodes
 	}
@@ -68,7 +68,7 @@ func (h house) votersOf(seed uint64) int {
 }
 
 // chosen returns the kinds of faults that are tried with h: all, or those that CHAOS_KINDS names.
-func (h house) chosen() []nemesis.Kind {
+func (h topology) chosen() []nemesis.Kind {
 	named := strings.Split(os.Getenv("CHAOS_KINDS"), ",")
 	return slices.DeleteFunc(slices.Clone(h.kinds), func(k nemesis.Kind) bool {
 		return named[0] != "" && !slices.Contains(named, string(k))

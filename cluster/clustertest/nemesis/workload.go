@@ -31,8 +31,8 @@ type profile struct {
 	mute           bool          // acknowledges nothing of what it gets, until the end
 	// with what is not acknowledged, after which it connects anew; 0: as long as the
 	// connection lives
-	patience time.Duration
-	fickle   bool // unsubscribes now and then
+	timeout time.Duration
+	fickle  bool // unsubscribes now and then
 	// takes the lowest packet identifier that is free, instead of the next one
 	reusesIDs bool
 }
@@ -106,8 +106,8 @@ func (w *workload) populate() {
 	}
 	// Publishers. Two do not wait for long: they connect elsewhere and send again.
 	for i, like := range []profile{
-		{version: packets.V5, expiry: long, moves: 0.03, patience: 1500 * time.Millisecond},
-		{version: packets.V311, moves: 0.02, patience: 3 * time.Second},
+		{version: packets.V5, expiry: long, moves: 0.03, timeout: 1500 * time.Millisecond},
+		{version: packets.V311, moves: 0.02, timeout: 3 * time.Second},
 		{version: packets.V5, clean: true, moves: 0.02},
 		{version: packets.V311, clean: true, moves: 0.01},
 	} {
@@ -115,7 +115,7 @@ func (w *workload) populate() {
 		like.topics = own(id)
 		add(id, like)
 	}
-	// Subscribers with sessions that last.
+	// Subscribers with persistent sessions.
 	add("steady", profile{version: packets.V5, expiry: long, subs: sub(2, "p/#", "w/#")})
 	add("old", profile{version: packets.V311, subs: sub(1, "p/#"), moves: 0.05})
 	add("overlap", profile{
@@ -260,21 +260,21 @@ func (w *workload) await(ctx context.Context, atMost time.Duration, condition fu
 
 // settle lets everything that was published arrive, with the cluster well again: an error
 // says who waits in vain. Afterwards it marks all connections as drained.
-func (w *workload) settle(ctx context.Context, patience time.Duration, o Options) error {
+func (w *workload) settle(ctx context.Context, timeout time.Duration, o Options) error {
 	w.settling.Store(true)
 	w.visitors()
-	if err := w.await(ctx, patience, func() string { return w.missing(true) }); err != nil {
+	if err := w.await(ctx, timeout, func() string { return w.missing(true) }); err != nil {
 		return err
 	}
 	w.awaitWills(ctx, o)
-	if err := w.still(ctx, patience); err != nil {
+	if err := w.still(ctx, timeout); err != nil {
 		return err
 	}
 	w.rec.Quiet()
 	for i := range w.target.Nodes() {
 		w.visit(ctx, 1_000_000+i, i)
 	}
-	if err := w.still(ctx, patience); err != nil {
+	if err := w.still(ctx, timeout); err != nil {
 		return err
 	}
 	for _, c := range w.clients {
@@ -301,9 +301,9 @@ func (w *workload) awaitWills(ctx context.Context, o Options) {
 }
 
 // still waits until nothing has arrived for a while.
-func (w *workload) still(ctx context.Context, patience time.Duration) error {
+func (w *workload) still(ctx context.Context, timeout time.Duration) error {
 	last, since := w.arrived.Load(), time.Now()
-	return w.await(ctx, patience, func() string {
+	return w.await(ctx, timeout, func() string {
 		if why := w.missing(true); why != "" {
 			since = time.Now()
 			return why

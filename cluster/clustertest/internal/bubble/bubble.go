@@ -24,8 +24,8 @@ func In(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), opts ...clu
 	synctest.Test(t, func(t *testing.T) { fn(t, clustertest.New(t, 3, opts...)) })
 }
 
-// Both is In, once with sessions in the nodes' agreed order, and once in a store that all
-// nodes share.
+// Both is In, once with sessions in the nodes' committed order, and once in a store that all nodes
+// share.
 func Both(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), opts ...clustertest.Option) {
 	t.Helper()
 	BothOf(t, 3, fn, opts...)

@@ -33,8 +33,8 @@ func Harness(dial Dialer, opts ...clustertest.Option) behaviourtest.Harness {
 	}
 }
 
-// calm lets the nodes talk to each other less often than they do by default: no node is lost
-// here, and virtual time is paid for by what happens in it.
+// calm lets the nodes talk to each other less often than they do by default: no node fails here,
+// and virtual time is paid for by what happens in it.
 func calm(_ int, c *cluster.Config) {
 	c.LeaseDuration, c.HeartbeatTimeout, c.ElectionTimeout = 8*time.Second, 5*time.Second,
 		5*time.Second
