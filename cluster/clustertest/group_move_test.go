@@ -150,8 +150,7 @@ func TestMemberMovesWithTheMessagesOfItsGroup(t *testing.T) {
 }
 
 // Guarantees 4 and 7: the only member of a shared group connects to another node, and then to yet
-// another one before the cluster has committed on the first move. It gets all messages of the
-// group.
+// another one before the cluster has committed the first move. It gets all messages of the group.
 func TestMemberMovesAgainBeforeItHasMoved(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		const messages = 40

@@ -100,7 +100,7 @@ func TestRestartsNeedNoManualRecovery(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// The routes of a lost or evicted node are deleted, and those of the others are kept.
+// The routes of a failed or removed node are deleted, and those of the others are kept.
 func TestRoutesOfFailedNodesAreDeleted(t *testing.T) {
 	for _, how := range []string{"kill", "stop"} {
 		t.Run(how, func(t *testing.T) {

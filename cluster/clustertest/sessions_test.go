@@ -253,7 +253,7 @@ func TestNoMajorityForLongerThanTheSessionLasts(t *testing.T) {
 }
 
 // Guarantee 5: a client connects to another node before its session expires. The session does not
-// expire until the cluster has noticed that its node fails.
+// expire until the cluster has noticed that its node has failed.
 func TestLossIsNoticedLaterThanTheSessionLasts(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)

@@ -118,9 +118,9 @@ func TestWillIsCancelledWhenTheConnectionIsClosed(t *testing.T) {
 	})
 }
 
-// A client prolongs its session when it disconnects with a will, and its node is then lost. The
-// will must come after its delay, or when the session ends, and not when the session would have
-// ended before.
+// A client prolongs its session when it disconnects with a will, and its node then fails. The will
+// must come after its delay, or when the session ends, and not when the session would have ended
+// before.
 func TestWillOfAProlongedSessionWaitsForItsDelay(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)

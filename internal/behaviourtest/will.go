@@ -17,7 +17,7 @@ func willCases() []Case {
 			"MQTT-3.1.2-12", "MQTT-3.1.2-14",
 		}, run: willLost},
 		{
-			Name: "will/void after DISCONNECT", Clauses: []string{"MQTT-3.1.2-10", "MQTT-3.14.4-3"},
+			Name: "will/discarded after DISCONNECT", Clauses: []string{"MQTT-3.1.2-10", "MQTT-3.14.4-3"},
 			Timed: true, run: willDiscarded,
 		},
 		{Name: "will/DISCONNECT 0x04", Clauses: []string{"MQTT-3.1.2-8"}, run: willOnDisconnect},

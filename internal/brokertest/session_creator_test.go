@@ -11,7 +11,7 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// TestSessionCreatorSurvivesARestart checks that the owner of a session survives a restart.
+// TestSessionCreatorSurvivesARestart checks that the creator of a session survives a restart.
 func TestSessionCreatorSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New()

@@ -42,7 +42,7 @@ func stepsWith(transmissions ...*session.Origin) []step {
 	return steps
 }
 
-// Each node may take over a session, and gets no History then. So it must keep an committed
+// Each node may take over a session, and gets no History then. So it must keep a committed
 // delivery, whatever it has learned of other transmissions, and in whichever order.
 func TestNoOrderOfStepsLosesACommittedDelivery(t *testing.T) {
 	steps := stepsWith(&session.Origin{PacketID: 7, At: 3},

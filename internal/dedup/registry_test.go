@@ -106,8 +106,9 @@ func TestWhatIsCommittedOutlivesWhatIsLocal(t *testing.T) {
 }
 
 // TestWhatTheNextOwnerCollectsStaysCommitted checks what happens when a session moves: one
-// transmission reaches both owners, and all nodes hear from the last one that the session has the
-// message. They still know that after the next owner has got its copy and lost the session again.
+// transmission reaches both owners, and all nodes hear from the previous one that the session has
+// the message. They still know that after the next owner has got its copy and lost the session
+// again.
 func TestWhatTheNextOwnerCollectsStaysCommitted(t *testing.T) {
 	x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
 	s := Recipient{Kind: Session, Name: "s", Seq: 4}

@@ -48,7 +48,7 @@ func deliverToTestGroup(t *testing.T, b *Broker) {
 }
 
 // Guarantee 7: the only connected member of a group refuses a message, so an absent one takes it.
-// The message stays there. Redelivered, it would be refused and come back without end.
+// The message stays there. If it were redelivered, it would be refused and come back without end.
 func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 	for name, c := range map[string]struct {
 		size   int

@@ -28,7 +28,7 @@ func TestMessagesReachOnlyTheNextRunOfAFailedNode(t *testing.T) {
 	}
 }
 
-// A session belongs to its owner, and after the loss of that to the successor.
+// A session belongs to its owner, and after the failure of that node to the successor.
 func TestOwnerOfASession(t *testing.T) {
 	s := newScenario()
 	for _, step := range [][]string{
@@ -70,7 +70,7 @@ func TestEachWillBeginsForItself(t *testing.T) {
 	}
 }
 
-// Only the owner of a session ends it, also while its client is away.
+// Only the owner of a session ends it, also while its client is disconnected.
 func TestOnlyTheOwnerEndsASession(t *testing.T) {
 	s := newScenario()
 	for _, step := range [][]string{

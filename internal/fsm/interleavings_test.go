@@ -62,7 +62,7 @@ type model struct {
 	acked    []uint64 // numbers of messages
 }
 
-// applied is an applied command, or another log index.
+// applied is an applied command, or another entry of the log.
 type applied struct {
 	node string
 	cmd  []byte // nil: the node failed
@@ -276,7 +276,7 @@ func (m *model) apply(node string) {
 	}
 }
 
-// lose declares a node lost. Its proposals that were not applied are cancelled.
+// lose evicts a node. Its proposals that were not applied are cancelled.
 func (m *model) lose(node string) {
 	m.left["lose "+node]--
 	m.lost = node

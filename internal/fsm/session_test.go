@@ -91,8 +91,8 @@ func TestClaimThatWasOvertakenMovesNothing(t *testing.T) {
 	require.Equal(t, "true", s.do([]string{"move", "b", "client", "3", "a", "whole"})[0])
 }
 
-// An Owner remembers only the latest failures of the session's nodes. An existing Owner is not
-// changed, but replaced.
+// A Placement remembers only the latest failures of the session's nodes. An existing Placement is
+// not changed, but replaced.
 func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
 	var o Placement
 	for step := range uint64(2*MaxFailures + 1) {

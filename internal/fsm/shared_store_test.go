@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/codec"
 )
 
-// A node becomes the Mirror writer in place of the present one, but not if another node has done so
+// A node becomes the mirror writer in place of the present one, but not if another node has done so
 // before.
 func TestOneNodeReplacesTheMirrorWriter(t *testing.T) {
 	s := newScenario().state

@@ -26,8 +26,7 @@ func (s *acceptingStore) CommitFenced(context.Context, []Op, map[string]Fence) (
 }
 
 // A write to the shared store may be followed by a deduplication record in the replicated log.
-// Whoever waits for the store also waits for this deduplication record, even if nothing else has to
-// be stored.
+// Whoever waits for the store also waits for this record, even if nothing else has to be stored.
 func TestStoreWaitsForDedupRecords(t *testing.T) {
 	store := new(acceptingStore)
 	w := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)

@@ -66,8 +66,8 @@ func (s *testNode) awaitingPubRec() *engine.Conn {
 	return c
 }
 
-// Guarantee 5: the membership of the node has ended, so that nothing is proposed for the session
-// any more, but the session is not marked as lost yet. No wait for the journal counts then.
+// Guarantee 5: the term of the node has ended, so that nothing is proposed for the session any
+// more, but the session is not marked as evicted yet. No wait for the journal counts then.
 func TestOutdatedSessionAnswersNothing(t *testing.T) {
 	for name, begin := range map[string]func(c *engine.Conn) (end func() bool){
 		"PUBCOMP": func(c *engine.Conn) func() bool {
@@ -103,8 +103,8 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 	}
 }
 
-// Guarantee 5: the changes of a session were dropped because the membership has ended, and then a
-// wait for them succeeds. The QoS 2 message is not sent, since the successor would send it again.
+// Guarantee 5: the changes of a session were dropped because the term has ended, and then a wait
+// for them succeeds. The QoS 2 message is not sent, since the successor would send it again.
 func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 	for _, outdated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -249,9 +249,8 @@ func TestEvictedNodeDoesNotSayThatAGroupHasNoMember(t *testing.T) {
 	require.ErrorIs(t, <-result, membership.ErrSentBeforeEviction)
 }
 
-// Guarantee 4: a session fails over, and its failover has not ended, because the shared store
-// failed. The client gets neither a new session, which the failover would replace, nor a second
-// copy of the old one.
+// Guarantee 4: the failover of a session has not ended, because the shared store failed. The client
+// gets neither a new session, which the failover would replace, nor a second copy of the old one.
 func TestConnectIsRefusedWhileItsSessionIsUnread(t *testing.T) {
 	for _, cleanStart := range []bool{true, false} {
 		n := newTestNode(t, "x")

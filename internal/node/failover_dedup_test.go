@@ -20,8 +20,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Guarantee 8: a publisher's node forwards a message to this node and to a node that is already
-// lost, because it does not know of the failure yet. The message is not delivered to the restored
+// Guarantee 8: a publisher's node forwards a message to this node and to a node that has already
+// failed, because it does not know of the failure yet. The message is not delivered to the restored
 // sessions at once. They get it when the publisher's node sends it again for them, after the
 // earlier messages that only the failed node was sent. Otherwise they would get it out of order, or
 // twice.

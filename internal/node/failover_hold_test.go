@@ -19,8 +19,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Messages for restored sessions wait until these are restored. A message for the sessions of a
-// later failure is not delivered together with those of an earlier one.
+// Messages for the sessions of a failed node wait until these are restored. A message for the
+// sessions of a later failure is not delivered together with those of an earlier one.
 func TestHeldMessagesWaitForTheirFailover(t *testing.T) {
 	q := &newBareNode(t).n.failovers
 	q.busy = true
@@ -96,7 +96,7 @@ func TestReceiveRefusesWhoWasEvicted(t *testing.T) {
 }
 
 // Guarantee 5: the sender of a message has applied more of the log than this node. The part that is
-// missing here may say that this node has restored sessions. So the message is accepted only after
+// missing here may say that this node takes over sessions. So the message is accepted only after
 // this node has applied that part and restored the sessions.
 func TestReceiveWaitsForTheIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -205,8 +205,8 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 	}
 }
 
-// Guarantee 2: restored sessions cannot be read, so no message waits for them. A message that does
-// not depend on them must be delivered, and not only acknowledged.
+// Guarantee 2: the sessions of a failed node cannot be read, so no message waits for them. A
+// message that does not depend on them must be delivered, and not only acknowledged.
 func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 	const name = "$share/a/t"
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
@@ -264,7 +264,7 @@ func TestMessageThatCameWithAMemberIsNotRepeated(t *testing.T) {
 	require.Zero(t, m.Queue().Len())
 }
 
-// Guarantee 7: a failover ends only when the node was evicted and has joined again. A session that
+// Guarantee 7: a failover ends only after the node was evicted and has joined again. A session that
 // ends then redelivers nothing, so it must stay in the store for its successor.
 func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 	n := newTestNode(t)
@@ -279,7 +279,7 @@ func TestOutdatedSessionThatEndsIsNotForgotten(t *testing.T) {
 }
 
 // Guarantee 2: the node serves no clients from the moment at which it is evicted, even while its
-// membership cannot end yet.
+// term cannot end yet.
 func TestNodeStopsServingBeforeItsMembershipEnds(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()
@@ -330,8 +330,8 @@ func TestReturnedMessageIsRefusedOnANodeThatIsEvicted(t *testing.T) {
 	require.True(t, a.Result().IsError())
 }
 
-// Guarantee 2: the node joins again after a snapshot, which has its last membership. It must not
-// accept a batch of that membership in the moment before the replicated state has the new one.
+// Guarantee 2: the node joins again after a snapshot, which has its last term. It must not accept a
+// batch of that term in the moment before the replicated state has the new one.
 func TestNodeThatIsJoiningWasEvictedBefore(t *testing.T) {
 	n := newTestNode(t)
 	defer n.cancel()

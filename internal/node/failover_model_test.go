@@ -68,9 +68,9 @@ type orderModel struct {
 // firstIndex is the log index before the first failure.
 const firstIndex = 10
 
-// modelSession has the numbers of the messages that a session has got. passed is the largest that
-// it had when it moved for the last time, and had are those that came from failed nodes since. Its
-// client acknowledges each message at once, so its node knows nothing else about them.
+// modelSession has the numbers of the messages that a session has got. watermark is the largest
+// that it had when it moved for the last time, and seen are those that came from failed nodes
+// since. Its client acknowledges each message at once, so its node knows nothing else about them.
 type modelSession struct {
 	got       []int
 	watermark int

@@ -35,8 +35,8 @@ func TestLeavingNodeAcceptsNothingBehindARefusal(t *testing.T) {
 }
 
 // [MQTT-3.3.1-1]: a client is connecting to a node while a successor takes over its session. The
-// node may be lost before the shared store knows that the client is connected. The next successor
-// then sees that the client may have got everything that was in the queue.
+// node may fail before the shared store knows that the client is connected. The next successor then
+// sees that the client may have got everything that was in the queue.
 func TestSuccessorStoresNoClaimThatWasNotServed(t *testing.T) {
 	for connectsTo, doubt := range map[string]uint64{"self": 1, "other": 1, "": 0} {
 		n := newBareNode(t).n
@@ -92,8 +92,8 @@ func TestCleanStartWaitsForTheRestoredSession(t *testing.T) {
 	})
 }
 
-// Guarantee 8: the store works again, and the restored sessions are read while a batch waits. The
-// batch also waits until these sessions exist.
+// Guarantee 8: the store works again, and the sessions of a failed node are read while a batch
+// waits. The batch also waits until these sessions exist.
 func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
@@ -112,8 +112,8 @@ func TestBatchWaitsForSessionsThatWereJustRead(t *testing.T) {
 	})
 }
 
-// Guarantee 5: this node creates a restored session while it delivers a message to other sessions.
-// When it looked for subscribers, there was no such session, so the message must be held for it.
+// Guarantee 5: this node restores a session while it delivers a message to other sessions. When it
+// looked for subscribers, there was no such session, so the message must be held for it.
 func TestMessageIsRoutedWhileASessionIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")
@@ -366,7 +366,7 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 		dedup.Recipient{Kind: dedup.Session, Name: "m"}))
 }
 
-// Guarantee 5: a move puts its session in place while the node is creating the restored one.
+// Guarantee 5: a move puts its session in place while the node is restoring the session.
 func TestRestoredSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 	for other, stays := range map[engine.Phase]bool{
 		engine.PhaseFetching: false, engine.PhaseMoved: false, engine.PhaseOwned: true,

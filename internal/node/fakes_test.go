@@ -82,7 +82,7 @@ func (f forwardedBatch) fail() {
 	synctest.Wait()
 }
 
-// commandRecorder is idle, and records the commands that are proposed.
+// commandRecorder is stubCluster, and records the commands that are proposed.
 type commandRecorder struct {
 	stubCluster
 	proposed *[][]byte
@@ -117,7 +117,7 @@ func (p proposalRecorder) ProposeStable(cmd []byte, done func(any, error)) {
 	*p.made = append(*p.made, proposal{cmd, true, done})
 }
 
-// singleNodeCluster is idle, and applies the commands that are proposed.
+// singleNodeCluster is stubCluster, and applies the commands that are proposed.
 type singleNodeCluster struct {
 	stubCluster
 	state *fsm.State
@@ -134,7 +134,7 @@ func (a singleNodeCluster) ProposeAsync(cmd []byte, done func(any, error)) {
 	}
 }
 
-// failingProposals is alone, but its ProposeAsync fails as long as fails is set.
+// failingProposals is singleNodeCluster, but its ProposeAsync fails as long as fails is set.
 type failingProposals struct {
 	singleNodeCluster
 	fails *atomic.Bool
@@ -150,7 +150,7 @@ func (f failingProposals) ProposeAsync(cmd []byte, done func(any, error)) {
 	f.singleNodeCluster.ProposeAsync(cmd, done)
 }
 
-// acceptingCluster is idle, except that every command is committed at once, without effect.
+// acceptingCluster is stubCluster, except that every command is committed at once, without effect.
 type acceptingCluster struct{ stubCluster }
 
 func (acceptingCluster) ProposeAsync(_ []byte, done func(any, error)) {

@@ -25,7 +25,7 @@ func copyNeedingLock(seq, number uint64) core.Entry {
 	}
 }
 
-// grantLock makes the replicated log lock a message to the entry of a client.
+// grantLock makes the replicated log grant the lock of a message to the entry of a client.
 func (s *testNode) grantLock(clientID string, e core.Entry) {
 	s.t.Helper()
 	cmd := fsm.RestoreLockCommand(fsm.LockFor(clientID, &e).Append(nil))
@@ -50,8 +50,8 @@ func TestSuccessorKeepsWhatTheSessionHasLocked(t *testing.T) {
 	require.Equal(t, []uint64{1}, numbers(successor))
 }
 
-// Guarantee 7: a session moves here with a QoS 2 message of its group. Its previous owner may be
-// lost before the sender of the message has an answer, which then gives it to another member.
+// Guarantee 7: a session moves here with a QoS 2 message of its group. Its previous owner may fail
+// before the sender of the message has an answer, which then gives it to another member.
 func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	from, n := newTestNode(t, "x"), newTestNode(t, "x")
 	old, e := from.subscriber("m", testGroup), copyNeedingLock(0, 1)
@@ -67,7 +67,7 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 }
 
 // Guarantee 7: a message is redelivered in a batch that fails, but a member has acknowledged it.
-// The session does not take it back.
+// The session does not roll it back.
 func TestAcknowledgedMessageIsNotRolledBack(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", testGroup)
@@ -81,8 +81,9 @@ func TestAcknowledgedMessageIsNotRolledBack(t *testing.T) {
 	require.Equal(t, []uint64{2}, numbers(m))
 }
 
-// Guarantee 7: a member that is away for long does not keep a copy until its lock is forgotten. A
-// copy stays while its lock request is on its way, which may succeed after the lock was released.
+// Guarantee 7: a member that is disconnected for long does not keep a copy until its lock is
+// forgotten. A copy stays while its lock request is on its way, which may succeed after the lock
+// was released.
 func TestCopyDoesNotOutliveItsLock(t *testing.T) {
 	n := newTestNode(t, "x")
 	m := n.subscriber("m", testGroup)
@@ -286,7 +287,7 @@ func TestLockReleaseIsRepeated(t *testing.T) {
 	})
 }
 
-// Guarantee 7: after the removal of this node, only the successor of a session acquires and
+// Guarantee 7: after the eviction of this node, only the successor of a session acquires and
 // releases locks.
 func TestEvictedNodeLeavesLocksAlone(t *testing.T) {
 	withLockingNode(t, func(t *testing.T, n lockingNode) {

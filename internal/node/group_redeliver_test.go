@@ -18,8 +18,8 @@ import (
 )
 
 // Guarantees 5 and 7: when a member of a shared group leaves, its unacknowledged messages go to
-// other members. Only the owner of the member's session may relay them. If a node that has lost the
-// session did so too, the group would get the messages twice.
+// other members. Only the owner of the member's session may redeliver them. If a node that has lost
+// the session did so too, the group would get the messages twice.
 func TestOnlyTheOwnerRedelivers(t *testing.T) {
 	for name, c := range map[string]struct {
 		owner string
@@ -62,8 +62,8 @@ func TestOnlyTheOwnerRedelivers(t *testing.T) {
 }
 
 // [MQTT-3.3.1-1]: if a member was sent a message and has not acknowledged it, the message is
-// relayed with a mark that a client may have had it. The next member gets it with DUP, because it
-// may be the same client, connected to another node.
+// redelivered with a mark that a client may have had it. The next member gets it with DUP, because
+// it may be the same client, connected to another node.
 func TestRedeliveredMessageIsPossiblyDelivered(t *testing.T) {
 	for name, c := range map[string]struct {
 		e   core.Entry
@@ -111,10 +111,10 @@ func TestHeldForAGroupStaysPossiblyDelivered(t *testing.T) {
 	}
 }
 
-// Guarantee 4: a member passes a message to its group, and the group chooses the same member. Its
-// node fails before it has removed the first copy, so the replicated state has two. The successor
-// keeps one of them, and removes the other from the replicated state. It keeps both if they are for
-// different groups, or if the delivery of the first one has begun.
+// Guarantee 4: a member redelivers a message to its group, and the group chooses the same member.
+// Its node fails before it has removed the first copy, so the replicated state has two. The
+// successor keeps one of them, and removes the other from the replicated state. It keeps both if
+// they are for different groups, or if the delivery of the first one has begun.
 func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 	for name, tc := range map[string]struct {
 		first, second core.Entry
@@ -182,10 +182,10 @@ func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 	}
 }
 
-// Guarantee 7: a member relays a message to another node, and that node fails before it has
+// Guarantee 7: a member redelivers a message to another node, and that node fails before it has
 // accepted the message. The message must come back to the group, although all nodes know that the
-// group had it. A message that was sent to the failed node at first, and not relayed, does not come
-// back: all nodes know then that a member has it.
+// group had it. A message that was sent to the failed node at first, and not redelivered, does not
+// come back: all nodes know then that a member has it.
 func TestRedeliveredToANodeThatFails(t *testing.T) {
 	for name, want := range map[string]int{"redelivered": 1, "given at first": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -385,7 +385,7 @@ func sendForGroup(n *testNode) core.Entry {
 	return e
 }
 
-// redeliverAfterFailure redelivers an entry to x, calls meanwhile, and lets x be lost before it
+// redeliverAfterFailure redelivers an entry to x, calls meanwhile, and lets x fail before it
 // answers. It returns the batches that are then sent to y, which has another member.
 func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwardedBatch {
 	n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})

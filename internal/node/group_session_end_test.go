@@ -141,7 +141,7 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 // The successor of an evicted node has the sessions that had ended there, and may have deleted
 // them.
 func TestEvictedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
-	n := mirrorNode(t, new(emptyStore), 0)
+	n := mirrorNode(t, new(emptyStore))
 	s := n.newSession("m")
 	*s.Internals().Phase, *s.Internals().Durable = engine.PhaseEnded, true
 	n.register(s)

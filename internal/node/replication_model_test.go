@@ -16,9 +16,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// A session gets messages, sends them, reserves some of them to its shared group, moves, and fails
-// over, in random order. Whenever its changes are in the replicated log, the log has the same
-// messages as the node, in the same states and with the same packet identifiers.
+// A session gets messages, sends them, reserves some of them for redelivery, moves, and fails over,
+// in random order. Whenever its changes are in the replicated log, the log has the same messages as
+// the node, in the same states and with the same packet identifiers.
 func TestReplicatedLogHasWhatTheNodeHas(t *testing.T) {
 	for seed := range uint64(1500) {
 		m := newLogModel(t, seed)

@@ -394,7 +394,7 @@ func TestRefusedReleaseIsRepeated(t *testing.T) {
 }
 
 // Guarantee 5: the client has begun a new session on y, so the release of the old one has no
-// effect. It is not repeated, because it would delete the new session if this node takes over that.
+// effect. It is not repeated, because it would delete the new session if this node takes that over.
 func TestReleaseWithoutEffectIsNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net"
 	"runtime"
-	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/ack"
-	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/forward"
@@ -202,7 +200,7 @@ func (s *testNode) storedMember(others fsm.Members) *engine.Session {
 	return m
 }
 
-// restoredAt returns a session with a plain subscription that this node has taken over in a log
+// restoredAt returns a session with a plain subscription that this node has taken over at a log
 // index.
 func (s *testNode) restoredAt(index uint64, id, filter string) *engine.Session {
 	s.t.Helper()
@@ -284,14 +282,11 @@ func propagateRoutes(n *testNode) {
 	*l.Internals().Done = make(chan struct{})
 }
 
-// mirrorNode returns a node with a number of bans that is the mirror writer.
-func mirrorNode(t testing.TB, store kv.FencedStorage, bans int) *clusterNode {
+// mirrorNode returns a node that is the mirror writer.
+func mirrorNode(t testing.TB, store kv.FencedStorage) *clusterNode {
 	n := newBareNode(t).n
-	useSharedWriter(n, kv.NewFencedWriter(store, n.Log(), nil, func([][]byte, *ack.Pending) {}))
+	useStore(n, store)
 	*n.Mirror().Internals().Fence = kv.Fence{Epoch: 1, Step: 1}
-	for i := range bans {
-		n.b.BanList().Put(admission.Ban{ClientID: strconv.Itoa(i)})
-	}
 	return n
 }
 

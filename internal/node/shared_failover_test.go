@@ -20,9 +20,9 @@ import (
 )
 
 // A failed node had stored a QoS 2 message, but the replicated log has no deduplication record of
-// it. The successor must propose the deduplication record before the client can complete the
-// message: the sender of the message may have no answer yet, and would send it to the next
-// successor if this one fails too.
+// it. The successor must propose the record before the client can complete the message: the sender
+// of the message may have no answer yet, and would send it to the next successor if this one fails
+// too.
 func TestSuccessorRecordsWhatTheFailedNodeHadNot(t *testing.T) {
 	for name, origin := range map[string]*core.Origin{
 		"publisher's session is persistent": {PacketID: 7, At: 3},
@@ -65,9 +65,9 @@ func TestSuccessorRecordsWhatTheFailedNodeHadNot(t *testing.T) {
 	}
 }
 
-// A member of a shared group reserves a QoS 2 message, and gets it back. The exchange with the
-// publisher is over. So the packet identifier's next message is a new one, also if it is sent again
-// after the publisher's node failed, and the group must get it.
+// A member of a shared group reserves a QoS 2 message for redelivery, and rolls that back. The
+// exchange with the publisher is over. So the packet identifier's next message is a new one, also
+// if it is sent again after the publisher's node failed, and the group must get it.
 func TestRolledBackMessageIsNotRecordedAgain(t *testing.T) {
 	for _, takesBack := range []bool{false, true} {
 		n := newTestNode(t, "x")

@@ -235,7 +235,7 @@ func TestOnlyTheFailureOfTheTakerIsAnError(t *testing.T) {
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 	for _, p := range []engine.Phase{engine.PhaseOwned, engine.PhaseTransferring, engine.PhaseRestoring, engine.PhaseEnded} {
 		t.Run(p.String(), func(t *testing.T) {
-			n := mirrorNode(t, new(emptyStore), 0)
+			n := mirrorNode(t, new(emptyStore))
 			j := n.SharedWriter()
 			s := n.newSession("x")
 			*s.Internals().Phase, *s.Internals().Durable, *s.Internals().Expiry, *s.Internals().DisconnectedAt = p, p != engine.PhaseRestoring, 60, n.b.Now()
@@ -264,7 +264,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := new(emptyStore)
 		store.unavailable.Store(true)
-		n := mirrorNode(t, store, 0)
+		n := mirrorNode(t, store)
 		j := n.SharedWriter()
 		const sessions, size = 200, 1 << 20
 		m := &core.Message{TopicName: "t", Payload: make([]byte, size)}

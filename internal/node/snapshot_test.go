@@ -182,9 +182,9 @@ func TestBansInSnapshots(t *testing.T) {
 	}
 }
 
-// C3: a running node that was cut off gets a snapshot. It drops all its sessions, because other
-// nodes may have them. If the snapshot says that it is a member and has sessions, it creates these
-// again when it is up. Until then it accepts no messages.
+// A running node that was cut off gets a snapshot. It drops all its sessions, because other nodes
+// may have them. If the snapshot says that it is a member and has sessions, it creates these again
+// when it is up. Until then it accepts no messages.
 func TestSnapshotForARunningNode(t *testing.T) {
 	for name, up := range map[string]bool{"that takes part": true, "that was evicted": false} {
 		t.Run(name, func(t *testing.T) {

@@ -126,8 +126,8 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 }
 
 // Guarantee 8: the queue of a session is full, and a message replaces the oldest one while the
-// session moves. The client gets the later messages. If its node is then lost, the successor must
-// not send the oldest one.
+// session moves. The client gets the later messages. If its node then fails, the successor must not
+// send the oldest one.
 func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a := newBareNode(t)
 	p := proposalRecorder{made: new([]proposal)}

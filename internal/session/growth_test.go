@@ -33,7 +33,7 @@ func redelivered(n int) func() {
 	}
 }
 
-// reserveAll has a session reserve n messages and get none of them back, the last one first.
+// reserveAll makes a session reserve n messages and commit all of them, the last one first.
 func reserveAll(n int) func() {
 	s := New(&Limits{QueuedMessages: n, QueuedBytes: 1 << 30}, silent{}, nil)
 	m := &Message{TopicName: "t"}

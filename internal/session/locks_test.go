@@ -11,7 +11,7 @@ func (d *desk) pushCopy(payload string) {
 	d.pump()
 }
 
-// lockRequests returns the payloads that the session lock requests for.
+// lockRequests returns the payloads for which the session requests locks.
 func (d *desk) lockRequests() (list []string) {
 	for _, e := range d.s.NextToLock() {
 		list = append(list, string(e.Msg.Payload))

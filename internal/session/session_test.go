@@ -212,8 +212,8 @@ func TestTopicAlias(t *testing.T) {
 	}
 }
 
-// TestReserve holds that what is reserved is not sent, and is kept and counted, in its place, until
-// it is given or taken back.
+// TestReserve checks that what is reserved is not sent, and is kept and counted, in its place,
+// until it is given or taken back.
 func TestReserve(t *testing.T) {
 	d := newDesk(t, roomy())
 	d.attach(Conn{ReceiveMaximum: 2})

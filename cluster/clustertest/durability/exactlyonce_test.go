@@ -193,7 +193,7 @@ func TestPublisherLostWithSubscribers(t *testing.T) {
 	}
 }
 
-// The publisher's node fails, and so is the second node, on which the publisher repeats the
+// The publisher's node fails, and so does the second node, on which the publisher repeats the
 // message. The publisher completes the exchange on a third node.
 func TestPublishersSuccessorFails(t *testing.T) {
 	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {

@@ -532,7 +532,7 @@ func testSuccessorRecords(t *testing.T, publisher []mqtt.ConnectOption) {
 }
 
 // Guarantee 5: a node takes over a session, and its connection to the store hangs. The node is
-// removed and joins again. Its successor has read the session meanwhile, and fails, so that the
+// evicted and joins again. Its successor has read the session meanwhile, and fails, so that the
 // node takes over the session a second time. The result of its first attempt to read it must not
 // end the session.
 func TestLateReadDoesNotEndASession(t *testing.T) {

@@ -93,7 +93,7 @@ func TestMessageThatWasRedeliveredTwiceComesOnce(t *testing.T) {
 		first.Drop()
 		require.Equal(t, "taken", string(second.Next().Payload))
 		third := join(t, c, r.Other, "third", mqtt.Expiry(3600))
-		// The release reaches the leader, and the withdrawal does not.
+		// The release of the lock reaches the leader, and the withdrawal does not.
 		bubble.Delay(c, r.Other, r.Publisher)
 		second.Drop()
 		time.Sleep(bubble.Slow / 2)
@@ -299,7 +299,7 @@ func TestMemberMovesBeforeTheNodeStopsThatKnowsOfItsMessage(t *testing.T) {
 	})
 }
 
-// The DUP flag of a publisher is not relayed [MQTT-3.3.1-3], unless a node failed that may have
+// The DUP flag of a publisher is not passed on [MQTT-3.3.1-3], unless a node failed that may have
 // sent the message.
 func TestRepetitionComesWithoutDUPIfNoFailedNodeMayHaveSentIt(t *testing.T) {
 	for filter, loses := range map[string]bool{"$share/g/t": false, "t": true} {

@@ -157,7 +157,7 @@ func TestDupAfterAnyEndOfTheOwner(t *testing.T) {
 
 // [MQTT-3.3.1-1]: a client connects while the node with its session has just been lost. It gets a
 // message, and the node to which it has connected fails before it can tell anybody. The session of
-// one client failed over by that node, and the other had to move there.
+// one client had failed over to that node, and the other had to move there.
 func TestDupAfterAConnectionDuringALoss(t *testing.T) {
 	for _, id := range []string{"sub0", "sub2"} {
 		t.Run(id, func(t *testing.T) {

@@ -320,7 +320,7 @@ func refuse(t *testing.T, c *clustertest.Cluster, r bubble.Roles, id string,
 }
 
 // Guarantee 5: a client resumes its session on another node, with a Session Expiry Interval of 0,
-// and is refused. That node is then lost. The session lasts as long as before, with its messages.
+// and is refused. That node then fails. The session lasts as long as before, with its messages.
 func TestRefusedConnectDoesNotEndASession(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)

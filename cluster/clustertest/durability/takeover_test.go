@@ -86,7 +86,7 @@ func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 		}
 		x.Silent(time.Second)
 	}
-	t.Run("committed order", func(t *testing.T) { bubble.In(t, test) })
+	t.Run("replicated log", func(t *testing.T) { bubble.In(t, test) })
 	t.Run("shared store", func(t *testing.T) {
 		withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 			test(t, c)
@@ -118,9 +118,8 @@ func TestSessionMovesWithWhatTheStoreLacks(t *testing.T) {
 }
 
 // Guarantees 4 and 5: a successor finds a message in the store for which there is no deduplication
-// record, and then cannot reach the store. The session does not move before the deduplication
-// record is committed, since its next owner would not recognise a repetition of the message
-// [MQTT-4.3.3-10].
+// record, and then cannot reach the store. The session does not move before the record is
+// committed, since its next owner would not recognise a repetition of the message [MQTT-4.3.3-10].
 func TestSuccessorKeepsASessionUntilItsMessagesAreRecorded(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)

@@ -200,7 +200,7 @@ func TestClockIsWrongAtQuickRestart(t *testing.T) {
 	}
 }
 
-// Nodes that could not reach the others, and have begun with their own time, restore the time of
+// Nodes that could not reach the others, and have begun with their own time, take on the time of
 // the others when they meet.
 func TestClocksMeet(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

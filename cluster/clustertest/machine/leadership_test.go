@@ -26,9 +26,9 @@ func stall(t *testing.T, c *clustertest.Cluster, leader int, nodes ...int) {
 	time.Sleep(10 * time.Millisecond)
 }
 
-// The leader tries several times to transfer to a node whose disk does not respond, and then loses
-// its majority. When it is elected again, it can write to the log, and no goroutine of raft remains
-// at the end.
+// The leader tries several times to transfer the leadership to a node whose disk does not respond,
+// and then loses its majority. When it is elected again, it can write to the log, and no goroutine
+// of raft remains at the end.
 func TestLeaderServesAgainAfterTransfersToAStalledNode(t *testing.T) {
 	bubble.Of(t, 2, func(t *testing.T, c *clustertest.Cluster) {
 		leader := leaderSeenBy(t, c, 0)

@@ -180,7 +180,7 @@ func TestNonVotersServeAndArePromoted(t *testing.T) {
 	})
 }
 
-// Remove removes a failed node at once, and refuses to remove a running one. An evicted node can
+// Remove removes a failed node at once, and refuses to remove a running one. A removed node can
 // return, with or without its data.
 func TestRemove(t *testing.T) {
 	for _, wiped := range []bool{false, true} {

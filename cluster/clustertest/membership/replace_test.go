@@ -210,8 +210,8 @@ func TestLeavingForGoodNeedsTheOthers(t *testing.T) {
 }
 
 // One of five nodes keeps its vote when it restarts. Two nodes that are stopped at once lose their
-// votes until they return, so that the others survive one more loss. Failed nodes keep their votes
-// until RemoveLostAfter.
+// votes until they return, so that the others survive one more failure. Failed nodes keep their
+// votes until RemoveLostAfter.
 func TestVotesOfStoppedNodesComeBackWithThem(t *testing.T) {
 	longtest.Only(t, "a quarter of an hour in the life of five nodes")
 	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {

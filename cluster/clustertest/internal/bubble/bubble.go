@@ -24,8 +24,7 @@ func In(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), opts ...clu
 	synctest.Test(t, func(t *testing.T) { fn(t, clustertest.New(t, 3, opts...)) })
 }
 
-// Both is In, once with sessions in the nodes' committed order, and once in a store that all nodes
-// share.
+// Both is In, once with sessions in the replicated log, and once in a store that all nodes share.
 func Both(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), opts ...clustertest.Option) {
 	t.Helper()
 	BothOf(t, 3, fn, opts...)
@@ -36,7 +35,7 @@ func BothOf(t *testing.T, nodes int, fn func(t *testing.T, c *clustertest.Cluste
 	opts ...clustertest.Option,
 ) {
 	t.Helper()
-	t.Run("agreed order", func(t *testing.T) { Of(t, nodes, fn, opts...) })
+	t.Run("replicated log", func(t *testing.T) { Of(t, nodes, fn, opts...) })
 	t.Run("shared store", func(t *testing.T) {
 		Of(t, nodes, fn, append(slices.Clone(opts),
 			clustertest.WithSharedStorage(clustertest.NewSharedStorage()))...)

@@ -31,7 +31,7 @@ type ConnectOption func(*packets.Connect)
 // Clean asks for a new session.
 func Clean(p *packets.Connect) { p.CleanStart = true }
 
-// Expiry asks for a persistent session for so many seconds after its connection.
+// Expiry asks for a session that persists for so many seconds after its connection.
 func Expiry(seconds uint32) ConnectOption {
 	return func(p *packets.Connect) { p.Properties.SessionExpiryInterval = packets.Some(seconds) }
 }
