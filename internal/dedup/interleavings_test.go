@@ -33,7 +33,7 @@ func stepsWith(transmissions ...*session.Origin) []step {
 		name := func(what string) string { return fmt.Sprint(what, " ", o.At) }
 		steps = append(steps,
 			step{name("take"), func(x *Registry) { x.Take("p", o, to("s"), false) }, false},
-			step{name("inherit"), func(x *Registry) { x.Take("p", o, to("s"), true) }, false},
+			step{name("fail over"), func(x *Registry) { x.Take("p", o, to("s"), true) }, false},
 			step{name("collect"), func(x *Registry) { x.TakeArriving("p", o, to("s")) }, false},
 			step{name("history"), func(x *Registry) { readHistoryWith(x, o) }, false},
 			step{name("agree"), func(x *Registry) { x.Agree("p", o, to("s")) }, true},

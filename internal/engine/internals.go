@@ -25,7 +25,7 @@ type SessionInternals struct {
 	ReleaseLocksOnce        func(entries []core.Entry) error
 	DropGroupDuplicates     func()
 	RedeliverGroups         func()
-	FinishRedelivery        func(e *core.Entry, given bool, code packets.ReasonCode, removed func() bool)
+	FinishRedelivery        func(*core.Entry, bool, packets.ReasonCode, func() bool)
 	Routed                  func(slot AckSlot, d ack.Durability, code packets.ReasonCode)
 	B                       *Broker
 	Online                  *atomic.Bool
@@ -63,7 +63,7 @@ type SessionInternals struct {
 	Enter                   func(next Phase) bool
 	IsMoving                func() bool
 	EncodeTransfer          func(step uint64, kept uint64) ([]byte, error)
-	DeliverQueued           func(batch *Batch, sub *Subscription, e core.Entry, filter string) (taken bool)
+	DeliverQueued           func(*Batch, *Subscription, core.Entry, string) bool
 	Release                 func(c *Conn, rel *PendingPubRel, code packets.ReasonCode)
 	WholeOps                func() (ops []kv.Op)
 	StoreOnConnect          func()
@@ -130,7 +130,7 @@ func (s *Session) Internals() SessionInternals {
 
 // BrokerInternals are the private parts of a Broker.
 type BrokerInternals struct {
-	Redeliver         func(list []core.Entry, done func(e *core.Entry, given bool, code packets.ReasonCode))
+	Redeliver         func([]core.Entry, func(*core.Entry, bool, packets.ReasonCode))
 	PrepareRedelivery func(batch *Batch, e *core.Entry, origin *core.Origin)
 	WhenReplicated    func(fn func())
 	WatchEviction     func() func() bool
@@ -140,19 +140,21 @@ type BrokerInternals struct {
 	Pool              *outbox.Pool
 	Index             *topics.Index[target]
 	Journal           *journal
-	Life              *context.Context
+	SetLife           func(context.Context)
 	Wg                *sync.WaitGroup
 	JournalEnd        context.CancelFunc
 	JournalDone       chan struct{}
-	Publish           func(m *Message, publisher string, origin *core.Origin, then func(packets.ReasonCode)) error
+	Publish           func(*Message, string, *core.Origin, func(packets.ReasonCode)) error
 	BatchFor          func(m *Message, publisher string) *Batch
 	SendRetained      func(batch *Batch, sub *Subscription, isNew bool)
 	Route             func(batch *Batch) (matched bool)
 	RouteLocal        func(batch *Batch, toGroups bool) (matched bool)
 	NewSession        func(id string) *Session
-	TakeSession       func(ctx context.Context, id string, m fsm.Creator, old *Session, cleanStart bool) (s *Session, present bool, err error)
-	Deliver           func(batch *Batch, sub *Subscription, qos packets.QoS, rap bool, ids []uint32, share string) bool
-	DeliverAcked      func(batch *Batch, sub *Subscription, qos packets.QoS, retain bool, ids []uint32, share string) bool
+	TakeSession       func(
+		context.Context, string, fsm.Creator, *Session, bool,
+	) (*Session, bool, error)
+	Deliver           func(*Batch, *Subscription, packets.QoS, bool, []uint32, string) bool
+	DeliverAcked      func(*Batch, *Subscription, packets.QoS, bool, []uint32, string) bool
 	RefreshMember     func(sub *Subscription)
 	DeliverMember     func(batch *Batch, m *Subscription, group string) bool
 	OpenStorage       func(ctx context.Context) error
@@ -172,7 +174,7 @@ func (b *Broker) Internals() BrokerInternals {
 		Pool:              &b.pool,
 		Index:             b.index,
 		Journal:           b.journal,
-		Life:              &b.life,
+		SetLife:           b.setLife,
 		Wg:                &b.wg,
 		JournalEnd:        b.journalEnd,
 		JournalDone:       b.journalDone,
@@ -191,6 +193,8 @@ func (b *Broker) Internals() BrokerInternals {
 		ParseSubscription: b.parseSubscription,
 	}
 }
+
+func (b *Broker) setLife(ctx context.Context) { b.life = ctx }
 
 // ActiveLimitsInternals are the private parts of an activeLimits.
 type ActiveLimitsInternals struct {

@@ -127,7 +127,7 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 			require.NoError(t, b.Start(t.Context()))
 			defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
 			defer close(store.free)
-			s := b.newSession("lasting")
+			s := b.newSession("persistent")
 			s.enter(PhaseOwned)
 			s.expiry = 1000
 			s.mu.Lock()

@@ -22,12 +22,12 @@ import (
 //
 //   - A node records when each exchange began. For a message with DUP, it also records when the
 //     connection began.
-//   - The home of the subscriber's session takes a message unless it knows that the session has
+//   - The owner of the subscriber's session takes a message unless it knows that the session has
 //     had it. It accepts the message when all its earlier proposals are applied, also if the
 //     session has had the message.
 //   - The publisher's node answers when the message is accepted and all nodes know that its
 //     packet identifier is in use.
-//   - Messages that a lost node has not accepted go to its heir. Messages that a lost node has
+//   - Messages that a failed node has not accepted go to its successor. Messages that it has
 //     sent are no longer accepted, and their publisher repeats those that were not answered.
 func TestNoInterleavingRepeatsAMessage(t *testing.T) {
 	for name, losses := range map[string]string{
@@ -83,10 +83,10 @@ type exchanges struct {
 
 // transmission is a message on its way to the subscriber's node.
 type transmission struct {
-	from      string // the publisher's node, which is told when the message is accepted
-	payload   string
-	origin    session.Origin
-	inherited bool // it had been sent to a node that failed
+	from     string // the publisher's node, which is told when the message is accepted
+	payload  string
+	origin   session.Origin
+	rerouted bool // it had been sent to a node that failed
 }
 
 // proposed is a change that the owner of the session has proposed, and the transmission that caused
@@ -182,7 +182,7 @@ func (x *exchanges) arrive(i int) {
 	x.onTheWay = slices.Delete(x.onTheWay, i, i+1)
 	owner := x.nodes[x.owner].state
 	to := dedup.Recipient{Kind: dedup.Session, Name: "sub"}
-	if !owner.Delivered.Take("pub", &m.origin, to, m.inherited) {
+	if !owner.Delivered.Take("pub", &m.origin, to, m.rerouted) {
 		// What the session has may not be committed yet.
 		x.proposed = append(x.proposed, proposed{NoChangesCommand(), m})
 		return
@@ -252,7 +252,7 @@ func (x *exchanges) failOwner() {
 	}
 	x.proposed = nil
 	for i := range x.onTheWay {
-		x.onTheWay[i].inherited = true
+		x.onTheWay[i].rerouted = true
 	}
 }
 

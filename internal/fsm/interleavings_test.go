@@ -22,9 +22,9 @@ import (
 //   - A node proposes the messages of its sessions with the epoch of the session, and
 //     acknowledges a message when the proposal is applied. Proposals of one node are applied in
 //     order, at any later time.
-//   - The last home of a session hands it over when all its proposals are applied, and then
-//     accepts no more messages. From the claim until the move, the new home collects messages.
-//   - An heir accepts messages after it has applied the step in which it inherited the session.
+//   - The previous owner of a session transfers it when all its proposals are applied, and then
+//     accepts no more messages. From the claim until the move, the new owner collects messages.
+//   - A successor accepts messages after it has applied the failover of the session.
 func TestNoInterleavingLosesAMessage(t *testing.T) {
 	for name, start := range map[string]model{
 		"two moves": {left: map[string]int{

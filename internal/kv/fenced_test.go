@@ -47,10 +47,10 @@ func TestStoreWaitsForDedupRecords(t *testing.T) {
 	require.Equal(t, packets.Success, <-results, "there is nothing to wait for")
 
 	w.Write("session/x", Fence{Epoch: 1}, []byte("old"))
-	w.Write("session/x", Fence{Epoch: 2}, []byte("note"), Op{Space: "session/x", Key: []byte("q")})
+	w.Write("session/x", Fence{Epoch: 2}, []byte("record"), Op{Space: "session/x", Key: []byte("q")})
 	wait()
 	require.False(t, w.commit(t.Context()))
-	require.Equal(t, [][]byte{[]byte("note")}, recorded,
+	require.Equal(t, [][]byte{[]byte("record")}, recorded,
 		"what was written before the session came here the last time is cancelled")
 	wait()
 	require.False(t, w.commit(t.Context()))

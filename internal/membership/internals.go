@@ -37,7 +37,7 @@ type MemberInternals struct {
 	Announced   *atomic.Bool
 	Leaving     *atomic.Bool
 	End         chan struct{}
-	Context     *context.Context
+	SetContext  func(parent context.Context)
 	Cancel      *context.CancelFunc
 	Wg          *sync.WaitGroup
 	RunBarriers func()
@@ -57,9 +57,14 @@ func (m *Member) Internals() MemberInternals {
 		Announced:   &m.announced,
 		Leaving:     &m.leaving,
 		End:         m.end,
-		Context:     &m.context,
+		SetContext:  m.setContext,
 		Cancel:      &m.cancel,
 		Wg:          &m.wg,
 		RunBarriers: m.runBarriers,
 	}
+}
+
+// setContext gives the node the context that Open would create.
+func (m *Member) setContext(parent context.Context) {
+	m.context, m.cancel = context.WithCancel(parent)
 }

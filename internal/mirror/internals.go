@@ -9,16 +9,16 @@ import (
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
 
-// MirrorWriterInternals are the private parts of a Writer.
-type MirrorWriterInternals struct {
+// WriterInternals are the private parts of a Writer.
+type WriterInternals struct {
 	Log   **kv.FencedWriter
 	Fence *kv.Fence
 	Waits *syncx.Batcher[indexWaiter]
 }
 
 // Internals is for tests only.
-func (w *Writer) Internals() MirrorWriterInternals {
-	return MirrorWriterInternals{
+func (w *Writer) Internals() WriterInternals {
+	return WriterInternals{
 		Log:   &w.shared,
 		Fence: &w.fence,
 		Waits: w.waits,

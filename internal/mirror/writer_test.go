@@ -37,9 +37,8 @@ func newMember(t testing.TB, cluster membership.Replicator) *membership.Member {
 	m := membership.NewMember(membership.Options{
 		Cluster: cluster, State: fsm.New(nil), Logger: slog.New(slog.DiscardHandler),
 	})
-	private := m.Internals()
-	*private.Context, *private.Cancel = context.WithCancel(t.Context())
-	t.Cleanup(private.Wg.Wait)
+	m.Internals().SetContext(t.Context())
+	t.Cleanup(m.Internals().Wg.Wait)
 	return m
 }
 
@@ -117,8 +116,7 @@ func TestPendingWritesAreBounded(t *testing.T) {
 		store.unavailable.Store(true)
 		w := newTestWriter(t, store, 3)
 		j := w.shared
-		var cancel context.CancelFunc
-		*w.member.Internals().Context, cancel = context.WithCancel(t.Context())
+		cancel := *w.member.Internals().Cancel
 		w.ready = true
 		done := make(chan struct{}, 2)
 		go func() { j.Run(w.member.Context()); done <- struct{}{} }()

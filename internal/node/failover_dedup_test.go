@@ -28,7 +28,7 @@ import (
 func TestWhatWasSentBeforeTheFailureWasKnown(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(5)
-	own, restored := n.subscriber("own", "t"), n.restoredAt(5, "adopted", "t")
+	own, restored := n.subscriber("own", "t"), n.restoredAt(5, "restored", "t")
 	n.receives(4, 2, 0)
 	require.Equal(t, []uint64{2}, numbers(own), "is not for x to send again")
 	require.Empty(t, numbers(restored))
@@ -44,7 +44,7 @@ func TestWhatWasSentBeforeTheFailureWasKnown(t *testing.T) {
 func TestQoS0SentBeforeTheFailureWasKnownComesNotAgain(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(5)
-	m := n.restoredAt(5, "adopted", "t")
+	m := n.restoredAt(5, "restored", "t")
 	n.connect(m)
 	receives := func(index, number uint64) int {
 		r := engine.RoutedFixture{
@@ -66,7 +66,7 @@ func TestQoS0SentBeforeTheFailureWasKnownComesNotAgain(t *testing.T) {
 func TestWhatIsSentAfterTheFailureAndCameBack(t *testing.T) {
 	n := newTestNode(t, "x")
 	n.finishChange(5)
-	m := n.restoredAt(5, "adopted", "t")
+	m := n.restoredAt(5, "restored", "t")
 	n.receives(5, 1, 5)
 	takeAll(m) // its client has it
 	n.receives(5, 1, 0)

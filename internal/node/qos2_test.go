@@ -154,11 +154,11 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 // and answers after it has taken over the sessions.
 func TestSuccessorIsAskedAgainWhoHasAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		successor, n := newTestNode(t, "x"), newTestNode(t, "heir", "x")
+		successor, n := newTestNode(t, "x"), newTestNode(t, "successor", "x")
 		m := &core.Message{Publisher: "p", Origin: &core.Origin{PacketID: 7, At: 9, Again: 5}}
 		asked := 0
 		n.useCluster(callHandler{n.Replicator(), func(ctx context.Context, node string, req []byte) ([]byte, error) {
-			if node == "heir" {
+			if node == "successor" {
 				asked++
 				return successor.machine().Serve(ctx, "self", req)
 			}

@@ -25,7 +25,7 @@ import (
 var storeFailures = map[string]func(n *testNode) (works func()){
 	"it could not write": func(n *testNode) (works func()) {
 		n.finishChange(9)
-		h := &*n.SharedWriter().Writer.Internals().Health
+		h := n.SharedWriter().Writer.Internals().Health
 		*h.Internals().Since = time.Now()
 		h.Internals().Phase.Store(uint32(kv.RefusingWrites))
 		return func() { h.Internals().Works() }

@@ -244,7 +244,7 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 	for name, propose := range map[string]func(*testNode){
 		"changes": func(n *testNode) { n.persistentSession("m") },
-		"notes":   func(n *testNode) { n.proposeDedupRecords([][]byte{fsm.RecordOwner()}, ack.NewPending(nil)) },
+		"records": func(n *testNode) { n.proposeDedupRecords([][]byte{fsm.RecordOwner()}, ack.NewPending(nil)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withRejection(t, errs.ErrClosed, func(t *testing.T, n *testNode, _ rejectingCluster) {

@@ -35,8 +35,8 @@ func newBareNode(t testing.TB) *bareNode {
 	t.Helper()
 	b := engine.New(engine.Config{})
 	n := newClusterNode(b, stubCluster{forwarded: new(forwardedBatches)}, nil)
-	*n.Member.Internals().Context, *n.Member.Internals().Cancel = context.WithCancel(t.Context())
-	*b.Internals().Life = n.Context()
+	n.Member.Internals().SetContext(t.Context())
+	b.Internals().SetLife(n.Context())
 	return &bareNode{n.State(), n}
 }
 

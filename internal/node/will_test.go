@@ -190,7 +190,7 @@ func TestWillThatWaitsForTheStoreComesToAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWillNode(t)
 		log := useStore(n.clusterNode, new(acceptingStore))
-		persistent, zero := n.subscriber("lasting", "w"), n.subscriber("zero", "w")
+		persistent, zero := n.subscriber("persistent", "w"), n.subscriber("zero", "w")
 		markPersistent(persistent)
 		setQoS(zero, "w", 0)
 		n.connect(zero)

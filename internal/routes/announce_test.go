@@ -72,9 +72,8 @@ func newMember(t testing.TB, cluster membership.Replicator) *membership.Member {
 	m := membership.NewMember(membership.Options{
 		Cluster: cluster, State: fsm.New(nil), Logger: slog.New(slog.DiscardHandler),
 	})
-	private := m.Internals()
-	*private.Context, *private.Cancel = context.WithCancel(t.Context())
-	t.Cleanup(private.Wg.Wait)
+	m.Internals().SetContext(t.Context())
+	t.Cleanup(m.Internals().Wg.Wait)
 	return m
 }
 

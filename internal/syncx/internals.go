@@ -1,4 +1,4 @@
 package syncx
 
 // Active returns the number of operations in progress. It is for tests.
-func (g *InFlight) Active() int64 { return g.active[0].Load() + g.active[1].Load() }
+func (f *InFlight) Active() int64 { return f.active[0].Load() + f.active[1].Load() }

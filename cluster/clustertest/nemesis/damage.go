@@ -20,7 +20,7 @@ func (f *faults) damage(ctx context.Context, s Step, node int, detail string) {
 	if err != nil {
 		f.t.Errorf("nemesis: damage a file of %s: %v", f.c.Name(node), err)
 	}
-	f.note(Damage, what, node)
+	f.record(Damage, what, node)
 	f.restart(node)
 }
 

@@ -31,7 +31,7 @@ func (f *faults) run(ctx context.Context, s Schedule) {
 	}
 }
 
-func (f *faults) note(kind Kind, detail string, nodes ...int) {
+func (f *faults) record(kind Kind, detail string, nodes ...int) {
 	for _, i := range nodes {
 		f.rec.Fault(string(kind), f.c.Name(i), detail)
 	}
@@ -64,7 +64,7 @@ func (f *faults) do(ctx context.Context, s Step) {
 	case Fade:
 		f.fade(ctx, s, a, b, detail)
 	case Stop:
-		f.note(Stop, detail, a)
+		f.record(Stop, detail, a)
 		f.c.Stop(a)
 		sleep(ctx, s.For)
 		f.restart(a)
@@ -79,7 +79,7 @@ func (f *faults) do(ctx context.Context, s Step) {
 		sleep(ctx, s.For/4)
 		f.kill(b, detail)
 		sleep(ctx, s.For)
-		f.note("start", "", a, b)
+		f.record("start", "", a, b)
 		f.c.StartAgain(a)
 		f.c.StartAgain(b)
 		f.c.AwaitServing(a)
@@ -90,57 +90,57 @@ func (f *faults) do(ctx context.Context, s Step) {
 		sleep(ctx, rewritten-time.Since(f.storeWell))
 		f.killAll(ctx, s, detail, f.loseAll)
 	case Partition:
-		f.note(Partition, detail, a)
+		f.record(Partition, detail, a)
 		f.c.Partition([]int{a}, others(f.c.Nodes(), a))
 		f.heal(ctx, s.For)
 	case OneWay:
-		f.note(OneWay, detail, a)
+		f.record(OneWay, detail, a)
 		f.c.Cut(a, b)
 		f.heal(ctx, s.For)
 	case Bridge:
-		f.note(Bridge, detail, a, b)
+		f.record(Bridge, detail, a, b)
 		f.c.Cut(a, b)
 		f.c.Cut(b, a)
 		f.heal(ctx, s.For)
 	case Flaky:
 		for range s.Size {
-			f.note(Flaky, detail, a)
+			f.record(Flaky, detail, a)
 			f.c.Partition([]int{a}, others(f.c.Nodes(), a))
 			f.heal(ctx, s.For)
 			sleep(ctx, s.For/2)
 		}
 	case Slow:
-		f.note(Slow, detail, a)
+		f.record(Slow, detail, a)
 		f.delay(a, time.Duration(s.Size)*time.Millisecond)
 		sleep(ctx, s.For)
 		f.delay(a, 0)
 	case Narrow:
-		f.note(Narrow, detail, a)
+		f.record(Narrow, detail, a)
 		f.narrow(a, s.Size<<10)
 		sleep(ctx, s.For)
 		f.narrow(a, 0)
 	case PacketLoss:
-		f.note(PacketLoss, detail, a)
+		f.record(PacketLoss, detail, a)
 		f.c.(Lossy).PacketLoss(float64(s.Size) / 100)
 		sleep(ctx, s.For)
 		f.c.(Lossy).PacketLoss(0)
 		f.rec.Fault(history.FaultHeal, "", "")
 	case Loss:
-		f.note(Loss, detail, a)
+		f.record(Loss, detail, a)
 		f.c.Loss(float64(s.Size) / 100)
 		sleep(ctx, s.For)
 		f.c.Loss(0)
 	case Reset:
-		f.note(Reset, detail, a, b)
+		f.record(Reset, detail, a, b)
 		f.c.Reset(a, b)
 	case SlowDisk:
-		f.note(SlowDisk, detail, a)
+		f.record(SlowDisk, detail, a)
 		f.c.(Disks).SlowDisk(a, time.Duration(s.Size)*time.Millisecond)
 		sleep(ctx, s.For)
-		f.note("disk well", "", a)
+		f.record("disk well", "", a)
 		f.c.(Disks).SlowDisk(a, 0)
 	case Clock:
-		f.note(Clock, detail, a)
+		f.record(Clock, detail, a)
 		for i := range f.c.Nodes() {
 			// of three that are wrong at once nobody could say which is right
 			f.c.(Clocks).SetClock(i, 0)
@@ -155,10 +155,10 @@ func (f *faults) do(ctx context.Context, s Step) {
 			f.c.(Clocks).SetClock(a, 0)
 		}
 	case FullDisk:
-		f.note(FullDisk, detail, a)
+		f.record(FullDisk, detail, a)
 		f.c.(Disks).FullDisk(a, true)
 		sleep(ctx, s.For)
-		f.note("disk well", "", a)
+		f.record("disk well", "", a)
 		f.c.(Disks).FullDisk(a, false)
 	default:
 		panic(fmt.Sprintf("nemesis: no fault %q", s.Kind))

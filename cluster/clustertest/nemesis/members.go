@@ -24,9 +24,9 @@ func (f *faults) replace(ctx context.Context, nodes []int, how Farewell, pause t
 	detail string,
 ) {
 	for _, i := range nodes {
-		f.note(Replace, detail, i)
+		f.record(Replace, detail, i)
 		f.c.(Replacer).Replace(i, how)
-		f.note("replaced", "", i)
+		f.record("replaced", "", i)
 		f.allServe()
 		sleep(ctx, pause)
 	}
@@ -38,12 +38,12 @@ func (f *faults) resize(ctx context.Context, a int, how Farewell, pause time.Dur
 	detail string,
 ) {
 	for range 2 {
-		f.note(Resize, detail, a)
+		f.record(Resize, detail, a)
 		f.c.(Replacer).Grow()
 	}
 	sleep(ctx, pause)
 	for range 2 {
-		f.note(Stop, "shrink", f.c.Nodes()-1)
+		f.record(Stop, "shrink", f.c.Nodes()-1)
 		f.c.(Replacer).Shrink(how)
 	}
 	f.allServe()

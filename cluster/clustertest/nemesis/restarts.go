@@ -52,7 +52,7 @@ const (
 )
 
 func (f *faults) moved(ctx context.Context, s Step, a int, detail string) {
-	f.note("gather", detail, a)
+	f.record("gather", detail, a)
 	f.herd.gather(a)
 	sleep(ctx, gathering+time.Duration(s.Size)*time.Millisecond)
 	f.herd.scatter(a)
@@ -66,7 +66,7 @@ func (f *faults) crashLoop(ctx context.Context, s Step, a int, detail string) {
 	for i := range s.Size {
 		f.kill(a, detail)
 		sleep(ctx, s.For)
-		f.note("start", "", a)
+		f.record("start", "", a)
 		f.c.StartAgain(a)
 		sleep(ctx, time.Duration(i%4)*s.For)
 	}
@@ -81,7 +81,7 @@ func (f *faults) killAll(ctx context.Context, s Step, detail string, meanwhile f
 	meanwhile()
 	sleep(ctx, s.For)
 	for _, i := range s.Nodes {
-		f.note("start", "", i)
+		f.record("start", "", i)
 		f.c.StartAgain(i)
 	}
 	for _, i := range s.Nodes {
@@ -102,14 +102,14 @@ func (f *faults) killOrStop(s Step, a int, detail string) {
 		f.kill(a, detail)
 		return
 	}
-	f.note(Stop, detail, a)
+	f.record(Stop, detail, a)
 	f.c.Stop(a)
 }
 
 func (f *faults) wipe(ctx context.Context, s Step, a int, detail string) {
 	f.killOrStop(s, a, detail)
 	sleep(ctx, s.For)
-	f.note(Wipe, "", a)
+	f.record(Wipe, "", a)
 	f.c.(Wiper).Wipe(a)
 	f.restart(a)
 }

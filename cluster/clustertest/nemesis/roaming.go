@@ -58,7 +58,7 @@ func (f *faults) spreadLatencies(seed uint64) {
 
 // fade interrupts the link from one node to another one, and then kills the first node.
 func (f *faults) fade(ctx context.Context, s Step, from, to int, detail string) {
-	f.note(OneWay, detail, from)
+	f.record(OneWay, detail, from)
 	f.c.Cut(from, to)
 	sleep(ctx, time.Duration(s.Size)*time.Millisecond)
 	f.kill(from, detail)

@@ -16,12 +16,12 @@ func (f *faults) stalls(ctx context.Context, s Step, detail string) bool {
 	default:
 		return false
 	}
-	f.note(s.Kind, detail, still...)
+	f.record(s.Kind, detail, still...)
 	for _, i := range still {
 		f.c.Pause(i)
 	}
 	sleep(ctx, s.For)
-	f.note("resume", "", still...)
+	f.record("resume", "", still...)
 	for _, i := range still {
 		f.c.Resume(i)
 	}
