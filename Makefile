@@ -43,7 +43,7 @@ api-record: $(BIN)/apidiff-$(APIDIFF)
 
 # Replaces three processes of the latest release one by one under load, and goes back again.
 upgrade:
-	go test -count=1 -timeout 15m -run '^TestUpgrade$$' -v ./internal/compattest -upgrade
+	go test -count=1 -timeout 15m -run '^TestUpgrade' -v ./internal/compattest -upgrade
 
 bench:
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)

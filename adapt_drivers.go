@@ -11,14 +11,13 @@ import (
 
 // engineStorage returns s as the engine calls it, or nil if s is nil.
 func engineStorage(s Storage) kv.Storage {
-	switch s := s.(type) {
-	case nil:
+	if s == nil {
 		return nil
-	case FencedStorage:
-		return fencedStorageAdapter{storageAdapter{s}, s}
-	default:
-		return storageAdapter{s}
 	}
+	if fenced, ok := s.(FencedStorage); ok && fenced.Shared() {
+		return fencedStorageAdapter{storageAdapter{s}, fenced}
+	}
+	return storageAdapter{s}
 }
 
 // storageAdapter converts the operations of a Storage. It has all optional methods; those that
@@ -82,6 +81,9 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	}
 	if l, ok := c.(CommandLimiter); ok {
 		cfg.MaxCommand = l.MaxCommand
+	}
+	if _, shared := cfg.Storage.(kv.FencedStorage); !shared {
+		cfg.Storage, cfg.FormerStorage = nil, cfg.Storage
 	}
 	return node.New(cfg, clusterAdapter{c})
 }

@@ -54,7 +54,7 @@ func fill(v reflect.Value, next *int64) {
 }
 
 // requireCopiesAll checks that the result of convert has the fields and values of its argument.
-func requireCopiesAll[From, To any](t *testing.T, convert func(*From) To) {
+func requireCopiesAll[From, To any](t *testing.T, convert func(*From) To, except ...string) {
 	t.Helper()
 	from := new(From)
 	fill(reflect.ValueOf(from).Elem(), new(int64))
@@ -62,15 +62,21 @@ func requireCopiesAll[From, To any](t *testing.T, convert func(*From) To) {
 	require.NoError(t, err)
 	got, err := json.Marshal(convert(from))
 	require.NoError(t, err)
-	require.JSONEq(t, string(want), string(got), "%T", from)
+	var before, after map[string]any
+	require.NoError(t, errors.Join(json.Unmarshal(want, &before), json.Unmarshal(got, &after)))
+	for _, field := range except {
+		delete(before, field)
+		delete(after, field)
+	}
+	require.Equal(t, before, after, "%T", from)
 }
 
 func TestConversionsCopyEveryField(t *testing.T) {
 	requireCopiesAll(t, (*Message).toEngine)
 	requireCopiesAll(t, publicMessage)
 	requireCopiesAll(t, (*Durabilities).toEngine)
-	requireCopiesAll(t, (*Limits).toEngine)
-	requireCopiesAll(t, func(l *engine.Limits) Limits { return publicLimits(*l) })
+	requireCopiesAll(t, (*Limits).toEngine, "DropOldest")
+	requireCopiesAll(t, func(l *engine.Limits) Limits { return publicLimits(*l) }, "DropOldest")
 	requireCopiesAll(t, (*ClientLimits).toEngine)
 	requireCopiesAll(t, (*ConnectionLimits).toEngine)
 	requireCopiesAll(t, (*RateLimits).toEngine)
@@ -130,7 +136,7 @@ func TestErrorsMatchOnBothSides(t *testing.T) {
 	}
 	t.Run("leaving the broker", func(t *testing.T) {
 		internal := &errs.Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}
-		require.IsType(t, &Error{}, publicError(internal))
+		require.Equal(t, reflect.TypeFor[*Error](), reflect.TypeOf(publicError(internal)))
 		found, ok := errors.AsType[*Error](publicError(wrap(internal)))
 		require.True(t, ok)
 		require.Equal(t, &Error{ReasonCode: packets.Banned, Reason: "why", Err: ErrClosed}, found)

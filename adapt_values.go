@@ -82,6 +82,10 @@ func (d *Durabilities) toEngine() ack.Durabilities {
 }
 
 func (l *Limits) toEngine() engine.Limits {
+	whenFull := l.WhenFull
+	if l.DropOldest && whenFull == QueueWait {
+		whenFull = QueueDropOldest
+	}
 	return engine.Limits{
 		ReceiveMaximum:       l.ReceiveMaximum,
 		MaximumPacketSize:    l.MaximumPacketSize,
@@ -92,7 +96,7 @@ func (l *Limits) toEngine() engine.Limits {
 		SessionExpiryMaximum: l.SessionExpiryMaximum,
 		QueuedMessages:       l.QueuedMessages,
 		QueuedBytes:          l.QueuedBytes,
-		WhenFull:             engine.QueuePolicy(l.WhenFull),
+		WhenFull:             engine.QueuePolicy(whenFull),
 		OutboxBytes:          l.OutboxBytes,
 		QoS0Bytes:            l.QoS0Bytes,
 		ConnectTimeout:       l.ConnectTimeout,

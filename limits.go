@@ -48,6 +48,10 @@ type Limits struct {
 	QueuedMessages int
 	QueuedBytes    int
 	WhenFull       QueuePolicy
+	// DropOldest means QueueDropOldest, unless WhenFull is set.
+	//
+	// Deprecated: Set WhenFull to QueueDropOldest.
+	DropOldest bool
 	// OutboxBytes and QoS0Bytes limit the data that waits to be written to a connection. Above
 	// OutboxBytes, QoS 1 and 2 messages stay in the client's queue. Above QoS0Bytes, QoS 0
 	// messages are dropped. Defaults 256 KiB and 4 MiB.

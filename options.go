@@ -68,7 +68,10 @@ func WithHook(h ...any) Option { return func(c *config) { c.hooks = append(c.hoo
 // restart. The broker closes s.
 //
 // The nodes of a cluster store this data in the replicated log and need no Storage. They accept
-// only a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
+// a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
+//
+// A node with a cluster.Config.Dir also accepts a store of its own, with a warning. It imports the
+// sessions from there once, and does not use the store otherwise; see docs/upgrading.md.
 func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
 
 // WithCluster makes the broker a node of a cluster.
@@ -265,7 +268,7 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 		}
 	}
 	if len(c.cluster) > 0 && c.storage != nil {
-		errs = append(errs, checkSharedStorage(c.storage))
+		errs = append(errs, checkSharedStorage(c.storage, c.cluster[0]))
 	}
 	for _, u := range c.listen {
 		e, err := c.endpoint(u)

@@ -158,8 +158,11 @@ func isShared(s Storage) bool {
 }
 
 // checkSharedStorage returns an error if a node of a cluster cannot use the Storage.
-func checkSharedStorage(s Storage) error {
+func checkSharedStorage(s Storage, c Cluster) error {
 	if !isShared(s) {
+		if c != nil && c.Stable() {
+			return nil // the node only imports from it
+		}
 		return fmt.Errorf("shoal: WithStorage: a %T cannot be shared by nodes, and a cluster stores sessions in its replicated log: "+
 			"remove WithStorage, and set cluster.Config.Dir to keep the log on disk; or use a store that all nodes share, such as storage/redis", s)
 	}

@@ -146,6 +146,8 @@ func (c *Cluster) start(i int) {
 	if c.opts.shared != nil {
 		h := c.opts.shared.handle(n.Name)
 		d, opts = h, append(opts, shoal.WithStorage(h))
+	} else if c.opts.local != nil {
+		opts = append(opts, shoal.WithStorage(c.opts.local(i, c.folder(n))))
 	}
 	b, err := shoal.New(opts...)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
@@ -51,13 +52,23 @@ func runNode(ctx context.Context, a *program.App) (err error) {
 	return a.Serve(ctx, b, admin.Config{
 		Self:  c.NodeName,
 		Nodes: func() []admin.Node { return program.Nodes(cl.Status().Nodes) },
-		Ready: func(context.Context) error {
-			if !cl.Serving() {
-				return noLease(cl.Status())
-			}
-			return nil
-		},
+		Ready: func(ctx context.Context) error { return ready(ctx, b, cl) },
 	}, func() { a.Log.Info("shoal server started", "node", c.NodeName) })
+}
+
+// ready returns why a node does not serve clients, or nil. A lease is not enough: the node may
+// still restore or migrate data, or one of its listeners may have failed.
+func ready(ctx context.Context, b *shoal.Broker, cl *cluster.Cluster) error {
+	if !cl.Serving() {
+		return noLease(cl.Status())
+	}
+	ctx, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	defer cancel()
+	err := b.Ready(ctx)
+	if errors.Is(err, shoal.ErrNotServing) {
+		return errors.New("this node has a lease, but does not serve clients yet; see its log")
+	}
+	return err
 }
 
 // noLease says why a node is not ready.

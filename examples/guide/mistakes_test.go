@@ -55,7 +55,7 @@ func mistakesInOptions() map[string]string {
 		"`Join` without a port": errorOfNode(cluster.Config{
 			Name: "c02", BindIP: "10.0.0.2", Join: []string{"10.0.0.1"},
 		}),
-		"a local `Storage` for a node of a cluster": errorOfNew(anyone,
+		"a local `Storage` for a node without `Dir`": errorOfNew(anyone,
 			shoal.WithStorage(bolt.Open("mqtt.db")),
 			shoal.WithCluster(cluster.New(cluster.Config{Name: "c02"}))),
 	}

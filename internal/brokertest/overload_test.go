@@ -99,15 +99,14 @@ func TestPublishersWaitForASubscriberThatGetsOn(t *testing.T) {
 // TestPoliciesOfAFullQueueThatIsEmptied checks which messages QueueDropNewest and QueueDropOldest
 // drop, and that publishers do not wait.
 func TestPoliciesOfAFullQueueThatIsEmptied(t *testing.T) {
-	for policy, last := range map[shoal.QueuePolicy]string{
-		shoal.QueueDropNewest: "0/9",
-		shoal.QueueDropOldest: "0/49",
+	for limits, last := range map[*shoal.Limits]string{
+		{WhenFull: shoal.QueueDropNewest}: "0/9",
+		{WhenFull: shoal.QueueDropOldest}: "0/49",
+		{DropOldest: true}:                "0/49",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := start(t, shoal.WithLimits(shoal.Limits{
-				QueuedMessages: 10, InFlight: 1,
-				WhenFull: policy,
-			}))
+			limits.QueuedMessages, limits.InFlight = 10, 1
+			b := start(t, shoal.WithLimits(*limits))
 			sub := connect(t, b, "sub")
 			sub.Subscribe(1, "t")
 			got := getsOn(sub, 10, 10*time.Millisecond)

@@ -135,12 +135,16 @@ func fill(t *testing.T, b brokers) {
 	})
 }
 
-func find(t *testing.T, b brokers) {
+func findSessions(t *testing.T, b brokers) {
 	t.Helper()
 	pub := b.visitor(t, 2, "publisher")
 	findSubscriptions(t, b, pub)
 	findInFlight(t, b, pub)
-	findWills(t, b)
+}
+
+func findRetainedAndBans(t *testing.T, b brokers) {
+	t.Helper()
+
 	for n := range b {
 		c := b.visitor(t, n, "reader")
 		c.Subscribe(2, "retained/a")
@@ -274,10 +278,13 @@ func fillWills(t *testing.T, b brokers) {
 	})
 }
 
-func findWills(t *testing.T, b brokers) {
+func findWills(t *testing.T, b brokers, twice bool) {
 	t.Helper()
 	c := b.connect(t, 1, "watcher", true, nil)
 	expect(t, c, 1, "will/connected", "gone")
+	if twice {
+		expect(t, c, 1, "will/connected", "gone")
+	}
 	c.ExpectQuiet()
 	b.visitor(t, 0, "delayed") // it ends the session, and with it the delay [MQTT-3.1.2-8]
 	requireProperties(t, expect(t, c, 2, "will/delayed", "gone"))

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -21,12 +22,16 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/compattest"
 	"github.com/shoalmq/shoal/internal/testservers"
-	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/bolt"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
 var record = flag.String("record", "", "the directory to which TestRecord writes the data sets")
+
+// openBadger is nil in the source tree of the first release, which had no such driver.
+var openBadger func(dir string) shoal.Storage
+
+func isFirstRelease() bool { return openBadger == nil }
 
 // dataSet is a way to store data, and how the brokers that wrote it ended.
 type dataSet struct {
@@ -35,6 +40,8 @@ type dataSet struct {
 	nodes    int    // 0 for a single broker
 	snapshot bool   // the content is in a snapshot of the replicated log
 	crashed  bool   // the files are as after kill -9, otherwise as after Shutdown
+	memory   bool   // the replicated log was only in memory
+	first    bool   // only the first release could write it
 }
 
 var dataSets = []dataSet{
@@ -46,6 +53,9 @@ var dataSets = []dataSet{
 	{name: "cluster-log", nodes: 3, crashed: true},
 	{name: "cluster-snapshot", nodes: 3, snapshot: true, crashed: true},
 	{name: "cluster-stopped", nodes: 3},
+	{name: "cluster-redis-stopped", store: "redis", nodes: 3},
+	{name: "cluster-bolt", store: "bolt", nodes: 3, first: true},
+	{name: "cluster-bolt-only", store: "bolt", nodes: 3, memory: true, first: true},
 }
 
 // TestStoredData opens what each release has stored, and finds everything in it. The latest
@@ -55,14 +65,24 @@ func TestStoredData(t *testing.T) {
 	for i, commit := range releases {
 		for _, set := range dataSets {
 			file := filepath.Join("testdata", commit, set.name+".tar.zst")
-			if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) && i < len(releases)-1 {
+			if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) &&
+				(i < len(releases)-1 || set.first) {
 				continue
 			}
 			t.Run(commit+"/"+set.name, func(t *testing.T) {
 				t.Parallel()
 				dir := t.TempDir()
 				extract(t, file, dir)
-				find(t, set.start(t, dir).brokers)
+				b := set.start(t, dir).brokers
+				findSessions(t, b)
+				if !set.memory {
+					findRetainedAndBans(t, b)
+				}
+				// The first release kept wills in the replicated log only. If it has published one
+				// while its last node stopped, a shared store has the message and the log does not know.
+				if i > 0 || (set.nodes > 0 && !set.memory) {
+					findWills(t, b, i == 0 && set.store == "redis" && !set.crashed)
+				}
 			})
 		}
 	}
@@ -75,6 +95,9 @@ func TestRecord(t *testing.T) {
 	}
 	for _, set := range dataSets {
 		t.Run(set.name, func(t *testing.T) {
+			if (set.first && !isFirstRelease()) || (set.store == "badger" && isFirstRelease()) {
+				t.Skip("this release cannot write it")
+			}
 			dir := t.TempDir()
 			r := set.start(t, dir)
 			fill(t, r.brokers)
@@ -101,13 +124,17 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 	if s.store == "redis" {
 		r.redis = testservers.Redis(t, "--dir", dir, "--appendonly", "no")
 	}
-	options := func(int) []shoal.Option {
+	options := func(node int) []shoal.Option {
 		opts := []shoal.Option{shoal.WithAnonymous()}
 		switch s.store {
 		case "bolt":
-			opts = append(opts, shoal.WithStorage(bolt.Open(filepath.Join(dir, "mqtt.db"))))
+			file := "mqtt.db"
+			if s.nodes > 0 {
+				file = fmt.Sprintf("mqtt-%d.db", node)
+			}
+			opts = append(opts, shoal.WithStorage(bolt.Open(filepath.Join(dir, file))))
 		case "badger":
-			opts = append(opts, shoal.WithStorage(badger.Open(filepath.Join(dir, "badger"))))
+			opts = append(opts, shoal.WithStorage(openBadger(filepath.Join(dir, "badger"))))
 		case "redis":
 			opts = append(opts, shoal.WithStorage(redis.Open("redis://"+r.redis.Addr())))
 		}
@@ -123,7 +150,9 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 	}
 	r.cluster = clustertest.New(t, s.nodes, clustertest.WithBroker(options),
 		clustertest.WithConfig(func(_ int, c *cluster.Config) {
-			c.Dir = filepath.Join(dir, c.Name)
+			if !s.memory || *record == "" {
+				c.Dir = filepath.Join(dir, c.Name)
+			}
 			if s.snapshot {
 				c.SnapshotBytes = snapshotBytes
 			}
@@ -164,12 +193,19 @@ const snapshotBytes = 256 << 10
 // snapshots returns how many nodes have a complete snapshot.
 func snapshots(t *testing.T, dir string) int {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(dir, "*", "snapshots", "*[0-9]", "meta.json"))
-	require.NoError(t, err)
+	files := snapshotNames(t, dir)
 	for i := range files {
 		files[i] = filepath.Dir(filepath.Dir(files[i]))
 	}
 	return len(slices.Compact(files))
+}
+
+// snapshotNames returns a file of each complete snapshot of all nodes.
+func snapshotNames(t *testing.T, dir string) []string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(dir, "*", "snapshots", "*[0-9]", "meta.json"))
+	require.NoError(t, err)
+	return files
 }
 
 // forceSnapshots lets the log grow until each node has taken its first snapshot.

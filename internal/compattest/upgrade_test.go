@@ -97,6 +97,15 @@ type process struct {
 
 func startProcesses(t *testing.T, program string, flags []string) *processes {
 	t.Helper()
+	c := launchProcesses(t, program, flags)
+	for i := range c.nodes {
+		c.AwaitServing(i)
+	}
+	return c
+}
+
+func launchProcesses(t *testing.T, program string, flags []string) *processes {
+	t.Helper()
 	c := &processes{t: t}
 	dir := t.TempDir()
 	ports := testports.Reserve(t, 15)
@@ -107,7 +116,7 @@ func startProcesses(t *testing.T, program string, flags []string) *processes {
 		p := &process{name: fmt.Sprint("c0", i+1), mqtt: address(i, 0), http: address(i, 1)}
 		p.args = append([]string{
 			"-node-name", p.name, "-data-dir", dir, "-raft-expect", "3", "-members", members,
-			"-tcp", p.mqtt, "-ws", "", "-http", p.http,
+			"-tcp", p.mqtt, "-ws", "",
 			"-gossip-port", port(i, 2), "-raft-port", port(i, 3), "-grpc-port", port(i, 4),
 		}, flags...)
 		var err error
@@ -117,15 +126,18 @@ func startProcesses(t *testing.T, program string, flags []string) *processes {
 		p.start(t, program)
 		c.nodes = append(c.nodes, p)
 	}
-	for i := range c.nodes {
-		c.AwaitServing(i)
-	}
 	return c
 }
+
+// withoutHTTP is the program of the first release, which has no flag -http.
+var withoutHTTP string
 
 func (p *process) start(t *testing.T, program string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, p.args...)
+	if program != withoutHTTP {
+		cmd.Args = append(cmd.Args, "-http", p.http)
+	}
 	cmd.Stderr = p.log
 	require.NoError(t, cmd.Start())
 	p.cmd = cmd
@@ -168,15 +180,18 @@ func (c *processes) StartAgain(node int) {
 
 // AwaitServing waits for /readyz, as an operator does before the next node.
 func (c *processes) AwaitServing(node int) {
+	require.Eventually(c.t, func() bool { return c.isReady(node) }, time.Minute, 20*time.Millisecond,
+		"%s is not ready", c.Name(node))
+}
+
+func (c *processes) isReady(node int) bool {
 	p := c.nodes[node]
-	require.Eventually(c.t, func() bool {
-		req, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet,
-			"http://"+p.http+"/readyz", nil)
-		if err != nil {
-			return false
-		}
-		req.Close = true
-		resp, err := http.DefaultClient.Do(req)
-		return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
-	}, time.Minute, 20*time.Millisecond, "%s is not ready", p.name)
+	req, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet,
+		"http://"+p.http+"/readyz", nil)
+	if err != nil {
+		return false
+	}
+	req.Close = true
+	resp, err := http.DefaultClient.Do(req)
+	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }

@@ -21,7 +21,10 @@ type Config struct {
 	Endpoints []Endpoint
 	Listeners []net.Listener // those that the program has made
 	Storage   kv.Storage     // nil if there is none
-	Logger    *slog.Logger
+	// FormerStorage is a store of this node alone, from which a node of a cluster imports sessions.
+	// It is nil unless Storage is.
+	FormerStorage kv.Storage
+	Logger        *slog.Logger
 
 	Access              Access
 	Hooks               Hooks

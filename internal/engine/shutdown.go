@@ -68,10 +68,17 @@ func (b *Broker) closeUnstarted() error {
 	for _, l := range b.cfg.Listeners {
 		_ = l.Close() // nothing is lost with a listener
 	}
-	if b.cfg.Storage == nil {
-		return nil
+	return b.closeStorage()
+}
+
+func (b *Broker) closeStorage() error {
+	switch {
+	case b.cfg.Storage != nil:
+		return b.cfg.Storage.Close()
+	case b.cfg.FormerStorage != nil:
+		return b.cfg.FormerStorage.Close()
 	}
-	return b.cfg.Storage.Close()
+	return nil
 }
 
 // FlushJournal waits until the other nodes have the changes of this node's sessions. Without a
@@ -122,10 +129,7 @@ func (b *Broker) drain(ctx context.Context) error {
 		<-done
 		err = errors.Join(err, ctx.Err())
 	}
-	if b.cfg.Storage != nil {
-		err = errors.Join(err, b.cfg.Storage.Close())
-	}
-	return err
+	return errors.Join(err, b.closeStorage())
 }
 
 func (b *Broker) stopBridges(ctx context.Context) {

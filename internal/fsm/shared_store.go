@@ -1,8 +1,6 @@
 package fsm
 
-import (
-	"github.com/shoalmq/shoal/internal/codec"
-)
+import "github.com/shoalmq/shoal/internal/codec"
 
 // SharedStore is the value of Store.Sessions if the nodes share a store that has the sessions.
 const SharedStore = "shared store"

@@ -153,8 +153,8 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 	}
 	r := codec.NewReader(head)
 	if v := r.Uint(); v != snapshotVersion || r.Err() != nil {
-		return fmt.Errorf("shoal: snapshot of version %d, this program reads %d", v,
-			snapshotVersion)
+		return fmt.Errorf("shoal: the snapshot has format %d, and this version reads format %d: "+
+			"start the version that wrote it, or a later one", v, snapshotVersion)
 	}
 	epoch, index, applied := r.Uint(), r.Uint(), r.Uint()
 	var rest restoring

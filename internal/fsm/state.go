@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -95,6 +96,15 @@ func (s *State) reset() {
 	s.Delivered.Reset()
 }
 
+// Reset empties the State. Its epochs and its count of commands continue after the given ones.
+func (s *State) Reset(epoch, applied uint64) {
+	s.reset()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.epoch = epoch
+	s.applied.Store(applied)
+}
+
 // kind is the kind of a command, the first byte after the version.
 type kind byte
 
@@ -127,9 +137,10 @@ func RetainCommand() []byte { return command(kindRetain) }
 // BanCommand begins a command that Node.Ban applies.
 func BanCommand() []byte { return command(kindBan) }
 
-// Apply applies a command that node has proposed and returns its result, which is an error if the
-// command cannot be read. Such a command, from a newer version for example, changes nothing, or the
-// same on all nodes. index is the command's index in the replicated log. Apply does not keep cmd.
+// Apply applies a command that node has proposed, and returns its result. If the command cannot be
+// read, that is an error for which IsUnreadable is true, and the State may differ from that of the
+// nodes that can read it. index is the command's place in the replicated log. Apply does not keep
+// cmd.
 func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	defer s.applied.Add(1)
 	r, err := record.Open(cmd)
@@ -175,9 +186,23 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	case kindRestoreLock:
 		return s.grantLocks(index, r)
 	default:
-		return fmt.Errorf("shoal: unknown command %d", k)
+		return fmt.Errorf("%w %d", errUnknownCommand, k)
 	}
 }
+
+var errUnknownCommand = errors.New("shoal: unknown command")
+
+// IsUnreadable reports whether a result of Apply means that the command has a later format, or is
+// damaged.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, errUnknownCommand) || errors.Is(err, record.ErrVersion) ||
+		errors.Is(err, codec.ErrMalformed)
+}
+
+// MigrateCommand returns the command at which the nodes convert the state of the first release;
+// see package legacy. It changes no State by itself. It is a command of level 1 that no node
+// proposes otherwise, so it needs no new level.
+func MigrateCommand() []byte { return SessionsCommand() }
 
 // Applied returns how many commands have been applied.
 func (s *State) Applied() uint64 { return s.applied.Load() }

@@ -1,6 +1,8 @@
 package node
 
 import (
+	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -11,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/dedup"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/legacy"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/retain"
@@ -23,17 +26,61 @@ type stateMachine clusterNode
 
 var _ membership.StateMachine = (*stateMachine)(nil)
 
-// Apply implements StateMachine.
+// Apply implements StateMachine. It never skips a command: if it cannot read one, the node halts.
 func (sm *stateMachine) Apply(index uint64, node string, cmd []byte) any {
-	defer sm.AppliedCommands().Notify()
-	return sm.State().Apply(index, node, cmd)
+	n := (*clusterNode)(sm)
+	defer n.AppliedCommands().Notify()
+	if n.halted.Load() {
+		return errHalted
+	}
+	if n.migration.isPending() && n.applyBeforeMigration(index, node, cmd) {
+		return nil
+	}
+	result := n.State().Apply(index, node, cmd)
+	if err, failed := result.(error); failed && fsm.IsUnreadable(err) &&
+		!n.migration.wroteFirstFormat(node) {
+		n.halt(index, node, fmt.Errorf("a later version wrote it, or it is damaged (%w): start the "+
+			"version that the other nodes run, or start this node with an empty directory", err))
+	}
+	return result
+}
+
+var errHalted = errors.New("shoal: this node has met an entry of the log that it cannot read")
+
+// halt ends the service for good, because the state of this node would differ from that of the
+// others. It is called on Apply's goroutine, with the entry and the node that proposed it.
+func (n *clusterNode) halt(index uint64, from string, why error) {
+	if n.halted.Swap(true) {
+		return
+	}
+	n.Log().Error("this node cannot apply an entry of the replicated log, and serves no clients",
+		"node", n.Name(), "index", index, "from", from, "error", why)
+	n.onEvicted()
+	close(n.haltedSignal)
+}
+
+// leaveWhenHalted closes the Replicator after halt, so that other nodes do not wait for this one.
+func (n *clusterNode) leaveWhenHalted() {
+	select {
+	case <-n.haltedSignal:
+		_ = n.Replicator().Close() // Stop closes it again, and returns the error
+	case <-n.Context().Done():
+	}
 }
 
 // Admits implements StateMachine.
 func (sm *stateMachine) Admits(node membership.Node) error {
+	if sm.migration.isPending() {
+		return nil // the migration checks the members
+	}
 	required, own := sm.State().Store().Sessions, node.Attributes[membership.AttributeSessions]
 	if required == "" || own == required {
 		return nil
+	}
+	if isFirstRelease(node) {
+		return fmt.Errorf("shoal: node %s runs release %s, and this cluster has a later format: "+
+			"start it with the version of the others",
+			node.Name, legacy.Release)
 	}
 	remedy := "start it without WithStorage"
 	if required == membership.SessionsInStore {
@@ -47,7 +94,12 @@ func (sm *stateMachine) Admits(node membership.Node) error {
 // NodeUp implements StateMachine.
 func (sm *stateMachine) NodeUp(index uint64, node membership.Node) {
 	n := (*clusterNode)(sm)
-	if n.IsSelf(node) {
+	if n.halted.Load() {
+		return
+	}
+	n.migration.nodeUp(node, n.State().Store().Sessions == "")
+	joins := n.IsSelf(node) && !n.migration.isPending()
+	if joins {
 		n.Joined(index)
 	}
 	n.State().AgreeOnSessions(node.Attributes[membership.AttributeSessions])
@@ -58,14 +110,20 @@ func (sm *stateMachine) NodeUp(index uint64, node membership.Node) {
 			n.applyRejoin(index, node.Name)
 		}
 	})
-	if n.IsSelf(node) {
+	if joins {
 		n.Spawn(joinAttempt{n, index}.run)
+	} else if n.IsSelf(node) {
+		n.Spawn(n.proposeMigration)
 	}
 }
 
 // NodeDown implements StateMachine.
 func (sm *stateMachine) NodeDown(index uint64, node membership.Node, successor string) {
 	n := (*clusterNode)(sm)
+	if n.halted.Load() {
+		return
+	}
+	n.migration.nodeDown(node.Name, successor)
 	if n.IsSelf(node) {
 		n.onEvicted()
 	}
@@ -100,11 +158,18 @@ func (n *clusterNode) onEvicted() {
 func (sm *stateMachine) ServingChanged(serving bool) {
 	n := (*clusterNode)(sm)
 	if serving {
-		n.Log().Info("serving clients", "node", n.Name())
+		n.logServing()
 	} else if n.b.Running() == nil {
 		n.Log().Warn("not serving clients: no lease from the cluster's leader", "node", n.Name())
 	}
 	n.LeaseChanged(serving)
+}
+
+// logServing is called when this node has a lease.
+func (n *clusterNode) logServing() {
+	if !n.migration.isPending() && !n.halted.Load() {
+		n.Log().Info("serving clients", "node", n.Name())
+	}
 }
 
 // The kinds of records that this package adds to a snapshot.
@@ -118,6 +183,13 @@ const (
 
 // Snapshot implements StateMachine.
 func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
+	// A snapshot would replace entries of the log whose data it does not have.
+	if sm.halted.Load() {
+		return nil, errHalted
+	}
+	if sm.migration.isPending() {
+		return nil, errMigrating
+	}
 	var records [][]byte
 	for _, m := range sm.b.RetainedStore().All {
 		records = append(records, record.AppendMessage([]byte{snapRetained}, m))
@@ -138,20 +210,34 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 		// announces the node again, and it restores its sessions as after a restart.
 		n.onEvicted()
 	}
-	// The snapshot does not tell who has received the messages that this node was sending; see
-	// Forwarder.isFromEarlierTerm.
-	n.ForgetJoinIndex()
-	n.Mirror().Pause()
-	n.b.RetainedStore().Clear()
-	n.b.BanList().Clear()
-	n.remote.Reset()
-	if err := n.State().Restore(src, n.restoreRecord); err != nil {
+	n.clearReplicated()
+	in := bufio.NewReader(src)
+	if legacy.IsSnapshot(in) {
+		state, err := legacy.Restore(in)
+		n.State().Reset(0, 0)
+		n.migration.restore(state)
+		return err
+	}
+	n.migration.restore(nil)
+	if err := n.State().Restore(in, n.restoreRecord); err != nil {
 		return err
 	}
 	n.AppliedCommands().Notify()
 	n.Mirror().CheckRole()
 	n.b.DisconnectAllBanned()
 	return nil
+}
+
+// clearReplicated discards what this node has derived from the replicated state, which is about
+// to be replaced.
+func (n *clusterNode) clearReplicated() {
+	// The new state does not tell who has received the messages that this node was sending; see
+	// Forwarder.isFromEarlierTerm.
+	n.ForgetJoinIndex()
+	n.Mirror().Pause()
+	n.b.RetainedStore().Clear()
+	n.b.BanList().Clear()
+	n.remote.Reset()
 }
 
 func (n *clusterNode) restoreRecord(r *codec.Reader) error {

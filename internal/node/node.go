@@ -29,6 +29,11 @@ type clusterNode struct {
 	// SharedRoundRobin positions, by hash of the group
 	turns [256]atomic.Uint64
 
+	migration migration
+	// halted is set, and haltedSignal closed, when this node cannot apply the log; see halt.
+	halted       atomic.Bool
+	haltedSignal chan struct{}
+
 	mu         sync.Mutex
 	wills      map[willKey]*engine.Will  // restored, delayed, or done; see WillDone
 	willPauses map[willKey]chan struct{} // see RetryWill
@@ -54,6 +59,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	if err := n.Open(ctx, (*stateMachine)(n)); err != nil {
 		return err
 	}
+	n.Spawn(n.leaveWhenHalted)
 	n.Spawn(n.failovers.run)
 	n.Spawn(func() { n.logStore.Run(n.Context()) })
 	n.Spawn(n.Routes().Run)
@@ -108,6 +114,7 @@ func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedS
 		b: b, wills: make(map[willKey]*engine.Will), willPauses: make(map[willKey]chan struct{}),
 		relays: make(map[string][]relay), relayed: make(map[uint64]*relayDelivery),
 	}
+	n.haltedSignal = make(chan struct{})
 	n.remote.Reset()
 	n.failovers.init(n)
 	m := membership.NewMember(membership.Options{

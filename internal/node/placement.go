@@ -67,7 +67,7 @@ func (logPlacement) canWrite() bool { return false }
 
 func (logPlacement) willRestored(*engine.Will) {}
 
-func (logPlacement) begin(context.Context, joinAttempt) error { return nil }
+func (logPlacement) begin(ctx context.Context, j joinAttempt) error { return j.importSessions(ctx) }
 
 func (logPlacement) isColdStart() bool { return false }
 

@@ -15,6 +15,10 @@ import (
 // Receive implements StateMachine.
 func (sm *stateMachine) Receive(node string, data []byte, accepted func(error)) {
 	n := (*clusterNode)(sm)
+	if n.migration.isPending() {
+		accepted(errMigrating) // the batch may have the first format
+		return
+	}
 	id, r, err := forward.OpenBatch(data)
 	if err != nil {
 		n.Log().Error("cannot read messages from another node; check that the versions of the "+

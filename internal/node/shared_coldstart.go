@@ -135,6 +135,13 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	if err := j.announceRoutes(); err != nil {
 		return fmt.Errorf("shoal: announce the restored subscriptions: %w", err)
 	}
+	if migrated := n.migration.wills.Load(); migrated != nil {
+		for _, cmd := range *migrated {
+			if _, err := j.propose(ctx, cmd); err != nil {
+				return fmt.Errorf("shoal: restore wills: %w", err)
+			}
+		}
+	}
 	wills, err := j.restoreSpace(ctx, kv.SpaceClientWills, func(r *codec.Reader) []byte {
 		return fsm.WillsCommand(r.Rest())
 	})
@@ -172,11 +179,18 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 
 // restoreSessions makes this node the owner of all sessions in the store that have none.
 func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error) {
-	n := j.n
 	own, err := j.claimStored(ctx)
 	if err != nil {
 		return 0, err
 	}
+	return j.restoreClaimed(ctx, own)
+}
+
+// restoreClaimed creates and replicates the sessions that claimSessions has returned.
+func (j joinAttempt) restoreClaimed(ctx context.Context, own []engine.FailoverSession) (count int,
+	err error,
+) {
+	n := j.n
 	if err := j.ifMember(func() {
 		n.failovers.add(&failover{
 			index: n.AppliedIndex(), failed: n.Name(), sessions: own,
@@ -224,6 +238,15 @@ func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSess
 	if err != nil {
 		return nil, err
 	}
+	return j.claimSessions(ctx, ids)
+}
+
+// claimSessions makes this node the owner of those sessions that have none, and returns all that
+// it owns then, without their contents.
+func (j joinAttempt) claimSessions(ctx context.Context, ids []string) (own []engine.FailoverSession,
+	err error,
+) {
+	n := j.n
 	for some := range slices.Chunk(ids, restoredAtOnce) {
 		cmd := fsm.SessionsCommand()
 		for _, id := range some {

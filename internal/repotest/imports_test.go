@@ -102,7 +102,7 @@ var brokerRows = [][]string{
 	{"retain", "admission", "sys", "membership"},
 	{"routes", "mirror"},
 	{"engine"},
-	{"forward", "replication", "inproc"},
+	{"forward", "replication", "inproc", "legacy"},
 	{"node"},
 }
 

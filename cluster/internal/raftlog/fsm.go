@@ -153,7 +153,11 @@ func (f *fsm) apply(index uint64, data []byte) {
 		err = errMalformed
 	}
 	if err != nil {
-		f.log.Error("an entry of the replicated log is invalid and is skipped", "index", index, "error", err)
+		f.stopped.Store(true)
+		f.log.Error("an entry of the replicated log cannot be read, and this node does not serve "+
+			"clients; start the version that the other nodes run, or start with an empty directory",
+			"node", f.self, "index", index, "error", err)
+		f.onStop()
 	}
 }
 

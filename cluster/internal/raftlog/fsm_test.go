@@ -226,3 +226,18 @@ func FuzzSnapshotHead(f *testing.F) {
 		}
 	})
 }
+
+// A committed entry is never skipped.
+func TestNodeStopsAtAnInvalidEntry(t *testing.T) {
+	batch := batchOf("a", 5, 1, "cut off")
+	for _, entry := range [][]byte{{entryVersion}, {entryVersion, 0xff}, batch[:len(batch)-1]} {
+		f, r := newTestFSM()
+		stops := 0
+		f.onStop = func() { stops++ }
+		f.apply(1, encodeNodeUp(shoal.Node{Name: "a", Incarnation: 5}))
+		f.apply(2, entry)
+		f.apply(3, batchOf("a", 5, 1, "after"))
+		require.Equal(t, 1, stops, "%x", entry)
+		require.Empty(t, r.applied, "%x", entry)
+	}
+}
