@@ -19,6 +19,8 @@ import (
 // The white-box tests of package node put a node into states that no sequence of calls reaches
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
+//
+// Internals is called without a lock, so it copies no field that another goroutine may change.
 
 // SessionInternals are the private parts of a Session.
 type SessionInternals struct {
@@ -37,12 +39,12 @@ type SessionInternals struct {
 	Durable                 *bool
 	DisconnectedAt          *time.Time
 	Subs                    map[string]*Subscription
-	Timer                   *time.Timer
+	Timer                   func() *time.Timer
 	Offered                 **TransferOffer
 	Duplicates              *[]MsgID
 	Changes                 *any
 	FailoverIndex           *uint64
-	Seen                    map[MsgID]struct{}
+	Seen                    func() map[MsgID]struct{}
 	Watermarks              *map[Stream]uint64
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
@@ -91,12 +93,12 @@ func (s *Session) Internals() SessionInternals {
 		Durable:                 &s.durable,
 		DisconnectedAt:          &s.disconnectedAt,
 		Subs:                    s.subs,
-		Timer:                   s.timer,
+		Timer:                   func() *time.Timer { return s.timer },
 		Offered:                 &s.offered,
 		Duplicates:              &s.duplicates,
 		Changes:                 &s.changes,
 		FailoverIndex:           &s.failoverIndex,
-		Seen:                    s.seen,
+		Seen:                    func() map[MsgID]struct{} { return s.seen },
 		Watermarks:              &s.watermarks,
 		LastTransferred:         &s.lastTransferred,
 		Fence:                   &s.fence,

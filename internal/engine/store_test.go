@@ -156,9 +156,9 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 			j := b.localWriter
 			j.Internals().Mu.Lock()
 			defer j.Internals().Mu.Unlock()
-			require.LessOrEqual(t, j.Internals().Bytes, kv.MaxPendingBytes+4<<20)
-			require.Greater(t, j.Internals().Bytes, kv.MaxPendingBytes/2)
-			require.Zero(t, j.Internals().Reserved)
+			require.LessOrEqual(t, j.Internals().Bytes(), kv.MaxPendingBytes+4<<20)
+			require.Greater(t, j.Internals().Bytes(), kv.MaxPendingBytes/2)
+			require.Zero(t, j.Internals().Reserved())
 		})
 	}
 }

@@ -11,6 +11,8 @@ import (
 // The white-box tests of package node put a node into states that no sequence of calls reaches
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
+//
+// Internals is called without a lock, so it copies no field that another goroutine may change.
 
 // OutgoingBatchInternals are the private parts of an OutgoingBatch.
 type OutgoingBatchInternals struct {
@@ -47,8 +49,8 @@ func (f *Forwarder) Internals() ForwarderInternals {
 // QueueInternals are the private parts of a Queue.
 type QueueInternals struct {
 	Mu          *lock.Mutex
-	Batch       *OutgoingBatch
-	Outstanding int
+	Batch       func() *OutgoingBatch
+	Outstanding func() int
 	Forward     func(o *OutgoingBatch)
 	Await       func(ctx context.Context, enough func() bool) error
 	Hold        func() (sent uint64)
@@ -59,8 +61,8 @@ type QueueInternals struct {
 func (q *Queue) Internals() QueueInternals {
 	return QueueInternals{
 		Mu:          q.mu,
-		Batch:       q.batch,
-		Outstanding: q.outstanding,
+		Batch:       func() *OutgoingBatch { return q.batch },
+		Outstanding: func() int { return q.outstanding },
 		Forward:     q.forward,
 		Await:       q.await,
 		Hold:        q.hold,
@@ -72,7 +74,7 @@ func (q *Queue) Internals() QueueInternals {
 type ReroutingInternals struct {
 	Changing  *sync.Mutex
 	Mu        *sync.Mutex
-	Returned  []ReturnedBatch
+	Returned  func() []ReturnedBatch
 	Busy      *bool
 	Run       func()
 	Interrupt func(list []ReturnedBatch) bool
@@ -83,7 +85,7 @@ func (r *Rerouting) Internals() ReroutingInternals {
 	return ReroutingInternals{
 		Changing:  &r.changing,
 		Mu:        &r.mu,
-		Returned:  r.returned,
+		Returned:  func() []ReturnedBatch { return r.returned },
 		Busy:      &r.busy,
 		Run:       r.run,
 		Interrupt: r.interrupt,

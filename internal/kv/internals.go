@@ -13,17 +13,19 @@ import (
 // The white-box tests of package node put a node into states that no sequence of calls reaches
 // reliably. This file opens to them what other code must not touch; a test in repotest fails if
 // anything but a test calls Internals or Build.
+//
+// Internals is called without a lock, so it copies no field that another goroutine may change.
 
 // WriterInternals are the private parts of a Writer.
 type WriterInternals struct {
 	Commit       func(life context.Context) (more bool)
 	Health       *health
 	Mu           *sync.Mutex
-	Units        []unit
-	Bytes        int
+	Units        func() []unit
+	Bytes        func() int
 	Groups       *atomicGroups
-	Reserved     int
-	Last         uint64
+	Reserved     func() int
+	Last         func() uint64
 	ResumeGroups func()
 }
 
@@ -33,11 +35,11 @@ func (w *Writer) Internals() WriterInternals {
 		Commit:       w.commit,
 		Health:       &w.health,
 		Mu:           &w.mu,
-		Units:        w.units,
-		Bytes:        w.bytes,
+		Units:        func() []unit { return w.units },
+		Bytes:        func() int { return w.bytes },
 		Groups:       &w.groups,
-		Reserved:     w.reserved,
-		Last:         w.last,
+		Reserved:     func() int { return w.reserved },
+		Last:         func() uint64 { return w.last },
 		ResumeGroups: w.resumeGroups,
 	}
 }

@@ -103,7 +103,7 @@ func TestResyncTakesLinearTime(t *testing.T) {
 		w := newTestWriter(t, new(emptyStore), bans)
 		return func() {
 			require.NoError(t, w.resync(t.Context()))
-			require.Len(t, w.shared.Writer.Internals().Units, bans)
+			require.Len(t, w.shared.Writer.Internals().Units(), bans)
 		}
 	})
 }
@@ -131,7 +131,7 @@ func TestPendingWritesAreBounded(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 			j.Writer.Internals().Mu.Lock()
-			require.LessOrEqual(t, j.Writer.Internals().Bytes, kv.MaxPendingBytes+2<<20)
+			require.LessOrEqual(t, j.Writer.Internals().Bytes(), kv.MaxPendingBytes+2<<20)
 			j.Writer.Internals().Mu.Unlock()
 		}
 		w.mu.Lock()

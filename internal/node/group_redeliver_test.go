@@ -392,7 +392,7 @@ func redeliverAfterFailure(n *testNode, e *core.Entry, meanwhile func()) []forwa
 	routing := n.b.NewBatch()
 	n.b.Internals().PrepareRedelivery(routing, e, nil)
 	require.True(n.t, n.RouteGroup(routing, testGroup))
-	batch := n.Forwarder.Peer("x").Internals().Batch
+	batch := n.Forwarder.Peer("x").Internals().Batch()
 	routing.Release()
 	require.Len(n.t, n.takeBatches(), 1)
 	meanwhile()

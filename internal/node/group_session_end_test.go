@@ -148,7 +148,7 @@ func TestEvictedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n.endTerm()
 	_, err := n.RewriteSessions(t.Context())
 	require.NoError(t, err)
-	require.Empty(t, n.SharedWriter().Writer.Internals().Units)
+	require.Empty(t, n.SharedWriter().Writer.Internals().Units())
 }
 
 // Many messages of an ended session were refused, and its client has returned. They are sent again

@@ -38,7 +38,7 @@ func TestBacklogForASuccessorIsBounded(t *testing.T) {
 		for range 300 {
 			publish(0)
 		}
-		require.Less(t, len(p.Internals().Batch.Internals().Buf), forward.DropQoS0Above+2<<20)
+		require.Less(t, len(p.Internals().Batch().Internals().Buf), forward.DropQoS0Above+2<<20)
 		require.NoError(t, n.Forwarder.AwaitRoom(t.Context()))
 		for range 32 {
 			publish(1)
@@ -53,12 +53,12 @@ func TestBacklogForASuccessorIsBounded(t *testing.T) {
 			}
 		}()
 		require.NoError(t, n.Forwarder.AwaitRoom(t.Context()))
-		require.Zero(t, p.Internals().Outstanding)
+		require.Zero(t, p.Internals().Outstanding())
 		// what comes back from a failed node counts
 		p.Internals().Forward(forward.OutgoingBatchFixture{Buf: append(forward.NewBatchBuffer(), make([]byte, forward.PauseAbove)...)}.Build())
 		require.ErrorIs(t, n.Forwarder.AwaitRoom(ctx), context.DeadlineExceeded)
 		n.takeBatches()[0].done(nil)
-		require.Zero(t, p.Internals().Outstanding)
+		require.Zero(t, p.Internals().Outstanding())
 	})
 }
 
@@ -142,7 +142,7 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 			synctest.Wait()
 			lockSession(s)
 			defer unlockSession(s)
-			return len(s.Internals().Seen) + len(*s.Internals().Watermarks)
+			return len(s.Internals().Seen()) + len(*s.Internals().Watermarks)
 		}
 		require.Equal(t, 1001, seen(s))
 		time.Sleep(engine.RerouteTimeout/2 + time.Second)

@@ -323,10 +323,10 @@ func TestWhatHasComeBackWaitsForTheNextFailure(t *testing.T) {
 		require.True(t, r.Internals().Interrupt(early))
 		synctest.Wait()
 		require.Empty(t, n.takeBatches())
-		require.Len(t, r.Internals().Returned, 1)
+		require.Len(t, r.Internals().Returned(), 1)
 		batches[1].fail()
 		synctest.Wait()
-		require.Empty(t, r.Internals().Returned)
+		require.Empty(t, r.Internals().Returned())
 		n.cancelAndWait()
 	})
 }

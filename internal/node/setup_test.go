@@ -277,7 +277,7 @@ func propagateRoutes(n *testNode) {
 	l := n.Routes()
 	l.Internals().Mu.Lock()
 	defer l.Internals().Mu.Unlock()
-	*l.Internals().Propagated = l.Internals().Seq
+	*l.Internals().Propagated = l.Internals().Seq()
 	close(*l.Internals().Done)
 	*l.Internals().Done = make(chan struct{})
 }

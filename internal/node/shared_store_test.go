@@ -85,7 +85,7 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 	s := fencedSession(t, a)
 	markPersistent(s)
 	last := func() []byte {
-		return j.Writer.Internals().Units[len(j.Writer.Internals().Units)-1].Internals().DedupRecord
+		return j.Writer.Internals().Units()[len(j.Writer.Internals().Units())-1].Internals().DedupRecord
 	}
 	e := core.Entry{Seq: 1, QoS: 1, Msg: new(core.Message)}
 	(*engine.SessionLog)(s).Enqueued(&e)
@@ -248,7 +248,7 @@ func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 				stopExpiry(s)
 			}
 			var keys []string
-			for _, u := range j.Writer.Internals().Units {
+			for _, u := range j.Writer.Internals().Units() {
 				for _, op := range u.Internals().Ops {
 					keys = append(keys, string(op.Key[:min(1, len(op.Key))]))
 				}
@@ -283,7 +283,7 @@ func TestMemoryIsBoundedWhileDataIsWrittenAgain(t *testing.T) {
 			time.Sleep(time.Minute)
 			j.Writer.Internals().Mu.Lock()
 			defer j.Writer.Internals().Mu.Unlock()
-			return j.Writer.Internals().Bytes, j.Writer.Internals().Last
+			return j.Writer.Internals().Bytes(), j.Writer.Internals().Last()
 		}
 		waiting, _ := written()
 		require.LessOrEqual(t, waiting, kv.MaxPendingBytes+2*size)
@@ -355,5 +355,5 @@ func TestNarrowReplication(t *testing.T) {
 	require.Equal(t, uint32(60), k.Expiry)
 	require.Empty(t, k.Entries)
 	require.Contains(t, k.Subscriptions, "t", "they decide what the session's successor is sent")
-	require.Len(t, n.SharedWriter().Writer.Internals().Units, 4, "all of it goes to the store")
+	require.Len(t, n.SharedWriter().Writer.Internals().Units(), 4, "all of it goes to the store")
 }
