@@ -24,7 +24,7 @@ func TestRoundTrip(t *testing.T) {
 	for _, v := range []uint64{0, 1, 127, 128, math.MaxUint32, math.MaxUint64} {
 		require.Equal(t, v, r.Uint())
 	}
-	require.EqualValues(t, uint32(math.MaxUint32), r.Uint32())
+	require.Equal(t, uint32(math.MaxUint32), r.Uint32())
 	require.Empty(t, r.String())
 	require.Equal(t, "text", r.String())
 	require.Equal(t, []byte{1, 2}, r.Bytes())
