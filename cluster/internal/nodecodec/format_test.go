@@ -1,0 +1,25 @@
+package nodecodec
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/formattest"
+)
+
+// A node is encoded in this way in gossip, in the replicated log and in snapshots.
+func TestFormat(t *testing.T) {
+	n := shoal.Node{
+		Name: "name", Incarnation: 201, ServerReference: "reference",
+		Attributes: map[string]string{"k1": "v1", "k2": "v2"},
+	}
+	formattest.Full(t, &n)
+	formattest.Check(t, func(f *formattest.File) {
+		read, rest, err := Decode(f.Bytes("node", Append(nil, n)))
+		require.NoError(t, err)
+		require.Empty(t, rest)
+		require.Equal(t, n, read)
+	})
+}

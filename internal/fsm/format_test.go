@@ -1,0 +1,181 @@
+package fsm
+
+import (
+	"bytes"
+	"io"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/dedup"
+	"github.com/shoalmq/shoal/internal/formattest"
+	"github.com/shoalmq/shoal/internal/session"
+)
+
+func TestFormat(t *testing.T) {
+	formattest.Check(t, func(f *formattest.File) {
+		f.Constants("parts of changes", "hasForget")
+		f.Constants("flags of a creator", "isKnown")
+		f.Constants("flag of a will", "flagBegun")
+		f.Constants("what moves", "Whole")
+		f.Constants("changes of the store", "StoreAsk")
+		f.Constants("generation in an epoch", "generationShift")
+		formatOfCommands(t, f)
+		formatOfSnapshot(t, f)
+	})
+}
+
+func sampleCreator() Creator {
+	return Creator{Known: true, Name: "name", Tenant: "tenant", Queue: QueueLimits{201, 202}}
+}
+
+// The maps of the samples have one key, because their order is not part of the format.
+func sampleChanges() *Changes {
+	return &Changes{
+		ClientID: "client", Epoch: 301, Forget: true, Over: 302,
+		Meta:          &Meta{Expiry: 303, DisconnectedAt: 304, Creator: sampleCreator()},
+		Subscriptions: map[string][]byte{"filter": []byte("subscription")},
+		Entries:       sampleEntries(), Sent: 305, Odd: []session.Entry{{Seq: 306, PacketID: 307}},
+		Released: []uint64{308, 508}, Ended: []uint64{309, 609},
+		Received: map[uint16]Identifier{310: {Taken: true, Time: 311}},
+	}
+}
+
+// sampleEntries returns two entries with the same message, which is encoded once.
+func sampleEntries() []session.Entry {
+	e := formattest.Entry()
+	return []session.Entry{*e, {Msg: e.Msg, Seq: 2000, QoS: 2}}
+}
+
+func formatOfCommands(t *testing.T, f *formattest.File) {
+	t.Helper()
+	var kinds []byte
+	check := func(name string, cmd []byte) []byte {
+		kinds = append(kinds, cmd[1])
+		committed := f.Bytes("command, "+name, cmd)
+		err, _ := newScenario().state.Apply(1, "node", committed).(error)
+		require.NotErrorIs(t, err, codec.ErrMalformed, name)
+		return committed
+	}
+	members, follows, changes := Members{401, 402, 403}, uint64(404), sampleChanges()
+	claim := Claim{"client", []byte("will"), true, sampleCreator(), &follows}
+	move := Move{
+		ClientID: "client", Claimed: Claimed{405, "owner"}, What: Discarded, Expiry: 406,
+		FailoverIndex: 407, From: 408, Tail: sampleEntries(),
+	}
+	received := changes.Received[310]
+	for _, sample := range []any{&members, &claim, &move, changes, &received} {
+		formattest.Full(t, sample)
+	}
+	check("routes", AppendRoute(RoutesCommand(409), "filter", members))
+	check("claim", claim.Command())
+	check("claim, plain", (&Claim{ClientID: "client"}).Command())
+	check("move", move.Command())
+	check("release", ReleaseCommand("client", 410))
+	check("will done", WillDoneCommand("client", 411))
+	check("begin will", BeginWillCommand("client", 412))
+	check("accept", AcceptCommand("client", 413))
+	check("sessions", codec.AppendString(SessionsCommand(), "client"))
+	check("store", StoreCommand(StoreTakeMirror, 414))
+	check("wills", WillsCommand(sampleState(t).Wills("client")))
+	check("no changes", NoChangesCommand())
+
+	// The packages node and admission have samples of what follows the kind of these two.
+	f.Bytes("command, retain", RetainCommand())
+	f.Bytes("command, ban", BanCommand())
+	kinds = append(kinds, RetainCommand()[1], BanCommand()[1])
+
+	for name, e := range map[string]*Encoder{"changes": {}, "after a move": EncoderAfterMove()} {
+		e.Add(changes)
+		d := decoder{r: codec.NewReader(check(name, e.Take())[2:])}
+		require.True(t, d.next())
+		require.Equal(t, *changes, d.changes)
+	}
+
+	locks := []DeliveryLock{LockFor("client", formattest.Entry())}
+	check("acquire locks",
+		AcquireLocksCommand("client", &Placement{MovedEpoch: 415, FailoverIndex: 416}, locks))
+	check("release locks", ReleaseLocksCommand(locks))
+	check("restore lock", RestoreLockCommand(locks[0].Append(nil)))
+
+	qos2 := formattest.Entry()
+	qos2.QoS, qos2.Fresh = 2, false
+	records := [][]byte{
+		RecordDelivered("client", 417, 418, formattest.Entry()),
+		RecordDelivered("client", 419, 420, qos2), RecordReleased("client", 421, 422),
+		{recordOwner},
+	}
+	check("dedup records", append(DedupRecordsCommand(), bytes.Join(records, nil)...))
+	f.Kinds("kinds of dedup records", "recordDelivered", firstBytes(records))
+	f.Kinds("kinds of commands", "kindRoutes", kinds)
+}
+
+func firstBytes(records [][]byte) (kinds []byte) {
+	for _, b := range records {
+		kinds = append(kinds, b[0])
+	}
+	return kinds
+}
+
+func sampleState(t *testing.T) *State {
+	t.Helper()
+	s := newScenario().state
+	s.epoch, s.membershipIndex = 501, 502
+	s.applied.Store(503)
+	s.SetRoute("node", "$share/group/filter", Members{504, 505, 506})
+	s.placements["client"] = &Placement{
+		Node: "node", Owner: "owner", Creator: sampleCreator(), Epoch: 507, Will: []byte("will"),
+		Successor: "successor", MovedEpoch: 508, FailoverIndex: 509,
+		EarlierFailovers: []uint64{510, 511}, Due: []DueWill{
+			{Epoch: 512, Node: "first", Will: []byte("due"), FailedOver: true, Waits: true},
+			{Epoch: 513, Node: "second", Will: []byte("waits"), Waits: true},
+		},
+	}
+	failure := Failure{Successors: []string{"a", "b"}, Index: 514, Back: 515}
+	member := Member{Since: 516, Reference: "reference", FailedOver: 517}
+	lock, held := LockFor("client", formattest.Entry()), heldLock{round: 518}
+	held.holder = lock.Holder
+	s.failures["failed"], s.members["member"] = []Failure{failure}, member
+	s.locks = lockTable{map[Digest]heldLock{lock.Message: held}, 519}
+	s.store = Store{SharedStore, "restorer", true, "writer", 520}
+	s.sessions["client"] = &Session{
+		Expiry: 521, Creator: sampleCreator(), DisconnectedAt: 522, Entries: sampleEntries(),
+		Subscriptions: map[string][]byte{"filter": []byte("subscription")}, Top: 2523,
+		MaybeSentUpTo: 524, claimed: 525, Recorded: 526, Received: map[uint16]struct{}{527: {}},
+	}
+	s.Delivered.Agree("publisher", &session.Origin{Will: 528, At: 529},
+		dedup.Recipient{Kind: dedup.Session, Name: "client", Seq: 530})
+	s.Delivered.End("ended", dedup.Key{PacketID: 531, Will: 532}, 533)
+	for _, sample := range []any{s.placements["client"], &failure, &member, &s.store, &held} {
+		formattest.Full(t, sample)
+	}
+	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch")
+	return s
+}
+
+func formatOfSnapshot(t *testing.T, f *formattest.File) {
+	t.Helper()
+	var written, again bytes.Buffer
+	require.NoError(t, sampleState(t).Snapshot([][]byte{[]byte("other")})(&written))
+	committed := f.Bytes("snapshot", written.Bytes())
+
+	var records, others [][]byte
+	for in := newStreamReader(bytes.NewReader(written.Bytes())); ; {
+		b, err := in.next()
+		if err != nil {
+			require.ErrorIs(t, err, io.EOF)
+			break
+		}
+		records = append(records, b)
+	}
+	f.Kinds("kinds of snapshot records", "snapRoute", firstBytes(records[1:]))
+
+	restored := newScenario().state
+	require.NoError(t, restored.Restore(bytes.NewReader(committed), func(r *codec.Reader) error {
+		others = append(others, r.Rest())
+		return nil
+	}))
+	require.NoError(t, restored.Snapshot(others)(&again))
+	require.Equal(t, committed, again.Bytes())
+}

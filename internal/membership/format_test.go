@@ -1,0 +1,16 @@
+package membership
+
+import (
+	"testing"
+
+	"github.com/shoalmq/shoal/internal/formattest"
+)
+
+// Package node has samples of the requests.
+func TestFormat(t *testing.T) {
+	formattest.Check(t, func(f *formattest.File) {
+		f.Constants("kinds of requests", "CallOffer")
+		f.Text("attributes", AttributeRun+" "+AttributeSessions)
+		f.Constants("places of sessions", "SessionsInLog")
+	})
+}
