@@ -71,6 +71,8 @@ func (b *Broker) Run(ctx context.Context) error {
 }
 
 // Ready waits until the broker serves clients. In a cluster that is when the node has joined.
+// It returns an error at once while a listener keeps failing, or if one was closed other than by
+// [Broker.CloseListener].
 func (b *Broker) Ready(ctx context.Context) error {
 	return publicError(b.engine.Ready(ctx))
 }

@@ -281,6 +281,9 @@ func (b *Broker) Ready(ctx context.Context) error {
 	if err := b.Running(); err != nil {
 		return err
 	}
+	if err := b.failedListener(); err != nil {
+		return err
+	}
 	if b.cluster == nil {
 		return nil
 	}

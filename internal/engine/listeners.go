@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,6 +21,30 @@ type listener struct {
 	net.Listener
 	name    string // its URL, or the address of a net.Listener of the program
 	foreign bool   // created by the program, so that methods of its connections may block
+	failure atomic.Pointer[acceptFailure]
+}
+
+// acceptFailure is an error of Accept that is final, or that has lasted for a second.
+type acceptFailure struct {
+	err error
+	at  time.Time
+}
+
+// maxAcceptDelay is the longest pause after an error of Accept.
+const maxAcceptDelay = time.Second
+
+// failedListener returns an error if a listener accepts no connections. A failure that is not
+// repeated has ended: Accept blocks again, and an unready node gets no connection to prove it.
+func (b *Broker) failedListener() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, l := range b.listeners {
+		f := l.failure.Load()
+		if f != nil && (errors.Is(f.err, net.ErrClosed) || time.Since(f.at) < 2*maxAcceptDelay) {
+			return fmt.Errorf("shoal: the listener %s accepts no connections: %w", l.name, f.err)
+		}
+	}
+	return nil
 }
 
 // ServedConn is the listener's name for connections of Broker.ServeConn.
@@ -173,14 +198,26 @@ func (b *Broker) accept(l *listener) {
 			b.serve(nc, l.name, l.foreign)
 			continue
 		}
-		if errors.Is(err, net.ErrClosed) || b.Running() != nil {
+		b.mu.Lock()
+		wanted := !b.closing && slices.Contains(b.listeners, l)
+		b.mu.Unlock()
+		if !wanted || b.Running() != nil {
+			return
+		}
+		final := errors.Is(err, net.ErrClosed)
+		if final || delay == maxAcceptDelay {
+			l.failure.Store(&acceptFailure{err, time.Now()})
+		}
+		if final {
+			b.log.Error("a listener has ended, so this node is not ready", "listener", l.name,
+				"error", err)
 			return
 		}
 		// For example, there may be no free file descriptors. Connections that end free some.
 		b.log.Warn("accepting connections failed", "listener", l.name, "error", err)
 		select {
 		case <-time.After(delay):
-			delay = min(2*delay, time.Second)
+			delay = min(2*delay, maxAcceptDelay)
 		case <-b.life.Done():
 			return
 		}
