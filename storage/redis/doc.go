@@ -32,7 +32,8 @@
 //   - always: HELLO, PING, SELECT, EVAL, EVALSHA, MULTI, EXEC, GET, SET, EXISTS, UNLINK, HSET,
 //     HDEL, HMGET, ZADD, ZREM, ZRANGEBYLEX, SCAN and CLUSTER SLOTS; with Redis 6, add
 //     +cluster|slots
-//   - with a Redis Cluster: CLUSTER SHARDS and ASKING
+//   - with a Redis Cluster: CLUSTER SLOTS (with Redis 6, add +cluster|slots), CLUSTER SHARDS
+//     and ASKING
 //   - with Sentinel: ROLE on the data servers (add +role), and SENTINEL and SUBSCRIBE on the
 //     sentinels
 //   - optional: CONFIG GET or INFO to check the settings, and INFO to notice each restart of a
