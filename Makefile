@@ -2,6 +2,8 @@
 GOLANGCI_LINT := v2.12.2
 GOFUMPT       := v0.12.0
 APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
+VALKEY        := 9.1.0
+HELM          := 4.2.0
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
 
@@ -10,8 +12,9 @@ FUZZTIME ?= 10s
 CHAOSTIME ?= 10m
 BENCH    ?= .
 PKG      ?= ./...
+PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka
+.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka valkey-helm platforms cross test-386
 
 all: lint test
 
@@ -25,6 +28,21 @@ test-long:
 # RACEFLAGS=-count=5 for the repetitions that must be clean; they take longer than go test's ten minutes a package on a busy machine.
 race:
 	go test -race -timeout 30m $(RACEFLAGS) $(PKG)
+
+# Type-checks all packages and their libraries for PLATFORMS, in seconds.
+platforms:
+	go test -count=1 -run '^TestPlatforms$$' ./internal/repotest -platforms '$(PLATFORMS)'
+
+# Compiles and links everything for PLATFORMS. The first time, that takes minutes for each.
+cross:
+	@set -e; for platform in $(PLATFORMS); do \
+		echo "$$platform"; \
+		CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/} go build ./...; \
+	done
+
+# The tests of the codec, the topics and the broker with an int of 32 bits. It needs Linux on x86.
+test-386:
+	GOARCH=386 go test -short ./packets ./topics ./internal/codec ./internal/brokertest
 
 # The cache belongs to this checkout: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
 lint: tools
@@ -79,6 +97,11 @@ hostile:
 # The jars of Apache Kafka's server, for tests. It needs Maven and Java.
 kafka:
 	mvn -q -f .ci/kafka/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=$(BIN)/kafka
+
+# Valkey and helm from conda-forge, for tests. Only these two are linked into bin/, because Valkey also brings a redis-server.
+valkey-helm:
+	micromamba create -y -q -p $(BIN)/conda-tests -c conda-forge valkey-server=$(VALKEY) kubernetes-helm=$(HELM)
+	ln -sf conda-tests/bin/valkey-server conda-tests/bin/helm $(BIN)/
 
 cover:
 	go test -coverpkg=./... -coverprofile=cover.out $(PKG)

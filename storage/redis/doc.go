@@ -30,8 +30,7 @@
 // with the prefix is enough. The commands are:
 //
 //   - always: HELLO, PING, SELECT, EVAL, EVALSHA, MULTI, EXEC, GET, SET, EXISTS, UNLINK, HSET,
-//     HDEL, HMGET, ZADD, ZREM, ZRANGEBYLEX, SCAN and CLUSTER SLOTS; with Redis 6, add
-//     +cluster|slots
+//     HDEL, HMGET, ZADD, ZREM, ZRANGEBYLEX and SCAN
 //   - with a Redis Cluster: CLUSTER SLOTS (with Redis 6, add +cluster|slots), CLUSTER SHARDS
 //     and ASKING
 //   - with Sentinel: ROLE on the data servers (add +role), and SENTINEL and SUBSCRIBE on the
