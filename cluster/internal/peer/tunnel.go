@@ -39,6 +39,9 @@ func (m *Mesh) DialTunnel(ctx context.Context, node string) (net.Conn, error) {
 		}
 		return nil, err
 	}
+	// This turns gRPC's retries off for the stream. Raft reconnects by itself, and during a retry
+	// gRPC holds a lock for as long as the node cannot be reached.
+	s.Context()
 	outer, inner := net.Pipe()
 	if !m.spawn(func() { defer end(); m.pump(streamCtx, inner, s) }) {
 		end()
