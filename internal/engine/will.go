@@ -254,7 +254,10 @@ func (w *Will) send(m *Message) {
 // published calls the observers.
 func (w *Will) published(m *Message) {
 	if len(w.b.hooks.Published) > 0 {
-		w.b.published(w.client, m, true)
+		w.mu.Lock()
+		client := w.client
+		w.mu.Unlock()
+		w.b.published(client, m, true)
 	}
 }
 
