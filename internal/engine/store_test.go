@@ -122,43 +122,45 @@ func (*stuckStore) Close() error { return nil }
 func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 	for name, atOnce := range map[string]int{"one after another": 1, "at once": 300} {
 		t.Run(name, func(t *testing.T) {
-			store := &stuckStore{make(chan struct{})}
-			b := New(Config{Storage: store, Limits: Limits{QueuedBytes: 1 << 30}})
-			require.NoError(t, b.Start(t.Context()))
-			defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
-			defer close(store.free)
-			s := b.newSession("persistent")
-			s.enter(PhaseOwned)
-			s.expiry = 1000
-			s.mu.Lock()
-			s.setDurable(true)
-			s.mu.Unlock()
-			b.Sessions().put(s)
-			_, err := s.subscribe(&Subscription{s: s, filter: "t", match: "t", qos: 1})
-			require.NoError(t, err)
-			var wg sync.WaitGroup
-			for range atOnce {
-				wg.Go(func() {
-					for range 300 / atOnce {
-						ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-						err := b.Publish(ctx, Message{
-							TopicName: "t", QoS: 1,
-							Payload: make([]byte, 1<<20),
-						})
-						cancel()
-						if err == nil {
-							t.Error("nothing is stored")
+			synctest.Test(t, func(t *testing.T) {
+				store := &stuckStore{make(chan struct{})}
+				b := New(Config{Storage: store, Limits: Limits{QueuedBytes: 1 << 30}})
+				require.NoError(t, b.Start(t.Context()))
+				defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
+				defer close(store.free)
+				s := b.newSession("persistent")
+				s.enter(PhaseOwned)
+				s.expiry = 1000
+				s.mu.Lock()
+				s.setDurable(true)
+				s.mu.Unlock()
+				b.Sessions().put(s)
+				_, err := s.subscribe(&Subscription{s: s, filter: "t", match: "t", qos: 1})
+				require.NoError(t, err)
+				var wg sync.WaitGroup
+				for range atOnce {
+					wg.Go(func() {
+						for range 300 / atOnce {
+							ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+							err := b.Publish(ctx, Message{
+								TopicName: "t", QoS: 1,
+								Payload: make([]byte, 1<<20),
+							})
+							cancel()
+							if err == nil {
+								t.Error("nothing is stored")
+							}
 						}
-					}
-				})
-			}
-			wg.Wait()
-			j := b.localWriter
-			j.Internals().Mu.Lock()
-			defer j.Internals().Mu.Unlock()
-			require.LessOrEqual(t, j.Internals().Bytes(), kv.MaxPendingBytes+4<<20)
-			require.Greater(t, j.Internals().Bytes(), kv.MaxPendingBytes/2)
-			require.Zero(t, j.Internals().Reserved())
+					})
+				}
+				wg.Wait()
+				j := b.localWriter
+				j.Internals().Mu.Lock()
+				defer j.Internals().Mu.Unlock()
+				require.LessOrEqual(t, j.Internals().Bytes(), kv.MaxPendingBytes+4<<20)
+				require.Greater(t, j.Internals().Bytes(), kv.MaxPendingBytes/2)
+				require.Zero(t, j.Internals().Reserved())
+			})
 		})
 	}
 }

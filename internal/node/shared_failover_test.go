@@ -114,14 +114,16 @@ func TestSessionOfAnotherNodeIsNotEnded(t *testing.T) {
 		"taken over": {"session/m"}, "not in the store": nil,
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := newTestNode(t)
-			var proposed [][]byte
-			n.useCluster(commandRecorder{n.stub(), &proposed})
-			useSharedWriter(n.clusterNode, kv.NewFencedWriter(&acceptingStore{stale: stale}, n.Log(), nil, nil))
-			o := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
-			n.State().Facts().Placements["m"] = &o
-			require.False(t, n.loadOne(&engine.FailoverSession{ClientID: "m", Placement: o}, func() {}))
-			require.Equal(t, stale == nil, len(proposed) == 1)
+			synctest.Test(t, func(t *testing.T) {
+				n := newTestNode(t)
+				var proposed [][]byte
+				n.useCluster(commandRecorder{n.stub(), &proposed})
+				useSharedWriter(n.clusterNode, kv.NewFencedWriter(&acceptingStore{stale: stale}, n.Log(), nil, nil))
+				o := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
+				n.State().Facts().Placements["m"] = &o
+				require.False(t, n.loadOne(&engine.FailoverSession{ClientID: "m", Placement: o}, func() {}))
+				require.Equal(t, stale == nil, len(proposed) == 1)
+			})
 		})
 	}
 }
