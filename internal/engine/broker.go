@@ -24,6 +24,7 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/internal/sys"
+	"github.com/shoalmq/shoal/internal/warnings"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -69,6 +70,8 @@ type Broker struct {
 	authzEpoch  atomic.Uint32             // incremented by InvalidateAuthorization
 	recheck     chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher  ackFlusher
+
+	dropWarnings, refusalWarnings *warnings.Counter
 	// acknowledgements that are delayed because of full queues
 	heldBack *pace.Wheel[*ack.Pending]
 
@@ -163,6 +166,7 @@ func New(cfg Config) *Broker {
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
 
 	b.memory = memory.New(cfg.MemoryLimit)
+	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
 	if len(b.hooks.Dropped) > 0 {
 		b.dropEvents = make(chan metrics.DroppedEvent, 1024)
 	}
@@ -246,6 +250,8 @@ func (b *Broker) start(ctx context.Context) error {
 	}
 	b.wg.Go(func() { b.ackFlusher.run(b.life) })
 	b.wg.Go(b.wakeGroups)
+	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
+	b.wg.Go(func() { b.refusalWarnings.Run(b.life, b.logRefusals) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
 	if b.memory != nil {
 		b.wg.Go(func() { b.memory.Run(b.life) })

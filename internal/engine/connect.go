@@ -77,6 +77,7 @@ func (c *Conn) nextPacket() (packets.FixedHeader, []byte, error) {
 		}
 		if n := c.rd.Growth(); n > largeConnect && !c.b.memory.Fits(n) {
 			c.b.counters.NoMemory.Add(1)
+			c.warnRefused(errNoMemory.ReasonCode, errNoMemory)
 			return h, nil, errIncomplete // the version is not known, so there is no CONNACK
 		}
 		if err := c.rd.Fill(); err != nil {
@@ -112,6 +113,7 @@ func (c *Conn) refuse(err error) connEnd {
 	default:
 		return end // the connection broke
 	}
+	c.warnRefused(end.code, err)
 	ack := packets.ConnAck{ReasonCode: end.code}
 	if reason := errs.ReasonStringOf(err); reason != "" && c.version >= packets.V5 && !c.quiet {
 		ack.Properties.ReasonString = packets.Some(reason)

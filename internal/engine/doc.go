@@ -13,7 +13,7 @@
 //	session_         the life of a session, and the steps of takeover and failover
 //	group_           shared subscriptions
 //	store_           where and when sessions are stored
-//	will_, auth_, limits_, bans
+//	will_, auth_, limits_, bans, warnings
 //
 // # What it may touch
 //

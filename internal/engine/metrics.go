@@ -69,6 +69,7 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 // may hold a session's lock.
 func (b *Broker) Drop(e metrics.DroppedEvent) {
 	b.counters.CountDropped(e.Reason)
+	b.warnDropped(&e)
 	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
 		writer.CountRefused()
 	}
