@@ -147,8 +147,8 @@ func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.until = c.b.Nano() + int64(authCacheTime)
 }
 
-// isAuthorizationCurrent reports whether no check is necessary, or one is in progress. Sessions of
-// disconnected clients are checked when the clients reconnect.
+// isAuthorizationCurrent reports whether the session needs no new authorization check, because
+// none is due or one is running. A disconnected client is checked when it reconnects.
 func (s *Session) isAuthorizationCurrent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

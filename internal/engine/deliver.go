@@ -248,7 +248,7 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e core.Entry,
 		batch.routed.taker = s
 	}
 	if taken && e.Share != "" && batch.routed.origin != nil {
-		// not if it was refused, since it comes again
+		// A refused message is not recorded, because the publisher sends it again.
 		s.b.cluster.RecordGroupDelivery(e.Msg, e.Share)
 	}
 	return taken

@@ -6,7 +6,7 @@
 // The first word of a file's name is its subject:
 //
 //	connect, conn_   CONNECT; then reading, writing, acknowledging and closing a connection
-//	publish_         a PUBLISH from a client or from the program, up to its routing
+//	publish_         a PUBLISH from a client or from the program, up to its routing; backpressure
 //	route_           finding the subscribers of a message
 //	deliver_         putting it into a session and sending it
 //	subscribe        SUBSCRIBE and UNSUBSCRIBE; retained_ sends retained messages for them

@@ -9,11 +9,11 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
-// Only one member of a shared group gets a QoS 2 message (guarantee 7, [MQTT-4.8.2-5]). A message
-// is given to a member before it is removed from another one, so a fault can leave copies. Only an
-// entry that was redelivered, restored in a failover or moved may have such copies. It is sent only
-// after the replicated log has granted it the delivery lock of the message (package fsm), and the
-// other copies are removed.
+// Only one member of a shared group gets a QoS 2 message (guarantee 7, [MQTT-4.8.2-5]). In a
+// redelivery, the message enters the new member's queue before it leaves that of the old one, so a
+// crash can leave two copies. The same holds for a failover or a move of the session. Such an entry
+// is sent only after the replicated log has granted it the delivery lock of the message (package
+// fsm), and the other copies are removed.
 //
 // A session that redelivers a message releases its lock first, and waits until all nodes know that.
 // So a node may remove a copy whenever it knows that another entry holds the lock: that entry sends
@@ -219,7 +219,7 @@ func (cl *Cluster) isSurplus(e *core.Entry) bool {
 	return cl.acked.Has(GroupMessage{e.Msg.ID, e.Share}) || cl.IsLocked(e)
 }
 
-// dropGroupDuplicates removes duplicates from an restored session: a group's message can be in it
+// dropGroupDuplicates removes duplicates from a restored session: a group's message can be in it
 // twice, if the session redelivered the message to another member and then got it back, or got it
 // anew, and the node failed before the first entry was removed. The first entry is the one to
 // remove: at QoS 2 it was never sent, even if it counts as possibly delivered because the client

@@ -70,9 +70,9 @@ var errReceiveMaximum = &packets.Error{
 
 // reserves reports whether the packet identifier of a message is stored only when all recipients
 // have the message. If it were stored before, and this node then failed, the client's next node
-// would consider a message delivered that nobody has. If the session has outlived an earlier
-// connection, but ends with this one, that only matters for messages of the earlier one. The caller
-// holds s.mu.
+// would consider a message delivered that nobody has. A client that has resumed its session with a
+// Session Expiry Interval of 0 will not resume it again, so for it this applies only to messages
+// that it repeats from its earlier connection. The caller holds s.mu.
 func (c *Conn) reserves(p *packets.Publish) bool {
 	return p.QoS == 2 && c.b.cluster != nil && (c.s.isPersistent() || (p.Dup && c.s.durable)) &&
 		c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability) != ack.DurabilityMemory

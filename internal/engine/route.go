@@ -3,9 +3,7 @@ package engine
 import (
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/sys"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -49,26 +47,6 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 	b.AwaitStored(r)
 	b.holdBackAck(r)
 	return matched
-}
-
-// holdBackAck delays the acknowledgement if the queues of slow but active subscribers are full. It
-// does not delay that of a stored will, which must leave the store before its subscribers forget
-// it.
-func (b *Broker) holdBackAck(r *Routed) {
-	if r.delay == 0 || r.id.Origin == storedWillOrigin {
-		return
-	}
-	a := r.Pending()
-	a.Add()
-	b.HoldBack(a, r.delay)
-}
-
-// HoldBack finishes one count of a after d.
-func (b *Broker) HoldBack(a *ack.Pending, d time.Duration) {
-	b.counters.HeldBack.Add(1)
-	if !b.heldBack.Hold(a, d) {
-		a.Finish(packets.Success) // the broker is stopping
-	}
 }
 
 // AwaitStored makes the message wait for the journal if a durable session has taken it. A message

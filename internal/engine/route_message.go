@@ -129,7 +129,7 @@ func (r *Routed) Taker() *Session { return r.taker }
 // Origin returns the exchange with the publisher, or nil if it cannot repeat the message.
 func (r *Routed) Origin() *core.Origin { return r.origin }
 
-// SkippedGroups returns the arguments of SkipGroup.
+// SkippedGroups returns the shared groups that must not get the message on this node.
 func (r *Routed) SkippedGroups() []string { return r.skippedGroups }
 
 // RoutedIndex returns the argument of RoutedAt.
@@ -247,11 +247,6 @@ func (r *Routed) Pending() *ack.Pending {
 		r.wait = &p.wait
 	}
 	return r.wait
-}
-
-// holdBack delays the acknowledgement to the publisher because a queue is full.
-func (r *Routed) holdBack(delay time.Duration, overfull bool) {
-	r.delay, r.overfull = max(r.delay, delay), r.overfull || overfull
 }
 
 // Refuse records that the message was not accepted, so that the publisher gets an error.

@@ -100,7 +100,7 @@ func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 	return state.WasFailedOver(s.clientID) || (e.Share != "" && state.HasFailures())
 }
 
-// wasSeen reports whether an restored session has already had a message, either from the failed
+// wasSeen reports whether a restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
 	_, seen := s.seen[e.Msg.ID]

@@ -115,7 +115,7 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	return s
 }
 
-// putRestored makes an restored session the session of its client, in place of old, which was
+// putRestored makes a restored session the session of its client, in place of old, which was
 // abandoned or is nil.
 func (cl *Cluster) putRestored(old, s *Session) {
 	for !cl.b.sessions.putAfter(old, s) {

@@ -39,7 +39,7 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	}
 	b.logAdvice()
 	if b.cluster != nil {
-		// The data belongs to all nodes; see node/shared_coldstart.go and node/failover.go.
+		// The data belongs to all nodes; see node/sharedstore_coldstart.go and node/failover.go.
 		b.runJournal(b.cluster.sharedWriter.Run)
 		return nil
 	}

@@ -99,8 +99,8 @@ func (u *Unacked) Taken(clientID string, e *core.Entry) {
 	}
 }
 
-// Truncate records that a session has moved without its entries after a number. It is called on
-// Apply's goroutine.
+// Truncate records that a session has moved, and that its entries with numbers above after did not
+// move with it. It is called on Apply's goroutine.
 func (u *Unacked) Truncate(clientID string, after uint64) {
 	if u.some.Load() == 0 {
 		return

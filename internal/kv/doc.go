@@ -3,6 +3,6 @@
 // while the store fails, limits their size, and tells those who wait. A FencedWriter does the same
 // for a store that all nodes share, with a fencing token for each Space.
 //
-// The package knows the names of the Spaces, but not what their records mean, and touches no
-// session.
+// A Space is a named set of keys, such as the records of one session. The package knows the names,
+// but not what the records mean, and touches no session.
 package kv

@@ -8,7 +8,7 @@
 //	failover_       the sessions of a failed node are restored here
 //	will            exactly one node publishes a will
 //	placement       recording the owner node of a session
-//	shared_         the same where the nodes share a store, and the start of a new cluster from it
+//	sharedstore_    the same where the nodes share a store, and the start of a new cluster from it
 //	migrate         data of the first release
 //
 // It decides when a session changes, and package engine makes the change: this package neither

@@ -40,7 +40,7 @@ type failover struct {
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}
 	term      uint64 // of this node; see Member.Term
-	coldStart bool   // the sessions are those of an earlier cluster; see shared_coldstart.go
+	coldStart bool   // the sessions are those of an earlier cluster; see sharedstore_coldstart.go
 }
 
 // failovers runs the failovers of this node one after another.

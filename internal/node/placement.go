@@ -13,7 +13,7 @@ import (
 
 // placement records and changes the owner node of sessions, which depends on where they are stored.
 // takeover.go and failover.go have the procedures, which are the same for both implementations:
-// logPlacement and sharedPlacement (shared_placement.go).
+// logPlacement and sharedPlacement (sharedstore_placement.go).
 type placement interface {
 	// transfer returns the answer to CallFetch for a departing session, when the store has all of
 	// it. For index, see Session.encodeTransfer. stores reports whether the next owner can write to

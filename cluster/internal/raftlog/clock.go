@@ -121,9 +121,9 @@ func readReading(b []byte) (r reading, err error) {
 // Now returns the common time of the cluster.
 func (l *Log) Now() time.Time { return time.Unix(0, l.clock.now()) }
 
-// syncTime lets a new leader that has just started ask the other nodes for the common time. It
-// waits as long as one of them may still have a lease. If all nodes have just started, it uses the
-// median of their wall clocks.
+// syncTime asks the other nodes for the cluster's clock, if this node is the leader and its process
+// has just started. It waits as long as one of them may still have a lease. If all nodes have just
+// started, it uses the median of their wall clocks.
 func (l *Log) syncTime(ctx context.Context) {
 	if l.clock.synced.Load() {
 		return

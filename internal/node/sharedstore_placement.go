@@ -26,7 +26,7 @@ import (
 // previous owner before the move is proposed. Later ones are acknowledged after the commit of the
 // new owner.
 //
-// From a failed node, a session is read from the store; see shared_failover.go.
+// From a failed node, a session is read from the store; see sharedstore_failover.go.
 //
 // A node whose write was refused because of a smaller Fence may not know yet that it no longer owns
 // the session. If the session has moved to a live node, that node has the messages, or waits for
