@@ -59,6 +59,27 @@ func TestRestartAfterMigration(t *testing.T) {
 	}
 }
 
+// Nodes that share Redis need no directory: a new cluster begins with what the store has.
+func TestSharedStoreWithoutTheLog(t *testing.T) {
+	set := dataSet{name: "cluster-redis-stopped", store: "redis", nodes: 3}
+	for _, commit := range compattest.Releases() {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
+			logs, err := filepath.Glob(filepath.Join(dir, "c0*"))
+			require.NoError(t, err)
+			require.Len(t, logs, set.nodes)
+			for _, log := range logs {
+				require.NoError(t, os.RemoveAll(log))
+			}
+			b := set.start(t, dir).brokers
+			findSessions(t, b)
+			findRetainedAndBans(t, b)
+		})
+	}
+}
+
 // firstRelease has the programs for an upgrade from the first release.
 type firstRelease struct{ first, second, current string }
 
