@@ -15,9 +15,9 @@ import (
 // Limits are the limits of each client. A zero field means the default.
 type Limits struct {
 	// ReceiveMaximum is the number of QoS 1 and 2 messages that a client may have sent and that
-	// the broker has not acknowledged yet. MQTT 5 clients are told this limit. For MQTT 3
-	// clients, which cannot be told, the broker stops reading from the connection at the limit.
-	// Default 1,024.
+	// the broker has not acknowledged yet. MQTT 5 clients are told this limit. Above it, the broker
+	// stops reading from the connection. An MQTT 5 client that has more QoS 2 exchanges open is
+	// disconnected; see also WithStrictReceiveMaximum. Default 1,024.
 	ReceiveMaximum uint16
 	// MaximumPacketSize is the largest packet that the broker accepts, in bytes. Default 64
 	// MiB. A cluster can lower it, because a message must fit into one entry of the replicated

@@ -217,6 +217,13 @@ func WithoutWillOnTakeover() Option {
 	return func(c *config) { c.compat.NoWillOnTakeover = true }
 }
 
+// WithStrictReceiveMaximum disconnects every MQTT 5 client that exceeds [Limits].ReceiveMaximum,
+// with reason code 0x93. By default the broker only slows such a client down if it can, because
+// common client libraries ignore the limit.
+func WithStrictReceiveMaximum() Option {
+	return func(c *config) { c.compat.StrictReceiveMaximum = true }
+}
+
 // WithRetainedRights checks the authorization of the publisher again before a retained message is
 // sent to a new subscriber. If the publisher is no longer allowed to publish to the topic, the
 // message is not sent. This is what the option check_retain_source of mosquitto does.

@@ -2,6 +2,8 @@ package clustertest_test
 
 import (
 	"fmt"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -83,6 +85,28 @@ func TestReceiveMaximumOfMessagesThatArriveTogether(t *testing.T) {
 	}, clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{
 			shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{ReceiveMaximum: 4}),
+			shoal.WithStrictReceiveMaximum(),
 		}
 	}))
+}
+
+// MQTT.js and the bridge of mosquitto ignore the Receive Maximum. By default the node stops reading
+// from such a client while it owes too many acknowledgements, and loses nothing.
+func TestClientThatIgnoresTheReceiveMaximumIsSlowedDown(t *testing.T) {
+	const count = 5000
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		pub, sub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean), mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
+		sub.Subscribe(1, "t")
+		c.Network().SetDelay("c01", "c02", 100*time.Millisecond)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { sendTogether(t, pub, slices.Repeat([]string{"t"}, count)...) })
+		for i := range count {
+			ack := mqtt.Expect[*packets.PubAck](pub)
+			require.Equal(t, packets.PubAck{PacketID: uint16(i + 1)}, *ack)
+		}
+		for i := range count {
+			require.Equal(t, fmt.Sprint(i+1), string(sub.Receive().Payload))
+		}
+	})
 }

@@ -175,10 +175,11 @@ type Total struct {
 
 // Customs has options for clients that expect the behaviour of another broker.
 type Customs struct {
-	UpgradeOutgoingQoS bool   `key:"upgrade-outgoing-qos" doc:"deliver messages with the QoS of the subscription, even if they were published with a lower QoS"`
-	NoWillOnTakeover   bool   `key:"no-will-on-takeover" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
-	CheckRetainSource  bool   `key:"check-retain-source" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
-	AutoIDPrefix       string `key:"auto-id-prefix" default:"auto-" doc:"prefix of the client IDs that the broker assigns to clients without one"`
+	UpgradeOutgoingQoS   bool   `key:"upgrade-outgoing-qos" doc:"deliver messages with the QoS of the subscription, even if they were published with a lower QoS"`
+	NoWillOnTakeover     bool   `key:"no-will-on-takeover" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
+	CheckRetainSource    bool   `key:"check-retain-source" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
+	StrictReceiveMaximum bool   `key:"strict-receive-maximum" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
+	AutoIDPrefix         string `key:"auto-id-prefix" default:"auto-" doc:"prefix of the client IDs that the broker assigns to clients without one"`
 }
 
 // Redis has the settings of the store for storage-way 3.

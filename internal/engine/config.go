@@ -90,6 +90,8 @@ type Compatibility struct {
 	NoWillOnTakeover bool
 	RetainedRights   bool
 	IDPrefix         *string // nil: the default
+
+	StrictReceiveMaximum bool
 }
 
 // outgoing returns the QoS with which a message goes to a subscriber.

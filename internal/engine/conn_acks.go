@@ -227,7 +227,7 @@ func (c *Conn) repeatPubRec(id uint16, token any) {
 }
 
 // awaitAcks stops reading while more acknowledgements are pending than the Receive Maximum
-// allows. This limits MQTT 3 clients, which do not know the Receive Maximum, and clients that
+// allows. This limits clients that do not know the Receive Maximum or ignore it, and clients that
 // send superfluous PUBRECs.
 func (c *Conn) awaitAcks() {
 	for {

@@ -53,8 +53,10 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 			return exchange{over: true}
 		}
 	}
-	room := s.queue.Begin()
-	if !room && c.version >= packets.V5 {
+	// A client that exceeds the Receive Maximum [MQTT-3.3.4-7] is slowed down by awaitAcks. That
+	// cannot limit open QoS 2 exchanges, since they end only when the broker reads their PUBRELs.
+	if !s.queue.Begin() && c.version >= packets.V5 && (c.b.cfg.Compatibility.StrictReceiveMaximum ||
+		p.QoS == 2 && s.queue.HasFullWindowOfQoS2()) {
 		return exchange{over: true, end: c.protocolEnd(errReceiveMaximum)}
 	}
 	batch.run.room = s.queue.Room()

@@ -7,6 +7,10 @@ func (s *Session) Begin() bool {
 	return s.inWindow <= s.limits.ReceiveMaximum
 }
 
+// HasFullWindowOfQoS2 reports whether the client has as many QoS 2 messages without a PUBREL as the
+// Receive Maximum allows.
+func (s *Session) HasFullWindowOfQoS2() bool { return len(s.in) >= s.limits.ReceiveMaximum }
+
 // Room returns how many more messages Begin would allow.
 func (s *Session) Room() int { return max(0, s.limits.ReceiveMaximum-s.inWindow) }
 

@@ -89,6 +89,9 @@ func customs(c *config.Customs) (opts []shoal.Option) {
 	if c.UpgradeOutgoingQoS {
 		opts = append(opts, shoal.WithQoSOfSubscription())
 	}
+	if c.StrictReceiveMaximum {
+		opts = append(opts, shoal.WithStrictReceiveMaximum())
+	}
 	if c.NoWillOnTakeover {
 		opts = append(opts, shoal.WithoutWillOnTakeover())
 	}
