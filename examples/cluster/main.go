@@ -17,7 +17,7 @@ import (
 )
 
 const usage = `Shoal: many nodes, one broker.
-All clients are accepted, unless -auth-way or a file says something else.
+All clients are accepted, unless -auth-way, -password-file or a file says otherwise.
 
   cluster
         Three nodes in one process, for MQTT clients on 127.0.0.1:1883, :1885 and :1887.

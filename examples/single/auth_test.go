@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -84,6 +85,42 @@ func requireUsers(t *testing.T, datasource, path string) {
 	require.Error(t, connectAs(port, "lisi", "321654"))
 	require.Error(t, connectAs(port, "", ""))
 	p.Interrupt(t)
+}
+
+// The files of mosquitto need no other setting, and a change takes effect while the program runs.
+func TestFilesOfMosquitto(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	hashes, err := os.ReadFile("../../auth/file/testdata/mosquitto_passwd")
+	require.NoError(t, err)
+	users := write(t, filepath.Join(dir, "passwd"), string(hashes))
+	rules := write(t, filepath.Join(dir, "acl"), "topic read news/#\nuser ann\ntopic home/#\n")
+	port := programtest.FreePorts(t, 1)[0]
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+		"-password-file", users, "-acl-file", rules, "-allow-anonymous")
+	p.Await(t, started)
+	require.Error(t, connectAs(port, "ann", "wrong"))
+	login := url.UserPassword("ann", "päss word")
+	ann := programtest.ConnectURL(t, fmt.Sprint("tcp://", login, "@127.0.0.1:", port), "a", false)
+	require.True(t, ann.MaySubscribe("home/#"))
+	require.False(t, ann.MaySubscribe("news/#"))
+	guest := programtest.Connect(t, port, "guest", false)
+	require.True(t, guest.MaySubscribe("news/#"))
+	require.False(t, guest.MaySubscribe("home/#"))
+
+	write(t, users, strings.Replace(string(hashes), "ann:", "anna:", 1))
+	require.Eventually(t, func() bool { return !ann.IsConnected() }, wait, tick)
+	p.Interrupt(t)
+
+	for says, args := range map[string][]string{
+		"set auth.password-file too": {"-acl-file", rules},
+		"set only one of them":       {"-password-file", users, "-auth-way", "1"},
+		filepath.Join(dir, "acl"):    {"-password-file", rules},
+	} {
+		status, _, stderr := single.Output(t, "", append(args, "-check")...)
+		require.Equal(t, 2, status, args)
+		require.Contains(t, stderr, says)
+	}
 }
 
 // comqtt's blacklist.yml is applied before the users of a file.

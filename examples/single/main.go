@@ -13,7 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/config"
 )
 
-const usage = `Shoal as one broker. All clients are accepted, unless -auth-way or a file says something else.
+const usage = `Shoal as one broker. All clients are accepted, unless -auth-way, -password-file or a file says otherwise.
 
   single -data-dir data
         MQTT on 127.0.0.1:1883, with sessions and retained messages in data/mqtt.db.
@@ -60,7 +60,7 @@ func run(ctx context.Context, a *program.App) (err error) {
 	}
 	return a.Serve(ctx, b, admin.Config{}, func() {
 		a.Log.Info("shoal server started")
-		if address := a.TCPAddress(); address != "" && a.Auth.Way == 0 { // otherwise it needs a user
+		if address := a.TCPAddress(); address != "" && a.Auth.AcceptsAll() {
 			program.HowToTry(a.Err, "Subscribe and publish:", address, address)
 		}
 	})

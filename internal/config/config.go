@@ -49,7 +49,14 @@ type Auth struct {
 	BlacklistPath string `key:"blacklist-path" is:"path" doc:"file with rules that are applied before those of the datasource; ignored if auth.way is 0"`
 
 	Recheck time.Duration `key:"recheck" doc:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
+
+	PasswordFile   string `key:"password-file" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users, instead of auth.way and a datasource"`
+	ACLFile        string `key:"acl-file" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules for the users of password-file (default: they may do everything)"`
+	AllowAnonymous bool   `key:"allow-anonymous" flag:"allow-anonymous" doc:"accept clients without a user name beside those of password-file"`
 }
+
+// AcceptsAll reports whether there is no authentication.
+func (a *Auth) AcceptsAll() bool { return a.Way == 0 && a.PasswordFile == "" }
 
 // Cluster has the settings of a node in a cluster.
 type Cluster struct {

@@ -116,8 +116,15 @@ func (v *validator) redis() {
 func (v *validator) auth() {
 	a := v.l.Auth
 	v.needs("auth.way", a.Way != 0, "1", "auth.datasource", "auth.conf-path", "auth.blacklist-path")
+	for _, key := range []string{"auth.acl-file", "auth.allow-anonymous"} {
+		if a.PasswordFile == "" && v.hasValue(key) {
+			v.bad(key, "it would have no effect; set auth.password-file too, or remove it")
+		}
+	}
 	switch {
 	case a.Way == 0:
+	case a.PasswordFile != "":
+		v.bad("auth.password-file", "%s is set too; set only one of them", v.l.GivenBy("auth.way"))
 	case a.Datasource == 0 && a.BlacklistPath == "":
 		v.bad("auth.datasource",
 			"nobody could connect, because %s is %d and there is no datasource; choose 1 to 5",

@@ -42,14 +42,14 @@ type authentication struct {
 
 func newAuthentication(l *config.Loaded, log *slog.Logger) (*authentication, error) {
 	a := &authentication{reload: make(map[string]func() error)}
-	if l.Auth.Way == 0 {
+	if l.Auth.AcceptsAll() {
 		a.what = "all clients are accepted: there is no authentication"
 		return a, nil
 	}
 	if err := a.datasource(l, log); err != nil {
 		return nil, errors.Join(err, a.close())
 	}
-	if path := l.Auth.BlacklistPath; path != "" {
+	if path := l.Auth.BlacklistPath; path != "" && l.Auth.Way != 0 {
 		next := a.Authenticator
 		if next == nil {
 			next = nobody{}
@@ -81,18 +81,28 @@ func (a *authentication) option() shoal.Option {
 	return shoal.WithAuthenticator(a.Authenticator)
 }
 
-// datasource creates the authenticator for the key auth.datasource.
+// files creates an authenticator for files. path is the one with the users.
+func (a *authentication) files(path string, cfg file.Config) error {
+	f, err := file.New(cfg)
+	if err != nil {
+		return &UsageError{Err: err}
+	}
+	a.Authenticator, a.what, a.reload[path] = f, "users of "+path, f.Reload
+	a.changes = append(a.changes, f.OnInvalidate)
+	a.closers, a.stats = append(a.closers, f), f.Stats
+	return nil
+}
+
+// datasource creates the authenticator for the key auth.password-file or auth.datasource.
 func (a *authentication) datasource(l *config.Loaded, log *slog.Logger) error {
+	if path := l.Auth.PasswordFile; path != "" {
+		return a.files(path, file.Config{
+			MosquittoPasswords: path, MosquittoACL: l.Auth.ACLFile,
+			Anonymous: l.Auth.AllowAnonymous, Logger: log,
+		})
+	}
 	if l.Auth.Datasource == config.DatasourceFile {
-		f, err := file.New(file.Config{Path: l.Auth.ConfPath, Logger: log})
-		if err != nil {
-			return &UsageError{Err: err}
-		}
-		a.Authenticator, a.what, a.reload[l.Auth.ConfPath] = f, "users of "+l.Auth.ConfPath,
-			f.Reload
-		a.changes = append(a.changes, f.OnInvalidate)
-		a.closers, a.stats = append(a.closers, f), f.Stats
-		return nil
+		return a.files(l.Auth.ConfPath, file.Config{Path: l.Auth.ConfPath, Logger: log})
 	}
 	read, err := l.Datasource()
 	if err != nil {

@@ -105,7 +105,7 @@ func (p place) port() Port {
 // environment.
 func hostFor(l *config.Loaded, path, address string) string {
 	host, port, err := net.SplitHostPort(address)
-	if err != nil || host != "" || l.Auth.Way != 0 || l.File != "" ||
+	if err != nil || host != "" || !l.Auth.AcceptsAll() || l.File != "" ||
 		strings.HasPrefix(l.GivenBy(path), "SHOAL_") {
 		return address
 	}
