@@ -3,7 +3,6 @@ package realclientstest
 import (
 	"bufio"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -93,17 +92,9 @@ func parseMessage(line string) message {
 // runPublisher runs a program that publishes the payloads.
 func runPublisher(t *testing.T, cmd *exec.Cmd, payloads []string) {
 	t.Helper()
-	stdin, err := cmd.StdinPipe()
-	require.NoError(t, err)
-	var output strings.Builder
-	cmd.Stdout, cmd.Stderr = &output, &output
-	require.NoError(t, cmd.Start())
-	_, err = io.WriteString(stdin, strings.Join(payloads, "\n")+"\n")
-	closing := stdin.Close()
-	ended := cmd.Wait()
-	require.NoError(t, ended, "%s: %s", cmd, &output)
-	require.NoError(t, err)
-	require.NoError(t, closing)
+	cmd.Stdin = strings.NewReader(strings.Join(payloads, "\n") + "\n") // it may end without reading
+	output, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s: %s", cmd, output)
 }
 
 func hostPort(t *testing.T, address string) (host, port string) {

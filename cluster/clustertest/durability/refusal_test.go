@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -259,7 +260,10 @@ func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 		pub = mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(3600))
 		send("t", 2, 501, true)
 		send("t", 2, 502, false)
-		pub.Closed()
+		// Usually the connection ends. If the successor gets the first message before it learns of
+		// the failed sequence, it accepts both, and the repetitions below change nothing.
+		_, err := pub.Read(mqtt.Patience)
+		require.NotErrorIs(t, err, os.ErrDeadlineExceeded, "there is no answer")
 		pub = mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(3600))
 		send("t", 2, 501, true)
 		send("t", 2, 502, true)
