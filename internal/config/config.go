@@ -13,26 +13,27 @@ import "time"
 //	only     the program that has this setting: cluster or single (default: both)
 //	doc      the description in -h, in the schema and in docs/from-comqtt.md
 type Config struct {
-	DataDir      string         `key:"data-dir" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or -storage-way is set; otherwise the data is temporary and is deleted when the program ends)"`
-	StorageWay   int            `key:"storage-way" flag:"storage-way" default:"1" doc:"where sessions and retained messages are stored: 0 in memory, 1 on disk (bolt; in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
-	StoragePath  string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"file for bolt, or directory for badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
-	StorageURL   string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
-	Durability   string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
-	DrainTimeout time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
-	Leave        bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
-	BridgeWay    int            `key:"bridge-way" doc:"0 no bridge, 1 Kafka, 2 a webhook"`
-	BridgePath   string         `key:"bridge-path" is:"path" doc:"configuration file of the bridge"`
-	PprofEnable  bool           `key:"pprof-enable" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
-	Dashboard    bool           `key:"dashboard-enable" default:"true" doc:"serve the status page on the info listener"`
-	DashboardCfg DashboardUsers `key:"dashboard"`
-	Auth         Auth           `key:"auth"`
-	Cluster      Cluster        `key:"cluster" only:"cluster"`
-	MQTT         MQTT           `key:"mqtt"`
-	Listeners    []Listener     `key:"listeners" doc:"additional listeners"`
-	Limits       Limits         `key:"limits"`
-	Customs      Customs        `key:"customs"`
-	Redis        Redis          `key:"redis"`
-	Log          Log            `key:"log"`
+	DataDir        string         `key:"data-dir" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or -storage-way is set; otherwise the data is temporary and is deleted when the program ends)"`
+	StorageWay     int            `key:"storage-way" flag:"storage-way" default:"1" doc:"where sessions and retained messages are stored: 0 in memory, 1 on disk (bolt; in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
+	StoragePath    string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"file for bolt, or directory for badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
+	StorageURL     string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
+	Durability     string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
+	DrainTimeout   time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
+	Leave          bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
+	SharedStrategy string         `key:"shared-strategy" flag:"shared-strategy" default:"local-first" is:"word" doc:"which member of a shared subscription gets a message: local-first (in turn, among those on the node of the publisher if there are any), round-robin (in turn, in the whole cluster), random, sticky, by-client or least-loaded"`
+	BridgeWay      int            `key:"bridge-way" doc:"0 no bridge, 1 Kafka, 2 a webhook"`
+	BridgePath     string         `key:"bridge-path" is:"path" doc:"configuration file of the bridge"`
+	PprofEnable    bool           `key:"pprof-enable" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
+	Dashboard      bool           `key:"dashboard-enable" default:"true" doc:"serve the status page on the info listener"`
+	DashboardCfg   DashboardUsers `key:"dashboard"`
+	Auth           Auth           `key:"auth"`
+	Cluster        Cluster        `key:"cluster" only:"cluster"`
+	MQTT           MQTT           `key:"mqtt"`
+	Listeners      []Listener     `key:"listeners" doc:"additional listeners"`
+	Limits         Limits         `key:"limits"`
+	Customs        Customs        `key:"customs"`
+	Redis          Redis          `key:"redis"`
+	Log            Log            `key:"log"`
 }
 
 // DashboardUsers says who may read the info listener.

@@ -27,6 +27,8 @@ func (l *Loaded) validate() error {
 	v.oneOf("mqtt.options.capabilities.minimum-protocol-version",
 		l.MQTT.Options.Capabilities.MinimumProtocolVersion, 3, 5)
 	v.word("log.format", l.Log.Format, "", "0", "1", "text", "json", "console")
+	v.word("shared-strategy", l.SharedStrategy, "", "local-first", "round-robin", "random", "sticky",
+		"by-client", "least-loaded")
 	v.word("limits.when-full", l.Limits.WhenFull, "", "wait", "drop-newest", "drop-oldest")
 	v.word("durability", l.Durability, "", "memory", "quorum", "fsync")
 	v.word("cluster.raft-log-level", l.Cluster.RaftLogLevel, "", "debug", "info", "warn", "error")

@@ -2,6 +2,7 @@ package program
 
 import (
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -22,6 +23,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		a.auth.option(),
 		shoal.WithLogger(a.Log),
 		shoal.WithDurability(shoal.Durabilities{Broker: durability}),
+		shoal.WithSharedStrategy(sharedStrategy(l.SharedStrategy)),
 		shoal.WithLimits(limits(l)),
 		shoal.WithCapabilities(capabilities(&caps)),
 		shoal.WithTotalLimits(total(&l.Limits.Total)),
@@ -66,6 +68,16 @@ func parseDurability(name string) (shoal.Durability, error) {
 		return d, Usagef("-durability: %v", err)
 	}
 	return d, nil
+}
+
+// sharedStrategy returns the strategy with a name that package config has checked.
+func sharedStrategy(name string) shoal.SharedStrategy {
+	for s := range shoal.SharedLeastLoaded + 1 {
+		if s.String() == strings.ReplaceAll(name, "-", " ") {
+			return s
+		}
+	}
+	return shoal.SharedLocalFirst
 }
 
 func sysInterval(seconds int) time.Duration {
