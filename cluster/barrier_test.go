@@ -96,7 +96,7 @@ func TestBarrierOverACutLink(t *testing.T) {
 		require.NoError(t, a.Barrier(t.Context()))
 		t.Log("barrier took", time.Since(began))
 		require.Less(t, time.Since(began), DefaultLeaseDuration)
-		require.True(t, b.Serving(), "it was not given up")
+		require.True(t, b.Serving(), "it was not evicted")
 		require.Contains(t, b.machine.log(), a.name+":x")
 	})
 }

@@ -13,7 +13,7 @@ import (
 // downAt waits until one node has removed another, and returns the time.
 func downAt(t *testing.T, at *node, name string) time.Time {
 	t.Helper()
-	eventually(t, 10*time.Second, name+" is given up", func() bool {
+	eventually(t, 10*time.Second, name+" is evicted", func() bool {
 		_, ok := at.machine.nodesUp()[name]
 		return !ok
 	})
@@ -49,11 +49,11 @@ func TestPartitionedNodeStopsServingBeforeItIsGivenUp(t *testing.T) {
 				require.LessOrEqual(t, stopped.Sub(cutAt), DefaultLeaseDuration+10*time.Millisecond)
 				for _, n := range rest {
 					_, up := n.machine.nodesUp()[lost.name]
-					require.True(t, up, "given up at %s before it stopped serving", n.name)
+					require.True(t, up, "evicted at %s before it stopped serving", n.name)
 				}
 				down := downAt(t, rest[0], lost.name)
 				require.False(t, down.Before(stopped))
-				t.Logf("stopped serving after %v, given up after %v", stopped.Sub(cutAt),
+				t.Logf("stopped serving after %v, evicted after %v", stopped.Sub(cutAt),
 					down.Sub(cutAt))
 				require.Less(t, down.Sub(cutAt), 4*time.Second)
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -113,7 +113,7 @@ func TestProposalsSurviveLeaderKills(t *testing.T) {
 					w.kill(l.name)
 					names = slices.DeleteFunc(names, func(s string) bool { return s == l.name })
 					w.formed(names...)
-					t.Log("leader lost and given up after", time.Since(began))
+					t.Log("leader lost and evicted after", time.Since(began))
 					require.Less(t, time.Since(began), 4*time.Second)
 					time.Sleep(100 * time.Millisecond)
 				}

@@ -23,7 +23,7 @@ func TestSharedStorageContract(t *testing.T) {
 	}, storagetest.Persistent())
 }
 
-// A write whose caller has given up is carried out when the store continues, but not after a later
+// A write whose context has ended is carried out when the store continues, but not after a later
 // write.
 func TestSharedStorageFails(t *testing.T) {
 	s := clustertest.NewSharedStorage()

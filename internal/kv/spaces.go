@@ -18,7 +18,8 @@ const SpaceClientWills = "client-wills"
 // SpaceBans has the bans.
 const SpaceBans = "bans"
 
-// SpaceDeliveryLocks has the delivery locks of QoS 2 messages for shared groups.
+// SpaceDeliveryLocks has the delivery locks of QoS 2 messages for shared groups. Its value is part
+// of the stored format, so it cannot follow the name.
 const SpaceDeliveryLocks = "awards"
 
 // SpaceCluster has the generation of the cluster, under GenerationKey.

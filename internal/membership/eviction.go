@@ -113,7 +113,7 @@ var ErrEvicted = fmt.Errorf("%w: the cluster has given this node up", errs.ErrNo
 // ErrSentBeforeEviction refuses messages that a node sent before the cluster evicted it.
 var ErrSentBeforeEviction = &errs.Error{
 	ReasonCode: packets.ServerUnavailable,
-	Reason:     "the node was given up by its cluster", Err: errs.ErrNotServing,
+	Reason:     "the node was evicted by its cluster", Err: errs.ErrNotServing,
 }
 
 // AppliedIndex returns the membership index that this node has applied: the log index of the last

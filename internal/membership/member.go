@@ -198,7 +198,7 @@ func (m *Member) Yield(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, LeaveTimeout)
 	defer cancel()
 	if err := y.Yield(ctx); err != nil {
-		m.log.Debug("leadership is not given up", "node", m.self.Name, "error", err)
+		m.log.Debug("leadership is not transferred", "node", m.self.Name, "error", err)
 	}
 }
 

@@ -126,7 +126,7 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	if _, err := j.restoreSpace(ctx, kv.SpaceDeliveryLocks, func(r *codec.Reader) []byte {
 		return fsm.RestoreLockCommand(fsm.ReadLock(r).Append(nil))
 	}); err != nil {
-		return fmt.Errorf("shoal: restore awards: %w", err)
+		return fmt.Errorf("shoal: restore delivery locks: %w", err)
 	}
 	sessions, err := j.restoreSessions(ctx)
 	if err != nil {

@@ -64,7 +64,7 @@
 // data in Redis, including retained messages and bans. Only wills with a delay are lost in that
 // case, unless the nodes have a Dir.
 //
-// A node that the cluster has given up cannot overwrite the data of its successor, because each
+// A node that the cluster has evicted cannot overwrite the data of its successor, because each
 // write contains a fencing token that Redis checks.
 //
 // While Redis is unreachable:

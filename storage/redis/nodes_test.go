@@ -196,7 +196,7 @@ func TestRedisStaysAway(t *testing.T) {
 	}, 30*time.Second, 50*time.Millisecond)
 }
 
-// TestLateCommit checks that a Commit whose caller has given up, and that is still in the buffers
+// TestLateCommit checks that a Commit whose context has ended, and that is still in the buffers
 // of the server, changes nothing after a later Commit.
 func TestLateCommit(t *testing.T) {
 	t.Parallel()

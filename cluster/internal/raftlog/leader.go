@@ -46,7 +46,7 @@ type grant struct {
 
 var (
 	errNotUp    = errors.New("it is not up")
-	errRevoked  = errors.New("it is being given up")
+	errRevoked  = errors.New("it is being evicted")
 	errBehind   = errors.New("it has not applied its own NodeUp")
 	errNoQuorum = errors.New("the leader has no lease of its own")
 )
