@@ -16,8 +16,8 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
-	"github.com/shoalmq/shoal/examples/internal/programtest"
 	"github.com/shoalmq/shoal/internal/longtest"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 // kinds returns the faults that can happen to a target, or those of them that CHAOS_KINDS contains.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/examples/internal/program"
-	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/program"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 // output is a buffer for the output of a program that is still running.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/examples/internal/programtest"
 	"github.com/shoalmq/shoal/internal/longtest"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 var binary programtest.Binary

@@ -16,8 +16,8 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
-	"github.com/shoalmq/shoal/examples/internal/program"
 	"github.com/shoalmq/shoal/internal/config"
+	"github.com/shoalmq/shoal/internal/program"
 	"github.com/shoalmq/shoal/internal/textfile"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
-	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 // proxied has processes on one host. Each of them connects to the others through its own proxy.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
-	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 // spaced has processes on hosts of their own, which are network namespaces.

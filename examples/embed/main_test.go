@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 var binary programtest.Binary

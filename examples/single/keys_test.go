@@ -12,8 +12,8 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/examples/internal/programtest"
 	"github.com/shoalmq/shoal/internal/mqtttest"
+	"github.com/shoalmq/shoal/internal/programtest"
 	"github.com/shoalmq/shoal/internal/testservers"
 	"github.com/shoalmq/shoal/packets"
 )

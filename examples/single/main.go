@@ -9,8 +9,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
-	"github.com/shoalmq/shoal/examples/internal/program"
 	"github.com/shoalmq/shoal/internal/config"
+	"github.com/shoalmq/shoal/internal/program"
 )
 
 const usage = `Shoal as one broker. All clients are accepted, unless -auth-way, -password-file or a file says otherwise.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/shoalmq/shoal/examples/internal/programtest"
+	"github.com/shoalmq/shoal/internal/programtest"
 )
 
 // By default two members would take turns. With the strategy sticky, one gets everything.

@@ -25,7 +25,7 @@ var comqttKeys = map[string]string{
 	"pprof-enable":           "examples/single.TestInfoListenerKeys",
 	"dashboard-enable":       "examples/single.TestInfoListenerKeys",
 	"dashboard.secret-file":  "examples/single.TestInfoListenerKeys",
-	"dashboard.users-file":   "examples/internal/program.TestDashboardUsers",
+	"dashboard.users-file":   "internal/program.TestDashboardUsers",
 	"auth.way":               "examples/single.TestComqttRedisUsers",
 	"auth.datasource":        "examples/single.TestComqttRedisUsers",
 	"auth.conf-path":         "examples/single.TestComqttRedisUsers",
@@ -57,13 +57,13 @@ var comqttKeys = map[string]string{
 	"log.output":             "examples/single.TestLogFiles",
 	"log.level":              "examples/single.TestReload",
 	"log.filename":           "examples/single.TestLogFiles",
-	"log.maxsize":            "examples/internal/program.TestLogIsRotated",
+	"log.maxsize":            "internal/program.TestLogIsRotated",
 	"log.max-age":            "internal/config.TestComqttFiles",
-	"log.max-backups":        "examples/internal/program.TestLogIsRotated",
-	"log.compress":           "examples/internal/program.TestLogIsRotated",
+	"log.max-backups":        "internal/program.TestLogIsRotated",
+	"log.compress":           "internal/program.TestLogIsRotated",
 	"log.info-file":          "examples/single.TestLogFiles",
 	"log.error-file":         "examples/single.TestLogFiles",
-	"log.env":                "examples/internal/program.TestOlderLogFlags",
+	"log.env":                "internal/program.TestOlderLogFlags",
 }
 
 const deadKeysTest = "internal/config.TestDeadKeysAreNamed"

@@ -17,5 +17,5 @@
 // What a file says takes effect, or it is refused with the line and a remedy. Settings that the
 // file itself switches off, as comqtt's files do with "way: 0", give a warning.
 //
-// This package does not create a broker. Package examples/internal/program does that.
+// This package does not create a broker. Package internal/program does that.
 package config

@@ -25,6 +25,7 @@ import (
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource;
 //	                                         bridge/… also what all bridges write: bridge/document
 //	…test                                    anything; only tests and packages of this row import them
+//	cmd, internal/program                    anything but …test; only they and examples import them
 //	examples                                 anything; nothing imports them
 
 const module = "github.com/shoalmq/shoal"
@@ -56,6 +57,7 @@ const (
 	rowRoot       row = "root"
 	rowDriver     row = "drivers and cluster"
 	rowTest       row = "tests"
+	rowPrograms   row = "programs"
 	rowExamples   row = "examples"
 	rowUnknown    row = "none"
 )
@@ -66,6 +68,9 @@ func rowOf(name string) row {
 		return strings.HasSuffix(p, "test")
 	}) && parts[0] != "examples" {
 		return rowTest
+	}
+	if parts[0] == "cmd" || name == "internal/program" {
+		return rowPrograms
 	}
 	switch parts[0] {
 	case "":
@@ -89,7 +94,10 @@ var allowedRows = map[row][]row{
 	rowRoot:       {rowVocabulary, rowInternal},
 	rowDriver:     {rowVocabulary, rowInternal, rowRoot, rowDriver},
 	rowTest:       {rowVocabulary, rowInternal, rowRoot, rowDriver, rowTest},
-	rowExamples:   {rowVocabulary, rowInternal, rowRoot, rowDriver, rowTest, rowExamples},
+	rowPrograms:   {rowVocabulary, rowInternal, rowRoot, rowDriver, rowPrograms},
+	rowExamples: {
+		rowVocabulary, rowInternal, rowRoot, rowDriver, rowTest, rowPrograms, rowExamples,
+	},
 }
 
 // brokerRows are the packages below internal of which the broker consists, from the bottom to the
@@ -309,6 +317,7 @@ func TestImportTableSeesViolations(t *testing.T) {
 		{"two packages of one row", imports{"internal/routes": {"internal/mirror"}, "internal/mirror": nil}, 1},
 		{"a helper imports the broker", imports{"internal/x": {"internal/kv"}, "internal/kv": nil}, 1},
 		{"a driver imports the broker", imports{"storage/bolt": {"internal/kv"}, "internal/kv": nil}, 1},
+		{"the root imports the program", imports{"": {"internal/program"}, "internal/program": nil}, 1},
 		{"a package of no row", imports{"util": nil}, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -43,7 +43,7 @@ func TestLogIsRotated(t *testing.T) {
 // Users of comqtt's dashboard-users.json are let in by their bcrypt hashes, but not the one
 // that everybody knows the password of.
 func TestDashboardUsers(t *testing.T) {
-	shipped := "../../../internal/config/testdata/comqtt/dashboard-users.json"
+	shipped := "../config/testdata/comqtt/dashboard-users.json"
 	users, err := dashboardUsers(withUsers(shipped))
 	require.NoError(t, err)
 	require.Empty(t, users, "admin's password is admin")
