@@ -3,7 +3,7 @@
 //	go run ./examples/cluster
 //
 // runs three nodes in one process that act as one broker (demo.go). With flags or a file, the
-// program is one node of a cluster (node.go). It also reads the files of comqtt. By default it
+// program is one node of a cluster, like cmd/shoal. It also reads the files of comqtt. By default it
 // accepts all clients. -h lists the flags.
 package main
 
@@ -45,19 +45,14 @@ func main() {
 // create creates the node that run would start. For the demonstration, it creates a single broker.
 func create(a *program.App) (*shoal.Broker, error) {
 	if !a.IsNode() {
-		opts, err := a.Options()
-		if err != nil {
-			return nil, err
-		}
-		return shoal.New(opts...)
+		return program.CreateSingle(a)
 	}
-	b, _, err := newNode(context.Background(), a, "data")
-	return b, err
+	return program.CreateNode(a)
 }
 
 func run(ctx context.Context, a *program.App) error {
 	if a.IsNode() {
-		return runNode(ctx, a)
+		return program.RunNode(ctx, a)
 	}
 	return runDemo(ctx, demoAddresses, a.Loaded.DataDir, a.Log, a.Err)
 }

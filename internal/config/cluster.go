@@ -30,6 +30,23 @@ func (l *Loaded) IsNode() bool {
 	return false
 }
 
+const noStoragePath = "the data of a node is in cluster.raft-dir"
+
+// chooseKind decides whether a program with Either is a node. Any key of a node makes it one, so
+// that a node whose name was forgotten is refused, and does not serve clients alone.
+func (l *Loaded) chooseKind() {
+	l.Program.Cluster = l.Leave
+	for path := range l.origins {
+		if strings.HasPrefix(path, "cluster.") {
+			l.Program.Cluster = true
+		}
+	}
+	if l.Program.Cluster && l.Given("storage-path") {
+		l.Dead = append(l.Dead, DeadKey{"storage-path", l.origins["storage-path"], noStoragePath})
+		l.StoragePath = ""
+	}
+}
+
 const nameLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
 
 func (v *validator) cluster() {

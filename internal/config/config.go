@@ -24,7 +24,7 @@ type Config struct {
 	BridgeWay      int            `key:"bridge-way" doc:"0 no bridge, 1 Kafka, 2 a webhook"`
 	BridgePath     string         `key:"bridge-path" is:"path" doc:"configuration file of the bridge"`
 	PprofEnable    bool           `key:"pprof-enable" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
-	Dashboard      bool           `key:"dashboard-enable" default:"true" doc:"serve the status page on the info listener"`
+	Dashboard      bool           `key:"dashboard-enable" default:"true" doc:"serve the dashboard on the info listener"`
 	DashboardCfg   DashboardUsers `key:"dashboard"`
 	Auth           Auth           `key:"auth"`
 	Cluster        Cluster        `key:"cluster" only:"cluster"`
@@ -36,10 +36,10 @@ type Config struct {
 	Log            Log            `key:"log"`
 }
 
-// DashboardUsers says who may read the info listener.
+// DashboardUsers says who may use the info listener.
 type DashboardUsers struct {
 	SecretFile string `key:"secret-file" is:"path" doc:"file with the token for the info listener; the same as mqtt.info.token-file"`
-	UsersFile  string `key:"users-file" is:"optional-path" doc:"JSON file with users and their bcrypt hashes, who may read the info listener with HTTP Basic authentication"`
+	UsersFile  string `key:"users-file" is:"optional-path" doc:"JSON file with users and their bcrypt hashes, who have the role operate on the info listener"`
 }
 
 // Auth says where users and their rules come from.
@@ -95,7 +95,7 @@ type NodeTLS struct {
 type MQTT struct {
 	TCP       string   `key:"tcp" flag:"tcp" default:":1883" is:"address" doc:"address for MQTT clients over TCP, or over TLS if mqtt.tls has a certificate; empty: no listener"`
 	WS        string   `key:"ws" flag:"ws" default:":1882" is:"address" doc:"address for MQTT clients over WebSocket, on any path; empty: no listener"`
-	HTTP      string   `key:"http" flag:"http" default:":8080" is:"address" doc:"address of the info listener, an HTTP server with /livez, /readyz, /metrics, /api/v1/… and a status page; empty: no listener"`
+	HTTP      string   `key:"http" flag:"http" default:":8080" is:"address" doc:"address of the info listener, an HTTP server with /livez, /readyz, /metrics, the HTTP API and the dashboard; empty: no listener"`
 	WSOrigins []string `key:"ws-origins" doc:"web pages that may connect by WebSocket, such as *.example.org (default: all)"`
 	WSProxies []string `key:"ws-trusted-proxies" doc:"addresses or networks of HTTP proxies whose header X-Forwarded-For is used as the address of a WebSocket client"`
 	QUIC      string   `key:"quic" flag:"quic" doc:"address for MQTT clients over QUIC; if mqtt.tls has no certificate, one for localhost is generated (default: no listener)"`
@@ -104,10 +104,16 @@ type MQTT struct {
 	Options   Options  `key:"options"`
 }
 
-// Info has the token for the info listener.
+// Info has the tokens and the certificate of the info listener.
 type Info struct {
-	Token     string `key:"token" is:"secret" doc:"token that requests must have in the header Authorization: Bearer; without a token, only requests from this machine are answered"`
+	Token     string `key:"token" is:"secret" doc:"token with the role read, for the header Authorization: Bearer; if it is set, requests from this machine need credentials too"`
 	TokenFile string `key:"token-file" is:"path" doc:"file with the token"`
+
+	OperatorToken     string `key:"operator-token" is:"secret" doc:"token with the role operate, of at least 16 characters (default: the program creates one in DATA-DIR/operator.token)"`
+	OperatorTokenFile string `key:"operator-token-file" flag:"operator-token-file" is:"path" doc:"file with the token that has the role operate (default: the program creates DATA-DIR/operator.token)"`
+	TokensFile        string `key:"tokens-file" flag:"tokens-file" is:"path" doc:"file with further tokens for the info listener; each line has a name, the role read or operate, and a token of at least 16 characters"`
+	Cert              string `key:"cert" is:"path" doc:"certificate with which the info listener serves HTTPS instead of HTTP; it is loaded again when the file changes"`
+	Key               string `key:"key" is:"path" doc:"key of the certificate"`
 }
 
 // TLS has the TLS settings of a listener.

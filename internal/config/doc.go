@@ -1,4 +1,4 @@
-// Package config reads the settings of the programs in examples from flags, environment variables
+// Package config reads the settings of the programs from flags, environment variables
 // and a YAML file. The file has the keys of comqtt's files, and additional ones.
 //
 //	l, err := config.Load(config.Program{Name: "cluster", Cluster: true}, os.Args[1:],

@@ -14,12 +14,15 @@ import (
 // Program describes the program whose settings are loaded.
 type Program struct {
 	Name    string
-	Cluster bool   // has the settings of a cluster node, otherwise those of a single broker
-	Usage   string // the text above the flags in -h
+	Cluster bool // has the settings of a cluster node, otherwise those of a single broker
+	// Either says that the settings decide: the program is a node if any key of a node is set, and
+	// otherwise a single broker. Load sets Loaded.Program.Cluster accordingly.
+	Either bool
+	Usage  string // the text above the flags in -h
 }
 
 func (p Program) has(only string) bool {
-	return only == "" || only == map[bool]string{true: "cluster", false: "single"}[p.Cluster]
+	return only == "" || p.Either || only == map[bool]string{true: "cluster", false: "single"}[p.Cluster]
 }
 
 // Loaded is a Config that was loaded, with the origin of each value.
@@ -86,6 +89,9 @@ func Load(p Program, args, environ []string, out io.Writer) (*Loaded, error) {
 	if err := l.applyFlags(given); err != nil {
 		return nil, &UsageError{err}
 	}
+	if p.Either {
+		l.chooseKind()
+	}
 	if err := l.findPaths(); err != nil {
 		return nil, &UsageError{err}
 	}
@@ -113,10 +119,12 @@ func (l *Loaded) readFile(env map[string]string) error {
 		return fmt.Errorf("-conf: %w", err)
 	}
 	dead := maps.Clone(deadKeys)
-	if !l.Program.Cluster { // both programs can use the same file
+	switch { // all programs can use the same file
+	case l.Program.Either: // see chooseKind
+	case l.Program.Cluster:
+		dead["storage-path"] = noStoragePath
+	default:
 		dead["cluster"] = "this program is a single broker"
-	} else {
-		dead["storage-path"] = "the data of a node is in cluster.raft-dir"
 	}
 	d := &decoder{main: true, dead: dead, origins: l.origins}
 	d.env = func(name string) (string, bool) {

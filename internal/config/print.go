@@ -17,7 +17,7 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 			fmt.Sprintf("listeners[%d]", i), "")...)
 	}
 	for _, leaf := range all {
-		if !l.Program.has(leaf.only) {
+		if !(Program{Cluster: l.Program.Cluster}).has(leaf.only) {
 			continue
 		}
 		value := text(leaf.value)

@@ -86,6 +86,9 @@ func (v *validator) notNegative() {
 func (v *validator) secrets() {
 	o, info := &v.l.Redis.Options, &v.l.MQTT.Info
 	v.secret("redis.options.password", &o.Password, "redis.options.password-file", o.PasswordFile)
+	v.secret("mqtt.info.operator-token", &info.OperatorToken, "mqtt.info.operator-token-file",
+		info.OperatorTokenFile)
+	v.pair("mqtt.info.cert", info.Cert, "mqtt.info.key", info.Key)
 	switch other := v.l.DashboardCfg.SecretFile; {
 	case other == "" || v.l.unused("dashboard.secret-file"):
 		v.secret("mqtt.info.token", &info.Token, "mqtt.info.token-file", info.TokenFile)

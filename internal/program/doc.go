@@ -1,5 +1,6 @@
-// Package program has the parts that the programs examples/single and examples/cluster share:
-// signals and exit status (run.go), the log (logging.go, log.go, wording.go), listeners
-// (listeners.go, places.go), authentication (auth.go), storage (storage.go), the info listener
-// (info.go), reloading (reload.go), and starting and stopping a broker (serve.go).
+// Package program is the server that cmd/shoal, examples/single and examples/cluster run: a single
+// broker (single.go) or a node (node.go), signals and exit status (run.go), the log (logging.go,
+// log.go, wording.go), listeners (listeners.go, places.go), authentication (auth.go), storage
+// (storage.go), the info listener (info.go, tokens.go), reloading (reload.go), and starting and
+// stopping a broker (serve.go).
 package program

@@ -1,4 +1,4 @@
-package main
+package program
 
 import (
 	"context"
@@ -17,13 +17,12 @@ import (
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/config"
-	"github.com/shoalmq/shoal/internal/program"
 	"github.com/shoalmq/shoal/internal/textfile"
 )
 
-// runNode runs one node of a cluster until ctx ends, and then shuts it down.
-func runNode(ctx context.Context, a *program.App) (err error) {
-	if err := program.CheckPorts(ctx, nodePorts(&a.Cluster)); err != nil {
+// RunNode runs one node of a cluster until ctx ends, and then shuts it down.
+func RunNode(ctx context.Context, a *App) (err error) {
+	if err := CheckPorts(ctx, nodePorts(&a.Cluster)); err != nil {
 		return err
 	}
 	dir, remove, err := a.Directory()
@@ -31,7 +30,7 @@ func runNode(ctx context.Context, a *program.App) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
-	_, _, where := program.ClusterStorage(a.Loaded, dir)
+	_, _, where := ClusterStorage(a.Loaded, dir)
 	a.Greet(where, "node", a.Cluster.NodeName)
 	c := &a.Cluster
 	if !c.RaftBootstrap && c.RaftExpect == 0 && len(c.Members) == 0 {
@@ -51,7 +50,7 @@ func runNode(ctx context.Context, a *program.App) (err error) {
 	a.Log.Info("waiting for the cluster")
 	return a.Serve(ctx, b, admin.Config{
 		Self:  c.NodeName,
-		Nodes: func() []admin.Node { return program.Nodes(cl.Status().Nodes) },
+		Nodes: func() []admin.Node { return Nodes(cl.Status().Nodes) },
 		Ready: func(ctx context.Context) error { return ready(ctx, b, cl) },
 	}, func() { a.Log.Info("shoal server started", "node", c.NodeName) })
 }
@@ -82,8 +81,14 @@ func noLease(s cluster.Status) error {
 	return errors.New("this node has no lease from the leader of its cluster")
 }
 
+// CreateNode creates the node that RunNode would start.
+func CreateNode(a *App) (*shoal.Broker, error) {
+	b, _, err := newNode(context.Background(), a, "data")
+	return b, err
+}
+
 // newNode creates a node. It does not open any port or write any file.
-func newNode(ctx context.Context, a *program.App,
+func newNode(ctx context.Context, a *App,
 	dir string,
 ) (*shoal.Broker, *cluster.Cluster, error) {
 	cfg, err := clusterConfig(ctx, a)
@@ -94,7 +99,7 @@ func newNode(ctx context.Context, a *program.App,
 	if err != nil {
 		return nil, nil, err
 	}
-	store, logDir, _ := program.ClusterStorage(a.Loaded, dir)
+	store, logDir, _ := ClusterStorage(a.Loaded, dir)
 	if store != nil {
 		opts = append(opts, shoal.WithStorage(store))
 	}
@@ -104,7 +109,7 @@ func newNode(ctx context.Context, a *program.App,
 	return b, cl, err
 }
 
-func clusterConfig(ctx context.Context, a *program.App) (cluster.Config, error) {
+func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 	c := &a.Cluster
 	advertise, err := a.AdvertiseIP(ctx)
 	if err != nil {
@@ -123,7 +128,7 @@ func clusterConfig(ctx context.Context, a *program.App) (cluster.Config, error) 
 		RemoveLostAfter: c.RemoveLostAfter,
 	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
-		cfg.Logger = program.AtLeast(a.Log, slog.LevelInfo)
+		cfg.Logger = AtLeast(a.Log, slog.LevelInfo)
 	}
 	if c.Proxy != "" {
 		cfg.Network = sockets{c.Proxy}
@@ -178,14 +183,14 @@ func gossipKeys(path string) (keys [][]byte, err error) {
 }
 
 // nodePorts returns the ports on which the node will listen for other nodes.
-func nodePorts(c *config.Cluster) []program.Port {
+func nodePorts(c *config.Cluster) []Port {
 	at := func(port int) string { return net.JoinHostPort(c.BindAddr, strconv.Itoa(port)) }
-	ports := []program.Port{
+	ports := []Port{
 		{Flag: "-gossip-port", Address: at(c.BindPort), UDP: true},
 		{Flag: "-grpc-port", Address: at(c.GRPCPort)},
 	}
 	if !c.GRPCEnable {
-		ports = append(ports, program.Port{Flag: "-raft-port", Address: at(c.RaftPort)})
+		ports = append(ports, Port{Flag: "-raft-port", Address: at(c.RaftPort)})
 	}
 	return ports
 }

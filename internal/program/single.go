@@ -1,0 +1,49 @@
+package program
+
+import (
+	"context"
+	"errors"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/admin"
+)
+
+// CreateSingle creates the broker that RunSingle would start, without its store.
+func CreateSingle(a *App) (*shoal.Broker, error) {
+	opts, err := a.Options()
+	if err != nil {
+		return nil, err
+	}
+	return shoal.New(opts...)
+}
+
+// RunSingle runs a single broker until ctx ends, and then shuts it down.
+func RunSingle(ctx context.Context, a *App) (err error) {
+	dir, remove, err := a.Directory()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+	store, where := SingleStorage(a.Loaded, dir)
+	a.Greet(where)
+	opts, err := a.Options()
+	if err == nil && store != nil {
+		opts = append(opts, shoal.WithStorage(store))
+	}
+	var b *shoal.Broker
+	if err == nil {
+		b, err = shoal.New(opts...)
+	}
+	if err == nil {
+		err = a.Start(ctx, b)
+	}
+	if err != nil {
+		return err
+	}
+	return a.Serve(ctx, b, admin.Config{}, func() {
+		a.Log.Info("shoal server started")
+		if address := a.TCPAddress(); address != "" && a.Auth.AcceptsAll() {
+			HowToTry(a.Err, "Subscribe and publish:", address, address)
+		}
+	})
+}
