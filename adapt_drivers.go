@@ -2,11 +2,14 @@ package shoal
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/node"
+	"github.com/shoalmq/shoal/internal/reshape"
 )
 
 // engineStorage returns s as the engine calls it, or nil if s is nil.
@@ -118,6 +121,27 @@ func (a clusterAdapter) Yield(ctx context.Context) error {
 		return y.Yield(ctx)
 	}
 	return nil
+}
+
+func (a clusterAdapter) FormatLevel() int {
+	if r, ok := a.Cluster.(Reporter); ok {
+		return r.FormatLevel()
+	}
+	return 0
+}
+
+func (a clusterAdapter) Report() membership.Report {
+	if r, ok := a.Cluster.(Reporter); ok {
+		return reshape.To[membership.Report](r.Report())
+	}
+	return membership.Report{}
+}
+
+func (a clusterAdapter) Remove(ctx context.Context, name string) error {
+	if r, ok := a.Cluster.(NodeRemover); ok {
+		return r.Remove(ctx, name)
+	}
+	return fmt.Errorf("shoal: %T cannot remove nodes: %w", a.Cluster, errors.ErrUnsupported)
 }
 
 // stateMachineAdapter converts the arguments of the node's StateMachine.

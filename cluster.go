@@ -176,6 +176,51 @@ type Timekeeper interface {
 	Now() time.Time
 }
 
+// Reporter is for authors of Replicator drivers: an optional interface of a [Replicator] that knows
+// more about the cluster than its members. Without it, [Broker.ClusterStatus] shows no leader and
+// no missing nodes, and the broker proposes only commands of format level 1.
+type Reporter interface {
+	// FormatLevel returns the newest format level that all nodes support, those that are away
+	// included. It is at least 1, and never decreases. It must be fast, and may be called before
+	// Start and during StateMachine.Apply.
+	FormatLevel() int
+	// Report describes the cluster as this node sees it, without asking other nodes.
+	Report() ClusterReport
+}
+
+// ClusterReport is the result of [Reporter].Report.
+type ClusterReport struct {
+	Leader   string // "" if this node knows none
+	Majority int    // how many voters the cluster needs
+	// Nodes are all nodes that belong to the cluster, also those that have failed or stopped.
+	Nodes        []NodeReport
+	AppliedIndex uint64 // of the last log entry that this node has applied
+	Reason       string // why this node does not serve clients, in plain English; it may be ""
+	Disk         Disk   // of this node
+}
+
+// NodeReport describes a node in a [ClusterReport].
+type NodeReport struct {
+	Node  Node // only the Name if the node is not a member at present
+	Voter bool
+	Level int // the newest format level that the node supported when it last joined; else 0
+}
+
+// Disk describes where a node keeps the replicated log. It is zero if that is in memory.
+type Disk struct {
+	// TotalBytes and FreeBytes describe the file system. They are 0 where that is unknown.
+	TotalBytes uint64
+	FreeBytes  uint64
+	Fault      string // why the disk does not work; "" if it does
+}
+
+// NodeRemover is for authors of Replicator drivers: an optional interface of a [Replicator] that
+// waits for nodes that are away. [Broker.RemoveNode] needs it.
+type NodeRemover interface {
+	// Remove makes the cluster forget a node that is not running. It tries until ctx ends.
+	Remove(ctx context.Context, node string) error
+}
+
 // HeldBack is for authors of Replicator drivers: an error that is not a failure. The receiving node
 // has accepted a batch, but queues of its clients are full. The broker then delays the
 // acknowledgements to the publishers by the given time, which slows them down. A Replicator that

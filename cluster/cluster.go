@@ -66,6 +66,8 @@ var (
 
 	_ shoal.CommandLimiter = (*Cluster)(nil)
 	_ shoal.LogTaker       = (*Cluster)(nil)
+	_ shoal.Reporter       = (*Cluster)(nil)
+	_ shoal.NodeRemover    = (*Cluster)(nil)
 )
 
 // running has what exists only after Start.

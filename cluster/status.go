@@ -52,6 +52,27 @@ func (c *Cluster) Status() Status {
 	}
 }
 
+// FormatLevel implements shoal.Reporter.
+func (c *Cluster) FormatLevel() int {
+	if r := c.running.Load(); r != nil {
+		return r.log.Level()
+	}
+	return 1
+}
+
+// Report implements shoal.Reporter.
+func (c *Cluster) Report() shoal.ClusterReport {
+	r := c.running.Load()
+	if r == nil {
+		return shoal.ClusterReport{}
+	}
+	report := r.log.Report()
+	if c.cfg.Dir != "" {
+		report.Disk.TotalBytes, report.Disk.FreeBytes = diskSpace(c.cfg.Dir)
+	}
+	return report
+}
+
 // Now implements shoal.Timekeeper. Before Start it returns the time of this node's clock.
 func (c *Cluster) Now() time.Time {
 	if r := c.running.Load(); r != nil {

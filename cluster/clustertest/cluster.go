@@ -51,7 +51,7 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 		c.dir = t.TempDir()
 	}
 	for i := range nodes {
-		c.nodes = append(c.nodes, newNode(i))
+		c.nodes = append(c.nodes, c.newNode(i))
 		c.net.Host(c.nodes[i].Name) // fixes the addresses
 	}
 	t.Cleanup(c.stop)
@@ -65,9 +65,13 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	return c
 }
 
-func newNode(i int) *Node {
+func (c *Cluster) newNode(i int) *Node {
 	name := fmt.Sprintf("c%02d", i+1)
-	return &Node{Name: name, at: name, levels: level.Own()}
+	n := &Node{Name: name, at: name, levels: level.Own()}
+	if c.opts.levels != nil {
+		n.levels.Oldest, n.levels.Newest = c.opts.levels(i)
+	}
+	return n
 }
 
 // Add starts another node, waits until it serves clients, and returns its number.
@@ -83,7 +87,7 @@ func (c *Cluster) AddStopped() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	i := len(c.nodes)
-	c.nodes = append(c.nodes, newNode(i))
+	c.nodes = append(c.nodes, c.newNode(i))
 	return i
 }
 
@@ -229,7 +233,7 @@ func (v versioned) Levels() level.Range { return v.levels }
 
 // Upgrade simulates another version of the program from the next start of a node on: one that
 // supports the levels oldest to newest of the cluster's formats. (The formats themselves are
-// the same.) The next version of the program supports 1 to 2. See Level in [cluster.Status].
+// the same.) This version supports 1 to 2. See Level in [cluster.Status] and [WithLevels].
 func (c *Cluster) Upgrade(i, oldest, newest int) {
 	c.nodes[i].levels = level.Range{Oldest: oldest, Newest: newest}
 }

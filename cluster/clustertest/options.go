@@ -18,6 +18,7 @@ type options struct {
 	logger *slog.Logger
 	ws     bool
 	limit  time.Duration
+	levels func(i int) (oldest, newest int)
 }
 
 // Option is an option of [New].
@@ -46,6 +47,12 @@ func WithBroker(f func(i int) []shoal.Option) Option { return func(o *options) {
 // WithConfig changes the configuration of each node before the node starts.
 func WithConfig(f func(i int, c *cluster.Config)) Option {
 	return func(o *options) { o.config = f }
+}
+
+// WithLevels is [Cluster.Upgrade] for the first start of each node. If one node supports only level
+// 1, the cluster stays there, as during a rolling upgrade.
+func WithLevels(f func(i int) (oldest, newest int)) Option {
+	return func(o *options) { o.levels = f }
 }
 
 // WithLogger sets the logger of all nodes. By default nothing is logged.

@@ -28,8 +28,9 @@ import (
 var upgrade = flag.Bool("upgrade", false, "run TestUpgrade, which needs the git history")
 
 // TestUpgrade starts three processes of the latest release, and replaces them one by one with this
-// version and then with the release again. The clients of package nemesis work all the time, and
-// their history must keep the guarantees.
+// version. The first one goes back to the release once, which is possible until the last one is
+// upgraded and the format level rises. The clients of package nemesis work all the time, and their
+// history must keep the guarantees.
 func TestUpgrade(t *testing.T) {
 	if !*upgrade {
 		t.Skip("make upgrade runs it")
@@ -42,8 +43,8 @@ func TestUpgrade(t *testing.T) {
 	run := func(t *testing.T, flags ...string) {
 		t.Helper()
 		c := startProcesses(t, released, flags)
-		c.next = []string{current, current, current, released, released, released}
-		h := nemesis.RunOn(t, c, twoRounds())
+		c.next = []string{current, current, released, current, current, current}
+		h := nemesis.RunOn(t, c, upgradeSchedule())
 		require.Empty(t, c.next, "not all processes were replaced")
 		nemesis.Verify(t, h, t.Name(), history.Options{})
 	}
@@ -64,16 +65,16 @@ func build(t *testing.T, tree string) (program string) {
 	return program
 }
 
-// twoRounds returns options whose schedule stops each node once, and then each node once more. A
-// schedule follows from its seed alone, so it searches for the first seed that has this one.
-func twoRounds() nemesis.Options {
+// upgradeSchedule returns options whose schedule stops the nodes in the order that TestUpgrade
+// needs. A schedule follows from its seed alone, so it searches for the first seed that has it.
+func upgradeSchedule() nemesis.Options {
 	o := nemesis.Options{Kinds: []nemesis.Kind{nemesis.Stop}, Lasts: 25 * time.Second, Hurry: true}
 	for ; ; o.Seed++ {
 		var stopped []int
 		for _, step := range nemesis.NewSchedule(o.Seed, 3, o.Kinds, o.Lasts) {
 			stopped = append(stopped, step.Nodes[0])
 		}
-		if slices.Equal(stopped, []int{0, 1, 2, 0, 1, 2}) {
+		if slices.Equal(stopped, []int{0, 1, 0, 0, 1, 2}) {
 			return o
 		}
 	}

@@ -12,5 +12,6 @@ func TestFormat(t *testing.T) {
 		f.Constants("kinds of requests", "CallOffer")
 		f.Text("attributes", AttributeRun+" "+AttributeSessions)
 		f.Constants("places of sessions", "SessionsInLog")
+		f.Bytes("named request", namedRequest("name", []byte("request")))
 	})
 }

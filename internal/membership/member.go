@@ -35,6 +35,7 @@ type Member struct {
 	barriers        *syncx.Batcher[func(error)]
 
 	terms terms
+	named namedRequests
 	// up is set while this node is a member of the cluster. It is changed on Apply's goroutine.
 	// Commands that are applied before are history, and have no effect on clients.
 	up atomic.Bool

@@ -47,6 +47,38 @@ type Yielder interface {
 	Yield(ctx context.Context) error
 }
 
+// Reporter has the internal forms of shoal.Reporter and shoal.NodeRemover, which have the
+// documentation. If the Cluster lacks them, the results are zero and errors.ErrUnsupported.
+type Reporter interface {
+	FormatLevel() int
+	Report() Report
+	Remove(ctx context.Context, node string) error
+}
+
+// Report is the internal form of shoal.ClusterReport, which has the documentation.
+type Report struct {
+	Leader       string
+	Majority     int
+	Nodes        []NodeReport
+	AppliedIndex uint64
+	Reason       string
+	Disk         Disk
+}
+
+// NodeReport is the internal form of shoal.NodeReport, which has the documentation.
+type NodeReport struct {
+	Node  Node
+	Voter bool
+	Level int
+}
+
+// Disk is the internal form of shoal.Disk, which has the documentation.
+type Disk struct {
+	TotalBytes uint64
+	FreeBytes  uint64
+	Fault      string
+}
+
 // StateMachine is the internal form of shoal.StateMachine, which has the documentation.
 type StateMachine interface {
 	Apply(index uint64, node string, cmd []byte) any

@@ -63,6 +63,8 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		return n.serveStoreRouted(ctx)
 	case membership.CallFlush:
 		return n.Forwarder.ServeFlush(ctx, node, r)
+	case membership.CallNamed:
+		return n.ServeNamed(ctx, node, r)
 	default:
 		return nil, fmt.Errorf("shoal: unknown request %d", kind)
 	}

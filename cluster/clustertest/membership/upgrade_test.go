@@ -73,7 +73,8 @@ func TestRollingUpgrade(t *testing.T) {
 		c.Restart(0)
 		time.Sleep(2 * time.Second)
 		l.end()
-	}, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 200 }))
+	}, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 200 }),
+		clustertest.WithLevels(func(int) (int, int) { return 1, 1 }))
 }
 
 // A node whose version does not support the level of the cluster is refused, and both log this. It
@@ -92,16 +93,16 @@ func TestTooOldNodeIsRefused(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				for i := range 3 {
 					c.Stop(i)
-					c.Upgrade(i, 1, 2)
+					c.Upgrade(i, 1, 3)
 					c.Restart(i)
 				}
 				eventually(t, 5*time.Second, "the next level", func() bool {
-					return c.Node(0).Status().Level == 2
+					return c.Node(0).Status().Level == 3
 				})
 				sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 				sub.Subscribe(1, "t")
 				node := late(c)
-				c.Upgrade(node, 1, 1)
+				c.Upgrade(node, 1, 2)
 				c.StartAgain(node)
 				pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 				for _, p := range mqtt.Numbered(20) {
@@ -109,10 +110,10 @@ func TestTooOldNodeIsRefused(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				require.False(t, c.Node(node).Status().Serving)
-				said := s.count("ERROR", "supports=1-1", "node="+c.Node(node).Name, "this ")
+				said := s.count("ERROR", "supports=1-2", "node="+c.Node(node).Name, "this ")
 				require.Equal(t, 1, said, "the node says so once: %s", s.buf.String())
 				c.Stop(node)
-				c.Upgrade(node, 1, 2)
+				c.Upgrade(node, 1, 3)
 				c.Restart(node)
 				require.Equal(t, packets.Success, mqtt.Connect(t, c, node, "other",
 					mqtt.Clean).Post("t", "from there", 1, false))

@@ -20,8 +20,9 @@ type Range struct{ Oldest, Newest int }
 // Max is the greatest possible level, because it is one byte in the raft log.
 const Max = 255
 
-// Own is the range that this program supports.
-func Own() Range { return Range{Oldest: 1, Newest: 1} }
+// Own is the range that this program supports. Level 2 adds named requests between the nodes
+// (membership.CallNamed), and whatever else the broker sends only if Member.HasLevel(2).
+func Own() Range { return Range{Oldest: 1, Newest: 2} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a
 // program claims to support other levels. Only this module can refer to it.

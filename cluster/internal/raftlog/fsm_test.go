@@ -66,7 +66,7 @@ func (noPeers) NodeDown(string)                                         {}
 
 func newTestFSM() (*fsm, *recorder) {
 	r := &recorder{}
-	f := newFSM("self", level.Own(), r, noPeers{}, slog.New(slog.DiscardHandler))
+	f := newFSM("self", level.Range{Oldest: 1, Newest: 1}, r, noPeers{}, slog.New(slog.DiscardHandler))
 	f.onOwnBatch = func(batchHead, []any, bool) {}
 	f.onOwnUp, f.onOwnDown = func(uint64) {}, func(uint64) {}
 	f.isUp = func() bool { return true }

@@ -419,6 +419,32 @@ func (l *Log) State() State {
 	return s
 }
 
+// Report implements shoal.Reporter, except for the size of the disk.
+func (l *Log) Report() shoal.ClusterReport {
+	s := l.State()
+	r := shoal.ClusterReport{
+		Leader: s.Leader, Majority: s.Voters.Majority, AppliedIndex: s.Applied, Reason: s.Reason,
+	}
+	if err := l.stores.Health.Fault(); err != nil {
+		r.Disk.Fault = err.Error()
+	}
+	servers, _ := l.servers() // there are none after Close
+	l.fsm.mu.Lock()
+	defer l.fsm.mu.Unlock()
+	for _, server := range servers {
+		name := string(server.ID)
+		n := shoal.NodeReport{
+			Node: shoal.Node{Name: name}, Voter: server.Suffrage == raft.Voter,
+			Level: l.fsm.newest[name],
+		}
+		if m := l.fsm.up[name]; m != nil {
+			n.Node = m.node
+		}
+		r.Nodes = append(r.Nodes, n)
+	}
+	return r
+}
+
 // address returns the address at which raft reaches a node. If gossip has not reported the node
 // yet, this is the address in raft's configuration. Another node may have that one by now.
 func (l *Log) address(name string) (string, error) {
