@@ -18,6 +18,9 @@
 // without "allow": true are disabled. A rule is an access number (0 nothing, 1 subscribing, 2
 // publishing, 3 both; see acl.FromNumber), or an acl.Spec without a topic. Invalid rules deny.
 //
+// An [Editor] changes users and rules. It stores only hashes, and marks them with "described":
+// true, which says that the hash names its own algorithm, whatever Source.Passwords is.
+//
 // To evaluate the data as comqtt does, set Source.Order to acl.LongestWins, Source.Passwords to
 // password.Comqtt with comqtt's password-hash, and Source.Login and Source.ACL to
 // source.ComqttMode with comqtt's modes.

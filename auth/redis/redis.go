@@ -39,6 +39,17 @@ type Config struct {
 
 // New creates an Authenticator. It does no I/O.
 func New(cfg Config) (*source.Authenticator, error) {
+	r, err := newStore(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Source.Name == "" {
+		cfg.Source.Name = "redis"
+	}
+	return source.New(r, cfg.Source)
+}
+
+func newStore(cfg Config) (*store, error) {
 	if cfg.URL == "" {
 		return nil, errors.New("redis: Config.URL is empty; write it as redis://user:password@host:6379/0")
 	}
@@ -64,10 +75,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	if cfg.Source.Order == acl.AsWritten {
 		return nil, errors.New("redis: Config.Source.Order is acl.AsWritten; the fields of a hash have no order")
 	}
-	if cfg.Source.Name == "" {
-		cfg.Source.Name = "redis"
-	}
-	return source.New(r, cfg.Source)
+	return r, nil
 }
 
 // store implements source.Source.
@@ -163,6 +171,7 @@ func (r *store) Check(ctx context.Context) error {
 type record struct {
 	Password   string            `json:"password"`
 	Salt       string            `json:"salt"`
+	Described  bool              `json:"described"`
 	Allow      bool              `json:"allow"`
 	Superuser  bool              `json:"superuser"`
 	Attributes map[string]string `json:"attributes"`
@@ -188,7 +197,7 @@ func (r *store) User(ctx context.Context, q *source.Query) (*source.User, error)
 	}
 	return &source.User{
 		Hash: u.Password, Salt: u.Salt, Disabled: !u.Allow, Superuser: u.Superuser,
-		Attributes: u.Attributes,
+		Described: u.Described, Attributes: u.Attributes,
 	}, nil
 }
 

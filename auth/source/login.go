@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -225,7 +226,11 @@ func (a *Authenticator) verify(ctx context.Context, q *Query, found answer) erro
 // verifyHash verifies a password. If the hash is slow and the password was correct before, it does
 // not compute the hash again.
 func (a *Authenticator) verifyHash(ctx context.Context, q *Query, u *User, given []byte) error {
-	h, err := a.cfg.Passwords.Parse(u.Hash, u.Salt)
+	format := a.cfg.Passwords
+	if u.Described {
+		format = password.Format{}
+	}
+	h, err := format.Parse(u.Hash, u.Salt)
 	if err != nil {
 		a.n.otherRefusal.Add(1)
 		a.malformed(q.Name, err)

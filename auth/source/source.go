@@ -79,6 +79,8 @@ type User struct {
 	// Hash is the password hash in the format of Config.Passwords. Salt is the salt, if it is
 	// stored separately.
 	Hash, Salt string
+	// Described says that Hash is in a format of password.Parse, whatever Config.Passwords is.
+	Described bool
 	// Verified says that the Source has authenticated the client itself. Hash is then ignored.
 	// Either Hash or Verified is required.
 	Verified bool
