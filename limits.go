@@ -34,6 +34,12 @@ type Limits struct {
 	// it waits for acknowledgements. The Receive Maximum of an MQTT 5 client can lower it.
 	// With few, a subscriber of hundreds of publishers cannot keep up with them. Default 16,384.
 	InFlight uint16
+	// InFlightMinimum is the number of unacknowledged messages with which a connection begins. The
+	// window then grows to as many as the client acknowledges in a second, up to InFlight, so that
+	// PINGRESP and SUBACK do not wait long behind a backlog. The window is fixed if
+	// InFlightMinimum is not less than InFlight, and for an MQTT 5 client that sets a Receive
+	// Maximum below 65,535. Default 20.
+	InFlightMinimum uint16
 	// InFlightBytes limits the total size of the unacknowledged messages in bytes. One message
 	// may be in flight whatever its size. Default: no limit.
 	InFlightBytes int
@@ -57,6 +63,11 @@ type Limits struct {
 	// messages are dropped. Defaults 256 KiB and 4 MiB.
 	OutboxBytes int
 	QoS0Bytes   int
+	// BurstBytes is how far a client that keeps reading may exceed QueuedBytes, with any number of
+	// messages, and QoS0Bytes. It does not apply to limits that are set below their defaults, nor to
+	// a queue whose policy is to drop. All connections together may exceed QoS0Bytes by eight times
+	// BurstBytes. Default 64 MiB; 1 turns it off.
+	BurstBytes int
 	// ConnectTimeout is the time in which a new connection must have sent its CONNECT and been
 	// authenticated. Default 10 s.
 	ConnectTimeout time.Duration
@@ -91,14 +102,20 @@ type QueuePolicy uint8
 const (
 	// QueueWait slows down the publishers, on all nodes: their acknowledgements are delayed by
 	// up to 2 s, so that they publish as fast as the client reads. During that time the queue
-	// may grow to twice its limit. The broker drops the message instead, with the reason
-	// queue_full, if the client is disconnected, has acknowledged nothing for 2 s, or has been
-	// too slow for 2 s.
+	// may grow to twice its limit, or by Limits.BurstBytes. The broker drops the message, with the
+	// reason queue_full, if it does not fit even then, or if the client is disconnected or has
+	// acknowledged nothing for 2 s.
+	//
+	// Publishers do not wait for a client that would need more than 2 s to make room. After 3 s
+	// they also stop waiting if another subscriber could get the message sooner: one with room on
+	// the same node, or any on another node. The log then names the slow client.
 	QueueWait QueuePolicy = iota
 	// QueueDropNewest drops the new message.
 	QueueDropNewest
 	// QueueDropOldest drops the oldest messages in the queue to make room for the new one.
 	QueueDropOldest
+	// QueueWaitAlways is QueueWait, but publishers also wait if that delays other subscribers.
+	QueueWaitAlways
 )
 
 // WithLimits sets limits; fields left at zero keep their default.
@@ -133,6 +150,7 @@ func (l *Limits) validate() error {
 	negative("InFlightBytes", int64(l.InFlightBytes))
 	negative("OutboxBytes", int64(l.OutboxBytes))
 	negative("QoS0Bytes", int64(l.QoS0Bytes))
+	negative("BurstBytes", int64(l.BurstBytes))
 	negative("ConnectTimeout", int64(l.ConnectTimeout))
 	negative("WriteTimeout", int64(l.WriteTimeout))
 	negative("Subscriptions", int64(l.Subscriptions))

@@ -135,17 +135,21 @@ func (c *Capabilities) validate() error {
 // SharedStrategy says which member of a shared subscription receives a message. Each message
 // goes to exactly one member. With every strategy, connected members are preferred to
 // disconnected ones.
+//
+// SharedRoundRobin, SharedRandom and SharedLeastLoaded also pass over a member that has had a
+// backlog for a second and acknowledges fewer than 20 messages a second. It keeps the messages that
+// it was sent, the others get the rest, and it takes part again when its window has room.
 type SharedStrategy byte
 
 // The strategies for shared subscriptions.
 const (
 	// SharedLocalFirst chooses in turn among the members that are connected to the node on
 	// which the message was published. It uses other nodes only if there is no such member.
-	// This is the default and the fastest strategy, because it avoids the network between the
-	// nodes.
+	// This is the fastest strategy, because it avoids the network between the nodes.
 	SharedLocalFirst SharedStrategy = iota
 	// SharedRoundRobin chooses in turn among all members in the cluster. Each node has its own
-	// turn, so messages that are published on different nodes may go to the same member.
+	// turn, so messages that are published on different nodes may go to the same member. This is
+	// the default.
 	SharedRoundRobin
 	// SharedRandom chooses a random member in the cluster.
 	SharedRandom

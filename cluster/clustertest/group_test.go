@@ -363,7 +363,7 @@ func TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor(t *testing.T) {
 		}
 	}, clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{
-			QueuedMessages: queued, WhenFull: shoal.QueueDropNewest,
+			QueuedMessages: queued, InFlightMinimum: queued, WhenFull: shoal.QueueDropNewest,
 		})}
 	}))
 }

@@ -217,7 +217,7 @@ func TestDisconnectWithWillSendsItWithPermission(t *testing.T) {
 
 // TestLongResendKeepsItsOrder checks that many messages are sent again in their order.
 func TestLongResendKeepsItsOrder(t *testing.T) {
-	b := start(t)
+	b := start(t, shoal.WithLimits(shoal.Limits{InFlightMinimum: 1000}))
 	sub, _ := connectWith(t, b, persistent("sub", true))
 	sub.Manual = true
 	sub.Subscribe(2, "t")

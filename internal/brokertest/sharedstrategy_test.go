@@ -61,7 +61,8 @@ func TestSharedStrategies(t *testing.T) {
 	} {
 		t.Run(strategy.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := start(t, shoal.WithSharedStrategy(strategy))
+				b := start(t, shoal.WithSharedStrategy(strategy),
+					shoal.WithLimits(shoal.Limits{InFlightMinimum: 90}))
 				members := workers(t, b, "$share/g/t")
 				for i := range 9 {
 					pub := speaker(t, b, "pub"+strconv.Itoa(i))

@@ -71,7 +71,7 @@ func TestLongQueueDrainsByItself(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := start(t, shoal.WithListen("tcp://127.0.0.1:0"),
-				shoal.WithLimits(shoal.Limits{OutboxBytes: 5000, InFlight: 5000}))
+				shoal.WithLimits(shoal.Limits{OutboxBytes: 5000, InFlight: 5000, InFlightMinimum: 5000}))
 			sub := mqtttest.New(t, dialer(b), packets.V5)
 			sub.Manual = true
 			sub.Connect(persistent("sub", true))

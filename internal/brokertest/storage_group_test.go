@@ -1,7 +1,9 @@
 package brokertest
 
 import (
+	"context"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -170,5 +172,44 @@ func TestMessageThatIsTooLargeForTheConnectedMember(t *testing.T) {
 		other.ExpectPublish("t", string(large.Payload))
 		synctest.Wait()
 		require.Empty(t, drops)
+	})
+}
+
+// lastCommit is a store whose broker is killed after the next commit, once it is armed.
+type lastCommit struct {
+	*run
+	armed atomic.Bool
+}
+
+func (s *lastCommit) Commit(ctx context.Context, ops []shoal.Op) error {
+	err := s.run.Commit(ctx, ops)
+	if s.armed.Load() {
+		s.killed.Store(true)
+	}
+	return err
+}
+
+// TestCrashInARedeliveryLeavesOneCopy checks that only one member gets a QoS 2 message if the
+// broker is killed while the message goes from a stalled member to another one.
+func TestCrashInARedeliveryLeavesOneCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &lastCommit{run: &run{Storage: memory.New()}}
+		b := start(t, shoal.WithStorage(store))
+		slowMember(t, b, "one").Subscribe(2, "$share/g/t")
+		publishJobs(t, b, 2)
+		two, _ := connectWith(t, b, persistent("two", true))
+		two.Manual = true
+		two.Subscribe(2, "$share/g/t")
+		time.Sleep(900 * time.Millisecond)
+		store.armed.Store(true)
+		two.ExpectPublish("t", "1")
+
+		b = start(t, shoal.WithStorage(&run{Storage: store.Storage}))
+		one, _ := connectWith(t, b, persistent("one", false))
+		one.ExpectPublish("t", "0")
+		one.ExpectQuiet()
+		two, _ = connectWith(t, b, persistent("two", false))
+		two.ExpectPublish("t", "1")
+		two.ExpectPublish("t", "2")
 	})
 }

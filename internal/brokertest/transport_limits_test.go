@@ -451,6 +451,7 @@ func fill(v *visitor, qos packets.QoS) {
 
 var sessionBounds = []bound{
 	{name: "messages in flight", bound: shoal.Limits{InFlight: 1}, holds: inFlight},
+	{name: "first messages in flight", bound: shoal.Limits{InFlightMinimum: 1}, holds: inFlight},
 	{name: "bytes in flight", bound: shoal.Limits{InFlightBytes: 1}, holds: inFlight},
 	{
 		name: "messages of a queue", bound: shoal.Limits{QueuedMessages: 3, InFlight: 1},
@@ -474,6 +475,13 @@ var sessionBounds = []bound{
 		},
 	},
 	{
+		name: "a burst of QoS 0", bound: shoal.Limits{BurstBytes: 1},
+		holds: func(v *visitor) {
+			fill(v, 0)
+			v.await(func(m *shoal.Metrics) bool { return m.Dropped[shoal.DropSlowConsumer] > 0 })
+		},
+	},
+	{
 		name: "QoS 0 for a client that does not read",
 		bound: shoal.Limits{
 			QoS0Bytes: 200_000, OutboxBytes: 100_000,
@@ -484,7 +492,8 @@ var sessionBounds = []bound{
 		},
 	},
 	{
-		name: "time without reading", bound: shoal.Limits{WriteTimeout: 3 * time.Second},
+		name:  "time without reading",
+		bound: shoal.Limits{WriteTimeout: 3 * time.Second, InFlightMinimum: 200},
 		holds: func(v *visitor) {
 			fill(v, 1)
 			v.await(func(m *shoal.Metrics) bool { return m.SessionsOffline > 0 })

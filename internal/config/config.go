@@ -20,7 +20,7 @@ type Config struct {
 	Durability     string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
 	DrainTimeout   time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
 	Leave          bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
-	SharedStrategy string         `key:"shared-strategy" flag:"shared-strategy" default:"local-first" is:"word" doc:"which member of a shared subscription gets a message: local-first (in turn, among those on the node of the publisher if there are any), round-robin (in turn, in the whole cluster), random, sticky, by-client or least-loaded"`
+	SharedStrategy string         `key:"shared-strategy" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky, by-client or least-loaded"`
 	BridgeWay      int            `key:"bridge-way" doc:"0 no bridge, 1 Kafka, 2 a webhook"`
 	BridgePath     string         `key:"bridge-path" is:"path" doc:"configuration file of the bridge"`
 	PprofEnable    bool           `key:"pprof-enable" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
@@ -158,10 +158,12 @@ type Capabilities struct {
 // Limits has the limits for each client. Zero means the default of the broker.
 type Limits struct {
 	InFlight           uint16        `key:"in-flight" doc:"maximum number of unacknowledged QoS 1 and 2 messages to a client"`
+	InFlightMinimum    uint16        `key:"in-flight-minimum" doc:"number of these messages with which a client begins; it gets more if it acknowledges more in a second"`
 	InFlightBytes      int           `key:"in-flight-bytes" is:"bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
 	QueuedMessages     int           `key:"queued-messages" doc:"maximum number of messages in the queue of a client"`
 	QueuedBytes        int           `key:"queued-bytes" is:"bytes" doc:"maximum size of the queue of a client in bytes"`
-	WhenFull           string        `key:"when-full" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads), drop-newest or drop-oldest"`
+	BurstBytes         int           `key:"burst-bytes" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
+	WhenFull           string        `key:"when-full" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`
 	ConnectTimeout     time.Duration `key:"connect-timeout" doc:"time after which a connection without a CONNECT is closed"`
 	WriteTimeout       time.Duration `key:"write-timeout" doc:"time after which a connection is closed if the client reads nothing"`
 	KeepAliveMaximum   uint16        `key:"keep-alive-maximum" is:"seconds" doc:"maximum Keep Alive in seconds"`

@@ -29,7 +29,7 @@ func (l *Loaded) validate() error {
 	v.word("log.format", l.Log.Format, "", "0", "1", "text", "json", "console")
 	v.word("shared-strategy", l.SharedStrategy, "", "local-first", "round-robin", "random", "sticky",
 		"by-client", "least-loaded")
-	v.word("limits.when-full", l.Limits.WhenFull, "", "wait", "drop-newest", "drop-oldest")
+	v.word("limits.when-full", l.Limits.WhenFull, "", "wait", "wait-always", "drop-newest", "drop-oldest")
 	v.word("durability", l.Durability, "", "memory", "quorum", "fsync")
 	v.word("cluster.raft-log-level", l.Cluster.RaftLogLevel, "", "debug", "info", "warn", "error")
 	if _, err := l.LogLevel(); err != nil {

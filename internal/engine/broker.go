@@ -71,7 +71,9 @@ type Broker struct {
 	recheck     chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher  ackFlusher
 
-	dropWarnings, refusalWarnings *warnings.Counter
+	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
+	// qos0Burst is the sum of Conn.burst.
+	qos0Burst atomic.Int64
 	// acknowledgements that are delayed because of full queues
 	heldBack *pace.Wheel[*ack.Pending]
 
@@ -166,7 +168,7 @@ func New(cfg Config) *Broker {
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
 
 	b.memory = memory.New(cfg.MemoryLimit)
-	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
+	b.dropWarnings, b.refusalWarnings, b.lagWarnings = warnings.New(), warnings.New(), warnings.New()
 	if len(b.hooks.Dropped) > 0 {
 		b.dropEvents = make(chan metrics.DroppedEvent, 1024)
 	}
@@ -251,6 +253,7 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(func() { b.ackFlusher.run(b.life) })
 	b.wg.Go(b.wakeGroups)
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
+	b.wg.Go(func() { b.lagWarnings.Run(b.life, b.logLag) })
 	b.wg.Go(func() { b.refusalWarnings.Run(b.life, b.logRefusals) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
 	if b.memory != nil {

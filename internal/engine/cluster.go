@@ -83,6 +83,9 @@ type Node interface {
 	// These send a message that is being routed to other nodes.
 	Route(batch *Batch) (matched bool)
 	RouteGroup(batch *Batch, name string) (found bool)
+	// HasOtherRoutes reports whether other nodes have subscribers for the message, apart from the
+	// members of a group.
+	HasOtherRoutes(batch *Batch, group string) bool
 	Retain(r *Routed)
 	QueryGroups(ctx context.Context, batch *Batch) error
 	// AwaitPeers waits while the queue to another node is full.

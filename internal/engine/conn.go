@@ -99,6 +99,7 @@ type Conn struct {
 	// unpumped: the session may have more messages for the outbox, and the connection is dirty, so
 	// that Flush calls pump. It is set with s.mu held.
 	unpumped atomic.Bool
+	burst    int   // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
 	writeErr error // why nothing can be written any more
 	idle     chan struct{}
 

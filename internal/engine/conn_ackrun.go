@@ -47,7 +47,8 @@ func (batch *Batch) Join(peerBatch any) {
 // exactly one other node, and not for a shared group), and that its acknowledgement waits for
 // nothing on this node.
 func (r *Routed) AllowRun(oneNode bool) {
-	r.joins = r.joins && oneNode && r.wait == nil && !r.store && r.delay == 0
+	r.joins = r.joins && oneNode && r.wait == nil && !r.store && r.delay == 0 &&
+		r.lag.slowest == nil
 }
 
 // joinRun queues the acknowledgement of the routed message together with those of the run. If the

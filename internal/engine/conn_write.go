@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/pace"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -208,8 +209,45 @@ func (c *Conn) endWrite(batch *outbox.Batch, err error) {
 	c.kick(closeReason{code: packets.UnspecifiedError, silent: true})
 }
 
+const (
+	// burstStep is how much of Limits.BurstBytes a connection takes at a time.
+	burstStep = 1 << 20
+	// burstsAtOnce is how many times BurstBytes all connections may take together.
+	burstsAtOnce = 8
+)
+
+// hasRoomForQoS0 reports whether a message of QoS 0 may join the bytes that wait for the client.
+// A client that keeps reading may exceed QoS0Bytes until its outbox is empty again. The caller
+// holds c.mu.
+func (c *Conn) hasRoomForQoS0(waiting int) bool {
+	l := c.limits
+	missing := waiting - l.QoS0Bytes - c.burst
+	if missing < 0 {
+		return true
+	}
+	more := min(missing+burstStep, l.BurstBytes-c.burst)
+	if more <= missing || l.QoS0Bytes < defaultQoS0Bytes || c.wr.BlockedFor(pace.Stalled) {
+		return false
+	}
+	if c.b.qos0Burst.Add(int64(more))/burstsAtOnce > int64(l.BurstBytes) {
+		c.b.qos0Burst.Add(-int64(more))
+		return false
+	}
+	c.burst += more
+	return true
+}
+
+// endBurst returns what hasRoomForQoS0 has taken. The caller holds c.mu.
+func (c *Conn) endBurst() {
+	if c.burst > 0 {
+		c.b.qos0Burst.Add(-int64(c.burst))
+		c.burst = 0
+	}
+}
+
 // wakeIdle tells writeOut that no goroutine is writing. The caller holds c.mu.
 func (c *Conn) wakeIdle() {
+	c.endBurst()
 	if c.idle != nil {
 		close(c.idle)
 		c.idle = nil
@@ -279,6 +317,7 @@ func (c *Conn) discard() {
 	}
 	if !c.writing {
 		c.out.Reset()
+		c.endBurst()
 	}
 }
 

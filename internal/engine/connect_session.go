@@ -136,6 +136,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		UseLocks:          b.cluster != nil,
 		Version:           p.ProtocolVersion,
 		ReceiveMaximum:    min(int(p.Properties.ReceiveMaximum.Or(65535)), int(c.limits.InFlight)),
+		MinimumWindow:     c.minimumWindow(p),
 		Mount:             c.mount,
 		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
@@ -333,4 +334,14 @@ var ErrStillEnding = &errs.Error{
 var ErrStoreUnavailable = &errs.Error{
 	ReasonCode: packets.ServerUnavailable,
 	Reason:     "the store that keeps sessions fails; connect again later",
+}
+
+// minimumWindow returns core.Conn.MinimumWindow. The program, and a client that has asked for a
+// Receive Maximum, get a fixed window: they may wait for that many messages before they acknowledge
+// any.
+func (c *Conn) minimumWindow(p *packets.Connect) int {
+	if c.local != nil || p.Properties.ReceiveMaximum.Or(65535) < 65535 {
+		return 0
+	}
+	return int(c.limits.InFlightMinimum)
 }

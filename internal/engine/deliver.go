@@ -96,7 +96,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	var taken bool
 	switch {
 	case sub.local != nil:
-		if taken = sub.local.push(r, r.Message(), qos, retain, ids,
+		if taken = sub.local.push(r, sub, r.Message(), qos, retain, ids,
 			share != ""); !taken && share != "" {
 			batch.dropReason = metrics.DropQueueFull
 		}
@@ -107,6 +107,9 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	}
 	if taken {
 		b.counters.Delivered.Add(1)
+		if sub.connected() {
+			r.lag.withRoom++
+		}
 	}
 	return taken
 }
@@ -161,7 +164,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	if c.writeErr != nil {
 		return false
 	}
-	if c.out.Len() >= s.limits.QoS0Bytes {
+	if !c.hasRoomForQoS0(c.out.Len()) {
 		return s.tooSlow(batch, share)
 	}
 	var frame []byte
@@ -242,7 +245,7 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e core.Entry,
 	if taken = s.isDuplicate(batch, &e, filter); taken {
 		batch.routed.store = batch.routed.store || s.stores(&e) || s.phase.collects()
 	} else {
-		taken = s.take(batch, e, filter)
+		taken = s.take(batch, sub, e, filter)
 	}
 	if taken && e.Share != "" && batch.routed.groupsOnly {
 		batch.routed.taker = s
@@ -311,7 +314,7 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
 // messages. The caller holds s.mu.
-func (s *Session) take(batch *Batch, e core.Entry, filter string) (taken bool) {
+func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter string) (taken bool) {
 	r := &batch.routed
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
@@ -332,8 +335,10 @@ func (s *Session) take(batch *Batch, e core.Entry, filter string) (taken bool) {
 			return false
 		}
 	} else {
-		delay, overfull, taken := s.queue.Offer(e, batch.nano)
-		r.holdBack(delay, overfull)
+		pressure, taken := s.queue.Offer(e, batch.nano)
+		if pressure.Full {
+			r.holdBack(sub, pressure, s.limits.WhenFull, taken)
+		}
 		if !taken {
 			return false
 		}

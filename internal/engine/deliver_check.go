@@ -52,7 +52,7 @@ func (c *Conn) sendsAtOnce(now int64) bool {
 func (c *Conn) deferQoS0(e core.Entry, now int64) bool {
 	check := &c.check
 	c.mu.Lock()
-	full := c.out.Len()+check.bytes >= c.limits.QoS0Bytes
+	full := !c.hasRoomForQoS0(c.out.Len() + check.bytes)
 	c.mu.Unlock()
 	if full {
 		return false

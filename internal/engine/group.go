@@ -12,9 +12,10 @@ import (
 
 // Group is a shared subscription and its members on this node.
 type Group struct {
-	name   string // "$share/name/filter"
-	filter string
-	waker  *groupWaker
+	name     string // "$share/name/filter"
+	filter   string
+	waker    *groupWaker
+	balanced bool // see SharedStrategy.Balances
 
 	mu      sync.Mutex
 	members []*Subscription // all, in no order
@@ -22,6 +23,7 @@ type Group struct {
 	online []*Subscription
 	// number of disconnected members with QoS 1 or 2, which queue messages
 	offlineQueuing int
+	stalled        int // number of connected members that have stalled; see group_balance.go
 	turn           uint64
 }
 
@@ -49,7 +51,10 @@ func (b *Broker) join(sub *Subscription, old *Subscription) {
 	defer b.groups.mu.Unlock()
 	g := b.groups.byName[sub.filter]
 	if g == nil {
-		g = &Group{name: sub.filter, filter: sub.match, waker: &b.waker}
+		g = &Group{
+			name: sub.filter, filter: sub.match, waker: &b.waker,
+			balanced: b.StrategyOf(sub.filter).Balances(),
+		}
 		b.groups.byName[sub.filter] = g
 		b.index.Add(g.filter, g)
 	}
@@ -82,8 +87,9 @@ func (b *Broker) leave(sub *Subscription) {
 // groupPosition is the position of a subscription in its group. The zero value means that it is not
 // in it. It is guarded by the group's lock.
 type groupPosition struct {
-	member int // position in members, plus 1
-	online int // position in online, plus 1; 0 for a disconnected member
+	member  int // position in members, plus 1
+	online  int // position in online, plus 1; 0 for a disconnected member
+	stalled bool
 }
 
 // add adds a member. The caller holds g.mu.
@@ -109,6 +115,7 @@ func (g *Group) remove(sub *Subscription) {
 	if sub.place.member == 0 {
 		return
 	}
+	g.setStalled(sub, false)
 	g.setOnline(sub, false)
 	if sub.qos > 0 {
 		g.offlineQueuing--
@@ -119,11 +126,26 @@ func (g *Group) remove(sub *Subscription) {
 	sub.place = groupPosition{}
 }
 
-// refresh updates whether a member is connected. The caller holds g.mu.
+// refresh updates whether a member is connected, and whether it has stalled. The caller holds g.mu.
 func (g *Group) refresh(sub *Subscription) {
 	if sub.place.member != 0 {
-		g.setOnline(sub, sub.connected())
+		online := sub.connected()
+		g.setOnline(sub, online)
+		g.setStalled(sub, online && g.balanced && sub.qos > 0 && sub.s != nil && sub.s.stalled.Load())
 	}
+}
+
+// setStalled records whether a member has stalled. The caller holds g.mu.
+func (g *Group) setStalled(sub *Subscription, stalled bool) {
+	switch {
+	case stalled == sub.place.stalled:
+	case stalled:
+		g.stalled++
+	default:
+		g.stalled--
+		g.waker.add(g.name)
+	}
+	sub.place.stalled = stalled
 }
 
 // setOnline records whether a member is connected. The caller holds g.mu.
@@ -139,7 +161,7 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 		g.online = append(g.online, sub)
 		sub.place.online = len(g.online)
 		g.offlineQueuing -= queuing
-		if len(g.online) == 1 {
+		if len(g.online) == g.stalled+1 {
 			g.waker.add(g.name)
 		}
 		return
@@ -167,14 +189,27 @@ func (b *Broker) refreshMember(sub *Subscription) {
 	}
 }
 
-// Count counts the group's members on this node. A nil group has none.
+// Count counts the group's members on this node. A nil group has none. A member that has stalled
+// counts as one that only queues messages.
 func (g *Group) Count() (m fsm.Members) {
 	if g == nil {
 		return m
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return fsm.Members{All: len(g.members), Online: len(g.online), Queuing: g.offlineQueuing}
+	return fsm.Members{
+		All: len(g.members), Online: len(g.online) - g.stalled, Queuing: g.offlineQueuing + g.stalled,
+	}
+}
+
+// HasStalled reports whether a member on this node has stalled. A nil group has none.
+func (g *Group) HasStalled() bool {
+	if g == nil {
+		return false
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.stalled > 0
 }
 
 // hasOnlineBesides reports whether a member is connected that is not in the list.

@@ -142,6 +142,10 @@ func (b *Broker) redeliver(list []core.Entry,
 	}
 	batch := b.NewBatch()
 	defer batch.Release()
+	if w := b.localWriter; w != nil { // see localStore.AwaitTaker
+		w.JoinAtomic()
+		defer w.EndAtomic()
+	}
 	for i := range list {
 		e := &list[i]
 		if b.cluster != nil {

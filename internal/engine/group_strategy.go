@@ -27,13 +27,22 @@ const (
 func (b *Broker) StrategyOf(group string) SharedStrategy {
 	m := b.cfg.Strategies
 	if len(m) == 0 {
-		return SharedLocalFirst
+		return SharedRoundRobin
 	}
 	name, _, _ := strings.Cut(strings.TrimPrefix(group, "$share/"), "/")
 	if s, ok := m[name]; ok {
 		return s
 	}
-	return m[""]
+	if s, ok := m[""]; ok {
+		return s
+	}
+	return SharedRoundRobin
+}
+
+// Balances reports whether the strategy passes over members that have stalled. The other strategies
+// prefer certain members on purpose.
+func (s SharedStrategy) Balances() bool {
+	return s == SharedRoundRobin || s == SharedRandom || s == SharedLeastLoaded
 }
 
 // Chooser applies a strategy for one message.
@@ -90,14 +99,23 @@ func (g *Group) pick(c Chooser) *Subscription {
 		list = g.members
 	}
 	at := c.From(len(list), g.turn)
+	for g.stalled < len(g.online) && list[at].place.stalled {
+		at = (at + 1) % len(list)
+	}
 	g.turn = uint64(at + 1)
 	return list[at]
 }
 
-// candidates returns a copy of the connected members, or of all members if none is connected.
+// candidates returns a copy of the connected members that have not stalled. If there are none, it
+// returns the connected members, or else all.
 func (g *Group) candidates() []*Subscription {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.stalled < len(g.online) {
+		return slices.DeleteFunc(slices.Clone(g.online), func(m *Subscription) bool {
+			return m.place.stalled
+		})
+	}
 	if len(g.online) > 0 {
 		return slices.Clone(g.online)
 	}

@@ -22,6 +22,7 @@ type Limits struct {
 	TopicAliasMaximum    uint16
 	OutboundTopicAliases uint16
 	InFlight             uint16
+	InFlightMinimum      uint16
 	InFlightBytes        int
 	SessionExpiryMaximum uint32
 	QueuedMessages       int
@@ -29,6 +30,7 @@ type Limits struct {
 	WhenFull             QueuePolicy
 	OutboxBytes          int
 	QoS0Bytes            int
+	BurstBytes           int
 	ConnectTimeout       time.Duration
 	WriteTimeout         time.Duration
 	KeepAliveMaximum     uint16
@@ -46,11 +48,21 @@ const (
 	QueueWait QueuePolicy = iota
 	QueueDropNewest
 	QueueDropOldest
+	QueueWaitAlways
 )
+
+func (p QueuePolicy) waits() bool { return p == QueueWait || p == QueueWaitAlways }
 
 // commandOverhead is the room that a command of the replicated log needs in addition to its
 // largest message, for smaller messages and headers.
 const commandOverhead = 2 << 20
+
+// Limits below these defaults are strict: BurstBytes does not apply to them.
+const (
+	defaultQueuedMessages = 100_000
+	defaultQueuedBytes    = 64 << 20
+	defaultQoS0Bytes      = 4 << 20
+)
 
 // SetDefaults replaces the fields that are zero by their defaults.
 func (l *Limits) SetDefaults() {
@@ -59,11 +71,13 @@ func (l *Limits) SetDefaults() {
 	setDefault(&l.TopicAliasMaximum, 1024)
 	setDefault(&l.OutboundTopicAliases, 64)
 	setDefault(&l.InFlight, 16384)
+	setDefault(&l.InFlightMinimum, 20)
 	setDefault(&l.SessionExpiryMaximum, NeverExpires)
-	setDefault(&l.QueuedMessages, 100_000)
-	setDefault(&l.QueuedBytes, max(64<<20, int(l.MaximumPacketSize)))
+	setDefault(&l.QueuedMessages, defaultQueuedMessages)
+	setDefault(&l.QueuedBytes, max(defaultQueuedBytes, int(l.MaximumPacketSize)))
 	setDefault(&l.OutboxBytes, 256<<10)
-	setDefault(&l.QoS0Bytes, 4<<20)
+	setDefault(&l.QoS0Bytes, defaultQoS0Bytes)
+	setDefault(&l.BurstBytes, 64<<20)
 	setDefault(&l.ConnectTimeout, 10*time.Second)
 	setDefault(&l.WriteTimeout, 30*time.Second)
 	setDefault(&l.Subscriptions, 100_000)
@@ -90,11 +104,16 @@ type activeLimits struct {
 }
 
 func newActiveLimits(l Limits) *activeLimits {
+	burst := l.BurstBytes
+	if burst == 1 || l.QueuedMessages < defaultQueuedMessages || l.QueuedBytes < defaultQueuedBytes {
+		burst = 0
+	}
 	return &activeLimits{Limits: l, core: core.Limits{
 		QueuedMessages: l.QueuedMessages,
 		QueuedBytes:    l.QueuedBytes,
 		DropOldest:     l.WhenFull == QueueDropOldest,
-		Wait:           l.WhenFull == QueueWait,
+		Wait:           l.WhenFull.waits(),
+		BurstBytes:     burst,
 		ReceiveMaximum: int(l.ReceiveMaximum),
 		OutboxBytes:    l.OutboxBytes,
 		InFlightBytes:  l.InFlightBytes,

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/pace"
+	"github.com/shoalmq/shoal/internal/warnings"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -11,9 +13,52 @@ import (
 // are delayed, for a time that package pace calculates. If it does not wait for them, the broker
 // also pauses reading from its connection.
 
-// holdBack delays the acknowledgement to the publisher because a queue is full.
-func (r *Routed) holdBack(delay time.Duration, overfull bool) {
-	r.delay, r.overfull = max(r.delay, delay), r.overfull || overfull
+// lag has the subscribers of a message that have delayed publishers for longer than pace.Grace.
+// They go on doing so only if that costs the others nothing.
+type lag struct {
+	slowest *Subscription // nil if no subscriber lags
+	// delay and overfull are those of the fastest.
+	delay    time.Duration
+	overfull bool
+	// withRoom counts the connected subscribers that took the message and had room for it.
+	withRoom int32
+}
+
+// holdBack records what a full queue asks of the publisher.
+func (r *Routed) holdBack(sub *Subscription, p pace.Pressure, policy QueuePolicy, taken bool) {
+	if taken && sub.connected() {
+		r.lag.withRoom-- // deliver counts all that take the message
+	}
+	switch l := &r.lag; {
+	case !p.Lags || policy == QueueWaitAlways:
+		r.delay, r.overfull = max(r.delay, p.Delay), r.overfull || p.Overfull
+	case l.slowest == nil:
+		l.slowest, l.delay, l.overfull = sub, p.Delay, p.Overfull
+	case p.Delay < l.delay:
+		l.delay, l.overfull = p.Delay, p.Overfull
+	default:
+		l.slowest = sub
+	}
+}
+
+// WeighLag decides whether subscribers that lag delay the routed message, when all subscribers on
+// this node have it.
+func (b *Broker) WeighLag(batch *Batch) {
+	r := &batch.routed
+	sub := r.lag.slowest
+	switch {
+	case sub == nil:
+	case r.lag.withRoom > 0 || b.cluster != nil && b.cluster.node.HasOtherRoutes(batch, sub.filter):
+		b.lagWarnings.Add("", sub.owner(), sub.filter)
+	default:
+		r.delay, r.overfull = max(r.delay, r.lag.delay), r.overfull || r.lag.overfull
+	}
+}
+
+func (b *Broker) logLag(w warnings.Warning) {
+	b.log.Warn("publishers no longer wait for a slow subscriber, since others want their messages too",
+		"client_id", warnedClient(w), "messages", max(1, w.Repeats),
+		"setting", "Limits.WhenFull (limits.when-full)")
 }
 
 // holdBackAck delays the acknowledgement if the queues of slow but active subscribers are full. It

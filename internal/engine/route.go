@@ -45,6 +45,7 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 		matched = b.cluster.node.Route(batch) || matched
 	}
 	b.AwaitStored(r)
+	b.WeighLag(batch)
 	b.holdBackAck(r)
 	return matched
 }

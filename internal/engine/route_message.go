@@ -36,6 +36,7 @@ type Routed struct {
 	// active subscribers are full. overfull is set if they are far over their limits.
 	delay    time.Duration
 	overfull bool
+	lag      lag
 	// joins: the message may wait together with others of its publisher. batch is then the batch
 	// that has it; see ackRun.
 	joins      bool

@@ -22,6 +22,8 @@ type Session struct {
 	// online is set while the session has a connection. It can be read without s.mu, to choose a
 	// member of a shared group.
 	online atomic.Bool
+	// stalled is set while the connected client is passed over in its groups; see group_balance.go.
+	stalled atomic.Bool
 	// several is set while the session has more than one subscription, so that one message can
 	// match several of them.
 	several atomic.Bool
@@ -56,8 +58,9 @@ type Session struct {
 	oldConn    *Conn // the previous connection, until it has stopped
 	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
 	// recipients. It is nil if nobody waits for that.
-	quiescent chan struct{}
-	shares    int // number of shared subscriptions
+	quiescent  chan struct{}
+	shares     int         // number of shared subscriptions
+	stallWatch *stallWatch // nil unless a member of groups has a backlog
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
@@ -144,6 +147,7 @@ func (s *Session) setOnline(online bool) {
 	if s.online.Swap(online) == online {
 		return
 	}
+	s.stalled.Store(false)
 	if online {
 		s.b.counters.Online.Add(1)
 		if !isReserved(s.clientID) {
@@ -214,6 +218,9 @@ func (s *Session) send(c *Conn, now int64) {
 		c.stalled = c.out.Len() >= s.limits.OutboxBytes
 	}
 	c.mu.Unlock()
+	if s.shares > 0 {
+		s.watchStall(c, now)
+	}
 	s.acquireLocks()
 	s.interceptLater(c)
 }

@@ -85,7 +85,13 @@ func (ls *localStore) BeginExchange(s *Session) bool {
 
 func (ls *localStore) EndExchange() { ls.log.EndAtomic() }
 
-func (ls *localStore) AwaitTaker(r *Routed) { ls.AwaitDespiteFailure(r.Pending(), r.durability) }
+// AwaitTaker does not wait at QoS 2: the message must leave the previous member in the same commit,
+// since a crash would otherwise leave two copies; see Broker.redeliver.
+func (ls *localStore) AwaitTaker(r *Routed) {
+	if r.packet.QoS < 2 {
+		ls.AwaitDespiteFailure(r.Pending(), r.durability)
+	}
+}
 
 func (ls *localStore) KVWriter() *kv.Writer { return ls.log }
 

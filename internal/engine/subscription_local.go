@@ -89,8 +89,8 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 
 // push adds a message to the queue, or drops it, and reports whether it was added. If the queue
 // is full, push slows down the publisher through r.
-func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, retain bool,
-	ids []uint32, shared bool,
+func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, qos packets.QoS,
+	retain bool, ids []uint32, shared bool,
 ) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -100,9 +100,11 @@ func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, re
 	cost := m.Cost()
 	if len(l.queue) == 0 {
 		l.progress.Empty(l.b.Nano())
+	} else if 2*len(l.queue) < l.opts.Buffer && 2*l.bytes < l.opts.BufferBytes {
+		l.progress.CaughtUp()
 	}
 	full := len(l.queue) >= l.opts.Buffer || (len(l.queue) > 0 && l.bytes+cost > l.opts.BufferBytes)
-	if full && !l.acceptOverfull(r, cost) {
+	if full && !l.acceptOverfull(r, sub, cost) {
 		if !shared { // otherwise another member of the group may take it
 			l.b.Drop(metrics.DroppedEvent{
 				TopicName: m.TopicName, QoS: qos, Reason: metrics.DropQueueFull,
@@ -120,16 +122,19 @@ func (l *LocalSubscription) push(r *Routed, m *core.Message, qos packets.QoS, re
 
 // acceptOverfull reports whether a full queue accepts one more message whose publisher is slowed
 // down. The caller holds l.mu.
-func (l *LocalSubscription) acceptOverfull(r *Routed, cost int) bool {
-	if l.b.limits.Load().WhenFull != QueueWait || r.QoS() == 0 {
+func (l *LocalSubscription) acceptOverfull(r *Routed, sub *Subscription, cost int) bool {
+	policy := l.b.limits.Load().WhenFull
+	if !policy.waits() || r.QoS() == 0 {
 		return false
 	}
 	delay, progressing := l.progress.Delay(max(1, len(l.queue)+1-l.opts.Buffer), r.nano)
 	if !progressing {
 		return false
 	}
-	r.holdBack(delay, false)
-	return len(l.queue) < 2*l.opts.Buffer && l.bytes+cost <= 2*l.opts.BufferBytes
+	taken := len(l.queue) < 2*l.opts.Buffer && l.bytes+cost <= 2*l.opts.BufferBytes
+	r.holdBack(sub, pace.Pressure{Delay: delay, Full: true, Lags: l.progress.Lags(r.nano)}, policy,
+		taken)
+	return taken
 }
 
 // Next waits for the next message. After Close it returns the remaining ones, and then ErrClosed.

@@ -14,6 +14,7 @@ import (
 // OutgoingBatch is one batch of messages.
 type OutgoingBatch struct {
 	buf   []byte
+	qos0  int // the bytes of buf that are in messages of QoS 0
 	waits []*ack.Pending
 	// picks are the messages for shared groups. If the node fails, other members get them.
 	picks []GroupPick

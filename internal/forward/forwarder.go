@@ -110,7 +110,7 @@ func (f *Forwarder) AwaitRoom(ctx context.Context) error {
 		return nil
 	}
 	for _, q := range f.allPeers() {
-		if err := q.await(ctx, func() bool { return q.outstanding < PauseAbove }); err != nil {
+		if err := q.await(ctx, func() bool { return !q.isCongested() }); err != nil {
 			return err
 		}
 	}

@@ -32,16 +32,18 @@ type Queue struct {
 	// outstanding is the size of batch and of the batches that the node has not accepted yet, in
 	// bytes.
 	outstanding int
+	qos0        int             // the part of outstanding that is in messages of QoS 0
 	changed     syncx.Broadcast // outstanding has fallen
 	// sent has the batches that were passed to the Replicator. A batch finishes when the node has
 	// accepted or refused it, or when it has come back because the node failed.
 	sent progress.Progress
 }
 
-// Bounds for the outstanding bytes to one node. Above DropQoS0Above, messages of QoS 0 are
-// dropped. Above PauseAbove, connections that publish are no longer read.
+// Bounds for the outstanding bytes to one node. Above DropQoS0Above of them in messages of QoS 0,
+// further such messages are dropped. Above PauseAbove in other messages, connections that publish
+// are no longer read.
 const (
-	DropQoS0Above = 16 << 20
+	DropQoS0Above = 64 << 20
 	PauseAbove    = 32 << 20
 )
 
@@ -120,7 +122,7 @@ func (q *Queue) submit(o *OutgoingBatch) {
 func (q *Queue) forward(o *OutgoingBatch) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.count(len(o.buf))
+	q.count(len(o.buf), o.qos0)
 	q.submit(o)
 }
 
@@ -161,18 +163,23 @@ func (q *Queue) finish(o *OutgoingBatch) {
 	q.forwarder.unacked.Release(o.qos2)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.count(-len(o.buf))
+	q.count(-len(o.buf), -o.qos0)
 	q.notify()
 }
 
 // notify makes those who wait in await check their condition again. The caller holds q.mu.
 func (q *Queue) notify() { q.changed.WakeAll() }
 
-// count changes the number of outstanding bytes. The caller holds q.mu.
-func (q *Queue) count(delta int) {
-	before := q.outstanding >= PauseAbove
+// isCongested reports whether publishers must pause. The caller holds q.mu.
+func (q *Queue) isCongested() bool { return q.outstanding-q.qos0 >= PauseAbove }
+
+// count changes the number of outstanding bytes, and the part of it that has QoS 0. The caller
+// holds q.mu.
+func (q *Queue) count(delta, qos0 int) {
+	before := q.isCongested()
 	q.outstanding += delta
-	switch after := q.outstanding >= PauseAbove; {
+	q.qos0 += qos0
+	switch after := q.isCongested(); {
 	case after && !before:
 		q.forwarder.congested.Add(1)
 	case before && !after:
@@ -240,7 +247,7 @@ func (q *Queue) Send(work *engine.Batch, groups []string) {
 		q.endBatch()
 		q.submitUnlessHeld()
 	}
-	if qos == 0 && q.outstanding > DropQoS0Above {
+	if qos == 0 && q.qos0 > DropQoS0Above {
 		q.mu.Unlock()
 		q.forwarder.b.Drop(metrics.DroppedEvent{
 			TopicName: strings.Clone(r.Packet().TopicName),
@@ -262,7 +269,12 @@ func (q *Queue) Send(work *engine.Batch, groups []string) {
 		before = 0
 	}
 	o.buf = engine.AppendForward(o.buf, r, groups)
-	q.count(len(o.buf) - before)
+	size, qos0 := len(o.buf)-before, 0
+	if qos == 0 {
+		qos0 = size
+	}
+	o.qos0 += qos0
+	q.count(size, qos0)
 	if isAwaited(qos, r.Origin()) {
 		work.Join(o)
 		a := r.Pending()

@@ -303,6 +303,14 @@ func (w *Writer) BeginAtomic() {
 	w.groups.open++
 }
 
+// JoinAtomic is BeginAtomic for a caller that may be within an exchange, and so must not wait for
+// the exchanges to end.
+func (w *Writer) JoinAtomic() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.groups.open++
+}
+
 // EndAtomic is called after the last change of an exchange was written.
 func (w *Writer) EndAtomic() {
 	w.mu.Lock()

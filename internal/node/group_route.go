@@ -63,7 +63,7 @@ func (n *clusterNode) pickNearest(batch *engine.Batch, local *engine.Group, name
 		return true
 	}
 	rt := n.PickNode(name, qos)
-	if here.AnyFor(qos) && (rt == nil || rt.Members.Online == 0) {
+	if (here.AnyFor(qos) || local.HasStalled()) && (rt == nil || rt.Members.Online == 0) {
 		if n.b.DeliverShared(batch, local) {
 			return true
 		}
@@ -71,6 +71,9 @@ func (n *clusterNode) pickNearest(batch *engine.Batch, local *engine.Group, name
 			n.relayLater(batch.Routed(), name)
 			return true
 		}
+	}
+	if rt == nil && qos == 0 && n.b.StrategyOf(name).Balances() {
+		rt = n.PickNode(name, 1) // a member that only queues may be connected, but stalled
 	}
 	if rt == nil {
 		return false
@@ -101,11 +104,12 @@ func (n *clusterNode) RouteGroup(batch *engine.Batch, name string) (found bool) 
 // offline while another node has one online. It drops the message only for lack of room.
 func (n *clusterNode) receiveForGroup(batch *engine.Batch, name string) {
 	local, qos := n.b.Groups().Get(name), batch.Routed().QoS()
-	if here := local.Count(); here.Online > 0 || (here.AnyFor(qos) && !n.GroupOnline(name)) {
+	if here := local.Count(); here.Online > 0 || (here.Queuing > 0 && !n.GroupOnline(name)) {
 		if n.b.DeliverShared(batch, local) {
 			return
 		}
-		if batch.DropReason() != "" && !batch.MemberMoving() && n.PickNode(name, qos) == nil {
+		if (batch.DropReason() != "" || qos == 0) && !batch.MemberMoving() &&
+			n.PickNode(name, qos) == nil {
 			n.b.DropForGroup(batch)
 			return
 		}

@@ -112,6 +112,7 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 		n.receiveForGroup(batch, name)
 	}
 	n.b.AwaitStored(r)
+	n.b.WeighLag(batch)
 	if in.delay = max(in.delay, r.Delay()); r.Overfull() {
 		in.drain = max(in.drain, r.Delay())
 	}

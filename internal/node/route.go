@@ -81,6 +81,15 @@ func (n *clusterNode) matchRoutes(batch *engine.Batch) []route {
 	}
 }
 
+// HasOtherRoutes implements engine.ClusterNode.
+func (n *clusterNode) HasOtherRoutes(batch *engine.Batch, group string) bool {
+	found := nodeBatchOf(batch).remote.Matches(n.remote.index.Load(),
+		batch.Routed().Packet().TopicName)
+	return slices.ContainsFunc(found, func(rt route) bool {
+		return rt.peer != nil && (rt.Group == "" || rt.Group != group && rt.Members.Online > 0)
+	})
+}
+
 // send is a node that gets the message, and the shared groups for which it was chosen.
 type send struct {
 	peer   *forward.Queue

@@ -9,4 +9,6 @@
 //
 // The delays are calculated in advance. No publisher waits for an event, so clients that wait for
 // each other cannot block each other for ever.
+//
+// The package also measures the Rate of a subscriber, which limits its messages in flight.
 package pace

@@ -8,6 +8,8 @@ const (
 	// Stalled is the time without progress after which the subscriber of a queue that is not empty
 	// is considered to have stopped.
 	Stalled = 2 * time.Second
+	// Grace is how long a subscriber may delay messages that others wait for.
+	Grace = 3 * time.Second
 
 	window  = 100 * time.Millisecond // duration over which a rate is measured
 	recent  = 20 * time.Millisecond  // age from which on an unfinished window has a rate
@@ -29,17 +31,29 @@ type Progress struct {
 
 	behind int64 // since when the subscriber has been too slow; 0 if it is not
 	slow   int64 // when it was last too slow
+	full   int64 // since when the queue has been full or nearly full; 0 if it is not
 }
 
 // Empty records that the queue is empty at now.
 func (p *Progress) Empty(now int64) {
 	p.last, p.seen = now, p.taken
 	p.began, p.at, p.rate = now, p.taken, 0
-	p.behind = 0
+	p.CaughtUp()
 }
 
 // CaughtUp records that the queue has room again for some time.
-func (p *Progress) CaughtUp() { p.behind = 0 }
+func (p *Progress) CaughtUp() { p.behind, p.full = 0, 0 }
+
+// IsStalled reports whether the subscriber had stopped at the last Look.
+func (p *Progress) IsStalled(now int64) bool { return time.Duration(now-p.last) >= Stalled }
+
+// Lags records that the queue is full, and reports whether it has not caught up for Grace.
+func (p *Progress) Lags(now int64) bool {
+	if p.full == 0 {
+		p.full = now
+	}
+	return time.Duration(now-p.full) >= Grace
+}
 
 // Taken records that a message has left the queue because its subscriber has it.
 func (p *Progress) Taken() { p.taken++ }
@@ -67,7 +81,7 @@ func (p *Progress) Look(now int64) {
 // that fill its queue also keep its process busy.
 func (p *Progress) Delay(messages int, now int64) (time.Duration, bool) {
 	p.Look(now)
-	if time.Duration(now-p.last) >= Stalled {
+	if p.IsStalled(now) {
 		return 0, false
 	}
 	rate := p.rate
@@ -86,4 +100,17 @@ func (p *Progress) Delay(messages int, now int64) (time.Duration, bool) {
 		return Patience, time.Duration(now-p.behind) < Patience
 	}
 	return max(least, time.Duration(seconds*float64(time.Second))), true
+}
+
+// Pressure is what a queue asks of the publisher of a message. The zero value is for a queue that
+// has room.
+type Pressure struct {
+	// Delay is how long the publisher's acknowledgement must be delayed, whether the queue took the
+	// message or not.
+	Delay time.Duration
+	// Full is set if the queue is at its limits. Overfull is set if it is far over them, and means
+	// that the publisher should not be read for a while.
+	Full, Overfull bool
+	// Lags is set if the subscriber has used up its Grace.
+	Lags bool
 }

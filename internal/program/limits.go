@@ -58,6 +58,7 @@ func rateLimits(l *config.Limits) shoal.RateLimits {
 }
 
 var whenFull = map[string]shoal.QueuePolicy{
+	"wait-always": shoal.QueueWaitAlways,
 	"drop-newest": shoal.QueueDropNewest,
 	"drop-oldest": shoal.QueueDropOldest,
 }
@@ -69,6 +70,7 @@ func limits(l *config.Loaded) shoal.Limits {
 		TopicAliasMaximum:    c.TopicAliasMaximum,
 		SessionExpiryMaximum: c.MaximumSessionExpiryInterval,
 		InFlight:             m.InFlight, InFlightBytes: m.InFlightBytes,
+		InFlightMinimum: m.InFlightMinimum, BurstBytes: m.BurstBytes,
 		TopicLevels: m.TopicLevels, TopicLength: m.TopicLength, UserProperties: m.UserProperties,
 		QueuedMessages: m.QueuedMessages, QueuedBytes: m.QueuedBytes,
 		WhenFull:       whenFull[m.WhenFull],

@@ -77,7 +77,7 @@ func sharedStrategy(name string) shoal.SharedStrategy {
 			return s
 		}
 	}
-	return shoal.SharedLocalFirst
+	return shoal.SharedRoundRobin
 }
 
 func sysInterval(seconds int) time.Duration {

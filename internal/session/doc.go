@@ -9,8 +9,8 @@
 //
 // Messages of QoS 1 and 2 are in one queue, in the order in which they were accepted. The
 // front part of the queue is in flight: it has packet identifiers and waits for
-// acknowledgements. The rest waits for the window, that is for the client's Receive Maximum
-// and for room in the outbox. Messages of QoS 0 are encoded at once or dropped. After a
+// acknowledgements. The rest waits for the window, that is for the client's Receive Maximum, for
+// its rate, and for room in the outbox. Messages of QoS 0 are encoded at once or dropped. After a
 // reconnect everything in flight is sent again, in the original order and with its
 // identifiers [MQTT-4.4.0-1].
 //

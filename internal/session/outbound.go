@@ -38,6 +38,7 @@ func (s *Session) PubRec(out *outbox.Buffer, id uint16, code packets.ReasonCode)
 		return
 	case e.State == Sent:
 		e.State = Released
+		s.rate.Add()
 		s.log.PubRecReceived(e)
 	}
 	out.Commit(packets.AppendAck(out.Reserve(8), packets.TypePubRel, s.conn.Version, id,

@@ -2,6 +2,8 @@ package session
 
 import (
 	"time"
+
+	"github.com/shoalmq/shoal/internal/pace"
 )
 
 // Push appends a message of QoS 1 or 2 to the queue, and reports whether there was room. If the
@@ -23,10 +25,8 @@ func (s *Session) Push(e Entry) bool {
 func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
-// accepts more messages as long as the client acknowledges some. delay is how long the publisher's
-// acknowledgement must then be delayed, whether the message was taken or not. overfull is set if
-// the queue is far over its limits, and means that the publisher should not be read for a while.
-func (s *Session) Offer(e Entry, now int64) (delay time.Duration, overfull, taken bool) {
+// accepts more messages as long as the client acknowledges some.
+func (s *Session) Offer(e Entry, now int64) (p pace.Pressure, taken bool) {
 	switch {
 	case s.live == 0:
 		s.progress.Empty(now)
@@ -39,27 +39,27 @@ func (s *Session) Offer(e Entry, now int64) (delay time.Duration, overfull, take
 	default:
 		s.progress.CaughtUp()
 	}
-	return 0, false, s.Push(e)
+	return p, s.Push(e)
 }
 
-func (s *Session) offerFull(e Entry, cost int, now int64,
-) (delay time.Duration, overfull, taken bool) {
-	over, progresses := s.over(cost), false
+func (s *Session) offerFull(e Entry, cost int, now int64) (p pace.Pressure, taken bool) {
+	p.Full = true
 	if s.attached {
-		if delay, progresses = s.progress.Delay(over, now); !progresses {
-			delay = 0
+		over, bytes := s.over(cost), s.bytes+cost
+		if delay, waits := s.progress.Delay(over, now); waits {
+			p.Delay, p.Lags = delay, s.progress.Lags(now)
+			p.Overfull = over > s.limits.QueuedMessages/2 || bytes > s.limits.QueuedBytes/2*3
+			taken = over <= s.limits.QueuedMessages && bytes <= 2*s.limits.QueuedBytes
 		}
+		taken = taken || s.limits.BurstBytes > 0 && !s.progress.IsStalled(now) &&
+			bytes-s.limits.QueuedBytes <= s.limits.BurstBytes
 	}
-	overfull = progresses && (over > s.limits.QueuedMessages/2 ||
-		s.bytes+cost > s.limits.QueuedBytes/2*3)
-	if !progresses || over > s.limits.QueuedMessages || s.bytes+cost > 2*s.limits.QueuedBytes {
-		if e.Share == "" { // otherwise another member of the group may take it
-			s.refuse(e)
-		}
-		return delay, overfull, false
+	if taken {
+		s.push(e)
+	} else if e.Share == "" { // otherwise another member of the group may take it
+		s.refuse(e)
 	}
-	s.push(e)
-	return delay, overfull, true
+	return p, taken
 }
 
 // over returns how many messages must leave the queue before one of this cost fits into the
@@ -165,6 +165,9 @@ func (s *Session) finish(e *Entry, why Why) {
 	}
 	if why == Acknowledged {
 		s.progress.Taken()
+	}
+	if e.State == Sent && (why == Acknowledged || why == Refused) {
+		s.rate.Add()
 	}
 	s.live--
 	s.bytes -= e.Msg.Cost()

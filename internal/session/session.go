@@ -17,6 +17,9 @@ type Limits struct {
 	// Wait makes Offer accept more messages than the limits allow, at most twice as many, as long
 	// as the client acknowledges some.
 	Wait bool
+	// BurstBytes, unless it is 0, lets that queue grow by so many bytes with any number of
+	// messages, also if the client is too slow for publishers to wait.
+	BurstBytes int
 	// ReceiveMaximum is how many QoS 1 and 2 messages the client may have unacknowledged
 	// [MQTT-3.3.4-7].
 	ReceiveMaximum int
@@ -29,8 +32,11 @@ type Limits struct {
 
 // Conn is what a session must know of a connection and its CONNECT.
 type Conn struct {
-	Version           packets.Version
-	ReceiveMaximum    int // the client's Receive Maximum
+	Version        packets.Version
+	ReceiveMaximum int // the client's Receive Maximum
+	// MinimumWindow, if it is not 0, limits the messages in flight to the client's rate of
+	// acknowledgements per second, but not to less than this number.
+	MinimumWindow     int
 	MaximumPacketSize int // the client's Maximum Packet Size; 0 means no limit
 	TopicAliasMaximum uint16
 	// Mount is a prefix of all topics of the client, which the client does not see. It is usually
@@ -89,7 +95,9 @@ type Session struct {
 	unreserved int     // number of entries in reserved that are committed or rolled back
 	present    present // nil until Has is called
 
-	progress pace.Progress // how fast the client acknowledges messages
+	progress pace.Progress // how fast the queue is emptied
+	rate     pace.Rate     // how fast the client acknowledges messages on this connection
+	blocked  bool          // Pump has stopped because the window or the outbox is full
 
 	in       map[uint16]received
 	open     int // number of reserved identifiers in in
@@ -115,6 +123,7 @@ func (s *Session) Attach(c Conn) {
 	s.aliases = topicAliases{max: c.TopicAliasMaximum}
 	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
 	s.allowedUpTo, s.needsIntercept = 0, false
+	s.rate, s.blocked = pace.Rate{}, false
 	for i := range s.out.n {
 		s.out.at(i).counted = false
 	}
@@ -185,7 +194,8 @@ func (s *Session) TakerHasRoom(e *Entry) bool { return s.takerHasRoom(e) }
 // [MQTT-4.4.0-1]. The caller must call it when messages were pushed or acknowledged, or when the
 // outbox has room again.
 func (s *Session) Pump(out *outbox.Buffer, now int64) {
-	s.needsIntercept, s.locking.wanted = false, false
+	s.needsIntercept, s.locking.wanted, s.blocked = false, false, false
+	window := s.windowSize(now)
 	for s.attached && s.next < s.out.n {
 		e := s.out.at(s.next)
 		switch e.State {
@@ -193,8 +203,11 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 			s.next++
 			continue
 		}
-		if s.window >= s.conn.ReceiveMaximum || out.Len() >= s.limits.OutboxBytes ||
-			!s.takerHasRoom(e) || !s.fitsInFlight(e) {
+		if s.window >= window || out.Len() >= s.limits.OutboxBytes || !s.fitsInFlight(e) {
+			s.blocked = true
+			return
+		}
+		if !s.takerHasRoom(e) {
 			return
 		}
 		first := e.State == Queued
@@ -234,6 +247,30 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 			s.log.Sent(e)
 		}
 	}
+}
+
+// windowSize returns how many messages may be in flight [MQTT-3.3.4-9].
+func (s *Session) windowSize(now int64) int {
+	rate := s.rate.PerSecond(now)
+	if s.conn.MinimumWindow == 0 {
+		return s.conn.ReceiveMaximum
+	}
+	return min(s.conn.ReceiveMaximum, max(s.conn.MinimumWindow, rate))
+}
+
+// Blocked reports whether messages waited for the client at the last Pump.
+func (s *Session) Blocked() bool { return s.blocked }
+
+// HasRoom reports whether the window has room for another message.
+func (s *Session) HasRoom(now int64) bool { return !s.blocked && s.window < s.windowSize(now) }
+
+// Backlog returns the number of messages that wait for the client and are not in flight, and the
+// number that the client acknowledges in a second.
+func (s *Session) Backlog(now int64) (waiting, perSecond int) {
+	if s.blocked {
+		waiting = s.live - s.window - s.Reserved()
+	}
+	return waiting, s.rate.PerSecond(now)
 }
 
 // fitsInFlight reports whether InFlightBytes allows another message in flight.

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"net"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -20,6 +21,8 @@ type Writer struct {
 
 	piece int // the number of bytes that WriteAll writes at a time
 	watch progress
+	// writingSince is when WriteAll began to write the current part, in Unix nanoseconds, or 0.
+	writingSince atomic.Int64
 }
 
 // The sizes of the parts that WriteAll writes. If the kernel does not report how much the peer has
@@ -64,10 +67,12 @@ func (w *Writer) Try(batch *outbox.Batch) (all bool, err error) {
 func (w *Writer) WriteAll(batch *outbox.Batch) error {
 	w.watch.begin()
 	defer w.watch.end()
+	defer w.writingSince.Store(0)
 	for len(batch.Bytes) > 0 {
 		if err := w.watch.extend(); err != nil {
 			return err
 		}
+		w.writingSince.Store(time.Now().UnixNano())
 		var n int
 		var err error
 		if first := batch.Bytes[0]; len(batch.Bytes) == 1 || len(first) >= w.piece {
@@ -91,6 +96,13 @@ func (w *Writer) WriteAll(batch *outbox.Batch) error {
 		}
 	}
 	return nil
+}
+
+// BlockedFor reports whether WriteAll has waited for the peer for at least d. Any goroutine may
+// call it.
+func (w *Writer) BlockedFor(d time.Duration) bool {
+	since := w.writingSince.Load()
+	return since != 0 && time.Now().UnixNano()-since >= int64(d)
 }
 
 // Finish makes everything that is written from now on, also by a WriteAll that is going on,

@@ -182,7 +182,7 @@ func newRedelivery(t *testing.T, shared bool) *redelivery {
 	if shared {
 		h.Cluster, h.stores = withFarStore(t)
 	} else {
-		h.Cluster = clustertest.New(t, 3)
+		h.Cluster = clustertest.New(t, 3, bubble.LocalFirst())
 	}
 	r := bubble.RolesOf(t, h.Cluster)
 	h.giver, h.receiver, h.leader = r.Publisher, r.Other, r.Leader

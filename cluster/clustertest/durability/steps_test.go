@@ -106,7 +106,10 @@ func withFarStore(t *testing.T) (*clustertest.Cluster, []*farStore) {
 	return clustertest.New(t, 3, clustertest.WithBroker(func(i int) []shoal.Option {
 		s := shared.Storage(fmt.Sprint(i))
 		stores[i] = &farStore{FencedStorage: s, RunTeller: s.(shoal.RunTeller)}
-		return []shoal.Option{shoal.WithAnonymous(), shoal.WithStorage(stores[i])}
+		return []shoal.Option{
+			shoal.WithAnonymous(), shoal.WithStorage(stores[i]),
+			shoal.WithSharedStrategy(shoal.SharedLocalFirst),
+		}
 	})), stores
 }
 

@@ -1,0 +1,9 @@
+package loads_test
+
+import (
+	"testing"
+
+	"github.com/shoalmq/shoal/internal/leaktest"
+)
+
+func TestMain(m *testing.M) { leaktest.Main(m) }
