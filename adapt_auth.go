@@ -27,7 +27,7 @@ func accessOf(a Authenticator) (engine.Access, error) {
 			return a.Authorize(ctx, &AccessRequest{
 				ClientID: r.ClientID, Principal: publicPrincipal(r.Principal),
 				Action: Action(r.Action), Topic: r.Topic, QoS: r.QoS, Retain: r.Retain,
-				Group: r.Group, Will: r.Will,
+				Group: r.Group, Will: r.Will, restriction: r.Restriction,
 			})
 		}
 	}
@@ -35,6 +35,9 @@ func accessOf(a Authenticator) (engine.Access, error) {
 		access.Review = func(ctx context.Context, p *engine.Principal) error {
 			return a.Review(ctx, publicPrincipal(p))
 		}
+	}
+	if a, ok := a.(UserChecker); ok {
+		access.UserExists = a.UserExists
 	}
 	if a, ok := a.(EnhancedAuthenticator); ok {
 		access.Methods = slices.Clone(a.AuthenticationMethods())

@@ -34,6 +34,8 @@ func (c *config) toEngine() engine.Config {
 		Totals:           engine.TotalLimits(c.totals),
 		TenantOf:         c.tenantOf,
 		MemoryLimit:      c.memoryLimit,
+		FileReserve:      admission.FileReserve(c.fileReserve),
+		WriteDelay:       c.writeDelay,
 		Strategies: convertValues(c.strategies, func(s SharedStrategy) engine.SharedStrategy {
 			return engine.SharedStrategy(s)
 		}),

@@ -18,8 +18,8 @@ import (
 // Authenticate is called on the goroutine of the connection and may block until ctx ends. A
 // panic refuses only that client.
 //
-// An Authenticator can also implement [Authorizer], [Reviewer] and [EnhancedAuthenticator].
-// [New] checks which of them it implements.
+// An Authenticator can also implement [Authorizer], [Reviewer], [UserChecker] and
+// [EnhancedAuthenticator]. [New] checks which of them it implements.
 type Authenticator interface {
 	Authenticate(ctx context.Context, c *Credentials) (*Principal, error)
 }
@@ -83,6 +83,31 @@ func CheckMountPoint(mount string) error {
 // [WithAnonymous] there is no such check, because there are no principals.
 func WithSessionsOfAnyPrincipal() Option { return func(c *config) { c.anyPrincipal = true } }
 
+// UserChecker knows whether a user still exists. It is an optional interface of an
+// [Authenticator].
+//
+// The broker calls UserExists when an authenticated client has the ClientID of a session that
+// another principal has created, with the Name of that principal. If the result is false without an
+// error, the broker ends the session, and the client gets a new one. So a device that is
+// provisioned again can keep its ClientID. In all other cases the client is refused.
+//
+// A disabled user exists. An implementation that cannot know returns [errors.ErrUnsupported].
+// UserExists is called on the goroutine of the connection and may block until ctx ends.
+type UserChecker interface {
+	UserExists(ctx context.Context, name string) (bool, error)
+}
+
+// WithSessionsOfDeletedUsers keeps the session of a deleted user until it expires, and refuses
+// other users with its ClientID for that long. The broker then does not call a [UserChecker].
+func WithSessionsOfDeletedUsers() Option {
+	return func(c *config) { c.compat.KeepSessionsOfDeletedUsers = true }
+}
+
+// WithReadOnlySys lets clients publish to no topic below $SYS. By default the [Authorizer] decides
+// about $SYS/broker/connection/+/state, where a bridge of mosquitto reports whether it is
+// connected.
+func WithReadOnlySys() Option { return func(c *config) { c.compat.ReadOnlySys = true } }
+
 // Action is the kind of access that an [AccessRequest] is about.
 type Action byte
 
@@ -114,6 +139,35 @@ type AccessRequest struct {
 	Retain bool   // for ActionPublish
 	Group  string // ShareName of a shared subscription, for ActionSubscribe
 	Will   bool   // the request is about the client's will
+
+	restriction *engine.Restriction
+}
+
+// TopicRule allows or denies reading the topics that match a filter; see [AccessRequest.Restrict].
+type TopicRule struct {
+	Filter string // a TopicFilter, or "" for all topics, also those that begin with "$"
+	Allow  bool
+}
+
+// Restrict lets an [Authorizer] accept a subscription for only some of its topics. If Authorize
+// calls it and then returns nil, the client gets a message only if the first of the rules that
+// matches the message's topic allows it. This includes retained messages. A shared subscription
+// gives the message to another member. If several Authorizers restrict the same request, or copies
+// of it, all of them must allow a topic.
+//
+// Restrict returns false, and has no effect, if r is not a request of the broker for a
+// subscription. The Authorizer must then allow all topics of the request, or refuse it. Restrict
+// must be called before Authorize returns, and again for each request.
+func (r *AccessRequest) Restrict(rules []TopicRule) bool {
+	if r.restriction == nil {
+		return false
+	}
+	own := make([]engine.TopicRule, len(rules))
+	for i, rule := range rules {
+		own[i] = engine.TopicRule(rule)
+	}
+	r.restriction.Add(r.Topic, own)
+	return true
 }
 
 // Authorizer decides what a client may publish and subscribe to. It is an optional interface of

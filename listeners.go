@@ -203,3 +203,12 @@ func knownListener(option, name string, listeners []string) error {
 	return fmt.Errorf("shoal: %s: Listeners names %q, which is not a listener; the listeners are: %s", option,
 		name, strings.Join(listeners, ", "))
 }
+
+// WithFileReserve sets how many of the file descriptors that the process may open are kept from
+// clients, so that stores and the links to other nodes always get one. Clients for which no other
+// descriptor is free are refused with Server busy (0x89). Everything that the process has open
+// counts, also the clients of other brokers.
+//
+// The default, or 0, is 64 plus an eighth of the limit, and at most 4,096: 192 of 1,024. No reserve
+// is more than half of the limit. A negative number turns it off. Windows has no such limit.
+func WithFileReserve(n int) Option { return func(c *config) { c.fileReserve = n } }

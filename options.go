@@ -45,6 +45,8 @@ type config struct {
 	tenants             *TotalLimits // nil without limits for tenants
 	tenantOf            func(principal string) string
 	memoryLimit         int64
+	fileReserve         int
+	writeDelay          time.Duration
 	compat              engine.Compatibility
 	origins             []string
 	proxies             []string

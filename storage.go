@@ -258,6 +258,16 @@ type Durabilities struct {
 // is DurabilityQuorum.
 func WithDurability(d Durabilities) Option { return func(c *config) { c.durabilities = d } }
 
+// WithWriteDelay sets how long a broker without a cluster collects changes that nobody waits for,
+// before it writes them to its [Storage]. The default is 5 s, which spares flash memory. With a
+// negative delay it writes them at once.
+//
+// Such changes are retained messages of QoS 0, messages with DurabilityMemory, and the news that a
+// subscriber has acknowledged a message. If the process is killed, the former two may be lost, and
+// a message of QoS 1 may be delivered again. They are written earlier when 1 MiB has collected,
+// with any change that somebody waits for, and by [Broker.Shutdown].
+func WithWriteDelay(d time.Duration) Option { return func(c *config) { c.writeDelay = d } }
+
 // all calls fn with every setting and its name.
 func (d *Durabilities) all(fn func(where string, d Durability)) {
 	fn("Broker", d.Broker)

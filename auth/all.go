@@ -2,6 +2,8 @@ package auth
 
 import (
 	"context"
+	"errors"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
 )
@@ -15,9 +17,15 @@ import (
 // members but one. The first member that supports the method then performs the enhanced
 // authentication.
 //
+// A user counts as deleted if one member that is a [shoal.UserChecker] says so. A member is not
+// asked if it has ever given a client another name than the combination did, because its users
+// have other names.
+//
 // If there are no members, or one of them is nil, All returns nil, and shoal.New returns an
 // error.
-func All(a ...shoal.Authenticator) shoal.Authenticator { return combine(&all{a}, a) }
+func All(a ...shoal.Authenticator) shoal.Authenticator {
+	return combine(&all{members: a, renames: make([]atomic.Bool, len(a))}, a)
+}
 
 // Authorized returns an Authenticator with which a authenticates clients, and z decides what they
 // may publish and subscribe to. If a is also an Authorizer, it is called before z, and both can
@@ -37,7 +45,11 @@ func (permissions) Authenticate(context.Context, *shoal.Credentials) (*shoal.Pri
 	return nil, nil //nolint:nilnil // as the interface allows
 }
 
-type all struct{ members }
+type all struct {
+	members
+	// renames says for each member whether it has given a client another name than the combination.
+	renames []atomic.Bool
+}
 
 // Authenticate implements shoal.Authenticator.
 func (a *all) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
@@ -74,8 +86,11 @@ func (a *all) together(found []*shoal.Principal, c *shoal.Credentials) *shoal.Pr
 	}
 	who = orNamed(who, c)
 	for i, p := range found {
-		if p == nil { // this member relies on the name from the others
+		switch {
+		case p == nil: // this member relies on the name from the others
 			found[i] = who
+		case p.Name != who.Name:
+			a.renames[i].Store(true)
 		}
 	}
 	return a.principal(who.Name, found)
@@ -89,6 +104,27 @@ func (a *all) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		}
 	}
 	return nil
+}
+
+// UserExists implements shoal.UserChecker.
+func (a *all) UserExists(ctx context.Context, name string) (bool, error) {
+	var exists bool
+	unknown := errors.ErrUnsupported
+	for i := range a.members {
+		if a.renames[i].Load() {
+			continue
+		}
+		switch is, err := a.userExists(ctx, name, i); {
+		case errors.Is(err, errors.ErrUnsupported):
+		case err != nil:
+			return false, err
+		case !is:
+			return false, nil
+		default:
+			exists, unknown = true, nil
+		}
+	}
+	return exists, unknown
 }
 
 // BeginAuthentication implements shoal.EnhancedAuthenticator.

@@ -2,6 +2,7 @@ package auth
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/shoalmq/shoal"
@@ -138,6 +139,14 @@ func (m *members) Review(ctx context.Context, p *shoal.Principal) (unknown error
 	return unknown
 }
 
+// userExists asks member i whether a user exists.
+func (m *members) userExists(ctx context.Context, name string, i int) (bool, error) {
+	if c, ok := (*m)[i].(shoal.UserChecker); ok {
+		return c.UserExists(ctx, name)
+	}
+	return false, errors.ErrUnsupported
+}
+
 // AuthenticationMethods returns the methods of all members, without duplicates.
 func (m *members) AuthenticationMethods() (names []string) {
 	for _, a := range *m {
@@ -192,6 +201,7 @@ func orNamed(p *shoal.Principal, c *shoal.Credentials) *shoal.Principal {
 type full interface {
 	shoal.Authenticator
 	shoal.Reviewer
+	shoal.UserChecker
 	shoal.Authorizer
 	shoal.EnhancedAuthenticator
 }
@@ -211,6 +221,7 @@ func combine(f full, a []shoal.Authenticator) shoal.Authenticator {
 	return struct {
 		shoal.Authenticator
 		shoal.Reviewer
+		shoal.UserChecker
 		shoal.EnhancedAuthenticator
-	}{f, f, f}
+	}{f, f, f, f}
 }

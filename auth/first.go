@@ -17,6 +17,9 @@ import (
 // member is unknown, and it is enough if one member allows the message. A client with an
 // Authentication Method is authenticated only by the first member that supports the method.
 //
+// A user counts as deleted only if all members are a [shoal.UserChecker] and say so, since any of
+// them may have accepted that user.
+//
 // If there are no members, or one of them is nil, First returns nil, and shoal.New returns an
 // error.
 func First(a ...shoal.Authenticator) shoal.Authenticator { return combine(&first{a}, a) }
@@ -63,6 +66,16 @@ func (f *first) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		}
 	}
 	return refused
+}
+
+// UserExists implements shoal.UserChecker.
+func (f *first) UserExists(ctx context.Context, name string) (bool, error) {
+	for i := range f.members {
+		if exists, err := f.userExists(ctx, name, i); exists || err != nil {
+			return exists, err
+		}
+	}
+	return false, nil
 }
 
 // BeginAuthentication implements shoal.EnhancedAuthenticator.

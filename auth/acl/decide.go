@@ -1,6 +1,7 @@
 package acl
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/shoalmq/shoal"
@@ -127,4 +128,33 @@ func (f *filled) about(r *shoal.AccessRequest) bool {
 		return f.actions&Subscribe != 0
 	}
 	return f.actions&Publish != 0 && (f.retain == AnyRetain || (f.retain == RetainSet) == r.Retain)
+}
+
+// Readable returns the rules that say which topics of the subscription r the client may read, for
+// [shoal.AccessRequest.Restrict].
+func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
+	if a == nil {
+		return nil
+	}
+	for i := range a.rules {
+		if f := &a.rules[i]; f.about(r) {
+			rules = append(rules, shoal.TopicRule{Filter: f.filter, Allow: f.effect == Allow})
+		}
+	}
+	return rules
+}
+
+// Denial describes the rule with which Decide denies r, such as "deny subscribe a/#". It returns ""
+// if there is none.
+func (a *Access) Denial(r *shoal.AccessRequest) string {
+	for i := 0; a != nil && i < len(a.rules); i++ {
+		switch f := &a.rules[i]; f.decide(r, r.Topic) {
+		case Denied:
+			return Rule{Actions: f.actions, Filter: cmp.Or(f.filter, "(all topics)")}.String()
+		case Allowed:
+			return ""
+		case NoMatch:
+		}
+	}
+	return ""
 }

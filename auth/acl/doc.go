@@ -13,6 +13,9 @@
 // is denied and "#" is allowed, a client cannot subscribe to "#", because it would receive
 // secret messages. For a shared subscription, the filter after the ShareName counts.
 //
+// Alternatively, an Authorizer can accept every subscription, and let the broker deliver only what
+// the rules allow: see [Access.Readable], and Config.FilterOnDelivery of package auth/source.
+//
 // # Order
 //
 // The [Order] says in which order the rules are examined. The first one that applies decides.

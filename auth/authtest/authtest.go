@@ -2,6 +2,7 @@ package authtest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -92,11 +93,29 @@ func Run(t *testing.T, s Suite) {
 		{"rules", (*Suite).rules},
 		{"together", (*Suite).together},
 		{"revoked", (*Suite).revoked},
+		{"existence", (*Suite).existence},
 		{"ended contexts", (*Suite).endedContexts},
 		{"close", (*Suite).closing},
 		{"down", (*Suite).down},
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.test(&s, t) })
+	}
+}
+
+// existence checks that the Source knows which users exist, unless it says that it cannot.
+func (s *Suite) existence(t *testing.T) {
+	a := s.open(t, source.Config{})
+	Login(t, a, s.Credentials(User, Password))
+	exists, err := a.UserExists(t.Context(), PlainUser)
+	if errors.Is(err, errors.ErrUnsupported) {
+		t.Skip("the Source cannot know")
+	}
+	require.NoError(t, err)
+	require.True(t, exists)
+	for name, want := range map[string]bool{"nobody": false, "*": false, DisabledUser: !s.NoDisabled} {
+		exists, err := a.UserExists(t.Context(), name)
+		require.NoError(t, err)
+		require.Equal(t, want, exists, name)
 	}
 }
 

@@ -27,7 +27,8 @@
 //	anonymous-rules: []               # for clients without a user name
 //
 // The rules of a user are its own, followed by those of its groups in their order, and those
-// for all users.
+// for all users. A subscription is refused unless the rules allow all of its topics. With
+// Config.FilterOnDelivery it is accepted, and the client gets the messages that they allow.
 //
 // Unknown and duplicate keys, invalid rules, and passwords that are not hashes are errors,
 // which contain the line, the column and the field. All errors in a file are reported together.
@@ -48,12 +49,21 @@
 // # Files of other brokers
 //
 // Config.MosquittoPasswords and Config.MosquittoACL read the password_file and the acl_file of
-// mosquitto. As there, "topic" lines before the first "user" line apply only to anonymous
-// clients, "pattern" lines apply to all clients, and deny wins. There is one difference:
-// mosquitto accepts all subscriptions and drops messages that a client may not read, while
-// Shoal accepts a subscription only if a "read" rule covers it. Lines that would silently
-// match nothing are errors: a name or a topic in quotes, and a comment behind a user name. Rules
-// for a user who is not in the password_file give a warning.
+// mosquitto. An acl_file means what it means there:
+//
+//   - "topic" lines before the first "user" line apply only to anonymous clients, and "pattern"
+//     lines to all clients whose user name and ClientID have no '+' and no '#'.
+//   - The lines of a user come before the patterns. In each of the two, deny wins.
+//   - Every subscription is accepted, and the client gets the messages that it may read.
+//   - Quotes are a part of a name or a topic, and only a space ends an access word.
+//
+// A line that probably matches nothing gives a warning, and so do rules for a user who is not in
+// the password_file. Unlike mosquitto, the package also reads indented comments, tabs behind the
+// first word of a line, and line ends of CR alone.
+//
+// With Config.StrictACL, lines that match nothing are errors, and package auth/acl decides:
+// deny wins over all other lines, a subscription is accepted only if one "read" rule covers it and
+// no "deny" rule overlaps it, and a name with '/' matches no pattern.
 //
 // [NewLedger] reads the ledger of mochi and comqtt, and the blacklist.yml of comqtt.
 package file

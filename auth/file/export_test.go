@@ -18,10 +18,12 @@ func ParseMosquitto(passwords, rules []byte) error {
 	if err != nil {
 		return err
 	}
+	if _, _, err := loadMosquittoACL("fuzz", rules); err != nil {
+		return err
+	}
 	m, err := parseMosquittoACL("fuzz", rules)
 	if err != nil {
 		return err
 	}
-	_, err = withMosquittoACL(users, m, true)
-	return err
+	return (&contents{users: users, mosquitto: m}).compileStrictly()
 }

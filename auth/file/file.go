@@ -22,8 +22,16 @@ type Config struct {
 	// MosquittoPasswords is a password_file of mosquitto.
 	MosquittoPasswords string
 	// MosquittoACL is an acl_file of mosquitto. Without it, users in the password_file may do
-	// everything.
+	// everything. Without a password_file, clients are accepted only with Anonymous, and then
+	// under any user name, as in mosquitto; pass the Authenticator to auth.Authorized instead if
+	// another one knows the users.
 	MosquittoACL string
+	// StrictACL applies the acl_file as package auth/acl would, not as mosquitto does; see the
+	// package documentation. It needs MosquittoPasswords.
+	StrictACL bool
+	// FilterOnDelivery accepts subscriptions that the rules in the users file do not allow
+	// completely, and delivers only the messages that they allow; see source.Config.
+	FilterOnDelivery bool
 	// Anonymous allows clients without a user name, like allow_anonymous of mosquitto. It has
 	// no effect with Path, because the users file has its own setting.
 	Anonymous bool
@@ -48,8 +56,10 @@ type Authenticator struct {
 func New(cfg Config) (*Authenticator, error) {
 	f := &files{cfg: cfg, log: orDiscard(cfg.Logger)}
 	switch {
-	case (cfg.Path == "") == (cfg.MosquittoPasswords == ""):
+	case cfg.Path != "" && cfg.MosquittoPasswords != "", len(f.paths()) == 0:
 		return nil, errors.New("file: set one of Config.Path and Config.MosquittoPasswords")
+	case cfg.StrictACL && cfg.MosquittoPasswords == "":
+		return nil, errors.New("file: Config.StrictACL needs MosquittoPasswords")
 	case cfg.Path != "" && (cfg.MosquittoACL != "" || cfg.Anonymous):
 		return nil, errors.New("file: Config.MosquittoACL and Anonymous are for MosquittoPasswords; " +
 			"a users file says so itself")
@@ -57,8 +67,13 @@ func New(cfg Config) (*Authenticator, error) {
 	if err := f.load(); err != nil {
 		return nil, err
 	}
-	s, err := source.New(f, source.Config{
+	var users source.Source = f
+	if cfg.MosquittoACL != "" && !cfg.StrictACL {
+		users = judge{f}
+	}
+	s, err := source.New(users, source.Config{
 		Name: "file", Local: true, NoPassword: true, Limiter: cfg.Limiter, Logger: cfg.Logger,
+		FilterOnDelivery: cfg.FilterOnDelivery,
 	})
 	if err != nil {
 		return nil, err
@@ -116,10 +131,15 @@ func (f *files) Rules(ctx context.Context, s *source.Subject) (*acl.List, error)
 	return f.now.Load().Rules(ctx, s)
 }
 
-// Review implements source.Reviewer. It is called only for anonymous clients, because all others
-// have a password hash.
+// Review implements source.Reviewer. It is called only for clients that needed no password,
+// because all others have a password hash.
 func (f *files) Review(ctx context.Context, _ *source.User) (*source.User, error) {
 	return f.User(ctx, &source.Query{})
+}
+
+// UserExists implements shoal.UserChecker.
+func (f *files) UserExists(ctx context.Context, name string) (bool, error) {
+	return source.Has(ctx, f, name)
 }
 
 func (f *files) Close() error { return f.watcher.close() }
@@ -167,24 +187,39 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 	if p := f.cfg.Path; p != "" {
 		return parseUsers(p, []byte(data[p]))
 	}
-	p := f.cfg.MosquittoPasswords
-	users, err := parseMosquittoPasswords(p, []byte(data[p]))
+	passwords, rules := f.cfg.MosquittoPasswords, f.cfg.MosquittoACL
+	users, err := parseMosquittoPasswords(passwords, []byte(data[passwords]))
 	if err != nil {
 		return nil, err
 	}
-	var m *mosquittoACL
-	if p := f.cfg.MosquittoACL; p != "" {
-		if m, err = parseMosquittoACL(p, []byte(data[p])); err != nil {
-			return nil, err
+	c := &contents{
+		users: users, anonymous: f.cfg.Anonymous, unruled: rules == "", anyName: passwords == "",
+	}
+	var doubts []doubt
+	switch {
+	case c.unruled:
+		return c, nil
+	case f.cfg.StrictACL:
+		if c.mosquitto, err = parseMosquittoACL(rules, []byte(data[rules])); err == nil {
+			err = c.compileStrictly()
 		}
-		for name, line := range m.lines {
-			if users[name] == nil { // mosquitto accepts this, for users of other sources
-				f.log.Warn("the rules of a user have no effect, because the password file does "+
-					"not have this name", "user", name, "file", p, "line", line)
-			}
+	default:
+		c.mosquitto, doubts, err = loadMosquittoACL(rules, []byte(data[rules]))
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range doubts {
+		f.log.Warn("a line of the acl_file probably has no effect, as in mosquitto", "file", rules,
+			"line", d.line, "problem", d.problem)
+	}
+	for name, line := range c.mosquitto.lines {
+		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources
+			f.log.Warn("the rules of a user have no effect, because the password file does "+
+				"not have this name", "user", name, "file", rules, "line", line)
 		}
 	}
-	return withMosquittoACL(users, m, f.cfg.Anonymous)
+	return c, nil
 }
 
 // readAll returns the contents of files by their paths.

@@ -206,6 +206,27 @@ func (l *Ledger) Review(ctx context.Context, p *shoal.Principal) error {
 	return r.Review(ctx, e.next)
 }
 
+// UserExists implements shoal.UserChecker. A user exists if the ledger lists it, if a rule may
+// accept it, or if Next says so.
+func (l *Ledger) UserExists(ctx context.Context, name string) (bool, error) {
+	now := l.now.Load()
+	if now.users[name] != nil {
+		return true, nil
+	}
+	for i := range now.auth {
+		if r := &now.auth[i]; r.Allow && r.Username.matches(name) {
+			return true, nil
+		}
+	}
+	switch next := l.cfg.Next.(type) {
+	case nil:
+		return false, nil
+	case shoal.UserChecker:
+		return next.UserExists(ctx, name)
+	}
+	return false, errors.ErrUnsupported
+}
+
 var banned = &shoal.Error{ReasonCode: packets.Banned, Reason: "the client is on the blacklist"}
 
 func wrap(p *shoal.Principal, c *shoal.Credentials) *shoal.Principal {

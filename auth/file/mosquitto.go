@@ -86,36 +86,44 @@ type mosquittoACL struct {
 	lines     map[string]int // the line of each user
 }
 
-// parseMosquittoACL parses an acl_file.
+func newMosquittoACL() *mosquittoACL {
+	return &mosquittoACL{users: make(map[string][]acl.Rule), lines: make(map[string]int)}
+}
+
+// add adds a rule that follows the line of a user, or precedes all such lines if name is "".
+func (m *mosquittoACL) add(name string, pattern bool, r acl.Rule) {
+	switch {
+	case pattern:
+		m.everybody = append(m.everybody, r)
+	case name == "":
+		m.anonymous = append(m.anonymous, r)
+	default:
+		m.users[name] = append(m.users[name], r)
+	}
+}
+
+// checkName refuses the name in a "user" line if it has quotes or a comment.
+func checkName(name string) error {
+	if strings.Contains(name, " #") || strings.Contains(name, "\t#") {
+		return errors.New("a comment must have a line of its own")
+	}
+	return checkUnquoted(name)
+}
+
+// parseMosquittoACL parses an acl_file, and refuses lines that would match nothing.
 func parseMosquittoACL(path string, data []byte) (*mosquittoACL, error) {
-	m := &mosquittoACL{users: make(map[string][]acl.Rule), lines: make(map[string]int)}
-	name, inUser := "", false
+	m, name := newMosquittoACL(), ""
 	err := lines(path, data, func(number int, line string) error {
-		word, rest := cutWord(line)
-		switch word {
+		switch word, rest := cutWord(line); word {
 		case "user":
 			if rest == "" {
 				return errors.New("user wants a name")
 			}
-			if strings.Contains(rest, " #") || strings.Contains(rest, "\t#") {
-				return errors.New("a comment must have a line of its own")
-			}
-			name, inUser, m.lines[rest] = rest, true, number
-			return checkUnquoted(rest)
-		case "topic":
-			r, err := mosquittoRule(rest, false)
-			if err != nil {
-				return err
-			}
-			if inUser {
-				m.users[name] = append(m.users[name], r)
-			} else {
-				m.anonymous = append(m.anonymous, r)
-			}
-			return nil
-		case "pattern":
-			r, err := mosquittoRule(rest, true)
-			m.everybody = append(m.everybody, r)
+			name, m.lines[rest] = rest, number
+			return checkName(rest)
+		case "topic", "pattern":
+			r, err := mosquittoRule(rest, word == "pattern")
+			m.add(name, word == "pattern", r)
 			return err
 		}
 		// The line is not shown, because this may be a file with passwords.
@@ -134,20 +142,15 @@ func cutWord(line string) (word, rest string) {
 // mosquittoRule parses a topic that may follow read, write, readwrite or deny. As in mosquitto, the
 // topic may contain spaces only behind one of these words.
 func mosquittoRule(text string, pattern bool) (acl.Rule, error) {
-	r := acl.Rule{Effect: acl.Allow, Actions: acl.Both, Filter: text}
-	switch word, rest := cutWord(text); word {
-	case "read":
-		r.Actions, r.Filter = acl.Subscribe, rest
-	case "write":
-		r.Actions, r.Filter = acl.Publish, rest
-	case "readwrite":
+	word, rest := cutWord(text)
+	r, known := accessWords[word]
+	switch {
+	case known:
 		r.Filter = rest
-	case "deny":
-		r.Effect, r.Filter = acl.Deny, rest
+	case rest != "":
+		return r, fmt.Errorf("the access is %q; it must be read, write, readwrite or deny", word)
 	default:
-		if rest != "" {
-			return r, fmt.Errorf("the access is %q; it must be read, write, readwrite or deny", word)
-		}
+		r = acl.Rule{Effect: acl.Allow, Actions: acl.Both, Filter: text}
 	}
 	if err := checkUnquoted(r.Filter); err != nil {
 		return r, err
@@ -155,20 +158,32 @@ func mosquittoRule(text string, pattern bool) (acl.Rule, error) {
 	if r.Filter == "" {
 		return r, errors.New("a topic is missing")
 	}
-	r.Filter = strings.ReplaceAll(r.Filter, "%", "%%")
-	if pattern { // only patterns have placeholders, and only %u and %c
-		r.Filter = strings.NewReplacer("%%u", "%u", "%%c", "%c").Replace(r.Filter)
-	}
+	r.Filter = escape(r.Filter, pattern)
 	_, err := acl.Compile(acl.DenyWins, []acl.Rule{r})
 	return r, err
 }
 
-// withMosquittoACL combines users with an acl_file. If m is nil, everything is allowed.
-func withMosquittoACL(users map[string]*user, m *mosquittoACL, anonymous bool) (*contents, error) {
-	c := &contents{users: users, anonymous: anonymous, unruled: m == nil}
-	if m == nil {
-		return c, nil
+// accessWords has the rule for each word that may precede a topic.
+var accessWords = map[string]acl.Rule{
+	"read":      {Effect: acl.Allow, Actions: acl.Subscribe},
+	"write":     {Effect: acl.Allow, Actions: acl.Publish},
+	"readwrite": {Effect: acl.Allow, Actions: acl.Both},
+	"deny":      {Effect: acl.Deny, Actions: acl.Both},
+}
+
+// escape returns a topic of an acl_file as the filter of an acl.Rule. Only patterns have
+// placeholders, and only %u and %c.
+func escape(topic string, pattern bool) string {
+	topic = strings.ReplaceAll(topic, "%", "%%")
+	if pattern {
+		topic = strings.NewReplacer("%%u", "%u", "%%c", "%c").Replace(topic)
 	}
+	return topic
+}
+
+// compileStrictly gives the users the rules of the acl_file as package acl applies them.
+func (c *contents) compileStrictly() error {
+	m := c.mosquitto
 	var errs []error
 	compile := func(rules ...acl.Rule) *acl.List {
 		l, err := acl.Compile(acl.DenyWins, rules)
@@ -177,11 +192,11 @@ func withMosquittoACL(users map[string]*user, m *mosquittoACL, anonymous bool) (
 	}
 	c.unknown = compile(m.everybody...)
 	c.nameless = compile(append(m.anonymous, m.everybody...)...)
-	for name, u := range users {
+	for name, u := range c.users {
 		u.rules = c.unknown
 		if own := m.users[name]; len(own) > 0 {
 			u.rules = compile(append(own, m.everybody...)...)
 		}
 	}
-	return c, errors.Join(errs...)
+	return errors.Join(errs...)
 }

@@ -36,6 +36,7 @@ func openAs(t *testing.T, format int, text string) error {
 		cfg.MosquittoPasswords = path
 	case asACL:
 		cfg.MosquittoPasswords, cfg.MosquittoACL = "testdata/mosquitto_passwd", path
+		cfg.StrictACL = true
 	default:
 		ledger := file.LedgerConfig{Path: path, NoWatch: true}
 		if format == asBlacklist {
@@ -105,7 +106,7 @@ func TestErrorsHaveNoSecrets(t *testing.T) {
 }
 
 func TestMosquittoFilesAsEditorsSaveThem(t *testing.T) {
-	const rules = "user ann\ntopic readwrite news/#\ntopic deny\u00a0news/secret\nuser Bob\n"
+	const rules = "user ann\ntopic readwrite news/#\ntopic deny news/secret\nuser Bob\n"
 	passwords := "bob:" + hash(t, "b") + "\nann:" + hash(t, "a") + "\n"
 	for name, save := range map[string]func(string) string{
 		"LF": func(s string) string { return s },

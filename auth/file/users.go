@@ -20,6 +20,9 @@ type contents struct {
 	unknown   *acl.List // for clients that are not in the file
 	nameless  *acl.List // for anonymous clients
 	unruled   bool      // there are no rules, so everything is allowed
+	// mosquitto has the rules of an acl_file. anyName is set if there is no password_file.
+	mosquitto *mosquittoACL
+	anyName   bool
 }
 
 type user struct {
@@ -29,7 +32,7 @@ type user struct {
 
 // User implements source.Source.
 func (c *contents) User(_ context.Context, q *source.Query) (*source.User, error) {
-	if q.Name == "" {
+	if q.Name == "" || c.anyName {
 		if !c.anonymous {
 			return nil, source.ErrUnknownUser
 		}

@@ -26,6 +26,9 @@ type Config struct {
 	// documentation. If it is empty, connected clients are not disconnected when their user
 	// changes.
 	ReviewURL string
+	// ExistsURL is the URL for requests whether a user still exists; see the package
+	// documentation. If it is empty, the session of a deleted user keeps its ClientID.
+	ExistsURL string
 	// Method is POST, the default, or GET.
 	Method string
 	// Form sends forms instead of JSON objects.
@@ -137,6 +140,9 @@ func (c *Config) check() error {
 	}
 	if c.ReviewURL != "" {
 		errs = append(errs, checkURL("ReviewURL", c.ReviewURL))
+	}
+	if c.ExistsURL != "" {
+		errs = append(errs, checkURL("ExistsURL", c.ExistsURL))
 	}
 	if c.Method != http.MethodGet && c.Method != http.MethodPost {
 		errs = append(errs, fmt.Errorf("http: Config.Method is %q; it must be GET or POST",

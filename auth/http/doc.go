@@ -75,6 +75,13 @@
 // To disconnect it, use Broker.Ban, or let the service set expires. Changed rules from ACLURL take
 // effect in both cases.
 //
+// # Deleted users
+//
+// A session belongs to its user until that user is deleted; see shoal.UserChecker. When another
+// user has its ClientID, ExistsURL gets a request with the field name (user with Config.Comqtt).
+// The status 410, or 200 with the body 0, means that there is no such user, and ends the session.
+// After any other response, also 404, the session stays and the client is refused.
+//
 // # Services for comqtt
 //
 // With Config.Comqtt, requests and responses have the format of comqtt: the fields are user and

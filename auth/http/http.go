@@ -160,6 +160,33 @@ func (s *service) Review(ctx context.Context, was *source.User) (*source.User, e
 	return u, err
 }
 
+// UserExists implements shoal.UserChecker. Only an explicit answer means that the user is deleted:
+// 401, 403 and 404 may also be due to a wrong URL or header.
+func (s *service) UserExists(ctx context.Context, name string) (bool, error) {
+	if s.cfg.ExistsURL == "" {
+		return false, errors.ErrUnsupported
+	}
+	fields := map[string]string{"name": "${name}"}
+	if s.cfg.Comqtt {
+		fields = map[string]string{"user": "${name}"}
+	}
+	values := map[string]string{"name": name}
+	return confirmed(ctx, values, func(values map[string]string) (bool, error) {
+		status, body, err := s.ask(ctx, s.cfg.ExistsURL, fields, values)
+		switch answer := strings.TrimSpace(string(body)); {
+		case errors.Is(err, errUnsendable):
+			return false, fmt.Errorf("%w: %w", source.ErrRejected, err)
+		case err != nil:
+			return false, err
+		case status == http.StatusGone, status == http.StatusOK && answer == "0":
+			return false, nil
+		case status == http.StatusOK, status == http.StatusNoContent:
+			return true, nil
+		}
+		return false, s.unexpected(s.cfg.ExistsURL, status)
+	})
+}
+
 // user returns the user in a response from the URL to. err is the error of the request.
 func (s *service) user(to string, status int, body []byte, err error) (*source.User, error) {
 	switch {

@@ -60,6 +60,24 @@ func (d *directory) Review(ctx context.Context, was *source.User) (u *source.Use
 	return u, err
 }
 
+// UserExists implements shoal.UserChecker.
+func (d *directory) UserExists(ctx context.Context, name string) (bool, error) {
+	err := d.confirmed(ctx, func(c *conn) error {
+		// The name of a principal can be in any of these attributes; see name.
+		_, err := d.entry(c, d.cfg.UserFilter, name)
+		for _, attribute := range d.nameAttributes {
+			if errors.Is(err, source.ErrUnknownUser) {
+				_, err = d.entry(c, "("+attribute+"=${name})", name)
+			}
+		}
+		return err
+	})
+	if errors.Is(err, source.ErrUnknownUser) {
+		return false, nil
+	}
+	return true, err
+}
+
 // user searches for a user, and returns the user and its DN.
 func (d *directory) user(c *conn, name string) (u *source.User, dn string, err error) {
 	e, err := d.entry(c, d.cfg.UserFilter, name)

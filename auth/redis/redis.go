@@ -201,6 +201,11 @@ func (r *store) User(ctx context.Context, q *source.Query) (*source.User, error)
 	}, nil
 }
 
+// UserExists implements shoal.UserChecker.
+func (r *store) UserExists(ctx context.Context, name string) (bool, error) {
+	return source.Has(ctx, r, name)
+}
+
 // Rules implements source.Source.
 func (r *store) Rules(ctx context.Context, s *source.Subject) (*acl.List, error) {
 	c, err := r.connected(ctx)

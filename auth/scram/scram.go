@@ -156,6 +156,16 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	return nil
 }
 
+// UserExists implements shoal.UserChecker. It asks Config.Users if that is a shoal.UserChecker too,
+// and otherwise looks for the keys of the user.
+func (a *Authenticator) UserExists(ctx context.Context, name string) (bool, error) {
+	if c, ok := a.cfg.Users.(shoal.UserChecker); ok {
+		return c.UserExists(ctx, name)
+	}
+	_, known, err := a.cfg.Users.Keys(ctx, name)
+	return known, err
+}
+
 // keys returns the keys of a user. For an unknown user it returns keys that cannot be distinguished
 // from real ones.
 func (a *Authenticator) keys(ctx context.Context, name string) (k Keys, known bool, err error) {

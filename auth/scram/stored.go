@@ -36,3 +36,8 @@ func (s stored) Keys(ctx context.Context, userName string) (k Keys, ok bool, err
 	}
 	return k, true, nil
 }
+
+// UserExists implements shoal.UserChecker. Unlike for Keys, a disabled user exists.
+func (s stored) UserExists(ctx context.Context, name string) (bool, error) {
+	return s.a.UserExists(ctx, name)
+}

@@ -40,6 +40,10 @@ type Authenticator struct {
 	epoch   atomic.Uint64 // the number of invalidations
 	n       counters
 
+	// foundByName is set after a login of a user with a Hash and the name of the query, and
+	// foundOtherwise after any other; see UserExists.
+	foundByName, foundOtherwise atomic.Bool
+
 	lastRejection atomic.Pointer[time.Time] // when a rejected query was logged
 
 	life   context.Context
@@ -55,6 +59,7 @@ var _ interface {
 	shoal.Authenticator
 	shoal.Authorizer
 	shoal.Reviewer
+	shoal.UserChecker
 	io.Closer
 } = (*Authenticator)(nil)
 

@@ -2,6 +2,8 @@ package source
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -13,6 +15,9 @@ import (
 func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	d, err := a.decide(ctx, r)
 	switch {
+	case d == acl.Denied && errors.Is(err, ErrDenied):
+		a.n.denied.Add(1)
+		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "no rule allows it", Err: err}
 	case isDown(err) && a.cfg.WhenDown == Allow:
 		a.n.allowedDown.Add(1)
 	case err != nil:
@@ -36,6 +41,9 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 	if a.cfg.ACL == ByClientID {
 		s.Name = s.ClientID
 	}
+	if l != nil && l.by != a { // see auth.Authorized: this source need not know the user
+		s.User, l = l.known.Load().user, nil
+	}
 	if l != nil {
 		var err error
 		if s.User, err = a.current(ctx, r.Principal, l); isRevoked(err) {
@@ -55,7 +63,17 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 	if err != nil {
 		return acl.NoMatch, err
 	}
-	return a.access(l, s, list).Decide(r), nil
+	access := a.access(l, s, list)
+	d := access.Decide(r)
+	if a.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe &&
+		(d == acl.Denied || d == acl.NoMatch && !a.cfg.AllowUnmatched) &&
+		r.Restrict(append(access.Readable(r), shoal.TopicRule{Allow: a.cfg.AllowUnmatched})) {
+		return acl.Allowed, nil
+	}
+	if d == acl.Denied {
+		return d, fmt.Errorf("%w %q", ErrDenied, access.Denial(r))
+	}
+	return d, nil
 }
 
 // access returns the rules with the values of the client.
@@ -120,9 +138,20 @@ func (a *Authenticator) judge(
 		return d, nil
 	}
 	if a.cfg.Local {
-		return askHere(ctx, a, func(ctx context.Context) (acl.Decision, error) {
-			return j.Judge(ctx, s, r)
+		var rule error // it is no failure of the source
+		d, err := askHere(ctx, a, func(ctx context.Context) (acl.Decision, error) {
+			d, err := j.Judge(ctx, s, r)
+			if errors.Is(err, ErrDenied) {
+				rule, err = err, nil
+			}
+			return d, err
 		})
+		return d, errors.Join(err, rule)
+	}
+	// A cached decision could not repeat a call of Restrict, so the Judge must not make one.
+	r = &shoal.AccessRequest{
+		ClientID: r.ClientID, Principal: r.Principal, Action: r.Action, Topic: r.Topic, QoS: r.QoS,
+		Retain: r.Retain, Group: r.Group, Will: r.Will,
 	}
 	flags := string([]byte{byte(r.Action), byte(r.QoS), bit(r.Retain), bit(r.Will)})
 	key := a.mac(s.UserName, s.ClientID, flags, r.Topic, r.Group)

@@ -82,6 +82,10 @@ type Config struct {
 	Order acl.Order
 	// AllowUnmatched allows requests to which no rule applies. By default they are denied.
 	AllowUnmatched bool
+	// FilterOnDelivery accepts a subscription that the rules do not allow completely, and delivers
+	// only the messages whose topics they allow, as mosquitto does. By default such a subscription
+	// is refused. It has no effect on the decisions of a Judge.
+	FilterOnDelivery bool
 	// Local says that the source has its data in memory, so that a cache is not necessary.
 	Local bool
 	// Timeout is the maximum duration of a query. Default 3 s.

@@ -68,6 +68,11 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 	if name == "" {
 		name = q.Name
 	}
+	if found.user.Verified || name != q.Name {
+		a.foundOtherwise.Store(true)
+	} else {
+		a.foundByName.Store(true)
+	}
 	l := new(login)
 	if !found.user.Verified {
 		l.asked = q.Name
@@ -99,6 +104,7 @@ func (a *Authenticator) principal(name string, l *login, u *User,
 		}
 	}
 	a.n.logins.Add(1)
+	l.by = a
 	l.known.Store(&known{u, epoch})
 	return &shoal.Principal{
 		Name: name, Data: l, Expires: u.Expires, ClientID: u.ClientID,

@@ -13,6 +13,7 @@ import (
 
 // login is the Data of a Principal.
 type login struct {
+	by      *Authenticator
 	asked   string // the name in the query; empty if the source has verified the client
 	unasked bool   // accepted without a query
 	known   atomic.Pointer[known]

@@ -54,6 +54,9 @@ var (
 	ErrUnknownUser = errors.New("source: unknown user")
 	// ErrRefused means that a [Source] that verifies passwords itself has refused the client.
 	ErrRefused = errors.New("source: wrong password")
+	// ErrDenied is in the error of Authenticator.Authorize if a rule denies the request, followed
+	// by that rule. A [Judge] with Config.Local may return such an error with acl.Denied.
+	ErrDenied = errors.New("denied by the rule")
 	// ErrMalformed means that the stored data of a user is invalid. The user is refused, and
 	// the reason is logged. It does not count as a failure of the source.
 	ErrMalformed = errors.New("source: malformed user")

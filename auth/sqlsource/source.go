@@ -226,6 +226,11 @@ func truth(s string) bool {
 	return err == nil && n != 0 || s == "\x01" // the value of a BIT column
 }
 
+// UserExists implements shoal.UserChecker.
+func (s *Source) UserExists(ctx context.Context, name string) (bool, error) {
+	return source.Has(ctx, s, name)
+}
+
 // Rules implements source.Source.
 func (s *Source) Rules(ctx context.Context, subject *source.Subject) (*acl.List, error) {
 	rows, err := s.ask(ctx, &s.rules, subject.Name)

@@ -102,20 +102,32 @@ func TestFilesOfMosquitto(t *testing.T) {
 	require.Error(t, connectAs(port, "ann", "wrong"))
 	login := url.UserPassword("ann", "päss word")
 	ann := programtest.ConnectURL(t, fmt.Sprint("tcp://", login, "@127.0.0.1:", port), "a", false)
-	require.True(t, ann.MaySubscribe("home/#"))
-	require.False(t, ann.MaySubscribe("news/#"))
+	ann.Subscribe("#", 1)
 	guest := programtest.Connect(t, port, "guest", false)
-	require.True(t, guest.MaySubscribe("news/#"))
-	require.False(t, guest.MaySubscribe("home/#"))
+	guest.Publish("home/door", 1, false, "guest")
+	ann.Publish("news/today", 1, false, "ann")
+	ann.Publish("home/door", 1, false, "ann")
+	ann.Receive("home/door", "ann")
 
 	write(t, users, strings.Replace(string(hashes), "ann:", "anna:", 1))
 	require.Eventually(t, func() bool { return !ann.IsConnected() }, wait, tick)
 	p.Interrupt(t)
 
+	// Without a password_file, clients have the rights of the name that they give.
+	p = single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
+		"-acl-file", rules)
+	p.Await(t, started)
+	ann = programtest.ConnectURL(t, fmt.Sprint("tcp://ann:any@127.0.0.1:", port), "a", false)
+	ann.Subscribe("#", 1)
+	ann.Publish("news/today", 1, false, "ann")
+	ann.Publish("home/door", 1, false, "ann")
+	ann.Receive("home/door", "ann")
+	p.Interrupt(t)
+
 	for says, args := range map[string][]string{
-		"set auth.password-file too": {"-acl-file", rules},
-		"set only one of them":       {"-password-file", users, "-auth-way", "1"},
-		filepath.Join(dir, "acl"):    {"-password-file", rules},
+		"nobody could connect":    {"-acl-file", rules, "-allow-anonymous=false"},
+		"set only one of them":    {"-password-file", users, "-auth-way", "1"},
+		filepath.Join(dir, "acl"): {"-password-file", rules},
 	} {
 		status, _, stderr := single.Output(t, "", append(args, "-check")...)
 		require.Equal(t, 2, status, args)

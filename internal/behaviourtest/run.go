@@ -62,7 +62,7 @@ func Cases() []Case {
 		sharedCases(), sessionCases(), willCases(),
 		drainInputCases(), packetSizeCases(), creatorCases(), malformedCases(), refusedCases(),
 		capabilityCases(), enhancedCases(),
-		byteCases(), versionCases(),
+		byteCases(), versionCases(), provisionCases(), restrictedCases(),
 	} {
 		all = append(all, some...)
 	}

@@ -142,7 +142,7 @@ func TestWillsOutliveTheProcess(t *testing.T) {
 					require.InDelta(t, tc.due.Seconds(), time.Since(began).Seconds(), 1)
 				}
 				watch.ExpectQuiet()
-				synctest.Wait()
+				time.Sleep(6 * time.Second) // until the PUBACK of the subscriber is written
 				b = restart()
 				watch, _ = connectWith(t, b, persistent("watch", false))
 				time.Sleep(5 * time.Minute)

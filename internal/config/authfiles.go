@@ -73,6 +73,7 @@ type AuthHTTP struct {
 	AuthURL     string `key:"auth-url" doc:"URL for logins; the response 1 accepts the client"`
 	ACLURL      string `key:"acl-url" doc:"URL for rules; the response is an object with topic filters and access numbers"`
 	ReviewURL   string `key:"review-url" doc:"URL that is asked every auth.recheck whether a connected client may stay, without its password; the response 1 means yes"`
+	ExistsURL   string `key:"exists-url" doc:"URL that is asked whether a user exists, when another user has the client ID of its session; the response 0 ends the session"`
 }
 
 var deadAuthKeys = map[string]string{

@@ -18,6 +18,7 @@ type Config struct {
 	StoragePath    string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"file for bolt, or directory for badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
 	StorageURL     string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
 	Durability     string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
+	WriteDelay     time.Duration  `key:"write-delay" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once"`
 	DrainTimeout   time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
 	Leave          bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
 	SharedStrategy string         `key:"shared-strategy" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky, by-client or least-loaded"`
@@ -52,8 +53,11 @@ type Auth struct {
 	Recheck time.Duration `key:"recheck" doc:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
 
 	PasswordFile   string `key:"password-file" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users, instead of auth.way and a datasource"`
-	ACLFile        string `key:"acl-file" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules for the users of password-file (default: they may do everything)"`
+	ACLFile        string `key:"acl-file" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules (default: clients may do everything); without password-file, clients may give any user name"`
 	AllowAnonymous bool   `key:"allow-anonymous" flag:"allow-anonymous" doc:"accept clients without a user name beside those of password-file"`
+
+	StrictACLFile    bool `key:"strict-acl-file" doc:"apply acl-file more strictly than mosquitto: refuse subscriptions that it does not allow completely, and lines that match nothing; let deny win over all lines"`
+	FilterOnDelivery bool `key:"filter-on-delivery" doc:"accept subscriptions that the rules of the datasource do not allow completely, and deliver only what they allow, as with acl-file"`
 }
 
 // AcceptsAll reports whether there is no authentication.
@@ -169,6 +173,7 @@ type Limits struct {
 	KeepAliveMaximum   uint16        `key:"keep-alive-maximum" is:"seconds" doc:"maximum Keep Alive in seconds"`
 	Subscriptions      int           `key:"subscriptions" doc:"maximum number of subscriptions of a session"`
 	Connections        int           `key:"connections" doc:"maximum number of connections to this node"`
+	FileReserve        int           `key:"file-reserve" doc:"number of file descriptors that are kept from clients, for stores and other nodes (default: 64 and an eighth of ulimit -n, at most 4096)"`
 	ConnectionsPerIP   int           `key:"connections-per-ip" doc:"maximum number of connections from one IP address"`
 	PublishesPerClient float64       `key:"publishes-per-client" doc:"maximum number of messages per second from a connection"`
 	TopicLevels        int           `key:"topic-levels" doc:"maximum number of levels of a topic or a filter"`
@@ -191,11 +196,14 @@ type Total struct {
 
 // Customs has options for clients that expect the behaviour of another broker.
 type Customs struct {
-	UpgradeOutgoingQoS   bool   `key:"upgrade-outgoing-qos" doc:"deliver messages with the QoS of the subscription, even if they were published with a lower QoS"`
-	NoWillOnTakeover     bool   `key:"no-will-on-takeover" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
-	CheckRetainSource    bool   `key:"check-retain-source" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
-	StrictReceiveMaximum bool   `key:"strict-receive-maximum" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
-	AutoIDPrefix         string `key:"auto-id-prefix" default:"auto-" doc:"prefix of the client IDs that the broker assigns to clients without one"`
+	UpgradeOutgoingQoS         bool   `key:"upgrade-outgoing-qos" doc:"deliver messages with the QoS of the subscription, even if they were published with a lower QoS"`
+	NoWillOnTakeover           bool   `key:"no-will-on-takeover" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
+	CheckRetainSource          bool   `key:"check-retain-source" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
+	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
+	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" doc:"refuse another user with the client ID of a session even if the user who created it was deleted"`
+	NoFileReserve              bool   `key:"no-file-reserve" doc:"let clients use all file descriptors, whatever limits.file-reserve says"`
+	ReadOnlySys                bool   `key:"read-only-sys" doc:"refuse the messages with which bridges of mosquitto report their state on $SYS/broker/connection/+/state"`
+	AutoIDPrefix               string `key:"auto-id-prefix" default:"auto-" doc:"prefix of the client IDs that the broker assigns to clients without one"`
 }
 
 // Redis has the settings of the store for storage-way 3.

@@ -121,13 +121,20 @@ func (v *validator) redis() {
 func (v *validator) auth() {
 	a := v.l.Auth
 	v.needs("auth.way", a.Way != 0, "1", "auth.datasource", "auth.conf-path", "auth.blacklist-path")
-	for _, key := range []string{"auth.acl-file", "auth.allow-anonymous"} {
-		if a.PasswordFile == "" && v.hasValue(key) {
-			v.bad(key, "it would have no effect; set auth.password-file too, or remove it")
-		}
+	if a.StrictACLFile && (a.ACLFile == "" || a.PasswordFile == "") {
+		v.bad("auth.strict-acl-file", "set auth.acl-file and auth.password-file too, or remove it")
+	}
+	if a.ACLFile != "" && a.AcceptsAll() && !a.AllowAnonymous && v.given("auth.allow-anonymous") {
+		v.bad("auth.allow-anonymous", "nobody could connect; set auth.password-file, or remove it")
 	}
 	switch {
 	case a.Way == 0:
+	case a.PasswordFile == "" && (a.ACLFile != "" || a.AllowAnonymous):
+		key := "auth.acl-file"
+		if a.ACLFile == "" {
+			key = "auth.allow-anonymous"
+		}
+		v.bad(key, "it has no effect on the datasource; remove it, or %s", v.l.GivenBy("auth.way"))
 	case a.PasswordFile != "":
 		v.bad("auth.password-file", "%s is set too; set only one of them", v.l.GivenBy("auth.way"))
 	case a.Datasource == 0 && a.BlacklistPath == "":

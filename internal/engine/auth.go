@@ -38,6 +38,8 @@ type Access struct {
 	// Authorize is nil if everything is allowed, and Review if clients are not checked again.
 	Authorize func(context.Context, AccessRequest) error
 	Review    func(context.Context, *Principal) error
+	// UserExists is nil if the Authenticator is no shoal.UserChecker.
+	UserExists func(_ context.Context, name string) (bool, error)
 	// Begin starts an enhanced authentication (section 4.12) with one of Methods.
 	Begin   func(_ context.Context, _ Credentials, method string) (AuthExchange, error)
 	Methods []string
@@ -66,6 +68,9 @@ type AccessRequest struct {
 	Retain    bool
 	Group     string
 	Will      bool
+	// Restriction receives the topics to which the Authorizer restricts a subscription. If it is
+	// nil, the Authorizer must allow all topics of the subscription, or refuse it.
+	Restriction *Restriction
 }
 
 func acceptAnybody(_ context.Context, c Credentials) (*Principal, error) {

@@ -112,15 +112,14 @@ func (b *Broker) runAuthorizationChecks() {
 				return
 			}
 			free := sync.OnceFunc(func() { <-slots })
-			c := s.beginCheck()
-			if c == nil {
-				free()
-				continue
+			check := s.refreshRestrictions
+			if c := s.beginCheck(); c != nil {
+				check = c.checkAuthorization
 			}
 			// an Authorizer that ignores its context must not block the others
 			late := time.AfterFunc(b.limits.Load().ConnectTimeout, free)
 			b.wg.Go(func() {
-				c.checkAuthorization()
+				check()
 				late.Stop()
 				free()
 			})
@@ -148,13 +147,16 @@ func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 }
 
 // isAuthorizationCurrent reports whether the session needs no new authorization check, because
-// none is due or one is running. A disconnected client is checked when it reconnects.
+// none is due or one is running. A disconnected client is checked when it reconnects, unless its
+// subscriptions are restricted.
 func (s *Session) isAuthorizationCurrent() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.conn
-	return c == nil || c.check.checking || c.local != nil ||
-		c.check.epoch == s.b.authzEpoch.Load()
+	if c == nil {
+		return s.restrictions == nil || !s.areRestrictionsOutdated()
+	}
+	return c.check.checking || c.local != nil || c.check.epoch == s.b.authzEpoch.Load()
 }
 
 // beginCheck returns the connection that the caller must check, or nil if there is nothing to
@@ -200,9 +202,11 @@ func (c *Conn) checkAuthorization() {
 		if changed && !c.review() {
 			return // deliveryCheck.checking remains set, so that nothing more is sent
 		}
-		denied := c.deniedNow(who.principal, changed)
+		rights := c.rightsNow(who.principal, changed)
 		s.mu.Lock()
-		s.revoke(denied)
+		if s.conn == c { // otherwise the next connection has a check of its own
+			s.applyRights(rights)
+		}
 		c.setAuthorized(epoch, who)
 		s.mu.Unlock()
 	}
@@ -225,18 +229,17 @@ func (c *Conn) review() bool {
 	}
 }
 
-// deniedNow returns the subscriptions that p no longer has the right to. After
-// InvalidateAuthorization or a re-authentication, these include subscriptions for which the
-// Authorizer does not answer. Without a change, its previous answer remains valid until it answers
-// again.
-func (c *Conn) deniedNow(p *Principal, changed bool) []*Subscription {
+// rightsNow asks the Authorizer about the subscriptions. After InvalidateAuthorization or a
+// re-authentication, those for which it does not answer are denied. Without a change, its previous
+// answer remains valid until it answers again.
+func (c *Conn) rightsNow(p *Principal, changed bool) rights {
 	timeout := c.b.limits.Load().ConnectTimeout
 	if !changed {
 		timeout = min(timeout, recheckTimeout)
 	}
 	ctx, cancel := context.WithTimeout(c.context(), timeout)
 	defer cancel()
-	return c.s.denied(ctx, p, func(err error) bool {
+	return c.s.askRights(ctx, p, func(err error) bool {
 		unavailable := ctx.Err() != nil ||
 			errs.ReasonCodeOf(err, packets.NotAuthorized) == packets.ServerUnavailable
 		return changed || !unavailable
@@ -264,43 +267,46 @@ func (b *Broker) review(ctx context.Context, p *Principal) *closeReason {
 	return &closeReason{code: code, reason: errs.ReasonStringOf(err)}
 }
 
-// denied returns the subscriptions of a session that the Authorizer refuses to p. counts reports
+// askRights asks the Authorizer what p may do with the subscriptions of the session. counts reports
 // which errors are refusals. The caller holds no lock.
-func (s *Session) denied(ctx context.Context, p *Principal,
-	counts func(error) bool,
-) (list []*Subscription) {
+func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error) bool) rights {
 	b := s.b
+	r := rights{principal: p, epoch: b.authzEpoch.Load()}
 	if b.access.Authorize == nil || isReserved(s.clientID) {
-		return nil
+		return r
 	}
 	s.mu.Lock()
 	subs := slices.Collect(maps.Values(s.subs))
 	s.mu.Unlock()
+	r.allowed = make(map[*Subscription]Restriction, len(subs))
 	for _, sub := range subs {
+		var restriction Restriction
 		err := errPanic
 		b.Guard(func() {
 			share, _, _ := topics.ParseShare(sub.filter)
 			err = b.authorize(ctx, &AccessRequest{
 				ClientID: s.clientID, Principal: p, Action: ActionSubscribe, Topic: sub.match,
-				QoS: sub.qos, Group: share.Group,
+				QoS: sub.qos, Group: share.Group, Restriction: &restriction,
 			})
 		})
-		if err != nil && counts(err) {
-			list = append(list, sub)
+		if err == nil {
+			r.allowed[sub] = restriction
+		} else if counts(err) {
+			r.denied = append(r.denied, sub)
 		}
 	}
-	return list
+	return r
 }
 
 // authorizeResumed ends subscriptions of a session that is about to be resumed, if the client does
 // not have the right to them or the Authorizer does not answer. The connection is not attached to
 // the session yet.
 func (c *Conn) authorizeResumed(ctx context.Context, s *Session) {
-	denied := s.denied(ctx, c.principal, func(error) bool { return true })
-	denied = append(denied, s.outside(c.mount)...)
+	r := s.askRights(ctx, c.principal, func(error) bool { return true })
+	r.denied = append(r.denied, s.outside(c.mount)...)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.revoke(denied)
+	s.applyRights(r)
 }
 
 // revoke ends subscriptions that still exist, and drops the messages that are queued only for
@@ -312,17 +318,23 @@ func (s *Session) revoke(denied []*Subscription) {
 			gone = append(gone, sub)
 		}
 	}
-	if len(gone) == 0 {
-		return
+	if len(gone) > 0 {
+		s.dropUnreadable(gone)
 	}
-	matches := func(subs []*Subscription, name string) bool {
-		return slices.ContainsFunc(subs, func(sub *Subscription) bool {
-			return topics.Match(sub.match, name)
-		})
-	}
+}
+
+// dropUnreadable drops the waiting messages that match one of suspects, unless the session has a
+// subscription with which the client may read them. The caller holds s.mu.
+func (s *Session) dropUnreadable(suspects []*Subscription) {
 	stay := slices.Collect(maps.Values(s.subs))
 	lost := func(e *core.Entry) bool {
-		return matches(gone, e.Msg.TopicName) && !matches(stay, e.Msg.TopicName)
+		name := e.Msg.TopicName
+		return slices.ContainsFunc(suspects, func(sub *Subscription) bool {
+			return topics.Match(sub.match, name)
+		}) && !slices.ContainsFunc(stay, func(sub *Subscription) bool {
+			return topics.Match(sub.match, name) &&
+				(s.restrictions == nil || s.restrictions.byFilter[sub.filter].Allows(name))
+		})
 	}
 	drop := func(e *core.Entry) {
 		s.b.Drop(metrics.DroppedEvent{
@@ -387,4 +399,13 @@ func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 		})
 	}
 	return err == nil
+}
+
+// bridgeStates matches the topics on which bridges of mosquitto publish "1" when they have
+// connected, and whose will is "0".
+const bridgeStates = "$SYS/broker/connection/+/state"
+
+// isReadOnly reports whether no client may publish to a topic, whatever the Authorizer says.
+func (b *Broker) isReadOnly(topic string) bool {
+	return isSys(topic) && (b.cfg.Compatibility.ReadOnlySys || !topics.Match(bridgeStates, topic))
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -174,6 +175,7 @@ func New(cfg Config) *Broker {
 	}
 	if cfg.Storage != nil {
 		b.localWriter = kv.NewWriter(cfg.Storage, b.log)
+		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
 		b.journal = newLocalJournal(b.localWriter)
 	}
 	return b

@@ -44,6 +44,7 @@ type Config struct {
 	PerSubscription bool                      // deliver a copy for each matching subscription
 	AnyPrincipal    bool                      // a client may resume a session of another principal
 	SysInterval     time.Duration
+	WriteDelay      time.Duration
 
 	Limits               Limits
 	ConnectionLimits     admission.ConnectionLimits
@@ -51,6 +52,7 @@ type Config struct {
 	Flapping             *admission.Flapping
 	Totals, TenantTotals TotalLimits
 	MemoryLimit          int64
+	FileReserve          admission.FileReserve
 }
 
 // Bridges are the bridges of a broker. They start before it accepts clients, and are the first to
@@ -91,7 +93,9 @@ type Compatibility struct {
 	RetainedRights   bool
 	IDPrefix         *string // nil: the default
 
-	StrictReceiveMaximum bool
+	StrictReceiveMaximum       bool
+	KeepSessionsOfDeletedUsers bool
+	ReadOnlySys                bool
 }
 
 // outgoing returns the QoS with which a message goes to a subscriber.

@@ -90,7 +90,8 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 		watermarks: &Watermarks{{Origin: 209, Number: 210}},
 	}
 	formattest.Full(t, sub, "Subscription.s", "Subscription.local", "Subscription.shared",
-		"Subscription.place", "Subscription.ended", "Subscription.retainedDedup")
+		"Subscription.place", "Subscription.ended", "Subscription.retainedDedup",
+		"Subscription.ownRetained")
 	for name, sub := range map[string]*Subscription{
 		"subscription": sub, "subscription, no local": {filter: "f", match: "f", noLocal: true},
 	} {

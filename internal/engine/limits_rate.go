@@ -12,14 +12,32 @@ import (
 // once.
 func (c *Conn) countConnection() bool {
 	c.ticket = new(admission.Ticket)
-	return c.b.connLimits.Admit(c.ticket, c.listener, c.remote, time.Now())
+	if admission.IsSurplus(c.nc) {
+		c.b.connLimits.RefuseSurplus(c.ticket)
+		return true
+	}
+	if c.b.connLimits.Admit(c.ticket, c.listener, c.remote, time.Now()) {
+		return true
+	}
+	c.warnUnanswered()
+	return false
+}
+
+// warnUnanswered counts, for the log, a connection over a limit that ends without a CONNACK.
+func (c *Conn) warnUnanswered() {
+	err := c.ticket.Refused()
+	c.b.refusalWarnings.Add(err.ReasonCode.String()+", closed without CONNACK", "", c.refusalDetail(err))
 }
 
 // uncountConnection undoes what countConnection and limitPrincipal have counted.
 func (c *Conn) uncountConnection() {
-	if c.ticket != nil {
-		c.b.connLimits.Leave(c.ticket)
+	if c.ticket == nil {
+		return
 	}
+	if c.ticket.Refused() != nil && !c.hasOutput() {
+		c.warnUnanswered()
+	}
+	c.b.connLimits.Leave(c.ticket)
 }
 
 // limitPrincipal counts the connection for its Principal, and fails if the Principal has too

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/listen"
 	"github.com/shoalmq/shoal/internal/pipe"
@@ -69,7 +71,9 @@ type Endpoint struct {
 }
 
 // Serve serves a connection whose methods, other than Read and Write, do not block.
-func (b *Broker) Serve(nc net.Conn, listener string) { b.serve(nc, listener, false) }
+func (b *Broker) Serve(nc net.Conn, listener string) {
+	b.serve(b.cfg.FileReserve.Admit(nc), listener, false)
+}
 
 // ServeListener accepts connections from a listener of the program. It closes l if it fails.
 func (b *Broker) ServeListener(l net.Listener) error {
@@ -99,7 +103,7 @@ func (b *Broker) ServeConn(nc net.Conn) error {
 	if err := b.checkAccepting(); err != nil {
 		return errors.Join(err, nc.Close())
 	}
-	b.serve(nc, ServedConn, true)
+	b.serve(b.cfg.FileReserve.Admit(nc), ServedConn, true)
 	return nil
 }
 
@@ -145,6 +149,7 @@ func (b *Broker) bindListeners(ctx context.Context) error {
 }
 
 func (b *Broker) bind(ctx context.Context, e Endpoint) (net.Listener, error) {
+	e.Wrap = b.cfg.FileReserve.Listener
 	l, err := e.Listen(ctx, e.TLSConfig)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		err = fmt.Errorf("%w; stop the program that uses it, or choose another port", err)
@@ -165,11 +170,21 @@ func (b *Broker) addListener(l *listener) error {
 	case b.state != stateRunning || b.closing:
 		return errors.Join(errs.ErrClosed, l.Close())
 	}
+	if len(b.listeners) == 0 {
+		b.warnOfFileLimit()
+	}
 	b.listeners = append(slices.Clip(b.listeners), l) // other goroutines may read the old slice
 	if b.accepting {
 		b.acceptFrom(l)
 	}
 	return nil
+}
+
+func (b *Broker) warnOfFileLimit() {
+	if limit, forClients, low := b.cfg.FileReserve.Check(b.cfg.ConnectionLimits.Broker.Open); low {
+		b.log.Warn("the limit of open files is low, so only few clients can connect", "limit", limit,
+			"clients_at_most", forClients, "remedy", admission.FileLimitRemedy())
+	}
 }
 
 // acceptAll begins to accept connections from all listeners.
@@ -190,11 +205,17 @@ func (b *Broker) acceptFrom(l *listener) {
 
 // accept serves the connections of a listener until it is closed.
 func (b *Broker) accept(l *listener) {
+	// The broker's own listeners apply the reserve themselves, and QUIC has one socket for all.
+	network := l.Addr().Network()
+	needsFiles := l.foreign && (strings.HasPrefix(network, "tcp") || network == "unix")
 	delay := 5 * time.Millisecond
 	for {
 		nc, err := l.Accept()
 		if err == nil {
 			delay = 5 * time.Millisecond
+			if needsFiles {
+				nc = b.cfg.FileReserve.Admit(nc)
+			}
 			b.serve(nc, l.name, l.foreign)
 			continue
 		}

@@ -129,7 +129,7 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	if code := c.withinLimits(batch, p); code.IsError() {
 		return code
 	}
-	if isSys(p.TopicName) || c.outsideMount(p.TopicName) {
+	if b.isReadOnly(p.TopicName) || c.outsideMount(p.TopicName) {
 		// clients must not exchange messages under $ topics (section 4.7.2)
 		return c.dropPublish(p, metrics.DropNotAuthorized, packets.NotAuthorized)
 	}

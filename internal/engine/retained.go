@@ -216,7 +216,7 @@ func (b *Broker) mayReplay(batch *Batch, rp *replay, m *core.Message) bool {
 	sub := rp.sub
 	switch {
 	case !b.retainedStore.Has(m), m.Expired(batch.nano),
-		sub.noLocal && m.Publisher == sub.owner() && m.Publisher != "":
+		sub.noLocal && !sub.ownRetained && m.Publisher == sub.owner() && m.Publisher != "":
 		return false
 	}
 	return rp.allowed || b.publisherMayRetain(batch, m)
@@ -241,6 +241,9 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	defer s.mu.Unlock()
 	if !s.phase.lives() || s.subs[sub.filter] == nil {
 		return replayEnded
+	}
+	if !s.mayRead(sub.filter, m.TopicName) {
+		return replayContinue
 	}
 	d := rp.dedup
 	d.mu.Lock()

@@ -48,6 +48,7 @@ type Session struct {
 	storing        bool // QoS 2 messages are sent only when they are stored
 	disconnectedAt time.Time
 	subs           map[string]*Subscription
+	restrictions   *restrictions // nil if the client may read all topics of subs
 	will           *Will
 	timer          *time.Timer
 

@@ -65,7 +65,7 @@ func TestNoCommitBeginsWithinAnExchange(t *testing.T) {
 // A client's PUBLISH is such an exchange. It is not routed while a commit is about to begin.
 func TestPublishIsAnExchange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(Config{Storage: new(commits)})
+		b := New(Config{Storage: new(commits), WriteDelay: -1})
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 		client := func(id string) *mqtttest.Client {

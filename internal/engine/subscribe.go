@@ -185,8 +185,9 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 		return nil, false, err
 	}
 	epoch := c.b.authzEpoch.Load()
+	var restriction Restriction
 	if c.local == nil {
-		if err := c.maySubscribe(ctx, p, sub, user); err != nil {
+		if err := c.maySubscribe(ctx, p, sub, user, &restriction); err != nil {
 			return nil, false, err
 		}
 	}
@@ -195,31 +196,34 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 		return nil, false, errCannotStoreSubscription
 	}
 	if c.bridge && !sub.shared {
-		// as mosquitto does for bridges: this avoids loops and keeps the RETAIN flag
-		sub.noLocal, sub.retainAsPublished = true, true
+		// as mosquitto does for bridges: this avoids loops and keeps the RETAIN flag, and a bridge
+		// that has lost its retained messages gets them back
+		sub.noLocal, sub.retainAsPublished, sub.ownRetained = true, true, true
 	}
 	sub.s = c.s
-	if isNew, err = c.s.subscribe(sub); err != nil {
+	if isNew, err = c.s.subscribeRestricted(sub, restriction); err != nil {
 		return nil, false, err
 	}
 	for c.local == nil && ctx.Err() == nil && epoch != c.b.authzEpoch.Load() {
 		// Permissions have changed meanwhile, and the check of existing subscriptions may have
 		// missed this one.
 		epoch = c.b.authzEpoch.Load()
-		if err := c.authorizeSubscription(ctx, sub); err != nil {
+		var now Restriction
+		if err := c.authorizeSubscription(ctx, sub, &now); err != nil {
 			c.s.unsubscribe(sub.filter)
 			return nil, false, err
 		}
+		c.s.restrictAgain(sub, now)
 	}
 	return sub, isNew, nil
 }
 
 // authorizeSubscription asks the Authorizer about a subscription.
-func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription) error {
+func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription, r *Restriction) error {
 	share, _, _ := topics.ParseShare(sub.filter)
 	err := c.b.authorize(ctx, &AccessRequest{
 		ClientID: c.clientID, Principal: c.principal, Action: ActionSubscribe, Topic: sub.match,
-		QoS: sub.qos, Group: share.Group,
+		QoS: sub.qos, Group: share.Group, Restriction: r,
 	})
 	if err != nil {
 		return errs.WithCode(err, packets.NotAuthorized)
@@ -229,7 +233,7 @@ func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription) err
 
 // maySubscribe asks the Authorizer and the interceptors. Interceptors may reduce the QoS.
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
-	user []packets.UserProperty,
+	user []packets.UserProperty, r *Restriction,
 ) error {
 	if isReserved(sub.match) {
 		return errReservedTopic
@@ -237,7 +241,7 @@ func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *S
 	if c.outsideMount(sub.match) {
 		return errOutsideMount
 	}
-	if err := c.authorizeSubscription(ctx, sub); err != nil {
+	if err := c.authorizeSubscription(ctx, sub, r); err != nil {
 		return err
 	}
 	if c.b.hooks.InterceptSubscribe != nil {

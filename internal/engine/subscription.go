@@ -19,6 +19,7 @@ type Subscription struct {
 	match             string // the filter without "$share/…"
 	qos               packets.QoS
 	noLocal           bool
+	ownRetained       bool // despite noLocal, it gets the retained messages of its own client
 	retainAsPublished bool
 	retainHandling    byte
 	ids               []uint32 // the Subscription Identifier, if any
@@ -82,6 +83,11 @@ func (b *Broker) parseSubscription(p *packets.Subscription, ids []uint32) (*Subs
 // subscribe adds a subscription to the session and the index. It replaces an earlier one with the
 // same filter [MQTT-3.8.4-3].
 func (s *Session) subscribe(sub *Subscription) (isNew bool, err error) {
+	return s.subscribeRestricted(sub, Restriction{})
+}
+
+// subscribeRestricted is subscribe for a client that may read only the topics that r allows.
+func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
@@ -102,6 +108,7 @@ func (s *Session) subscribe(sub *Subscription) (isNew bool, err error) {
 		s.subs = make(map[string]*Subscription)
 	}
 	s.subs[sub.filter] = sub
+	s.restrict(sub.filter, r)
 	s.several.Store(len(s.subs) > 1)
 	switch {
 	case s.conn != nil && sub.getsRetained(old == nil):
@@ -169,6 +176,8 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	if !s.phase.lives() {
 		return false
 	}
+	s.beforeUnsubscribe(sub)
+	s.restrict(sub.filter, Restriction{})
 	delete(s.subs, sub.filter)
 	sub.ended = true
 	s.releaseSubscription()
@@ -181,14 +190,15 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 }
 
 // stillGets reports whether the session gets a message for which sub was found. Since then, sub
-// may have ended: the client has unsubscribed [MQTT-3.10.4-2], or lost the right to it. The caller
-// holds s.mu.
+// may have ended: the client has unsubscribed [MQTT-3.10.4-2], or lost the right to it. And sub
+// may be restricted to other topics. The caller holds s.mu.
 func (s *Session) stillGets(sub *Subscription, topic string) bool {
-	if !sub.ended {
+	if !sub.ended && s.mayRead(sub.filter, topic) {
 		return true
 	}
 	for _, other := range s.subs {
-		if !sub.shared && !other.shared && topics.Match(other.match, topic) {
+		if !sub.shared && !other.shared && topics.Match(other.match, topic) &&
+			s.mayRead(other.filter, topic) {
 			return true
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/warnings"
@@ -78,17 +79,26 @@ func (c *Conn) warnRefused(code packets.ReasonCode, err error) {
 		code == packets.ServerShuttingDown {
 		return
 	}
+	c.b.refusalWarnings.Add(code.String(), c.clientID, c.refusalDetail(err))
+}
+
+// refusalDetail returns the client's address, why it was refused, and the remedy if there is one.
+func (c *Conn) refusalDetail(err error) string {
 	detail := fmt.Sprint(c.remote)
 	if reason := errs.ReasonStringOf(err); reason != "" {
 		detail += ": " + reason
 	}
-	switch {
+	switch remains, ok := errors.AsType[*creatorRemains](err); {
+	case ok:
+		detail += "; " + remains.remedy
 	case errors.Is(err, ErrOtherPrincipal):
-		detail += "; use another ClientID, or end the session as the user who created it"
+		detail += "; use another ClientID, or delete the session"
 	case errors.Is(err, errNoMemory):
 		detail += "; see " + dropCauses[metrics.DropMemory]
+	case errors.Is(err, admission.ErrNoFiles):
+		detail += "; " + admission.FileLimitRemedy()
 	}
-	c.b.refusalWarnings.Add(code.String(), c.clientID, detail)
+	return detail
 }
 
 func (b *Broker) logRefusals(w warnings.Warning) {

@@ -190,7 +190,7 @@ func (w *Will) PublishNow() {
 	w.mu.Unlock()
 	ctx := b.life
 	err := errPanic
-	if isSys(m.TopicName) {
+	if b.isReadOnly(m.TopicName) {
 		err = &errs.Error{ReasonCode: packets.NotAuthorized}
 	} else {
 		b.Guard(func() {

@@ -70,7 +70,7 @@ func (w *Will) op(due int64) kv.Op {
 // storeAgain stores a will again after it has changed. The caller holds w.mu.
 func (w *Will) storeAgain(due int64) {
 	if w.stored != 0 && !w.done {
-		w.b.localWriter.Write(w.op(due))
+		w.b.localWriter.WriteNow(w.op(due))
 	}
 }
 
@@ -84,7 +84,8 @@ func (w *Will) unstore() {
 		}
 		return
 	}
-	w.b.localWriter.Write(kv.Op{Space: kv.SpaceWills, Key: willNumber(w.stored)})
+	// without a delay, since a restart would publish the will
+	w.b.localWriter.WriteNow(kv.Op{Space: kv.SpaceWills, Key: willNumber(w.stored)})
 	w.b.wills.forget(w)
 	w.stored = 0
 }

@@ -13,7 +13,7 @@ import (
 
 // Run commits changes until ctx ends, and then once more.
 func (w *Writer) Run(ctx context.Context) {
-	retry := time.NewTimer(0)
+	retry := time.NewTimer(0) // also ends the delay of changes that nobody waits for
 	defer retry.Stop()
 	for {
 		select {
@@ -31,7 +31,11 @@ func (w *Writer) Run(ctx context.Context) {
 			w.failWaiters()
 			return
 		}
-		for w.commit(ctx) {
+		for more := true; more; more = w.commit(ctx) {
+			if left := w.untilDue(); left > 0 && !w.health.fails() {
+				retry.Reset(left)
+				break
+			}
 		}
 		if w.health.fails() {
 			w.mu.Lock()

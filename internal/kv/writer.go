@@ -25,6 +25,7 @@ type Writer struct {
 	// afterCommit makes wait also wait for everything that was committed before. It may be nil.
 	afterCommit func(wait *ack.Pending)
 	timeout     time.Duration // for one commit
+	delay       time.Duration // of changes that nobody waits for; see lazy.go
 	log         *slog.Logger
 	health      health
 
@@ -59,6 +60,7 @@ type unit struct {
 	ops         []Op
 	dedupRecord []byte // to propose after the commit, or nil
 	bytes       int
+	since       time.Time // of its first change, if the Writer has a delay
 }
 
 // waiter waits for all units up to a number.
@@ -113,6 +115,7 @@ func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration) {
 func (w *Writer) Write(ops ...Op) {
 	size := sizeOf(ops)
 	w.mu.Lock()
+	first := len(w.units) == w.committing
 	if n := len(w.units); n > w.committing && w.units[n-1].space == "" &&
 		(w.units[n-1].bytes < maxCommitBytes || w.groups.open > 0) {
 		u := &w.units[n-1]
@@ -123,14 +126,20 @@ func (w *Writer) Write(ops ...Op) {
 	} else {
 		w.add(unit{ops: append([]Op(nil), ops...), bytes: size})
 	}
+	wake := first || w.delay <= 0 || w.isUrgent()
 	w.mu.Unlock()
-	w.signal()
+	if wake {
+		w.signal()
+	}
 }
 
 // add adds a unit. The caller holds mu.
 func (w *Writer) add(u unit) {
 	w.last++
 	u.number = w.last
+	if w.delay > 0 {
+		u.since = time.Now()
+	}
 	w.units = append(w.units, u)
 	w.grow(u.bytes)
 }

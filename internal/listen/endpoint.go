@@ -24,6 +24,8 @@ type Endpoint struct {
 	Path      string // of WebSocket, a pattern of http.ServeMux
 	// Options are the options of a WebSocket listener.
 	Options WebSocketOptions
+	// Wrap is applied to the listening socket, below TLS and WebSocket. It may be nil.
+	Wrap func(net.Listener) net.Listener
 }
 
 // ErrScheme is the error of Parse for a URL with an unknown scheme.
@@ -101,6 +103,9 @@ func (e Endpoint) Listen(ctx context.Context, tlsConfig *tls.Config) (net.Listen
 	l, err := lc.Listen(ctx, e.Network, e.Address)
 	if err != nil {
 		return nil, err
+	}
+	if e.Wrap != nil {
+		l = e.Wrap(l)
 	}
 	if e.TLS {
 		protocol := "mqtt"

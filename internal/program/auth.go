@@ -44,6 +44,16 @@ func newAuthentication(l *config.Loaded, log *slog.Logger) (*authentication, err
 	a := &authentication{reload: make(map[string]func() error)}
 	if l.Auth.AcceptsAll() {
 		a.what = "all clients are accepted: there is no authentication"
+		path := l.Auth.ACLFile
+		if path == "" {
+			return a, nil
+		}
+		what := a.what + ", so they may give any user name of " + path
+		rules := file.Config{MosquittoACL: path, Anonymous: true, Logger: log}
+		if err := a.files(path, rules); err != nil {
+			return nil, err
+		}
+		a.what = what
 		return a, nil
 	}
 	if err := a.datasource(l, log); err != nil {
@@ -98,17 +108,21 @@ func (a *authentication) datasource(l *config.Loaded, log *slog.Logger) error {
 	if path := l.Auth.PasswordFile; path != "" {
 		return a.files(path, file.Config{
 			MosquittoPasswords: path, MosquittoACL: l.Auth.ACLFile,
-			Anonymous: l.Auth.AllowAnonymous, Logger: log,
+			Anonymous: l.Auth.AllowAnonymous, StrictACL: l.Auth.StrictACLFile, Logger: log,
 		})
 	}
 	if l.Auth.Datasource == config.DatasourceFile {
-		return a.files(l.Auth.ConfPath, file.Config{Path: l.Auth.ConfPath, Logger: log})
+		return a.files(l.Auth.ConfPath, file.Config{
+			Path: l.Auth.ConfPath, FilterOnDelivery: l.Auth.FilterOnDelivery, Logger: log,
+		})
 	}
 	read, err := l.Datasource()
 	if err != nil {
 		return err
 	}
-	base := source.Config{Logger: log, Recheck: l.Auth.Recheck}
+	base := source.Config{
+		Logger: log, Recheck: l.Auth.Recheck, FilterOnDelivery: l.Auth.FilterOnDelivery,
+	}
 	var s *source.Authenticator
 	switch f := read.(type) {
 	case *config.AuthRedis:
@@ -161,8 +175,8 @@ func httpSource(f *config.AuthHTTP, base source.Config) (*source.Authenticator, 
 		return nil, err
 	}
 	conf := authhttp.Config{
-		AuthURL: f.AuthURL, ACLURL: f.ACLURL, ReviewURL: f.ReviewURL, Method: http.MethodPost,
-		Form: f.ContentType != "application/json", Comqtt: true, Source: cfg,
+		AuthURL: f.AuthURL, ACLURL: f.ACLURL, ReviewURL: f.ReviewURL, ExistsURL: f.ExistsURL,
+		Method: http.MethodPost, Form: f.ContentType != "application/json", Comqtt: true, Source: cfg,
 	}
 	if strings.EqualFold(f.Method, http.MethodGet) {
 		conf.Method, conf.Form = http.MethodGet, false

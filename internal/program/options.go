@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"errors"
 	"strings"
 	"time"
@@ -35,6 +36,11 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithSysInterval(sysInterval(l.MQTT.Options.SysTopicResendInterval)),
 		shoal.WithConnectionLimits(connectionLimits(&l.Limits)),
 		shoal.WithRateLimits(rateLimits(&l.Limits)),
+		shoal.WithFileReserve(l.Limits.FileReserve),
+		shoal.WithWriteDelay(cmp.Or(l.WriteDelay, -1)),
+	}
+	if l.Auth.AcceptsAll() { // with an acl-file, clients have names, but nobody verifies them
+		opts = append(opts, shoal.WithSessionsOfAnyPrincipal())
 	}
 	opts = append(opts, customs(&l.Customs)...)
 	if separator := l.Limits.TenantSeparator; separator != "" {
@@ -103,6 +109,15 @@ func customs(c *config.Customs) (opts []shoal.Option) {
 	}
 	if c.StrictReceiveMaximum {
 		opts = append(opts, shoal.WithStrictReceiveMaximum())
+	}
+	if c.KeepSessionsOfDeletedUsers {
+		opts = append(opts, shoal.WithSessionsOfDeletedUsers())
+	}
+	if c.NoFileReserve {
+		opts = append(opts, shoal.WithFileReserve(-1))
+	}
+	if c.ReadOnlySys {
+		opts = append(opts, shoal.WithReadOnlySys())
 	}
 	if c.NoWillOnTakeover {
 		opts = append(opts, shoal.WithoutWillOnTakeover())

@@ -84,3 +84,34 @@ func TestSessionBelongsToItsPrincipal(t *testing.T) {
 		return []shoal.Option{shoal.WithAuthenticator(named{})}
 	}))
 }
+
+// withoutAnn is named with a source of users from which ann was deleted.
+type withoutAnn struct{ named }
+
+func (withoutAnn) UserExists(_ context.Context, name string) (bool, error) { return name != "ann", nil }
+
+// The session of a deleted user ends for good, wherever it is stored.
+func TestSessionOfADeletedUserIsReplaced(t *testing.T) {
+	as := func(name string) mqtt.ConnectOption {
+		return func(p *packets.Connect) { p.UserName = packets.Some(name) }
+	}
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		ids := []string{"a", "b", "c"}
+		for _, id := range ids {
+			old := mqtt.Connect(t, c, 0, id, as("ann"), mqtt.Expiry(36000))
+			old.Subscribe(1, "t")
+			old.Leave()
+		}
+		mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Post("t", "secret", 1, false)
+		for range 2 {
+			restartAll(c)
+			for node, id := range ids {
+				device := mqtt.Connect(t, c, node, id, as("bob"), mqtt.Expiry(36000))
+				mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Post("t", "secret", 1, false)
+				device.Silent(time.Second)
+			}
+		}
+	}, clustertest.WithDisk(), clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{shoal.WithAuthenticator(withoutAnn{})}
+	}))
+}

@@ -1,0 +1,58 @@
+package source
+
+import (
+	"context"
+	"errors"
+
+	"github.com/shoalmq/shoal"
+)
+
+// UserExists implements shoal.UserChecker. It always queries the source, because a cached answer
+// could end the session of a user who has just been created.
+//
+// If the Source is a shoal.UserChecker itself, that decides. Otherwise Source.User does, but only
+// if all logins so far have shown that it finds users by the name of their Principal and without
+// their password.
+func (a *Authenticator) UserExists(ctx context.Context, name string) (bool, error) {
+	ask := func(ctx context.Context) (bool, error) { return Has(ctx, a.source, name) }
+	checker, knows := a.source.(shoal.UserChecker)
+	_, keyed := a.source.(Keyed)
+	switch {
+	case a.cfg.Login == Anyone:
+		return false, errors.ErrUnsupported
+	case name == "" && a.cfg.Anonymous && a.cfg.Login == ByUserName:
+		return true, nil
+	case name == "" && !a.cfg.NoPassword:
+		return false, nil
+	case knows:
+		ask = func(ctx context.Context) (bool, error) { return checker.UserExists(ctx, name) }
+	case keyed || !a.foundByName.Load() || a.foundOtherwise.Load():
+		return false, errors.ErrUnsupported
+	}
+	if !a.begin() {
+		return false, errClosed
+	}
+	defer a.asking.Done()
+	var unsupported error // it is no failure of the source
+	exists, err := query(ctx, a, func(ctx context.Context) (bool, error) {
+		exists, err := ask(ctx)
+		if errors.Is(err, errors.ErrUnsupported) {
+			unsupported, err = err, nil
+		}
+		return exists, err
+	})
+	return exists, errors.Join(err, unsupported)
+}
+
+// Has reports whether s.User finds a user by name. A Source whose users have a Hash and no Name of
+// their own can implement shoal.UserChecker with it.
+func Has(ctx context.Context, s Source, name string) (bool, error) {
+	_, err := s.User(ctx, &Query{Name: name, Credentials: &shoal.Credentials{UserName: name}})
+	switch {
+	case errors.Is(err, ErrUnknownUser):
+		return false, nil
+	case errors.Is(err, ErrRefused), errors.Is(err, ErrMalformed):
+		return true, nil
+	}
+	return err == nil, err
+}

@@ -1,0 +1,36 @@
+//go:build unix
+
+package admission
+
+import (
+	"errors"
+	"math"
+	"syscall"
+)
+
+// fileLimit returns how many files the process may open, or 0 if that is not known. It is read each
+// time, because an operator can raise it while the process runs.
+func fileLimit() int {
+	var limit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
+		return 0
+	}
+	return int(min(limit.Cur, math.MaxInt32))
+}
+
+// lowestFreeFile returns the descriptor that the next file would get, or 0 if that is not known.
+func lowestFreeFile() int {
+	fd, err := syscall.Open("/dev/null", syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	switch {
+	case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+		return math.MaxInt32
+	case err != nil: // a sandbox may have no /dev
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+		if fd, err = syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0); err != nil {
+			return 0
+		}
+	}
+	_ = syscall.Close(fd) // nothing was written
+	return fd
+}
