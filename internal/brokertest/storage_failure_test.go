@@ -502,10 +502,9 @@ func TestGroupOfClientsWithoutASessionWhileTheStoreFails(t *testing.T) {
 	})
 }
 
-// TestPublisherStaysConnectedWhileTheStoreFails checks that a client is not disconnected because
-// several of its messages are refused. Their answers wait behind a PUBCOMP, which waits for the
-// store. Messages that need no store are delivered meanwhile.
-func TestPublisherStaysConnectedWhileTheStoreFails(t *testing.T) {
+// TestNoMessageOvertakesARefusedOne checks guarantee 8 for a refusal whose answer waits behind a
+// PUBCOMP, which waits for the store. A later message reaches nobody, although it needs no store.
+func TestNoMessageOvertakesARefusedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
@@ -518,17 +517,11 @@ func TestPublisherStaysConnectedWhileTheStoreFails(t *testing.T) {
 		store.set(nil, errDiskFull)
 		pub.Send(&packets.PubRel{PacketID: 1})
 		time.Sleep(time.Second) // of the bubble
-		for id := uint16(2); id < 5; id++ {
-			pub.Send(&packets.Publish{QoS: 2, PacketID: id, TopicName: "t"})
-		}
+		pub.Send(&packets.Publish{QoS: 2, PacketID: 2, TopicName: "t"})
 		pub.ExpectNothing(time.Minute)
 		pub.Send(&packets.Publish{QoS: 1, PacketID: 9, TopicName: "unstored"})
-		sub.Expect(packets.TypePublish)
+		pub.ExpectDisconnect(packets.ImplementationSpecificError)
+		sub.ExpectQuiet()
 		store.set(nil, nil)
-		pub.Expect(packets.TypePubComp)
-		for range 3 {
-			pub.Expect(packets.TypePubRec)
-		}
-		pub.Expect(packets.TypePubAck)
 	})
 }

@@ -78,7 +78,7 @@ type Conn struct {
 	ctx     lazyContext
 	// fenced is set when the connection accepts no more messages: the session was taken from it,
 	// or a message was refused that the client will send again. It is the reason code with which
-	// the connection ends when another message arrives, or untilAcked.
+	// the connection ends when another message arrives; or see waitUntilAcked.
 	fenced   atomic.Uint32
 	sequence publishSequence
 

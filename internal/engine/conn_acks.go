@@ -53,10 +53,16 @@ func (c *Conn) releaseAcks() {
 				slot.code = slot.Pending.code
 			}
 		}
+		if slot.code.IsError() && c.delaysRefusal(slot) {
+			break
+		}
 		c.appendAck(slot)
 	}
 	if n > 0 {
 		c.acks.remove(n)
+		if c.acks.refusalDue && !c.acks.isHeld() {
+			c.refusalsSent()
+		}
 	}
 }
 
@@ -333,6 +339,9 @@ type ackQueue struct {
 	slots []AckSlot // slots[:gone] have been sent
 	gone  int
 	held  int // see hold
+	// refusalTimer sets refusalDue; see delaysRefusal.
+	refusalTimer *time.Timer
+	refusalDue   bool
 }
 
 func (q *ackQueue) push(slot AckSlot) { q.slots = append(q.slots, slot) }
@@ -366,7 +375,7 @@ func (q *ackQueue) remove(n int) {
 	rest := q.waiting()
 	switch {
 	case len(rest) == 0 && cap(q.slots) > 256:
-		*q = ackQueue{}
+		q.slots, q.gone = nil, 0
 	case len(rest) <= q.gone:
 		n := copy(q.slots, rest)
 		clear(q.slots[n:])

@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -13,10 +14,54 @@ import (
 // the broker accepted a later message before that, subscribers would get it first. So a connection
 // accepts no messages from the moment at which one is refused until the client has the answer.
 // Answers are sent in the order of the messages, so this can take a while.
+//
+// A message that was refused because the store or a node fails will be published again even if the
+// client gets the answer. So that answer waits for refusalDelay. If the client sends a further
+// message meanwhile, it does not wait for answers, and more may be on their way. The connection is
+// then closed without the answers, and the client sends all these messages again in their order.
 
-// untilAcked is a value of Conn.fenced that is not a reason code: the connection accepts
-// messages again when the answers to refused ones are sent.
-const untilAcked = 1 << 8
+// These values of Conn.fenced are not reason codes. They end when the answers to the refused
+// messages are sent.
+const (
+	waitUntilAcked  = 1 << 8 // further messages wait
+	closeUntilAcked = 2 << 8 // a further message ends the connection
+)
+
+const refusalDelay = 250 * time.Millisecond
+
+var errEarlierRefused = &errs.Error{
+	ReasonCode: packets.ImplementationSpecificError,
+	Reason:     "an earlier message could not be stored; connect again, and repeat the unacknowledged messages",
+}
+
+// isTemporary reports whether the message would be accepted if the store and the nodes worked.
+func (slot *AckSlot) isTemporary() bool {
+	return slot.Pending != nil && slot.Pending.code.IsError() || slot.reason == errCannotStore.Reason
+}
+
+// delaysRefusal reports whether an answer that is ready must still wait. The caller holds s.mu and
+// c.mu.
+func (c *Conn) delaysRefusal(slot *AckSlot) bool {
+	if !slot.isTemporary() || c.closesAt(slot, slot.code) || c.acks.refusalDue {
+		return false
+	}
+	if c.acks.refusalTimer == nil {
+		c.acks.refusalTimer = time.AfterFunc(refusalDelay, func() {
+			c.s.resolving(func() {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				c.acks.refusalDue = true
+			})
+		})
+	}
+	return true
+}
+
+// refusalsSent lets the connection accept messages again. The caller holds c.mu.
+func (c *Conn) refusalsSent() {
+	c.acks.refusalTimer, c.acks.refusalDue = nil, false
+	c.fenced.CompareAndSwap(closeUntilAcked, 0)
+}
 
 // refused is called when a message is refused, or will be when its acknowledgement is complete. It
 // fences the connection, so that no later message overtakes the refused one. The caller holds s.mu.
@@ -34,9 +79,13 @@ func (c *Conn) refused(slot *AckSlot, code packets.ReasonCode) {
 	case n == 0: // it is answered, or came on an earlier connection
 	case c.closesAt(slot, code):
 		c.fenced.Store(uint32(code))
+	case slot.Pending != nil || slot.isTemporary():
+		c.acks.hold(n)
+		_ = c.fenced.CompareAndSwap(0, closeUntilAcked) ||
+			c.fenced.CompareAndSwap(waitUntilAcked, closeUntilAcked)
 	default:
 		c.acks.hold(n)
-		c.fenced.CompareAndSwap(0, untilAcked)
+		c.fenced.CompareAndSwap(0, waitUntilAcked)
 	}
 }
 
@@ -45,27 +94,27 @@ func (c *Conn) fenceUntilAllAcked() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.acks.hold(len(c.acks.waiting()))
-	c.fenced.CompareAndSwap(0, untilAcked)
+	c.fenced.CompareAndSwap(0, waitUntilAcked)
 }
 
 // isOpen reports whether the connection accepts messages now or later. If not, the connEnd says how
 // it ends.
 func (c *Conn) isOpen() (connEnd, bool) {
-	code := c.fenced.Load()
-	if code == 0 || code == untilAcked {
+	switch code := c.fenced.Load(); code {
+	case 0, waitUntilAcked:
 		return connEnd{}, true
+	case closeUntilAcked:
+		return c.protocolEnd(errEarlierRefused), false
+	default:
+		return connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}, false
 	}
-	return connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}, false
 }
 
 // passFence returns when the connection may accept a message with QoS 1 or 2. If it never will,
 // passFence returns false and how the connection ends. Messages with QoS 0 need not wait, since
-// there is no order between them and the others. Nor do messages that need no store while the store
-// fails: those that need it, as the refused ones did, are still refused, and the answers may wait
-// for the store.
+// there is no order between them and the others.
 func (c *Conn) passFence(batch *Batch) (connEnd, bool) {
-	if writer := c.b.journal.KVWriter(); c.fenced.Load() == 0 ||
-		(writer != nil && writer.Refuses()) {
+	if c.fenced.Load() != waitUntilAcked {
 		return c.isOpen()
 	}
 	batch.Flush()
@@ -75,7 +124,7 @@ func (c *Conn) passFence(batch *Batch) (connEnd, bool) {
 	for {
 		c.mu.Lock()
 		if !c.acks.isHeld() {
-			c.fenced.CompareAndSwap(untilAcked, 0)
+			c.fenced.CompareAndSwap(waitUntilAcked, 0)
 		}
 		c.mu.Unlock()
 		if end, ok := c.isOpen(); !ok || c.fenced.Load() == 0 {
@@ -116,11 +165,7 @@ func (c *Conn) joinSequence(batch *Batch) (connEnd, bool) {
 		if end, ok = c.passFence(batch); !ok {
 			return end, false
 		}
-		c.mu.Lock()
-		if !c.acks.isHeld() { // passFence does not wait while the store fails here
-			c.sequence.number = 0
-		}
-		c.mu.Unlock()
+		c.sequence.number = 0
 	}
 	if c.sequence.number == 0 {
 		c.sequence.number = batch.routed.id.Number

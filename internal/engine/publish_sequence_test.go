@@ -50,11 +50,9 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 	}{
 		"MQTT 3 cannot refuse":        {v3, puback, full, false, true, false, false},
 		"MQTT 3, in part":             {v3, puback, full, true, true, false, false},
-		"MQTT 5 refuses":              {v5, puback, unstored, false, false, true, false},
 		"MQTT 5 refuses at once":      {v5, puback, unstored, false, false, true, true},
 		"QoS 2, some may have it":     {v5, rec, unstored, false, true, false, false},
 		"QoS 2, in part":              {v5, rec, unstored, true, true, false, false},
-		"QoS 2, nobody has it":        {v5, rec, full, false, false, true, false},
 		"MQTT 3, but it was accepted": {v3, puback, packets.Success, false, false, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,6 +91,27 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				}
 				require.NotZero(t, c.out.Len())
 				require.Equal(t, tc.comesAgain && !tc.unfinished, c.closing.Load() != nil)
+			})
+		})
+	}
+}
+
+// A message that was sent before the client could know of a temporary refusal ends the connection.
+// A client that has waited for the answer may go on.
+func TestMessageBehindATemporaryRefusal(t *testing.T) {
+	for name, waits := range map[string]bool{"the client waits": true, "it does not": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, sc, first := withUnfinishedMessage(t, packets.V5)
+				first.Finish(errCannotStore.ReasonCode)
+				require.False(t, c.hasOutput())
+				if waits {
+					time.Sleep(refusalDelay)
+					synctest.Wait()
+					require.True(t, c.hasOutput())
+				}
+				_, accepted := c.acceptPublish(sc, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"})
+				require.Equal(t, waits, accepted)
 			})
 		})
 	}

@@ -77,6 +77,9 @@ func mustStoreFor(t target, r *Routed) bool {
 // may already have delivered the message, because the client must not consider it refused.
 func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) (connEnd, bool) {
 	c.dropPublish(p, metrics.DropStoreAway, errCannotStore.ReasonCode)
+	if end, ok := c.isOpen(); !ok {
+		return end, false
+	}
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
 	if p.QoS > 0 && (c.version < packets.V5 || mayBeOut) {
 		return connEnd{code: errCannotStore.ReasonCode, err: errCannotStore}, false

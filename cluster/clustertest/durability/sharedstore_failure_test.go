@@ -53,10 +53,10 @@ func TestStoreGoesAway(t *testing.T) {
 				require.True(t, pub.Post("t", "refused", 1, false).IsError())
 				require.Greater(t, time.Since(began), 4*time.Second)
 				require.Less(t, time.Since(began), 8*time.Second)
-				for range 50 { // at once, and without being stored for later
+				for range 50 { // promptly, and without being stored for later
 					began = time.Now()
 					require.True(t, pub.Post("t", "refused, too", packets.QoS(1), false).IsError())
-					require.Less(t, time.Since(began), 100*time.Millisecond)
+					require.Less(t, time.Since(began), 300*time.Millisecond)
 				}
 				require.Equal(t, uint64(50),
 					c.Node(0).Broker().Metrics().Dropped[shoal.DropStoreAway])
