@@ -15,19 +15,23 @@ import (
 
 // hooks has the registered hooks, by event.
 type hooks struct {
-	connect     []ConnectInterceptor
-	subscribe   []SubscribeInterceptor
-	publish     []PublishInterceptor
-	deliver     []DeliverInterceptor
-	will        []WillInterceptor
-	connected   []ConnectObserver
-	disconnect  []DisconnectObserver
-	subscribed  []SubscriptionObserver
-	unsubscribe []UnsubscriptionObserver
-	published   []PublishObserver
-	session     []SessionObserver
-	dropped     []DropObserver
-	bridge      []BridgeObserver
+	connect       []ConnectInterceptor
+	subscribe     []SubscribeInterceptor
+	publish       []PublishInterceptor
+	deliver       []DeliverInterceptor
+	will          []WillInterceptor
+	connected     []ConnectObserver
+	disconnect    []DisconnectObserver
+	subscribed    []SubscriptionObserver
+	unsubscribe   []UnsubscriptionObserver
+	published     []PublishObserver
+	session       []SessionObserver
+	dropped       []DropObserver
+	bridge        []BridgeObserver
+	acknowledged  []AcknowledgeObserver
+	willPublished []WillObserver
+	retained      []RetainedObserver
+	node          []NodeObserver
 }
 
 // addHooks registers the values of WithHook.
@@ -62,6 +66,10 @@ func (h *hooks) add(option string, v any) (found bool, err error) {
 	take(&r, &h.session)
 	take(&r, &h.dropped)
 	take(&r, &h.bridge)
+	takeLater[AcknowledgedEvent](&r, &h.acknowledged)
+	takeLater[WillEvent](&r, &h.willPublished)
+	takeLater[RetainedEvent](&r, &h.retained)
+	takeLater[NodeEvent](&r, &h.node)
 	return r.found, errors.Join(r.errs...)
 }
 
@@ -110,6 +118,25 @@ func take[T any](r *registration, list *[]T) {
 	}
 }
 
+// takeLater is take for a hook that was added after a release. A program of that time may have a
+// method with its name and another purpose. So a method is a mistake only if it takes the Event.
+func takeLater[Event, T any](r *registration, list *[]T) {
+	t, event := reflect.TypeOf(r.value), reflect.TypeFor[Event]()
+	if t == nil {
+		return
+	}
+	if t.Kind() != reflect.Pointer {
+		t = reflect.PointerTo(t)
+	}
+	has := methodsOfHooks(t)
+	for name := range methodsOfHooks(reflect.TypeFor[T]()) { // there is one
+		if has[name] != nil && slices.ContainsFunc(slices.Collect(has[name].Ins()),
+			func(in reflect.Type) bool { return in == event || in == reflect.PointerTo(event) }) {
+			take(r, list)
+		}
+	}
+}
+
 // methodsOfHooks returns the types of the methods of t that have the name of a hook's method. The
 // names are constants because the linker would otherwise keep all exported methods in the program.
 func methodsOfHooks(t reflect.Type) map[string]reflect.Type {
@@ -132,6 +159,10 @@ func methodsOfHooks(t reflect.Type) map[string]reflect.Type {
 	add(t.MethodByName("SessionEnded"))
 	add(t.MethodByName("MessageDropped"))
 	add(t.MethodByName("BridgeChanged"))
+	add(t.MethodByName("MessageAcknowledged"))
+	add(t.MethodByName("WillPublished"))
+	add(t.MethodByName("RetainedChanged"))
+	add(t.MethodByName("NodeChanged"))
 	return found
 }
 
@@ -191,7 +222,39 @@ func (h *hooks) toEngine() engine.Hooks {
 			})
 		})
 	}
+	h.addStateObservers(&e)
 	return e
+}
+
+// addStateObservers adds the observers of deliveries, wills, retained messages and nodes.
+func (h *hooks) addStateObservers(e *engine.Hooks) {
+	for _, o := range h.acknowledged {
+		e.Acknowledged = append(e.Acknowledged,
+			func(c engine.ClientInfo, m engine.Message, packetID uint16, group string) {
+				o.MessageAcknowledged(AcknowledgedEvent{
+					Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID,
+					Group: group,
+				})
+			})
+	}
+	for _, o := range h.willPublished {
+		e.WillPublished = append(e.WillPublished, func(c engine.ClientInfo, m engine.Message) {
+			o.WillPublished(WillEvent{Client: publicClient(&c), Message: publicMessage(&m)})
+		})
+	}
+	for _, o := range h.retained {
+		e.RetainedChanged = append(e.RetainedChanged,
+			func(m engine.Message, removed, expired bool) {
+				o.RetainedChanged(RetainedEvent{
+					Message: publicMessage(&m), Removed: removed, Expired: expired,
+				})
+			})
+	}
+	for _, o := range h.node {
+		e.NodeChanged = append(e.NodeChanged, func(name string, up bool) {
+			o.NodeChanged(NodeEvent{Name: name, Up: up})
+		})
+	}
 }
 
 func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *packets.Connect,

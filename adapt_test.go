@@ -14,8 +14,12 @@ import (
 	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/inspect"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/reshape"
+	"github.com/shoalmq/shoal/internal/trace"
+	"github.com/shoalmq/shoal/internal/view"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -162,4 +166,26 @@ func TestErrorsMatchOnBothSides(t *testing.T) {
 		require.Equal(t, outer, ReasonCodeOf(
 			&errs.Error{ReasonCode: outer, Err: &Error{ReasonCode: inner}}, 0))
 	})
+}
+
+// Package reshape converts these types, and would panic or mix up fields if they differed.
+func TestReshapedTypesHaveTheSameFields(t *testing.T) {
+	require.NoError(t, errors.Join(
+		reshape.Check[ClientQuery, inspect.ClientQuery](),
+		reshape.Check[QueueQuery, inspect.QueueQuery](),
+		reshape.Check[SubscriptionQuery, inspect.SubscriptionQuery](),
+		reshape.Check[FilterQuery, inspect.FilterQuery](),
+		reshape.Check[RetainedQuery, inspect.RetainedQuery](),
+		reshape.Check[ClientDetail, view.ClientDetail](),
+		reshape.Check[QueuedMessage, view.QueuedMessage](),
+		reshape.Check[FilterCount, inspect.FilterCount](),
+		reshape.Check[SharedGroup, inspect.SharedGroup](),
+		reshape.Check[RetainedLevel, inspect.RetainedLevel](),
+		reshape.Check[ClusterStatus, inspect.ClusterStatus](),
+		reshape.Check[UnansweredError, inspect.UnansweredError](),
+		reshape.Check[Explanation, inspect.Explanation](),
+		reshape.Check[Page[Ban], inspect.Page[admission.Ban]](),
+		reshape.Check[TraceEvent, trace.Event](),
+		reshape.Check[ClusterReport, membership.Report](),
+	))
 }

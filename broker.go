@@ -7,16 +7,18 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/inspect"
 	"github.com/shoalmq/shoal/internal/sys"
 )
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
 // called concurrently.
 type Broker struct {
-	engine  *engine.Broker
-	cfg     config
-	hooks   hooks
-	bridges bridges
+	engine    *engine.Broker
+	inspector *inspect.Inspector
+	cfg       config
+	hooks     hooks
+	bridges   bridges
 }
 
 // New creates a [Broker]. It checks all options and returns all errors joined into one. It does
@@ -40,6 +42,7 @@ func New(opts ...Option) (*Broker, error) {
 	} else {
 		b.engine = newNode(cfg, b.cfg.cluster[0])
 	}
+	b.inspector = inspect.New(b.engine)
 	b.bridges.init(b)
 	return b, nil
 }

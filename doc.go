@@ -62,6 +62,13 @@
 //   - If a hook panics, the broker logs it and closes the client's connection. If an interceptor
 //     panics, its event is refused.
 //
+// # Inspecting clients
+//
+// [Broker.Clients], [Broker.Client] and [Broker.ClusterStatus] show the clients and the nodes of
+// the whole cluster. [Broker.Explain] and [Broker.Trace] say why a message does not arrive.
+// [Broker.Disconnect], [Broker.DeleteSession] and the methods near them change a client on
+// whichever node it is.
+//
 // # Messages and errors
 //
 // A [Message] that the broker passes to the program may be kept, but not changed. A Message

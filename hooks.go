@@ -193,3 +193,63 @@ type DroppedEvent struct {
 	QoS       packets.QoS
 	Reason    DropReason
 }
+
+// AcknowledgeObserver is called for each message of QoS 1 or 2 that a client of this node has
+// acknowledged, by a PUBACK or a PUBCOMP. It is called on the goroutine of that connection. A
+// message that the client refuses is reported to a [DropObserver] instead.
+type AcknowledgeObserver interface {
+	MessageAcknowledged(e AcknowledgedEvent)
+}
+
+// AcknowledgedEvent describes a completed delivery for an [AcknowledgeObserver].
+type AcknowledgedEvent struct {
+	Client   ClientInfo // the subscriber
+	Message  Message    // with the QoS and the RETAIN flag that the client has got
+	PacketID uint16
+	Group    string // "$share/name/filter" if the message came through a shared subscription
+}
+
+// WillObserver is called for each will that this node has published, after the message was routed.
+// If a node fails meanwhile, the will is published and reported again.
+type WillObserver interface {
+	WillPublished(e WillEvent)
+}
+
+// WillEvent describes a published will for a [WillObserver]. If the client was connected to a node
+// that has failed, or before a restart, Client has only the ClientID and the Principal's Name.
+type WillEvent struct {
+	Client  ClientInfo
+	Message Message
+}
+
+// RetainedObserver is called when a retained message was set, replaced or removed. In a cluster,
+// one node reports a change: the node through which it was made, or for an expiry the member with
+// the first name. Messages that are restored at a start are not reported.
+//
+// The calls are made in order on a separate goroutine, behind a queue of 65,536 events. If the
+// queue is full, further events are lost and counted in Metrics.DropEventsLost.
+type RetainedObserver interface {
+	RetainedChanged(e RetainedEvent)
+}
+
+// RetainedEvent describes a change for a [RetainedObserver].
+type RetainedEvent struct {
+	Message Message // the new message, or the one that was removed
+	// Removed is set after a PUBLISH without a payload, after Broker.DeleteRetained, and with
+	// Expired.
+	Removed bool
+	Expired bool
+}
+
+// NodeObserver is called on each node of a cluster when a node has joined, and when it has left or
+// was evicted. A node that restarts is reported as down and then as up. A node that joins gets an
+// event for each member, itself included. The calls are made like those of a [RetainedObserver].
+type NodeObserver interface {
+	NodeChanged(e NodeEvent)
+}
+
+// NodeEvent describes a change of the cluster's members for a [NodeObserver].
+type NodeEvent struct {
+	Name string
+	Up   bool // the node is a member now
+}

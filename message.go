@@ -90,4 +90,6 @@ const (
 	// DropOffline: the message has QoS 0, and all members of the shared group, or the broker at
 	// the other end of a bridge, are disconnected.
 	DropOffline DropReason = "offline"
+	// DropCleared: the queue was emptied by Broker.ClearQueue.
+	DropCleared DropReason = "cleared"
 )

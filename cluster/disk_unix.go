@@ -11,6 +11,6 @@ func diskSpace(dir string) (total, free uint64) {
 	if syscall.Statfs(dir, &stat) != nil {
 		return 0, 0
 	}
-	block := uint64(stat.Bsize)                                     //nolint:unconvert // the types differ between systems
-	return uint64(stat.Blocks) * block, uint64(stat.Bavail) * block //nolint:unconvert // as above
+	block := uint64(stat.Bsize)
+	return uint64(stat.Blocks) * block, uint64(stat.Bavail) * block //nolint:unconvert // the types differ between systems
 }

@@ -62,20 +62,29 @@ func (x *Names[V]) Match(filter string, fn func(name string, v V) bool) {
 		}
 		return
 	}
+	x.MatchFrom(filter, "", fn)
+}
+
+// MatchFrom is Match for the names that are not less than first, in the order of Match. It finds
+// the first of them without visiting the others, so that a long list can be read in pages.
+func (x *Names[V]) MatchFrom(filter, first string, fn func(name string, v V) bool) {
 	x.mu.Lock()
 	root := x.tree.freeze()
 	x.mu.Unlock()
-	matchNames(root, filter, fn)
+	matchNames(root, filter, first, fn)
 }
 
 // All calls fn for each name, until fn returns false. Unlike Match with "#", it includes the names
 // that begin with '$'. Otherwise it is like Match.
-func (x *Names[V]) All(fn func(name string, v V) bool) {
+func (x *Names[V]) All(fn func(name string, v V) bool) { x.From("", fn) }
+
+// From is All for the names that are not less than first; see MatchFrom.
+func (x *Names[V]) From(first string, fn func(name string, v V) bool) {
 	x.mu.Lock()
 	root := x.tree.freeze()
 	x.mu.Unlock()
 	var c cursor[V]
-	c.seek(root, nil)
+	c.seek(root, []byte(first))
 	for it := c.item(); it != nil && fn(it.name, it.v); it = c.item() {
 		c.next()
 	}

@@ -4,9 +4,12 @@ import "strings"
 
 // matchNames calls fn for the names at and below root that filter matches. If a name does not
 // match, it calculates the smallest name that could match next, and continues there.
-func matchNames[V any](root *page[V], filter string, fn func(name string, v V) bool) {
+func matchNames[V any](root *page[V], filter, first string, fn func(name string, v V) bool) {
 	c := cursor[V]{path: make([]step[V], 0, usualDepth)}
 	target := appendLiteral(nil, filter)
+	if compareLevels(first, target) > 0 {
+		target = append(target[:0], first...)
+	}
 	c.seek(root, target)
 	for {
 		it := c.item()

@@ -293,6 +293,7 @@ func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error
 			r.allowed[sub] = restriction
 		} else if counts(err) {
 			r.denied = append(r.denied, sub)
+			s.recordRefusal(sub.filter, errs.ReasonCodeOf(err, packets.NotAuthorized), err)
 		}
 	}
 	return r

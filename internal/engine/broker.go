@@ -25,6 +25,7 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/internal/sys"
+	"github.com/shoalmq/shoal/internal/trace"
 	"github.com/shoalmq/shoal/internal/warnings"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -71,6 +72,9 @@ type Broker struct {
 	authzEpoch  atomic.Uint32             // incremented by InvalidateAuthorization
 	recheck     chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher  ackFlusher
+	filters     filterCounts
+	tracer      trace.Tracer
+	events      chan func() // for reportEvents; nil without such observers
 
 	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
 	// qos0Burst is the sum of Conn.burst.
@@ -165,6 +169,7 @@ func New(cfg Config) *Broker {
 	b.waker.init()
 	b.retainedStore.Init(&b.totals.Book, b.Nano, b.clockReliable)
 	b.sessions.init()
+	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
 
@@ -254,6 +259,7 @@ func (b *Broker) start(ctx context.Context) error {
 	}
 	b.wg.Go(func() { b.ackFlusher.run(b.life) })
 	b.wg.Go(b.wakeGroups)
+	b.wg.Go(b.reportEvents)
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
 	b.wg.Go(func() { b.lagWarnings.Run(b.life, b.logLag) })
 	b.wg.Go(func() { b.refusalWarnings.Run(b.life, b.logRefusals) })

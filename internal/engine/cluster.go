@@ -34,6 +34,7 @@ type Cluster struct {
 	lastNumber      atomic.Uint64
 	failedSequences series.Failed
 	handledBatches  HandledBatches
+	events          memberEvents
 	acked           Recent[GroupMessage] // see recordAcked
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
 	// that they were.
@@ -70,6 +71,8 @@ func (cl *Cluster) Redeliveries() *syncx.PendingCount { return &cl.redeliveries 
 // Node is what the engine needs from other nodes. Package node implements it, and
 // documents the methods.
 type Node interface {
+	SessionFinder
+
 	// Start joins the cluster. DrainGroups and then Stop leave it.
 	Start(ctx context.Context) error
 	DrainGroups(ctx context.Context)

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/outbox"
+	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/wire"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -69,6 +70,10 @@ type Conn struct {
 	subscribing  []pendingSubscribe // SUBSCRIBEs of this batch without a SUBACK
 
 	check deliveryCheck
+
+	cleanStart, isTLS bool // set by the CONNECT
+	traffic           connTraffic
+	acknowledged      *core.Entry // see observeAcknowledged
 
 	// local is the program's subscription, if the program is the client, and otherwise nil; see
 	// client_local.go.
@@ -147,6 +152,7 @@ func (c *Conn) run() {
 	c.dropAcks()
 	c.endReauthentication()
 	c.uncountConnection() // before anybody can know that the client may connect again
+	c.recordEnd(end)
 	var cancelled <-chan struct{}
 	if c.established {
 		cancelled = c.detach()
@@ -272,6 +278,7 @@ func (c *Conn) handleBatch() (connEnd, bool) {
 			break
 		}
 		c.lastRead = batch.now
+		c.traceIn(h, body)
 		if end, ok := c.handle(batch, h, body); !ok {
 			return end, false
 		}
@@ -308,6 +315,7 @@ func (c *Conn) awaitRoom() {
 // countReceived counts the bytes and packets that were read since the last call.
 func (c *Conn) countReceived() {
 	c.b.counters.In.Add(&c.rd.Traffic)
+	c.traffic.received(&c.rd.Traffic, c.lastRead)
 	c.rd.Traffic = outbox.Traffic{}
 }
 

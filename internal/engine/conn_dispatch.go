@@ -89,6 +89,7 @@ func (c *Conn) handleAck(batch *Batch, t packets.Type, id uint16, code packets.R
 	case packets.TypePubComp:
 		c.s.acknowledged(batch, func() { c.s.queue.PubComp(id) })
 	}
+	c.observeAcknowledged(batch)
 }
 
 // decode decodes all packets except for PUBLISH and the short form of acknowledgements.

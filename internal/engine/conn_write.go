@@ -194,6 +194,7 @@ func (c *Conn) write(batch *outbox.Batch) {
 func (c *Conn) takeOut(batch *outbox.Batch) {
 	c.out.TakeInto(batch)
 	c.b.counters.Out.Add(&batch.Traffic)
+	c.sending(batch)
 }
 
 // endWrite ends the connection after a failed write, because a part of a packet may have been

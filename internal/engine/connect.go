@@ -22,6 +22,7 @@ func (c *Conn) handshake() (connEnd, bool) {
 		return c.refuse(err), false
 	}
 	c.clientID = p.ClientID
+	c.recordConnect(p)
 	ctx, cancel := context.WithDeadline(c.context(), c.started.Add(c.limits.ConnectTimeout))
 	defer cancel()
 	if err := c.connect(ctx, p); err != nil {

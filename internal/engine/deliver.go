@@ -41,6 +41,7 @@ func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	var ids []uint32
 	for _, sub := range subs {
 		if (sub.noLocal && sub.s == batch.routed.from) || batch.routed.isEarlierThan(sub) {
+			b.traceDelivery(batch, sub, sub.qos, false)
 			continue
 		}
 		if first == nil {
@@ -71,6 +72,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 ) bool {
 	r := &batch.routed
 	if sub.noLocal && sub.s == r.from && r.from != nil {
+		b.traceDelivery(batch, sub, qos, false)
 		return false // [MQTT-3.8.3-3]
 	}
 	if r.failoverIndex != 0 && (!r.isFor(sub.s) || r.isEarlierThan(sub)) {
@@ -105,6 +107,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	default:
 		taken = b.deliverAcked(batch, sub, qos, retain, ids, share)
 	}
+	b.traceDelivery(batch, sub, qos, taken)
 	if taken {
 		b.counters.Delivered.Add(1)
 		if sub.connected() {

@@ -32,6 +32,12 @@ type Hooks struct {
 	Published    []func(_ ClientInfo, _ Message, packetID uint16, will bool)
 	SessionEnded []func(clientID string)
 	Dropped      []func(metrics.DroppedEvent)
+
+	// See events.go for these. Acknowledged runs on the goroutine of a connection.
+	Acknowledged    []func(_ ClientInfo, _ Message, packetID uint16, group string)
+	WillPublished   []func(ClientInfo, Message)
+	RetainedChanged []func(_ Message, removed, expired bool)
+	NodeChanged     []func(name string, up bool)
 }
 
 // ClientInfo describes a client to the hooks. See shoal.ClientInfo.

@@ -70,6 +70,7 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 func (b *Broker) Drop(e metrics.DroppedEvent) {
 	b.counters.CountDropped(e.Reason)
 	b.warnDropped(&e)
+	b.recordDrop(&e)
 	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
 		writer.CountRefused()
 	}

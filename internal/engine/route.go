@@ -44,6 +44,7 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 	if b.cluster != nil {
 		matched = b.cluster.node.Route(batch) || matched
 	}
+	b.traceRouted(r, matched)
 	b.AwaitStored(r)
 	b.WeighLag(batch)
 	b.holdBackAck(r)

@@ -28,7 +28,9 @@ type Session struct {
 	// match several of them.
 	several atomic.Bool
 	// term is the term of this node in which it got the session; see IsOutdated.
-	term atomic.Uint64
+	term    atomic.Uint64
+	created int64                   // when this node got the session, in Unix nanoseconds
+	history atomic.Pointer[history] // nil until something has gone wrong
 
 	mu    sync.Mutex // taken before Conn.mu; never held across I/O or user code
 	queue *core.Session
@@ -56,7 +58,8 @@ type Session struct {
 	// duplicates are the IDs of messages that were dropped since the offer because the session
 	// already had them.
 	duplicates []MsgID
-	oldConn    *Conn // the previous connection, until it has stopped
+	oldConn    *Conn      // the previous connection, until it has stopped
+	lastConn   *connFacts // nil until a connection to this node has ended
 	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
 	// recipients. It is nil if nobody waits for that.
 	quiescent  chan struct{}
@@ -188,6 +191,7 @@ func (s *Session) refreshGroups() {
 func (b *Broker) newSession(id string) *Session {
 	limits := b.limits.Load()
 	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
+	s.created = b.Nano()
 	s.queue = core.New(&limits.core, (*SessionLog)(s), &b.rings)
 	if b.cluster != nil {
 		s.term.Store(b.cluster.Term())

@@ -11,6 +11,7 @@ import (
 type Sessions struct {
 	mu      sync.RWMutex
 	byID    map[string]*Session
+	sorted  sorted[*Session]    // the same sessions, for From
 	local   map[Closer]struct{} // subscriptions of the program
 	numbers atomic.Uint64
 	// claims holds a channel for each ClientID that a goroutine holds; see Claim.
@@ -49,6 +50,7 @@ func (r *Sessions) put(s *Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.byID[s.clientID] = s
+	r.sorted.set(s.clientID, s)
 }
 
 // putAfter is put, unless the client has another session than old, which may have ended.
@@ -59,6 +61,7 @@ func (r *Sessions) putAfter(old, s *Session) bool {
 		return false
 	}
 	r.byID[s.clientID] = s
+	r.sorted.set(s.clientID, s)
 	return true
 }
 
@@ -67,6 +70,7 @@ func (r *Sessions) remove(s *Session) {
 	defer r.mu.Unlock()
 	if r.byID[s.clientID] == s {
 		delete(r.byID, s.clientID)
+		r.sorted.delete(s.clientID)
 	}
 }
 

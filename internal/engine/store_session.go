@@ -61,6 +61,7 @@ func (l *SessionLog) Completed(packetID uint16) {
 // Ended records that an entry has left the queue, and reports it if it was dropped.
 func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	(*Session)(l).updateQueuedBytes()
+	(*Session)(l).entryEnded(e, why)
 	if l.b.cluster != nil {
 		(*Session)(l).recordAcked(e, why)
 	}

@@ -66,6 +66,7 @@ func (c *Conn) refuseSubscription(ps *pendingSubscribe, i int, err error,
 	otherwise packets.ReasonCode,
 ) {
 	ps.ack.ReasonCodes[i] = errs.ReasonCodeOf(err, otherwise)
+	c.s.recordRefusal(ps.p.Subscriptions[i].TopicFilter, ps.ack.ReasonCodes[i], err)
 	c.b.log.Debug("subscription refused", "client_id", c.clientID,
 		"topic", ps.p.Subscriptions[i].TopicFilter, "error", err)
 	if reason := errs.ReasonStringOf(err); reason != "" && !c.quiet {

@@ -143,6 +143,7 @@ func (b *Broker) addSubscription(sub, old *Subscription) {
 		return
 	}
 	b.sys.Watch(sub.match, 1)
+	b.filters.add(sub.filter, 1)
 	if b.cluster != nil {
 		b.cluster.routes.Add(sub.filter)
 	}
@@ -155,6 +156,7 @@ func (b *Broker) removeSubscription(sub *Subscription) {
 		b.index.Remove(sub.match, sub)
 	}
 	b.sys.Watch(sub.match, -1)
+	b.filters.add(sub.filter, -1)
 	if b.cluster != nil {
 		b.cluster.routes.Remove(sub.filter)
 	}

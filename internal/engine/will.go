@@ -253,6 +253,7 @@ func (w *Will) send(m *Message) {
 
 // published calls the observers.
 func (w *Will) published(m *Message) {
+	w.observePublished(m)
 	if len(w.b.hooks.Published) > 0 {
 		w.mu.Lock()
 		client := w.client

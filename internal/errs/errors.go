@@ -22,6 +22,12 @@ var (
 	ErrQueueFull       = errors.New("shoal: queue full")
 	ErrTakenOver       = errors.New("shoal: subscription taken over")
 	ErrSlowConsumer    = errors.New("shoal: client reads too slowly")
+
+	ErrInvalidArgument = errors.New("shoal: invalid argument")
+	ErrNoSession       = errors.New("shoal: the client has no session")
+	ErrNotConnected    = errors.New("shoal: the client is not connected")
+	ErrUnknownNode     = errors.New("shoal: no such node")
+	ErrNodeRunning     = errors.New("shoal: the node cannot be removed while it is running")
 )
 
 // Error is the internal form of shoal.Error, which has the documentation.

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/progress"
 	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/internal/trace"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -240,6 +241,7 @@ func (q *Queue) isIdle() bool {
 func (q *Queue) Send(work *engine.Batch, groups []string) {
 	r := work.Routed()
 	qos := r.QoS()
+	q.forwarder.b.TraceHop(trace.Forwarded, r, q.node)
 	q.mu.Lock()
 	// Messages that may wait long for the receiver's store are sent in batches of their own, so
 	// that other messages do not wait with them.

@@ -42,8 +42,8 @@ type Handler func(ctx context.Context, from string, request []byte) (answer []by
 // the two nodes wait behind them.
 const MaxNamed = 64 << 20
 
-// namedLevel is the format level that has introduced named requests.
-const namedLevel = 2
+// NamedLevel is the format level that has introduced named requests.
+const NamedLevel = 2
 
 // ErrLevel means that a named request was not sent.
 var ErrLevel = errors.New("the cluster has not reached format level 2: upgrade all nodes")
@@ -61,7 +61,7 @@ func (m *Member) Handle(name string, h Handler) { m.named.handlers.Store(name, h
 // does: a node of an earlier version refuses a request that it does not know.
 func (m *Member) MayAsk() bool {
 	r, ok := m.replicator.(Reporter)
-	return m.HasLevel(namedLevel) || !ok || r.FormatLevel() == 0
+	return m.HasLevel(NamedLevel) || !ok || r.FormatLevel() == 0
 }
 
 // Ask sends a named request to a node, which may be this one, and returns the answer. It waits

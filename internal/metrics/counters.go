@@ -74,6 +74,9 @@ func (c *Traffic) Add(t *outbox.Traffic) {
 	}
 }
 
+// Packets returns the number of packets that were received from clients and sent to them.
+func (m *Counters) Packets() uint64 { return m.In.packets.Load() + m.Out.packets.Load() }
+
 // Closed counts the end of a connection.
 func (m *Counters) Closed() { m.open.Add(-1) }
 

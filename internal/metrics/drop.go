@@ -23,6 +23,7 @@ const (
 	DropMemory        DropReason = "memory"
 	DropOverLimit     DropReason = "over_limit"
 	DropOffline       DropReason = "offline"
+	DropCleared       DropReason = "cleared"
 )
 
 // DroppedEvent is the internal form of shoal.DroppedEvent, which has the documentation.

@@ -110,6 +110,7 @@ func (sm *stateMachine) NodeUp(index uint64, node membership.Node) {
 			n.applyRejoin(index, node.Name)
 		}
 	})
+	n.MemberChanged(node.Name)
 	if joins {
 		n.Spawn(joinAttempt{n, index}.run)
 	} else if n.IsSelf(node) {
@@ -132,6 +133,7 @@ func (sm *stateMachine) NodeDown(index uint64, node membership.Node, successor s
 		n.applyFailure(index, node.Name, successor)
 	})
 	n.HandledBatches().Forget(node.Name)
+	n.MemberChanged(node.Name)
 	if n.IsUp() {
 		n.Spawn(func() {
 			// While a restarted node replays the log, wills seem to be waiting that were

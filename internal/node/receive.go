@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/forward"
 	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/trace"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -91,6 +92,7 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 		return
 	}
 	r.BeginForwarded(f, index, batch.Nano())
+	n.b.TraceHop(trace.Received, r, in.from)
 	if f.SequenceFailed() {
 		n.FailedSequences().Add(f.Sequence)
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 func TestFormat(t *testing.T) {
-	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained")
+	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained",
+		"Message.arrived")
 	formattest.Check(t, func(f *formattest.File) {
 		f.Bytes("version", New())
 		f.Constants("flags of a message", "FlagRetain")

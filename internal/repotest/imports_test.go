@@ -108,9 +108,9 @@ var brokerRows = [][]string{
 	{"ack", "metrics"},
 	{"kv"},
 	{"retain", "admission", "sys", "membership"},
-	{"routes", "mirror"},
+	{"routes", "mirror", "trace"},
 	{"engine"},
-	{"forward", "replication", "inproc", "legacy"},
+	{"forward", "replication", "inproc", "inspect", "legacy"},
 	{"node"},
 }
 

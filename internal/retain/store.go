@@ -31,8 +31,9 @@ type Store struct {
 	// expired is called for the topic of an expired message in a cluster; nil otherwise. The caller
 	// holds no lock.
 	expired       func(topic string)
-	now           func() int64 // Broker.Nano
-	clockReliable func() bool  // Broker.clockReliable
+	changed       func(old, cause *core.Message) // see OnChange; it may be nil
+	now           func() int64                   // Broker.Nano
+	clockReliable func() bool                    // Broker.clockReliable
 }
 
 // Init prepares a zero Store. Messages count against totals, and expire by the clock now, but only
@@ -59,6 +60,20 @@ func (s *Store) Match(filter string, fn func(topic string, m *core.Message) bool
 func (s *Store) All(yield func(topic string, m *core.Message) bool) {
 	s.names.Load().All(yield)
 }
+
+// From is Match for the topics that are not less than first. The filter "" matches all.
+func (s *Store) From(filter, first string, fn func(topic string, m *core.Message) bool) {
+	if filter == "" {
+		s.names.Load().From(first, fn)
+		return
+	}
+	s.names.Load().MatchFrom(filter, first, fn)
+}
+
+// OnChange has fn called, with the lock held, when Set changes something or a message expires. old
+// is the message that was retained, or nil, and cause the argument of Set, or nil. OnChange must be
+// called before the first message is retained.
+func (s *Store) OnChange(fn func(old, cause *core.Message)) { s.changed = fn }
 
 // LastNumber returns the number of the last message that was retained; see Message.Retained.
 func (s *Store) LastNumber() uint64 { return s.number.Load() }
@@ -100,6 +115,11 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 	if t := s.timers[m.TopicName]; t != nil {
 		t.Stop()
 		delete(s.timers, m.TopicName)
+	}
+	if s.changed != nil && now != 0 {
+		if old, had := s.Get(m.TopicName); had || len(m.Payload) > 0 {
+			defer s.changed(old, m)
+		}
 	}
 	s.remove(m.TopicName)
 	if len(m.Payload) == 0 {
@@ -168,6 +188,9 @@ func (s *Store) removeExpired(m *core.Message) bool {
 	}
 	s.remove(m.TopicName)
 	delete(s.timers, m.TopicName)
+	if s.changed != nil {
+		s.changed(m, nil)
+	}
 	if s.write != nil {
 		s.write(kv.Op{Space: kv.SpaceRetained, Key: []byte(m.TopicName)})
 	}

@@ -50,6 +50,7 @@ type Message struct {
 	// Durability is where the message must be stored before it is acknowledged, a value of the
 	// broker's type Durability. This package does not use it.
 	Durability byte
+	arrived    arrival // see ArrivedAt
 }
 
 // WithoutOrigin returns m if it has no Origin, and otherwise a copy without one. m may be nil.
@@ -101,7 +102,7 @@ func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 	text = append(append(append(text, p.TopicName...), publisher...), p.Payload...)
 	m.TopicName, text = aliasString(text[:len(p.TopicName)]), text[len(p.TopicName):]
 	m.Publisher, m.Payload = aliasString(text[:len(publisher)]), text[len(publisher):]
-	m.QoS, m.Retain = p.QoS, p.Retain
+	m.QoS, m.Retain, m.arrived = p.QoS, p.Retain, arrivalAt(now)
 	m.Properties = ForwardedProperties(&p.Properties)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		m.Expires = now + int64(v)*second

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 )
 
@@ -167,7 +168,7 @@ const (
 	removePause   = 200 * time.Millisecond
 )
 
-var errRunning = errors.New("it is running: stop it first")
+var errRunning = fmt.Errorf("%w: stop it first", shoal.ErrNodeRunning)
 
 // Remove removes a node that is not running from the cluster, without waiting for RemoveLostAfter.
 // It retries with each new leader until ctx ends.

@@ -1,0 +1,188 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/quota"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/view"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// This file answers, without delivering or counting anything, the questions that the delivery of a
+// message asks. Package inspect makes an explanation of the answers.
+
+// Outlook says what a session would do with a message.
+type Outlook struct {
+	QoS packets.QoS // with which the client would get it
+	// Size is that of the PUBLISH, and MaxSize the most that the client accepts, or 0.
+	Size, MaxSize int
+	QueueFull     bool
+	WhenFull      QueuePolicy
+	BrokerFull    bool // see TotalLimits.QueuedBytes
+	WindowFull    bool // no further message may be in flight
+	OutboxFull    bool // for QoS 0
+	StoreFails    bool // and the session would have to store the message
+	Intercepted   bool // there is a DeliverInterceptor
+}
+
+// Outlook considers a message with a payload of size bytes, for a subscription with the QoS
+// subscribed and these Subscription Identifiers.
+func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, ids []uint32,
+) Outlook {
+	b, m := s.b, &core.Message{TopicName: topic}
+	cost := m.Cost() + size
+	o := Outlook{
+		QoS:         b.cfg.Compatibility.outgoing(subscribed, qos),
+		Intercepted: b.hooks.InterceptDeliver != nil,
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	conn := s.queue.Conn()
+	p := packets.Publish{TopicName: strings.TrimPrefix(topic, conn.Mount), QoS: o.QoS, PacketID: 1}
+	p.Properties.SubscriptionIdentifiers = ids
+	o.Size, o.MaxSize = sizeWithPayload(&p, conn.Version, size), conn.MaximumPacketSize
+	if c := s.conn; c != nil {
+		o.WindowFull = s.queue.InFlight() > 0 && !s.queue.HasRoom(b.Nano())
+		c.mu.Lock()
+		o.OutboxFull = c.out.Len() >= s.limits.QoS0Bytes
+		c.mu.Unlock()
+	}
+	queued := s.queue.Len()
+	o.WhenFull = s.limits.WhenFull
+	o.QueueFull = queued > 0 &&
+		(queued >= s.limits.QueuedMessages || s.queue.Bytes()+cost > s.limits.QueuedBytes)
+	o.BrokerFull = s.charge.account != nil && (s.conn == nil || queued >= int(s.limits.InFlight)) &&
+		!s.charge.account.Room(quota.QueuedBytes, int64(cost))
+	o.StoreFails = s.isPersistent() && b.isStoreFailing()
+	return o
+}
+
+// sizeWithPayload returns the size that p would have with a payload of n bytes.
+func sizeWithPayload(p *packets.Publish, v packets.Version, n int) int {
+	lengthBytes := func(remaining int) (count int) {
+		for count = 1; remaining >= 1<<(7*count) && count < 4; {
+			count++
+		}
+		return count
+	}
+	empty := p.Size(max(v, packets.V311))
+	remaining := empty - 2
+	for 1+lengthBytes(remaining)+remaining > empty {
+		remaining--
+	}
+	return 1 + lengthBytes(remaining+n) + remaining + n
+}
+
+// AccessAnswer is the answer to a question for the Authorizer.
+type AccessAnswer struct {
+	// Asked is false if there is an Authorizer, and the principal of the client is not known.
+	Asked bool
+	Err   error // why the access is denied; nil if it is allowed
+	// Restricted: a subscription is allowed, but not for the topic.
+	Restricted bool
+}
+
+// MayPublish asks whether the client may publish a message.
+func (s *Session) MayPublish(ctx context.Context, topic string, qos packets.QoS, retain bool,
+) AccessAnswer {
+	return s.ask(ctx, &AccessRequest{Action: ActionPublish, Topic: topic, QoS: qos, Retain: retain})
+}
+
+// MayReceive asks whether the client may have a subscription, and get a topic through it.
+func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, topic string,
+) AccessAnswer {
+	sub := Subscription{filter: d.TopicFilter, match: d.TopicFilter, qos: d.QoS}
+	if share, ok, _ := topics.ParseShare(d.TopicFilter); ok {
+		sub.match = share.Filter
+	}
+	var r Restriction
+	request := sub.accessRequest(&r)
+	a := s.ask(ctx, &request)
+	a.Restricted = a.Err == nil && !r.Allows(topic)
+	return a
+}
+
+func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
+	s.mu.Lock()
+	f, known := s.connFacts(), s.conn != nil || s.lastConn != nil || s.creator.Known
+	p := &Principal{Name: f.user}
+	if s.conn != nil {
+		p = s.conn.who.Load().principal
+	} else if s.restrictions != nil && s.restrictions.principal != nil {
+		p = s.restrictions.principal
+	}
+	s.mu.Unlock()
+	switch {
+	case isReserved(s.clientID):
+		return AccessAnswer{Asked: true}
+	case !strings.HasPrefix(r.Topic, f.mount):
+		return AccessAnswer{Asked: true, Err: outsideMountError(f.mount)}
+	case isReserved(r.Topic), r.Action == ActionPublish && isSys(r.Topic):
+		return AccessAnswer{Asked: true, Err: errTopicOfServer}
+	case !known:
+		return AccessAnswer{Asked: s.b.access.Authorize == nil}
+	}
+	return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, p, r)}
+}
+
+var errTopicOfServer = &errs.Error{
+	ReasonCode: packets.NotAuthorized, Reason: "the topic belongs to the server",
+}
+
+func outsideMountError(mount string) error {
+	return &errs.Error{
+		ReasonCode: packets.NotAuthorized,
+		Reason:     fmt.Sprintf("all topics of the client begin with its mount point %q", mount),
+	}
+}
+
+// accessRequest returns the question whether the subscription is allowed, without its client.
+func (sub *Subscription) accessRequest(r *Restriction) AccessRequest {
+	share, _, _ := topics.ParseShare(sub.filter)
+	return AccessRequest{
+		Action: ActionSubscribe, Topic: sub.match, QoS: sub.qos, Group: share.Group, Restriction: r,
+	}
+}
+
+// authorizeFor asks the Authorizer on a goroutine other than that of the connection.
+func (s *Session) authorizeFor(ctx context.Context, p *Principal, r *AccessRequest) error {
+	r.ClientID, r.Principal = s.clientID, p
+	err := errPanic
+	s.b.Guard(func() { err = s.b.authorize(ctx, r) })
+	return err
+}
+
+// GroupMembers counts the members of a shared group on all nodes.
+func (b *Broker) GroupMembers(name string) fsm.Members {
+	m := b.groups.Get(name).Count()
+	if b.cluster == nil {
+		return m
+	}
+	for r := range b.cluster.State().Group(name) {
+		if r.Node != b.cluster.Name() {
+			m.All, m.Online = m.All+r.Members.All, m.Online+r.Members.Online
+		}
+	}
+	return m
+}
+
+// PublishLimits returns the size of a PUBLISH with a payload of n bytes and the most that is
+// allowed, and an error if the broker does not accept its topic, QoS or RETAIN flag.
+func (b *Broker) PublishLimits(p *packets.Publish, n int) (size, most int, err error) {
+	l := b.limits.Load()
+	switch {
+	case p.QoS > b.caps.maximumQoS():
+		err = &errs.Error{ReasonCode: packets.QoSNotSupported}
+	case p.Retain && b.caps.NoRetain:
+		err = &errs.Error{ReasonCode: packets.RetainNotSupported}
+	case len(p.TopicName) > l.TopicLength || strings.Count(p.TopicName, "/") >= l.TopicLevels:
+		err = errTopicTooLong
+	}
+	return sizeWithPayload(p, packets.V311, n), int(l.MaximumPacketSize), err
+}

@@ -1,0 +1,135 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/view"
+)
+
+// Clients returns a page of sessions. Their keys are the ClientIDs.
+func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
+) (Page[view.Client], error) {
+	err := cmp.Or(checkText("Prefix", q.Prefix), checkText("Search", q.Search),
+		checkText("User", q.User))
+	switch {
+	case q.State != "" && q.State != view.Connected && q.State != view.Disconnected:
+		err = invalid("State is %q; use %q or %q", q.State, view.Connected, view.Disconnected)
+	case q.MinQueued < 0:
+		err = invalid("MinQueued is %d; it must not be negative", q.MinQueued)
+	case err == nil:
+		q.Address, err = normalNetwork(q.Address)
+	}
+	if err != nil {
+		return Page[view.Client]{}, err
+	}
+	return in.clients.page(ctx, q, q.Node, p)
+}
+
+// normalNetwork returns a network in the form in which the addresses of clients are compared.
+func normalNetwork(p netip.Prefix) (netip.Prefix, error) {
+	switch {
+	case p == netip.Prefix{}:
+	case !p.IsValid():
+		return p, invalid("Address is no valid network; use one such as 192.0.2.0/24")
+	case p.Addr().Is4In6() && p.Bits() >= 96:
+		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	return p, nil
+}
+
+func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Client]) {
+	wanted := newSearch(q.Search)
+	in.b.Sessions().From(max(after, q.Prefix), func(s *engine.Session) bool {
+		id := s.ClientID()
+		if !strings.HasPrefix(id, q.Prefix) {
+			return false
+		}
+		c, ip, ok := s.Summary()
+		if ok && id != after && (q.User == "" || c.User == q.User) &&
+			(q.State == "" || c.State == q.State) && c.Queued+c.InFlight >= q.MinQueued &&
+			(!q.Address.IsValid() || q.Address.Contains(ip)) && wanted.in(id, c.User, c.Address) {
+			return p.add(id, &c, len(id)+len(c.User))
+		}
+		return p.skip(id)
+	})
+}
+
+// mergeClients chooses between the two copies of a session that is moving.
+func mergeClients(into, other *view.Client) {
+	if other.State == view.Connected || into.State != view.Connected && other.Queued > into.Queued {
+		*into = *other
+	}
+}
+
+type clientRequest struct {
+	ClientID string
+	Payloads bool
+}
+
+// Client describes one session.
+func (in *Inspector) Client(ctx context.Context, clientID string, payloads bool,
+) (view.ClientDetail, error) {
+	return askOwner(ctx, in, clientID, readTimeout, in.client, clientRequest{clientID, payloads})
+}
+
+func (in *Inspector) serveClient(ctx context.Context, r clientRequest) (view.ClientDetail, error) {
+	s, err := in.b.OwnedSession(ctx, r.ClientID)
+	if err != nil {
+		return view.ClientDetail{}, err
+	}
+	d, p := s.Detail(r.Payloads), newPart[view.ClientSubscription](MaxLimit)
+	addSubscriptions(&p, s, "", anySubscription)
+	d.Subscribed = p.Items
+	return d, nil
+}
+
+// QueuedMessages returns a page of the messages of a session. Their keys are their numbers.
+func (in *Inspector) QueuedMessages(ctx context.Context, q QueueQuery, p Paging,
+) (page Page[view.QueuedMessage], _ error) {
+	c, limit, err := parsePaging("queue", p)
+	if err != nil {
+		return page, err
+	}
+	in.pacer.observe(in.b.Counters().Packets())
+	in.pacer.wait(ctx)
+	own, err := askOwner(ctx, in, q.ClientID, readTimeout, in.queue,
+		partRequest[QueueQuery]{q, c.After, limit})
+	if err != nil {
+		return page, err
+	}
+	return own.page(c), nil
+}
+
+func (in *Inspector) serveQueue(ctx context.Context, r partRequest[QueueQuery],
+) (part[view.QueuedMessage], error) {
+	p := newPart[view.QueuedMessage](r.Limit)
+	after, err := strconv.ParseUint(cmp.Or(r.After, "0"), 10, 64)
+	if err != nil {
+		return p, invalid("the cursor is damaged; begin without one")
+	}
+	s, err := in.b.OwnedSession(ctx, r.Query.ClientID)
+	if err != nil {
+		return p, err
+	}
+	s.MessagesAfter(after, r.Query.Payloads, func(seq uint64, m view.QueuedMessage) bool {
+		return p.add(strconv.FormatUint(seq, 10), &m, messageSize(&m.MessageInfo)+len(m.Group))
+	})
+	return p, nil
+}
+
+// messageSize returns the size of the texts and the payload in a description.
+func messageSize(m *view.MessageInfo) int {
+	size := len(m.TopicName) + len(m.Publisher) + len(m.Payload)
+	if p := m.Properties; p != nil {
+		size += len(p.ContentType.Value) + len(p.ResponseTopic.Value) + len(p.CorrelationData)
+		for _, u := range p.UserProperties {
+			size += len(u.Key) + len(u.Value)
+		}
+	}
+	return size
+}

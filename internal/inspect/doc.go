@@ -1,0 +1,19 @@
+// Package inspect lets an operator see and change the clients of a whole cluster from any node. It
+// implements the methods in the files inspect.go and explain.go of package shoal, which documents
+// them.
+//
+//	call      requests to a node, and to the owner node of a session
+//	page      lists: the parts of all nodes are merged into one page
+//	pace      pauses between pages, which protect the traffic of clients
+//	clients, subscriptions, retained, status, actions
+//	explain   why a message would not arrive; nearest finds a filter with a typing error
+//	trace     collects the events of package trace from all nodes
+//
+// Each operation has two halves: one runs on the node that was asked, and the other, whose name
+// begins with serve, on each node that has the data. Without a cluster, and for the node itself,
+// the first calls the second directly. Between nodes they use named requests (package membership)
+// with JSON, so the names of the fields are part of the format.
+//
+// The package keeps no state about sessions. It reads and changes them only through the methods in
+// the engine's files inspect*.go.
+package inspect

@@ -1,0 +1,59 @@
+package trace
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+func TestBufferReportsAGapAtItsPlace(t *testing.T) {
+	b := Buffer{MaxBytes: 2 * new(Event).cost()}
+	for range 5 {
+		b.Push(&Event{Kind: Routed, Node: "n"})
+	}
+	require.Equal(t, Routed, b.Pop().Kind)
+	b.Push(&Event{Kind: Dropped})
+	require.Equal(t, Routed, b.Pop().Kind)
+	gap := b.Pop()
+	require.Equal(t, []string{Gap, "n"}, []string{gap.Kind, gap.Node})
+	require.Contains(t, gap.Text, "3 events were lost")
+	require.Equal(t, Dropped, b.Pop().Kind)
+	require.Zero(t, b.Len())
+}
+
+// The packets of one write may be split into segments anywhere.
+func TestPacketsOut(t *testing.T) {
+	var written []byte
+	for _, p := range []packets.Packet{
+		&packets.PingResp{},
+		&packets.Publish{TopicName: "t", Payload: bytes.Repeat([]byte("x"), 3*MaxPayloadBytes)},
+		&packets.PubAck{PacketID: 7},
+	} {
+		var err error
+		written, err = packets.Append(written, p, packets.V5)
+		require.NoError(t, err)
+	}
+	for _, size := range []int{1, 3, 1000, len(written)} {
+		var tracer Tracer
+		r, err := tracer.Start("id", "", Options{ClientID: "c", Duration: time.Minute, MaxEvents: 9})
+		require.NoError(t, err)
+		tracer.PacketsOut(Conn{ClientID: "c", Version: packets.V5},
+			slices.Collect(slices.Chunk(written, size)))
+		events, _ := r.Take(t.Context(), 0)
+		r.Close()
+		require.False(t, tracer.On())
+		var texts []string
+		for _, e := range events {
+			texts = append(texts, e.Text)
+		}
+		require.Equal(t, []string{
+			`PINGRESP to "c"`, `PUBLISH to "c", "t", QoS 0, 12288 bytes`,
+			`PUBACK to "c", packet 7, Success (0x00)`,
+		}, texts)
+	}
+}
