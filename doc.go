@@ -50,13 +50,15 @@
 // error.
 //
 // Observers are called after something has happened: [ConnectObserver], [DisconnectObserver],
-// [SubscriptionObserver], [UnsubscriptionObserver], [PublishObserver], [SessionObserver],
-// [DropObserver] and [BridgeObserver].
+// [SubscriptionObserver], [UnsubscriptionObserver], [PublishObserver], [AcknowledgeObserver],
+// [WillObserver], [RetainedObserver], [SessionObserver], [DropObserver], [NodeObserver] and
+// [BridgeObserver].
 //
 // These rules apply to both:
 //
 //   - Hooks are called concurrently, mostly on the goroutine of the client's connection. A hook
-//     that blocks delays that client. Only a DropObserver has a goroutine of its own.
+//     that blocks delays that client. The observers of drops, retained messages and nodes are
+//     called on separate goroutines.
 //   - The broker holds no lock while it calls a hook, so a hook may call methods of the
 //     [Broker].
 //   - If a hook panics, the broker logs it and closes the client's connection. If an interceptor

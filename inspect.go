@@ -37,7 +37,8 @@ type Paging struct {
 }
 
 // Page is a part of a list. A list is not a snapshot: an item that exists from the first page to
-// the last is on exactly one of them, and others may or may not be.
+// the last is on exactly one of them, and others may or may not be. Only a session that moves to
+// another node between the answers of the two can be missed.
 type Page[T any] struct {
 	// Items may be fewer than Paging.Limit even if more follow: if they are large, or if a search
 	// has taken two seconds.

@@ -21,16 +21,18 @@ type SessionFinder interface {
 	// FindSession returns the session of a client whose owner node this is, or nil if it has ended.
 	// The caller holds the ClientID; see Sessions.Claim.
 	FindSession(ctx context.Context, clientID string) (*Session, error)
-	// AwaitFailovers returns when this node has restored the sessions that it has got so far.
-	AwaitFailovers(ctx context.Context) error
+	// AwaitFailovers returns when this node has restored the sessions that it has got so far, and
+	// those that it gets up to a membership index.
+	AwaitFailovers(ctx context.Context, index uint64) error
 }
 
 // AwaitSessions returns when Sessions has the sessions that this node has got from failed nodes.
-func (b *Broker) AwaitSessions(ctx context.Context) error {
+// index is the membership index of a node that may know of a later failure.
+func (b *Broker) AwaitSessions(ctx context.Context, index uint64) error {
 	if b.cluster == nil {
 		return nil
 	}
-	return b.cluster.node.AwaitFailovers(ctx)
+	return b.cluster.node.AwaitFailovers(ctx, index)
 }
 
 // OwnedSession returns the session of a client. The error is ErrNoSession if there is none, and

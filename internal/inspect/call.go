@@ -152,9 +152,7 @@ func handle[Request, Answer any](in *Inspector, name string,
 			data, err = in.cluster.Ask(ctx, node, name, data)
 		}
 		if err == nil {
-			began := time.Now()
 			err = json.Unmarshal(data, &a)
-			in.pacer.charge(time.Since(began))
 		}
 		switch {
 		case err != nil:
@@ -306,11 +304,16 @@ type result[Answer any] struct {
 	took   time.Duration
 }
 
-// askAll sends a request to several nodes at the same time, and waits for up to answerTimeout.
+// askAll sends a request to several nodes at the same time, and waits for up to answerTimeout. If
+// ctx ends sooner, it leaves the caller a part of the time, to return the answers that have come.
 func askAll[Request, Answer any](ctx context.Context, nodes []string, ask call[Request, Answer],
 	r Request,
 ) []result[Answer] {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	timeout := answerTimeout
+	if end, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, max(time.Until(end)*3/4, answerTimeout/5))
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	results, began := make([]result[Answer], len(nodes)), time.Now()
 	var wg sync.WaitGroup

@@ -98,10 +98,11 @@ func (in *Inspector) QueuedMessages(ctx context.Context, q QueueQuery, p Paging,
 	in.pacer.observe(in.b.Counters().Packets())
 	in.pacer.wait(ctx)
 	own, err := askOwner(ctx, in, q.ClientID, readTimeout, in.queue,
-		partRequest[QueueQuery]{q, c.After, limit})
+		partRequest[QueueQuery]{Query: q, After: c.After, Limit: limit})
 	if err != nil {
 		return page, err
 	}
+	in.pacer.charge(own.Work + len(own.Items)*remoteItemWork)
 	return own.page(c), nil
 }
 

@@ -222,13 +222,10 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 	id, topic := x.r.ClientID, x.r.Topic
 	refused := false
 	for _, r := range slices.Backward(x.detail.Refused) {
-		if topics.ValidateFilter(r.TopicFilter) != nil {
-			x.add(delivered, "", "An invalid filter of %q was refused: %q.", id, r.TopicFilter)
-		} else if topics.Match(matchOf(r.TopicFilter), topic) {
+		if topics.ValidateFilter(r.TopicFilter) == nil && topics.Match(matchOf(r.TopicFilter), topic) {
 			refused = true
-			x.add(notDelivered, causeSubscribeDenied, "The subscription of %q to %q was refused %v ago: "+
-				"%s. When that is corrected, the client must subscribe again.", id, r.TopicFilter,
-				time.Since(r.At).Round(time.Second), r.Reason)
+			x.add(notDelivered, causeSubscribeDenied, "%s When that is corrected, the client must "+
+				"subscribe again.", refusalText(&r))
 		}
 	}
 	exact := view.ClientSubscription{TopicFilter: topic, QoS: x.r.QoS.Value}
@@ -237,12 +234,27 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 		x.add(notDelivered, causeSubscribeDenied, "%q may not subscribe to %q: %v.", id, topic,
 			denial(a))
 	}
-	if x.Nearest = nearest(subs, topic); x.Nearest == "" {
-		x.add(notDelivered, causeNoMatchingFilter, "%q has no subscriptions.", id)
-		return
+	text := fmt.Sprintf("%q has no subscriptions.", id)
+	if x.Nearest = nearest(subs, topic); x.Nearest != "" {
+		text = fmt.Sprintf("No subscription of %q matches %q. The nearest is %q: %s.", id, topic,
+			x.Nearest, difference(matchOf(x.Nearest), topic))
 	}
-	x.add(notDelivered, causeNoMatchingFilter, "No subscription of %q matches %q. The nearest is %q: "+
-		"%s.", id, topic, x.Nearest, difference(matchOf(x.Nearest), topic))
+	// A filter with a typing error is often refused, because no rule allows it or it is invalid.
+	for _, r := range x.detail.Refused {
+		subs = append(subs, view.ClientSubscription{TopicFilter: r.TopicFilter})
+	}
+	closest := nearest(subs, topic)
+	for _, r := range x.detail.Refused {
+		if r.TopicFilter == closest && !refused {
+			text += " " + refusalText(&r)
+		}
+	}
+	x.add(notDelivered, causeNoMatchingFilter, "%s", text)
+}
+
+func refusalText(r *view.RefusedSubscription) string {
+	return fmt.Sprintf("The subscription to %q was refused %v ago: %s.", r.TopicFilter,
+		time.Since(r.At).Round(time.Second), r.Reason)
 }
 
 var errRestricted = errors.New("the rules of the client do not allow it to read this topic")

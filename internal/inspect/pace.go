@@ -21,26 +21,33 @@ type pacer struct {
 	busy    bool
 }
 
+// Work is counted and not timed, because on a busy machine its time is mostly that of waiting for a
+// processor. The unit is the examination of one session, which takes some hundred nanoseconds.
 const (
-	// workFactor is how many times longer than its work a listing takes on one processor. Only a
-	// part of the work is measured, about half of it.
-	workFactor = 100
+	// itemWork is that of an item on a page, with the collection of its garbage.
+	itemWork = 8
+	// remoteItemWork is the further work for an item that comes from another node, as JSON.
+	remoteItemWork = 32
+	// workRate is the work per second and processor: a few percent of what it can do.
+	workRate = 100_000
 	// freeWork is how much work needs no pause after a quiet time.
-	freeWork = 20 * time.Millisecond
+	freeWork = 100_000
+
 	// maxPause limits one pause, so that a page is still answered soon.
 	maxPause = 500 * time.Millisecond
 	// busyRate is the number of packets per second from which the broker counts as busy, and
 	// rateInterval the least time over which it is measured.
-	busyRate     = 2000
+	busyRate     = 5000
 	rateInterval = 10 * time.Millisecond
 )
 
-func stretched(work time.Duration) time.Duration {
-	return work * workFactor / time.Duration(runtime.GOMAXPROCS(0))
+// stretched returns the time that some work may take.
+func stretched(work int) time.Duration {
+	return time.Duration(work) * (time.Second / workRate) / time.Duration(runtime.GOMAXPROCS(0))
 }
 
 // charge accounts for work that a listing has done.
-func (p *pacer) charge(work time.Duration) {
+func (p *pacer) charge(work int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()

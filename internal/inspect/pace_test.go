@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +10,7 @@ import (
 )
 
 func TestPacer(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	synctest.Test(t, func(t *testing.T) {
 		var p pacer
 		var packets uint64
@@ -21,7 +23,7 @@ func TestPacer(t *testing.T) {
 				time.Sleep(time.Millisecond)
 				packets += uint64(time.Since(began).Seconds() * packetsPerSecond)
 				p.observe(packets)
-				p.charge(time.Millisecond)
+				p.charge(MaxLimit * itemWork)
 			}
 			return paused
 		}
@@ -29,7 +31,7 @@ func TestPacer(t *testing.T) {
 		time.Sleep(time.Minute)
 		packets += 1e6
 		require.Zero(t, list(10, 1e5), "a few pages")
-		require.InEpsilon(t, stretched(time.Second), list(1000, 1e5)+time.Second, 0.1)
+		require.InEpsilon(t, stretched(1000*MaxLimit*itemWork), list(1000, 1e5)+time.Second, 0.1)
 		list(20, 0)
 		require.Zero(t, list(1000, 0), "the traffic has ended")
 	})

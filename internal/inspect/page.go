@@ -63,6 +63,9 @@ type partRequest[Query any] struct {
 	Query Query
 	After string
 	Limit int
+	// Index is the membership index of the node that asks. That node does not ask those that were
+	// evicted up to there, so their successors must answer for their sessions.
+	Index uint64
 }
 
 // part is the answer of a node.
@@ -73,7 +76,9 @@ type part[T any] struct {
 	More  bool
 	Last  string
 	Bytes int // approximate size of Items
-	// Packets counts all that the node has received and sent; see pacer.
+	// Work is that of making the part, and Packets counts all that the node has received and sent;
+	// see pacer.
+	Work    int
 	Packets uint64
 
 	limit, examined int
@@ -93,14 +98,14 @@ func (p *part[T]) add(key string, item *T, size int) bool {
 		p.Keys, p.Items = slices.Grow(p.Keys, p.limit-16), slices.Grow(p.Items, p.limit-16)
 	}
 	p.Keys, p.Items = append(p.Keys, key), append(p.Items, *item)
-	p.Last, p.Bytes = key, p.Bytes+size+len(key)
+	p.Last, p.Bytes, p.Work = key, p.Bytes+size+len(key), p.Work+itemWork
 	return true
 }
 
 // skip records that there are no further items up to a key. It returns false if enough entries were
 // examined.
 func (p *part[T]) skip(key string) bool {
-	p.examined++
+	p.examined, p.Work = p.examined+1, p.Work+1
 	p.Last, p.More = key, p.examined >= maxExamined
 	return !p.More
 }
@@ -132,12 +137,10 @@ func newList[Query, T any](in *Inspector, name string,
 		if in.cluster != nil && !in.cluster.IsUp() {
 			return p, errs.ErrNotServing // it has no sessions, and does not know who has
 		}
-		if err := in.b.AwaitSessions(ctx); err != nil {
+		if err := in.b.AwaitSessions(ctx, r.Index); err != nil {
 			return p, err
 		}
-		began := time.Now()
 		serve(&r.Query, r.After, &p)
-		in.pacer.charge(time.Since(began))
 		p.Packets = in.b.Counters().Packets()
 		return p, nil
 	})
@@ -177,22 +180,31 @@ func (l *list[Query, T]) page(ctx context.Context, q Query, node string, p Pagin
 // askNodes returns the parts for the next need items, and adds the nodes that do not answer to c.
 func (l *list[Query, T]) askNodes(ctx context.Context, q Query, only string, c *cursor, need int,
 ) (parts []part[T]) {
-	members := l.in.members()
-	nodes := slices.DeleteFunc(slices.Clone(members), func(name string) bool {
+	nodes := slices.DeleteFunc(l.in.members(), func(name string) bool {
 		return only != "" && name != only ||
 			slices.ContainsFunc(c.Silent, func(u Unanswered) bool { return u.Node == name })
 	})
 	// Each node probably has its share of the items. If not, there is another round.
-	share := min(need, need/max(len(nodes), 1)+need/16+16)
+	share := min(need, need/max(len(nodes), 1)+need/32+16)
+	request := partRequest[Query]{Query: q, After: c.After, Limit: share}
+	if l.in.cluster != nil {
+		request.Index = l.in.cluster.State().MembershipIndex()
+	}
 	var packets uint64
-	for _, r := range askAll(ctx, nodes, l.ask, partRequest[Query]{q, c.After, share}) {
-		if r.err == nil && len(r.answer.Keys) == len(r.answer.Items) {
-			parts, packets = append(parts, r.answer), packets+r.answer.Packets
-		} else {
+	var work, decoded int // the nodes work at the same time, but this one decodes all answers
+	for _, r := range askAll(ctx, nodes, l.ask, request) {
+		p := &r.answer
+		if r.err != nil || len(p.Keys) != len(p.Items) {
 			c.Silent = append(c.Silent, l.in.unanswered(r.node, cmp.Or(r.err, errMalformed)))
+			continue
+		}
+		parts, packets, work = append(parts, *p), packets+p.Packets, max(work, p.Work)
+		if r.node != l.in.b.NodeName() {
+			decoded += len(p.Items)
 		}
 	}
 	l.in.pacer.observe(packets)
+	l.in.pacer.charge(work + decoded*remoteItemWork)
 	return parts
 }
 
@@ -201,6 +213,10 @@ var errMalformed = invalid("the answer is malformed")
 // take moves items from the parts to the page in the order of their keys, as far as no node can
 // have further ones before them. It advances c, and reports whether the list continues.
 func (l *list[Query, T]) take(page *Page[T], parts []part[T], c *cursor, limit int) (more bool) {
+	if len(parts) == 1 && page.Items == nil && len(parts[0].Items) <= limit { // saves a copy
+		page.Items, c.After = parts[0].Items, parts[0].Last
+		return parts[0].More
+	}
 	var complete string // the key up to which all nodes have sent their items, if more is set
 	count := 0
 	for i := range parts {
@@ -244,9 +260,9 @@ func localPage[T any](ctx context.Context, in *Inspector, name string, p Paging,
 	if in.pacer.wait(ctx); ctx.Err() != nil {
 		return Page[T]{}, ctx.Err()
 	}
-	own, began := newPart[T](limit), time.Now()
+	own := newPart[T](limit)
 	fill(c.After, &own)
-	in.pacer.charge(time.Since(began))
+	in.pacer.charge(own.Work)
 	return own.page(c), nil
 }
 

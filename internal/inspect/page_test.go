@@ -22,7 +22,8 @@ func TestSearchInALongList(t *testing.T) {
 	_, err := b.Subscribe(t.Context(), filters, engine.SubscribeOptions{})
 	require.NoError(t, err)
 	in := New(b)
-	own, err := in.filters.ask(t.Context(), "", partRequest[FilterQuery]{FilterQuery{Search: "x"}, "", 1})
+	own, err := in.filters.ask(t.Context(), "",
+		partRequest[FilterQuery]{Query: FilterQuery{Search: "x"}})
 	require.NoError(t, err)
 	require.True(t, own.More)
 	require.Equal(t, filters[maxExamined-1], own.Last)

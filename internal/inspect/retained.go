@@ -58,6 +58,7 @@ func (in *Inspector) RetainedLevels(ctx context.Context, prefix string, p Paging
 		}
 		var level levelCount
 		add := func() bool {
+			p.Work += level.Messages / 8
 			return level.Messages == 0 || p.add(level.Topic+"\x00", &level.RetainedLevel, len(level.Topic))
 		}
 		now := in.b.Nano()
@@ -131,6 +132,7 @@ func (in *Inspector) DeleteRetained(ctx context.Context, filter string) (deleted
 func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admission.Ban], error) {
 	return localPage(ctx, in, "bans", p, func(after string, p *part[admission.Ban]) {
 		wanted, bans := newSearch(text), in.b.Bans()
+		p.Work += len(bans)
 		first, found := slices.BinarySearchFunc(bans, after, func(b admission.Ban, key string) int {
 			return strings.Compare(banKey(&b), key)
 		})

@@ -90,7 +90,7 @@ func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 			}
 			nodes[name] = n
 		}
-		n.Voter, n.Leader, n.Attributes = r.Voter, name == s.Leader, r.Node.Attributes
+		n.Voter, n.Leader, n.Attributes = r.Voter, name == s.Leader, maps.Clone(r.Node.Attributes)
 	}
 }
 

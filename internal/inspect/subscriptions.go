@@ -136,6 +136,7 @@ func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGro
 				g.trimMembers()
 			}
 		})
+		p.Work += g.MemberCount + g.Backlog/8
 		if g.trimMembers(); g.MemberCount == 0 {
 			return p.skip(name)
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"io"
 	"slices"
 	"sync"
@@ -257,7 +256,7 @@ func (s *source) handle(a *pollAnswer, err error) {
 	gap := trace.Event{Time: time.Now(), Node: s.node, Kind: trace.Gap}
 	switch {
 	case s.failing:
-	case errors.Is(err, trace.ErrTooMany):
+	case errs.ReasonCodeOf(err, 0) == packets.QuotaExceeded:
 		gap.Text = "node " + s.node + " does not take part: " + err.Error()
 	case err != nil:
 		gap.Text = "node " + s.node + " does not answer: " + s.t.in.unanswered(s.node, err).Reason

@@ -13,9 +13,10 @@ func (n *clusterNode) FindSession(ctx context.Context, id string) (*engine.Sessi
 
 // AwaitFailovers implements engine.SessionFinder. It fails if sessions cannot be read from the
 // shared store.
-func (n *clusterNode) AwaitFailovers(ctx context.Context) error {
+func (n *clusterNode) AwaitFailovers(ctx context.Context, index uint64) error {
 	// The replicated state names the successor before the failover is queued.
-	if err := n.failovers.awaitReadableIndex(ctx, n.State().MembershipIndex()); err != nil {
+	index = max(index, n.State().MembershipIndex())
+	if err := n.failovers.awaitReadableIndex(ctx, index); err != nil {
 		return err
 	}
 	if n.failovers.unreadable.Load() != nil {

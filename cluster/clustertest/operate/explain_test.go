@@ -1,12 +1,17 @@
 package operate_test
 
 import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -116,4 +121,33 @@ func TestExplainLimits(t *testing.T) {
 		require.Len(t, w.explains(to("slow", "t"), "not_delivered queue_full").Drops, 1)
 		require.Equal(t, 2, w.client(0, "absent").Queued)
 	})
+}
+
+func TestExplainNamesTheRuleOfAFile(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "users.yml")
+	require.NoError(t, os.WriteFile(path, []byte(
+		`
+anonymous: true
+anonymous-rules:
+  - {deny: subscribe, topic: plant/secret/#}
+  - {allow: subscribe, topic: plant/#}
+`), 0o600))
+	users, err := file.New(file.Config{Path: path, NoWatch: true})
+	require.NoError(t, err)
+	w := &world{t: t, options: []shoal.Option{shoal.WithAuthenticator(users)}}
+	w.start()
+	t.Cleanup(func() { require.NoError(t, errors.Join(w.single.Shutdown(context.Background()), users.Close())) })
+	c := w.connect(0, "c")
+	c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{
+		{TopicFilter: "plant/secret/+"}, {TopicFilter: "plnt/pump"}, {TopicFilter: "plant/valve", QoS: 1},
+	}})
+	for range 2 {
+		w.explains(to("c", "plant/secret/key"), "not_delivered subscribe_denied",
+			"deny subscribe plant/secret/#")
+		w.explains(to("c", "plant/pump"), "not_delivered no_matching_filter", `"plnt/pump" was refused`)
+		err = w.single.Disconnect(t.Context(), "c", shoal.DisconnectOptions{})
+	}
+	require.ErrorIs(t, err, shoal.ErrNotConnected)
+	w.explains(to("c", "plant/valve"), "queued offline")
 }

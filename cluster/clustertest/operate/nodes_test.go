@@ -1,16 +1,21 @@
 package operate_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -174,4 +179,66 @@ func TestClusterWithAnOldNode(t *testing.T) {
 		w.cluster.Restart(2)
 		require.Equal(t, []string{"there"}, w.ids(0, shoal.ClientQuery{}))
 	}, clustertest.WithLevels(func(i int) (int, int) { return 1, 2 - i/2 }))
+}
+
+// The node that is asked learns of an eviction before a successor does.
+func TestListWaitsForTheSuccessors(t *testing.T) {
+	t.Parallel()
+	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
+		w, leader := &world{t: t, cluster: c}, c.Leader()
+		dead, late := (leader+1)%5, (leader+2)%5
+		for i := range 30 {
+			w.absent(dead, fmt.Sprint(i))
+		}
+		c.Kill(dead)
+		asked := (leader + 3) % 5
+		c.Network().SetDelay(w.name(leader), w.name(late), 300*time.Millisecond)
+		for len(c.Node(asked).Status().Nodes) == 5 {
+			time.Sleep(time.Millisecond)
+		}
+		require.Len(t, w.ids(asked, shoal.ClientQuery{}), 30)
+	})
+}
+
+func TestShortDeadlineStillGetsTheOtherNodes(t *testing.T) {
+	inClusters(t, func(t *testing.T, w *world) {
+		w.absent(1, "c")
+		w.cluster.Pause(2)
+		defer w.cluster.Resume(2)
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		page, err := w.node(0).ClientsPage(ctx, shoal.ClientQuery{}, shoal.Paging{})
+		require.NoError(t, err)
+		require.Len(t, page.Items, 1)
+		require.Equal(t, []shoal.Unanswered{{Node: "c03", Reason: "no answer in time"}}, page.Unanswered)
+	})
+}
+
+// A Cluster of the program may have none of the optional interfaces.
+func TestClusterWithoutOptionalInterfaces(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, network := t.Context(), memnet.New(1)
+		var nodes []*shoal.Broker
+		var join []string
+		for _, name := range []string{"a", "b"} {
+			host := network.Host(name)
+			c := cluster.New(cluster.Config{
+				Name: name, Network: host, BindIP: host.IP(), Bootstrap: join == nil, Join: join,
+			})
+			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(struct{ shoal.Cluster }{c}))
+			require.NoError(t, err)
+			require.NoError(t, b.Start(ctx))
+			t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
+			require.NoError(t, b.Ready(ctx))
+			nodes, join = append(nodes, b), []string{c.Addr()}
+		}
+		(&world{t: t, single: nodes[1]}).absent(0, "c")
+		w := &world{t: t, single: nodes[0]}
+		require.Equal(t, "b", w.client(0, "c").Node)
+		s, states := w.status(0)
+		require.Equal(t, "serving serving", states)
+		require.Equal(t, shoal.HealthOK, s.Health)
+		require.ErrorIs(t, nodes[0].RemoveNode(ctx, "b"), errors.ErrUnsupported)
+	})
 }
