@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/backup"
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/inspect"
 	"github.com/shoalmq/shoal/internal/sys"
@@ -19,6 +20,7 @@ type Broker struct {
 	cfg       config
 	hooks     hooks
 	bridges   bridges
+	backups   *backup.Service
 }
 
 // New creates a [Broker]. It checks all options and returns all errors joined into one. It does
@@ -44,6 +46,7 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	b.inspector = inspect.New(b.engine)
 	b.bridges.init(b)
+	b.backups = backup.New(b.engine)
 	return b, nil
 }
 

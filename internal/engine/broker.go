@@ -49,6 +49,7 @@ type Broker struct {
 	index         *topics.Index[target]
 	groups        Groups
 	waker         groupWaker
+	withdrawals   withdrawalWatchers
 	retainedStore retain.Store
 	wills         storedWills
 	banList       admission.BanList

@@ -68,6 +68,9 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	if e.Seq != 0 && (*Session)(l).stores(e) {
 		l.b.journal.EntryEnded((*Session)(l), e)
 	}
+	if why == core.Withdrawn && e.Share != "" && IsRedeliverable(e) {
+		l.b.withdrawals.notify(e)
+	}
 	var reason metrics.DropReason
 	switch why {
 	case core.Refused:

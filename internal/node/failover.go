@@ -41,6 +41,7 @@ type failover struct {
 	begun     chan struct{}
 	term      uint64 // of this node; see Member.Term
 	coldStart bool   // the sessions are those of an earlier cluster; see sharedstore_coldstart.go
+	imported  bool   // they come from a backup, so the shared store does not have them yet
 }
 
 // failovers runs the failovers of this node one after another.
@@ -255,7 +256,9 @@ func (n *clusterNode) runFailover(f *failover) {
 	if f.begun != nil {
 		<-f.begun
 	}
-	n.placement.loadFailover(f)
+	if !f.imported {
+		n.placement.loadFailover(f)
+	}
 	create := n.RestoreSession
 	if f.coldStart {
 		create = n.RestoreFromColdStart
@@ -290,7 +293,7 @@ func (n *clusterNode) runFailover(f *failover) {
 		}
 	}
 	n.b.WakeGroupsNamed(f.filters...) // the failed node may have been redelivering
-	if len(restored) > 0 {
+	if len(restored) > 0 && !f.imported {
 		n.Log().Info("sessions adopted", "node", f.failed, "sessions", len(restored))
 	}
 }

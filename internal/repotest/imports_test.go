@@ -110,7 +110,7 @@ var brokerRows = [][]string{
 	{"retain", "admission", "sys", "membership"},
 	{"routes", "mirror", "trace"},
 	{"engine"},
-	{"forward", "replication", "inproc", "inspect", "legacy"},
+	{"forward", "replication", "inproc", "inspect", "legacy", "backup"},
 	{"node"},
 }
 

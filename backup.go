@@ -1,0 +1,75 @@
+package shoal
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/backup"
+)
+
+// The errors of [Broker.Restore] and [CheckBackup]. They are wrapped.
+var (
+	// ErrInvalidBackup means that the data is no backup, or is cut off, damaged or of a later
+	// version. The text says which.
+	ErrInvalidBackup = backup.ErrInvalid
+	// ErrNotEmpty means that the broker has persistent sessions, retained messages or bans.
+	ErrNotEmpty = backup.ErrNotEmpty
+)
+
+// BackupOptions are the options of [Broker.Backup], [Broker.Restore] and [CheckBackup].
+type BackupOptions struct {
+	// Progress gets the counts of what has been written or read so far, a few times a second and
+	// on the caller's goroutine. It may be nil.
+	Progress func(BackupSummary)
+}
+
+// BackupSummary says what a backup contains.
+type BackupSummary struct {
+	Began         time.Time // when the backup began
+	Sessions      int       // persistent sessions
+	Subscriptions int       // of these sessions
+	Messages      int       // queued or in flight; a message counts once for each session
+	Wills         int
+	Retained      int
+	Bans          int
+	Bytes         int64 // the size of the backup
+}
+
+func (o BackupOptions) progress() func(backup.Summary) {
+	if o.Progress == nil {
+		return nil
+	}
+	return func(s backup.Summary) { o.Progress(BackupSummary(s)) }
+}
+
+// Backup writes the persistent sessions, wills, retained messages and bans to w, in a cluster those
+// of all nodes. Clients are served meanwhile, however slow w is.
+//
+// The backup has every message that was acknowledged before the call, unless its recipient has got
+// it by the time that its session is copied. Later changes may be included or not; docs/backup.md
+// has the details. If Backup cannot ensure this, for example because a node fails meanwhile, it
+// returns an error, and what it has written is no valid backup.
+func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (BackupSummary, error) {
+	s, err := b.backups.Take(ctx, w, o.progress())
+	return BackupSummary(s), publicError(err)
+}
+
+// Restore reads a backup from r, and returns when the broker has stored its contents. The broker,
+// or its cluster, must be running and empty; otherwise the error is [ErrNotEmpty]. Its Storage and
+// its number of nodes may differ from those of the backup.
+//
+// Restore reads and checks all of r before it changes anything, and holds it in memory for that.
+// From then on, it does not stop when ctx ends. The sessions come back as after a crash: their
+// clients are disconnected, and wills are published after their delays.
+func (b *Broker) Restore(ctx context.Context, r io.Reader, o BackupOptions) (BackupSummary, error) {
+	s, err := b.backups.Restore(ctx, r, o.progress())
+	return BackupSummary(s), publicError(err)
+}
+
+// CheckBackup reads r to its end, and returns [ErrInvalidBackup] unless it is a complete backup
+// that this version can restore.
+func CheckBackup(ctx context.Context, r io.Reader, o BackupOptions) (BackupSummary, error) {
+	s, err := backup.Check(ctx, r, o.progress())
+	return BackupSummary(s), err
+}

@@ -1,0 +1,9 @@
+package backup_test
+
+import (
+	"testing"
+
+	"github.com/shoalmq/shoal/internal/leaktest"
+)
+
+func TestMain(m *testing.M) { leaktest.Main(m) }

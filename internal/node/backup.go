@@ -1,0 +1,84 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/shoalmq/shoal/internal/backup"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/membership"
+)
+
+var _ backup.Node = (*clusterNode)(nil)
+
+// OwnSession implements backup.Node.
+func (n *clusterNode) OwnSession(ctx context.Context, id string) (*engine.Session, bool, error) {
+	if err := n.awaitRestored(ctx, id); err != nil {
+		return nil, false, err
+	}
+	s := n.b.Sessions().Get(id)
+	if s == nil && n.State().Stored(n.Name(), id) != nil {
+		// It has just ended, or the CONNECT that was to move it here was cancelled.
+		release, err := n.b.Sessions().Claim(id, ctx.Done())
+		if err != nil {
+			return nil, false, err
+		}
+		defer release()
+		if s, err = n.currentSession(ctx, id, false); err != nil {
+			return nil, false, err
+		}
+	}
+	// A session that is not here may have moved away, or be about to arrive.
+	if p := n.State().Placement(id); p == nil || p.Owner != n.Name() || !n.Serving() ||
+		s == nil && (n.b.Sessions().Get(id) != nil || n.State().Stored(n.Name(), id) != nil) {
+		return nil, false, nil
+	}
+	return s, true, nil
+}
+
+// ImportSessions implements backup.Node. It restores the sessions as a cold start does.
+func (n *clusterNode) ImportSessions(ctx context.Context, list []engine.FailoverSession) error {
+	j, ids := joinAttempt{n, n.JoinIndex()}, make([]string, len(list))
+	for i := range list {
+		ids[i] = list[i].ClientID
+	}
+	own, err := j.claimSessions(ctx, ids)
+	if err != nil {
+		return err
+	}
+	stored := make(map[string]*fsm.Session, len(list))
+	for i := range list {
+		stored[list[i].ClientID] = list[i].Stored
+	}
+	for i := range own {
+		own[i].Stored = stored[own[i].ClientID]
+	}
+	if err := j.ifMember(func() {
+		n.failovers.add(&failover{
+			index: n.AppliedIndex(), failed: n.Name(), sessions: own, term: n.Term(),
+			coldStart: true, imported: true,
+		})
+	}); err != nil {
+		return err
+	}
+	if err := n.failovers.Await(ctx); err != nil {
+		return err
+	}
+	for i := range own {
+		if s := n.b.Sessions().Get(own[i].ClientID); s != nil {
+			err = errors.Join(err, s.StoreImported(own[i].Stored))
+		}
+	}
+	switch err = errors.Join(err, n.b.FlushStore(ctx), n.Routes().AwaitAllPropagated(ctx)); {
+	case j.isOutdated():
+		return membership.ErrEvicted
+	case err == nil && len(own) < len(list):
+		return fmt.Errorf("%d clients of the backup have connected meanwhile", len(list)-len(own))
+	}
+	return err
+}
+
+// PublishWills implements backup.Node.
+func (n *clusterNode) PublishWills() { n.publishPendingWills() }
