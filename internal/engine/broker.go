@@ -78,6 +78,7 @@ type Broker struct {
 	events      chan func() // for reportEvents; nil without such observers
 
 	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
+	connectLines                               connectLines
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
 	// acknowledgements that are delayed because of full queues

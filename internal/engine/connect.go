@@ -206,7 +206,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.checkFlapping(); err != nil {
 		return err
 	}
-	if err := c.b.attachOrReplace(ctx, c, p, &terms, assigned); err != nil {
+	if err := c.attachInTurn(ctx, p, &terms, assigned); err != nil {
 		return err
 	}
 	c.s.mu.Lock()

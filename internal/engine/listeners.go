@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -203,13 +204,20 @@ func (b *Broker) acceptFrom(l *listener) {
 	b.log.Info("listening", "address", l.Addr().String(), "listener", l.name)
 }
 
+// acceptsPerTurn is the number of connections after which accept lets the other goroutines run.
+// Otherwise a storm would put thousands of handshakes before the heartbeats between the nodes.
+const acceptsPerTurn = 16
+
 // accept serves the connections of a listener until it is closed.
 func (b *Broker) accept(l *listener) {
 	// The broker's own listeners apply the reserve themselves, and QUIC has one socket for all.
 	network := l.Addr().Network()
 	needsFiles := l.foreign && (strings.HasPrefix(network, "tcp") || network == "unix")
 	delay := 5 * time.Millisecond
-	for {
+	for n := 1; ; n++ {
+		if n%acceptsPerTurn == 0 {
+			runtime.Gosched()
+		}
 		nc, err := l.Accept()
 		if err == nil {
 			delay = 5 * time.Millisecond

@@ -57,8 +57,10 @@ func (a *Arrivals) of(node string) (arrived, <-chan struct{}) {
 
 // FlushPeers waits until the sessions of this node have all messages that other nodes have routed
 // to it. While a member of the cluster does not answer, the session cannot move, because messages
-// from that node would arrive too late.
-func (f *Forwarder) FlushPeers(ctx context.Context) error {
+// from that node would arrive too late. Sessions that move at the same time share the requests.
+func (f *Forwarder) FlushPeers(ctx context.Context) error { return f.flushes.Do(ctx, f.flushPeers) }
+
+func (f *Forwarder) flushPeers(ctx context.Context) error {
 	nodes := f.OtherMembers()
 	done := make(chan error, len(nodes))
 	for _, node := range nodes {

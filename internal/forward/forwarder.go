@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/lock"
 	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/syncx"
 )
 
 // Forwarder sends messages to the other nodes, in batches and in order, and sends them again to
@@ -23,6 +24,7 @@ type Forwarder struct {
 	unacked    Unacked    // QoS 2 messages that other nodes have not accepted yet
 	rejections Rejections // of which other nodes may not have heard yet
 	arrivals   Arrivals
+	flushes    syncx.Shared
 	congested  atomic.Int32 // number of nodes that accept messages too slowly
 
 	mu    sync.Mutex

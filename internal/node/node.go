@@ -22,10 +22,9 @@ type clusterNode struct {
 	logStore  *replication.Store
 	placement placement
 
-	remote      remoteRoutes
-	failovers   failovers
-	moveLimiter moveLimiter
-	attempts    engine.Recent[uint64] // that have succeeded; see relay.attempt
+	remote    remoteRoutes
+	failovers failovers
+	attempts  engine.Recent[uint64] // that have succeeded; see relay.attempt
 	// SharedRoundRobin positions, by hash of the group
 	turns [256]atomic.Uint64
 

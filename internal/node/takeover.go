@@ -4,13 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/engine"
-	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/fsm"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // When a client connects to another node, its session moves there in these steps (guarantees 3, 4
@@ -116,54 +112,6 @@ func asError(v any) error {
 		return engine.ErrSuperseded
 	}
 	return err
-}
-
-// moveLimiter limits how many sessions move here from one node at the same time. After the failure
-// of a node, tens of thousands of clients connect at once, and each move needs about a dozen
-// requests. If all moves went on at the same time, each would take as long as all together, so none
-// would be complete before its CONNECT times out, and the clients would begin again and again. Each
-// node has its own limit, so that one that does not answer holds up no moves from others.
-type moveLimiter struct {
-	mu   sync.Mutex
-	from map[string]chan struct{} // by node
-}
-
-const (
-	// maxConcurrentMoves is far more than the processors need to be busy, because nodes that are
-	// far apart need time for each request.
-	maxConcurrentMoves = 1024
-	// moveQueueTimeout is how long a CONNECT waits for its turn. The rest of its time is for the
-	// move.
-	moveQueueTimeout = 5 * time.Second
-)
-
-// errTooManyMoves refuses a CONNECT that did not get its turn.
-var errTooManyMoves = &errs.Error{
-	ReasonCode: packets.ServerBusy,
-	Reason:     "too many clients are connecting at the same time; connect again",
-}
-
-// take waits for the turn to move a session from a node. The caller calls release after the move.
-func (m *moveLimiter) take(ctx context.Context, node string) (release func(), err error) {
-	m.mu.Lock()
-	turns := m.from[node]
-	if turns == nil {
-		if m.from == nil {
-			m.from = make(map[string]chan struct{})
-		}
-		turns = make(chan struct{}, maxConcurrentMoves)
-		m.from[node] = turns
-	}
-	m.mu.Unlock()
-	timer := time.NewTimer(moveQueueTimeout)
-	defer timer.Stop()
-	select {
-	case turns <- struct{}{}:
-		return func() { <-turns }, nil
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return nil, errTooManyMoves
 }
 
 // A session that comes from another node, by a move or by a failover, replaces what this node

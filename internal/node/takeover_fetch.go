@@ -22,13 +22,8 @@ import (
 func (n *clusterNode) fetch(ctx context.Context, m *fsm.Move, cleanStart bool,
 ) (*engine.Session, error) {
 	for m.Owner != "" && m.Owner != n.Name() {
-		release, err := n.moveLimiter.take(ctx, m.Owner)
-		if err != nil {
-			return nil, err
-		}
 		m.FailoverIndex = n.FailoverIndex(m.ClientID)
 		s, err := n.fetchOnce(ctx, m.ClientID, m.Claimed, cleanStart)
-		release()
 		o := n.State().Placement(m.ClientID)
 		restarted := o != nil && o.Owner == m.Owner && o.FailoverIndex != m.FailoverIndex
 		if err == nil && !restarted {

@@ -2,7 +2,6 @@ package membership_test
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,8 +18,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// So many clients connect to another node at once that their sessions cannot all move there before
-// the CONNECTs time out. If all moved at the same time, each attempt of each client would fail.
+// So many clients connect to another node at once that their sessions cannot all move there within
+// the ConnectTimeout. They wait in line, and none is refused.
 func TestHerdMovesToAnotherNode(t *testing.T) {
 	longtest.Only(t, "2,000 clients connect at once")
 	const clients = 2000
@@ -43,20 +42,37 @@ func TestHerdMovesToAnotherNode(t *testing.T) {
 		// 2.5 MB/s
 		c.Network().SetDelay(c.Node(r.Publisher).Host(), c.Node(r.Other).Host(),
 			100*time.Millisecond)
-		end := time.Now().Add(2 * time.Minute)
 		var connected atomic.Int64
 		all(func(id string) {
-			for time.Now().Before(end) {
-				cl := mqtt.Dial(t, c, r.Other)
-				cl.SendConnect(id, mqtt.Expiry(600))
-				if mqtt.Expect[*packets.ConnAck](cl).ReasonCode == packets.Success {
-					connected.Add(1)
-					return
-				}
-				cl.Drop()
-				time.Sleep(rand.N(time.Second))
+			cl := mqtt.Dial(t, c, r.Other)
+			cl.SendConnect(id, mqtt.Expiry(600))
+			p, _ := cl.Read(2 * time.Minute) // the count shows an error
+			if ack, ok := p.(*packets.ConnAck); ok && ack.SessionPresent {
+				connected.Add(1)
 			}
 		})
 		require.EqualValues(t, clients, connected.Load())
+	})
+}
+
+// A client that has hung up while its CONNECT waited in line, and has connected to another node,
+// keeps that connection.
+func TestAbandonedConnectTakesNothingOver(t *testing.T) {
+	const clients = 150
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		for i := range clients {
+			mqtt.Connect(t, c, r.Publisher, fmt.Sprint("client", i), mqtt.Expiry(600)).Leave()
+		}
+		bubble.Delay(c, r.Other, r.Publisher)
+		var last *mqtt.Client
+		for i := range clients {
+			last = mqtt.Dial(t, c, r.Other)
+			last.SendConnect(fmt.Sprint("client", i), mqtt.Expiry(600))
+			time.Sleep(time.Millisecond)
+		}
+		last.Drop()
+		again := mqtt.Connect(t, c, r.Publisher, fmt.Sprint("client", clients-1), mqtt.Expiry(600))
+		again.Silent(15 * time.Second)
 	})
 }

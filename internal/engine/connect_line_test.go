@@ -1,0 +1,38 @@
+package engine
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Only so many CONNECTs of one line are handled at the same time. The next ones wait, but not for
+// ever. Those of other lines do not wait.
+func TestConnectsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var lines connectLines
+		var releases []func()
+		take := func(owner string) error {
+			release, err := lines.take(t.Context(), lineKey{owner: owner})
+			if err == nil {
+				releases = append(releases, release)
+			}
+			return err
+		}
+		began := time.Now()
+		for range concurrentConnects {
+			require.NoError(t, take("busy"))
+		}
+		require.NoError(t, take("other"))
+		require.ErrorIs(t, take("busy"), errLineTimeout)
+		require.Equal(t, lineTimeout, time.Since(began))
+		time.AfterFunc(time.Minute, releases[0])
+		require.NoError(t, take("busy"))
+		for _, release := range releases[1:] {
+			release()
+		}
+		require.Empty(t, lines.byKey)
+	})
+}

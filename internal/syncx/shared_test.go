@@ -1,0 +1,35 @@
+package syncx
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// Callers that arrive during a call share the next one, unless that fails.
+func TestShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Shared
+		var wg sync.WaitGroup
+		calls, failed := 0, errors.New("failed")
+		fn := func(context.Context) error {
+			time.Sleep(time.Second)
+			if calls++; calls == 2 {
+				return failed
+			}
+			return nil
+		}
+		for i := range 10 {
+			wg.Go(func() { assert.Equal(t, i == 1, errors.Is(s.Do(t.Context(), fn), failed)) })
+			synctest.Wait()
+		}
+		wg.Wait()
+		require.Equal(t, 3, calls)
+	})
+}
