@@ -44,6 +44,8 @@ func fill(v reflect.Value, next *int64) {
 	case v.Kind() == reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(v.Index(0), next)
+	case v.Kind() == reflect.Array:
+		fill(v.Index(v.Len()-1), next)
 	case v.Kind() == reflect.Map:
 		key, value := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
 		fill(key, next)

@@ -229,6 +229,12 @@ func publicMetrics(m metrics.Snapshot) Metrics {
 		MemoryUsed:           m.MemoryUsed,
 		MemoryLimit:          m.MemoryLimit,
 		Refused:              m.Refused,
+		QueuedMessages:       m.QueuedMessages,
+		LongestQueue:         m.LongestQueue,
+		Latency: Latencies{
+			Acknowledge: Histogram(m.Latency.Acknowledge), Deliver: Histogram(m.Latency.Deliver),
+			Commit: Histogram(m.Latency.Commit), Login: Histogram(m.Latency.Login),
+		},
 	}
 }
 

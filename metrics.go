@@ -1,5 +1,12 @@
 package shoal
 
+import (
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/metrics"
+)
+
 // Metrics are counters since the start of the broker, and current values. In a cluster they
 // describe this node only.
 type Metrics struct {
@@ -16,6 +23,10 @@ type Metrics struct {
 	SessionSubscriptions int    // subscriptions of all sessions
 	Subscriptions        int    // those of clients and the program, a shared group counted once
 	QueuedBytes          int64  // size of the messages in the queues, those in flight included
+	// QueuedMessages is the number of these messages, and LongestQueue that in the longest queue.
+	// With very many sessions, they may be a few seconds old.
+	QueuedMessages int
+	LongestQueue   int
 
 	// Retained messages.
 	RetainedMessages int
@@ -54,6 +65,84 @@ type Metrics struct {
 	// subscriptions, queued_bytes, retained_messages and retained_bytes (see TotalLimits),
 	// memory (WithMemoryLimit), topic and user_properties (Limits).
 	Refused map[string]uint64
+
+	Latency Latencies
+}
+
+// Latencies says how long things have taken on this node. Of each connection, at most one message
+// in 10 ms is timed in each direction.
+type Latencies struct {
+	// Acknowledge is the time from a PUBLISH to its PUBACK or PUBREC.
+	Acknowledge Histogram
+	// Deliver is the time from the arrival of a message at this node until it is written to a
+	// subscriber that was connected then. It includes the time in the subscriber's queue.
+	Deliver Histogram
+	// Commit is the time in which the Storage or the replicated log stores changes of sessions.
+	Commit Histogram
+	// Login is the time from a CONNECT to its CONNACK, whether the client is accepted or not.
+	Login Histogram
+}
+
+// HistogramBuckets is the number of buckets of a [Histogram].
+const HistogramBuckets = 20
+
+// Histogram counts durations.
+type Histogram struct {
+	// Counts has the number of durations in each bucket: those up to its bound that are not in an
+	// earlier one. See HistogramBounds.
+	Counts [HistogramBuckets]uint64
+	Sum    time.Duration
+}
+
+// HistogramBounds returns the upper bounds of the buckets, from 25 µs to a minute. The last bucket
+// has none.
+func HistogramBounds() []time.Duration { return slices.Clone(metrics.Bounds[:]) }
+
+// Count returns the number of durations.
+func (h Histogram) Count() (n uint64) {
+	for _, c := range h.Counts {
+		n += c
+	}
+	return n
+}
+
+// Add returns the durations of both histograms, such as those of two nodes.
+func (h Histogram) Add(o Histogram) Histogram {
+	for i, c := range o.Counts {
+		h.Counts[i] += c
+	}
+	h.Sum += o.Sum
+	return h
+}
+
+// Sub returns the durations since an earlier state of the histogram. It returns h if the counts
+// have begun again since.
+func (h Histogram) Sub(earlier Histogram) Histogram {
+	since := Histogram{Sum: h.Sum - earlier.Sum}
+	for i, c := range earlier.Counts {
+		if c > h.Counts[i] {
+			return h
+		}
+		since.Counts[i] = h.Counts[i] - c
+	}
+	return since
+}
+
+// Quantile estimates the duration that the share q of all durations does not exceed, such as 0.99.
+// It is 0 for an empty histogram, and at most the last bound.
+func (h Histogram) Quantile(q float64) time.Duration {
+	if h.Count() == 0 {
+		return 0
+	}
+	rank, lower := min(max(q, 0), 1)*float64(h.Count()), time.Duration(0)
+	for i, upper := range metrics.Bounds {
+		n := float64(h.Counts[i])
+		if n > 0 && rank <= n {
+			return lower + time.Duration(float64(upper-lower)*rank/n)
+		}
+		rank, lower = rank-n, upper
+	}
+	return lower
 }
 
 // Metrics returns the current metrics of this node. It may be called at any time.

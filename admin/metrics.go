@@ -100,6 +100,14 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 			"How often the bridge began again after an error.", float64(br.Restarts), "bridge",
 			br.Name)
 	}
+	emit(gauge, "shoal_queued_messages", "Messages in the queues of this node's sessions.",
+		float64(m.QueuedMessages))
+	emit(gauge, "shoal_longest_queue_messages", "Messages in the longest of these queues.",
+		float64(m.LongestQueue))
+	emit(gauge, "shoal_queue_limit_messages", "Messages that one queue may have.",
+		float64(c.h.cfg.Broker.Limits().QueuedMessages))
+	collectLatencies(to, &m.Latency)
+	c.collectStatus(emit)
 	ready := 1.0
 	if c.h.cfg.Ready(context.Background()) != nil {
 		ready = 0

@@ -79,6 +79,7 @@ type Broker struct {
 
 	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
 	connectLines                               connectLines
+	depths                                     queueDepths
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
 	// acknowledgements that are delayed because of full queues
@@ -183,6 +184,7 @@ func New(cfg Config) *Broker {
 	if cfg.Storage != nil {
 		b.localWriter = kv.NewWriter(cfg.Storage, b.log)
 		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
+		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = newLocalJournal(b.localWriter)
 	}
 	return b

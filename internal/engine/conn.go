@@ -69,7 +69,8 @@ type Conn struct {
 	caughtUp     bool               // this node has applied everything up to since; see catchUp
 	subscribing  []pendingSubscribe // SUBSCRIBEs of this batch without a SUBACK
 
-	check deliveryCheck
+	check  deliveryCheck
+	timing timing
 
 	cleanStart, isTLS bool // set by the CONNECT
 	traffic           connTraffic

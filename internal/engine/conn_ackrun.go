@@ -76,15 +76,15 @@ func (batch *Batch) endRun() {
 	if batch.leaseInDoubt {
 		a.OnDone(func(packets.ReasonCode) {})
 	} else {
-		c.queueRunAcks(run)
+		c.queueRunAcks(run, c.timeAck(batch))
 	}
 	*run = ackRun{ids: run.ids[:0], room: run.room - run.begun}
 	a.Finish(packets.Success)
 }
 
-func (c *Conn) queueRunAcks(run *ackRun) {
+func (c *Conn) queueRunAcks(run *ackRun, began int64) {
 	s, a := c.s, publishAckOf(run.wait)
-	slot := AckSlot{Type: packets.TypePubAck, Pending: &a.pending}
+	slot := AckSlot{Type: packets.TypePubAck, Pending: &a.pending, began: began}
 	a.s, a.slot = s, slot
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,5 +96,6 @@ func (c *Conn) queueRunAcks(run *ackRun) {
 	defer c.mu.Unlock()
 	for _, slot.ID = range run.ids {
 		c.acks.push(slot)
+		slot.began = 0
 	}
 }

@@ -17,6 +17,7 @@ type AckSlot struct {
 	code    packets.ReasonCode
 	Pending *AckResult // nil if it is ready
 	reason  string     // Reason String of a refusal
+	began   int64      // when the PUBLISH arrived, if it is timed
 }
 
 // AckResult is the result of a message that is not accepted yet. It outlives the connection:
@@ -70,6 +71,9 @@ func (c *Conn) appendAck(slot *AckSlot) {
 	if c.closesAt(slot, slot.code) {
 		c.kick(closeReason{code: slot.code, silent: true})
 		return
+	}
+	if slot.began != 0 {
+		c.b.counters.AcknowledgeTime.Observe(time.Duration(c.b.Nano() - slot.began))
 	}
 	if slot.Type == packets.TypePubAck || (slot.Type == packets.TypePubRec && slot.code.IsError()) {
 		c.s.queue.Finish()

@@ -192,6 +192,7 @@ func (c *Conn) write(batch *outbox.Batch) {
 
 // takeOut moves the contents of the outbox into batch. The caller holds c.mu.
 func (c *Conn) takeOut(batch *outbox.Batch) {
+	c.timeWritten()
 	c.out.TakeInto(batch)
 	c.b.counters.Out.Add(&batch.Traffic)
 	c.sending(batch)

@@ -22,6 +22,8 @@ func (c *Conn) handshake() (connEnd, bool) {
 		return c.refuse(err), false
 	}
 	c.clientID = p.ClientID
+	began := time.Now()
+	defer func() { c.b.counters.LoginTime.Observe(time.Since(began)) }()
 	c.recordConnect(p)
 	ctx, cancel := context.WithDeadline(c.context(), c.started.Add(c.limits.ConnectTimeout))
 	defer cancel()

@@ -200,6 +200,9 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	}
 	if c.markDirty() {
 		batch.dirty = append(batch.dirty, c)
+		if c.timing.outboxAt == 0 && c.timing.deliveries.Due(batch.nano) {
+			c.timing.outboxAt = batch.nano
+		}
 	}
 	return true
 }
@@ -350,6 +353,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter str
 		s.markSeen(&e)
 	}
 	r.store = r.store || s.stores(&e)
+	s.timeQueued(batch.nano)
 	if s.queue.DropsUnsent() {
 		s.pump(batch.nano)
 	}

@@ -1,6 +1,9 @@
 package engine
 
 import (
+	"sync"
+	"time"
+
 	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/quota"
 	"github.com/shoalmq/shoal/internal/sys"
@@ -18,12 +21,45 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.QueuedBytes = b.totals.Whole.Used(quota.QueuedBytes)
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
 	m.SessionSubscriptions = int(b.totals.Whole.Used(quota.Subscriptions))
+	m.QueuedMessages, m.LongestQueue = b.depths.of(&b.sessions)
 	m.Refused = b.refusedByLimits()
 	if b.cluster != nil {
 		m.ExchangesOpen = b.cluster.State().Delivered.Len()
 	}
 	m.MemoryUsed, m.MemoryLimit = b.memory.Now()
 	return m
+}
+
+// queueDepths has the last count of the messages in the queues. Counting visits every session, so a
+// count is used again for a hundred times as long as it has taken, if that was noticeable.
+type queueDepths struct {
+	mu           sync.Mutex
+	all, longest int
+	validUntil   time.Time
+}
+
+func (d *queueDepths) of(sessions *Sessions) (all, longest int) {
+	began := time.Now()
+	d.mu.Lock()
+	if began.Before(d.validUntil) {
+		defer d.mu.Unlock()
+		return d.all, d.longest
+	}
+	d.mu.Unlock()
+	list := sessions.all()
+	for _, s := range list {
+		s.mu.Lock()
+		n := s.queue.Len()
+		s.mu.Unlock()
+		all, longest = all+n, max(longest, n)
+	}
+	if len(list) > 1000 {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.all, d.longest = all, longest
+		d.validUntil = began.Add(min(100*time.Since(began), 10*time.Second))
+	}
+	return all, longest
 }
 
 // countSubscriptions returns the number of subscriptions on this node, and how many of them are

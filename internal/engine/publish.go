@@ -300,7 +300,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 		return connEnd{}, true
 	}
 	batch.endRun()
-	slot := AckSlot{ID: id, Type: packets.TypePubAck}
+	slot := AckSlot{ID: id, Type: packets.TypePubAck, began: c.timeAck(batch)}
 	if qos == 2 {
 		slot.Type = packets.TypePubRec
 	}

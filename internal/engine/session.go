@@ -219,6 +219,7 @@ func (s *Session) send(c *Conn, now int64) {
 	c.mu.Lock()
 	if c.writeErr == nil {
 		s.queue.Pump(&c.out, now)
+		c.timeSent()
 		s.sendWhenStored()
 		c.stalled = c.out.Len() >= s.limits.OutboxBytes
 	}

@@ -96,6 +96,7 @@ func (w *Writer) commit(life context.Context) (more bool) {
 			w.failed(began, err)
 			return false
 		}
+		w.CommitTime.Observe(time.Since(began))
 	}
 	waiters := w.committed(units)
 	wait := ack.NewPending(func(code packets.ReasonCode) { finishAll(waiters, code) })

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -19,6 +20,9 @@ import (
 // Two things limit how much collects: changes that later ones replace are removed (see compacted),
 // and messages that would have to be stored are refused (see Refuses).
 type Writer struct {
+	// CommitTime, unless it is nil, gets the duration of each commit that succeeds.
+	CommitTime *metrics.Timer
+
 	// put commits units. It returns a function that is called before their waiters are told, or
 	// nil to call afterCommit.
 	put func(ctx context.Context, units []unit) (then func(wait *ack.Pending), err error)

@@ -20,6 +20,8 @@ type Snapshot struct {
 	SessionSubscriptions int
 	Subscriptions        int
 	QueuedBytes          int64
+	QueuedMessages       int
+	LongestQueue         int
 	RetainedMessages     int
 	RetainedBytes        int64
 	PacketsReceived      uint64
@@ -41,6 +43,7 @@ type Snapshot struct {
 	MemoryUsed           uint64
 	MemoryLimit          uint64
 	Refused              map[string]uint64
+	Latency              Latencies
 }
 
 // Counters are the counters of a broker. The zero value is ready for use.
@@ -49,6 +52,8 @@ type Counters struct {
 	Clients atomic.Uint64
 	open, Online, maxOpen atomic.Int64
 	In, Out               Traffic
+
+	AcknowledgeTime, DeliverTime, CommitTime, LoginTime Timer
 
 	NoMemory, TooLong, TooManyProperties atomic.Uint64
 
@@ -128,6 +133,10 @@ func (m *Counters) Snapshot() Snapshot {
 		MessagesHeldBack:     m.HeldBack.Load(),
 		DropEventsLost:       m.EventsLost.Load(),
 		Dropped:              dropped,
+		Latency: Latencies{
+			Acknowledge: m.AcknowledgeTime.histogram(), Deliver: m.DeliverTime.histogram(),
+			Commit: m.CommitTime.histogram(), Login: m.LoginTime.histogram(),
+		},
 	}
 }
 

@@ -45,6 +45,7 @@ func (n *clusterNode) chooseStore(writer *kv.FencedWriter) {
 	n.logStore = replication.NewStore(n.Member, writer != nil,
 		func() bool { return n.failovers.unreadable.Load() != nil })
 	if writer == nil {
+		n.logStore.CommitTime = &n.b.Counters().CommitTime
 		n.placement = logPlacement{n}
 		n.b.UseStore(n.logStore)
 		return
@@ -126,6 +127,7 @@ func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedS
 	var writer *kv.FencedWriter
 	if shared != nil {
 		writer = kv.NewFencedWriter(shared, b.Logger(), n.checkStale, n.proposeDedupRecords)
+		writer.CommitTime = &b.Counters().CommitTime
 	}
 	n.Cluster = b.JoinCluster(m, n, &n.failovers, writer)
 	n.Forwarder = forward.NewForwarder(b, n.Cluster, &n.failovers)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
+	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -24,6 +25,9 @@ import (
 // replicated at all. changes.go has the changes of a session, and package fsm applies them.
 type Store struct {
 	engine.NoStoreSteps
+	// CommitTime, unless it is nil, gets the duration of each proposal that succeeds.
+	CommitTime *metrics.Timer
+
 	member *membership.Member
 	// unreadable reports whether this node must restore sessions that it cannot read.
 	unreadable func() bool
@@ -334,7 +338,13 @@ func (st *Store) send(g *changeGroup, cmd []byte) {
 	if g.stable {
 		propose = st.member.Replicator().ProposeStable
 	}
-	propose(cmd, func(_ any, err error) { st.done(g, err) })
+	began := time.Now()
+	propose(cmd, func(_ any, err error) {
+		if err == nil {
+			st.CommitTime.Observe(time.Since(began))
+		}
+		st.done(g, err)
+	})
 }
 
 // done handles the result of one command, and completes the group after the last one.

@@ -21,7 +21,7 @@ import (
 //	internal/…                               packets, topics, internal/…, one small library; never the root
 //	root                                     packets, topics, internal/…; no library but what internal/… brings along
 //	storage, auth, bridge, cluster, admin,
-//	listen                                   root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
+//	listen, hook                             root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource;
 //	                                         bridge/… also what all bridges write: bridge/document
 //	…test                                    anything; only tests and packages of this row import them
@@ -77,7 +77,7 @@ func rowOf(name string) row {
 		return rowRoot
 	case "packets", "topics":
 		return rowVocabulary
-	case "storage", "auth", "bridge", "cluster", "admin", "listen":
+	case "storage", "auth", "bridge", "cluster", "admin", "listen", "hook":
 		return rowDriver
 	case "examples":
 		return rowExamples
