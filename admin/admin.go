@@ -1,16 +1,18 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"crypto/subtle"
-	"encoding/json"
+	_ "embed"
 	"errors"
 	"fmt"
-	"net"
+	"log/slog"
 	"net/http"
 	"net/netip"
+	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/adminapi"
 )
 
 // Node describes a node of the cluster in the API.
@@ -36,30 +39,62 @@ type Config struct {
 	// Ready returns the reason why the broker does not serve clients, or nil if it does.
 	// Default: Broker.Ready with a timeout of 100 ms.
 	Ready func(ctx context.Context) error
-	// Nodes returns the nodes of the cluster, including this one. Default: there is no cluster.
+	// Nodes returns the nodes of the cluster for comqtt's paths, including this one. Default: those
+	// of the broker's cluster, converted by NodeOf.
 	Nodes func() []Node
 	// Self is the name of this node.
 	Self string
-	// Token is the token that gives access.
+	// Token is a token with the role read. If it or User is set, requests from this machine need
+	// credentials too.
 	Token string
+	// Tokens are further tokens, each with a role. Without one that has RoleOperate, or a user with
+	// that role, nothing can be changed. See also Handler.SetTokens.
+	Tokens []Token
+	// TokenFile is the absolute path of a file named "operator.token" with one of the tokens. It
+	// is told to requests from this machine, so that shoalctl finds it. The handler does not
+	// read it.
+	TokenFile string
 	// User reports whether a user with this name and password has access. It is called on the
 	// goroutine of the request, concurrently. Default: there are no users.
 	User func(name, password string) bool
-	// NoPage disables the web page.
+	// UserRole is the role of these users. Default RoleRead.
+	UserRole Role
+	// SetPassword changes the password of one of these users. Default: that is not possible.
+	SetPassword func(name, password string) error
+	// Users has the users of MQTT clients, for comqtt's paths below /api/v1/auth. Default: these
+	// paths answer 501.
+	Users UserStore
+	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
+	NodeSettings map[string]any
+	// Leave is called for DELETE /api/v1/node/{name}. It must begin to shut the broker down, so
+	// that it leaves its cluster, and must not wait for that. Default: the path answers 501.
+	Leave func()
+	// Logger gets the audit log: each change with who has requested it, and failed attempts to log
+	// in. Default slog.Default().
+	Logger *slog.Logger
+	// NoPage disables the dashboard.
 	NoPage bool
 	// Collectors have further metrics for /metrics, for example those of the program.
 	Collectors []prometheus.Collector
-	// Client is used to query the other nodes. Default: a client with a timeout of three
-	// seconds.
+	// Client is used to ask for the statistics of nodes that do not answer over the connections of
+	// the cluster. Default: a client with a timeout of three seconds.
 	Client *http.Client
 }
 
 // Handler is an [http.Handler]. Create one with [New].
 type Handler struct {
-	cfg     Config
-	mux     *http.ServeMux
-	started time.Time
-	users   chan struct{} // limits concurrent checks of passwords
+	cfg      Config
+	mux      *http.ServeMux
+	started  time.Time
+	users    chan struct{} // limits concurrent checks of passwords
+	streams  chan struct{} // limits concurrent long requests
+	routes   []*route
+	origins  http.CrossOriginProtection
+	tokens   atomic.Pointer[[]Token]
+	name     atomic.Pointer[string] // of this node; see self
+	attempts attempts
+	logins   logins
+	actions  actions
 }
 
 // maxUserChecks is the maximum number of passwords that are checked concurrently, because their
@@ -81,9 +116,20 @@ func New(cfg Config) (*Handler, error) {
 	if cfg.Client == nil {
 		cfg.Client = &http.Client{Timeout: 3 * time.Second}
 	}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.Default()
+	}
+	if cfg.UserRole = cmp.Or(cfg.UserRole, RoleRead); !cfg.UserRole.includes(RoleRead) {
+		return nil, fmt.Errorf("admin: Config.UserRole must be %s or %s", RoleRead, RoleOperate)
+	}
 	h := &Handler{
 		cfg: cfg, mux: http.NewServeMux(), started: time.Now(),
-		users: make(chan struct{}, maxUserChecks),
+		users: make(chan struct{}, maxUserChecks), streams: make(chan struct{}, maxStreams),
+		attempts: attempts{failures: make(map[netip.Prefix]failures)},
+		logins:   logins{open: make(map[[sha256.Size]byte]login)},
+	}
+	if err := h.SetTokens(cfg.Tokens); err != nil {
+		return nil, err
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(&collector{h}, collectors.NewGoCollector(),
@@ -98,23 +144,15 @@ func New(cfg Config) (*Handler, error) {
 	})
 	h.mux.HandleFunc("GET /readyz", h.ready)
 	h.guarded("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	h.guarded("GET /api/v1/mqtt/stat/overall", answer(func(r *http.Request) any {
-		return h.overall(r.Context())
-	}))
-	h.guarded("GET /api/v1/mqtt/stat/online", answer(func(*http.Request) any {
-		return online(cfg.Broker.Metrics())
-	}))
-	if cfg.Nodes != nil {
-		h.guarded("GET /api/v1/cluster/nodes", answer(func(*http.Request) any {
-			return cfg.Nodes()
-		}))
-		h.guarded("GET /api/v1/cluster/stat/overall", answer(func(r *http.Request) any {
-			return h.askAll(r.Context(), "/api/v1/mqtt/stat/overall")
-		}))
-		h.guarded("GET /api/v1/cluster/stat/online", answer(func(r *http.Request) any {
-			return h.askAll(r.Context(), "/api/v1/mqtt/stat/online")
-		}))
-	}
+	h.mux.HandleFunc("GET "+adminapi.Prefix+"/openapi.json", serveOpenAPI)
+	h.loginRoutes()
+	h.clusterRoutes()
+	h.clientRoutes()
+	h.messageRoutes()
+	h.auditRoutes()
+	h.comqttRoutes()
+	h.comqttClusterRoutes()
+	h.userRoutes()
 	if !cfg.NoPage {
 		h.page()
 	}
@@ -124,7 +162,22 @@ func New(cfg Config) (*Handler, error) {
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
+	// ServeMux would redirect the topic a//b to a/b, which is another one.
+	if m := endsWithTopic.FindStringSubmatch(r.URL.EscapedPath()); m != nil {
+		r = r.Clone(r.Context())
+		r.URL.RawPath = m[1] + strings.NewReplacer("/", "%2F", ".", "%2E").Replace(m[2])
+	}
 	h.mux.ServeHTTP(w, r)
+}
+
+var endsWithTopic = regexp.MustCompile(`^(/api/v1/(?:mqtt/retained|auth/users/[^/]+/acl)/)(.+)$`)
+
+//go:embed openapi.json
+var openAPI []byte
+
+func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(openAPI) // an error means that the client is gone
 }
 
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
@@ -135,72 +188,14 @@ func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write([]byte("ok\n")) // an error means that the client is gone
 }
 
-// guarded adds a handler for clients that have access.
+// guarded adds a handler for statistics that are not JSON.
 func (h *Handler) guarded(pattern string, next http.Handler) {
+	rt := &route{pattern: pattern, role: roleLocal, statistics: true}
 	h.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		if status, text := h.refusal(r); status != 0 {
-			if status == http.StatusUnauthorized && h.cfg.User != nil {
-				w.Header().Set("WWW-Authenticate", `Basic realm="shoal"`)
-			}
-			http.Error(w, text, status)
+		if _, err := h.authorize(r, rt); err != nil {
+			h.fail(w, r, err)
 			return
 		}
 		next.ServeHTTP(w, r)
-	})
-}
-
-// refusal returns the status and the text of the response to a client without access. status is 0
-// if the client has access.
-func (h *Handler) refusal(r *http.Request) (status int, text string) {
-	if h.cfg.Token == "" && h.cfg.User == nil {
-		if local(r.RemoteAddr) && local(r.Host) {
-			return 0, ""
-		}
-		return http.StatusForbidden,
-			"only this machine is answered: set a token to ask from elsewhere"
-	}
-	if token, ok := strings.CutPrefix(r.Header.Get("Authorization"),
-		"Bearer "); ok && h.cfg.Token != "" && same(token, h.cfg.Token) {
-		return 0, ""
-	}
-	if name, password, ok := r.BasicAuth(); ok && h.cfg.User != nil {
-		select {
-		case h.users <- struct{}{}:
-			defer func() { <-h.users }()
-		case <-r.Context().Done():
-			return http.StatusServiceUnavailable, "too many are asking"
-		}
-		if h.cfg.User(name, password) {
-			return 0, ""
-		}
-	}
-	return http.StatusUnauthorized, "show the token: Authorization: Bearer …"
-}
-
-// same reports whether two texts are equal. Its duration does not reveal where they differ.
-func same(a, b string) bool {
-	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
-	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
-}
-
-// local reports whether an address, with or without a port, is a loopback one.
-func local(address string) bool {
-	host := address
-	if h, _, err := net.SplitHostPort(address); err == nil {
-		host = h
-	}
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil && ip.IsLoopback()
-}
-
-// answer returns a handler that responds with the result of fn as JSON.
-func answer(fn func(r *http.Request) any) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		_ = json.NewEncoder(w).Encode(fn(r)) // an error means that the client is gone
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -120,13 +121,12 @@ func bearer(token string) func(*http.Request) {
 func TestOnlyThoseWhoMayAreAnswered(t *testing.T) {
 	b := broker(t)
 	closed := serve(t, admin.Config{
-		Broker: b, Token: "sesame",
+		Broker: b, Token: "sesame", Logger: slog.New(slog.DiscardHandler),
 		User: func(name, password string) bool { return name == "ann" && password == "pw" },
 	})
 	open := serve(t, admin.Config{Broker: b})
 	for _, path := range []string{
-		"/", "/page.js", "/metrics", "/api/v1/mqtt/stat/overall",
-		"/api/v1/mqtt/stat/online",
+		"/metrics", "/api/v1/mqtt/stat/overall", "/api/v1/mqtt/stat/online", "/api/v2/status",
 	} {
 		for _, tc := range []struct {
 			name   string
@@ -161,19 +161,6 @@ func TestOnlyThoseWhoMayAreAnswered(t *testing.T) {
 	require.Equal(t, http.StatusForbidden, w.Code, "from elsewhere")
 }
 
-func TestNothingCanBeChanged(t *testing.T) {
-	s := serve(t, admin.Config{Broker: broker(t), Nodes: func() []admin.Node { return nil }})
-	for _, method := range []string{http.MethodPost, http.MethodPut, http.MethodDelete} {
-		for _, path := range []string{
-			"/metrics", "/api/v1/mqtt/stat/overall",
-			"/api/v1/cluster/nodes", "/readyz",
-		} {
-			status, _ := get(t, s.URL+path, func(r *http.Request) { r.Method = method })
-			require.Equal(t, http.StatusMethodNotAllowed, status)
-		}
-	}
-}
-
 func TestAllNodesAreAsked(t *testing.T) {
 	other := serve(t, admin.Config{Broker: broker(t), Token: "t"})
 	s := serve(t, admin.Config{
@@ -204,13 +191,17 @@ func TestAllNodesAreAsked(t *testing.T) {
 	require.Contains(t, body, `{"name":"c01","addr":"127.0.0.1","port":7946,"tags":null}`)
 }
 
-func TestPageLoadsNothingFromElsewhere(t *testing.T) {
-	s := serve(t, admin.Config{Broker: broker(t)})
-	for _, path := range []string{"/", "/page.css", "/page.js"} {
-		status, body := get(t, s.URL+path)
-		require.Equal(t, http.StatusOK, status)
-		require.NotContains(t, body, "http")
+func TestPage(t *testing.T) {
+	b := broker(t)
+	f := newFace(t, admin.Config{Broker: b, Token: "sesame"})
+	for _, path := range []string{"/", "/page.css", "/page.js", "/uplot/LICENSE"} {
+		w := f.send("", "GET "+path, "")
+		require.Equal(t, http.StatusOK, w.Code, "the form to log in needs no credentials")
+		require.Contains(t, w.Header().Get("Content-Security-Policy"), "default-src 'none'")
 	}
+	require.Equal(t, "../#/clients", f.send("", "GET /dashboard/clients", "").Header().Get("Location"))
+	require.Equal(t, http.StatusNotFound,
+		newFace(t, admin.Config{Broker: b, NoPage: true}).send("", "GET /", "").Code)
 }
 
 func ExampleNew() {

@@ -36,22 +36,31 @@ type figures struct {
 
 func online(m shoal.Metrics) int { return m.Sessions - m.SessionsOffline }
 
+// overall returns the figures of this node.
 func (h *Handler) overall(ctx context.Context) figures {
-	m := h.cfg.Broker.Metrics()
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
-	now := time.Now()
+	f := figuresOf(&shoal.NodeStatus{
+		Version: shoal.Version(), StartedAt: h.started, Time: time.Now(),
+		Metrics: h.cfg.Broker.Metrics(), HeapBytes: memory.HeapInuse,
+		Goroutines: runtime.NumGoroutine(),
+	})
+	f.Inflight = h.inFlight(ctx)
+	return f
+}
+
+func figuresOf(n *shoal.NodeStatus) figures {
+	m := n.Metrics
 	f := figures{
-		Version: shoal.Version(), Started: h.started.Unix(), Time: now.Unix(),
-		Uptime:        int64(now.Sub(h.started).Seconds()),
+		Version: n.Version, Started: n.StartedAt.Unix(), Time: n.Time.Unix(),
+		Uptime:        int64(n.Time.Sub(n.StartedAt).Seconds()),
 		BytesReceived: m.BytesReceived, BytesSent: m.BytesSent,
 		ClientsConnected: online(m), ClientsDisconnected: m.SessionsOffline,
 		ClientsMaximum: m.ConnectionsMaximum, ClientsTotal: m.Sessions,
 		MessagesReceived: m.MessagesReceived, MessagesSent: m.PublishesSent,
 		Retained: m.RetainedMessages, Subscriptions: m.Subscriptions,
 		PacketsReceived: m.PacketsReceived, PacketsSent: m.PacketsSent,
-		Inflight:    h.inFlight(ctx),
-		MemoryAlloc: memory.HeapInuse, Threads: runtime.NumGoroutine(),
+		Inflight: 0, MemoryAlloc: n.HeapBytes, Threads: n.Goroutines,
 	}
 	for reason, n := range m.Dropped {
 		f.MessagesDropped += n

@@ -98,8 +98,9 @@ const watchRetry = 2 * time.Second
 func (e *Editor) Watch(ctx context.Context, a *source.Authenticator) {
 	for ctx.Err() == nil {
 		if c, err := e.store.connected(ctx); err == nil {
+			// The Authenticator reports it if Redis fails.
 			_ = c.Receive(ctx, c.B().Subscribe().Channel(e.channel()).Build(),
-				func(m rueidis.PubSubMessage) { a.Invalidate(m.Message) }) // a reports a failure of Redis
+				func(m rueidis.PubSubMessage) { a.Invalidate(m.Message) })
 		}
 		select {
 		case <-ctx.Done():
@@ -122,7 +123,8 @@ func (e *Editor) Users(ctx context.Context) (map[string]bool, error) {
 		}
 		for i := 0; i+1 < len(found.Elements); i += 2 {
 			var u record
-			users[found.Elements[i]] = json.Unmarshal([]byte(found.Elements[i+1]), &u) == nil && u.Allow
+			users[found.Elements[i]] = json.Unmarshal([]byte(found.Elements[i+1]), &u) == nil &&
+				u.Allow
 		}
 		if cursor = found.Cursor; cursor == 0 {
 			return users, nil

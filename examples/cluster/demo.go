@@ -16,10 +16,13 @@ import (
 // demoAddresses are the addresses for clients of the nodes c01, c02 and c03.
 var demoAddresses = []string{"127.0.0.1:1883", "127.0.0.1:1885", "127.0.0.1:1887"}
 
+// demoDashboard is the address of the dashboard, which node c01 serves.
+const demoDashboard = "127.0.0.1:8080"
+
 // runDemo runs one node for each address in this process until ctx ends, and then shuts them down.
 // The nodes communicate through sockets on free ports, like nodes on different machines.
-func runDemo(ctx context.Context, addresses []string, dataDir string, log *slog.Logger,
-	stderr io.Writer,
+func runDemo(ctx context.Context, addresses []string, dashboard, dataDir string,
+	log *slog.Logger, stderr io.Writer,
 ) (err error) {
 	var ports []program.Port
 	for i, a := range addresses {
@@ -43,8 +46,14 @@ func runDemo(ctx context.Context, addresses []string, dataDir string, log *slog.
 	if err != nil {
 		return errors.Join(err, program.Stop(ctx, brokers...))
 	}
+	link, stop, err := program.ServeDashboard(ctx, brokers[0], dashboard, dir, log)
+	if err != nil {
+		return errors.Join(err, program.Stop(ctx, brokers...))
+	}
+	defer stop()
 	return program.Serve(ctx, log, func() {
 		log.Info("shoal server started")
+		_, _ = fmt.Fprintf(stderr, "\nThe dashboard: %s\n", link)
 		program.HowToTry(stderr, "One broker, three nodes. Subscribe at one node, publish at another:", addresses[0], addresses[len(addresses)-1])
 	}, brokers...)
 }

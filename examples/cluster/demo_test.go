@@ -47,7 +47,8 @@ func startTestDemo(t *testing.T, ports []int, dir string) (*output, func() error
 	said := new(output)
 	done := make(chan error, 1)
 	go func() {
-		done <- runDemo(ctx, addresses, dir, program.NewLogger(said, slog.LevelInfo), said)
+		done <- runDemo(ctx, addresses, "127.0.0.1:0", dir,
+			program.NewLogger(said, slog.LevelInfo), said)
 	}()
 	stop := func() error { cancel(); return <-done }
 	t.Cleanup(func() {
@@ -73,7 +74,7 @@ func TestDemonstration(t *testing.T) {
 		fmt.Sprintf("attached listener address=127.0.0.1:%d protocol=tcp", ports[0]),
 		fmt.Sprintf("attached listener address=127.0.0.1:%d protocol=tcp", ports[1]),
 		fmt.Sprintf("attached listener address=127.0.0.1:%d protocol=tcp", ports[2]),
-		started,
+		started, "The dashboard: http://127.0.0.1:", "/#token=shoal_",
 		fmt.Sprintf("mosquitto_sub -h 127.0.0.1 -p %d", ports[0]),
 		fmt.Sprintf("mosquitto_pub -h 127.0.0.1 -p %d", ports[2]),
 	} {
@@ -99,8 +100,8 @@ func TestDemonstrationPortInUse(t *testing.T) {
 		fmt.Sprint("127.0.0.1:", programtest.FreePorts(t, 1)[0]),
 		l.Addr().String(),
 	}
-	err = runDemo(t.Context(), addresses, t.TempDir(), program.NewLogger(said, slog.LevelInfo),
-		said)
+	err = runDemo(t.Context(), addresses, "127.0.0.1:0", t.TempDir(),
+		program.NewLogger(said, slog.LevelInfo), said)
 	require.ErrorContains(t, err, l.Addr().String()+" is already in use")
 	require.ErrorContains(t, err, "node c02")
 	require.Empty(t, said.String())

@@ -3,8 +3,8 @@
 //	go run ./examples/cluster
 //
 // runs three nodes in one process that act as one broker (demo.go). With flags or a file, the
-// program is one node of a cluster, like cmd/shoal. It also reads the files of comqtt. By default it
-// accepts all clients. -h lists the flags.
+// program is one node of a cluster, like cmd/shoal. It also reads the files of comqtt. By default
+// it accepts all clients. -h lists the flags.
 package main
 
 import (
@@ -54,5 +54,5 @@ func run(ctx context.Context, a *program.App) error {
 	if a.IsNode() {
 		return program.RunNode(ctx, a)
 	}
-	return runDemo(ctx, demoAddresses, a.Loaded.DataDir, a.Log, a.Err)
+	return runDemo(ctx, demoAddresses, demoDashboard, a.Loaded.DataDir, a.Log, a.Err)
 }

@@ -117,11 +117,12 @@ func requireNodes(t *testing.T, infoPort, otherInfo int) {
 	require.Equal(t, "127.0.0.1", nodes[0].Addr)
 	require.Equal(t, strconv.Itoa(infoPort), nodes[0].Tags["http-port"])
 	require.NotZero(t, nodes[0].Port)
+	require.Regexp(t, `^\d+$`, nodes[0].Tags["raft-port"])
 	var told []struct{ URL, Data, Err string }
 	get("/api/v1/cluster/stat/overall", &told)
 	require.Len(t, told, 4)
 	require.Contains(t, told[1].URL, strconv.Itoa(otherInfo))
-	for _, i := range []int{0, 1, 3} { // the third has no info listener
+	for i := range told { // also the third, which has no info listener
 		require.Empty(t, told[i].Err)
 		require.Contains(t, told[i].Data, `"clients_total"`)
 	}

@@ -37,7 +37,9 @@ type App struct {
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
 	auth      *authentication
-	infoUsers map[string]*password.Hash // who may read the info listener
+	info      *info
+	dir       string // for data; empty if that is only in memory
+	tokenFile string // of the token that the program has created, if it has
 	listeners *listeners
 	bridge    shoal.Bridge   // nil if there is none
 	inherited []net.Listener // sockets that systemd has opened
@@ -129,7 +131,7 @@ func (a *App) tryCreate(create Create) (b *shoal.Broker, err error) {
 // prepare creates the authenticator, the bridge and the listeners, and reads their files. It does
 // not bind any port.
 func (a *App) prepare() (err error) {
-	if a.infoUsers, err = dashboardUsers(a.Loaded); err != nil {
+	if a.info, err = newInfo(a.Loaded); err != nil {
 		return &UsageError{Err: err}
 	}
 	if a.auth, err = newAuthentication(a.Loaded, a.Log); err != nil {
@@ -261,5 +263,6 @@ func (a *App) Directory() (path string, remove func() error, err error) {
 	}
 	dir := dataDir(a.Loaded)
 	a.temporary = dir == "" && storageWay(a.Loaded) != storeRedis
-	return DataDir(dir)
+	a.dir, remove, err = DataDir(dir)
+	return a.dir, remove, err
 }

@@ -1,6 +1,7 @@
 package program
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	sqldriver "github.com/go-sql-driver/mysql"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/file"
 	authhttp "github.com/shoalmq/shoal/auth/http"
@@ -37,6 +39,8 @@ type authentication struct {
 	reload  map[string]func() error // functions that read a file again, by its path
 	changes []func(fn func())       // functions that register fn, which is called after changes
 	stats   func() source.Stats     // nil without a source of users
+	users   admin.UserStore         // nil unless the users are in Redis
+	watch   func(context.Context)   // applies the changes that nodes make with users; may be nil
 	closers []io.Closer             // in the order in which they are closed
 }
 
@@ -126,7 +130,7 @@ func (a *authentication) datasource(l *config.Loaded, log *slog.Logger) error {
 	var s *source.Authenticator
 	switch f := read.(type) {
 	case *config.AuthRedis:
-		s, err = redisSource(f, base)
+		s, err = a.redisSource(f, base)
 		a.what = "users of Redis at " + f.RedisOptions.Addr
 	case *config.AuthSQL:
 		s, err = sqlSource(f, l.Auth.Datasource == config.DatasourceMySQL, base)
@@ -189,7 +193,8 @@ func httpSource(f *config.AuthHTTP, base source.Config) (*source.Authenticator, 
 	return authhttp.New(conf)
 }
 
-func redisSource(f *config.AuthRedis, base source.Config) (*source.Authenticator, error) {
+func (a *authentication) redisSource(f *config.AuthRedis, base source.Config,
+) (*source.Authenticator, error) {
 	cfg, err := comqttSource(f.AuthMode, f.ACLMode, f.PasswordHash, f.HashKey, base)
 	if err != nil {
 		return nil, err
@@ -199,10 +204,17 @@ func redisSource(f *config.AuthRedis, base source.Config) (*source.Authenticator
 	if o.Username != "" || o.Password != "" {
 		u.User = url.UserPassword(o.Username, o.Password)
 	}
-	return redis.New(redis.Config{
-		URL: u.String(), UsersKey: f.AuthPrefix, RulesKey: f.ACLPrefix,
-		Source: cfg,
-	})
+	conf := redis.Config{
+		URL: u.String(), UsersKey: f.AuthPrefix, RulesKey: f.ACLPrefix, Source: cfg,
+	}
+	editor, err := redis.NewEditor(conf)
+	if err != nil {
+		return nil, err
+	}
+	s, err := redis.New(conf)
+	a.users, a.closers = editor, append(a.closers, editor)
+	a.watch = func(ctx context.Context) { editor.Watch(ctx, s) }
+	return s, err
 }
 
 func sqlSource(f *config.AuthSQL, isMySQL bool, base source.Config) (*source.Authenticator, error) {

@@ -2,26 +2,51 @@ package program
 
 import (
 	"context"
-	"encoding/json"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/pprof"
-	"os"
-	"strings"
+	"slices"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
-	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/config"
-	"github.com/shoalmq/shoal/internal/textfile"
+	"github.com/shoalmq/shoal/listen/certs"
 )
 
-// infoServers has the HTTP servers for the info listener and for profiles.
-type infoServers struct{ servers []*http.Server }
+// info has the info listener, and the HTTP server for profiles.
+type info struct {
+	users  *infoUsers          // nil if there are none
+	certs  *certs.Certificates // nil without TLS
+	tokens []admin.Token       // those of the configuration
+	own    []admin.Token       // the token that the program has created, if it has
+
+	handler  *admin.Handler // nil until it is started
+	servers  []*http.Server
+	cleanups []func()
+	wg       sync.WaitGroup
+}
+
+// newInfo reads the files of the info listener.
+func newInfo(l *config.Loaded) (i *info, err error) {
+	i = new(info)
+	if i.users, err = newInfoUsers(l); err != nil {
+		return nil, err
+	}
+	if i.tokens, err = configuredTokens(l); err != nil {
+		return nil, err
+	}
+	if c := l.MQTT.Info; c.Cert != "" {
+		i.certs, err = certs.Load(certs.Files{Cert: c.Cert, Key: c.Key})
+	}
+	return i, err
+}
 
 // InfoAddress returns the address of the info listener, or "" if there is none.
 func (a *App) InfoAddress() string {
@@ -31,10 +56,23 @@ func (a *App) InfoAddress() string {
 	return hostFor(a.Loaded, "mqtt.http", a.MQTT.HTTP)
 }
 
+// infoURL returns the URL of the info listener on a host.
+func (a *App) infoURL(host, port string) string {
+	if a.MQTT.Info.Cert != "" {
+		return "https://" + net.JoinHostPort(host, port)
+	}
+	return "http://" + net.JoinHostPort(host, port)
+}
+
 // startInfo starts the info listener. If its address cannot be used, startInfo only logs this,
 // because the broker can serve clients without it.
-func (a *App) startInfo(cfg admin.Config) (*infoServers, error) {
-	i := new(infoServers)
+func (a *App) startInfo(ctx context.Context, cfg admin.Config) (err error) {
+	i := a.info
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	i.cleanups = append(i.cleanups, cancel)
+	if watch := a.auth.watch; watch != nil { // other nodes may have an info listener
+		i.wg.Go(func() { watch(ctx) })
+	}
 	if a.PprofEnable {
 		mux := http.NewServeMux()
 		for path, fn := range map[string]http.HandlerFunc{
@@ -44,30 +82,81 @@ func (a *App) startInfo(cfg admin.Config) (*infoServers, error) {
 		} {
 			mux.HandleFunc(path, fn)
 		}
-		a.listenHTTP(i, net.JoinHostPort(Loopback, "6060"), mux, "profiles", "pprof-enable")
-	}
-	address := a.InfoAddress()
-	if address == "" {
-		return i, nil
-	}
-	cfg.Token, cfg.NoPage = a.MQTT.Info.Token, !a.Dashboard
-	if users := a.infoUsers; len(users) > 0 {
-		cfg.User = func(name, pw string) bool {
-			return users[name] != nil && users[name].Verify([]byte(pw))
+		if l := a.listenHTTP(net.JoinHostPort(Loopback, "6060"), "profiles", "pprof-enable"); l != nil {
+			i.serve(l, mux, a.Log)
 		}
+	}
+	if a.InfoAddress() == "" {
+		return nil
+	}
+	l := a.listenHTTP(a.InfoAddress(), "http", "mqtt.http")
+	if l == nil {
+		return nil
+	}
+	if i.handler, err = admin.New(a.adminConfig(cfg)); err != nil {
+		return errors.Join(err, l.Close())
+	}
+	if i.certs != nil {
+		l = tls.NewListener(l, i.certs.Config())
+		i.wg.Go(func() { i.certs.Watch(ctx, certificateInterval, a.Log) })
+	}
+	i.serve(l, i.handler, a.Log)
+	attrs := []any{"url", a.infoURL(reached(l.Addr().String()))}
+	if a.tokenFile != "" {
+		attrs = append(attrs, "token_file", a.tokenFile)
+	}
+	a.Log.Info("dashboard and HTTP API", attrs...)
+	return nil
+}
+
+// adminConfig completes the configuration of the handler. It creates the operator's token.
+func (a *App) adminConfig(cfg admin.Config) admin.Config {
+	i := a.info
+	if a.MQTT.Info.OperatorToken == "" {
+		if err := a.createToken(); err != nil {
+			a.Log.Warn("there is no operator's token; -operator-token-file sets one", "error", err)
+		}
+	}
+	cfg.Tokens, cfg.TokenFile = slices.Concat(i.tokens, i.own), a.tokenFile
+	cfg.Token, cfg.NoPage = a.MQTT.Info.Token, !a.Dashboard
+	cfg.Logger, cfg.Users = a.Log, a.auth.users
+	if i.users != nil {
+		cfg.User, cfg.SetPassword = i.users.check, i.users.setPassword
+		cfg.UserRole = admin.RoleOperate
 	}
 	if a.auth.stats != nil {
 		cfg.Collectors = append(cfg.Collectors, userMetrics{a.auth.stats})
 	}
-	handler, err := admin.New(cfg)
-	if err != nil {
-		return i, err
-	}
-	a.listenHTTP(i, address, handler, "http", "mqtt.http")
-	return i, nil
+	return cfg
 }
 
-func (a *App) listenHTTP(i *infoServers, address string, h http.Handler, protocol, path string) {
+func (a *App) createToken() error {
+	dir, remove, err := DataDir(a.dir) // a temporary one if the data is only in memory
+	if err != nil {
+		return err
+	}
+	a.info.cleanups = append(a.info.cleanups, func() { _ = remove() })
+	token, path, err := ownToken(dir, a.Log)
+	if err == nil {
+		a.info.own, a.tokenFile = []admin.Token{token}, path
+	}
+	return err
+}
+
+// reloadTokens applies the tokens of a configuration, except for mqtt.info.token.
+func (i *info) reloadTokens(l *config.Loaded) error {
+	tokens, err := configuredTokens(l)
+	if err != nil || i.handler == nil {
+		return err
+	}
+	if l.MQTT.Info.OperatorToken == "" {
+		tokens = append(tokens, i.own...)
+	}
+	return i.handler.SetTokens(tokens)
+}
+
+// listenHTTP returns nil if the address cannot be used, and logs why.
+func (a *App) listenHTTP(address, protocol, path string) net.Listener {
 	l, err := net.Listen("tcp", address)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE) && !a.Given(path):
@@ -81,105 +170,74 @@ func (a *App) listenHTTP(i *infoServers, address string, h http.Handler, protoco
 			"error", err)
 	default:
 		a.Log.Info("attached listener", "address", l.Addr().String(), "protocol", protocol)
-		s := &http.Server{
-			Handler: h, ReadHeaderTimeout: 5 * time.Second,
-			ReadTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10,
-		}
-		i.servers = append(i.servers, s)
-		go func() { _ = s.Serve(l) }() // until stop is called
 	}
+	return l
 }
 
-func (i *infoServers) stop(ctx context.Context) {
+func (i *info) serve(l net.Listener, h http.Handler, log *slog.Logger) {
+	s := &http.Server{
+		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
+		IdleTimeout: time.Minute, MaxHeaderBytes: maxHeaderBytes,
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), // failed handshakes, mostly
+	}
+	i.servers = append(i.servers, s)
+	i.wg.Go(func() { _ = s.Serve(l) }) // until stop is called
+}
+
+// maxHeaderBytes is enough for the longest ClientID in a query, even if all of it is escaped.
+const maxHeaderBytes = 256 << 10
+
+// stop gives requests a second to end.
+func (i *info) stop(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
 	for _, s := range i.servers {
 		if s.Shutdown(ctx) != nil {
 			_ = s.Close()
 		}
 	}
+	for _, cleanup := range i.cleanups {
+		cleanup()
+	}
+	i.wg.Wait()
 }
 
-// shippedHash is the hash of the password "admin" in the dashboard-users.json of comqtt.
-const shippedHash = "$2a$10$o8uup1NqG7xPsKyBeoILq.7aBHE/KNdNccMtSTwpf2dsHH4VfkXVO"
-
-// dashboardUsers reads the users with the role admin from a dashboard-users.json of comqtt. It
-// omits the user with the password that everybody knows, and adds a warning for each user that it
-// omits.
-func dashboardUsers(l *config.Loaded) (map[string]*password.Hash, error) {
-	path := l.DashboardCfg.UsersFile
-	if path == "" || l.MQTT.HTTP == "" {
-		return nil, nil
+// ServeDashboard serves the dashboard and the HTTP API of a demonstration until stop is called. It
+// uses a free port if address is in use. The link contains the operator's token, which is in dir.
+func ServeDashboard(ctx context.Context, b *shoal.Broker, address, dir string, log *slog.Logger,
+) (link string, stop func(), err error) {
+	token, path, err := ownToken(dir, log)
+	if err != nil {
+		return "", nil, err
 	}
-	content, err := textfile.Read(path)
-	if !l.Dashboard && errors.Is(err, os.ErrNotExist) {
-		return nil, nil
+	h, err := admin.New(admin.Config{
+		Broker: b, Tokens: []admin.Token{token}, TokenFile: path, Logger: log,
+	})
+	if err != nil {
+		return "", nil, err
+	}
+	l, err := net.Listen("tcp", address)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		l, err = net.Listen("tcp", net.JoinHostPort(Loopback, "0"))
 	}
 	if err != nil {
-		return nil, err
+		return "", nil, err
 	}
-	var list []struct {
-		Username string `json:"username"`
-		Hash     string `json:"hash"`
-		Role     string `json:"role"`
-	}
-	if err := json.Unmarshal([]byte(content), &list); err != nil {
-		if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
-			path += fmt.Sprint(":", strings.Count(content[:syntax.Offset], "\n")+1)
-		}
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	users := make(map[string]*password.Hash)
-	for _, u := range list {
-		if u.Hash == shippedHash || !strings.EqualFold(u.Role, "admin") {
-			l.Notes = append(l.Notes, fmt.Sprintf("%s: user %q cannot log in: that needs the role "+
-				"admin, and another password than the one that comqtt ships", path, u.Username))
-			continue
-		}
-		if users[u.Username] != nil {
-			return nil, fmt.Errorf("%s: user %q is there twice", path, u.Username)
-		}
-		hash, err := password.Parse(u.Hash)
-		if err != nil {
-			return nil, fmt.Errorf("%s: user %s: %w", path, u.Username, err)
-		}
-		users[u.Username] = hash
-	}
-	return users, nil
+	i := new(info)
+	i.serve(l, h, log)
+	return fmt.Sprintf("http://%s/#token=%s", l.Addr(), token.Secret), func() { i.stop(ctx) }, nil
 }
 
-// Attributes returns the attributes of this node. With them, the info listeners of other nodes can
-// send requests to the one of this node. advertised is the IP address at which other nodes reach
-// it.
+// Attributes returns the attributes of this node for comqtt's list of nodes. advertised is the IP
+// address at which other nodes reach it.
 func (a *App) Attributes(advertised string) map[string]string {
-	attributes := map[string]string{attributeGossip: fmt.Sprint(a.Cluster.BindPort)}
+	attributes := map[string]string{admin.AttributeGossipPort: fmt.Sprint(a.Cluster.BindPort)}
 	if address := a.InfoAddress(); address != "" {
 		host, port, err := net.SplitHostPort(address)
 		if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
 			host = advertised
 		}
-		attributes[attributeInfo] = "http://" + net.JoinHostPort(host, port)
+		attributes[admin.AttributeURL] = a.infoURL(host, port)
 	}
 	return attributes
-}
-
-const (
-	attributeInfo   = "info"
-	attributeGossip = "gossip"
-)
-
-// Nodes converts the nodes of a cluster for the HTTP API.
-func Nodes(nodes []shoal.Node) []admin.Node {
-	list := make([]admin.Node, 0, len(nodes))
-	for _, n := range nodes {
-		host, grpc, _ := net.SplitHostPort(n.Attributes["peer"])
-		_, raft, _ := net.SplitHostPort(n.Attributes["raft"])
-		url := n.Attributes[attributeInfo]
-		_, httpPort, _ := net.SplitHostPort(strings.TrimPrefix(url, "http://"))
-		node := admin.Node{
-			Name: n.Name, Addr: host, URL: url,
-			Tags: map[string]string{"raft-port": raft, "grpc-port": grpc, "http-port": httpPort},
-		}
-		_, _ = fmt.Sscan(n.Attributes[attributeGossip], &node.Port) // 0 if the attribute is missing
-		list = append(list, node)
-	}
-	return list
 }

@@ -48,11 +48,33 @@ func RunNode(ctx context.Context, a *App) (err error) {
 		return err
 	}
 	a.Log.Info("waiting for the cluster")
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
 	return a.Serve(ctx, b, admin.Config{
-		Self:  c.NodeName,
-		Nodes: func() []admin.Node { return Nodes(cl.Status().Nodes) },
+		Self: c.NodeName, NodeSettings: nodeSettings(c),
+		Nodes: func() (nodes []admin.Node) {
+			for _, n := range cl.Status().Nodes {
+				nodes = append(nodes, admin.NodeOf(n))
+			}
+			return nodes
+		},
+		Leave: func() {
+			cl.LeaveOnClose()
+			stop()
+		},
 		Ready: func(ctx context.Context) error { return ready(ctx, b, cl) },
 	}, func() { a.Log.Info("shoal server started", "node", c.NodeName) })
+}
+
+// nodeSettings returns those settings of a node that comqtt has too.
+func nodeSettings(c *config.Cluster) map[string]any {
+	return map[string]any{
+		"node-name": c.NodeName, "bind-addr": c.BindAddr, "bind-port": c.BindPort,
+		"advertise-addr": c.AdvertiseAddr, "advertise-port": c.AdvertisePort,
+		"members": append([]string{}, c.Members...), "raft-port": c.RaftPort, "raft-dir": c.RaftDir,
+		"raft-bootstrap": c.RaftBootstrap, "raft-log-level": c.RaftLogLevel,
+		"grpc-enable": c.GRPCEnable, "grpc-port": c.GRPCPort,
+	}
 }
 
 // ready returns why a node does not serve clients, or nil. A lease is not enough: the node may

@@ -65,6 +65,11 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	applied := a.reloadFiles()
 	opened, restart := a.listeners.change(ctx, b, fresh, a.Log)
 	applied = append(applied, opened...)
+	if err := a.info.reloadTokens(fresh); err != nil {
+		a.Log.Error("tokens were not reloaded; the previous ones remain in force", "error", err)
+	} else if path := fresh.MQTT.Info.TokensFile; path != "" {
+		applied = append(applied, path)
+	}
 	limitsErr := a.setLimits(b, fresh)
 	if limitsErr != nil {
 		a.Log.Error("limits not changed", "error", limitsErr)
@@ -73,13 +78,13 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 		a.logging.level.Set(level)
 	}
 	for _, key := range config.Changed(a.inForce, fresh) {
-		if isLogLevel(key) || limitsErr == nil && a.isLimit(key, fresh) {
+		if isLogLevel(key) || isToken(key) || limitsErr == nil && a.isLimit(key, fresh) {
 			applied = append(applied, key)
 		}
 	}
 	// Each reload logs all changes since the start that need a restart.
 	for _, key := range config.Changed(a.Loaded, fresh) {
-		if !isLogLevel(key) && !isListener(key) && !a.isLimit(key, fresh) {
+		if !isLogLevel(key) && !isToken(key) && !isListener(key) && !a.isLimit(key, fresh) {
 			restart = append(restart, key)
 		}
 	}
@@ -93,6 +98,11 @@ func each(keys []string) []string { return slices.Compact(slices.Sorted(slices.V
 
 func isLogLevel(key string) bool {
 	return key == "log.level" || key == "log.zerolog-level" || key == "log.enable"
+}
+
+// isToken reports whether info.reloadTokens applies a key.
+func isToken(key string) bool {
+	return strings.HasPrefix(key, "mqtt.info.operator-token") || key == "mqtt.info.tokens-file"
 }
 
 // isListener reports whether listeners.change applies a key.

@@ -44,15 +44,10 @@ func serve(ctx context.Context, log *slog.Logger, drain time.Duration, ready fun
 // reloads the configuration.
 func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, ready func()) error {
 	info.Broker = b
-	servers, err := a.startInfo(info)
-	if err != nil {
+	if err := a.startInfo(ctx, info); err != nil {
 		a.Log.Error("no info listener", "error", err)
 	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		servers.stop(ctx)
-	}()
+	defer a.info.stop(ctx)
 	for _, onChange := range a.auth.changes {
 		onChange(b.InvalidateAuthorization)
 	}

@@ -1,0 +1,287 @@
+package admin
+
+import (
+	"crypto/sha256"
+	"crypto/subtle"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Role says what a token or a user may do.
+type Role string
+
+// The roles.
+const (
+	// RoleRead may see everything, including payloads, and change nothing.
+	RoleRead Role = "read"
+	// RoleOperate may also change things, publish, back up and restore.
+	RoleOperate Role = "operate"
+)
+
+// The roles of requests without credentials.
+const (
+	roleNone  Role = "none"
+	roleLocal Role = "local" // from this machine, if neither Config.Token nor Config.User is set
+)
+
+// includes reports whether r may do all that other may do.
+func (r Role) includes(other Role) bool {
+	return ranks[r] >= ranks[other]
+}
+
+var ranks = map[Role]int{roleNone: 0, roleLocal: 1, RoleRead: 2, RoleOperate: 3}
+
+// Token gives a role to requests with the header "Authorization: Bearer " and its Secret.
+type Token struct {
+	// Name stands for the token in the log.
+	Name string
+	// Secret must have at least 16 characters. [crypto/rand.Text] returns a good one.
+	Secret string
+	Role   Role
+}
+
+const (
+	minSecret = 16
+	// unguessable is the length from which a token is accepted even from an address with too many
+	// failed attempts. Otherwise anybody behind the same proxy could lock out the operators.
+	unguessable = 26
+)
+
+// Validate returns an error if a field of the token is not valid. It does not contain the secret.
+func (t Token) Validate() error {
+	switch {
+	case t.Name == "":
+		return errors.New("a token has no name")
+	case t.Role != RoleRead && t.Role != RoleOperate:
+		return fmt.Errorf("token %q: the role must be %s or %s", t.Name, RoleRead, RoleOperate)
+	case len(t.Secret) < minSecret:
+		return fmt.Errorf("token %q has %d characters; use at least %d", t.Name, len(t.Secret),
+			minSecret)
+	case strings.ContainsFunc(t.Secret, func(r rune) bool { return r <= ' ' || r > '~' }):
+		return fmt.Errorf("token %q: use only printable ASCII characters, without spaces", t.Name)
+	}
+	return nil
+}
+
+// SetTokens replaces Config.Tokens. If there is an error, the previous ones remain in force.
+func (h *Handler) SetTokens(tokens []Token) error {
+	var all []Token
+	if h.cfg.Token != "" {
+		all = append(all, Token{Name: "token", Secret: h.cfg.Token, Role: RoleRead})
+	}
+	for _, t := range tokens {
+		if err := t.Validate(); err != nil {
+			return fmt.Errorf("admin: %w", err)
+		}
+		for _, other := range all {
+			if other.Secret == t.Secret {
+				return fmt.Errorf("admin: tokens %q and %q are the same; each needs its own secret",
+					other.Name, t.Name)
+			}
+		}
+		all = append(all, t)
+	}
+	h.tokens.Store(&all)
+	return nil
+}
+
+// caller is who has sent a request. Its name is empty if there are no valid credentials.
+type caller struct {
+	name string
+	role Role
+}
+
+// identify returns who has sent a request. If the credentials are wrong, it returns an error, and
+// the caller of a request without credentials.
+func (h *Handler) identify(r *http.Request) (caller, error) {
+	anonymous := caller{role: roleNone}
+	if h.cfg.Token == "" && h.cfg.User == nil && fromThisMachine(r) {
+		anonymous.role = roleLocal
+	}
+	var who caller
+	var err error
+	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if name, password, ok := r.BasicAuth(); ok {
+		who, err = h.checkUser(r, name, password)
+	} else if strings.EqualFold(scheme, "Bearer") {
+		who, err = h.checkToken(r, strings.TrimSpace(secret))
+	} else if cookie, noCookie := r.Cookie(cookieName); noCookie == nil {
+		who = h.logins.find(cookie.Value)
+	}
+	if who.name == "" {
+		return anonymous, err
+	}
+	return who, nil
+}
+
+func (h *Handler) checkToken(r *http.Request, secret string) (caller, error) {
+	var who caller
+	for _, t := range *h.tokens.Load() {
+		if same(secret, t.Secret) {
+			who = caller{t.Name, t.Role}
+		}
+	}
+	if who.name != "" && len(secret) >= unguessable {
+		return who, nil
+	}
+	return h.attempted(r, who, "the token is wrong")
+}
+
+func (h *Handler) checkUser(r *http.Request, name, password string) (caller, error) {
+	select {
+	case h.users <- struct{}{}:
+		defer func() { <-h.users }()
+	case <-r.Context().Done():
+		return caller{}, failf(http.StatusServiceUnavailable, "too many are logging in; try again")
+	}
+	var who caller
+	if h.attempts.wait(r.RemoteAddr) == 0 && h.cfg.User != nil && h.cfg.User(name, password) {
+		who = caller{"user " + name, h.cfg.UserRole}
+	}
+	return h.attempted(r, who, "the user name or the password is wrong")
+}
+
+// attempted applies the limit of failed attempts to the result of a check. An address beyond the
+// limit gets the same answer for right and wrong credentials.
+func (h *Handler) attempted(r *http.Request, who caller, wrong string) (caller, error) {
+	if wait := h.attempts.count(r.RemoteAddr, who.name == ""); wait > 0 {
+		seconds := int(wait/time.Second) + 1
+		return caller{}, &failure{
+			status: http.StatusTooManyRequests, retryAfter: seconds,
+			text: fmt.Sprintf("too many failed attempts to log in; wait %d s", seconds),
+		}
+	}
+	if who.name == "" {
+		h.cfg.Logger.Warn("failed attempt to log in to the HTTP API", "address", r.RemoteAddr)
+		return who, failf(http.StatusUnauthorized, "%s", wrong)
+	}
+	return who, nil
+}
+
+// authorize returns who has sent a request, and an error unless they have the role of the route.
+func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
+	// Browsers add cookies and Basic credentials by themselves. Requests that only read are checked
+	// too if they need credentials, because a backup or a trace costs something.
+	if r.Method != http.MethodGet && r.Method != http.MethodHead || rt.role.includes(RoleRead) {
+		unsafe := *r
+		unsafe.Method = http.MethodPost
+		if h.origins.Check(&unsafe) != nil {
+			return caller{}, failf(http.StatusForbidden, "requests from other sites are refused")
+		}
+	}
+	if rt.role == roleNone {
+		return caller{role: roleNone}, nil
+	}
+	who, err := h.identify(r)
+	// A proxy on this machine makes all requests look local. They get the statistics, but not
+	// the names of clients and topics.
+	if who.role == roleLocal && !rt.statistics && proxied(r) {
+		who.role = roleNone
+	}
+	switch {
+	case who.role.includes(rt.role):
+		return who, nil
+	case err != nil:
+		return who, err
+	case who.name != "":
+		return who, failf(http.StatusForbidden, "%q has the role %s; this needs the role %s",
+			who.name, who.role, rt.role)
+	case rt.statistics && h.cfg.Token == "" && h.cfg.User == nil:
+		return who, failf(http.StatusForbidden,
+			"only this machine is answered: set a token to ask from elsewhere")
+	}
+	return who, failf(http.StatusUnauthorized, "show the token: Authorization: Bearer …")
+}
+
+// same reports whether two texts are equal. Its duration does not reveal where they differ.
+func same(a, b string) bool {
+	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
+	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
+}
+
+// fromThisMachine also requires a loopback address as the host name, so that a web page cannot
+// reach the handler by a name of its own that resolves to this machine.
+func fromThisMachine(r *http.Request) bool { return local(r.RemoteAddr) && local(r.Host) }
+
+func proxied(r *http.Request) bool {
+	return r.Header.Get("Forwarded")+r.Header.Get("X-Forwarded-For")+r.Header.Get("X-Real-Ip") != ""
+}
+
+// local reports whether an address, with or without a port, is a loopback one.
+func local(address string) bool {
+	host := address
+	if h, _, err := net.SplitHostPort(address); err == nil {
+		host = h
+	}
+	if host == "localhost" {
+		return true
+	}
+	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	return err == nil && ip.IsLoopback()
+}
+
+// The limit of failed attempts to log in.
+const (
+	maxFailures   = 10 // of one address within failureWindow
+	failureWindow = time.Minute
+	maxAddresses  = 10_000 // further addresses share one count
+)
+
+// attempts counts failed attempts to log in, by address.
+type attempts struct {
+	mu       sync.Mutex
+	failures map[netip.Prefix]failures
+	swept    time.Time
+}
+
+type failures struct {
+	n     int
+	until time.Time // the end of the window
+}
+
+// wait returns for how long an address is still refused.
+func (a *attempts) wait(address string) time.Duration { return a.count(address, false) }
+
+// count is wait, and counts a failed attempt of an address that is not refused.
+func (a *attempts) count(address string, failed bool) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	now := time.Now()
+	if now.Sub(a.swept) > failureWindow {
+		a.swept = now
+		for key, f := range a.failures {
+			if !now.Before(f.until) {
+				delete(a.failures, key)
+			}
+		}
+	}
+	key := network(address)
+	if _, known := a.failures[key]; !known && len(a.failures) >= maxAddresses {
+		key = netip.Prefix{}
+	}
+	f := a.failures[key]
+	if !now.Before(f.until) {
+		f = failures{until: now.Add(failureWindow)}
+	}
+	if f.n >= maxFailures {
+		return f.until.Sub(now)
+	}
+	if failed {
+		f.n++
+		a.failures[key] = f
+	}
+	return 0
+}
+
+// network returns the addresses that one host can have: one for IPv4, a /64 for IPv6.
+func network(address string) netip.Prefix {
+	at, _ := netip.ParseAddrPort(address) // all that have no IP address share the zero value
+	ip := at.Addr().Unmap().WithZone("")
+	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
+}

@@ -1,0 +1,186 @@
+package admin
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	api "github.com/shoalmq/shoal/internal/adminapi"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// reads returns the route of a request that shows no payloads, unless it asks for them.
+func reads(path, summary string) route {
+	return route{pattern: "GET " + api.Prefix + path, role: roleLocal, summary: summary}
+}
+
+// changes returns the route of a request that changes something.
+func changes(method, path, action, summary string) route {
+	return route{
+		pattern: method + " " + api.Prefix + path, role: RoleOperate, action: action,
+		summary: summary,
+	}
+}
+
+// mayShow returns an error if a request without credentials asks for payloads.
+func (c *call) mayShow(payloads bool) error {
+	if payloads && !c.who.role.includes(RoleRead) {
+		return failf(http.StatusUnauthorized, "payloads need a token: Authorization: Bearer …")
+	}
+	return nil
+}
+
+func (h *Handler) clientRoutes() {
+	handle(h, reads("/clients", "List the sessions of all nodes, sorted by ClientID"), h.clients)
+	handle(h, reads("/client", "Describe one client"), h.client)
+	handle(h, reads("/client/messages", "List the messages of a session, first those in flight"),
+		h.queue)
+	handle(h, changes("POST", "/client/disconnect", "disconnect",
+		"Close the connection of a client; a persistent session stays"), h.disconnect)
+	handle(h, changes("DELETE", "/client", "delete session",
+		"Disconnect a client, and delete its subscriptions and messages"), h.deleteSession)
+	handle(h, changes("DELETE", "/client/messages", "clear queue",
+		"Drop the messages that wait in a session"), h.clearQueue)
+	handle(h, changes("POST", "/client/subscriptions", "subscribe",
+		"Add a subscription to a session"), h.subscribe)
+	handle(h, changes("DELETE", "/client/subscriptions", "unsubscribe",
+		"End a subscription of a session"), h.unsubscribe)
+	handle(h, reads("/subscriptions", "List subscriptions, sorted by ClientID"), h.subscriptions)
+	handle(h, reads("/filters", "List the topic filters that have subscribers"), h.filters)
+	handle(h, reads("/groups", "List shared subscriptions, with members and backlog"), h.groups)
+	handle(h, reads("/bans", "List the bans"), h.bans)
+	handle(h, changes("POST", "/bans", "ban",
+		"Disconnect and refuse a ClientID, a user or a network"), h.ban)
+	handle(h, changes("DELETE", "/bans", "unban", "Remove a ban"), h.unban)
+}
+
+func (h *Handler) clients(ctx context.Context, _ *call, in api.ClientQuery,
+) (api.Page[api.Client], error) {
+	address, err := parseNetwork(in.Address)
+	if err != nil {
+		return api.Page[api.Client]{}, err
+	}
+	p, err := h.cfg.Broker.ClientsPage(ctx, shoal.ClientQuery{
+		Prefix: in.Prefix, Search: in.Search, User: in.User, Address: address, Node: in.Node,
+		State: shoal.ClientState(in.State), MinQueued: in.MinQueued,
+	}, shoal.Paging(in.Paging))
+	return pageOf(p, clientOf), err
+}
+
+func (h *Handler) client(ctx context.Context, c *call, in api.ClientRequest,
+) (api.ClientDetail, error) {
+	if err := c.mayShow(in.Payloads); err != nil {
+		return api.ClientDetail{}, err
+	}
+	d, err := h.cfg.Broker.Client(ctx, in.ClientID, shoal.ClientOptions{Payloads: in.Payloads})
+	return detailOf(d), err
+}
+
+func (h *Handler) queue(ctx context.Context, c *call, in api.QueueQuery,
+) (api.Page[api.QueuedMessage], error) {
+	if err := c.mayShow(in.Payloads); err != nil {
+		return api.Page[api.QueuedMessage]{}, err
+	}
+	p, err := h.cfg.Broker.QueuedMessagesPage(ctx,
+		shoal.QueueQuery{ClientID: in.ClientID, Payloads: in.Payloads}, shoal.Paging(in.Paging))
+	return pageOf(p, queuedOf), err
+}
+
+func (h *Handler) disconnect(ctx context.Context, _ *call, in api.DisconnectRequest,
+) (nothing, error) {
+	return nothing{}, h.cfg.Broker.Disconnect(ctx, in.ClientID, shoal.DisconnectOptions{
+		ReasonCode: packets.ReasonCode(in.ReasonCode), Reason: in.Reason,
+		ServerReference: in.ServerReference,
+	})
+}
+
+func (h *Handler) deleteSession(ctx context.Context, _ *call, in api.ClientRef) (nothing, error) {
+	return nothing{}, h.cfg.Broker.DeleteSession(ctx, in.ClientID)
+}
+
+func (h *Handler) clearQueue(ctx context.Context, _ *call, in api.ClientRef) (api.Count, error) {
+	n, err := h.cfg.Broker.ClearQueue(ctx, in.ClientID)
+	return api.Count{Count: n}, err
+}
+
+func (h *Handler) subscribe(ctx context.Context, _ *call, in api.SubscribeRequest,
+) (nothing, error) {
+	return nothing{}, h.cfg.Broker.SubscribeClient(ctx, in.ClientID, packets.Subscription{
+		TopicFilter: in.Filter, QoS: packets.QoS(in.QoS), NoLocal: in.NoLocal,
+		RetainAsPublished: in.RetainAsPublished, RetainHandling: in.RetainHandling,
+	})
+}
+
+func (h *Handler) unsubscribe(ctx context.Context, _ *call, in api.UnsubscribeRequest,
+) (nothing, error) {
+	found, err := h.cfg.Broker.UnsubscribeClient(ctx, in.ClientID, in.Filter)
+	if err == nil && !found {
+		err = failf(http.StatusNotFound, "the client has no subscription with this filter")
+	}
+	return nothing{}, err
+}
+
+func (h *Handler) subscriptions(ctx context.Context, _ *call, in api.SubscriptionQuery,
+) (api.Page[api.Subscription], error) {
+	p, err := h.cfg.Broker.SubscriptionsPage(ctx, shoal.SubscriptionQuery{
+		Filter: in.Filter, Topic: in.Topic, ClientID: in.ClientID, Node: in.Node,
+	}, shoal.Paging(in.Paging))
+	return pageOf(p, subscriptionOf), err
+}
+
+func (h *Handler) filters(ctx context.Context, _ *call, in api.FilterQuery,
+) (api.Page[api.Filter], error) {
+	p, err := h.cfg.Broker.FiltersPage(ctx,
+		shoal.FilterQuery{Prefix: in.Prefix, Search: in.Search, Node: in.Node},
+		shoal.Paging(in.Paging))
+	return pageOf(p, filterOf), err
+}
+
+func (h *Handler) groups(ctx context.Context, _ *call, in api.FilterQuery,
+) (api.Page[api.Group], error) {
+	p, err := h.cfg.Broker.SharedGroupsPage(ctx,
+		shoal.FilterQuery{Prefix: in.Prefix, Search: in.Search, Node: in.Node},
+		shoal.Paging(in.Paging))
+	return pageOf(p, groupOf), err
+}
+
+func (h *Handler) bans(ctx context.Context, _ *call, in api.BanQuery) (api.Page[api.Ban], error) {
+	p, err := h.cfg.Broker.BansPage(ctx, in.Search, shoal.Paging(in.Paging))
+	return pageOf(p, banOf), err
+}
+
+func parseBan(in api.BanRef) (shoal.Ban, error) {
+	given := 0
+	for _, field := range []string{in.ClientID, in.User, in.Address} {
+		given += min(len(field), 1)
+	}
+	if given != 1 {
+		return shoal.Ban{}, badRequestf("give exactly one of client_id, user and address")
+	}
+	address, err := parseNetwork(in.Address)
+	return shoal.Ban{ClientID: in.ClientID, Principal: in.User, Address: address}, err
+}
+
+func (h *Handler) ban(ctx context.Context, _ *call, in api.BanRequest) (api.Ban, error) {
+	ban, err := parseBan(in.BanRef)
+	if err != nil {
+		return api.Ban{}, err
+	}
+	if ban.Reason = in.Reason; in.Seconds > 0 {
+		ban.Until = time.Now().Add(time.Duration(in.Seconds) * time.Second)
+	}
+	return banOf(ban), h.cfg.Broker.Ban(ctx, ban)
+}
+
+func (h *Handler) unban(ctx context.Context, _ *call, in api.BanRef) (nothing, error) {
+	ban, err := parseBan(in)
+	if err != nil {
+		return nothing{}, err
+	}
+	found, err := h.cfg.Broker.Unban(ctx, ban)
+	if err == nil && !found {
+		err = failf(http.StatusNotFound, "there is no such ban")
+	}
+	return nothing{}, err
+}

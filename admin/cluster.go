@@ -1,0 +1,54 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	api "github.com/shoalmq/shoal/internal/adminapi"
+)
+
+const (
+	binary       = "application/octet-stream"
+	drainTimeout = time.Hour
+)
+
+func (h *Handler) clusterRoutes() {
+	status := reads("/status", "Describe the health of the cluster, and all nodes")
+	status.statistics = true
+	handle(h, status, func(ctx context.Context, _ *call, _ nothing) (api.Status, error) {
+		s, err := h.cfg.Broker.ClusterStatus(ctx)
+		return clusterOf(s), err
+	})
+	drain := changes("POST", "/node/drain", "drain node",
+		"Send the clients of a node to the others; it accepts none until it is restarted")
+	drain.long = true
+	handle(h, drain, h.drain)
+	handle(h, changes("DELETE", "/node", "remove node", "Remove a node that has failed or stopped"),
+		func(ctx context.Context, _ *call, in api.NodeRef) (nothing, error) {
+			return nothing{}, h.cfg.Broker.RemoveNode(ctx, in.Node)
+		})
+	backup := changes("GET", "/backup", "backup",
+		"Download all sessions, queues, retained messages and bans")
+	backup.long, backup.produces = true, binary
+	handle(h, backup, func(ctx context.Context, c *call, _ nothing) (nothing, error) {
+		_, err := h.cfg.Broker.Backup(ctx, c, shoal.BackupOptions{})
+		return nothing{}, err
+	})
+	restore := changes("POST", "/restore", "restore",
+		"Restore a backup into an empty broker or cluster")
+	restore.long, restore.consumes = true, binary
+	handle(h, restore, func(ctx context.Context, c *call, _ nothing) (api.Backup, error) {
+		s, err := h.cfg.Broker.Restore(ctx, c, shoal.BackupOptions{})
+		return api.Backup(s), err
+	})
+}
+
+// drain continues if its request is cancelled. The node has closed its listeners by then, and
+// should not stay half drained.
+func (h *Handler) drain(ctx context.Context, _ *call, in api.DrainRequest) (nothing, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
+	defer cancel()
+	return nothing{}, h.cfg.Broker.DrainNode(ctx, in.Node,
+		shoal.DrainOptions{Rate: int(min(in.Rate, 1<<30))})
+}

@@ -1,0 +1,189 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	api "github.com/shoalmq/shoal/internal/adminapi"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+const (
+	maxWatch      = time.Hour
+	maxPayload    = 64 << 10         // bytes of a payload that a watch shows
+	aliveInterval = 15 * time.Second // so that proxies keep a quiet stream open
+)
+
+func (h *Handler) messageRoutes() {
+	handle(h, reads("/retained", "List retained messages, sorted by topic"), h.retained)
+	handle(h, reads("/retained/levels", "List one level of the tree of retained messages"), h.levels)
+	handle(h, reads("/retained/count", "Count the retained messages that match a filter"),
+		h.countRetained)
+	handle(h, changes("DELETE", "/retained", "delete retained",
+		"Delete the retained messages that match a filter, on all nodes"), h.deleteRetained)
+	handle(h, changes("POST", "/publish", "publish", "Publish a message"), h.publish)
+	handle(h, reads("/explain", "Say whether a message would reach a client, and why not"),
+		h.explain)
+	handle(h, route{
+		pattern: "GET " + api.Prefix + "/trace", role: RoleRead, action: "trace", long: true,
+		produces: lines, summary: "Follow a client, an address or a topic filter on all nodes",
+	}, h.trace)
+	handle(h, route{
+		pattern: "GET " + api.Prefix + "/watch", role: RoleRead, action: "watch", long: true,
+		produces: lines, summary: "Subscribe to a topic filter with QoS 0",
+	}, h.watch)
+}
+
+func (h *Handler) retained(ctx context.Context, c *call, in api.RetainedQuery,
+) (api.Page[api.Message], error) {
+	if err := c.mayShow(in.Payloads); err != nil {
+		return api.Page[api.Message]{}, err
+	}
+	p, err := h.cfg.Broker.RetainedMessagesPage(ctx,
+		shoal.RetainedQuery{Filter: in.Filter, Payloads: in.Payloads}, shoal.Paging(in.Paging))
+	return pageOf(p, messageOf), err
+}
+
+func (h *Handler) levels(ctx context.Context, _ *call, in api.LevelQuery,
+) (api.Page[api.Level], error) {
+	p, err := h.cfg.Broker.RetainedLevelsPage(ctx, in.Prefix, shoal.Paging(in.Paging))
+	return pageOf(p, func(l shoal.RetainedLevel) api.Level { return api.Level(l) }), err
+}
+
+func (h *Handler) countRetained(ctx context.Context, _ *call, in api.FilterRef,
+) (out api.Count, _ error) {
+	for _, err := range h.cfg.Broker.RetainedMessages(ctx, shoal.RetainedQuery{Filter: in.Filter}) {
+		if err != nil {
+			return out, err
+		}
+		out.Count++
+	}
+	return out, nil
+}
+
+func (h *Handler) deleteRetained(ctx context.Context, _ *call, in api.FilterRef,
+) (api.Count, error) {
+	n, err := h.cfg.Broker.DeleteRetained(ctx, in.Filter)
+	if err != nil && n > 0 {
+		err = fmt.Errorf("%d messages are deleted; repeat the request for the others: %w", n, err)
+	}
+	return api.Count{Count: n}, err
+}
+
+func (h *Handler) publish(ctx context.Context, _ *call, in api.PublishRequest) (nothing, error) {
+	if in.UTF8 != "" && len(in.Binary) > 0 {
+		return nothing{}, badRequestf("give payload or payload_base64, not both")
+	}
+	if in.QoS > 2 {
+		return nothing{}, badRequestf("qos is %d; it must be 0, 1 or 2", in.QoS)
+	}
+	if err := topics.ValidateName(in.Topic); err != nil {
+		return nothing{}, badRequestf("topic: %v", err)
+	}
+	return nothing{}, h.cfg.Broker.Publish(ctx, shoal.Message{
+		TopicName: in.Topic, Payload: in.Data(), QoS: packets.QoS(in.QoS), Retain: in.Retain,
+		Properties: packets.Properties{
+			MessageExpiryInterval: optional(in.Expiry), ContentType: optional(in.ContentType),
+			ResponseTopic: optional(in.ResponseTopic), CorrelationData: in.CorrelationData,
+			UserProperties: each(in.UserProperties, func(u api.UserProperty) packets.UserProperty {
+				return packets.UserProperty{Key: u.Name, Value: u.Value}
+			}),
+		},
+	})
+}
+
+// optional returns a value that is absent if v is zero.
+func optional[T comparable](v T) packets.Optional[T] {
+	var zero T
+	return packets.Optional[T]{Value: v, Set: v != zero}
+}
+
+func (h *Handler) explain(ctx context.Context, _ *call, in api.ExplainRequest,
+) (api.Explanation, error) {
+	r := shoal.ExplainRequest{
+		ClientID: in.ClientID, Topic: in.Topic, Retain: in.Retain, PayloadSize: in.Size,
+		Publisher: in.Publisher,
+	}
+	if in.QoS != "" {
+		r.QoS = packets.Some(packets.QoS(in.QoS[0] - '0'))
+	}
+	e, err := h.cfg.Broker.Explain(ctx, r)
+	return explanationOf(e), err
+}
+
+func (h *Handler) trace(ctx context.Context, c *call, in api.TraceRequest,
+) (none api.Line[api.Event], _ error) {
+	address, err := parseNetwork(in.Address)
+	if err != nil {
+		return none, err
+	}
+	t, err := h.cfg.Broker.Trace(ctx, shoal.TraceOptions{
+		ClientID: in.ClientID, Address: address, Filter: in.Filter, MaxEvents: in.MaxEvents,
+		Duration: time.Duration(in.Seconds) * time.Second, PayloadBytes: in.PayloadBytes,
+	})
+	if err != nil {
+		return none, err
+	}
+	defer func() { _ = t.Close() }() // the nodes also end it by themselves
+	return none, stream(ctx, c, t.Next, eventOf)
+}
+
+func (h *Handler) watch(ctx context.Context, c *call, in api.WatchRequest,
+) (none api.Line[api.Message], _ error) {
+	duration := time.Duration(in.Seconds) * time.Second
+	switch err := topics.ValidateFilter(in.Filter); {
+	case err != nil:
+		return none, badRequestf("filter: %v", err)
+	case strings.HasPrefix(in.Filter, "$share/"):
+		return none, badRequestf("a watch would take messages away from the members of the " +
+			"group; watch the filter without the group's name")
+	case duration > maxWatch:
+		return none, badRequestf("seconds is %d; it can be at most %.0f", in.Seconds,
+			maxWatch.Seconds())
+	case duration == 0:
+		duration = maxWatch
+	}
+	ctx, cancel := context.WithTimeout(ctx, duration)
+	defer cancel()
+	s, err := h.cfg.Broker.Subscribe(ctx, []string{in.Filter}, shoal.SubscribeOptions{})
+	if err != nil {
+		return none, err
+	}
+	defer func() { _ = s.Close() }() // an error means that it has ended already
+	return none, stream(ctx, c, s.Next, func(m shoal.Message) api.Message {
+		return messageOf(shoal.MessageInfo{
+			TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
+			Size: len(m.Payload), Payload: m.Payload[:min(len(m.Payload), maxPayload)],
+			Properties: &m.Properties,
+		})
+	})
+}
+
+// stream sends what next returns, until that is io.EOF or ctx ends.
+func stream[From, To any](ctx context.Context, c *call, next func(context.Context) (From, error),
+	convert func(From) To,
+) error {
+	line := api.Line[To]{Kind: api.LineStarted}
+	for c.send(line) == nil && line.Kind != api.LineEnded { // an error: the client is gone
+		wait, cancel := context.WithTimeout(ctx, aliveInterval)
+		item, err := next(wait)
+		cancel()
+		switch {
+		case ctx.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, shoal.ErrClosed):
+			line = api.Line[To]{Kind: api.LineEnded}
+		case err == nil:
+			line = api.Line[To]{Kind: api.LineItem, Item: new(convert(item))}
+		case errors.Is(err, context.DeadlineExceeded):
+			line = api.Line[To]{Kind: api.LineAlive}
+		default:
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package adminapi
+
+import (
+	"fmt"
+	"net/url"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Field describes a field of a request or a response.
+type Field struct {
+	reflect.StructField
+	// Key is its name in JSON, in the query or in the path.
+	Key      string
+	Required bool
+	InPath   bool
+}
+
+// Fields returns the fields of a struct, including those of embedded structs.
+func Fields(t reflect.Type) (all []Field) {
+	for _, f := range reflect.VisibleFields(t) {
+		if f.Anonymous || !f.IsExported() {
+			continue
+		}
+		if name := f.Tag.Get("path"); name != "" {
+			all = append(all, Field{StructField: f, Key: name, Required: true, InPath: true})
+			continue
+		}
+		key, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if key == "-" {
+			continue
+		}
+		if key == "" {
+			key = f.Name
+		}
+		all = append(all, Field{StructField: f, Key: key, Required: options == ""})
+	}
+	return all
+}
+
+// Query returns the fields of a request that are not zero, as the query of a URL.
+func Query(request any) url.Values {
+	query := make(url.Values)
+	v := reflect.Indirect(reflect.ValueOf(request))
+	for _, f := range Fields(v.Type()) {
+		if value := v.FieldByIndex(f.Index); !value.IsZero() {
+			query.Set(f.Key, fmt.Sprint(value.Interface()))
+		}
+	}
+	return query
+}
+
+// ParseQuery sets the fields of the struct that request points to. If strict is set, it refuses
+// unknown and repeated parameters, so that a typing error does not widen what a request affects.
+func ParseQuery(raw string, request any, strict bool) error {
+	query, err := url.ParseQuery(raw)
+	if err != nil {
+		return fmt.Errorf("the query cannot be read; percent-encode its values: %w", err)
+	}
+	v := reflect.ValueOf(request).Elem()
+	var known []string
+	for _, f := range Fields(v.Type()) {
+		known = append(known, f.Key)
+		if text := query.Get(f.Key); text != "" && !f.InPath {
+			if err := set(v.FieldByIndex(f.Index), text); err != nil {
+				return fmt.Errorf("%s: %w", f.Key, err)
+			}
+		}
+	}
+	for key, values := range query {
+		switch {
+		case !strict:
+		case !slices.Contains(known, key):
+			return fmt.Errorf("there is no parameter %.100q; this path has %q", key, known)
+		case len(values) > 1:
+			return fmt.Errorf("%s is given %d times; give it once", key, len(values))
+		}
+	}
+	return nil
+}
+
+func set(v reflect.Value, text string) error {
+	switch {
+	case v.Kind() == reflect.String:
+		v.SetString(text)
+	case v.Kind() == reflect.Bool:
+		b, err := strconv.ParseBool(text)
+		if err != nil {
+			return fmt.Errorf("%.100q is neither true nor false", text)
+		}
+		v.SetBool(b)
+	default:
+		n, err := strconv.ParseUint(text, 10, 31)
+		if err != nil {
+			return fmt.Errorf("%.100q is not a whole number from 0 to 2147483647", text)
+		}
+		v.SetInt(int64(n))
+	}
+	return nil
+}
+
+// Check returns an error if a required text of a request is empty, or a field with the tag enum
+// has another value.
+func Check(request any) error {
+	v := reflect.Indirect(reflect.ValueOf(request))
+	for _, f := range Fields(v.Type()) {
+		if f.Type.Kind() != reflect.String {
+			continue
+		}
+		text, enum := v.FieldByIndex(f.Index).String(), strings.Fields(f.Tag.Get("enum"))
+		switch {
+		case text == "" && f.Required:
+			return fmt.Errorf("%s is missing", f.Key)
+		case text != "" && len(enum) > 0 && !slices.Contains(enum, text):
+			return fmt.Errorf("%s is %.100q; it must be one of %q", f.Key, text, enum)
+		}
+	}
+	return nil
+}
