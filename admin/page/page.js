@@ -1,52 +1,149 @@
-"use strict";
-const rows = ["clients_connected", "clients_disconnected", "clients_maximum", "subscriptions", "retained", "inflight",
-  "messages_received", "messages_sent", "messages_dropped", "packets_received", "packets_sent", "bytes_received", "bytes_sent",
-  "memory_alloc", "threads", "uptime", "version"];
+// The frame of the dashboard: navigation, health, logging in, and the choice of the view.
+import { askToLogIn, caller, identify, logIn, loginFields, loginHelp, logOut, useToken } from "./api.js";
+import { bans } from "./bans.js";
+import { client, clients } from "./clients.js";
+import { explain, trace } from "./diagnose.js";
+import { button, card, form, h, href, submit, toast, toasts, update } from "./dom.js";
+import { capital, clock, counted } from "./format.js";
+import { cluster, poll, refreshStatus } from "./live.js";
+import { nodes } from "./nodes.js";
+import { overview } from "./overview.js";
+import { publish } from "./publish.js";
+import { retained } from "./retained.js";
+import { groups, subscriptions } from "./subscriptions.js";
 
-async function json(path) {
-  const answer = await fetch(path, { cache: "no-store" });
-  if (!answer.ok) throw new Error(answer.status + " " + await answer.text());
-  return answer.json();
+/**
+ * A view returns its contents. The signal ends what it has started.
+ * @typedef {(parameters: URLSearchParams, signal: AbortSignal) => import("./dom.js").Leaf[]} View
+ */
+
+/** The views by their address, with their titles. @type {Map<string, [string, View]>} */
+const views = new Map([
+  ["", ["Overview", overview]], ["nodes", ["Nodes", nodes]], ["clients", ["Clients", clients]],
+  ["subscriptions", ["Subscriptions", subscriptions]], ["groups", ["Groups", groups]],
+  ["retained", ["Retained", retained]], ["publish", ["Publish", publish]], ["explain", ["Explain", explain]],
+  ["trace", ["Trace", trace]], ["bans", ["Bans", bans]],
+]);
+
+const links = h("nav", { "aria-label": "Views" }), account = h("div", "account");
+const health = h("div", { class: "health", role: "status" }), updated = h("span", "updated");
+const main = h("main", { tabindex: -1 });
+let path = "", leave = new AbortController(), known = false;
+
+/** @returns {["good" | "warn" | "bad", string, import("./dom.js").Child] | undefined} */
+function diagnosis() {
+  const s = cluster.status;
+  if (cluster.error) {
+    const others = s?.nodes.filter((n) => n.name !== s.self && /^https?:\/\//.test(n.url ?? "")) ?? [];
+    return ["bad", `No answer from ${s?.self || "the broker"}`, h("p", {}, cluster.error,
+      s && ` What you see is from ${clock(cluster.answered)}.`, others.length > 0 && " Try another node: ",
+      others.map((n) => [h("a", { href: n.url + "/" }, n.name), " "]))];
+  }
+  if (!s || caller.role === "none") return undefined;
+  const serving = s.nodes.filter((n) => n.state === "serving").length;
+  const counts = `${serving} of ${counted(s.nodes.length, "node")} serving`;
+  const spare = s.nodes.filter((n) => n.voter).length - s.majority;
+  const tolerance = spare > 0 ? `${counted(spare, "voter")} may fail` : "the cluster stops if a voter fails";
+  if (s.health === "ok") return ["good", "Healthy", h("p", {}, s.clustered ? `${counts}; ${tolerance}` : "A single broker")];
+  const failed = s.health === "down" || s.nodes.some((n) => n.state !== "serving" && n.state !== "draining");
+  return [failed ? "bad" : "warn", (s.health === "down" ? "Down" : "Degraded") + (s.clustered ? ": " + counts : ""),
+    s.problems.map((problem) => h("p", {}, capital(problem)))];
 }
 
-// nodes returns [name, figures or an error] for all nodes, or for this broker alone.
-async function nodes() {
-  let list;
+function showHealth() {
+  const [tone, title, more] = diagnosis() ?? [];
+  // Only the overview says that all is well.
+  update(health, tone && (tone !== "good" || path === "") &&
+    h("section", "banner " + tone, h("div", {}, h("b", {}, title), more)));
+  update(updated, cluster.status && [cluster.status.self, clock(cluster.answered)].filter(Boolean).join(" · "));
+  updated.className = "updated " + (tone ?? "");
+  document.body.classList.toggle("stale", !!cluster.error);
+  const alert = tone && tone !== "good";
+  document.title = `${alert ? title + " · " : ""}${views.get(path)?.[0] ?? "Client"} · Shoal`;
+  const icon = document.querySelector("link[rel=icon]"), file = alert ? "icon-alert.svg" : "icon.svg";
+  if (icon?.getAttribute("href") !== file) icon?.setAttribute("href", file);
+}
+
+const dark = matchMedia("(prefers-color-scheme: dark)");
+
+function showTheme() {
+  const theme = localStorage.getItem("shoal.theme") ?? (dark.matches ? "dark" : "light");
+  const other = theme === "dark" ? "light" : "dark";
+  document.documentElement.dataset.theme = theme;
+  update(account,
+    button(other === "dark" ? "Dark" : "Light", () => {
+      localStorage.setItem("shoal.theme", other);
+      showTheme();
+    }, "quiet"),
+    caller.name
+      ? h("button", { type: "button", class: "quiet", onclick: logOut, title: `${caller.name}, with the role ${caller.role}` }, "Log out")
+      : caller.role !== "none" && button("Log in", () => askToLogIn(), "primary"));
+  dispatchEvent(new Event("status")); // charts have the colours of the theme
+}
+
+function showView() {
+  leave.abort();
+  leave = new AbortController();
+  const [, wanted = "", query = ""] = location.hash.match(/^#\/([^?]*)\??(.*)$/s) ?? [];
+  path = views.has(wanted) || wanted === "client" ? wanted : "";
+  update(links, [...views].map(([to, [title]]) =>
+    h("a", { href: href(to), "aria-current": (to === path || to === path + "s") && "page" }, title)));
+  const view = views.get(path)?.[1] ?? client;
+  main.className = caller.role === "none" ? "login" : path === "" ? "overview" : "";
+  main.replaceChildren(...h("div", {}, known && (caller.role === "none"
+    ? card("Log in", h("p", "muted", loginHelp()), form(logIn, loginFields(), submit("Log in")))
+    : view(new URLSearchParams(query), leave.signal))).childNodes);
+  // On a phone, a field with the focus would cover the page with a keyboard.
+  const first = matchMedia("(pointer: coarse)").matches ? null : main.querySelector("[data-first]");
+  (first instanceof HTMLElement ? first : main).focus({ preventScroll: true });
+  scrollTo(0, 0);
+  showTheme();
+}
+
+/** Logs in with the token of a link, and removes it from the address. */
+async function takeToken() {
+  const token = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (token === null || location.hash.startsWith("#/")) return;
+  history.replaceState(null, "", "#/");
   try {
-    list = await json("api/v1/cluster/nodes");
-  } catch {
-    return [["this broker", await json("api/v1/mqtt/stat/overall")]];
-  }
-  const told = await json("api/v1/cluster/stat/overall");
-  return told.map((t, i) => [list[i] ? list[i].name : t.url, t.err ? new Error(t.err) : JSON.parse(t.data)]);
-}
-
-function row(into, tag, cells) {
-  const tr = into.insertRow();
-  for (const text of cells) {
-    const cell = document.createElement(tag);
-    if (text instanceof Error) { cell.className = "error"; cell.textContent = text.message; } else { cell.textContent = text; }
-    tr.append(cell);
+    await useToken(token, false);
+    await identify();
+  } catch (error) {
+    toast(`The link does not log you in. ${error instanceof Error ? error.message : error}.`);
   }
 }
 
-async function show() {
-  const state = document.getElementById("state");
+document.body.append(
+  button("Skip to the contents", () => main.focus(), "skip"),
+  h("header", "bar", h("a", { class: "brand", href: href("") }, h("img", { src: "icon.svg", alt: "" }), "Shoal"),
+    links, updated, account),
+  health, main, toasts);
+addEventListener("status", showHealth);
+addEventListener("hashchange", () => takeToken().then(showView));
+addEventListener("caller", async () => {
+  if (!cluster.status) await refreshStatus();
+  // These views are the same for all roles, and would lose what was typed.
+  const keep = ["publish", "trace", "explain"].includes(path) && caller.role !== "none" && main.className !== "login";
+  if (keep) showTheme();
+  else showView();
+});
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target instanceof Element && event.target.closest("input, textarea, select, dialog")) return;
+  event.preventDefault();
+  if (path === "clients") main.querySelector("input")?.focus();
+  else location.hash = href("clients");
+});
+dark.addEventListener("change", showTheme);
+showTheme();
+await takeToken();
+poll(undefined, async () => {
+  if (known) return refreshStatus();
   try {
-    const all = await nodes();
-    const head = document.getElementById("head"), body = document.getElementById("body");
-    head.replaceChildren();
-    body.replaceChildren();
-    row(head, "th", ["", ...all.map(([name]) => name)]);
-    for (const name of rows) {
-      row(body, "td", [name.replaceAll("_", " "), ...all.map(([, f]) => f instanceof Error ? (name === rows[0] ? f : "") : f[name].toLocaleString())]);
-    }
-    state.className = "";
-    state.textContent = all.length + (all.length === 1 ? " node, " : " nodes, ") + new Date().toLocaleTimeString();
-  } catch (e) {
-    state.className = "error";
-    state.textContent = e.message;
+    await identify();
+    await refreshStatus();
+    known = true;
+  } catch (error) {
+    cluster.error = error instanceof Error ? error.message : String(error);
   }
-  setTimeout(show, 5000);
-}
-show();
+  showView();
+});

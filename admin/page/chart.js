@@ -1,0 +1,105 @@
+// Charts of the history.
+import { h, update } from "./dom.js";
+import { clock } from "./format.js";
+import { cluster, onStatus } from "./live.js";
+
+/**
+ * @typedef {object} Series
+ * @property {string} label
+ * @property {string} colour the name of a variable of the style sheet
+ * @property {(values: Record<string, number>) => number | undefined} value
+ */
+
+const leastSeconds = 60;
+
+/** @param {string} variable */
+function colour(variable) {
+  const probe = document.body.appendChild(h("span"));
+  probe.style.color = `var(--${variable})`;
+  const resolved = getComputedStyle(probe).color;
+  probe.remove();
+  return resolved;
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @param {string} title
+ * @param {(n: number) => string} format
+ * @param {() => Series[]} series
+ * @param {{least?: number, increments?: number[]}} [scale] the least top of the axis, and its steps
+ */
+export function chart(signal, title, format, series, { least = 4, increments } = {}) {
+  const legend = h("ul", "legend");
+  const area = h("div", { class: "plot", role: "img", "aria-label": title + ", over the last minutes" });
+  /** @type {uPlot | undefined} */
+  let plot;
+  let shown = series(), look = "";
+
+  function showLegend() {
+    const at = plot?.cursor.idx;
+    const sample = cluster.history.at(at ?? -1);
+    update(legend, shown.map((s) => {
+      const value = sample && (typeof at === "number" || !cluster.error) ? s.value(sample.values) : undefined;
+      return h("li", s.colour, s.label, h("b", {}, value === undefined ? "–" : format(value)));
+    }), typeof at === "number" && sample && h("li", "time", clock(sample.time * 1000)));
+  }
+
+  /** @param {uPlot.AlignedData} data */
+  function create(data) {
+    const text = getComputedStyle(area);
+    const axis = { stroke: colour("muted"), font: `${text.fontSize} ${text.fontFamily}`, ticks: { show: false } };
+    const em = parseFloat(text.fontSize);
+    return new uPlot({
+      width: area.clientWidth, height: area.clientHeight, padding: [em, 2 * em, 0, 0],
+      legend: { show: false }, cursor: { y: false, drag: { x: false, y: false } },
+      hooks: { setCursor: [showLegend] },
+      scales: {
+        x: { range: (_, min, max) => [Math.min(min, max - leastSeconds), max] },
+        y: { range: (_, __, max) => [0, Math.max((max ?? 0) * 1.15, least)] },
+      },
+      axes: [
+        {
+          ...axis, grid: { show: false }, size: 2.2 * em, space: 7 * em, incrs: [15, 30, 60, 120, 300],
+          values: (_, ticks) => ticks.map((t) => clock(t * 1000)),
+        },
+        {
+          ...axis, grid: { stroke: colour("line"), width: 1 }, size: 5 * em, space: 2.5 * em, incrs: increments,
+          values: (_, ticks) => ticks.map(format),
+        },
+      ],
+      series: [{}, ...shown.map((s) => {
+        const stroke = colour(s.colour);
+        return { stroke, fill: stroke.replace(")", ", 0.07)"), width: 2, points: { show: false } };
+      })],
+    }, data, area);
+  }
+
+  function draw() {
+    shown = series();
+    if (area.clientWidth > 0 && cluster.history.length > 0) {
+      /** @type {uPlot.AlignedData} */
+      const data = [
+        cluster.history.map((sample) => sample.time),
+        ...shown.map((s) => cluster.history.map((sample) => s.value(sample.values) ?? null)),
+      ];
+      const wanted = [colour("line"), area.clientWidth, area.clientHeight, shown.map((s) => s.label)].join();
+      if (plot && wanted === look) {
+        plot.setData(data);
+      } else {
+        plot?.destroy();
+        plot = create(data);
+        look = wanted;
+      }
+    }
+    showLegend();
+  }
+
+  const sizes = new ResizeObserver(() => requestAnimationFrame(() => signal.aborted || draw()));
+  sizes.observe(area);
+  signal.addEventListener("abort", () => {
+    sizes.disconnect();
+    plot?.destroy();
+  });
+  onStatus(signal, draw);
+  return h("section", "card chart", h("h2", {}, title), legend, area);
+}

@@ -1,0 +1,102 @@
+// The nodes, and what operators have done.
+import { api, mayRead, operate } from "./api.js";
+import { badge, button, card, empty, h, heading, href, table, update } from "./dom.js";
+import { bytes, count, counted, latency, moment, since, span, words } from "./format.js";
+import { cluster, list, onStatus } from "./live.js";
+
+/** @param {Api.Node} node */
+export const nodeName = (node) => node.name || "This broker";
+
+/** @param {Api.Node} node */
+export function toneOf(node) {
+  if (node.report?.disk_fault || node.report?.store_failing) return "bad";
+  return node.state === "serving" ? "good" : node.state === "draining" ? "warn" : "bad";
+}
+
+/** @param {Api.Node} node */
+export const nodeBadge = (node) => badge(toneOf(node),
+  node.report?.disk_fault ? "disk fails" : node.report?.store_failing ? "store fails" : words(node.state));
+
+/** @param {Api.Report} r */
+export const uptime = (r) => span((Date.parse(r.time) - Date.parse(r.started_at)) / 1000);
+
+/** @param {Api.Node} node */
+function drain({ name, report }) {
+  const alone = !cluster.status?.nodes.some((n) => n.name !== name && n.state === "serving");
+  operate({
+    title: `Drain ${name}?`, verb: "Drain", danger: true,
+    text: `This sends ${counted(report?.connected ?? 0, "client")} to the other nodes. ${name} then accepts ` +
+      `no clients until it is restarted.${alone ? " No other node serves clients now." : ""}`,
+  }, async () => {
+    await api("POST /node/drain", { node: name });
+    return `Drained ${name}.`;
+  });
+}
+
+/** @param {Api.Node} node */
+function remove({ name }) {
+  operate({
+    title: `Remove ${name}?`, verb: "Remove", danger: true,
+    text: `${name} will no longer count for the majority, or be listed as missing. Other nodes have its ` +
+      "sessions. If it starts again, it joins like a new node.",
+  }, async () => {
+    await api("DELETE /node", { node: name });
+    return `Removed ${name} from the cluster.`;
+  });
+}
+
+/** @param {Api.Status} status */
+function nodeTable(status) {
+  /** @type {(cell: (r: Api.Report) => string) => (node: Api.Node) => string} */
+  const reported = (cell) => (node) => (node.report ? cell(node.report) : "–");
+  return table(status.nodes, [
+    ["Node", (n) => [h("b", {}, nodeName(n)), h("small", {}, n.server_reference)], "tight"],
+    ["State", (n) => [nodeBadge(n), h("small", {}, n.report?.disk_fault ?? n.reason)]],
+    status.clustered && ["Role", (n) => (n.leader ? "leader" : n.voter ? "voter" : "no vote")],
+    ["For", (n) => (n.report ? uptime(n.report) : since(n.missing_since)), "number"],
+    ["Clients", (n) => (n.report
+      ? h("a", { href: href("clients", { node: n.name, state: "connected" }) }, count(n.report.connected)) : "–"), "number"],
+    ["Sessions", reported((r) => count(r.sessions)), "number"],
+    status.clustered && ["Lag", reported((r) => count(r.lag)), "number"],
+    status.clustered && ["Round trip", reported((r) => (r.round_trip ? latency(r.round_trip) : "this node")), "number"],
+    ["Heap", reported((r) => bytes(r.heap_bytes)), "number"],
+    status.clustered && ["Free disk", reported((r) => (r.disk_bytes ? bytes(r.disk_free_bytes) : "–")), "number"],
+    ["Version", reported((r) => r.version)],
+    status.clustered && ["Action", (n) => (n.report
+      ? n.state === "serving" && button("Drain", () => drain(n))
+      : button("Remove", () => remove(n), "danger")), "end"],
+  ]);
+}
+
+/** @param {Api.Status} status */
+function dropTable(status) {
+  const reasons = [...new Set(status.nodes.flatMap((n) => Object.keys(n.report?.dropped ?? {})))].sort();
+  if (reasons.length === 0) return empty("No message was dropped.");
+  /** @type {import("./dom.js").Column<string>[]} */
+  const columns = status.nodes.map((n) =>
+    [nodeName(n), (reason) => (n.report ? count(n.report.dropped[reason] ?? 0) : "–"), "number"]);
+  return table(reasons, [["Reason", words], ...columns]);
+}
+
+/** @type {import("./page.js").View} */
+export function nodes(_, signal) {
+  const all = h("div"), drops = h("div"), summary = h("span", "muted");
+  onStatus(signal, () => {
+    const s = cluster.status;
+    if (!s) return;
+    update(summary, s.clustered &&
+      `${counted(s.nodes.filter((n) => n.voter).length, "voter")}, of which the cluster needs ${s.majority}`);
+    update(all, nodeTable(s));
+    update(drops, dropTable(s));
+  });
+  return [
+    heading("Nodes", summary), card("", all), card("Dropped messages since each node's start", drops),
+    mayRead() && card("Latest actions through this node",
+      list(signal, "Nobody has changed anything.", () => api("GET /actions", {}), [
+        ["Time", (a) => moment(a.time), "tight"],
+        ["By", (a) => [a.by, h("small", {}, a.address)], "tight"],
+        ["Action", (a) => a.action, "tight"],
+        ["Details", (a) => [h("bdi", "name", a.details), a.error && h("small", "alarming", "Failed: " + a.error)]],
+      ]).element),
+  ];
+}

@@ -1,0 +1,61 @@
+// A table of the items of a stream, the newest first.
+import { needs } from "./api.js";
+import { badge, button, empty, failure, h, table, update } from "./dom.js";
+import { count } from "./format.js";
+
+const mostRows = 300;
+
+/**
+ * @template T
+ * @param {AbortSignal} view ends the stream
+ * @param {string} idle the text before the first start
+ * @param {import("./dom.js").Column<T>[]} columns
+ * @param {(a: T, b: T) => number} [order]
+ */
+export function stream(view, idle, columns, order) {
+  const element = h("div", "stream", empty(idle));
+  /** @type {AbortController | undefined} */
+  let current;
+
+  /** @param {(signal: AbortSignal, each: (line: {kind: string, item?: T}) => void) => Promise<void>} follow */
+  async function start(follow) {
+    if (!needs("read")) return;
+    current?.abort();
+    const run = (current = new AbortController());
+    /** @type {T[]} */
+    let items = [];
+    let state = "starting", total = 0, timer = 0;
+    /** @type {unknown} */
+    let problem;
+
+    function draw() {
+      timer = 0;
+      if (run !== current) return;
+      if (order) items.sort(order);
+      items = items.slice(-mostRows);
+      const running = state === "running";
+      update(element,
+        h("div", "tools", badge(running ? "good" : "plain", state),
+          h("span", "muted", total > mostRows ? `the last ${mostRows} of ${count(total)}` : `${total} so far`),
+          running && button("Stop", () => run.abort())),
+        h("div", {}, !!problem && failure(problem)),
+        items.length > 0 ? table(items.toReversed(), columns) : running && empty("Nothing has happened yet."));
+    }
+
+    draw();
+    try {
+      await follow(AbortSignal.any([view, run.signal]), ({ item }) => {
+        state = "running";
+        if (item) total += 1, items.push(item);
+        if (items.length > 2 * mostRows) items = items.slice(-mostRows);
+        timer ||= setTimeout(draw, 200);
+      });
+      state = "ended at its limit";
+    } catch (error) {
+      state = "stopped";
+      if (!run.signal.aborted) problem = error;
+    }
+    draw();
+  }
+  return { element, start };
+}
