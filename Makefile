@@ -4,6 +4,7 @@ GOFUMPT       := v0.12.0
 APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 VALKEY        := 9.1.0
 HELM          := 4.2.0
+TYPESCRIPT    := 7.1.2
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
 
@@ -14,7 +15,7 @@ BENCH    ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka valkey-helm platforms cross test-386
+.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -47,6 +48,18 @@ test-386:
 # The cache belongs to this checkout: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
 lint: tools
 	GOLANGCI_LINT_CACHE=$(BIN)/lint-cache $(BIN)/golangci-lint run
+
+# Checks the dashboard's JavaScript against the types of the HTTP API. It needs npm.
+types: $(BIN)/typescript-$(TYPESCRIPT)
+	$(BIN)/typescript/node_modules/.bin/tsc -p admin/pagetypes
+
+$(BIN)/typescript-$(TYPESCRIPT):
+	npm install --silent --no-fund --no-audit --prefix $(BIN)/typescript typescript@$(TYPESCRIPT)
+	touch $@
+
+# What somebody on call does, with shoalctl and with the dashboard. It needs Chromium.
+operator:
+	SHOAL_TEST_LONG=all go test -timeout 10m -parallel 3 ./internal/operatortest
 
 fmt: tools
 	$(BIN)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')

@@ -197,7 +197,7 @@ func TestDockerfile(t *testing.T) {
 	require.NoError(t, err)
 	for _, line := range []string{
 		"CGO_ENABLED=0", "FROM scratch", "USER 65532:65532",
-		`ENTRYPOINT ["/shoal"]`, "./examples/cluster",
+		`ENTRYPOINT ["/shoal"]`, "./cmd/shoal ./cmd/shoalctl",
 		"COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/",
 	} {
 		require.Contains(t, string(text), line)

@@ -1,8 +1,9 @@
-// Package programtest runs the example programs as processes, for their tests.
+// Package programtest runs the programs as processes, for their tests.
 package programtest
 
 import (
 	"bufio"
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,8 +16,11 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Binary is the program in the current directory. It is built once.
+// Binary is a program. It is built once.
 type Binary struct {
+	// Package is its main package. Default: the current directory.
+	Package string
+
 	once   sync.Once
 	dir    string
 	path   string
@@ -36,7 +40,8 @@ func (b *Binary) Path(t testing.TB) string {
 		if raceEnabled {
 			args = append(args, "-race")
 		}
-		b.output, b.err = exec.Command("go", append(args, ".")...).CombinedOutput()
+		b.output, b.err = exec.Command("go", append(args, cmp.Or(b.Package, "."))...).
+			CombinedOutput()
 	})
 	require.NoError(t, b.err, "%s", b.output)
 	return b.path

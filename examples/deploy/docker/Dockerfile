@@ -1,19 +1,21 @@
 # An image with only static binaries and CA certificates, which runs as an unprivileged user. In the root of the repository:
 #
 #   docker build -f examples/deploy/docker/Dockerfile -t shoal .
+#
+# /shoal is a single broker or a node, and /shoalctl operates it. /shoal-single is always a single broker.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/shoal ./examples/cluster && \
+RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/ ./cmd/shoal ./cmd/shoalctl && \
     CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/shoal-single ./examples/single && \
     mkdir -p /out/data
 
 FROM scratch
 # For TLS to Redis, Kafka, webhooks and sources of users.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /out/shoal /out/shoal-single /
+COPY --from=build /out/shoal /out/shoalctl /out/shoal-single /
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532
 WORKDIR /data

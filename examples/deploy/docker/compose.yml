@@ -2,6 +2,9 @@
 # replicated log.
 #
 #   docker compose -f examples/deploy/docker/compose.yml up --build
+#   docker compose -f examples/deploy/docker/compose.yml exec shoal1 /shoalctl status
+#
+# "/shoalctl dashboard" prints a link to the dashboard of shoal1, on 127.0.0.1:8080.
 x-node: &node
   image: shoal
   build:
@@ -29,7 +32,7 @@ services:
   shoal1:
     <<: *node
     environment: {<<: *environment, SHOAL_CLUSTER_NODE_NAME: shoal1}
-    ports: ["127.0.0.1:1883:1883", "127.0.0.1:1882:1882"]
+    ports: ["127.0.0.1:1883:1883", "127.0.0.1:1882:1882", "127.0.0.1:8080:8080"]
     volumes: ["data1:/data"]
   shoal2:
     <<: *node

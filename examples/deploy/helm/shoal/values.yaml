@@ -8,8 +8,8 @@ image: {repository: shoal, tag: "", pullPolicy: IfNotPresent}
 # nodes one after another.
 config: {}
 
-# The token for the info listener, which the nodes also use to query each other: either a value, or an
-# existing secret with the token under the given key. Required.
+# The token that may read the dashboard, the HTTP API and the metrics: either a value, or an existing
+# secret with the token under the given key. Required. For changes: kubectl exec POD -- /shoalctl
 token: {value: "", existingSecret: "", key: token}
 
 # An existing secret of type kubernetes.io/tls for the listeners. A renewed certificate is loaded

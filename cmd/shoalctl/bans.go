@@ -1,0 +1,101 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	api "github.com/shoalmq/shoal/internal/adminapi"
+)
+
+func (c *ctl) bans() *cobra.Command {
+	cmd := withList("bans", "List, add and remove bans", c.listBans, c.addBan(), c.removeBan())
+	cmd.Example = `  shoalctl bans add --client sensor-17 --for 1h --reason "sends too much"
+  shoalctl bans add --address 192.0.2.0/24
+  shoalctl bans remove --client sensor-17`
+	return cmd
+}
+
+// banned returns the kind and the name of those whom a ban excludes.
+func banned(b api.BanRef) (kind, name string) {
+	return flags(map[string]bool{
+		"client": b.ClientID != "", "user": b.User != "", "address": b.Address != "",
+	}), word(b.ClientID + b.User + b.Address)
+}
+
+func until(b api.Ban) string {
+	if b.Until.IsZero() {
+		return "removed"
+	}
+	return moment(b.Until)
+}
+
+func (c *ctl) listBans(name string) *cobra.Command {
+	var q api.BanQuery
+	cmd := c.command(name+" [SEARCH]", "List the bans", func(ctx context.Context, args []string) error {
+		q.Search = args[0]
+		return listing[api.Ban]{
+			"/bans", &q, &q.Paging, "bans", "KIND NAME UNTIL REASON", func(b api.Ban) []any {
+				kind, name := banned(b.BanRef)
+				return []any{kind, name, until(b), sentence(cmp.Or(b.Reason, "-"))}
+			},
+		}.write(ctx, c)
+	})
+	limitFlag(cmd, &q.Paging)
+	return cmd
+}
+
+func (c *ctl) banFlags(cmd *cobra.Command, b *api.BanRef) {
+	cmd.Flags().StringVar(&b.ClientID, "client", "", "a `ClientID`")
+	cmd.Flags().StringVar(&b.User, "user", "", "the `name` of a user")
+	cmd.Flags().StringVar(&b.Address, "address", "", "an IP `address` or a network")
+	cmd.MarkFlagsOneRequired("client", "user", "address")
+	cmd.MarkFlagsMutuallyExclusive("client", "user", "address")
+	completeFlag(cmd, "client", c.complete("CLIENT"))
+}
+
+// seconds converts the duration of a flag. It rounds up, because 0 means a default.
+func seconds(flag string, d time.Duration) (int, error) {
+	if d < 0 || d.Seconds() > math.MaxInt32 {
+		return 0, exitf(statusUsage, "%s must be from 0 to 68 years", flag)
+	}
+	return int(math.Ceil(d.Seconds())), nil
+}
+
+func (c *ctl) addBan() *cobra.Command {
+	var r api.BanRequest
+	var duration time.Duration
+	cmd := c.command("add", "Disconnect and refuse a ClientID, a user or a network",
+		func(ctx context.Context, _ []string) error {
+			n, err := seconds("--for", duration)
+			if err != nil {
+				return err
+			}
+			r.Seconds = uint32(n) //nolint:gosec // seconds has checked it
+			ban, err := call[api.Ban](ctx, c, http.MethodPost, "/bans", r)
+			if err != nil {
+				return err
+			}
+			kind, name := banned(ban.BanRef)
+			return c.done(ban, "Banned the %s %s until %s.", kind, name, until(ban))
+		})
+	c.banFlags(cmd, &r.BanRef)
+	cmd.Flags().DurationVar(&duration, "for", 0, "how long, such as 30m (default: until it is removed)")
+	cmd.Flags().StringVar(&r.Reason, "reason", "", "`text` for the list, and for MQTT 5 clients")
+	return cmd
+}
+
+func (c *ctl) removeBan() *cobra.Command {
+	var ref api.BanRef
+	cmd := c.command("remove", "Remove a ban", func(ctx context.Context, _ []string) error {
+		kind, name := banned(ref)
+		return c.act(ctx, http.MethodDelete, "/bans", ref, "Removed the ban of the %s %s.", kind, name)
+	})
+	cmd.Aliases = []string{"delete", "rm"}
+	c.banFlags(cmd, &ref)
+	return cmd
+}

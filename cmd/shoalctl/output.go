@@ -1,0 +1,299 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"text/tabwriter"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+
+	api "github.com/shoalmq/shoal/internal/adminapi"
+)
+
+// word returns a name for a table. It is quoted if it has spaces, or characters that a terminal
+// would interpret, since clients choose their names.
+func word(s string) string {
+	switch {
+	case s == "":
+		return "-"
+	case s == "-" || !utf8.ValidString(s) || strings.ContainsFunc(s, func(r rune) bool {
+		return r == ' ' || r == '"' || !unicode.IsPrint(r)
+	}):
+		return strconv.Quote(s)
+	}
+	return s
+}
+
+// sentence escapes the characters of a text that a terminal would interpret.
+func sentence(s string) string {
+	var b strings.Builder
+	for _, r := range s {
+		if unicode.IsPrint(r) {
+			b.WriteRune(r)
+		} else {
+			b.WriteString(strings.Trim(strconv.QuoteRune(r), "'"))
+		}
+	}
+	return b.String()
+}
+
+// preview returns the first characters of a payload.
+func preview(p api.Payload, most int) string {
+	text := []rune(p.UTF8)
+	if len(p.Binary) > 0 {
+		text = []rune(fmt.Sprintf("hex:%x", p.Binary))
+	}
+	if len(text) > most {
+		text = append(text[:most], '…')
+	}
+	return sentence(string(text))
+}
+
+func size[N int | int64 | uint64](bytes N) string {
+	n, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB"}
+	if n < 1024 {
+		return fmt.Sprintf("%.0f B", n)
+	}
+	for ; n >= 1024 && len(units) > 1; n /= 1024 {
+		units = units[1:]
+	}
+	return fmt.Sprintf("%.1f %s", n, units[0])
+}
+
+// span returns a duration in its two largest units.
+func span(seconds float64) string {
+	switch s := int64(max(seconds, 0)); {
+	case s < 60:
+		return fmt.Sprintf("%ds", s)
+	case s < 3600:
+		return fmt.Sprintf("%dm%02ds", s/60, s%60)
+	case s < 86400:
+		return fmt.Sprintf("%dh%02dm", s/3600, s/60%60)
+	default:
+		return fmt.Sprintf("%dd%02dh", s/86400, s/3600%24)
+	}
+}
+
+func since(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return span(time.Since(t).Seconds())
+}
+
+func moment(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.Local().Format(time.DateTime)
+}
+
+// counted returns a number with its noun.
+func counted(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// flags returns the words whose conditions are true, separated by commas.
+func flags(conditions map[string]bool) string {
+	var words []string
+	for name, set := range conditions {
+		if set {
+			words = append(words, name)
+		}
+	}
+	slices.Sort(words)
+	return word(strings.Join(words, ","))
+}
+
+// table aligns rows.
+type table struct{ w *tabwriter.Writer }
+
+// table begins a table with a heading, whose columns are separated by spaces. It may be empty.
+func (c *ctl) table(heading string) table {
+	t := table{tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)}
+	if heading != "" {
+		t.row(strings.ReplaceAll(heading, " ", "\t"))
+	}
+	return t
+}
+
+func (t table) row(cells ...any) {
+	texts := make([]string, len(cells))
+	for i, cell := range cells {
+		texts[i] = fmt.Sprint(cell)
+	}
+	_, _ = fmt.Fprintln(t.w, strings.Join(texts, "\t"))
+}
+
+func (t table) flush() error { return t.w.Flush() }
+
+// note writes a line to standard error, so that it does not mix with a result.
+func (c *ctl) note(format string, args ...any) { _, _ = fmt.Fprintf(c.err, format+"\n", args...) }
+
+// done writes a result as JSON, or else a line.
+func (c *ctl) done(result any, format string, args ...any) error {
+	if c.json {
+		return c.writeJSON(result)
+	}
+	_, err := fmt.Fprintf(c.out, format+"\n", args...)
+	return err
+}
+
+func (c *ctl) writeJSON(v any) error {
+	e := json.NewEncoder(c.out)
+	e.SetIndent("", "  ")
+	e.SetEscapeHTML(false)
+	return e.Encode(v)
+}
+
+// listing describes a list of the API.
+type listing[T any] struct {
+	path    string
+	query   any         // points to a struct that has paging
+	paging  *api.Paging // its Limit is the most items of the whole list; 0 means all
+	noun    string      // plural
+	heading string
+	row     func(T) []any
+}
+
+func limitFlag(cmd *cobra.Command, p *api.Paging) {
+	cmd.Flags().IntVarP(&p.Limit, "limit", "n", 0, "list at most this `number` (default all)")
+}
+
+const pageSize = 1000
+
+// write fetches one page after another, and writes them as a table or as one JSON array.
+func (l listing[T]) write(ctx context.Context, c *ctl) error {
+	limit, written := l.paging.Limit, 0
+	if limit < 0 {
+		return exitf(statusUsage, "--limit must not be negative")
+	}
+	var missing []string
+	for more := true; more; {
+		if l.paging.Limit = pageSize; limit > 0 {
+			l.paging.Limit = min(limit-written, pageSize)
+		}
+		page, err := get[api.Page[T]](ctx, c, l.path, l.query)
+		if err != nil {
+			return err
+		}
+		if err := l.writePage(c, page.Items, written == 0); err != nil {
+			return err
+		}
+		for _, u := range page.Unanswered {
+			missing = append(missing, fmt.Sprintf("%s (%s)", u.Node, u.Reason))
+		}
+		written, l.paging.Cursor = written+len(page.Items), page.Next
+		more = page.Next != "" && (limit == 0 || written < limit)
+	}
+	var err error
+	switch {
+	case c.json && written == 0:
+		_, err = io.WriteString(c.out, "[]\n")
+	case c.json:
+		_, err = io.WriteString(c.out, "\n]\n")
+	case written == 0:
+		c.note("No %s found.", l.noun)
+	case l.paging.Cursor != "":
+		c.note("These are the first %d; more may follow.", written)
+	}
+	if slices.Sort(missing); err == nil && len(missing) > 0 {
+		return exitf(statusAttention, "the list is incomplete, because these nodes did not answer: %s",
+			strings.Join(slices.Compact(missing), ", "))
+	}
+	return err
+}
+
+func (l listing[T]) writePage(c *ctl, items []T, first bool) error {
+	if !c.json {
+		if !first || len(items) == 0 {
+			l.heading = ""
+		}
+		t := c.table(l.heading)
+		for _, item := range items {
+			t.row(l.row(item)...)
+		}
+		return t.flush()
+	}
+	w := bufio.NewWriter(c.out)
+	for i, item := range items {
+		data, err := json.Marshal(item)
+		if err != nil {
+			return err
+		}
+		before := ","
+		if first && i == 0 {
+			before = "["
+		}
+		_, _ = fmt.Fprintf(w, "%s\n  %s", before, data) // Flush has the error
+	}
+	return w.Flush()
+}
+
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	null, _ := os.Stat(os.DevNull)
+	return err == nil && info.Mode()&os.ModeCharDevice != 0 && !os.SameFile(info, null)
+}
+
+// confirm asks before something that cannot be undone.
+func (c *ctl) confirm(format string, args ...any) error {
+	what := fmt.Sprintf(format, args...)
+	if c.yes {
+		return nil
+	}
+	if !isTerminal(c.in) {
+		return exitf(statusUsage, "this would %s; add --yes to do it", what)
+	}
+	_, _ = fmt.Fprintf(c.err, "This will %s. Continue? [y/N] ", what)
+	line, _ := bufio.NewReader(c.in).ReadString('\n') // without an answer it is no
+	if answer := strings.ToLower(strings.TrimSpace(line)); answer != "y" && answer != "yes" {
+		return errors.New("nothing was changed")
+	}
+	return nil
+}
+
+// progress shows what state returns until stop is called: on a terminal in one line, and otherwise
+// in a new line every few seconds.
+func (c *ctl) progress(state func() string) (stop func()) {
+	interval, format, end := 3*time.Second, "%s (%s)\n", ""
+	if isTerminal(c.err) {
+		interval, format, end = 250*time.Millisecond, "\r\x1b[K%s (%s)", "\r\x1b[K"
+	}
+	began, stopped := time.Now(), make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for tick := time.Tick(interval); ; {
+			select {
+			case <-stopped:
+				_, _ = io.WriteString(c.err, end)
+				return
+			case <-tick:
+				_, _ = fmt.Fprintf(c.err, format, state(), since(began))
+			}
+		}
+	})
+	return func() {
+		close(stopped)
+		wg.Wait()
+	}
+}
