@@ -220,7 +220,7 @@ func clusterOf(s shoal.ClusterStatus) adminapi.Status {
 		Clustered: s.Clustered, Self: s.Self, Leader: s.Leader, Majority: s.Majority,
 		Level:         s.Level,
 		Nodes:         each(s.Nodes, nodeStatusOf),
-		LatencyBounds: each([]time.Duration{}, time.Duration.Seconds),
+		LatencyBounds: each(shoal.HistogramBounds(), time.Duration.Seconds),
 	}
 }
 
@@ -240,13 +240,13 @@ func nodeStatusOf(n shoal.NodeStatus) adminapi.Node {
 		DiskBytes: n.Disk.TotalBytes, DiskFree: n.Disk.FreeBytes, DiskFault: n.Disk.Fault,
 		StoreFailing: n.StoreFailing, Goroutines: n.Goroutines, HeapBytes: n.HeapBytes,
 		Connected: online(*m), Sessions: m.Sessions, Subscriptions: m.SessionSubscriptions,
-		QueuedMessages: 0, QueuedBytes: m.QueuedBytes,
+		QueuedMessages: m.QueuedMessages, QueuedBytes: m.QueuedBytes,
 		RetainedMessages: m.RetainedMessages, RetainedBytes: m.RetainedBytes,
 		MessagesReceived: m.MessagesReceived, MessagesSent: m.PublishesSent,
 		BytesReceived: m.BytesReceived, BytesSent: m.BytesSent, Dropped: make(map[string]uint64),
 		Latency: adminapi.Latency{
-			Acknowledge: []uint64{}, Deliver: []uint64{},
-			Commit: []uint64{}, Login: []uint64{},
+			Acknowledge: m.Latency.Acknowledge.Counts[:], Deliver: m.Latency.Deliver.Counts[:],
+			Commit: m.Latency.Commit.Counts[:], Login: m.Latency.Login.Counts[:],
 		},
 	}
 	for reason, count := range m.Dropped {

@@ -60,7 +60,7 @@ func figuresOf(n *shoal.NodeStatus) figures {
 		MessagesReceived: m.MessagesReceived, MessagesSent: m.PublishesSent,
 		Retained: m.RetainedMessages, Subscriptions: m.Subscriptions,
 		PacketsReceived: m.PacketsReceived, PacketsSent: m.PacketsSent,
-		Inflight: 0, MemoryAlloc: n.HeapBytes, Threads: n.Goroutines,
+		Inflight: m.QueuedMessages, MemoryAlloc: n.HeapBytes, Threads: n.Goroutines,
 	}
 	for reason, n := range m.Dropped {
 		f.MessagesDropped += n
