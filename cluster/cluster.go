@@ -223,7 +223,7 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		ElectionTimeout: c.cfg.ElectionTimeout,
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
 		Levels: level.Of(c.cfg.Network), SnapshotEntries: c.cfg.SnapshotEntries,
-		SnapshotBytes: c.cfg.SnapshotBytes,
+		SnapshotBytes: c.cfg.SnapshotBytes, NoLazySync: c.cfg.NoLazySync,
 	}
 	if c.cfg.RaftOverGRPC {
 		rc.Addr = tunnelPrefix + self.Name

@@ -80,11 +80,22 @@ func restrictedGroup(c *context) {
 	staff.Subscribe(1, "$share/g/b/#")
 	for node := range 3 {
 		pub := c.v5(node, "pub"+strconv.Itoa(node))
-		for i := range 4 {
-			pub.Publish(1, "b/private/x", strconv.Itoa(i))
+		for i := range 12 {
+			pub.Publish(packets.QoS(i/4), "b/private/x", strconv.Itoa(i))
 			staff.ExpectPublish("b/private/x", strconv.Itoa(i))
 		}
 	}
+	// A message that no member may read holds up neither its publisher nor later messages.
+	staff.Disconnect()
+	other, _ := c.with(1, as("guest", &packets.Connect{ClientID: "o", CleanStart: true}))
+	other.Subscribe(1, "$share/g/b/#")
+	for node := range 3 {
+		pub := c.v5(node, "pub"+strconv.Itoa(node))
+		for qos := range packets.QoS(3) {
+			require.False(c, pub.Publish(qos, "b/private/x", "no").IsError())
+		}
+	}
+	other.ExpectQuiet()
 	guest.ExpectQuiet()
 }
 

@@ -18,7 +18,7 @@ type Config struct {
 	StoragePath    string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"file for bolt, or directory for badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
 	StorageURL     string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
 	Durability     string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
-	WriteDelay     time.Duration  `key:"write-delay" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once"`
+	WriteDelay     time.Duration  `key:"write-delay" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster sync them within 50 ms instead of 250 ms"`
 	DrainTimeout   time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
 	Leave          bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
 	SharedStrategy string         `key:"shared-strategy" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky, by-client or least-loaded"`

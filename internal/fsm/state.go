@@ -225,3 +225,9 @@ func (s *State) MembershipIndex() uint64 {
 	defer s.mu.RUnlock()
 	return s.membershipIndex
 }
+
+// IsUnawaited reports whether a command retains a message of QoS 0, for which no client waits.
+func IsUnawaited(cmd []byte) bool {
+	r, err := record.Open(cmd)
+	return err == nil && kind(r.Byte()) == kindRetain && r.More() && r.Byte()&3 == 0
+}

@@ -147,7 +147,7 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		AdvertiseGossipPort: c.AdvertisePort, PeerPort: c.GRPCPort, RaftOverGRPC: c.GRPCEnable,
 		ServerReference: serverReference(a.TCPAddress()), Attributes: a.Attributes(reached),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
-		RemoveLostAfter: c.RemoveLostAfter,
+		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
 	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
 		cfg.Logger = AtLeast(a.Log, slog.LevelInfo)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	state "github.com/shoalmq/shoal/internal/fsm"
 )
 
 // entryVersion is the first byte of log entries about the cluster itself. The first byte of a batch
@@ -137,4 +138,19 @@ func decodeNodeDown(b []byte) (d nodeDown, err error) {
 	}
 	d.left = len(b) == 1 && b[0] == 1 // earlier versions do not write it
 	return d, nil
+}
+
+// isUnawaited reports whether an entry is a batch of commands that no client waits for.
+func isUnawaited(l *raft.Log) bool {
+	if l.Type != raft.LogCommand || len(l.Data) < 2 || l.Data[1] != kindBatch {
+		return false
+	}
+	_, rest, err := readBatchHead(l.Data[2:])
+	for err == nil && len(rest) > 0 {
+		var cmd []byte
+		if cmd, rest, err = nodecodec.Bytes(rest); !state.IsUnawaited(cmd) {
+			return false
+		}
+	}
+	return err == nil
 }

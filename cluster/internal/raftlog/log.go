@@ -45,6 +45,8 @@ type Config struct {
 	Disk      faults.Disk
 	Wall      time.Time // the time of the wall clock
 	Bootstrap bool
+	// NoLazySync is cluster.Config.NoLazySync.
+	NoLazySync bool
 	// ExpectNodes is the number of nodes that create a cluster together, unless it is 0.
 	ExpectNodes int
 	// Unreached returns the configured addresses at which no node was found. It may be nil.
@@ -175,9 +177,13 @@ func Start(cfg Config) (*Log, error) {
 // openRaft opens the stores and starts raft. fresh reports that the stores were empty.
 func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	hc := logbridge.HC(l.cfg.Logger)
+	isLazy := isUnawaited
+	if l.cfg.NoLazySync {
+		isLazy = nil
+	}
 	l.stores, err = wal.Open(wal.Config{
 		Dir: l.cfg.Dir, Node: l.cfg.Self.Name, Disk: l.cfg.Disk, NeedsSync: needsDisk,
-		Logger: l.cfg.Logger,
+		IsLazy: isLazy, Logger: l.cfg.Logger,
 	})
 	if err != nil {
 		return false, err

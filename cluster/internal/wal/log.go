@@ -37,6 +37,7 @@ type diskLog struct {
 	fs        fileOps
 	bound     logBound // nil if there is none
 	needsSync func(*raft.Log) bool
+	isLazy    func(*raft.Log) bool // see Config.IsLazy
 
 	// write is held while the log changes, which may wait for the disk. A goroutine that waited for
 	// a sync.Mutex meanwhile would stop the virtual time of a test.
@@ -49,6 +50,7 @@ type diskLog struct {
 	written   uint64     // number of writes
 	broken    error      // why nothing can be written any more
 	timer     *time.Timer
+	lazyTimer bool // timer runs for lazySyncDelay
 	replacing bool // entries were removed from the end, and no others were stored since
 	closed    bool
 	syncs     sync.WaitGroup
@@ -60,6 +62,9 @@ const (
 	segmentBytes = 16 << 20
 	// syncDelay is the time after which entries are on the disk if nothing waits for them.
 	syncDelay = 50 * time.Millisecond
+	// lazySyncDelay replaces it while all those entries are lazy. Each sync writes a whole page, so
+	// small entries that come one by one wear flash memory.
+	lazySyncDelay = 250 * time.Millisecond
 )
 
 var (
@@ -281,6 +286,10 @@ func (l *diskLog) StoreLogs(logs []*raft.Log) error {
 func (l *diskLog) append(s *segment, logs []*raft.Log) error {
 	grown := *s // a reader sees either all new entries or none
 	err := grown.append(logs)
+	lazy := l.isLazy != nil
+	for _, entry := range logs {
+		lazy = lazy && l.isLazy(entry)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
@@ -294,11 +303,25 @@ func (l *diskLog) append(s *segment, logs []*raft.Log) error {
 	l.replacing = false
 	l.written++
 	l.updateFirst()
-	if l.timer == nil && !l.closed {
-		l.syncs.Add(1)
-		l.timer = time.AfterFunc(syncDelay, l.syncLater)
-	}
+	l.scheduleSync(lazy)
 	return nil
+}
+
+// scheduleSync makes sure that syncLater is called in time for new entries. The caller holds mu.
+func (l *diskLog) scheduleSync(lazy bool) {
+	switch {
+	case l.closed:
+	case l.timer == nil:
+		delay := syncDelay
+		if l.lazyTimer = lazy; lazy {
+			delay = lazySyncDelay
+		}
+		l.syncs.Add(1)
+		l.timer = time.AfterFunc(delay, l.syncLater)
+	case l.lazyTimer && !lazy && l.timer.Stop(): // otherwise syncLater is about to run
+		l.lazyTimer = false
+		l.timer.Reset(syncDelay)
+	}
 }
 
 // addSegment begins a new segment. The caller holds write.
@@ -401,9 +424,8 @@ func (l *diskLog) syncLater() {
 		l.synced(err)
 	case l.written == written:
 		l.synced(nil)
-	case l.timer == nil && !l.closed:
-		l.syncs.Add(1)
-		l.timer = time.AfterFunc(syncDelay, l.syncLater)
+	case l.timer == nil:
+		l.scheduleSync(false)
 	}
 }
 

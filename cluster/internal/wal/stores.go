@@ -33,7 +33,10 @@ type Config struct {
 	Disk faults.Disk
 	// NeedsSync reports whether an entry must be on disk before StoreLogs returns.
 	NeedsSync func(*raft.Log) bool
-	Logger    *slog.Logger
+	// IsLazy reports whether nobody waits for an entry, so that it may reach the disk later than
+	// others. It may be nil.
+	IsLazy func(*raft.Log) bool
+	Logger *slog.Logger
 }
 
 // Stores are the stores for raft's log, votes and snapshots.
@@ -136,6 +139,7 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	if err != nil {
 		return nil, v, err
 	}
+	l.isLazy = cfg.IsLazy
 	snapshots, err := openSnapshots(dir, disk, logbridge.HC(log))
 	if err == nil {
 		err = migrateBolt(dir, v, l)
