@@ -164,3 +164,16 @@ func (s *Session) refreshRestrictions() {
 		s.applyRights(r)
 	}
 }
+
+// Denies reports whether the group has a member on this node that may not read a topic.
+func (g *Group) Denies(topic string) (denies bool) {
+	g.mu.Lock()
+	members := slices.Clone(g.members)
+	g.mu.Unlock()
+	for _, m := range members {
+		if m.s != nil && !denies {
+			m.s.Visit(func() { denies = m.s.restrictions != nil && !m.s.mayRead(m.filter, topic) })
+		}
+	}
+	return denies
+}

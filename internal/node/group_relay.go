@@ -67,6 +67,7 @@ const (
 	relayTaken                // a member of the group has the message
 	relayMoving               // this node has a member that is moving to another node
 	relayFull                 // the members on this node have no room for the message
+	relayDenied               // no member on this node takes it, and one may not read its topic; level 2
 )
 
 // relayLater queues the message in r to be relayed, behind others for the same group. The queue
@@ -172,7 +173,7 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 	}
 	index := n.AppliedIndex()
 	mayChange, full, here := n.failovers.inProgress(), false, false
-	waiting := n.countRelays(rl.group)
+	waiting, unwanted := n.countRelays(rl.group), metrics.DropSessionEnded
 	asked := []string{n.Name()}
 	for {
 		entered := n.Routing().Enter()
@@ -182,6 +183,9 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 			var why byte
 			given, why = n.deliverRelayed(rl.group, rl.msg, rl.possiblyDelivered, rl.attempt)
 			mayChange, full, here = mayChange || why == relayMoving, full || why == relayFull, true
+			if why == relayDenied {
+				unwanted = metrics.DropNotAuthorized
+			}
 		}
 		n.Routing().Leave(entered)
 		switch {
@@ -189,10 +193,14 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 			return true, rl.await(n.Context(), given)
 		case rt != nil:
 			asked = append(asked, rt.Node)
-			if result, code := n.relayTo(rt.Node, rl); result != relayFull {
+			switch result, code := n.relayTo(rt.Node, rl); result {
+			case relayFull:
+				full = true
+			case relayDenied:
+				unwanted = metrics.DropNotAuthorized
+			default:
 				return result == relayTaken, code // without relayTaken, something has just changed
 			}
-			full = true
 		case mayChange || n.BegunIndex() != index || (full && rl.waitsForRoom()):
 			return false, packets.Success
 		case full:
@@ -200,7 +208,7 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 			n.dropRelay(rl, metrics.DropQueueFull)
 			return true, packets.Success
 		default:
-			n.dropRelay(rl, metrics.DropSessionEnded)
+			n.dropRelay(rl, unwanted)
 			return true, packets.Success
 		}
 	}
@@ -399,6 +407,8 @@ func (n *clusterNode) deliverRelayed(group string, m *core.Message, possiblyDeli
 			return nil, relayMoving
 		case batch.DropReason() != "":
 			return nil, relayFull
+		case g.Denies(m.TopicName) && n.HasLevel(2):
+			return nil, relayDenied
 		}
 		return nil, relayNoMember
 	}
