@@ -138,9 +138,10 @@ func (c *Capabilities) validate() error {
 // goes to exactly one member. With every strategy, connected members are preferred to
 // disconnected ones.
 //
-// SharedRoundRobin, SharedRandom and SharedLeastLoaded also pass over a member that has had a
-// backlog for a second and acknowledges fewer than 20 messages a second. It keeps the messages that
-// it was sent, the others get the rest, and it takes part again when its window has room.
+// SharedRoundRobin, SharedRandom and SharedLeastLoaded also pass over a member that has
+// acknowledged nothing for a second or two, or acknowledges fewer than 20 messages a second while
+// more than 20 wait. It keeps the messages that it was sent, the others get the rest, and it takes
+// part again when its window has room.
 type SharedStrategy byte
 
 // The strategies for shared subscriptions.

@@ -17,7 +17,9 @@ const (
 	// stallChecks is the number of consecutive checks at which a member must be behind.
 	stallChecks = 4
 	// stallRate is the number of acknowledgements per second from which on a member never stalls.
-	// Each change takes an entry of the replicated log, which a busy group must not need.
+	// Each change takes an entry of the replicated log, which a busy group must not need. A slower
+	// member that does acknowledge may keep a backlog of that size, since a redelivery changes the
+	// order of messages.
 	stallRate = 20
 	// The number of messages that one check redelivers doubles from the first to the last of these
 	// values. If the other members are slow as well, they stall before they have got many.
@@ -69,7 +71,7 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 		return nil
 	}
 	s.checkStallLater(w)
-	if w.behind++; waiting <= rate || rate >= stallRate {
+	if w.behind++; rate >= stallRate || rate > 0 && waiting <= stallRate {
 		w.behind = 0
 	}
 	if stalled := s.stalled.Load(); !stalled && w.behind >= stallChecks {

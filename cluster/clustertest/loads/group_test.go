@@ -85,7 +85,7 @@ func TestSlowMemberGetsWhatItCanDo(t *testing.T) {
 		workers := s.workers(1, 0, 200*time.Millisecond, 0)
 		l := load{qos: 1, messages: 2000, size: 10, window: 20, every: 5 * time.Millisecond}
 		s.publish("pub", l)
-		await(t, l.messages, 8*time.Second, workers...)
+		await(t, l.messages, 10*time.Second, workers...)
 		require.Greater(t, workers[1].received.Load(), int64(45), "it must be kept busy")
 		requireEachOnce(t, l.messages, workers)
 	})
