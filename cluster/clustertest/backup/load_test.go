@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -59,7 +58,8 @@ func TestBackupsUnderLoadLackNothing(t *testing.T) {
 		wg.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				m := shoal.Message{TopicName: "t", Payload: []byte(strconv.Itoa(n)), QoS: 1}
-				if !assert.NoError(t, s.broker(n).Publish(t.Context(), m)) {
+				if err := s.broker(n).Publish(t.Context(), m); err != nil {
+					t.Error(err)
 					return
 				}
 				acknowledged.Add(1)
