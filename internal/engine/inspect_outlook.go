@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -84,7 +86,7 @@ type AccessAnswer struct {
 	// Asked is false if there is an Authorizer, and the principal of the client is not known.
 	Asked bool
 	Err   error // why the access is denied; nil if it is allowed
-	// Restricted: a subscription is allowed, but not for the topic.
+	// Restricted: a subscription is allowed, but not for the topic. Err says why.
 	Restricted bool
 }
 
@@ -104,7 +106,11 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 	var r Restriction
 	request := sub.accessRequest(&r)
 	a := s.ask(ctx, &request)
-	a.Restricted = a.Err == nil && !r.Allows(topic)
+	if a.Restricted = a.Err == nil && !r.Allows(topic); a.Restricted {
+		// If the Authorizer cannot restrict the subscription, it refuses it, and may name the rule.
+		request.Topic, request.Restriction = topic, nil
+		a.Err = cmp.Or(s.ask(ctx, &request).Err, errRestricted)
+	}
 	return a
 }
 
@@ -130,6 +136,8 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	}
 	return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, p, r)}
 }
+
+var errRestricted = errors.New("the rules of the client leave out this topic")
 
 var errTopicOfServer = &errs.Error{
 	ReasonCode: packets.NotAuthorized, Reason: "the topic belongs to the server",

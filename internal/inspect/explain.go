@@ -230,9 +230,8 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 	}
 	exact := view.ClientSubscription{TopicFilter: topic, QoS: x.r.QoS.Value}
 	a := x.s.MayReceive(ctx, &exact, topic)
-	if !refused && (a.Restricted || a.Err != nil && verdictOf(ctx, a.Err) == notDelivered) {
-		x.add(notDelivered, causeSubscribeDenied, "%q may not subscribe to %q: %v.", id, topic,
-			denial(a))
+	if !refused && a.Err != nil && verdictOf(ctx, a.Err) == notDelivered {
+		x.add(notDelivered, causeSubscribeDenied, "%q may not subscribe to %q: %v.", id, topic, a.Err)
 	}
 	text := fmt.Sprintf("%q has no subscriptions.", id)
 	if x.Nearest = nearest(subs, topic); x.Nearest != "" {
@@ -255,15 +254,6 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 func refusalText(r *view.RefusedSubscription) string {
 	return fmt.Sprintf("The subscription to %q was refused %v ago: %s.", r.TopicFilter,
 		time.Since(r.At).Round(time.Second), r.Reason)
-}
-
-var errRestricted = errors.New("the rules of the client do not allow it to read this topic")
-
-func denial(a engine.AccessAnswer) error {
-	if a.Restricted {
-		return errRestricted
-	}
-	return a.Err
 }
 
 // checkSubscriptions returns the matching subscriptions through which the message can come.
@@ -298,8 +288,8 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 		return finding(notDelivered, causeNoLocal, "%q has subscribed to %q with No Local, so it does "+
 			"not get its own messages.", id, filter)
 	case a.Restricted:
-		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but %v.",
-			filter, errRestricted)
+		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but the "+
+			"client may not read this topic: %v.", filter, a.Err)
 	case a.Err != nil && x.present && verdictOf(ctx, a.Err) == notDelivered:
 		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but is no "+
 			"longer allowed, and ends at its next check: %v.", filter, a.Err)

@@ -94,8 +94,8 @@ func (p *part[T]) add(key string, item *T, size int) bool {
 	if p.More = len(p.Items) >= p.limit || p.Bytes >= maxPageBytes; p.More {
 		return false
 	}
-	if len(p.Items) == 16 {
-		p.Keys, p.Items = slices.Grow(p.Keys, p.limit-16), slices.Grow(p.Items, p.limit-16)
+	if n := len(p.Items); n == 4 { // the list is not one of the many very short ones
+		p.Keys, p.Items = slices.Grow(p.Keys, p.limit-n), slices.Grow(p.Items, p.limit-n)
 	}
 	p.Keys, p.Items = append(p.Keys, key), append(p.Items, *item)
 	p.Last, p.Bytes, p.Work = key, p.Bytes+size+len(key), p.Work+itemWork

@@ -55,3 +55,19 @@ func TestCheckSeesDifferences(t *testing.T) {
 	require.Error(t, reshape.Check[[1]int, [2]int]())
 	require.Error(t, reshape.Check[struct{ n word }, struct{ n string }]())
 }
+
+func TestListOfAlikeItemsIsShared(t *testing.T) {
+	type named struct {
+		Word word
+		Time time.Time
+	}
+	type plain struct {
+		Word string
+		Time time.Time
+	}
+	now := time.Now()
+	from := []named{{"a", now}, {"b", now}}
+	to := reshape.To[[]plain](from)
+	require.Equal(t, []plain{{"a", now}, {"b", now}}, to)
+	require.Same(t, &from[1].Time, &to[1].Time)
+}

@@ -66,7 +66,7 @@ func TestDeleteSession(t *testing.T) {
 		watcher.Disconnect()
 
 		require.NoError(t, b.DeleteSession(ctx, "kept"))
-		w.fail(1) // at once
+		w.crash(1) // at once
 		require.Empty(t, w.ids(0, shoal.ClientQuery{}))
 		for _, id := range []string{"present", "absent", "kept"} {
 			w.resume(0, id, false).ExpectQuiet()
@@ -135,7 +135,7 @@ func TestClearQueue(t *testing.T) {
 		require.EqualValues(t, 2, w.node(1).Metrics().Dropped[shoal.DropCleared])
 		c.Disconnect()
 		clears(1)
-		w.fail(1)
+		w.crash(1)
 		w.publish(0, "t", "later")
 		c = w.resume(0, "c", true)
 		require.True(t, c.ExpectPublish("t", "2").Dup)
@@ -173,7 +173,7 @@ func TestSubscribeForAClient(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, want, found)
 		}
-		w.fail(1)
+		w.crash(1)
 		w.publish(0, "old", "no")
 		w.publish(0, "secret/x", "no")
 		w.publish(0, "t/new", "2")
@@ -280,7 +280,7 @@ func TestDeleteRetained(t *testing.T) {
 		require.Equal(t, 301, deleted)
 		require.Equal(t, 1, w.node(2).Metrics().RetainedMessages)
 		c.ExpectQuiet()
-		w.fail(1)
+		w.crash(1)
 		left, err := w.node(0).Retained("#")
 		require.NoError(t, err)
 		require.Len(t, left, 1)

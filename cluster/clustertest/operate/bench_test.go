@@ -116,6 +116,8 @@ func benchmarkPage[Query, Item any](b *testing.B, name string,
 		require.NoError(b, err)
 		var all Query
 		b.ReportAllocs()
+		used := processorTime()
+		defer func() { b.ReportMetric(float64(processorTime()-used)/float64(b.N), "cpu-ns/op") }()
 		for b.Loop() {
 			if page, err := get(b.Context(), all, shoal.Paging{Cursor: first.Next}); len(page.Items) != 100 {
 				b.Fatal(len(page.Items), page.Unanswered, err)
@@ -165,22 +167,25 @@ func startTraffic(b *testing.B, nodes []*shoal.Broker) (delivered func() uint64)
 // work runs until its context ends.
 func compare(b *testing.B, delivered func() uint64, turn time.Duration, work func(context.Context)) {
 	b.Helper()
-	var messages, seconds [2]float64
+	var messages, seconds, processor [2]float64
 	for b.Loop() {
 		for i, fn := range []func(context.Context){func(context.Context) {}, work} {
 			ctx, cancel := context.WithTimeout(b.Context(), turn)
-			before, began := delivered(), time.Now()
+			before, began, used := delivered(), time.Now(), processorTime()
 			fn(ctx)
 			<-ctx.Done()
 			cancel()
 			messages[i] += float64(delivered() - before)
 			seconds[i] += time.Since(began).Seconds()
+			processor[i] += (processorTime() - used).Seconds()
 		}
 	}
 	alone, beside := messages[0]/seconds[0], messages[1]/seconds[1]
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(alone, "msg/s")
 	b.ReportMetric(100*(1-beside/alone), "%slower")
+	// Other programs on the machine change this figure less.
+	b.ReportMetric(100*(processor[1]/messages[1]/(processor[0]/messages[0])-1), "%cpu/msg")
 }
 
 // BenchmarkTrafficWhileListing measures how much a listing of all sessions slows down clients that

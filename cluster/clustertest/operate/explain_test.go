@@ -123,8 +123,9 @@ func TestExplainLimits(t *testing.T) {
 	})
 }
 
-func TestExplainNamesTheRuleOfAFile(t *testing.T) {
-	t.Parallel()
+// startWithRules starts a single broker with a users file.
+func startWithRules(t *testing.T, filterOnDelivery bool) *world {
+	t.Helper()
 	path := filepath.Join(t.TempDir(), "users.yml")
 	require.NoError(t, os.WriteFile(path, []byte(
 		`
@@ -133,11 +134,20 @@ anonymous-rules:
   - {deny: subscribe, topic: plant/secret/#}
   - {allow: subscribe, topic: plant/#}
 `), 0o600))
-	users, err := file.New(file.Config{Path: path, NoWatch: true})
+	users, err := file.New(file.Config{Path: path, NoWatch: true, FilterOnDelivery: filterOnDelivery})
 	require.NoError(t, err)
 	w := &world{t: t, options: []shoal.Option{shoal.WithAuthenticator(users)}}
 	w.start()
-	t.Cleanup(func() { require.NoError(t, errors.Join(w.single.Shutdown(context.Background()), users.Close())) })
+	t.Cleanup(func() {
+		require.NoError(t, errors.Join(w.single.Shutdown(context.Background()), users.Close()))
+	})
+	return w
+}
+
+func TestExplainNamesTheRuleOfAFile(t *testing.T) {
+	t.Parallel()
+	w := startWithRules(t, false)
+	var err error
 	c := w.connect(0, "c")
 	c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{
 		{TopicFilter: "plant/secret/+"}, {TopicFilter: "plnt/pump"}, {TopicFilter: "plant/valve", QoS: 1},
@@ -150,4 +160,12 @@ anonymous-rules:
 	}
 	require.ErrorIs(t, err, shoal.ErrNotConnected)
 	w.explains(to("c", "plant/valve"), "queued offline")
+
+	// The subscription is accepted, and the rule applies to each message.
+	w = startWithRules(t, true)
+	w.connect(0, "c").Subscribe(1, "#")
+	w.explains(to("c", "plant/secret/key"), "not_delivered subscribe_denied",
+		"deny subscribe plant/secret/#")
+	w.explains(to("c", "office"), "not_delivered subscribe_denied", "no rule allows it")
+	w.explains(to("c", "plant/valve"), "delivered")
 }

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -29,7 +30,23 @@ type world struct {
 	cluster *clustertest.Cluster // nil for a single broker
 	single  *shoal.Broker
 	options []shoal.Option
+	store   *crashing // of the single broker
 }
+
+// crashing is a Storage that loses all writes while crashed is set.
+type crashing struct {
+	shoal.Storage
+	crashed atomic.Bool
+}
+
+func (s *crashing) Commit(ctx context.Context, ops []shoal.Op) error {
+	if s.crashed.Load() {
+		return nil
+	}
+	return s.Storage.Commit(ctx, ops)
+}
+
+func (s *crashing) Close() error { return nil }
 
 // everywhere runs a test against a single broker with a store, and against both kinds of clusters.
 // options may be nil. It is called once for each of the three.
@@ -41,7 +58,8 @@ func everywhere(t *testing.T, options func() []shoal.Option, fn func(t *testing.
 	}
 	t.Run("single broker", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := &world{t: t, options: append(options(), shoal.WithStorage(memory.New()))}
+			w := &world{t: t, store: &crashing{Storage: memory.New()}}
+			w.options = append(options(), shoal.WithStorage(w.store))
 			w.start()
 			t.Cleanup(func() { require.NoError(t, w.single.Shutdown(context.Background())) })
 			fn(t, w)
@@ -99,6 +117,18 @@ func (w *world) fail(i int) {
 	}
 	w.cluster.Kill(i)
 	time.Sleep(5 * time.Second)
+}
+
+// crash is fail, except that a single broker stores nothing more before it restarts.
+func (w *world) crash(i int) {
+	if w.cluster != nil {
+		w.fail(i)
+		return
+	}
+	w.store.crashed.Store(true)
+	require.NoError(w.t, w.single.Shutdown(w.t.Context()))
+	w.store.crashed.Store(false)
+	w.start()
 }
 
 // remote is a connection with another remote address.
