@@ -222,7 +222,8 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 	id, topic := x.r.ClientID, x.r.Topic
 	refused := false
 	for _, r := range slices.Backward(x.detail.Refused) {
-		if topics.ValidateFilter(r.TopicFilter) == nil && topics.Match(matchOf(r.TopicFilter), topic) {
+		filter := r.TopicFilter
+		if topics.ValidateFilter(filter) == nil && topics.Match(matchOf(filter), topic) {
 			refused = true
 			x.add(notDelivered, causeSubscribeDenied, "%s When that is corrected, the client must "+
 				"subscribe again.", refusalText(&r))

@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -97,6 +98,9 @@ func (s *stream) skip(n int) {
 func (t *Tracer) packet(c Conn, kind string, aliases map[uint16]string, h packets.FixedHeader,
 	body []byte,
 ) {
+	if h.Type == packets.TypePublish && c.Mount == "" && !t.mayCover(body) {
+		return
+	}
 	e := Event{Kind: kind, Packet: h.Type.String()}
 	missing := h.Remaining - len(body)
 	h.Remaining = len(body)
@@ -117,6 +121,25 @@ func (t *Tracer) packet(c Conn, kind string, aliases map[uint16]string, h packet
 		e.Text = "malformed: " + err.Error()
 	}
 	t.AddOfConn(c, &e)
+}
+
+// mayCover returns false if the topic at the beginning of a PUBLISH is one that no trace follows.
+// That saves the decoding of most packets.
+func (t *Tracer) mayCover(body []byte) bool {
+	if len(body) < 2 {
+		return true
+	}
+	end := 2 + int(binary.BigEndian.Uint16(body))
+	if end == 2 || end > len(body) { // it has a Topic Alias, or is malformed
+		return true
+	}
+	topic := string(body[2:end])
+	for _, r := range t.all() {
+		if r.options.Filter == "" || topics.Match(r.options.Filter, topic) {
+			return true
+		}
+	}
+	return false
 }
 
 func describePublish(e *Event, p *packets.Publish, mount string, aliases map[uint16]string) {

@@ -57,3 +57,30 @@ func TestPacketsOut(t *testing.T) {
 		}, texts)
 	}
 }
+
+// A trace sees a packet before the engine has checked it.
+func FuzzPacketIn(f *testing.F) {
+	for first := range 16 {
+		f.Add([]byte{byte(first<<4 | 2), 7, 0, 1, 0, 0, 1, 't', 0})
+		f.Add([]byte{byte(first << 4), 0})
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		h, err := packets.ParseFixedHeader(data)
+		if err != nil || h.Size+h.Remaining > len(data) {
+			return
+		}
+		var tracer Tracer
+		var recorders []*Recorder
+		for _, filter := range []string{"", "+/#"} {
+			r, err := tracer.Start(filter, "", Options{Filter: filter, Duration: time.Hour, MaxEvents: 1})
+			require.NoError(t, err)
+			defer r.Close() //nolint:gocritic // the loop has two rounds
+			recorders = append(recorders, r)
+		}
+		for _, v := range []packets.Version{packets.V5, packets.V311} {
+			tracer.PacketIn(Conn{Version: v}, nil, h, data[h.Size:h.Size+h.Remaining])
+		}
+		events, _ := recorders[0].Take(t.Context(), 0)
+		require.Len(t, events, 1)
+	})
+}
