@@ -15,7 +15,7 @@ BENCH    ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -102,6 +102,11 @@ chaos-pauses:
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
 	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./examples/cluster
+
+# The memory and the disk that a single broker needs for backlogs of up to 4 GB. Linux only.
+backlog:
+	go build -o $(BIN)/shoal ./cmd/shoal
+	go test -count=1 -v -timeout 1h ./internal/backlogtest -program $(abspath $(BIN))/shoal
 
 # A hundred thousand connections that misbehave, beside one that does not.
 hostile:

@@ -20,6 +20,7 @@ func (c *config) toEngine() engine.Config {
 	cfg := engine.Config{
 		Listeners:        c.listeners,
 		Storage:          engineStorage(c.storage),
+		Paged:            c.cluster == nil && isPaged(c.storage),
 		Logger:           cmp.Or(c.logger, slog.New(slog.DiscardHandler)),
 		Capabilities:     engine.Capabilities(c.caps),
 		Compatibility:    c.compat,

@@ -20,7 +20,7 @@ import (
 // implementation.
 //
 // The broker calls Commit on one goroutine at a time, and Scan only while it starts. A
-// [FencedStorage] is used differently. Implementations must allow concurrent calls in any case.
+// [PagedStorage] and a [FencedStorage] are used differently. Implementations must allow concurrent calls in any case.
 type Storage interface {
 	// Commit applies ops in order, and returns when they are durable. The operations on one
 	// Space are atomic: after a crash, either all of them are stored or none. The whole Commit
@@ -76,6 +76,21 @@ func (op *Op) Check() error {
 // before any other method, and returns its error.
 type Opener interface {
 	Open(ctx context.Context) error
+}
+
+// PagedStorage is for authors of Storage drivers: an optional interface of a [Storage] from which a
+// broker without a cluster may read while it runs. If Paged returns true, the broker keeps the
+// backlogs of persistent sessions only in the store, and stores a body once for all of them.
+//
+// Scan is then called at any time, also concurrently and during a Commit. It must pass everything
+// from Commits that have returned, and should be cheap if fn stops it after the first entry.
+type PagedStorage interface {
+	Paged() bool
+}
+
+func isPaged(s Storage) bool {
+	paged, ok := s.(PagedStorage)
+	return ok && paged.Paged()
 }
 
 // StorageAdviser is for authors of Storage drivers: an optional interface of a [Storage] that can

@@ -285,7 +285,7 @@ func (s *Service) copySession(ctx context.Context,
 ) (c *engine.SessionCopy, own bool, err error) {
 	session, own, err := s.ownSession(ctx, id)
 	if session != nil {
-		c, own = session.Copy()
+		return session.Copy(ctx)
 	}
 	return c, own, err
 }

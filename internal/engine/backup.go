@@ -62,9 +62,12 @@ func (w *WillCopy) Check() error {
 func IsProgram(clientID string) bool { return isReserved(clientID) }
 
 // Copy returns a copy of the session. ok is false if this node does not have all of it.
-func (s *Session) Copy() (c *SessionCopy, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (s *Session) Copy(ctx context.Context) (c *SessionCopy, ok bool, err error) {
+	err = s.visitWhole(ctx, func() { c, ok = s.copyLocked() })
+	return c, ok, err
+}
+
+func (s *Session) copyLocked() (c *SessionCopy, ok bool) {
 	if s.phase.collects() || s.phase == PhaseMoved || s.phase == PhaseEvicted || s.IsOutdated() {
 		return nil, false
 	}
@@ -73,6 +76,7 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	s.queue.EachStored(func(e *core.Entry) {
 		if persistent || e.Share != "" && IsRedeliverable(e) {
 			c.Entries = append(c.Entries, *e)
+			c.Entries[len(c.Entries)-1].SharesBody = false
 		}
 	})
 	if !persistent {
@@ -218,7 +222,10 @@ func (b *Broker) importSession(id string, stored *fsm.Session) error {
 	s.countInQuota()
 	b.sessions.put(s)
 	s.Visit(s.storeOnConnect) // before the subscriptions, so that new messages are stored as well
-	defer s.Visit(func() { s.startExpiry(max(s.remainingExpiry(), 0)) })
+	defer s.Visit(func() {
+		s.startExpiry(max(s.remainingExpiry(), 0))
+		s.page(b.Nano())
+	})
 	for _, encoded := range stored.Subscriptions {
 		sub, err := b.readSubscription(codec.NewReader(encoded))
 		if err == nil && sub != nil {
@@ -251,7 +258,7 @@ func (s *Session) StoreImported(stored *fsm.Session) error {
 func (s *Session) Append(entries []core.Entry) (err error) {
 	s.mu.Lock()
 	for _, e := range entries {
-		e.Seq, e.PacketID, e.State = 0, 0, core.Queued
+		e.Seq, e.PacketID, e.State, e.SharesBody = 0, 0, core.Queued, false
 		if s.phase != PhaseOwned || s.queue.Full(e.Msg) || !s.queue.Push(e) {
 			err = fmt.Errorf("the session %q takes no more messages", s.clientID)
 			break

@@ -23,6 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/quota"
 	"github.com/shoalmq/shoal/internal/retain"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/internal/sys"
 	"github.com/shoalmq/shoal/internal/trace"
@@ -66,6 +67,8 @@ type Broker struct {
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter *kv.Writer
+	bodies      *spool.Bodies // those that sessions share in that Storage
+	pager       *pager
 	cluster     *Cluster // nil without a cluster
 	counters    metrics.Counters
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off
@@ -186,6 +189,10 @@ func New(cfg Config) *Broker {
 		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = newLocalJournal(b.localWriter)
+		b.bodies = spool.NewBodies(b.localWriter.Write)
+		if cfg.Paged {
+			b.pager = newPager()
+		}
 	}
 	return b
 }
@@ -265,6 +272,9 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.wakeGroups)
 	b.wg.Go(b.reportEvents)
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
+	if b.pager != nil {
+		b.wg.Go(b.removeExpired)
+	}
 	b.wg.Go(func() { b.lagWarnings.Run(b.life, b.logLag) })
 	b.wg.Go(func() { b.refusalWarnings.Run(b.life, b.logRefusals) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })

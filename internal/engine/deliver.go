@@ -301,7 +301,7 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 		// this is a second copy: a node failed before it could report the result
 		return true
 	}
-	if r.mayRepeat && s.queue.Has(e.Msg.ID, e.Share) {
+	if r.mayRepeat && (s.queue.Has(e.Msg.ID, e.Share) || s.hadWill(e)) {
 		return true
 	}
 	e.Redelivered = e.Share != "" && r.groupsOnly
@@ -331,6 +331,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter str
 		r.store = true // during a failover, the journal waits until it is complete
 		return true
 	}
+	e.SharesBody = s.sharesBody(batch, &e)
 	s.queue.Expire(e.Msg, batch.nano)
 	if e.Share != "" && !batch.allowOverfull && s.queue.Full(e.Msg) {
 		batch.dropReason = metrics.DropQueueFull // another member of the group may take it

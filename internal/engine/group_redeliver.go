@@ -49,7 +49,38 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		s.mu.Unlock()
 		return false
 	}
-	reserved := s.queue.Reserve(func(e *core.Entry) bool {
+	if s.hasPagedForOthers() {
+		s.whenWhole(func() func() {
+			reserved, _ := s.reserveForOthers() // nothing waits without a cluster
+			return func() { s.redeliver(reserved, s.b.watchEviction()) }
+		})
+	}
+	reserved, waits := s.reserveForOthers()
+	s.mu.Unlock()
+	s.redeliver(reserved, s.b.watchEviction())
+	return waits
+}
+
+// hasPagedForOthers reports whether a member that is online could get messages that are not in
+// memory. The caller holds s.mu.
+func (s *Session) hasPagedForOthers() bool {
+	if paged := s.queue.Paged(); paged != nil {
+		for group := range paged.Groups {
+			if s.b.othersOnline(group) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// reserveForOthers reserves the entries of a disconnected client that other members can get now.
+// The caller holds s.mu.
+func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
+	if s.phase != PhaseOwned || s.conn != nil {
+		return nil, false
+	}
+	reserved = s.queue.Reserve(func(e *core.Entry) bool {
 		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
 			return false
 		}
@@ -59,9 +90,7 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		}
 		return true
 	})
-	s.mu.Unlock()
-	s.redeliver(reserved, s.b.watchEviction())
-	return waits
+	return reserved, waits
 }
 
 // redeliver gives reserved entries to other members of their groups. evicted is the result of
@@ -125,6 +154,7 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 		}
 	}
 	s.notifyIfQuiescent()
+	s.page(s.b.Nano())
 	c := s.conn
 	s.mu.Unlock()
 	if c != nil {

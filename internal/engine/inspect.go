@@ -2,6 +2,8 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"crypto/tls"
 	"maps"
 	"net"
@@ -186,8 +188,11 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	var remote net.Addr
 	d.Client, remote = s.summary()
 	d.Drops, d.Refused = s.history.Load().describe(s.subs)
+	if paged := s.queue.Paged(); paged != nil {
+		d.OldestAge = max(0, time.Duration(s.b.Nano()-cmp.Or(paged.ArrivedAt, s.created)))
+	}
 	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
-		d.OldestAge = s.describeEntry(e, false).Age
+		d.OldestAge = max(d.OldestAge, s.describeEntry(e, false).Age)
 		return false
 	})
 	if s.conn != nil {
@@ -314,12 +319,10 @@ func (s *Session) describeEntry(e *core.Entry, payloads bool) view.QueuedMessage
 
 // MessagesAfter calls fn for the messages of the session whose numbers are greater than seq, in
 // order, until it returns false. fn is called with the session's lock held.
-func (s *Session) MessagesAfter(seq uint64, payloads bool,
+func (s *Session) MessagesAfter(ctx context.Context, seq uint64, payloads bool,
 	fn func(seq uint64, m view.QueuedMessage) bool,
-) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.queue.EntriesAfter(seq, func(e *core.Entry) bool {
+) error {
+	return s.eachEntryAfter(ctx, seq, func(e *core.Entry) bool {
 		return fn(e.Seq, s.describeEntry(e, payloads))
 	})
 }
@@ -368,6 +371,9 @@ func (g *Group) EachMember(node string, fn func(m view.GroupMember, backlogBytes
 		if s := sub.s; s != nil {
 			m.ClientID, m.State = s.clientID, s.state()
 			s.Visit(func() {
+				if paged := s.queue.Paged(); paged != nil {
+					m.Backlog, size = paged.Groups[g.name].Len, paged.Groups[g.name].Bytes
+				}
 				s.queue.EachStored(func(e *core.Entry) {
 					if e.Share == g.name {
 						m.Backlog, size = m.Backlog+1, size+e.Msg.Cost()

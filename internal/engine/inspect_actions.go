@@ -202,14 +202,22 @@ func (s *Session) commitChange(ctx context.Context) error {
 
 // ClearQueue drops the messages that the client cannot be waiting to complete, and returns their
 // number when that is stored.
-func (s *Session) ClearQueue(ctx context.Context) (int, error) {
-	s.mu.Lock()
+func (s *Session) ClearQueue(ctx context.Context) (n int, err error) {
+	if err := s.visitWhole(ctx, func() { n, err = s.clearQueue() }); err != nil {
+		return 0, err
+	}
+	if err != nil {
+		return 0, err
+	}
+	return n, s.commitChange(ctx)
+}
+
+func (s *Session) clearQueue() (int, error) {
 	err := s.mayChange()
 	if err == nil && s.durable && s.b.isStoreFailing() {
 		err = errCannotStoreChange
 	}
 	if err != nil {
-		s.mu.Unlock()
 		return 0, err
 	}
 	cleared := s.queue.Reserve(func(e *core.Entry) bool {
@@ -228,8 +236,7 @@ func (s *Session) ClearQueue(ctx context.Context) (int, error) {
 	}
 	s.notifyIfQuiescent()
 	s.notifyReplays()
-	s.mu.Unlock()
-	return len(cleared), s.commitChange(ctx)
+	return len(cleared), nil
 }
 
 // Subscribe makes a subscription for the client, and returns when it is stored and all nodes know

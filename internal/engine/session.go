@@ -64,6 +64,7 @@ type Session struct {
 	// recipients. It is nil if nobody waits for that.
 	quiescent  chan struct{}
 	shares     int         // number of shared subscriptions
+	paging     *paging     // nil until the queue is paged
 	stallWatch *stallWatch // nil unless a member of groups has a backlog
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
@@ -227,6 +228,7 @@ func (s *Session) send(c *Conn, now int64) {
 	if s.shares > 0 {
 		s.watchStall(c, now)
 	}
+	s.page(now)
 	s.acquireLocks()
 	s.interceptLater(c)
 }
@@ -254,6 +256,7 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	over := s.expiry == 0
 	if !over {
 		s.startExpiry(time.Duration(s.expiry) * time.Second)
+		s.page(now.UnixNano())
 	}
 	if !over || s.durable {
 		s.LogMeta() // so that a successor knows that nothing more was sent

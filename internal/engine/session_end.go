@@ -32,13 +32,14 @@ func (s *Session) markEnded() (cleanUp func()) {
 	s.stopExpiry()
 	subs := slices.Collect(maps.Values(s.subs))
 	var left []core.Entry
-	if !moved {
+	paged := s.queue.Paged() != nil
+	if !moved && !paged {
 		left = s.reserveRemaining()
 	}
 	held, evicted, stored := s.servedEpoch, s.b.watchEviction(), s.durable
 	// the successor redelivers the messages
 	moved = moved || (stored && (evicted() || s.IsOutdated()))
-	quiescent := moved || s.isQuiescent()
+	quiescent := moved || !paged && s.isQuiescent()
 	forget := func() {
 		if s.durable && !moved {
 			s.b.journal.Forget(s)
@@ -55,6 +56,15 @@ func (s *Session) markEnded() (cleanUp func()) {
 		if quiescent {
 			s.clear(held, stored, moved)
 			return
+		}
+		if paged && s.visitWhole(s.b.life, func() { left = s.reserveRemaining() }) != nil {
+			if s.b.life.Err() != nil {
+				s.clear(held, false, true) // it stays in the store
+				return
+			}
+			s.b.log.Error("the queue of a session that has ended cannot be read, and is deleted",
+				"client_id", s.clientID)
+			s.Visit(func() { s.paging.whole, left = nil, s.reserveRemaining() })
 		}
 		s.redeliverRemaining(left, evicted, func() {
 			// The store keeps the session until now: if this node fails or stops before, its

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/record"
+	"github.com/shoalmq/shoal/internal/spool"
 )
 
 // The first release kept the sessions of each node in a Storage of that node too. A node now needs
@@ -58,7 +59,14 @@ func (b *Broker) SessionsToImport(ctx context.Context) (map[string]*fsm.Session,
 		if err := store.Scan(ctx, SessionSpace(id), nil, l.Read); err != nil {
 			return nil, fmt.Errorf("session %q: %w", id, err)
 		}
-		sessions[id] = &l.Session
+		entries, err := spool.ReadBodies(ctx, store, l.Session.Entries)
+		if err != nil {
+			return nil, fmt.Errorf("session %q: %w", id, err)
+		}
+		for i := range entries {
+			entries[i].SharesBody = false
+		}
+		l.Session.Entries, sessions[id] = entries, &l.Session
 	}
 	return sessions, nil
 }

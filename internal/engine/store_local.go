@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -32,9 +33,10 @@ func (ls *localStore) Meta(s *Session) {
 // [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
 // until it works again: after a crash, the broker could otherwise redeliver them to another member.
 func (ls *localStore) StoreConnected(ctx context.Context, s *Session) {
+	defer s.awaitFirstPage(ctx)
 	fails := ls.log.Fails()
 	s.mu.Lock()
-	waits := false
+	waits := s.queue.Paged() != nil
 	if s.durable {
 		s.queue.Entries(func(e *core.Entry) { waits = waits || e.State == core.Queued })
 	}
@@ -96,6 +98,10 @@ func (ls *localStore) AwaitTaker(r *Routed) {
 func (ls *localStore) KVWriter() *kv.Writer { return ls.log }
 
 func (ls *localStore) Replace(s *Session) {
+	if s.queue.Paged() != nil { // only the store has these entries, and it has all others too
+		ls.Meta(s)
+		return
+	}
 	ops := append([]kv.Op{{Space: SessionSpace(s.clientID)}}, s.wholeOps()...)
 	ls.log.Write(ops...)
 	ls.Meta(s)
@@ -104,6 +110,12 @@ func (ls *localStore) Replace(s *Session) {
 func (ls *localStore) Forget(s *Session) {
 	ls.log.Write(kv.Op{Space: SessionSpace(s.clientID)},
 		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
+	s.queue.EachStored(func(e *core.Entry) {
+		if e.SharesBody {
+			e.SharesBody = false
+			s.b.bodies.Release(e.Msg.ID)
+		}
+	})
 }
 
 func (ls *localStore) Subscribed(s *Session, sub *Subscription) {
@@ -114,7 +126,16 @@ func (ls *localStore) Unsubscribed(s *Session, filter string) {
 	ls.log.Write(UnsubscribedOp(s.clientID, filter))
 }
 
-func (ls *localStore) Enqueued(s *Session, e *core.Entry) { ls.log.Write(EntryOp(s.clientID, e)) }
+func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
+	if s.b.pager == nil {
+		ls.log.Write(EntryOp(s.clientID, e))
+		return
+	}
+	ls.log.Write(spool.EntryOp(SessionSpace(s.clientID), e))
+	if s.conn == nil {
+		s.page(0) // the time matters only for a connected client
+	}
+}
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) { ls.log.Write(StateOp(s.clientID, e)) }
 

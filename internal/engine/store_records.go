@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -20,6 +21,8 @@ import (
 //	                          key "p" + number       → its packet identifier and state, once it was sent
 //	                          key "r" + identifier   → a QoS 2 message received and not released
 //	                          key "s" + filter       → a subscription
+//	                          key "d"                → see spool.InDoubtKey
+//	Space "bodies"            see package spool
 //	Space "retained"          key TopicName          → the message
 //	Space "wills"             see will_store.go
 
@@ -177,6 +180,9 @@ type queueReader struct {
 	entry    func(e core.Entry)
 	received func(packetID uint16)
 	other    func(key, value []byte, r *codec.Reader) error
+
+	inDoubt uint64 // the record "d"
+	missing int    // during entry, the size of a body that the entry shares and lacks
 }
 
 // read reads one record. It ignores one that is damaged, and returns the error.
@@ -188,7 +194,11 @@ func (q *queueReader) read(key, value []byte) error {
 		q.received(binary.BigEndian.Uint16(key[1:]))
 		return nil
 	}
-	r, err := record.Open(append([]byte(nil), value...)) // the entries refer to the copy
+	value = bytes.Clone(value) // the entries refer to the copy
+	if key[0] == 'q' && len(key) == 9 {
+		return q.readEntry(value)
+	}
+	r, err := record.Open(value)
 	if err != nil {
 		return err
 	}
@@ -201,19 +211,29 @@ func (q *queueReader) read(key, value []byte) error {
 			}
 			q.sent[binary.BigEndian.Uint64(key[1:])] = sent
 		}
-	case key[0] == 'q' && len(key) == 9:
-		if e := record.ReadEntry(r); r.Err() == nil {
-			if sent, ok := q.sent[e.Seq]; ok {
-				e.PacketID, e.State = sent.PacketID, sent.State
-			}
-			q.entry(e)
-		}
+	case bytes.Equal(key, spool.InDoubtKey):
+		q.inDoubt = r.Uint()
 	default:
 		if err := q.other(key, value, r); err != nil {
 			return err
 		}
 	}
 	return r.Err()
+}
+
+func (q *queueReader) readEntry(value []byte) error {
+	e, missing, err := spool.ReadEntry(value)
+	if err != nil {
+		return err
+	}
+	if sent, ok := q.sent[e.Seq]; ok {
+		e.PacketID, e.State = sent.PacketID, sent.State
+	} else if e.Seq <= q.inDoubt && e.State == core.Queued {
+		e.PossiblyDelivered = true
+	}
+	q.missing = missing
+	q.entry(e)
+	return nil
 }
 
 func errUnknownKey(key []byte) error { return fmt.Errorf("%w: key %q", codec.ErrMalformed, key) }

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/admission"
@@ -15,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
 	"github.com/shoalmq/shoal/internal/syncx"
 )
 
@@ -145,6 +148,9 @@ func (b *Broker) restoreSessions(ctx context.Context) error {
 		b.sessions.put(s)
 		restored = append(restored, s)
 	}
+	if err := b.bodies.Sweep(ctx, b.cfg.Storage); err != nil {
+		return err
+	}
 	for _, s := range restored { // messages of shared groups may go to any of the others
 		s.mu.Lock()
 		s.startExpiry(max(s.remainingExpiry(), 0))
@@ -157,9 +163,25 @@ func (b *Broker) restoreSessions(ctx context.Context) error {
 // was connected when the broker ended, queued messages may have been sent.
 func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool) error {
 	s.enter(PhaseRestoring)
-	var entries []core.Entry
-	records := queueReader{
-		entry:    func(e core.Entry) { entries = append(entries, e) },
+	var entries []core.Entry // those that stay in memory
+	var records queueReader
+	var lastSent uint64
+	pages := b.pager != nil && !s.limits.core.DropOldest
+	records = queueReader{
+		entry: func(e core.Entry) {
+			if lastSent == 0 && len(records.sent) > 0 {
+				lastSent = slices.Max(slices.Collect(maps.Keys(records.sent)))
+			}
+			if e.SharesBody {
+				b.bodies.Restore(e.Msg.ID)
+			}
+			if !pages || e.Seq <= lastSent {
+				entries = append(entries, e)
+				return
+			}
+			e.PossiblyDelivered = e.PossiblyDelivered || wasConnected
+			s.restorePaged(&e, e.Msg.Cost()+records.missing)
+		},
 		received: s.queue.ResumeReceived,
 		other: func(key, _ []byte, r *codec.Reader) error {
 			if key[0] != 's' {
@@ -178,25 +200,49 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	if err != nil {
 		return err
 	}
-	var changed []kv.Op
-	for i := range entries {
-		e := &entries[i]
-		if wasConnected && e.State == core.Queued && !e.PossiblyDelivered {
-			e.PossiblyDelivered = true
-			changed = append(changed, EntryOp(s.clientID, e))
-		}
-		s.queue.Resume(*e)
+	n := len(entries)
+	if entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries); err != nil {
+		return err
 	}
+	if n > len(entries) {
+		b.log.Error("messages of a queue are missing in the store", "client_id", s.clientID,
+			"count", n-len(entries))
+	}
+	for _, e := range entries {
+		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
+		s.queue.Resume(e)
+	}
+	s.queue.Skip(records.inDoubt) // later entries are not in doubt
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if wasConnected && s.queue.Len() > 0 {
+		records.inDoubt = s.queue.Last()
+		b.localWriter.Write(spool.InDoubtOp(SessionSpace(s.clientID), records.inDoubt))
+	}
+	if b.pager != nil && records.inDoubt > 0 {
+		s.pagingState().inDoubt = records.inDoubt
+	}
+	if s.queue.Paged() != nil {
+		b.pager.watchExpiry(s)
+	}
 	s.enter(PhaseOwned)
 	s.setDurable(true)
 	if wasConnected {
-		// the next restart must find the time of disconnection and what may have been sent
-		b.localWriter.Write(changed...)
-		s.LogMeta()
+		s.LogMeta() // the next restart must find the time of disconnection
 	}
 	return nil
+}
+
+// restorePaged adds an unsent entry that stays in the store.
+func (s *Session) restorePaged(e *core.Entry, cost int) {
+	s.queue.ResumePaged(e, cost)
+	if e.Msg.ID.Origin == storedWillOrigin {
+		p := s.pagingState()
+		if p.wills == nil {
+			p.wills = make(map[GroupMessage]struct{})
+		}
+		p.wills[GroupMessage{e.Msg.ID, e.Share}] = struct{}{}
+	}
 }
 
 // restore is subscribe for a subscription that the store already has.

@@ -25,6 +25,9 @@ var _ core.Log = (*SessionLog)(nil)
 // Enqueued records that an entry was added to the queue.
 func (l *SessionLog) Enqueued(e *core.Entry) {
 	(*Session)(l).updateQueuedBytes()
+	if e.SharesBody {
+		l.b.bodies.Acquire(e.Msg)
+	}
 	if (*Session)(l).stores(e) {
 		l.b.journal.Enqueued((*Session)(l), e)
 	}
@@ -67,6 +70,9 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	}
 	if e.Seq != 0 && (*Session)(l).stores(e) {
 		l.b.journal.EntryEnded((*Session)(l), e)
+	}
+	if e.Seq != 0 && e.SharesBody {
+		l.b.bodies.Release(e.Msg.ID)
 	}
 	if why == core.Withdrawn && e.Share != "" && IsRedeliverable(e) {
 		l.b.withdrawals.notify(e)

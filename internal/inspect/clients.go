@@ -117,10 +117,10 @@ func (in *Inspector) serveQueue(ctx context.Context, r partRequest[QueueQuery],
 	if err != nil {
 		return p, err
 	}
-	s.MessagesAfter(after, r.Query.Payloads, func(seq uint64, m view.QueuedMessage) bool {
+	err = s.MessagesAfter(ctx, after, r.Query.Payloads, func(seq uint64, m view.QueuedMessage) bool {
 		return p.add(strconv.FormatUint(seq, 10), &m, messageSize(&m.MessageInfo)+len(m.Group))
 	})
-	return p, nil
+	return p, err
 }
 
 // messageSize returns the size of the texts and the payload in a description.

@@ -27,3 +27,6 @@ const SpaceCluster = "cluster"
 
 // GenerationKey is the key of the cluster's generation in SpaceCluster.
 var GenerationKey = []byte("generation")
+
+// SpaceBodies has the payloads that several sessions of a single broker wait for.
+const SpaceBodies = "bodies"

@@ -107,7 +107,7 @@ var brokerRows = [][]string{
 	{"errs", "syncx"},
 	{"ack", "metrics"},
 	{"kv"},
-	{"retain", "admission", "sys", "membership"},
+	{"retain", "spool", "admission", "sys", "membership"},
 	{"routes", "mirror", "trace"},
 	{"engine"},
 	{"forward", "replication", "inproc", "inspect", "legacy", "backup"},

@@ -35,8 +35,10 @@ type Entry struct {
 	Redelivered bool
 	// Fresh is set while the publisher may still publish the message again, because the exchange
 	// of QoS 2 is not complete.
-	Fresh   bool
-	counted bool // counts against the client's Receive Maximum on this connection
+	Fresh bool
+	// SharesBody is set if the store has the payload apart from the entry; see package spool.
+	SharesBody bool
+	counted    bool // counts against the client's Receive Maximum on this connection
 }
 
 // Why is the reason why an Entry has ended.

@@ -1,15 +1,12 @@
 package session
 
-import "sort"
-
 // Conn returns the argument of the last Attach.
 func (s *Session) Conn() Conn { return s.conn }
 
 // EntriesAfter is Entries for the messages whose numbers are greater than seq, until fn returns
 // false.
 func (s *Session) EntriesAfter(seq uint64, fn func(e *Entry) bool) {
-	first := sort.Search(s.out.n, func(i int) bool { return s.out.at(i).Seq > seq })
-	for i := first; i < s.out.n; i++ {
+	for i := s.after(seq); i < s.out.n; i++ {
 		if e := s.out.at(i); e.State != Done && !fn(e) {
 			return
 		}
@@ -25,9 +22,12 @@ func arrivalAt(nano int64) arrival {
 	return arrival{byte(t), byte(t >> 8), byte(t >> 16), byte(t >> 24), byte(t >> 32)}
 }
 
+// SetArrivedAt restores the time of arrival of a message that no session has yet.
+func (m *Message) SetArrivedAt(nano int64) { m.arrived = arrivalAt(nano) }
+
 // ArrivedAt returns when this node got the message from its publisher or from the publisher's node,
-// in Unix nanoseconds. It is 0 for a message that was read from a store, from the replicated log or
-// with a session.
+// in Unix nanoseconds. It is 0 for a message that was read from the replicated log, with a session, or from
+// a store that lacks the time.
 func (m *Message) ArrivedAt() int64 {
 	a := m.arrived
 	t := int64(a[0]) | int64(a[1])<<8 | int64(a[2])<<16 | int64(a[3])<<24 | int64(a[4])<<32

@@ -159,6 +159,9 @@ func (s *Session) end(e *Entry, why Why) {
 
 // finish ends the delivery of an entry without moving any entries.
 func (s *Session) finish(e *Entry, why Why) {
+	if e.State == Queued {
+		s.holes++
+	}
 	if e.counted {
 		s.window--
 		s.windowBytes -= e.Msg.Cost()

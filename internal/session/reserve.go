@@ -81,6 +81,7 @@ func (s *Session) unreserve(seq uint64) (e Entry, ok bool) {
 		return e, false
 	}
 	e = s.reserved[i]
+	s.holes++
 	s.live--
 	s.bytes -= e.Msg.Cost()
 	s.reserved[i] = Entry{Seq: seq, State: Done} // the list is shortened only occasionally

@@ -68,6 +68,31 @@ func (r *ring) resize(size int) {
 	r.buf, r.head = buf, 0
 }
 
+// replace puts entries in the place of those from position i up to j. It frees memory that the
+// queue no longer needs.
+func (r *ring) replace(i, j int, entries []Entry) {
+	var after []Entry
+	for k := i; k < r.n; k++ {
+		if k >= j {
+			after = append(after, *r.at(k))
+		}
+		*r.at(k) = Entry{}
+	}
+	r.n = i
+	if n := i + len(entries) + len(after); n == 0 || 4*n < len(r.buf) {
+		old := *r
+		*r = ring{rings: r.rings}
+		for k := range old.n {
+			r.push(*old.at(k))
+		}
+	}
+	for _, list := range [][]Entry{entries, after} {
+		for k := range list {
+			r.push(list[k])
+		}
+	}
+}
+
 // compact removes entries that are Done from the middle. It returns the new values of the
 // positions a and b.
 func (r *ring) compact(a, b int) (int, int) {

@@ -91,6 +91,9 @@ type Session struct {
 	needsIntercept bool
 	locking        locking // for Conn.UseLocks
 
+	paged *Paged // nil if the whole queue is in memory
+	holes uint32 // counts the unsent entries that have left the queue
+
 	reserved   []Entry // sorted by number; see Reserve
 	unreserved int     // number of entries in reserved that are committed or rolled back
 	present    present // nil until Has is called
@@ -175,9 +178,12 @@ func (s *Session) InFlight() int {
 // The client must be connected.
 func (s *Session) Unsent() uint64 {
 	for i := s.next; i < s.out.n; i++ {
-		if e := s.out.at(i); e.State == Queued {
+		if e := s.out.at(i); e.State == Queued && (s.paged == nil || e.Seq < s.paged.From) {
 			return e.Seq
 		}
+	}
+	if s.paged != nil {
+		return s.paged.From
 	}
 	return 0
 }
@@ -196,7 +202,14 @@ func (s *Session) TakerHasRoom(e *Entry) bool { return s.takerHasRoom(e) }
 func (s *Session) Pump(out *outbox.Buffer, now int64) {
 	s.needsIntercept, s.locking.wanted, s.blocked = false, false, false
 	window := s.windowSize(now)
-	for s.attached && s.next < s.out.n {
+	for s.attached {
+		if s.paged != nil && (s.next == s.out.n || s.out.at(s.next).Seq > s.paged.From) {
+			s.blocked = s.window >= window
+			return
+		}
+		if s.next == s.out.n {
+			return
+		}
 		e := s.out.at(s.next)
 		switch e.State {
 		case Done, Released: // PUBRELs are sent again by the caller of Released

@@ -65,13 +65,17 @@ func (s *Store) Commit(ctx context.Context, ops []shoal.Op) error {
 	return s.wrap("commit", s.guard(func() error { return s.commit(ops) }))
 }
 
+// Paged implements shoal.PagedStorage.
+func (s *Store) Paged() bool { return true }
+
 // Scan implements shoal.Storage. It reads the entries in batches and holds no lock while it
 // calls fn, so fn may call any method of s. Entries that are written or deleted during the Scan
 // may be passed or not.
 func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	fn func(key, value []byte) error,
 ) error {
-	for b := (&batch{full: true}); b.full; {
+	// The batches begin small, since fn may want only one entry.
+	for b := (&batch{full: true, limit: 1}); b.full; b.limit = min(8*b.limit, batchEntries) {
 		if err := s.guard(func() error { return s.read(space, from, b) }); err != nil {
 			return s.wrap("scan", fmt.Errorf("space %q: %w", space, err))
 		}

@@ -11,7 +11,8 @@ type batch struct {
 	data    []byte
 	entries []entry
 	// full reports that there may be more entries after these.
-	full bool
+	full  bool
+	limit int // of the number of entries
 }
 
 // entry has the positions of a key and its value: data[key:value] and data[value:end].
@@ -77,7 +78,7 @@ func (b *batch) add(key, rest, value []byte) {
 	b.data = append(b.data, value...)
 	e.end = len(b.data)
 	b.entries = append(b.entries, e)
-	b.full = len(b.entries) >= batchEntries || len(b.data) >= batchBytes
+	b.full = len(b.entries) >= b.limit || len(b.data) >= batchBytes
 }
 
 func (b *batch) key(e entry) []byte   { return b.data[e.key:e.value:e.value] }

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
+	"time"
 
 	"go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
@@ -27,7 +29,8 @@ type Store struct {
 
 	// turn is a mutex for writing, opening and closing. It is a channel, so that waiting for it can
 	// end with a context.
-	turn chan struct{}
+	turn       chan struct{}
+	nextShrink time.Time // guarded by turn
 
 	mu     sync.Mutex // guards the fields below; held only for a short time
 	db     *bbolt.DB
@@ -62,8 +65,17 @@ func (s *Store) Commit(ctx context.Context, ops []shoal.Op) error {
 		return s.wrap("commit", err)
 	}
 	return s.wrap("commit", s.guard(func() error {
-		return db.Update(func(tx *bbolt.Tx) error { return apply(tx, ops) })
+		if err := db.Update(func(tx *bbolt.Tx) error { return apply(tx, ops) }); err != nil {
+			return err
+		}
+		return s.shrinkIfEmpty(db)
 	}))
+}
+
+// isQueue reports whether most keys of a Space are written in ascending order. Its pages then need
+// no room for later insertions.
+func isQueue(space string) bool {
+	return space == "bodies" || strings.HasPrefix(space, "session/")
 }
 
 func apply(tx *bbolt.Tx, ops []shoal.Op) error {
@@ -90,6 +102,9 @@ func apply(tx *bbolt.Tx, ops []shoal.Op) error {
 				bucket, err = createSpace(tx, op.Space)
 			}
 			if err == nil {
+				if isQueue(op.Space) {
+					bucket.FillPercent = 1
+				}
 				err = put(bucket, op.Key, op.Value)
 			}
 		}
@@ -100,14 +115,22 @@ func apply(tx *bbolt.Tx, ops []shoal.Op) error {
 	return nil
 }
 
+// Paged implements shoal.PagedStorage.
+func (s *Store) Paged() bool { return true }
+
 // Scan implements shoal.Storage. It reads the entries in batches and calls fn outside any
 // transaction, so fn may call any method of s. Entries that are written or deleted during the
 // Scan may be passed or not.
 func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	fn func(key, value []byte) error,
 ) error {
-	for b := (&batch{full: true}); b.full; {
-		if err := s.readBatch(space, from, b); err != nil {
+	// The batches begin small, since fn may want only one entry.
+	for b := (&batch{full: true, limit: 1}); b.full; b.limit = min(8*b.limit, batchEntries) {
+		err := s.readBatch(space, from, b)
+		for errors.Is(err, berrors.ErrDatabaseNotOpen) { // the file has just been replaced or closed
+			err = s.readBatch(space, from, b)
+		}
+		if err != nil {
 			return s.wrap("scan", fmt.Errorf("space %q: %w", space, err))
 		}
 		if n := len(b.entries); n > 0 { // fn gets copies, because it may change them

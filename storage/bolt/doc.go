@@ -4,8 +4,9 @@
 //
 // Each Commit is one transaction with one fsync. It is atomic over all its Spaces, and durable
 // when it returns. Many operations in one Commit cost little more than one. The file is locked
-// while it is open, so only one process can use it. It grows as needed and does not shrink, but
-// reuses the space of deleted entries.
+// while it is open, so only one process can use it. It grows as needed, and reuses the space of
+// deleted entries. When at most an eighth and 32 MiB of a large file are in use, a Commit replaces
+// it by a compact copy, except on Windows.
 //
 // Spaces and keys can be longer than bbolt allows, at least 65,535 bytes.
 //

@@ -116,7 +116,8 @@ type batch struct {
 	// Scan might never end.
 	least []byte
 	// full reports that there may be more entries after these.
-	full bool
+	full  bool
+	limit int // of the number of entries
 }
 
 // entry has the positions of a key and its value: data[key:value] and data[value:end].
@@ -174,7 +175,7 @@ func (b *batch) add(prefix, key, value []byte) error {
 		return fmt.Errorf("%w: keys are not in order", ErrDamaged)
 	}
 	b.least = whole
-	b.full = len(b.entries) >= batchEntries || len(b.data) >= batchBytes
+	b.full = len(b.entries) >= b.limit || len(b.data) >= batchBytes
 	return nil
 }
 

@@ -30,6 +30,16 @@ type options struct {
 
 func defaults() options { return options{lockTimeout: 5 * time.Second} }
 
+func (o *options) forBolt() *bbolt.Options {
+	return &bbolt.Options{
+		Timeout: time.Nanosecond, // try once
+		// Each Commit writes the numbers of all free pages in order. The other type sorts them for
+		// that, which takes most of the time in a large store.
+		FreelistType: bbolt.FreelistArrayType,
+		NoSync:       o.noSync,
+	}
+}
+
 // WithLockTimeout sets how long [Store.Open] waits if another process has locked the file. The
 // default is 5 seconds. With zero or less, Open tries only once.
 func WithLockTimeout(d time.Duration) Option { return func(o *options) { o.lockTimeout = d } }
@@ -118,13 +128,7 @@ func (s *Store) lock(ctx context.Context) (*bbolt.DB, error) {
 	for {
 		var db *bbolt.DB
 		err := s.guard(func() (err error) {
-			db, err = bbolt.Open(s.path, 0o600, &bbolt.Options{
-				Timeout: time.Nanosecond, // try once
-				// Each Commit writes the numbers of all free pages in order. The other type sorts
-				// them for that, which takes most of the time in a large store.
-				FreelistType: bbolt.FreelistArrayType,
-				NoSync:       s.options.noSync,
-			})
+			db, err = bbolt.Open(s.path, 0o600, s.options.forBolt())
 			return err
 		})
 		if !errors.Is(err, berrors.ErrTimeout) {

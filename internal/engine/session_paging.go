@@ -1,0 +1,381 @@
+package engine
+
+import (
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/metrics"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
+	"github.com/shoalmq/shoal/internal/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A single broker whose Storage allows it keeps the backlog of a persistent session only there: all
+// unsent messages while the client is away, and all but the next ones while it is behind. Entries
+// leave memory only after their commit, so reading them never waits for a write, and clients can
+// empty their queues while the disk is full.
+//
+// Sending needs only the next page. The rare operations that need the whole queue run through
+// whenWhole, which reads it first.
+
+// pager has what the sessions of a broker share for that. Broker.pager is nil without paging.
+type pager struct {
+	// pages and wholes have an element for each read in progress, and so limit their memory.
+	pages, wholes chan struct{}
+
+	mu       sync.Mutex
+	expiring map[*Session]int64 // Paged.FirstExpiry of the sessions that have one
+	earlier  chan struct{}      // an entry of expiring is new
+}
+
+func newPager() *pager {
+	return &pager{
+		pages: make(chan struct{}, 16), wholes: make(chan struct{}, 2),
+		expiring: make(map[*Session]int64), earlier: make(chan struct{}, 1),
+	}
+}
+
+// paging is the state of a session's paging. It is guarded by the session's lock.
+type paging struct {
+	evicting bool // a commit is awaited, after which entries leave memory
+	// read is closed after the next read. It is nil unless the session's reader runs.
+	read chan struct{}
+	// first asks for a page although the client is not attached yet.
+	first   bool
+	whole   []func() (unlocked func()) // see whenWhole
+	inDoubt uint64                     // see spool.InDoubtKey
+	// wills are the stored wills that were in the queue at the start; see Routed.mayRepeat.
+	wills map[GroupMessage]struct{}
+}
+
+func (s *Session) pagingState() *paging {
+	if s.paging == nil {
+		s.paging = new(paging)
+	}
+	return s.paging
+}
+
+// mayPageOut reports whether entries may leave memory. QueueDropOldest needs the oldest one at any
+// time. The caller holds s.mu.
+func (s *Session) mayPageOut() bool {
+	return s.b.pager != nil && s.isPersistent() && !s.limits.core.DropOldest && s.phase.lives()
+}
+
+// page starts to move entries out of memory or back, if that is due. The caller holds s.mu.
+func (s *Session) page(now int64) {
+	if s.b.pager == nil {
+		return
+	}
+	if s.queue.WantsPage(now) {
+		s.startReader()
+	}
+	if !s.queue.HasExcess(now) || !s.mayPageOut() || s.queue.Reserved() > 0 {
+		return
+	}
+	p, mark := s.pagingState(), s.queue.Mark()
+	if p.evicting || p.first || len(p.whole) > 0 {
+		return
+	}
+	p.evicting = true
+	s.b.localWriter.EnqueueDespiteFailure(ack.NewPending(func(code packets.ReasonCode) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		p.evicting = false
+		if code.IsError() || !s.mayPageOut() || p.first || len(p.whole) > 0 { // an error is the end
+			return
+		}
+		now := s.b.Nano()
+		if !s.queue.PageOut(mark, now) || s.queue.Mark() != mark {
+			s.page(now)
+		}
+		s.b.pager.watchExpiry(s)
+	}))
+}
+
+// whenWhole calls fn with s.mu held and the whole queue in memory: at once if it is, and otherwise
+// later, before any further page is sent. The caller holds s.mu. If fn returns a function, that is
+// called without the lock: by the caller if whenWhole returns it.
+func (s *Session) whenWhole(fn func() (unlocked func())) (unlocked func()) {
+	if s.queue.Paged() == nil {
+		return fn()
+	}
+	p := s.pagingState()
+	p.whole = append(p.whole, fn)
+	s.startReader()
+	return nil
+}
+
+// wholeTimeout is how long visitWhole waits for a store that cannot be read.
+const wholeTimeout = 30 * time.Second
+
+// visitWhole is Visit with the whole queue in memory. After an error, fn is not called.
+func (s *Session) visitWhole(ctx context.Context, fn func()) error {
+	called, cancelled := make(chan struct{}), false
+	s.Visit(func() {
+		s.whenWhole(func() func() {
+			if !cancelled {
+				fn()
+				close(called)
+			}
+			return nil
+		})
+	})
+	select {
+	case <-called:
+		return nil
+	default:
+	}
+	timer := time.NewTimer(wholeTimeout)
+	defer timer.Stop()
+	select {
+	case <-called:
+	case <-ctx.Done():
+	case <-timer.C:
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-called:
+		return nil
+	default:
+		cancelled = true
+		return ErrStoreUnavailable
+	}
+}
+
+// awaitFirstPage reads the first messages for a client that is connecting, so that they follow its
+// CONNACK at once.
+func (s *Session) awaitFirstPage(ctx context.Context) {
+	s.mu.Lock()
+	if s.queue.Paged() == nil {
+		s.mu.Unlock()
+		return
+	}
+	p := s.pagingState()
+	p.first = true
+	s.startReader()
+	read := p.read
+	s.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	select {
+	case <-read:
+	case <-ctx.Done():
+	}
+	s.Visit(func() { p.first = false })
+}
+
+// startReader starts the goroutine that reads for the session, unless it runs. The caller holds
+// s.mu.
+func (s *Session) startReader() {
+	if p := s.pagingState(); p.read == nil && s.b.life.Err() == nil {
+		p.read = make(chan struct{})
+		s.b.wg.Go(func() {
+			for s.readNext(p) {
+			}
+		})
+	}
+}
+
+// pageOf returns the range of the entries that are not in memory. The caller holds s.mu.
+func (s *Session) pageOf(paged *core.Paged) spool.Page {
+	return spool.Page{
+		Space: SessionSpace(s.clientID), From: paged.From, Through: paged.Through,
+		InDoubt: s.pagingState().inDoubt,
+	}
+}
+
+// stalledPage is what a stalled member of a group reads at a time, for the other members.
+const stalledPage = 1024
+
+// readNext reads a page or the whole queue, and reports whether to go on.
+func (s *Session) readNext(p *paging) bool {
+	s.mu.Lock()
+	now, turns := s.b.Nano(), s.b.pager.wholes
+	paged, whole := s.queue.Paged(), len(p.whole) > 0
+	if s.b.life.Err() != nil || paged == nil || !whole && !p.first && !s.queue.WantsPage(now) {
+		close(p.read)
+		p.read = nil
+		s.mu.Unlock()
+		return false
+	}
+	page := s.pageOf(paged)
+	if !whole {
+		if page.Limit, turns = s.queue.PageSize(now), s.b.pager.pages; s.stalled.Load() {
+			page.Limit.Len = stalledPage
+		}
+	}
+	s.mu.Unlock()
+
+	turns <- struct{}{} // every holder ends with the broker
+	entries, through, err := spool.Read(s.b.life, s.b.cfg.Storage, page)
+	unlocked := s.finishRead(p, &page, entries, through, err)
+	<-turns
+	for _, fn := range unlocked {
+		fn()
+	}
+	if err != nil && s.b.life.Err() == nil {
+		s.b.log.Error("cannot read a queue from the store; trying again", "client_id", s.clientID,
+			"error", err)
+		syncx.Sleep(s.b.life, kv.MaxRetryInterval)
+	}
+	return true
+}
+
+// finishRead gives the queue what was read, and returns what must be done without the lock.
+func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, through uint64,
+	err error,
+) (unlocked []func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && (s.queue.Paged().From != page.From || len(p.whole) > 0 && page.Limit.Len > 0) {
+		return nil // more has left memory, or is needed, than when the read began
+	}
+	close(p.read)
+	p.read, p.first = make(chan struct{}), false
+	if err != nil {
+		return nil
+	}
+	if missing := s.queue.PageIn(entries, through); missing > 0 {
+		s.b.log.Error("messages of a queue are missing in the store", "client_id", s.clientID,
+			"count", missing)
+		for range missing {
+			s.b.Drop(metrics.DroppedEvent{ClientID: s.clientID, Reason: metrics.DropStoreAway})
+		}
+		s.updateQueuedBytes()
+	}
+	if s.queue.Paged() == nil {
+		whole := p.whole
+		p.whole = nil
+		for _, fn := range whole {
+			if later := fn(); later != nil {
+				unlocked = append(unlocked, later)
+			}
+		}
+		s.b.pager.watchExpiry(s)
+		if len(whole) > 0 {
+			s.page(s.b.Nano())
+		}
+	}
+	if c := s.conn; c != nil {
+		s.pump(s.b.Nano())
+		unlocked = append(unlocked, c.Flush)
+	}
+	return unlocked
+}
+
+// eachEntryAfter calls fn for the entries whose numbers are greater than seq, in order and with s.mu
+// held, until it returns false. The queue stays where it is.
+func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *core.Entry) bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for more := true; ; {
+		paged := s.queue.Paged()
+		if paged != nil && seq >= paged.Through {
+			paged = nil
+		}
+		s.queue.EntriesAfter(seq, func(e *core.Entry) bool {
+			if paged != nil && e.Seq > paged.Through {
+				return false
+			}
+			seq, more = e.Seq, fn(e)
+			return more
+		})
+		if !more || paged == nil {
+			return nil
+		}
+		page := s.pageOf(paged)
+		page.From, page.Limit = max(page.From, seq+1), core.Size{Len: 256, Bytes: 1 << 20}
+		s.mu.Unlock()
+		entries, through, err := spool.Read(ctx, s.b.cfg.Storage, page)
+		s.mu.Lock()
+		for i := range entries {
+			if !fn(&entries[i]) {
+				return nil
+			}
+		}
+		if seq = through; err != nil {
+			return err
+		}
+	}
+}
+
+// hadWill reports whether a stored will was in the queue when the broker started. The caller holds
+// s.mu.
+func (s *Session) hadWill(e *core.Entry) bool {
+	if s.paging == nil {
+		return false
+	}
+	_, had := s.paging.wills[GroupMessage{e.Msg.ID, e.Share}]
+	return had
+}
+
+// sharesBody reports whether an entry for the routed message should refer to a stored body. The ID
+// of a stored will does not identify its body for longer than the will is stored.
+func (s *Session) sharesBody(batch *Batch, e *core.Entry) bool {
+	return s.b.pager != nil && len(batch.matches) > 1 && len(e.Msg.Payload) >= spool.ShareFrom &&
+		e.Msg.ID.Origin > storedWillOrigin && s.stores(e)
+}
+
+// watchExpiry records when paged messages of a session expire. The caller holds s.mu.
+func (p *pager) watchExpiry(s *Session) {
+	paged := s.queue.Paged()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if paged == nil || paged.FirstExpiry == 0 {
+		delete(p.expiring, s)
+	} else if p.expiring[s] != paged.FirstExpiry {
+		p.expiring[s] = paged.FirstExpiry
+		syncx.Notify(p.earlier)
+	}
+}
+
+// due returns the sessions with paged messages that have expired, and the time until the next one.
+func (p *pager) due(now int64) (list []*Session, next time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	next = math.MaxInt64
+	for s, at := range p.expiring {
+		if at < now {
+			list = append(list, s)
+		} else {
+			next = min(next, time.Duration(at-now))
+		}
+	}
+	return list, next
+}
+
+// removeExpired gives the space of expired messages back, until the broker stops. It must read a
+// whole queue for that, so it pauses for twenty times as long as it has worked.
+func (b *Broker) removeExpired() {
+	for {
+		began := time.Now()
+		list, next := b.pager.due(b.Nano())
+		for _, s := range list {
+			// After an error the session stays due.
+			_ = s.visitWhole(b.life, func() {
+				if s.phase.lives() {
+					s.queue.RemoveExpired(b.Nano())
+				}
+			})
+		}
+		pause := max(time.Second, 20*time.Since(began))
+		if !syncx.Sleep(b.life, pause) {
+			return
+		}
+		if len(list) > 0 {
+			continue
+		}
+		select {
+		case <-b.pager.earlier:
+		case <-time.After(min(next-pause, 24*time.Hour)):
+		case <-b.life.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package session
+
+import "sort"
+
+// A long queue need not be in memory. When the log has stored its unsent entries, PageOut removes a
+// run of them, and only their sums remain. They still count against the limits, and Pump stops
+// where they are missing. The caller reads them again and gives them to PageIn. All other methods
+// see only the entries in memory, so a caller that needs the whole queue pages all of it in first.
+
+// Paged describes the entries that are not in memory.
+type Paged struct {
+	// From and Through are the range of their numbers. The log has no other entries in it.
+	From, Through uint64
+	Size
+	Groups      map[string]Size // the part that came through each shared group
+	FirstExpiry int64           // none of them can be removed as expired before; 0 means never
+	ArrivedAt   int64           // of the first one; see Message.ArrivedAt
+}
+
+// Size is a number of entries and their cost.
+type Size struct{ Len, Bytes int }
+
+func (p *Paged) count(e *Entry, n, bytes int) {
+	p.Len, p.Bytes = p.Len+n, p.Bytes+bytes
+	if e.Share == "" {
+		return
+	}
+	if p.Groups == nil {
+		p.Groups = make(map[string]Size)
+	}
+	g := p.Groups[e.Share]
+	if p.Groups[e.Share] = (Size{g.Len + n, g.Bytes + bytes}); g.Len+n <= 0 {
+		delete(p.Groups, e.Share)
+	}
+}
+
+// Paged returns the entries that are not in memory, or nil. The caller must not change the result.
+func (s *Session) Paged() *Paged { return s.paged }
+
+// The unsent entries that a connected client keeps in memory are as many as its window has, within
+// these bounds.
+const (
+	minKept   = 32
+	keptBytes = 512 << 10
+)
+
+// PageSize returns how many unsent entries the client should have in memory.
+func (s *Session) PageSize(now int64) Size {
+	return Size{max(minKept, s.windowSize(now)), keptBytes}
+}
+
+// HasExcess reports whether PageOut is worth calling.
+func (s *Session) HasExcess(now int64) bool {
+	if !s.attached {
+		return s.out.n > s.sent
+	}
+	if s.paged != nil {
+		return s.out.n > 0 && s.out.at(s.out.n-1).Seq > s.paged.Through
+	}
+	return s.next < s.out.n && (s.bytes-s.windowBytes > 4*keptBytes ||
+		s.out.n-s.next > 8*s.PageSize(now).Len)
+}
+
+// WantsPage reports whether the client will soon need entries that are not in memory.
+func (s *Session) WantsPage(now int64) bool {
+	if s.paged == nil || !s.attached {
+		return false
+	}
+	half, bytes := s.PageSize(now).Len/2, 0
+	for i := s.next; i < s.out.n && s.out.at(i).Seq < s.paged.From; i++ {
+		if e := s.out.at(i); e.State != Done {
+			if bytes += e.Msg.Cost(); i-s.next >= half || bytes > keptBytes/2 {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// Mark is a moment in the history of a queue.
+type Mark struct {
+	last  uint64
+	holes uint32
+}
+
+// Mark returns the present moment.
+func (s *Session) Mark() Mark { return Mark{s.seq, s.holes} }
+
+// after returns the position of the first entry in memory whose number is greater than seq.
+func (s *Session) after(seq uint64) int {
+	return sort.Search(s.out.n, func(i int) bool { return s.out.at(i).Seq > seq })
+}
+
+// PageOut removes the unsent entries from memory that the client does not need soon. The log has
+// stored everything that happened before m. PageOut does nothing and returns false if an unsent
+// entry has ended since or is reserved, because the log may still have it.
+func (s *Session) PageOut(m Mark, now int64) bool {
+	if s.holes != m.holes || s.Reserved() > 0 {
+		return false
+	}
+	first, end := max(s.sent, s.next), s.after(m.last)
+	if s.attached {
+		limit := end
+		if s.paged != nil {
+			limit = s.after(s.paged.Through)
+		}
+		keep := s.PageSize(now)
+		for keep = (Size{2 * keep.Len, 2 * keep.Bytes}); first < limit && keep.Len > 0 &&
+			keep.Bytes > 0; first++ {
+			if e := s.out.at(first); e.State != Done {
+				keep = Size{keep.Len - 1, keep.Bytes - e.Msg.Cost()}
+			}
+		}
+	}
+	for i := first; i < end; i++ {
+		if e := s.out.at(i); e.State != Done {
+			s.leaves(e)
+			s.addPaged(e, e.Msg.Cost())
+		}
+	}
+	if first < end {
+		s.out.replace(first, end, nil)
+		s.gap = 0
+	}
+	return true
+}
+
+func (s *Session) addPaged(e *Entry, cost int) {
+	if s.paged == nil {
+		s.paged = &Paged{From: e.Seq}
+	}
+	p := s.paged
+	if e.Seq <= p.From {
+		p.From, p.ArrivedAt = e.Seq, e.Msg.ArrivedAt()
+	}
+	p.Through = max(p.Through, e.Seq)
+	p.count(e, 1, cost)
+	if at := e.Msg.Expires; at != 0 && !e.awaitsRelease() && (p.FirstExpiry == 0 || at < p.FirstExpiry) {
+		p.FirstExpiry = at
+	}
+}
+
+// awaitsRelease reports whether the client may need a PUBREL for an entry that is not sent again;
+// see releasePossiblyDelivered.
+func (e *Entry) awaitsRelease() bool { return e.QoS == 2 && e.PossiblyDelivered }
+
+// ResumePaged is Resume for an unsent entry that stays in the log. Only such entries may follow.
+func (s *Session) ResumePaged(e *Entry, cost int) {
+	s.seq = max(s.seq, e.Seq)
+	s.live++
+	s.bytes += cost
+	s.addPaged(e, cost)
+}
+
+// PageIn returns entries to memory: all that the log has from Paged.From through a number, in order.
+// After the last page, it returns how many entries were missing in the log.
+func (s *Session) PageIn(entries []Entry, through uint64) (missing int) {
+	p, at := s.paged, s.after(s.paged.Through)
+	s.out.replace(at, at, entries)
+	for i := range entries {
+		e := &entries[i]
+		p.count(e, -1, -e.Msg.Cost())
+		p.ArrivedAt = e.Msg.ArrivedAt()
+		s.expiresAt(e.Msg.Expires)
+		s.arrives(e)
+	}
+	s.gap = 0
+	if p.From = through + 1; p.From <= p.Through {
+		return 0
+	}
+	s.live, s.bytes, s.paged = s.live-p.Len, s.bytes-p.Bytes, nil
+	return p.Len
+}
+
+// RemoveExpired removes the unsent messages in memory that have expired [MQTT-3.3.2-5].
+func (s *Session) RemoveExpired(now int64) {
+	for i := s.sent; i < s.out.n; i++ {
+		if e := s.out.at(i); e.State == Queued && e.Msg.Expired(now) && !e.awaitsRelease() {
+			s.finish(e, Expired)
+		}
+	}
+	s.compact()
+}
