@@ -338,6 +338,9 @@ func TestMistakesAreNamed(t *testing.T) {
 		{"POST /publish", `{"topic":"a/+"}`, "topic"},
 		{"POST /publish", `{"topic":"a","qos":3}`, "qos"},
 		{"POST /publish", `{"topic":"a","payload":"a","payload_base64":"YQ=="}`, "not both"},
+		{"POST /publish", `{"topic":"a","response_topic":"a/#"}`, "response_topic"},
+		{"POST /publish", `{"topic":"a","user_properties":[{"name":"\u0000"}]}`, "U+0000"},
+		{"POST /bans", `{"user":"a","reason":"\u0000"}`, "U+0000"},
 		{"POST /client/disconnect", `{"client_id":"c","reason_code":1}`, "0x"},
 	} {
 		f.expect(http.StatusBadRequest, strings.Replace(tc[0], " ", " /api/v2", 1), tc[1], tc[2])

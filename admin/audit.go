@@ -29,7 +29,7 @@ func (h *Handler) audit(c *call, in any, err error) {
 	}
 	attrs := []any{"action", a.Action, "by", a.By, "address", a.Address, "details", a.Details}
 	if err != nil {
-		a.Error = fmt.Sprintf("%.500s", err)
+		a.Error = fmt.Sprintf("%.500s", plain.Replace(err.Error()))
 		h.cfg.Logger.Warn("operator action failed", append(attrs, "error", a.Error)...)
 	} else {
 		h.cfg.Logger.Info("operator action", attrs...)

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -164,7 +165,7 @@ func parseBan(in api.BanRef) (shoal.Ban, error) {
 
 func (h *Handler) ban(ctx context.Context, _ *call, in api.BanRequest) (api.Ban, error) {
 	ban, err := parseBan(in.BanRef)
-	if err != nil {
+	if err := cmp.Or(err, checkTexts("reason", in.Reason)); err != nil {
 		return api.Ban{}, err
 	}
 	if ban.Reason = in.Reason; in.Seconds > 0 {

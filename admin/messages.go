@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 	"time"
 
@@ -25,8 +26,10 @@ func (h *Handler) messageRoutes() {
 	handle(h, reads("/retained/levels", "List one level of the tree of retained messages"), h.levels)
 	handle(h, reads("/retained/count", "Count the retained messages that match a filter"),
 		h.countRetained)
-	handle(h, changes("DELETE", "/retained", "delete retained",
-		"Delete the retained messages that match a filter, on all nodes"), h.deleteRetained)
+	deletion := changes("DELETE", "/retained", "delete retained",
+		"Delete the retained messages that match a filter, on all nodes")
+	deletion.long = true // there may be millions
+	handle(h, deletion, h.deleteRetained)
 	handle(h, changes("POST", "/publish", "publish", "Publish a message"), h.publish)
 	handle(h, reads("/explain", "Say whether a message would reach a client, and why not"),
 		h.explain)
@@ -86,6 +89,18 @@ func (h *Handler) publish(ctx context.Context, _ *call, in api.PublishRequest) (
 	if err := topics.ValidateName(in.Topic); err != nil {
 		return nothing{}, badRequestf("topic: %v", err)
 	}
+	if in.ResponseTopic != "" {
+		if err := topics.ValidateName(in.ResponseTopic); err != nil { // [MQTT-3.3.2-14]
+			return nothing{}, badRequestf("response_topic: %v", err)
+		}
+	}
+	texts := []string{in.ContentType}
+	for _, u := range in.UserProperties {
+		texts = append(texts, u.Name, u.Value)
+	}
+	if err := checkTexts("a property", texts...); err != nil {
+		return nothing{}, err
+	}
 	return nothing{}, h.cfg.Broker.Publish(ctx, shoal.Message{
 		TopicName: in.Topic, Payload: in.Data(), QoS: packets.QoS(in.QoS), Retain: in.Retain,
 		Properties: packets.Properties{
@@ -96,6 +111,16 @@ func (h *Handler) publish(ctx context.Context, _ *call, in api.PublishRequest) (
 			}),
 		},
 	})
+}
+
+// checkTexts returns an error if a packet cannot have one of the texts [MQTT-1.5.4-2].
+func checkTexts(what string, texts ...string) error {
+	for _, text := range texts {
+		if len(text) > math.MaxUint16 || strings.ContainsRune(text, 0) {
+			return badRequestf("%s may have at most 65,535 bytes, and no U+0000", what)
+		}
+	}
+	return nil
 }
 
 // optional returns a value that is absent if v is zero.
@@ -175,7 +200,7 @@ func stream[From, To any](ctx context.Context, c *call, next func(context.Contex
 		item, err := next(wait)
 		cancel()
 		switch {
-		case ctx.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, shoal.ErrClosed):
+		case ctx.Err() != nil || errors.Is(err, io.EOF):
 			line = api.Line[To]{Kind: api.LineEnded}
 		case err == nil:
 			line = api.Line[To]{Kind: api.LineItem, Item: new(convert(item))}

@@ -21,7 +21,7 @@ const (
 	maxBody        = 1 << 20 // bytes of JSON
 	requestTimeout = 30 * time.Second
 	stallTimeout   = time.Minute // for a client that neither sends nor reads
-	maxStreams     = 16          // traces, watches, backups and restores at the same time
+	maxStreams     = 16          // long requests at the same time
 )
 
 // route describes a method and a path. The OpenAPI document is generated from the routes.
@@ -112,7 +112,7 @@ func (h *Handler) limited(c *call, in any, fn func(context.Context) error) error
 		defer func() { <-h.streams }()
 	default:
 		return failf(http.StatusTooManyRequests,
-			"this node already runs %d traces, watches and backups; end one of them", maxStreams)
+			"this node already runs %d long requests, such as traces; end one of them", maxStreams)
 	}
 	h.audit(c, in, nil)
 	return fn(c.r.Context())
@@ -226,9 +226,13 @@ func badRequestf(format string, args ...any) error {
 	return failf(http.StatusBadRequest, format, args...)
 }
 
+// plain rewords the errors of Go for an operator.
+var plain = strings.NewReplacer("shoal: ", "", "\n", "; ", context.DeadlineExceeded.Error(),
+	"not done in time (it may still take effect; check the status of the cluster)")
+
 // fail responds with an error.
 func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
-	f := &failure{status: statusOf(err), text: strings.TrimPrefix(err.Error(), "shoal: ")}
+	f := &failure{status: statusOf(err), text: plain.Replace(err.Error())}
 	errors.As(err, &f)
 	if f.retryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(f.retryAfter))

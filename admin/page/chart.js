@@ -21,14 +21,20 @@ function colour(variable) {
   return resolved;
 }
 
+/** Returns the ticks of a logarithmic axis: every other one if they are many. @param {number} min @param {number} max */
+function powersOfTen(min, max) {
+  const low = Math.round(Math.log10(min)), n = Math.round(Math.log10(max)) - low + 1;
+  return Array.from({ length: n }, (_, i) => 10 ** (low + i)).filter((_, i) => n <= 7 || i % 2 === 0);
+}
+
 /**
  * @param {AbortSignal} signal
  * @param {string} title
  * @param {(n: number) => string} format
  * @param {() => Series[]} series
- * @param {{least?: number, increments?: number[]}} [scale] the least top of the axis, and its steps
+ * @param {{least?: number, increments?: number[], logarithmic?: boolean}} [scale] least is for the top of the axis
  */
-export function chart(signal, title, format, series, { least = 4, increments } = {}) {
+export function chart(signal, title, format, series, { least = 4, increments, logarithmic } = {}) {
   const legend = h("ul", "legend");
   const area = h("div", { class: "plot", role: "img", "aria-label": title + ", over the last minutes" });
   /** @type {uPlot | undefined} */
@@ -55,21 +61,30 @@ export function chart(signal, title, format, series, { least = 4, increments } =
       hooks: { setCursor: [showLegend] },
       scales: {
         x: { range: (_, min, max) => [Math.min(min, max - leastSeconds), max] },
-        y: { range: (_, __, max) => [0, Math.max((max ?? 0) * 1.15, least)] },
+        y: logarithmic
+          ? {
+            distr: 3,
+            range: (_, min, max) => [
+              10 ** Math.floor(Math.log10(Math.min(min ?? least, least / 10))),
+              10 ** Math.ceil(Math.log10(Math.max(max ?? least, least))),
+            ],
+          }
+          : { range: (_, __, max) => [0, Math.max((max ?? 0) * 1.15, least)] },
       },
       axes: [
         {
-          ...axis, grid: { show: false }, size: 2.2 * em, space: 7 * em, incrs: [15, 30, 60, 120, 300],
+          ...axis, grid: { show: false }, size: 2.4 * em, gap: 0.8 * em, space: 7 * em, incrs: [15, 30, 60, 120, 300],
           values: (_, ticks) => ticks.map((t) => clock(t * 1000)),
         },
         {
           ...axis, grid: { stroke: colour("line"), width: 1 }, size: 5 * em, space: 2.5 * em, incrs: increments,
-          values: (_, ticks) => ticks.map(format),
+          values: (_, ticks) => ticks.map(format), filter: (_, ticks) => ticks,
+          splits: logarithmic ? (_, __, min, max) => powersOfTen(min, max) : undefined,
         },
       ],
       series: [{}, ...shown.map((s) => {
         const stroke = colour(s.colour);
-        return { stroke, fill: stroke.replace(")", ", 0.07)"), width: 2, points: { show: false } };
+        return { stroke, fill: logarithmic ? undefined : stroke.replace(")", ", 0.07)"), width: 2, points: { show: false } };
       })],
     }, data, area);
   }

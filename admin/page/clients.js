@@ -106,7 +106,7 @@ function session(c) {
       `${count(held)} of ${count(c.queue_limit)} messages, ${bytes(c.queued_bytes)} of ${bytes(c.queue_bytes_limit)} `,
       full >= 1 && badge("bad", "full")]],
     ["In flight", count(c.in_flight) + (c.connection ? ` of at most ${count(c.connection.receive_maximum)}` : "")],
-    ["Oldest message", held > 0 && span(c.oldest_age)],
+    ["Oldest message", held > 0 && "at least " + span(c.oldest_age)],
     ["Ends", ends],
     ["Will", c.will ? [name(c.will.topic), h("small", {}, `QoS ${c.will.qos}, ${bytes(c.will.size)}` +
       `${c.will.retain ? ", retained" : ""}, after ${span(c.will_delay)}`), payload(c.will, 200)] : "none"],

@@ -63,7 +63,7 @@ const byNode = (key) => () => {
 /** @returns {Series[]} */
 function byReason() {
   const keys = new Set(cluster.history.flatMap((s) => Object.keys(s.values).filter((k) => k.startsWith("dropped "))));
-  if (keys.size === 0) return fixed([["none", "dropped"]])();
+  if (keys.size === 0) return fixed([["all", "dropped"]])();
   return [...keys].sort().map((key, i) => ({
     label: words(key.slice("dropped ".length)), colour: i === 0 ? "bad" : nth(i + 1),
     value: (v) => v[key] ?? ("dropped" in v ? 0 : undefined),
@@ -85,7 +85,7 @@ export function overview(_, signal) {
     chart(signal, "Messages per second", compact, fixed([["in", "messages_received"], ["out", "messages_sent"]])),
     chart(signal, "Latency", latency, fixed([
       ["deliver p50", "deliver 50"], ["p99", "deliver 99"], ["ack p99", "acknowledge 99"],
-    ]), { least: 0.001 }),
+    ]), { least: 0.01, logarithmic: true }),
     chart(signal, "Dropped messages per second", compact, byReason),
     chart(signal, "Connected clients", compact, byNode("connected"), wholeNumbers),
     chart(signal, "Queued messages", compact, byNode("queued"), wholeNumbers),

@@ -50,7 +50,7 @@ export function stream(view, idle, columns, order) {
         if (items.length > 2 * mostRows) items = items.slice(-mostRows);
         timer ||= setTimeout(draw, 200);
       });
-      state = "ended at its limit";
+      state = "ended";
     } catch (error) {
       state = "stopped";
       if (!run.signal.aborted) problem = error;

@@ -152,6 +152,9 @@ func (c *ctl) restore() *cobra.Command {
 				return "Sending: " + size(sent.n.Load())
 			})
 			b, err := await[api.Backup](ctx, c, http.MethodPost, "/restore", sent)
+			if exit := new(exitError); errors.As(err, &exit) && exit.status == statusUsage {
+				exit.status = statusFailed // the file is damaged, and the command is right
+			}
 			if stop(); err != nil {
 				return err
 			}

@@ -143,7 +143,7 @@ func describeSession(t table, d *api.ClientDetail) {
 	queue := fmt.Sprintf("%d waiting and %d in flight, %s; limits %d and %s", d.Queued, d.InFlight,
 		size(d.QueuedBytes), d.QueueLimit, size(d.QueueBytesLimit))
 	if d.Queued+d.InFlight > 0 {
-		queue += "; the oldest for " + span(d.OldestAge)
+		queue += "; the oldest for at least " + span(d.OldestAge)
 	}
 	t.row("Queue", queue)
 	if w := d.Will; w != nil {
@@ -245,7 +245,7 @@ func (c *ctl) deleteSession() *cobra.Command {
 			ref := api.ClientRef{ClientID: args[0]}
 			d, err := get[api.Client](ctx, c, "/client", ref)
 			if err == nil {
-				err = c.confirm("delete the session of %s, with %s and %s", word(d.ClientID),
+				err = c.confirm(ctx, "delete the session of %s, with %s and %s", word(d.ClientID),
 					counted(d.Subscriptions, "subscription"), counted(d.Queued+d.InFlight, "message"))
 			}
 			if err != nil {
@@ -262,7 +262,7 @@ func (c *ctl) clearQueue() *cobra.Command {
 			ref := api.ClientRef{ClientID: args[0]}
 			d, err := get[api.Client](ctx, c, "/client", ref)
 			if err == nil {
-				err = c.confirm("drop up to %s for %s", counted(d.Queued+d.InFlight, "message"),
+				err = c.confirm(ctx, "drop up to %s for %s", counted(d.Queued+d.InFlight, "message"),
 					word(d.ClientID))
 			}
 			if err != nil {

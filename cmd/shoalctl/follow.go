@@ -31,7 +31,7 @@ func follow[T any](ctx context.Context, c *ctl, path string, in any, most int, s
 			case line.Kind == api.LineStarted:
 				c.note("%s; Ctrl-C ends it.", started)
 			case line.Kind == api.LineEnded:
-				c.note("Ended at its limit, after %s.", counted(n, "line"))
+				c.note("Ended after %s.", counted(n, "line"))
 				return nil
 			case line.Item != nil && c.json:
 				n, err = n+1, json.NewEncoder(c.out).Encode(line.Item)

@@ -76,6 +76,8 @@ func (c *ctl) run(ctx context.Context, args []string) int {
 	switch {
 	case err == nil:
 		return 0
+	case ctx.Err() != nil && errors.Is(err, errNotConfirmed):
+		return statusInterrupted
 	case ctx.Err() != nil:
 		c.note("shoalctl: interrupted; what the server has begun may still take effect")
 		return statusInterrupted

@@ -106,12 +106,13 @@ func (c *ctl) deleteRetained() *cobra.Command {
 				if dryRun || n.Count == 0 {
 					return c.done(n, "%s matches %s. Nothing was deleted.", word(ref.Filter), what)
 				}
-				if err := c.confirm("delete %s under %s", what, word(ref.Filter)); err != nil {
+				err = c.confirm(ctx, "delete %s under %s", what, word(ref.Filter))
+				if err != nil {
 					return err
 				}
 			}
 			stop := c.progress(func() string { return "Deleting" })
-			n, err := call[api.Count](ctx, c, http.MethodDelete, "/retained", ref)
+			n, err := await[api.Count](ctx, c, http.MethodDelete, "/retained", ref)
 			if stop(); err != nil {
 				return err
 			}

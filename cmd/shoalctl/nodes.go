@@ -142,7 +142,7 @@ func (c *ctl) drain() *cobra.Command {
 			r.Node = args[0]
 			s, err := get[api.Status](ctx, c, "/status", nil)
 			if err == nil {
-				err = c.confirmDrain(&s, r.Node)
+				err = c.confirmDrain(ctx, &s, r.Node)
 			}
 			if err != nil {
 				return err
@@ -158,7 +158,7 @@ func (c *ctl) drain() *cobra.Command {
 	return cmd
 }
 
-func (c *ctl) confirmDrain(s *api.Status, node string) error {
+func (c *ctl) confirmDrain(ctx context.Context, s *api.Status, node string) error {
 	if !s.Clustered {
 		return exitf(statusUsage, "a single broker has no other node for its clients; stop it instead")
 	}
@@ -175,7 +175,7 @@ func (c *ctl) confirmDrain(s *api.Status, node string) error {
 	}) {
 		last = ", although NO OTHER NODE serves clients"
 	}
-	return c.confirm("disconnect %s from %s, which then accepts none until it is restarted%s",
+	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is restarted%s",
 		counted(s.Nodes[at].Report.Connected, "client"), word(node), last)
 }
 

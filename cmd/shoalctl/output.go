@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -121,11 +122,15 @@ func flags(conditions map[string]bool) string {
 }
 
 // table aligns rows.
-type table struct{ w *tabwriter.Writer }
+type table struct {
+	w   *tabwriter.Writer
+	out *bufio.Writer // w writes each cell separately
+}
 
 // table begins a table with a heading, whose columns are separated by spaces. It may be empty.
 func (c *ctl) table(heading string) table {
-	t := table{tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)}
+	out := bufio.NewWriter(c.out)
+	t := table{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0), out}
 	if heading != "" {
 		t.row(strings.ReplaceAll(heading, " ", "\t"))
 	}
@@ -140,7 +145,7 @@ func (t table) row(cells ...any) {
 	_, _ = fmt.Fprintln(t.w, strings.Join(texts, "\t"))
 }
 
-func (t table) flush() error { return t.w.Flush() }
+func (t table) flush() error { return cmp.Or(t.w.Flush(), t.out.Flush()) }
 
 // note writes a line to standard error, so that it does not mix with a result.
 func (c *ctl) note(format string, args ...any) { _, _ = fmt.Fprintf(c.err, format+"\n", args...) }
@@ -255,8 +260,10 @@ func isTerminal(stream any) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0 && !os.SameFile(info, null)
 }
 
+var errNotConfirmed = errors.New("nothing was changed")
+
 // confirm asks before something that cannot be undone.
-func (c *ctl) confirm(format string, args ...any) error {
+func (c *ctl) confirm(ctx context.Context, format string, args ...any) error {
 	what := fmt.Sprintf(format, args...)
 	if c.yes {
 		return nil
@@ -265,11 +272,20 @@ func (c *ctl) confirm(format string, args ...any) error {
 		return exitf(statusUsage, "this would %s; add --yes to do it", what)
 	}
 	_, _ = fmt.Fprintf(c.err, "This will %s. Continue? [y/N] ", what)
-	line, _ := bufio.NewReader(c.in).ReadString('\n') // without an answer it is no
-	if answer := strings.ToLower(strings.TrimSpace(line)); answer != "y" && answer != "yes" {
-		return errors.New("nothing was changed")
+	answers := make(chan string, 1)
+	go func() { // a read cannot be cancelled, so after Ctrl-C this ends with the process
+		line, _ := bufio.NewReader(c.in).ReadString('\n') // without an answer it is no
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case answer := <-answers:
+		if answer == "y" || answer == "yes" {
+			return nil
+		}
+	case <-ctx.Done():
+		c.note("")
 	}
-	return nil
+	return errNotConfirmed
 }
 
 // progress shows what state returns until stop is called: on a terminal in one line, and otherwise

@@ -3,6 +3,7 @@ package operatortest
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/require"
@@ -24,6 +25,18 @@ func TestOnCallWithTheDashboard(t *testing.T) {
 	require.NotContains(t, run(b, chromedp.Location()), "token")
 	b.await(`document.querySelectorAll(".plot canvas").length === 6`)
 	b.see(".tile", "Retained messages3")
+
+	// The charts get their numbers from traffic after the first refresh.
+	load := nodes[1].connect("load")
+	load.Subscribe(1, "load")
+	for end := time.Now().Add(patience); !run(b, chromedp.Evaluate[bool](
+		`/p50[\d.]+ .?s.*ack p99[\d.]+ .?s/.test(document.body.textContent)`)); {
+		require.True(t, time.Now().Before(end), "the chart has no latency")
+		for range 50 {
+			load.Publish(1, "load", "x")
+			load.ExpectPublish("load", "x")
+		}
+	}
 
 	findCauses(b)
 	b.open("Clients")
@@ -76,7 +89,10 @@ func findCauses(b *browser) {
 	b.do(chromedp.KeyEvent("disp"))
 	b.miss("td a", "archive")
 	b.see("tbody tr", "displayc02connected")
-	b.click("td a", "display")
+	b.do(chromedp.KeyEvent("\t\t\t\t\t")) // three fields, the table, and its first link
+	b.await(`document.activeElement.textContent === "display"`)
+	b.miss("tbody tr", run(b, chromedp.Evaluate[string](element("tbody tr", "")+".textContent")))
+	b.do(chromedp.KeyEvent("\r")) // the row was refreshed, and still has the focus
 	b.see(".card", "Refused subscriptions")
 	b.shoot("client")
 	b.click(".heading a", "Explain")

@@ -152,6 +152,7 @@ func TestCommandsOnASingleBroker(t *testing.T) {
 		"--force":           {2, "backup " + file},
 		"empty broker":      {1, "restore " + file},
 		"backup":            {1, "backup --check " + write(t, "other", "text")},
+		"a backup":          {1, "restore " + write(t, "other", "text")},
 		"CLIENT is missing": {2, "clients show"},
 		"try disconnect":    {2, "clients disconect second"},
 		"unknown command":   {2, "client_s"},
