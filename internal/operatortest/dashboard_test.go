@@ -84,9 +84,12 @@ func TestOnCallWithTheDashboard(t *testing.T) {
 
 func findCauses(b *browser) {
 	b.do(chromedp.KeyEvent("/"))
+	b.await(`document.activeElement.name === "search"`)
+	// chromedp sends the character of a key separately, so the field may have got the slash.
+	b.fill("search", "ann\r")
 	b.see("td a", "archive")
 	b.shoot("clients")
-	b.do(chromedp.KeyEvent("disp"))
+	b.fill("search", "disp")
 	b.miss("td a", "archive")
 	b.see("tbody tr", "displayc02connected")
 	b.do(chromedp.KeyEvent("\t\t\t\t\t")) // three fields, the table, and its first link
