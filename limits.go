@@ -64,9 +64,9 @@ type Limits struct {
 	OutboxBytes int
 	QoS0Bytes   int
 	// BurstBytes is how far a client that keeps reading may exceed QueuedBytes, with any number of
-	// messages, and QoS0Bytes. It does not apply to limits that are set below their defaults, nor to
-	// a queue whose policy is to drop. All connections together may exceed QoS0Bytes by eight times
-	// BurstBytes. Default 64 MiB; 1 turns it off.
+	// messages, and QoS0Bytes. It does not apply to limits that are set below their defaults, nor
+	// to a queue whose policy is to drop. All connections together may exceed QoS0Bytes by eight
+	// times BurstBytes. Default 64 MiB; 1 turns it off.
 	BurstBytes int
 	// ConnectTimeout is the time in which a new connection must have sent its CONNECT and been
 	// authenticated. Default 10 s.

@@ -20,7 +20,8 @@ import (
 // implementation.
 //
 // The broker calls Commit on one goroutine at a time, and Scan only while it starts. A
-// [PagedStorage] and a [FencedStorage] are used differently. Implementations must allow concurrent calls in any case.
+// [PagedStorage] and a [FencedStorage] are used differently. Implementations must allow concurrent
+// calls in any case.
 type Storage interface {
 	// Commit applies ops in order, and returns when they are durable. The operations on one
 	// Space are atomic: after a crash, either all of them are stored or none. The whole Commit

@@ -180,7 +180,8 @@ func New(cfg Config) *Broker {
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
 
 	b.memory = memory.New(cfg.MemoryLimit)
-	b.dropWarnings, b.refusalWarnings, b.lagWarnings = warnings.New(), warnings.New(), warnings.New()
+	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
+	b.lagWarnings = warnings.New()
 	if len(b.hooks.Dropped) > 0 {
 		b.dropEvents = make(chan metrics.DroppedEvent, 1024)
 	}

@@ -131,7 +131,8 @@ func (g *Group) refresh(sub *Subscription) {
 	if sub.place.member != 0 {
 		online := sub.connected()
 		g.setOnline(sub, online)
-		g.setStalled(sub, online && g.balanced && sub.qos > 0 && sub.s != nil && sub.s.stalled.Load())
+		mayStall := online && g.balanced && sub.qos > 0 && sub.s != nil
+		g.setStalled(sub, mayStall && sub.s.stalled.Load())
 	}
 }
 
@@ -198,7 +199,8 @@ func (g *Group) Count() (m fsm.Members) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return fsm.Members{
-		All: len(g.members), Online: len(g.online) - g.stalled, Queuing: g.offlineQueuing + g.stalled,
+		All: len(g.members), Online: len(g.online) - g.stalled,
+		Queuing: g.offlineQueuing + g.stalled,
 	}
 }
 

@@ -105,7 +105,8 @@ type activeLimits struct {
 
 func newActiveLimits(l Limits) *activeLimits {
 	burst := l.BurstBytes
-	if burst == 1 || l.QueuedMessages < defaultQueuedMessages || l.QueuedBytes < defaultQueuedBytes {
+	if burst == 1 || l.QueuedMessages < defaultQueuedMessages ||
+		l.QueuedBytes < defaultQueuedBytes {
 		burst = 0
 	}
 	return &activeLimits{Limits: l, core: core.Limits{

@@ -36,7 +36,8 @@ var errEarlierRefused = &errs.Error{
 
 // isTemporary reports whether the message would be accepted if the store and the nodes worked.
 func (slot *AckSlot) isTemporary() bool {
-	return slot.Pending != nil && slot.Pending.code.IsError() || slot.reason == errCannotStore.Reason
+	return slot.Pending != nil && slot.Pending.code.IsError() ||
+		slot.reason == errCannotStore.Reason
 }
 
 // delaysRefusal reports whether an answer that is ready must still wait. The caller holds s.mu and

@@ -97,17 +97,12 @@ func (s *Session) page(now int64) {
 	}))
 }
 
-// whenWhole calls fn with s.mu held and the whole queue in memory: at once if it is, and otherwise
-// later, before any further page is sent. The caller holds s.mu. If fn returns a function, that is
-// called without the lock: by the caller if whenWhole returns it.
-func (s *Session) whenWhole(fn func() (unlocked func())) (unlocked func()) {
-	if s.queue.Paged() == nil {
-		return fn()
-	}
+// whenWhole reads the whole of a queue that is paged, and calls fn with s.mu held before any of it
+// is sent. If fn returns a function, that is called without the lock. The caller holds s.mu.
+func (s *Session) whenWhole(fn func() (unlocked func())) {
 	p := s.pagingState()
 	p.whole = append(p.whole, fn)
 	s.startReader()
-	return nil
 }
 
 // wholeTimeout is how long visitWhole waits for a store that cannot be read.
@@ -115,21 +110,21 @@ const wholeTimeout = 30 * time.Second
 
 // visitWhole is Visit with the whole queue in memory. After an error, fn is not called.
 func (s *Session) visitWhole(ctx context.Context, fn func()) error {
-	called, cancelled := make(chan struct{}), false
-	s.Visit(func() {
-		s.whenWhole(func() func() {
-			if !cancelled {
-				fn()
-				close(called)
-			}
-			return nil
-		})
-	})
-	select {
-	case <-called:
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.queue.Paged() == nil {
+		fn()
 		return nil
-	default:
 	}
+	called, cancelled := make(chan struct{}), false
+	s.whenWhole(func() func() {
+		if !cancelled {
+			fn()
+			close(called)
+		}
+		return nil
+	})
+	s.mu.Unlock()
 	timer := time.NewTimer(wholeTimeout)
 	defer timer.Stop()
 	select {
@@ -138,7 +133,6 @@ func (s *Session) visitWhole(ctx context.Context, fn func()) error {
 	case <-timer.C:
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	select {
 	case <-called:
 		return nil
@@ -269,9 +263,10 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 	return unlocked
 }
 
-// eachEntryAfter calls fn for the entries whose numbers are greater than seq, in order and with s.mu
-// held, until it returns false. The queue stays where it is.
-func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *core.Entry) bool) error {
+// eachEntryAfter calls fn for the entries whose numbers are greater than seq, in order and with
+// s.mu held, until it returns false. The queue stays where it is.
+func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *core.Entry) bool,
+) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for more := true; ; {

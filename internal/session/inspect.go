@@ -26,8 +26,8 @@ func arrivalAt(nano int64) arrival {
 func (m *Message) SetArrivedAt(nano int64) { m.arrived = arrivalAt(nano) }
 
 // ArrivedAt returns when this node got the message from its publisher or from the publisher's node,
-// in Unix nanoseconds. It is 0 for a message that was read from the replicated log, with a session, or from
-// a store that lacks the time.
+// in Unix nanoseconds. It is 0 for a message that was read from the replicated log, with a
+// session, or from a store that lacks the time.
 func (m *Message) ArrivedAt() int64 {
 	a := m.arrived
 	t := int64(a[0]) | int64(a[1])<<8 | int64(a[2])<<16 | int64(a[3])<<24 | int64(a[4])<<32

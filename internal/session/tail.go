@@ -135,7 +135,8 @@ func (s *Session) addPaged(e *Entry, cost int) {
 	}
 	p.Through = max(p.Through, e.Seq)
 	p.count(e, 1, cost)
-	if at := e.Msg.Expires; at != 0 && !e.awaitsRelease() && (p.FirstExpiry == 0 || at < p.FirstExpiry) {
+	if at := e.Msg.Expires; at != 0 && !e.awaitsRelease() &&
+		(p.FirstExpiry == 0 || at < p.FirstExpiry) {
 		p.FirstExpiry = at
 	}
 }
@@ -152,8 +153,8 @@ func (s *Session) ResumePaged(e *Entry, cost int) {
 	s.addPaged(e, cost)
 }
 
-// PageIn returns entries to memory: all that the log has from Paged.From through a number, in order.
-// After the last page, it returns how many entries were missing in the log.
+// PageIn returns entries to memory: all that the log has from Paged.From through a number, in
+// order. After the last page, it returns how many entries were missing in the log.
 func (s *Session) PageIn(entries []Entry, through uint64) (missing int) {
 	p, at := s.paged, s.after(s.paged.Through)
 	s.out.replace(at, at, entries)

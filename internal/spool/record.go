@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"bytes"
 	"encoding/binary"
 
 	"github.com/shoalmq/shoal/internal/codec"
@@ -29,7 +28,8 @@ func EntryOp(space string, e *session.Entry) kv.Op {
 	b := append(make([]byte, 0, 64+len(m.TopicName)+len(m.Publisher)+len(m.Payload)), version)
 	b = codec.AppendUint(codec.AppendUint(b, uint64(m.ArrivedAt())>>arrivalShift), uint64(shared))
 	return kv.Op{
-		Space: space, Key: entryKey(e.Seq), Value: record.AppendMessage(record.AppendEntryHead(b, e), &m),
+		Space: space, Key: entryKey(e.Seq),
+		Value: record.AppendMessage(record.AppendEntryHead(b, e), &m),
 	}
 }
 
@@ -61,5 +61,5 @@ var InDoubtKey = []byte{'d'}
 
 // InDoubtOp returns the Op that stores that number.
 func InDoubtOp(space string, seq uint64) kv.Op {
-	return kv.Op{Space: space, Key: bytes.Clone(InDoubtKey), Value: codec.AppendUint(record.New(), seq)}
+	return kv.Op{Space: space, Key: InDoubtKey, Value: codec.AppendUint(record.New(), seq)}
 }

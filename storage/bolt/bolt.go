@@ -127,7 +127,7 @@ func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	// The batches begin small, since fn may want only one entry.
 	for b := (&batch{full: true, limit: 1}); b.full; b.limit = min(8*b.limit, batchEntries) {
 		err := s.readBatch(space, from, b)
-		for errors.Is(err, berrors.ErrDatabaseNotOpen) { // the file has just been replaced or closed
+		for errors.Is(err, berrors.ErrDatabaseNotOpen) { // the file was just replaced or closed
 			err = s.readBatch(space, from, b)
 		}
 		if err != nil {

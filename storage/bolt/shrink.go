@@ -30,7 +30,10 @@ func (s *Store) shrinkIfEmpty(db *bbolt.DB) error {
 		return nil
 	}
 	var used int64
-	if err := db.View(func(tx *bbolt.Tx) error { used = tx.Size() - free; return nil }); err != nil {
+	if err := db.View(func(tx *bbolt.Tx) error {
+		used = tx.Size() - free
+		return nil
+	}); err != nil {
 		return err
 	}
 	if used > min(maxUsedToShrink, free/7) {

@@ -35,8 +35,8 @@ func TestFileShrinks(t *testing.T) {
 	require.NoError(t, s.Commit(ctx, ops))
 	checkKept := func(s *bolt.Store) {
 		got := ""
-		assert.NoError(t, s.Scan(ctx, "kept", nil, func(_, v []byte) error { got = string(v); return nil }))
-		assert.Equal(t, "v", got)
+		err := s.Scan(ctx, "kept", nil, func(_, v []byte) error { got = string(v); return nil })
+		assert.Equal(t, "v", got, "error: %v", err)
 	}
 	var reader sync.WaitGroup
 	var done atomic.Bool
@@ -45,9 +45,10 @@ func TestFileShrinks(t *testing.T) {
 			checkKept(s)
 		}
 	})
-	assert.NoError(t, s.Commit(ctx, []shoal.Op{{Space: "big"}}))
+	err := s.Commit(ctx, []shoal.Op{{Space: "big"}})
 	done.Store(true)
 	reader.Wait()
+	require.NoError(t, err)
 
 	info, err := os.Stat(path)
 	require.NoError(t, err)

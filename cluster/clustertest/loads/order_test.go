@@ -257,7 +257,7 @@ func testOrder(t *testing.T, nodes, outages int) {
 		for i := range outages {
 			time.Sleep(time.Second + rand.N(2*time.Second))
 			store.Fail(errors.New("connection refused"))
-			time.Sleep([]time.Duration{8, 5, 2}[i%3]*time.Second + rand.N(time.Second))
+			time.Sleep(time.Duration(8-i%3*3)*time.Second + rand.N(time.Second))
 			store.Fail(nil)
 		}
 		time.Sleep(3 * time.Second)
