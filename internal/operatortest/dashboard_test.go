@@ -75,6 +75,10 @@ func TestOnCallWithTheDashboard(t *testing.T) {
 	b.confirm("Remove")
 	b.miss("main table b", "c03")
 
+	b.click("tr:nth-child(2) button", "Drain")
+	b.confirm("Drain")
+	b.see(".health .warn", "c02")
+
 	onAPhone(b)
 	nodes[0].Kill()
 	b.see(".health .bad", "No answer from c01")
@@ -181,6 +185,7 @@ func TestLoggingInToTheDashboard(t *testing.T) {
 	b.see("dialog .notice", "The token is wrong")
 	b.fill("token", open.token()+"\r")
 	b.see(".account", "Log out")
+	changeSession(b, open)
 
 	conf, _ := usersFile(t, "secret")
 	closed := start(t, "-conf", conf)
@@ -192,4 +197,30 @@ func TestLoggingInToTheDashboard(t *testing.T) {
 	b.fill("password", "secret\r")
 	b.see(".empty", "No client")
 	b.see(".account button", "Log out")
+}
+
+func changeSession(b *browser, s *server) {
+	const id = "a/b?c#d&e=%"
+	s.connect(id).Disconnect()
+	b.open("Clients")
+	b.click("td a", id)
+	b.click("h2 button", "Add")
+	b.fill("filter", "t/#\r")
+	b.see("td .name", "t/#")
+	s.ctl(0, "publish", "t/1", "waiting", "--retain")
+	b.see("td .payload", "waiting")
+	b.click("h2 button", "Empty the queue")
+	b.confirm("Empty")
+	b.see(".empty", "No message waits")
+	b.click("td button", "Unsubscribe")
+	b.confirm("Unsubscribe")
+	b.see(".empty", "no subscription")
+	b.click(".heading button", "Delete session")
+	b.confirm("Delete")
+	b.see(".empty", "No client")
+	b.open("Retained")
+	b.click(".tree button", "t")
+	b.click(".detail button", "all below")
+	b.confirm("Delete")
+	b.see(".empty", "no retained message")
 }
