@@ -30,6 +30,8 @@ func (r *Routed) holdBack(sub *Subscription, p pace.Pressure, policy QueuePolicy
 		r.lag.withRoom-- // deliver counts all that take the message
 	}
 	switch l := &r.lag; {
+	case taken && p.Delay == 0: // too slow to wait for, but within Limits.BurstBytes
+		sub.s.b.lagWarnings.Add("", sub.owner(), sub.filter)
 	case !p.Lags || policy == QueueWaitAlways:
 		r.delay, r.overfull = max(r.delay, p.Delay), r.overfull || p.Overfull
 	case l.slowest == nil:
@@ -56,7 +58,7 @@ func (b *Broker) WeighLag(batch *Batch) {
 }
 
 func (b *Broker) logLag(w warnings.Warning) {
-	b.log.Warn("publishers no longer wait for a slow subscriber, since others want their messages too",
+	b.log.Warn("publishers no longer wait for a slow subscriber",
 		"client_id", warnedClient(w), "messages", max(1, w.Repeats),
 		"setting", "Limits.WhenFull (limits.when-full)")
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/forward"
@@ -154,7 +155,7 @@ func (n *clusterNode) pickShareNode(batch *engine.Batch, c engine.Chooser, name 
 	if total == 0 {
 		return nil, false
 	}
-	at := c.From(total, n.turns[engine.HashOf(name)%uint64(len(n.turns))].Add(1))
+	at := c.From(total, n.nextTurn(name))
 	for i := range nodes {
 		if at -= weight(&nodes[i]); at >= 0 {
 			continue
@@ -165,6 +166,14 @@ func (n *clusterNode) pickShareNode(batch *engine.Batch, c engine.Chooser, name 
 		return n.Forwarder.Peer(nodes[i].name), true
 	}
 	return nil, false
+}
+
+func (n *clusterNode) nextTurn(group string) uint64 {
+	turn, ok := n.turns.Load(group)
+	if !ok {
+		turn, _ = n.turns.LoadOrStore(group, new(atomic.Uint64))
+	}
+	return turn.(*atomic.Uint64).Add(1) //nolint:forcetypeassert // nothing else is stored
 }
 
 // DrainGroups waits until other members of shared groups have the messages of members that were

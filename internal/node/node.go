@@ -25,8 +25,8 @@ type clusterNode struct {
 	remote    remoteRoutes
 	failovers failovers
 	attempts  engine.Recent[uint64] // that have succeeded; see relay.attempt
-	// SharedRoundRobin positions, by hash of the group
-	turns [256]atomic.Uint64
+	// turns has an *atomic.Uint64 for each shared group: the number of messages from this node.
+	turns sync.Map
 
 	migration migration
 	// halted is set, and haltedSignal closed, when this node cannot apply the log; see halt.

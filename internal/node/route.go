@@ -255,6 +255,9 @@ func (ob *stateObserver) RouteChanged(old, now *fsm.Route) {
 	default:
 		index.Add(now.Filter, n.routeOf(now))
 	}
+	if now == nil && old.Group != "" {
+		n.turns.Delete(old.Group)
+	}
 	if now != nil && now.Group != "" && now.Members.Online > 0 &&
 		(old == nil || old.Members.Online == 0) {
 		n.b.WakeGroupsNamed(now.Group)

@@ -106,3 +106,19 @@ func TestSlowMembersShareABacklog(t *testing.T) {
 		require.Zero(t, s.dropped())
 	})
 }
+
+// Each group has its own turn, also if many get the same messages.
+func TestManyGroupsShareEvenly(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *site) {
+		var workers []*peer
+		for i := range 80 {
+			workers = append(workers,
+				s.subscriber(i%2, fmt.Sprint("worker", i), fmt.Sprintf("$share/g%d/t", i/2*37), 1, 0))
+		}
+		s.publish("pub", load{qos: 1, messages: 10, size: 10, window: 1})
+		await(t, 400, time.Second, workers...)
+		for _, w := range workers {
+			require.EqualValues(t, 5, w.received.Load())
+		}
+	})
+}

@@ -38,6 +38,19 @@ func TestSlowSubscriberPaysAlone(t *testing.T) {
 	}
 }
 
+// The log names a subscriber for which nobody waits, also while its burst allowance prevents drops.
+func TestVerySlowSubscriberIsNamed(t *testing.T) {
+	everywhere(t, func(t *testing.T, s *site) {
+		s.subscriber(1, "slow", "t", 1, 500*time.Millisecond)
+		healthy := s.subscriber(2, "healthy", "t", 1, 0)
+		l := load{qos: 1, messages: 240, size: 500_000, window: 20, every: 20 * time.Millisecond}
+		s.publish("pub", l)
+		await(t, l.messages, time.Second, healthy)
+		require.Zero(t, s.dropped())
+		require.Regexp(t, `no longer wait for a slow subscriber.*client_id=slow`, s.log.String())
+	})
+}
+
 func TestSlowSubscriptionOfTheProgramPaysAlone(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *site) {
 		slow, err := s.brokers[0].Subscribe(t.Context(), []string{"t"},
