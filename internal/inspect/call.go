@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/engine"
 	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/internal/view"
@@ -266,7 +267,7 @@ func (in *Inspector) awaitLevel(ctx context.Context) {
 	if in.cluster == nil || in.cluster.MayAsk() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	ctx, cancel := withAnswerTimeout(ctx)
 	defer cancel()
 	for !in.cluster.MayAsk() && in.cluster.Serving() && len(in.tooOld()) == 0 &&
 		syncx.Sleep(ctx, membership.CallRetryInterval) {
@@ -296,6 +297,16 @@ func (in *Inspector) unanswered(node string, err error) Unanswered {
 	return u
 }
 
+// withAnswerTimeout limits a wait to answerTimeout. If ctx ends sooner, it leaves the caller a part
+// of the time, to return the answers that have come.
+func withAnswerTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	timeout := answerTimeout
+	if end, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, max(time.Until(end)*3/4, answerTimeout/10))
+	}
+	return context.WithTimeout(ctx, timeout)
+}
+
 // result is the outcome of a call to one of several nodes.
 type result[Answer any] struct {
 	node   string
@@ -304,16 +315,11 @@ type result[Answer any] struct {
 	took   time.Duration
 }
 
-// askAll sends a request to several nodes at the same time, and waits for up to answerTimeout. If
-// ctx ends sooner, it leaves the caller a part of the time, to return the answers that have come.
+// askAll sends a request to several nodes at the same time, and waits for up to answerTimeout.
 func askAll[Request, Answer any](ctx context.Context, nodes []string, ask call[Request, Answer],
 	r Request,
 ) []result[Answer] {
-	timeout := answerTimeout
-	if end, ok := ctx.Deadline(); ok {
-		timeout = min(timeout, max(time.Until(end)*3/4, answerTimeout/5))
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := withAnswerTimeout(ctx)
 	defer cancel()
 	results, began := make([]result[Answer], len(nodes)), time.Now()
 	var wg sync.WaitGroup
@@ -352,6 +358,14 @@ func (in *Inspector) findOwner(ctx context.Context, clientID string) (string, er
 	latest, _ := in.serveOwner(ctx, clientID)
 	if latest.Owner != "" {
 		return latest.Owner, nil
+	}
+	if !in.cluster.MayAsk() && in.cluster.Serving() {
+		// The others cannot be asked. But when this node has applied a command of its own, here one
+		// without an effect, it knows as much as they do. If that fails, it answers as it can.
+		catchingUp, cancel := withAnswerTimeout(ctx)
+		noRoutes := fsm.RoutesCommand(in.cluster.AppliedIndex())
+		_, _ = in.cluster.Replicator().Propose(catchingUp, noRoutes)
+		cancel()
 	}
 	var silent []Unanswered
 	for _, r := range askAll(ctx, in.members(), in.owner, clientID) {

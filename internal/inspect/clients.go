@@ -117,7 +117,8 @@ func (in *Inspector) serveQueue(ctx context.Context, r partRequest[QueueQuery],
 	if err != nil {
 		return p, err
 	}
-	err = s.MessagesAfter(ctx, after, r.Query.Payloads, func(seq uint64, m view.QueuedMessage) bool {
+	payloads := r.Query.Payloads
+	err = s.MessagesAfter(ctx, after, payloads, func(seq uint64, m view.QueuedMessage) bool {
 		return p.add(strconv.FormatUint(seq, 10), &m, messageSize(&m.MessageInfo)+len(m.Group))
 	})
 	return p, err

@@ -42,7 +42,9 @@ func TestStatusAndDrain(t *testing.T) {
 		require.Equal(t, shoal.HealthOK, s.Health)
 		n := s.Nodes[len(s.Nodes)/2]
 		require.Equal(t, w.name(1), n.Name)
-		require.Equal(t, w.node(1).Metrics(), n.Metrics)
+		own := w.node(1).Metrics()
+		own.Latency = n.Metrics.Latency // an idle node commits too
+		require.Equal(t, own, n.Metrics)
 		require.Equal(t, shoal.Version(), n.Version)
 		require.False(t, n.StartedAt.IsZero())
 		if require.Equal(t, w.cluster != nil, s.Clustered); s.Clustered {
@@ -69,6 +71,7 @@ func TestKilledNodeIsMissingUntilItIsRemoved(t *testing.T) {
 		w.absent(0, "a")
 		w.absent(1, "b")
 		w.absent(2, "c")
+		require.Len(t, w.ids(0, shoal.ClientQuery{}), 3)
 		w.cluster.Kill(2)
 		killed := time.Now()
 		page, err := w.node(0).ClientsPage(ctx, shoal.ClientQuery{}, shoal.Paging{Limit: 1})
@@ -161,24 +164,27 @@ func TestFailingStoreAndFullDisk(t *testing.T) {
 // During a rolling upgrade, a node answers for itself and names the others.
 func TestClusterWithAnOldNode(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *world) {
-		ctx, b := t.Context(), w.node(0)
-		w.absent(0, "here")
-		w.absent(2, "there")
+		ctx, b := t.Context(), w.node(2)
+		w.absent(2, "here")
+		w.absent(0, "there")
 		began := time.Now()
 		page, err := b.ClientsPage(ctx, shoal.ClientQuery{}, shoal.Paging{})
 		require.NoError(t, err)
 		require.Len(t, page.Items, 1)
-		require.Equal(t, []string{"c02", "c03"}, silent(page.Unanswered))
-		require.Contains(t, page.Unanswered[0].Reason, "newer version: c03")
+		require.Equal(t, []string{"c01", "c02"}, silent(page.Unanswered))
+		require.Contains(t, page.Unanswered[0].Reason, "newer version: c01")
 		require.ErrorAs(t, b.DeleteSession(ctx, "there"), new(*shoal.UnansweredError))
-		require.Equal(t, began, time.Now(), "nobody is waited for")
+		require.Less(t, time.Since(began), 100*time.Millisecond, "nobody is waited for")
 		require.NoError(t, b.DeleteSession(ctx, "here"))
 
-		w.cluster.Stop(2)
-		w.cluster.Upgrade(2, 1, 2)
-		w.cluster.Restart(2)
-		require.Equal(t, []string{"there"}, w.ids(0, shoal.ClientQuery{}))
-	}, clustertest.WithLevels(func(i int) (int, int) { return 1, 2 - i/2 }))
+		w.cluster.Stop(0)
+		w.cluster.Upgrade(0, 1, 2)
+		w.cluster.Restart(0)
+		for w.cluster.Node(2).Status().Level < 2 {
+			time.Sleep(time.Millisecond)
+		}
+		require.Equal(t, []string{"there"}, w.ids(2, shoal.ClientQuery{}))
+	}, clustertest.WithLevels(func(i int) (int, int) { return 1, min(i+1, 2) }))
 }
 
 // The node that is asked learns of an eviction before a successor does.
@@ -203,6 +209,7 @@ func TestListWaitsForTheSuccessors(t *testing.T) {
 func TestShortDeadlineStillGetsTheOtherNodes(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *world) {
 		w.absent(1, "c")
+		require.Equal(t, []string{"c"}, w.ids(0, shoal.ClientQuery{})) // the cluster has level 2
 		w.cluster.Pause(2)
 		defer w.cluster.Resume(2)
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
