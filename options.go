@@ -139,9 +139,8 @@ func (c *Capabilities) validate() error {
 // disconnected ones.
 //
 // SharedRoundRobin, SharedRandom and SharedLeastLoaded also pass over a member that has
-// acknowledged nothing for a second or two, or acknowledges fewer than 20 messages a second while
-// more than 20 wait. It keeps the messages that it was sent, the others get the rest, and it takes
-// part again when its window has room.
+// acknowledged nothing for 2 s while messages wait for it. It keeps the messages that it was sent,
+// the others get the rest, and it takes part again when its window has room.
 type SharedStrategy byte
 
 // The strategies for shared subscriptions.

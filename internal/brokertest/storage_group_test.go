@@ -200,7 +200,7 @@ func TestCrashInARedeliveryLeavesOneCopy(t *testing.T) {
 		two, _ := connectWith(t, b, persistent("two", true))
 		two.Manual = true
 		two.Subscribe(2, "$share/g/t")
-		time.Sleep(900 * time.Millisecond)
+		time.Sleep(1900 * time.Millisecond)
 		store.armed.Store(true)
 		two.ExpectPublish("t", "1")
 

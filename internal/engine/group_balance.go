@@ -6,31 +6,30 @@ import (
 	core "github.com/shoalmq/shoal/internal/session"
 )
 
-// The members of a group get its messages in turn. One that hangs, or is much slower than the
-// others, would collect its share while they are idle. So a member with a backlog is watched. If it
-// stays behind, it has stalled: all nodes pass over it as if it were disconnected, and the messages
-// that it has not been sent are redelivered to the others. It takes part again as soon as its
-// window has room.
+// The members of a group get its messages in turn. One that hangs would collect its share while the
+// others are idle. So a member with a backlog is watched. If it acknowledges nothing, it has
+// stalled: all nodes pass over it as if it were disconnected, and the messages that it has not been
+// sent are redelivered to the others. It takes part again as soon as its window has room. A member
+// that is only slow keeps its share, because a redelivery changes the order of messages.
 
 const (
 	stallInterval = 250 * time.Millisecond
-	// stallChecks is the number of consecutive checks at which a member must be behind.
-	stallChecks = 4
-	// stallRate is the number of acknowledgements per second from which on a member never stalls.
-	// Each change takes an entry of the replicated log, which a busy group must not need. A slower
-	// member that does acknowledge may keep a backlog of that size, since a redelivery changes the
-	// order of messages.
-	stallRate = 20
+	// stallChecks is the number of consecutive checks that must find no new acknowledgement.
+	stallChecks = 8
+	// recoveredRate is the number of acknowledgements per second with which a member takes part
+	// again although it has a backlog.
+	recoveredRate = 20
 	// The number of messages that one check redelivers doubles from the first to the last of these
-	// values. If the other members are slow as well, they stall before they have got many.
-	firstRedelivery, maxRedelivery = 32, 8192
+	// values. If the other members hang as well, they stall before they have got all.
+	firstRedelivery, maxRedelivery = 64, 8192
 )
 
 // stallWatch is the state of the checks for one session. It is guarded by the session's lock.
 type stallWatch struct {
 	conn   *Conn
-	behind int // consecutive checks
-	step   int // how many messages the next check may redeliver
+	total  uint32 // of the acknowledgements at the last check
+	silent int    // consecutive checks at which total was the same
+	step   int    // how many messages the next check may redeliver
 }
 
 // watchStall is called for a member of groups when it has been sent what it may get. The caller
@@ -41,6 +40,7 @@ func (s *Session) watchStall(c *Conn, now int64) {
 	}
 	if s.queue.Blocked() && (s.stallWatch == nil || s.stallWatch.conn != c) {
 		s.stallWatch = &stallWatch{conn: c, step: firstRedelivery}
+		s.stallWatch.total, _ = s.queue.Acknowledgements(now)
 		s.checkStallLater(s.stallWatch)
 	}
 }
@@ -63,20 +63,20 @@ func (s *Session) checkStallLater(w *stallWatch) {
 func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	waiting, rate := s.queue.Backlog(s.b.Nano())
-	if s.conn != w.conn || s.phase != PhaseOwned || waiting == 0 {
+	if s.conn != w.conn || s.phase != PhaseOwned || !s.queue.Blocked() {
 		if s.stallWatch == w {
 			s.stallWatch = nil
 		}
 		return nil
 	}
 	s.checkStallLater(w)
-	if w.behind++; rate >= stallRate || rate > 0 && waiting <= stallRate {
-		w.behind = 0
+	total, rate := s.queue.Acknowledgements(s.b.Nano())
+	if w.silent++; total != w.total {
+		w.silent, w.total = 0, total
 	}
-	if stalled := s.stalled.Load(); !stalled && w.behind >= stallChecks {
+	if stalled := s.stalled.Load(); !stalled && w.silent >= stallChecks {
 		s.setStalled(true)
-	} else if stalled && rate >= stallRate {
+	} else if stalled && rate >= recoveredRate && w.silent == 0 {
 		s.setStalled(false)
 	}
 	if s.stalled.Load() && s.mayRedeliver() {

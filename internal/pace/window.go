@@ -9,10 +9,17 @@ import "time"
 type Rate struct {
 	began             int64 // when the current second began, in Unix nanoseconds
 	current, previous int32
+	total             uint32
 }
 
 // Add counts an acknowledgement.
-func (r *Rate) Add() { r.current++ }
+func (r *Rate) Add() {
+	r.current++
+	r.total++
+}
+
+// Total returns the number of acknowledgements, which wraps around.
+func (r *Rate) Total() uint32 { return r.total }
 
 // PerSecond returns the rate at now.
 func (r *Rate) PerSecond(now int64) int {

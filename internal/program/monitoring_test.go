@@ -128,11 +128,12 @@ func TestMetricsShowAMissingNodeAndLatencies(t *testing.T) {
 			"shoal_cluster_has_leader 1", "shoal_cluster_lease 1", `shoal_link_up{peer="c03"} 1`,
 			"shoal_login_seconds_count 2", "shoal_deliver_seconds_count 2",
 			"shoal_acknowledge_seconds_count 2", `shoal_acknowledge_seconds_bucket{le="0.025"} 1`,
-			`shoal_acknowledge_seconds_bucket{le="0.1"} 2`,
+			`shoal_acknowledge_seconds_bucket{le="0.5"} 2`,
 			"shoal_queued_messages 1", "shoal_longest_queue_messages 1")
 		latency := c.Node(0).Broker().Metrics().Latency
 		require.NotZero(t, latency.Commit.Count())
-		require.InDelta(t, 75e6, latency.Acknowledge.Quantile(0.75).Nanoseconds(), 1e3)
+		require.Less(t, latency.Acknowledge.Quantile(0.5), time.Millisecond)
+		require.Greater(t, latency.Acknowledge.Quantile(0.99), 25*time.Millisecond)
 		require.Zero(t, latency.Acknowledge.Add(latency.Login).Sub(latency.Login).Sub(latency.Acknowledge))
 
 		c.Kill(2)

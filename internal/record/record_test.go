@@ -30,7 +30,7 @@ func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 			},
 		},
 	}
-	requireNoZeroField(t, full)
+	requireNoZeroField(t, full, "SharesBody")    // package spool stores that
 	requireNoZeroField(t, *full.Msg, "Retained") // sessions do not look at it
 	bare := session.Entry{Msg: &session.Message{TopicName: "a", Payload: []byte{}}}
 	for name, want := range map[string]session.Entry{"all": full, "nothing": bare} {

@@ -277,13 +277,10 @@ func (s *Session) Blocked() bool { return s.blocked }
 // HasRoom reports whether the window has room for another message.
 func (s *Session) HasRoom(now int64) bool { return !s.blocked && s.window < s.windowSize(now) }
 
-// Backlog returns the number of messages that wait for the client and are not in flight, and the
-// number that the client acknowledges in a second.
-func (s *Session) Backlog(now int64) (waiting, perSecond int) {
-	if s.blocked {
-		waiting = s.live - s.window - s.Reserved()
-	}
-	return waiting, s.rate.PerSecond(now)
+// Acknowledgements returns a number that changes whenever the client acknowledges a message, and
+// how many it acknowledges in a second.
+func (s *Session) Acknowledgements(now int64) (total uint32, perSecond int) {
+	return s.rate.Total(), s.rate.PerSecond(now)
 }
 
 // fitsInFlight reports whether InFlightBytes allows another message in flight.

@@ -71,7 +71,7 @@ func TestHungMemberGetsOnlyItsWindow(t *testing.T) {
 					times[hung] = never
 					workers := s.workers(l.qos, times...)
 					s.publish("pub", l)
-					await(t, l.messages, 4*time.Second, workers...)
+					await(t, l.messages, 5*time.Second, workers...)
 					require.EqualValues(t, 20, workers[hung].received.Load())
 					requireEachOnce(t, l.messages, workers)
 				})
@@ -80,29 +80,30 @@ func TestHungMemberGetsOnlyItsWindow(t *testing.T) {
 	}
 }
 
-func TestSlowMemberGetsWhatItCanDo(t *testing.T) {
+// A member whose jobs take longer than a stall takes part again after each of them.
+func TestMemberWithLongJobsGetsWhatItCanDo(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *site) {
-		workers := s.workers(1, 0, 200*time.Millisecond, 0)
-		l := load{qos: 1, messages: 2000, size: 10, window: 20, every: 5 * time.Millisecond}
+		workers := s.workers(1, 0, 3*time.Second, 0)
+		l := load{qos: 1, messages: 1000, size: 10, window: 20, every: 10 * time.Millisecond}
 		s.publish("pub", l)
-		await(t, l.messages, 10*time.Second, workers...)
-		require.Greater(t, workers[1].received.Load(), int64(45), "it must be kept busy")
+		await(t, l.messages, 75*time.Second, workers...)
+		require.Greater(t, workers[1].received.Load(), int64(21), "it must get more than its first window")
 		requireEachOnce(t, l.messages, workers)
 	})
 }
 
-// If all members are slow, all stay busy, and messages of QoS 0 still reach one.
+// If all members stall, all stay busy, and messages of QoS 0 still reach one.
 func TestSlowMembersShareABacklog(t *testing.T) {
 	everywhere(t, func(t *testing.T, s *site) {
-		const job = 200 * time.Millisecond
+		const job = 3 * time.Second
 		var workers []*peer
 		for i := range 2 {
 			workers = append(workers, s.subscriber(1+i, fmt.Sprint("worker", i), "$share/g/t", 1, job))
 		}
-		s.publish("pub", load{qos: 1, messages: 200, size: 10, window: 100})
-		time.Sleep(3 * time.Second)
+		s.publish("pub", load{qos: 1, messages: 80, size: 10, window: 100})
+		time.Sleep(2500 * time.Millisecond)
 		s.publish("other", load{qos: 0, messages: 4, size: 10})
-		await(t, 204, 22*time.Second, workers...)
+		await(t, 84, 140*time.Second, workers...)
 		require.Zero(t, s.dropped())
 	})
 }
