@@ -210,3 +210,21 @@ func TestInProcessOverlap(t *testing.T) {
 		require.ErrorIs(t, err, shoal.ErrClosed)
 	})
 }
+
+func TestPublishRefusesAnInvalidResponseTopic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := shoal.New(shoal.WithAnonymous())
+		require.NoError(t, err)
+		require.NoError(t, b.Start(t.Context()))
+		defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
+		m := shoal.Message{TopicName: "t"}
+		for _, topic := range []string{"a/#", "a/+/b", "", "a\x00"} {
+			m.Properties.ResponseTopic = packets.Some(topic)
+			err := b.Publish(t.Context(), m)
+			require.ErrorContains(t, err, "Response Topic", topic)
+			require.Equal(t, packets.TopicNameInvalid, shoal.ReasonCodeOf(err, 0))
+		}
+		m.Properties.ResponseTopic = packets.Some("a/b")
+		require.NoError(t, b.Publish(t.Context(), m))
+	})
+}

@@ -48,6 +48,15 @@ func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
 			Reason:     fmt.Sprintf("Message.TopicName is %q", m.TopicName), Err: err,
 		}
 	}
+	if topic, ok := m.Properties.ResponseTopic.Get(); ok {
+		// Subscribers would have to close their connections [MQTT-3.3.2-14].
+		if err := topics.ValidateName(topic); err != nil {
+			return &errs.Error{
+				ReasonCode: packets.TopicNameInvalid,
+				Reason:     fmt.Sprintf("the Response Topic is %.200q", topic), Err: err,
+			}
+		}
+	}
 	if m.QoS > 2 {
 		return &errs.Error{
 			ReasonCode: packets.QoSNotSupported,
@@ -58,7 +67,8 @@ func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
 	if size := len(m.TopicName) + len(m.Payload); size > int(most) {
 		return &errs.Error{
 			ReasonCode: packets.PacketTooLarge,
-			Reason:     fmt.Sprintf("topic and payload have %d bytes; Limits.MaximumPacketSize allows %d", size, most),
+			Reason: fmt.Sprintf("topic and payload have %d bytes; Limits.MaximumPacketSize "+
+				"(mqtt.options.capabilities.maximum-packet-size) allows %d", size, most),
 		}
 	}
 	if b.cluster != nil {
