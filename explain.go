@@ -33,7 +33,7 @@ type Verdict string
 const (
 	VerdictDelivered    Verdict = "delivered"     // the client would get it now
 	VerdictQueued       Verdict = "queued"        // it would wait in the session
-	VerdictMaybe        Verdict = "maybe"         // it depends on a choice that is made later
+	VerdictMaybe        Verdict = "maybe"         // it depends on what is not known yet
 	VerdictNotDelivered Verdict = "not_delivered" // the client would not get it
 )
 
@@ -57,6 +57,7 @@ const (
 	CauseTooLarge         Cause = "too_large"          // for the client or for the broker
 	CauseOverLimit        Cause = "over_limit"         // another limit of the broker
 	CauseStoreAway        Cause = "store_away"         // the Storage fails
+	CauseIntercepted      Cause = "intercepted"        // a DeliverInterceptor may refuse it
 )
 
 // Explanation says whether a message would reach a client, and why not.
@@ -66,7 +67,8 @@ type Explanation struct {
 	// VerdictDelivered.
 	Cause   Cause
 	Summary string
-	// Findings has the results of all checks, in the order in which a message meets them.
+	// Findings has the results of the checks, in the order in which a message meets them. If it
+	// would not arrive, those about how it would wait are left out.
 	Findings []Finding
 	// Client is nil if there is no session.
 	Client *Client

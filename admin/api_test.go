@@ -322,7 +322,7 @@ func TestMistakesAreNamed(t *testing.T) {
 		{"GET /client", "", "client_id is missing"},
 		{"GET /explain?client_id=c&topic=a/%23", "", "wildcard"},
 		{"GET /explain?client_id=c&topic=a&qos=3", "", "qos"},
-		{"GET /trace", "", "Filter"},
+		{"GET /trace", "", "a filter"},
 		{"GET /watch?filter=$share/g/a", "", "take messages away"},
 		{"GET /watch?filter=a&seconds=3601", "", "at most 3600"},
 		{"DELETE /retained", "", "filter is missing"},

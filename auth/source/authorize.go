@@ -17,13 +17,16 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 	switch {
 	case d == acl.Denied && errors.Is(err, ErrDenied):
 		a.n.denied.Add(1)
-		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "no rule allows it", Err: err}
+		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused", Err: err}
 	case isDown(err) && a.cfg.WhenDown == Allow:
 		a.n.allowedDown.Add(1)
 	case err != nil:
 		a.n.denied.Add(1)
 		return unavailable(err)
-	case d == acl.Denied || d == acl.NoMatch && !a.cfg.AllowUnmatched:
+	case d == acl.Denied:
+		a.n.denied.Add(1)
+		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused"}
+	case d == acl.NoMatch && !a.cfg.AllowUnmatched:
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "no rule allows it"}
 	}

@@ -13,7 +13,7 @@ import (
 // pages are the guides whose code is in examples.
 var pages = []string{
 	"access.md", "drivers.md", "extending.md", "from-mochi.md", "hooks.md", "http-and-tls.md",
-	"testing.md",
+	"inspect.md", "testing.md",
 }
 
 // The Go code of the guides is in this package or in another example, word for word except for its

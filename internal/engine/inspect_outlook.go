@@ -96,6 +96,14 @@ func (s *Session) MayPublish(ctx context.Context, topic string, qos packets.QoS,
 	return s.ask(ctx, &AccessRequest{Action: ActionPublish, Topic: topic, QoS: qos, Retain: retain})
 }
 
+// MayUnknownPublish answers for a client without a session, whose principal is not known.
+func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
+	if isReserved(topic) || isSys(topic) {
+		return AccessAnswer{Asked: true, Err: errTopicOfServer}
+	}
+	return AccessAnswer{Asked: b.access.Authorize == nil}
+}
+
 // MayReceive asks whether the client may have a subscription, and get a topic through it.
 func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, topic string,
 ) AccessAnswer {

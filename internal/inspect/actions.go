@@ -30,7 +30,7 @@ func (in *Inspector) Disconnect(ctx context.Context, clientID string, o Disconne
 		return invalid("a server cannot disconnect with the reason code 0x%02X; use one such as "+
 			"Administrative action (0x98)", byte(o.ReasonCode))
 	case o.ServerReference != "" && !redirects:
-		return invalid("a ServerReference needs the reason code Use another server (0x9C) or " +
+		return invalid("a Server Reference needs the reason code Use another server (0x9C) or " +
 			"Server moved (0x9D)")
 	case err == nil:
 		_, err = askOwner(ctx, in, clientID, actionTimeout, in.disconnect,
@@ -93,7 +93,7 @@ func (in *Inspector) Subscribe(ctx context.Context, clientID string, s packets.S
 	case err != nil:
 		return invalid("the filter is %.200q: %v", s.TopicFilter, err)
 	case s.QoS > 2 || s.RetainHandling > 2:
-		return invalid("QoS is %d and RetainHandling %d; each must be 0, 1 or 2", s.QoS,
+		return invalid("QoS is %d and Retain Handling %d; each must be 0, 1 or 2", s.QoS,
 			s.RetainHandling)
 	case s.NoLocal && strings.HasPrefix(s.TopicFilter, sharePrefix):
 		return invalid("a shared subscription must not have No Local [MQTT-3.8.3-4]")

@@ -18,9 +18,10 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 		checkText("User", q.User))
 	switch {
 	case q.State != "" && q.State != view.Connected && q.State != view.Disconnected:
-		err = invalid("State is %q; use %q or %q", q.State, view.Connected, view.Disconnected)
+		err = invalid("the state is %q; use %q or %q", q.State, view.Connected, view.Disconnected)
 	case q.MinQueued < 0:
-		err = invalid("MinQueued is %d; it must not be negative", q.MinQueued)
+		err = invalid("the least number of queued messages is %d; it must not be negative",
+			q.MinQueued)
 	case err == nil:
 		q.Address, err = normalNetwork(q.Address)
 	}
@@ -35,7 +36,7 @@ func normalNetwork(p netip.Prefix) (netip.Prefix, error) {
 	switch {
 	case p == netip.Prefix{}:
 	case !p.IsValid():
-		return p, invalid("Address is no valid network; use one such as 192.0.2.0/24")
+		return p, invalid("the address is no valid network; use one such as 192.0.2.0/24")
 	case p.Addr().Is4In6() && p.Bits() >= 96:
 		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
 	}

@@ -45,6 +45,7 @@ const (
 	causeTooLarge         = "too_large"
 	causeOverLimit        = "over_limit"
 	causeStoreAway        = "store_away"
+	causeIntercepted      = "intercepted"
 )
 
 const (
@@ -69,12 +70,13 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 	r.QoS = packets.Some(r.QoS.Or(1))
 	switch err := topics.ValidateName(r.Topic); {
 	case err != nil:
-		return Explanation{}, invalid("Topic is %.200q: %v; name the topic of a message, not a filter",
-			r.Topic, err)
+		return Explanation{}, invalid("the topic is %.200q: %v; name the topic of a message, not a "+
+			"filter", r.Topic, err)
 	case r.QoS.Value > 2:
 		return Explanation{}, invalid("QoS is %d; it must be 0, 1 or 2", r.QoS.Value)
 	case r.PayloadSize < 0 || r.PayloadSize > maxPayload:
-		return Explanation{}, invalid("PayloadSize is %d; use 0 to %d", r.PayloadSize, maxPayload)
+		return Explanation{}, invalid("the size of the payload is %d; use 0 to %d", r.PayloadSize,
+			maxPayload)
 	}
 	x, err := askOwner(ctx, in, r.ClientID, readTimeout, in.explain, r)
 	if errors.Is(err, errs.ErrNoSession) {
@@ -103,6 +105,15 @@ func (x *Explanation) conclude(clientID string) {
 	if x.Verdict == delivered {
 		x.Summary = fmt.Sprintf("%q would get the message now, with QoS %d.", clientID, x.QoS)
 	}
+	if x.Verdict == notDelivered {
+		x.Findings = slices.DeleteFunc(x.Findings, expectsQueueing)
+	}
+}
+
+// expectsQueueing reports whether a finding says that the queue would or may take the message.
+func expectsQueueing(f Finding) bool {
+	return f.Verdict != notDelivered &&
+		(f.Cause == causeOffline || f.Cause == causeBacklog || f.Cause == causeQueueFull)
 }
 
 // explainPublish checks whether the broker would accept the message.
@@ -113,7 +124,7 @@ func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Fi
 		x.add(notDelivered, causeOverLimit, "The broker would refuse the message: %v.", err)
 	} else if size > most {
 		x.add(notDelivered, causeTooLarge, "The PUBLISH has %d bytes, and the broker accepts %d "+
-			"(Limits.MaximumPacketSize).", size, most)
+			"(Limits.MaximumPacketSize, mqtt.options.capabilities.maximum-packet-size).", size, most)
 	}
 	if r.Publisher == "" {
 		return x.Findings, nil
@@ -121,8 +132,7 @@ func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Fi
 	f, err := askOwner(ctx, in, r.Publisher, readTimeout, in.mayPublish, r)
 	switch _, silent := errors.AsType[*UnansweredError](err); {
 	case errors.Is(err, errs.ErrNoSession):
-		f = finding(delivered, "", "The publisher %q has no session, so its rights were not checked.",
-			r.Publisher)
+		f = publishFinding(ctx, &r, in.b.MayUnknownPublish(r.Topic), "it has no session")
 	case silent:
 		f = finding(maybe, causePublishDenied, "The rights of the publisher %q are unknown: %v.",
 			r.Publisher, err)
@@ -139,15 +149,23 @@ func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Fin
 	}
 	ctx, cancel := context.WithTimeout(ctx, authorizerTimeout)
 	defer cancel()
-	switch a := s.MayPublish(ctx, r.Topic, r.QoS.Value, r.Retain); {
+	a := s.MayPublish(ctx, r.Topic, r.QoS.Value, r.Retain)
+	return publishFinding(ctx, &r, a, "its user is unknown"), nil
+}
+
+// publishFinding words the rights of the publisher. unknown says why they could not be checked.
+func publishFinding(ctx context.Context, r *ExplainRequest, a engine.AccessAnswer, unknown string,
+) Finding {
+	switch {
 	case !a.Asked:
-		return finding(delivered, "", "The user of the publisher %q is unknown, so its rights were "+
-			"not checked.", r.Publisher), nil
+		return finding(maybe, causePublishDenied, "The rights of the publisher %q were not checked, "+
+			"because %s. To find out, trace it while it publishes, or look in the log for messages "+
+			"that were dropped as not_authorized.", r.Publisher, unknown)
 	case a.Err != nil:
 		return finding(verdictOf(ctx, a.Err), causePublishDenied, "%q may not publish to %q: %v.",
-			r.Publisher, r.Topic, a.Err), nil
+			r.Publisher, r.Topic, a.Err)
 	}
-	return finding(delivered, "", "%q may publish to %q.", r.Publisher, r.Topic), nil
+	return finding(delivered, "", "%q may publish to %q.", r.Publisher, r.Topic)
 }
 
 // verdictOf tells a refusal of the Authorizer from a failure to decide.
@@ -197,10 +215,6 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 		x.checkMissingSubscription(ctx, subs)
 	} else if usable := x.checkSubscriptions(ctx); len(usable) > 0 {
 		x.checkDelivery(usable)
-	}
-	for _, d := range x.Drops {
-		x.add(delivered, "", "Earlier messages were dropped as %s: %d, the last on %q, %v ago.",
-			d.Reason, d.Count, d.LastTopic, time.Since(d.LastAt).Round(time.Second))
 	}
 	return x.Explanation, nil
 }
@@ -297,13 +311,25 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 	case a.Err != nil:
 		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but ends at its next "+
 			"check if the Authorizer still answers: %v.", filter, a.Err)
-	case !strings.HasPrefix(filter, sharePrefix):
-		return finding(delivered, "", "The subscription %q matches, with QoS %d.", filter, sub.QoS)
 	}
+	f := finding(delivered, "", "The subscription %q matches, with QoS %d.", filter, sub.QoS)
+	if strings.HasPrefix(filter, sharePrefix) {
+		f = x.checkGroup(filter)
+	}
+	if f.Verdict == delivered && !a.Asked {
+		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but the rights of "+
+			"%q were not checked, because its user is unknown. They are checked when it connects.",
+			filter, id)
+	}
+	return f
+}
+
+// checkGroup checks whether the client is the member of a shared group that gets the message.
+func (x *explainer) checkGroup(filter string) Finding {
 	switch m := x.in.b.GroupMembers(filter); {
 	case !x.present && m.Online > 0:
 		return finding(notDelivered, causeOtherMember, "%q is not connected, so one of the %d "+
-			"connected members of %q would get the message.", id, m.Online, filter)
+			"connected members of %q would get the message.", x.r.ClientID, m.Online, filter)
 	case m.Online > 1, !x.present && m.All > 1:
 		return finding(maybe, causeOtherMember, "Only one member of %q gets each message. It has %d "+
 			"members, of which %d are connected.", filter, m.All, m.Online)
@@ -342,7 +368,8 @@ func (x *explainer) checkDelivery(subs []view.ClientSubscription) {
 			x.detail.Connection.OutboxBytes)
 	}
 	if o.Intercepted {
-		x.add(delivered, "", "A DeliverInterceptor of the program may still refuse the message.")
+		x.add(maybe, causeIntercepted, "A DeliverInterceptor of the program was not asked, and may "+
+			"refuse the message. A trace shows what it does.")
 	}
 }
 
@@ -355,7 +382,7 @@ func (x *explainer) checkQueue(o *engine.Outlook) {
 			"are refused.")
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
-			"are full (TotalLimits.QueuedBytes).")
+			"are full (TotalLimits.QueuedBytes; limits.total and limits.per-tenant).")
 	case o.QueueFull:
 		x.addQueueFull(o.WhenFull)
 	}
@@ -387,8 +414,9 @@ func (x *explainer) hasJustDropped(reason metrics.DropReason) bool {
 func (x *explainer) addQueueFull(policy engine.QueuePolicy) {
 	c := x.Client
 	full := fmt.Sprintf("The queue of %q is full: it has %d messages with %d bytes, and the limits "+
-		"are %d and %d (Limits.QueuedMessages, QueuedBytes).", c.ClientID, c.Queued+c.InFlight,
-		c.QueuedBytes, x.detail.QueueLimit, x.detail.QueueBytesLimit)
+		"are %d and %d (Limits.QueuedMessages and QueuedBytes; limits.queued-messages and "+
+		"limits.queued-bytes).", c.ClientID, c.Queued+c.InFlight, c.QueuedBytes, x.detail.QueueLimit,
+		x.detail.QueueBytesLimit)
 	waits := policy == engine.QueueWait || policy == engine.QueueWaitAlways
 	switch {
 	case policy == engine.QueueDropOldest && c.Queued > 0:

@@ -18,10 +18,10 @@ const sharePrefix = "$share/"
 func (in *Inspector) Subscriptions(ctx context.Context, q SubscriptionQuery, p Paging,
 ) (page Page[view.ClientSubscription], _ error) {
 	if err := topics.ValidateFilter(q.Filter); err != nil && q.Filter != "" {
-		return page, invalid("Filter is %.200q: %v", q.Filter, err)
+		return page, invalid("the filter is %.200q: %v", q.Filter, err)
 	}
 	if err := topics.ValidateName(q.Topic); err != nil && q.Topic != "" {
-		return page, invalid("Topic is %.200q: %v", q.Topic, err)
+		return page, invalid("the topic is %.200q: %v", q.Topic, err)
 	}
 	if err := checkText("ClientID", q.ClientID); err != nil {
 		return page, err

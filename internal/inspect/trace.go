@@ -80,13 +80,14 @@ func completeOptions(o *trace.Options) (err error) {
 	case err != nil:
 		return err
 	case o.ClientID == "" && o.Filter == "" && !o.Address.IsValid():
-		return invalid("a trace needs a ClientID, an Address or a Filter")
+		return invalid("a trace needs a ClientID, an address or a filter")
 	case o.Duration < 0 || o.Duration > maxDuration:
-		return invalid("Duration is %v; use at most %v", o.Duration, maxDuration)
+		return invalid("the duration is %v; use at most %v", o.Duration, maxDuration)
 	case o.MaxEvents < 0 || o.MaxEvents > maxEvents:
-		return invalid("MaxEvents is %d; use 1 to %d", o.MaxEvents, maxEvents)
+		return invalid("the number of events is %d; use 1 to %d", o.MaxEvents, maxEvents)
 	case o.PayloadBytes < 0 || o.PayloadBytes > trace.MaxPayloadBytes:
-		return invalid("PayloadBytes is %d; use 0 to %d", o.PayloadBytes, trace.MaxPayloadBytes)
+		return invalid("the number of payload bytes is %d; use 0 to %d", o.PayloadBytes,
+			trace.MaxPayloadBytes)
 	case o.Filter != "":
 		err = checkPlainFilter(o.Filter)
 	}

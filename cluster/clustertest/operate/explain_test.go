@@ -71,7 +71,7 @@ func TestExplainSubscriptions(t *testing.T) {
 		}
 		w.explains(from("c", "echo"), "not_delivered no_local")
 		w.explains(from("publisher", "echo"), "delivered", "QoS 0")
-		w.explains(from("unknown", "echo"), "delivered")
+		w.explains(from("unknown", "echo"), "maybe publish_denied", "not checked", "trace", "log")
 		w.explains(from("publisher", "secret/status"), "not_delivered publish_denied", "rule 7")
 
 		c.Subscribe(1, "$share/g/jobs")
@@ -85,6 +85,27 @@ func TestExplainSubscriptions(t *testing.T) {
 		w.fail(1)
 		w.explains(to("c", "office/door"), "queued offline")
 		w.explains(to("c", "ofice/door"), "not_delivered no_matching_filter", `"office/#"`)
+	})
+}
+
+func TestExplainWithoutAuthorizer(t *testing.T) {
+	everywhere(t, nil, func(t *testing.T, w *world) {
+		w.connect(1, "c").Subscribe(1, "t", "$SYS/t")
+		r := shoal.ExplainRequest{ClientID: "c", Topic: "t", Publisher: "gone"}
+		w.explains(r, "delivered")
+		r.Topic = "$SYS/t"
+		w.explains(r, "not_delivered publish_denied", "belongs to the server")
+	})
+}
+
+type interceptor struct{}
+
+func (interceptor) InterceptDeliver(context.Context, *shoal.DeliverEvent) error { return nil }
+
+func TestExplainDoesNotVouchForAnInterceptor(t *testing.T) {
+	everywhere(t, withRules(shoal.WithHook(interceptor{})), func(t *testing.T, w *world) {
+		w.connect(1, "c").Subscribe(1, "t")
+		w.explains(to("c", "t"), "maybe intercepted", "trace")
 	})
 }
 
@@ -120,6 +141,15 @@ func TestExplainLimits(t *testing.T) {
 		}
 		require.Len(t, w.explains(to("slow", "t"), "not_delivered queue_full").Drops, 1)
 		require.Equal(t, 2, w.client(0, "absent").Queued)
+		full := w.explains(to("absent", "t"), "not_delivered queue_full", "limits.queued-messages")
+		require.NotEmpty(t, full.Drops)
+		for _, f := range append(full.Findings, w.explains(shoal.ExplainRequest{
+			ClientID: "slow", Topic: "t", PayloadSize: 100 << 20,
+		}, "not_delivered too_large").Findings...) {
+			require.NotEqual(t, shoal.VerdictQueued, f.Verdict, f.Text)
+			require.False(t, f.Verdict == shoal.VerdictDelivered && strings.Contains(f.Text, "dropped"),
+				f.Text)
+		}
 	})
 }
 
@@ -164,8 +194,9 @@ func TestExplainNamesTheRuleOfAFile(t *testing.T) {
 	// The subscription is accepted, and the rule applies to each message.
 	w = startWithRules(t, true)
 	w.connect(0, "c").Subscribe(1, "#")
-	w.explains(to("c", "plant/secret/key"), "not_delivered subscribe_denied",
+	x := w.explains(to("c", "plant/secret/key"), "not_delivered subscribe_denied",
 		"deny subscribe plant/secret/#")
+	require.NotContains(t, x.Summary, "no rule")
 	w.explains(to("c", "office"), "not_delivered subscribe_denied", "no rule allows it")
 	w.explains(to("c", "plant/valve"), "delivered")
 }
