@@ -113,6 +113,8 @@ func (h *Handler) identify(r *http.Request) (caller, error) {
 		who, err = h.checkToken(r, strings.TrimSpace(secret))
 	} else if cookie, noCookie := r.Cookie(cookieName); noCookie == nil {
 		who = h.logins.find(cookie.Value)
+	} else if scheme != "" && ours(r.URL.Path) {
+		err = failf(http.StatusUnauthorized, "the header Authorization must be Bearer or Basic")
 	}
 	if who.name == "" {
 		return anonymous, err
@@ -185,6 +187,8 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 		who.role = roleNone
 	}
 	switch {
+	case err != nil && ours(rt.pattern): // the other paths ignore credentials that they do not need
+		return who, err
 	case who.role.includes(rt.role):
 		return who, nil
 	case err != nil:

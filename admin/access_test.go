@@ -168,3 +168,19 @@ func TestTokens(t *testing.T) {
 	f.expect(http.StatusUnauthorized, "GET /api/v2/bans", "")
 	require.Equal(t, http.StatusOK, f.send(good.Secret, "GET /api/v2/bans", "").Code)
 }
+
+func TestWrongCredentialsFromThisMachine(t *testing.T) {
+	for _, wrong := range []func(*http.Request){
+		bearer("wrong"), header("Authorization", "Token "+operator),
+		func(r *http.Request) { r.SetBasicAuth("ann", "guess") },
+	} {
+		f := newFace(t, admin.Config{Broker: broker(t)})
+		for path, want := range map[string]int{
+			"/api/v2/status": 401, "/api/v2/clients": 401, "/api/v2/caller": 401,
+			"/metrics": 200, "/api/v1/mqtt/stat/overall": 200, "/api/v1/mqtt/stat/online": 200,
+		} {
+			require.Equal(t, want, f.send("", "GET "+path, "", wrong).Code, path)
+			require.Equal(t, http.StatusOK, f.send("", "GET "+path, "").Code, path)
+		}
+	}
+}

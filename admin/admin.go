@@ -153,6 +153,7 @@ func New(cfg Config) (*Handler, error) {
 	h.comqttRoutes()
 	h.comqttClusterRoutes()
 	h.userRoutes()
+	h.mux.HandleFunc(anyAPIPath, h.noRoute)
 	if !cfg.NoPage {
 		h.page()
 	}

@@ -2,11 +2,19 @@ package admin
 
 import (
 	"context"
+	"maps"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoalmq/shoal"
 )
+
+// alarmingDrops are the reasons in the alert rules. Their series begin at 0, because rate() does
+// not see the first value of a series as an increase.
+var alarmingDrops = []shoal.DropReason{
+	shoal.DropQueueFull, shoal.DropSlowConsumer, shoal.DropPeerQueueFull, shoal.DropBrokerFull,
+	shoal.DropMemory, shoal.DropStoreAway,
+}
 
 // collector gets the metrics from the broker when Prometheus requests them.
 type collector struct{ h *Handler }
@@ -80,7 +88,12 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	emit(counter, "shoal_drop_events_lost_total", "Events of drops that no observer was told of.",
 		float64(m.DropEventsLost))
-	for reason, n := range m.Dropped {
+	dropped := make(map[shoal.DropReason]uint64)
+	for _, reason := range alarmingDrops {
+		dropped[reason] = 0
+	}
+	maps.Copy(dropped, m.Dropped)
+	for reason, n := range dropped {
 		emit(counter, "shoal_messages_dropped_total", "Messages that were dropped, by reason.",
 			float64(n), "reason", string(reason))
 	}

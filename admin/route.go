@@ -244,9 +244,31 @@ func (h *Handler) fail(w http.ResponseWriter, r *http.Request, err error) {
 		}
 		w.Header().Add("WWW-Authenticate", `Bearer realm="shoal"`)
 	}
-	if ours(r.URL.Path) {
+	if path := r.URL.Path; strings.HasPrefix(path, "/api/") && !strings.HasPrefix(path, "/api/v1/") {
 		respond(w, f.status, adminapi.Error{Error: f.text})
 	} else {
 		respond(w, f.status, f.text)
 	}
+}
+
+// anyAPIPath is the pattern for the requests to the API that match no route.
+const anyAPIPath = "/api/"
+
+// noRoute answers an unknown path or a wrong method with JSON, where ServeMux would send text.
+func (h *Handler) noRoute(w http.ResponseWriter, r *http.Request) {
+	var methods []string
+	other := *r
+	for _, other.Method = range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"} {
+		if _, pattern := h.mux.Handler(&other); pattern != anyAPIPath {
+			methods = append(methods, other.Method)
+		}
+	}
+	if len(methods) == 0 {
+		h.fail(w, r, failf(http.StatusNotFound, "there is no such path; %s/openapi.json lists all",
+			adminapi.Prefix))
+		return
+	}
+	allowed := strings.Join(methods, ", ")
+	w.Header().Set("Allow", allowed)
+	h.fail(w, r, failf(http.StatusMethodNotAllowed, "this path takes only %s", allowed))
 }

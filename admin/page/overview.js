@@ -34,7 +34,7 @@ function totals(status) {
     ["Retained messages", count(most((r) => r.retained_messages)), bytes(most((r) => r.retained_bytes)),
       href("retained")],
     ["Dropped / s", rate("dropped"),
-      `${compact(sum((r) => Object.values(r.dropped).reduce((a, b) => a + b, 0)))} since the start`,
+      `${compact(sum((r) => Object.values(r.dropped).reduce((a, b) => a + b, 0)))} since the nodes that answer started`,
       href("nodes"), now.dropped > 0],
   ];
   return tiles.map(([label, value, more, to, alarming]) =>
