@@ -13,7 +13,7 @@ import (
 )
 
 func (c *ctl) bans() *cobra.Command {
-	cmd := withList("bans", "List, add and remove bans", c.listBans, c.addBan(), c.removeBan())
+	cmd := c.withList("bans", "List, add and remove bans", c.listBans, c.addBan(), c.removeBan())
 	cmd.Example = `  shoalctl bans add --client sensor-17 --for 1h --reason "sends too much"
   shoalctl bans add --address 192.0.2.0/24
   shoalctl bans remove --client sensor-17`
@@ -93,6 +93,9 @@ func (c *ctl) removeBan() *cobra.Command {
 	var ref api.BanRef
 	cmd := c.command("remove", "Remove a ban", func(ctx context.Context, _ []string) error {
 		kind, name := banned(ref)
+		if err := c.confirm(ctx, "remove the ban of the %s %s", kind, name); err != nil {
+			return err
+		}
 		return c.act(ctx, http.MethodDelete, "/bans", ref, "Removed the ban of the %s %s.", kind, name)
 	})
 	cmd.Aliases = []string{"delete", "rm"}

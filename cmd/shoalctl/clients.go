@@ -14,7 +14,7 @@ import (
 )
 
 func (c *ctl) clients() *cobra.Command {
-	cmd := withList("clients", "Find, describe and disconnect clients", c.listClients,
+	cmd := c.withList("clients", "Find, describe and disconnect clients", c.listClients,
 		c.showClient(), c.queue(), c.disconnect(), c.deleteSession(), c.clearQueue(), c.subscribe(),
 		c.unsubscribe())
 	cmd.Aliases = []string{"client"}
@@ -296,6 +296,10 @@ func (c *ctl) subscribe() *cobra.Command {
 func (c *ctl) unsubscribe() *cobra.Command {
 	return c.command("unsubscribe CLIENT FILTER", "End a subscription of a client",
 		func(ctx context.Context, args []string) error {
+			err := c.confirm(ctx, "end the subscription of %s to %s", word(args[0]), word(args[1]))
+			if err != nil {
+				return err
+			}
 			return c.act(ctx, http.MethodDelete, "/client/subscriptions",
 				api.UnsubscribeRequest{ClientID: args[0], Filter: args[1]},
 				"Unsubscribed %s from %s.", word(args[0]), word(args[1]))

@@ -14,6 +14,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -55,6 +56,7 @@ type ctl struct {
 
 	conn    *connection // nil until the first request
 	started bool        // the arguments were accepted
+	ifEmpty error       // the result if a list has no items; see mistyped
 }
 
 func main() {
@@ -120,7 +122,7 @@ func (c *ctl) root() *cobra.Command {
 		"(default $SHOALCTL_CA, or those of the system)")
 	f.StringVarP(&c.output, "output", "o", "table", "`format`: table or json")
 	f.BoolVar(&c.json, "json", false, "the same as --output json")
-	f.BoolVarP(&c.yes, "yes", "y", false, "do not ask before deleting or draining")
+	f.BoolVarP(&c.yes, "yes", "y", false, "do not ask before deleting, removing or draining")
 	f.DurationVar(&c.timeout, "timeout", 40*time.Second, "how long the server may be silent")
 	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json"}, noFiles))
 	for _, group := range []struct {
@@ -182,10 +184,32 @@ func (c *ctl) command(use, short string, run func(ctx context.Context, args []st
 }
 
 // withList returns a command that lists, and has the same command as "list" among others.
-func withList(name, short string, list func(use string) *cobra.Command, others ...*cobra.Command,
+func (c *ctl) withList(name, short string, list func(use string) *cobra.Command,
+	others ...*cobra.Command,
 ) *cobra.Command {
 	cmd, sub := list(name), list("list")
 	cmd.Short, sub.Aliases = short, []string{"ls"}
 	cmd.AddCommand(append(others, sub)...)
+	cmd.PreRun = func(cmd *cobra.Command, args []string) {
+		if len(args) > 0 {
+			c.ifEmpty = mistyped(cmd, args[0])
+		}
+	}
 	return cmd
+}
+
+// mistyped returns an error if the search or filter of a list resembles one of its commands.
+func mistyped(cmd *cobra.Command, arg string) error {
+	if len(arg) < 6 { // two letters would turn "test" into "list"
+		cmd.SuggestionsMinimumDistance = 1
+	}
+	// Cobra also suggests all commands that begin with arg.
+	similar := slices.DeleteFunc(cmd.SuggestionsFor(arg), func(name string) bool {
+		return len(name)-len(arg) > cmd.SuggestionsMinimumDistance
+	})
+	if len(similar) == 0 {
+		return nil
+	}
+	return exitf(statusUsage, "nothing matches %q, and there is no such command; try %s, or "+
+		"\"%s list\" to search", arg, strings.Join(similar, " or "), cmd.CommandPath())
 }

@@ -17,7 +17,7 @@ import (
 )
 
 func (c *ctl) retained() *cobra.Command {
-	cmd := withList("retained", "List, read and delete retained messages", c.listRetained,
+	cmd := c.withList("retained", "List, read and delete retained messages", c.listRetained,
 		c.getRetained(), c.tree(), c.deleteRetained())
 	cmd.Example = `  shoalctl retained 'plant/#' --payloads
   shoalctl retained tree plant
@@ -148,6 +148,13 @@ func (c *ctl) publish() *cobra.Command {
 				}
 				r.UserProperties = append(r.UserProperties,
 					api.UserProperty{Name: name, Value: value})
+			}
+			if r.Retain && len(r.Binary) == 0 { // [MQTT-3.3.1-6]
+				err := c.confirm(ctx, "delete the retained message of %s, as the payload is empty",
+					word(r.Topic))
+				if err != nil {
+					return err
+				}
 			}
 			return c.act(ctx, http.MethodPost, "/publish", r, "Published %s to %s.",
 				size(len(r.Binary)), word(r.Topic))

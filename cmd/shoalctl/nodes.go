@@ -36,12 +36,17 @@ func (c *ctl) status() *cobra.Command {
 
 func (c *ctl) writeStatus(s *api.Status) error {
 	var sum api.Report
-	serving, drops := 0, make(map[string]uint64)
+	var serving, voters, reports int
+	drops := make(map[string]uint64)
 	for _, n := range s.Nodes {
 		if n.State == "serving" {
 			serving++
 		}
+		if n.Voter {
+			voters++
+		}
 		if r := n.Report; r != nil {
+			reports++
 			sum.Connected += r.Connected
 			sum.Sessions += r.Sessions
 			sum.Subscriptions += r.Subscriptions
@@ -59,6 +64,9 @@ func (c *ctl) writeStatus(s *api.Status) error {
 	health := cmp.Or(map[string]string{"ok": "ok"}[s.Health], strings.ToUpper(s.Health))
 	if s.Clustered {
 		health += fmt.Sprintf(": %d of %s serve clients", serving, counted(len(s.Nodes), "node"))
+		if s.Health == "ok" { // otherwise the problems say more
+			health += "; " + tolerance(voters-s.Majority)
+		}
 	} else {
 		health += ": a single broker"
 	}
@@ -74,11 +82,25 @@ func (c *ctl) writeStatus(s *api.Status) error {
 	for _, reason := range slices.Sorted(maps.Keys(drops)) {
 		t.row("Dropped", fmt.Sprintf("%d for %s", drops[reason], reason))
 	}
+	if s.Clustered {
+		t.row("Counted", fmt.Sprintf("by %d of %s, each since its start; not by nodes that have "+
+			"failed or left", reports, counted(len(s.Nodes), "node")))
+	} else {
+		t.row("Counted", "since the start of the broker")
+	}
 	t.row()
 	if err := t.flush(); err != nil {
 		return err
 	}
 	return c.writeNodes(s.Nodes)
+}
+
+// tolerance describes a cluster that has spare voters beyond its majority.
+func tolerance(spare int) string {
+	if spare <= 0 {
+		return "the cluster stops if a voter fails"
+	}
+	return counted(spare, "voter") + " may fail"
 }
 
 func (c *ctl) writeNodes(nodes []api.Node) error {
@@ -102,7 +124,7 @@ func (c *ctl) writeNodes(nodes []api.Node) error {
 }
 
 func (c *ctl) nodes() *cobra.Command {
-	cmd := withList("nodes", "List, drain and remove nodes", c.listNodes, c.removeNode(), c.drain())
+	cmd := c.withList("nodes", "List, drain and remove nodes", c.listNodes, c.removeNode(), c.drain())
 	cmd.Aliases = []string{"node"}
 	return cmd
 }
@@ -124,6 +146,9 @@ func (c *ctl) listNodes(name string) *cobra.Command {
 func (c *ctl) removeNode() *cobra.Command {
 	cmd := c.command("remove NODE", "Remove a node that has failed or stopped",
 		func(ctx context.Context, args []string) error {
+			if err := c.confirm(ctx, "remove %s from the cluster", word(args[0])); err != nil {
+				return err
+			}
 			stop := c.progress(func() string { return "Removing " + word(args[0]) })
 			out, err := call[struct{}](ctx, c, http.MethodDelete, "/node", api.NodeRef{Node: args[0]})
 			if stop(); err != nil {

@@ -137,10 +137,24 @@ func (c *ctl) table(heading string) table {
 	return t
 }
 
+// maxCell is the most characters of a cell to which others are aligned.
+const maxCell = 64
+
+// shortened leaves out the middle of a long text, because names often differ only in their ends.
+func shortened(s string) string {
+	if r := []rune(s); len(r) > maxCell {
+		return string(r[:maxCell/2]) + "…" + string(r[len(r)-maxCell/2+1:])
+	}
+	return s
+}
+
+// row adds a row. Its last cell stays whole, because it widens no column.
 func (t table) row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		texts[i] = fmt.Sprint(cell)
+		if texts[i] = fmt.Sprint(cell); i < len(cells)-1 {
+			texts[i] = shortened(texts[i])
+		}
 	}
 	_, _ = fmt.Fprintln(t.w, strings.Join(texts, "\t"))
 }
@@ -208,6 +222,8 @@ func (l listing[T]) write(ctx context.Context, c *ctl) error {
 	}
 	var err error
 	switch {
+	case written == 0 && len(missing) == 0 && c.ifEmpty != nil:
+		return c.ifEmpty
 	case c.json && written == 0:
 		_, err = io.WriteString(c.out, "[]\n")
 	case c.json:

@@ -13,7 +13,7 @@ import (
 )
 
 func (c *ctl) subscriptions() *cobra.Command {
-	cmd := withList("subscriptions", "List subscriptions", c.listSubscriptions, c.filters(),
+	cmd := c.withList("subscriptions", "List subscriptions", c.listSubscriptions, c.filters(),
 		c.groups())
 	cmd.Aliases = []string{"subs"}
 	cmd.Example = `  shoalctl subscriptions 'plant/#'             # those with filters below plant

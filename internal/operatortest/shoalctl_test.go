@@ -30,6 +30,7 @@ func TestOnCallWithShoalctl(t *testing.T) {
 	nodes := startCluster(t, queued)
 	display, first := troubles(nodes, queued), nodes[0]
 
+	require.Contains(t, first.ctl(0, "status"), "3 of 3 nodes serve clients; 1 voter may fail")
 	require.Regexp(t, `display +c02 +connected`, first.ctl(0, "clients", "disp"))
 	require.Regexp(t, `(?s)Node +c02.*temprature.*Refused +secret/#`,
 		nodes[2].ctl(0, "clients", "show", "display"))
@@ -49,11 +50,15 @@ func TestOnCallWithShoalctl(t *testing.T) {
 	require.Contains(t, left, `plant/2/temperature`)
 	require.NotContains(t, left, "plant/1")
 
-	require.Contains(t, first.ctl(1, "nodes", "remove", "c03"), "running")
+	require.Contains(t, first.ctl(1, "nodes", "remove", "c03", "-y"), "running")
 	nodes[2].Kill()
 	nodes[2].ctl(5, "status")
 	require.Regexp(t, `(?s)DEGRADED|DOWN.*c03 +(UNREACHABLE|MISSING)`, first.ctl(6, "status"))
-	first.ctl(0, "nodes", "remove", "c03", "-s", nodes[2].http+","+first.http)
+	require.Regexp(t, `Counted +by 2 of 3 nodes`, first.ctl(6, "status"))
+	require.Contains(t, first.ctl(2, "nodes", "remove", "c03"), "--yes")
+	first.ctl(0, "nodes", "remove", "c03", "-y", "-s", nodes[2].http+","+first.http)
+	first.eventually(0, "status")
+	require.Contains(t, first.ctl(0, "status"), "the cluster stops if a voter fails")
 	require.NotContains(t, first.ctl(0, "nodes"), "c03")
 	first.eventually(0, "clients", "show", "archive")
 	require.Contains(t, first.ctl(0, "clients", "clear", "archive", "-y"), "Dropped 20 messages")
@@ -134,10 +139,10 @@ func TestCommandsOnASingleBroker(t *testing.T) {
 	_, raw, _ := shoalctl.Output(t, "", "-s", s.http, "retained", "get", "t/1")
 	require.Equal(t, hostile, raw, "a pipe gets the bytes")
 	require.Contains(t, s.ctl(0, "explain", id, "t/2"), "would arrive")
-	s.ctl(0, "clients", "unsubscribe", id, "t/#")
+	s.ctl(0, "clients", "unsubscribe", id, "t/#", "-y")
 	s.ctl(0, "bans", "add", "--client", id, "--for", "1h")
 	c.ExpectDisconnect(packets.AdministrativeAction)
-	s.ctl(0, "bans", "remove", "--client", id)
+	s.ctl(0, "bans", "remove", "--client", id, "-y")
 	s.ctl(0, "clients", "delete", id, "-y")
 	require.Regexp(t, `operator .* delete session`, s.ctl(0, "actions"))
 
@@ -159,12 +164,58 @@ func TestCommandsOnASingleBroker(t *testing.T) {
 		"at least one of":   {2, "trace"},
 		"wildcard":          {2, "publish a/#"},
 		"no session":        {3, "clients show nobody"},
-		"no such ban":       {3, "bans remove --user nobody"},
+		"no such ban":       {3, "bans remove --user nobody -y"},
 		"single broker":     {2, "drain c01"},
 		"token is wrong":    {4, "publish a --token-file " + write(t, "token", "wrong")},
 	} {
 		require.Contains(t, s.ctl(tc.status, strings.Fields(tc.args)...), want)
 	}
+}
+
+func TestWhatDeletesAsksFirst(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	s.Await(t, started)
+	s.connect("c").Subscribe(1, "s")
+	s.ctl(0, "publish", "r", "kept", "--retain")
+	s.ctl(0, "bans", "add", "--user", "u")
+	before := s.ctl(0, "actions")
+	for _, command := range []string{
+		"clients delete c", "clients clear c", "clients unsubscribe c s", "retained delete r",
+		"publish r --retain", "bans remove --user u", "nodes remove c03",
+	} {
+		require.Contains(t, s.ctl(2, strings.Fields(command)...), "add --yes", command)
+	}
+	require.Equal(t, before, s.ctl(0, "actions"))
+	s.ctl(0, "publish", "r", "--retain", "--yes")
+	s.ctl(3, "retained", "get", "r")
+}
+
+func TestMistakesAndLongNames(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	s.Await(t, started)
+	for command, want := range map[string]string{
+		"retained delte": "delete", "retained delet --json": "delete", "bans remov": "remove",
+		"clients disconect": "disconnect", "subscriptions filter": "filters",
+	} {
+		require.Contains(t, s.ctl(2, strings.Fields(command)...), "try "+want, command)
+	}
+	s.ctl(0, "retained", "list", "delte")
+	s.ctl(0, "clients", "disc")
+	s.ctl(0, "clients", "test")
+	s.ctl(0, "publish", "delte", "a topic like any other", "--retain")
+	require.Contains(t, s.ctl(0, "retained", "delte"), "TOPIC")
+
+	s.ctl(4, "status", "--token-file", write(t, "token", "wrong"))
+	require.Contains(t, s.ctl(2, "trace", "--client", "c", "--payload-bytes", "9999"),
+		"the number of payload bytes is 9999")
+
+	long := "first" + strings.Repeat("é", 300) + "last"
+	s.connect(long)
+	require.Regexp(t, `(?m)^firsté{1,40}…é{1,40}last  `, s.ctl(0, "clients"))
+	require.Contains(t, s.ctl(0, "clients", "--json"), long)
+	require.Contains(t, s.ctl(0, "clients", "show", long), long)
 }
 
 func requirePrivate(t *testing.T, path string) {
