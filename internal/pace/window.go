@@ -18,6 +18,9 @@ func (r *Rate) Add() {
 	r.total++
 }
 
+// AddCompletion counts a PUBCOMP, which shows progress but belongs to a message that Add has had.
+func (r *Rate) AddCompletion() { r.total++ }
+
 // Total returns the number of acknowledgements, which wraps around.
 func (r *Rate) Total() uint32 { return r.total }
 

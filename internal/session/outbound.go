@@ -61,6 +61,7 @@ func (s *Session) PubComp(id uint16) bool {
 	if e == nil || e.QoS != 2 || e.State != Released {
 		return false
 	}
+	s.rate.AddCompletion()
 	s.end(e, Acknowledged)
 	return true
 }

@@ -16,7 +16,8 @@ const probeID = 60_000
 func (c *client) act(ctx context.Context, l *link) *link {
 	c.mu.Lock()
 	settling := c.w.settling.Load()
-	if settling || c.like.lazy && c.rng.IntN(4) == 0 {
+	// A lazy client is slow, but does not hang: its group would then get its messages out of order.
+	if settling || c.like.lazy && (c.rng.IntN(4) == 0 || time.Since(l.lateSince) > time.Second) {
 		l.payUp()
 	}
 	c.subscribe(l)

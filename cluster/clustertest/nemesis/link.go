@@ -22,9 +22,10 @@ type link struct {
 	pong chan struct{} // gets something with each PINGRESP
 
 	// Guarded by c.mu.
-	out  []byte           // to be written
-	late []packets.Packet // acknowledgements that a lazy client still owes
-	old  bool             // another connection of the client has taken its place
+	out       []byte           // to be written
+	late      []packets.Packet // acknowledgements that a lazy client still owes
+	lateSince time.Time
+	old       bool // another connection of the client has taken its place
 }
 
 // hello sends CONNECT and waits for the answer, which is not recorded yet.
@@ -131,6 +132,9 @@ func (l *link) send(p packets.Packet) {
 
 func (l *link) answer(p packets.Packet) {
 	if (l.c.like.lazy || l.c.like.mute) && !l.c.w.settling.Load() {
+		if len(l.late) == 0 {
+			l.lateSince = time.Now()
+		}
 		l.late = append(l.late, p)
 		return
 	}
