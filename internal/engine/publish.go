@@ -34,8 +34,10 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) (
 		if code.IsError() {
 			return c.refusedPublish(batch, p, code)
 		}
-		if end, ok := c.isOpen(); !ok {
-			return end, false
+		if c.fenced.Load() != 0 {
+			if end, ok := c.isOpen(); !ok {
+				return end, false
+			}
 		}
 		batch.routed.begin(p, c.clientID, c.s, batch)
 		if c.b.cannotStore(batch) {

@@ -46,15 +46,19 @@ func (r *Routed) holdBack(sub *Subscription, p pace.Pressure, policy QueuePolicy
 // WeighLag decides whether subscribers that lag delay the routed message, when all subscribers on
 // this node have it.
 func (b *Broker) WeighLag(batch *Batch) {
+	if batch.routed.lag.slowest != nil {
+		b.weighLag(batch)
+	}
+}
+
+func (b *Broker) weighLag(batch *Batch) {
 	r := &batch.routed
 	sub := r.lag.slowest
-	switch {
-	case sub == nil:
-	case r.lag.withRoom > 0 || b.cluster != nil && b.cluster.node.HasOtherRoutes(batch, sub.filter):
+	if r.lag.withRoom > 0 || b.cluster != nil && b.cluster.node.HasOtherRoutes(batch, sub.filter) {
 		b.lagWarnings.Add("", sub.owner(), sub.filter)
-	default:
-		r.delay, r.overfull = max(r.delay, r.lag.delay), r.overfull || r.lag.overfull
+		return
 	}
+	r.delay, r.overfull = max(r.delay, r.lag.delay), r.overfull || r.lag.overfull
 }
 
 func (b *Broker) logLag(w warnings.Warning) {

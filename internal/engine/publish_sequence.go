@@ -152,7 +152,10 @@ type publishSequence struct {
 // joinSequence is passFence, and then adds the routed message to the publish sequence of its
 // connection.
 func (c *Conn) joinSequence(batch *Batch) (connEnd, bool) {
-	end, ok := c.passFence(batch)
+	end, ok := connEnd{}, true
+	if c.fenced.Load() != 0 {
+		end, ok = c.passFence(batch)
+	}
 	if !ok || !c.b.journal.steps().HasSequences() {
 		return end, ok
 	}

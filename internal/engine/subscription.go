@@ -195,6 +195,11 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 // may have ended: the client has unsubscribed [MQTT-3.10.4-2], or lost the right to it. And sub
 // may be restricted to other topics. The caller holds s.mu.
 func (s *Session) stillGets(sub *Subscription, topic string) bool {
+	return !sub.ended && s.restrictions == nil || s.getsNevertheless(sub, topic)
+}
+
+// getsNevertheless is the rare part of stillGets, so that the rest is inlined.
+func (s *Session) getsNevertheless(sub *Subscription, topic string) bool {
 	if !sub.ended && s.mayRead(sub.filter, topic) {
 		return true
 	}
