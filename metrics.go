@@ -24,7 +24,7 @@ type Metrics struct {
 	Subscriptions        int    // those of clients and the program, a shared group counted once
 	QueuedBytes          int64  // size of the messages in the queues, those in flight included
 	// QueuedMessages is the number of these messages, and LongestQueue that in the longest queue.
-	// With very many sessions, they may be a few seconds old.
+	// With very many sessions, they may be up to 30 s old.
 	QueuedMessages int
 	LongestQueue   int
 

@@ -57,7 +57,7 @@ func (d *queueDepths) of(sessions *Sessions) (all, longest int) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.all, d.longest = all, longest
-		d.validUntil = began.Add(min(100*time.Since(began), 10*time.Second))
+		d.validUntil = began.Add(min(100*time.Since(began), 30*time.Second))
 	}
 	return all, longest
 }

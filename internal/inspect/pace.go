@@ -29,9 +29,9 @@ const (
 	// remoteItemWork is the further work for an item that comes from another node, as JSON.
 	remoteItemWork = 32
 	// workRate is the work per second and processor: a few percent of what it can do.
-	workRate = 60_000
+	workRate = 30_000
 	// freeWork is how much work needs no pause after a quiet time.
-	freeWork = 100_000
+	freeWork = 20_000
 
 	// maxPause limits one pause, so that a page is still answered soon.
 	maxPause = 500 * time.Millisecond

@@ -30,7 +30,7 @@ func TestPacer(t *testing.T) {
 		require.Zero(t, list(1000, 1000), "an idle broker")
 		time.Sleep(time.Minute)
 		packets += 1e6
-		require.Zero(t, list(10, 1e5), "a few pages")
+		require.Zero(t, list(2, 1e5), "a few pages")
 		require.InEpsilon(t, stretched(1000*MaxLimit*itemWork), list(1000, 1e5)+time.Second, 0.1)
 		list(20, 0)
 		require.Zero(t, list(1000, 0), "the traffic has ended")

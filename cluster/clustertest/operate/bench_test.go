@@ -2,11 +2,14 @@ package operate_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -53,6 +56,26 @@ func send(ctx context.Context, node *shoal.Broker, list ...packets.Packet) (net.
 		_, err = conn.Write(out)
 	}
 	return conn, err
+}
+
+// sendByTCP is send over a socket. A connection in memory allocates for each write, so that traffic
+// over it would mostly measure the garbage collector.
+func sendByTCP(b *testing.B, node *shoal.Broker, list ...packets.Packet) net.Conn {
+	b.Helper()
+	l, err := new(net.ListenConfig).Listen(b.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(b, err)
+	conn, err := new(net.Dialer).DialContext(b.Context(), "tcp", l.Addr().String())
+	require.NoError(b, err)
+	served, err := l.Accept()
+	require.NoError(b, errors.Join(err, l.Close()))
+	require.NoError(b, node.ServeConn(served))
+	for _, p := range list {
+		out, err := packets.Append(nil, p, packets.V311)
+		require.NoError(b, err)
+		_, err = conn.Write(out)
+		require.NoError(b, err)
+	}
+	return conn
 }
 
 func connectV3(id string) *packets.Connect {
@@ -131,15 +154,14 @@ func benchmarkPage[Query, Item any](b *testing.B, name string,
 func startTraffic(b *testing.B, nodes []*shoal.Broker) (delivered func() uint64) {
 	b.Helper()
 	var wg sync.WaitGroup
+	var count atomic.Uint64
 	b.Cleanup(wg.Wait)
 	for i := range 4 {
 		topic := fmt.Sprint("load/", i)
-		sub, err := send(b.Context(), nodes[(i+1)%len(nodes)], connectV3("sub"+topic), subscribeTo(topic))
-		require.NoError(b, err)
-		pub, err := send(b.Context(), nodes[i%len(nodes)], connectV3("pub"+topic))
-		require.NoError(b, err)
+		sub := sendByTCP(b, nodes[(i+1)%len(nodes)], connectV3("sub"+topic), subscribeTo(topic))
+		pub := sendByTCP(b, nodes[i%len(nodes)], connectV3("pub"+topic))
 		b.Cleanup(func() { _, _ = sub.Close(), pub.Close() })
-		_, err = io.ReadFull(sub, make([]byte, 4+5)) // CONNACK and SUBACK
+		_, err := io.ReadFull(sub, make([]byte, 4+5)) // CONNACK and SUBACK
 		require.NoError(b, err)
 		var burst []byte
 		for range 100 {
@@ -151,16 +173,12 @@ func startTraffic(b *testing.B, nodes []*shoal.Broker) (delivered func() uint64)
 			for received, err := make([]byte, len(burst)), error(nil); err == nil; {
 				if _, err = pub.Write(burst); err == nil {
 					_, err = io.ReadFull(sub, received)
+					count.Add(100)
 				}
 			}
 		})
 	}
-	return func() (sum uint64) {
-		for _, n := range nodes {
-			sum += n.Metrics().MessagesDelivered
-		}
-		return sum
-	}
+	return count.Load
 }
 
 // compare runs the traffic alone and beside work, in turns, and reports both rates. In each turn,
@@ -169,7 +187,9 @@ func compare(b *testing.B, delivered func() uint64, turn time.Duration, work fun
 	b.Helper()
 	var messages, seconds, processor [2]float64
 	for b.Loop() {
-		for i, fn := range []func(context.Context){func(context.Context) {}, work} {
+		// In a fixed order, the cycles of the garbage collector may keep falling into the same turn.
+		for _, i := range rand.Perm(2) {
+			fn := []func(context.Context){func(context.Context) {}, work}[i]
 			ctx, cancel := context.WithTimeout(b.Context(), turn)
 			before, began, used := delivered(), time.Now(), processorTime()
 			fn(ctx)
