@@ -66,8 +66,11 @@ func sharedOne(c *context) {
 			c.code(packets.Success, pub.Publish(qos, "t/x", payload))
 		}
 		var got []string
-		for _, sub := range subs {
-			got = append(got, drain(sub)...)
+		// A message of QoS 2 is sent when it is stored, which a PINGRESP does not wait for.
+		for round := 0; len(got) < 60 && round < 1000; round++ {
+			for _, sub := range subs {
+				got = append(got, drain(sub)...)
+			}
 		}
 		require.ElementsMatch(c, numbers(60), got)
 	}

@@ -67,7 +67,7 @@ const (
 	relayTaken                // a member of the group has the message
 	relayMoving               // this node has a member that is moving to another node
 	relayFull                 // the members on this node have no room for the message
-	relayDenied               // a member on this node may not read it, and no other takes it; level 2
+	relayDenied               // no member here takes it, and one may not read it; level 2
 )
 
 // relayLater queues the message in r to be relayed, behind others for the same group. The queue
