@@ -127,7 +127,13 @@ func sessionPresent(c *context) {
 	cl.Disconnect()
 	cl, ack = c.with(2, persistent("c", true)) // a clean start forgets
 	require.False(c, ack.SessionPresent)
-	c.code(packets.NoMatchingSubscribers, pub.Publish(1, "t", "m"))
+	// The node that had the session first withdraws its route in the background.
+	code := pub.Publish(1, "t", "m")
+	for try := 0; code == packets.Success && try < 100; try++ {
+		cl.ExpectNothing(10 * time.Millisecond)
+		code = pub.Publish(1, "t", "m")
+	}
+	c.code(packets.NoMatchingSubscribers, code)
 	cl.Disconnect()
 	cl, ack = c.with(0, &packets.Connect{ClientID: "c"}) // expiry 0 from here on
 	require.True(c, ack.SessionPresent)
