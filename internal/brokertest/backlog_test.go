@@ -353,3 +353,23 @@ func useBacklogs(t *testing.T, random *rand.Rand) {
 	time.Sleep(10 * time.Second)
 	require.Zero(t, countEntries(t, store, "bodies"))
 }
+
+// A right that is withdrawn also ends the delivery of the messages that are only in the store.
+func TestPagedBacklogLosesWhatTheClientMayNoLongerRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r rights
+		b := startWith(t, shoal.WithAuthenticator(r.door()),
+			shoal.WithStorage(&run{Storage: memory.New()}))
+		subscribeAndLeave(t, b, "sub", 1, "secret", "public")
+		synctest.Wait()
+		publishRange(t, b, "secret", 0, 100)
+		publishRange(t, b, "public", 0, 1)
+		synctest.Wait()
+		r.withdrawn.Store(true)
+		b.InvalidateAuthorization()
+		c, _ := connectWith(t, b, persistent("sub", false))
+		c.ExpectPublish("public", numberedBody(0))
+		c.ExpectQuiet()
+		require.EqualValues(t, 100, b.Metrics().Dropped[shoal.DropNotAuthorized])
+	})
+}

@@ -59,13 +59,13 @@ func (c Chooser) From(n int, turn uint64) int {
 	case SharedSticky:
 		return 0
 	case SharedByClient:
-		return int(HashOf(c.Publisher) % uint64(n))
+		return int(hashOf(c.Publisher) % uint64(n))
 	}
 	return int(turn % uint64(n))
 }
 
-// HashOf returns the FNV-1a hash, which is the same on every node.
-func HashOf(s string) uint64 {
+// hashOf returns the FNV-1a hash, which is the same on every node.
+func hashOf(s string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := range len(s) {
 		h = (h ^ uint64(s[i])) * 1099511628211
