@@ -1,0 +1,108 @@
+//go:build linux
+
+package load
+
+import (
+	"os"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/loadtest/procstat"
+)
+
+// usage samples what the broker's processes use.
+type usage struct {
+	pids []int
+
+	mu   sync.Mutex
+	cpu  time.Duration
+	rss  int64
+	peak int64
+
+	startCPU, stopCPU time.Duration
+	startRSS, stopRSS int64
+	startSelf, self   time.Duration // the generator's own CPU time
+	startAll          map[int]time.Duration
+	startSteal        time.Duration
+	startTime         time.Time
+	other, steal      float64 // percent of the machine that others used, or took
+}
+
+// watch samples a few times a second until the returned function is called.
+func (u *usage) watch() (stop func()) {
+	done := make(chan struct{})
+	var sampler sync.WaitGroup
+	sampler.Go(func() {
+		t := time.NewTicker(200 * time.Millisecond)
+		defer t.Stop()
+		for {
+			select {
+			case <-t.C:
+				u.sample()
+			case <-done:
+				return
+			}
+		}
+	})
+	return func() {
+		close(done)
+		sampler.Wait()
+	}
+}
+
+func (u *usage) sample() {
+	var cpu time.Duration
+	var rss int64
+	for _, pid := range u.pids {
+		c, err := procstat.CPU(pid)
+		if err != nil {
+			return // the process has gone: keep the last figures
+		}
+		m, _, _ := procstat.RSS(pid)
+		cpu += c
+		rss += m
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.cpu, u.rss, u.peak = cpu, rss, max(u.peak, rss)
+}
+
+// start and stop bracket the measured part of a run.
+func (u *usage) start() {
+	u.sample()
+	u.startSelf, _ = procstat.CPU(os.Getpid())
+	u.startAll = procstat.Processes()
+	u.startSteal, _ = procstat.Steal()
+	u.startTime = time.Now()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.peak = u.rss
+	u.startCPU, u.startRSS = u.cpu, u.rss
+}
+
+func (u *usage) stop() {
+	u.sample()
+	self, _ := procstat.CPU(os.Getpid())
+	all := procstat.Processes()
+	steal, _ := procstat.Steal()
+	delete(all, os.Getpid())
+	for _, pid := range u.pids {
+		delete(all, pid)
+	}
+	var others time.Duration
+	for pid, cpu := range all {
+		others += max(0, cpu-u.startAll[pid])
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.stopCPU, u.stopRSS = u.cpu, u.rss
+	u.self = self - u.startSelf
+	percent := 100 / (time.Since(u.startTime).Seconds() * float64(runtime.NumCPU()))
+	u.other = percent * others.Seconds()
+	u.steal = percent * (steal - u.startSteal).Seconds()
+}
+
+func (u *usage) used() time.Duration { return u.stopCPU - u.startCPU }
+
+func (u *usage) grown() int64 { return u.stopRSS - u.startRSS }
