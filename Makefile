@@ -5,6 +5,7 @@ APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 VALKEY        := 9.1.0
 HELM          := 4.2.0
 TYPESCRIPT    := 7.1.2
+MOCHI         := v2.7.9
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
 
@@ -15,7 +16,7 @@ BENCH    ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog compare growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -107,6 +108,24 @@ chaos-processes:
 backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -count=1 -v -timeout 1h ./internal/backlogtest -program $(abspath $(BIN))/shoal
+
+# Shoal beside a relay, and beside mosquitto and mochi (`make mochi`) where they are installed. Linux only. ROWS, ONLY, RUNS and
+# DURATION narrow it down; see docs/performance.md. `make growth` has Shoal's costs at 1, 10 and 100 times the size, and with 1 to 7 nodes.
+RESULTS ?= $(BIN)/results
+growth: RUNS ?= 3
+compare growth:
+	go build -o $(RESULTS)/ ./cmd/shoal ./internal/loadtest/mqttload
+	PATH="$(BIN):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
+		--rows '$(ROWS)' --columns '$(ONLY)' $(RUNS:%=--runs %) $(DURATION:%=--duration %)
+
+# Copies the tables that `make compare` and `make growth` have completed, and the chart, into the documentation.
+performance-docs:
+	go run ./internal/loadtest/mqttload docs $(RESULTS) .
+
+# mochi's own program, outside this module.
+mochi:
+	GOBIN=$(BIN)/mochi-$(MOCHI) go install github.com/mochi-mqtt/server/v2/cmd@$(MOCHI)
+	ln -sf mochi-$(MOCHI)/cmd $(BIN)/mochi
 
 # A hundred thousand connections that misbehave, beside one that does not.
 hostile:

@@ -53,7 +53,7 @@ func Conn(ctx context.Context, cfg Config) (*Report, error) {
 	defer cancel()
 	n := cfg.Subscribers
 	cfg.Publishers = 0
-	perProcess, err := fileLimit()
+	perProcess, err := RaiseFileLimit()
 	if err != nil {
 		return nil, err
 	}
@@ -205,9 +205,9 @@ func perConn(n int64, conns int) float64 {
 	return round(float64(n)/float64(conns), 0)
 }
 
-// fileLimit raises the soft limit of open files as far as allowed, and returns
+// RaiseFileLimit raises the soft limit of open files as far as allowed, and returns
 // how many connections one process can hold.
-func fileLimit() (int, error) {
+func RaiseFileLimit() (int, error) {
 	var l syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l); err != nil {
 		return 0, fmt.Errorf("getrlimit: %w", err)
@@ -363,7 +363,7 @@ const WorkerCommand = "conn-worker"
 // Worker is a process started by startProcess: it reads its configuration from
 // in, reports to out, and lets its connections go when in ends.
 func Worker(ctx context.Context, in io.Reader, out io.Writer) error {
-	if _, err := fileLimit(); err != nil {
+	if _, err := RaiseFileLimit(); err != nil {
 		return err
 	}
 	br := bufio.NewReader(in)

@@ -1,0 +1,239 @@
+//go:build linux
+
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// startTimeout is the time in which a broker must accept clients.
+const startTimeout = time.Minute
+
+// A deployment is a broker or a cluster that runs for one measurement.
+type deployment struct {
+	dir       string
+	cert, key string // empty without TLS
+	nextPort  int
+	addrs     []string // for clients, one for each process
+	processes []*process
+}
+
+type process struct {
+	cmd   *exec.Cmd
+	log   string
+	ended chan struct{}
+}
+
+// port returns a port that is free on 127.0.0.1.
+func (d *deployment) port() string {
+	for ; d.nextPort < 1<<16; d.nextPort++ {
+		port := strconv.Itoa(d.nextPort)
+		if l, err := net.Listen("tcp", local(port)); err == nil {
+			_ = l.Close()
+			d.nextPort++
+			return port
+		}
+	}
+	return "none" // the broker reports that
+}
+
+func local(port string) string { return "127.0.0.1:" + port }
+
+// start starts the broker of a cell, and returns when it accepts clients.
+func (d *deployment) start(ctx context.Context, program string, cell Cell) error {
+	if cell.Broker == shoal {
+		return d.startShoal(ctx, program, cell)
+	}
+	port := d.port()
+	var args []string
+	switch cell.Broker {
+	case relay:
+		args = []string{"relay", "--listen", local(port)}
+	case mochi:
+		tcp, ws := port, d.port()
+		if cell.Transport == "ws" {
+			tcp, ws = ws, tcp
+		}
+		args = []string{
+			"-tcp", local(tcp), "-ws", local(ws), "-info", local(d.port()),
+			"-tls-cert-file", d.cert, "-tls-key-file", d.key,
+		}
+	case mosquitto:
+		// By default, mosquitto drops messages beyond 1,000 for a client, and delays small packets.
+		conf := "allow_anonymous true\nmax_queued_messages 0\nset_tcp_nodelay true\n" +
+			"connection_messages false\nuser root\n"
+		if cell.Transport == "ws" { // mosquitto 2.0 does not start with only a WebSocket listener
+			conf += "listener " + d.port() + " 127.0.0.1\n"
+		}
+		conf += "listener " + port + " 127.0.0.1\n"
+		switch cell.Transport {
+		case "tls":
+			conf += "certfile " + d.cert + "\nkeyfile " + d.key + "\n"
+		case "ws":
+			conf += "protocol websockets\nsocket_domain ipv4\n"
+		}
+		args = []string{"-c", filepath.Join(d.dir, "mosquitto.conf")}
+		if err := os.WriteFile(args[1], []byte(conf), 0o600); err != nil {
+			return err
+		}
+	}
+	if err := d.run(program, local(port), nil, args); err != nil {
+		return err
+	}
+	return d.await(ctx, func() bool {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", local(port))
+		return err == nil && c.Close() == nil
+	})
+}
+
+func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) error {
+	// The default reserve would not leave 19,500 of 20,000 file descriptors to clients.
+	env := []string{"SHOAL_LIMITS_FILE_RESERVE=200"}
+	if d.cert != "" {
+		env = append(env, "SHOAL_MQTT_TLS_SERVER_CERT="+d.cert, "SHOAL_MQTT_TLS_SERVER_KEY="+d.key)
+	}
+	var first string
+	var infos []string
+	for i := range max(1, cell.Nodes) {
+		name, tcp, ws, info := "n"+strconv.Itoa(
+			i+1,
+		), local(
+			d.port(),
+		), local(
+			d.port(),
+		), local(
+			d.port(),
+		)
+		args := []string{
+			"-data-dir",
+			filepath.Join(d.dir, name),
+			"-tcp",
+			tcp,
+			"-ws",
+			ws,
+			"-http",
+			info,
+		}
+		if cell.Nodes > 0 {
+			gossip := d.port()
+			args = append(args, "-node-name", name, "-gossip-port", gossip,
+				"-raft-port", d.port(), "-grpc-port", d.port())
+			if i == 0 {
+				first, args = local(gossip), append(args, "-raft-bootstrap")
+			} else {
+				args = append(args, "-members", first)
+			}
+		}
+		addr := tcp
+		if cell.Transport == "ws" {
+			addr = ws
+		}
+		if err := d.run(program, addr, env, args); err != nil {
+			return err
+		}
+		infos = append(infos, info)
+	}
+	for _, info := range infos {
+		if err := d.await(ctx, func() bool { return isReady(ctx, info) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func isReady(ctx context.Context, info string) bool {
+	request, err := http.NewRequestWithContext(
+		ctx,
+		http.MethodGet,
+		"http://"+info+"/readyz",
+		http.NoBody,
+	)
+	if err != nil {
+		return false
+	}
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+}
+
+func (d *deployment) run(program, addr string, env, args []string) error {
+	log, err := os.CreateTemp(d.dir, "log")
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	cmd := exec.Command(program, args...)
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = d.dir, append(os.Environ(), env...), log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	p := &process{cmd: cmd, log: log.Name(), ended: make(chan struct{})}
+	go func() {
+		_ = cmd.Wait() // it is killed in the end
+		close(p.ended)
+	}()
+	d.addrs, d.processes = append(d.addrs, addr), append(d.processes, p)
+	return nil
+}
+
+// await returns when ready does, or with an error if a process has ended.
+func (d *deployment) await(ctx context.Context, ready func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	for !ready() {
+		for _, p := range d.processes {
+			select {
+			case <-p.ended:
+				log, _ := os.ReadFile(p.log)
+				return errors.New("the broker has ended: " + lastLine(log))
+			default:
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("the broker is not ready: %w", ctx.Err())
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	return nil
+}
+
+func lastLine(text []byte) string {
+	s := strings.TrimSpace(string(text))
+	return s[strings.LastIndexByte(s, '\n')+1:]
+}
+
+func (d *deployment) stop() {
+	for _, p := range d.processes {
+		_ = p.cmd.Process.Kill() // it may have ended
+		<-p.ended
+	}
+}
+
+// args returns the flags that point mqttload to the deployment.
+func (d *deployment) args(cell Cell) []string {
+	var pids []string
+	for _, p := range d.processes {
+		pids = append(pids, strconv.Itoa(p.cmd.Process.Pid))
+	}
+	args := []string{"--pid", strings.Join(pids, ",")}
+	if cell.Transport != "" {
+		args = append(args, "--transport", cell.Transport, "--ca", d.cert)
+	}
+	if cell.Across && len(d.addrs) > 1 {
+		return append(args, "--pub", d.addrs[0], "--sub", d.addrs[1])
+	}
+	return append(args, "--pub", strings.Join(d.addrs, ","))
+}

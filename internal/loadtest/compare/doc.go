@@ -1,0 +1,4 @@
+// Package compare measures tables of scenarios against brokers that it starts as processes, and
+// writes the results as Markdown and as a chart. Each measurement has a new broker, and the brokers
+// of a row take turns, so that a change in the machine's speed affects them all.
+package compare

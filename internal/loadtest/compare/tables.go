@@ -1,0 +1,217 @@
+//go:build linux
+
+package compare
+
+import (
+	"fmt"
+	"strconv"
+)
+
+// A Table has rows with the same columns.
+type Table struct {
+	Name    string // of its block in the documentation
+	Columns []string
+	// Ratios are the columns by which the last column is divided.
+	Ratios []string
+	Rows   []Row
+	// Rivals means that the columns are different brokers: the best is marked, and there is a chart.
+	Rivals bool
+}
+
+// A Row is a scenario, and the figures that it yields.
+type Row struct {
+	ID      string
+	Title   string
+	Figures []Figure
+	Cells   []Cell
+}
+
+// A Cell is what runs for one column of a row.
+type Cell struct {
+	Column string
+	Broker string
+	Nodes  int // of a cluster; 0 for a single broker
+	// Args are those of mqttload without the addresses. DURATION stands for the measured time.
+	Args      string
+	Transport string
+	// Across puts the publishers on one node and the subscribers on another. Otherwise the clients
+	// are spread over all nodes.
+	Across bool
+}
+
+// A Figure is a value in the report of mqttload.
+type Figure struct {
+	Key   string
+	Title string
+	Unit  string
+	More  bool // more is better
+}
+
+// The brokers.
+const (
+	relay     = "relay"
+	mosquitto = "mosquitto"
+	mochi     = "mochi"
+	shoal     = "Shoal"
+)
+
+var (
+	perMessage    = Figure{Key: "broker_cpu_us_per_msg", Title: "CPU per message", Unit: "µs"}
+	perConnection = Figure{Key: "broker_cpu_us_per_conn", Title: "CPU per connection", Unit: "µs"}
+	perFilter     = Figure{Key: "broker_cpu_us_per_sub", Title: "CPU per filter", Unit: "µs"}
+	perSession    = Figure{Key: "broker_cpu_us_per_session", Title: "CPU per session", Unit: "µs"}
+	perStore      = Figure{Key: "broker_cpu_us_per_store", Title: "CPU to store one", Unit: "µs"}
+	latency       = Figure{Key: "p99_us", Title: "p99 latency", Unit: "µs"}
+	handshakes    = Figure{Key: "conn/s", Title: "handshakes per second", More: true}
+	idleBytes     = Figure{Key: "broker_bytes_per_conn", Title: "memory of each", Unit: "B"}
+	filterBytes   = Figure{Key: "broker_bytes_per_sub", Title: "memory of each", Unit: "B"}
+	retainedBytes = Figure{Key: "broker_bytes_per_retained", Title: "memory of each", Unit: "B"}
+	sessionBytes  = Figure{
+		Key: "broker_bytes_per_session", Title: "memory of each, on each node", Unit: "B",
+	}
+)
+
+const (
+	timed      = " --qos 1 --duration DURATION --warmup 200ms"
+	oneAtATime = "pairs --n 100 --window 1 --batch 1" + timed
+	batched    = "pairs --n 100" + timed
+	steady     = "pairs --n 50 --rate 5000" + timed
+	hold       = " --hold 3s"
+)
+
+// Comparison returns the tables of `make compare`.
+func Comparison() []Table {
+	brokers := []string{relay, mosquitto, mochi, shoal}
+	row := func(id, title, transport, args string, figures ...Figure) Row {
+		r := Row{ID: id, Title: title, Figures: figures}
+		for _, b := range brokers {
+			if b != relay || transport == "tcp" {
+				r.Cells = append(
+					r.Cells,
+					Cell{Column: b, Broker: b, Args: args, Transport: transport},
+				)
+			}
+		}
+		return r
+	}
+	rivals := Table{
+		Name:    "brokers",
+		Columns: brokers,
+		Ratios:  brokers[:3],
+		Rivals:  true,
+		Rows: []Row{
+			row("idle", "19,500 idle connections", "tcp", "conn --n 19500"+hold, idleBytes),
+			row("single", "100 pairs, one message at a time", "tcp", oneAtATime, perMessage),
+			row("steady", "5,000 messages/s", "tcp", steady, perMessage, latency),
+			row("batched", "100 pairs, batched", "tcp", batched, perMessage),
+			row("large", "100 pairs, batched, 1 kB", "tcp", batched+" --size 1024", perMessage),
+			row("fanin", "500 publishers to one subscriber", "tcp",
+				"fanin --publishers 500 --e2e-window 16"+timed, perMessage),
+			row("filters", "100,000 filters", "tcp",
+				"subs --clients 100 --filters 1000 --publishers 0 --settle 500ms", filterBytes),
+		},
+	}
+	for _, t := range [][2]string{{"tls", "TLS"}, {"ws", "WebSocket"}} {
+		id, name := t[0], t[1]
+		rivals.Rows = append(rivals.Rows,
+			row(id+"-idle", name+", 5,000 idle connections", id, "conn --n 5000"+hold,
+				idleBytes, perConnection, handshakes),
+			row(id+"-single", name+", one message at a time", id, oneAtATime, perMessage),
+			row(id+"-batched", name+", batched", id, batched, perMessage))
+	}
+
+	const one, three = "single broker", "three nodes"
+	pair := func(id, title, args string, across bool, figures ...Figure) Row {
+		return Row{ID: id, Title: title, Figures: figures, Cells: []Cell{
+			{Column: one, Broker: shoal, Args: args},
+			{Column: three, Broker: shoal, Args: args, Nodes: 3, Across: across},
+		}}
+	}
+	return []Table{rivals, {
+		Name: "cluster", Columns: []string{one, three}, Ratios: []string{one}, Rows: []Row{
+			pair("cluster-steady", "5,000 messages/s from one node to another", steady, true,
+				perMessage),
+			pair("cluster-batched", "100 pairs from one node to another, batched", batched, true,
+				perMessage),
+			pair("cluster-connect", "15,000 new connections", "conn --n 15000 --hold 0", false,
+				perConnection, handshakes),
+			pair("cluster-sessions", "50,000 absent sessions with one subscription",
+				"sessions --n 50000 --settle 1s", false, sessionBytes, perSession),
+		},
+	}}
+}
+
+// Growth returns the tables of `make growth`.
+func Growth() []Table {
+	sizes := []string{"1 ×", "10 ×", "100 ×"}
+	// format has a %d for the number that grows.
+	row := func(id, title, format string, n, nodes int, figures ...Figure) Row {
+		r := Row{ID: id, Title: title, Figures: figures}
+		for _, column := range sizes {
+			r.Cells = append(r.Cells,
+				Cell{Column: column, Broker: shoal, Nodes: nodes, Args: fmt.Sprintf(format, n)})
+			n *= 10
+		}
+		return r
+	}
+	load := Table{Name: "growth", Columns: sizes, Ratios: sizes[:1], Rows: []Row{
+		row("connections", "190 idle connections", "conn --n %d"+hold, 190, 0,
+			perConnection, idleBytes),
+		row("pairs", "90 pairs, 5,000 messages/s", "pairs --n %d --rate 5000"+timed, 90, 0,
+			perMessage),
+		row(
+			"filters",
+			"100,000 filters, two thirds with wildcards",
+			"subs --clients %d --filters 1000 --wildcard mix --window 4 --publishers 8"+timed,
+			100,
+			0,
+			perFilter,
+			filterBytes,
+			perMessage,
+		),
+		row("retained", "10,000 retained messages", "retained --qos 1 --count %d", 10_000, 0,
+			perStore, retainedBytes, perMessage),
+		row(
+			"group",
+			"100 members of a group, 5,000 messages/s",
+			"fanin --share g --publishers 10 --subscribers %d --rate 5000"+timed,
+			100,
+			0,
+			perMessage,
+		),
+		row(
+			"sessions",
+			"5,000 absent sessions on three nodes",
+			"sessions --settle 1s --n %d",
+			5000,
+			3,
+			perSession,
+			sessionBytes,
+		),
+	}}
+
+	nodes := Table{Name: "nodes", Columns: []string{"1", "3", "5", "7"}, Ratios: []string{"1"}}
+	add := func(id, title, args string, across bool, figures ...Figure) {
+		r := Row{ID: id, Title: title, Figures: figures}
+		for _, column := range nodes.Columns {
+			n, _ := strconv.Atoi(column)
+			r.Cells = append(r.Cells,
+				Cell{Column: column, Broker: shoal, Nodes: n, Args: args, Across: across})
+		}
+		nodes.Rows = append(nodes.Rows, r)
+	}
+	add("nodes-steady", "5,000 messages/s from one node to another", steady, true, perMessage)
+	add("nodes-batched", "100 pairs from one node to another, batched", batched, true, perMessage)
+	add("nodes-persistent", "the same with persistent sessions", batched+" --persistent", true,
+		perMessage)
+	add("nodes-connect", "15,000 new connections", "conn --n 15000 --hold 0", false,
+		perConnection, handshakes)
+	add(
+		"nodes-filters",
+		"100,000 filters",
+		"subs --clients 100 --filters 1000 --publishers 0",
+		false,
+		perFilter,
+	)
+	return []Table{load, nodes}
+}
