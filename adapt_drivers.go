@@ -45,6 +45,13 @@ func (a storageAdapter) Advice() []string {
 	return nil
 }
 
+func (a storageAdapter) Paged() bool { return isPaged(a.Storage) }
+
+func (a storageAdapter) Full(ctx context.Context) bool {
+	teller, ok := a.Storage.(FullTeller)
+	return ok && teller.Full(ctx)
+}
+
 func (a storageAdapter) Runs(ctx context.Context) ([]string, error) {
 	if teller, ok := a.Storage.(RunTeller); ok {
 		return teller.Runs(ctx)

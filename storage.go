@@ -56,6 +56,14 @@ type Storage interface {
 type Op struct {
 	Space      string
 	Key, Value []byte
+
+	// The broker sets Body and End only for a [FencedStorage] that is also a [PagedStorage].
+
+	// Body is the rest of the value: Scan passes Value and Body as one. Many entries may have
+	// equal Bodies, so the store should keep each only once.
+	Body []byte
+	// End makes the deletion of Key that of all entries from Key up to, but not including, End.
+	End []byte
 }
 
 // Check returns an error if the operation is invalid. Drivers call it for all operations of a
@@ -68,6 +76,10 @@ func (op *Op) Check() error {
 		return errors.New("value without a key")
 	case op.Key != nil && len(op.Key) == 0:
 		return errors.New("empty key")
+	case op.Body != nil && op.Value == nil:
+		return errors.New("body without a value")
+	case op.End != nil && (op.Key == nil || op.Value != nil):
+		return errors.New("end of a range in an operation that deletes no key")
 	}
 	return nil
 }
@@ -80,8 +92,9 @@ type Opener interface {
 }
 
 // PagedStorage is for authors of Storage drivers: an optional interface of a [Storage] from which a
-// broker without a cluster may read while it runs. If Paged returns true, the broker keeps the
-// backlogs of persistent sessions only in the store, and stores a body once for all of them.
+// broker may read while it runs. If Paged returns true, the broker keeps the backlogs of persistent
+// sessions only in the store, and stores a body once for all of them. A [FencedStorage] must then
+// implement Op.Body and Op.End.
 //
 // Scan is then called at any time, also concurrently and during a Commit. It must pass everything
 // from Commits that have returned, and should be cheap if fn stops it after the first entry.
@@ -92,6 +105,14 @@ type PagedStorage interface {
 func isPaged(s Storage) bool {
 	paged, ok := s.(PagedStorage)
 	return ok && paged.Paged()
+}
+
+// FullTeller is for authors of Storage drivers: an optional interface of a [Storage] that has a
+// limit, and keeps a reserve beyond it. While Full returns true, the broker refuses messages that
+// it would have to store, and commits the small changes with which clients empty their queues. It
+// calls Full after each Commit, and at least once a second while the answer is true.
+type FullTeller interface {
+	Full(ctx context.Context) bool
 }
 
 // StorageAdviser is for authors of Storage drivers: an optional interface of a [Storage] that can

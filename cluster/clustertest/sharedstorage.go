@@ -24,6 +24,8 @@ type SharedStorage struct {
 	run    int         // number of restarts; see Backup
 	away   error       // the result of every call, unless it is nil
 	full   error       // the result of every write, unless it is nil
+	paged  bool        // see Page
+	filled bool        // see Fill
 	lost   func() bool // decides whether a blocked write is lost; see Crash
 	// gate blocks all calls until it is closed. It is nil if calls are not blocked.
 	gate  chan struct{}
@@ -46,6 +48,21 @@ func NewSharedStorage() *SharedStorage {
 
 // WithSharedStorage gives all nodes the same storage.
 func WithSharedStorage(s *SharedStorage) Option { return func(o *options) { o.shared = s } }
+
+// Page makes the store a [shoal.PagedStorage] for the nodes that start from now on. Empty and
+// Backup then lose the backlogs.
+func (s *SharedStorage) Page() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.paged = true
+}
+
+// Fill makes the store say that it is full, or no longer; see [shoal.FullTeller].
+func (s *SharedStorage) Fill(full bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.filled = full
+}
 
 // Fail makes all further calls return err, like a server that is not running. Fail(nil) ends
 // this.
@@ -169,6 +186,20 @@ var _ shoal.FencedStorage = (*sharedHandle)(nil)
 // Shared implements shoal.SharedStorage.
 func (h *sharedHandle) Shared() bool { return true }
 
+// Paged implements shoal.PagedStorage.
+func (h *sharedHandle) Paged() bool {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	return h.s.paged
+}
+
+// Full implements shoal.FullTeller.
+func (h *sharedHandle) Full(context.Context) bool {
+	h.s.mu.Lock()
+	defer h.s.mu.Unlock()
+	return h.s.filled
+}
+
 // Runs implements shoal.RunTeller.
 func (h *sharedHandle) Runs(ctx context.Context) (runs []string, err error) {
 	err = h.read(ctx, func() { runs = []string{strconv.Itoa(h.s.run)} })
@@ -232,7 +263,10 @@ func (h *sharedHandle) CommitFenced(ctx context.Context, ops []shoal.Op,
 		if err := op.Check(); err != nil {
 			return nil, fmt.Errorf("clustertest: commit: space %q: %w", op.Space, err)
 		}
-		own := shoal.Op{Space: op.Space, Key: slices.Clone(op.Key), Value: slices.Clone(op.Value)}
+		own := shoal.Op{
+			Space: op.Space, Key: slices.Clone(op.Key), End: slices.Clone(op.End),
+			Value: append(slices.Clone(op.Value), op.Body...),
+		}
 		bySpace[op.Space] = append(bySpace[op.Space], own)
 	}
 	for space := range fences {
@@ -317,7 +351,13 @@ func (s *SharedStorage) applyOne(op *shoal.Op) {
 		delete(s.spaces, op.Space)
 		return
 	case op.Value == nil:
-		delete(entries, string(op.Key))
+		if op.End == nil {
+			delete(entries, string(op.Key))
+		} else {
+			maps.DeleteFunc(entries, func(key string, _ []byte) bool {
+				return string(op.Key) <= key && key < string(op.End)
+			})
+		}
 		if len(entries) == 0 {
 			delete(s.spaces, op.Space)
 		}

@@ -18,6 +18,7 @@ func TestSharedStorageContract(t *testing.T) {
 	storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
 		if stores[dir] == nil {
 			stores[dir] = clustertest.NewSharedStorage()
+			stores[dir].Page()
 		}
 		return stores[dir].Storage("c01")
 	}, storagetest.Persistent())

@@ -21,7 +21,8 @@ import (
 // errCannotStore refuses a message that must be stored while the store fails.
 var errCannotStore = &errs.Error{
 	ReasonCode: packets.ImplementationSpecificError,
-	Reason:     "the broker's store fails, and the message would have to be kept; publish it again later",
+	Reason: "the broker's store fails or is full, and the message would have to be kept; " +
+		"publish it again later",
 }
 
 // errCannotStoreSubscription refuses a subscription of a persistent session while the store fails.
@@ -33,14 +34,15 @@ var errCannotStoreSubscription = &errs.Error{
 // cannotStore reports whether the store fails and the routed message must be stored.
 func (b *Broker) cannotStore(batch *Batch) bool {
 	writer := b.journal.KVWriter()
-	if writer == nil || !writer.Refuses() {
+	if writer == nil || !writer.RefusesMore() {
 		return false
 	}
 	r := &batch.routed
 	switch {
-	case r.packet.Retain && (r.packet.QoS > 0 || writer.Full()):
+	case r.packet.Retain && (r.packet.QoS > 0 || writer.Full() || writer.AtLimit()) &&
+		(len(r.packet.Payload) > 0 || writer.Refuses()): // a deletion makes room
 		return true
-	case r.packet.QoS == 2 && r.from != nil && r.from.checkPersistent():
+	case r.packet.QoS == 2 && r.from != nil && r.from.checkPersistent() && writer.Refuses():
 		// its packet identifier must be stored
 		return true
 	case r.QoS() == 0:

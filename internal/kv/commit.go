@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -31,16 +32,24 @@ func (w *Writer) Run(ctx context.Context) {
 			w.failWaiters()
 			return
 		}
+		if time.Since(w.limitCheckedAt) >= capacityInterval {
+			w.checkLimit(ctx)
+		}
+		var pause time.Duration
 		for more := true; more; more = w.commit(ctx) {
 			if left := w.untilDue(); left > 0 && !w.health.fails() {
-				retry.Reset(left)
+				pause = left
 				break
 			}
 		}
 		if w.health.fails() {
 			w.mu.Lock()
-			pause := w.health.pause
+			pause = w.health.pause
 			w.mu.Unlock()
+		} else if w.AtLimit() {
+			pause = min(cmp.Or(pause, capacityInterval), capacityInterval)
+		}
+		if pause > 0 {
 			retry.Reset(pause)
 		}
 	}
@@ -97,6 +106,7 @@ func (w *Writer) commit(life context.Context) (more bool) {
 			return false
 		}
 		w.CommitTime.Observe(time.Since(began))
+		w.checkLimit(life)
 	}
 	waiters := w.committed(units)
 	wait := ack.NewPending(func(code packets.ReasonCode) { finishAll(waiters, code) })
@@ -253,7 +263,7 @@ func compacted(units []unit) []unit {
 
 // withoutReplaced returns ops without those that later ones replace.
 func withoutReplaced(ops []Op) []Op {
-	type place struct{ space, key string }
+	type place struct{ space, key, end string }
 	later := make(map[place]struct{})
 	dropped := make(map[string]struct{})
 	var kept []Op
@@ -267,7 +277,7 @@ func withoutReplaced(ops []Op) []Op {
 			kept = append(kept, *op)
 			continue
 		}
-		p := place{op.Space, string(op.Key)}
+		p := place{op.Space, string(op.Key), string(op.End)}
 		if _, is := later[p]; !is {
 			later[p] = struct{}{}
 			kept = append(kept, *op)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/packets"
@@ -31,6 +32,9 @@ type FencedWriter struct {
 	proposing *waiters // for the records being proposed; nil if there are none. Guarded by mu
 	// staleChecks are the calls of stale that are not done. Guarded by mu.
 	staleChecks []*waiters
+	// lastBody is the first byte of the last Op.Body. Guarded by mu.
+	lastBody *byte
+	settling settling
 }
 
 // Store returns the store, for reads and for writes that need no order.
@@ -54,6 +58,7 @@ func NewFencedWriter(s FencedStorage, log *slog.Logger,
 ) *FencedWriter {
 	w := &FencedWriter{store: s, stale: stale, proposeDedup: proposeDedup}
 	w.init(log, FailureTimeout, FailureTimeout)
+	w.teller, _ = s.(FullTeller)
 	w.put, w.afterCommit = w.putFenced, func(wait *ack.Pending) {
 		w.awaitStaleChecks(nil, wait)
 		w.awaitDedupRecords(nil, wait)
@@ -71,6 +76,14 @@ func (w *FencedWriter) Write(space string, fence Fence, dedupRecord []byte, ops 
 		bytes: len(dedupRecord) + sizeOf(ops),
 	}
 	w.mu.Lock()
+	if len(ops) == 1 && len(ops[0].Body) > 0 {
+		// The entries of one message for many sessions have the same body, which counts once.
+		body := ops[0].Body
+		if &body[0] == w.lastBody {
+			u.bytes -= len(body)
+		}
+		w.lastBody = &body[0]
+	}
 	w.add(u)
 	w.mu.Unlock()
 	w.signal()
@@ -86,6 +99,11 @@ func (w *FencedWriter) putFenced(ctx context.Context,
 	if err != nil {
 		return nil, err
 	}
+	bytes := 0
+	for i := range units {
+		bytes += units[i].bytes
+	}
+	w.settle(time.Time{}, bytes)
 	var stale []StaleSpace
 	for _, name := range names {
 		stale = append(stale, StaleSpace{name, fences[name]})
@@ -180,7 +198,7 @@ func mergeUnits(units []unit) ([]Op, map[string]Fence) {
 			fences[u.space] = u.fence
 		}
 	}
-	var ops []Op
+	ops := make([]Op, 0, 2*len(units))
 	for i := range units {
 		if u := &units[i]; u.fence == fences[u.space] {
 			ops = append(ops, u.ops...)

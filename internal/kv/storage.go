@@ -16,6 +16,17 @@ type Storage interface {
 type Op struct {
 	Space      string
 	Key, Value []byte
+	Body, End  []byte
+}
+
+// PagedStorage is the internal form of shoal.PagedStorage, which has the documentation.
+type PagedStorage interface {
+	Paged() bool
+}
+
+// FullTeller is the internal form of shoal.FullTeller, which has the documentation.
+type FullTeller interface {
+	Full(ctx context.Context) bool
 }
 
 // Opener is the internal form of shoal.Opener, which has the documentation.

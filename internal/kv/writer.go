@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
@@ -32,6 +33,10 @@ type Writer struct {
 	delay       time.Duration // of changes that nobody waits for; see lazy.go
 	log         *slog.Logger
 	health      health
+
+	teller                       FullTeller // nil if the store is none
+	atLimit                      atomic.Bool
+	limitCheckedAt, fullLoggedAt time.Time // only Run uses these
 
 	mu         sync.Mutex
 	units      []unit
@@ -96,6 +101,7 @@ const (
 func NewWriter(s Storage, log *slog.Logger) *Writer {
 	w := new(Writer)
 	w.init(log, localCommitTimeout, 0)
+	w.teller, _ = s.(FullTeller)
 	w.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
 		ops := units[0].ops
 		for i := range units[1:] {
@@ -158,7 +164,8 @@ func (w *Writer) grow(size int) {
 // sizeOf returns the approximate memory that ops need, in bytes.
 func sizeOf(ops []Op) (size int) {
 	for i := range ops {
-		size += opCost + len(ops[i].Space) + len(ops[i].Key) + len(ops[i].Value)
+		op := &ops[i]
+		size += opCost + len(op.Space) + len(op.Key) + len(op.Value) + len(op.Body)
 	}
 	return size
 }

@@ -14,9 +14,9 @@ import (
 )
 
 // A shared store can lose its data and continue to work: it may have been emptied, or restarted
-// with an empty disk or an old backup. The nodes still have their sessions in memory, and
-// everything else in the replicated log. So nothing that was acknowledged fails if they write
-// it again.
+// with an empty disk or an old backup. The nodes still have their sessions in memory, except for
+// backlogs that have settled (kv/settle.go), and everything else in the replicated log. They write
+// all that again.
 //
 // To notice this, every node writes a canary into the store, a number that grows, and checks every
 // second whether it is there. If it is missing, or is older than the last number that the store has
@@ -82,6 +82,7 @@ func (w *Writer) runCanary(rewriteSessions func(context.Context) (int, error)) {
 func (c *Canary) check() {
 	ctx, cancel := context.WithTimeout(c.writer.member.Context(), kv.FailureTimeout)
 	defer cancel()
+	began := time.Now()
 	if c.confirmed > 0 {
 		present, err := c.isPresent(ctx)
 		if err != nil {
@@ -132,6 +133,7 @@ func (c *Canary) check() {
 			c.lost = false
 			c.rewrite()
 		}
+		c.writer.shared.FoundIntact(began)
 	}
 }
 

@@ -61,7 +61,7 @@ func (n *clusterNode) serveFailedSequences(r *codec.Reader) ([]byte, error) {
 // recovers meanwhile: a message must not be accepted after one that was refused, because the
 // publisher sends the refused one again.
 type storeView struct {
-	refuses    bool             // see health.refuses
+	refuses    bool             // see kv.Writer.RefusesMore
 	unreadable *unreadableIndex // sessions that cannot be read; nil if there are none
 }
 
@@ -70,7 +70,7 @@ type storeView struct {
 // node leaves the cluster before that.
 func (p sharedPlacement) viewStore(node string, index uint64) (v storeView, err error) {
 	n := p.n
-	if v.refuses = p.log.Refuses(); !v.refuses {
+	if v.refuses = p.log.RefusesMore(); !v.refuses {
 		err = n.Forwarder.AwaitRejectionsKnown(node)
 	}
 	// Sessions that have been read meanwhile may not exist yet.

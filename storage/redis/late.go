@@ -2,8 +2,6 @@ package redis
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -17,15 +15,20 @@ import (
 // lateTime is how long the server knows that a call is void.
 const lateTime = time.Hour
 
-// voidKey returns the name of a key that makes a call void for one Space, if it exists. order is
-// the name of the Space's sorted set.
-func voidKey(order, number string) string {
-	return strings.TrimSuffix(order, orderSuffix) + ":void:" + number
-}
+// voidKey returns the name of a key that makes a call void for the Space with this tag, if it
+// exists.
+func voidKey(tag, number string) string { return tag + ":void:" + number }
+
+// voidScript creates the key in KEYS for ARGV[1] milliseconds. The deletion comes first so that a
+// full server accepts it; see full.go.
+var voidScript = newScript(`
+redis.call('UNLINK', KEYS[1])
+redis.call('SET', KEYS[1], '', 'PX', ARGV[1])
+return 0`)
 
 // fail records a call of Commit that has failed, unless the server has answered it.
 func (s *Store) fail(err error, voids []string) {
-	if _, answered := rueidis.IsRedisErr(err); answered || errors.Is(err, ErrOvertaken) {
+	if _, answered := rueidis.IsRedisErr(err); answered {
 		return
 	}
 	s.mu.Lock()
@@ -42,11 +45,11 @@ func (s *Store) voidFailed(ctx context.Context, client rueidis.Client) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	cmds := make(rueidis.Commands, len(failed))
+	calls := make([]rueidis.LuaExec, len(failed))
 	for i, key := range failed {
-		cmds[i] = client.B().Set().Key(key).Value("").Px(lateTime).Build()
+		calls[i] = rueidis.LuaExec{Keys: []string{key}, Args: []string{milliseconds(lateTime)}}
 	}
-	for _, result := range client.DoMulti(ctx, cmds...) {
+	for _, result := range voidScript.run(ctx, client, calls) {
 		if err := result.Error(); err != nil {
 			s.mu.Lock()
 			s.failed = append(s.failed, failed...)

@@ -17,8 +17,6 @@ import (
 // servers at each call, and fails if any replica is down.
 type script struct{ text, digest string }
 
-var plainCommit, fencedCommit = newScript(commitScript), newScript(fencedScript)
-
 func newScript(text string) script {
 	digest := sha1.Sum([]byte(text)) //nolint:gosec // Redis names scripts by it
 	return script{text, hex.EncodeToString(digest[:])}
@@ -56,7 +54,7 @@ func (s script) run(ctx context.Context, client rueidis.Client,
 // does not use ROLE, which is among the dangerous commands that many users may not run.
 func primaries(ctx context.Context, client rueidis.Client) (map[string]rueidis.Client, error) {
 	nodes := client.Nodes()
-	if client.Mode() != rueidis.ClientModeCluster {
+	if !isCluster(client) {
 		return nodes, nil
 	}
 	if found := slotOwners(ctx, client, nodes); len(found) > 0 {

@@ -18,13 +18,17 @@ func (m model) apply(op shoal.Op) {
 	switch {
 	case op.Key == nil:
 		delete(m, op.Space)
+	case op.End != nil:
+		maps.DeleteFunc(m[op.Space], func(key, _ string) bool {
+			return string(op.Key) <= key && key < string(op.End)
+		})
 	case op.Value == nil:
 		delete(m[op.Space], string(op.Key))
 	default:
 		if m[op.Space] == nil {
 			m[op.Space] = map[string]string{}
 		}
-		m[op.Space][string(op.Key)] = string(op.Value)
+		m[op.Space][string(op.Key)] = string(op.Value) + string(op.Body)
 	}
 }
 

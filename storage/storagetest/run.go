@@ -57,6 +57,8 @@ func Run(t *testing.T, open func(t *testing.T, dir string) shoal.Storage, opts .
 		{"FenceRefused", testFenceRefused},
 		{"FenceRace", testFenceRace},
 		{"Spaces", testSpaces},
+		{"BodiesAndRanges", testBodiesAndRanges},
+		{"LongRange", testLongRange},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(t, s) })
 	}

@@ -1,0 +1,81 @@
+package redis_test
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/redis/rueidis"
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testservers"
+)
+
+// console returns a function that sends a command to a server.
+func console(t *testing.T, addr string) func(words ...string) rueidis.RedisResult {
+	t.Helper()
+	c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}, DisableCache: true})
+	require.NoError(t, err)
+	t.Cleanup(c.Close)
+	return func(words ...string) rueidis.RedisResult {
+		result := c.Do(t.Context(), c.B().Arbitrary(words[0]).Args(words[1:]...).Build())
+		require.NoError(t, result.NonRedisError())
+		return result
+	}
+}
+
+// storedBytes returns the memory of all keys of a server.
+func storedBytes(t *testing.T, do func(...string) rueidis.RedisResult) (sum int64) {
+	t.Helper()
+	keys, err := do("KEYS", "*").AsStrSlice()
+	require.NoError(t, err)
+	for _, key := range keys {
+		n, _ := do("MEMORY", "USAGE", key, "SAMPLES", "0").AsInt64() // 0 if it is gone
+		sum += n
+	}
+	return sum
+}
+
+func TestBodyIsStoredOnceUntilItsLastEntryEnds(t *testing.T) {
+	t.Parallel()
+	addr := testservers.Redis(t).Addr()
+	do, key := console(t, addr), []byte("k")
+	stores := []shoal.Storage{openStore(t, "redis://"+addr), openStore(t, "redis://"+addr)}
+	const size = 1 << 20
+	ends := []shoal.Op{{}, {Key: key}, {Key: key, End: []byte("l")}, {Key: key, Value: []byte{}}}
+	for last := range ends {
+		for i := range ends {
+			require.NoError(t, stores[i%2].Commit(t.Context(), []shoal.Op{{
+				Space: fmt.Sprint(i), Key: key, Value: []byte{}, Body: bytes.Repeat(key, size),
+			}}))
+		}
+		for i := range ends {
+			require.InDelta(t, size, storedBytes(t, do), size/2)
+			op := ends[(last+1+i)%len(ends)]
+			op.Space = fmt.Sprint(i)
+			require.NoError(t, stores[0].Commit(t.Context(), []shoal.Op{op}))
+		}
+		require.Less(t, storedBytes(t, do), int64(1000))
+	}
+}
+
+func TestFullServerTakesOnlyTheReserve(t *testing.T) {
+	t.Parallel()
+	addr := testservers.Redis(t).Addr()
+	do, st := console(t, addr), openStore(t, "redis://"+addr)
+	require.NoError(t, do("CONFIG", "SET", "appendonly", "no").Error())
+	const size = 16 << 20
+	put := []shoal.Op{{Space: "s", Key: []byte("k"), Value: []byte(strings.Repeat("v", size))}}
+	require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
+	for range (128 << 20) / size {
+		require.NoError(t, st.Commit(t.Context(), put))
+		require.True(t, st.Full(t.Context()))
+	}
+	require.ErrorContains(t, st.Commit(t.Context(), put), "OOM")
+	require.NoError(t, do("CONFIG", "SET", "maxmemory", "0").Error())
+	require.False(t, st.Full(t.Context()))
+	require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
+	require.NoError(t, st.Commit(t.Context(), put))
+}

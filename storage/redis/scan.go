@@ -1,0 +1,162 @@
+package redis
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/redis/rueidis"
+)
+
+// scanScript returns entries of one Space in order. KEYS are its sorted set, its values, its
+// digests, and the bodies. ARGV are the first key as for ZRANGEBYLEX, the greatest number of
+// entries, and the bytes after which to stop. The result is 1 if more entries may follow, and then
+// the key, the value and the body of each entry.
+var scanScript = newScript(`
+local keys = redis.call('ZRANGEBYLEX', KEYS[1], ARGV[1], '+', 'LIMIT', 0, ARGV[2])
+local result, left = {#keys == tonumber(ARGV[2]) and 1 or 0}, tonumber(ARGV[3])
+if #keys == 0 then return result end
+local digests = redis.call('HMGET', KEYS[3], unpack(keys))
+for i, key in ipairs(keys) do
+  if left <= 0 then
+    result[1] = 1
+    break
+  end
+  local value = redis.call('HMGET', KEYS[2], key)[1]
+  local body = digests[i] and redis.call('HMGET', KEYS[4], digests[i])[1]
+  result[3 * i - 1], result[3 * i], result[3 * i + 1] = key, value, body or (not digests[i] and '')
+  left = left - #(value or '') - #(body or '')
+end
+return result`)
+
+// Many calls of Scan want only one entry or a page. So the first batch is small, and each further
+// one is scanGrowth times as large, up to a limit.
+const (
+	firstScanEntries, maxScanEntries = 64, 512
+	firstScanBytes, maxScanBytes     = 4 << 10, 1 << 20
+	scanGrowth                       = 8
+)
+
+// Scan implements shoal.Storage. It reads the entries in batches. Entries that are written or
+// deleted during the Scan may be passed or not. fn may call any method of s.
+func (s *Store) Scan(ctx context.Context, space string, from []byte,
+	fn func(key, value []byte) error,
+) error {
+	start := "-"
+	if len(from) > 0 {
+		start = "[" + string(from)
+	}
+	for entries, size := firstScanEntries, firstScanBytes; ; {
+		list, more, err := s.read(ctx, space, start, entries, size)
+		if err != nil {
+			return fmt.Errorf("redis: scan: space %q: %w", space, err)
+		}
+		for _, e := range list {
+			if err := ctx.Err(); err != nil {
+				return fmt.Errorf("redis: scan: space %q: %w", space, err)
+			}
+			if e.value == nil {
+				continue // the server has evicted it
+			}
+			if err := fn([]byte(e.key), e.value); err != nil {
+				return err
+			}
+		}
+		if !more {
+			return nil
+		}
+		start = "(" + list[len(list)-1].key
+		entries, size = min(scanGrowth*entries, maxScanEntries), min(scanGrowth*size, maxScanBytes)
+	}
+}
+
+// entry is an entry that was read. Its value is nil if a part of it is missing.
+type entry struct {
+	key   string
+	value []byte
+}
+
+// read returns one batch, and whether more entries may follow.
+func (s *Store) read(ctx context.Context, space, start string, entries, size int,
+) (list []entry, more bool, err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, false, err
+	}
+	client, err := s.use()
+	if err != nil {
+		return nil, false, err
+	}
+	tag := s.tag(space)
+	result, err := scanScript.run(ctx, client, []rueidis.LuaExec{{
+		Keys: []string{
+			tag + orderSuffix, tag + entriesSuffix, tag + digestsSuffix, s.bodiesKey(client, tag),
+		},
+		Args: []string{start, strconv.Itoa(entries), strconv.Itoa(size)},
+	}})[0].ToArray()
+	if err != nil {
+		return nil, false, s.closedOr(err)
+	}
+	for fields := range slices.Chunk(result[1:], 3) {
+		var e entry
+		if e.key, err = fields[0].ToString(); err != nil {
+			return nil, false, err
+		}
+		value, noValue := fields[1].ToString()
+		body, noBody := fields[2].ToString()
+		if noValue == nil && noBody == nil {
+			e.value = append(append(make([]byte, 0, len(value)+len(body)), value...), body...)
+		}
+		list = append(list, e)
+	}
+	flag, err := result[0].AsInt64()
+	return list, flag == 1, err
+}
+
+// keysBatch is the approximate number of keys that the server examines for one response to Spaces.
+const keysBatch = 1000
+
+// Spaces implements shoal.FencedStorage. It scans all keys of the database, including those of
+// other programs, which takes about a second for each million keys.
+func (s *Store) Spaces(ctx context.Context, prefix string, fn func(space string) error) error {
+	client, err := s.use()
+	if err != nil {
+		return fmt.Errorf("redis: spaces: %w", err)
+	}
+	before := s.prefix + "{"
+	pattern := glob(before+escape(prefix)) + "*" + glob("}"+orderSuffix)
+	nodes, err := primaries(ctx, client)
+	if err != nil {
+		return fmt.Errorf("redis: spaces: %w", s.closedOr(err))
+	}
+	for addr, node := range nodes {
+		for cursor := uint64(0); ; {
+			scan := node.B().Scan().Cursor(cursor).Match(pattern).Count(keysBatch).Build()
+			part, err := node.Do(ctx, scan).AsScanEntry()
+			if err != nil {
+				return fmt.Errorf("redis: spaces: server %s: %w", addr, s.closedOr(err))
+			}
+			for _, key := range part.Elements {
+				name := strings.TrimSuffix(strings.TrimPrefix(key, before), "}"+orderSuffix)
+				if err := fn(unescape(name)); err != nil {
+					return err
+				}
+			}
+			if cursor = part.Cursor; cursor == 0 {
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// unescape is the inverse function of escape.
+func unescape(name string) string {
+	return strings.NewReplacer("%7d", "}", "%25", "%").Replace(name)
+}
+
+// glob escapes the special characters of a pattern.
+func glob(text string) string {
+	return strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`, "]", `\]`).Replace(text)
+}
