@@ -21,6 +21,7 @@ func (c *config) toEngine() engine.Config {
 		Listeners:        c.listeners,
 		Storage:          engineStorage(c.storage),
 		Paged:            c.cluster == nil && isPaged(c.storage),
+		PageLen:          c.backlogWindow,
 		Logger:           cmp.Or(c.logger, slog.New(slog.DiscardHandler)),
 		Capabilities:     engine.Capabilities(c.caps),
 		Compatibility:    c.compat,

@@ -292,11 +292,23 @@ func (c *config) validateTotals() error {
 			errs = append(errs, errors.New("shoal: WithTenantLimits: tenantOf is nil; it must name the tenant of a principal"))
 		}
 	}
+	if c.backlogWindow < 0 {
+		errs = append(errs, fmt.Errorf("shoal: WithBacklogWindow: %d is negative; 0 is the default",
+			c.backlogWindow))
+	}
 	if c.memoryLimit < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithMemoryLimit: %d is negative; 0 means no limit",
 			c.memoryLimit))
 	}
 	return errors.Join(errs...)
+}
+
+// WithBacklogWindow sets how many messages of a backlog are read from the disk at a time. A client
+// that has fallen behind keeps about twice as many unsent messages in memory. The default, 0,
+// follows the number of messages that the client has in flight. Values below 16 are for tests: they
+// also make a node of a cluster write even the smallest backlogs to its disk.
+func WithBacklogWindow(messages int) Option {
+	return func(c *config) { c.backlogWindow = messages }
 }
 
 // ConnectionLimits limit the number of open connections and the rate of new ones. In a cluster

@@ -192,7 +192,7 @@ func New(cfg Config) *Broker {
 		b.journal = newLocalJournal(b.localWriter)
 		b.bodies = spool.NewBodies(b.localWriter.Write)
 		if cfg.Paged {
-			b.pager = newPager()
+			b.UsePaging(localPages{cfg.Storage, b.localWriter})
 		}
 	}
 	return b

@@ -22,6 +22,8 @@ type Config struct {
 	Listeners []net.Listener // those that the program has made
 	Storage   kv.Storage     // nil if there is none
 	Paged     bool           // backlogs are kept only in Storage; see session_paging.go
+	// PageLen is the argument of shoal.WithBacklogWindow.
+	PageLen int
 	// FormerStorage is a store of this node alone, from which a node of a cluster imports sessions.
 	// It is nil unless Storage is.
 	FormerStorage kv.Storage

@@ -81,6 +81,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		c.authorizeResumed(ctx, s)
 	}
 	store.StoreConnected(ctx, s)
+	s.awaitFirstPage(ctx)
 	if err := b.cancelDelayedWill(ctx, s, epoch); err != nil {
 		if !present {
 			s.End()
@@ -306,7 +307,7 @@ func (s *Session) setCreator(c fsm.Creator) {
 	own := s.limits.Limits
 	override(&own.QueuedMessages, int(c.Queue.Messages))
 	override(&own.QueuedBytes, int(c.Queue.Bytes))
-	s.limits = newActiveLimits(own)
+	s.limits = s.b.newActiveLimits(own)
 	s.queue.SetLimits(&s.limits.core)
 }
 

@@ -51,8 +51,12 @@ func (s *Session) redeliverReplicated() (waits bool) {
 	}
 	if s.hasPagedForOthers() {
 		s.whenWhole(func() func() {
-			reserved, _ := s.reserveForOthers() // nothing waits without a cluster
-			return func() { s.redeliver(reserved, s.b.watchEviction()) }
+			if !s.mayRedeliver() {
+				return nil
+			}
+			evicted := s.b.watchEviction()
+			reserved, _ := s.reserveForOthers() // all nodes know the entries that were paged
+			return func() { s.redeliver(reserved, evicted) }
 		})
 	}
 	reserved, waits := s.reserveForOthers()

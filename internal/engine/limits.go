@@ -103,7 +103,7 @@ type activeLimits struct {
 	core core.Limits
 }
 
-func newActiveLimits(l Limits) *activeLimits {
+func (b *Broker) newActiveLimits(l Limits) *activeLimits {
 	burst := l.BurstBytes
 	if burst == 1 || l.QueuedMessages < defaultQueuedMessages ||
 		l.QueuedBytes < defaultQueuedBytes {
@@ -118,6 +118,7 @@ func newActiveLimits(l Limits) *activeLimits {
 		ReceiveMaximum: int(l.ReceiveMaximum),
 		OutboxBytes:    l.OutboxBytes,
 		InFlightBytes:  l.InFlightBytes,
+		PageLen:        b.cfg.PageLen,
 	}}
 }
 
@@ -133,7 +134,7 @@ func (b *Broker) SetLimits(l Limits) {
 			uint32(max(b.cfg.MaxCommand()-commandOverhead, commandOverhead)))
 	}
 	b.caps.limit(&l)
-	b.limits.Store(newActiveLimits(l))
+	b.limits.Store(b.newActiveLimits(l))
 }
 
 // SetConnectionLimits replaces the limits for new connections.
@@ -176,7 +177,7 @@ func (c *Conn) applyLimits(l *ClientLimits) {
 	override(&own.KeepAliveMaximum, l.KeepAliveMaximum)
 	override(&own.MaximumPacketSize, min(l.MaximumPacketSize, own.MaximumPacketSize))
 	override(&own.SessionExpiryMaximum, min(l.SessionExpiryMaximum, own.SessionExpiryMaximum))
-	c.limits = newActiveLimits(own)
+	c.limits = c.b.newActiveLimits(own)
 	if rate := l.Rate; !rate.IsZero() {
 		c.ownRate = &rate
 	}

@@ -33,6 +33,9 @@ func (s *Session) markEnded() (cleanUp func()) {
 	subs := slices.Collect(maps.Values(s.subs))
 	var left []core.Entry
 	paged := s.queue.Paged() != nil
+	if paged {
+		s.b.pager.watchExpiry(s)
+	}
 	if !moved && !paged {
 		left = s.reserveRemaining()
 	}

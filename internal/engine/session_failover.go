@@ -49,6 +49,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 			s.raiseWatermark(&e)
 		}
 	}
+	s.restoreBacklog(in)
 	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
 	b.cluster.State().TakeUnrecorded(in)
 	s.Rewrite = len(in.Unrecorded()) > 0
@@ -78,6 +79,24 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	return s
 }
 
+// restoreBacklog is the part of RestoreSession for the entries that stay in the store.
+func (s *Session) restoreBacklog(in *FailoverSession) {
+	if s.b.pager == nil || s.queue.Len() == 0 && in.Paged == nil {
+		return
+	}
+	p := s.pagingState()
+	p.inDoubt, p.restored = in.Stored.MaybeSentUpTo, in.Stored.Top
+	if in.Paged != nil {
+		s.resumePaged(in.Paged)
+	}
+	if in.Recent != nil {
+		for e := range in.Recent {
+			s.markSeen(e)
+			s.raiseWatermark(e)
+		}
+	}
+}
+
 // FinishRestore appends to the restored queue the messages that were on their way to the failed
 // node, and then those that arrived here since.
 func (s *Session) FinishRestore() {
@@ -92,12 +111,15 @@ func (s *Session) FinishRestore() {
 	s.b.journal.Restored(s, restoring.Rewrite)
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
-			if !s.queue.Has(e.Msg.ID, e.Share) && (i > 0 || !s.isBelowWatermark(e.Msg)) {
+			_, seen := s.seen[e.Msg.ID] // it may be paged
+			if !(seen && e.Share == "") && !s.queue.Has(e.Msg.ID, e.Share) &&
+				(i > 0 || !s.isBelowWatermark(e.Msg)) {
 				s.queue.Push(e.Entry)
 				s.markSeen(&e.Entry)
 			}
 		}
 	}
+	s.beginPaging()
 	s.startExpiry(max(0, s.remainingExpiry()))
 	if placed := s.b.cluster.State().Placement(s.clientID); placed != nil && placed.Node != "" && placed.Epoch > placed.MovedEpoch {
 		s.deferExpiry() // the client has been connecting since before the session was here

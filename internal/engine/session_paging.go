@@ -2,11 +2,13 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/metrics"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -15,29 +17,45 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// A single broker whose Storage allows it keeps the backlog of a persistent session only there: all
-// unsent messages while the client is away, and all but the next ones while it is behind. Entries
-// leave memory only after their commit, so reading them never waits for a write, and clients can
-// empty their queues while the disk is full.
+// A broker with a PagedStore keeps the backlog of a persistent session only there: all unsent
+// messages while the client is away, and all but the next ones while it is behind. Entries leave
+// memory only after their commit, so reading them never waits for a write, and clients can empty
+// their queues while the disk is full.
 //
 // Sending needs only the next page. The rare operations that need the whole queue run through
 // whenWhole, which reads it first.
 
+// PagedStore is a store from which the unsent entries of a session can be read again.
+type PagedStore interface {
+	// Pages reports whether entries may leave memory at present.
+	Pages() bool
+	// AfterCommit finishes one count of a, on another goroutine, when ReadPage can read all changes
+	// so far.
+	AfterCommit(a *ack.Pending)
+	// ReadPage returns the entries of a page, and the number through which it has read.
+	ReadPage(ctx context.Context, p spool.Page) (entries []core.Entry, through uint64, err error)
+}
+
+// ErrNotOwner is the error of ReadPage for a session that is not, or not yet, at this node.
+var ErrNotOwner = fsm.ErrNotOwner
+
+// UsePaging makes a broker that has not been started keep backlogs in a store.
+func (b *Broker) UsePaging(store PagedStore) {
+	b.pager = &pager{
+		store: store, pages: make(chan struct{}, 16), wholes: make(chan struct{}, 2),
+		expiring: make(map[*Session]int64), earlier: make(chan struct{}, 1),
+	}
+}
+
 // pager has what the sessions of a broker share for that. Broker.pager is nil without paging.
 type pager struct {
+	store PagedStore
 	// pages and wholes have an element for each read in progress, and so limit their memory.
 	pages, wholes chan struct{}
 
 	mu       sync.Mutex
 	expiring map[*Session]int64 // Paged.FirstExpiry of the sessions that have one
 	earlier  chan struct{}      // an entry of expiring is new
-}
-
-func newPager() *pager {
-	return &pager{
-		pages: make(chan struct{}, 16), wholes: make(chan struct{}, 2),
-		expiring: make(map[*Session]int64), earlier: make(chan struct{}, 1),
-	}
 }
 
 // paging is the state of a session's paging. It is guarded by the session's lock.
@@ -49,6 +67,8 @@ type paging struct {
 	first   bool
 	whole   []func() (unlocked func()) // see whenWhole
 	inDoubt uint64                     // see spool.InDoubtKey
+	// restored is the last entry that the session had at its failover.
+	restored uint64
 	// wills are the stored wills that were in the queue at the start; see Routed.mayRepeat.
 	wills map[GroupMessage]struct{}
 }
@@ -61,10 +81,17 @@ func (s *Session) pagingState() *paging {
 }
 
 // mayPageOut reports whether entries may leave memory. QueueDropOldest needs the oldest one at any
-// time. The caller holds s.mu.
+// time, and a move needs those that have arrived since the offer. The caller holds s.mu.
 func (s *Session) mayPageOut() bool {
-	return s.b.pager != nil && s.isPersistent() && !s.limits.core.DropOldest && s.phase.lives()
+	if s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at) {
+		return false
+	}
+	return s.isPersistent() && !s.limits.core.DropOldest && s.b.pager.store.Pages() &&
+		(s.phase == PhaseOwned || s.phase == PhaseTransferring)
 }
+
+// RestoresWhole reports whether a failover must read whole queues; see mayPageOut.
+func (b *Broker) RestoresWhole() bool { return b.limits.Load().core.DropOldest }
 
 // page starts to move entries out of memory or back, if that is due. The caller holds s.mu.
 func (s *Session) page(now int64) {
@@ -82,15 +109,15 @@ func (s *Session) page(now int64) {
 		return
 	}
 	p.evicting = true
-	s.b.localWriter.EnqueueDespiteFailure(ack.NewPending(func(code packets.ReasonCode) {
+	s.b.pager.store.AfterCommit(ack.NewPending(func(code packets.ReasonCode) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		p.evicting = false
-		if code.IsError() || !s.mayPageOut() || p.first || len(p.whole) > 0 { // an error is the end
+		if code.IsError() || !s.mayPageOut() || p.first || len(p.whole) > 0 {
 			return
 		}
 		now := s.b.Nano()
-		if !s.queue.PageOut(mark, now) || s.queue.Mark() != mark {
+		if !s.queue.PageOut(mark, now, s.b.cluster != nil) || s.queue.Mark() != mark {
 			s.page(now)
 		}
 		s.b.pager.watchExpiry(s)
@@ -179,8 +206,8 @@ func (s *Session) startReader() {
 // pageOf returns the range of the entries that are not in memory. The caller holds s.mu.
 func (s *Session) pageOf(paged *core.Paged) spool.Page {
 	return spool.Page{
-		Space: SessionSpace(s.clientID), From: paged.From, Through: paged.Through,
-		InDoubt: s.pagingState().inDoubt,
+		ClientID: s.clientID, Space: SessionSpace(s.clientID), From: paged.From,
+		Through: paged.Through, InDoubt: s.pagingState().inDoubt,
 	}
 }
 
@@ -207,13 +234,15 @@ func (s *Session) readNext(p *paging) bool {
 	s.mu.Unlock()
 
 	turns <- struct{}{} // every holder ends with the broker
-	entries, through, err := spool.Read(s.b.life, s.b.cfg.Storage, page)
+	entries, through, err := s.b.pager.store.ReadPage(s.b.life, page)
 	unlocked := s.finishRead(p, &page, entries, through, err)
 	<-turns
 	for _, fn := range unlocked {
 		fn()
 	}
-	if err != nil && s.b.life.Err() == nil {
+	if errors.Is(err, ErrNotOwner) {
+		syncx.Sleep(s.b.life, RelayInterval)
+	} else if err != nil && s.b.life.Err() == nil {
 		s.b.log.Error("cannot read a queue from the store; trying again", "client_id", s.clientID,
 			"error", err)
 		syncx.Sleep(s.b.life, kv.MaxRetryInterval)
@@ -227,7 +256,10 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 ) (unlocked []func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && (s.queue.Paged().From != page.From || len(p.whole) > 0 && page.Limit.Len > 0) {
+	elsewhere := s.phase == PhaseMoved || s.phase == PhaseEvicted || s.IsOutdated()
+	if elsewhere { // the entries are no longer this node's, and nobody must wait for them
+		entries, through, err = nil, s.queue.Paged().Through, nil
+	} else if err == nil && (s.queue.Paged().From != page.From || len(p.whole) > 0 && page.Limit.Len > 0) {
 		return nil // more has left memory, or is needed, than when the read began
 	}
 	close(p.read)
@@ -235,7 +267,11 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 	if err != nil {
 		return nil
 	}
-	if missing := s.queue.PageIn(entries, through); missing > 0 {
+	for i := range entries {
+		e := &entries[i] // see dropGroupDuplicates
+		e.Redelivered = e.Redelivered || e.Share != "" && e.Seq <= p.restored
+	}
+	if missing := s.queue.PageIn(entries, through); missing > 0 && !elsewhere {
 		s.b.log.Error("messages of a queue are missing in the store", "client_id", s.clientID,
 			"count", missing)
 		for range missing {
@@ -287,7 +323,7 @@ func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *cor
 		page := s.pageOf(paged)
 		page.From, page.Limit = max(page.From, seq+1), core.Size{Len: 256, Bytes: 1 << 20}
 		s.mu.Unlock()
-		entries, through, err := spool.Read(ctx, s.b.cfg.Storage, page)
+		entries, through, err := s.b.pager.store.ReadPage(ctx, page)
 		s.mu.Lock()
 		for i := range entries {
 			if !fn(&entries[i]) {
@@ -310,10 +346,25 @@ func (s *Session) hadWill(e *core.Entry) bool {
 	return had
 }
 
+// resumePaged gives a session that is not complete yet the entries that stay in the store. The
+// caller holds s.mu, unless no other goroutine knows the session yet.
+func (s *Session) resumePaged(paged *core.Paged) {
+	s.queue.ResumeRange(paged)
+	s.updateQueuedBytes()
+}
+
+// beginPaging is called when a session from another node is complete. The caller holds s.mu.
+func (s *Session) beginPaging() {
+	if s.b.pager != nil {
+		s.b.pager.watchExpiry(s)
+		s.page(s.b.Nano())
+	}
+}
+
 // sharesBody reports whether an entry for the routed message should refer to a stored body. The ID
 // of a stored will does not identify its body for longer than the will is stored.
 func (s *Session) sharesBody(batch *Batch, e *core.Entry) bool {
-	return s.b.pager != nil && len(batch.matches) > 1 && len(e.Msg.Payload) >= spool.ShareFrom &&
+	return s.b.cfg.Paged && len(batch.matches) > 1 && len(e.Msg.Payload) >= spool.ShareFrom &&
 		e.Msg.ID.Origin > storedWillOrigin && s.stores(e)
 }
 
@@ -322,7 +373,7 @@ func (p *pager) watchExpiry(s *Session) {
 	paged := s.queue.Paged()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if paged == nil || paged.FirstExpiry == 0 {
+	if paged == nil || paged.FirstExpiry == 0 || !s.phase.lives() {
 		delete(p.expiring, s)
 	} else if p.expiring[s] != paged.FirstExpiry {
 		p.expiring[s] = paged.FirstExpiry
@@ -354,7 +405,7 @@ func (b *Broker) removeExpired() {
 		for _, s := range list {
 			// After an error the session stays due.
 			_ = s.visitWhole(b.life, func() {
-				if s.phase.lives() {
+				if s.phase == PhaseOwned || s.phase == PhaseTransferring && !s.isMoving() {
 					s.queue.RemoveExpired(b.Nano())
 				}
 			})

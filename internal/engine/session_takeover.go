@@ -68,6 +68,7 @@ func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 type TransferOffer struct {
 	at              time.Time
 	failedSequences series.Mark
+	last            uint64 // the number of the last entry at that time
 }
 
 // EncodeOffer returns the answer to CallOffer.
@@ -77,7 +78,8 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	if !s.phase.lives() {
 		return nil, ErrSessionBusy
 	}
-	s.offered, s.duplicates = &TransferOffer{time.Now(), s.b.cluster.failedSequences.Now()}, nil
+	s.offered = &TransferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
+	s.duplicates = nil
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(len(s.subs)))
 	for _, sub := range s.subs {
@@ -138,7 +140,10 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 	if s.conn != nil || s.phase.arrives() || !s.isQuiescent() || !s.enter(PhaseTransferring) {
 		return nil, ErrSessionBusy
 	}
-	if len(s.duplicates) >= MaxDuplicates {
+	// The next owner must see the IDs of all messages that it may have collected too.
+	paged := s.queue.Paged()
+	if len(s.duplicates) >= MaxDuplicates ||
+		paged != nil && (s.offered == nil || paged.Through > s.offered.last) {
 		return membership.NewAnswer(AnswerRetry), nil
 	}
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), index)
@@ -149,6 +154,10 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 		count++
 		entries = record.AppendEntry(entries, e)
 	})
+	if paged != nil {
+		count++
+		entries = s.appendPaged(entries, paged)
+	}
 	b = append(codec.AppendUint(b, uint64(count)), entries...)
 	b = codec.AppendUint(b, s.queue.Last())
 	ids := s.queue.Unreleased()
@@ -162,6 +171,34 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 		b = codec.AppendUint(codec.AppendUint(b, id.Origin), id.Number)
 	}
 	return b, nil
+}
+
+// appendPaged appends, in place of an entry, the description of those that the next owner reads
+// from the store. Its head has the state Done, which no other entry of a transfer has.
+func (s *Session) appendPaged(b []byte, paged *core.Paged) []byte {
+	b = record.AppendPaged(record.AppendEntryHead(b, &core.Entry{State: core.Done}), paged)
+	p := s.pagingState()
+	return codec.AppendUint(codec.AppendUint(b, p.inDoubt), p.restored)
+}
+
+// readTransferred reads the entries of a transfer. The caller holds s.mu.
+func (s *Session) readTransferred(r *codec.Reader) (entries []core.Entry) {
+	for range r.Count() {
+		e := record.ReadEntryHead(r)
+		if e.State != core.Done {
+			e.Msg = record.ReadMessage(r)
+			entries = append(entries, e)
+			continue
+		}
+		paged, p := record.ReadPaged(r), s.pagingState()
+		p.inDoubt, p.restored = r.Uint(), r.Uint()
+		if s.b.pager == nil {
+			r.Fail()
+		} else if r.Err() == nil {
+			s.resumePaged(&paged)
+		}
+	}
+	return entries
 }
 
 // DropTransferred deletes a session that has moved to another node. It is called on Apply's
@@ -243,10 +280,7 @@ func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 		return ErrSuperseded
 	}
 	s.lastTransferred = whole.Uint()
-	var entries []core.Entry
-	for range whole.Count() {
-		entries = append(entries, record.ReadEntry(whole))
-	}
+	entries := s.readTransferred(whole)
 	if whole.Err() != nil {
 		return whole.Err()
 	}
@@ -314,6 +348,7 @@ func (s *Session) MoveCommitted() {
 		s.enter(PhaseOwned) // not before, since the session could not return what its groups got
 		s.awaitConnect()    // it may have timed out
 		s.endMissing()
+		s.beginPaging()
 	}
 }
 
@@ -322,7 +357,11 @@ func (s *Session) MoveCommitted() {
 // replaced them on the way. A successor would otherwise send them after the later ones. The caller
 // holds s.mu.
 func (s *Session) endMissing() {
-	numbers := s.b.cluster.State().Numbers(s.clientID, s.lastTransferred)
+	var paged fsm.Range
+	if p := s.queue.Paged(); p != nil {
+		paged = fsm.Range{From: p.From, Through: p.Through}
+	}
+	numbers := s.b.cluster.State().Numbers(s.clientID, s.lastTransferred, paged)
 	endBefore := func(seq uint64) {
 		for ; len(numbers) > 0 && numbers[0] < seq; numbers = numbers[1:] {
 			s.b.journal.EntryEnded(s, &core.Entry{Seq: numbers[0]})

@@ -33,7 +33,6 @@ func (ls *localStore) Meta(s *Session) {
 // [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
 // until it works again: after a crash, the broker could otherwise redeliver them to another member.
 func (ls *localStore) StoreConnected(ctx context.Context, s *Session) {
-	defer s.awaitFirstPage(ctx)
 	fails := ls.log.Fails()
 	s.mu.Lock()
 	waits := s.queue.Paged() != nil
@@ -132,9 +131,6 @@ func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
 		return
 	}
 	ls.log.Write(spool.EntryOp(SessionSpace(s.clientID), e))
-	if s.conn == nil {
-		s.page(0) // the time matters only for a connected client
-	}
 }
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) { ls.log.Write(StateOp(s.clientID, e)) }
@@ -222,3 +218,17 @@ func (ls *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, 
 }
 
 func newLocalJournal(w *kv.Writer) *journal { return &journal{&localStore{log: w}} }
+
+// localPages is the PagedStore of a broker without a cluster.
+type localPages struct {
+	store kv.Storage
+	log   *kv.Writer
+}
+
+func (localPages) Pages() bool { return true }
+
+func (p localPages) AfterCommit(a *ack.Pending) { p.log.EnqueueDespiteFailure(a) }
+
+func (p localPages) ReadPage(ctx context.Context, page spool.Page) ([]core.Entry, uint64, error) {
+	return spool.Read(ctx, p.store, page)
+}

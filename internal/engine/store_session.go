@@ -30,6 +30,9 @@ func (l *SessionLog) Enqueued(e *core.Entry) {
 	}
 	if (*Session)(l).stores(e) {
 		l.b.journal.Enqueued((*Session)(l), e)
+		if l.conn == nil {
+			(*Session)(l).page(0) // the time matters only for a connected client
+		}
 	}
 }
 
@@ -245,9 +248,12 @@ func (s *Session) Meta() *fsm.Meta {
 // s.mu.
 func (s *Session) NeedsStoring() bool { return s.durable && s.phase.lives() || s.isEnding() }
 
-// AsChanges returns the complete session as changes of an empty one.
+// AsChanges returns the changes that replace the stored session by this one.
 func (s *Session) AsChanges() fsm.Changes {
 	c := fsm.Changes{Forget: true, Subscriptions: s.EncodedSubscriptions()}
+	if paged := s.queue.Paged(); paged != nil {
+		c.Keep = fsm.Range{From: paged.From, Through: paged.Through}
+	}
 	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) {
 			c.Entries = append(c.Entries, *e)

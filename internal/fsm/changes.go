@@ -13,6 +13,9 @@ type Changes struct {
 	Epoch    uint64 // epoch of the claim with which the session came to its owner
 	// Forget deletes the stored session before the other Changes are applied.
 	Forget bool
+	// Keep has the entries that Forget does not delete, because the owner does not have them in
+	// memory. It needs level 3.
+	Keep Range
 	// Over is the logical time (see package dedup) at which the session ceased to be stored, 0 if
 	// it has not.
 	Over          uint64
@@ -62,7 +65,7 @@ func (c *Changes) parts() (has byte) {
 		}
 	}
 	part(hasForget, c.Forget)
-	part(hasOver, c.Over != 0)
+	part(hasOver, c.Over != 0 || c.Keep != Range{}) // Keep follows an Over of 0
 	part(hasMeta, c.Meta != nil)
 	part(hasSubscriptions, len(c.Subscriptions) > 0)
 	part(hasEntries, len(c.Entries) > 0)
@@ -114,7 +117,9 @@ func (e *Encoder) Add(c *Changes) {
 	b := codec.AppendUint(codec.AppendString(e.buf, c.ClientID), c.Epoch)
 	b = append(b, has)
 	if has&hasOver != 0 {
-		b = codec.AppendUint(b, c.Over)
+		if b = codec.AppendUint(b, c.Over); c.Over == 0 {
+			b = codec.AppendUint(codec.AppendUint(b, c.Keep.From), c.Keep.Through)
+		}
 	}
 	if has&hasMeta != 0 {
 		b = codec.AppendUint(b, uint64(c.Meta.Expiry))
@@ -202,6 +207,14 @@ type decoder struct {
 	msgs    []*session.Message
 	changes Changes // result of next, which reuses its slices and maps
 	meta    Meta
+	now     int64 // the time of arrival of the messages
+}
+
+func (s *State) newDecoder(r *codec.Reader) decoder {
+	if s.backlog.spool == nil {
+		return decoder{r: r}
+	}
+	return decoder{r: r, now: s.backlog.spool.Now()}
 }
 
 // entry reads an entry. It copies the message, since the State must not keep memory of the command.
@@ -212,6 +225,7 @@ func (d *decoder) entry() session.Entry {
 	case at == 0:
 		e.Msg = record.ReadMessage(d.r)
 		e.Msg.Payload = append([]byte(nil), e.Msg.Payload...)
+		e.Msg.SetArrivedAt(d.now)
 		d.msgs = append(d.msgs, e.Msg)
 	case at <= uint64(len(d.msgs)):
 		e.Msg = d.msgs[at-1]
@@ -237,7 +251,9 @@ func (d *decoder) next() bool {
 	has := r.Byte()
 	c.Forget = has&hasForget != 0
 	if has&hasOver != 0 {
-		c.Over = r.Uint()
+		if c.Over = r.Uint(); c.Over == 0 {
+			d.keep()
+		}
 	}
 	if has&hasMeta != 0 {
 		d.meta = Meta{Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint())}
@@ -265,6 +281,14 @@ func (d *decoder) next() bool {
 		d.received()
 	}
 	return r.Err() == nil
+}
+
+func (d *decoder) keep() {
+	c := &d.changes
+	c.Keep = Range{d.r.Uint(), d.r.Uint()}
+	if !c.Forget || c.Keep.From == 0 || c.Keep.From > c.Keep.Through || c.Keep.Through == none {
+		d.r.Fail()
+	}
 }
 
 func (d *decoder) subscriptions() {
@@ -300,7 +324,7 @@ func readNumbers(ns []uint64, r *codec.Reader) []uint64 {
 // sessions that have left the node since they were proposed, even if the session has come back. For
 // afterMove, see EncoderAfterMove.
 func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error {
-	d := decoder{r: r}
+	d := s.newDecoder(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for d.next() {
@@ -308,6 +332,9 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 		p := s.placements[c.ClientID]
 		if p != nil && p.Owner == node && c.Epoch >= p.MovedEpoch &&
 			(!afterMove || c.Epoch == p.MovedEpoch) {
+			if err := s.load(c.ClientID, c.Sent, c.touched); err != nil {
+				return err
+			}
 			s.change(p, c)
 		}
 	}
@@ -318,16 +345,12 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 func (s *State) change(p *Placement, c *Changes) {
 	id := c.ClientID
 	if c.Over != 0 {
-		delete(s.sessions, id)
+		s.deleteSession(id)
 		s.Delivered.EndAll(id, c.Over)
 		return
 	}
 	if c.Forget {
-		if old := s.sessions[id]; old != nil {
-			delete(s.sessions, id)
-			sess := s.ensureSession(id)
-			sess.Recorded, sess.claimed = old.Recorded, old.claimed
-		}
+		s.forget(id, c.Keep)
 	}
 	sess := s.mutableSession(id)
 	if sess == nil && c.Meta != nil {
@@ -342,6 +365,7 @@ func (s *State) change(p *Placement, c *Changes) {
 		sess.Add(c.Entries[i])
 	}
 	sess.progress(c)
+	s.markWaiting(id, c.Entries, c.Sent)
 	for packetID, i := range c.Received {
 		sess.SetReceived(packetID, i.Taken)
 		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
@@ -351,6 +375,28 @@ func (s *State) change(p *Placement, c *Changes) {
 		now.Creator = sess.Creator
 		s.setPlacement(id, &now)
 	}
+}
+
+// forget replaces a stored session by one that has only the entries within keep. The Spool has no
+// others, unless keep is empty. The caller holds s.mu.
+func (s *State) forget(id string, keep Range) {
+	old := s.sessions[id]
+	if old == nil {
+		return
+	}
+	sess := &Session{version: s.version, Recorded: old.Recorded, claimed: old.claimed}
+	if keep == (Range{}) {
+		s.deleteSession(id)
+	} else {
+		sess.spooled = old.spooled.clone()
+		sess.Top, sess.MaybeSentUpTo = keep.Through, min(old.MaybeSentUpTo, keep.Through)
+		for _, e := range old.Entries {
+			if e.State != session.Done && keep.Has(e.Seq) {
+				sess.Add(e)
+			}
+		}
+	}
+	s.sessions[id] = sess
 }
 
 // apply applies the changes of the session's properties and subscriptions.

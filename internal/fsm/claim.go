@@ -145,7 +145,7 @@ func (m *Move) Command() []byte {
 func (s *State) applyMove(node string, r *codec.Reader) any {
 	m := Move{ClientID: r.String(), Claimed: Claimed{r.Uint(), r.String()}, What: Moving(r.Byte())}
 	m.FailoverIndex, m.Expiry, m.From = r.Uint(), r.Uint32(), r.Uint()
-	d := decoder{r: r}
+	d := s.newDecoder(r)
 	for range r.Count() {
 		m.Tail = append(m.Tail, d.entry())
 	}
@@ -159,6 +159,13 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 		(m.What == None && s.sessions[m.ClientID] != nil) {
 		s.mu.Unlock()
 		return false
+	}
+	if m.What == Whole {
+		replaced := func(*spooled) []Range { return []Range{after(m.From)} }
+		if err := s.load(m.ClientID, none, replaced); err != nil {
+			s.mu.Unlock()
+			return err
+		}
 	}
 	now := *p
 	now.Owner, now.MovedEpoch, now.EarlierFailovers = node, m.Epoch, nil
@@ -174,7 +181,7 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 // moveStored updates the stored session after a move. The caller holds s.mu.
 func (s *State) moveStored(m *Move) {
 	if m.What != Whole {
-		delete(s.sessions, m.ClientID)
+		s.deleteSession(m.ClientID)
 		s.Delivered.EndAll(m.ClientID, s.now())
 		if m.Expiry == 0 {
 			return
@@ -200,6 +207,7 @@ func (s *State) moveStored(m *Move) {
 		s.recordEntry(m.ClientID, &e)
 		sess.Add(e)
 	}
+	s.markWaiting(m.ClientID, m.Tail, 0)
 }
 
 // ReleaseCommand returns the command of a node on which a session has ended. epoch is that of the
@@ -225,7 +233,7 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 		s.mu.Unlock()
 		return nil
 	}
-	delete(s.sessions, id)
+	s.deleteSession(id)
 	s.Delivered.EndAll(id, s.now())
 	now := &Placement{Due: p.dueNext(true)}
 	s.setPlacement(id, now)

@@ -16,8 +16,9 @@
 // cluster needs them as well.
 //
 // The effect of a command depends only on the command and the State. The package uses no clock, no
-// configuration, no I/O and no randomness, so that all nodes have the same State. A State calls its
-// Node when a change concerns the node that applies it.
+// configuration and no randomness, so that all nodes have the same State. A State calls its Node
+// when a change concerns the node that applies it. It does no I/O, except that it reads long queues
+// through a Spool; see backlog.go.
 //
 // The Command functions and methods create commands, and State.Apply applies them. All methods that
 // change a State are called on the goroutine of the Replicator. The others may be called from any

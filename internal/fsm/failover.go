@@ -2,10 +2,12 @@ package fsm
 
 import (
 	"hash/fnv"
+	"iter"
 	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/session"
 )
 
 // FailoverPlan distributes the sessions, wills and routes of a failed node among the other nodes,
@@ -38,6 +40,11 @@ type FailoverSession struct {
 	// Served is the epoch of the last claim with which the failed node served the client, 0 if the
 	// client had disconnected since.
 	Served uint64
+	// Paged describes the entries that stay in the store, and are not among Stored.Entries. Recent
+	// has those of them whose messages may still be on their way to the failed node. Both may be
+	// nil.
+	Paged  *session.Paged
+	Recent iter.Seq[*session.Entry]
 }
 
 // PlanFailover returns the FailoverPlan for a failed node.
@@ -165,7 +172,9 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, self, id string
 			plan.addRoutes(successor, sess)
 			if successor == self {
 				plan.Sessions = append(plan.Sessions,
-					FailoverSession{id, sess.freeze(), now, served})
+					FailoverSession{
+						ClientID: id, Stored: sess.freeze(), Placement: now, Served: served,
+					})
 			}
 		} else {
 			s.Delivered.EndAll(id, s.now())

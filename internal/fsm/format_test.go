@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bufio"
 	"bytes"
 	"io"
 	"testing"
@@ -65,9 +66,15 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 		FailoverIndex: 407, From: 408, Tail: sampleEntries(),
 	}
 	received := changes.Received[310]
-	for _, sample := range []any{&members, &claim, &move, changes, &received} {
+	for _, sample := range []any{&members, &claim, &move, &received} {
 		formattest.Full(t, sample)
 	}
+	formattest.Full(t, changes, "Changes.Keep") // it excludes Over
+	var keeping Encoder
+	keeping.Add(&Changes{ClientID: "client", Forget: true, Keep: Range{312, 313}})
+	kept := decoder{r: codec.NewReader(check("changes that keep entries", keeping.Take())[2:])}
+	require.True(t, kept.next())
+	require.Equal(t, Changes{ClientID: "client", Forget: true, Keep: Range{312, 313}}, kept.changes)
 	check("routes", AppendRoute(RoutesCommand(409), "filter", members))
 	check("claim", claim.Command())
 	check("claim, plain", (&Claim{ClientID: "client"}).Command())
@@ -150,7 +157,8 @@ func sampleState(t *testing.T) *State {
 	for _, sample := range []any{s.placements["client"], &failure, &member, &s.store, &held} {
 		formattest.Full(t, sample)
 	}
-	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch")
+	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch",
+		"Session.spooled") // see formatOfSpooled
 	return s
 }
 
@@ -160,16 +168,9 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	require.NoError(t, sampleState(t).Snapshot([][]byte{[]byte("other")})(&written))
 	committed := f.Bytes("snapshot", written.Bytes())
 
-	var records, others [][]byte
-	for in := newStreamReader(bytes.NewReader(written.Bytes())); ; {
-		b, err := in.next()
-		if err != nil {
-			require.ErrorIs(t, err, io.EOF)
-			break
-		}
-		records = append(records, b)
-	}
-	f.Kinds("kinds of snapshot records", "snapRoute", firstBytes(records[1:]))
+	var others [][]byte
+	f.Kinds("kinds of snapshot records", "snapRoute",
+		append(kindsOfRecords(t, written.Bytes()), formatOfSpooled(t, f)...))
 
 	restored := newScenario().state
 	require.NoError(t, restored.Restore(bytes.NewReader(committed), func(r *codec.Reader) error {
@@ -178,4 +179,56 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	}))
 	require.NoError(t, restored.Snapshot(others)(&again))
 	require.Equal(t, committed, again.Bytes())
+}
+
+func kindsOfRecords(t *testing.T, snapshot []byte) []byte {
+	t.Helper()
+	var records [][]byte
+	for in := newStreamReader(bytes.NewReader(snapshot)); ; {
+		b, err := in.next()
+		if err != nil {
+			require.ErrorIs(t, err, io.EOF)
+			return firstBytes(records[1:])
+		}
+		records = append(records, b)
+	}
+}
+
+// idleSpool is a Spool that nothing is read from.
+type idleSpool struct{ Spool }
+
+func (idleSpool) Relieve() {}
+
+// formatOfSpooled checks a snapshot that names a run, and its expansion. It returns their kinds of
+// records.
+func formatOfSpooled(t *testing.T, f *formattest.File) []byte {
+	t.Helper()
+	s, e := newScenario().state, formattest.Entry()
+	s.UseSpool(idleSpool{}, 601)
+	s.sessions["client"] = &Session{spooled: &spooled{
+		runs: []Run{{602, Range{603, 604}}}, lockable: 605, streamed: int64(streamedSize(e)),
+		newest: [2]uint64{606, 607}, sums: session.Paged{
+			From: 608, Through: 609, Size: session.Size{Len: 610, Bytes: 611}, FirstExpiry: 612,
+			ArrivedAt: 613, Groups: map[string]session.Size{"group": {Len: 614, Bytes: 615}},
+		},
+	}}
+	sp := s.sessions["client"].spooled
+	formattest.Full(t, &sp.sums)
+	formattest.Full(t, sp, "spooled.open", "spooled.period")
+	var local, whole, again bytes.Buffer
+	require.NoError(t, s.Snapshot(nil)(&local))
+	committed := f.Bytes("snapshot with a run", local.Bytes())
+	require.NoError(t, s.Restore(bytes.NewReader(committed), nil))
+	require.NoError(t, s.Snapshot(nil)(&again))
+	require.Equal(t, committed, again.Bytes())
+
+	growth, write := ExpandSnapshot(bufio.NewReader(&again), func(_ Run, fn func(session.Entry) bool) error {
+		fn(*e)
+		return nil
+	})
+	require.NoError(t, write(&whole))
+	require.EqualValues(t, whole.Len()-local.Len(), growth)
+	require.NoError(t, s.Restore(bytes.NewReader(f.Bytes("expanded snapshot", whole.Bytes())), nil))
+	require.Equal(t, []session.Entry{*e}, s.sessions["client"].Entries)
+	return append(kindsOfRecords(t, local.Bytes()), kindsOfRecords(t, whole.Bytes())...)
 }

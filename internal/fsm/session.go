@@ -24,8 +24,9 @@ type Session struct {
 	Subscriptions  map[string][]byte
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
-	ended   int    // number of Entries that have ended
-	Top     uint64 // the greatest number of all entries so far
+	ended   int      // number of Entries that have ended
+	spooled *spooled // nil if Entries are all that the session has
+	Top     uint64   // the greatest number of all entries so far
 	// MaybeSentUpTo is the number up to which a failed node may have sent entries without telling
 	// the others.
 	MaybeSentUpTo uint64
@@ -50,7 +51,7 @@ func (s *State) mutableSession(clientID string) *Session {
 	own := *sess
 	own.version = s.version
 	own.Subscriptions, own.Received = maps.Clone(sess.Subscriptions), maps.Clone(sess.Received)
-	own.Entries = slices.Clone(sess.Entries)
+	own.Entries, own.spooled = slices.Clone(sess.Entries), sess.spooled.clone()
 	s.sessions[clientID] = &own
 	return &own
 }
@@ -145,9 +146,14 @@ func (sess *Session) SetReceived(packetID uint16, taken bool) {
 	sess.Received[packetID] = struct{}{}
 }
 
-// Add appends an entry.
+// Add adds an entry.
 func (sess *Session) Add(e session.Entry) {
-	sess.Entries = append(sess.Entries, e)
+	if n := len(sess.Entries); n > 0 && e.Seq < sess.Entries[n-1].Seq { // see Changes.Keep
+		at, _ := FindEntry(sess.Entries, e.Seq)
+		sess.Entries = slices.Insert(sess.Entries, at, e)
+	} else {
+		sess.Entries = append(sess.Entries, e)
+	}
 	sess.Top = max(sess.Top, e.Seq)
 }
 
@@ -216,8 +222,9 @@ func (s *State) Stored(node, clientID string) *FailoverSession {
 	return &FailoverSession{ClientID: clientID, Stored: sess.freeze(), Placement: *p}
 }
 
-// Numbers returns the numbers of the messages of a stored session up to a number, in order.
-func (s *State) Numbers(clientID string, upTo uint64) (list []uint64) {
+// Numbers returns the numbers of the messages of a stored session up to a number, in order, except
+// for a range. It does not read the Spool, and so may return numbers of messages that have ended.
+func (s *State) Numbers(clientID string, upTo uint64, except Range) (list []uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	sess := s.sessions[clientID]
@@ -225,10 +232,23 @@ func (s *State) Numbers(clientID string, upTo uint64) (list []uint64) {
 		return nil
 	}
 	for i := range sess.Entries {
-		if e := &sess.Entries[i]; e.State != session.Done && e.Seq <= upTo {
+		if e := &sess.Entries[i]; e.State != session.Done && e.Seq <= upTo && !except.Has(e.Seq) {
 			list = append(list, e.Seq)
 		}
 	}
+	if sess.spooled == nil {
+		return list
+	}
+	for _, run := range sess.spooled.runs {
+		for seq := run.From; seq <= min(run.Through, upTo); seq++ {
+			if except.Has(seq) {
+				seq = except.Through
+			} else {
+				list = append(list, seq)
+			}
+		}
+	}
+	slices.Sort(list)
 	return list
 }
 

@@ -9,6 +9,7 @@ import (
 	"maps"
 
 	"github.com/shoalmq/shoal/internal/codec"
+	"github.com/shoalmq/shoal/internal/record"
 	"github.com/shoalmq/shoal/internal/session"
 )
 
@@ -28,6 +29,11 @@ const (
 	snapEnded // the end of an exchange
 	snapLock
 	snapLockCount
+	// These need level 3; see backlog_snapshot.go.
+	snapSpool
+	snapSums // of the last snapSession, and so are the next two
+	snapRun
+	snapWholeEntry // an entry to whose message no later record refers
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
@@ -39,7 +45,8 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 		epoch: s.epoch, membershipIndex: s.membershipIndex, store: s.store,
 		members: maps.Clone(s.members), failures: maps.Clone(s.failures),
 		placements: maps.Clone(s.placements), sessions: maps.Clone(s.sessions),
-		locks: lockTable{maps.Clone(s.locks.byMessage), s.locks.count},
+		locks:   lockTable{maps.Clone(s.locks.byMessage), s.locks.count},
+		backlog: backlog{lastRun: s.backlog.lastRun, period: s.backlog.period},
 	}
 	var routes []*Route
 	for _, m := range s.routes {
@@ -54,6 +61,7 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 		out := newStreamWriter(w)
 		head := codec.AppendUint(codec.AppendUint(nil, snapshotVersion), c.epoch)
 		out.put(codec.AppendUint(codec.AppendUint(head, c.membershipIndex), applied))
+		c.writeSpoolRecord(out)
 		c.writeFacts(out, routes)
 		for _, b := range delivered {
 			out.put(b)
@@ -99,14 +107,26 @@ func (s *State) writeSessions(out *streamWriter) {
 	var e Encoder // writes each message once, even if several sessions have it
 	for id, sess := range s.sessions {
 		out.put(sess.appendHead(codec.AppendString([]byte{snapSession}, id)))
+		var runs []Run
+		if sp := sess.spooled; sp != nil {
+			out.put(sp.appendSums([]byte{snapSums}, s.backlog.period))
+			runs = sp.runs
+		}
+		runsBefore := func(seq uint64) {
+			for ; len(runs) > 0 && runs[0].From < seq; runs = runs[1:] {
+				out.put(runs[0].record())
+			}
+		}
 		for i := range sess.Entries {
 			if sess.Entries[i].State == session.Done {
 				continue
 			}
+			runsBefore(sess.Entries[i].Seq)
 			e.buf = append(e.buf[:0], snapEntry)
 			e.entry(&sess.Entries[i])
 			out.put(e.buf)
 		}
+		runsBefore(none)
 	}
 }
 
@@ -174,6 +194,9 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 		if err != nil {
 			return err
 		}
+		if b[0] == snapWholeEntry && s.backlog.spool != nil {
+			s.backlog.spool.Relieve()
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,8 +207,9 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 
 // restoring has what later records of a snapshot refer to.
 type restoring struct {
-	decoder decoder
-	session *Session
+	decoder  decoder
+	clientID string
+	session  *Session
 }
 
 func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
@@ -222,17 +246,28 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	case snapLockCount:
 		s.locks.count = r.Uint()
 	case snapSession:
-		rest.session = s.ensureSession(r.String())
+		rest.clientID = r.String()
+		rest.session = s.ensureSession(rest.clientID)
 		rest.session.readHead(r)
 	case snapEntry:
 		rest.decoder.r = r
-		if e := rest.decoder.entry(); rest.session != nil && r.Err() == nil {
-			rest.session.Add(e)
-		}
+		s.restoreEntry(rest, rest.decoder.entry(), r)
+	case snapWholeEntry:
+		s.restoreEntry(rest, record.ReadEntry(r), r)
+	case snapSpool, snapSums, snapRun:
+		return s.restoreSpooled(kind, r, rest.session)
 	default:
 		return fmt.Errorf("shoal: snapshot has a record of the unknown kind %d", kind)
 	}
 	return r.Err()
+}
+
+// restoreEntry adds an entry that was read from r. The caller holds s.mu.
+func (s *State) restoreEntry(rest *restoring, e session.Entry, r *codec.Reader) {
+	if rest.session != nil && r.Err() == nil {
+		rest.session.Add(e)
+		s.markWaiting(rest.clientID, []session.Entry{e}, 0)
+	}
 }
 
 // A snapshot is a stream of records, each after its length. It ends with an empty record, so that

@@ -66,6 +66,7 @@ type State struct {
 	placements      map[string]*Placement        // by ClientID; replaced, never changed
 	changedWills    []string                     // clients whose Wills this command has changed
 	sessions        map[string]*Session          // by ClientID
+	backlog         backlog
 	locks           lockTable
 	store           Store
 	epoch           uint64 // the last that was given to a claim
@@ -91,6 +92,7 @@ func (s *State) reset() {
 	s.sessions = make(map[string]*Session)
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
+	s.release(int(s.backlog.bytes.Load()))
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
 	s.Delivered.Reset()

@@ -155,7 +155,7 @@ func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	stopExpiry(s)
 	s.LogMeta()
 	a.Apply(2, "self", changesNow(s))
-	require.Equal(t, []uint64{2, 3}, a.Numbers("m", 9))
+	require.Equal(t, []uint64{2, 3}, a.Numbers("m", 9, fsm.Range{}))
 }
 
 // One message waits for many sessions, and all of them move. It is in memory once, as before, and
@@ -195,7 +195,7 @@ func TestChangesBehindAFailedMoveAreCancelled(t *testing.T) {
 	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
 	a.n.proposeChanges()
 	require.Positive(t, c.apply(a.n))
-	require.Empty(t, a.Numbers("m", 9))
+	require.Empty(t, a.Numbers("m", 9, fsm.Range{}))
 }
 
 // Guarantee 4: a session moves to this node, and the nodes share a store. A QoS 2 message has

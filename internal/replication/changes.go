@@ -148,7 +148,7 @@ func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *Ses
 	later.cost = min(later.cost, cost)
 	g.bytes -= later.cost
 	first := fsm.Changes{
-		ClientID: now.ClientID, Epoch: now.Epoch, Forget: now.Forget,
+		ClientID: now.ClientID, Epoch: now.Epoch, Forget: now.Forget, Keep: now.Keep,
 		Subscriptions: now.Subscriptions, Entries: now.Entries[:fit],
 	}
 	if now.Meta != nil {

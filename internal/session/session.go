@@ -28,6 +28,8 @@ type Limits struct {
 	// InFlightBytes limits the cost of the messages in flight. 0 means no limit. One message may
 	// always be in flight.
 	InFlightBytes int
+	// PageLen, unless it is 0, is the number of entries in a page; see PageSize.
+	PageLen int
 }
 
 // Conn is what a session must know of a connection and its CONNECT.

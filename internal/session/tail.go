@@ -46,6 +46,9 @@ const (
 
 // PageSize returns how many unsent entries the client should have in memory.
 func (s *Session) PageSize(now int64) Size {
+	if s.limits.PageLen > 0 {
+		return Size{s.limits.PageLen, keptBytes}
+	}
 	return Size{max(minKept, s.windowSize(now)), keptBytes}
 }
 
@@ -93,8 +96,9 @@ func (s *Session) after(seq uint64) int {
 
 // PageOut removes the unsent entries from memory that the client does not need soon. The log has
 // stored everything that happened before m. PageOut does nothing and returns false if an unsent
-// entry has ended since or is reserved, because the log may still have it.
-func (s *Session) PageOut(m Mark, now int64) bool {
+// entry has ended since or is reserved, because the log may still have it. With keepLockable,
+// the entries that may need a delivery lock stay, and so do those beyond them.
+func (s *Session) PageOut(m Mark, now int64, keepLockable bool) bool {
 	if s.holes != m.holes || s.Reserved() > 0 {
 		return false
 	}
@@ -112,6 +116,9 @@ func (s *Session) PageOut(m Mark, now int64) bool {
 			}
 		}
 	}
+	if keepLockable {
+		first, end = s.withoutLockable(first, end)
+	}
 	for i := first; i < end; i++ {
 		if e := s.out.at(i); e.State != Done {
 			s.leaves(e)
@@ -125,12 +132,37 @@ func (s *Session) PageOut(m Mark, now int64) bool {
 	return true
 }
 
+// withoutLockable narrows a range of positions to a part without lockable entries: the one around
+// the entries that are paged already, or else the last one.
+func (s *Session) withoutLockable(first, end int) (int, int) {
+	from := end
+	if s.paged != nil {
+		from = s.after(s.paged.Through)
+	}
+	to := from
+	for from > first && !s.out.at(from-1).IsLockable() {
+		from--
+	}
+	for to < end && !s.out.at(to).IsLockable() {
+		to++
+	}
+	return from, to
+}
+
+// IsLockable reports whether the entry is a QoS 2 message of a shared group, which may come to need
+// a delivery lock.
+func (e *Entry) IsLockable() bool { return e.QoS == 2 && e.Share != "" && e.State != Done }
+
 func (s *Session) addPaged(e *Entry, cost int) {
 	if s.paged == nil {
-		s.paged = &Paged{From: e.Seq}
+		s.paged = new(Paged)
 	}
-	p := s.paged
-	if e.Seq <= p.From {
+	s.paged.Add(e, cost)
+}
+
+// Add counts an entry that leaves memory.
+func (p *Paged) Add(e *Entry, cost int) {
+	if p.From == 0 || e.Seq <= p.From {
 		p.From, p.ArrivedAt = e.Seq, e.Msg.ArrivedAt()
 	}
 	p.Through = max(p.Through, e.Seq)
@@ -139,6 +171,12 @@ func (s *Session) addPaged(e *Entry, cost int) {
 		(p.FirstExpiry == 0 || at < p.FirstExpiry) {
 		p.FirstExpiry = at
 	}
+}
+
+// Remove counts an entry that returns to memory. It does not narrow the range.
+func (p *Paged) Remove(e *Entry) {
+	p.count(e, -1, -e.Msg.Cost())
+	p.ArrivedAt = e.Msg.ArrivedAt()
 }
 
 // awaitsRelease reports whether the client may need a PUBREL for an entry that is not sent again;
@@ -153,6 +191,14 @@ func (s *Session) ResumePaged(e *Entry, cost int) {
 	s.addPaged(e, cost)
 }
 
+// ResumeRange is Resume for all unsent entries that stay in the log. It may be called before or
+// after the calls of Resume. The session keeps p.
+func (s *Session) ResumeRange(p *Paged) {
+	s.seq, s.paged = max(s.seq, p.Through), p
+	s.live += p.Len
+	s.bytes += p.Bytes
+}
+
 // PageIn returns entries to memory: all that the log has from Paged.From through a number, in
 // order. After the last page, it returns how many entries were missing in the log.
 func (s *Session) PageIn(entries []Entry, through uint64) (missing int) {
@@ -160,8 +206,7 @@ func (s *Session) PageIn(entries []Entry, through uint64) (missing int) {
 	s.out.replace(at, at, entries)
 	for i := range entries {
 		e := &entries[i]
-		p.count(e, -1, -e.Msg.Cost())
-		p.ArrivedAt = e.Msg.ArrivedAt()
+		p.Remove(e)
 		s.expiresAt(e.Msg.Expires)
 		s.arrives(e)
 	}

@@ -16,6 +16,7 @@ var errEnough = errors.New("enough entries")
 
 // Page says which unsent entries of a session to read.
 type Page struct {
+	ClientID      string
 	Space         string
 	From, Through uint64
 	Limit         session.Size // the page ends with the entry that reaches one of these; 0 for none
