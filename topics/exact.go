@@ -1,7 +1,6 @@
 package topics
 
 import (
-	"strings"
 	"sync"
 )
 
@@ -16,11 +15,11 @@ type shard[V comparable] struct {
 }
 
 // add adds v. It reports whether v was not there before, and whether filter had no value before.
-func (s *shard[V]) add(filter string, v V) (first, added bool) {
+func (s *shard[V]) add(filter string, v V, own func(string) string) (first, added bool) {
 	if set := s.filters.m[filter]; set != nil {
 		return false, set.add(v)
 	}
-	s.filters.put(strings.Clone(filter), &valueSet[V]{one: v})
+	s.filters.put(own(filter), &valueSet[V]{one: v})
 	return true, true
 }
 

@@ -1,6 +1,7 @@
 package topics
 
 import (
+	"strings"
 	"sync/atomic"
 )
 
@@ -9,7 +10,7 @@ import (
 //
 // Filters must not have a "$share/{ShareName}/" prefix, and should be valid. Invalid filters
 // are stored, but match no valid name. Values must be equal to themselves, which excludes NaN.
-// Index does not keep the strings that it is given.
+// Index does not keep the strings that it is given, except by AddOwned.
 //
 // All methods may be called concurrently. A match sees each call of Add, Remove and Replace
 // completely or not at all. It may see changes of one filter and not yet earlier changes of
@@ -29,17 +30,26 @@ func NewIndex[V comparable]() *Index[V] { return new(Index[V]) }
 
 // Add adds v to the values of filter, unless it is there already. first reports whether filter
 // had no value before. The cost does not depend on the number of values.
-func (x *Index[V]) Add(filter string, v V) (first bool) {
+func (x *Index[V]) Add(filter string, v V) (first bool) { return x.add(filter, v, strings.Clone) }
+
+// AddOwned is Add, but the Index may keep filter instead of a copy. That saves memory if the caller
+// keeps filter too. filter must not refer to a buffer that is reused.
+func (x *Index[V]) AddOwned(filter string, v V) (first bool) {
+	return x.add(filter, v, func(s string) string { return s })
+}
+
+// add is Add. own returns a string that the Index may keep.
+func (x *Index[V]) add(filter string, v V, own func(string) string) (first bool) {
 	var added bool
 	if isWild(filter) {
 		x.wild.mu.Lock()
 		defer x.wild.mu.Unlock()
-		first, added = x.wild.add(filter, v)
+		first, added = x.wild.add(filter, v, own)
 	} else {
 		s := x.shard(filter)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		first, added = s.add(filter, v)
+		first, added = s.add(filter, v, own)
 	}
 	if first {
 		x.filters.Add(1)

@@ -29,12 +29,12 @@ type node[V comparable] struct {
 	end    int         // 1 + the node's place in trie.ends; 0: no filter ends here
 }
 
-func (t *trie[V]) add(filter string, v V) (first, added bool) {
+func (t *trie[V]) add(filter string, v V, own func(string) string) (first, added bool) {
 	n := &t.root
 	for rest := filter; ; {
 		child := n.branch.find(rest)
 		if child == nil {
-			child = &node[V]{label: strings.Clone(rest)}
+			child = &node[V]{label: own(rest)}
 			n.adopt(child)
 			t.begin(child, v)
 			return true, true

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -276,7 +275,7 @@ func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error
 		return r
 	}
 	s.mu.Lock()
-	subs := slices.Collect(maps.Values(s.subs))
+	subs := slices.Collect(s.subs.All())
 	s.mu.Unlock()
 	r.allowed = make(map[*Subscription]Restriction, len(subs))
 	for _, sub := range subs {
@@ -285,7 +284,7 @@ func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error
 		b.Guard(func() {
 			share, _, _ := topics.ParseShare(sub.filter)
 			err = b.authorize(ctx, &AccessRequest{
-				ClientID: s.clientID, Principal: p, Action: ActionSubscribe, Topic: sub.match,
+				ClientID: s.clientID, Principal: p, Action: ActionSubscribe, Topic: sub.match(),
 				QoS: sub.qos, Group: share.Group, Restriction: &restriction,
 			})
 		})
@@ -315,7 +314,7 @@ func (c *Conn) authorizeResumed(ctx context.Context, s *Session) {
 func (s *Session) revoke(denied []*Subscription) {
 	var gone []*Subscription
 	for _, sub := range denied {
-		if s.subs[sub.filter] == sub && s.endSubscription(sub) {
+		if s.subs.Get(sub.filter) == sub && s.endSubscription(sub) {
 			gone = append(gone, sub)
 		}
 	}
@@ -327,13 +326,13 @@ func (s *Session) revoke(denied []*Subscription) {
 // dropUnreadable drops the waiting messages that match one of suspects, unless the session has a
 // subscription with which the client may read them. The caller holds s.mu.
 func (s *Session) dropUnreadable(suspects []*Subscription) {
-	stay := slices.Collect(maps.Values(s.subs))
+	stay := slices.Collect(s.subs.All())
 	lost := func(e *core.Entry) bool {
 		name := e.Msg.TopicName
 		return slices.ContainsFunc(suspects, func(sub *Subscription) bool {
-			return topics.Match(sub.match, name)
+			return topics.Match(sub.match(), name)
 		}) && !slices.ContainsFunc(stay, func(sub *Subscription) bool {
-			return topics.Match(sub.match, name) &&
+			return topics.Match(sub.match(), name) &&
 				(s.restrictions == nil || s.restrictions.byFilter[sub.filter].Allows(name))
 		})
 	}
@@ -377,7 +376,7 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 	}
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	if old := c.s.subs[filter]; old != nil {
+	if old := c.s.subs.Get(filter); old != nil {
 		c.s.revoke([]*Subscription{old})
 		c.s.pump(c.b.Nano())
 	}

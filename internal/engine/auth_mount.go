@@ -106,8 +106,8 @@ var errOutsideMount = &errs.Error{
 func (s *Session) outside(mount string) (list []*Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, sub := range s.subs {
-		if !strings.HasPrefix(sub.match, mount) {
+	for sub := range s.subs.All() {
+		if !strings.HasPrefix(sub.match(), mount) {
 			list = append(list, sub)
 		}
 	}

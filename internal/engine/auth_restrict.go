@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal/topics"
@@ -78,7 +77,7 @@ func (s *Session) areRestrictionsOutdated() bool {
 func (s *Session) mayRead(filter, topic string) bool {
 	r := s.restrictions
 	// A subscription that was replaced is not marked as ended when its successor ends.
-	return r == nil || s.subs[filter] != nil &&
+	return r == nil || s.subs.Get(filter) != nil &&
 		(r.byFilter[filter].Allows(topic) || s.areRestrictionsOutdated())
 }
 
@@ -103,7 +102,7 @@ func (s *Session) restrict(filter string, r Restriction) {
 func (s *Session) restrictAgain(sub *Subscription, r Restriction) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.subs[sub.filter] == sub {
+	if s.subs.Get(sub.filter) == sub {
 		s.restrict(sub.filter, r)
 		s.dropUnreadable([]*Subscription{sub})
 	}
@@ -124,7 +123,7 @@ func (s *Session) applyRights(r rights) {
 		s.restrictions = &restrictions{byFilter: old.byFilter}
 	}
 	for sub, restriction := range r.allowed {
-		if s.subs[sub.filter] == sub {
+		if s.subs.Get(sub.filter) == sub {
 			s.restrict(sub.filter, restriction)
 		}
 	}
@@ -133,7 +132,7 @@ func (s *Session) applyRights(r rights) {
 		return
 	}
 	s.restrictions.principal, s.restrictions.epoch = r.principal, r.epoch
-	s.dropUnreadable(slices.Collect(maps.Values(s.subs)))
+	s.dropUnreadable(slices.Collect(s.subs.All()))
 }
 
 // beforeUnsubscribe drops the messages that the session has taken for sub only because its

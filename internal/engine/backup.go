@@ -84,11 +84,11 @@ func (s *Session) copyLocked() (c *SessionCopy, ok bool) {
 	}
 	c.Expiry, c.DisconnectedAt, c.Creator = s.expiry, s.disconnectedUnix(), s.creator
 	c.Last, c.Received = s.queue.Last(), s.queue.Unreleased()
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
 			TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
 			RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
-		}, sub.ids})
+		}, sub.ids()})
 	}
 	return c, true
 }
@@ -248,7 +248,7 @@ func (s *Session) StoreImported(stored *fsm.Session) error {
 		return nil
 	}
 	s.b.journal.Replace(s)
-	if len(s.subs) < len(stored.Subscriptions) {
+	if s.subs.Len() < len(stored.Subscriptions) {
 		return errTooManySubscriptions
 	}
 	return nil

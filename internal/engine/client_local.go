@@ -2,9 +2,7 @@ package engine
 
 import (
 	"context"
-	"maps"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 
@@ -138,7 +136,11 @@ func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) 
 func (c *Conn) Filters() []string {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	return slices.Collect(maps.Keys(c.s.subs))
+	var filters []string
+	for sub := range c.s.subs.All() {
+		filters = append(filters, sub.filter)
+	}
+	return filters
 }
 
 // Abort closes the connection without a DISCONNECT.

@@ -49,7 +49,7 @@ func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 		}
 		qos = max(qos, sub.qos)
 		rap = rap || sub.retainAsPublished
-		ids = append(ids, sub.ids...)
+		ids = append(ids, sub.ids()...)
 	}
 	if first != nil && !b.deliver(batch, first, qos, rap, ids, "") && batch.routed.packet.Retain {
 		for _, sub := range subs {
@@ -60,7 +60,7 @@ func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 
 // deliverTo delivers the message to the session of one subscription that is not shared.
 func (b *Broker) deliverTo(batch *Batch, sub *Subscription) {
-	if !b.deliver(batch, sub, sub.qos, sub.retainAsPublished, sub.ids, "") && batch.routed.packet.Retain {
+	if !b.deliver(batch, sub, sub.qos, sub.retainAsPublished, sub.ids(), "") && batch.routed.packet.Retain {
 		sub.undoAcceptLive(&batch.routed)
 	}
 }

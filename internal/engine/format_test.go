@@ -85,15 +85,16 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	f.Text("received identifier", received.Space+" "+string(received.Key)+" "+string(received.Value))
 
 	sub := &Subscription{
-		filter: "filter", match: "filter", qos: 1, noLocal: true, retainAsPublished: true,
-		retainHandling: 2, ids: []uint32{207, 208},
-		watermarks: &Watermarks{{Origin: 209, Number: 210}},
+		filter: "filter", qos: 1, noLocal: true, retainAsPublished: true, retainHandling: 2,
+		subscriptionExtras: &subscriptionExtras{identifiers: []uint32{207, 208}},
+		watermarks:         &Watermarks{{Origin: 209, Number: 210}},
 	}
 	formattest.Full(t, sub, "Subscription.s", "Subscription.local", "Subscription.shared",
-		"Subscription.place", "Subscription.ended", "Subscription.retainedDedup",
+		"subscriptionExtras.place", "subscriptionExtras.groupFilter",
+		"Subscription.ended", "Subscription.retainedDedup",
 		"Subscription.ownRetained")
 	for name, sub := range map[string]*Subscription{
-		"subscription": sub, "subscription, no local": {filter: "f", match: "f", noLocal: true},
+		"subscription": sub, "subscription, no local": {filter: "f", noLocal: true},
 	} {
 		read, err := b.readSubscription(codec.NewReader(load(name, SubscriptionOp("client", sub))[1:]))
 		require.NoError(t, err)

@@ -52,7 +52,7 @@ func (b *Broker) join(sub *Subscription, old *Subscription) {
 	g := b.groups.byName[sub.filter]
 	if g == nil {
 		g = &Group{
-			name: sub.filter, filter: sub.match, waker: &b.waker,
+			name: sub.filter, filter: sub.match(), waker: &b.waker,
 			balanced: b.StrategyOf(sub.filter).Balances(),
 		}
 		b.groups.byName[sub.filter] = g
@@ -242,7 +242,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	}
 	others := g.others(c, first)
 	for i, m := range others {
-		if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids, g.name) {
+		if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids(), g.name) {
 			continue
 		}
 		// If all connected members have refused the message, a redelivery would bring it straight
@@ -268,7 +268,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 
 // deliverMember delivers the message to one member.
 func (b *Broker) deliverMember(batch *Batch, m *Subscription, group string) bool {
-	if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids, group) {
+	if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids(), group) {
 		return false
 	}
 	b.redeliverIfOffline(batch, m, group)

@@ -90,7 +90,7 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 // can take them. The caller holds s.mu.
 func (s *Session) reserveUnsent(n int) []core.Entry {
 	wanted := make(map[string]bool)
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		if sub.shared && s.b.StrategyOf(sub.filter).Balances() && sub.qos > 0 &&
 			s.b.othersOnline(sub.filter) {
 			wanted[sub.filter] = true
@@ -113,7 +113,7 @@ func (s *Session) reserveUnsent(n int) []core.Entry {
 // s.mu.
 func (s *Session) setStalled(stalled bool) {
 	s.stalled.Store(stalled)
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		if !sub.shared {
 			continue
 		}

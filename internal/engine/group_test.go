@@ -34,7 +34,7 @@ func connectedMember(t *testing.T, b *Broker, id string, qos packets.QoS, size i
 	s.conn.s, s.conn.writing = s, true
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, MaximumPacketSize: size})
 	s.online.Store(true)
-	b.refreshMember(s.subs[testGroup])
+	b.refreshMember(s.subs.Get(testGroup))
 	return s
 }
 

@@ -37,7 +37,8 @@ func groupOfMany(t testing.TB) growth.Work {
 		return func() {
 			for i, s := range sessions {
 				for range 2 {
-					sub := &Subscription{s: s, filter: name, match: "t", qos: 1, shared: true}
+					sub := newSubscription(name, 1, nil)
+					sub.s = s
 					_, err := s.subscribe(sub)
 					require.NoError(t, err)
 					subs[i] = sub

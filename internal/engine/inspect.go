@@ -5,11 +5,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,56 +15,51 @@ import (
 	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/outbox"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/sorted"
 	"github.com/shoalmq/shoal/internal/view"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // This file describes sessions for package inspect. Each description holds the session's lock for a
 // short time, and changes nothing.
 
-// sorted is a map whose keys are sorted byte by byte, so that a page of a list can begin anywhere.
-// topics.Names sorts a slash before all other bytes, so a slash is stored as sortedSlash, which has
-// the usual place of a slash among UTF-8 strings.
-type sorted[V any] struct{ names topics.Names[V] }
-
-const sortedSlash = ".\xff"
-
-func sortKey(key string) string { return strings.ReplaceAll(key, "/", sortedSlash) }
-
-func (m *sorted[V]) set(key string, v V) { m.names.Set(sortKey(key), v) }
-
-func (m *sorted[V]) delete(key string) { m.names.Delete(sortKey(key)) }
-
 // From calls fn for the sessions whose ClientIDs are not less than first, in that order, until it
 // returns false. fn is called without a lock.
 func (r *Sessions) From(first string, fn func(*Session) bool) {
-	r.sorted.names.From(sortKey(first), func(_ string, s *Session) bool { return fn(s) })
+	r.sorted.FromLocked(first, r.mu.RLocker())(fn)
 }
 
 // filterCounts counts the subscriptions on this node by their filters.
 type filterCounts struct {
 	mu     sync.Mutex
-	counts sorted[int]
+	counts sorted.Set[filterCount]
 }
 
+type filterCount struct {
+	filter string
+	n      int
+}
+
+func (c filterCount) Key() string { return c.filter }
+
 func (f *filterCounts) add(filter string, n int) {
-	key := sortKey(filter)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if old, _ := f.counts.names.Get(key); old+n > 0 {
-		f.counts.names.Set(key, old+n)
+	if n += f.counts.Get(filter).n; n > 0 {
+		f.counts.Put(filterCount{filter, n})
 	} else {
-		f.counts.names.Delete(key)
+		f.counts.Delete(filter)
 	}
 }
 
 // FiltersFrom calls fn for the filters that are not less than first, in that order and with the
 // number of their subscriptions on this node, until it returns false.
 func (b *Broker) FiltersFrom(first string, fn func(filter string, count int) bool) {
-	b.filters.counts.names.From(sortKey(first), func(key string, count int) bool {
-		return fn(strings.ReplaceAll(key, sortedSlash, "/"), count)
-	})
+	for c := range b.filters.counts.FromLocked(first, &b.filters.mu) {
+		if !fn(c.filter, c.n) {
+			return
+		}
+	}
 }
 
 // connTraffic counts the packets of one connection.
@@ -160,7 +153,7 @@ func (s *Session) summary() (view.Client, net.Addr) {
 		CleanStart: f.cleanStart, KeepAlive: f.keepAlive, ConnectedAt: timeOf(f.started),
 		BytesReceived: f.bytesIn, BytesSent: f.bytesOut,
 		MessagesReceived: f.publishesIn, MessagesSent: f.publishesOut,
-		SessionExpiryInterval: s.expiry, Subscriptions: len(s.subs),
+		SessionExpiryInterval: s.expiry, Subscriptions: s.subs.Len(),
 		Queued: s.queue.Len() - inFlight, InFlight: inFlight, QueuedBytes: s.queue.Bytes(),
 		Dropped: s.history.Load().totalDropped(),
 	}
@@ -187,7 +180,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	}
 	var remote net.Addr
 	d.Client, remote = s.summary()
-	d.Drops, d.Refused = s.history.Load().describe(s.subs)
+	d.Drops, d.Refused = s.history.Load().describe(&s.subs)
 	if paged := s.queue.Paged(); paged != nil {
 		d.OldestAge = max(0, time.Duration(s.b.Nano()-cmp.Or(paged.ArrivedAt, s.created)))
 	}
@@ -333,15 +326,12 @@ func (s *Session) MessagesAfter(ctx context.Context, seq uint64, payloads bool,
 func (s *Session) Subscriptions(keep func(filter, match string) bool,
 ) (list []view.ClientSubscription) {
 	s.mu.Lock()
-	for sub := range maps.Values(s.subs) {
-		if keep(sub.filter, sub.match) && s.isValid() {
+	for sub := range s.subs.All() {
+		if keep(sub.filter, sub.match()) && s.isValid() {
 			list = append(list, sub.describe())
 		}
 	}
 	s.mu.Unlock()
-	slices.SortFunc(list, func(a, b view.ClientSubscription) int {
-		return strings.Compare(a.TopicFilter, b.TopicFilter)
-	})
 	return list
 }
 
@@ -351,8 +341,8 @@ func (sub *Subscription) describe() view.ClientSubscription {
 		TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
 		RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
 	}
-	if len(sub.ids) > 0 {
-		d.Identifier = sub.ids[0]
+	if len(sub.ids()) > 0 {
+		d.Identifier = sub.ids()[0]
 	}
 	return d
 }

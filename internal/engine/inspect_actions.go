@@ -284,20 +284,20 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	sub.s = s
 	s.mu.Lock()
 	// Session.subscribe applies this limit only while the client is connected.
-	full := s.subs[sub.filter] == nil && len(s.subs) >= s.limits.Subscriptions
+	full := s.subs.Get(sub.filter) == nil && s.subs.Len() >= s.limits.Subscriptions
 	persistent := s.isPersistent()
 	s.mu.Unlock()
 	switch {
 	case b.topicTooLong(sub.filter):
 		err = errFilterTooLong
-	case isReserved(sub.match):
+	case isReserved(sub.match()):
 		err = errReservedTopic
 	case full:
 		err = errTooManySubscriptions
 	case persistent && b.isStoreFailing():
 		err = errCannotStoreSubscription
 	case c == nil: // authorizeResumed checks the subscription before anything is sent
-	case c.outsideMount(sub.match):
+	case c.outsideMount(sub.match()):
 		err = outsideMountError(c.mount)
 	default:
 		request := sub.accessRequest(&r)
@@ -314,7 +314,7 @@ func (s *Session) Unsubscribe(ctx context.Context, filter string) (found bool, e
 		return false, err
 	}
 	s.mu.Lock()
-	sub := s.subs[filter]
+	sub := s.subs.Get(filter)
 	switch err = s.mayChange(); {
 	case err != nil || sub == nil:
 	case s.durable && s.b.isStoreFailing():

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/metrics"
+	"github.com/shoalmq/shoal/internal/sorted"
 	"github.com/shoalmq/shoal/internal/view"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -102,7 +103,7 @@ func (h *history) totalDropped() (total uint64) {
 }
 
 // describe returns the drops, and the refusals of those filters that are not among subs now.
-func (h *history) describe(subs map[string]*Subscription,
+func (h *history) describe(subs *sorted.Set[*Subscription],
 ) (drops []view.DropCount, refused []view.RefusedSubscription) {
 	if h == nil {
 		return nil, nil
@@ -110,7 +111,7 @@ func (h *history) describe(subs map[string]*Subscription,
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, r := range h.refused {
-		if subs[r.TopicFilter] == nil {
+		if subs.Get(r.TopicFilter) == nil {
 			refused = append(refused, r)
 		}
 	}
@@ -119,7 +120,7 @@ func (h *history) describe(subs map[string]*Subscription,
 
 // droppedSince returns the reason for which a message of a topic was dropped since a time, or "".
 func (h *history) droppedSince(topic string, since time.Time) string {
-	drops, _ := h.describe(nil)
+	drops, _ := h.describe(new(sorted.Set[*Subscription]))
 	for _, d := range drops {
 		if d.LastTopic == topic && !d.LastAt.Before(since) {
 			return d.Reason

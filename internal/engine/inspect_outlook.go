@@ -107,10 +107,7 @@ func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
 // MayReceive asks whether the client may have a subscription, and get a topic through it.
 func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, topic string,
 ) AccessAnswer {
-	sub := Subscription{filter: d.TopicFilter, match: d.TopicFilter, qos: d.QoS}
-	if share, ok, _ := topics.ParseShare(d.TopicFilter); ok {
-		sub.match = share.Filter
-	}
+	sub := newSubscription(d.TopicFilter, d.QoS, nil)
 	var r Restriction
 	request := sub.accessRequest(&r)
 	a := s.ask(ctx, &request)
@@ -162,7 +159,7 @@ func outsideMountError(mount string) error {
 func (sub *Subscription) accessRequest(r *Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
 	return AccessRequest{
-		Action: ActionSubscribe, Topic: sub.match, QoS: sub.qos, Group: share.Group, Restriction: r,
+		Action: ActionSubscribe, Topic: sub.match(), QoS: sub.qos, Group: share.Group, Restriction: r,
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/outbox"
 	"github.com/shoalmq/shoal/internal/series"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/sorted"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -38,7 +39,7 @@ type SessionInternals struct {
 	Epoch                   *uint64
 	Durable                 *bool
 	DisconnectedAt          *time.Time
-	Subs                    map[string]*Subscription
+	Subs                    *sorted.Set[*Subscription]
 	Timer                   func() *time.Timer
 	Offered                 **TransferOffer
 	Duplicates              *[]MsgID
@@ -92,7 +93,7 @@ func (s *Session) Internals() SessionInternals {
 		Epoch:                   &s.epoch,
 		Durable:                 &s.durable,
 		DisconnectedAt:          &s.disconnectedAt,
-		Subs:                    s.subs,
+		Subs:                    &s.subs,
 		Timer:                   func() *time.Timer { return s.timer },
 		Offered:                 &s.offered,
 		Duplicates:              &s.duplicates,
@@ -572,22 +573,15 @@ func (f SessionFixture) Build() *Session {
 type SubscriptionFixture struct {
 	S          *Session
 	Filter     string
-	Match      string
 	QoS        packets.QoS
-	Shared     bool
 	Watermarks *Watermarks
 }
 
 // Build is for tests only.
 func (f SubscriptionFixture) Build() *Subscription {
-	return &Subscription{
-		s:          f.S,
-		filter:     f.Filter,
-		match:      f.Match,
-		qos:        f.QoS,
-		shared:     f.Shared,
-		watermarks: f.Watermarks,
-	}
+	sub := newSubscription(f.Filter, f.QoS, nil)
+	sub.s, sub.watermarks = f.S, f.Watermarks
+	return sub
 }
 
 // WillFixture has the fields of a Will that tests set.

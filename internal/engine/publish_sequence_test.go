@@ -145,9 +145,8 @@ func TestMembersLeaveWhileTheStoreIsAskedFor(t *testing.T) {
 	b := New(Config{})
 	var members []*Subscription
 	for _, id := range []string{"one", "two"} {
-		sub := &Subscription{
-			s: b.newSession(id), filter: "$share/g/t", match: "t", qos: 1, shared: true,
-		}
+		sub := newSubscription("$share/g/t", 1, nil)
+		sub.s = b.newSession(id)
 		members = append(members, sub)
 		b.join(sub, nil)
 	}

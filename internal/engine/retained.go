@@ -102,10 +102,10 @@ func (b *Broker) sendRetained(batch *Batch, sub *Subscription, isNew bool) {
 // that have ended, or that were replaced by others with replays. The caller holds s.mu.
 func (s *Session) addReplay(rp *replay) {
 	r := s.replays
-	if len(r.list) > 2*len(s.subs)+replayAhead {
+	if len(r.list) > 2*s.subs.Len()+replayAhead {
 		stand := r.list[:1]
 		for _, other := range r.list[1:] {
-			if now := s.subs[other.sub.filter]; now != nil &&
+			if now := s.subs.Get(other.sub.filter); now != nil &&
 				now.retainedDedup.Load() == other.dedup {
 				stand = append(stand, other)
 			}
@@ -196,13 +196,13 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 // findRetained looks up the messages to send.
 func (b *Broker) findRetained(batch *Batch, rp *replay) {
 	rp.begun = true
-	b.retainedStore.Match(rp.sub.match, func(_ string, m *core.Message) bool {
+	b.retainedStore.Match(rp.sub.match(), func(_ string, m *core.Message) bool {
 		if m.Retained <= rp.lastNumber {
 			rp.found = append(rp.found, weak.Make(m))
 		}
 		return true
 	})
-	rp.sys = b.sys.Messages(rp.sub.match, batch.now)
+	rp.sys = b.sys.Messages(rp.sub.match(), batch.now)
 	for _, m := range rp.sys {
 		rp.found = append(rp.found, weak.Make(m))
 	}
@@ -239,7 +239,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	sub := rp.sub
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() || s.subs[sub.filter] == nil {
+	if !s.phase.lives() || s.subs.Get(sub.filter) == nil {
 		return replayEnded
 	}
 	if !s.mayRead(sub.filter, m.TopicName) {
@@ -257,7 +257,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 		return replayContinue
 	}
 	e := core.Entry{
-		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true, SubIDs: sub.ids,
+		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true, SubIDs: sub.ids(),
 	}
 	result := s.sendReplay(batch, &e)
 	if result != replaySent {

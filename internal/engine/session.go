@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/retain"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/sorted"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -49,7 +50,7 @@ type Session struct {
 	durable        bool // the journal stores the session; see setDurable
 	storing        bool // QoS 2 messages are sent only when they are stored
 	disconnectedAt time.Time
-	subs           map[string]*Subscription
+	subs           sorted.Set[*Subscription]
 	restrictions   *restrictions // nil if the client may read all topics of subs
 	will           *Will
 	timer          *time.Timer
@@ -95,6 +96,9 @@ type Session struct {
 
 // ClientID returns the ClientID.
 func (s *Session) ClientID() string { return s.clientID }
+
+// Key implements sorted.Keyed.
+func (s *Session) Key() string { return s.clientID }
 
 // Queue returns the protocol state and the messages. The caller holds the session's lock.
 func (s *Session) Queue() *core.Session { return s.queue }
@@ -164,7 +168,7 @@ func (s *Session) setOnline(online bool) {
 	if s.shares == 0 {
 		return
 	}
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		if sub.shared {
 			s.b.refreshMember(sub)
 		}
@@ -182,7 +186,7 @@ func (s *Session) refreshGroups() {
 	if s.shares == 0 {
 		return
 	}
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		if sub.shared {
 			s.b.cluster.routes.Refresh(sub.filter)
 		}

@@ -181,11 +181,11 @@ const maxOverlapChecks = 64
 // withoutOverlap removes from marks the batches that the session gets through a subscription that
 // overlaps sub, since the client may replace that one by sub. The caller holds s.mu.
 func (s *Session) withoutOverlap(sub *Subscription, marks *Watermarks) *Watermarks {
-	if marks == nil || len(s.subs) > maxOverlapChecks {
+	if marks == nil || s.subs.Len() > maxOverlapChecks {
 		return nil
 	}
-	for _, other := range s.subs {
-		if other == sub || other.shared || !topics.Overlap(other.match, sub.match) {
+	for other := range s.subs.All() {
+		if other == sub || other.shared || !topics.Overlap(other.match(), sub.match()) {
 			continue
 		}
 		for i, last := range *marks {

@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/errs"
@@ -30,7 +29,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 	s.recordLastNumber()
 	s.removeFromQuota()
 	s.stopExpiry()
-	subs := slices.Collect(maps.Values(s.subs))
+	subs := slices.Collect(s.subs.All())
 	var left []core.Entry
 	paged := s.queue.Paged() != nil
 	if paged {

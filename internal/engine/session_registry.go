@@ -5,14 +5,15 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/errs"
+	"github.com/shoalmq/shoal/internal/sorted"
 )
 
 // Sessions is the registry of all sessions of this node.
 type Sessions struct {
 	mu      sync.RWMutex
 	byID    map[string]*Session
-	sorted  sorted[*Session]    // the same sessions, for From
-	local   map[Closer]struct{} // subscriptions of the program
+	sorted  sorted.Set[*Session] // the same sessions, for From
+	local   map[Closer]struct{}  // subscriptions of the program
 	numbers atomic.Uint64
 	// claims holds a channel for each ClientID that a goroutine holds; see Claim.
 	claims map[string]chan struct{}
@@ -50,7 +51,7 @@ func (r *Sessions) put(s *Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.byID[s.clientID] = s
-	r.sorted.set(s.clientID, s)
+	r.sorted.Put(s)
 }
 
 // putAfter is put, unless the client has another session than old, which may have ended.
@@ -61,7 +62,7 @@ func (r *Sessions) putAfter(old, s *Session) bool {
 		return false
 	}
 	r.byID[s.clientID] = s
-	r.sorted.set(s.clientID, s)
+	r.sorted.Put(s)
 	return true
 }
 
@@ -70,7 +71,7 @@ func (r *Sessions) remove(s *Session) {
 	defer r.mu.Unlock()
 	if r.byID[s.clientID] == s {
 		delete(r.byID, s.clientID)
-		r.sorted.delete(s.clientID)
+		r.sorted.Delete(s.clientID)
 	}
 }
 

@@ -55,7 +55,7 @@ func (cl *Cluster) FenceClient(id string, cleanStart bool) {
 func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		if !sub.shared {
 			subs = append(subs, sub)
 		}
@@ -81,8 +81,8 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	s.offered = &TransferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
 	s.duplicates = nil
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
-	b = codec.AppendUint(b, uint64(len(s.subs)))
-	for _, sub := range s.subs {
+	b = codec.AppendUint(b, uint64(s.subs.Len()))
+	for sub := range s.subs.All() {
 		b = AppendSubscription(b, sub)
 	}
 	return b, nil

@@ -72,7 +72,7 @@ func ReceivedOp(client string, packetID uint16, taken bool) kv.Op {
 // wholeOps returns the Ops that write the subscriptions, messages and received identifiers into
 // an empty Space. The caller holds s.mu.
 func (s *Session) wholeOps() (ops []kv.Op) {
-	for _, sub := range s.subs {
+	for sub := range s.subs.All() {
 		ops = append(ops, SubscriptionOp(s.clientID, sub))
 	}
 	s.queue.EachStored(func(e *core.Entry) {
@@ -131,8 +131,8 @@ func AppendSubscription(b []byte, sub *Subscription) []byte {
 	}
 	b = append(b, flags)
 	b = codec.AppendString(b, sub.filter)
-	b = codec.AppendUint(b, uint64(len(sub.ids)))
-	for _, id := range sub.ids {
+	b = codec.AppendUint(b, uint64(len(sub.ids())))
+	for _, id := range sub.ids() {
 		b = codec.AppendUint(b, uint64(id))
 	}
 	if sub.watermarks != nil {

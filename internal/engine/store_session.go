@@ -272,9 +272,9 @@ func (s *Session) AsChanges() fsm.Changes {
 
 // EncodedSubscriptions returns the encoded subscriptions by filter. The caller holds s.mu.
 func (s *Session) EncodedSubscriptions() map[string][]byte {
-	encoded := make(map[string][]byte, len(s.subs))
-	for filter, sub := range s.subs {
-		encoded[filter] = AppendSubscription(nil, sub)
+	encoded := make(map[string][]byte, s.subs.Len())
+	for sub := range s.subs.All() {
+		encoded[sub.filter] = AppendSubscription(nil, sub)
 	}
 	return encoded
 }

@@ -223,7 +223,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription, r *Restriction) error {
 	share, _, _ := topics.ParseShare(sub.filter)
 	err := c.b.authorize(ctx, &AccessRequest{
-		ClientID: c.clientID, Principal: c.principal, Action: ActionSubscribe, Topic: sub.match,
+		ClientID: c.clientID, Principal: c.principal, Action: ActionSubscribe, Topic: sub.match(),
 		QoS: sub.qos, Group: share.Group, Restriction: r,
 	})
 	if err != nil {
@@ -236,10 +236,10 @@ func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription, r *
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
 	user []packets.UserProperty, r *Restriction,
 ) error {
-	if isReserved(sub.match) {
+	if isReserved(sub.match()) {
 		return errReservedTopic
 	}
-	if c.outsideMount(sub.match) {
+	if c.outsideMount(sub.match()) {
 		return errOutsideMount
 	}
 	if err := c.authorizeSubscription(ctx, sub, r); err != nil {

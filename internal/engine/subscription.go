@@ -16,21 +16,56 @@ type Subscription struct {
 	local *LocalSubscription // nil for a subscription of a session
 
 	filter            string // as in SUBSCRIBE, with "$share/…"
-	match             string // the filter without "$share/…"
 	qos               packets.QoS
 	noLocal           bool
 	ownRetained       bool // despite noLocal, it gets the retained messages of its own client
 	retainAsPublished bool
 	retainHandling    byte
-	ids               []uint32 // the Subscription Identifier, if any
 	shared            bool
-	place             groupPosition // in its group, if it is shared
-	ended             bool          // it has ended, and was not replaced; guarded by s.mu
+	ended             bool // it has ended, and was not replaced; guarded by s.mu
+	// subscriptionExtras is nil unless the subscription is shared or has an identifier.
+	*subscriptionExtras
 	// retainedDedup is nil unless the subscription is new, and gets retained messages.
 	retainedDedup atomic.Pointer[retainedDedup]
 	// watermarks is nil unless the session is persistent, and the broker is a node of a cluster.
 	watermarks *Watermarks
 }
+
+// subscriptionExtras has the fields that most subscriptions do not need.
+type subscriptionExtras struct {
+	identifiers []uint32
+	groupFilter string        // the filter of a shared subscription without "$share/…"
+	place       groupPosition // in its group, if it is shared
+}
+
+// newSubscription returns a subscription with a valid filter, and Subscription Identifiers.
+func newSubscription(filter string, qos packets.QoS, ids []uint32) *Subscription {
+	share, shared, _ := topics.ParseShare(filter)
+	sub := &Subscription{filter: filter, qos: qos, shared: shared}
+	if shared || len(ids) > 0 {
+		sub.subscriptionExtras = &subscriptionExtras{identifiers: ids, groupFilter: share.Filter}
+	}
+	return sub
+}
+
+// match returns the filter without "$share/…".
+func (sub *Subscription) match() string {
+	if sub.shared {
+		return sub.groupFilter
+	}
+	return sub.filter
+}
+
+// ids returns the Subscription Identifier, if there is one.
+func (sub *Subscription) ids() []uint32 {
+	if sub.subscriptionExtras == nil {
+		return nil
+	}
+	return sub.identifiers
+}
+
+// Key implements sorted.Keyed.
+func (sub *Subscription) Key() string { return sub.filter }
 
 // Filter returns the TopicFilter as in SUBSCRIBE, with "$share/…".
 func (sub *Subscription) Filter() string { return sub.filter }
@@ -56,24 +91,19 @@ func (b *Broker) parseSubscription(p *packets.Subscription, ids []uint32) (*Subs
 			Problem: problem, Clause: clause,
 		}
 	}
-	sub := &Subscription{
-		filter: p.TopicFilter, match: p.TopicFilter, qos: min(p.QoS, b.caps.maximumQoS()),
-		noLocal:           p.NoLocal,
-		retainAsPublished: p.RetainAsPublished, retainHandling: p.RetainHandling, ids: ids,
-	}
 	if err := topics.ValidateFilter(p.TopicFilter); err != nil {
 		wrong := new(topics.Error)
 		errors.As(err, &wrong) // ValidateFilter returns no other type
 		return nil, refuse(packets.TopicFilterInvalid, wrong.Problem, wrong.Clause)
 	}
-	if share, ok, _ := topics.ParseShare(p.TopicFilter); ok {
-		if b.caps.NoSharedSubscriptions {
-			return nil, refuse(packets.SharedSubscriptionsNotSupported,
-				"this server has no shared subscriptions", "")
-		}
-		sub.shared, sub.match = true, share.Filter
+	sub := newSubscription(p.TopicFilter, min(p.QoS, b.caps.maximumQoS()), ids)
+	sub.noLocal, sub.retainAsPublished = p.NoLocal, p.RetainAsPublished
+	sub.retainHandling = p.RetainHandling
+	if sub.shared && b.caps.NoSharedSubscriptions {
+		return nil, refuse(packets.SharedSubscriptionsNotSupported,
+			"this server has no shared subscriptions", "")
 	}
-	if b.caps.NoWildcardSubscriptions && topics.HasWildcard(sub.match) {
+	if b.caps.NoWildcardSubscriptions && topics.HasWildcard(sub.match()) {
 		return nil, refuse(packets.WildcardSubscriptionsNotSupported,
 			"this server takes no wildcards", "")
 	}
@@ -93,9 +123,9 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 	if !s.phase.lives() {
 		return false, ErrConnClosed
 	}
-	old := s.subs[sub.filter]
+	old := s.subs.Get(sub.filter)
 	// What the client has subscribed to before stays, even if the limit is lower now.
-	if old == nil && s.conn != nil && len(s.subs) >= s.limits.Subscriptions {
+	if old == nil && s.conn != nil && s.subs.Len() >= s.limits.Subscriptions {
 		return false, &errs.Error{
 			ReasonCode: packets.QuotaExceeded,
 			Reason:     "the session has as many subscriptions as the server allows",
@@ -104,12 +134,9 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 	if old == nil && !s.takeSubscription() {
 		return false, errTooManySubscriptions
 	}
-	if s.subs == nil {
-		s.subs = make(map[string]*Subscription)
-	}
-	s.subs[sub.filter] = sub
+	s.subs.Put(sub)
 	s.restrict(sub.filter, r)
-	s.several.Store(len(s.subs) > 1)
+	s.several.Store(s.subs.Len() > 1)
 	switch {
 	case s.conn != nil && sub.getsRetained(old == nil):
 		sub.retainedDedup.Store(new(retainedDedup))
@@ -135,14 +162,14 @@ func (b *Broker) addSubscription(sub, old *Subscription) {
 	case sub.shared:
 		b.join(sub, old)
 	case old != nil:
-		b.index.Replace(sub.match, old, sub)
+		b.index.Replace(sub.match(), old, sub)
 	default:
-		b.index.Add(sub.match, sub)
+		b.index.AddOwned(sub.filter, sub)
 	}
 	if old != nil {
 		return
 	}
-	b.sys.Watch(sub.match, 1)
+	b.sys.Watch(sub.match(), 1)
 	b.filters.add(sub.filter, 1)
 	if b.cluster != nil {
 		b.cluster.routes.Add(sub.filter)
@@ -153,9 +180,9 @@ func (b *Broker) removeSubscription(sub *Subscription) {
 	if sub.shared {
 		b.leave(sub)
 	} else {
-		b.index.Remove(sub.match, sub)
+		b.index.Remove(sub.match(), sub)
 	}
-	b.sys.Watch(sub.match, -1)
+	b.sys.Watch(sub.match(), -1)
 	b.filters.add(sub.filter, -1)
 	if b.cluster != nil {
 		b.cluster.routes.Remove(sub.filter)
@@ -166,7 +193,7 @@ func (b *Broker) removeSubscription(sub *Subscription) {
 func (s *Session) unsubscribe(filter string) *Subscription {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sub := s.subs[filter]
+	sub := s.subs.Get(filter)
 	if sub == nil || !s.endSubscription(sub) {
 		return nil
 	}
@@ -180,7 +207,7 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	}
 	s.beforeUnsubscribe(sub)
 	s.restrict(sub.filter, Restriction{})
-	delete(s.subs, sub.filter)
+	s.subs.Delete(sub.filter)
 	sub.ended = true
 	s.releaseSubscription()
 	if sub.shared {
@@ -203,8 +230,8 @@ func (s *Session) getsNevertheless(sub *Subscription, topic string) bool {
 	if !sub.ended && s.mayRead(sub.filter, topic) {
 		return true
 	}
-	for _, other := range s.subs {
-		if !sub.shared && !other.shared && topics.Match(other.match, topic) &&
+	for other := range s.subs.All() {
+		if !sub.shared && !other.shared && topics.Match(other.match(), topic) &&
 			s.mayRead(other.filter, topic) {
 			return true
 		}

@@ -244,7 +244,7 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 			}
 			m = MessageOf(found, batch.nano)
 			m.QoS, m.Retain = l.b.cfg.Compatibility.outgoing(rp.sub.qos, found.QoS), true
-			m.Properties.SubscriptionIdentifiers = rp.sub.ids
+			m.Properties.SubscriptionIdentifiers = rp.sub.ids()
 			l.b.counters.Delivered.Add(1)
 			return m, true
 		}

@@ -26,7 +26,7 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	replay := func(filter string) {
 		batch := n.b.NewBatch()
 		defer batch.Release()
-		n.b.Internals().SendRetained(batch, s.Internals().Subs[filter], true)
+		n.b.Internals().SendRetained(batch, s.Internals().Subs.Get(filter), true)
 	}
 	asked := false
 	n.b.Internals().Cfg.Compatibility.RetainedRights = true
@@ -58,7 +58,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOneInACluster(t *test
 	connected.Queue().Detach()
 	connected.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, MaximumPacketSize: 20})
 	connected.Internals().Online.Store(true)
-	n.b.Internals().RefreshMember(connected.Internals().Subs[testGroup])
+	n.b.Internals().RefreshMember(connected.Internals().Subs.Get(testGroup))
 
 	batch := n.b.NewBatch()
 	beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 100)}, "p")
@@ -111,7 +111,7 @@ func TestMessageThatCameTooLateForASubscription(t *testing.T) {
 	for _, other := range []string{"t", "u", "$share/g/t"} {
 		n := newTestNode(t)
 		s := n.subscriber("client", "+")
-		sub := s.Internals().Subs["+"]
+		sub := s.Internals().Subs.Get("+")
 		n.subscribe(s, other)
 		require.NotNil(t, s.Internals().Unsubscribe("+"))
 		batch := n.b.NewBatch()

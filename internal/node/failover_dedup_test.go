@@ -426,7 +426,7 @@ func TestMessageForAFailedNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 			n.connect(s)
 			*connOf(s).Internals().S = s
 			n.HandledBatches().Add("x", engine.Serial{Origin: 4, Number: 10})
-			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", Match: "t", QoS: 1}.Build())
+			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", QoS: 1}.Build())
 			require.NoError(t, err)
 			require.NotNil(t, s.Internals().Unsubscribe(test.old.Filter()))
 			receiveAsSuccessor(t, n, engine.MsgID{Origin: 4, Number: 1}, 2)

@@ -76,7 +76,7 @@ func TestRelayedDuringAFailover(t *testing.T) {
 				stored := n.State().StoreForTest("m")
 				stored.Expiry = 60
 				stored.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: testGroup, QoS: 1, Shared: true}.Build())}
+					engine.SubscriptionFixture{Filter: testGroup, QoS: 1}.Build())}
 				n.useCluster(callRecorder{commandRecorder{n.stub(), new([][]byte)}, func(string) ([]byte, error) {
 					time.Sleep(100 * time.Millisecond)
 					return nil, errors.New("x fails")
@@ -296,7 +296,7 @@ func TestMessageIsRelayedIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	g.Internals().Mu.Lock()
 	go n.machine().Receive("x", batch, func(err error) { accepted <- err })
 	awaitCallOf(t, "(*Group).Count")
-	*m.Internals().Subs[testGroup].Internals().Ended = true
+	*m.Internals().Subs.Get(testGroup).Internals().Ended = true
 	n.b.Groups().Internals().Mu.Lock()
 	delete(n.b.Groups().Internals().ByName, testGroup)
 	n.b.Groups().Internals().Mu.Unlock()

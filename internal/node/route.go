@@ -253,7 +253,7 @@ func (ob *stateObserver) RouteChanged(old, now *fsm.Route) {
 	case old != nil:
 		index.Replace(now.Filter, n.routeOf(old), n.routeOf(now))
 	default:
-		index.Add(now.Filter, n.routeOf(now))
+		index.AddOwned(now.Filter, n.routeOf(now))
 	}
 	if now == nil && old.Group != "" {
 		n.turns.Delete(old.Group)

@@ -378,7 +378,7 @@ func setPhase(s *engine.Session, p engine.Phase) { *s.Internals().Phase = p }
 
 // setQoS changes the QoS of a subscription.
 func setQoS(s *engine.Session, filter string, qos packets.QoS) {
-	*s.Internals().Subs[filter].Internals().QoS = qos
+	*s.Internals().Subs.Get(filter).Internals().QoS = qos
 }
 
 func lockSession(s *engine.Session) { s.Internals().Mu.Lock() }

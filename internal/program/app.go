@@ -157,6 +157,7 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		a.Log.Debug("no memory limit found", "error", err)
 	}
 	collectLess()
+	defer releaseAfterBursts()()
 	if a.inherited, err = inheritedListeners(); err != nil {
 		return err
 	}

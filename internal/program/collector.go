@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"time"
 )
 
 const (
@@ -56,4 +57,60 @@ func afterEachCollection(f func()) {
 		runtime.SetFinalizer(g, again)
 	}
 	runtime.SetFinalizer(new(garbage), again)
+}
+
+// After a burst of work, such as a fleet that connects, the heap is up to twice as large as what is
+// in use. Go keeps that memory for the next burst, however long the program is idle.
+const (
+	// burstInterval is the time between two looks at the allocations.
+	burstInterval = 500 * time.Millisecond
+	// A burst has allocated at least leastBurst bytes, and a quarter of what is in use. This limits
+	// the processor time of the additional collections.
+	leastBurst = 8 << 20
+	// A burst has ended if an interval has allocated less than quietBytes, and a 256th of what is
+	// in use.
+	quietBytes = 256 << 10
+)
+
+// bursts finds the ends of bursts. Its fields count the bytes allocated since the program began.
+type bursts struct{ lastLook, lastEnd uint64 }
+
+// ended reports whether a burst has ended since the last call.
+func (b *bursts) ended(allocated, live uint64) bool {
+	quiet := allocated-b.lastLook < quietBytes+live/256
+	b.lastLook = allocated
+	if !quiet || allocated-b.lastEnd < leastBurst+live/4 {
+		return false
+	}
+	b.lastEnd = allocated
+	return true
+}
+
+// releaseAfterBursts returns unused memory to the operating system after each burst, until stop is
+// called. It does nothing if the environment sets GOGC.
+func releaseAfterBursts() (stop func()) {
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+	stopping, stopped := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(stopped)
+		var b bursts
+		allocated := [1]metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
+		for tick := time.Tick(burstInterval); ; {
+			select {
+			case <-stopping:
+				return
+			case <-tick:
+			}
+			if metrics.Read(allocated[:]); b.ended(allocated[0].Value.Uint64(), heapInUse()) {
+				runtime.GC() // a sync.Pool is empty only after the second collection
+				debug.FreeOSMemory()
+			}
+		}
+	}()
+	return func() {
+		close(stopping)
+		<-stopped
+	}
 }

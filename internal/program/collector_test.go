@@ -45,3 +45,27 @@ func TestAfterEachCollectionIsCalledAgain(t *testing.T) {
 	}
 	require.Positive(t, heapInUse())
 }
+
+func TestMemoryIsReleasedOnceAfterABurst(t *testing.T) {
+	const mb = 1 << 20
+	var b bursts
+	var allocated uint64
+	for _, step := range []struct {
+		what       string
+		more, live uint64
+		ended      bool
+	}{
+		{"idle", 0, mb, false},
+		{"a small burst", 4 * mb, mb, false},
+		{"is not worth a collection", 0, mb, false},
+		{"a large burst", 100 * mb, 40 * mb, false},
+		{"continues", mb, 40 * mb, false},
+		{"and ends", 1000, 40 * mb, true},
+		{"only once", 1000, 40 * mb, false},
+		{"the same burst", 100 * mb, 4000 * mb, false},
+		{"is small for a large heap", 0, 4000 * mb, false},
+	} {
+		allocated += step.more
+		require.Equal(t, step.ended, b.ended(allocated, step.live), step.what)
+	}
+}

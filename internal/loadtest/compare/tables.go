@@ -108,7 +108,7 @@ func Comparison() []Table {
 			row("fanin", "500 publishers to one subscriber", "tcp",
 				"fanin --publishers 500 --e2e-window 16"+timed, perMessage),
 			row("filters", "100,000 filters", "tcp",
-				"subs --clients 100 --filters 1000 --publishers 0 --settle 500ms", filterBytes),
+				"subs --clients 100 --filters 1000 --publishers 0 --settle 1500ms", filterBytes),
 		},
 	}
 	for _, t := range [][2]string{{"tls", "TLS"}, {"ws", "WebSocket"}} {
@@ -136,7 +136,7 @@ func Comparison() []Table {
 			pair("cluster-connect", "15,000 new connections", "conn --n 15000 --hold 0", false,
 				perConnection, handshakes),
 			pair("cluster-sessions", "50,000 absent sessions with one subscription",
-				"sessions --n 50000 --settle 1s", false, sessionBytes, perSession),
+				"sessions --n 50000 --settle 1500ms", false, sessionBytes, perSession),
 		},
 	}}
 }
@@ -162,14 +162,14 @@ func Growth() []Table {
 		row(
 			"filters",
 			"100,000 filters, two thirds with wildcards",
-			"subs --clients %d --filters 1000 --wildcard mix --window 4 --publishers 8"+timed,
+			"subs --clients %d --filters 1000 --settle 1500ms --wildcard mix --window 4 --publishers 8"+timed,
 			100,
 			0,
 			perFilter,
 			filterBytes,
 			perMessage,
 		),
-		row("retained", "10,000 retained messages", "retained --qos 1 --count %d", 10_000, 0,
+		row("retained", "10,000 retained messages", "retained --settle 1500ms --qos 1 --count %d", 10_000, 0,
 			perStore, retainedBytes, perMessage),
 		row(
 			"group",
@@ -182,7 +182,7 @@ func Growth() []Table {
 		row(
 			"sessions",
 			"5,000 absent sessions on three nodes",
-			"sessions --settle 1s --n %d",
+			"sessions --settle 1500ms --n %d",
 			5000,
 			3,
 			perSession,

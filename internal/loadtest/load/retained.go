@@ -52,6 +52,7 @@ func Retained(ctx context.Context, cfg Config) (*Report, error) {
 			return err
 		}
 		stored := r.loop.Now
+		r.pause(cfg.Settle)
 		r.usage.stop()
 		rep.add("stored/s", rate(uint64(cfg.Count), stored-r.firstSend), "stored per second")
 		if len(cfg.PIDs) > 0 {
@@ -66,7 +67,6 @@ func Retained(ctx context.Context, cfg Config) (*Report, error) {
 				"broker RSS bytes per message",
 			)
 		}
-		r.pause(cfg.Settle)
 
 		var list []*client
 		for i := range cfg.Subscribers {

@@ -1,0 +1,94 @@
+package sorted
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+type pair struct {
+	key   string
+	value int
+}
+
+func (p pair) Key() string { return p.key }
+
+func filled(n int) *Set[pair] {
+	var s Set[pair]
+	for i := range n {
+		s.Put(pair{strconv.Itoa(i), i})
+	}
+	return &s
+}
+
+func TestSetIsLikeAMap(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var s Set[pair]
+	model := make(map[string]pair)
+	for _, putPercent := range []int{90, 50, 10, 0, 70} {
+		for step := range 10_000 {
+			key := strconv.Itoa(random.IntN(1500))
+			if random.IntN(100) < putPercent {
+				model[key] = pair{key, step}
+				s.Put(model[key])
+			} else {
+				delete(model, key)
+				s.Delete(key)
+			}
+			key = strconv.Itoa(random.IntN(1500))
+			require.Equal(t, model[key], s.Get(key))
+			require.Equal(t, len(model), s.Len())
+		}
+		for _, first := range []string{"", "5", "50x", "x"} {
+			var want []pair
+			for _, key := range slices.Sorted(maps.Keys(model)) {
+				if key >= first {
+					want = append(want, model[key])
+				}
+			}
+			require.Equal(t, want, slices.Collect(s.From(first)))
+			require.Equal(t, want, slices.Collect(s.FromLocked(first, new(sync.Mutex))))
+		}
+	}
+}
+
+func TestLoopMayChangeTheSet(t *testing.T) {
+	for name, change := range map[string]func(*Set[pair], pair){
+		"delete":     func(s *Set[pair], p pair) { s.Delete(p.key) },
+		"replace":    func(s *Set[pair], p pair) { s.Put(pair{key: p.key}) },
+		"add before": func(s *Set[pair], p pair) { s.Put(pair{key: "!" + p.key}) },
+	} {
+		s := filled(1000)
+		want := slices.Collect(s.All())
+		var got []pair
+		for p := range s.All() {
+			got = append(got, p)
+			change(s, p)
+		}
+		require.Equal(t, want, got, name)
+	}
+}
+
+func TestLockIsNotHeldInTheLoop(t *testing.T) {
+	s, mu := filled(200), new(sync.Mutex)
+	for p := range s.FromLocked("", mu) {
+		require.True(t, mu.TryLock())
+		s.Delete(p.key)
+		mu.Unlock()
+	}
+	require.Zero(t, *s, "an empty Set has no memory")
+}
+
+func TestCloneIsIndependent(t *testing.T) {
+	s := filled(1000)
+	want, clone := slices.Collect(s.All()), s.Clone()
+	for _, p := range want {
+		s.Delete(p.key)
+	}
+	require.Equal(t, want, slices.Collect(clone.All()))
+}
