@@ -370,9 +370,9 @@ func TestStrangersGetNeitherTimeNorMemory(t *testing.T) {
 	})
 }
 
-// TestIdleConnectionCostsOneGoroutineAndNoBuffers checks that an idle connection needs one
-// goroutine and no buffers.
-func TestIdleConnectionCostsOneGoroutineAndNoBuffers(t *testing.T) {
+// TestIdleConnectionIsSmall checks that an idle connection needs no buffers, and on Linux no
+// goroutine.
+func TestIdleConnectionIsSmall(t *testing.T) {
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"))
 	const n = 300
 	goroutines := runtime.NumGoroutine()
@@ -388,7 +388,12 @@ func TestIdleConnectionCostsOneGoroutineAndNoBuffers(t *testing.T) {
 		c.Connect(&packets.Connect{ClientID: fmt.Sprintf("c%d", i), CleanStart: true})
 		c.ExpectQuiet()
 	}
-	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines+n)
+	if runtime.GOOS == "linux" {
+		goroutines += 3 * runtime.GOMAXPROCS(0) // active, spare and polling workers
+	} else {
+		goroutines += n
+	}
+	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines)
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	// This includes the clients of this test, whose buffers of 4 KiB are about half of it.

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/metrics"
 	"github.com/shoalmq/shoal/internal/outbox"
 	"github.com/shoalmq/shoal/internal/pace"
+	"github.com/shoalmq/shoal/internal/poll"
 	"github.com/shoalmq/shoal/internal/quota"
 	"github.com/shoalmq/shoal/internal/retain"
 	core "github.com/shoalmq/shoal/internal/session"
@@ -108,6 +109,7 @@ type Broker struct {
 	closing   bool // no connections are accepted any more
 	accepting bool // connections are accepted
 	listeners []*listener
+	poller    *poll.Poller // nil until a listener needs it
 	conns     map[*Conn]struct{}
 	stopped   chan struct{} // closed when Shutdown has finished
 	stopErr   error

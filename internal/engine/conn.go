@@ -23,13 +23,14 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Conn is one network connection. Its own goroutine (run) reads and handles packets, and ends the
-// connection. Other goroutines append packets to its outbox and write them (see conn_write.go).
+// Conn is one network connection. Its reader reads and handles packets, and ends the connection.
+// That is a goroutine of its own (run), or a series of turns on the workers of a poller; see
+// conn_turn.go. Other goroutines append packets to its outbox and write them (see conn_write.go).
 // They call kick to end the connection.
 type Conn struct {
 	b        *Broker
 	nc       net.Conn
-	rd       *wire.Reader
+	rd       wire.Reader
 	listener string
 	started  time.Time
 	remote   net.Addr // nil until begin; written with b.mu held
@@ -81,20 +82,17 @@ type Conn struct {
 	local LocalClient
 
 	closing atomic.Pointer[closeReason] // set by kick
-	ctx     lazyContext
+	ctx     connContexts
 	// fenced is set when the connection accepts no more messages: the session was taken from it,
 	// or a message was refused that the client will send again. It is the reason code with which
 	// the connection ends when another message arrives; or see waitUntilAcked.
 	fenced   atomic.Uint32
 	sequence publishSequence
 
-	// stopped is closed when the connection no longer uses the session.
-	stopped chan struct{}
-
 	// mu is never held during I/O. It is taken after the session's lock, never before it.
 	mu      sync.Mutex
 	out     outbox.Buffer
-	wr      *wire.Writer
+	wr      wire.Writer
 	acks    ackQueue         // acknowledgements that are not sent yet, oldest first
 	pubRels []*PendingPubRel // PUBRELs that are not sent yet
 	writing bool             // a goroutine is writing, and also writes what is appended meanwhile
@@ -107,9 +105,10 @@ type Conn struct {
 	unpumped atomic.Bool
 	burst    int   // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
 	writeErr error // why nothing can be written any more
-	idle     chan struct{}
+	// hasStopped is set when the connection no longer uses the session.
+	hasStopped bool
 
-	wake chan struct{} // wakes a reader that waits for acknowledgements to be sent
+	waiters atomic.Pointer[waiters] // nil until somebody waits
 }
 
 // NewConn returns a connection that is not served yet.
@@ -117,12 +116,10 @@ func NewConn(b *Broker, nc net.Conn, listener string) *Conn {
 	limits := b.limits.Load()
 	c := &Conn{
 		b: b, nc: nc, listener: listener, started: time.Now(),
-		rd:      wire.NewReader(nc, &b.pool, min(maxConnect, int(limits.MaximumPacketSize))),
-		wr:      wire.NewWriter(nc, limits.WriteTimeout),
-		stopped: make(chan struct{}),
-		wake:    make(chan struct{}, 1),
 		version: packets.V311, limits: limits,
 	}
+	c.rd.Init(nc, &b.pool, min(maxConnect, int(limits.MaximumPacketSize)))
+	c.wr.Init(nc, limits.WriteTimeout)
 	c.out.Pool = &b.pool
 	c.durability = b.cfg.Durabilities.ForListener(listener)
 	return c
@@ -142,8 +139,14 @@ type connEnd struct {
 }
 
 // run serves the connection until it ends.
-func (c *Conn) run() {
-	end := c.serveRecovering()
+func (c *Conn) run() { c.finish(c.serve()) }
+
+// finish ends the connection.
+func (c *Conn) finish(end connEnd) {
+	defer c.b.forget(c)
+	if c.local == nil {
+		defer c.b.counters.Closed()
+	}
 	if c.established && end.err == nil {
 		c.finishAcks()
 	}
@@ -159,7 +162,7 @@ func (c *Conn) run() {
 		cancelled = c.detach()
 	}
 	c.abandonSubscribes()
-	close(c.stopped)
+	c.markStopped()
 	if end.err == nil {
 		AwaitCancelled(cancelled)
 	}
@@ -185,40 +188,40 @@ func (c *Conn) begin() bool {
 	return c.local != nil || c.countConnection()
 }
 
-// serveRecovering calls serve. If user code panics, the connection ends. Such code that does not
-// run for a connection is called by Broker.Guard.
-func (c *Conn) serveRecovering() (end connEnd) {
-	defer func() {
-		if p := recover(); p != nil {
-			c.b.log.Error("panic while serving a client", "client_id", c.clientID, "panic", p,
-				"stack", string(debug.Stack()))
-			end = connEnd{code: packets.UnspecifiedError, err: errPanic, notify: c.established}
-		}
-	}()
-	return c.serve()
+// recoverAs is deferred. If user code panics, the connection ends. Such code that does not run for
+// a connection is called by Broker.Guard.
+func (c *Conn) recoverAs(end *connEnd) {
+	if p := recover(); p != nil { //nolint:revive // this function is the deferred one
+		c.b.log.Error("panic while serving a client", "client_id", c.clientID, "panic", p,
+			"stack", string(debug.Stack()))
+		*end = connEnd{code: packets.UnspecifiedError, err: errPanic, notify: c.established}
+	}
 }
 
 var errPanic = errors.New("shoal: panic while serving the client")
 
-func (c *Conn) serve() connEnd {
+// open does the handshakes of TLS and of MQTT. It returns false when the connection must end.
+func (c *Conn) open() (connEnd, bool) {
 	if why := c.closing.Load(); why != nil {
-		return connEnd{code: why.code, err: ErrConnClosed}
+		return connEnd{code: why.code, err: ErrConnClosed}, false
 	}
 	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
-		ctx, cancel := context.WithTimeout(c.context(), c.limits.ConnectTimeout)
+		ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))
 		err := t.HandshakeContext(ctx)
 		cancel()
 		if err != nil {
-			return connEnd{code: packets.UnspecifiedError, err: err}
+			return connEnd{code: packets.UnspecifiedError, err: err}, false
 		}
 	}
-	if end, ok := c.handshake(); !ok {
+	return c.handshake()
+}
+
+func (c *Conn) serve() (end connEnd) {
+	defer c.recoverAs(&end)
+	if end, ok := c.open(); !ok {
 		return end
 	}
 	for { // first what came together with the CONNECT [MQTT-3.1.4-6]
-		if end, ok := c.checkLoginExpiry(); !ok {
-			return end
-		}
 		if end, ok := c.handleBatch(); !ok {
 			return end
 		}
@@ -266,6 +269,9 @@ func (c *Conn) fill() (connEnd, bool) {
 // handleBatch handles all packets that have arrived, and then flushes the connections that have got
 // packets.
 func (c *Conn) handleBatch() (connEnd, bool) {
+	if end, ok := c.checkLoginExpiry(); !ok {
+		return end, false
+	}
 	batch := c.b.NewBatch()
 	defer batch.Release()
 	batch.conn = c
@@ -306,10 +312,10 @@ func (c *Conn) handleBatch() (connEnd, bool) {
 // called if the client has sent PUBLISH, SUBSCRIBE or UNSUBSCRIBE.
 func (c *Conn) awaitRoom() {
 	if j := c.b.journal; j != nil {
-		j.Throttle(c.context())
+		j.Throttle((*waitContext)(c))
 	}
 	if cl := c.b.cluster; cl != nil {
-		_ = cl.node.AwaitPeers(c.context()) // it fails only at the end
+		_ = cl.node.AwaitPeers((*waitContext)(c)) // it fails only at the end
 	}
 }
 

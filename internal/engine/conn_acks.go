@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
-	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -252,7 +251,7 @@ func (c *Conn) awaitAcks() {
 			c.isOverfull()) {
 			return
 		}
-		<-c.wake // kick wakes it as well
+		<-c.woken() // kick wakes it as well
 	}
 }
 
@@ -269,16 +268,11 @@ func (c *Conn) finishAcks() {
 			return
 		}
 		select {
-		case <-c.wake:
+		case <-c.woken():
 		case <-timer.C:
 			return
 		}
 	}
-}
-
-// wakeReader wakes a reader that waits in awaitAcks.
-func (c *Conn) wakeReader() {
-	syncx.Notify(c.wake)
 }
 
 // dropAcks deletes the pending acknowledgements when the connection ends.

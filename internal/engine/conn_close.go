@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
@@ -66,48 +65,6 @@ func (c *Conn) endFor(why *closeReason) connEnd {
 	}
 }
 
-// context returns a context for everything that the connection's goroutine waits for, except
-// reading: hooks, the store, other nodes. It ends when the connection is kicked, and when the
-// broker has drained.
-func (c *Conn) context() context.Context {
-	ctx := c.ctx.context()
-	if c.b.life.Err() != nil {
-		c.ctx.end()
-	}
-	return ctx
-}
-
-// lazyContext creates the context of a connection when it is first needed, since idle connections
-// need none.
-type lazyContext struct {
-	mu     sync.Mutex
-	ctx    context.Context
-	cancel context.CancelFunc
-	over   bool
-}
-
-func (l *lazyContext) context() context.Context {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.ctx == nil {
-		l.ctx, l.cancel = context.WithCancel(context.Background())
-		if l.over {
-			l.cancel()
-		}
-	}
-	return l.ctx
-}
-
-// end ends the context, also if it is created later.
-func (l *lazyContext) end() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.over = true
-	if l.cancel != nil {
-		l.cancel()
-	}
-}
-
 // When a client connects again, its old connection may have packets that the broker has not read
 // yet: messages, an UNSUBSCRIBE, a DISCONNECT. The old connection's reader handles them first,
 // within the limits below. Only then does the broker decide what happens to the will and the
@@ -137,7 +94,7 @@ func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
-	case <-c.stopped:
+	case <-c.stopped():
 		return true
 	case <-timer.C:
 	case <-ctx.Done():

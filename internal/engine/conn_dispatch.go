@@ -41,14 +41,17 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) (connEnd
 	case *packets.PubComp:
 		c.handleAck(batch, h.Type, p.PacketID, p.ReasonCode)
 	case *packets.Subscribe:
+		c.mayBlock()
 		return c.handleSubscribe(p)
 	case *packets.Unsubscribe:
+		c.mayBlock()
 		return c.handleUnsubscribe(batch, p)
 	case *packets.PingReq:
 		return c.handlePing(batch)
 	case *packets.Disconnect:
 		return c.handleDisconnect(p)
 	case *packets.Auth:
+		c.mayBlock()
 		return c.handleAuth(batch, p)
 	default:
 		return c.protocolEnd(unexpected(h.Type)), false

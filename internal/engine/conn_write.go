@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/outbox"
 	"github.com/shoalmq/shoal/internal/pace"
+	"github.com/shoalmq/shoal/internal/poll"
 	"github.com/shoalmq/shoal/internal/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -131,9 +132,9 @@ type recentWrite struct {
 const coalesceWindow = int64(250 * time.Microsecond)
 
 // flushFor flushes the connection after the packets of batch. If several publishers write to it at
-// nearly the same time, a separate goroutine flushes it, after the goroutines that are ready to
-// run. So one write has the messages of all of them. Until then the connection is marked dirty, and
-// nobody else flushes it.
+// nearly the same time, it is flushed later, after the readers that are ready to run. So one write
+// has the messages of all of them. Until then the connection is marked dirty, and nobody else
+// flushes it.
 func (c *Conn) flushFor(batch *Batch) {
 	from := batch.publisher()
 	if from == 0 || batch.conn == c || !c.isWrittenByMany(recentWrite{from, batch.nano}) {
@@ -141,11 +142,26 @@ func (c *Conn) flushFor(batch *Batch) {
 		return
 	}
 	c.b.wg.Add(1)
+	if batch.conn != nil {
+		if p, ok := batch.conn.nc.(poll.Conn); ok {
+			p.Later((*laterFlush)(c))
+			return
+		}
+	}
 	go func() {
-		defer c.b.wg.Done()
 		runtime.Gosched()
-		c.Flush()
+		(*laterFlush)(c).Ready()
 	}()
+}
+
+// laterFlush is a connection that flushFor has left dirty.
+type laterFlush Conn
+
+// Ready implements poll.Handler.
+func (f *laterFlush) Ready() bool {
+	defer f.b.wg.Done()
+	(*Conn)(f).Flush()
+	return false
 }
 
 // isWrittenByMany reports whether another publisher has just written to the connection.
@@ -250,9 +266,9 @@ func (c *Conn) endBurst() {
 // wakeIdle tells writeOut that no goroutine is writing. The caller holds c.mu.
 func (c *Conn) wakeIdle() {
 	c.endBurst()
-	if c.idle != nil {
-		close(c.idle)
-		c.idle = nil
+	if w := c.waiters.Load(); w != nil && w.idle != nil {
+		close(w.idle)
+		w.idle = nil
 	}
 }
 
@@ -291,10 +307,11 @@ func (c *Conn) writeOut(limit time.Duration) {
 			c.write(batch)
 			continue
 		}
-		if c.idle == nil {
-			c.idle = make(chan struct{})
+		w := c.ensureWaiters()
+		if w.idle == nil {
+			w.idle = make(chan struct{})
 		}
-		idle := c.idle
+		idle := w.idle
 		c.mu.Unlock()
 		select {
 		case <-idle:

@@ -25,7 +25,7 @@ func (c *Conn) handshake() (connEnd, bool) {
 	began := time.Now()
 	defer func() { c.b.counters.LoginTime.Observe(time.Since(began)) }()
 	c.recordConnect(p)
-	ctx, cancel := context.WithDeadline(c.context(), c.started.Add(c.limits.ConnectTimeout))
+	ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))
 	defer cancel()
 	if err := c.connect(ctx, p); err != nil {
 		return c.refuse(err), false

@@ -65,11 +65,17 @@ func (l *connectLines) take(ctx context.Context, key lineKey) (release func(), e
 			delete(l.byKey, key)
 		}
 	}
+	release = func() { <-line.turns; leave() }
+	select {
+	case line.turns <- struct{}{}:
+		return release, nil // without a timer and the channel of ctx
+	default:
+	}
 	timer := time.NewTimer(lineTimeout)
 	defer timer.Stop()
 	select {
 	case line.turns <- struct{}{}:
-		return func() { <-line.turns; leave() }, nil
+		return release, nil
 	case <-timer.C:
 	case <-ctx.Done():
 	}
@@ -92,14 +98,14 @@ func (c *Conn) attachInTurn(ctx context.Context, p *packets.Connect, terms *Term
 	if placed := cl.State().Placement(p.ClientID); placed != nil {
 		key.owner = placed.Owner
 	}
-	release, err := c.b.connectLines.take(c.context(), key)
+	release, err := c.b.connectLines.take((*waitContext)(c), key)
 	if err != nil {
 		return err
 	}
 	defer release()
 	waited := time.Since(began)
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(c.context(), deadline.Add(waited))
+	ctx, cancel := c.contextUntil(deadline.Add(waited))
 	defer cancel()
 	if waited >= hangUpAfter {
 		// A client that has hung up may be connected again, and must not lose its session to this

@@ -165,6 +165,7 @@ func (c *Conn) observeAcknowledged(batch *Batch) {
 		return
 	}
 	c.acknowledged = nil
+	c.mayBlock()
 	m := MessageOf(e.Msg, batch.nano)
 	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
 	for _, observe := range c.b.hooks.Acknowledged {

@@ -97,7 +97,7 @@ func (c *Conn) pause(d time.Duration) {
 		select {
 		case <-timer.C:
 			return
-		case <-c.wake: // also woken for acknowledgements
+		case <-c.woken(): // also woken for acknowledgements
 		case <-c.b.life.Done():
 			return
 		}

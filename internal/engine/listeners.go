@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/errs"
 	"github.com/shoalmq/shoal/internal/listen"
 	"github.com/shoalmq/shoal/internal/pipe"
+	"github.com/shoalmq/shoal/internal/poll"
 )
 
 // listener is a listener that the broker accepts connections from.
@@ -151,6 +152,11 @@ func (b *Broker) bindListeners(ctx context.Context) error {
 
 func (b *Broker) bind(ctx context.Context, e Endpoint) (net.Listener, error) {
 	e.Wrap = b.cfg.FileReserve.Listener
+	if !e.TLS && !e.WebSocket {
+		e.Wrap = func(l net.Listener) net.Listener {
+			return b.polled(b.cfg.FileReserve.Listener(l))
+		}
+	}
 	l, err := e.Listen(ctx, e.TLSConfig)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		err = fmt.Errorf("%w; stop the program that uses it, or choose another port", err)
@@ -270,7 +276,7 @@ func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
 	return client, nil
 }
 
-// serve serves a connection on a new goroutine. If foreign is set, methods of nc may block.
+// serve begins to serve a connection. If foreign is set, methods of nc may block.
 func (b *Broker) serve(nc net.Conn, listener string, foreign bool) {
 	b.serveConn(NewConn(b, nc, listener), foreign)
 }
@@ -286,26 +292,45 @@ func (b *Broker) serveConn(c *Conn, foreign bool) {
 	b.conns[c] = struct{}{}
 	b.wg.Add(1)
 	b.mu.Unlock()
-	begun := true
-	if foreign = foreign && !c.rd.IsSocket(); !foreign {
-		begun = c.begin() // count connections in the order in which they were accepted
+	if foreign && !c.rd.IsSocket() {
+		go func() {
+			if b.admit(c) {
+				c.run()
+			}
+		}()
+		return
 	}
-	go func() {
-		defer b.wg.Done()
-		if begun && (!foreign || c.begin()) {
-			if c.local == nil {
-				b.counters.Opened()
-			}
-			c.run()
-			if c.local == nil {
-				b.counters.Closed()
-			}
-		} else {
-			close(c.stopped)
-			_ = nc.Close()
+	// Connections are counted in the order in which they were accepted.
+	if !b.admit(c) {
+		return
+	}
+	if p, ok := nc.(poll.Conn); ok {
+		p.Serve((*turns)(c))
+	} else {
+		go c.run()
+	}
+}
+
+// admit counts a new connection, or closes it and returns false.
+func (b *Broker) admit(c *Conn) bool {
+	if c.begin() {
+		if c.local == nil {
+			b.counters.Opened()
 		}
-		b.mu.Lock()
-		delete(b.conns, c)
-		b.mu.Unlock()
+		return true
+	}
+	c.markStopped()
+	go func() { // closing TLS or WebSocket may block
+		_ = c.nc.Close()
+		b.forget(c)
 	}()
+	return false
+}
+
+// forget is the last step of a connection.
+func (b *Broker) forget(c *Conn) {
+	b.mu.Lock()
+	delete(b.conns, c)
+	b.mu.Unlock()
+	b.wg.Done()
 }

@@ -355,6 +355,7 @@ func (c *Conn) published(p *packets.Publish) {
 	if len(c.b.hooks.Published) == 0 {
 		return
 	}
+	c.mayBlock()
 	m := Message{
 		TopicName: p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
 		Properties: p.Properties, Publisher: c.clientID,

@@ -118,7 +118,7 @@ func (c *Conn) throttle(batch *Batch) {
 	defer batch.updateClock()
 	for {
 		select {
-		case <-c.wake:
+		case <-c.woken():
 			if c.closing.Load() != nil {
 				return
 			}

@@ -135,7 +135,7 @@ func (c *Conn) passFence(batch *Batch) (connEnd, bool) {
 			return c.endFor(why), false
 		}
 		select {
-		case <-c.wake: // kick wakes it as well
+		case <-c.woken(): // kick wakes it as well
 		case <-timer.C:
 			return connEnd{code: packets.ServerBusy, err: ErrConnClosed}, false
 		}

@@ -134,6 +134,10 @@ func (batch *Batch) markDirty(c *Conn) {
 	}
 }
 
+// manyWrites is the number of connections whose writes take so long that the clients of a poller
+// should not wait for them.
+const manyWrites = 64
+
 // Flush sends everything that is buffered for connections and other nodes. The caller holds no
 // lock.
 func (batch *Batch) Flush() {
@@ -143,6 +147,9 @@ func (batch *Batch) Flush() {
 		batch.peers[i] = nil
 	}
 	batch.peers = batch.peers[:0]
+	if len(batch.dirty) > manyWrites && batch.conn != nil {
+		batch.conn.mayBlock()
+	}
 	for i, c := range batch.dirty {
 		c.flushFor(batch)
 		batch.dirty[i] = nil

@@ -112,6 +112,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	go func() {
 		b.stopBridges(context.WithoutCancel(ctx))
 		b.wg.Wait()
+		b.closePoller()
 		b.sessions.stopTimers()
 		b.wills.stop()
 		if b.journalEnd != nil {
@@ -195,7 +196,7 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 			t.Reset(wait)
 			select {
 			case <-t.C:
-			case <-c.stopped:
+			case <-c.stopped():
 				continue // it ended by itself
 			case <-abort:
 				return nil
@@ -207,7 +208,7 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 	}
 	for _, c := range conns { // their wills must be published before the node leaves
 		select {
-		case <-c.stopped:
+		case <-c.stopped():
 		case <-abort:
 			return nil
 		case <-ctx.Done():

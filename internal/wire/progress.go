@@ -4,7 +4,7 @@ import (
 	"net"
 	"os"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,8 +14,10 @@ import (
 // bytes are still to be sent.
 type progress struct {
 	nc      net.Conn
-	socket  syscall.RawConn // the socket below nc; nil if it is unknown
-	timeout time.Duration   // 0: no limit
+	socket  socket        // the socket below nc; nil if it is unknown
+	timeout time.Duration // 0: no limit
+	// writingSince is when WriteAll began to write the current part, in Unix nanoseconds, or 0.
+	writingSince atomic.Int64
 
 	mu      sync.Mutex
 	timer   *time.Timer
@@ -110,6 +112,18 @@ func (p *progress) finish(at time.Time) {
 	p.until = at
 	p.mu.Unlock()
 	_ = p.nc.SetWriteDeadline(at) // fails only if the connection is closed
+}
+
+// socket gives access to a file descriptor, like syscall.RawConn.
+type socket interface{ Control(func(fd uintptr)) error }
+
+// socketOf returns the socket below nc, or nil if it is unknown.
+func socketOf(nc net.Conn) socket {
+	nc = under(nc)
+	if s, ok := nc.(socket); ok {
+		return s
+	}
+	return rawConn(nc)
 }
 
 // under returns the connection below TLS and WebSocket.

@@ -9,6 +9,6 @@ import (
 
 func rawConn(net.Conn) syscall.RawConn { return nil }
 
-func (r *Reader) tryRead(uintptr) bool { return true }
+func (*rawReader) tryRead(uintptr) bool { return true }
 
-func (w *Writer) tryWrite(uintptr) bool { return true }
+func (*rawWriter) tryWrite(uintptr) bool { return true }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"net"
 	"syscall"
+
+	"github.com/shoalmq/shoal/internal/poll"
 )
 
 // rawConn returns access to the file descriptor of nc if nc is a plain socket, and otherwise nil.
@@ -26,10 +28,11 @@ func rawConn(nc net.Conn) syscall.RawConn {
 
 // tryRead reads once. If there is no data, it returns false, and the runtime calls it again later.
 // It has a buffer only during each attempt, so a connection that waits for data has none.
-func (r *Reader) tryRead(fd uintptr) bool {
+func (s *rawReader) tryRead(fd uintptr) bool {
+	r := s.r
 	r.makeRoom()
 	for {
-		n, err := receive(fd, r.buf[r.w:])
+		n, err := poll.Receive(fd, r.buf[r.w:])
 		switch {
 		case errors.Is(err, syscall.EINTR):
 			continue
@@ -37,11 +40,11 @@ func (r *Reader) tryRead(fd uintptr) bool {
 			r.Release()
 			return false
 		case err != nil:
-			r.err = err
+			s.err = err
 		case n == 0:
-			r.err = io.EOF
+			s.err = io.EOF
 		default:
-			r.n = n
+			s.n = n
 		}
 		return true
 	}
@@ -49,23 +52,18 @@ func (r *Reader) tryRead(fd uintptr) bool {
 
 // tryWrite writes as much as possible without blocking. It always returns true, so that the runtime
 // does not wait either.
-func (w *Writer) tryWrite(fd uintptr) bool {
-	for len(w.bufs) > 0 {
-		n, err := send(fd, w.bufs[0])
+func (s *rawWriter) tryWrite(fd uintptr) bool {
+	for {
+		n, err := poll.Send(fd, s.b)
 		switch {
 		case errors.Is(err, syscall.EINTR):
 			continue
 		case errors.Is(err, syscall.EAGAIN):
-			return true
 		case err != nil:
-			w.err = err
-			return true
+			s.err = err
+		default:
+			s.n = n
 		}
-		w.n += n
-		if n < len(w.bufs[0]) {
-			return true
-		}
-		w.bufs = w.bufs[1:]
+		return true
 	}
-	return true
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -9,72 +10,98 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/poll"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Reader cuts the stream of one connection into packets. One goroutine uses it.
 type Reader struct {
 	nc   net.Conn
-	raw  syscall.RawConn // nil: reads with nc.Read
+	raw  *rawReader // nil unless nc is a socket of package net
 	pool *outbox.Pool
-	try  func(fd uintptr) bool
 
 	buf  []byte // nil while the connection is idle
 	r, w int    // the unread bytes are buf[r:w]
-	n    int    // the result of the last call of tryRead
-	err  error
 	// busy reports that the last read has filled a small buffer. It is used only where the buffer
 	// is kept while reading blocks.
 	busy bool
 
-	// MaxPacket is the largest packet accepted, in bytes, fixed header included. It may be
-	// changed between packets.
-	MaxPacket int
 	// V31 is set for a client that speaks MQTT 3.1, which has a DUP flag where later versions
 	// have reserved ones.
 	V31 bool
+	// MaxPacket is the largest packet accepted, in bytes, fixed header included. It may be
+	// changed between packets.
+	MaxPacket int
 	// Traffic counts the packets that Next has returned. Whoever reads it may set it back.
 	Traffic outbox.Traffic
 }
 
+// rawReader reads from the descriptor of a socket of package net.
+type rawReader struct {
+	r    *Reader
+	conn syscall.RawConn
+	try  func(fd uintptr) bool // tryRead, which would otherwise be allocated for each call
+	n    int                   // the result of the last call of tryRead
+	err  error
+}
+
 // NewReader returns a Reader of nc that borrows its buffers from pool.
 func NewReader(nc net.Conn, pool *outbox.Pool, maxPacket int) *Reader {
-	r := &Reader{nc: nc, raw: rawConn(nc), pool: pool, MaxPacket: maxPacket}
-	if r.raw != nil {
-		r.try = r.tryRead
-	}
+	r := new(Reader)
+	r.Init(nc, pool, maxPacket)
 	return r
+}
+
+// Init is NewReader for a Reader that is a part of another struct. It must not be copied then.
+func (r *Reader) Init(nc net.Conn, pool *outbox.Pool, maxPacket int) {
+	*r = Reader{nc: nc, pool: pool, MaxPacket: maxPacket}
+	if conn := rawConn(nc); conn != nil {
+		r.raw = &rawReader{r: r, conn: conn}
+		r.raw.try = r.raw.tryRead
+	}
 }
 
 // Fill waits for more bytes and reads them. It returns io.EOF at the end of the stream,
 // io.ErrUnexpectedEOF if that is in the middle of a packet, and os.ErrDeadlineExceeded
 // (wrapped) after the connection's read deadline, upon which it may be called again.
 func (r *Reader) Fill() error {
-	r.n, r.err = 0, nil
-	var err error
-	if r.raw != nil {
-		err = r.raw.Read(r.try)
-	} else {
-		r.makeRoom()
-		r.n, err = r.nc.Read(r.buf[r.w:])
-		r.busy = r.n >= outbox.SmallChunk/2
-		if r.n > 0 {
-			err = nil // the data is handled first; the next read returns the error again
+	if s := r.raw; s != nil {
+		s.n, s.err = 0, nil
+		err := s.conn.Read(s.try)
+		return r.filled(s.n, cmp.Or(err, s.err))
+	}
+	if p, ok := r.nc.(poll.Conn); ok {
+		for {
+			if err := p.AwaitRead(); err != nil {
+				return err
+			}
+			if n, err := r.fillPolled(p); n > 0 || err != nil {
+				return err
+			}
 		}
 	}
-	return r.filled(err)
+	r.makeRoom()
+	n, err := r.nc.Read(r.buf[r.w:])
+	r.busy = n >= outbox.SmallChunk/2
+	return r.filled(n, err)
+}
+
+// fillPolled reads once without waiting. It keeps no buffer if nothing has arrived.
+func (r *Reader) fillPolled(p poll.Conn) (int, error) {
+	r.makeRoom()
+	n, err := p.TryRead(r.buf[r.w:])
+	err = r.filled(n, err)
+	r.Release()
+	return n, err
 }
 
 // filled handles the result of a read, and returns its error.
-func (r *Reader) filled(err error) error {
-	r.w += r.n
+func (r *Reader) filled(n int, err error) error {
+	r.w += n
 	switch {
-	case err == nil:
-		err = r.err
-	case r.n > 0:
-		err = nil
-	}
-	if errors.Is(err, io.EOF) && r.w > r.r {
+	case n > 0:
+		return nil // the data is handled first; the next read returns the error again
+	case errors.Is(err, io.EOF) && r.w > r.r:
 		return io.ErrUnexpectedEOF
 	}
 	return err
@@ -85,11 +112,13 @@ func (r *Reader) filled(err error) error {
 // only be known by waiting, which quiet bounds; the connection's read deadline is another one
 // then.
 func (r *Reader) FillArrived(quiet time.Duration) (n int, err error) {
-	if r.raw != nil {
-		r.n, r.err = 0, nil
-		err = r.raw.Control(func(fd uintptr) { r.try(fd) })
-		err = r.filled(err)
-		return r.n, err
+	if p, ok := r.nc.(poll.Conn); ok {
+		return r.fillPolled(p)
+	}
+	if s := r.raw; s != nil {
+		s.n, s.err = 0, nil
+		err = s.conn.Control(func(fd uintptr) { s.try(fd) })
+		return s.n, r.filled(s.n, cmp.Or(err, s.err))
 	}
 	before := r.w - r.r
 	for end := time.Now().Add(quiet); ; {
@@ -110,7 +139,10 @@ func (r *Reader) FillArrived(quiet time.Duration) (n int, err error) {
 
 // IsSocket reports whether the connection is a socket, whose methods do not block but to read
 // and write.
-func (r *Reader) IsSocket() bool { return r.raw != nil }
+func (r *Reader) IsSocket() bool {
+	_, polled := r.nc.(poll.Conn)
+	return polled || r.raw != nil
+}
 
 // Buffered returns how many bytes have been read that make no packet yet.
 func (r *Reader) Buffered() int { return r.w - r.r }
@@ -147,7 +179,7 @@ func (r *Reader) Growth() int {
 }
 
 func (r *Reader) firstSize() int {
-	if r.raw == nil && !r.busy {
+	if !r.busy && !r.IsSocket() {
 		return outbox.SmallChunk // small, because it is kept while reading blocks
 	}
 	return outbox.LargeChunk

@@ -1,28 +1,39 @@
 package wire
 
 import (
+	"cmp"
 	"net"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/poll"
 )
 
 // Writer writes batches to one connection. At most one goroutine uses it at a time.
 type Writer struct {
-	nc  net.Conn
-	raw syscall.RawConn
-	try func(fd uintptr) bool
+	nc      net.Conn
+	raw     *rawWriter // nil unless nc is a socket of package net
+	timeout time.Duration
+	watch   atomic.Pointer[progress] // nil until it is needed; see progress
+}
 
-	bufs [][]byte
+// rawWriter writes to the descriptor of a socket of package net.
+type rawWriter struct {
+	conn syscall.RawConn
+	try  func(fd uintptr) bool // tryWrite, which would otherwise be allocated for each call
+	b    []byte                // its argument and its results
 	n    int
 	err  error
+}
 
-	piece int // the number of bytes that WriteAll writes at a time
-	watch progress
-	// writingSince is when WriteAll began to write the current part, in Unix nanoseconds, or 0.
-	writingSince atomic.Int64
+// TryWrite is that of poll.Conn.
+func (s *rawWriter) TryWrite(b []byte) (int, error) {
+	s.b, s.n, s.err = b, 0, nil
+	err := s.conn.Write(s.try)
+	s.b = nil
+	return s.n, cmp.Or(err, s.err)
 }
 
 // The sizes of the parts that WriteAll writes. If the kernel does not report how much the peer has
@@ -35,53 +46,72 @@ const (
 // NewWriter returns a Writer to nc. timeout is how long WriteAll waits for the peer to take
 // anything more, 0 for ever.
 func NewWriter(nc net.Conn, timeout time.Duration) *Writer {
-	w := &Writer{nc: nc, raw: rawConn(nc), piece: smallPiece}
-	w.watch = progress{nc: nc, timeout: timeout, socket: rawConn(under(nc))}
-	if w.watch.socket != nil {
-		w.piece = largePiece
-	}
-	if w.raw != nil {
-		w.try = w.tryWrite
-	}
+	w := new(Writer)
+	w.Init(nc, timeout)
 	return w
+}
+
+// Init is NewWriter for a Writer that is a part of another struct.
+func (w *Writer) Init(nc net.Conn, timeout time.Duration) {
+	w.nc, w.timeout = nc, timeout
+	if conn := rawConn(nc); conn != nil {
+		w.raw = &rawWriter{conn: conn}
+		w.raw.try = w.raw.tryWrite
+	}
+}
+
+// progress returns the state of writes that wait, which most connections never need.
+func (w *Writer) progress() *progress {
+	if w.watch.Load() == nil {
+		w.watch.CompareAndSwap(nil, &progress{nc: w.nc, timeout: w.timeout, socket: socketOf(w.nc)})
+	}
+	return w.watch.Load()
 }
 
 // Try writes as much of batch as the connection takes without waiting, and reports whether
 // that was all. On a connection that cannot tell, it writes nothing.
 func (w *Writer) Try(batch *outbox.Batch) (all bool, err error) {
-	if w.raw == nil {
-		return len(batch.Bytes) == 0, nil
+	var to interface{ TryWrite([]byte) (int, error) }
+	if p, ok := w.nc.(poll.Conn); ok {
+		to = p
+	} else if w.raw != nil {
+		to = w.raw
 	}
-	w.bufs, w.n, w.err = batch.Bytes, 0, nil
-	err = w.raw.Write(w.try)
-	w.bufs = nil
-	if err == nil {
-		err = w.err
+	for to != nil && len(batch.Bytes) > 0 {
+		first := batch.Bytes[0]
+		n, err := to.TryWrite(first)
+		if batch.Consume(n); n < len(first) || err != nil {
+			return false, err
+		}
 	}
-	return batch.Consume(w.n), err
+	return len(batch.Bytes) == 0, nil
 }
 
 // WriteAll writes the rest of batch, waiting for the peer. It fails with
 // os.ErrDeadlineExceeded (wrapped) when the peer has taken nothing for Timeout, or at the
 // time given to Finish.
 func (w *Writer) WriteAll(batch *outbox.Batch) error {
-	w.watch.begin()
-	defer w.watch.end()
-	defer w.writingSince.Store(0)
+	watch, piece := w.progress(), smallPiece
+	if watch.socket != nil {
+		piece = largePiece
+	}
+	watch.begin()
+	defer watch.end()
+	defer watch.writingSince.Store(0)
 	for len(batch.Bytes) > 0 {
-		if err := w.watch.extend(); err != nil {
+		if err := watch.extend(); err != nil {
 			return err
 		}
-		w.writingSince.Store(time.Now().UnixNano())
+		watch.writingSince.Store(time.Now().UnixNano())
 		var n int
 		var err error
-		if first := batch.Bytes[0]; len(batch.Bytes) == 1 || len(first) >= w.piece {
-			n, err = w.nc.Write(first[:min(len(first), w.piece)])
+		if first := batch.Bytes[0]; len(batch.Bytes) == 1 || len(first) >= piece {
+			n, err = w.nc.Write(first[:min(len(first), piece)])
 		} else {
 			var bufs net.Buffers
 			total := 0
 			for _, b := range batch.Bytes {
-				if total += len(b); total > w.piece && len(bufs) > 0 {
+				if total += len(b); total > piece && len(bufs) > 0 {
 					break
 				}
 				bufs = append(bufs, b)
@@ -101,10 +131,14 @@ func (w *Writer) WriteAll(batch *outbox.Batch) error {
 // BlockedFor reports whether WriteAll has waited for the peer for at least d. Any goroutine may
 // call it.
 func (w *Writer) BlockedFor(d time.Duration) bool {
-	since := w.writingSince.Load()
+	watch := w.watch.Load()
+	if watch == nil {
+		return false
+	}
+	since := watch.writingSince.Load()
 	return since != 0 && time.Now().UnixNano()-since >= int64(d)
 }
 
 // Finish makes everything that is written from now on, also by a WriteAll that is going on,
 // end at a time.
-func (w *Writer) Finish(at time.Time) { w.watch.finish(at) }
+func (w *Writer) Finish(at time.Time) { w.progress().finish(at) }

@@ -1,6 +1,6 @@
 //go:build !386 && !race && !msan
 
-package wire
+package poll
 
 import (
 	"syscall"
@@ -9,18 +9,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestDirectCallsDoNotBlock checks that receive and send return at once even if the socket is in
+// TestDirectCallsDoNotBlock checks that Receive and Send return at once even if the socket is in
 // blocking mode. Otherwise they would stop the whole program.
 func TestDirectCallsDoNotBlock(t *testing.T) {
-	a, _ := pairs["tcp"](t)
-	err := rawConn(a).Control(func(fd uintptr) {
+	a, _ := pair(t, start(t), "tcp")
+	err := a.Control(func(fd uintptr) {
 		require.NoError(t, syscall.SetNonblock(int(fd), false))
 		defer func() { require.NoError(t, syscall.SetNonblock(int(fd), true)) }()
 		buf := make([]byte, 1<<20)
-		_, err := receive(fd, buf)
+		_, err := Receive(fd, buf)
 		require.Equal(t, syscall.EAGAIN, err)
 		for err = nil; err == nil; {
-			_, err = send(fd, buf)
+			_, err = Send(fd, buf)
 		}
 		require.Equal(t, syscall.EAGAIN, err)
 	})

@@ -1,20 +1,22 @@
 //go:build !386 && !race && !msan
 
-package wire
+package poll
 
 import (
 	"syscall"
 	"unsafe"
 )
 
-// receive and send are system calls on sockets that never block, even if the program has changed
+// Receive and Send are system calls on sockets that never block, even if the program has changed
 // the mode of the socket. So they need not tell the runtime that they may block, as those of
 // package syscall do. When many connections are busy, the runtime would often take such a call for
 // a blocked one, and continue with another thread. That cost a few percent of the processor time.
 
-func receive(fd uintptr, b []byte) (int, error) { return direct(syscall.SYS_RECVFROM, fd, b, 0) }
+// Receive reads from a socket without blocking.
+func Receive(fd uintptr, b []byte) (int, error) { return direct(syscall.SYS_RECVFROM, fd, b, 0) }
 
-func send(fd uintptr, b []byte) (int, error) {
+// Send writes to a socket without blocking.
+func Send(fd uintptr, b []byte) (int, error) {
 	return direct(syscall.SYS_SENDTO, fd, b, syscall.MSG_NOSIGNAL)
 }
 

@@ -1,0 +1,31 @@
+package poll
+
+import "net"
+
+// Handler is the code that serves a connection.
+type Handler interface {
+	// Ready is one turn. It returns false if it must not be called again. The turns of a connection
+	// never overlap, and there may be one without a reason.
+	Ready() bool
+}
+
+// Conn is a connection that needs no goroutine while it is idle. The methods of net.Conn block as
+// usual, also within a turn. One goroutine at a time may read, and one may write.
+type Conn interface {
+	net.Conn
+	// Serve gives h a turn whenever there are bytes that it has not read, the stream has ended, the
+	// read deadline has passed or the connection was closed. It is called once.
+	Serve(h Handler)
+	// TryRead is Read that neither waits nor has a deadline. It returns 0 and no error if no bytes
+	// have arrived.
+	TryRead(b []byte) (int, error)
+	// AwaitRead waits until TryRead may have something to return. It fails like Read.
+	AwaitRead() error
+	// TryWrite writes as much of b as is possible without waiting.
+	TryWrite(b []byte) (int, error)
+	// Detach says that the present turn may block or take long, so that other connections must not
+	// wait for it. Any goroutine may call it, with any lock held. It does nothing between turns.
+	Detach()
+	// Later calls h once, after the turns that are due now. h must not block.
+	Later(h Handler)
+}
