@@ -24,7 +24,7 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 		return err
 	}
 	creator := b.creatorOf(p.ClientID)
-	if !creator.Admits(c.creator) { // otherwise the session has ended meanwhile
+	if !creator.Admits(c.creator()) { // otherwise the session has ended meanwhile
 		if err := b.checkDeleted(ctx, creator.Name); err != nil {
 			return err
 		}
@@ -32,7 +32,7 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 			return err
 		}
 		b.log.Info("the session of a deleted user was ended, because another user has its ClientID",
-			"client_id", p.ClientID, "deleted_user", creator.Name, "user", c.creator.Name)
+			"client_id", p.ClientID, "deleted_user", creator.Name, "user", c.principal.Name)
 	}
 	return b.attach(ctx, c, p, terms, assigned)
 }

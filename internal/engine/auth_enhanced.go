@@ -220,7 +220,7 @@ func (c *Conn) endReauthentication() {
 // reauthenticatedAs sets the new Principal of the client after a re-authentication, and discards
 // decisions for the old one.
 func (c *Conn) reauthenticatedAs(p *Principal) error {
-	if c.creator.Known && c.creator.Name != p.Name {
+	if was := c.creator(); was.Known && was.Name != p.Name {
 		return ErrOtherPrincipal
 	}
 	c.setPrincipal(p)
@@ -231,7 +231,7 @@ func (c *Conn) reauthenticatedAs(p *Principal) error {
 	if err := c.limitPrincipal(p.Name); err != nil {
 		return err
 	}
-	c.authCache = authCache{}
+	c.ensureRare().authCache = authCache{}
 	c.setDeadline(c.nextDue()) // the new login may expire at another time
 	c.s.mu.Lock()
 	w := c.s.will

@@ -16,7 +16,6 @@ import (
 	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/admission"
 	"github.com/shoalmq/shoal/internal/errs"
-	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/outbox"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/wire"
@@ -27,88 +26,114 @@ import (
 // That is a goroutine of its own (run), or a series of turns on the workers of a poller; see
 // conn_turn.go. Other goroutines append packets to its outbox and write them (see conn_write.go).
 // They call kick to end the connection.
+//
+// There is one for each idle client. So what few connections need is behind pointers, and the small
+// fields of each group are together, where they need no padding.
 type Conn struct {
 	b        *Broker
 	nc       net.Conn
-	rd       wire.Reader
 	listener string
 	started  time.Time
-	remote   net.Addr // nil until begin; written with b.mu held
-	// durability is that of the listener. It applies to messages whose topics have none of their
-	// own.
-	durability ack.Durability
-
-	// Set by the CONNECT, and not changed afterwards.
-	s        *Session
-	version  packets.Version
-	clientID string
-	// mount is the client's mount point with a slash at its end, or "".
-	mount  string
-	limits *activeLimits // limits for this client
-	// principal is replaced by a re-authentication, on the connection's goroutine.
-	principal *Principal
-	creator   fsm.Creator              // recorded in a session that the connection creates
-	who       atomic.Pointer[identity] // for other goroutines
-	enhanced  *enhanced                // nil if the CONNECT had no Authentication Method
-	ticket    *admission.Ticket        // nil for connections of the program, which are not limited
-	rate      []*admission.Limiter     // for the client's messages
-	rates     *admission.RateLimiters  // from which rate was set
-	ownRate   *admission.RateLimit     // nil if the Authenticator has set none
-	tooFast   bool                     // the connection ends because it exceeded a rate limit
-	bridge    bool                     // a bridge of mosquitto with MQTT 3
-	// quiet: Request Problem Information was 0, so the client gets no Reason Strings.
-	quiet        bool
-	keepAlive    time.Duration     // one and a half times the Keep Alive; 0 for none
-	lastRead     time.Time         // arrival of the last packet
-	lastBytes    time.Time         // arrival of the last bytes
-	drainedBytes int               // bytes read since it is being closed; see drainInput
-	aliases      map[uint16]string // Topic Aliases that the client has set
-	authCache    authCache
-	will         bool // publish the will when the connection ends; false after a DISCONNECT
-	established  bool
-	since        uint64             // logical time of the CONNECT, in a cluster
-	caughtUp     bool               // this node has applied everything up to since; see catchUp
-	subscribing  []pendingSubscribe // SUBSCRIBEs of this batch without a SUBACK
-
-	check  deliveryCheck
-	timing timing
-
-	cleanStart, isTLS bool // set by the CONNECT
-	traffic           connTraffic
-	acknowledged      *core.Entry // see observeAcknowledged
-
+	remote   net.Addr          // nil until begin; written with b.mu held
+	ticket   *admission.Ticket // nil for connections of the program, which are not limited
 	// local is the program's subscription, if the program is the client, and otherwise nil; see
 	// client_local.go.
 	local LocalClient
 
+	// Set by the CONNECT, and not changed afterwards.
+	s        *Session
+	clientID string
+	// mount is the client's mount point with a slash at its end, or "".
+	mount     string
+	limits    *activeLimits // limits for this client
+	enhanced  *enhanced     // nil if the CONNECT had no Authentication Method
+	keepAlive time.Duration // one and a half times the Keep Alive; 0 for none
+	version   packets.Version
+	// durability is that of the listener. It applies to messages whose topics have none of their
+	// own.
+	durability ack.Durability
+	bridge     bool // a bridge of mosquitto with MQTT 3
+	// quiet: Request Problem Information was 0, so the client gets no Reason Strings.
+	quiet             bool
+	cleanStart, isTLS bool
+
+	// These belong to the reader.
+	will        bool // publish the will when the connection ends; false after a DISCONNECT
+	established bool
+	rd          wire.Reader
+	principal   *Principal // replaced by a re-authentication
+	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times
+	// since started.
+	lastRead, lastBytes time.Duration
+	since               uint64             // logical time of the CONNECT, in a cluster
+	subscribing         []pendingSubscribe // SUBSCRIBEs of this batch without a SUBACK
+	sequence            publishSequence
+	rates               *admission.RateLimiters // from which rare.rate was set
+	ownRate             *admission.RateLimit    // nil if the Authenticator has set none
+	rare                *rareFields             // nil until ensureRare is called
+
+	who     atomic.Pointer[identity] // principal and clientID for other goroutines
+	check   deliveryCheck
+	timing  timing
+	traffic connTraffic
+
 	closing atomic.Pointer[closeReason] // set by kick
+	waiters atomic.Pointer[waiters]     // nil until somebody waits
 	ctx     connContexts
 	// fenced is set when the connection accepts no more messages: the session was taken from it,
 	// or a message was refused that the client will send again. It is the reason code with which
 	// the connection ends when another message arrives; or see waitUntilAcked.
-	fenced   atomic.Uint32
-	sequence publishSequence
-
-	// mu is never held during I/O. It is taken after the session's lock, never before it.
-	mu      sync.Mutex
-	out     outbox.Buffer
-	wr      wire.Writer
-	acks    ackQueue         // acknowledgements that are not sent yet, oldest first
-	pubRels []*PendingPubRel // PUBRELs that are not sent yet
-	writing bool             // a goroutine is writing, and also writes what is appended meanwhile
-	dirty   bool             // a goroutine is going to call Flush
-	writes  recentWrite
-	// the session has more messages than fit into the outbox; call pump when it is empty
-	stalled bool
+	fenced atomic.Uint32
 	// unpumped: the session may have more messages for the outbox, and the connection is dirty, so
 	// that Flush calls pump. It is set with s.mu held.
 	unpumped atomic.Bool
+
+	// mu is never held during I/O. It is taken after the session's lock, never before it.
+	mu       sync.Mutex
+	out      outbox.Buffer
+	wr       wire.Writer
+	acks     ackQueue         // acknowledgements that are not sent yet, oldest first
+	pubRels  []*PendingPubRel // PUBRELs that are not sent yet
+	writes   recentWrite
 	burst    int   // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
 	writeErr error // why nothing can be written any more
+	writing  bool  // a goroutine is writing, and also writes what is appended meanwhile
+	dirty    bool  // a goroutine is going to call Flush
+	// the session has more messages than fit into the outbox; call pump when it is empty
+	stalled bool
 	// hasStopped is set when the connection no longer uses the session.
 	hasStopped bool
+}
 
-	waiters atomic.Pointer[waiters] // nil until somebody waits
+// rareFields are the fields of a connection's reader that most connections never set.
+type rareFields struct {
+	tenant       string            // see creator
+	aliases      map[uint16]string // Topic Aliases that the client has set
+	authCache    authCache
+	rate         []*admission.Limiter // for the client's messages
+	acknowledged *core.Entry          // see observeAcknowledged
+	drainedBytes int                  // bytes read since it is being closed; see drainInput
+	tooFast      bool                 // the connection ends because it exceeded a rate limit
+	caughtUp     bool                 // this node has applied everything up to since; see catchUp
+}
+
+// ensureRare returns the rare fields for writing.
+func (c *Conn) ensureRare() *rareFields {
+	if c.rare == nil {
+		c.rare = new(rareFields)
+	}
+	return c.rare
+}
+
+// noRareFields is never changed.
+var noRareFields rareFields
+
+// readRare returns the rare fields for reading.
+func (c *Conn) readRare() *rareFields {
+	if c.rare == nil {
+		return &noRareFields
+	}
+	return c.rare
 }
 
 // NewConn returns a connection that is not served yet.
@@ -275,7 +300,7 @@ func (c *Conn) handleBatch() (connEnd, bool) {
 	batch := c.b.NewBatch()
 	defer batch.Release()
 	batch.conn = c
-	c.lastBytes = batch.now
+	c.lastBytes = batch.now.Sub(c.started)
 	for {
 		h, body, ok, err := c.rd.Next()
 		if err != nil {
@@ -284,7 +309,7 @@ func (c *Conn) handleBatch() (connEnd, bool) {
 		if !ok {
 			break
 		}
-		c.lastRead = batch.now
+		c.lastRead = c.lastBytes
 		c.traceIn(h, body)
 		if end, ok := c.handle(batch, h, body); !ok {
 			return end, false
@@ -322,7 +347,7 @@ func (c *Conn) awaitRoom() {
 // countReceived counts the bytes and packets that were read since the last call.
 func (c *Conn) countReceived() {
 	c.b.counters.In.Add(&c.rd.Traffic)
-	c.traffic.received(&c.rd.Traffic, c.lastRead)
+	c.traffic.received(&c.rd.Traffic, c.started.Add(c.lastRead))
 	c.rd.Traffic = outbox.Traffic{}
 }
 

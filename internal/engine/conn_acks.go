@@ -336,10 +336,10 @@ func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
 type ackQueue struct {
 	slots []AckSlot // slots[:gone] have been sent
 	gone  int
-	held  int // see hold
 	// refusalTimer sets refusalDue; see delaysRefusal.
 	refusalTimer *time.Timer
 	refusalDue   bool
+	held         int32 // see hold
 }
 
 func (q *ackQueue) push(slot AckSlot) { q.slots = append(q.slots, slot) }
@@ -361,7 +361,7 @@ func (q *ackQueue) through(p *AckResult) int {
 }
 
 // hold makes isHeld return true until the first n acknowledgements have been sent.
-func (q *ackQueue) hold(n int) { q.held = max(q.held, n) }
+func (q *ackQueue) hold(n int) { q.held = max(q.held, int32(n)) } //nolint:gosec // see awaitAcks
 
 func (q *ackQueue) isHeld() bool { return q.held > 0 }
 
@@ -369,7 +369,7 @@ func (q *ackQueue) isHeld() bool { return q.held > 0 }
 // than those that were sent, so that the cost does not depend on how many wait.
 func (q *ackQueue) remove(n int) {
 	q.gone += n
-	q.held = max(0, q.held-n)
+	q.held = max(0, q.held-int32(n)) //nolint:gosec // awaitAcks limits n
 	rest := q.waiting()
 	switch {
 	case len(rest) == 0 && cap(q.slots) > 256:

@@ -105,9 +105,9 @@ func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
 // readRemaining reads bytes that have already arrived on a connection that is being closed. It
 // returns false if there are no more.
 func (c *Conn) readRemaining(why *closeReason) (connEnd, bool) {
-	if why.drainInput && c.drainedBytes < drainInputBytes {
+	if why.drainInput && c.readRare().drainedBytes < drainInputBytes {
 		n, err := c.rd.FillArrived(drainInputQuiet)
-		c.drainedBytes += n
+		c.ensureRare().drainedBytes += n
 		switch {
 		case err != nil:
 			return connEnd{code: packets.UnspecifiedError, err: err}, false

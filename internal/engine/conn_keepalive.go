@@ -62,14 +62,11 @@ func (c *Conn) checkTimeouts() (connEnd, bool) {
 
 // aliveUntil returns when the Keep Alive expires unless more bytes arrive.
 func (c *Conn) aliveUntil() time.Time {
-	due := c.lastBytes.Add(c.keepAlive)
+	due := c.lastBytes + c.keepAlive
 	if n := c.rd.Buffered(); n > 0 {
-		whole := c.lastRead.Add(c.keepAlive + time.Duration(n)*time.Second/minArrivalRate)
-		if whole.Before(due) {
-			due = whole
-		}
+		due = min(due, c.lastRead+c.keepAlive+time.Duration(n)*time.Second/minArrivalRate)
 	}
-	return due
+	return c.started.Add(due)
 }
 
 // nextDue returns the next time at which checkTimeouts must be called, or zero if there is none.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -32,7 +33,7 @@ func (c *Conn) handshake() (connEnd, bool) {
 	}
 	c.rd.MaxPacket = int(c.limits.MaximumPacketSize)
 	c.rd.V31 = c.version == packets.V31
-	c.lastRead = time.Now()
+	c.lastRead = time.Since(c.started)
 	c.lastBytes = c.lastRead
 	c.setDeadline(c.nextDue())
 	return connEnd{}, true
@@ -308,14 +309,31 @@ func (c *Conn) sessionExpiry(p *packets.Connect) uint32 {
 	return NeverExpires
 }
 
-// connAck returns the CONNACK for an accepted CONNECT.
-func (c *Conn) connAck(p *packets.Connect, terms *Terms, assigned,
-	present bool,
-) *packets.ConnAck {
-	ack := &packets.ConnAck{SessionPresent: present}
-	if p.ProtocolVersion < packets.V5 {
-		return ack
+// encodeConnAck returns the CONNACK for an accepted CONNECT, without Session Present.
+func (c *Conn) encodeConnAck(p *packets.Connect, terms *Terms, assigned bool) ([]byte, error) {
+	ack, _ := connAcks.Get().(*packets.ConnAck)
+	defer connAcks.Put(ack)
+	if p.ProtocolVersion >= packets.V5 {
+		c.setProperties(ack, p, terms, assigned)
 	}
+	b, err := c.encodeResponse(ack)
+	*ack = packets.ConnAck{}
+	return b, err
+}
+
+// connAcks has empty packets, which would be a large part of the garbage of a handshake.
+var connAcks = sync.Pool{New: func() any { return new(packets.ConnAck) }}
+
+// setSessionPresent sets Session Present in an encoded CONNACK (section 3.2.2.1.1).
+func setSessionPresent(connAck []byte) {
+	h, _ := packets.ParseFixedHeader(connAck) // it is valid
+	connAck[h.Size] |= 1
+}
+
+// setProperties sets the properties of the CONNACK for an accepted CONNECT.
+func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, terms *Terms,
+	assigned bool,
+) {
 	b := c.b
 	pr := &ack.Properties
 	if asked := p.Properties.SessionExpiryInterval.Or(0); asked != terms.SessionExpiryInterval {
@@ -351,5 +369,4 @@ func (c *Conn) connAck(p *packets.Connect, terms *Terms, assigned,
 	if terms.KeepAlive != p.KeepAlive {
 		pr.ServerKeepAlive = packets.Some(terms.KeepAlive)
 	}
-	return ack
 }

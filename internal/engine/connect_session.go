@@ -22,16 +22,18 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		}
 	}
 	defer release()
-	if _, err := c.encodeResponse(c.connAck(p, terms, assigned, false)); err != nil {
+	connAck, err := c.encodeConnAck(p, terms, assigned)
+	if err != nil {
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
 	w := newWill(b, c, p, terms.Will)
+	creator := c.creator()
 	var epoch uint64
 	old := b.sessions.Get(p.ClientID)
-	if old != nil && !old.createdBy().Admits(c.creator) {
+	if old != nil && !old.createdBy().Admits(creator) {
 		return ErrOtherPrincipal
 	}
-	if old == nil && !b.mayCreateSession(p.ClientID, c.creator) {
+	if old == nil && !b.mayCreateSession(p.ClientID, creator) {
 		return errTooManySessions // before the claim
 	}
 	if b.cluster != nil {
@@ -42,7 +44,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 				err = WithWillInDoubt(err)
 			}
 		}()
-		claim := fsm.Claim{ClientID: p.ClientID, CleanStart: p.CleanStart, By: c.creator}
+		claim := fsm.Claim{ClientID: p.ClientID, CleanStart: p.CleanStart, By: creator}
 		if c.local != nil {
 			claim.Follows = new(c.local.LastClaim())
 		}
@@ -50,12 +52,12 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		if err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
-		if old != nil && !old.createdBy().Admits(c.creator) {
+		if old != nil && !old.createdBy().Admits(creator) {
 			// The session was only in the shared store, so the cluster did not know its creator.
 			return ErrOtherPrincipal
 		}
 	}
-	s, present, err := b.takeSession(ctx, p.ClientID, c.creator, old, p.CleanStart)
+	s, present, err := b.takeSession(ctx, p.ClientID, creator, old, p.CleanStart)
 	if err != nil {
 		return err
 	}
@@ -96,7 +98,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 			w.unstore()
 		}
 	}()
-	ack := c.connAck(p, terms, assigned, present)
+	if present && c.version != packets.V31 {
+		setSessionPresent(connAck)
+	}
 
 	s.mu.Lock()
 	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, epoch) {
@@ -117,9 +121,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	s.conn, s.expiry, s.will = c, terms.SessionExpiryInterval, w
 	s.epoch, s.servedEpoch = epoch, epoch
 	if !s.creator.Known && s.creator.Tenant == "" {
-		s.creator = c.creator
+		s.creator = creator
 	}
-	s.creator.Queue = c.creator.Queue
+	s.creator.Queue = creator.Queue
 	s.limits = c.limits
 	s.queue.SetLimits(&c.limits.core)
 	s.countInQuota() // a session from another node may belong to a tenant that was not known here
@@ -130,7 +134,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	c.setAuthorized(c.check.epoch, c.who.Load())
 	s.storeOnConnect()
 	store.Attached(s)
-	c.appendPacket(ack)
+	c.mu.Lock()
+	c.out.Append(connAck)
+	c.mu.Unlock()
 	s.queue.Attach(core.Conn{
 		Taker:             c.local,
 		Intercept:         b.hooks.InterceptDeliver != nil,
@@ -275,13 +281,19 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 // setPrincipal sets the authenticated principal of the connection, which is also the creator of a
 // new session. The caller holds no lock, because Config.TenantOf is user code.
 func (c *Conn) setPrincipal(p *Principal) {
-	c.principal, c.creator = p, fsm.Creator{Queue: queueLimitsOf(p)}
+	c.principal = p
 	if c.b.cfg.TenantOf != nil {
-		c.creator.Tenant = c.b.cfg.TenantOf(p.Name)
+		c.ensureRare().tenant = c.b.cfg.TenantOf(p.Name)
 	}
+}
+
+// creator returns what a session records if the connection creates it.
+func (c *Conn) creator() fsm.Creator {
+	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.readRare().tenant}
 	if !c.b.cfg.AnyPrincipal {
-		c.creator.Known, c.creator.Name = true, p.Name
+		creator.Known, creator.Name = true, c.principal.Name
 	}
+	return creator
 }
 
 // ErrOtherPrincipal refuses a client with the ClientID of another principal.

@@ -22,9 +22,9 @@ import (
 type deliveryCheck struct {
 	// epoch is the value of authzEpoch at the last check of the subscriptions, and who is the
 	// identity that was checked. The check is valid until the time until, in Unix nanoseconds.
-	epoch uint32
 	who   *identity
 	until int64
+	epoch uint32
 	// checking and intercepting are set while a goroutine checks the authorization or calls
 	// interceptors.
 	checking, intercepting bool

@@ -153,18 +153,18 @@ func (s *Session) entryEnded(e *core.Entry, why core.Why) {
 		s.traceAcknowledged(e)
 	}
 	if c := s.conn; len(s.b.hooks.Acknowledged) > 0 && c != nil && c.local == nil {
-		c.acknowledged = new(*e)
+		c.ensureRare().acknowledged = new(*e)
 	}
 }
 
 // observeAcknowledged calls the observers if the last packet has completed a delivery. The caller
 // holds no lock.
 func (c *Conn) observeAcknowledged(batch *Batch) {
-	e := c.acknowledged
+	e := c.readRare().acknowledged
 	if e == nil {
 		return
 	}
-	c.acknowledged = nil
+	c.rare.acknowledged = nil
 	c.mayBlock()
 	m := MessageOf(e.Msg, batch.nano)
 	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs

@@ -60,14 +60,17 @@ func (c *Conn) limitPrincipal(name string) error {
 // takeRates sets the limiters of the connection: its own, from the Authenticator or from r, and
 // that of its listener. r may be nil.
 func (c *Conn) takeRates(r *admission.RateLimiters) {
-	c.rates, c.rate = r, r.Limiters(c.ownRate, c.listener)
+	c.rates = r
+	if rate := r.Limiters(c.ownRate, c.listener); rate != nil || c.rare != nil {
+		c.ensureRare().rate = rate
+	}
 }
 
 // applyRateLimits applies the rate limits to a PUBLISH. It waits if the limits say so, or returns
 // the reason code with which to refuse the packet.
 func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	var wait time.Duration
-	for _, l := range c.rate {
+	for _, l := range c.rare.rate {
 		mayWait := l.Limit().Action == admission.RateWait ||
 			(l.Limit().Action == admission.RateRefuse && c.version < packets.V5)
 		w, ok := l.Allow(batch.size, mayWait, batch.now)
@@ -76,7 +79,7 @@ func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonC
 			continue
 		}
 		batch.reason = l.Limit().Text()
-		c.tooFast = l.Limit().Action == admission.RateDisconnect
+		c.rare.tooFast = l.Limit().Action == admission.RateDisconnect
 		return c.dropPublish(p, metrics.DropRateLimited, packets.QuotaExceeded)
 	}
 	if wait > 0 {
@@ -84,7 +87,8 @@ func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonC
 		c.pause(wait)
 		batch.now = time.Now()
 		batch.nano = batch.b.Nano()
-		c.lastRead, c.lastBytes = batch.now, batch.now
+		c.lastBytes = batch.now.Sub(c.started)
+		c.lastRead = c.lastBytes
 	}
 	return packets.Success
 }

@@ -69,7 +69,7 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 		return invalid("is greater than the server's Topic Alias Maximum", "MQTT-3.3.2-9")
 	}
 	if p.TopicName == "" {
-		name, ok := c.aliases[alias]
+		name, ok := c.readRare().aliases[alias]
 		if !ok {
 			return &packets.Error{
 				Code: packets.ProtocolError, Packet: packets.TypePublish, Field: "Topic Alias",
@@ -80,11 +80,12 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 		p.TopicName = name
 		return nil
 	}
-	if c.aliases == nil {
-		c.aliases = make(map[uint16]string)
+	rare := c.ensureRare()
+	if rare.aliases == nil {
+		rare.aliases = make(map[uint16]string)
 	}
-	if c.aliases[alias] != p.TopicName {
-		c.aliases[alias] = strings.Clone(p.TopicName)
+	if rare.aliases[alias] != p.TopicName {
+		rare.aliases[alias] = strings.Clone(p.TopicName)
 	}
 	return nil
 }
@@ -119,7 +120,7 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	if r := b.rateLimits.Load(); r != c.rates {
 		c.takeRates(r)
 	}
-	if c.rate != nil {
+	if c.readRare().rate != nil {
 		if code := c.applyRateLimits(batch, p); code.IsError() {
 			return code
 		}
@@ -203,7 +204,7 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	code packets.ReasonCode,
 ) (connEnd, bool) {
-	if c.tooFast {
+	if c.readRare().tooFast {
 		err := &errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: batch.reason}
 		return c.protocolEnd(err), false
 	}

@@ -85,14 +85,14 @@ func (c *Conn) reserves(p *packets.Publish) bool {
 // node recognises a repetition. It returns false if this takes too long.
 func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 	cl := c.b.cluster
-	if c.caughtUp || !p.Dup || p.QoS != 2 || cl == nil {
+	if !p.Dup || p.QoS != 2 || cl == nil || c.readRare().caughtUp {
 		return true
 	}
 	batch.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()
-	c.caughtUp = cl.Replicator().Barrier(ctx) == nil
-	return c.caughtUp
+	c.ensureRare().caughtUp = cl.Replicator().Barrier(ctx) == nil
+	return c.rare.caughtUp
 }
 
 // finishRouted is called when all recipients have the message, or have refused it. It stores the
