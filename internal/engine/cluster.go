@@ -113,6 +113,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 		func(name string) fsm.Members { return b.groups.Get(name).Count() })
 	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, b.Nano)
 	b.cluster, b.localWriter = cl, nil
+	cl.pageSharedStore()
 	return cl
 }
 

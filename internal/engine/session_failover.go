@@ -52,7 +52,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	s.restoreBacklog(in)
 	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
 	b.cluster.State().TakeUnrecorded(in)
-	s.Rewrite = len(in.Unrecorded()) > 0
+	s.Rewrite = len(in.Unrecorded()) > 0 || in.Backlog.Settled > 0
 	for id := range in.Stored.Received {
 		s.queue.ResumeReceived(id)
 	}
@@ -85,7 +85,8 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 		return
 	}
 	p := s.pagingState()
-	p.inDoubt, p.restored = in.Stored.MaybeSentUpTo, in.Stored.Top
+	p.inDoubt, p.restored = max(in.Stored.MaybeSentUpTo, in.Backlog.InDoubt), in.Stored.Top
+	p.backlog = in.Backlog
 	if in.Paged != nil {
 		s.resumePaged(in.Paged)
 	}
@@ -130,6 +131,7 @@ func (s *Session) FinishRestore() {
 func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	changed := in.Stored.ForgetExchanges()
 	in.Stored.ForgetConnections()
+	in.Backlog.InDoubt = max(in.Backlog.InDoubt, in.Backlog.Settled)
 	s := cl.RestoreSession(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -69,6 +69,7 @@ type paging struct {
 	inDoubt uint64                     // see spool.InDoubtKey
 	// restored is the last entry that the session had at its failover.
 	restored uint64
+	backlog  fsm.Backlog // only with a shared store
 	// wills are the stored wills that were in the queue at the start; see Routed.mayRepeat.
 	wills map[GroupMessage]struct{}
 }
@@ -120,6 +121,7 @@ func (s *Session) page(now int64) {
 		if !s.queue.PageOut(mark, now, s.b.cluster != nil) || s.queue.Mark() != mark {
 			s.page(now)
 		}
+		s.b.journal.PagedChanged(s)
 		s.b.pager.watchExpiry(s)
 	}))
 }
@@ -279,6 +281,7 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 		}
 		s.updateQueuedBytes()
 	}
+	s.b.journal.PagedChanged(s)
 	if s.queue.Paged() == nil {
 		whole := p.whole
 		p.whole = nil

@@ -130,6 +130,8 @@ type sessionSteps interface {
 	// Restored stores that the failover of a session is complete. For rewrite, see PhaseData. The
 	// caller holds s.mu.
 	Restored(s *Session, rewrite bool)
+	// PagedChanged follows each move of entries out of memory or back. The caller holds s.mu.
+	PagedChanged(s *Session)
 }
 
 // steps returns the steps of the store. j may be nil.
@@ -187,3 +189,6 @@ func (NoStoreSteps) Drop(*Session) {}
 
 // Restored does nothing.
 func (NoStoreSteps) Restored(*Session, bool) {}
+
+// PagedChanged does nothing.
+func (NoStoreSteps) PagedChanged(*Session) {}

@@ -71,7 +71,12 @@ func ReceivedOp(client string, packetID uint16, taken bool) kv.Op {
 
 // wholeOps returns the Ops that write the subscriptions, messages and received identifiers into
 // an empty Space. The caller holds s.mu.
-func (s *Session) wholeOps() (ops []kv.Op) {
+func (s *Session) wholeOps() []kv.Op {
+	return s.wholeOpsWith(func(e *core.Entry) kv.Op { return EntryOp(s.clientID, e) })
+}
+
+// wholeOpsWith is wholeOps with another record for the entries.
+func (s *Session) wholeOpsWith(entryOp func(*core.Entry) kv.Op) (ops []kv.Op) {
 	for sub := range s.subs.All() {
 		ops = append(ops, SubscriptionOp(s.clientID, sub))
 	}
@@ -79,7 +84,7 @@ func (s *Session) wholeOps() (ops []kv.Op) {
 		if !s.stores(e) {
 			return
 		}
-		ops = append(ops, EntryOp(s.clientID, e))
+		ops = append(ops, entryOp(e))
 		if e.PacketID != 0 {
 			ops = append(ops, StateOp(s.clientID, e))
 		}
@@ -253,13 +258,18 @@ type SessionLoader struct {
 	Session fsm.Session
 	Found   bool // the Space has the record "m"
 	records queueReader
+
+	// These are from a shared store that is paged; see LoadShared.
+	backlog fsm.Backlog
+	paged   *core.Paged
+	recent  []recentEntry
 }
 
 // NewSessionLoader returns a loader for one session.
 func NewSessionLoader() *SessionLoader {
 	l := new(SessionLoader)
 	l.records = queueReader{
-		entry:    l.Session.Add,
+		entry:    l.addEntry,
 		received: func(packetID uint16) { l.Session.SetReceived(packetID, true) },
 		other:    l.readOther,
 	}
@@ -286,6 +296,8 @@ func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {
 		if r.More() { // the first format has no epoch
 			l.Session.Epoch = r.Uint()
 		}
+	case bytes.Equal(key, backlogKey):
+		l.readBacklog(r)
 	case key[0] == 's':
 		l.Session.SetSubscription(string(key[1:]), value[1:]) // without the version
 	default:

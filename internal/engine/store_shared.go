@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/ack"
@@ -10,15 +11,18 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // This file has the steps that change or read a session for a store that all nodes share.
 
-// WriteWhole replaces the contents of the session's Space in one commit. The caller holds s.mu.
+// WriteWhole replaces the contents of the session's Space in one commit, except for the entries
+// that are only there. The caller holds s.mu.
 func (s *Session) WriteWhole() {
 	space := SessionSpace(s.clientID)
-	ops := append([]kv.Op{{Space: space}, s.MetaOp()}, s.wholeOps()...)
+	ops := slices.Concat(spool.DeleteOthers(space, s.queue.Paged()), []kv.Op{s.MetaOp()},
+		s.backlogOps(), s.wholeOpsWith(s.SharedEntryOp))
 	s.b.cluster.sharedWriter.Write(space, s.fence, s.dedupRecords(), ops...)
 }
 
@@ -104,7 +108,12 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	}
 	s.epoch, s.servedEpoch, s.fence = epoch, epoch, FenceOf(placed)
 	s.durable = true
+	if paged := s.queue.Paged(); paged != nil {
+		// None of them is recent: what the last owner has not acknowledged is not rerouted here.
+		s.pagingState().backlog.Settled = paged.Through
+	}
 	s.WriteWhole()
+	s.beginPaging()
 	if s.conn == nil && s.timer == nil {
 		s.awaitConnect() // it may have timed out
 	}

@@ -45,6 +45,8 @@ type FailoverSession struct {
 	// nil.
 	Paged  *session.Paged
 	Recent iter.Seq[*session.Entry]
+
+	Backlog Backlog // only from a shared store
 }
 
 // PlanFailover returns the FailoverPlan for a failed node.

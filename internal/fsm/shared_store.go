@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/shoalmq/shoal/internal/codec"
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/codec"
+)
 
 // SharedStore is the value of Store.Sessions if the nodes share a store that has the sessions.
 const SharedStore = "shared store"
@@ -115,4 +119,44 @@ func (c *Store) append(b []byte) []byte {
 
 func readStore(r *codec.Reader) Store {
 	return Store{r.String(), r.String(), r.Bool(), r.String(), r.Uint()}
+}
+
+// Backlog is what a shared store knows of the entries of a session that have left the memory of
+// its owner at some time. None of them is lockable.
+type Backlog struct {
+	// Settled is the number of the last of them, 0 if there was none. No entry up to it lacks a
+	// deduplication record.
+	Settled uint64
+	// InDoubt is the number up to which the client may have got entries from a failed node.
+	InDoubt uint64
+	// Newer and Older are the values that Settled had when the last two periods began, and Since is
+	// when the last one began, in Unix nanoseconds.
+	Newer, Older uint64
+	Since        int64
+}
+
+// backlogPeriod is how long a message counts as recent at least, after it has left memory: its
+// sender may not have got the acknowledgement, and would reroute it if the owner failed.
+const backlogPeriod = int64(30 * time.Second)
+
+// Settle records that the entries up to a number have left memory.
+func (b *Backlog) Settle(through uint64, now int64) {
+	if through <= b.Settled {
+		return
+	}
+	if now-b.Since >= backlogPeriod {
+		b.Older, b.Newer, b.Since = b.RecentAfter(now), b.Settled, now
+	}
+	b.Settled = through
+}
+
+// RecentAfter returns the number up to which no entry is recent.
+func (b *Backlog) RecentAfter(now int64) uint64 {
+	switch age := now - b.Since; {
+	case age >= 2*backlogPeriod:
+		return b.Settled
+	case age >= backlogPeriod:
+		return b.Newer
+	}
+	return b.Older
 }

@@ -56,7 +56,7 @@ func (st *sharedStore) Unsubscribed(s *engine.Session, filter string) {
 }
 
 func (st *sharedStore) Enqueued(s *engine.Session, e *core.Entry) {
-	st.write(s, s.DedupRecordFor(e), engine.EntryOp(s.ClientID(), e))
+	st.write(s, s.DedupRecordFor(e), s.SharedEntryOp(e))
 }
 
 func (st *sharedStore) Sent(s *engine.Session, e *core.Entry) {
@@ -159,6 +159,8 @@ func (st *sharedStore) RefusesEntry(s *engine.Session, batch *engine.Batch, e *c
 func (st *sharedStore) Drop(s *engine.Session) { st.logStore.Drop(s) }
 
 func (st *sharedStore) Restored(s *engine.Session, rewrite bool) { s.WriteRestored(rewrite) }
+
+func (st *sharedStore) PagedChanged(s *engine.Session) { s.WriteBacklog() }
 
 // storeRefuses reports whether a shared store has failed for so long that messages are refused.
 func (n *clusterNode) storeRefuses() bool {

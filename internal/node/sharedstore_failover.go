@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"sync"
 	"time"
@@ -37,6 +38,9 @@ func applyLoaded(in *engine.FailoverSession, stored *fsm.Session) {
 	in.Stored = stored
 }
 
+// nothingRecent is a time at which no entry is recent, for sessions that get no rerouted messages.
+const nothingRecent = math.MaxInt64
+
 // loaders is the number of sessions that are read at the same time.
 const loaders = 32
 
@@ -44,7 +48,10 @@ const loaders = 32
 // that are not in the store, because their first CONNECT was never answered, and those that this
 // node already has.
 func (p sharedPlacement) loadFailover(f *failover) {
-	n, began := p.n, time.Now()
+	n, began, recentAt := p.n, time.Now(), p.n.b.Nano()
+	if f.coldStart {
+		recentAt = nothingRecent
+	}
 	// These are for markUnreadable, since loadOne replaces Stored.
 	replicated := make([]*fsm.Session, len(f.sessions))
 	for i := range f.sessions {
@@ -62,7 +69,7 @@ func (p sharedPlacement) loadFailover(f *failover) {
 	for range min(loaders, len(f.sessions)) {
 		wg.Go(func() {
 			for i := range next {
-				loaded[i] = n.loadOne(&f.sessions[i], failed)
+				loaded[i] = n.loadOne(&f.sessions[i], recentAt, failed)
 			}
 		})
 	}
@@ -83,13 +90,13 @@ func (p sharedPlacement) loadFailover(f *failover) {
 // loadWithIdleTimeout reads one session. It gives up when the store has not sent anything for
 // FailureTimeout. A session with many messages may take longer over a slow link. Nobody should wait
 // for that, so it calls late after each record.
-func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, late func(),
-) (*fsm.Session, error) {
+func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, recentAt int64, late func(),
+) (found bool, err error) {
 	ctx, cancel := context.WithCancel(n.Context())
 	defer cancel()
 	silent := time.AfterFunc(kv.FailureTimeout, cancel)
 	defer silent.Stop()
-	return n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Placement), func() {
+	return n.loadStored(ctx, in, recentAt, func() {
 		silent.Reset(kv.FailureTimeout)
 		late()
 	})
@@ -97,7 +104,7 @@ func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, late func(
 
 // loadOne reads one session. It repeats this until the store answers, or the session no longer
 // belongs to this node. It calls failed after each attempt that fails.
-func (n *clusterNode) loadOne(in *engine.FailoverSession, failed func()) bool {
+func (n *clusterNode) loadOne(in *engine.FailoverSession, recentAt int64, failed func()) bool {
 	if s := n.b.Sessions().Get(in.ClientID); s != nil && n.IsCurrent(s) {
 		return false
 	}
@@ -106,17 +113,16 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, failed func()) bool {
 			engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
 			return false
 		}
-		stored, err := n.loadWithIdleTimeout(in, failed)
+		found, err := n.loadWithIdleTimeout(in, recentAt, failed)
 		switch {
 		case errors.Is(err, errTakenOver) && time.Since(began) > staleTimeout:
 			// Usually the replicated log says much earlier that this node was evicted. Until then,
 			// the messages that are held for the session must not be acknowledged.
 			return false
-		case err == nil && stored == nil:
+		case err == nil && !found:
 			n.SessionEnded(in.ClientID, 0)
 			return false
 		case err == nil:
-			applyLoaded(in, stored)
 			return true
 		}
 		failed()
@@ -135,15 +141,11 @@ func (p sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (
 	if err := p.n.b.FlushStore(ctx); err != nil {
 		return false, p.wrapStoreError(err)
 	}
-	stored, err := p.n.loadStored(ctx, in.ClientID, engine.FenceOf(&in.Placement), func() {})
-	switch {
-	case errors.Is(err, errTakenOver) || (err == nil && stored == nil):
-		return false, nil
-	case err != nil:
+	found, err := p.n.loadStored(ctx, in, p.n.b.Nano(), func() {})
+	if err != nil && !errors.Is(err, errTakenOver) {
 		return false, p.wrapStoreError(err)
 	}
-	applyLoaded(in, stored)
-	return true, nil
+	return found, nil
 }
 
 // Records of a session in a store that all nodes share. They are those of a local store (package
@@ -152,44 +154,44 @@ func (p sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (
 //
 //	Space "session/ClientID"  key "m"  → Session Expiry Interval, time of disconnection,
 //	                                     creator, epoch of the last claim
+//	                          key "k"  → fsm.Backlog, and the sums of the entries that are
+//	                                     not in the memory of any node
 //
 // A Space without "m" is not a session.
 
 // errTakenOver is the result of loadStored if another node has already taken the session over.
 var errTakenOver = errors.New("shoal: another node already has this session of the store")
 
-// loadStored reads a session. Before that, it raises the Fence of the session's Space, so that no
-// previous owner can change it any more. It returns nil without an error if there is no session. It
-// calls progress after each record.
-func (n *clusterNode) loadStored(ctx context.Context, id string, fence kv.Fence,
+// loadStored reads a session into in. Before that, it raises the Fence of the session's Space, so
+// that no previous owner can change it any more. Of a backlog it reads only the entries that were
+// recent at a time. It calls progress after each record.
+func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession, recentAt int64,
 	progress func(),
-) (*fsm.Session, error) {
-	space := engine.SessionSpace(id)
-	stale, err := n.SharedWriter().Store().CommitFenced(ctx, nil, map[string]kv.Fence{space: fence})
+) (found bool, err error) {
+	stale, err := n.SharedWriter().Store().CommitFenced(ctx, nil,
+		map[string]kv.Fence{engine.SessionSpace(in.ClientID): engine.FenceOf(&in.Placement)})
 	if err != nil {
-		return nil, fmt.Errorf("shoal: load session: %w", err)
+		return false, fmt.Errorf("shoal: load session: %w", err)
 	}
 	if len(stale) > 0 {
-		return nil, errTakenOver
+		return false, errTakenOver
 	}
-	l := engine.NewSessionLoader()
-	read := func(key, value []byte) error {
+	l, err := n.LoadShared(ctx, in.ClientID, recentAt, func(key []byte, damage error) {
 		progress()
-		if err := l.Read(key, value); err != nil {
+		if damage != nil {
 			// An error would block all further failovers on this node.
 			n.Log().Error("a record of a session in the store is damaged, and is ignored",
-				"client_id", id, "key", strconv.Quote(string(key)), "error", err)
+				"client_id", in.ClientID, "key", strconv.Quote(string(key)), "error", damage)
 		}
-		return nil
+	})
+	if err != nil {
+		return false, fmt.Errorf("shoal: load session: %w", err)
 	}
-	if err := n.SharedWriter().Store().Scan(ctx, space, nil, read); err != nil {
-		return nil, fmt.Errorf("shoal: load session: %w", err)
+	if l.Found {
+		applyLoaded(in, &l.Session)
+		l.GiveBacklog(in)
 	}
-	if !l.Found {
-		return nil, nil
-	}
-
-	return &l.Session, nil
+	return l.Found, nil
 }
 
 // This node may be unable to read the sessions of a failover, because the shared store does not

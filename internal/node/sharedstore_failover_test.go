@@ -121,7 +121,7 @@ func TestSessionOfAnotherNodeIsNotEnded(t *testing.T) {
 				useSharedWriter(n.clusterNode, kv.NewFencedWriter(&acceptingStore{stale: stale}, n.Log(), nil, nil))
 				o := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3}
 				n.State().Facts().Placements["m"] = &o
-				require.False(t, n.loadOne(&engine.FailoverSession{ClientID: "m", Placement: o}, func() {}))
+				require.False(t, n.loadOne(&engine.FailoverSession{ClientID: "m", Placement: o}, 0, func() {}))
 				require.Equal(t, stale == nil, len(proposed) == 1)
 			})
 		})
@@ -238,8 +238,10 @@ func TestDamagedRecordsInTheSharedStoreAreIgnored(t *testing.T) {
 				store.ops[i].Value = value
 				store.ops = append(store.ops, kv.Op{Key: []byte{}, Value: value})
 				useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.Log(), nil, nil))
-				stored, err := n.loadStored(t.Context(), "m", kv.Fence{}, func() {})
+				in := &engine.FailoverSession{ClientID: "m"}
+				_, err := n.loadStored(t.Context(), in, 0, func() {})
 				require.NoError(t, err)
+				stored := in.Stored
 				require.Len(t, stored.Entries, 3-min(i, 1))
 				require.GreaterOrEqual(t, stored.Expiry, uint32(60))
 			}
