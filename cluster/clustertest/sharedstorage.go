@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/kv"
 )
 
 // SharedStorage is a storage in memory that all nodes of a cluster share, like a Redis server,
@@ -26,6 +27,7 @@ type SharedStorage struct {
 	full   error       // the result of every write, unless it is nil
 	paged  bool        // see Page
 	filled bool        // see Fill
+	passed int         // see Scanned
 	lost   func() bool // decides whether a blocked write is lost; see Crash
 	// gate blocks all calls until it is closed. It is nil if calls are not blocked.
 	gate  chan struct{}
@@ -62,6 +64,13 @@ func (s *SharedStorage) Fill(full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.filled = full
+}
+
+// Scanned returns how many entries of sessions all calls of Scan have passed so far.
+func (s *SharedStorage) Scanned() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.passed
 }
 
 // Fail makes all further calls return err, like a server that is not running. Fail(nil) ends
@@ -405,6 +414,11 @@ func (h *sharedHandle) Scan(ctx context.Context, space string, from []byte,
 		}
 		if err := ctx.Err(); err != nil {
 			return fmt.Errorf("clustertest: scan %q: %w", space, err)
+		}
+		if strings.HasPrefix(space, kv.SessionPrefix) {
+			h.s.mu.Lock()
+			h.s.passed++
+			h.s.mu.Unlock()
 		}
 		if err := fn([]byte(key), slices.Clone(entries[key])); err != nil {
 			return err

@@ -199,8 +199,11 @@ func (s *simulated) CutStore(node int) (join func()) {
 
 func (s *simulated) EmptyStore() { s.store.Empty() }
 
+// FillStore makes the store refuse all writes, or say that it is full and use its reserve.
 func (s *simulated) FillStore(full bool) {
-	if full {
+	hasReserve := full && s.rng.IntN(2) == 0
+	s.store.Fill(hasReserve)
+	if full && !hasReserve {
 		s.store.FailWrites(errStoreFull)
 		return
 	}

@@ -1,0 +1,227 @@
+package durability_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const backlogLen = 300
+
+// pagedCluster has a paged shared store, in which the absent client "sub" has a session on
+// node 0.
+type pagedCluster struct {
+	*clustertest.Cluster
+	t          *testing.T
+	store      *clustertest.SharedStorage
+	sent, next int // the numbers of the next message to publish and to receive
+}
+
+// withBacklog calls fn with an empty queue. For window, see shoal.WithBacklogWindow.
+func withBacklog(t *testing.T, window int, fn func(t *testing.T, b *pagedCluster),
+	opts ...clustertest.Option,
+) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		b := &pagedCluster{t: t, store: clustertest.NewSharedStorage()}
+		b.store.Page()
+		b.Cluster = clustertest.New(t, 3, append(opts, clustertest.WithSharedStorage(b.store),
+			clustertest.WithBroker(func(int) []shoal.Option {
+				return []shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogWindow(window)}
+			}))...)
+		sub := mqtt.Connect(t, b.Cluster, 0, "sub", mqtt.Expiry(36000))
+		sub.Subscribe(2, "t")
+		sub.Leave()
+		time.Sleep(2 * time.Second) // the nodes have looked at the store
+		fn(t, b)
+	})
+}
+
+// numberedPayload has bodies on both sides of the size from which they are stored apart.
+func numberedPayload(i int) string { return fmt.Sprint(i, strings.Repeat(".", i%3*200)) }
+
+func (b *pagedCluster) publish(node, n int) {
+	b.t.Helper()
+	pub := mqtt.Connect(b.t, b.Cluster, node, "pub", mqtt.Expiry(36000))
+	for ; n > 0; n-- {
+		qos := packets.QoS(1 + b.sent%2)
+		require.Equal(b.t, packets.Success, pub.Post("t", numberedPayload(b.sent), qos, false))
+		b.sent++
+	}
+	pub.Leave()
+}
+
+// connect connects the client with a Receive Maximum of 1.
+func (b *pagedCluster) connect(node int) *mqtt.Client {
+	b.t.Helper()
+	sub := mqtt.Connect(b.t, b.Cluster, node, "sub", mqtt.Expiry(36000), func(p *packets.Connect) {
+		p.Properties.ReceiveMaximum = packets.Some(uint16(1))
+	})
+	require.True(b.t, sub.Ack.SessionPresent)
+	return sub
+}
+
+func (b *pagedCluster) receive(sub *mqtt.Client, n int) {
+	b.t.Helper()
+	for ; n > 0; n-- {
+		require.Equal(b.t, numberedPayload(b.next), string(sub.Receive().Payload))
+		b.next++
+	}
+}
+
+// drain receives all remaining messages, and checks that the store has none left.
+func (b *pagedCluster) drain(sub *mqtt.Client) {
+	b.t.Helper()
+	b.receive(sub, b.sent-b.next)
+	sub.Silent(time.Second)
+	require.NoError(b.t, b.store.Storage("test").Scan(b.t.Context(), "session/sub", nil,
+		func(key, _ []byte) error {
+			require.NotContains(b.t, "pq", string(key[:1]))
+			return nil
+		}))
+}
+
+// Whatever gives a session another owner reads only a few entries of its backlog, and the client
+// gets all of them once and in order.
+func TestBacklogStaysInTheSharedStore(t *testing.T) {
+	for name, change := range map[string]func(b *pagedCluster, owner int){
+		"move":       func(*pagedCluster, int) {},
+		"failover":   func(b *pagedCluster, owner int) { b.Kill(owner); b.Restart(owner) },
+		"stop":       func(b *pagedCluster, owner int) { b.Stop(owner); b.Restart(owner) },
+		"cold start": func(b *pagedCluster, _ int) { restartAll(b.Cluster) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
+				for owner := range 2 {
+					b.publish(2, backlogLen)
+					time.Sleep(time.Minute) // no message is recent any more
+					before := b.store.Scanned()
+					change(b, owner)
+					sub := b.connect(owner + 1)
+					require.Less(t, b.store.Scanned()-before, backlogLen/5)
+					b.receive(sub, backlogLen/2)
+					require.Greater(t, b.store.Scanned()-before, backlogLen/3, "they were in memory")
+					time.Sleep(time.Second)
+					sub.Leave()
+				}
+				b.drain(b.connect(0))
+			})
+		})
+	}
+}
+
+// The owner fails after it has stored messages and before their sender knows that. The successor
+// gets them again, and recognises them although they are not in its memory.
+func TestReroutedMessagesAreRecognisedInABacklog(t *testing.T) {
+	withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
+		b.publish(1, 10)
+		pub := mqtt.Connect(t, b.Cluster, 1, "pub", mqtt.Clean)
+		b.Cut(0, 1)
+		for i := range 10 {
+			pub.Send(&packets.Publish{
+				TopicName: "t", QoS: 1, PacketID: uint16(1 + i), Payload: []byte(numberedPayload(b.sent)),
+			})
+			b.sent++
+		}
+		time.Sleep(100 * time.Millisecond)
+		b.Kill(0)
+		for range 10 {
+			require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+		}
+		b.drain(b.connect(2))
+	})
+}
+
+// A store that restarts without its last writes loses nothing of a backlog, also if it is away for
+// long: these entries are still in memory.
+func TestBacklogSurvivesTheLossOfTheLastWrites(t *testing.T) {
+	withBacklog(t, 0, func(t *testing.T, b *pagedCluster) {
+		b.publish(1, backlogLen)
+		time.Sleep(10 * time.Second)
+		restore := b.store.Backup()
+		b.publish(1, backlogLen)
+		time.Sleep(time.Second)
+		b.store.Fail(errors.New("connection refused"))
+		restore()
+		time.Sleep(10 * time.Second)
+		b.store.Fail(nil)
+		time.Sleep(10 * time.Second)
+		before := b.store.Scanned()
+		b.drain(b.connect(0))
+		require.GreaterOrEqual(t, b.store.Scanned()-before, 2*backlogLen, "they were in memory")
+	})
+}
+
+// The backlog that an emptied store has lost is counted as dropped, and the session goes on.
+func TestLostBacklogIsReported(t *testing.T) {
+	withBacklog(t, 0, func(t *testing.T, b *pagedCluster) {
+		b.publish(1, backlogLen)
+		time.Sleep(10 * time.Second)
+		b.store.Empty()
+		b.next = b.sent
+		b.publish(1, 5)
+		time.Sleep(10 * time.Second)
+		b.drain(b.connect(0))
+		require.EqualValues(t, backlogLen, b.Node(0).Broker().Metrics().Dropped[shoal.DropStoreAway])
+	})
+}
+
+// While the store is full, every node refuses messages for the session. The session can move and
+// fail over, and its client can empty its queue.
+func TestFullSharedStoreCanBeDrained(t *testing.T) {
+	withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
+		b.publish(1, backlogLen)
+		b.store.Fill(true)
+		time.Sleep(3 * time.Second)
+		for node := range 3 {
+			pub := mqtt.Connect(t, b.Cluster, node, fmt.Sprint("pub", node), mqtt.Clean)
+			require.Equal(t, packets.ImplementationSpecificError, pub.Post("t", "no", 1, false))
+			require.Equal(t, packets.ImplementationSpecificError, pub.Post("r", "no", 1, true))
+		}
+		sub := b.connect(1)
+		sub.Subscribe(2, "t")
+		b.receive(sub, backlogLen/2)
+		time.Sleep(time.Second)
+		b.Kill(1)
+		b.drain(b.connect(2))
+		b.store.Fill(false)
+		time.Sleep(3 * time.Second)
+		b.publish(0, 5)
+		b.drain(b.connect(2))
+	})
+}
+
+// Until the last node is upgraded, the store has only records that the older ones can read.
+func TestSharedStoreIsPagedAfterTheUpgrade(t *testing.T) {
+	withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
+		hasNewRecords := func() (has bool) {
+			require.NoError(t, b.store.Storage("test").Scan(t.Context(), "session/sub", nil,
+				func(key, value []byte) error {
+					has = has || key[0] == 'k' || key[0] == 'q' && value[0] != 1
+					return nil
+				}))
+			return has
+		}
+		for i := range 3 {
+			b.publish(i, 20)
+			require.False(t, hasNewRecords())
+			b.Stop(i)
+			b.Upgrade(i, 1, 3)
+			b.Restart(i)
+		}
+		time.Sleep(5 * time.Second)
+		b.publish(0, 20)
+		require.True(t, hasNewRecords())
+		b.drain(b.connect(1))
+	}, clustertest.WithLevels(func(int) (int, int) { return 1, 2 }))
+}
