@@ -297,7 +297,7 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 // The caller holds s.mu.
 func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 	r := &batch.routed
-	if r.groupsOnly && (s.queue.Has(e.Msg.ID, e.Share) || s.b.cluster.isSurplus(e)) {
+	if r.groupsOnly && (s.hasQueued(e) || s.b.cluster.isSurplus(e)) {
 		// this is a second copy: a node failed before it could report the result
 		return true
 	}

@@ -107,7 +107,7 @@ func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
 	if r.failoverIndex == 0 {
 		return seen && e.Share == ""
 	}
-	return seen || s.isBelowWatermark(e.Msg) || s.queue.Has(e.Msg.ID, e.Share)
+	return seen || s.isBelowWatermark(e.Msg) || s.hasQueued(e)
 }
 
 // When a node fails, its successors get all messages that it had not acknowledged to their senders.

@@ -90,8 +90,10 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 	if in.Paged != nil {
 		s.resumePaged(in.Paged)
 	}
+	s.queue.Entries(s.expectCopy)
 	if in.Recent != nil {
 		for e := range in.Recent {
+			s.expectCopy(e)
 			s.markSeen(e)
 			s.raiseWatermark(e)
 		}
@@ -113,7 +115,7 @@ func (s *Session) FinishRestore() {
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
 			_, seen := s.seen[e.Msg.ID] // it may be paged
-			if !(seen && e.Share == "") && !s.queue.Has(e.Msg.ID, e.Share) &&
+			if !(seen && e.Share == "") && !s.hasQueued(&e.Entry) &&
 				(i > 0 || !s.isBelowWatermark(e.Msg)) {
 				s.queue.Push(e.Entry)
 				s.markSeen(&e.Entry)

@@ -70,6 +70,7 @@ type paging struct {
 	// restored is the last entry that the session had at its failover.
 	restored uint64
 	backlog  fsm.Backlog // only with a shared store
+	copies   *groupCopies
 	// wills are the stored wills that were in the queue at the start; see Routed.mayRepeat.
 	wills map[GroupMessage]struct{}
 }

@@ -25,6 +25,9 @@ var _ core.Log = (*SessionLog)(nil)
 // Enqueued records that an entry was added to the queue.
 func (l *SessionLog) Enqueued(e *core.Entry) {
 	(*Session)(l).updateQueuedBytes()
+	if e.Redelivered {
+		(*Session)(l).expectCopy(e)
+	}
 	if e.SharesBody {
 		l.b.bodies.Acquire(e.Msg)
 	}
@@ -70,6 +73,7 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	(*Session)(l).entryEnded(e, why)
 	if l.b.cluster != nil {
 		(*Session)(l).recordAcked(e, why)
+		(*Session)(l).expectNoCopy(e)
 	}
 	if e.Seq != 0 && (*Session)(l).stores(e) {
 		l.b.journal.EntryEnded((*Session)(l), e)

@@ -174,21 +174,27 @@ func (cl *Cluster) LoadShared(ctx context.Context, id string, recentAt int64,
 
 // recentEntry is what a successor must know of an entry to recognise its message.
 type recentEntry struct {
-	id        MsgID
-	publisher string
-	retain    bool
+	id  MsgID
+	seq uint64
+	*recentKind
+}
+
+// recentKind is the part that consecutive entries usually have in common.
+type recentKind struct {
+	publisher, share string
+	retain           bool
 }
 
 func (l *SessionLoader) addRecent(value []byte) error {
 	e, _, err := spool.ReadEntry(value)
-	if err != nil || e.Share != "" {
+	if err != nil {
 		return err
 	}
-	publisher := e.Msg.Publisher
-	if n := len(l.recent); n > 0 && l.recent[n-1].publisher == publisher {
-		publisher = l.recent[n-1].publisher // one copy is enough
+	kind := &recentKind{e.Msg.Publisher, e.Share, e.Retain}
+	if n := len(l.recent); n > 0 && *l.recent[n-1].recentKind == *kind {
+		kind = l.recent[n-1].recentKind
 	}
-	l.recent = append(l.recent, recentEntry{e.Msg.ID, publisher, e.Retain})
+	l.recent = append(l.recent, recentEntry{e.Msg.ID, e.Seq, kind})
 	return nil
 }
 
@@ -199,7 +205,8 @@ func (l *SessionLoader) GiveBacklog(in *FailoverSession) {
 	in.Recent = func(yield func(*core.Entry) bool) {
 		e := core.Entry{Msg: new(core.Message)}
 		for _, r := range recent {
-			if e.Msg.ID, e.Msg.Publisher, e.Retain = r.id, r.publisher, r.retain; !yield(&e) {
+			e.Msg.ID, e.Msg.Publisher = r.id, r.publisher
+			if e.Seq, e.Share, e.Retain = r.seq, r.share, r.retain; !yield(&e) {
 				return
 			}
 		}

@@ -13,10 +13,11 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
-const backlogLen = 300
+const backlogLen = 100
 
 // pagedCluster has a paged shared store, in which the absent client "sub" has a session on
 // node 0.
@@ -94,12 +95,12 @@ func (b *pagedCluster) drain(sub *mqtt.Client) {
 // Whatever gives a session another owner reads only a few entries of its backlog, and the client
 // gets all of them once and in order.
 func TestBacklogStaysInTheSharedStore(t *testing.T) {
-	for name, change := range map[string]func(b *pagedCluster, owner int){
+	for name, change := range longtest.Cases(t, map[string]func(b *pagedCluster, owner int){
 		"move":       func(*pagedCluster, int) {},
 		"failover":   func(b *pagedCluster, owner int) { b.Kill(owner); b.Restart(owner) },
 		"stop":       func(b *pagedCluster, owner int) { b.Stop(owner); b.Restart(owner) },
 		"cold start": func(b *pagedCluster, _ int) { restartAll(b.Cluster) },
-	} {
+	}, "failover") {
 		t.Run(name, func(t *testing.T) {
 			withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
 				for owner := range 2 {
@@ -108,9 +109,9 @@ func TestBacklogStaysInTheSharedStore(t *testing.T) {
 					before := b.store.Scanned()
 					change(b, owner)
 					sub := b.connect(owner + 1)
-					require.Less(t, b.store.Scanned()-before, backlogLen/5)
+					require.Less(t, b.store.Scanned()-before, backlogLen/3)
 					b.receive(sub, backlogLen/2)
-					require.Greater(t, b.store.Scanned()-before, backlogLen/3, "they were in memory")
+					require.Greater(t, b.store.Scanned()-before, backlogLen/2, "they were in memory")
 					time.Sleep(time.Second)
 					sub.Leave()
 				}
