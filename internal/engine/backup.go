@@ -226,7 +226,7 @@ func (b *Broker) importSession(id string, stored *fsm.Session) error {
 		s.startExpiry(max(s.remainingExpiry(), 0))
 		s.page(b.Nano())
 	})
-	for _, encoded := range stored.Subscriptions {
+	for _, encoded := range stored.Subscriptions.All() {
 		sub, err := b.readSubscription(codec.NewReader(encoded))
 		if err == nil && sub != nil {
 			sub.s = s
@@ -248,7 +248,7 @@ func (s *Session) StoreImported(stored *fsm.Session) error {
 		return nil
 	}
 	s.b.journal.Replace(s)
-	if s.subs.Len() < len(stored.Subscriptions) {
+	if s.subs.Len() < stored.Subscriptions.Len() {
 		return errTooManySubscriptions
 	}
 	return nil

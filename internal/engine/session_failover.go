@@ -56,7 +56,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	for id := range in.Stored.Received {
 		s.queue.ResumeReceived(id)
 	}
-	for filter, record := range in.Stored.Subscriptions {
+	for filter, record := range in.Stored.Subscriptions.All() {
 		sub, err := b.readSubscription(codec.NewReader(record))
 		if err != nil {
 			b.log.Error("cannot restore a subscription after the loss of its node",

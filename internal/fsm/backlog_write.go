@@ -276,7 +276,7 @@ func (s *State) EachBacklog(fn func(filter string, away, spooled bool)) {
 	defer s.mu.RUnlock()
 	for _, sess := range s.sessions {
 		if away := sess.claimed == 0; sess.Expiry > 0 && (away || sess.spooled != nil) {
-			for filter := range sess.Subscriptions {
+			for filter := range sess.Subscriptions.Filters() {
 				fn(filter, away, sess.spooled != nil)
 			}
 		}

@@ -90,7 +90,7 @@ func (plan *FailoverPlan) addRoutes(successor string, sess *Session) {
 	if plan.Routes[successor] == nil {
 		plan.Routes[successor] = make(map[string]int)
 	}
-	for filter := range sess.Subscriptions {
+	for filter := range sess.Subscriptions.Filters() {
 		plan.Routes[successor][filter]++
 	}
 }

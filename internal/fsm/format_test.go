@@ -148,7 +148,7 @@ func sampleState(t *testing.T) *State {
 	s.store = Store{SharedStore, "restorer", true, "writer", 520}
 	s.sessions["client"] = &Session{
 		Expiry: 521, Creator: sampleCreator(), DisconnectedAt: 522, Entries: sampleEntries(),
-		Subscriptions: map[string][]byte{"filter": []byte("subscription")}, Top: 2523,
+		Subscriptions: SubscriptionsOf(map[string][]byte{"filter": []byte("subscription")}), Top: 2523,
 		MaybeSentUpTo: 524, claimed: 525, Recorded: 526, Received: map[uint16]struct{}{527: {}},
 	}
 	s.Delivered.Agree("publisher", &session.Origin{Will: 528, At: 529},

@@ -327,7 +327,7 @@ func (s *State) describe() (lines []string) {
 	for _, id := range sortedNames(s.sessions) {
 		k := s.sessions[id]
 		line := fmt.Sprintf("stored of %s: disconnected at %d, subscriptions %v, messages", id, k.DisconnectedAt,
-			sortedNames(k.Subscriptions))
+			slices.Collect(k.Subscriptions.Filters()))
 		for _, e := range k.Entries {
 			if e.State != session.Done {
 				line += fmt.Sprintf(" %d:%s", e.Seq, e.Msg.Payload)

@@ -21,7 +21,7 @@ type Session struct {
 	Expiry         uint32  // Session Expiry Interval
 	Creator        Creator // from a change or a store; Placement.Creator has precedence
 	DisconnectedAt int64   // when the client disconnected, in Unix seconds; 0 while it is connected
-	Subscriptions  map[string][]byte
+	Subscriptions  Subscriptions
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
 	ended   int      // number of Entries that have ended
@@ -50,7 +50,7 @@ func (s *State) mutableSession(clientID string) *Session {
 	}
 	own := *sess
 	own.version = s.version
-	own.Subscriptions, own.Received = maps.Clone(sess.Subscriptions), maps.Clone(sess.Received)
+	own.Subscriptions.set, own.Received = sess.Subscriptions.set.Clone(), maps.Clone(sess.Received)
 	own.Entries, own.spooled = slices.Clone(sess.Entries), sess.spooled.clone()
 	s.sessions[clientID] = &own
 	return &own
@@ -125,13 +125,10 @@ func (sess *Session) findLive(seq uint64) (int, bool) {
 // SetSubscription sets an encoded subscription, or removes it if encoded is empty.
 func (sess *Session) SetSubscription(filter string, encoded []byte) {
 	if len(encoded) == 0 {
-		delete(sess.Subscriptions, filter)
+		sess.Subscriptions.set.Delete(filter)
 		return
 	}
-	if sess.Subscriptions == nil {
-		sess.Subscriptions = make(map[string][]byte)
-	}
-	sess.Subscriptions[filter] = slices.Clone(encoded)
+	sess.Subscriptions.put(filter, encoded)
 }
 
 // SetReceived records whether the client uses a packet identifier for a QoS 2 message.

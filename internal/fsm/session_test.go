@@ -28,7 +28,7 @@ func TestSessionsThatWereHandedOutDoNotChange(t *testing.T) {
 	do("change a client 1 2:two ended=1 filter=g")
 	require.Len(t, in.Stored.Entries, 1)
 	require.Equal(t, session.Queued, in.Stored.Entries[0].State)
-	require.Len(t, in.Stored.Subscriptions, 1)
+	require.Equal(t, 1, in.Stored.Subscriptions.Len())
 	require.Nil(t, s.state.Stored("b", "client"), "b is not its owner")
 
 	var b bytes.Buffer

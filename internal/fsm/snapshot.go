@@ -138,8 +138,8 @@ func (sess *Session) appendHead(b []byte) []byte {
 	} {
 		b = codec.AppendUint(b, n)
 	}
-	b = codec.AppendUint(sess.Creator.Append(b), uint64(len(sess.Subscriptions)))
-	for filter, encoded := range sess.Subscriptions {
+	b = codec.AppendUint(sess.Creator.Append(b), uint64(sess.Subscriptions.Len()))
+	for filter, encoded := range sess.Subscriptions.All() {
 		b = codec.AppendBytes(codec.AppendString(b, filter), encoded)
 	}
 	b = codec.AppendUint(b, uint64(len(sess.Received)))

@@ -287,7 +287,7 @@ func TestWhatComesBackFromOneOfTwoFailedNodes(t *testing.T) {
 	restored := func(id string, steps ...uint64) *engine.Session {
 		stored := &fsm.Session{
 			Expiry:        60,
-			Subscriptions: map[string][]byte{"t": storedSubscription("t", 1)},
+			Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": storedSubscription("t", 1)}),
 		}
 		var o fsm.Placement
 		for _, index := range steps {
@@ -376,7 +376,7 @@ func TestSuccessorSkipsOnlyWhatTheFailedNodeHadHandled(t *testing.T) {
 				{Origin: 3, Number: 99}, {Origin: 4, Number: 10},
 			}}.Build()
 			stored := &fsm.Session{
-				Expiry: 60, Subscriptions: map[string][]byte{"t": engine.AppendSubscription(nil, sub)},
+				Expiry: 60, Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": engine.AppendSubscription(nil, sub)}),
 			}
 			s := n.RestoreSession(&engine.FailoverSession{ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5}, Stored: stored})
 			s.FinishRestore()
@@ -420,7 +420,7 @@ func TestMessageForAFailedNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 			}
 			s := n.RestoreSession(&engine.FailoverSession{
 				ClientID: "c", Placement: fsm.Placement{FailoverIndex: 5},
-				Stored: &fsm.Session{Expiry: 60, Subscriptions: subs},
+				Stored: &fsm.Session{Expiry: 60, Subscriptions: fsm.SubscriptionsOf(subs)},
 			})
 			s.FinishRestore()
 			n.connect(s)

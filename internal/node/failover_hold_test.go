@@ -159,9 +159,9 @@ func TestOfferWaitsForTheIndex(t *testing.T) {
 
 // restoreWith creates a session that fails over at index 5, with subscriptions of QoS 1.
 func (s *testNode) restoreWith(entries []core.Entry, filters ...string) *engine.Session {
-	stored := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries, Subscriptions: map[string][]byte{}}
+	stored := &fsm.Session{Expiry: engine.NeverExpires, Entries: entries}
 	for _, filter := range filters {
-		stored.Subscriptions[filter] = storedSubscription(filter, 1)
+		stored.SetSubscription(filter, storedSubscription(filter, 1))
 	}
 	return s.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: stored, Placement: fsm.Placement{FailoverIndex: 5}})
 }
@@ -210,7 +210,7 @@ func TestMessageOfAGroupDoesNotReplaceTheOrdinaryCopy(t *testing.T) {
 func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 	const name = "$share/a/t"
 	msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 1}
-	unread := []*fsm.Session{{Subscriptions: map[string][]byte{name: nil}}}
+	unread := []*fsm.Session{{Subscriptions: fsm.SubscriptionsOf(map[string][]byte{name: nil})}}
 	for what, h := range map[string]heldMessage{
 		"for a group that has got another member": {msg: msg, group: name},
 		"for a session that was restored earlier": {msg: msg, failoverIndex: 5, returned: true},
@@ -237,7 +237,7 @@ func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T
 	n := newTestNode(t)
 	defer n.cancel()
 	q := &n.failovers
-	q.markUnreadable([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
+	q.markUnreadable([]*fsm.Session{{Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": nil})}})
 	x, a := q.unreadable.Load(), waitForOne()
 	q.markReadable()
 	q.refuseOrDeliver(x, heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
@@ -306,7 +306,7 @@ func TestHeldMessageIsRefusedIfTheNextSuccessorHasTheSession(t *testing.T) {
 		useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.Log(), nil, nil))
 		o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 		n.State().Facts().Placements["m"] = o
-		stored := &fsm.Session{Subscriptions: map[string][]byte{"t": nil}}
+		stored := &fsm.Session{Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": nil})}
 		n.failovers.add(&failover{
 			index: 5, failed: "x", sessions: []engine.FailoverSession{{ClientID: "m", Placement: *o, Stored: stored}},
 		})

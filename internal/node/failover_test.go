@@ -129,7 +129,7 @@ func TestMessageIsRoutedWhileASessionIsRestored(t *testing.T) {
 		subscribed := storedSubscription("t", 1)
 		n.failovers.add(&failover{index: 3, failed: "x", sessions: []engine.FailoverSession{{
 			ClientID: "s", Placement: fsm.Placement{Owner: "self", FailoverIndex: 3},
-			Stored: &fsm.Session{Expiry: 60, Subscriptions: map[string][]byte{"t": subscribed}},
+			Stored: &fsm.Session{Expiry: 60, Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": subscribed})},
 		}}})
 		synctest.Wait()
 		n.clusterNode.Route(batch)

@@ -151,8 +151,8 @@ func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 			}
 			stored := n.State().StoreForTest("s")
 			stored.Expiry = 60
-			stored.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
-				engine.SubscriptionFixture{Filter: testGroup, QoS: 2}.Build())}
+			stored.Subscriptions = fsm.SubscriptionsOf(map[string][]byte{testGroup: engine.AppendSubscription(nil,
+				engine.SubscriptionFixture{Filter: testGroup, QoS: 2}.Build())})
 			for i, e := range []core.Entry{tc.first, tc.second} {
 				e.Seq, e.Msg = uint64(1+i), &core.Message{
 					ID:        engine.MsgID{Origin: 5, Number: 7},

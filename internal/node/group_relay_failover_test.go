@@ -75,8 +75,8 @@ func TestRelayedDuringAFailover(t *testing.T) {
 				n.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "x", Epoch: 3, MovedEpoch: 3}
 				stored := n.State().StoreForTest("m")
 				stored.Expiry = 60
-				stored.Subscriptions = map[string][]byte{testGroup: engine.AppendSubscription(nil,
-					engine.SubscriptionFixture{Filter: testGroup, QoS: 1}.Build())}
+				stored.Subscriptions = fsm.SubscriptionsOf(map[string][]byte{testGroup: engine.AppendSubscription(nil,
+					engine.SubscriptionFixture{Filter: testGroup, QoS: 1}.Build())})
 				n.useCluster(callRecorder{commandRecorder{n.stub(), new([][]byte)}, func(string) ([]byte, error) {
 					time.Sleep(100 * time.Millisecond)
 					return nil, errors.New("x fails")

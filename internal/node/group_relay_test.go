@@ -202,7 +202,7 @@ func TestWhatTheFailedNodeHadDealtWith(t *testing.T) {
 			n := newTestNode(t)
 			stored := &fsm.Session{
 				Expiry:        60,
-				Subscriptions: map[string][]byte{"t": storedSubscription("t", 1)},
+				Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": storedSubscription("t", 1)}),
 			}
 			for seq, e := range []core.Entry{
 				{Msg: &core.Message{ID: id(5, 7), Publisher: "p", TopicName: "t", QoS: 1}},
@@ -330,7 +330,7 @@ func TestAnsweredByARestoredMember(t *testing.T) {
 			msg := &core.Message{ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: qos}
 			stored := &fsm.Session{
 				Expiry:        60,
-				Subscriptions: map[string][]byte{testGroup: storedSubscription(testGroup, qos)},
+				Subscriptions: fsm.SubscriptionsOf(map[string][]byte{testGroup: storedSubscription(testGroup, qos)}),
 			}
 			stored.Entries = []core.Entry{{Msg: msg, QoS: qos, Share: testGroup, Seq: 1}}
 			m := n.RestoreSession(&engine.FailoverSession{ClientID: "m", Stored: stored, Placement: fsm.Placement{FailoverIndex: 5}})

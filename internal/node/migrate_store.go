@@ -37,7 +37,7 @@ func (j joinAttempt) importOnce(ctx context.Context) error {
 	}
 	partial := make(map[string]*fsm.Session)
 	for id, s := range complete {
-		if len(s.Subscriptions) == 0 && len(s.Received) == 0 {
+		if s.Subscriptions.Len() == 0 && len(s.Received) == 0 {
 			partial[id] = s
 			delete(complete, id)
 		}

@@ -32,7 +32,7 @@ var storeFailures = map[string]func(n *testNode) (works func()){
 	},
 	"it could not read sessions": func(n *testNode) (works func()) {
 		n.Member.Internals().AppliedAt.Store(9)
-		n.failovers.markUnreadable([]*fsm.Session{{Subscriptions: map[string][]byte{"t": nil}}})
+		n.failovers.markUnreadable([]*fsm.Session{{Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": nil})}})
 		return func() {
 			n.failovers.markReadable()
 			n.finishChange(9)

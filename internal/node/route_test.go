@@ -80,7 +80,7 @@ func TestRoutesOfRestoredSessionsStayUntilTheirSuccessorHasThem(t *testing.T) {
 			for ; n.State().PlanFailover("y", "x").SuccessorOf(id) != "x"; id += "i" {
 			}
 			stored := n.State().StoreForTest(id)
-			stored.Expiry, stored.Subscriptions = 60, map[string][]byte{"t": {}, testGroup: {}}
+			stored.Expiry, stored.Subscriptions = 60, fsm.SubscriptionsOf(map[string][]byte{"t": {}, testGroup: {}})
 			n.State().Facts().Placements[id] = &fsm.Placement{Node: "y", Owner: "y", Epoch: 1}
 			n.State().SetRoute("x", "of others", one)
 			sm.NodeDown(9, membership.Node{Name: "y"}, "x")
@@ -233,7 +233,7 @@ func TestRoutesGoToTheSuccessor(t *testing.T) {
 			for i := 0; len(a.Facts().Placements) < 2; i++ { // some go to each survivor
 				id := fmt.Sprint(i)
 				a.Facts().Placements[id] = &fsm.Placement{Node: "x", Owner: "x"}
-				a.StoreForTest(id).Subscriptions = map[string][]byte{"t/+": {1}, "$share/g/s": {1}}
+				a.StoreForTest(id).Subscriptions = fsm.SubscriptionsOf(map[string][]byte{"t/+": {1}, "$share/g/s": {1}})
 			}
 			sm.NodeDown(4, membership.Node{Name: "x"}, successorName)
 			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")

@@ -206,7 +206,7 @@ func (s *testNode) restoredAt(index uint64, id, filter string) *engine.Session {
 	s.t.Helper()
 	stored := &fsm.Session{
 		Expiry:        60,
-		Subscriptions: map[string][]byte{filter: storedSubscription(filter, 1)},
+		Subscriptions: fsm.SubscriptionsOf(map[string][]byte{filter: storedSubscription(filter, 1)}),
 	}
 	m := s.RestoreSession(&engine.FailoverSession{ClientID: id, Stored: stored, Placement: fsm.Placement{FailoverIndex: index}})
 	m.FinishRestore()

@@ -244,7 +244,7 @@ func (f *failover) list(x *unreadableIndex) {
 }
 
 func listSubscriptions(x *unreadableIndex, sess *fsm.Session) {
-	for name := range sess.Subscriptions {
+	for name := range sess.Subscriptions.Filters() {
 		filter := name
 		if routes.IsSharedFilter(name) {
 			s, ok, err := topics.ParseShare(name)

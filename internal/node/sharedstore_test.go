@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -354,6 +355,6 @@ func TestNarrowReplication(t *testing.T) {
 	k := a.Facts().Sessions["x"]
 	require.Equal(t, uint32(60), k.Expiry)
 	require.Empty(t, k.Entries)
-	require.Contains(t, k.Subscriptions, "t", "they decide what the session's successor is sent")
+	require.Contains(t, slices.Collect(k.Subscriptions.Filters()), "t", "they decide what the session's successor is sent")
 	require.Len(t, n.SharedWriter().Writer.Internals().Units(), 4, "all of it goes to the store")
 }
