@@ -324,7 +324,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter str
 	r := &batch.routed
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
-			s.Early = append(s.Early, Collected{Entry: e})
+			s.ensureRare().Early = append(s.readRare().Early, Collected{Entry: e})
 		} else {
 			s.collect(e, filter, r.origin)
 		}

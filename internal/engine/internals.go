@@ -42,11 +42,12 @@ type SessionInternals struct {
 	Subs                    *sorted.Set[*Subscription]
 	Timer                   func() *time.Timer
 	Offered                 **TransferOffer
-	Duplicates              *[]MsgID
+	Duplicates              func() *[]MsgID
+	PhaseData               func() *PhaseData
 	Changes                 *any
 	FailoverIndex           *uint64
 	Seen                    func() map[MsgID]struct{}
-	Watermarks              *map[Stream]uint64
+	Watermarks              func() *map[Stream]uint64
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
 	Move                    **PendingMove
@@ -96,11 +97,12 @@ func (s *Session) Internals() SessionInternals {
 		Subs:                    &s.subs,
 		Timer:                   func() *time.Timer { return s.timer },
 		Offered:                 &s.offered,
-		Duplicates:              &s.duplicates,
+		Duplicates:              func() *[]MsgID { return &s.ensureRare().duplicates },
+		PhaseData:               func() *PhaseData { return &s.ensureRare().PhaseData },
 		Changes:                 &s.changes,
 		FailoverIndex:           &s.failoverIndex,
-		Seen:                    func() map[MsgID]struct{} { return s.seen },
-		Watermarks:              &s.watermarks,
+		Seen:                    func() map[MsgID]struct{} { return s.readRare().seen },
+		Watermarks:              func() *map[Stream]uint64 { return &s.ensureRare().watermarks },
 		LastTransferred:         &s.lastTransferred,
 		Fence:                   &s.fence,
 		Move:                    &s.move,

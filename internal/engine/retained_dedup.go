@@ -28,12 +28,14 @@ type retainedDedup struct {
 	latest map[string]uint64
 	others uint64
 	// until is when no more messages are added to live, since those that are retained already have
-	// all been routed; 0 before the retained messages are looked up.
+	// all been routed. It is 0 before the retained messages are looked up, and allRetainedSent in
+	// the end.
 	until int64
 	// retained has the messages that were sent as retained ones, and may not have been routed yet.
 	retained map[MsgID]struct{}
-	done     bool // all retained messages are sent
 }
+
+const allRetainedSent = -1
 
 // maxRetainedDedup bounds the messages that are remembered for a subscription. If it gets more
 // messages with RETAIN at the moment when it is made, some may come twice.
@@ -58,7 +60,7 @@ func (sub *Subscription) acceptLive(r *Routed) bool {
 		return false
 	}
 	switch {
-	case d.done:
+	case d.until == allRetainedSent:
 		if len(d.retained) == 0 {
 			sub.retainedDedup.CompareAndSwap(d, nil)
 		}
@@ -68,7 +70,7 @@ func (sub *Subscription) acceptLive(r *Routed) bool {
 		}
 		d.live[r.id] = struct{}{}
 	}
-	if s := sub.s; !d.done && s != nil && s.b.cluster != nil {
+	if s := sub.s; d.until != allRetainedSent && s != nil && s.b.cluster != nil {
 		d.replaces(r.packet.TopicName, s.b.cluster.rounds.NextRound())
 	}
 	return true
@@ -109,7 +111,9 @@ func (sub *Subscription) undoAcceptLive(r *Routed) {
 func (d *retainedDedup) begin(now int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.until = now + int64(RerouteTimeout)
+	if d.until != allRetainedSent {
+		d.until = now + int64(RerouteTimeout)
+	}
 }
 
 // wasRouted reports whether the subscriber has a message already. The caller holds d.mu until it
@@ -147,7 +151,7 @@ func (d *retainedDedup) takesRetained(m *core.Message, now int64) bool {
 func (d *retainedDedup) end(sub *Subscription) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.live, d.latest, d.done = nil, nil, true
+	d.live, d.latest, d.until = nil, nil, allRetainedSent
 	if len(d.retained) == 0 {
 		sub.retainedDedup.CompareAndSwap(d, nil)
 		return

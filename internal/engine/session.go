@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,40 +34,34 @@ type Session struct {
 	created int64                   // when this node got the session, in Unix nanoseconds
 	history atomic.Pointer[history] // nil until something has gone wrong
 
-	mu    sync.Mutex // taken before Conn.mu; never held across I/O or user code
-	queue *core.Session
-	phase Phase
-	PhaseData
-	conn *Conn // nil while the client is disconnected
+	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
+	phase   Phase
+	durable bool // the journal stores the session; see setDurable
+	storing bool // QoS 2 messages are sent only when they are stored
+	expiry  uint32
+	queue   *core.Session
+	rare    *rareSessionFields // nil while none of them is set
+	conn    *Conn              // nil while the client is disconnected
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
 	cleared chan struct{}
-	expiry  uint32
 	creator fsm.Creator
 	epoch   uint64 // of the last claim of the ClientID, in a cluster
 	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if
 	// the node has restored the session and no client has resumed it since.
 	servedEpoch    uint64
-	durable        bool // the journal stores the session; see setDurable
-	storing        bool // QoS 2 messages are sent only when they are stored
 	disconnectedAt time.Time
 	subs           sorted.Set[*Subscription]
 	restrictions   *restrictions // nil if the client may read all topics of subs
 	will           *Will
 	timer          *time.Timer
 
-	offered *TransferOffer // nil if no other node has asked for the session
-	// duplicates are the IDs of messages that were dropped since the offer because the session
-	// already had them.
-	duplicates []MsgID
-	oldConn    *Conn      // the previous connection, until it has stopped
-	lastConn   *connFacts // nil until a connection to this node has ended
-	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
-	// recipients. It is nil if nobody waits for that.
-	quiescent  chan struct{}
-	shares     int         // number of shared subscriptions
-	paging     *paging     // nil until the queue is paged
-	stallWatch *stallWatch // nil unless a member of groups has a backlog
+	offered    *TransferOffer // nil if no other node has asked for the session
+	oldConn    *Conn          // the previous connection, until it has stopped
+	lastConn   *connFacts     // nil until a connection to this node has ended
+	shares     int            // number of shared subscriptions
+	paging     *paging        // nil until the queue is paged
+	stallWatch *stallWatch    // nil unless a member of groups has a backlog
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
@@ -75,13 +70,6 @@ type Session struct {
 	failoverIndex uint64
 	// earlierFailovers are the log indexes at which the session had failed over before, in order.
 	earlierFailovers []uint64
-	// seen holds the IDs of the messages that the session had when it was restored. It is kept
-	// until seenUntil, since copies that were on their way to the failed node may still arrive.
-	seen      map[MsgID]struct{}
-	seenUntil int64 // Unix nanoseconds
-	// watermarks is kept for the same time. It says, for each stream, which message was the last
-	// one that the failed node had handled; see raiseWatermark.
-	watermarks map[Stream]uint64
 	// lastTransferred is the number of the last entry that came with the session from its previous
 	// owner node, and that all nodes know.
 	lastTransferred uint64
@@ -92,6 +80,50 @@ type Session struct {
 	replays *replays // retained messages that are still to be sent; nil if there are none
 	charge  charge
 	limits  *activeLimits // for the client that connected last
+}
+
+// rareSessionFields are needed only around a move or a failover. They are guarded by Session.mu.
+type rareSessionFields struct {
+	PhaseData
+	// duplicates are the IDs of messages that were dropped since the offer because the session
+	// already had them.
+	duplicates []MsgID
+	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
+	// recipients. It is nil if nobody waits for that.
+	quiescent chan struct{}
+	// seen holds the IDs of the messages that the session had when it was restored. It is kept
+	// until seenUntil, since copies that were on their way to the failed node may still arrive.
+	seen      map[MsgID]struct{}
+	seenUntil int64 // Unix nanoseconds
+	// watermarks is kept for the same time. It says, for each stream, which message was the last
+	// one that the failed node had handled; see raiseWatermark.
+	watermarks map[Stream]uint64
+}
+
+// ensureRare returns the rare fields for writing.
+func (s *Session) ensureRare() *rareSessionFields {
+	if s.rare == nil {
+		s.rare = new(rareSessionFields)
+	}
+	return s.rare
+}
+
+// noRareSessionFields is never changed.
+var noRareSessionFields rareSessionFields
+
+// readRare returns the rare fields for reading.
+func (s *Session) readRare() *rareSessionFields {
+	if s.rare == nil {
+		return &noRareSessionFields
+	}
+	return s.rare
+}
+
+// releaseRare frees the rare fields if none of them is set.
+func (s *Session) releaseRare() {
+	if s.rare != nil && reflect.ValueOf(s.rare).Elem().IsZero() {
+		s.rare = nil
+	}
 }
 
 // ClientID returns the ClientID.

@@ -28,24 +28,25 @@ func (s *Session) markSeen(e *core.Entry) {
 	if e.Share != "" {
 		return
 	}
-	if s.seen == nil {
-		s.seen = make(map[MsgID]struct{})
-		s.seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
+	if s.readRare().seen == nil {
+		s.ensureRare().seen = make(map[MsgID]struct{})
+		s.ensureRare().seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
 		time.AfterFunc(RerouteTimeout, s.expireSeen)
 	}
-	s.seen[e.Msg.ID] = struct{}{}
+	s.ensureRare().seen[e.Msg.ID] = struct{}{}
 }
 
 // forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
 // how long it is still needed. The caller holds s.mu.
 func (s *Session) forgetSeen(now int64) time.Duration {
 	switch {
-	case s.seen == nil:
+	case s.readRare().seen == nil:
 		return 0
-	case now <= s.seenUntil:
-		return time.Duration(s.seenUntil-now) + 1
+	case now <= s.readRare().seenUntil:
+		return time.Duration(s.readRare().seenUntil-now) + 1
 	}
-	s.seen, s.watermarks = nil, nil
+	s.rare.seen, s.rare.seenUntil, s.rare.watermarks = nil, 0, nil
+	s.releaseRare()
 	return 0
 }
 
@@ -76,17 +77,18 @@ func (s *Session) raiseWatermark(e *core.Entry) {
 	if e.Share != "" || e.Retain || m.Publisher == "" || isReserved(m.Publisher) {
 		return
 	}
-	if s.watermarks == nil {
-		s.watermarks = make(map[Stream]uint64)
+	if s.readRare().watermarks == nil {
+		s.ensureRare().watermarks = make(map[Stream]uint64)
 	}
 	k := Stream{m.ID.Origin, m.Publisher}
-	s.watermarks[k] = max(s.watermarks[k], m.ID.Number)
+	s.ensureRare().watermarks[k] = max(s.readRare().watermarks[k], m.ID.Number)
 }
 
 // isBelowWatermark reports whether the failed node had already handled a message that was on its
 // way to it. The caller holds s.mu.
 func (s *Session) isBelowWatermark(m *core.Message) bool {
-	return m.Publisher != "" && m.ID.Number <= s.watermarks[Stream{m.ID.Origin, m.Publisher}]
+	return m.Publisher != "" &&
+		m.ID.Number <= s.readRare().watermarks[Stream{m.ID.Origin, m.Publisher}]
 }
 
 // failedNodeMayHaveSent reports whether a node that failed may have sent the client a message of
@@ -103,7 +105,7 @@ func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 // wasSeen reports whether a restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
-	_, seen := s.seen[e.Msg.ID]
+	_, seen := s.readRare().seen[e.Msg.ID]
 	if r.failoverIndex == 0 {
 		return seen && e.Share == ""
 	}
@@ -253,7 +255,7 @@ func (s *Session) collect(e core.Entry, filter string, o *core.Origin) {
 	if o != nil {
 		c.free = s.b.cluster.State().Delivered.FreeSince(e.Msg.Publisher, o)
 	}
-	s.Collected = append(s.Collected, c)
+	s.ensureRare().Collected = append(s.readRare().Collected, c)
 }
 
 // recordDelivery is dedup.Registry.Take for the present phase of the session. The caller holds
@@ -264,17 +266,18 @@ func (s *Session) recordDelivery(m *core.Message, to dedup.Recipient, again bool
 		return delivered.Take(m.Publisher, m.Origin, to, again)
 	}
 	free := delivered.FreeSince(m.Publisher, m.Origin)
-	return !s.History.Has(m.Publisher, m.Origin, to.Filter, free) &&
+	return !s.readRare().History.Has(m.Publisher, m.Origin, to.Filter, free) &&
 		delivered.TakeArriving(m.Publisher, m.Origin, to)
 }
 
-// MaxDuplicates bounds Session.duplicates. If it is reached, the move begins again.
+// MaxDuplicates bounds the duplicates of a Session. If it is reached, the move begins again.
 const MaxDuplicates = 4096
 
 // recordDuplicate records that a message was dropped because the session has had it. The caller
 // holds s.mu.
 func (s *Session) recordDuplicate(id MsgID) {
-	if s.offered != nil && s.phase != PhaseFetching && len(s.duplicates) < MaxDuplicates {
-		s.duplicates = append(s.duplicates, id)
+	if s.offered != nil && s.phase != PhaseFetching &&
+		len(s.readRare().duplicates) < MaxDuplicates {
+		s.ensureRare().duplicates = append(s.readRare().duplicates, id)
 	}
 }

@@ -118,9 +118,10 @@ func (s *Session) isQuiescent() bool {
 // notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller
 // holds s.mu.
 func (s *Session) notifyIfQuiescent() {
-	if s.quiescent != nil && s.isQuiescent() {
-		close(s.quiescent)
-		s.quiescent = nil
+	if s.readRare().quiescent != nil && s.isQuiescent() {
+		close(s.readRare().quiescent)
+		s.rare.quiescent = nil
+		s.releaseRare()
 	}
 }
 
@@ -134,10 +135,10 @@ func (s *Session) AwaitQuiescent(ctx context.Context) error {
 		s.mu.Unlock()
 		return nil
 	}
-	if s.quiescent == nil {
-		s.quiescent = make(chan struct{})
+	if s.readRare().quiescent == nil {
+		s.ensureRare().quiescent = make(chan struct{})
 	}
-	quiescent := s.quiescent
+	quiescent := s.readRare().quiescent
 	s.mu.Unlock()
 	select {
 	case <-quiescent:

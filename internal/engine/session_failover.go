@@ -52,7 +52,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	s.restoreBacklog(in)
 	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
 	b.cluster.State().TakeUnrecorded(in)
-	s.Rewrite = len(in.Unrecorded()) > 0 || in.Backlog.Settled > 0
+	s.ensureRare().Rewrite = len(in.Unrecorded()) > 0 || in.Backlog.Settled > 0
 	for id := range in.Stored.Received {
 		s.queue.ResumeReceived(id)
 	}
@@ -105,7 +105,7 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 func (s *Session) FinishRestore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	restoring := s.PhaseData
+	restoring := s.readRare().PhaseData
 	if !s.enter(PhaseOwned) {
 		return
 	}
@@ -114,7 +114,7 @@ func (s *Session) FinishRestore() {
 	s.b.journal.Restored(s, restoring.Rewrite)
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
-			_, seen := s.seen[e.Msg.ID] // it may be paged
+			_, seen := s.readRare().seen[e.Msg.ID] // it may be paged
 			if !(seen && e.Share == "") && !s.hasQueued(&e.Entry) &&
 				(i > 0 || !s.isBelowWatermark(e.Msg)) {
 				s.queue.Push(e.Entry)
@@ -137,7 +137,9 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	s := cl.RestoreSession(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.Rewrite = s.Rewrite || changed // the store needs this change
+	if changed { // the store needs this change
+		s.ensureRare().Rewrite = true
+	}
 	return s
 }
 

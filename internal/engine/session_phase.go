@@ -49,7 +49,8 @@ const (
 // PhaseData is what a session has only during its present phase. enter deletes it, so the next
 // phase cannot find anything of it.
 type PhaseData struct {
-	Since time.Time // the time at which the session entered the phase
+	// PhaseTransferring: the time at which the session entered the phase.
+	Since time.Time
 
 	// PhaseFetching and PhaseRestoring: the messages that have arrived so far.
 	Collected []Collected
@@ -109,7 +110,14 @@ func (s *Session) enter(next Phase) bool {
 		}
 		return false
 	}
-	s.phase, s.PhaseData = next, PhaseData{Since: time.Now()}
+	s.phase = next
+	if s.rare != nil {
+		s.rare.PhaseData = PhaseData{}
+		s.releaseRare()
+	}
+	if next == PhaseTransferring {
+		s.ensureRare().Since = time.Now()
+	}
 	return true
 }
 
@@ -126,7 +134,8 @@ func (s *Session) serves(c *Conn) bool { return s.conn == c && s.isValid() }
 // gets no messages of its shared groups: the old node has already sent its queue, and if the move
 // fails, the new node cannot return what it got. The caller holds s.mu.
 func (s *Session) isMoving() bool {
-	return s.phase.arrives() || (s.phase == PhaseTransferring && s.b.cluster.MoveMayCommit(s.Since))
+	return s.phase.arrives() ||
+		(s.phase == PhaseTransferring && s.b.cluster.MoveMayCommit(s.readRare().Since))
 }
 
 // IsOutdated reports whether the cluster has evicted this node since it created or restored the

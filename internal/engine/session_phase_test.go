@@ -50,12 +50,13 @@ func TestDataEndsWithItsPhase(t *testing.T) {
 	for _, from := range allPhases() {
 		for _, to := range allPhases() {
 			s := b.newSession("client")
-			s.phase, s.PhaseData = from, PhaseData{
+			s.phase, s.ensureRare().PhaseData = from, PhaseData{
 				Collected: make([]Collected, 1), Early: make([]Collected, 1), Rewrite: true,
 				History: new(dedup.History),
 			}
 			if s.enter(to) {
-				require.Equal(t, PhaseData{Since: s.Since}, s.PhaseData, "%v to %v", from, to)
+				data := s.readRare().PhaseData
+				require.Equal(t, PhaseData{Since: data.Since}, data, "%v to %v", from, to)
 			}
 		}
 	}

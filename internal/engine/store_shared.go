@@ -261,7 +261,7 @@ func (cl *Cluster) RewriteSessions(ctx context.Context) (count int, err error) {
 		s.mu.Lock()
 		switch {
 		case s.phase == PhaseRestoring:
-			s.Rewrite = true // it is written when the failover ends
+			s.ensureRare().Rewrite = true // it is written when the failover ends
 			count++
 		case s.durable && (s.phase == PhaseOwned || s.phase == PhaseTransferring), s.isEnding():
 			s.WriteWhole()

@@ -221,7 +221,7 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 		sp.count(e, 1)
 		s.backlog.bytes.Add(int64(e.Msg.Cost()))
 	}
-	sess.ended -= end - first - n
+	sess.ended -= int32(end - first - n)
 	sess.Entries = slices.Concat(sess.Entries[:first], sess.Entries[end:]) // frees the old array
 	return true
 }

@@ -384,7 +384,7 @@ func (s *State) forget(id string, keep Range) {
 	if old == nil {
 		return
 	}
-	sess := &Session{version: s.version, Recorded: old.Recorded, claimed: old.claimed}
+	sess := Session{version: s.version, Recorded: old.Recorded, claimed: old.claimed}
 	if keep == (Range{}) {
 		s.deleteSession(id)
 	} else {
@@ -396,7 +396,10 @@ func (s *State) forget(id string, keep Range) {
 			}
 		}
 	}
-	s.sessions[id] = sess
+	if old.version != s.version { // others may read it
+		old = new(Session)
+	}
+	*old, s.sessions[id] = sess, old
 }
 
 // apply applies the changes of the session's properties and subscriptions.

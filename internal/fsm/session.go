@@ -19,12 +19,12 @@ type Session struct {
 	version uint64 // the Session may be changed while this is State.version
 
 	Expiry         uint32  // Session Expiry Interval
+	ended          int32   // number of Entries that have ended
 	Creator        Creator // from a change or a store; Placement.Creator has precedence
 	DisconnectedAt int64   // when the client disconnected, in Unix seconds; 0 while it is connected
 	Subscriptions  Subscriptions
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
-	ended   int      // number of Entries that have ended
 	spooled *spooled // nil if Entries are all that the session has
 	Top     uint64   // the greatest number of all entries so far
 	// MaybeSentUpTo is the number up to which a failed node may have sent entries without telling
@@ -184,7 +184,7 @@ func (sess *Session) compact() {
 		sess.Entries = sess.Entries[1:]
 		sess.ended--
 	}
-	if sess.ended > len(sess.Entries)/2 {
+	if int(sess.ended) > len(sess.Entries)/2 {
 		sess.Entries = slices.DeleteFunc(sess.Entries, func(e session.Entry) bool {
 			return e.State == session.Done
 		})

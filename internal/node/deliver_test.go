@@ -98,7 +98,7 @@ func TestPhaseAdmits(t *testing.T) {
 				m := &core.Message{TopicName: "t", QoS: 1}
 				beginAgain(batch, m)
 				taken := s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 1, Share: share}, "")
-				got := fate{taken, s.Queue().Len() > 0, len(s.Collected) > 0, batch.MemberMoving()}
+				got := fate{taken, s.Queue().Len() > 0, len(s.Internals().PhaseData().Collected) > 0, batch.MemberMoving()}
 				require.Equal(t, want[i], got)
 			})
 		}

@@ -135,7 +135,7 @@ func formatOfTakeover(t *testing.T, f *formattest.File) {
 	s.Queue().ResumeReceived(401)
 	offer, err := s.EncodeOffer()
 	require.NoError(t, err)
-	*s.Internals().Duplicates = []engine.MsgID{{Origin: 402, Number: 403}}
+	*s.Internals().Duplicates() = []engine.MsgID{{Origin: 402, Number: 403}}
 	whole, err := s.Internals().EncodeTransfer(404, 405)
 	require.NoError(t, err)
 

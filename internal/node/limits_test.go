@@ -132,7 +132,7 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 		for i := range uint64(1000) {
 			s.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: i}}})
 		}
-		*s.Internals().Watermarks = map[engine.Stream]uint64{{Origin: 1, Publisher: "p"}: 3}
+		*s.Internals().Watermarks() = map[engine.Stream]uint64{{Origin: 1, Publisher: "p"}: 3}
 		unlockSession(s)
 		time.Sleep(engine.RerouteTimeout / 2)
 		lockSession(later)
@@ -142,7 +142,7 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 			synctest.Wait()
 			lockSession(s)
 			defer unlockSession(s)
-			return len(s.Internals().Seen()) + len(*s.Internals().Watermarks)
+			return len(s.Internals().Seen()) + len(*s.Internals().Watermarks())
 		}
 		require.Equal(t, 1001, seen(s))
 		time.Sleep(engine.RerouteTimeout/2 + time.Second)

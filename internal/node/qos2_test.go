@@ -57,7 +57,7 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 		"has come": func(s *engine.Session) {
 			known := &s.Internals().B.Cluster().State().Delivered
 			setPhase(s, engine.PhaseCommitting)
-			s.History = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
+			s.Internals().PhaseData().History = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
 		},
 		"is kept here": func(s *engine.Session) { makePersistent(s) },
 	} {
@@ -131,7 +131,7 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			}
 			receive(here, 0, 5)
 			receive(here, 1, 0) // another message, with an identifier that was used before
-			require.Len(t, s.Collected, 2)
+			require.Len(t, s.Internals().PhaseData().Collected, 2)
 			knows(t, owner, &core.Origin{PacketID: 7, At: 3}, func(n *testNode) { receive(n, 0, 5) })
 			owner.State().Delivered.Agree("p", &core.Origin{PacketID: 8, At: 3}, h)
 			whole := transferOf(t, old, 1, 0)

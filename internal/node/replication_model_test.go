@@ -215,7 +215,7 @@ func (m *logModel) arrive(to ...*engine.Session) {
 		e := m.entry()
 		for _, s := range to {
 			if s.Phase().Internals().Collects() {
-				s.Collected = append(s.Collected, engine.Collected{Entry: e})
+				s.Internals().PhaseData().Collected = append(s.Internals().PhaseData().Collected, engine.Collected{Entry: e})
 			} else {
 				s.Queue().Push(e)
 			}

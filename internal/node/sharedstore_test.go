@@ -120,7 +120,7 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	whole := transferOf(t, old, 1, 0)
 	s := n.newSession("m")
 	enterPhase(s, engine.PhaseFetching)
-	s.Collected = []engine.Collected{{Entry: core.Entry{Msg: &core.Message{
+	s.Internals().PhaseData().Collected = []engine.Collected{{Entry: core.Entry{Msg: &core.Message{
 		ID:        engine.MsgID{Origin: 1, Number: 9},
 		TopicName: "t", QoS: 1,
 	}, QoS: 1}}}

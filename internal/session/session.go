@@ -79,22 +79,12 @@ type Session struct {
 	firstExpiry int64
 	nextSearch  int64 // a time before which Expire does not search the queue again
 	live        int   // number of entries that are not Done
-	// scattered is set while some packet identifiers do not follow from the numbers of their
-	// entries; see assign.
-	scattered bool
-	seq       uint64
-	// held is set if QoS 2 entries must be stored before they are sent. stored is the last entry
-	// that is stored.
-	held   bool
-	stored uint64
-	// These are for Conn.Intercept: allowedUpTo is the last entry that may be sent. needsIntercept
-	// is set while the next entry waits only for Intercepted.
-	allowedUpTo    uint64
-	needsIntercept bool
-	locking        locking // for Conn.UseLocks
+	seq         uint64
+	stored      uint64  // the last entry that is stored
+	allowedUpTo uint64  // for Conn.Intercept: the last entry that may be sent
+	locking     locking // for Conn.UseLocks
 
 	paged *Paged // nil if the whole queue is in memory
-	holes uint32 // counts the unsent entries that have left the queue
 
 	reserved   []Entry // sorted by number; see Reserve
 	unreserved int     // number of entries in reserved that are committed or rolled back
@@ -102,15 +92,23 @@ type Session struct {
 
 	progress pace.Progress // how fast the queue is emptied
 	rate     pace.Rate     // how fast the client acknowledges messages on this connection
-	blocked  bool          // Pump has stopped because the window or the outbox is full
 
 	in       map[uint16]received
 	open     int // number of reserved identifiers in in
 	inWindow int
 
-	conn     Conn
-	attached bool
-	aliases  topicAliases
+	conn    Conn
+	aliases topicAliases
+
+	// The small fields are together, so that they need no padding.
+	// scattered is set while some packet identifiers do not follow from the numbers of their
+	// entries; see assign.
+	scattered      bool
+	holes          uint32 // counts the unsent entries that have left the queue
+	blocked        bool   // Pump has stopped because the window or the outbox is full
+	attached       bool
+	held           bool // QoS 2 entries must be stored before they are sent
+	needsIntercept bool // the next entry waits only for Intercepted
 }
 
 // New returns a Session without a connection. Several sessions may share limits, which must not
