@@ -249,7 +249,7 @@ const partLen = 256
 func (s *State) nextPart(node, clientID string, within Range) (queuePart, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	sess, p := s.sessions[clientID], s.placements[clientID]
+	sess, p := s.sessions[clientID], s.placements.get(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return queuePart{}, ErrNotOwner
 	}

@@ -7,7 +7,7 @@ import "github.com/shoalmq/shoal/internal/codec"
 func (s *State) ClientIDs(persistent bool) (ids []string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, p := range s.placements {
+	for id, p := range s.placements.all() {
 		if p.Owner != "" && (!persistent || s.sessions[id] != nil && s.sessions[id].Expiry > 0) {
 			ids = append(ids, id)
 		}

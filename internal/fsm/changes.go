@@ -329,7 +329,7 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 	defer s.mu.Unlock()
 	for d.next() {
 		c := &d.changes
-		p := s.placements[c.ClientID]
+		p := s.placements.get(c.ClientID)
 		if p != nil && p.Owner == node && c.Epoch >= p.MovedEpoch &&
 			(!afterMove || c.Epoch == p.MovedEpoch) {
 			if err := s.load(c.ClientID, c.Sent, c.touched); err != nil {

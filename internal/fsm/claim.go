@@ -56,7 +56,7 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	old := s.placements[id]
+	old := s.placements.get(id)
 	if old == nil {
 		old = &Placement{}
 	}
@@ -153,7 +153,7 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	p := s.placements[m.ClientID]
+	p := s.placements.get(m.ClientID)
 	if p == nil || p.Epoch != m.Epoch || p.Node != node || p.Owner != m.Owner ||
 		(m.Owner != "" && p.FailoverIndex > m.FailoverIndex) ||
 		(m.What == None && s.sessions[m.ClientID] != nil) {
@@ -228,7 +228,7 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	p := s.placements[id]
+	p := s.placements.get(id)
 	if !p.IsReleasedBy(node, epoch) {
 		s.mu.Unlock()
 		return nil
@@ -261,7 +261,7 @@ func (s *State) applySessions(node string, r *codec.Reader) any {
 		if r.Err() != nil {
 			return r.Err()
 		}
-		p := s.placements[id]
+		p := s.placements.get(id)
 		if p == nil {
 			p = new(Placement)
 		}

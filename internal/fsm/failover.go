@@ -113,8 +113,8 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 	if s.store.Restorer == plan.Failed {
 		s.store.Restorer = plan.Successor
 	}
-	for id, p := range s.placements {
-		s.reassignClient(index, plan, self, id, p)
+	for _, id := range s.placements.ids() {
+		s.reassignClient(index, plan, self, id, s.placements.get(id))
 	}
 	successors := plan.Successors()
 	for _, name := range successors {

@@ -131,7 +131,7 @@ func sampleState(t *testing.T) *State {
 	s.epoch, s.membershipIndex = 501, 502
 	s.applied.Store(503)
 	s.SetRoute("node", "$share/group/filter", Members{504, 505, 506})
-	s.placements["client"] = &Placement{
+	s.placements.full["client"] = &Placement{
 		Node: "node", Owner: "owner", Creator: sampleCreator(), Epoch: 507, Will: []byte("will"),
 		Successor: "successor", MovedEpoch: 508, FailoverIndex: 509,
 		EarlierFailovers: []uint64{510, 511}, Due: []DueWill{
@@ -154,7 +154,7 @@ func sampleState(t *testing.T) *State {
 	s.Delivered.Agree("publisher", &session.Origin{Will: 528, At: 529},
 		dedup.Recipient{Kind: dedup.Session, Name: "client", Seq: 530})
 	s.Delivered.End("ended", dedup.Key{PacketID: 531, Will: 532}, 533)
-	for _, sample := range []any{s.placements["client"], &failure, &member, &s.store, &held} {
+	for _, sample := range []any{s.placements.get("client"), &failure, &member, &s.store, &held} {
 		formattest.Full(t, sample)
 	}
 	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch",

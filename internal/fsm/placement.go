@@ -86,9 +86,13 @@ func (p *Placement) isEmpty() bool {
 
 // Placement returns the Placement of a client, nil if there is none.
 func (s *State) Placement(clientID string) *Placement {
+	return s.loadPlacement(clientID, new(Placement)) // inlined, like placementTable.get
+}
+
+func (s *State) loadPlacement(clientID string, into *Placement) *Placement {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.placements[clientID]
+	return s.placements.load(clientID, into)
 }
 
 // IsOwner reports whether a node has the session of a client.
@@ -173,7 +177,7 @@ func (s *State) HasSession(clientID string) bool {
 func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	p := s.placements[clientID]
+	p := s.placements.get(clientID)
 	if s.sessions[clientID] != nil || p != nil && (p.Owner != "" || p.Node != "") {
 		return 0, false
 	}
@@ -183,14 +187,14 @@ func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 // setPlacement replaces the Placement of a client, or removes it if the new one is empty. The
 // caller holds s.mu.
 func (s *State) setPlacement(clientID string, now *Placement) {
-	if old := s.placements[clientID]; s.sharesStore() && !old.hasWillsOf(now) {
+	if old := s.placements.get(clientID); s.sharesStore() && !old.hasWillsOf(now) {
 		s.changedWills = append(s.changedWills, clientID)
 	}
 	if now.isEmpty() {
-		delete(s.placements, clientID)
+		s.placements.delete(clientID)
 		return
 	}
-	s.placements[clientID] = now
+	s.placements.set(clientID, now)
 }
 
 // Creator is the Principal that created a session and owns it (MQTT 5.0, section 5.4.2). The zero

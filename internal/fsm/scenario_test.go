@@ -308,8 +308,8 @@ func (s *State) describe() (lines []string) {
 			lines = append(lines, fmt.Sprintf("route to %s for %s: %v", node, filter, m))
 		}
 	}
-	for _, id := range sortedNames(s.placements) {
-		o := *s.placements[id]
+	for _, id := range slices.Sorted(slices.Values(s.placements.ids())) {
+		o := *s.placements.get(id)
 		line := fmt.Sprintf("%s is connected to %q, its session is at %q, epoch %d, moved in epoch %d, "+
 			"failed over at %d", id, o.Node, o.Owner, o.Epoch, o.MovedEpoch, o.FailoverIndex)
 		if o.Will != nil {

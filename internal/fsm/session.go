@@ -212,7 +212,7 @@ func (sess *Session) truncate(seq uint64) {
 func (s *State) Stored(node, clientID string) *FailoverSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sess, p := s.sessions[clientID], s.placements[clientID]
+	sess, p := s.sessions[clientID], s.placements.get(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return nil
 	}

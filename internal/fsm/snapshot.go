@@ -44,7 +44,7 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 	c := State{
 		epoch: s.epoch, membershipIndex: s.membershipIndex, store: s.store,
 		members: maps.Clone(s.members), failures: maps.Clone(s.failures),
-		placements: maps.Clone(s.placements), sessions: maps.Clone(s.sessions),
+		placements: s.placements.clone(), sessions: maps.Clone(s.sessions),
 		locks:   lockTable{maps.Clone(s.locks.byMessage), s.locks.count},
 		backlog: backlog{lastRun: s.backlog.lastRun, period: s.backlog.period},
 	}
@@ -87,7 +87,7 @@ func (s *State) writeFacts(out *streamWriter, routes []*Route) {
 		b := codec.AppendString(codec.AppendString([]byte{snapRoute}, r.Node), filter)
 		out.put(r.Members.append(b))
 	}
-	for id, p := range s.placements {
+	for id, p := range s.placements.all() {
 		out.put(appendPlacement([]byte{snapPlacement}, id, p))
 	}
 	for name, losses := range s.failures {
@@ -232,7 +232,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	switch kind {
 	case snapPlacement:
 		id, p := readPlacement(r)
-		s.placements[id] = p
+		s.placements.set(id, p)
 	case snapFailure:
 		name, l := readFailure(r)
 		s.failures[name] = append(s.failures[name], l)

@@ -63,9 +63,9 @@ type State struct {
 	failures        map[string][]Failure         // by node, oldest first; at most MaxFailures each
 	routes          map[string]map[string]*Route // by node, by filter
 	groups          map[string]map[string]*Route // by group, by node
-	placements      map[string]*Placement        // by ClientID; replaced, never changed
-	changedWills    []string                     // clients whose Wills this command has changed
-	sessions        map[string]*Session          // by ClientID
+	placements      placementTable
+	changedWills    []string            // clients whose Wills this command has changed
+	sessions        map[string]*Session // by ClientID
 	backlog         backlog
 	locks           lockTable
 	store           Store
@@ -88,7 +88,7 @@ func (s *State) reset() {
 	s.failures = make(map[string][]Failure)
 	s.routes = make(map[string]map[string]*Route)
 	s.groups = make(map[string]map[string]*Route)
-	s.placements = make(map[string]*Placement)
+	s.placements = newPlacementTable()
 	s.sessions = make(map[string]*Session)
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}

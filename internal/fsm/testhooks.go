@@ -4,6 +4,7 @@ package fsm
 // the commands that would have the same effect. Other goroutines must not use the State meanwhile;
 // see ChangeForTest.
 type Facts struct {
+	// Placements has those with wills, and those that a test has put there. See State.Placement.
 	Placements map[string]*Placement
 	Sessions   map[string]*Session
 	Failures   map[string][]Failure
@@ -17,7 +18,7 @@ type Facts struct {
 // Facts returns the Facts of a State. They are invalid after Restore.
 func (s *State) Facts() Facts {
 	return Facts{
-		Placements: s.placements, Sessions: s.sessions, Failures: s.failures, Members: s.members,
+		Placements: s.placements.full, Sessions: s.sessions, Failures: s.failures, Members: s.members,
 		Routes: s.routes, Store: &s.store, Epoch: &s.epoch, MembershipIndex: &s.membershipIndex,
 	}
 }

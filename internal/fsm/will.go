@@ -58,7 +58,7 @@ func (s *State) applyBeginWill(node string, r *codec.Reader) any {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := *s.placements[id]
+	now := *s.placements.get(id)
 	start := WillFirst
 	begin := func(will *[]byte) {
 		if HasBegun(*will) {
@@ -145,7 +145,7 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 	s.Delivered.End(id, dedup.Key{Will: epoch}, math.MaxUint64)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := s.placements[id]
+	p := s.placements.get(id)
 	if p == nil {
 		return nil
 	}
@@ -184,7 +184,7 @@ func (s *State) IsWillOver(clientID string, epoch uint64) bool {
 	if epoch > s.epoch {
 		return false
 	}
-	p := s.placements[clientID]
+	p := s.placements.get(clientID)
 	if p == nil {
 		return true
 	}
@@ -218,7 +218,7 @@ type PendingWill struct {
 func (s *State) PendingWills(node string) (list []PendingWill) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, p := range s.placements {
+	for id, p := range s.placements.withWills() {
 		disconnectedAt := int64(0)
 		if sess := s.sessions[id]; sess != nil {
 			disconnectedAt = sess.DisconnectedAt
@@ -291,7 +291,7 @@ func (s *State) Wills(clientID string) []byte {
 func (s *State) ClientsWithWills() (ids []string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, p := range s.placements {
+	for id, p := range s.placements.withWills() {
 		if p.Will != nil || len(p.Due) > 0 {
 			ids = append(ids, id)
 		}
@@ -310,7 +310,7 @@ func (s *State) applyWills(node string, r *codec.Reader) any {
 	now := new(Placement)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.placements[id]; p != nil {
+	if p := s.placements.get(id); p != nil {
 		*now = *p
 	}
 	if now.Will != nil || len(now.Due) > 0 {

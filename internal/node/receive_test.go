@@ -215,7 +215,7 @@ func TestEndOfARestoredSessionReleasesNobody(t *testing.T) {
 			}
 			s := n.RestoreSession(&engine.FailoverSession{
 				ClientID: "client", Stored: &fsm.Session{},
-				Placement: *n.State().Facts().Placements["client"],
+				Placement: *n.State().Placement("client"),
 			})
 			s.FinishRestore()
 			s.End()

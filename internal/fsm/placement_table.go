@@ -1,0 +1,114 @@
+package fsm
+
+import (
+	"iter"
+	"maps"
+	"slices"
+)
+
+// placementTable has the Placements by ClientID. Every node has one for each session, so those
+// without wills and earlier failovers are stored in a quarter of the memory.
+type placementTable struct {
+	full  map[string]*Placement
+	plain map[string]*plainPlacement
+	// creator is the last Creator that was stored. Clients of the same user share it.
+	creator *Creator
+}
+
+// plainPlacement is a Placement that has no other fields, and in which Node and Owner do not name
+// different nodes. It never changes.
+type plainPlacement struct {
+	node              string
+	creator           *Creator
+	epoch, movedEpoch uint64
+	serves, owns      bool // node is Placement.Node, Placement.Owner
+}
+
+func newPlacementTable() placementTable {
+	return placementTable{
+		full: make(map[string]*Placement), plain: make(map[string]*plainPlacement),
+		creator: new(Creator),
+	}
+}
+
+// get returns the Placement of a client, or nil. It is inlined, so that the result can be on the
+// caller's stack.
+func (t *placementTable) get(id string) *Placement { return t.load(id, new(Placement)) }
+
+// load is get. It may use the memory of into.
+func (t *placementTable) load(id string, into *Placement) *Placement {
+	if p := t.full[id]; p != nil {
+		return p
+	}
+	if p := t.plain[id]; p != nil {
+		return p.expand(into)
+	}
+	return nil
+}
+
+func (p *plainPlacement) expand(into *Placement) *Placement {
+	*into = Placement{Creator: *p.creator, Epoch: p.epoch, MovedEpoch: p.movedEpoch}
+	if p.serves {
+		into.Node = p.node
+	}
+	if p.owns {
+		into.Owner = p.node
+	}
+	return into
+}
+
+// set stores a copy of p.
+func (t *placementTable) set(id string, p *Placement) {
+	if p.Will != nil || p.Successor != "" || len(p.Due) > 0 || p.FailoverIndex != 0 ||
+		len(p.EarlierFailovers) > 0 || p.Node != "" && p.Owner != "" && p.Node != p.Owner {
+		stored := *p
+		t.full[id] = &stored
+		delete(t.plain, id)
+		return
+	}
+	if old := t.plain[id]; old != nil && *old.creator == p.Creator {
+		t.creator = old.creator
+	} else if *t.creator != p.Creator {
+		t.creator = new(p.Creator)
+	}
+	t.plain[id] = &plainPlacement{
+		node: max(p.Node, p.Owner), serves: p.Node != "", owns: p.Owner != "",
+		creator: t.creator, epoch: p.Epoch, movedEpoch: p.MovedEpoch,
+	}
+	delete(t.full, id)
+}
+
+func (t *placementTable) delete(id string) {
+	delete(t.full, id)
+	delete(t.plain, id)
+}
+
+// ids returns the ClientIDs, in no order.
+func (t *placementTable) ids() []string {
+	ids := make([]string, 0, len(t.full)+len(t.plain))
+	return slices.AppendSeq(slices.AppendSeq(ids, maps.Keys(t.full)), maps.Keys(t.plain))
+}
+
+// all returns the Placements, in no order. The loop must not change the table, nor keep one.
+func (t *placementTable) all() iter.Seq2[string, *Placement] {
+	return func(yield func(string, *Placement) bool) {
+		for id, p := range t.full {
+			if !yield(id, p) {
+				return
+			}
+		}
+		var expanded Placement
+		for id, p := range t.plain {
+			if !yield(id, p.expand(&expanded)) {
+				return
+			}
+		}
+	}
+}
+
+// withWills returns at least those Placements that have a Will or Due wills.
+func (t *placementTable) withWills() map[string]*Placement { return t.full }
+
+func (t *placementTable) clone() placementTable {
+	return placementTable{maps.Clone(t.full), maps.Clone(t.plain), t.creator}
+}

@@ -1,0 +1,35 @@
+package fsm
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// This fails for a new field of Placement until it has a sample, and the table stores it.
+func TestPlacementTableLosesNoField(t *testing.T) {
+	samples := map[string]Placement{
+		"Node": {Node: "a"}, "Owner": {Owner: "a"}, "Creator": {Creator: Creator{Name: "user"}},
+		"Epoch": {Epoch: 1}, "Will": {Will: []byte{}}, "Successor": {Successor: "a"},
+		"MovedEpoch": {MovedEpoch: 1}, "Due": {Due: []DueWill{{}}}, "FailoverIndex": {FailoverIndex: 1},
+		"EarlierFailovers": {EarlierFailovers: []uint64{1}},
+		"one node":         {Node: "a", Owner: "a"}, "two nodes": {Node: "a", Owner: "b"},
+	}
+	for field := range reflect.TypeFor[Placement]().Fields() {
+		require.Contains(t, samples, field.Name)
+	}
+	table := newPlacementTable()
+	for _, before := range samples {
+		for name, p := range samples {
+			table.set("client", &before)
+			clone := table.clone()
+			table.set("client", &p)
+			require.Equal(t, &p, table.get("client"), name)
+			require.Equal(t, &before, clone.get("client"))
+			require.Equal(t, []string{"client"}, table.ids())
+		}
+		table.delete("client")
+		require.Nil(t, table.get("client"))
+	}
+}
