@@ -2,10 +2,13 @@ package brokertest
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http/httptest"
 	"os"
 	"runtime"
 	"strings"
@@ -19,6 +22,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/behaviourtest"
+	"github.com/shoalmq/shoal/internal/listen"
+	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/internal/pipe"
 	"github.com/shoalmq/shoal/internal/poll"
@@ -49,6 +54,48 @@ func TestBehaviourOnTheOtherPath(t *testing.T) {
 			return new(net.Dialer).DialContext(ctx, "tcp", l.Addr().String())
 		}})
 	})
+}
+
+// TestBehaviourTLS runs all cases over TLS. Those about time have no sockets, so they run without.
+func TestBehaviourTLS(t *testing.T) {
+	t.Parallel()
+	longtest.Only(t, "it repeats all cases")
+	server, client := tlsConfigs(t)
+	for _, scheme := range []string{"tls", "wss"} {
+		t.Run(scheme, func(t *testing.T) {
+			behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+				body func(*testing.T, behaviourtest.Env),
+			) {
+				if c.Timed {
+					synctest.Test(t, func(t *testing.T) {
+						body(t, one{startWith(t, c.BrokerOptions()...)})
+					})
+					return
+				}
+				b := startWith(t, append(c.BrokerOptions(),
+					shoal.WithListenTLS(server, scheme+"://127.0.0.1:0"))...)
+				dial := func(ctx context.Context) (net.Conn, error) {
+					return (&tls.Dialer{Config: client}).DialContext(ctx, "tcp", b.Addrs()[0].String())
+				}
+				body(t, over{one{b}, func(ctx context.Context) (net.Conn, error) {
+					if scheme == "wss" {
+						return listen.DialWebSocket(ctx, "ws://broker/mqtt", dial)
+					}
+					return dial(ctx)
+				}})
+			})
+		})
+	}
+}
+
+// tlsConfigs returns the configurations of a server on 127.0.0.1 and of its client.
+func tlsConfigs(t *testing.T) (server, client *tls.Config) {
+	t.Helper()
+	s := httptest.NewTLSServer(nil)
+	defer s.Close()
+	roots := x509.NewCertPool()
+	roots.AddCert(s.Certificate())
+	return &tls.Config{Certificates: s.TLS.Certificates}, &tls.Config{RootCAs: roots}
 }
 
 type onAcknowledged func(shoal.AcknowledgedEvent)
@@ -289,4 +336,5 @@ func (c *turnConn) SetReadDeadline(t time.Time) error {
 
 func (*turnConn) TryWrite([]byte) (int, error) { return 0, nil }
 func (c *turnConn) Detach()                    { c.detached.Store(true) }
+func (*turnConn) Wake()                        {}
 func (*turnConn) Later(h poll.Handler)         { go h.Ready() }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/poll"
+	"github.com/shoalmq/shoal/internal/wire"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -49,6 +51,15 @@ func (c *Conn) kick(why closeReason) {
 func (c *Conn) interruptRead() {
 	// This fails only on a closed connection, and then the read fails as well.
 	_ = c.nc.SetReadDeadline(time.Unix(1, 0))
+}
+
+// cutOff closes the network connection without waiting for the reader.
+func (c *Conn) cutOff() {
+	nc := c.nc
+	if _, ok := nc.(poll.Conn); ok {
+		nc = wire.Under(nc) // the layers above are closed by the reader
+	}
+	_ = nc.Close()
 }
 
 // mustCloseNow reports whether the connection must end now, without handling packets that have

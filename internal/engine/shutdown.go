@@ -125,7 +125,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	case <-done:
 	case <-ctx.Done():
 		for _, c := range b.allConns() {
-			go func() { _ = c.nc.Close() }() // it may be user code, which may block
+			go c.cutOff() // it may be user code, which may block
 		}
 		<-done
 		err = errors.Join(err, ctx.Err())

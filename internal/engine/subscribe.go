@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/ack"
 	"github.com/shoalmq/shoal/internal/errs"
@@ -36,7 +37,7 @@ func (c *Conn) handleSubscribe(p *packets.Subscribe) (connEnd, bool) {
 			}), false
 		}
 	}
-	ctx, cancel := context.WithTimeout(c.context(), routes.SubscribeTimeout)
+	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
 	n := len(p.Subscriptions)
 	ps := pendingSubscribe{
@@ -86,7 +87,7 @@ func (c *Conn) finishSubscribes(batch *Batch) (connEnd, bool) {
 	for i := range pending {
 		all = append(all, pending[i].made...)
 	}
-	if err := c.b.commitSubscriptions(c.context(), all, c.durability); err != nil {
+	if err := c.b.commitSubscriptions((*waitContext)(c), all, c.durability); err != nil {
 		for i := range pending {
 			c.rollBackSubscribe(&pending[i], err)
 		}
@@ -318,7 +319,7 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) (connEnd,
 		}
 	}
 	c.observeUnsubscribed(p.PacketID, gone)
-	ctx, cancel := context.WithTimeout(c.context(), routes.SubscribeTimeout)
+	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
 	if cl := c.b.cluster; cl != nil && len(gone) > 0 {
 		batch.Flush()

@@ -112,7 +112,7 @@ func (e Endpoint) Listen(ctx context.Context, tlsConfig *tls.Config) (net.Listen
 		if e.WebSocket {
 			protocol = "http/1.1"
 		}
-		l = tls.NewListener(l, withALPN(tlsConfig, protocol))
+		l = &tlsListener{Listener: l, config: withALPN(tlsConfig, protocol), forHTTP: e.WebSocket}
 	}
 	if e.WebSocket {
 		l = WebSocket(l, e.Path, e.Options)

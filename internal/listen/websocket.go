@@ -134,8 +134,8 @@ func (w *webSocket) accepted(c net.Conn) bool {
 }
 
 // Upgrade returns a handler that upgrades requests if o allows it, and passes the connections to
-// serve. serve must return at once, with false if it refuses the connection. The goroutine of the
-// request then reads for the connection until that ends.
+// serve. serve must return at once, with false if it refuses the connection. Unless the connection
+// is a poll.Conn, the goroutine of the request then reads for it until it ends.
 func Upgrade(o WebSocketOptions, serve func(net.Conn) bool) http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		h := &hijacked{ResponseWriter: rw}
@@ -151,6 +151,13 @@ func Upgrade(o WebSocketOptions, serve func(net.Conn) bool) http.Handler {
 		}
 		// The broker limits the size of packets, which may be in any frames [MQTT-6.0.0-2].
 		c.SetReadLimit(-1)
+		if p := h.polled; p != nil {
+			p.ws, p.tls, p.client = c, r.TLS, o.Proxies.client(r.Header, h.conn.RemoteAddr())
+			if !serve(p) {
+				_ = c.CloseNow() // the connection is not used yet
+			}
+			return
+		}
 		conn := newWSConn(c, h.conn, r.TLS)
 		conn.client = o.Proxies.client(r.Header, conn.client)
 		if !serve(conn) {
@@ -164,13 +171,18 @@ func Upgrade(o WebSocketOptions, serve func(net.Conn) bool) http.Handler {
 // hijacked records the connection of a request.
 type hijacked struct {
 	http.ResponseWriter
-	conn net.Conn
+	conn   net.Conn
+	polled *polledWS // nil unless conn is a poll.Conn
 }
 
 // Hijack implements http.Hijacker.
 func (h *hijacked) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	c, rw, err := http.NewResponseController(h.ResponseWriter).Hijack()
 	h.conn = c
+	if below := polledBelow(c); below != nil {
+		early, _ := rw.Peek(rw.Reader.Buffered()) // cannot fail
+		h.polled, c, rw = newPolledWS(below, early)
+	}
 	return c, rw, err
 }
 

@@ -3,7 +3,6 @@ package listen
 import (
 	"context"
 	"crypto/tls"
-	"io"
 	"net"
 	"os"
 	"sync"
@@ -18,9 +17,10 @@ import (
 // closePatience is how long Close waits for the client's close frame.
 const closePatience = time.Second
 
-// wsConn is a net.Conn for a WebSocket connection. The library's own net.Conn closes the connection
-// when a read deadline passes, but the broker uses read deadlines all the time to wake its reader.
-// So the goroutine that has upgraded the connection reads, and passes the data through a pipe.
+// wsConn is a net.Conn for WebSocket over any connection; see also polledWS. The library's own
+// net.Conn closes the connection when a read deadline passes, but the broker uses read deadlines
+// all the time to wake its reader. So the goroutine that has upgraded the connection reads, and
+// passes the data through a pipe.
 type wsConn struct {
 	net.Conn // the broker's end of the pipe, used for reading
 	feed     net.Conn
@@ -57,13 +57,18 @@ func (c *wsConn) receive() {
 			// This must happen before the reader learns of the end, and closes the connection too.
 			c.text.Store(true)
 			_ = c.feed.Close()
-			_ = c.closeFrames()
+			_ = closeFrames(c.ws, c.text.Load())
 			return
 		}
-		if _, err := io.Copy(c.feed, message); err != nil {
+		if !yieldAll(message, c.pass) {
 			return
 		}
 	}
+}
+
+func (c *wsConn) pass(b []byte) bool {
+	_, err := c.feed.Write(b)
+	return err == nil
 }
 
 // Write sends p as one binary message [MQTT-6.0.0-3]. If the write deadline passes during that, the
@@ -123,15 +128,15 @@ func (c *wsConn) Close() error {
 		timer := time.AfterFunc(closePatience, func() { _ = c.under.Close() })
 		defer timer.Stop()
 	}
-	return c.closeFrames()
+	return closeFrames(c.ws, c.text.Load())
 }
 
 // closeFrames sends a close frame with the reason.
-func (c *wsConn) closeFrames() error {
-	if c.text.Load() {
-		return c.ws.Close(websocket.StatusUnsupportedData, "MQTT is sent in binary frames")
+func closeFrames(ws *websocket.Conn, text bool) error {
+	if text {
+		return ws.Close(websocket.StatusUnsupportedData, "MQTT is sent in binary frames")
 	}
-	return c.ws.Close(websocket.StatusNormalClosure, "")
+	return ws.Close(websocket.StatusNormalClosure, "")
 }
 
 // LocalAddr returns the local address of the underlying connection.

@@ -14,15 +14,20 @@ type Handler interface {
 type Conn interface {
 	net.Conn
 	// Serve gives h a turn whenever there are bytes that it has not read, the stream has ended, the
-	// read deadline has passed or the connection was closed. It is called once.
+	// read deadline has passed or the connection was closed. It is called once. A caller that
+	// has read before calls Wake.
 	Serve(h Handler)
 	// TryRead is Read that neither waits nor has a deadline. It returns 0 and no error if no bytes
 	// have arrived.
 	TryRead(b []byte) (int, error)
 	// AwaitRead waits until TryRead may have something to return. It fails like Read.
 	AwaitRead() error
-	// TryWrite writes as much of b as is possible without waiting.
+	// TryWrite writes as much of b as is possible without waiting. The next write must begin with
+	// the rest.
 	TryWrite(b []byte) (int, error)
+	// Wake ends the next AwaitRead or causes another turn, as if bytes had arrived. A layer above
+	// calls it if it holds bytes that were not read.
+	Wake()
 	// Detach says that the present turn may block or take long, so that other connections must not
 	// wait for it. Any goroutine may call it, with any lock held. It does nothing between turns.
 	Detach()

@@ -93,6 +93,9 @@ func (s *socket) beginTurn(w *worker) {
 
 func (s *socket) endTurn(again bool) {
 	s.worker = nil
+	if w := s.waits; w != nil && w.write == nil && w.writeDeadline == 0 {
+		s.waits = nil // only a read has blocked, as in the handshake of TLS
+	}
 	if again {
 		s.park(s.woken || !s.drained || s.unusual && !s.empty)
 	}
@@ -114,10 +117,16 @@ func (s *socket) Serve(h Handler) {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	s.handler = h
-	// A caller that has read before may have left bytes.
-	if s.park(s.woken || s.waits != nil); !s.parked {
+	if s.park(s.woken); !s.parked {
 		s.p.ensureActive()
 	}
+}
+
+// Wake implements Conn.
+func (s *socket) Wake() {
+	s.p.mu.Lock()
+	defer s.p.mu.Unlock()
+	s.wakeFromOutside()
 }
 
 // Detach implements Conn.

@@ -119,15 +119,15 @@ type socket interface{ Control(func(fd uintptr)) error }
 
 // socketOf returns the socket below nc, or nil if it is unknown.
 func socketOf(nc net.Conn) socket {
-	nc = under(nc)
+	nc = Under(nc)
 	if s, ok := nc.(socket); ok {
 		return s
 	}
 	return rawConn(nc)
 }
 
-// under returns the connection below TLS and WebSocket.
-func under(nc net.Conn) net.Conn {
+// Under returns the connection below TLS and WebSocket.
+func Under(nc net.Conn) net.Conn {
 	for {
 		u, ok := nc.(interface{ NetConn() net.Conn })
 		if !ok {

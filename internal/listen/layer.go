@@ -1,0 +1,156 @@
+package listen
+
+import (
+	"errors"
+	"net"
+	"sync"
+
+	"github.com/shoalmq/shoal/internal/outbox"
+	"github.com/shoalmq/shoal/internal/poll"
+)
+
+// TLS and WebSocket over a poll.Conn are poll.Conns too, so they need no goroutine either. Their
+// libraries cannot continue a write that was interrupted. So they write to a backlog in memory,
+// which goes to the connection below as far as that takes it. An idle connection has no backlog.
+
+// buffers has the memory of backlogs and of frames that are being decoded.
+var buffers outbox.Pool
+
+// maxBacklog is the size in bytes at which a connection ends whose client asks for pongs or new
+// keys and does not read them. Writes of the broker wait long before.
+const maxBacklog = 1 << 20
+
+var errBacklog = errors.New("listen: the client does not read the answers of TLS or WebSocket")
+
+// layer is what TLS and WebSocket have in common.
+type layer struct {
+	poll.Conn // the connection below
+
+	// encoded is how many bytes TryWrite has put into the backlog without reporting them as
+	// written. Its caller offers them again, and so waits for the backlog. It belongs to the writer.
+	encoded int
+
+	mu       sync.Mutex // held during TryWrite of the connection below, which does not block
+	backlog  []byte
+	flushing bool // flush is writing an earlier part of the backlog
+}
+
+// encoder writes to the backlog of a layer.
+type encoder interface{ encode(b []byte) error }
+
+// NetConn returns the connection below.
+func (l *layer) NetConn() net.Conn { return l.Conn }
+
+// push adds to the backlog.
+func (l *layer) push(b []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if n := len(l.backlog) + len(b); n > cap(l.backlog) {
+		grown := append(buffers.Get(max(n, 2*len(l.backlog))), l.backlog...)
+		buffers.Put(l.backlog)
+		l.backlog = grown
+	}
+	l.backlog = append(l.backlog, b...)
+}
+
+// tryFlush writes the backlog without waiting, and returns how many bytes remain.
+func (l *layer) tryFlush() (left int, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.flushing || l.backlog == nil {
+		return len(l.backlog), nil
+	}
+	n, err := l.Conn.TryWrite(l.backlog)
+	if n == len(l.backlog) {
+		buffers.Put(l.backlog)
+		l.backlog = nil
+	} else if n > 0 {
+		l.backlog = l.backlog[:copy(l.backlog, l.backlog[n:])]
+	}
+	return len(l.backlog), err
+}
+
+// flushAnswers writes what the library has answered by itself during a read. What the connection
+// does not take now leaves with the next write.
+func (l *layer) flushAnswers() error {
+	if left, _ := l.tryFlush(); left > maxBacklog { // the writer gets an error as well
+		return errBacklog
+	}
+	return nil
+}
+
+// flush writes the backlog, and waits for the client. After an error, nothing more can be written.
+func (l *layer) flush() error {
+	for {
+		l.mu.Lock()
+		b := l.backlog
+		l.backlog, l.flushing = nil, b != nil
+		l.mu.Unlock()
+		if b == nil {
+			return nil
+		}
+		if _, err := l.Conn.Write(b); err != nil {
+			return err
+		}
+		buffers.Put(b)
+	}
+}
+
+// tryWrite is TryWrite, which encodes up to piece bytes at a time.
+func (l *layer) tryWrite(e encoder, b []byte, piece int) (written int, err error) {
+	for written < len(b) {
+		n, err := l.encodeNext(e, b[written:], piece)
+		if err != nil {
+			return written, err
+		}
+		if left, err := l.tryFlush(); left > 0 || err != nil {
+			return written, err
+		}
+		l.encoded -= n
+		written += n
+	}
+	return written, nil
+}
+
+// write is tryWrite that waits.
+func (l *layer) write(e encoder, b []byte, piece int) (written int, err error) {
+	for written < len(b) {
+		n, err := l.encodeNext(e, b[written:], piece)
+		if err == nil {
+			err = l.flush()
+		}
+		if err != nil {
+			return written, err
+		}
+		l.encoded -= n
+		written += n
+	}
+	return written, nil
+}
+
+// encodeNext returns how many bytes at the beginning of b are in the backlog, at least one.
+func (l *layer) encodeNext(e encoder, b []byte, piece int) (n int, err error) {
+	if l.encoded == 0 {
+		l.encoded = min(len(b), piece)
+		err = e.encode(b[:l.encoded])
+	}
+	return min(l.encoded, len(b)), err
+}
+
+// closeBelow closes the connection below, after the backlog if that needs no waiting.
+func (l *layer) closeBelow() error {
+	_, _ = l.tryFlush() // the client does not read, or is gone
+	return l.Conn.Close()
+}
+
+// read is Read for a poll.Conn that has only TryRead.
+func read(c poll.Conn, b []byte) (int, error) {
+	for {
+		if err := c.AwaitRead(); err != nil {
+			return 0, err
+		}
+		if n, err := c.TryRead(b); n > 0 || err != nil || len(b) == 0 {
+			return n, err
+		}
+	}
+}
