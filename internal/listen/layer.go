@@ -27,7 +27,7 @@ type layer struct {
 	poll.Conn // the connection below
 
 	// encoded is how many bytes TryWrite has put into the backlog without reporting them as
-	// written. Its caller offers them again, and so waits for the backlog. It belongs to the writer.
+	// written. Its caller offers them again, and so waits for the backlog. Only writes use it.
 	encoded int
 
 	mu       sync.Mutex // held during TryWrite of the connection below, which does not block

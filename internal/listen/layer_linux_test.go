@@ -104,8 +104,10 @@ func serveEcho(t *testing.T, scheme string, size int) (*echo, net.Conn, func(net
 type dribble struct{ net.Conn }
 
 func (d dribble) Write(b []byte) (written int, err error) {
-	for n := 0; written < len(b) && err == nil; written += n {
+	for written < len(b) && err == nil {
+		var n int
 		n, err = d.Conn.Write(b[written:min(len(b), written+1+rand.N(1+len(b)/16))])
+		written += n
 		time.Sleep(20 * time.Microsecond)
 	}
 	return written, err
