@@ -49,7 +49,12 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		size += 1 + protowire.SizeBytes(len(b))
 	}
 	buf := c.frames.Get(size)
-	out := (*buf)[:0]
+	*buf = appendFrame((*buf)[:0], f)
+	return mem.BufferSlice{mem.NewBuffer(buf, c.frames)}, nil
+}
+
+// appendFrame appends a frame of batches.
+func appendFrame(out []byte, f *peerpb.Frame) []byte {
 	out = append(out, tagFirst)
 	out = binary.AppendUvarint(out, f.First)
 	for _, b := range f.Batches {
@@ -57,8 +62,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		out = binary.AppendUvarint(out, uint64(len(b)))
 		out = append(out, b...)
 	}
-	*buf = out
-	return mem.BufferSlice{mem.NewBuffer(buf, c.frames)}, nil
+	return out
 }
 
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {

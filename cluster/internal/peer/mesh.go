@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
@@ -55,8 +54,6 @@ type Config struct {
 	// level of the cluster, which calls use. Default: the oldest level.
 	Levels level.Range
 	Level  func() int
-	// ServerCredentials and ClientCredentials protect the connections. nil means plain text.
-	ServerCredentials, ClientCredentials credentials.TransportCredentials
 }
 
 // Mesh has the links of this node to all others. All methods may be called concurrently.
@@ -79,12 +76,6 @@ type Mesh struct {
 
 // New returns a Mesh. Call Start before other nodes connect.
 func New(cfg Config) *Mesh {
-	if cfg.ServerCredentials == nil {
-		cfg.ServerCredentials = insecure.NewCredentials()
-	}
-	if cfg.ClientCredentials == nil {
-		cfg.ClientCredentials = insecure.NewCredentials()
-	}
 	if cfg.Levels == (level.Range{}) {
 		cfg.Levels = level.Own()
 	}
@@ -108,7 +99,7 @@ func New(cfg Config) *Mesh {
 // Start begins to accept connections.
 func (m *Mesh) Start() {
 	m.server = grpc.NewServer(
-		grpc.Creds(m.cfg.ServerCredentials),
+		grpc.Creds(dispatcher{insecure.NewCredentials(), m}),
 		grpc.ForceServerCodecV2(m.codec),
 		grpc.MaxRecvMsgSize(math.MaxInt32),
 		grpc.StaticStreamWindowSize(streamWindow),
