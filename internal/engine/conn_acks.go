@@ -164,7 +164,10 @@ func (s *Session) resolveAll(list []*ack.Pending) {
 }
 
 // resolving calls record with s.mu held, and then sends the acknowledgements that are ready.
-func (s *Session) resolving(record func()) {
+func (s *Session) resolving(record func()) { s.resolvingWith(record, s.b.ackFlusher.add) }
+
+// resolvingWith is resolving with another way to flush the connection.
+func (s *Session) resolvingWith(record func(), flush func(*Conn)) {
 	s.mu.Lock()
 	if !s.isValid() { // the client sends the message again to the session's next owner node
 		s.mu.Unlock()
@@ -180,7 +183,7 @@ func (s *Session) resolving(record func()) {
 	}
 	s.mu.Unlock()
 	if first {
-		s.b.ackFlusher.add(c)
+		flush(c)
 	}
 	if c != nil {
 		c.wakeReader()
@@ -330,6 +333,19 @@ func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
 		run = append(run, a)
 	}
 	end()
+}
+
+// FinishAckNow is a.Finish for a caller that holds no lock and has nothing else to do. It writes
+// the acknowledgement itself, which is cheaper than waking the ackFlusher for it.
+func FinishAckNow(a *ack.Pending, code packets.ReasonCode) {
+	if !a.Decrement(code) {
+		return
+	}
+	if p := publishAckOf(a); p != nil {
+		p.s.resolvingWith(func() { p.s.recordResult(p.slot, a.Result()) }, (*Conn).Flush)
+		return
+	}
+	a.Deliver()
 }
 
 // ackQueue has the acknowledgements of one connection in the order of its packets.

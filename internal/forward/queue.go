@@ -132,8 +132,11 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 	held, isHeld := errs.As[*errs.HeldBack](err)
 	switch {
 	case err == nil:
-		q.finish(o)
-		engine.FinishAllAcks(o.waits, packets.Success)
+		if last := q.finish(o); last && len(o.waits) == 1 {
+			engine.FinishAckNow(o.waits[0], packets.Success)
+		} else {
+			engine.FinishAllAcks(o.waits, packets.Success)
+		}
 	case isHeld:
 		q.finish(o)
 		for _, a := range o.waits {
@@ -159,13 +162,14 @@ func (q *Queue) refuse(o *OutgoingBatch, code packets.ReasonCode) {
 	engine.FinishAllAcks(o.waits, code)
 }
 
-// finish removes a batch from the outstanding ones.
-func (q *Queue) finish(o *OutgoingBatch) {
+// finish removes a batch from the outstanding ones, and reports whether it was the last one.
+func (q *Queue) finish(o *OutgoingBatch) (last bool) {
 	q.forwarder.unacked.Release(o.qos2)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.count(-len(o.buf), -o.qos0)
 	q.notify()
+	return q.outstanding == 0
 }
 
 // notify makes those who wait in await check their condition again. The caller holds q.mu.

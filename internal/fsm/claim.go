@@ -29,8 +29,17 @@ type Claim struct {
 }
 
 // Command returns the command. Its result is a Claimed, ErrNotCreator or ErrSuperseded.
-func (c *Claim) Command() []byte {
-	cmd := codec.AppendBytes(codec.AppendString(command(kindClaim), c.ClientID), c.Will)
+func (c *Claim) Command() []byte { return c.command(kindClaim) }
+
+// BeginCommand is Command for a client whose session will end with its connection. If the client
+// has no session, the command includes the Move, and its result is a Begun. It needs level 3.
+func (c *Claim) BeginCommand() []byte { return c.command(kindClaimAndBegin) }
+
+// Begun is the result of a claim that has also made the node the owner of a new session.
+type Begun struct{ Epoch uint64 }
+
+func (c *Claim) command(k kind) []byte {
+	cmd := codec.AppendBytes(codec.AppendString(command(k), c.ClientID), c.Will)
 	cmd = c.By.Append(codec.AppendBool(cmd, c.CleanStart))
 	if c.Follows != nil {
 		cmd = codec.AppendUint(cmd, *c.Follows)
@@ -44,8 +53,9 @@ type Claimed struct {
 	Owner string // the node that has the client's session; "" if there is no session
 }
 
-// applyClaim makes the proposing node the one that serves the client.
-func (s *State) applyClaim(node string, r *codec.Reader) any {
+// applyClaim makes the proposing node the one that serves the client. For begins, see
+// Claim.BeginCommand.
+func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 	id, will, cleanStart, by := r.String(), readWill(r), r.Bool(), ReadLastCreator(r)
 	conditional := r.More()
 	var follows uint64
@@ -79,6 +89,10 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 		now.Creator = by
 	}
 	now.Creator.Queue = by.Queue
+	if begins = begins && old.Owner == "" && s.sessions[id] == nil; begins {
+		now.Owner, now.MovedEpoch, now.EarlierFailovers = node, now.Epoch, nil
+		s.moveStored(&Move{ClientID: id, What: None})
+	}
 	s.setPlacement(id, now)
 	if old.Owner == node { // otherwise the session must move before anything is sent to the client
 		if sess := s.mutableSession(id); sess != nil && !sess.HasEnded() {
@@ -92,6 +106,9 @@ func (s *State) applyClaim(node string, r *codec.Reader) any {
 		}
 	}
 	s.node.ClientClaimed(node, id, cleanStart)
+	if begins {
+		return Begun{now.Epoch}
+	}
 	return Claimed{Epoch: now.Epoch, Owner: old.Owner}
 }
 

@@ -77,6 +77,7 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	require.Equal(t, Changes{ClientID: "client", Forget: true, Keep: Range{312, 313}}, kept.changes)
 	check("routes", AppendRoute(RoutesCommand(409), "filter", members))
 	check("claim", claim.Command())
+	check("claim that begins a session", claim.BeginCommand())
 	check("claim, plain", (&Claim{ClientID: "client"}).Command())
 	check("move", move.Command())
 	check("release", ReleaseCommand("client", 410))

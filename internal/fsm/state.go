@@ -129,6 +129,7 @@ const (
 	kindAcquireLocks
 	kindReleaseLocks
 	kindRestoreLock
+	kindClaimAndBegin // from level 3 on
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -154,7 +155,9 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	case kindRoutes:
 		return s.applyRoutes(node, r)
 	case kindClaim:
-		return s.applyClaim(node, r)
+		return s.applyClaim(node, r, false)
+	case kindClaimAndBegin:
+		return s.applyClaim(node, r, true)
 	case kindMove:
 		return s.applyMove(node, r)
 	case kindRelease:

@@ -44,9 +44,15 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	id, cleanStart := claim.ClientID, claim.CleanStart
 	n.b.Sessions().DeferExpiry(id) // there may be no leader for some time
 	claim.Will = engine.EncodeWill(w, expiry)
-	result, err := n.proposeClaim(ctx, &claim)
+	result, err := n.proposeClaim(ctx, &claim, expiry == 0 && n.HasLevel(3))
 	if err != nil {
 		return 0, nil, fmt.Errorf("claim client: %w", err)
+	}
+	if begun, ok := result.(fsm.Begun); ok {
+		if w != nil {
+			w.Claimed(begun.Epoch)
+		}
+		return begun.Epoch, nil, nil
 	}
 	c, ok := result.(fsm.Claimed)
 	if !ok {

@@ -275,9 +275,12 @@ func (n *clusterNode) awaitDueWills(ctx context.Context, clientID string) {
 // node had accepted the CONNECT and had failed.
 
 // proposeClaim proposes a claim. For one with a will, it waits a second longer than ctx. If the
-// claim is applied later still, proposeClaim cancels its will.
-func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, error) {
-	if claim.Will == nil {
+// claim is applied later still, proposeClaim cancels its will, and ends a session that it has
+// begun. For begins, see fsm.Claim.BeginCommand.
+func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim, begins bool,
+) (any, error) {
+	hasWill := claim.Will != nil
+	if !hasWill && !begins {
 		return n.Replicator().Propose(ctx, claim.Command())
 	}
 	if err := ctx.Err(); err != nil {
@@ -285,20 +288,27 @@ func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, 
 	}
 	var decided atomic.Bool // by whichever comes first, the result or the end of the wait
 	done := make(chan outcome, 1)
-	n.Replicator().ProposeAsync(claim.Command(), func(result any, err error) {
-		if err != nil && !errors.Is(err, errs.ErrCommandTooLarge) {
+	command := claim.Command
+	if begins {
+		command = claim.BeginCommand
+	}
+	n.Replicator().ProposeAsync(command(), func(result any, err error) {
+		if hasWill && err != nil && !errors.Is(err, errs.ErrCommandTooLarge) {
 			err = engine.WithWillInDoubt(err)
 		}
 		if !decided.Swap(true) {
 			done <- outcome{result, err}
-		} else if c, ok := result.(fsm.Claimed); ok {
-			n.WillDone(claim.ClientID, c.Epoch)
+		} else {
+			n.undoClaim(claim, result)
 		}
 	})
 	select {
 	case o := <-done:
 		return o.result, o.err
 	case <-ctx.Done():
+	}
+	if !hasWill && !decided.Swap(true) {
+		return nil, ctx.Err()
 	}
 	select { // with the result, the client can be told why it is refused
 	case o := <-done:
@@ -310,6 +320,21 @@ func (n *clusterNode) proposeClaim(ctx context.Context, claim *fsm.Claim) (any, 
 	}
 	o := <-done
 	return o.result, o.err
+}
+
+// undoClaim handles the result of a claim whose CONNECT has been refused meanwhile.
+func (n *clusterNode) undoClaim(claim *fsm.Claim, result any) {
+	switch c := result.(type) {
+	case fsm.Claimed:
+		if claim.Will != nil {
+			n.WillDone(claim.ClientID, c.Epoch)
+		}
+	case fsm.Begun:
+		if claim.Will != nil {
+			n.WillDone(claim.ClientID, c.Epoch)
+		}
+		n.SessionEnded(claim.ClientID, c.Epoch) // or other users could not use the ClientID
+	}
 }
 
 // CancelRefusedWill cancels the will of a refused CONNECT. It waits up to a second, and reports
