@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/series"
+	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -81,6 +82,11 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	require.Equal(t, s.creator, loader.Session.Creator)
 	require.Equal(t, []any{s.expiry, int64(202), s.epoch},
 		[]any{loader.Session.Expiry, loader.Session.DisconnectedAt, loader.Session.Epoch})
+	backlog := fsm.Backlog{Settled: 211, InDoubt: 212, Newer: 213, Older: 214, Since: 215}
+	paged := &core.Paged{From: 216, Through: 217, Size: core.Size{Len: 2, Bytes: 218}}
+	formattest.Full(t, &backlog)
+	load("backlog in a shared store", backlogOp("client", &backlog, paged))
+	require.Equal(t, []any{backlog, paged}, []any{loader.backlog, loader.paged})
 	received := ReceivedOp("client", 206, true)
 	f.Text("received identifier", received.Space+" "+string(received.Key)+" "+string(received.Value))
 

@@ -29,8 +29,8 @@
 // The package needs Redis 6.2 or later, or Valkey. A user with "+@all -@dangerous" for the keys
 // with the prefix is enough. The commands are:
 //
-//   - always: HELLO, PING, SELECT, EVAL, EVALSHA, MULTI, EXEC, GET, SET, EXISTS, UNLINK, HSET,
-//     HDEL, HMGET, ZADD, ZREM, ZRANGEBYLEX and SCAN
+//   - always: HELLO, PING, SELECT, EVAL, EVALSHA, GET, SET, EXISTS, UNLINK, HSET, HDEL, HMGET,
+//     ZADD, ZREM, ZRANGEBYLEX and SCAN
 //   - with a Redis Cluster: CLUSTER SLOTS (with Redis 6, add +cluster|slots), CLUSTER SHARDS
 //     and ASKING
 //   - with Sentinel: ROLE on the data servers (add +role), and SENTINEL and SUBSCRIBE on the
@@ -52,8 +52,21 @@
 // If the server loses its data while a cluster runs, for example because it was restarted
 // without its files, the nodes notice this within two seconds, log it, and write their
 // sessions, retained messages and bans again. They do the same after each restart and each
-// failover, since the last writes may be missing. A single broker does not do this; it keeps its
-// data in memory until it stops.
+// failover, since the last writes may be missing. A single broker does not do this. Backlogs that
+// were only in Redis are lost; see below.
+//
+// # Backlogs
+//
+// A Store is a [shoal.PagedStorage]: the messages that wait for a client that is away or behind
+// are only in Redis, unless [WithQueuesInMemory] is set. A node of a cluster keeps them in memory
+// too for a few seconds, or until it has written 16 MiB more, so that it can write them again.
+//
+// A body of 256 bytes or more is stored once for all sessions that wait for it. If the nodes of a
+// cluster share a Redis Cluster, it is stored with each session instead.
+//
+// When the server reaches its maxmemory, messages that must be stored are refused, and clients can
+// still connect and empty their queues. For that, each broker may write up to 128 MiB beyond
+// maxmemory. After that its writes fail until the server has memory again.
 //
 // # Sharing a store in a cluster
 //

@@ -3,9 +3,9 @@ package redis_test
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"testing"
 
-	"github.com/redis/rueidis"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -20,12 +20,10 @@ func TestFormat(t *testing.T) {
 		[]shoal.Op{{Space: space, Key: []byte("key"), Value: []byte("value")}},
 		map[string]shoal.Fence{space: {Epoch: 201, Step: 202}})
 	require.NoError(t, err)
-	c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}, DisableCache: true})
-	require.NoError(t, err)
-	defer c.Close()
-	do := func(words ...string) rueidis.RedisResult {
-		return c.Do(t.Context(), c.B().Arbitrary(words[0]).Args(words[1:]...).Build())
-	}
+	require.NoError(t, openStore(t, "redis://"+addr).Commit(t.Context(), []shoal.Op{
+		{Space: "with body", Key: []byte("key"), Value: []byte("value"), Body: []byte("body")},
+	}))
+	do := console(t, addr)
 	keys, err := do("KEYS", "*").AsStrSlice()
 	require.NoError(t, err)
 	slices.Sort(keys)
@@ -46,7 +44,8 @@ func TestFormat(t *testing.T) {
 				value = fence[:len(fence)/3*2]
 			}
 			require.NoError(t, err)
-			f.Text(key, fmt.Sprintf("%s %v", kind, value))
+			text := strconv.QuoteToASCII(fmt.Sprintf("%s %v", kind, value)) // digests are binary
+			f.Text(key, text[1:len(text)-1])
 		}
 	})
 }

@@ -27,7 +27,7 @@ type nodes struct {
 
 // startNodes starts nodes that share a server, or, if server is nil, have the sessions in their
 // replicated log.
-func startNodes(t testing.TB, server *testservers.Server, n int) *nodes {
+func startNodes(t testing.TB, server *testservers.Server, n int, more ...shoal.Option) *nodes {
 	t.Helper()
 	c := &nodes{t: t, redis: server}
 	t.Cleanup(c.stop)
@@ -41,7 +41,7 @@ func startNodes(t testing.TB, server *testservers.Server, n int) *nodes {
 		if server != nil {
 			options = append(options, shoal.WithStorage(redis.Open("redis://"+server.Addr())))
 		}
-		b, err := shoal.New(options...)
+		b, err := shoal.New(append(options, more...)...)
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
 		c.brokers = append(c.brokers, b)
@@ -68,7 +68,7 @@ func (c *nodes) stop() {
 
 func (c *nodes) dial(node int) *mqtttest.Client {
 	c.t.Helper()
-	conn, err := c.brokers[node].Dial(c.t.Context())
+	conn, err := c.brokers[node%len(c.brokers)].Dial(c.t.Context())
 	require.NoError(c.t, err)
 	cl := mqtttest.New(c.t, conn, packets.V5)
 	cl.Timeout = 30 * time.Second

@@ -1,0 +1,146 @@
+package redis_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/mqtttest"
+	"github.com/shoalmq/shoal/internal/testservers"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/storage/redis"
+)
+
+// aloneAndInACluster runs a test with a single broker and with three nodes, which have a window of
+// two messages. start starts them on the data in server.
+func aloneAndInACluster(t *testing.T,
+	test func(t *testing.T, server *testservers.Server, start func() *nodes),
+) {
+	t.Helper()
+	window := shoal.WithBacklogWindow(2)
+	t.Run("alone", func(t *testing.T) {
+		t.Parallel()
+		server := testservers.Redis(t, "--appendonly", "no")
+		test(t, server, func() *nodes {
+			b, err := shoal.New(shoal.WithAnonymous(), window, shoal.WithWriteDelay(-1),
+				shoal.WithStorage(redis.Open("redis://"+server.Addr())))
+			require.NoError(t, err)
+			require.NoError(t, b.Start(t.Context()))
+			c := &nodes{t: t, redis: server, brokers: []*shoal.Broker{b}}
+			t.Cleanup(c.stop)
+			return c
+		})
+	})
+	t.Run("cluster", func(t *testing.T) {
+		t.Parallel()
+		server := testservers.Redis(t, "--appendonly", "no")
+		test(t, server, func() *nodes { return startNodes(t, server, 3, window) })
+	})
+}
+
+const bodySize = 50_000
+
+func body(i int) string { return fmt.Sprint(i, strings.Repeat(".", bodySize)) }
+
+// The sessions of all nodes share the bodies of their backlogs, also after a restart, and the last
+// one to get a message frees its memory.
+func TestBacklogsShareTheirBodies(t *testing.T) {
+	t.Parallel()
+	aloneAndInACluster(t, func(t *testing.T, server *testservers.Server, start func() *nodes) {
+		const sessions, messages = 6, 20
+		c, do := start(), console(t, server.Addr())
+		for i := range sessions {
+			sub := c.connect(i, strconv.Itoa(i), true)
+			sub.Subscribe(1, "t")
+			sub.Disconnect()
+		}
+		pub := c.connect(0, "pub", true)
+		for i := range messages {
+			require.Equal(t, packets.Success, pub.Publish(1, "t", body(i)))
+		}
+		pub.Disconnect()
+		c.stop()
+		c = start()
+		for i := range sessions {
+			require.InEpsilon(t, messages*bodySize, storedBytes(t, do), 0.3)
+			if i%3 == 1 {
+				c.connect(i+1, strconv.Itoa(i), true) // ends the session
+				continue
+			}
+			sub := c.connect(i+1, strconv.Itoa(i), false)
+			for n := range messages {
+				sub.ExpectPublish("t", body(n))
+			}
+			sub.ExpectQuiet()
+		}
+		require.Eventually(t, func() bool { return storedBytes(t, do) < bodySize }, 30*time.Second,
+			20*time.Millisecond)
+	})
+}
+
+// When Redis has no memory left, publishers are refused. A subscriber can connect, also to another
+// node, and gets every message that was accepted. Then messages are accepted again.
+func TestFullRedisCanBeDrained(t *testing.T) {
+	t.Parallel()
+	aloneAndInACluster(t, func(t *testing.T, server *testservers.Server, start func() *nodes) {
+		c, do := start(), console(t, server.Addr())
+		sub := c.connect(0, "sub", true)
+		sub.Subscribe(2, "t")
+		sub.Disconnect()
+		require.NoError(t, do("CONFIG", "SET", "maxmemory", "4mb").Error())
+		pub, accepted := c.connect(1, "pub", true), 0
+		code := packets.Success
+		for ; accepted < 200; accepted++ {
+			if code = pub.Publish(packets.QoS(1+accepted%2), "t", body(accepted)); code.IsError() {
+				break
+			}
+		}
+		require.Equal(t, packets.ImplementationSpecificError, code)
+		require.Greater(t, accepted, 20)
+		// Redis stays full until the queue is empty.
+		require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
+		sub = c.connect(2, "sub", false)
+		sub.Subscribe(2, "t")
+		for n := range accepted {
+			sub.ExpectPublish("t", body(n))
+		}
+		sub.ExpectQuiet()
+		require.NoError(t, do("CONFIG", "SET", "maxmemory", "4mb").Error())
+		require.Eventually(t, func() bool {
+			pub := c.dial(1)
+			pub.Connect(&packets.Connect{ClientID: "pub", CleanStart: true})
+			defer pub.Close()
+			return pub.Publish(1, "t", "again") == packets.Success
+		}, 30*time.Second, 50*time.Millisecond)
+		require.Equal(t, "again", string(mqtttest.Expect[*packets.Publish](sub).Payload))
+	})
+}
+
+// With WithQueuesInMemory, a broker still has the backlog that Redis has lost.
+func TestQueuesInMemory(t *testing.T) {
+	t.Parallel()
+	server := testservers.Redis(t)
+	b, err := shoal.New(shoal.WithAnonymous(),
+		shoal.WithStorage(redis.Open("redis://"+server.Addr(), redis.WithQueuesInMemory())))
+	require.NoError(t, err)
+	require.NoError(t, b.Start(t.Context()))
+	c := &nodes{t: t, brokers: []*shoal.Broker{b}}
+	defer c.stop()
+	sub := c.connect(0, "sub", true)
+	sub.Subscribe(1, "t")
+	sub.Disconnect()
+	pub := c.connect(0, "pub", true)
+	for i := range 5 {
+		require.Equal(t, packets.Success, pub.Publish(1, "t", strconv.Itoa(i)))
+	}
+	require.NoError(t, console(t, server.Addr())("FLUSHALL").Error())
+	sub = c.connect(0, "sub", false)
+	for i := range 5 {
+		sub.ExpectPublish("t", strconv.Itoa(i))
+	}
+}
