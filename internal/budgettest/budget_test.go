@@ -22,9 +22,9 @@ import (
 
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
 const (
-	bytesPerConnection        = 2420
-	bytesPerAbsentSession     = 1420
-	bytesPerReplicatedSession = 660
+	bytesPerConnection        = 2390
+	bytesPerAbsentSession     = 1385
+	bytesPerReplicatedSession = 625
 	bytesPerFilter            = 192
 	bytesPerWildcardFilter    = 232
 

@@ -175,9 +175,10 @@ func (cl *Cluster) Node() Node { return cl.node }
 // allow one of the subscriptions.
 func (b *Broker) ToStored(c *SessionCopy) (FailoverSession, error) {
 	stored := &fsm.Session{
-		Expiry: c.Expiry, Creator: c.Creator, DisconnectedAt: min(c.DisconnectedAt, b.Now().Unix()),
+		Expiry: c.Expiry, DisconnectedAt: min(c.DisconnectedAt, b.Now().Unix()),
 		Entries: c.Entries, Top: c.Last,
 	}
+	stored.SetCreator(c.Creator)
 	for i := range c.Subscriptions {
 		copied := &c.Subscriptions[i]
 		sub, err := b.parseSubscription(&copied.Subscription, copied.IDs)
@@ -207,7 +208,7 @@ func (b *Broker) ImportSessions(ctx context.Context, list []FailoverSession) err
 
 func (b *Broker) importSession(id string, stored *fsm.Session) error {
 	s := b.newSession(id)
-	s.setCreator(stored.Creator)
+	s.setCreator(stored.Creator())
 	s.expiry, s.disconnectedAt = stored.Expiry, b.Now()
 	if stored.DisconnectedAt != 0 {
 		s.disconnectedAt = time.Unix(stored.DisconnectedAt, 0)

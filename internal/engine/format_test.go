@@ -79,7 +79,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	load("state of an entry", StateOp("client", e))
 	load("entry", EntryOp("client", e))
 	require.Equal(t, *e, loader.Session.Entries[0])
-	require.Equal(t, s.creator, loader.Session.Creator)
+	require.Equal(t, s.creator, loader.Session.Creator())
 	require.Equal(t, []any{s.expiry, int64(202), s.epoch},
 		[]any{loader.Session.Expiry, loader.Session.DisconnectedAt, loader.Session.Epoch})
 	backlog := fsm.Backlog{Settled: 211, InDoubt: 212, Newer: 213, Older: 214, Since: 215}

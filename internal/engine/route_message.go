@@ -166,6 +166,10 @@ func (r *Routed) Reset() {
 
 // isFor reports whether a session gets a rerouted message.
 func (r *Routed) isFor(s *Session) bool {
+	var earlier []uint64
+	if s != nil && s.earlierFailovers != nil {
+		earlier = *s.earlierFailovers
+	}
 	switch {
 	case s == nil || s.failoverIndex < r.failoverIndex:
 		return false
@@ -174,18 +178,18 @@ func (r *Routed) isFor(s *Session) bool {
 	case r.heldBack:
 		return s.failoverIndex == r.failoverIndex
 	case s.failoverIndex == r.failoverIndex:
-		return r.wasOnFailedNode(s.earlierFailovers)
+		return r.wasOnFailedNode(earlier)
 	}
 	// The session may have failed over again since it was on the node for which the message was
 	// meant.
-	i := slices.Index(s.earlierFailovers, r.failoverIndex)
+	i := slices.Index(earlier, r.failoverIndex)
 	if i < 0 {
 		// If so many nodes failed since that the first failures are forgotten, for example one node
 		// that crashes again and again, the session may have been there. It must not miss the
 		// message, and knows whether it has had it.
-		return len(s.earlierFailovers) == fsm.MaxFailures && r.failoverIndex < s.earlierFailovers[0]
+		return len(earlier) == fsm.MaxFailures && r.failoverIndex < earlier[0]
 	}
-	return r.wasOnFailedNode(s.earlierFailovers[:i])
+	return r.wasOnFailedNode(earlier[:i])
 }
 
 // isSeenBy reports whether the sender of a rerouted message knows that the session has had it.

@@ -29,6 +29,7 @@ type Session struct {
 	// several is set while the session has more than one subscription, so that one message can
 	// match several of them.
 	several atomic.Bool
+	shares  int32 // number of shared subscriptions; guarded by mu
 	// term is the term of this node in which it got the session; see IsOutdated.
 	term    atomic.Uint64
 	created int64                   // when this node got the session, in Unix nanoseconds
@@ -59,7 +60,6 @@ type Session struct {
 	offered    *TransferOffer // nil if no other node has asked for the session
 	oldConn    *Conn          // the previous connection, until it has stopped
 	lastConn   *connFacts     // nil until a connection to this node has ended
-	shares     int            // number of shared subscriptions
 	paging     *paging        // nil until the queue is paged
 	stallWatch *stallWatch    // nil unless a member of groups has a backlog
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
@@ -69,7 +69,8 @@ type Session struct {
 	// if it did not; see node/failover.go.
 	failoverIndex uint64
 	// earlierFailovers are the log indexes at which the session had failed over before, in order.
-	earlierFailovers []uint64
+	// It is nil if there are none, and is read without mu.
+	earlierFailovers *[]uint64
 	// lastTransferred is the number of the last entry that came with the session from its previous
 	// owner node, and that all nodes know.
 	lastTransferred uint64

@@ -33,9 +33,12 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	if in.Placement.Creator.Known {
 		s.setCreator(in.Placement.Creator)
 	} else {
-		s.setCreator(in.Stored.Creator)
+		s.setCreator(in.Stored.Creator())
 	}
-	s.fence, s.earlierFailovers = FenceOf(&in.Placement), in.Placement.EarlierFailovers
+	s.fence = FenceOf(&in.Placement)
+	if len(in.Placement.EarlierFailovers) > 0 {
+		s.earlierFailovers = new(in.Placement.EarlierFailovers)
+	}
 	s.disconnectedAt = b.Now()
 	if in.Stored.DisconnectedAt != 0 {
 		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0)

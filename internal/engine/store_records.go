@@ -292,7 +292,7 @@ func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {
 			return r.Err()
 		}
 		l.Session.Expiry, l.Session.DisconnectedAt = expiry, disconnectedAt
-		l.Session.Creator = fsm.ReadLastCreator(r)
+		l.Session.SetCreator(fsm.ReadLastCreator(r))
 		if r.More() { // the first format has no epoch
 			l.Session.Epoch = r.Uint()
 		}

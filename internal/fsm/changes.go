@@ -370,9 +370,12 @@ func (s *State) change(p *Placement, c *Changes) {
 		sess.SetReceived(packetID, i.Taken)
 		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
 	}
-	if !p.Creator.Known && sess.Creator.Known { // the session comes from a store
+	if c.Meta != nil && sess.creator != nil {
+		sess.creator = s.placements.shareCreator(id, *sess.creator)
+	}
+	if !p.Creator.Known && sess.Creator().Known { // the session comes from a store
 		now := *p
-		now.Creator = sess.Creator
+		now.Creator = sess.Creator()
 		s.setPlacement(id, &now)
 	}
 }
@@ -411,8 +414,8 @@ func (sess *Session) apply(c *Changes) {
 		} else if c.Epoch >= sess.claimed { // otherwise the client has connected again since
 			sess.claimed, sess.DisconnectedAt = 0, m.DisconnectedAt
 		}
-		if m.Creator.Known || !sess.Creator.Known {
-			sess.Creator = m.Creator
+		if m.Creator.Known || !sess.Creator().Known {
+			sess.SetCreator(m.Creator)
 		}
 	}
 	for filter, encoded := range c.Subscriptions {

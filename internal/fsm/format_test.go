@@ -148,7 +148,7 @@ func sampleState(t *testing.T) *State {
 	s.locks = lockTable{map[Digest]heldLock{lock.Message: held}, 519}
 	s.store = Store{SharedStore, "restorer", true, "writer", 520}
 	s.sessions["client"] = &Session{
-		Expiry: 521, Creator: sampleCreator(), DisconnectedAt: 522, Entries: sampleEntries(),
+		Expiry: 521, creator: new(sampleCreator()), DisconnectedAt: 522, Entries: sampleEntries(),
 		Subscriptions: SubscriptionsOf(map[string][]byte{"filter": []byte("subscription")}), Top: 2523,
 		MaybeSentUpTo: 524, claimed: 525, Recorded: 526, Received: map[uint16]struct{}{527: {}},
 	}

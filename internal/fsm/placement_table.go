@@ -4,21 +4,22 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"unique"
 )
 
 // placementTable has the Placements by ClientID. Every node has one for each session, so those
 // without wills and earlier failovers are stored in a quarter of the memory.
 type placementTable struct {
 	full  map[string]*Placement
-	plain map[string]*plainPlacement
+	plain map[string]plainPlacement
 	// creator is the last Creator that was stored. Clients of the same user share it.
 	creator *Creator
 }
 
 // plainPlacement is a Placement that has no other fields, and in which Node and Owner do not name
-// different nodes. It never changes.
+// different nodes.
 type plainPlacement struct {
-	node              string
+	node              unique.Handle[string]
 	creator           *Creator
 	epoch, movedEpoch uint64
 	serves, owns      bool // node is Placement.Node, Placement.Owner
@@ -26,7 +27,7 @@ type plainPlacement struct {
 
 func newPlacementTable() placementTable {
 	return placementTable{
-		full: make(map[string]*Placement), plain: make(map[string]*plainPlacement),
+		full: make(map[string]*Placement), plain: make(map[string]plainPlacement),
 		creator: new(Creator),
 	}
 }
@@ -35,12 +36,14 @@ func newPlacementTable() placementTable {
 // caller's stack.
 func (t *placementTable) get(id string) *Placement { return t.load(id, new(Placement)) }
 
-// load is get. It may use the memory of into.
+// load is get. It may use the memory of into. If it were inlined, get would be too large for that.
+//
+//go:noinline
 func (t *placementTable) load(id string, into *Placement) *Placement {
 	if p := t.full[id]; p != nil {
 		return p
 	}
-	if p := t.plain[id]; p != nil {
+	if p, ok := t.plain[id]; ok {
 		return p.expand(into)
 	}
 	return nil
@@ -49,10 +52,10 @@ func (t *placementTable) load(id string, into *Placement) *Placement {
 func (p *plainPlacement) expand(into *Placement) *Placement {
 	*into = Placement{Creator: *p.creator, Epoch: p.epoch, MovedEpoch: p.movedEpoch}
 	if p.serves {
-		into.Node = p.node
+		into.Node = p.node.Value()
 	}
 	if p.owns {
-		into.Owner = p.node
+		into.Owner = p.node.Value()
 	}
 	return into
 }
@@ -66,16 +69,23 @@ func (t *placementTable) set(id string, p *Placement) {
 		delete(t.plain, id)
 		return
 	}
-	if old := t.plain[id]; old != nil && *old.creator == p.Creator {
-		t.creator = old.creator
-	} else if *t.creator != p.Creator {
-		t.creator = new(p.Creator)
-	}
-	t.plain[id] = &plainPlacement{
-		node: max(p.Node, p.Owner), serves: p.Node != "", owns: p.Owner != "",
-		creator: t.creator, epoch: p.Epoch, movedEpoch: p.MovedEpoch,
+	t.plain[id] = plainPlacement{
+		node: unique.Make(max(p.Node, p.Owner)), serves: p.Node != "", owns: p.Owner != "",
+		creator: t.shareCreator(id, p.Creator), epoch: p.Epoch, movedEpoch: p.MovedEpoch,
 	}
 	delete(t.full, id)
+}
+
+// shareCreator returns a pointer to c, which must not be changed. It reuses that of the client's
+// Placement or the last one, if it can.
+func (t *placementTable) shareCreator(id string, c Creator) *Creator {
+	if old, ok := t.plain[id]; ok && *old.creator == c {
+		return old.creator
+	}
+	if *t.creator != c {
+		t.creator = new(c)
+	}
+	return t.creator
 }
 
 func (t *placementTable) delete(id string) {

@@ -33,3 +33,17 @@ func TestPlacementTableLosesNoField(t *testing.T) {
 		require.Nil(t, table.get("client"))
 	}
 }
+
+// Each change of a session reads its Placement.
+func TestReadingAPlacementAllocatesNothing(t *testing.T) {
+	if testing.CoverMode() != "" {
+		t.Skip("the counters prevent inlining")
+	}
+	s := New(nil)
+	s.placements.set("client", &Placement{Node: "a", Owner: "a"})
+	require.Zero(t, testing.AllocsPerRun(10, func() {
+		if s.placements.get("client").Owner != s.Placement("client").Node {
+			t.Error("they differ")
+		}
+	}))
+}

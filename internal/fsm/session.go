@@ -18,10 +18,10 @@ import (
 type Session struct {
 	version uint64 // the Session may be changed while this is State.version
 
-	Expiry         uint32  // Session Expiry Interval
-	ended          int32   // number of Entries that have ended
-	Creator        Creator // from a change or a store; Placement.Creator has precedence
-	DisconnectedAt int64   // when the client disconnected, in Unix seconds; 0 while it is connected
+	Expiry         uint32   // Session Expiry Interval
+	ended          int32    // number of Entries that have ended
+	creator        *Creator // nil for the zero Creator; it may be shared
+	DisconnectedAt int64    // when the client disconnected, in Unix seconds; 0 while it is connected
 	Subscriptions  Subscriptions
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
@@ -39,6 +39,22 @@ type Session struct {
 	// Recorded is the number up to which all entries are recorded; see dedup_records.go.
 	Recorded uint64
 	Received map[uint16]struct{} // packet identifiers of QoS 2 messages from the client
+}
+
+// Creator returns the Creator from a change or a store. Placement.Creator has precedence.
+func (sess *Session) Creator() Creator {
+	if sess.creator == nil {
+		return Creator{}
+	}
+	return *sess.creator
+}
+
+// SetCreator sets the Creator.
+func (sess *Session) SetCreator(c Creator) {
+	sess.creator = nil
+	if c != (Creator{}) {
+		sess.creator = new(c)
+	}
 }
 
 // mutableSession returns the stored session of a client for changes, nil if there is none. The

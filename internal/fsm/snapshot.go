@@ -138,7 +138,7 @@ func (sess *Session) appendHead(b []byte) []byte {
 	} {
 		b = codec.AppendUint(b, n)
 	}
-	b = codec.AppendUint(sess.Creator.Append(b), uint64(sess.Subscriptions.Len()))
+	b = codec.AppendUint(sess.Creator().Append(b), uint64(sess.Subscriptions.Len()))
 	for filter, encoded := range sess.Subscriptions.All() {
 		b = codec.AppendBytes(codec.AppendString(b, filter), encoded)
 	}
@@ -153,7 +153,7 @@ func (sess *Session) readHead(r *codec.Reader) {
 	sess.Expiry, sess.DisconnectedAt = r.Uint32(), int64(r.Uint())
 	sess.Top, sess.MaybeSentUpTo = r.Uint(), r.Uint()
 	sess.claimed, sess.Recorded = r.Uint(), r.Uint()
-	sess.Creator = ReadCreator(r)
+	sess.SetCreator(ReadCreator(r))
 	for range r.Count() {
 		sess.SetSubscription(r.String(), r.Bytes())
 	}

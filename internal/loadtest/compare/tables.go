@@ -5,6 +5,7 @@ package compare
 import (
 	"fmt"
 	"strconv"
+	"strings"
 )
 
 // A Table has rows with the same columns.
@@ -71,12 +72,18 @@ var (
 	}
 )
 
+// busiest returns the share of a figure of CPU time that the busiest node has.
+func busiest(f Figure) Figure {
+	key := strings.Replace(f.Key, "broker_", "busiest_", 1)
+	return Figure{Key: key, Title: "of that, on the busiest node", Unit: f.Unit}
+}
+
 const (
 	timed      = " --qos 1 --duration DURATION --warmup 200ms"
 	oneAtATime = "pairs --n 100 --window 1 --batch 1" + timed
 	batched    = "pairs --n 100" + timed
 	steady     = "pairs --n 50 --rate 5000" + timed
-	hold       = " --hold 3s"
+	hold       = " --hold 2s"
 )
 
 // Comparison returns the tables of `make compare`.
@@ -133,10 +140,19 @@ func Comparison() []Table {
 				perMessage),
 			pair("cluster-batched", "100 pairs from one node to another, batched", batched, true,
 				perMessage),
-			pair("cluster-connect", "15,000 new connections", "conn --n 15000 --hold 0", false,
+			pair("cluster-connect", "10,000 new connections", "conn --n 10000 --hold 0", false,
 				perConnection, handshakes),
-			pair("cluster-sessions", "50,000 absent sessions with one subscription",
-				"sessions --n 50000 --settle 1500ms", false, sessionBytes, perSession),
+			{
+				ID: "cluster-sessions", Title: "50,000 absent sessions with one subscription",
+				Figures: []Figure{sessionBytes, perSession}, Cells: []Cell{
+					{
+						Column: three,
+						Broker: shoal,
+						Nodes:  3,
+						Args:   "sessions --n 50000 --settle 1500ms",
+					},
+				},
+			},
 		},
 	}}
 }
@@ -169,8 +185,16 @@ func Growth() []Table {
 			filterBytes,
 			perMessage,
 		),
-		row("retained", "10,000 retained messages", "retained --settle 1500ms --qos 1 --count %d", 10_000, 0,
-			perStore, retainedBytes, perMessage),
+		row(
+			"retained",
+			"10,000 retained messages",
+			"retained --settle 1500ms --qos 1 --count %d",
+			10_000,
+			0,
+			perStore,
+			retainedBytes,
+			perMessage,
+		),
 		row(
 			"group",
 			"100 members of a group, 5,000 messages/s",
@@ -203,15 +227,15 @@ func Growth() []Table {
 	add("nodes-steady", "5,000 messages/s from one node to another", steady, true, perMessage)
 	add("nodes-batched", "100 pairs from one node to another, batched", batched, true, perMessage)
 	add("nodes-persistent", "the same with persistent sessions", batched+" --persistent", true,
-		perMessage)
-	add("nodes-connect", "15,000 new connections", "conn --n 15000 --hold 0", false,
-		perConnection, handshakes)
+		perMessage, busiest(perMessage))
+	add("nodes-connect", "10,000 new connections", "conn --n 10000 --hold 0", false,
+		perConnection, busiest(perConnection), handshakes)
 	add(
 		"nodes-filters",
 		"100,000 filters",
 		"subs --clients 100 --filters 1000 --publishers 0",
 		false,
-		perFilter,
+		perFilter, busiest(perFilter),
 	)
 	return []Table{load, nodes}
 }

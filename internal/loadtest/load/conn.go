@@ -125,6 +125,8 @@ func Conn(ctx context.Context, cfg Config) (*Report, error) {
 			perUnit(u.used(), uint64(sum.OK)),
 			"broker CPU µs per connection",
 		)
+		rep.add("busiest_cpu_us_per_conn", perUnit(u.busiest, uint64(sum.OK)),
+			"of that, in the busiest process")
 	}
 
 	if procs == 1 { // otherwise the workers would count as noise

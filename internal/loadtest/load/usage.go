@@ -22,7 +22,9 @@ type usage struct {
 
 	startCPU, stopCPU time.Duration
 	startRSS, stopRSS int64
-	startSelf, self   time.Duration // the generator's own CPU time
+	startEach         []time.Duration // CPU time by index in pids
+	busiest           time.Duration   // the most that one of the processes has used
+	startSelf, self   time.Duration   // the generator's own CPU time
 	startAll          map[int]time.Duration
 	startSteal        time.Duration
 	startTime         time.Time
@@ -72,6 +74,10 @@ func (u *usage) sample() {
 func (u *usage) start() {
 	u.sample()
 	u.startSelf, _ = procstat.CPU(os.Getpid())
+	u.startEach = make([]time.Duration, len(u.pids))
+	for i, pid := range u.pids {
+		u.startEach[i], _ = procstat.CPU(pid)
+	}
 	u.startAll = procstat.Processes()
 	u.startSteal, _ = procstat.Steal()
 	u.startTime = time.Now()
@@ -84,6 +90,11 @@ func (u *usage) start() {
 func (u *usage) stop() {
 	u.sample()
 	self, _ := procstat.CPU(os.Getpid())
+	u.busiest = 0
+	for i, pid := range u.pids {
+		cpu, _ := procstat.CPU(pid) // 0 if the process has gone
+		u.busiest = max(u.busiest, cpu-u.startEach[i])
+	}
 	all := procstat.Processes()
 	steal, _ := procstat.Steal()
 	delete(all, os.Getpid())
