@@ -13,6 +13,7 @@ BIN      := $(CURDIR)/bin
 FUZZTIME ?= 10s
 CHAOSTIME ?= 10m
 BENCH    ?= .
+BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
@@ -104,10 +105,11 @@ chaos-pauses:
 chaos-processes:
 	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./examples/cluster
 
-# The memory and the disk that a single broker needs for backlogs of up to 4 GB. Linux only.
+# The memory, the disk and the times for backlogs of up to 4 GB, with bolt, badger, three nodes, and three
+# nodes with Redis. It needs Linux and 20 GB of disk. BACKLOG narrows it down, for example to 400MB/cluster.
 backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal
-	go test -count=1 -v -timeout 1h ./internal/backlogtest -program $(abspath $(BIN))/shoal
+	go test -count=1 -v -timeout 2h -run '$(BACKLOG)' ./internal/backlogtest -program $(abspath $(BIN))/shoal
 
 # Shoal beside a relay, and beside mosquitto and mochi (`make mochi`) where they are installed. Linux only. ROWS, ONLY, RUNS and
 # DURATION narrow it down; see docs/performance.md. `make growth` has Shoal's costs at 1, 10 and 100 times the size, and with 1 to 7 nodes.

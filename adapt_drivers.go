@@ -116,7 +116,7 @@ func (a clusterAdapter) Run(ctx context.Context, self membership.Node,
 
 func (a clusterAdapter) Start(ctx context.Context, self membership.Node, sm membership.StateMachine,
 ) error {
-	return a.Cluster.Start(ctx, Node(self), stateMachineAdapter{sm})
+	return a.Cluster.Start(ctx, Node(self), stateMachineAdapter{sm, sm.(node.Spooler)})
 }
 
 func (a clusterAdapter) SetPeers(live []membership.Node) {
@@ -152,7 +152,15 @@ func (a clusterAdapter) Remove(ctx context.Context, name string) error {
 }
 
 // stateMachineAdapter converts the arguments of the node's StateMachine.
-type stateMachineAdapter struct{ membership.StateMachine }
+type stateMachineAdapter struct {
+	membership.StateMachine
+	node.Spooler
+}
+
+// UseSpool and the other methods of node.Spooler are for package cluster alone.
+func (a stateMachineAdapter) UseSpool(store Storage, damaged func(error)) error {
+	return a.Spooler.UseSpool(storageAdapter{store}, damaged)
+}
 
 func (a stateMachineAdapter) Admits(n Node) error {
 	return a.StateMachine.Admits(membership.Node(n))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/memory"
 	"github.com/shoalmq/shoal/internal/quota"
 )
@@ -292,6 +293,15 @@ func (c *config) validateTotals() error {
 			errs = append(errs, errors.New("shoal: WithTenantLimits: tenantOf is nil; it must name the tenant of a principal"))
 		}
 	}
+	if c.backlogLimit < 0 {
+		errs = append(errs, fmt.Errorf("shoal: WithBacklogLimit: %d is negative; 0 means no limit",
+			c.backlogLimit))
+	}
+	_, shared := engineStorage(c.storage).(kv.FencedStorage)
+	if c.backlogLimit > 0 && len(c.cluster) > 0 && shared {
+		errs = append(errs, errors.New("shoal: WithBacklogLimit: the nodes share a store, whose size "+
+			"no node knows; remove the limit, and set maxmemory in Redis"))
+	}
 	if c.backlogWindow < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithBacklogWindow: %d is negative; 0 is the default",
 			c.backlogWindow))
@@ -302,6 +312,16 @@ func (c *config) validateTotals() error {
 	}
 	return errors.Join(errs...)
 }
+
+// WithBacklogLimit limits the size of the queued messages that are on disk and not in memory: in a
+// [PagedStorage], or in the directory of a node, which has those of the whole cluster. Messages
+// count as for Limits.QueuedBytes, once for each session. The default, 0, is no limit.
+//
+// At the limit, a message of QoS 1 or 2 for a persistent session that is away or behind is refused
+// with Quota exceeded (0x97), and no subscriber gets it. An MQTT 3 publisher is disconnected.
+// Wills are not refused, and clients can still empty their queues. A node does the same, without this option, when its disk is
+// nearly full. Nodes that share a store cannot use the option; limit the store itself.
+func WithBacklogLimit(bytes int64) Option { return func(c *config) { c.backlogLimit = bytes } }
 
 // WithBacklogWindow sets how many messages of a backlog are read from the disk at a time. A client
 // that has fallen behind keeps about twice as many unsent messages in memory. The default, 0,

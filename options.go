@@ -47,6 +47,7 @@ type config struct {
 	memoryLimit         int64
 	fileReserve         int
 	writeDelay          time.Duration
+	backlogLimit        int64
 	backlogWindow       int
 	compat              engine.Compatibility
 	origins             []string

@@ -73,6 +73,11 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		float64(m.ExchangesOpen))
 	emit(gauge, "shoal_queued_bytes", "Bytes that wait in the queues of this node's sessions.",
 		float64(m.QueuedBytes))
+	emit(gauge, "shoal_backlog_bytes", "Bytes of queued messages that are only on disk.",
+		float64(m.BacklogBytes))
+	emit(gauge, "shoal_backlog_limit_bytes",
+		"Limit for shoal_backlog_bytes, at which messages are refused; 0 if there is none.",
+		float64(m.BacklogLimit))
 	emit(gauge, "shoal_retained_bytes", "Bytes of retained messages.", float64(m.RetainedBytes))
 	emit(gauge, "shoal_session_subscriptions",
 		"Subscriptions of this node's sessions, each counted.", float64(m.SessionSubscriptions))

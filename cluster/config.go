@@ -99,9 +99,9 @@ type Config struct {
 	// Two clusters can only be created by mistake if twice as many nodes start while the
 	// network is split into halves.
 	ExpectNodes int
-	// Dir is the directory for the replicated log and its snapshots. If it is empty, they are
-	// kept in memory. A node that restarts then copies everything from the other nodes, and all
-	// data is lost when all nodes are down at the same time.
+	// Dir is the directory for the replicated log, its snapshots, and the backlogs of persistent
+	// sessions. If it is empty, they are kept in memory. A node that restarts then copies
+	// everything from the other nodes, and all data is lost when all nodes are down at once.
 	Dir string
 	// NoLazySync syncs retained messages of QoS 0 to the disk within 50 ms, like all other entries
 	// of the log. By default they may wait for 250 ms, which spares flash memory.

@@ -51,7 +51,10 @@ func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration
 	if os.Getenv("CHAOS_PROXIES") == "" {
 		s = programtest.StartSwitch(t, outside+1, seed)
 	}
-	more := []string{"-raft-snapshot-bytes", fmt.Sprint(nemesis.SnapshotBytes(seed))}
+	more := []string{
+		"-raft-snapshot-bytes", fmt.Sprint(nemesis.SnapshotBytes(seed)),
+		"-backlog-window", fmt.Sprint(nemesis.BacklogWindow(seed)),
+	}
 	var store *redisServer
 	if redis {
 		store = newRedis(t, s)

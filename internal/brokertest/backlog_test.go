@@ -373,3 +373,39 @@ func TestPagedBacklogLosesWhatTheClientMayNoLongerRead(t *testing.T) {
 		require.EqualValues(t, 100, b.Metrics().Dropped[shoal.DropNotAuthorized])
 	})
 }
+
+func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 10_000
+		b := start(t, shoal.WithStorage(bolt.Open(t.TempDir()+"/db", bolt.WithNoSync())),
+			shoal.WithBacklogLimit(limit))
+		subscribeAndLeave(t, b, "away", 1, "t", "will")
+		live, _ := connectWith(t, b, persistent("live", true))
+		live.Subscribe(1, "t", "other", "will")
+		will := persistent("pub", true)
+		will.Will = &packets.Will{TopicName: "will", Payload: []byte("gone"), QoS: 1}
+		pub, _ := connectWith(t, b, will)
+		taken := 0
+		for ; pub.Publish(1, "t", numberedBody(taken)) == packets.Success; taken++ {
+			live.ExpectPublish("t", numberedBody(taken))
+			synctest.Wait()
+			require.Less(t, taken, limit/300)
+		}
+		require.InDelta(t, limit, b.Metrics().BacklogBytes, 500)
+		require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "t", "refused"))
+		err := b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1})
+		require.ErrorContains(t, err, "no room for more queued messages")
+		require.Equal(t, packets.Success, pub.Publish(1, "other", "taken"))
+		live.ExpectPublish("other", "taken")
+		pub.Close()
+		live.ExpectPublish("will", "gone")
+
+		away, _ := connectWith(t, b, persistent("away", false))
+		for i := range taken {
+			away.ExpectPublish("t", numberedBody(i))
+		}
+		away.ExpectPublish("will", "gone")
+		require.Zero(t, b.Metrics().BacklogBytes)
+		publishRange(t, b, "t", 0, 1)
+	})
+}

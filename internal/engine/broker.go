@@ -70,6 +70,7 @@ type Broker struct {
 	localWriter *kv.Writer
 	bodies      *spool.Bodies // those that sessions share in that Storage
 	pager       *pager
+	backlog     backlogLimit
 	cluster     *Cluster // nil without a cluster
 	counters    metrics.Counters
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off

@@ -119,7 +119,7 @@ func (b *Broker) publishWith(batch *Batch, m *Message, publisher string, origin 
 func (b *Broker) CannotPublish(m *Message, publisher string) bool {
 	batch := b.batchFor(m, publisher)
 	defer batch.releaseMessage()
-	return b.cannotStore(batch)
+	return b.needsFailingStore(batch)
 }
 
 // batchFor returns a Batch with which m is routed. Its owner calls releaseMessage.
@@ -140,17 +140,21 @@ func (batch *Batch) releaseMessage() {
 // returned ack.Pending, which is nil if the message is accepted already. If submit returns an
 // error, no session has the message.
 func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack.Pending, error) {
-	return b.submitWith(b.batchFor(m, publisher), m, publisher, origin)
+	batch := b.batchFor(m, publisher)
+	if b.exceedsBacklog(batch) {
+		batch.releaseMessage()
+		return nil, b.dropUnstored(m, publisher)
+	}
+	return b.submitWith(batch, m, publisher, origin)
 }
 
 // submitWith is submit with the result of batchFor, which it releases.
 func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *core.Origin) (
 	*ack.Pending, error,
 ) {
-	if b.cannotStore(batch) {
+	if b.needsFailingStore(batch) {
 		batch.releaseMessage()
-		b.dropUnstored(m, publisher)
-		return nil, errCannotStore
+		return nil, b.dropUnstored(m, publisher)
 	}
 	batch.routed.durability = ack.FirstSet(m.Durability, batch.routed.durability)
 	if batch.routed.durability != ack.DurabilityMemory {

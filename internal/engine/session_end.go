@@ -33,7 +33,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 	var left []core.Entry
 	paged := s.queue.Paged() != nil
 	if paged {
-		s.b.pager.watchExpiry(s)
+		s.b.pager.watch(s)
 	}
 	if !moved && !paged {
 		left = s.reserveRemaining()

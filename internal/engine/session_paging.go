@@ -67,6 +67,7 @@ type paging struct {
 	first   bool
 	whole   []func() (unlocked func()) // see whenWhole
 	inDoubt uint64                     // see spool.InDoubtKey
+	counted int                        // see countPaged
 	// restored is the last entry that the session had at its failover.
 	restored uint64
 	backlog  fsm.Backlog // only with a shared store
@@ -90,6 +91,17 @@ func (s *Session) mayPageOut() bool {
 	}
 	return s.isPersistent() && !s.limits.core.DropOldest && s.b.pager.store.Pages() &&
 		(s.phase == PhaseOwned || s.phase == PhaseTransferring)
+}
+
+// SpoolRoundBytes returns the size of new backlog at which a node writes it to its disk.
+func (b *Broker) SpoolRoundBytes() int64 {
+	if n := b.cfg.PageLen; n > 0 && n < 16 { // see shoal.WithBacklogWindow
+		return int64(n) << 8
+	}
+	if limit := b.cfg.BacklogLimit; limit > 0 { // what waits does not count yet
+		return min(spool.DefaultRoundBytes, limit/16+1)
+	}
+	return spool.DefaultRoundBytes
 }
 
 // RestoresWhole reports whether a failover must read whole queues; see mayPageOut.
@@ -123,7 +135,7 @@ func (s *Session) page(now int64) {
 			s.page(now)
 		}
 		s.b.journal.PagedChanged(s)
-		s.b.pager.watchExpiry(s)
+		s.b.pager.watch(s)
 	}))
 }
 
@@ -283,6 +295,7 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 		s.updateQueuedBytes()
 	}
 	s.b.journal.PagedChanged(s)
+	s.countPaged()
 	if s.queue.Paged() == nil {
 		whole := p.whole
 		p.whole = nil
@@ -291,7 +304,7 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 				unlocked = append(unlocked, later)
 			}
 		}
-		s.b.pager.watchExpiry(s)
+		s.b.pager.watch(s)
 		if len(whole) > 0 {
 			s.page(s.b.Nano())
 		}
@@ -360,7 +373,7 @@ func (s *Session) resumePaged(paged *core.Paged) {
 // beginPaging is called when a session from another node is complete. The caller holds s.mu.
 func (s *Session) beginPaging() {
 	if s.b.pager != nil {
-		s.b.pager.watchExpiry(s)
+		s.b.pager.watch(s)
 		s.page(s.b.Nano())
 	}
 }
@@ -372,8 +385,10 @@ func (s *Session) sharesBody(batch *Batch, e *core.Entry) bool {
 		e.Msg.ID.Origin > storedWillOrigin && s.stores(e)
 }
 
-// watchExpiry records when paged messages of a session expire. The caller holds s.mu.
-func (p *pager) watchExpiry(s *Session) {
+// watch records the size of the paged messages of a session, and when they expire. The caller holds
+// s.mu.
+func (p *pager) watch(s *Session) {
+	s.countPaged()
 	paged := s.queue.Paged()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,8 +31,22 @@ var errCannotStoreSubscription = &errs.Error{
 	Reason:     "the broker's store fails, and the subscription would have to be kept; subscribe again later",
 }
 
-// cannotStore reports whether the store fails and the routed message must be stored.
+// storeRefusal returns the error for a message for which cannotStore is true, and its reason.
+func (b *Broker) storeRefusal() (*errs.Error, metrics.DropReason) {
+	if writer := b.journal.KVWriter(); writer == nil || !writer.Refuses() && b.isBacklogFull() {
+		return errBacklogFull, metrics.DropBrokerFull
+	}
+	return errCannotStore, metrics.DropStoreAway
+}
+
+// cannotStore reports whether the routed message must be stored, and the store fails or the backlog
+// is at its limit.
 func (b *Broker) cannotStore(batch *Batch) bool {
+	return b.exceedsBacklog(batch) || b.needsFailingStore(batch)
+}
+
+// needsFailingStore reports whether the store fails and the routed message must be stored.
+func (b *Broker) needsFailingStore(batch *Batch) bool {
 	writer := b.journal.KVWriter()
 	if writer == nil || !writer.RefusesMore() {
 		return false
@@ -78,22 +92,25 @@ func mustStoreFor(t target, r *Routed) bool {
 // clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
 // may already have delivered the message, because the client must not consider it refused.
 func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) (connEnd, bool) {
-	c.dropPublish(p, metrics.DropStoreAway, errCannotStore.ReasonCode)
+	refusal, reason := c.b.storeRefusal()
+	c.dropPublish(p, reason, refusal.ReasonCode)
 	if end, ok := c.isOpen(); !ok {
 		return end, false
 	}
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
 	if p.QoS > 0 && (c.version < packets.V5 || mayBeOut) {
-		return connEnd{code: errCannotStore.ReasonCode, err: errCannotStore}, false
+		return connEnd{code: refusal.ReasonCode, err: refusal}, false
 	}
-	batch.reason = errCannotStore.Reason
-	return c.refusedPublish(batch, p, errCannotStore.ReasonCode)
+	batch.reason = refusal.Reason
+	return c.refusedPublish(batch, p, refusal.ReasonCode)
 }
 
-// dropUnstored reports a refused message of the program, or a refused will.
-func (b *Broker) dropUnstored(m *Message, publisher string) {
+// dropUnstored reports a refused message of the program, or a refused will, and returns the error.
+func (b *Broker) dropUnstored(m *Message, publisher string) error {
+	refusal, reason := b.storeRefusal()
 	b.Drop(metrics.DroppedEvent{
 		ClientID: publisher, TopicName: strings.Clone(m.TopicName), QoS: m.QoS,
-		Reason: metrics.DropStoreAway,
+		Reason: reason,
 	})
+	return refusal
 }

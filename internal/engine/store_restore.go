@@ -223,7 +223,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.pagingState().inDoubt = records.inDoubt
 	}
 	if s.queue.Paged() != nil {
-		b.pager.watchExpiry(s)
+		b.pager.watch(s)
 	}
 	s.enter(PhaseOwned)
 	s.setDurable(true)

@@ -269,15 +269,15 @@ func (s *State) Needed() Needed {
 	return n
 }
 
-// EachBacklog calls fn, with the State locked, for the filters of the sessions for which a message
-// would stay on the disk: those that have entries there, and those whose client is away.
-func (s *State) EachBacklog(fn func(filter string, away, spooled bool)) {
+// EachBacklog calls fn, with the State locked, for the encoded subscriptions of the sessions for
+// which a message would stay on the disk: those with entries there, and those whose client is away.
+func (s *State) EachBacklog(fn func(subscription []byte, away bool)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, sess := range s.sessions {
 		if away := sess.claimed == 0; sess.Expiry > 0 && (away || sess.spooled != nil) {
-			for filter := range sess.Subscriptions.Filters() {
-				fn(filter, away, sess.spooled != nil)
+			for _, subscription := range sess.Subscriptions.All() {
+				fn(subscription, away)
 			}
 		}
 	}

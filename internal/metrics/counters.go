@@ -20,6 +20,8 @@ type Snapshot struct {
 	SessionSubscriptions int
 	Subscriptions        int
 	QueuedBytes          int64
+	BacklogBytes         int64
+	BacklogLimit         int64
 	QueuedMessages       int
 	LongestQueue         int
 	RetainedMessages     int

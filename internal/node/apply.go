@@ -37,8 +37,12 @@ func (sm *stateMachine) Apply(index uint64, node string, cmd []byte) any {
 		return nil
 	}
 	result := n.State().Apply(index, node, cmd)
-	if err, failed := result.(error); failed && fsm.IsUnreadable(err) &&
-		!n.migration.wroteFirstFormat(node) {
+	if n.spool != nil {
+		n.spool.Applied()
+	}
+	if err, _ := result.(error); errors.Is(err, fsm.ErrSpool) {
+		n.halt(index, node, err)
+	} else if fsm.IsUnreadable(err) && !n.migration.wroteFirstFormat(node) {
 		n.halt(index, node, fmt.Errorf("a later version wrote it, or it is damaged (%w): start the "+
 			"version that the other nodes run, or start this node with an empty directory", err))
 	}
@@ -200,6 +204,9 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 		records = append(records, admission.AppendBan([]byte{snapBan}, &ban))
 	}
 	records = append(records, codec.AppendUint([]byte{snapMirrorIndex}, sm.Mirror().LastIndex()))
+	if sm.spool != nil {
+		sm.spool.BeforeSnapshot()
+	}
 	return sm.State().Snapshot(records), nil
 }
 
@@ -221,6 +228,9 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 		return err
 	}
 	n.migration.restore(nil)
+	if n.spool != nil {
+		n.spool.BeforeRestore(in)
+	}
 	if err := n.State().Restore(in, n.restoreRecord); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/membership"
 	"github.com/shoalmq/shoal/internal/replication"
+	"github.com/shoalmq/shoal/internal/spool"
 )
 
 // clusterNode is the part of a broker that acts for the cluster. It is the state machine of the
@@ -21,6 +22,7 @@ type clusterNode struct {
 	b         *engine.Broker
 	logStore  *replication.Store
 	placement placement
+	spool     *spool.Writer // nil unless backlogs are on this node's disk
 
 	remote    remoteRoutes
 	failovers failovers
@@ -48,6 +50,7 @@ func (n *clusterNode) chooseStore(writer *kv.FencedWriter) {
 		n.logStore.CommitTime = &n.b.Counters().CommitTime
 		n.placement = logPlacement{n}
 		n.b.UseStore(n.logStore)
+		n.b.UsePaging(logPages{n})
 		return
 	}
 	n.placement = sharedPlacement{n, writer}
@@ -61,6 +64,10 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	}
 	n.Spawn(n.leaveWhenHalted)
 	n.Spawn(n.failovers.run)
+	if n.spool != nil {
+		n.Spawn(n.spool.Run)
+		n.Spawn(n.watchDisk)
+	}
 	n.Spawn(func() { n.logStore.Run(n.Context()) })
 	n.Spawn(n.Routes().Run)
 	n.Spawn(n.Rounds().Run)

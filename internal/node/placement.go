@@ -53,15 +53,26 @@ type placement interface {
 // logPlacement is the placement of sessions in the replicated log.
 type logPlacement struct{ n *clusterNode }
 
-// All nodes have the whole session, so there is nothing to read, or to store before a move.
+// All nodes have the whole session, so there is nothing to store before a move.
 
 func (logPlacement) arrive(context.Context, *engine.Session, string) error { return nil }
 
-func (logPlacement) load(context.Context, *engine.FailoverSession) (bool, error) {
-	return true, nil
+func (p logPlacement) load(_ context.Context, in *engine.FailoverSession) (bool, error) {
+	err := p.n.readBacklog(in)
+	return err == nil, err
 }
 
-func (logPlacement) loadFailover(*failover) {}
+// loadFailover leaves out a session that cannot be read. This node has been evicted then, or its
+// disk is faulty so that it will be, and another node restores the session.
+func (p logPlacement) loadFailover(f *failover) {
+	read := f.sessions[:0]
+	for _, in := range f.sessions {
+		if p.n.readBacklog(&in) == nil {
+			read = append(read, in)
+		}
+	}
+	f.sessions = read
+}
 
 func (logPlacement) canWrite() bool { return false }
 

@@ -30,7 +30,8 @@ const keyAliases = "mqtt.options.capabilities.topic-alias-maximum"
 // isLimit reports whether key is a limit whose value in fresh setLimits can apply.
 func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 	switch key {
-	case "limits.memory", "limits.tenant-separator":
+	case "limits.memory", "limits.tenant-separator", "limits.backlog-bytes",
+		"limits.backlog-window":
 		return false
 	case keyAliases: // 0 disables topic aliases, which only a restart can change
 		return (a.MQTT.Options.Capabilities.TopicAliasMaximum == 0) ==

@@ -36,6 +36,8 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithSysInterval(sysInterval(l.MQTT.Options.SysTopicResendInterval)),
 		shoal.WithConnectionLimits(connectionLimits(&l.Limits)),
 		shoal.WithRateLimits(rateLimits(&l.Limits)),
+		shoal.WithBacklogLimit(int64(l.Limits.BacklogBytes)),
+		shoal.WithBacklogWindow(l.Limits.BacklogWindow),
 		shoal.WithFileReserve(l.Limits.FileReserve),
 		shoal.WithWriteDelay(cmp.Or(l.WriteDelay, -1)),
 	}

@@ -1,11 +1,15 @@
 package spool
 
 import (
+	"fmt"
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/formattest"
+	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
 	"github.com/shoalmq/shoal/internal/session"
 )
@@ -30,5 +34,19 @@ func TestFormat(t *testing.T) {
 		sample("entry with a shared body", EntryOp("s", &e))
 		NewBodies(func(ops ...kv.Op) { sample("body", ops[0]) }).Acquire(m)
 		sample("in doubt", InDoubtOp("s", 300))
+
+		store, long := &mapStore{spaces: map[string]map[string][]byte{}}, *m
+		long.ID.Number, long.Payload = 10, make([]byte, ShareFrom)
+		runs, _, err := OpenRuns(t.Context(), store)
+		require.NoError(t, err)
+		require.NoError(t, runs.Write(t.Context(), []fsm.Stretch{{Run: 301, Before: 302, Entries: []session.Entry{
+			{Msg: m, Seq: 503, QoS: 1}, {Msg: &long, Seq: 504, QoS: 1}, {Msg: &long, Seq: 505, QoS: 1},
+		}}}))
+		for _, space := range slices.Sorted(maps.Keys(store.spaces)) {
+			for i, key := range slices.Sorted(maps.Keys(store.spaces[space])) {
+				sample(fmt.Sprint("backlog of a node, ", space, " ", i),
+					kv.Op{Space: space, Key: []byte(key), Value: store.spaces[space][key]})
+			}
+		}
 	})
 }

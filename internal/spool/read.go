@@ -23,6 +23,11 @@ type Page struct {
 	InDoubt       uint64       // see InDoubtKey
 }
 
+// IsFull reports whether a page ends after so many entries, with this cost.
+func (p *Page) IsFull(entries, cost int) bool {
+	return p.Limit.Len > 0 && (entries >= p.Limit.Len || cost >= p.Limit.Bytes)
+}
+
 // Read returns the entries of a page with their bodies, and the number through which it has read.
 // It leaves out an entry whose body is missing.
 func Read(ctx context.Context, store kv.Storage, p Page,
@@ -38,7 +43,7 @@ func Read(ctx context.Context, store kv.Storage, p Page,
 		}
 		e.PossiblyDelivered = e.PossiblyDelivered || e.Seq <= p.InDoubt
 		entries, size = append(entries, e), size+e.Msg.Cost()+missing
-		if p.Limit.Len > 0 && (len(entries) >= p.Limit.Len || size >= p.Limit.Bytes) {
+		if p.IsFull(len(entries), size) {
 			through = e.Seq
 			return errEnough
 		}
@@ -60,18 +65,26 @@ func ReadBodies(ctx context.Context, store kv.Storage, entries []session.Entry,
 		if !e.SharesBody {
 			continue
 		}
-		want := bodyKey(e.Msg.ID)
-		err := store.Scan(ctx, kv.SpaceBodies, want, func(key, value []byte) error {
-			if bytes.Equal(key, want) {
-				e.Msg.Payload = bytes.Clone(value)
-			}
-			return errEnough
-		})
-		if err != nil && !errors.Is(err, errEnough) {
+		var err error
+		if e.Msg.Payload, err = get(ctx, store, kv.SpaceBodies, bodyKey(e.Msg.ID)); err != nil {
 			return nil, err
 		}
 	}
 	return slices.DeleteFunc(entries, func(e session.Entry) bool {
 		return e.SharesBody && len(e.Msg.Payload) == 0
 	}), nil
+}
+
+// get returns a copy of a value, nil if there is none.
+func get(ctx context.Context, store kv.Storage, space string, want []byte) (found []byte, err error) {
+	err = store.Scan(ctx, space, want, func(key, value []byte) error {
+		if bytes.Equal(key, want) {
+			found = bytes.Clone(value)
+		}
+		return errEnough
+	})
+	if errors.Is(err, errEnough) {
+		err = nil
+	}
+	return found, err
 }

@@ -21,16 +21,19 @@ func bodyKey(id session.ID) []byte {
 
 // EntryOp returns the Op that stores an entry, without its body if that is shared.
 func EntryOp(space string, e *session.Entry) kv.Op {
+	return kv.Op{Space: space, Key: entryKey(e.Seq), Value: appendEntry(nil, e)}
+}
+
+// appendEntry returns a new slice with prefix and the record of an entry.
+func appendEntry(prefix []byte, e *session.Entry) []byte {
 	m, shared := *e.Msg, 0
 	if e.SharesBody {
 		shared, m.Payload = len(m.Payload), nil
 	}
-	b := append(make([]byte, 0, 64+len(m.TopicName)+len(m.Publisher)+len(m.Payload)), version)
+	b := make([]byte, 0, 64+len(m.TopicName)+len(m.Publisher)+len(m.Payload))
+	b = append(append(b, prefix...), version)
 	b = codec.AppendUint(codec.AppendUint(b, uint64(m.ArrivedAt())>>arrivalShift), uint64(shared))
-	return kv.Op{
-		Space: space, Key: entryKey(e.Seq),
-		Value: record.AppendMessage(record.AppendEntryHead(b, e), &m),
-	}
+	return record.AppendMessage(record.AppendEntryHead(b, e), &m)
 }
 
 // arrivalShift drops the bits that Message.ArrivedAt does not have.

@@ -2,24 +2,22 @@ package bolt
 
 import (
 	"fmt"
-	"runtime/debug"
+
+	"github.com/shoalmq/shoal/internal/boltfile"
 )
 
-// guard calls fn, which uses bbolt, and converts a panic to an error. bbolt panics if a page is
-// damaged, and causes a memory fault if the file was truncated. All later calls return an error as
-// well, because bbolt may not have released its locks.
+// guard calls fn, which uses bbolt, and converts a panic to an error. All later calls return that
+// error as well; see boltfile.Guard.
 //
 // fn must not call functions of the caller of this package, because their panics are not caused by
 // the file.
-func (s *Store) guard(fn func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // this applies only to this goroutine
-	defer func() {
-		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %v", ErrDamaged, r)
-			s.mu.Lock()
-			s.failed = err
-			s.mu.Unlock()
-		}
-	}()
-	return fn()
+func (s *Store) guard(fn func() error) error {
+	damage, err := boltfile.Guard(fn)
+	if damage != nil {
+		err = fmt.Errorf("%w: %w", ErrDamaged, damage)
+		s.mu.Lock()
+		s.failed = err
+		s.mu.Unlock()
+	}
+	return err
 }

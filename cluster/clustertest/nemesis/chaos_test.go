@@ -13,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
@@ -35,12 +34,9 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 		kept := slices.DeleteFunc(slices.Clone(kinds), func(k nemesis.Kind) bool {
 			return k == nemesis.StoreEmpty
 		})
-		if store != nil && seed/3%2 == 0 && (len(kept) > 0 || len(kinds) == 0) {
+		if store != nil && nemesis.BacklogWindow(seed) > 0 && (len(kept) > 0 || len(kinds) == 0) {
 			store.Page()
 			kinds = kept
-			opts = append(opts, clustertest.WithBroker(func(int) []shoal.Option {
-				return []shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogWindow(1 + int(seed%3))}
-			}))
 		}
 		if name := os.Getenv("CHAOS_LOG"); name != "" {
 			f, err := os.Create(name)

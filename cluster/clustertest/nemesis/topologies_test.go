@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
@@ -48,6 +49,11 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 				c.Bootstrap, c.ExpectNodes, c.Voters = false, h.nodes, h.votersOf(seed)
 			}
 		}))
+	opts = append(opts, clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{
+			shoal.WithAnonymous(), shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
+		}
+	}))
 	if h.onDisk {
 		opts = append(opts, clustertest.WithDisk())
 	}

@@ -103,6 +103,9 @@
 // the sum of SnapshotBytes and the size of the snapshot that the node was sent. For a node that
 // answers promptly, the log may always grow by 32 MiB.
 //
+// A snapshot may refer to data in the node's directory, which is added when the snapshot is sent to
+// another node; see [Spooler].
+//
 // Entries and snapshots begin with a version byte, and a snapshot contains the level of the
 // cluster. Restore replaces the state of the running state machine. If the entry with a proposal
 // reaches this node only as a part of a snapshot, the proposal was applied but its result is

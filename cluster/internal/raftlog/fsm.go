@@ -25,10 +25,11 @@ type member struct {
 // fsm is the raft.FSM to which raft applies entries. It records which nodes are up, and gives
 // commands to the broker's state machine. Only Apply's goroutine changes the maps, with mu held.
 type fsm struct {
-	self  string
-	sm    shoal.StateMachine
-	peers Peers
-	log   *slog.Logger
+	self    string
+	sm      shoal.StateMachine
+	spooler Spooler // nil unless sm has a spool
+	peers   Peers
+	log     *slog.Logger
 	// These are called on Apply's goroutine, with what happens to this node's own batches and
 	// incarnations.
 	onOwnBatch  func(h batchHead, results []any, applied bool)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -88,23 +89,24 @@ const (
 
 // Log is the replicated log on one node.
 type Log struct {
-	cfg       Config
-	raft      *raft.Raft
-	started   atomic.Pointer[raft.Raft] // raft, for functions that raft calls while it starts
-	transport *transport.Transport
-	stores    *wal.Stores
-	identity  *transport.Identity
-	fsm       *fsm
-	batcher   *batcher
-	completer *completer
-	lease     *lease
-	addresses *transport.AddressBook
-	barriers  barriers
-	logGrowth logGrowth
-	inFlight  inFlight
-	clock     *clock
-	promised  promiseState
-	term      atomic.Pointer[leaderTerm] // nil unless this node is the leader
+	cfg        Config
+	raft       *raft.Raft
+	started    atomic.Pointer[raft.Raft] // raft, for functions that raft calls while it starts
+	transport  *transport.Transport
+	stores     *wal.Stores
+	unverified bool // the snapshot refers to more than was verified at the start
+	identity   *transport.Identity
+	fsm        *fsm
+	batcher    *batcher
+	completer  *completer
+	lease      *lease
+	addresses  *transport.AddressBook
+	barriers   barriers
+	logGrowth  logGrowth
+	inFlight   inFlight
+	clock      *clock
+	promised   promiseState
+	term       atomic.Pointer[leaderTerm] // nil unless this node is the leader
 	// ownIncarnation is the incarnation of this process. incarnation is the same while the node is
 	// up, and otherwise 0.
 	ownIncarnation   atomic.Uint64
@@ -181,7 +183,7 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	if l.cfg.NoLazySync {
 		isLazy = nil
 	}
-	l.stores, err = wal.Open(wal.Config{
+	err = l.openStores(wal.Config{
 		Dir: l.cfg.Dir, Node: l.cfg.Self.Name, Disk: l.cfg.Disk, NeedsSync: needsDisk,
 		IsLazy: isLazy, Logger: l.cfg.Logger,
 	})
@@ -202,6 +204,7 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 		Self: l.cfg.Self, Identity: l.identity, Addresses: l.addresses, Logs: l.stores.Logs,
 		Addr: l.cfg.Addr, Accept: l.cfg.Accept, CloseListener: l.cfg.CloseListener,
 		Find: l.address, Dial: l.cfg.Dial, ElectionTimeout: l.cfg.ElectionTimeout, Logger: hc,
+		Expand: l.fsm.sendExpanded,
 	})
 	fresh = !existing && !l.stores.Rebuilding
 	if fresh || l.stores.Rebuilding || l.stores.MayLackEntries {
@@ -257,6 +260,10 @@ func (l *Log) run(elected chan bool, fresh bool) {
 		l.wg.Go(func() { f(l.ctx) })
 	}
 	l.wg.Go(func() { l.stayUp(upCtx) })
+	if l.unverified {
+		// The state machine reports damage that concerns its present state.
+		l.wg.Go(func() { _ = l.verifySpool(l.ctx, math.MaxInt64) })
+	}
 	if l.stores.Health != nil {
 		l.wg.Go(func() { l.stores.Health.Watch(l.ctx, l.diskChanged) })
 	}

@@ -37,6 +37,7 @@ type snapshot struct {
 	write func(io.Writer) error
 	// isSuperseded reports whether the node has got a later state from a snapshot of the leader.
 	isSuperseded func() bool
+	spooler      Spooler // may be nil
 }
 
 // Snapshot implements raft.FSM.
@@ -51,7 +52,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	}
 	restores := f.restores.Load()
 	return &snapshot{
-		head: f.appendHead(nil), write: write,
+		head: f.appendHead(nil), write: write, spooler: f.spooler,
 		isSuperseded: func() bool { return f.restores.Load() != restores },
 	}, nil
 }
@@ -155,7 +156,10 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	if err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
-	return sink.Close()
+	if err = sink.Close(); err == nil && s.spooler != nil {
+		s.spooler.SnapshotStored()
+	}
+	return err
 }
 
 func (s *snapshot) writeTo(w io.Writer) error {
@@ -173,8 +177,13 @@ func (s *snapshot) writeTo(w io.Writer) error {
 // Release implements raft.FSMSnapshot.
 func (s *snapshot) Release() {}
 
+type byteReader interface {
+	io.Reader
+	io.ByteReader
+}
+
 // readHead reads version and head. After it, r is at the data of the state machine.
-func readHead(r *bufio.Reader) (h snapshotHead, err error) {
+func readHead(r byteReader) (h snapshotHead, err error) {
 	version, err := r.ReadByte()
 	if err != nil {
 		return h, fmt.Errorf("reading a snapshot: %w", err)
@@ -269,8 +278,9 @@ func (l *Log) compact(ctx context.Context) {
 			return
 		}
 		entries, bytes := l.logGrowth.entries.Load(), l.logGrowth.bytes.Load()
-		if entries < l.cfg.SnapshotEntries && bytes < l.cfg.SnapshotBytes || entries == 0 ||
-			time.Since(failed) < snapshotPause {
+		due := entries >= l.cfg.SnapshotEntries || bytes >= l.cfg.SnapshotBytes ||
+			l.fsm.spooler != nil && l.fsm.spooler.WantsSnapshot()
+		if !due || entries == 0 || time.Since(failed) < snapshotPause {
 			continue
 		}
 		// For followers that are a little behind, keep about as many bytes of log as have led to

@@ -357,16 +357,23 @@ func extendRequest(logs raft.LogStore, req *raft.AppendEntriesRequest) {
 	}
 }
 
-// InstallSnapshot implements raft.Transport. It records the size of the snapshot; see
-// FollowerNeeds.
+// InstallSnapshot implements raft.Transport. It sends the result of Config.Expand, and records its
+// size; see FollowerNeeds.
 func (t *Transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	f := t.follower(id, addr)
-	f.mu.Lock()
-	f.snapshotSize = uint64(req.Size)
-	f.mu.Unlock()
-	return t.NetworkTransport.InstallSnapshot(id, addr, req, resp, data)
+	send := func(data io.Reader, growth int64) error {
+		whole, f := *req, t.follower(id, addr)
+		whole.Size += growth
+		f.mu.Lock()
+		f.snapshotSize = uint64(whole.Size)
+		f.mu.Unlock()
+		return t.NetworkTransport.InstallSnapshot(id, addr, &whole, resp, data)
+	}
+	if t.expand == nil {
+		return send(data, 0)
+	}
+	return t.expand(data, send)
 }
 
 // A follower that gets a snapshot starts again and disconnects its clients. That must not happen

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -50,9 +51,16 @@ type Config struct {
 	Find func(name string) (addr string, err error)
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
+	// Expand calls send with a snapshot of this node in the form for another node, and with how much
+	// longer that is. It may be nil.
+	Expand Expander
+
 	ElectionTimeout time.Duration
 	Logger          hclog.Logger
 }
+
+// Expander is the type of Config.Expand.
+type Expander func(snapshot io.Reader, send func(whole io.Reader, growth int64) error) error
 
 var errNoVote = errors.New("this node has restarted without its log, or with less than it had, and does not vote before it has caught up")
 
@@ -68,6 +76,7 @@ type Transport struct {
 	*raft.NetworkTransport
 	layer       *streamLayer
 	logs        *snapshotLog
+	expand      Expander
 	local       *localRaft
 	consumer    chan raft.RPC
 	ctx         context.Context
@@ -108,6 +117,7 @@ func New(cfg Config) *Transport {
 		MaxPool:               pooledConns,
 		Timeout:               rpcTimeout,
 	}), layer, cfg.Logs)
+	t.expand = cfg.Expand
 	t.preVotes.validFor = preVoteLifetime(cfg.ElectionTimeout)
 	return t
 }

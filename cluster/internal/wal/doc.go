@@ -14,6 +14,7 @@
 //	votes        term, vote, cluster identity, and how far the log is known to be on disk
 //	log/         segments of about 16 MiB, named after their first index
 //	snapshots/   the last two snapshots, in raft's format with a checksum for the metadata
+//	backlog.db   the queues that snapshots refer to; see [Backlog]
 //	catching-up  exists while the log may lack entries that the node has acknowledged
 //	REBUILD      exists while the node copies everything again after damage
 //	damaged/     the files of the last damage
@@ -29,7 +30,10 @@
 //
 // # Damaged data
 //
-// All data has checksums, which Open verifies. A last entry that is incomplete or has a wrong
+// All data has checksums, which Open verifies, except for the backlog: damage that is found there
+// later is a fault of the disk, and leaves the file backlog.damaged for the next Open.
+//
+// A last entry that is incomplete or has a wrong
 // checksum is removed, because a crash or a loss of power can cause that. So can damage, and then
 // the node may have acknowledged the entry, so Open sets MayLackEntries. It also does so if the
 // last segment is full, since the next one may have been deleted.

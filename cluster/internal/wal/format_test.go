@@ -38,6 +38,8 @@ func TestFormat(t *testing.T) {
 	written := os.DirFS(cfg.Dir)
 	cfg.Dir = t.TempDir()
 	formattest.Check(t, func(f *formattest.File) {
+		f.Text("name of the backlog", backlogFile)
+		f.Bytes("record of the backlog", withSum([]byte("key"), []byte("value")))
 		f.Constants("files after damage", "RebuildFile")
 		f.Constants("files of a snapshot", "sumFile")
 		f.Text("checksum of a snapshot's metadata", checksum([]byte("metadata")))

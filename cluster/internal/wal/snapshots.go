@@ -114,7 +114,26 @@ func (s *snapshotSink) Close() error {
 	if err == nil {
 		err = writeMetaSum(filepath.Join(s.files.dir, s.ID()))
 	}
+	if err == nil {
+		s.files.dropLargeOlder()
+	}
 	return s.end(err)
+}
+
+// largeSnapshot is the size from which an older snapshot is not kept beside one of half its size.
+const largeSnapshot = 32 << 20
+
+// dropLargeOlder deletes the older snapshot if it is far larger than the newest. That is so for one
+// from the leader, which contains the backlog.
+func (f *snapshotFiles) dropLargeOlder() {
+	all, _ := f.SnapshotStore.List() // after an error, the next snapshot deletes it
+	if len(all) > 1 && all[1].Size > max(largeSnapshot, 2*all[0].Size) {
+		// The new name makes it incomplete at once, also if the node is killed now.
+		old := filepath.Join(f.dir, all[1].ID)
+		if os.Rename(old, old+tempSuffix) == nil {
+			_ = os.RemoveAll(old + tempSuffix) // otherwise sweep does
+		}
+	}
 }
 
 func (s *snapshotSink) Cancel() error { return s.end(s.SnapshotSink.Cancel()) }

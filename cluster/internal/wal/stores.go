@@ -45,6 +45,7 @@ type Stores struct {
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 	Health    *Health      // nil in memory
+	Backlog   *Backlog     // nil in memory
 	closer    func() error // nil in memory
 	// Rebuilding is set if the node must copy everything from the others before it votes.
 	// MayLackEntries is set if the end of its log may be missing.
@@ -147,6 +148,10 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	if err == nil {
 		err = checkComplete(dir, found, v, l, snapshots, log)
 	}
+	var backlog *Backlog
+	if err == nil {
+		backlog, err = openBacklog(dir, disk)
+	}
 	if err != nil {
 		l.freezeBound()
 		return nil, v, errors.Join(err, l.Close())
@@ -161,13 +166,14 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 		log.Error("the last entry of the replicated log is damaged and is removed; this node does not vote until it has caught up", "dir", l.dir, "after", l.last())
 	}
 	health := newHealth(dir, fs)
-	health.broken = l.writable
+	health.broken = func() error { return errors.Join(l.writable(), backlog.Damage()) }
+	s.Backlog, backlog.health = backlog, health
 	cache, err := raft.NewLogCache(cachedEntries, &monitoredLog{l, health})
 	if err != nil {
-		return nil, v, errors.Join(err, l.Close())
+		return nil, v, errors.Join(err, l.Close(), backlog.Close())
 	}
 	s.Logs, s.Stable, s.Snapshots, s.Health, s.closer = cache, &retryingVotes{v, disk, health},
-		snapshots, health, l.Close
+		snapshots, health, func() error { return errors.Join(l.Close(), backlog.Close()) }
 	return s, v, nil
 }
 

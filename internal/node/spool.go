@@ -1,0 +1,104 @@
+package node
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/ack"
+	"github.com/shoalmq/shoal/internal/engine"
+	"github.com/shoalmq/shoal/internal/fsm"
+	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/membership"
+	core "github.com/shoalmq/shoal/internal/session"
+	"github.com/shoalmq/shoal/internal/spool"
+)
+
+// If the sessions are in the replicated log and the node has a disk, their backlogs are on that
+// disk (package spool). A session of the engine then keeps only a window of its queue, and reads
+// the rest from the replicated state, as any other node could.
+
+// spoolLevel is the format level that has queues which are not in memory.
+const spoolLevel = 3
+
+// Spooler is the part of the state machine for a Replicator that offers room on its disk.
+// raftlog.Spooler has the documentation.
+type Spooler interface {
+	UseSpool(store kv.Storage, damaged func(error)) error
+	ExpandSnapshot(snapshot *bufio.Reader) (growth int64, write func(io.Writer) error)
+	SnapshotStored()
+	WantsSnapshot() bool
+}
+
+var _ Spooler = (*stateMachine)(nil)
+
+// UseSpool implements Spooler.
+func (sm *stateMachine) UseSpool(store kv.Storage, damaged func(error)) (err error) {
+	if sm.SharedWriter() != nil {
+		return nil
+	}
+	sm.spool, err = spool.NewWriter(sm.Context(), spool.Config{
+		State: sm.State(), Store: store, RoundBytes: sm.b.SpoolRoundBytes(), Now: sm.b.Nano,
+		Allowed: func() bool { return sm.HasLevel(spoolLevel) }, Serving: sm.Replicator().Serving,
+		Damaged: damaged, Logger: sm.Log(),
+	})
+	return err
+}
+
+// ExpandSnapshot implements Spooler.
+func (sm *stateMachine) ExpandSnapshot(snapshot *bufio.Reader) (int64, func(io.Writer) error) {
+	if sm.spool == nil {
+		return 0, nil
+	}
+	return sm.spool.ExpandSnapshot(snapshot)
+}
+
+// SnapshotStored implements Spooler.
+func (sm *stateMachine) SnapshotStored() {
+	if sm.spool != nil {
+		sm.spool.SnapshotStored()
+	}
+}
+
+// WantsSnapshot implements Spooler.
+func (sm *stateMachine) WantsSnapshot() bool { return sm.spool != nil && sm.spool.WantsSnapshot() }
+
+// watchDisk tells the engine how much room the disk has, while there is a backlog on it.
+func (n *clusterNode) watchDisk() {
+	for n.Sleep(time.Second) {
+		var disk membership.Disk
+		reporter, ok := n.Replicator().(membership.Reporter)
+		if bytes, _ := n.b.BacklogBytes(); ok && bytes > 0 {
+			disk = reporter.Report().Disk
+		}
+		n.b.ObserveDisk(disk.FreeBytes, disk.TotalBytes)
+	}
+}
+
+// logPages is the engine.PagedStore for sessions in the replicated log. A node without a disk pages
+// nothing out, but may get a session from a node that has.
+type logPages struct{ n *clusterNode }
+
+func (p logPages) Pages() bool { return p.n.spool != nil && p.n.HasLevel(spoolLevel) }
+
+func (p logPages) AfterCommit(a *ack.Pending) { p.n.logStore.Enqueue(a, ack.DurabilityQuorum) }
+
+func (p logPages) ReadPage(_ context.Context, page spool.Page,
+) (entries []core.Entry, through uint64, err error) {
+	through, size := page.Through, 0
+	within := fsm.Range{From: page.From, Through: page.Through}
+	err = p.n.State().EachEntry(p.n.Name(), page.ClientID, within, func(e core.Entry) bool {
+		entries, size = append(entries, e), size+e.Msg.Cost()
+		if page.IsFull(len(entries), size) {
+			through = e.Seq
+		}
+		return through != e.Seq
+	})
+	return entries, through, err
+}
+
+// readBacklog completes a session of this node with what is on the disk.
+func (n *clusterNode) readBacklog(in *engine.FailoverSession) error {
+	return n.State().ReadBacklog(n.Name(), in, n.b.RestoresWhole())
+}
