@@ -212,6 +212,8 @@ type Customs struct {
 type Redis struct {
 	Options RedisOptions `key:"options"`
 	Prefix  string       `key:"prefix" default:"shoal" doc:"prefix of all keys in Redis"`
+
+	QueuesInMemory bool `key:"queues-in-memory" doc:"keep backlogs in memory as well, so that they survive if Redis loses its data; set it on all nodes or on none"`
 }
 
 // RedisOptions says how to connect to Redis.

@@ -33,7 +33,8 @@ import (
 // and returns to step 2. It does the same if the old node has restarted, since that node no longer
 // knows of the move. The replicated log refuses the move if the restart comes later still.
 //
-// If the new node fails before step 4, the old node still has the session.
+// If the new node fails before step 4, the old node still has the session. A client without a
+// session needs only the claim and the move, which may be one command; see fsm.Claim.BeginCommand.
 
 // Claim makes this node the owner of a ClientID. If another node has the session, Claim fetches it,
 // or ends it on a clean start. The session returned is nil if there is none. The caller has the

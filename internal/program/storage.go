@@ -45,13 +45,15 @@ var fileIn = map[int]string{storeBolt: "mqtt.db", storeBadger: "badger"}
 
 // redisStore returns the store for storage-way 3, and its URL without the password, for the log.
 func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
-	prefix := redis.WithPrefix(l.Redis.Prefix + ":")
+	var options []redis.Option
+	if l.StorageURL == "" || l.Given("redis.prefix") {
+		options = append(options, redis.WithPrefix(l.Redis.Prefix+":"))
+	}
+	if l.Redis.QueuesInMemory {
+		options = append(options, redis.WithQueuesInMemory())
+	}
 	if l.StorageURL != "" {
-		where := redact.URL(l.StorageURL)
-		if l.Given("redis.prefix") {
-			return redis.Open(l.StorageURL, prefix), where
-		}
-		return redis.Open(l.StorageURL), where
+		return redis.Open(l.StorageURL, options...), redact.URL(l.StorageURL)
 	}
 	o := l.Redis.Options
 	u := url.URL{Scheme: "redis", Host: o.Addr, Path: "/" + strconv.Itoa(o.DB)}
@@ -61,7 +63,7 @@ func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
 	if o.Username != "" || o.Password != "" {
 		u.User = url.UserPassword(o.Username, o.Password)
 	}
-	return redis.Open(u.String(), prefix), u.Redacted()
+	return redis.Open(u.String(), options...), u.Redacted()
 }
 
 // SingleStorage returns the store of a single broker, and a description for the log. The store is
