@@ -175,7 +175,7 @@ func TestBatchesKeepTheirOrderOverTCP(t *testing.T) {
 			Logger: slog.New(slog.DiscardHandler), Level: func() int { return plainLevel },
 		})
 		m.Start()
-		defer m.Close()
+		t.Cleanup(m.Close)
 		meshes[name], addrs[name] = m, l.Addr().String()
 	}
 	a := meshes["a"]

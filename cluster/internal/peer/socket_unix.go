@@ -56,7 +56,7 @@ func (s *socket) read(b []byte) (int, error) {
 	s.in.b = b
 	err := s.conn.Read(s.in.try)
 	s.in.b = nil
-	if err = cmp.Or(err, s.in.err); err != nil {
+	if err := cmp.Or(err, s.in.err); err != nil {
 		return 0, err
 	}
 	if s.in.n == 0 {
