@@ -81,7 +81,7 @@ func TestRedisOptions(t *testing.T) {
 	port := programtest.FreePorts(t, 1)[0]
 	conf := func(password string) string {
 		return write(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf("storage-way: 3\n"+
-			"mqtt: {tcp: ':%d', ws: '', http: ''}\nredis: {prefix: comqtt, "+
+			"mqtt: {tcp: ':%d', ws: '', http: ''}\nredis: {prefix: comqtt, queues-in-memory: true, "+
 			"options: {addr: '%s', username: ann, password: %s, db: 2}}\n", port, server.Addr(), password))
 	}
 	status, _, said := single.Output(t, "", "-conf", conf("wrong"))
@@ -93,6 +93,13 @@ func TestRedisOptions(t *testing.T) {
 	keys, err := server.Redis("-n", "2", "KEYS", "comqtt:*")
 	require.NoError(t, err)
 	require.Contains(t, keys, "comqtt:")
+	away := programtest.Connect(t, port, "away", true)
+	away.Subscribe("queued", 1)
+	away.Close()
+	programtest.Connect(t, port, "c", false).Publish("queued", 1, false, "y")
+	_, err = server.Redis("FLUSHALL")
+	require.NoError(t, err)
+	programtest.Connect(t, port, "away", true).Receive("queued", "y")
 	p.Interrupt(t)
 }
 

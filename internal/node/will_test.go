@@ -389,6 +389,24 @@ func TestWillOfALateClaimIsCancelled(t *testing.T) {
 	})
 }
 
+// A claim that begins a session is applied after its CONNECT has timed out. The session is ended,
+// so that its ClientID does not stay reserved.
+func TestSessionOfALateClaimIsEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newTestNode(t)
+		defer n.cancel()
+		n.useCluster(lateLog{singleNodeCluster{n.stub(), n.State()}})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := n.proposeClaim(ctx, &fsm.Claim{ClientID: "m"}, true)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		time.Sleep(time.Minute)
+		require.True(t, n.State().IsOwner("self", "m"))
+		time.Sleep(time.Minute)
+		require.Nil(t, n.State().Placement("m"))
+	})
+}
+
 // Guarantee 5: the client has connected to a failed node again, and the store still has the time at
 // which it had disconnected before. Neither its session nor the delay of its will count from then.
 func TestTimeOfAnEarlierDisconnectionDoesNotCount(t *testing.T) {
