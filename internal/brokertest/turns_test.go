@@ -3,12 +3,10 @@ package brokertest
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"net/http/httptest"
 	"os"
 	"runtime"
 	"strings"
@@ -21,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/internal/behaviourtest"
 	"github.com/shoalmq/shoal/internal/listen"
 	"github.com/shoalmq/shoal/internal/longtest"
@@ -91,11 +90,10 @@ func TestBehaviourTLS(t *testing.T) {
 // tlsConfigs returns the configurations of a server on 127.0.0.1 and of its client.
 func tlsConfigs(t *testing.T) (server, client *tls.Config) {
 	t.Helper()
-	s := httptest.NewTLSServer(nil)
-	defer s.Close()
-	roots := x509.NewCertPool()
-	roots.AddCert(s.Certificate())
-	return &tls.Config{Certificates: s.TLS.Certificates}, &tls.Config{RootCAs: roots}
+	a := authtest.NewAuthority(t)
+	// The cases make thousands of connections, so the handshake is a cheap one.
+	return &tls.Config{Certificates: []tls.Certificate{a.Issue(t, nil)}},
+		&tls.Config{RootCAs: a.Pool, CurvePreferences: []tls.CurveID{tls.CurveP256}}
 }
 
 type onAcknowledged func(shoal.AcknowledgedEvent)
@@ -236,6 +234,28 @@ func TestStuckClientsOnSocketsDelayNobodyElse(t *testing.T) {
 			10*time.Second, time.Millisecond)
 		requireServed(t, b)
 	})
+}
+
+// PUBACKs that are queued together keep their place among the other answers [MQTT-4.6.0-2].
+func TestAnswersToOneWriteKeepTheirOrder(t *testing.T) {
+	c := connect(t, start(t), "c")
+	publish := func(qos packets.QoS, id uint16, topic string) packets.Packet {
+		return &packets.Publish{TopicName: topic, QoS: qos, PacketID: id}
+	}
+	c.SendRaw(encoded(t, packets.V5, publish(1, 1, "t"), publish(1, 2, "t"), &packets.PingReq{},
+		publish(1, 3, "t"), publish(1, 4, "$SYS/refused"), publish(1, 5, "t"), publish(2, 6, "t"),
+		publish(1, 7, "t"), &packets.Unsubscribe{PacketID: 8, TopicFilters: []string{"t"}}))
+	pubAcks := func(ids ...uint16) {
+		for _, id := range ids {
+			require.Equal(t, id, mqtttest.Expect[*packets.PubAck](c).PacketID)
+		}
+	}
+	pubAcks(1, 2)
+	c.Expect(packets.TypePingResp)
+	pubAcks(3, 4, 5)
+	c.Expect(packets.TypePubRec)
+	pubAcks(7)
+	c.Expect(packets.TypeUnsubAck)
 }
 
 // The deadlines of sockets without a goroutine, in real time.

@@ -9,12 +9,16 @@ import (
 // another node, and went nowhere else. The other node accepts or refuses all of them together, so
 // one ack.Pending is enough for them, and their acknowledgements are queued together.
 //
+// Consecutive QoS 1 messages whose acknowledgements wait for nothing are a run as well. That saves
+// taking the locks of the publisher's session and connection for each.
+//
 // A run ends at the latest when the Batch is flushed. Any other answer to the client must end it
 // before, since acknowledgements are sent in the order of the packets.
 type ackRun struct {
 	batch any          // identifies the batch
-	wait  *ack.Pending // nil if no run is open; an open run holds one count of it
+	wait  *ack.Pending // nil if no such run is open; an open run holds one count of it
 	ids   []uint16     // packet identifiers
+	ready []AckSlot    // the run that waits for nothing; empty unless wait is nil
 	// room is how many more messages the Receive Maximum of the session allowed when it was last
 	// asked. begun are those among them that the session has not counted yet.
 	room, begun int
@@ -24,7 +28,7 @@ type ackRun struct {
 // begin is core.Session.Begin without the session's lock. It returns false if the session must be
 // asked.
 func (run *ackRun) begin() bool {
-	if run.wait == nil || run.begun >= run.room {
+	if run.wait == nil && len(run.ready) == 0 || run.begun >= run.room {
 		return false
 	}
 	run.begun++
@@ -63,11 +67,38 @@ func (c *Conn) joinRun(batch *Batch, id uint16) {
 	run.ids = append(run.ids, id)
 }
 
+// queueReadyAcks ends a run that waits for nothing.
+func (c *Conn) queueReadyAcks(batch *Batch) {
+	s, run := c.s, &batch.run
+	s.mu.Lock()
+	if s.serves(c) {
+		s.queue.BeginMore(run.begun)
+		c.mu.Lock()
+		for i := range run.ready {
+			if len(c.acks.waiting()) == 0 {
+				c.appendAck(&run.ready[i])
+			} else {
+				c.acks.push(run.ready[i])
+			}
+		}
+		c.releaseAcks()
+		if c.markDirty() {
+			batch.dirty = append(batch.dirty, c)
+		}
+		c.mu.Unlock()
+	}
+	s.mu.Unlock()
+	run.ready, run.room, run.begun = run.ready[:0], run.room-run.begun, 0
+}
+
 // endRun queues the acknowledgements of the run. They are sent when the other node has accepted the
 // messages. If this node may have lost its lease meanwhile, there are no acknowledgements, as in
 // Conn.closeWithoutAck. The caller holds no lock.
 func (batch *Batch) endRun() {
 	run, c := &batch.run, batch.conn
+	if len(run.ready) > 0 {
+		c.queueReadyAcks(batch)
+	}
 	a := run.wait
 	if a == nil {
 		return
@@ -78,7 +109,7 @@ func (batch *Batch) endRun() {
 	} else {
 		c.queueRunAcks(run, c.timeAck(batch))
 	}
-	*run = ackRun{ids: run.ids[:0], room: run.room - run.begun}
+	*run = ackRun{ids: run.ids[:0], ready: run.ready, room: run.room - run.begun}
 	a.Finish(packets.Success)
 }
 

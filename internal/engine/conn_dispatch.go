@@ -21,6 +21,9 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) (connEnd
 	if h.Type == packets.TypePublish {
 		return c.handlePublish(batch, h, body)
 	}
+	if h.Type != packets.TypePubAck {
+		batch.endRun() // answers leave in the order of the packets
+	}
 	if len(body) == 2 && h.Type >= packets.TypePubAck && h.Type <= packets.TypePubComp {
 		if id := uint16(body[0])<<8 | uint16(body[1]); id != 0 {
 			c.handleAck(batch, h.Type, id, packets.Success) // the usual form, without properties
@@ -84,7 +87,10 @@ var pingResp = [2]byte{byte(packets.TypePingResp) << 4, 0}
 func (c *Conn) handleAck(batch *Batch, t packets.Type, id uint16, code packets.ReasonCode) {
 	switch t {
 	case packets.TypePubAck:
-		c.s.acknowledged(batch, func() { c.s.queue.PubAck(id, code) })
+		c.s.acknowledged(batch, func() {
+			c.s.queue.PubAck(id, code)
+			c.handleFollowingPubAcks()
+		})
 	case packets.TypePubRec:
 		c.handlePubRec(batch, id, code)
 	case packets.TypePubRel:
@@ -93,6 +99,24 @@ func (c *Conn) handleAck(batch *Batch, t packets.Type, id uint16, code packets.R
 		c.s.acknowledged(batch, func() { c.s.queue.PubComp(id) })
 	}
 	c.observeAcknowledged(batch)
+}
+
+// maxFollowingPubAcks limits the time for which publishers wait for the session's lock.
+const maxFollowingPubAcks = 256
+
+// handleFollowingPubAcks handles the short PUBACKs that come next in the reader's buffer, unless
+// somebody observes them. That saves taking the session's lock for each. The caller holds it.
+func (c *Conn) handleFollowingPubAcks() {
+	if len(c.b.hooks.Acknowledged) > 0 || c.b.tracer.On() {
+		return
+	}
+	for range maxFollowingPubAcks {
+		id := c.rd.NextPubAck()
+		if id == 0 {
+			return
+		}
+		c.s.queue.PubAck(id, packets.Success)
+	}
 }
 
 // decode decodes all packets except for PUBLISH and the short form of acknowledgements.

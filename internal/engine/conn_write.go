@@ -71,8 +71,11 @@ func (c *Conn) Flush() {
 	// this goroutine has other connections to flush.
 	for range 4 {
 		c.takeOut(batch)
+		stalled := c.stalled
 		c.mu.Unlock()
-		c.pumpStalled()
+		if stalled {
+			c.pumpStalled()
+		}
 		all, err := c.wr.Try(batch)
 		if err != nil {
 			c.endWrite(batch, err)
@@ -83,8 +86,12 @@ func (c *Conn) Flush() {
 			return
 		}
 		batch.Release()
-		c.pumpStalled()
 		c.mu.Lock()
+		if c.stalled {
+			c.mu.Unlock()
+			c.pumpStalled()
+			c.mu.Lock()
+		}
 		if c.out.Len() == 0 {
 			c.writing = false
 			c.wakeIdle()

@@ -324,7 +324,8 @@ func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter str
 	r := &batch.routed
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
-			s.ensureRare().Early = append(s.readRare().Early, Collected{Entry: e})
+			rare := s.ensureRare()
+			rare.Early = append(rare.Early, Collected{Entry: e})
 		} else {
 			s.collect(e, filter, r.origin)
 		}

@@ -302,10 +302,13 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 		c.published(p)
 		return connEnd{}, true
 	}
-	batch.endRun()
 	slot := AckSlot{ID: id, Type: packets.TypePubAck, began: c.timeAck(batch)}
 	if qos == 2 {
 		slot.Type = packets.TypePubRec
+	}
+	ready := qos == 1 && batch.routed.wait == nil
+	if !ready || batch.run.wait != nil {
+		batch.endRun()
 	}
 	if batch.routed.leaseInDoubt || batch.leaseInDoubt {
 		return c.closeWithoutAck(batch, slot), false
@@ -314,7 +317,11 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 		slot.code = packets.NoMatchingSubscribers
 	}
 	batch.throttleFor, batch.overfull = batch.routed.delay, batch.routed.overfull
-	c.ackPublish(batch, slot, batch.routed.wait)
+	if ready {
+		batch.run.ready = append(batch.run.ready, slot)
+	} else {
+		c.ackPublish(batch, slot, batch.routed.wait)
+	}
 	c.published(p)
 	return connEnd{}, true
 }

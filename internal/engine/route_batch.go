@@ -87,7 +87,13 @@ func (batch *Batch) publisher() uint64 {
 
 // updateClock updates the time.
 func (batch *Batch) updateClock() {
-	batch.now, batch.nano, batch.served = time.Now(), batch.b.Nano(), false
+	b := batch.b
+	batch.now, batch.served = time.Now(), false
+	if b.cfg.Clock == nil && !b.began.IsZero() { // Broker.Nano, without reading the clock again
+		batch.nano = b.began.UnixNano() + int64(batch.now.Sub(b.began))
+	} else {
+		batch.nano = b.Nano()
+	}
 }
 
 // serving reports whether this node may accept messages. It asks once for all packets that arrived

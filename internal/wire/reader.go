@@ -2,6 +2,7 @@ package wire
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"io"
 	"net"
@@ -214,6 +215,21 @@ func (r *Reader) Next() (h packets.FixedHeader, body []byte, ok bool, err error)
 	body = r.buf[r.r+h.Size : r.r+size : r.r+size]
 	r.r += size
 	return h, body, true, nil
+}
+
+// NextPubAck is Next for a PUBACK that has nothing but a valid packet identifier, which it returns.
+// If anything else comes next, it returns 0 and takes nothing.
+func (r *Reader) NextPubAck() (id uint16) {
+	const first, size = byte(packets.TypePubAck) << 4, 4
+	b := r.buf[r.r:r.w]
+	if len(b) < size || b[0] != first || b[1] != size-2 {
+		return 0
+	}
+	if id = binary.BigEndian.Uint16(b[2:]); id != 0 {
+		r.Traffic.Add(first, size)
+		r.r += size
+	}
+	return id
 }
 
 // Release gives the buffer back if it holds no bytes.

@@ -369,3 +369,23 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+// NextPubAck takes only the short form, and leaves everything else to Next.
+func TestNextPubAck(t *testing.T) {
+	for rest, want := range map[string]uint16{
+		"\x40\x02\x01\x02": 0x102, "\x40\x02\x00\x00": 0, "\x40\x02\x01": 0,
+		"\x41\x02\x00\x01": 0, "\x50\x02\x00\x01": 0, "\x40\x03\x00\x01\x80": 0,
+	} {
+		a, b := pairs["pipe"](t)
+		go func() { _, _ = a.Write([]byte(rest)) }()
+		r := NewReader(b, new(outbox.Pool), 100)
+		require.NoError(t, r.Fill())
+		require.Equal(t, want, r.NextPubAck(), "%q", rest)
+		if want == 0 {
+			require.Equal(t, len(rest), r.Buffered())
+		} else {
+			require.Zero(t, r.Buffered())
+			require.Equal(t, outbox.Traffic{Packets: 1, Bytes: 4}, r.Traffic)
+		}
+	}
+}
