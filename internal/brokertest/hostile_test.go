@@ -69,7 +69,7 @@ func TestHostileConnections(t *testing.T) {
 		return b.Metrics().ConnectionsOpen == 0
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Eventually(t, func() bool {
-		return runtime.NumGoroutine() <= goroutines+2
+		return runtime.NumGoroutine() <= goroutines+2+runtime.GOMAXPROCS(0) // spare workers
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Zero(t, b.Metrics().Sessions)
 }

@@ -357,4 +357,5 @@ func (c *turnConn) SetReadDeadline(t time.Time) error {
 func (*turnConn) TryWrite([]byte) (int, error) { return 0, nil }
 func (c *turnConn) Detach()                    { c.detached.Store(true) }
 func (*turnConn) Wake()                        {}
+func (*turnConn) AwaitWrite() error            { return nil }
 func (*turnConn) Later(h poll.Handler)         { go h.Ready() }

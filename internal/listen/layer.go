@@ -30,9 +30,8 @@ type layer struct {
 	// written. Its caller offers them again, and so waits for the backlog. Only writes use it.
 	encoded int
 
-	mu       sync.Mutex // held during TryWrite of the connection below, which does not block
-	backlog  []byte
-	flushing bool // flush is writing an earlier part of the backlog
+	mu      sync.Mutex // held during TryWrite of the connection below, which does not block
+	backlog []byte
 }
 
 // encoder writes to the backlog of a layer.
@@ -57,8 +56,8 @@ func (l *layer) push(b []byte) {
 func (l *layer) tryFlush() (left int, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.flushing || l.backlog == nil {
-		return len(l.backlog), nil
+	if l.backlog == nil {
+		return 0, nil
 	}
 	n, err := l.Conn.TryWrite(l.backlog)
 	if n == len(l.backlog) {
@@ -79,23 +78,6 @@ func (l *layer) flushAnswers() error {
 	return nil
 }
 
-// flush writes the backlog, and waits for the client. After an error, nothing more can be written.
-func (l *layer) flush() error {
-	for {
-		l.mu.Lock()
-		b := l.backlog
-		l.backlog, l.flushing = nil, b != nil
-		l.mu.Unlock()
-		if b == nil {
-			return nil
-		}
-		if _, err := l.Conn.Write(b); err != nil {
-			return err
-		}
-		buffers.Put(b)
-	}
-}
-
 // tryWrite is TryWrite, which encodes up to piece bytes at a time.
 func (l *layer) tryWrite(e encoder, b []byte, piece int) (written int, err error) {
 	for written < len(b) {
@@ -112,20 +94,18 @@ func (l *layer) tryWrite(e encoder, b []byte, piece int) (written int, err error
 	return written, nil
 }
 
-// write is tryWrite that waits.
+// write is tryWrite that waits. The bytes stay in the backlog meanwhile, so that the reader can
+// always send them, and a close frame after them.
 func (l *layer) write(e encoder, b []byte, piece int) (written int, err error) {
-	for written < len(b) {
-		n, err := l.encodeNext(e, b[written:], piece)
-		if err == nil {
-			err = l.flush()
-		}
-		if err != nil {
+	for {
+		n, err := l.tryWrite(e, b[written:], piece)
+		if written += n; err != nil || written == len(b) {
 			return written, err
 		}
-		l.encoded -= n
-		written += n
+		if err := l.AwaitWrite(); err != nil {
+			return written, err
+		}
 	}
-	return written, nil
 }
 
 // encodeNext returns how many bytes at the beginning of b are in the backlog, at least one.

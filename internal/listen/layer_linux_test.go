@@ -211,6 +211,43 @@ func TestFramesInTurns(t *testing.T) {
 	}
 }
 
+// takes is a connection that takes so many bytes, and calls waiting while a write waits.
+type takes struct {
+	poll.Conn
+	room    int
+	got     []byte
+	waiting func()
+}
+
+func (c *takes) TryWrite(b []byte) (int, error) {
+	n := min(len(b), c.room)
+	c.got, c.room = append(c.got, b[:n]...), c.room-n
+	return n, nil
+}
+
+func (c *takes) AwaitWrite() error { c.waiting(); return nil }
+func (*takes) Close() error        { return nil }
+
+type plain struct{ *layer }
+
+func (p plain) encode(b []byte) error { p.push(b); return nil }
+
+// The answer to a close frame is sent although the writer has not noticed yet that there is room.
+func TestCloseDoesNotDependOnTheWriter(t *testing.T) {
+	below := &takes{room: 2}
+	l := &layer{Conn: below}
+	below.waiting = func() {
+		below.room = 100
+		l.push([]byte(", close"))
+		require.NoError(t, l.closeBelow())
+		require.Equal(t, "data, close", string(below.got))
+	}
+	n, err := l.write(plain{l}, []byte("data"), 100)
+	require.NoError(t, err)
+	require.Equal(t, 4, n)
+	require.Equal(t, "data, close", string(below.got))
+}
+
 // No coroutine is left behind, which TestMain checks.
 func TestConnectionEndsWithinAFrame(t *testing.T) {
 	for _, frame := range []string{masked(0x82, "data"), masked(0x89, "ping")} {

@@ -25,6 +25,8 @@ type Conn interface {
 	// TryWrite writes as much of b as is possible without waiting. The next write must begin with
 	// the rest.
 	TryWrite(b []byte) (int, error)
+	// AwaitWrite waits until TryWrite may take more. It fails like Write.
+	AwaitWrite() error
 	// Wake ends the next AwaitRead or causes another turn, as if bytes had arrived. A layer above
 	// calls it if it holds bytes that were not read.
 	Wake()

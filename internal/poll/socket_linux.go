@@ -321,6 +321,9 @@ func (s *socket) Write(b []byte) (written int, err error) {
 	}
 }
 
+// AwaitWrite implements Conn.
+func (s *socket) AwaitWrite() error { return s.awaitWrite(true) }
+
 // awaitWrite checks the write deadline. If the socket is full, it first waits for room.
 func (s *socket) awaitWrite(full bool) error {
 	if full {
