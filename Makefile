@@ -114,7 +114,7 @@ backlog:
 # Shoal beside a relay, and beside mosquitto and mochi (`make mochi`) where they are installed. Linux only. ROWS, ONLY, RUNS and
 # DURATION narrow it down; see docs/performance.md. `make growth` has Shoal's costs at 1, 10 and 100 times the size, and with 1 to 7 nodes.
 RESULTS ?= $(BIN)/results
-growth: RUNS ?= 3
+growth: RUNS ?= 1
 compare growth:
 	go build -o $(RESULTS)/ ./cmd/shoal ./internal/loadtest/mqttload
 	PATH="$(BIN):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \

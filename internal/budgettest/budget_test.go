@@ -213,7 +213,7 @@ func TestBytesPerFilter(t *testing.T) {
 			var clients [10]client
 			for i := range clients {
 				clients[i] = b.connect(device(i), false)
-				defer clients[i].close()
+				t.Cleanup(clients[i].close)
 			}
 			withinBudget(t, bytesForEach(5000, func(i int) {
 				clients[i%len(clients)].subscribe(t, fmt.Sprintf(format, i%100, i/100))

@@ -159,7 +159,8 @@ func outsideMountError(mount string) error {
 func (sub *Subscription) accessRequest(r *Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
 	return AccessRequest{
-		Action: ActionSubscribe, Topic: sub.match(), QoS: sub.qos, Group: share.Group, Restriction: r,
+		Action: ActionSubscribe, Topic: sub.match(), QoS: sub.qos, Group: share.Group,
+		Restriction: r,
 	}
 }
 

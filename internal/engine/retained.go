@@ -257,7 +257,8 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 		return replayContinue
 	}
 	e := core.Entry{
-		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true, SubIDs: sub.ids(),
+		Msg: m, QoS: s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS), Retain: true,
+		SubIDs: sub.ids(),
 	}
 	result := s.sendReplay(batch, &e)
 	if result != replaySent {

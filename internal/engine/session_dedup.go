@@ -255,7 +255,8 @@ func (s *Session) collect(e core.Entry, filter string, o *core.Origin) {
 	if o != nil {
 		c.free = s.b.cluster.State().Delivered.FreeSince(e.Msg.Publisher, o)
 	}
-	s.ensureRare().Collected = append(s.readRare().Collected, c)
+	rare := s.ensureRare()
+	rare.Collected = append(rare.Collected, c)
 }
 
 // recordDelivery is dedup.Registry.Take for the present phase of the session. The caller holds
@@ -278,6 +279,7 @@ const MaxDuplicates = 4096
 func (s *Session) recordDuplicate(id MsgID) {
 	if s.offered != nil && s.phase != PhaseFetching &&
 		len(s.readRare().duplicates) < MaxDuplicates {
-		s.ensureRare().duplicates = append(s.readRare().duplicates, id)
+		rare := s.ensureRare()
+		rare.duplicates = append(rare.duplicates, id)
 	}
 }

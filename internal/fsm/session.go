@@ -21,7 +21,7 @@ type Session struct {
 	Expiry         uint32   // Session Expiry Interval
 	ended          int32    // number of Entries that have ended
 	creator        *Creator // nil for the zero Creator; it may be shared
-	DisconnectedAt int64    // when the client disconnected, in Unix seconds; 0 while it is connected
+	DisconnectedAt int64    // when the client disconnected, in Unix seconds; 0 while connected
 	Subscriptions  Subscriptions
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry

@@ -18,8 +18,10 @@ type Facts struct {
 // Facts returns the Facts of a State. They are invalid after Restore.
 func (s *State) Facts() Facts {
 	return Facts{
-		Placements: s.placements.full, Sessions: s.sessions, Failures: s.failures, Members: s.members,
-		Routes: s.routes, Store: &s.store, Epoch: &s.epoch, MembershipIndex: &s.membershipIndex,
+		Placements: s.placements.full, Sessions: s.sessions, Failures: s.failures,
+		Members: s.members,
+		Routes:  s.routes, Store: &s.store,
+		Epoch: &s.epoch, MembershipIndex: &s.membershipIndex,
 	}
 }
 

@@ -118,7 +118,7 @@ func (r Results) Markdown(t Table) string {
 	s := r.Setup
 	text := heading(
 		titles...) + rows + fmt.Sprintf(
-		"\n%s.\n%s.\nMedians of %d runs; messages were sent for %v.",
+		"\n%s.\n%s.\nRuns for each median: %d. Messages were sent for %v.",
 		s.Versions,
 		s.Machine,
 		s.Runs,
