@@ -118,7 +118,7 @@ growth: RUNS ?= 1
 compare growth:
 	go build -o $(RESULTS)/ ./cmd/shoal ./internal/loadtest/mqttload
 	PATH="$(BIN):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
-		--rows '$(ROWS)' --columns '$(ONLY)' $(RUNS:%=--runs %) $(DURATION:%=--duration %)
+		--commit "$$(git rev-parse --short HEAD)" --rows '$(ROWS)' --columns '$(ONLY)' $(RUNS:%=--runs %) $(DURATION:%=--duration %)
 
 # Copies the tables that `make compare` and `make growth` have completed, and the chart, into the documentation.
 performance-docs:

@@ -26,6 +26,8 @@ type Config struct {
 	// The programs. A broker whose program is not found is left out.
 	Generator, Shoal, Mosquitto, Mochi string
 
+	Commit string // of Shoal; it may be empty
+
 	Rows, Columns []string // IDs and titles; empty: all
 	Runs          int
 	Duration      time.Duration // of the scenarios that send messages
@@ -78,7 +80,7 @@ func Run(ctx context.Context, cfg Config, tables []Table, earlier Results) (Resu
 		}
 	}
 	results := Results{
-		Setup: Setup{versions(programs), machine(), cfg.Runs, cfg.Duration},
+		Setup: Setup{versions(programs, cfg.Commit), machine(), cfg.Runs, cfg.Duration},
 		Rows:  make(map[string]map[string]*Result),
 	}
 	if earlier.Setup == results.Setup && earlier.Rows != nil {
@@ -212,14 +214,12 @@ func measure(ctx context.Context, cfg *Config, programs map[string]string, cell 
 }
 
 // versions names the brokers and their versions.
-func versions(programs map[string]string) string {
+func versions(programs map[string]string, commit string) string {
 	var names []string
 	if info, err := buildinfo.ReadFile(programs[shoal]); err == nil {
 		name := shoal
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" {
-				name += fmt.Sprintf(" at commit %.7s", s.Value)
-			}
+		if commit != "" {
+			name += " at commit " + commit
 		}
 		names = append(names, name+" ("+info.GoVersion+")")
 	}

@@ -92,6 +92,10 @@ func Comparison() []Table {
 	row := func(id, title, transport, args string, figures ...Figure) Row {
 		r := Row{ID: id, Title: title, Figures: figures}
 		for _, b := range brokers {
+			args := args
+			if b == mochi { // it drops messages if about 8,000 are on their way to one client
+				args = strings.Replace(args, "--e2e-window 16", "--e2e-window 4", 1)
+			}
 			if b != relay || transport == "tcp" {
 				r.Cells = append(
 					r.Cells,

@@ -35,6 +35,7 @@ func runTables(ctx context.Context, name string, args []string) error {
 	}
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	flags.StringVar(&cfg.Shoal, "shoal", "shoal", "`program` of Shoal")
+	flags.StringVar(&cfg.Commit, "commit", "", "`commit` from which Shoal was built")
 	flags.StringVar(&cfg.Mosquitto, "mosquitto", "mosquitto", "`program` of mosquitto")
 	flags.StringVar(&cfg.Mochi, "mochi", "mochi", "`program` of mochi")
 	flags.Func("rows", "`IDs` of the rows, separated by commas (default: all)", list(&cfg.Rows))
