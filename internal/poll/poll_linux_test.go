@@ -127,7 +127,9 @@ func TestReadDeadlineGivesATurn(t *testing.T) {
 	s, _ := pair(t, start(t), "tcp")
 	turns := make(chan time.Time, 1)
 	s.Serve(handlerFunc(func() bool {
-		_, _ = s.TryRead(make([]byte, 1))
+		if _, err := s.TryRead(make([]byte, 1)); err != nil {
+			return false // a closed socket has turns until its Handler ends them
+		}
 		_ = s.SetReadDeadline(time.Time{})
 		turns <- time.Now()
 		return true
