@@ -49,12 +49,7 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 		size += 1 + protowire.SizeBytes(len(b))
 	}
 	buf := c.frames.Get(size)
-	*buf = appendFrame((*buf)[:0], f)
-	return mem.BufferSlice{mem.NewBuffer(buf, c.frames)}, nil
-}
-
-// appendFrame appends a frame of batches.
-func appendFrame(out []byte, f *peerpb.Frame) []byte {
+	out := (*buf)[:0]
 	out = append(out, tagFirst)
 	out = binary.AppendUvarint(out, f.First)
 	for _, b := range f.Batches {
@@ -62,7 +57,8 @@ func appendFrame(out []byte, f *peerpb.Frame) []byte {
 		out = binary.AppendUvarint(out, uint64(len(b)))
 		out = append(out, b...)
 	}
-	return out
+	*buf = out
+	return mem.BufferSlice{mem.NewBuffer(buf, c.frames)}, nil
 }
 
 func (c codec) Unmarshal(data mem.BufferSlice, v any) error {

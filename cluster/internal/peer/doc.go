@@ -25,9 +25,6 @@
 // and keep-alive pings detect a dead one. After ten minutes without a call or a link, a connection
 // is closed until the next call, so that nodes that are gone are not called for ever.
 //
-// From level 3 on, the link moves to a third connection to the same port, which carries its
-// messages without gRPC (plain.go, upgrade.go).
-//
 // If a node cannot be reached directly for three seconds, another node relays the connection for
 // the broker until it can (relay.go).
 //

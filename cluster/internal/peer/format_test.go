@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
 	"github.com/shoalmq/shoal/internal/formattest"
@@ -33,10 +32,5 @@ func TestFormat(t *testing.T) {
 		frame, err := newCodec().Marshal(&peerpb.Frame{First: 201, Batches: [][]byte{{1}, {2, 3}}})
 		require.NoError(t, err)
 		f.Bytes("frame", frame.Materialize())
-		f.Text("preamble of a plain connection", plainPreamble)
-		plain := &plainConn{turn: make(chan struct{}, 1)}
-		_, err = plain.encode(func() proto.Message { return &peerpb.Ack{Accepted: 202} })
-		require.NoError(t, err)
-		f.Bytes("message on a plain connection", plain.out)
 	})
 }

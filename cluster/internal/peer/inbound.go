@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
@@ -62,13 +61,9 @@ func (m *Mesh) inboundOf(node string) *inbound {
 
 // Link implements the gRPC service. It receives one stream from a node.
 func (v service) Link(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack]) error {
-	return v.serveLink(grpcCarrier{s})
-}
-
-// serveLink receives one stream from a node. The caller then ends the stream.
-func (m *Mesh) serveLink(s carrier) error {
-	f := new(peerpb.Frame)
-	if err := s.recv(f); err != nil {
+	m := v.Mesh
+	f, err := s.Recv()
+	if err != nil {
 		return err
 	}
 	h := f.Hello
@@ -90,7 +85,7 @@ func (m *Mesh) serveLink(s carrier) error {
 	if err != nil {
 		return err
 	}
-	if err := sendOne(s, &peerpb.Ack{Version: agreed, Received: st.received}); err != nil {
+	if err := s.Send(&peerpb.Ack{Version: agreed, Received: st.received}); err != nil {
 		return err
 	}
 	// Acknowledgements do not wait for the turn. An earlier stream may still be in Receive, which
@@ -99,15 +94,9 @@ func (m *Mesh) serveLink(s carrier) error {
 	defer cancel()
 	ended := make(chan error, 1)
 	acks := make(chan struct{})
-	nextAck := func() proto.Message {
-		if ack := st.epoch.ack(st.number, h.AnyOrder); ack != nil {
-			return ack
-		}
-		return nil
-	}
-	m.wg.Go(func() { defer close(acks); st.epoch.sendAcks(ctx, s, nextAck) })
+	m.wg.Go(func() { defer close(acks); st.epoch.sendAcks(ctx, s, st.number, h.AnyOrder) })
 	m.wg.Go(func() {
-		err := in.inTurn(ctx, func() error { return m.receive(s, h.From, st, nextAck) })
+		err := in.inTurn(ctx, func() error { return m.receive(s, h.From, st) })
 		cancel()
 		<-acks
 		ended <- err
@@ -173,24 +162,21 @@ func (in *inbound) enter(h *peerpb.Hello) (stream, error) {
 }
 
 // receive passes batches to the handler until the stream ends.
-func (m *Mesh) receive(s carrier, node string, st stream, nextAck func() proto.Message) error {
-	e, f := st.epoch, new(peerpb.Frame)
+func (m *Mesh) receive(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], node string,
+	st stream,
+) error {
+	e := st.epoch
 	for {
-		if err := s.recv(f); err != nil {
+		f, err := s.Recv()
+		if err != nil {
 			return err
 		}
-		// A batch that comes alone is acknowledged without waking another goroutine.
-		alone := len(f.Batches) == 1 && !s.hasUnread()
 		for i, b := range f.Batches {
 			seq := f.First + uint64(i)
 			if !e.begin(st.number, seq, len(b)) {
 				continue
 			}
-			m.cfg.Handler.Receive(node, b, func(err error) {
-				if last := e.finish(seq, err); !last || !alone || !s.trySend(nextAck) {
-					e.notify()
-				}
-			})
+			m.cfg.Handler.Receive(node, b, func(err error) { e.finish(seq, err) })
 			f.Batches[i] = nil
 		}
 	}
@@ -211,13 +197,13 @@ func (e *epoch) begin(stream, seq uint64, size int) bool {
 	return true
 }
 
-// finish records that a batch was accepted or refused, and reports whether no later one has
-// arrived. A second call for the same batch has no effect.
-func (e *epoch) finish(seq uint64, err error) (last bool) {
+// finish records that a batch was accepted or refused. A second call for the same batch has no
+// effect.
+func (e *epoch) finish(seq uint64, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.batches.Finish(seq) {
-		return false
+		return
 	}
 	var held *shoal.HeldBack
 	switch {
@@ -227,7 +213,7 @@ func (e *epoch) finish(seq uint64, err error) (last bool) {
 	default:
 		e.refused.add(seq, err.Error())
 	}
-	return seq == e.batches.Last()
+	e.notify()
 }
 
 func (e *epoch) notify() {
@@ -244,7 +230,9 @@ const maxPending = 4096
 // sendAcks tells the sender which batches are finished. Each acknowledgement says this of all
 // batches, so that none of them matters if it is lost. A new stream also repeats the refusals that
 // the sender may not have received on the last one.
-func (e *epoch) sendAcks(ctx context.Context, s carrier, next func() proto.Message) {
+func (e *epoch) sendAcks(ctx context.Context,
+	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], stream uint64, anyOrder bool,
+) {
 	for {
 		select {
 		case <-e.wake:
@@ -252,7 +240,8 @@ func (e *epoch) sendAcks(ctx context.Context, s carrier, next func() proto.Messa
 			return
 		}
 		runtime.Gosched() // the next batches may be accepted meanwhile
-		if sent, err := s.send(next); !sent || err != nil {
+		ack := e.ack(stream, anyOrder)
+		if ack == nil || s.Send(ack) != nil {
 			e.notify() // wakes the next stream
 			return
 		}

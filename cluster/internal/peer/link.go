@@ -5,14 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"runtime"
 	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
@@ -21,7 +19,6 @@ import (
 const (
 	frameBytes    = 256 << 10 // a frame gets more batches until it has this size
 	frameBatches  = 4096
-	sendNowBytes  = 16 << 10 // the largest batch that the caller of Forward writes itself
 	inFlightBytes = 64 << 20 // sent and not acknowledged; a single batch may be larger
 	helloTimeout  = 5 * time.Second
 	backoffMin    = 50 * time.Millisecond
@@ -38,7 +35,6 @@ type link struct {
 	wake   chan struct{}   // capacity 1
 	// unreachableTimer runs while there is no stream. Only the goroutine of run uses it.
 	unreachableTimer *time.Timer
-	upgradeTried     time.Time // only dialPlain uses it
 
 	mu       sync.Mutex
 	ended    bool
@@ -46,8 +42,6 @@ type link struct {
 	items    []item // batches that are not acknowledged, in order
 	sent     int    // items[:sent] were sent
 	inFlight int    // size of items[:sent] in bytes
-	// sendNow sends the next frame if that needs no wait. It is nil while there is no stream.
-	sendNow func() bool
 }
 
 type item struct {
@@ -69,13 +63,8 @@ func (l *link) push(batch []byte, done func(error)) bool {
 	}
 	l.last++
 	l.items = append(l.items, item{l.last, batch, done})
-	sendNow, alone := l.sendNow, len(l.items) == 1 && len(batch) <= sendNowBytes
 	l.mu.Unlock()
-	// On an idle link, waking its goroutine would cost more than the write. On a busy one, that
-	// goroutine collects many batches for each write.
-	if sendNow == nil || !alone || !sendNow() {
-		l.notify()
-	}
+	l.notify()
 	return true
 }
 
@@ -132,8 +121,8 @@ func (l *link) logUnreachable() {
 		"node", l.remote.name, "addr", addr)
 }
 
-// stream sends on a gRPC stream, and then perhaps on a plain connection, until that breaks. began
-// reports whether the other node has answered the Hello.
+// stream sends on one stream until that breaks. began reports whether the other node has answered
+// the Hello.
 func (l *link) stream() (began bool, err error) {
 	client, err := l.remote.dataClient()
 	if err != nil {
@@ -145,47 +134,24 @@ func (l *link) stream() (began bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if err := l.hello(grpcCarrier{s}, cancel); err != nil {
+	if err := l.hello(s, cancel); err != nil {
 		return false, err
 	}
 	l.unreachableTimer.Stop()
-	upgraded := make(chan net.Conn, 1)
-	go func() {
-		upgraded <- l.dialPlain(ctx)
-		cancel()
-	}()
-	err = l.exchange(ctx, grpcCarrier{s}, cancel)
-	if conn := <-upgraded; conn != nil {
-		err = l.streamPlain(conn)
-	}
-	return true, err
-}
-
-func (l *link) streamPlain(conn net.Conn) error {
-	c := newPlainConn(l.ctx, conn)
-	defer c.close()
-	defer l.remote.usePlain(c)()
-	if err := l.hello(c, c.cancel); err != nil {
-		return err
-	}
-	return l.exchange(c.ctx, c, c.cancel)
-}
-
-// exchange sends frames and reads acknowledgements until ctx ends or the stream breaks. Then it
-// calls cancel, which ends both.
-func (l *link) exchange(ctx context.Context, s carrier, cancel context.CancelFunc) error {
 	acksDone := make(chan error, 1)
 	go func() {
 		acksDone <- l.readAcks(s)
 		cancel()
 	}()
-	err := l.sendFrames(ctx, s)
+	err = l.sendFrames(ctx, s)
 	cancel()
-	return errors.Join(err, <-acksDone)
+	return true, errors.Join(err, <-acksDone)
 }
 
 // hello sends the name of the sequence, and continues after the last batch that the other node has.
-func (l *link) hello(s carrier, cancel context.CancelFunc) error {
+func (l *link) hello(s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack],
+	cancel context.CancelFunc,
+) error {
 	timeout := time.AfterFunc(helloTimeout, cancel)
 	defer timeout.Stop()
 	l.mu.Lock()
@@ -195,15 +161,15 @@ func (l *link) hello(s carrier, cancel context.CancelFunc) error {
 	}
 	l.mu.Unlock()
 	cfg := &l.remote.mesh.cfg
-	err := sendOne(s, &peerpb.Frame{Hello: &peerpb.Hello{
+	err := s.Send(&peerpb.Frame{Hello: &peerpb.Hello{
 		Version: uint32(cfg.Levels.Newest), From: cfg.Self, To: l.remote.name, Boot: cfg.Boot,
 		Link: l.number, First: first, AnyOrder: true,
 	}})
 	if err != nil {
 		return fmt.Errorf("saying hello: %w", err)
 	}
-	ack := new(peerpb.Ack)
-	if err := s.recv(ack); err != nil {
+	ack, err := s.Recv()
+	if err != nil {
 		return fmt.Errorf("waiting for the answer to hello: %w", err)
 	}
 	if !cfg.Levels.Supports(int(ack.Version)) {
@@ -237,16 +203,10 @@ func (l *link) after(seq uint64) int {
 	return at
 }
 
-func (l *link) sendFrames(ctx context.Context, s carrier) error {
-	frame := new(peerpb.Frame)
-	next := func() proto.Message {
-		if !l.fill(frame) {
-			return nil
-		}
-		return frame
-	}
-	l.setSendNow(func() bool { return s.trySend(next) })
-	defer l.setSendNow(nil)
+func (l *link) sendFrames(ctx context.Context,
+	s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack],
+) error {
+	frame := &peerpb.Frame{}
 	for {
 		select {
 		case <-l.wake:
@@ -254,19 +214,12 @@ func (l *link) sendFrames(ctx context.Context, s carrier) error {
 			return nil
 		}
 		runtime.Gosched() // others may have batches for the same frame
-		for more := true; more; {
-			var err error
-			if more, err = s.send(next); err != nil {
+		for l.fill(frame) {
+			if err := s.Send(frame); err != nil {
 				return err
 			}
 		}
 	}
-}
-
-func (l *link) setSendNow(send func() bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.sendNow = send
 }
 
 // fill adds the next batches to the frame. It returns false if there are none, or if too much is
@@ -296,10 +249,10 @@ func (l *link) fill(f *peerpb.Frame) bool {
 	return len(f.Batches) > 0
 }
 
-func (l *link) readAcks(s carrier) error {
-	ack := new(peerpb.Ack)
+func (l *link) readAcks(s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack]) error {
 	for {
-		if err := s.recv(ack); err != nil {
+		ack, err := s.Recv()
+		if err != nil {
 			return err
 		}
 		var outcomes map[uint64]error

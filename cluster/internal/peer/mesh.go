@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
@@ -54,6 +55,8 @@ type Config struct {
 	// level of the cluster, which calls use. Default: the oldest level.
 	Levels level.Range
 	Level  func() int
+	// ServerCredentials and ClientCredentials protect the connections. nil means plain text.
+	ServerCredentials, ClientCredentials credentials.TransportCredentials
 }
 
 // Mesh has the links of this node to all others. All methods may be called concurrently.
@@ -76,6 +79,12 @@ type Mesh struct {
 
 // New returns a Mesh. Call Start before other nodes connect.
 func New(cfg Config) *Mesh {
+	if cfg.ServerCredentials == nil {
+		cfg.ServerCredentials = insecure.NewCredentials()
+	}
+	if cfg.ClientCredentials == nil {
+		cfg.ClientCredentials = insecure.NewCredentials()
+	}
 	if cfg.Levels == (level.Range{}) {
 		cfg.Levels = level.Own()
 	}
@@ -99,7 +108,7 @@ func New(cfg Config) *Mesh {
 // Start begins to accept connections.
 func (m *Mesh) Start() {
 	m.server = grpc.NewServer(
-		grpc.Creds(dispatcher{insecure.NewCredentials(), m}),
+		grpc.Creds(m.cfg.ServerCredentials),
 		grpc.ForceServerCodecV2(m.codec),
 		grpc.MaxRecvMsgSize(math.MaxInt32),
 		grpc.StaticStreamWindowSize(streamWindow),

@@ -72,8 +72,6 @@ func startWith(t testing.TB, h *memnet.Host, name string, boot uint64, handler H
 		Self: name, Boot: boot, Listener: l, Dial: h.Dial, Handler: handler,
 		Logger: slog.New(slog.DiscardHandler),
 	}
-	// Each stream begins with gRPC. Only the links of nodes with an odd boot number leave it.
-	cfg.Level = func() int { return plainLevel - 1 + int(boot%2) }
 	for _, change := range changes {
 		change(&cfg)
 	}

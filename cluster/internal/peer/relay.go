@@ -114,8 +114,7 @@ func (r *remote) isUp() bool {
 func (r *remote) isConnected() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.link != nil &&
-		(r.plain != nil || r.data != nil && r.data.GetState() == connectivity.Ready)
+	return r.link != nil && r.data != nil && r.data.GetState() == connectivity.Ready
 }
 
 // relayedBy opens a tunnel through via to the node named to.

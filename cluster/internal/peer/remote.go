@@ -13,7 +13,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/shoalmq/shoal"
@@ -41,7 +40,6 @@ type remote struct {
 	cancelUp         context.CancelCauseFunc
 	data, control    *grpc.ClientConn
 	tunnels          map[*grpc.ClientConn]struct{}
-	plain            *plainConn // nil unless the link uses one
 }
 
 func newRemote(m *Mesh, name string) *remote {
@@ -113,27 +111,10 @@ func (r *remote) disconnect() {
 	r.mu.Lock()
 	conns := append(slices.Collect(maps.Keys(r.tunnels)), r.data, r.control)
 	r.data, r.control = nil, nil
-	if r.plain != nil {
-		r.plain.cancel()
-	}
 	r.mu.Unlock()
 	for _, c := range conns {
 		if c != nil {
 			_ = c.Close()
-		}
-	}
-}
-
-// usePlain records the plain connection of the link until the returned function is called.
-func (r *remote) usePlain(c *plainConn) (end func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.plain = c
-	return func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		if r.plain == c {
-			r.plain = nil
 		}
 	}
 }
@@ -186,7 +167,7 @@ func (r *remote) connect(dial func(context.Context) (net.Conn, error)) (*grpc.Cl
 
 func (r *remote) dialOptions(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithTransportCredentials(r.mesh.cfg.ClientCredentials),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return dial(ctx)
 		}),
