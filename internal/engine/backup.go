@@ -249,6 +249,7 @@ func (s *Session) StoreImported(stored *fsm.Session) error {
 		return nil
 	}
 	s.b.journal.Replace(s)
+	s.Replaced()
 	if s.subs.Len() < stored.Subscriptions.Len() {
 		return errTooManySubscriptions
 	}

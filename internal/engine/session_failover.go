@@ -140,6 +140,9 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	s := cl.RestoreSession(in)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.b.pager != nil && s.queue.Len() > 0 {
+		s.pagingState().unstored = true // until Replaced
+	}
 	if changed { // the store needs this change
 		s.ensureRare().Rewrite = true
 	}

@@ -68,6 +68,8 @@ type paging struct {
 	whole   []func() (unlocked func()) // see whenWhole
 	inDoubt uint64                     // see spool.InDoubtKey
 	counted int                        // see countPaged
+	// unstored is set while the store may lack entries that the session has from an import.
+	unstored bool
 	// restored is the last entry that the session had at its failover.
 	restored uint64
 	backlog  fsm.Backlog // only with a shared store
@@ -86,7 +88,8 @@ func (s *Session) pagingState() *paging {
 // mayPageOut reports whether entries may leave memory. QueueDropOldest needs the oldest one at any
 // time, and a move needs those that have arrived since the offer. The caller holds s.mu.
 func (s *Session) mayPageOut() bool {
-	if s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at) {
+	if s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at) ||
+		s.paging != nil && s.paging.unstored {
 		return false
 	}
 	return s.isPersistent() && !s.limits.core.DropOldest && s.b.pager.store.Pages() &&
@@ -274,7 +277,8 @@ func (s *Session) finishRead(p *paging, page *spool.Page, entries []core.Entry, 
 	elsewhere := s.phase == PhaseMoved || s.phase == PhaseEvicted || s.IsOutdated()
 	if elsewhere { // the entries are no longer this node's, and nobody must wait for them
 		entries, through, err = nil, s.queue.Paged().Through, nil
-	} else if err == nil && (s.queue.Paged().From != page.From || len(p.whole) > 0 && page.Limit.Len > 0) {
+	} else if err == nil &&
+		(s.queue.Paged().From != page.From || len(p.whole) > 0 && page.Limit.Len > 0) {
 		return nil // more has left memory, or is needed, than when the read began
 	}
 	close(p.read)
@@ -368,6 +372,15 @@ func (s *Session) hadWill(e *core.Entry) bool {
 func (s *Session) resumePaged(paged *core.Paged) {
 	s.queue.ResumeRange(paged)
 	s.updateQueuedBytes()
+}
+
+// Replaced lets the entries of a session from RestoreFromColdStart leave memory, after a call of
+// Store.Replace. The caller holds s.mu.
+func (s *Session) Replaced() {
+	if s.paging != nil {
+		s.paging.unstored = false
+		s.page(s.b.Nano())
+	}
 }
 
 // beginPaging is called when a session from another node is complete. The caller holds s.mu.

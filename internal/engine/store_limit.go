@@ -130,9 +130,11 @@ func (s *Session) addsToBacklog(othersOnline bool) bool {
 // used for fifty times as long as that has taken, and also while the next one is being built.
 func (b *Broker) backlogFilters() *topics.Index[struct{}] {
 	began, old := time.Now(), b.backlog.filters.Load()
-	if old != nil && (began.Before(old.validUntil) ||
-		!b.backlog.filters.CompareAndSwap(old, &backlogFilters{old.index, began.Add(time.Minute)})) {
-		return old.index
+	if old != nil {
+		extended := &backlogFilters{old.index, began.Add(time.Minute)}
+		if began.Before(old.validUntil) || !b.backlog.filters.CompareAndSwap(old, extended) {
+			return old.index
+		}
 	}
 	type wanted struct {
 		subscription []byte

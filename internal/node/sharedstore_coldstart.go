@@ -277,6 +277,7 @@ func (n *clusterNode) replicateRestored(s *engine.Session) (lives bool) {
 	s.Visit(func() {
 		if lives = s.Phase() == engine.PhaseOwned; lives {
 			n.logStore.Replace(s)
+			s.Replaced()
 		}
 	})
 	return lives

@@ -63,7 +63,9 @@ func newSite(t *testing.T, kind string, opts ...shoal.Option) *site {
 func (s *site) startCluster(kind string, opts []shoal.Option) {
 	where := clustertest.WithDisk()
 	if kind == "shared store" {
-		where = clustertest.WithSharedStorage(clustertest.NewSharedStorage())
+		store := clustertest.NewSharedStorage()
+		store.Page()
+		where = clustertest.WithSharedStorage(store)
 	}
 	c := clustertest.New(s.t, 3, where, clustertest.WithBroker(func(int) []shoal.Option { return opts }))
 	s.cluster, s.restart = c, func() {
