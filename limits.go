@@ -319,8 +319,9 @@ func (c *config) validateTotals() error {
 //
 // At the limit, a message of QoS 1 or 2 for a persistent session that is away or behind is refused
 // with Quota exceeded (0x97), and no subscriber gets it. An MQTT 3 publisher is disconnected.
-// Wills are not refused, and clients can still empty their queues. A node does the same, without this option, when its disk is
-// nearly full. Nodes that share a store cannot use the option; limit the store itself.
+// Wills are not refused, and clients can still empty their queues. A node does the same, without
+// this option, when its disk is nearly full. Nodes that share a store cannot use the option; limit
+// the store itself.
 func WithBacklogLimit(bytes int64) Option { return func(c *config) { c.backlogLimit = bytes } }
 
 // WithBacklogWindow sets how many messages of a backlog are read from the disk at a time. A client

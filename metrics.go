@@ -23,7 +23,7 @@ type Metrics struct {
 	SessionSubscriptions int    // subscriptions of all sessions
 	Subscriptions        int    // those of clients and the program, a shared group counted once
 	QueuedBytes          int64  // size of the messages in the queues, those in flight included
-	BacklogBytes         int64  // size of the queued messages that are only on disk; see WithBacklogLimit
+	BacklogBytes         int64  // size of the queued messages on disk; see WithBacklogLimit
 	BacklogLimit         int64  // the limit for that at present; 0 if there is none
 	// QueuedMessages is the number of these messages, and LongestQueue that in the longest queue.
 	// With very many sessions, they may be up to 30 s old.

@@ -44,7 +44,7 @@ func (d *deployment) fill(sessions, each int) {
 		if i < sessions*each {
 			c.Send(&packets.Publish{
 				TopicName: device(i % sessions), QoS: 1, PacketID: uint16(i%65535 + 1),
-				Payload: payload(i/sessions, 1000),
+				Payload: payload(i%sessions*each+i/sessions, 1000),
 			})
 		}
 	}
@@ -54,7 +54,7 @@ func (d *deployment) fill(sessions, each int) {
 // drain reads the queue of a session, and checks its order.
 func drain(c *mqtttest.Client, session, each int) {
 	for n := range each {
-		c.ExpectPublish(device(session), string(payload(n, 1000)))
+		c.ExpectPublish(device(session), string(payload(session*each+n, 1000)))
 	}
 	c.ExpectQuiet()
 	c.Disconnect()

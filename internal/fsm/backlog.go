@@ -322,7 +322,7 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 	} else {
 		sp.sums.From, sp.sums.Through, in.Paged = span.From, span.Through, &sp.sums
 		in.Recent = func(yield func(*session.Entry) bool) {
-			// After an error this node does not serve the session: it is evicted, or its disk fails.
+			// After an error this node will not serve the session: it is evicted or faulty.
 			_ = s.EachEntry(node, in.ClientID, Range{max(recent, span.From), span.Through},
 				func(e session.Entry) bool { return yield(&e) })
 		}

@@ -53,17 +53,17 @@ func framed(n int) int { return n + (bits.Len(uint(n)|1)+6)/7 }
 // writeSpoolRecord writes the record snapSpool, if a session has runs: the last ID of a run, and by
 // how much ExpandSnapshot makes the records after it longer.
 func (s *State) writeSpoolRecord(out *streamWriter) {
-	growth, any := int64(0), false
+	growth, found := int64(0), false
 	for _, sess := range s.sessions {
 		if sp := sess.spooled; sp != nil {
-			any = true
+			found = true
 			growth += sp.streamed - int64(framed(len(sp.appendSums(nil, s.backlog.period))+1))
 			for _, run := range sp.runs {
 				growth -= int64(framed(len(run.record())))
 			}
 		}
 	}
-	if any {
+	if found {
 		b := codec.AppendUint([]byte{snapSpool}, s.backlog.lastRun)
 		out.put(codec.AppendFixed64(b, uint64(growth)))
 	}

@@ -182,7 +182,8 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 	span := Range{st.Entries[0].Seq, st.Entries[len(st.Entries)-1].Seq}
 	last := sess.spooled.openRun()
 	if st.Before != 0 {
-		if span.From = st.Before + 1; last == nil || last.ID != st.Run || last.Through != st.Before {
+		span.From = st.Before + 1
+		if last == nil || last.ID != st.Run || last.Through != st.Before {
 			return false
 		}
 	}

@@ -6,8 +6,8 @@
 // them and deleted after the last. The references are counted in memory only, and again at each
 // start.
 //
-// A node with sessions in the replicated log has [Runs] on its disk, which a [Writer] fills from the
-// replicated state.
+// A node with sessions in the replicated log has [Runs] on its disk, which a [Writer] fills from
+// the replicated state.
 //
 // Package session decides which entries are in memory, and the engine when they are read.
 package spool

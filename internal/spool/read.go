@@ -76,7 +76,8 @@ func ReadBodies(ctx context.Context, store kv.Storage, entries []session.Entry,
 }
 
 // get returns a copy of a value, nil if there is none.
-func get(ctx context.Context, store kv.Storage, space string, want []byte) (found []byte, err error) {
+func get(ctx context.Context, store kv.Storage, space string, want []byte,
+) (found []byte, err error) {
 	err = store.Scan(ctx, space, want, func(key, value []byte) error {
 		if bytes.Equal(key, want) {
 			found = bytes.Clone(value)

@@ -88,7 +88,8 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 		lastRun = max(lastRun, st.Run)
 		for _, e := range st.Entries {
 			sum, known := sums[e.Msg]
-			if e.SharesBody = copies[e.Msg.ID] > 1 && len(e.Msg.Payload) >= ShareFrom; e.SharesBody {
+			e.SharesBody = copies[e.Msg.ID] > 1 && len(e.Msg.Payload) >= ShareFrom
+			if e.SharesBody {
 				if !known {
 					sum = crc32.ChecksumIEEE(e.Msg.Payload)
 					sums[e.Msg] = sum
@@ -104,8 +105,8 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 		}
 	}
 	r.lastRun = lastRun
-	ops = append(ops, kv.Op{Space: spaceMeta, Key: lastRunKey, Value: codec.AppendUint(nil, lastRun)})
-	return r.commit(ctx, ops, added, bodies)
+	meta := kv.Op{Space: spaceMeta, Key: lastRunKey, Value: codec.AppendUint(nil, lastRun)}
+	return r.commit(ctx, append(ops, meta), added, bodies)
 }
 
 // commit writes ops, and changes the counts of shared bodies. It stores a body with its first
@@ -163,7 +164,8 @@ func (r *Runs) Read(ctx context.Context, run fsm.Run, within fsm.Range, fn func(
 ) (before uint64, err error) {
 	var last uint64 // of the records so far
 	for from, step := within.From, firstStep; ; from, step = last+1, min(4*step, maxStep) {
-		records, err := r.readStep(ctx, run.ID, fsm.Range{From: from, Through: within.Through}, step)
+		rest := fsm.Range{From: from, Through: within.Through}
+		records, err := r.readStep(ctx, run.ID, rest, step)
 		if err == nil && len(records) == 0 {
 			err = errors.New("the entries are missing")
 		}
@@ -178,7 +180,8 @@ func (r *Runs) Read(ctx context.Context, run fsm.Run, within fsm.Range, fn func(
 			if last = rec.Seq; last > within.Through {
 				return before, nil
 			}
-			if err = r.readBody(ctx, rec); err == nil && (!fn(rec.Entry) || last == within.Through) {
+			err = r.readBody(ctx, rec)
+			if err == nil && (!fn(rec.Entry) || last == within.Through) {
 				return before, nil
 			}
 		}
@@ -241,7 +244,8 @@ func (r *Runs) readBody(ctx context.Context, rec *runRecord) error {
 
 // Clear deletes all runs.
 func (r *Runs) Clear(ctx context.Context) error {
-	return r.store.Commit(ctx, []kv.Op{{Space: spaceRuns}, {Space: spaceShared}, {Space: spaceCounts}})
+	return r.store.Commit(ctx,
+		[]kv.Op{{Space: spaceRuns}, {Space: spaceShared}, {Space: spaceCounts}})
 }
 
 // Sweep is a pass over Runs that deletes what is not needed.

@@ -35,8 +35,8 @@ type Config struct {
 	Store kv.Storage
 	// RoundBytes is the cost of new unsent entries at which they are written.
 	RoundBytes int64
-	// Allowed reports whether the cluster has the format level for a spool, and Serving whether this
-	// node follows the replicated log in real time.
+	// Allowed reports whether the cluster has the format level for a spool, and Serving whether
+	// this node follows the replicated log in real time.
 	Allowed, Serving func() bool
 	Now              func() int64
 	// Damaged is called when entries that the State needs cannot be read.
@@ -270,15 +270,17 @@ func (w *Writer) BeforeRestore(snapshot *bufio.Reader) {
 
 // ExpandSnapshot is fsm.ExpandSnapshot. write is nil if the snapshot names no runs, and otherwise
 // must be called. It fails if a later snapshot has let records be deleted already.
-func (w *Writer) ExpandSnapshot(snapshot *bufio.Reader) (growth int64, write func(io.Writer) error) {
+func (w *Writer) ExpandSnapshot(snapshot *bufio.Reader,
+) (growth int64, write func(io.Writer) error) {
 	if !fsm.NamesRuns(snapshot) {
 		return 0, nil
 	}
 	w.addReader(1)
-	growth, expand := fsm.ExpandSnapshot(snapshot, func(run fsm.Run, fn func(session.Entry) bool) error {
+	read := func(run fsm.Run, fn func(session.Entry) bool) error {
 		_, err := w.Read(run, run.Range, fn)
 		return errors.Join(err, w.ctx.Err())
-	})
+	}
+	growth, expand := fsm.ExpandSnapshot(snapshot, read)
 	return growth, func(to io.Writer) error {
 		defer w.addReader(-1)
 		return expand(to)

@@ -48,8 +48,7 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 				// cluster.
 				c.Bootstrap, c.ExpectNodes, c.Voters = false, h.nodes, h.votersOf(seed)
 			}
-		}))
-	opts = append(opts, clustertest.WithBroker(func(int) []shoal.Option {
+		}), clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{
 			shoal.WithAnonymous(), shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
 		}

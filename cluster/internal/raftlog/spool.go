@@ -14,10 +14,10 @@ import (
 // Spooler is an optional interface of a state machine that keeps a part of its state on the node's
 // disk. Its snapshots may then refer to that part, and so stay small. The broker implements it.
 type Spooler interface {
-	// UseSpool is called before Apply and Restore, on a node with a Dir. It may be called again with
+	// UseSpool is called before Apply and Restore, on a node with a Dir, and perhaps again with
 	// another store. damaged reports that the store lacks something. An error means the same.
 	UseSpool(store shoal.Storage, damaged func(error)) error
-	// ExpandSnapshot returns a function that copies a snapshot with everything that it refers to, and
+	// ExpandSnapshot returns a function that copies a snapshot with all that it refers to, and
 	// by how many bytes the copy is longer. The function must be called. It is nil, and nothing of
 	// the snapshot is consumed, if the snapshot is complete as it is.
 	ExpandSnapshot(snapshot *bufio.Reader) (growth int64, write func(io.Writer) error)
@@ -88,11 +88,11 @@ func (s *limitedSink) Write(b []byte) (int, error) {
 func (l *Log) verifySpool(ctx context.Context, limit int64) error {
 	list, err := l.stores.Snapshots.List()
 	if err != nil || len(list) == 0 {
-		return nil //nolint:nilerr // raft reports it
+		return nil // raft reports it
 	}
 	_, data, err := l.stores.Snapshots.Open(list[0].ID)
 	if err != nil {
-		return nil //nolint:nilerr // as above
+		return nil // as above
 	}
 	defer data.Close()
 	if _, _, write := l.fsm.expand(data); write != nil {

@@ -51,8 +51,8 @@ type Config struct {
 	Find func(name string) (addr string, err error)
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// Expand calls send with a snapshot of this node in the form for another node, and with how much
-	// longer that is. It may be nil.
+	// Expand calls send with a snapshot of this node in the form for another node, and with how
+	// much longer that is. It may be nil.
 	Expand Expander
 
 	ElectionTimeout time.Duration

@@ -77,7 +77,9 @@ func quarantine(dir, node string, v *votes, d *damageError) error {
 	if err := os.RemoveAll(filepath.Join(dir, damagedDir)); err != nil {
 		return err
 	}
-	for _, name := range []string{logDir, snapshotsDir, votesFile, boltFile, backlogFile, badBacklogFile} {
+	for _, name := range []string{
+		logDir, snapshotsDir, votesFile, boltFile, backlogFile, badBacklogFile,
+	} {
 		if name == votesFile && v != nil {
 			continue
 		}
