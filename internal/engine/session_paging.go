@@ -89,17 +89,21 @@ func (s *Session) pagingState() *paging {
 // time, and a move needs those that have arrived since the offer. The caller holds s.mu.
 func (s *Session) mayPageOut() bool {
 	if s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at) ||
-		s.paging != nil && s.paging.unstored {
+		s.paging != nil && s.paging.unstored || s.b.keepsSharedBacklogs() {
 		return false
 	}
 	return s.isPersistent() && !s.limits.core.DropOldest && s.b.pager.store.Pages() &&
 		(s.phase == PhaseOwned || s.phase == PhaseTransferring)
 }
 
+// hasTinyWindow reports whether a test wants even the smallest backlogs paged; see
+// shoal.WithBacklogWindow.
+func (b *Broker) hasTinyWindow() bool { return b.cfg.PageLen > 0 && b.cfg.PageLen < 16 }
+
 // SpoolRoundBytes returns the size of new backlog at which a node writes it to its disk.
 func (b *Broker) SpoolRoundBytes() int64 {
-	if n := b.cfg.PageLen; n > 0 && n < 16 { // see shoal.WithBacklogWindow
-		return int64(n) << 8
+	if b.hasTinyWindow() {
+		return int64(b.cfg.PageLen) << 8
 	}
 	if limit := b.cfg.BacklogLimit; limit > 0 { // what waits does not count yet
 		return min(spool.DefaultRoundBytes, limit/16+1)

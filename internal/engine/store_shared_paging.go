@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/fsm"
 	"github.com/shoalmq/shoal/internal/kv"
+	"github.com/shoalmq/shoal/internal/quota"
 	"github.com/shoalmq/shoal/internal/record"
 	core "github.com/shoalmq/shoal/internal/session"
 	"github.com/shoalmq/shoal/internal/spool"
@@ -36,8 +37,17 @@ func (cl *Cluster) pageSharedStore() {
 
 func (p sharedPages) Pages() bool { return p.cl.HasLevel(pagingLevel) }
 
+// keptSharedBytes is the size of a node's queues up to which it keeps all of them in memory, so
+// that it can write them again if the shared store loses its data.
+const keptSharedBytes = 32 << 20
+
+func (b *Broker) keepsSharedBacklogs() bool {
+	return b.cluster != nil && b.cluster.sharedWriter != nil && !b.hasTinyWindow() &&
+		b.totals.Whole.Used(quota.QueuedBytes) < keptSharedBytes
+}
+
 func (p sharedPages) AfterCommit(a *ack.Pending) {
-	if n := p.cl.b.cfg.PageLen; n > 0 && n < 16 { // see shoal.WithBacklogWindow
+	if p.cl.b.hasTinyWindow() {
 		p.cl.sharedWriter.EnqueueDespiteFailure(a)
 		return
 	}

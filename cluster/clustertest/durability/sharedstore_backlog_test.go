@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/longtest"
 	"github.com/shoalmq/shoal/packets"
@@ -43,6 +44,11 @@ func withBacklog(t *testing.T, window int, fn func(t *testing.T, b *pagedCluster
 		sub := mqtt.Connect(t, b.Cluster, 0, "sub", mqtt.Expiry(36000))
 		sub.Subscribe(2, "t")
 		sub.Leave()
+		if window == 0 { // a node with smaller queues keeps them in memory
+			leaveSubscribed(t, b.Cluster, 0, "large", 1, "large")
+			pub := mqtt.Connect(t, b.Cluster, 0, "large pub", mqtt.Clean)
+			require.Zero(t, pub.Post("large", strings.Repeat(".", 32<<20), 1, false))
+		}
 		time.Sleep(2 * time.Second) // the nodes have looked at the store
 		fn(t, b)
 	})
@@ -225,4 +231,20 @@ func TestSharedStoreIsPagedAfterTheUpgrade(t *testing.T) {
 		require.True(t, hasNewRecords())
 		b.drain(b.connect(1))
 	}, clustertest.WithLevels(func(int) (int, int) { return 1, 2 }))
+}
+
+// Backlogs that need little memory stay there too, so that they survive the loss of the store's data.
+func TestSmallBacklogIsWrittenAgainToAnEmptiedStore(t *testing.T) {
+	store := clustertest.NewSharedStorage()
+	store.Page()
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		leaveSubscribed(t, c, 0, "sub", 1, "t")
+		fillBacklog(t, c, 1, 1, 0, 100, 1000)
+		time.Sleep(time.Minute)
+		store.Empty()
+		time.Sleep(10 * time.Second)
+		c.Kill(0)
+		time.Sleep(5 * time.Second)
+		receiveBacklog(mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(3600)), 0, 100)
+	}, clustertest.WithSharedStorage(store))
 }
