@@ -136,7 +136,12 @@ func (n *node) connect(id string, clean bool) *mqtttest.Client {
 		}
 		c := mqtttest.New(n.t, conn, packets.V311)
 		c.Timeout = patience
-		if !c.TryConnect(&packets.Connect{ClientID: id, CleanStart: clean}).ReasonCode.IsError() {
+		connect, err := packets.Append(nil,
+			&packets.Connect{ProtocolVersion: packets.V311, ClientID: id, CleanStart: clean}, packets.V311)
+		require.NoError(n.t, err)
+		_ = c.TrySend(connect) // a node that is starting may close the connection
+		first, _ := c.TryNext()
+		if ack, ok := first.(*packets.ConnAck); ok && !ack.ReasonCode.IsError() {
 			return c
 		}
 		c.Close()
