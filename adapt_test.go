@@ -106,6 +106,7 @@ func TestConstantsEqualTheInternalOnes(t *testing.T) {
 		DropIntercepted:   metrics.DropIntercepted,
 		DropBrokerFull:    metrics.DropBrokerFull,
 		DropMemory:        metrics.DropMemory,
+		DropBacklogFull:   metrics.DropBacklogFull,
 		DropOverLimit:     metrics.DropOverLimit,
 		DropOffline:       metrics.DropOffline,
 		QueueWait:         engine.QueueWait,

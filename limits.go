@@ -297,10 +297,8 @@ func (c *config) validateTotals() error {
 		errs = append(errs, fmt.Errorf("shoal: WithBacklogLimit: %d is negative; 0 means no limit",
 			c.backlogLimit))
 	}
-	_, shared := engineStorage(c.storage).(kv.FencedStorage)
-	if c.backlogLimit > 0 && len(c.cluster) > 0 && shared {
-		errs = append(errs, errors.New("shoal: WithBacklogLimit: the nodes share a store, whose size "+
-			"no node knows; remove the limit, and set maxmemory in Redis"))
+	if why := c.whyNoBacklogLimit(); c.backlogLimit > 0 && why != "" {
+		errs = append(errs, errors.New("shoal: WithBacklogLimit would have no effect: "+why))
 	}
 	if c.backlogWindow < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithBacklogWindow: %d is negative; 0 is the default",
@@ -313,6 +311,24 @@ func (c *config) validateTotals() error {
 	return errors.Join(errs...)
 }
 
+// whyNoBacklogLimit returns why the broker cannot limit its backlog, with the remedy, or "".
+func (c *config) whyNoBacklogLimit() string {
+	const inMemory = "; limit the queues in memory with TotalLimits.QueuedBytes instead"
+	_, shared := engineStorage(c.storage).(kv.FencedStorage)
+	switch {
+	case len(c.cluster) == 0 && !isPaged(c.storage):
+		return "the broker has no store that keeps backlogs" + inMemory
+	case len(c.cluster) == 0 && c.limits.WhenFull == QueueDropOldest:
+		return "with drop-oldest, queues stay in memory" + inMemory
+	case len(c.cluster) == 0:
+	case shared:
+		return "the nodes share a store, whose size no node knows; set maxmemory in Redis instead"
+	case c.cluster[0] != nil && !c.cluster[0].Stable():
+		return "the node has no directory" + inMemory
+	}
+	return ""
+}
+
 // WithBacklogLimit limits the size of the queued messages that are on disk and not in memory: in a
 // [PagedStorage], or in the directory of a node, which has those of the whole cluster. Messages
 // count as for Limits.QueuedBytes, once for each session. The default, 0, is no limit.
@@ -320,8 +336,8 @@ func (c *config) validateTotals() error {
 // At the limit, a message of QoS 1 or 2 for a persistent session that is away or behind is refused
 // with Quota exceeded (0x97), and no subscriber gets it. An MQTT 3 publisher is disconnected.
 // Wills are not refused, and clients can still empty their queues. A node does the same, without
-// this option, when its disk is nearly full. Nodes that share a store cannot use the option; limit
-// the store itself.
+// this option, when its disk is nearly full. Where no backlog is on disk, and for nodes that share
+// a store, [New] refuses the option.
 func WithBacklogLimit(bytes int64) Option { return func(c *config) { c.backlogLimit = bytes } }
 
 // WithBacklogWindow sets how many messages of a backlog are read from the disk at a time. A client

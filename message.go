@@ -83,6 +83,9 @@ const (
 	DropIntercepted DropReason = "intercepted"
 	// DropBrokerFull: a limit of WithTotalLimits or WithTenantLimits is reached.
 	DropBrokerFull DropReason = "broker_full"
+	// DropBacklogFull: the limit of WithBacklogLimit is reached, or the disk of a node is nearly
+	// full. The publisher is told.
+	DropBacklogFull DropReason = "backlog_full"
 	// DropMemory: the process uses too much memory; see WithMemoryLimit.
 	DropMemory DropReason = "memory"
 	// DropOverLimit: the message exceeds Limits.TopicLevels, TopicLength or UserProperties.

@@ -13,7 +13,7 @@ import (
 // not see the first value of a series as an increase.
 var alarmingDrops = []shoal.DropReason{
 	shoal.DropQueueFull, shoal.DropSlowConsumer, shoal.DropPeerQueueFull, shoal.DropBrokerFull,
-	shoal.DropMemory, shoal.DropStoreAway,
+	shoal.DropMemory, shoal.DropStoreAway, shoal.DropBacklogFull,
 }
 
 // collector gets the metrics from the broker when Prometheus requests them.

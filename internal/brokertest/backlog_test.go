@@ -395,6 +395,13 @@ func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
 		require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "t", "refused"))
 		err := b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1})
 		require.ErrorContains(t, err, "no room for more queued messages")
+		require.EqualValues(t, 3, b.Metrics().Dropped[shoal.DropBacklogFull])
+		status, err := b.ClusterStatus(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, fmt.Sprint(status.Problems), "backlog at its limit")
+		explained, err := b.Explain(t.Context(), shoal.ExplainRequest{ClientID: "away", Topic: "t"})
+		require.NoError(t, err)
+		require.Contains(t, fmt.Sprint(explained), "limits.backlog-bytes")
 		require.Equal(t, packets.Success, pub.Publish(1, "other", "taken"))
 		live.ExpectPublish("other", "taken")
 		pub.Close()
@@ -408,4 +415,17 @@ func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
 		require.Zero(t, b.Metrics().BacklogBytes)
 		publishRange(t, b, "t", 0, 1)
 	})
+}
+
+func TestBacklogLimitWithoutEffectIsRefused(t *testing.T) {
+	for why, opts := range map[string][]shoal.Option{
+		"no store": {shoal.WithStorage(memory.New())},
+		"drop-oldest": {
+			shoal.WithStorage(bolt.Open("unused")),
+			shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest}),
+		},
+	} {
+		_, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBacklogLimit(1))...)
+		require.ErrorContains(t, err, why)
+	}
 }

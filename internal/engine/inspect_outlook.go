@@ -27,6 +27,7 @@ type Outlook struct {
 	QueueFull     bool
 	WhenFull      QueuePolicy
 	BrokerFull    bool // see TotalLimits.QueuedBytes
+	BacklogFull   bool // and the message would add to it
 	WindowFull    bool // no further message may be in flight
 	OutboxFull    bool // for QoS 0
 	StoreFails    bool // and the session would have to store the message
@@ -61,6 +62,8 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		(queued >= s.limits.QueuedMessages || s.queue.Bytes()+cost > s.limits.QueuedBytes)
 	o.BrokerFull = s.charge.account != nil && (s.conn == nil || queued >= int(s.limits.InFlight)) &&
 		!s.charge.account.Room(quota.QueuedBytes, int64(cost))
+	o.BacklogFull = s.isPersistent() && (s.conn == nil || s.queue.Paged() != nil) &&
+		b.isBacklogFull()
 	o.StoreFails = s.isPersistent() && b.isStoreFailing()
 	return o
 }

@@ -34,7 +34,7 @@ var errCannotStoreSubscription = &errs.Error{
 // storeRefusal returns the error for a message for which cannotStore is true, and its reason.
 func (b *Broker) storeRefusal() (*errs.Error, metrics.DropReason) {
 	if writer := b.journal.KVWriter(); writer == nil || !writer.Refuses() && b.isBacklogFull() {
-		return errBacklogFull, metrics.DropBrokerFull
+		return errBacklogFull, metrics.DropBacklogFull
 	}
 	return errCannotStore, metrics.DropStoreAway
 }

@@ -24,6 +24,7 @@ var dropCauses = map[metrics.DropReason]string{
 	metrics.DropNotAuthorized: "the access rules",
 	metrics.DropRateLimited:   "WithRateLimits (limits.publishes-per-client)",
 	metrics.DropBrokerFull:    "WithTotalLimits and WithTenantLimits (limits.total and per-tenant)",
+	metrics.DropBacklogFull:   "WithBacklogLimit (limits.backlog-bytes), or a disk that is nearly full",
 	metrics.DropMemory:        "WithMemoryLimit (limits.memory)",
 	metrics.DropOverLimit:     "Limits.TopicLevels, TopicLength and UserProperties (limits.topic-levels, …)",
 }
@@ -62,6 +63,9 @@ func (b *Broker) limitFor(reason metrics.DropReason, clientID string) string {
 		return fmt.Sprintf("%d messages, %d bytes", l.QueuedMessages, l.QueuedBytes)
 	case metrics.DropSlowConsumer:
 		return fmt.Sprintf("%d bytes", l.QoS0Bytes)
+	case metrics.DropBacklogFull:
+		_, limit := b.BacklogBytes()
+		return fmt.Sprintf("%d bytes", limit)
 	case metrics.DropOverLimit:
 		return fmt.Sprintf("%d levels, %d bytes, %d user properties", l.TopicLevels, l.TopicLength,
 			l.UserProperties)

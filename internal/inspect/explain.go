@@ -380,6 +380,9 @@ func (x *explainer) checkQueue(o *engine.Outlook) {
 	case o.StoreFails:
 		x.add(notDelivered, causeStoreAway, "The store fails, so messages for persistent sessions "+
 			"are refused.")
+	case o.BacklogFull:
+		x.add(notDelivered, causeOverLimit, "The backlog on disk is at its limit, so messages for "+
+			"clients that are away or behind are refused (WithBacklogLimit; limits.backlog-bytes).")
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
 			"are full (TotalLimits.QueuedBytes; limits.total and limits.per-tenant).")

@@ -155,6 +155,10 @@ func (n *NodeStatus) problems() (list []string) {
 	if n.StoreFailing {
 		add("cannot write to its store, and refuses messages for persistent sessions")
 	}
+	if m := &n.Metrics; m.BacklogLimit > 0 && m.BacklogBytes >= m.BacklogLimit {
+		add("has a backlog at its limit of %d bytes, and refuses messages for clients that are "+
+			"away or behind", m.BacklogLimit)
+	}
 	if d := n.Disk; d.Fault != "" {
 		add("cannot write to its disk: %s", d.Fault)
 	} else if d.FreeBytes < min(d.TotalBytes/20, problemFree) {

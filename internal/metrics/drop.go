@@ -20,6 +20,7 @@ const (
 	DropRateLimited   DropReason = "rate_limited"
 	DropIntercepted   DropReason = "intercepted"
 	DropBrokerFull    DropReason = "broker_full"
+	DropBacklogFull   DropReason = "backlog_full"
 	DropMemory        DropReason = "memory"
 	DropOverLimit     DropReason = "over_limit"
 	DropOffline       DropReason = "offline"

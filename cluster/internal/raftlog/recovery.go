@@ -75,6 +75,11 @@ func (l *Log) watchCatchUp(ctx context.Context) {
 
 // diskChanged isolates this node from raft while its disk does not work.
 func (l *Log) diskChanged(fault error) {
+	if damage := l.stores.Backlog.Damage(); damage != nil {
+		l.cfg.Logger.Error("the backlog of this node is damaged; restart the node, which then copies everything from the other nodes", "error", damage)
+		l.transport.Isolate(true)
+		return
+	}
 	if fault != nil {
 		l.cfg.Logger.Error("cannot write the replicated log to the disk; other nodes take over from this node until the disk works again", "dir", l.cfg.Dir, "error", fault)
 		l.transport.Isolate(true)

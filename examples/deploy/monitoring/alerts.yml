@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} will soon refuse messages for clients that are away. shoalctl clients shows the longest queues."
       - alert: ShoalMessagesDropped
-        expr: rate(shoal_messages_dropped_total{reason=~"queue_full|slow_consumer|peer_full|broker_full|memory|store_away"}[5m]) > 0
+        expr: rate(shoal_messages_dropped_total{reason=~"queue_full|slow_consumer|peer_full|broker_full|backlog_full|memory|store_away"}[5m]) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
