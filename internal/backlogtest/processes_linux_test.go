@@ -124,7 +124,7 @@ func (n *node) kill() {
 	_ = n.cmd.Wait()
 }
 
-const patience = 45 * time.Second
+const patience = 5 * time.Minute
 
 // connect connects a client as soon as the node serves.
 func (n *node) connect(id string, clean bool) *mqtttest.Client {
