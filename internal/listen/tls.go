@@ -35,7 +35,7 @@ func (l *tlsListener) Accept() (net.Conn, error) {
 	return c, nil
 }
 
-// polledBelow returns the poll.Conn for a connection that an http.Server has given up, or nil.
+// polledBelow returns the poll.Conn for a connection hijacked from an http.Server, or nil.
 func polledBelow(nc net.Conn) poll.Conn {
 	if t, ok := nc.(*tls.Conn); ok {
 		if r, ok := t.NetConn().(*records); ok {
