@@ -17,10 +17,15 @@ func engineStorage(s Storage) kv.Storage {
 	if s == nil {
 		return nil
 	}
-	if fenced, ok := s.(FencedStorage); ok && fenced.Shared() {
-		return fencedStorageAdapter{storageAdapter{s}, fenced}
+	fenced, ok := s.(FencedStorage)
+	if !ok || !fenced.Shared() {
+		return storageAdapter{s}
 	}
-	return storageAdapter{s}
+	adapter := fencedStorageAdapter{storageAdapter{s}, fenced}
+	if paged, ok := s.(PagedFencedStorage); ok && isPaged(s) {
+		return pagedStorageAdapter{adapter, paged}
+	}
+	return adapter
 }
 
 // storageAdapter converts the operations of a Storage. It has all optional methods; those that
@@ -45,8 +50,6 @@ func (a storageAdapter) Advice() []string {
 	return nil
 }
 
-func (a storageAdapter) Paged() bool { return isPaged(a.Storage) }
-
 func (a storageAdapter) Full(ctx context.Context) bool {
 	teller, ok := a.Storage.(FullTeller)
 	return ok && teller.Full(ctx)
@@ -67,8 +70,7 @@ type fencedStorageAdapter struct {
 func (a fencedStorageAdapter) CommitFenced(ctx context.Context, ops []kv.Op,
 	fences map[string]kv.Fence,
 ) (stale []string, err error) {
-	return a.fenced.CommitFenced(ctx, publicOps(ops),
-		convertValues(fences, func(f kv.Fence) Fence { return Fence(f) }))
+	return a.fenced.CommitFenced(ctx, publicOps(ops), publicFences(fences))
 }
 
 func (a fencedStorageAdapter) Spaces(ctx context.Context, prefix string,
@@ -77,8 +79,32 @@ func (a fencedStorageAdapter) Spaces(ctx context.Context, prefix string,
 	return a.fenced.Spaces(ctx, prefix, fn)
 }
 
+// pagedStorageAdapter is the only adapter that the engine gives operations with Body or End.
+type pagedStorageAdapter struct {
+	fencedStorageAdapter
+	paged PagedFencedStorage
+}
+
+func (pagedStorageAdapter) Paged() bool { return true }
+
+func (a pagedStorageAdapter) Commit(ctx context.Context, ops []kv.Op) error {
+	_, err := a.CommitFenced(ctx, ops, nil)
+	return err
+}
+
+func (a pagedStorageAdapter) CommitFenced(ctx context.Context, ops []kv.Op,
+	fences map[string]kv.Fence,
+) (stale []string, err error) {
+	return a.paged.CommitPaged(ctx, convertAll(ops, func(op kv.Op) PagedOp { return PagedOp(op) }),
+		publicFences(fences))
+}
+
 func publicOps(ops []kv.Op) []Op {
-	return convertAll(ops, func(op kv.Op) Op { return Op(op) })
+	return convertAll(ops, func(op kv.Op) Op { return Op{op.Space, op.Key, op.Value} })
+}
+
+func publicFences(fences map[string]kv.Fence) map[string]Fence {
+	return convertValues(fences, func(f kv.Fence) Fence { return Fence(f) })
 }
 
 // newNode returns the engine of a node in the cluster c.

@@ -56,14 +56,6 @@ type Storage interface {
 type Op struct {
 	Space      string
 	Key, Value []byte
-
-	// The broker sets Body and End only for a [FencedStorage] that is also a [PagedStorage].
-
-	// Body is the rest of the value: Scan passes Value and Body as one. Many entries may have
-	// equal Bodies, so the store should keep each only once.
-	Body []byte
-	// End makes the deletion of Key that of all entries from Key up to, but not including, End.
-	End []byte
 }
 
 // Check returns an error if the operation is invalid. Drivers call it for all operations of a
@@ -76,10 +68,6 @@ func (op *Op) Check() error {
 		return errors.New("value without a key")
 	case op.Key != nil && len(op.Key) == 0:
 		return errors.New("empty key")
-	case op.Body != nil && op.Value == nil:
-		return errors.New("body without a value")
-	case op.End != nil && (op.Key == nil || op.Value != nil):
-		return errors.New("end of a range in an operation that deletes no key")
 	}
 	return nil
 }
@@ -93,18 +81,63 @@ type Opener interface {
 
 // PagedStorage is for authors of Storage drivers: an optional interface of a [Storage] from which a
 // broker may read while it runs. If Paged returns true, the broker keeps the backlogs of persistent
-// sessions only in the store, and stores a body once for all of them. A [FencedStorage] must then
-// implement Op.Body and Op.End.
+// sessions only in the store, and stores a body once for all of them. The nodes of a cluster need a
+// [PagedFencedStorage] for that.
 //
 // Scan is then called at any time, also concurrently and during a Commit. It must pass everything
 // from Commits that have returned, and should be cheap if fn stops it after the first entry.
 type PagedStorage interface {
-	Paged() bool
+	// Paged gets the Storage that the broker uses. A driver returns true only if that is the driver
+	// itself, so that a type which embeds it and replaces some methods is not paged by accident.
+	// Such a type asks for paging with a Paged method of its own.
+	Paged(used Storage) bool
 }
 
 func isPaged(s Storage) bool {
 	paged, ok := s.(PagedStorage)
-	return ok && paged.Paged()
+	return ok && paged.Paged(s)
+}
+
+// PagedFencedStorage is for authors of Storage drivers: a [PagedStorage] that the nodes of a
+// cluster share. If Paged returns true, the broker calls CommitPaged in place of Commit and
+// CommitFenced.
+type PagedFencedStorage interface {
+	FencedStorage
+	PagedStorage
+
+	// CommitPaged is CommitFenced for operations that can share bodies and delete ranges.
+	CommitPaged(ctx context.Context, ops []PagedOp, fences map[string]Fence) (stale []string, err error)
+}
+
+// PagedOp is one operation of a [PagedFencedStorage].CommitPaged. Without Body and End, it is an
+// [Op].
+type PagedOp struct {
+	Space      string
+	Key, Value []byte
+	// Body is the rest of the value: Scan passes Value and Body as one. Many entries may have
+	// equal Bodies, so the store should keep each only once.
+	Body []byte
+	// End makes the deletion of Key that of all entries from Key up to, but not including, End.
+	End []byte
+}
+
+// PagedOps returns ops as operations for CommitPaged, with which a driver can implement Commit and
+// CommitFenced.
+func PagedOps(ops []Op) []PagedOp {
+	return convertAll(ops, func(op Op) PagedOp {
+		return PagedOp{Space: op.Space, Key: op.Key, Value: op.Value}
+	})
+}
+
+// Check is like [Op.Check].
+func (op *PagedOp) Check() error {
+	switch {
+	case op.Body != nil && op.Value == nil:
+		return errors.New("body without a value")
+	case op.End != nil && (op.Key == nil || op.Value != nil):
+		return errors.New("end of a range in an operation that deletes no key")
+	}
+	return (&Op{op.Space, op.Key, op.Value}).Check()
 }
 
 // FullTeller is for authors of Storage drivers: an optional interface of a [Storage] that has a

@@ -51,7 +51,7 @@ func NewSharedStorage() *SharedStorage {
 // WithSharedStorage gives all nodes the same storage.
 func WithSharedStorage(s *SharedStorage) Option { return func(o *options) { o.shared = s } }
 
-// Page makes the store a [shoal.PagedStorage] for the nodes that start from now on. Empty and
+// Page makes the store a [shoal.PagedFencedStorage] for the nodes that start from now on. Empty and
 // Backup then lose the backlogs.
 func (s *SharedStorage) Page() {
 	s.mu.Lock()
@@ -190,16 +190,16 @@ type sharedHandle struct {
 	closed bool
 }
 
-var _ shoal.FencedStorage = (*sharedHandle)(nil)
+var _ shoal.PagedFencedStorage = (*sharedHandle)(nil)
 
 // Shared implements shoal.SharedStorage.
 func (h *sharedHandle) Shared() bool { return true }
 
 // Paged implements shoal.PagedStorage.
-func (h *sharedHandle) Paged() bool {
+func (h *sharedHandle) Paged(used shoal.Storage) bool {
 	h.s.mu.Lock()
 	defer h.s.mu.Unlock()
-	return h.s.paged
+	return used == h && h.s.paged
 }
 
 // Full implements shoal.FullTeller.
@@ -266,13 +266,20 @@ func (h *sharedHandle) Commit(ctx context.Context, ops []shoal.Op) error {
 func (h *sharedHandle) CommitFenced(ctx context.Context, ops []shoal.Op,
 	fences map[string]shoal.Fence,
 ) ([]string, error) {
-	bySpace := make(map[string][]shoal.Op)
+	return h.CommitPaged(ctx, shoal.PagedOps(ops), fences)
+}
+
+// CommitPaged implements shoal.PagedFencedStorage.
+func (h *sharedHandle) CommitPaged(ctx context.Context, ops []shoal.PagedOp,
+	fences map[string]shoal.Fence,
+) ([]string, error) {
+	bySpace := make(map[string][]shoal.PagedOp)
 	for i := range ops {
 		op := &ops[i]
 		if err := op.Check(); err != nil {
 			return nil, fmt.Errorf("clustertest: commit: space %q: %w", op.Space, err)
 		}
-		own := shoal.Op{
+		own := shoal.PagedOp{
 			Space: op.Space, Key: slices.Clone(op.Key), End: slices.Clone(op.End),
 			Value: append(slices.Clone(op.Value), op.Body...),
 		}
@@ -280,7 +287,7 @@ func (h *sharedHandle) CommitFenced(ctx context.Context, ops []shoal.Op,
 	}
 	for space := range fences {
 		if bySpace[space] == nil {
-			bySpace[space] = []shoal.Op{}
+			bySpace[space] = []shoal.PagedOp{}
 		}
 	}
 	fences = maps.Clone(fences)
@@ -312,7 +319,7 @@ func (h *sharedHandle) CommitFenced(ctx context.Context, ops []shoal.Op,
 }
 
 // applyLate is apply for a write that was blocked. The server may have crashed meanwhile.
-func (s *SharedStorage) applyLate(bySpace map[string][]shoal.Op, fences map[string]shoal.Fence,
+func (s *SharedStorage) applyLate(bySpace map[string][]shoal.PagedOp, fences map[string]shoal.Fence,
 	call uint64,
 ) (stale []string, err error) {
 	s.mu.Lock()
@@ -328,7 +335,7 @@ func (s *SharedStorage) applyLate(bySpace map[string][]shoal.Op, fences map[stri
 	return stale, err
 }
 
-func (s *SharedStorage) apply(bySpace map[string][]shoal.Op, fences map[string]shoal.Fence,
+func (s *SharedStorage) apply(bySpace map[string][]shoal.PagedOp, fences map[string]shoal.Fence,
 	call uint64,
 ) (stale []string, err error) {
 	s.mu.Lock()
@@ -353,7 +360,7 @@ func (s *SharedStorage) apply(bySpace map[string][]shoal.Op, fences map[string]s
 	return stale, err
 }
 
-func (s *SharedStorage) applyOne(op *shoal.Op) {
+func (s *SharedStorage) applyOne(op *shoal.PagedOp) {
 	entries := s.spaces[op.Space]
 	switch {
 	case op.Key == nil:

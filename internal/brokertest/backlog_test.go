@@ -25,8 +25,8 @@ import (
 )
 
 // The stores of the tests of failures and crashes are paged, as those of the programs are.
-func (*run) Paged() bool   { return true }
-func (*gated) Paged() bool { return true }
+func (*run) Paged(shoal.Storage) bool   { return true }
+func (*gated) Paged(shoal.Storage) bool { return true }
 
 func countEntries(t *testing.T, store shoal.Storage, space string) (n int) {
 	t.Helper()

@@ -12,14 +12,14 @@ type Storage interface {
 	Close() error
 }
 
-// Op is the internal form of shoal.Op, which has the documentation.
+// Op is the internal form of shoal.PagedOp, which has the documentation.
 type Op struct {
 	Space      string
 	Key, Value []byte
 	Body, End  []byte
 }
 
-// PagedStorage is the internal form of shoal.PagedStorage, which has the documentation.
+// PagedStorage is a FencedStorage that implements Op.Body and Op.End; see shoal.PagedFencedStorage.
 type PagedStorage interface {
 	Paged() bool
 }

@@ -66,7 +66,7 @@ func (s *Store) Commit(ctx context.Context, ops []shoal.Op) error {
 }
 
 // Paged implements shoal.PagedStorage.
-func (s *Store) Paged() bool { return true }
+func (s *Store) Paged(used shoal.Storage) bool { return used == s }
 
 // Scan implements shoal.Storage. It reads the entries in batches and holds no lock while it
 // calls fn, so fn may call any method of s. Entries that are written or deleted during the Scan

@@ -15,7 +15,7 @@ import (
 
 func TestFormat(t *testing.T) {
 	dir, op := t.TempDir(), shoal.Op{Space: "space", Key: []byte("key"), Value: []byte("value")}
-	formattest.Full(t, &op, "Op.Body", "Op.End") // only for a FencedStorage
+	formattest.Full(t, &op)
 	s := Open(dir)
 	require.NoError(t, s.Open(t.Context()))
 	require.NoError(t, s.Commit(t.Context(), []shoal.Op{

@@ -116,7 +116,7 @@ func apply(tx *bbolt.Tx, ops []shoal.Op) error {
 }
 
 // Paged implements shoal.PagedStorage.
-func (s *Store) Paged() bool { return true }
+func (s *Store) Paged(used shoal.Storage) bool { return used == s }
 
 // Scan implements shoal.Storage. It reads the entries in batches and calls fn outside any
 // transaction, so fn may call any method of s. Entries that are written or deleted during the

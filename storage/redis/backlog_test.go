@@ -1,6 +1,8 @@
 package redis_test
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -142,5 +144,60 @@ func TestQueuesInMemory(t *testing.T) {
 	sub = c.connect(0, "sub", false)
 	for i := range 5 {
 		sub.ExpectPublish("t", strconv.Itoa(i))
+	}
+}
+
+// inverting embeds a Store and changes all values, as a program that encrypts them would.
+type inverting struct{ *redis.Store }
+
+func invert(value []byte) []byte {
+	value = bytes.Clone(value)
+	for i := range value {
+		value[i] ^= 0xff
+	}
+	return value
+}
+
+func (s inverting) Commit(ctx context.Context, ops []shoal.Op) error {
+	_, err := s.CommitFenced(ctx, ops, nil)
+	return err
+}
+
+func (s inverting) CommitFenced(ctx context.Context, ops []shoal.Op, fences map[string]shoal.Fence,
+) ([]string, error) {
+	var changed []shoal.Op
+	for _, op := range ops {
+		changed = append(changed, shoal.Op{Space: op.Space, Key: op.Key, Value: invert(op.Value)})
+	}
+	return s.Store.CommitFenced(ctx, changed, fences)
+}
+
+func (s inverting) Scan(ctx context.Context, space string, from []byte,
+	fn func(key, value []byte) error,
+) error {
+	return s.Store.Scan(ctx, space, from,
+		func(key, value []byte) error { return fn(key, invert(value)) })
+}
+
+// A type that embeds a Store and knows nothing of paging sees everything that is written.
+func TestEmbeddedStoreIsNotBypassed(t *testing.T) {
+	t.Parallel()
+	server := testservers.Redis(t, "--appendonly", "no")
+	start := func() *nodes {
+		return startNodesWith(t, server, func(s *redis.Store) shoal.Storage { return inverting{s} },
+			1, shoal.WithBacklogWindow(2))
+	}
+	c := start()
+	sub := c.connect(0, "sub", true)
+	sub.Subscribe(1, "t")
+	sub.Disconnect()
+	pub := c.connect(0, "pub", true)
+	for i := range 10 {
+		require.Equal(t, packets.Success, pub.Publish(1, "t", body(i)))
+	}
+	c.stop()
+	sub = start().connect(0, "sub", false)
+	for i := range 10 {
+		sub.ExpectPublish("t", body(i))
 	}
 }

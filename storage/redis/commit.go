@@ -157,13 +157,20 @@ func (s *Store) Commit(ctx context.Context, ops []shoal.Op) error {
 func (s *Store) CommitFenced(ctx context.Context, ops []shoal.Op,
 	fences map[string]shoal.Fence,
 ) (stale []string, err error) {
+	return s.CommitPaged(ctx, shoal.PagedOps(ops), fences)
+}
+
+// CommitPaged implements shoal.PagedFencedStorage.
+func (s *Store) CommitPaged(ctx context.Context, ops []shoal.PagedOp,
+	fences map[string]shoal.Fence,
+) (stale []string, err error) {
 	if stale, err = s.commit(ctx, ops, fences); err != nil {
 		return nil, fmt.Errorf("redis: commit: %w", s.closedOr(err))
 	}
 	return stale, nil
 }
 
-func (s *Store) commit(ctx context.Context, ops []shoal.Op, fences map[string]shoal.Fence,
+func (s *Store) commit(ctx context.Context, ops []shoal.PagedOp, fences map[string]shoal.Fence,
 ) (stale []string, err error) {
 	client, err := s.use()
 	if err != nil {
@@ -224,13 +231,13 @@ func (s *Store) finish(c *call, result rueidis.RedisResult) (stale []string, err
 // change is what a Commit does to one Space.
 type change struct {
 	space  string
-	ops    []*shoal.Op
+	ops    []*shoal.PagedOp
 	fence  shoal.Fence
 	fenced bool
 }
 
 // bySpace groups operations by Space, and keeps their order.
-func bySpace(ops []shoal.Op, fences map[string]shoal.Fence) (changes []change, err error) {
+func bySpace(ops []shoal.PagedOp, fences map[string]shoal.Fence) (changes []change, err error) {
 	places := make(map[string]int, len(fences))
 	place := func(space string) *change {
 		at, known := places[space]
@@ -331,7 +338,7 @@ func (c *call) addBodies() {
 }
 
 // digestOf returns the digest of an operation's body, or "" if that is not stored apart.
-func (c *call) digestOf(op *shoal.Op) string {
+func (c *call) digestOf(op *shoal.PagedOp) string {
 	if len(op.Body) == 0 {
 		return ""
 	}
@@ -342,7 +349,7 @@ func (c *call) digestOf(op *shoal.Op) string {
 const stepEntries = 1000
 
 // addSteps adds the steps for the operations on one Space.
-func (c *call) addSteps(ops []*shoal.Op) {
+func (c *call) addSteps(ops []*shoal.PagedOp) {
 	for len(ops) > 0 {
 		n := 1
 		switch op := ops[0]; {
@@ -362,7 +369,7 @@ func (c *call) addSteps(ops []*shoal.Op) {
 
 // addEntries adds the steps for operations on single entries. Only the last one for each key
 // counts, so their order no longer matters, and Redis needs one command for each kind.
-func (c *call) addEntries(ops []*shoal.Op) {
+func (c *call) addEntries(ops []*shoal.PagedOp) {
 	clear(c.seen)
 	for i, op := range slices.Backward(ops) {
 		// The strings refer to the caller's memory, and are forgotten before Commit returns.
@@ -372,12 +379,12 @@ func (c *call) addEntries(ops []*shoal.Op) {
 		}
 		c.seen[key] = struct{}{}
 	}
-	c.addStep("delete", ops, func(op *shoal.Op) {
+	c.addStep("delete", ops, func(op *shoal.PagedOp) {
 		if op.Value == nil {
 			c.Args = append(c.Args, string(op.Key))
 		}
 	})
-	c.addStep("put", ops, func(op *shoal.Op) {
+	c.addStep("put", ops, func(op *shoal.PagedOp) {
 		if op.Value == nil {
 			return
 		}
@@ -388,7 +395,7 @@ func (c *call) addEntries(ops []*shoal.Op) {
 		c.Args = append(c.Args, string(op.Key), value)
 		c.bytes += len(op.Key) + len(value)
 	})
-	c.addStep("bodies", ops, func(op *shoal.Op) {
+	c.addStep("bodies", ops, func(op *shoal.PagedOp) {
 		if digest := c.digestOf(op); digest != "" {
 			c.Args = append(c.Args, string(op.Key), digest)
 		}
@@ -397,7 +404,7 @@ func (c *call) addEntries(ops []*shoal.Op) {
 
 // addStep adds a step with the arguments that add appends for each operation, unless there are
 // none.
-func (c *call) addStep(name string, ops []*shoal.Op, add func(*shoal.Op)) {
+func (c *call) addStep(name string, ops []*shoal.PagedOp, add func(*shoal.PagedOp)) {
 	at := len(c.Args)
 	c.Args = append(c.Args, name, "")
 	for _, op := range ops {

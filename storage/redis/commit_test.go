@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testservers"
+	"github.com/shoalmq/shoal/storage/redis"
 )
 
 // console returns a function that sends a command to a server.
@@ -38,24 +39,30 @@ func storedBytes(t *testing.T, do func(...string) rueidis.RedisResult) (sum int6
 	return sum
 }
 
+func commitPaged(t *testing.T, st *redis.Store, ops ...shoal.PagedOp) {
+	t.Helper()
+	_, err := st.CommitPaged(t.Context(), ops, nil)
+	require.NoError(t, err)
+}
+
 func TestBodyIsStoredOnceUntilItsLastEntryEnds(t *testing.T) {
 	t.Parallel()
 	addr := testservers.Redis(t).Addr()
 	do, key := console(t, addr), []byte("k")
-	stores := []shoal.Storage{openStore(t, "redis://"+addr), openStore(t, "redis://"+addr)}
+	stores := []*redis.Store{openStore(t, "redis://"+addr), openStore(t, "redis://"+addr)}
 	const size = 1 << 20
-	ends := []shoal.Op{{}, {Key: key}, {Key: key, End: []byte("l")}, {Key: key, Value: []byte{}}}
+	ends := []shoal.PagedOp{{}, {Key: key}, {Key: key, End: []byte("l")}, {Key: key, Value: []byte{}}}
 	for last := range ends {
 		for i := range ends {
-			require.NoError(t, stores[i%2].Commit(t.Context(), []shoal.Op{{
+			commitPaged(t, stores[i%2], shoal.PagedOp{
 				Space: fmt.Sprint(i), Key: key, Value: []byte{}, Body: bytes.Repeat(key, size),
-			}}))
+			})
 		}
 		for i := range ends {
 			require.InDelta(t, size, storedBytes(t, do), size/2)
 			op := ends[(last+1+i)%len(ends)]
 			op.Space = fmt.Sprint(i)
-			require.NoError(t, stores[0].Commit(t.Context(), []shoal.Op{op}))
+			commitPaged(t, stores[0], op)
 		}
 		require.Less(t, storedBytes(t, do), int64(1000))
 	}

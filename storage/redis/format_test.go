@@ -20,9 +20,9 @@ func TestFormat(t *testing.T) {
 		[]shoal.Op{{Space: space, Key: []byte("key"), Value: []byte("value")}},
 		map[string]shoal.Fence{space: {Epoch: 201, Step: 202}})
 	require.NoError(t, err)
-	require.NoError(t, openStore(t, "redis://"+addr).Commit(t.Context(), []shoal.Op{
-		{Space: "with body", Key: []byte("key"), Value: []byte("value"), Body: []byte("body")},
-	}))
+	commitPaged(t, openStore(t, "redis://"+addr), shoal.PagedOp{
+		Space: "with body", Key: []byte("key"), Value: []byte("value"), Body: []byte("body"),
+	})
 	do := console(t, addr)
 	keys, err := do("KEYS", "*").AsStrSlice()
 	require.NoError(t, err)

@@ -29,6 +29,14 @@ type nodes struct {
 // replicated log.
 func startNodes(t testing.TB, server *testservers.Server, n int, more ...shoal.Option) *nodes {
 	t.Helper()
+	return startNodesWith(t, server, func(s *redis.Store) shoal.Storage { return s }, n, more...)
+}
+
+// startNodesWith is startNodes for stores that wrap changes.
+func startNodesWith(t testing.TB, server *testservers.Server, wrap func(*redis.Store) shoal.Storage,
+	n int, more ...shoal.Option,
+) *nodes {
+	t.Helper()
 	c := &nodes{t: t, redis: server}
 	t.Cleanup(c.stop)
 	var join []string
@@ -39,7 +47,7 @@ func startNodes(t testing.TB, server *testservers.Server, n int, more ...shoal.O
 		})
 		options := []shoal.Option{shoal.WithAnonymous(), shoal.WithCluster(cl)}
 		if server != nil {
-			options = append(options, shoal.WithStorage(redis.Open("redis://"+server.Addr())))
+			options = append(options, shoal.WithStorage(wrap(redis.Open("redis://"+server.Addr()))))
 		}
 		b, err := shoal.New(append(options, more...)...)
 		require.NoError(t, err)

@@ -144,7 +144,7 @@ func (s *Store) Close() error {
 func (s *Store) Shared() bool { return true }
 
 // Paged implements shoal.PagedStorage.
-func (s *Store) Paged() bool { return !s.queuesInMemory }
+func (s *Store) Paged(used shoal.Storage) bool { return used == s && !s.queuesInMemory }
 
 func (s *Store) use() (rueidis.Client, error) {
 	s.mu.RLock()

@@ -18,18 +18,24 @@ func (m model) apply(op shoal.Op) {
 	switch {
 	case op.Key == nil:
 		delete(m, op.Space)
-	case op.End != nil:
-		maps.DeleteFunc(m[op.Space], func(key, _ string) bool {
-			return string(op.Key) <= key && key < string(op.End)
-		})
 	case op.Value == nil:
 		delete(m[op.Space], string(op.Key))
 	default:
 		if m[op.Space] == nil {
 			m[op.Space] = map[string]string{}
 		}
-		m[op.Space][string(op.Key)] = string(op.Value) + string(op.Body)
+		m[op.Space][string(op.Key)] = string(op.Value)
 	}
+}
+
+func (m model) applyPaged(op shoal.PagedOp) {
+	if op.End == nil {
+		m.apply(shoal.Op{Space: op.Space, Key: op.Key, Value: append(slices.Clip(op.Value), op.Body...)})
+		return
+	}
+	maps.DeleteFunc(m[op.Space], func(key, _ string) bool {
+		return string(op.Key) <= key && key < string(op.End)
+	})
 }
 
 func (m model) scan(space, from string) []pair {
