@@ -151,30 +151,30 @@ func (e *enhanced) check(p *packets.Auth, want packets.ReasonCode) error {
 
 // handleAuth handles an AUTH after CONNACK, which begins or continues a re-authentication. Other
 // packets are handled as usual meanwhile, and the client keeps its old Principal until the end.
-func (c *Conn) handleAuth(batch *Batch, p *packets.Auth) (connEnd, bool) {
+func (c *Conn) handleAuth(batch *Batch, p *packets.Auth) *connEnd {
 	e := c.enhanced
 	if e == nil {
 		return c.protocolEnd(&packets.Error{
 			Code: packets.ProtocolError, Packet: packets.TypeAuth, Field: "Packet Type",
 			Problem: "came on a connection whose CONNECT named no Authentication Method",
 			Clause:  "MQTT-4.12.0-7",
-		}), false
+		})
 	}
 	want := packets.ContinueAuthentication
 	if e.exchange == nil {
 		want = packets.ReAuthenticate
 	}
 	if err := e.check(p, want); err != nil {
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	batch.Flush()
 	if err := c.reauthenticate(e, p.Properties.AuthenticationData); err != nil {
 		end := c.protocolEnd(err) // [MQTT-4.12.1-2]
 		end.reference = errs.ServerReferenceOf(err, end.code)
-		return end, false
+		return end
 	}
 	batch.markDirty(c)
-	return connEnd{}, true
+	return nil
 }
 
 // reauthenticate begins or continues a re-authentication.

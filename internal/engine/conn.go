@@ -154,7 +154,7 @@ func NewConn(b *Broker, nc net.Conn, listener string) *Conn {
 // authenticated.
 const maxConnect = 512 << 10
 
-// connEnd says how a connection has ended.
+// connEnd says how a connection ends. The methods of the reader return nil while it goes on.
 type connEnd struct {
 	code      packets.ReasonCode
 	err       error  // nil after a DISCONNECT from the client
@@ -167,7 +167,7 @@ type connEnd struct {
 func (c *Conn) run() { c.finish(c.serve()) }
 
 // finish ends the connection.
-func (c *Conn) finish(end connEnd) {
+func (c *Conn) finish(end *connEnd) {
 	defer c.b.forget(c)
 	if c.local == nil {
 		defer c.b.counters.Closed()
@@ -215,77 +215,77 @@ func (c *Conn) begin() bool {
 
 // recoverAs is deferred. If user code panics, the connection ends. Such code that does not run for
 // a connection is called by Broker.Guard.
-func (c *Conn) recoverAs(end *connEnd) {
+func (c *Conn) recoverAs(end **connEnd) {
 	if p := recover(); p != nil { //nolint:revive // this function is the deferred one
 		c.b.log.Error("panic while serving a client", "client_id", c.clientID, "panic", p,
 			"stack", string(debug.Stack()))
-		*end = connEnd{code: packets.UnspecifiedError, err: errPanic, notify: c.established}
+		*end = &connEnd{code: packets.UnspecifiedError, err: errPanic, notify: c.established}
 	}
 }
 
 var errPanic = errors.New("shoal: panic while serving the client")
 
-// open does the handshakes of TLS and of MQTT. It returns false when the connection must end.
-func (c *Conn) open() (connEnd, bool) {
+// open does the handshakes of TLS and of MQTT.
+func (c *Conn) open() *connEnd {
 	if why := c.closing.Load(); why != nil {
-		return connEnd{code: why.code, err: ErrConnClosed}, false
+		return &connEnd{code: why.code, err: ErrConnClosed}
 	}
 	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
 		ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))
 		err := t.HandshakeContext(ctx)
 		cancel()
 		if err != nil {
-			return connEnd{code: packets.UnspecifiedError, err: err}, false
+			return &connEnd{code: packets.UnspecifiedError, err: err}
 		}
 	}
 	return c.handshake()
 }
 
-func (c *Conn) serve() (end connEnd) {
+func (c *Conn) serve() (end *connEnd) {
 	defer c.recoverAs(&end)
-	if end, ok := c.open(); !ok {
+	if end := c.open(); end != nil {
 		return end
 	}
 	for { // first what came together with the CONNECT [MQTT-3.1.4-6]
-		if end, ok := c.handleBatch(); !ok {
+		if end := c.handleBatch(); end != nil {
 			return end
 		}
-		if end, ok := c.fill(); !ok {
+		if end := c.fill(); end != nil {
 			return end
 		}
 	}
 }
 
-// fill waits for more bytes. It returns false when the connection must end.
-func (c *Conn) fill() (connEnd, bool) {
+// fill waits for more bytes.
+func (c *Conn) fill() *connEnd {
 	began := time.Now()
 	for {
 		if why := c.closing.Load(); why != nil {
 			return c.readRemaining(why)
 		}
-		if end, ok := c.checkMemoryForPacket(); !ok {
-			return end, false
+		if end := c.checkMemoryForPacket(); end != nil {
+			return end
 		}
 		err := c.rd.Fill()
 		if err == nil {
 			if c.mustCloseNow() {
-				return c.endFor(c.closing.Load()), false
+				return c.endFor(c.closing.Load())
 			}
-			return connEnd{}, true
+			return nil
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
-			return connEnd{code: packets.UnspecifiedError, err: err}, false
+			return &connEnd{code: packets.UnspecifiedError, err: err}
 		}
 		if c.closing.Load() != nil {
 			continue
 		}
 		if n, err := c.arrivedBefore(began); err != nil {
-			return connEnd{code: packets.UnspecifiedError, err: err}, false
+			return &connEnd{code: packets.UnspecifiedError, err: err}
 		} else if n > 0 { // bytes had arrived while the reader was busy
-			return connEnd{}, true
+			return nil
 		}
-		if end, ok := c.checkTimeouts(); !ok {
-			return end, false
+		if end := c.checkTimeouts(); end != nil {
+			return end
 		}
 		c.setDeadline(c.nextDue())
 	}
@@ -293,9 +293,9 @@ func (c *Conn) fill() (connEnd, bool) {
 
 // handleBatch handles all packets that have arrived, and then flushes the connections that have got
 // packets.
-func (c *Conn) handleBatch() (connEnd, bool) {
-	if end, ok := c.checkLoginExpiry(); !ok {
-		return end, false
+func (c *Conn) handleBatch() *connEnd {
+	if end := c.checkLoginExpiry(); end != nil {
+		return end
 	}
 	batch := c.b.NewBatch()
 	defer batch.Release()
@@ -304,33 +304,33 @@ func (c *Conn) handleBatch() (connEnd, bool) {
 	for {
 		h, body, ok, err := c.rd.Next()
 		if err != nil {
-			return c.protocolEnd(err), false
+			return c.protocolEnd(err)
 		}
 		if !ok {
 			break
 		}
 		c.lastRead = c.lastBytes
 		c.traceIn(h, body)
-		if end, ok := c.handle(batch, h, body); !ok {
-			return end, false
+		if end := c.handle(batch, h, body); end != nil {
+			return end
 		}
 		if batch.throttleFor > 0 {
 			c.throttle(batch)
 		}
 	}
-	if end, ok := c.finishSubscribes(batch); !ok {
-		return end, false
+	if end := c.finishSubscribes(batch); end != nil {
+		return end
 	}
 	c.rd.Release()
 	c.countReceived()
 	if batch.Flush(); batch.leaseInDoubt {
-		return c.endWithoutAck(), false
+		return c.endWithoutAck()
 	}
 	if batch.needsRoom {
 		c.awaitRoom()
 	}
 	c.awaitAcks()
-	return connEnd{}, true
+	return nil
 }
 
 // awaitRoom stops reading while the journal, or the queue to another node, is full. It is only
@@ -352,8 +352,8 @@ func (c *Conn) countReceived() {
 }
 
 // protocolEnd ends the connection after a packet that violates the specification.
-func (c *Conn) protocolEnd(err error) connEnd {
-	return connEnd{
+func (c *Conn) protocolEnd(err error) *connEnd {
+	return &connEnd{
 		code: errs.ReasonCodeOf(err, packets.MalformedPacket), err: err, notify: true,
 		reason: errs.ReasonStringOf(err),
 	}
@@ -361,7 +361,7 @@ func (c *Conn) protocolEnd(err error) connEnd {
 
 // sendDisconnect sends a DISCONNECT with the reason, if the client should get one, and closes the
 // connection.
-func (c *Conn) sendDisconnect(end connEnd) {
+func (c *Conn) sendDisconnect(end *connEnd) {
 	defer c.discard()
 	if !end.notify {
 		if c.established || c.hasOutput() {
@@ -408,7 +408,7 @@ func (c *Conn) observeConnected(present, cleanStart bool) {
 	}
 }
 
-func (c *Conn) observeDisconnect(end connEnd) {
+func (c *Conn) observeDisconnect(end *connEnd) {
 	if c.local != nil {
 		return
 	}

@@ -69,8 +69,8 @@ func (c *Conn) mustCloseNow() bool {
 	return why != nil && !why.drainInput
 }
 
-func (c *Conn) endFor(why *closeReason) connEnd {
-	return connEnd{
+func (c *Conn) endFor(why *closeReason) *connEnd {
+	return &connEnd{
 		code: why.code, reason: why.reason, reference: why.reference, notify: !why.silent,
 		err: errors.New("ended by the server: " + why.code.String()),
 	}
@@ -114,17 +114,17 @@ func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
 }
 
 // readRemaining reads bytes that have already arrived on a connection that is being closed. It
-// returns false if there are no more.
-func (c *Conn) readRemaining(why *closeReason) (connEnd, bool) {
+// ends the connection if there are no more.
+func (c *Conn) readRemaining(why *closeReason) *connEnd {
 	if why.drainInput && c.readRare().drainedBytes < drainInputBytes {
 		n, err := c.rd.FillArrived(drainInputQuiet)
 		c.ensureRare().drainedBytes += n
 		switch {
 		case err != nil:
-			return connEnd{code: packets.UnspecifiedError, err: err}, false
+			return &connEnd{code: packets.UnspecifiedError, err: err}
 		case n > 0:
-			return connEnd{}, true
+			return nil
 		}
 	}
-	return c.endFor(c.closing.Load()), false
+	return c.endFor(c.closing.Load())
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// handle handles one packet after CONNECT. It returns false when the connection must end.
-func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
+// handle handles one packet after CONNECT.
+func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) *connEnd {
 	if len(c.subscribing) > 0 && h.Type != packets.TypeSubscribe {
-		if end, ok := c.finishSubscribes(batch); !ok {
-			return end, false
+		if end := c.finishSubscribes(batch); end != nil {
+			return end
 		}
 	}
 	switch h.Type {
@@ -27,12 +27,12 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) (connEnd
 	if len(body) == 2 && h.Type >= packets.TypePubAck && h.Type <= packets.TypePubComp {
 		if id := uint16(body[0])<<8 | uint16(body[1]); id != 0 {
 			c.handleAck(batch, h.Type, id, packets.Success) // the usual form, without properties
-			return connEnd{}, true
+			return nil
 		}
 	}
 	p, err := c.decode(h, body)
 	if err != nil {
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	switch p := p.(type) {
 	case *packets.PubAck:
@@ -57,28 +57,28 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) (connEnd
 		c.mayBlock()
 		return c.handleAuth(batch, p)
 	default:
-		return c.protocolEnd(unexpected(h.Type)), false
+		return c.protocolEnd(unexpected(h.Type))
 	}
-	return connEnd{}, true
+	return nil
 }
 
 // handlePing answers a PINGREQ [MQTT-3.12.4-1]. If this node has no lease, it closes the
 // connection instead, because the client should connect to another node.
-func (c *Conn) handlePing(batch *Batch) (connEnd, bool) {
+func (c *Conn) handlePing(batch *Batch) *connEnd {
 	if !c.b.serving() && !c.awaitServing(batch) {
-		return c.endFor(new(c.b.cluster.redirectReason("this node has no contact with the majority of its cluster"))), false
+		return c.endFor(new(c.b.cluster.redirectReason("this node has no contact with the majority of its cluster")))
 	}
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c { // the client has connected again
-		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
+		return &connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}
 	}
 	c.s.pumpNow(batch.nano) // PINGRESP follows the messages that have already arrived
 	c.mu.Lock()
 	c.out.Append(pingResp[:])
 	c.mu.Unlock()
 	batch.markDirty(c)
-	return connEnd{}, true
+	return nil
 }
 
 var pingResp = [2]byte{byte(packets.TypePingResp) << 4, 0}
@@ -209,7 +209,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 }
 
 // handleDisconnect handles the client's DISCONNECT.
-func (c *Conn) handleDisconnect(p *packets.Disconnect) (connEnd, bool) {
+func (c *Conn) handleDisconnect(p *packets.Disconnect) *connEnd {
 	if v, ok := p.Properties.SessionExpiryInterval.Get(); ok {
 		c.s.mu.Lock()
 		if c.s.expiry == 0 && v != 0 {
@@ -218,7 +218,7 @@ func (c *Conn) handleDisconnect(p *packets.Disconnect) (connEnd, bool) {
 				Code: packets.ProtocolError, Packet: packets.TypeDisconnect,
 				Field:   "Session Expiry Interval",
 				Problem: "must not be set when it was 0 in CONNECT", Clause: "section 3.14.2.2.2",
-			}), false
+			})
 		}
 		if c.s.conn == c {
 			c.s.expiry = min(v, c.limits.SessionExpiryMaximum)
@@ -227,11 +227,12 @@ func (c *Conn) handleDisconnect(p *packets.Disconnect) (connEnd, bool) {
 	}
 	if p.ReasonCode == packets.NormalDisconnection {
 		c.will = false // [MQTT-3.1.2-10]
-		return connEnd{code: p.ReasonCode}, false
+		return &connEnd{code: p.ReasonCode}
 	}
 	if p.ReasonCode == packets.DisconnectWithWillMessage {
-		return connEnd{code: p.ReasonCode}, false
+		return &connEnd{code: p.ReasonCode}
 	}
-	return connEnd{code: p.ReasonCode, err: errors.New("the client disconnected with " +
-		p.ReasonCode.String())}, false
+	return &connEnd{
+		code: p.ReasonCode, err: errors.New("the client disconnected with " + p.ReasonCode.String()),
+	}
 }

@@ -31,31 +31,32 @@ func (c *Conn) arrivedBefore(began time.Time) (n int, err error) {
 	return c.rd.FillArrived(arrivedReadTimeout)
 }
 
-// checkLoginExpiry returns false if Principal.Expires has passed.
-func (c *Conn) checkLoginExpiry() (connEnd, bool) {
+// checkLoginExpiry ends the connection if Principal.Expires has passed.
+func (c *Conn) checkLoginExpiry() *connEnd {
 	if expires := c.principal.Expires; !expires.IsZero() && !time.Now().Before(expires) {
-		return connEnd{
+		return &connEnd{
 			code: packets.MaximumConnectTime, err: errLoginExpired, notify: true,
 			reason: "the login has expired",
-		}, false
+		}
 	}
-	return connEnd{}, true
+	return nil
 }
 
-// checkTimeouts returns false if the Keep Alive, a re-authentication or the login has expired.
-func (c *Conn) checkTimeouts() (connEnd, bool) {
+// checkTimeouts ends the connection if the Keep Alive, a re-authentication or the login has
+// expired.
+func (c *Conn) checkTimeouts() *connEnd {
 	now := time.Now()
 	if e := c.enhanced; e != nil && e.exchange != nil && !now.Before(e.due) {
-		return connEnd{
+		return &connEnd{
 			code: packets.NotAuthorized, err: os.ErrDeadlineExceeded, notify: true,
 			reason: "the re-authentication took too long",
-		}, false
+		}
 	}
 	if c.keepAlive > 0 && !now.Before(c.aliveUntil()) {
-		return connEnd{
+		return &connEnd{
 			code: packets.KeepAliveTimeout, err: os.ErrDeadlineExceeded, notify: true,
 			reason: "no packet within one and a half times the Keep Alive [MQTT-3.1.2-22]",
-		}, false
+		}
 	}
 	return c.checkLoginExpiry()
 }

@@ -52,49 +52,49 @@ type turns Conn
 // Ready implements poll.Handler.
 func (t *turns) Ready() bool {
 	c := (*Conn)(t)
-	end, goesOn := c.turn()
-	if !goesOn {
+	end := c.turn()
+	if end != nil {
 		c.mayBlock()
 		c.finish(end)
 	}
-	return goesOn
+	return end == nil
 }
 
-// turn is Conn.serve, except that it returns true where that waits for bytes. It reads only once,
+// turn is Conn.serve, except that it returns nil where that waits for bytes. It reads only once,
 // so that a busy client does not delay the others. The poller knows whether there is more.
-func (c *Conn) turn() (end connEnd, goesOn bool) {
+func (c *Conn) turn() (end *connEnd) {
 	defer c.recoverAs(&end)
 	if !c.established {
 		c.mayBlock()
-		if end, ok := c.open(); !ok {
-			return end, false
+		if end := c.open(); end != nil {
+			return end
 		}
 		return c.handleBatch() // what came together with the CONNECT [MQTT-3.1.4-6]
 	}
 	for why := c.closing.Load(); why != nil; why = c.closing.Load() {
 		c.mayBlock()
-		if end, ok := c.readRemaining(why); !ok {
-			return end, false
+		if end := c.readRemaining(why); end != nil {
+			return end
 		}
-		if end, ok := c.handleBatch(); !ok {
-			return end, false
+		if end := c.handleBatch(); end != nil {
+			return end
 		}
 	}
-	if end, ok := c.checkMemoryForPacket(); !ok {
-		return end, false
+	if end := c.checkMemoryForPacket(); end != nil {
+		return end
 	}
 	n, err := c.rd.FillArrived(0)
 	switch {
 	case err != nil:
-		return connEnd{code: packets.UnspecifiedError, err: err}, false
+		return &connEnd{code: packets.UnspecifiedError, err: err}
 	case c.mustCloseNow():
-		return c.endFor(c.closing.Load()), false
+		return c.endFor(c.closing.Load())
 	case n > 0:
 		return c.handleBatch()
 	}
-	if end, ok := c.checkTimeouts(); !ok {
-		return end, false
+	if end := c.checkTimeouts(); end != nil {
+		return end
 	}
 	c.setDeadline(c.nextDue())
-	return connEnd{}, true
+	return nil
 }

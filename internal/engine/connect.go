@@ -16,11 +16,11 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// handshake reads the CONNECT and answers it. It returns false when the connection must end.
-func (c *Conn) handshake() (connEnd, bool) {
+// handshake reads the CONNECT and answers it.
+func (c *Conn) handshake() *connEnd {
 	p, err := c.readConnect()
 	if err != nil {
-		return c.refuse(err), false
+		return c.refuse(err)
 	}
 	c.clientID = p.ClientID
 	began := time.Now()
@@ -29,14 +29,14 @@ func (c *Conn) handshake() (connEnd, bool) {
 	ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))
 	defer cancel()
 	if err := c.connect(ctx, p); err != nil {
-		return c.refuse(err), false
+		return c.refuse(err)
 	}
 	c.rd.MaxPacket = int(c.limits.MaximumPacketSize)
 	c.rd.V31 = c.version == packets.V31
 	c.lastRead = time.Since(c.started)
 	c.lastBytes = c.lastRead
 	c.setDeadline(c.nextDue())
-	return connEnd{}, true
+	return nil
 }
 
 func (c *Conn) readConnect() (*packets.Connect, error) {
@@ -95,8 +95,8 @@ func (c *Conn) nextPacket() (packets.FixedHeader, []byte, error) {
 
 // refuse answers a CONNECT that is not accepted with a CONNACK, if the client must get one
 // [MQTT-3.2.2-7], and ends the connection.
-func (c *Conn) refuse(err error) connEnd {
-	end := connEnd{code: errs.ReasonCodeOf(err, packets.UnspecifiedError), err: err}
+func (c *Conn) refuse(err error) *connEnd {
+	end := &connEnd{code: errs.ReasonCodeOf(err, packets.UnspecifiedError), err: err}
 	var perr *packets.Error
 	_, hasCode := errs.As[*errs.Error](err)
 	switch {

@@ -137,7 +137,7 @@ func (c *Conn) recordConnect(p *packets.Connect) {
 
 // recordEnd lets a persistent session remember its connection, and traces the end. It is called
 // before the connection is detached.
-func (c *Conn) recordEnd(end connEnd) {
+func (c *Conn) recordEnd(end *connEnd) {
 	c.traceEnd(end)
 	if !c.established {
 		return
@@ -159,7 +159,7 @@ func (c *Conn) recordEnd(end connEnd) {
 }
 
 // String says in plain English why a connection has ended.
-func (end connEnd) String() string {
+func (end *connEnd) String() string {
 	switch {
 	case end.err == nil:
 		return "the client sent DISCONNECT"

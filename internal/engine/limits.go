@@ -288,16 +288,16 @@ func (b *Broker) awaitMemory(ctx context.Context, n int) bool {
 	return true
 }
 
-// checkMemoryForPacket returns false if there is no memory for the rest of a packet that has not
-// arrived completely. The connection must then end, because the packet cannot be refused.
-func (c *Conn) checkMemoryForPacket() (connEnd, bool) {
+// checkMemoryForPacket ends the connection if there is no memory for the rest of a packet that has
+// not arrived completely. The connection must then end, because the packet cannot be refused.
+func (c *Conn) checkMemoryForPacket() *connEnd {
 	n := c.rd.Growth()
 	if n == 0 || c.b.memory.Fits(n) || c.b.awaitMemory(c.context(), n) || c.closing.Load() != nil {
-		return connEnd{}, true
+		return nil
 	}
-	return connEnd{
+	return &connEnd{
 		code: packets.QuotaExceeded, err: errNoMemoryForMore, notify: true, reason: reasonNoMemory,
-	}, false
+	}
 }
 
 // mayPublish applies the same limits to a message that the program publishes.

@@ -13,18 +13,18 @@ import (
 )
 
 // handlePublish handles a PUBLISH (section 3.3 of the specification).
-func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) (connEnd, bool) {
+func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *connEnd {
 	p := &batch.pub
 	batch.size = h.Size + h.Remaining
 	if err := p.Decode(h, body, c.version); err != nil {
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	c.b.counters.Received.Add(1)
 	if err := c.resolveAlias(p); err != nil {
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	if err := c.checkPublish(p); err != nil {
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	if c.mount != "" {
 		c.mountPublish(p)
@@ -35,8 +35,8 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) (
 			return c.refusedPublish(batch, p, code)
 		}
 		if c.fenced.Load() != 0 {
-			if end, ok := c.isOpen(); !ok {
-				return end, false
+			if end := c.checkFence(); end != nil {
+				return end
 			}
 		}
 		batch.routed.begin(p, c.clientID, c.s, batch)
@@ -45,7 +45,7 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) (
 		}
 		batch.b.route(batch)
 		c.published(p)
-		return connEnd{}, true
+		return nil
 	}
 	return c.acceptPublish(batch, p)
 }
@@ -203,10 +203,10 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 // refusedPublish answers a PUBLISH that was refused.
 func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	code packets.ReasonCode,
-) (connEnd, bool) {
+) *connEnd {
 	if c.readRare().tooFast {
 		err := &errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: batch.reason}
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	switch {
 	case p.QoS == 0:
@@ -214,15 +214,15 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 		code == packets.ServerUnavailable && c.version < packets.V5:
 		// This node may serve again at the next message. If that were accepted, and the connection
 		// ended before the client had the answer to this one, subscribers would get this one later.
-		return connEnd{code: code, err: errs.ErrNotServing}, false
+		return &connEnd{code: code, err: errs.ErrNotServing}
 	case batch.reason == reasonNoMemory && c.version < packets.V5:
 		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
 		// is closed.
-		return connEnd{code: code, err: errNoMemoryForMore}, false
+		return &connEnd{code: code, err: errNoMemoryForMore}
 	}
 	if p.QoS == 0 {
 		batch.reason = ""
-		return connEnd{}, true
+		return nil
 	}
 	batch.endRun()
 	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: code, reason: batch.reason}
@@ -233,7 +233,7 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c {
-		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
+		return &connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}
 	}
 	if p.QoS == 2 {
 		c.s.queue.Release(p.PacketID)
@@ -247,21 +247,21 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	c.queueAck(slot)
 	c.refused(&slot, slot.code)
 	batch.markDirty(c)
-	return connEnd{}, true
+	return nil
 }
 
 // acceptPublish handles a PUBLISH of QoS 1 or 2: the message is routed, and acknowledged when all
 // recipients have it.
-func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
+func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 	s, qos, id := c.s, p.QoS, p.PacketID
 	if !c.catchUp(batch, p) {
-		return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
+		return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
 	}
 	var x exchange
 	if qos != 1 || !batch.run.begin() {
 		batch.endRun()
 		if x = c.beginExchange(batch, p); x.over {
-			return x.end, x.end.err == nil
+			return x.end
 		}
 	}
 	if code := c.permit(batch, p); code.IsError() {
@@ -271,11 +271,11 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 	if c.b.cannotStore(batch) { // before joinSequence, which may wait for the same store
 		return c.refuseUnstored(batch, p)
 	}
-	if end, ok := c.joinSequence(batch); !ok { // the client sends it again on its next connection
-		return end, false
+	if end := c.joinSequence(batch); end != nil { // the client sends it again on its next connection
+		return end
 	}
 	if batch.leaseInDoubt {
-		return c.endWithoutAck(), false
+		return c.endWithoutAck()
 	}
 	batch.routed.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
 	if batch.routed.durability == ack.DurabilityMemory {
@@ -288,7 +288,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 	}
 	if batch.routed.origin = x.origin; x.origin != nil {
 		if x.origin.Again != 0 && c.queryGroups(batch) != nil {
-			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others"))), false
+			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
 		}
 	}
 	var matched bool
@@ -300,7 +300,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 	if batch.routed.batch != nil {
 		c.joinRun(batch, id)
 		c.published(p)
-		return connEnd{}, true
+		return nil
 	}
 	slot := AckSlot{ID: id, Type: packets.TypePubAck, began: c.timeAck(batch)}
 	if qos == 2 {
@@ -311,7 +311,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 		batch.endRun()
 	}
 	if batch.routed.leaseInDoubt || batch.leaseInDoubt {
-		return c.closeWithoutAck(batch, slot), false
+		return c.closeWithoutAck(batch, slot)
 	}
 	if !matched && c.version >= packets.V5 {
 		slot.code = packets.NoMatchingSubscribers
@@ -323,13 +323,13 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) (connEnd, bool) {
 		c.ackPublish(batch, slot, batch.routed.wait)
 	}
 	c.published(p)
-	return connEnd{}, true
+	return nil
 }
 
 // closeWithoutAck closes the connection without an acknowledgement, because this node may have lost
 // its lease while it routed the message, and cannot say whether all recipients have it. The client
 // sends the message again.
-func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) connEnd {
+func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) *connEnd {
 	a := batch.routed.wait
 	switch {
 	case batch.routed.reserves:
@@ -355,7 +355,7 @@ func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) connEnd {
 	return c.endWithoutAck()
 }
 
-func (c *Conn) endWithoutAck() connEnd {
+func (c *Conn) endWithoutAck() *connEnd {
 	return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the majority of its cluster")))
 }
 

@@ -33,7 +33,7 @@ type exchange struct {
 	reserves bool
 	// over: the message is not routed, because it is a repetition or the connection ends.
 	over bool
-	end  connEnd
+	end  *connEnd
 }
 
 // beginExchange counts a PUBLISH of QoS 1 or 2, and answers it if it is a repetition.
@@ -42,7 +42,7 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.serves(c) {
-		return exchange{over: true, end: connEnd{
+		return exchange{over: true, end: &connEnd{
 			code: packets.SessionTakenOver, err: ErrConnClosed,
 		}}
 	}

@@ -98,25 +98,24 @@ func (c *Conn) fenceUntilAllAcked() {
 	c.fenced.CompareAndSwap(0, waitUntilAcked)
 }
 
-// isOpen reports whether the connection accepts messages now or later. If not, the connEnd says how
-// it ends.
-func (c *Conn) isOpen() (connEnd, bool) {
+// checkFence ends the connection if it will never accept messages again.
+func (c *Conn) checkFence() *connEnd {
 	switch code := c.fenced.Load(); code {
 	case 0, waitUntilAcked:
-		return connEnd{}, true
+		return nil
 	case closeUntilAcked:
-		return c.protocolEnd(errEarlierRefused), false
+		return c.protocolEnd(errEarlierRefused)
 	default:
-		return connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}, false
+		return &connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}
 	}
 }
 
 // passFence returns when the connection may accept a message with QoS 1 or 2. If it never will,
-// passFence returns false and how the connection ends. Messages with QoS 0 need not wait, since
+// passFence returns how the connection ends. Messages with QoS 0 need not wait, since
 // there is no order between them and the others.
-func (c *Conn) passFence(batch *Batch) (connEnd, bool) {
+func (c *Conn) passFence(batch *Batch) *connEnd {
 	if c.fenced.Load() != waitUntilAcked {
-		return c.isOpen()
+		return c.checkFence()
 	}
 	batch.Flush()
 	timer := time.NewTimer(membership.LeaseWait)
@@ -128,16 +127,16 @@ func (c *Conn) passFence(batch *Batch) (connEnd, bool) {
 			c.fenced.CompareAndSwap(waitUntilAcked, 0)
 		}
 		c.mu.Unlock()
-		if end, ok := c.isOpen(); !ok || c.fenced.Load() == 0 {
-			return end, ok
+		if end := c.checkFence(); end != nil || c.fenced.Load() == 0 {
+			return end
 		}
 		if why := c.closing.Load(); why != nil {
-			return c.endFor(why), false
+			return c.endFor(why)
 		}
 		select {
 		case <-c.woken(): // kick wakes it as well
 		case <-timer.C:
-			return connEnd{code: packets.ServerBusy, err: ErrConnClosed}, false
+			return &connEnd{code: packets.ServerBusy, err: ErrConnClosed}
 		}
 	}
 }
@@ -151,13 +150,14 @@ type publishSequence struct {
 
 // joinSequence is passFence, and then adds the routed message to the publish sequence of its
 // connection.
-func (c *Conn) joinSequence(batch *Batch) (connEnd, bool) {
-	end, ok := connEnd{}, true
+func (c *Conn) joinSequence(batch *Batch) *connEnd {
 	if c.fenced.Load() != 0 {
-		end, ok = c.passFence(batch)
+		if end := c.passFence(batch); end != nil {
+			return end
+		}
 	}
-	if !ok || !c.b.journal.steps().HasSequences() {
-		return end, ok
+	if c.b.cluster == nil || !c.b.journal.steps().HasSequences() {
+		return nil
 	}
 	// After a long pause, this node may have forgotten that the sequence has failed, while others
 	// remember.
@@ -166,8 +166,8 @@ func (c *Conn) joinSequence(batch *Batch) (connEnd, bool) {
 	if paused || c.b.cluster.failedSequences.Has(id) {
 		batch.Flush()
 		c.fenceUntilAllAcked()
-		if end, ok = c.passFence(batch); !ok {
-			return end, false
+		if end := c.passFence(batch); end != nil {
+			return end
 		}
 		c.sequence.number = 0
 	}
@@ -176,7 +176,7 @@ func (c *Conn) joinSequence(batch *Batch) (connEnd, bool) {
 	}
 	c.sequence.used = batch.nano
 	batch.routed.sequence = series.ID{Origin: batch.routed.id.Origin, Number: c.sequence.number}
-	return c.isOpen()
+	return c.checkFence()
 }
 
 // refuses reports whether the session refuses the routed message because the store fails, or has

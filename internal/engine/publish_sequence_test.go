@@ -71,18 +71,16 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 					}
 					c.ackPublish(sc, AckSlot{ID: 2, Type: tc.answer}, second)
 				}
-				var end connEnd
+				var end *connEnd
 				accepted := make(chan bool, 1)
 				go func() {
-					var goesOn bool
-					end, goesOn = c.acceptPublish(sc,
+					end = c.acceptPublish(sc,
 						&packets.Publish{QoS: 1, PacketID: 3, TopicName: "t"})
-					accepted <- goesOn
+					accepted <- end == nil
 				}()
 				synctest.Wait()
 				require.Equal(t, tc.waits, len(accepted) == 0)
-				_, open := c.isOpen()
-				require.Equal(t, !tc.comesAgain, open, "for messages with QoS 0")
+				require.Equal(t, !tc.comesAgain, c.checkFence() == nil, "for messages with QoS 0")
 				require.Nil(t, c.closing.Load(), "the first message can still be acknowledged")
 				first.Finish(packets.Success)
 				require.Equal(t, !tc.comesAgain, <-accepted)
@@ -110,8 +108,8 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 					synctest.Wait()
 					require.True(t, c.hasOutput())
 				}
-				_, accepted := c.acceptPublish(sc, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"})
-				require.Equal(t, waits, accepted)
+				end := c.acceptPublish(sc, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"})
+				require.Equal(t, waits, end == nil)
 			})
 		})
 	}
@@ -122,18 +120,17 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, sc, _ := withUnfinishedMessage(t, packets.V5)
-		publish := func(id uint16, code packets.ReasonCode) (connEnd, bool) {
+		publish := func(id uint16, code packets.ReasonCode) *connEnd {
 			p := &packets.Publish{QoS: 1, PacketID: id, TopicName: "t"}
 			if code.IsError() {
 				return c.refusedPublish(sc, p, code)
 			}
 			return c.acceptPublish(sc, p)
 		}
-		_, goesOn := publish(2, packets.NotAuthorized)
-		require.True(t, goesOn)
+		require.Nil(t, publish(2, packets.NotAuthorized))
 		began := time.Now()
-		end, goesOn := publish(3, packets.Success)
-		require.False(t, goesOn)
+		end := publish(3, packets.Success)
+		require.NotNil(t, end)
 		require.Equal(t, packets.ServerBusy, end.code)
 		require.Equal(t, membership.LeaseWait, time.Since(began))
 	})

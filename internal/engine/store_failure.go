@@ -91,15 +91,15 @@ func mustStoreFor(t target, r *Routed) bool {
 // refuseUnstored answers a PUBLISH that cannot be stored. It closes the connection of MQTT 3
 // clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
 // may already have delivered the message, because the client must not consider it refused.
-func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) (connEnd, bool) {
+func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
 	refusal, reason := c.b.storeRefusal()
 	c.dropPublish(p, reason, refusal.ReasonCode)
-	if end, ok := c.isOpen(); !ok {
-		return end, false
+	if end := c.checkFence(); end != nil {
+		return end
 	}
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
 	if p.QoS > 0 && (c.version < packets.V5 || mayBeOut) {
-		return connEnd{code: refusal.ReasonCode, err: refusal}, false
+		return &connEnd{code: refusal.ReasonCode, err: refusal}
 	}
 	batch.reason = refusal.Reason
 	return c.refusedPublish(batch, p, refusal.ReasonCode)

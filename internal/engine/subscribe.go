@@ -24,17 +24,17 @@ type pendingSubscribe struct {
 // handleSubscribe creates the subscriptions of a SUBSCRIBE. finishSubscribes sends the SUBACK,
 // for all SUBSCRIBEs that have arrived together, since they need only one wait for the other
 // nodes.
-func (c *Conn) handleSubscribe(p *packets.Subscribe) (connEnd, bool) {
+func (c *Conn) handleSubscribe(p *packets.Subscribe) *connEnd {
 	ids, err := c.subscriptionIDs(p)
 	if err != nil {
-		return c.protocolEnd(err), false
+		return c.protocolEnd(err)
 	}
 	for _, sub := range p.Subscriptions {
 		if _, shared, _ := topics.ParseShare(sub.TopicFilter); shared && sub.NoLocal {
 			return c.protocolEnd(&packets.Error{
 				Code: packets.ProtocolError, Packet: packets.TypeSubscribe, Field: "No Local",
 				Problem: "must not be set for a shared subscription", Clause: "MQTT-3.8.3-4",
-			}), false
+			})
 		}
 	}
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
@@ -60,7 +60,7 @@ func (c *Conn) handleSubscribe(p *packets.Subscribe) (connEnd, bool) {
 		c.revokeIfRefused(p.Subscriptions[i].TopicFilter, err)
 	}
 	c.subscribing = append(c.subscribing, ps)
-	return connEnd{}, true
+	return nil
 }
 
 func (c *Conn) refuseSubscription(ps *pendingSubscribe, i int, err error,
@@ -77,9 +77,9 @@ func (c *Conn) refuseSubscription(ps *pendingSubscribe, i int, err error,
 
 // finishSubscribes waits until all nodes know the new subscriptions (guarantee 1), and sends
 // SUBACK.
-func (c *Conn) finishSubscribes(batch *Batch) (connEnd, bool) {
+func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	if len(c.subscribing) == 0 {
-		return connEnd{}, true
+		return nil
 	}
 	pending := c.subscribing
 	batch.Flush() // commitSubscriptions may take long
@@ -93,7 +93,7 @@ func (c *Conn) finishSubscribes(batch *Batch) (connEnd, bool) {
 		}
 	}
 	if c.s.isDetached(c) {
-		return connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}, false
+		return &connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}
 	}
 	c.subscribing = nil
 	for i := range pending {
@@ -107,7 +107,7 @@ func (c *Conn) finishSubscribes(batch *Batch) (connEnd, bool) {
 		}
 		c.observeSubscribed(ps)
 	}
-	return connEnd{}, true
+	return nil
 }
 
 // rollBackSubscribe removes subscriptions that could not be stored or announced.
@@ -302,7 +302,7 @@ func (s *Session) isDetached(c *Conn) bool {
 }
 
 // handleUnsubscribe handles an UNSUBSCRIBE.
-func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) (connEnd, bool) {
+func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd {
 	ack := &packets.UnsubAck{
 		PacketID:    p.PacketID,
 		ReasonCodes: make([]packets.ReasonCode, len(p.TopicFilters)),
@@ -328,11 +328,11 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) (connEnd,
 		_ = cl.AwaitRoutes(ctx, gone)
 	}
 	if err := c.s.flushJournal(ctx, c.durability); err != nil {
-		return connEnd{code: packets.ImplementationSpecificError, err: err, notify: true}, false
+		return &connEnd{code: packets.ImplementationSpecificError, err: err, notify: true}
 	}
 	c.appendPacket(ack)
 	batch.markDirty(c)
-	return connEnd{}, true
+	return nil
 }
 
 func (s *Session) flushJournal(ctx context.Context, d ack.Durability) error {

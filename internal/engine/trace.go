@@ -59,7 +59,7 @@ func (c *Conn) traceConnect(p *packets.Connect) {
 	}
 }
 
-func (c *Conn) traceEnd(end connEnd) {
+func (c *Conn) traceEnd(end *connEnd) {
 	if !c.b.tracer.On() {
 		return
 	}
