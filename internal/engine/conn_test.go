@@ -22,12 +22,11 @@ func TestOldConnectionAnswersNoPing(t *testing.T) {
 	c := NewConn(b, server, InProcess)
 	c.s, s.conn = s, c
 	sc := b.NewBatch()
-	_, goesOn := c.handlePing(sc)
-	require.True(t, goesOn)
+	require.Nil(t, c.handlePing(sc))
 	require.Equal(t, len(pingResp), c.out.Len())
 	s.conn = &Conn{b: b, s: s}
-	end, goesOn := c.handlePing(sc)
-	require.False(t, goesOn)
+	end := c.handlePing(sc)
+	require.NotNil(t, end)
 	require.Equal(t, packets.SessionTakenOver, end.code)
 	require.Equal(t, len(pingResp), c.out.Len())
 }
@@ -118,9 +117,9 @@ func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
 			s.conn = c
 			sc := b.NewBatch()
 			sc.reason = membership.ReasonNotServing
-			end, goesOn := c.refusedPublish(sc, &packets.Publish{QoS: qos, PacketID: 7},
+			end := c.refusedPublish(sc, &packets.Publish{QoS: qos, PacketID: 7},
 				packets.ServerUnavailable)
-			require.False(t, goesOn, "MQTT %v, QoS %d", version, qos)
+			require.NotNil(t, end, "MQTT %v, QoS %d", version, qos)
 			require.Equal(t, packets.ServerUnavailable, end.code)
 			require.ErrorIs(t, end.err, errs.ErrNotServing)
 		}

@@ -61,8 +61,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				second := new(Routed).Pending()
 				if tc.early {
 					p := &packets.Publish{QoS: 1, PacketID: 2}
-					_, goesOn := c.refusedPublish(sc, p, tc.code)
-					require.True(t, goesOn)
+					require.Nil(t, c.refusedPublish(sc, p, tc.code))
 				} else {
 					second.Add()
 					second.Finish(tc.code)
