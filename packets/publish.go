@@ -27,7 +27,8 @@ func (*Publish) Type() Type { return TypePublish }
 // The caller must resolve Topic Aliases, and check that a client sends no Subscription
 // Identifier [MQTT-3.3.4-6].
 func (p *Publish) Decode(h FixedHeader, body []byte, v Version) error {
-	r := newReader(h, body, v, TypePublish)
+	var r reader
+	r.init(h, body, v, TypePublish)
 	r.aliased = true
 	p.Dup, p.Retain = h.Flags&flagDup != 0, h.Flags&flagRetain != 0
 	p.QoS = QoS(h.Flags >> 1 & 3)

@@ -29,8 +29,14 @@ type reader struct {
 
 // newReader returns a reader for body. It fails if the fixed header does not match the arguments of
 // Decode.
-func newReader(h FixedHeader, body []byte, v Version, t Type) reader {
-	r := reader{fault: fault{packet: t, version: v}, b: body}
+func newReader(h FixedHeader, body []byte, v Version, t Type) (r reader) {
+	r.init(h, body, v, t)
+	return r
+}
+
+// init is newReader without the copy. r must be the zero value.
+func (r *reader) init(h FixedHeader, body []byte, v Version, t Type) {
+	r.packet, r.version, r.b = t, v, body
 	if h.Type != t {
 		r.fail(MalformedPacket, "Packet Type", "is "+h.Type.String(), "MQTT-2.1.3-1")
 	}
@@ -38,7 +44,6 @@ func newReader(h FixedHeader, body []byte, v Version, t Type) reader {
 		r.fail(MalformedPacket, "Remaining Length", "is not the length of the body",
 			"section 2.1.4")
 	}
-	return r
 }
 
 // take returns the next n bytes, with no further capacity.

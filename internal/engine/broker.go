@@ -71,8 +71,7 @@ type Broker struct {
 	bodies      *spool.Bodies // those that sessions share in that Storage
 	pager       *pager
 	backlog     backlogLimit
-	cluster     *Cluster // nil without a cluster
-	counters    metrics.Counters
+	cluster     *Cluster                  // nil without a cluster
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off
 	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
 	authzEpoch  atomic.Uint32             // incremented by InvalidateAuthorization
@@ -90,8 +89,14 @@ type Broker struct {
 	// acknowledgements that are delayed because of full queues
 	heldBack *pace.Wheel[*ack.Pending]
 
-	origin  uint64        // identifies this run of the broker in message IDs
-	numbers atomic.Uint64 // number of the last message
+	origin uint64 // identifies this run of the broker in message IDs
+
+	// These change with every message. The padding keeps them away from the fields that every
+	// message only reads, which each processor can then keep in its cache.
+	_        [128]byte
+	numbers  atomic.Uint64 // number of the last message
+	counters metrics.Counters
+	_        [128]byte
 
 	began time.Time // when Start was called
 

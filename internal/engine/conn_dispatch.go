@@ -156,8 +156,8 @@ func (s *Session) acknowledged(batch *Batch, fn func()) {
 	if !s.serves(batch.conn) {
 		return // another connection or node has the session, so nothing is acknowledged here
 	}
+	s.pumpSoon(batch) // first, for queueChanged
 	fn()
-	s.pumpSoon(batch)
 }
 
 // handlePubRel handles the PUBREL for a QoS 2 message from the client [MQTT-4.3.3-11].

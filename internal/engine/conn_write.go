@@ -108,6 +108,7 @@ func (c *Conn) Flush() {
 func (s *Session) pumpNow(now int64) {
 	if c := s.conn; c != nil && c.unpumped.Load() {
 		c.unpumped.Store(false)
+		s.updateQueuedBytes()
 		s.pump(now)
 	}
 }

@@ -109,7 +109,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	}
 	b.traceDelivery(batch, sub, qos, taken)
 	if taken {
-		b.counters.Delivered.Add(1)
+		batch.delivered++
 		if sub.connected() {
 			r.lag.withRoom++
 		}
@@ -139,7 +139,7 @@ func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, 
 	if b.cfg.PerSubscription {
 		filter = sub.filter
 	}
-	return sub.s.deliverQueued(batch, sub, core.Entry{
+	return sub.s.deliverQueued(batch, sub, &core.Entry{
 		Msg: r.Message(), QoS: qos, Retain: retain,
 		SubIDs: ids, Share: share,
 	}, filter)
@@ -233,7 +233,7 @@ func (s *Session) tooSlow(batch *Batch, share string) bool {
 // deliverQueued puts the message into the session's queue, and sends it if there is room. It
 // returns true if the session has the message, or if the publisher gets an error. The order of the
 // three steps matters: admit must come first, because isDuplicate records the message as received.
-func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e core.Entry,
+func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	filter string,
 ) (taken bool) {
 	s.mu.Lock()
@@ -241,15 +241,15 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e core.Entry,
 	if !s.stillGets(sub, e.Msg.TopicName) {
 		return false
 	}
-	admitted, refused := s.admit(batch, &e)
+	admitted, refused := s.admit(batch, e)
 	if !admitted {
 		return refused
 	}
 	if s.move != nil && batch.routed.durability != ack.DurabilityMemory {
 		s.move.await(&batch.routed)
 	}
-	if taken = s.isDuplicate(batch, &e, filter); taken {
-		batch.routed.store = batch.routed.store || s.stores(&e) || s.phase.collects()
+	if taken = s.isDuplicate(batch, e, filter); taken {
+		batch.routed.store = batch.routed.store || s.stores(e) || s.phase.collects()
 	} else {
 		taken = s.take(batch, sub, e, filter)
 	}
@@ -320,26 +320,26 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
 // messages. The caller holds s.mu.
-func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter string) (taken bool) {
+func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter string) (taken bool) {
 	r := &batch.routed
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
 			rare := s.ensureRare()
-			rare.Early = append(rare.Early, Collected{Entry: e})
+			rare.Early = append(rare.Early, Collected{Entry: *e})
 		} else {
-			s.collect(e, filter, r.origin)
+			s.collect(*e, filter, r.origin)
 		}
 		r.store = true // during a failover, the journal waits until it is complete
 		return true
 	}
-	e.SharesBody = s.sharesBody(batch, &e)
+	e.SharesBody = s.sharesBody(batch, e)
 	s.queue.Expire(e.Msg, batch.nano)
 	if e.Share != "" && !batch.allowOverfull && s.queue.Full(e.Msg) {
 		batch.dropReason = metrics.DropQueueFull // another member of the group may take it
 		return false
 	}
 	if r.QoS() == 0 { // a publisher of QoS 0 waits for no acknowledgement that could be delayed
-		if !s.queue.Push(e) {
+		if !s.queue.Push(*e) {
 			return false
 		}
 	} else {
@@ -352,9 +352,9 @@ func (s *Session) take(batch *Batch, sub *Subscription, e core.Entry, filter str
 		}
 	}
 	if r.failoverIndex != 0 {
-		s.markSeen(&e)
+		s.markSeen(e)
 	}
-	r.store = r.store || s.stores(&e)
+	r.store = r.store || s.stores(e)
 	s.timeQueued(batch.nano)
 	if s.queue.DropsUnsent() {
 		s.pump(batch.nano)

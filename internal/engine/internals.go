@@ -67,7 +67,7 @@ type SessionInternals struct {
 	Enter                   func(next Phase) bool
 	IsMoving                func() bool
 	EncodeTransfer          func(step uint64, kept uint64) ([]byte, error)
-	DeliverQueued           func(*Batch, *Subscription, core.Entry, string) bool
+	DeliverQueued           func(*Batch, *Subscription, *core.Entry, string) bool
 	Release                 func(c *Conn, rel *PendingPubRel, code packets.ReasonCode)
 	WholeOps                func() (ops []kv.Op)
 	StoreOnConnect          func()

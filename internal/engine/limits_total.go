@@ -111,6 +111,14 @@ func (s *Session) updateQueuedBytes() {
 	}
 }
 
+// queueChanged is updateQueuedBytes after a single entry. Without a limit, it leaves that to a
+// pumpNow that is due, because all processors share the counter. The caller holds s.mu.
+func (s *Session) queueChanged() {
+	if s.conn == nil || !s.conn.unpumped.Load() || s.b.totals.queued.Load() {
+		s.updateQueuedBytes()
+	}
+}
+
 // roomFor reports whether QueuedBytes allows another message. It always does for a connected
 // client with a short queue. The caller holds s.mu.
 func (s *Session) roomFor(m *core.Message) bool {

@@ -27,6 +27,7 @@ type Batch struct {
 	throttleFor time.Duration // how long full queues need to deliver the messages; see throttle
 	overfull    bool          // these queues are far over their limits
 	needsRoom   bool          // the batch has packets for which awaitRoom must wait
+	delivered   uint64        // not counted yet; Flush does that, because all processors share the counter
 	routed      Routed
 	matches     []target // of the routed message; see match
 	recent      topics.Recent[target]
@@ -147,6 +148,10 @@ const manyWrites = 64
 // Flush sends everything that is buffered for connections and other nodes. The caller holds no
 // lock.
 func (batch *Batch) Flush() {
+	if batch.delivered > 0 {
+		batch.b.counters.Delivered.Add(batch.delivered)
+		batch.delivered = 0
+	}
 	batch.endRun() // before the batches leave, so that their acknowledgement completes the run
 	for i, p := range batch.peers {
 		p.Flush()

@@ -190,6 +190,7 @@ func (s *Session) setOnline(online bool) {
 		return
 	}
 	s.stalled.Store(false)
+	s.updateQueuedBytes() // see queueChanged
 	if online {
 		s.b.counters.Online.Add(1)
 		if !isReserved(s.clientID) {

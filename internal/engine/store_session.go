@@ -24,7 +24,7 @@ var _ core.Log = (*SessionLog)(nil)
 
 // Enqueued records that an entry was added to the queue.
 func (l *SessionLog) Enqueued(e *core.Entry) {
-	(*Session)(l).updateQueuedBytes()
+	(*Session)(l).queueChanged()
 	if e.Redelivered {
 		(*Session)(l).expectCopy(e)
 	}
@@ -69,7 +69,7 @@ func (l *SessionLog) Completed(packetID uint16) {
 
 // Ended records that an entry has left the queue, and reports it if it was dropped.
 func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
-	(*Session)(l).updateQueuedBytes()
+	(*Session)(l).queueChanged()
 	(*Session)(l).entryEnded(e, why)
 	if l.b.cluster != nil {
 		(*Session)(l).recordAcked(e, why)

@@ -97,7 +97,7 @@ func TestPhaseAdmits(t *testing.T) {
 				defer batch.Release()
 				m := &core.Message{TopicName: "t", QoS: 1}
 				beginAgain(batch, m)
-				taken := s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 1, Share: share}, "")
+				taken := s.Internals().DeliverQueued(batch, new(engine.Subscription), &core.Entry{Msg: m, QoS: 1, Share: share}, "")
 				got := fate{taken, s.Queue().Len() > 0, len(s.Internals().PhaseData().Collected) > 0, batch.MemberMoving()}
 				require.Equal(t, want[i], got)
 			})

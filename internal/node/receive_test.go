@@ -159,7 +159,7 @@ func TestRefusedMessageMayComeAgain(t *testing.T) {
 		}
 		beginAgain(batch, m)
 		setOrigin(batch, m.Origin)
-		require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 2}, ""))
+		require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), &core.Entry{Msg: m, QoS: 2}, ""))
 		code := packets.Success
 		if a := batch.Routed().Wait(); a != nil {
 			a.Then(func(c packets.ReasonCode) { code = c })

@@ -62,7 +62,7 @@ func TestWillEndsWhileALateOneArrives(t *testing.T) {
 	n.State().Apply(9, "x", fsm.WillDoneCommand("ill", 4))
 	s := n.newSession("client")
 	makePersistent(s)
-	require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), core.Entry{Msg: m, QoS: 1}, ""))
+	require.True(t, s.Internals().DeliverQueued(batch, new(engine.Subscription), &core.Entry{Msg: m, QoS: 1}, ""))
 	require.Zero(t, s.Queue().Len())
 	has, err := n.hasDelivered(t.Context(), 0, "ill", o, "$share/g/w")
 	require.NoError(t, err)

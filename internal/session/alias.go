@@ -5,6 +5,9 @@ import "unsafe"
 // aliasString returns b as a string without copying. b must not be changed afterwards.
 func aliasString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
+// aliasBytes returns s as bytes without copying. They must not be changed.
+func aliasBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
+
 // topicAliases assigns the Topic Aliases of one connection to the first topics that are sent. An
 // alias never changes its topic, so that the client cannot confuse two topics.
 type topicAliases struct {

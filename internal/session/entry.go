@@ -38,7 +38,10 @@ type Entry struct {
 	Fresh bool
 	// SharesBody is set if the store has the payload apart from the entry; see package spool.
 	SharesBody bool
-	counted    bool // counts against the client's Receive Maximum on this connection
+	// counted is the cost of the message while it counts against the client's Receive Maximum on
+	// this connection, and otherwise 0. So an acknowledgement need not read the message, which has
+	// left the processor's cache by then.
+	counted int32
 }
 
 // Why is the reason why an Entry has ended.

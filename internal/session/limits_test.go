@@ -121,7 +121,7 @@ func TestQueueThatIsWaitedForHasAHardBound(t *testing.T) {
 			d := newDesk(t, l)
 			d.attach(Conn{ReceiveMaximum: 1})
 			for i := range 50 {
-				pressure, taken := d.s.Offer(Entry{Msg: message("m"), QoS: 1}, 1)
+				pressure, taken := d.s.Offer(&Entry{Msg: message("m"), QoS: 1}, 1)
 				require.Equal(t, i < 20, taken, "message %d", i)
 				require.Equal(t, i >= 10, pressure.Delay > 0, "message %d", i)
 			}

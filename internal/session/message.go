@@ -1,6 +1,7 @@
 package session
 
 import (
+	"bytes"
 	"strings"
 
 	"github.com/shoalmq/shoal/packets"
@@ -99,7 +100,11 @@ func (m *Message) ExpiryInterval(now int64) (interval packets.Optional[uint32]) 
 // NewMessage copies a decoded PUBLISH and the ClientID of its publisher into new memory.
 func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 	m, text := allocate(len(p.TopicName) + len(publisher) + len(p.Payload))
-	text = append(append(append(text, p.TopicName...), publisher...), p.Payload...)
+	if text == nil { // Join does not clear the memory before it fills it
+		text = bytes.Join([][]byte{aliasBytes(p.TopicName), aliasBytes(publisher), p.Payload}, nil)
+	} else {
+		text = append(append(append(text, p.TopicName...), publisher...), p.Payload...)
+	}
 	m.TopicName, text = aliasString(text[:len(p.TopicName)]), text[len(p.TopicName):]
 	m.Publisher, m.Payload = aliasString(text[:len(publisher)]), text[len(publisher):]
 	m.QoS, m.Retain, m.arrived = p.QoS, p.Retain, arrivalAt(now)
@@ -112,8 +117,8 @@ func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 
 const second = int64(1e9)
 
-// allocate returns a Message and room for its text of n bytes. A short text is in the same memory
-// as the Message, since each allocation takes time.
+// allocate returns a Message and, if its text of n bytes is short, room for that in the same
+// memory, since each allocation takes time.
 func allocate(n int) (m *Message, text []byte) {
 	switch {
 	case n <= 32:
@@ -135,7 +140,7 @@ func allocate(n int) (m *Message, text []byte) {
 		})
 		return &m.Message, m.text[:0:n]
 	}
-	return new(Message), make([]byte, 0, n)
+	return new(Message), nil
 }
 
 // ForwardedProperties returns a copy of the properties that a server must forward unaltered

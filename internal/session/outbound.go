@@ -80,13 +80,13 @@ func (s *Session) Entries(fn func(e *Entry)) {
 // state. The caller must add them in order and before the first Attach. Resume applies no limits
 // and logs nothing.
 func (s *Session) Resume(e Entry) {
-	e.counted = false
+	e.counted = 0
 	if e.Seq == 0 {
 		e.Seq = s.seq + 1
 	}
 	s.seq = max(s.seq, e.Seq)
 	s.expiresAt(e.Msg.Expires)
-	p := s.out.push(e)
+	p := s.out.push(&e)
 	s.arrives(p)
 	s.live++
 	s.bytes += e.Msg.Cost()

@@ -9,11 +9,13 @@ import (
 // Push appends a message of QoS 1 or 2 to the queue, and reports whether there was room. If the
 // queue is full, Push drops this message or the oldest ones. An empty queue accepts a message of
 // any size, since the message could otherwise never be delivered. Pump sends the message.
-func (s *Session) Push(e Entry) bool {
+func (s *Session) Push(e Entry) bool { return s.pushWithinLimits(&e) }
+
+func (s *Session) pushWithinLimits(e *Entry) bool {
 	cost := e.Msg.Cost()
 	for s.full(cost) {
 		if !s.limits.DropOldest || cost > s.limits.QueuedBytes || !s.dropOldest() {
-			s.refuse(e)
+			s.refuse(*e)
 			return false
 		}
 	}
@@ -26,7 +28,7 @@ func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
 // accepts more messages as long as the client acknowledges some.
-func (s *Session) Offer(e Entry, now int64) (p pace.Pressure, taken bool) {
+func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
 	switch {
 	case s.live == 0:
 		s.progress.Empty(now)
@@ -39,10 +41,10 @@ func (s *Session) Offer(e Entry, now int64) (p pace.Pressure, taken bool) {
 	default:
 		s.progress.CaughtUp()
 	}
-	return p, s.Push(e)
+	return p, s.pushWithinLimits(e)
 }
 
-func (s *Session) offerFull(e Entry, cost int, now int64) (p pace.Pressure, taken bool) {
+func (s *Session) offerFull(e *Entry, cost int, now int64) (p pace.Pressure, taken bool) {
 	p.Full = true
 	if s.attached {
 		over, bytes := s.over(cost), s.bytes+cost
@@ -57,7 +59,7 @@ func (s *Session) offerFull(e Entry, cost int, now int64) (p pace.Pressure, take
 	if taken {
 		s.push(e)
 	} else if e.Share == "" { // otherwise another member of the group may take it
-		s.refuse(e)
+		s.refuse(*e)
 	}
 	return p, taken
 }
@@ -124,17 +126,17 @@ func (s *Session) expiresAt(at int64) {
 // PushRetained is Push without limits, for a retained message, which is in memory in any case. It
 // returns the number of the entry. The caller uses Unsent to limit how many there are.
 func (s *Session) PushRetained(e Entry) (seq uint64) {
-	s.push(e)
+	s.push(&e)
 	return s.seq
 }
 
-func (s *Session) push(e Entry) {
+func (s *Session) push(e *Entry) {
 	s.seq++
-	e.Seq, e.State, e.PacketID, e.counted = s.seq, Queued, 0, false
 	s.live++
 	s.bytes += e.Msg.Cost()
 	s.expiresAt(e.Msg.Expires)
 	p := s.out.push(e)
+	p.Seq, p.State, p.PacketID, p.counted = s.seq, Queued, 0, 0
 	s.arrives(p)
 	s.log.Enqueued(p)
 }
@@ -162,9 +164,12 @@ func (s *Session) finish(e *Entry, why Why) {
 	if e.State == Queued {
 		s.holes++
 	}
-	if e.counted {
+	cost := int(e.counted)
+	if cost > 0 {
 		s.window--
-		s.windowBytes -= e.Msg.Cost()
+		s.windowBytes -= cost
+	} else {
+		cost = e.Msg.Cost()
 	}
 	if why == Acknowledged {
 		s.progress.Taken()
@@ -173,8 +178,8 @@ func (s *Session) finish(e *Entry, why Why) {
 		s.rate.Add()
 	}
 	s.live--
-	s.bytes -= e.Msg.Cost()
-	e.State, e.counted = Done, false
+	s.bytes -= cost
+	e.State, e.counted = Done, 0
 	s.leaves(e)
 	s.log.Ended(e, why)
 	e.Msg, e.SubIDs = nil, nil

@@ -16,13 +16,13 @@ func (s *Session) Reserve(fn func(e *Entry) bool) []Entry {
 		if e.State == Done || !fn(e) {
 			continue
 		}
-		if e.counted {
+		if e.counted > 0 {
 			s.window--
-			s.windowBytes -= e.Msg.Cost()
+			s.windowBytes -= int(e.counted)
 		}
 		reserved = append(reserved, *e)
 		s.leaves(e)
-		e.State, e.counted, e.Msg, e.SubIDs = Done, false, nil, nil
+		e.State, e.counted, e.Msg, e.SubIDs = Done, 0, nil, nil
 	}
 	s.reserved = append(s.reserved, reserved...)
 	slices.SortFunc(s.reserved, func(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) })
@@ -69,7 +69,7 @@ func (s *Session) RollBack(seq uint64) {
 	// were recorded again, a later exchange with the same packet identifier could be taken for this
 	// one.
 	again.Fresh = false
-	s.push(again)
+	s.push(&again)
 	s.log.Ended(&e, Withdrawn)
 }
 

@@ -39,13 +39,13 @@ type ring struct {
 
 func (r *ring) at(i int) *Entry { return &r.buf[(r.head+i)&(len(r.buf)-1)] }
 
-func (r *ring) push(e Entry) *Entry {
+func (r *ring) push(e *Entry) *Entry {
 	if r.n == len(r.buf) {
 		r.resize(max(4, 2*len(r.buf)))
 	}
 	r.n++
 	p := r.at(r.n - 1)
-	*p = e
+	*p = *e
 	return p
 }
 
@@ -83,12 +83,12 @@ func (r *ring) replace(i, j int, entries []Entry) {
 		old := *r
 		*r = ring{rings: r.rings}
 		for k := range old.n {
-			r.push(*old.at(k))
+			r.push(old.at(k))
 		}
 	}
 	for _, list := range [][]Entry{entries, after} {
 		for k := range list {
-			r.push(list[k])
+			r.push(&list[k])
 		}
 	}
 }

@@ -128,7 +128,7 @@ func (s *Session) Attach(c Conn) {
 	s.allowedUpTo, s.needsIntercept = 0, false
 	s.rate, s.blocked = pace.Rate{}, false
 	for i := range s.out.n {
-		s.out.at(i).counted = false
+		s.out.at(i).counted = 0
 	}
 }
 
@@ -254,8 +254,8 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 		s.next++
 		s.sent = max(s.sent, s.next)
 		s.window++
-		s.windowBytes += e.Msg.Cost()
-		e.counted, e.State = true, Sent
+		e.counted, e.State = int32(e.Msg.Cost()), Sent //nolint:gosec // a packet has at most 256 MB
+		s.windowBytes += int(e.counted)
 		if first {
 			s.log.Sent(e)
 		}
