@@ -23,8 +23,8 @@ import (
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
 const (
 	bytesPerConnection        = 2390
-	bytesPerAbsentSession     = 1385
-	bytesPerReplicatedSession = 625
+	bytesPerAbsentSession     = 1200
+	bytesPerReplicatedSession = 535
 	bytesPerFilter            = 192
 	bytesPerWildcardFilter    = 232
 

@@ -1,6 +1,8 @@
 package dedup
 
 import (
+	"maps"
+
 	"github.com/shoalmq/shoal/internal/session"
 )
 
@@ -14,23 +16,53 @@ import (
 const endedLimit = 1 << 15
 
 // ended has the exchanges that have ended last. When now is full, it replaces before.
-type ended struct{ now, before map[endedKey]uint64 }
+type ended struct{ now, before ends }
+
+// ends has the logical times of ends. Every new session adds one for all exchanges of its client,
+// so those have a map with smaller keys.
+type ends struct {
+	single map[endedKey]uint64
+	all    map[string]uint64 // by publisher; see EndAll
+}
+
+func (e *ends) len() int { return len(e.single) + len(e.all) }
+
+func (e *ends) clone() ends { return ends{maps.Clone(e.single), maps.Clone(e.all)} }
+
+// each passes an end of all exchanges with the zero Key.
+func (e *ends) each(yield func(endedKey, uint64) bool) {
+	for id, at := range e.single {
+		if !yield(id, at) {
+			return
+		}
+	}
+	for publisher, at := range e.all {
+		if !yield(endedKey{publisher: publisher}, at) {
+			return
+		}
+	}
+}
 
 type endedKey struct {
 	publisher string
-	exchange  Key // the zero Key stands for all exchanges that are not wills; see EndAll
+	exchange  Key
 }
 
-// add records that an exchange has ended if it began before a logical time.
+// add records that an exchange has ended if it began before a logical time. The zero Key stands
+// for all exchanges that are not wills.
 func (e *ended) add(publisher string, key Key, at uint64) {
-	if len(e.now) >= endedLimit {
-		e.now, e.before = nil, e.now
+	if e.now.len() >= endedLimit {
+		e.now, e.before = ends{}, e.now
 	}
-	if e.now == nil {
-		e.now = make(map[endedKey]uint64)
+	if e.now.all == nil {
+		e.now = ends{make(map[endedKey]uint64), make(map[string]uint64)}
+	}
+	if key == (Key{}) {
+		e.now.all[publisher] = max(e.now.all[publisher], at)
+		return
 	}
 	id := endedKey{publisher, key}
-	e.now[id] = max(e.now[id], at)
+	e.now.single[id] = max(e.now.single[id], at)
 }
 
 // has reports whether the exchange of a message is over.
@@ -40,14 +72,12 @@ func (e *ended) has(publisher string, o *session.Origin) bool {
 
 // last returns the logical time of the last end of an exchange with the Key of a message, or 0.
 func (e *ended) last(publisher string, o *session.Origin) uint64 {
-	if len(e.now) == 0 {
-		return 0
-	}
-	id, all := endedKey{publisher, KeyOf(o)}, endedKey{publisher, Key{}}
+	id := endedKey{publisher, KeyOf(o)}
+	last := max(e.now.single[id], e.before.single[id])
 	if o.Will != 0 {
-		return max(e.now[id], e.before[id])
+		return last
 	}
-	return max(e.now[id], e.before[id], e.now[all], e.before[all])
+	return max(last, e.now.all[publisher], e.before.all[publisher])
 }
 
 // End forgets an exchange if it had begun before a logical time.

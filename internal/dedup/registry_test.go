@@ -229,7 +229,7 @@ func TestFewEndsAreRemembered(t *testing.T) {
 	x := newRegistry()
 	for i := range uint64(10 * endedLimit) {
 		x.End(fmt.Sprint("p", i), Key{PacketID: 7}, 20)
-		require.LessOrEqual(t, len(x.ended.now)+len(x.ended.before), 2*endedLimit)
+		require.LessOrEqual(t, x.ended.now.len()+x.ended.before.len(), 2*endedLimit)
 	}
 	require.True(t, x.ended.has(fmt.Sprint("p", 9*endedLimit), &session.Origin{PacketID: 7, At: 10}))
 }

@@ -2,7 +2,6 @@ package dedup
 
 import (
 	"iter"
-	"maps"
 
 	"github.com/shoalmq/shoal/internal/codec"
 	"github.com/shoalmq/shoal/internal/session"
@@ -45,11 +44,11 @@ func (x *Registry) Restore(r *codec.Reader) {
 func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	before, now := x.ended.before, maps.Clone(x.ended.now) // before never changes
+	before, now := x.ended.before, x.ended.now.clone() // before never changes
 	return func(yield func([]byte) bool) {
 		b := []byte{prefix}
-		for _, ends := range []map[endedKey]uint64{before, now} {
-			for id, at := range ends {
+		for _, e := range []ends{before, now} {
+			for id, at := range e.each {
 				b = codec.AppendString(b[:1], id.publisher)
 				for _, n := range []uint64{uint64(id.exchange.PacketID), id.exchange.Will, at} {
 					b = codec.AppendUint(b, n)

@@ -159,7 +159,8 @@ func sampleState(t *testing.T) *State {
 		formattest.Full(t, sample)
 	}
 	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch",
-		"Session.spooled") // see formatOfSpooled
+		"Subscriptions.set", // in place of Subscriptions.only
+		"Session.spooled")   // see formatOfSpooled
 	return s
 }
 

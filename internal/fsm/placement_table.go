@@ -19,10 +19,15 @@ type placementTable struct {
 // plainPlacement is a Placement that has no other fields, and in which Node and Owner do not name
 // different nodes.
 type plainPlacement struct {
-	node              unique.Handle[string]
+	node              unique.Handle[role]
 	creator           *Creator
 	epoch, movedEpoch uint64
-	serves, owns      bool // node is Placement.Node, Placement.Owner
+}
+
+// role is a node, and whether it is Placement.Node and Placement.Owner.
+type role struct {
+	node         string
+	serves, owns bool
 }
 
 func newPlacementTable() placementTable {
@@ -51,11 +56,12 @@ func (t *placementTable) load(id string, into *Placement) *Placement {
 
 func (p *plainPlacement) expand(into *Placement) *Placement {
 	*into = Placement{Creator: *p.creator, Epoch: p.epoch, MovedEpoch: p.movedEpoch}
-	if p.serves {
-		into.Node = p.node.Value()
+	r := p.node.Value()
+	if r.serves {
+		into.Node = r.node
 	}
-	if p.owns {
-		into.Owner = p.node.Value()
+	if r.owns {
+		into.Owner = r.node
 	}
 	return into
 }
@@ -70,7 +76,7 @@ func (t *placementTable) set(id string, p *Placement) {
 		return
 	}
 	t.plain[id] = plainPlacement{
-		node: unique.Make(max(p.Node, p.Owner)), serves: p.Node != "", owns: p.Owner != "",
+		node:    unique.Make(role{max(p.Node, p.Owner), p.Node != "", p.Owner != ""}),
 		creator: t.shareCreator(id, p.Creator), epoch: p.Epoch, movedEpoch: p.MovedEpoch,
 	}
 	delete(t.full, id)

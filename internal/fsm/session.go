@@ -66,7 +66,7 @@ func (s *State) mutableSession(clientID string) *Session {
 	}
 	own := *sess
 	own.version = s.version
-	own.Subscriptions.set, own.Received = sess.Subscriptions.set.Clone(), maps.Clone(sess.Received)
+	own.Subscriptions, own.Received = sess.Subscriptions.clone(), maps.Clone(sess.Received)
 	own.Entries, own.spooled = slices.Clone(sess.Entries), sess.spooled.clone()
 	s.sessions[clientID] = &own
 	return &own
@@ -141,7 +141,7 @@ func (sess *Session) findLive(seq uint64) (int, bool) {
 // SetSubscription sets an encoded subscription, or removes it if encoded is empty.
 func (sess *Session) SetSubscription(filter string, encoded []byte) {
 	if len(encoded) == 0 {
-		sess.Subscriptions.set.Delete(filter)
+		sess.Subscriptions.delete(filter)
 		return
 	}
 	sess.Subscriptions.put(filter, encoded)

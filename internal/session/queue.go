@@ -29,6 +29,7 @@ func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
 // accepts more messages as long as the client acknowledges some.
 func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
+	s.activate()
 	switch {
 	case s.live == 0:
 		s.progress.Empty(now)
@@ -172,10 +173,10 @@ func (s *Session) finish(e *Entry, why Why) {
 		cost = e.Msg.Cost()
 	}
 	if why == Acknowledged {
-		s.progress.Taken()
+		s.activate().progress.Taken()
 	}
 	if e.State == Sent && (why == Acknowledged || why == Refused) {
-		s.rate.Add()
+		s.activate().rate.Add()
 	}
 	s.live--
 	s.bytes -= cost

@@ -90,15 +90,11 @@ type Session struct {
 	unreserved int     // number of entries in reserved that are committed or rolled back
 	present    present // nil until Has is called
 
-	progress pace.Progress // how fast the queue is emptied
-	rate     pace.Rate     // how fast the client acknowledges messages on this connection
-
 	in       map[uint16]received
 	open     int // number of reserved identifiers in in
 	inWindow int
 
-	conn    Conn
-	aliases topicAliases
+	*activity // &inactive while there is neither a connection nor a message
 
 	// The small fields are together, so that they need no padding.
 	// scattered is set while some packet identifiers do not follow from the numbers of their
@@ -111,10 +107,29 @@ type Session struct {
 	needsIntercept bool // the next entry waits only for Intercepted
 }
 
+// activity is the part of a Session that an absent client with an empty queue does not need.
+type activity struct {
+	conn     Conn
+	aliases  topicAliases
+	progress pace.Progress // how fast the queue is emptied
+	rate     pace.Rate     // how fast the client acknowledges messages on this connection
+}
+
+// inactive is shared by sessions, and never changed.
+var inactive activity
+
+// activate returns the activity for changes.
+func (s *Session) activate() *activity {
+	if s.activity == &inactive {
+		s.activity = new(activity)
+	}
+	return s.activity
+}
+
 // New returns a Session without a connection. Several sessions may share limits, which must not
 // change. rings may be nil.
 func New(limits *Limits, log Log, rings *Rings) *Session {
-	return &Session{limits: limits, log: log, out: ring{rings: rings}}
+	return &Session{limits: limits, log: log, out: ring{rings: rings}, activity: &inactive}
 }
 
 // SetLimits replaces the limits. Messages that exceed the new ones stay.
@@ -122,7 +137,7 @@ func (s *Session) SetLimits(limits *Limits) { s.limits = limits }
 
 // Attach begins a connection. The caller must call Pump after it has put CONNACK into the outbox.
 func (s *Session) Attach(c Conn) {
-	s.conn, s.attached = c, true
+	s.activate().conn, s.attached = c, true
 	s.aliases = topicAliases{max: c.TopicAliasMaximum}
 	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
 	s.allowedUpTo, s.needsIntercept = 0, false
@@ -146,9 +161,12 @@ func (s *Session) Released() (ids []uint16) {
 
 // Detach ends the connection.
 func (s *Session) Detach() {
-	s.attached = false
-	s.aliases = topicAliases{}
-	s.next = 0
+	s.attached, s.next = false, 0
+	if s.live == 0 && s.conn.MaximumPacketSize == 0 { // that still explains why a message is lost
+		s.activity = &inactive
+	} else {
+		s.activate().aliases = topicAliases{}
+	}
 }
 
 // Attached reports whether there is a connection.
@@ -264,6 +282,9 @@ func (s *Session) Pump(out *outbox.Buffer, now int64) {
 
 // windowSize returns how many messages may be in flight [MQTT-3.3.4-9].
 func (s *Session) windowSize(now int64) int {
+	if s.activity == &inactive {
+		return 0
+	}
 	rate := s.rate.PerSecond(now)
 	if s.conn.MinimumWindow == 0 {
 		return s.conn.ReceiveMaximum
@@ -280,7 +301,8 @@ func (s *Session) HasRoom(now int64) bool { return !s.blocked && s.window < s.wi
 // Acknowledgements returns a number that changes whenever the client acknowledges a message, and
 // how many it acknowledges in a second.
 func (s *Session) Acknowledgements(now int64) (total uint32, perSecond int) {
-	return s.rate.Total(), s.rate.PerSecond(now)
+	rate := &s.activate().rate
+	return rate.Total(), rate.PerSecond(now)
 }
 
 // fitsInFlight reports whether InFlightBytes allows another message in flight.
