@@ -45,9 +45,10 @@ type fsm struct {
 	isUp      func() bool
 	hasJoined bool // this node has been up since it was started
 	// stopped is set after an entry that this program does not support.
-	stopped  atomic.Bool
-	onStop   func()
-	restores atomic.Uint64 // number of snapshots that have replaced the state
+	stopped      atomic.Bool
+	onStop       func()
+	snapshotSize atomic.Uint64 // of the last snapshot that this run has written
+	restores     atomic.Uint64 // number of snapshots that have replaced the state
 	// unreadable is the reason why the last snapshot could not be restored.
 	unreadable error
 	// complete reports the results of the current entry to the callers on this node. It is nil for

@@ -37,7 +37,8 @@ type snapshot struct {
 	write func(io.Writer) error
 	// isSuperseded reports whether the node has got a later state from a snapshot of the leader.
 	isSuperseded func() bool
-	spooler      Spooler // may be nil
+	spooler      Spooler        // may be nil
+	size         *atomic.Uint64 // gets the number of bytes that were written
 }
 
 // Snapshot implements raft.FSM.
@@ -52,7 +53,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	}
 	restores := f.restores.Load()
 	return &snapshot{
-		head: f.appendHead(nil), write: write, spooler: f.spooler,
+		head: f.appendHead(nil), write: write, spooler: f.spooler, size: &f.snapshotSize,
 		isSuperseded: func() bool { return f.restores.Load() != restores },
 	}, nil
 }
@@ -149,7 +150,9 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 // one for the latest. As the leader, the node would then send the same snapshot to a new node again
 // and again, since it has not got the entries that follow.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	err := s.writeTo(sink)
+	counted := countingWriter{Writer: sink}
+	err := s.writeTo(&counted)
+	s.size.Store(counted.n)
 	if err == nil && s.isSuperseded() {
 		err = errSuperseded
 	}
@@ -160,6 +163,16 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 		s.spooler.SnapshotStored()
 	}
 	return err
+}
+
+type countingWriter struct {
+	io.Writer
+	n uint64
+}
+
+func (w *countingWriter) Write(b []byte) (int, error) {
+	w.n += uint64(len(b))
+	return w.Writer.Write(b)
 }
 
 func (s *snapshot) writeTo(w io.Writer) error {
@@ -265,6 +278,18 @@ func (c *logGrowth) add(bytes int) {
 	c.bytes.Add(uint64(bytes))
 }
 
+// smallSnapshot is the size up to which a snapshot is taken after SnapshotEntries in any case.
+const smallSnapshot = 8 << 20
+
+// isSnapshotDue reports whether the log has grown enough since a snapshot of a size. A large one is
+// not repeated for a log that is much smaller, or each entry would cost more the larger the state
+// is.
+func (c *Config) isSnapshotDue(entries, bytes, size uint64) bool {
+	memory := bytes + entries*entryMemory
+	return bytes >= c.SnapshotBytes || entries >= c.SnapshotEntries &&
+		(size <= smallSnapshot || memory >= min(size, c.SnapshotBytes))
+}
+
 // compact takes snapshots. raft itself considers only the number of entries and not their size,
 // both for the time of a snapshot and for the entries that it keeps after it.
 func (l *Log) compact(ctx context.Context) {
@@ -278,7 +303,7 @@ func (l *Log) compact(ctx context.Context) {
 			return
 		}
 		entries, bytes := l.logGrowth.entries.Load(), l.logGrowth.bytes.Load()
-		due := entries >= l.cfg.SnapshotEntries || bytes >= l.cfg.SnapshotBytes ||
+		due := l.cfg.isSnapshotDue(entries, bytes, l.fsm.snapshotSize.Load()) ||
 			l.fsm.spooler != nil && l.fsm.spooler.WantsSnapshot()
 		if !due || entries == 0 || time.Since(failed) < snapshotPause {
 			continue
