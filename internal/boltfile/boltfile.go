@@ -1,5 +1,5 @@
 // Package boltfile has what the users of bbolt need beyond the library: protection from its panics,
-// and a way to give free space back to the file system.
+// and ways to give memory and free space back.
 package boltfile
 
 import (
@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"runtime/debug"
 
@@ -24,6 +25,39 @@ func Guard(fn func() error) (damage, err error) {
 		}
 	}()
 	return nil, fn()
+}
+
+// Update is db.Update with memory that does not grow with the file.
+//
+// bbolt remembers which transaction has allocated each page that is in use, about 10 MB for each
+// GB. That only lets it reuse a page earlier during a long read, and it knows nothing of the kind
+// after Open. It has no method to forget that, short of giving up the lock on the file. So Update
+// empties the private map, if it finds it; a test fails if it does not.
+func Update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
+	return db.Update(func(tx *bbolt.Tx) error {
+		if allocs := allocations(db); allocs.IsValid() { // only this transaction uses it now
+			allocs.Clear()
+		}
+		return fn(tx)
+	})
+}
+
+// allocations returns the map of Update, or the zero Value.
+func allocations(db *bbolt.DB) reflect.Value {
+	v := reflect.ValueOf(db)
+	for _, name := range []string{"freelist", "allocs"} {
+		for v.Kind() == reflect.Interface || v.Kind() == reflect.Pointer {
+			v = v.Elem()
+		}
+		if v.Kind() != reflect.Struct {
+			return reflect.Value{}
+		}
+		v = v.FieldByName(name)
+	}
+	if v.Kind() != reflect.Map || !v.CanAddr() {
+		return reflect.Value{}
+	}
+	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
 }
 
 // bbolt reuses free pages, but never returns them to the file system. So its users copy the entries

@@ -13,6 +13,7 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/boltfile"
 )
 
 // ErrNotOpen is returned by Commit and Scan before Store.Open.
@@ -65,7 +66,8 @@ func (s *Store) Commit(ctx context.Context, ops []shoal.Op) error {
 		return s.wrap("commit", err)
 	}
 	return s.wrap("commit", s.guard(func() error {
-		if err := db.Update(func(tx *bbolt.Tx) error { return apply(tx, ops) }); err != nil {
+		err := boltfile.Update(db, func(tx *bbolt.Tx) error { return apply(tx, ops) })
+		if err != nil {
 			return err
 		}
 		return s.shrinkIfEmpty(db)

@@ -1,9 +1,11 @@
 package bolt
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -111,6 +113,7 @@ func (s *Store) check(db *bbolt.DB) error {
 			case have == 1 || s.options.acceptLoss:
 				return nil
 			}
+			readAhead(s.path, tx.Size())
 			return checkSums(tx)
 		})
 		if err != nil || have != 1 && !s.options.acceptLoss {
@@ -118,6 +121,15 @@ func (s *Store) check(db *bbolt.DB) error {
 		}
 		return db.Update(makeSums)
 	})
+}
+
+// readAhead brings the first size bytes of a file into the cache of the operating system. bbolt
+// reads its pages one by one and out of order, which takes five times as long from a disk.
+func readAhead(path string, size int64) {
+	if f, err := os.Open(path); err == nil { // the caller finds all errors itself
+		_, _ = io.CopyN(io.Discard, bufio.NewReaderSize(f, 1<<20), size)
+		_ = f.Close()
+	}
 }
 
 // lock opens the file. While another process has locked it, lock retries until the lock timeout

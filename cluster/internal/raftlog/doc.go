@@ -101,10 +101,10 @@
 // the entries that it contains are deleted. After a large one, the entries must also need about as
 // much memory as it has bytes.
 //
-// While another node catches up, the leader takes no
-// snapshot that would delete entries which the node still needs, unless the log has grown by twice
-// the sum of SnapshotBytes and the size of the snapshot that the node was sent. For a node that
-// answers promptly, the log may always grow by 32 MiB.
+// While another node catches up, the leader takes no snapshot that would delete entries which the
+// node still needs, unless the log has grown by twice the sum of SnapshotBytes and the size of the
+// snapshot that the node was sent. For a node that answers promptly, the log may always grow by
+// 32 MiB.
 //
 // A snapshot may refer to data in the node's directory, which is added when the snapshot is sent to
 // another node; see [Spooler].

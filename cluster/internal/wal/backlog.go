@@ -200,7 +200,8 @@ func (b *Backlog) Commit(ctx context.Context, ops []shoal.Op) error {
 				return err
 			}
 		}
-		if err := db.Update(func(tx *bbolt.Tx) error { return applyOps(tx, ops) }); err != nil {
+		err = boltfile.Update(db, func(tx *bbolt.Tx) error { return applyOps(tx, ops) })
+		if err != nil {
 			return err
 		}
 		return b.shrink(db)
