@@ -184,8 +184,17 @@ func (d *deployment) peakMemory(fn func()) (peak int64) {
 	return peak
 }
 
-// stored returns the space of the files of the largest node, and the memory of Redis.
-func (d *deployment) stored() string {
+// space is the size of the files of the largest node, and the memory of Redis, in MB.
+type space struct{ disk, redis int64 }
+
+func (s space) String() string {
+	if s.redis == 0 {
+		return fmt.Sprintf("%d MB on disk", s.disk)
+	}
+	return fmt.Sprintf("%d MB on disk, %d MB in Redis", s.disk, s.redis)
+}
+
+func (d *deployment) stored() space {
 	var most int64
 	for _, n := range d.nodes {
 		var disk int64
@@ -198,13 +207,13 @@ func (d *deployment) stored() string {
 		most = max(most, disk)
 	}
 	if d.redis == nil {
-		return fmt.Sprintf("%d MB on disk", most/1e6)
+		return space{disk: most / 1e6}
 	}
 	var used int64
 	_, value, _ := strings.Cut(d.redis.RedisInfo("memory"), "used_memory:")
 	_, err := fmt.Sscan(value, &used)
 	require.NoError(d.t, err)
-	return fmt.Sprintf("%d MB on disk, %d MB in Redis", most/1e6, used/1e6)
+	return space{most / 1e6, used / 1e6}
 }
 
 func (d *deployment) report(format string, args ...any) {

@@ -40,12 +40,8 @@ func withinBudget(t *testing.T, cost, figure float64) {
 	const background = 0.05 // timers and pools, spread over the messages
 	t.Logf("%.2f, recorded as %v", cost, figure)
 	require.LessOrEqual(t, cost, figure*1.1+background, "the cost has grown by more than a tenth")
-	require.GreaterOrEqual(
-		t,
-		cost,
-		figure*0.8,
-		"the cost has fallen: lower its figure in this file",
-	)
+	require.GreaterOrEqual(t, cost, figure*0.8,
+		"the cost has fallen: lower its figure in this file")
 }
 
 // inUse returns the bytes of reachable objects and of goroutine stacks.
@@ -234,15 +230,8 @@ func TestAllocationsPerMessage(t *testing.T) {
 			defer publisher.close()
 			defer subscriber.close()
 			subscriber.subscribe(t, topic)
-			message := wire.AppendPublish(
-				nil,
-				wire.V4,
-				topic,
-				byte(qos),
-				false,
-				1,
-				make([]byte, 64),
-			)
+			message := wire.AppendPublish(nil, wire.V4, topic, byte(qos), false, 1,
+				make([]byte, 64))
 			ack := make([]byte, 0, 4)
 			exchange := func() {
 				publisher.send(t, message)

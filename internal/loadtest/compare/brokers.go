@@ -24,8 +24,9 @@ const startTimeout = time.Minute
 type deployment struct {
 	dir       string
 	cert, key string // empty without TLS
+	redis     string // its address; empty without
 	nextPort  int
-	addrs     []string // for clients, one for each process
+	addrs     []string // for clients, one for each broker or node
 	processes []*process
 }
 
@@ -91,10 +92,26 @@ func (d *deployment) start(ctx context.Context, program string, cell Cell) error
 	if err := d.run(program, local(port), nil, args); err != nil {
 		return err
 	}
+	return d.awaitPort(ctx, port)
+}
+
+func (d *deployment) awaitPort(ctx context.Context, port string) error {
 	return d.await(ctx, func() bool {
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", local(port))
 		return err == nil && c.Close() == nil
 	})
+}
+
+// startRedis starts a Redis that, like the replicated log, writes a file without waiting for the
+// disk. It counts among the processes of the broker.
+func (d *deployment) startRedis(ctx context.Context, program string) error {
+	port := d.port()
+	d.redis = local(port)
+	args := []string{"--bind", "127.0.0.1", "--port", port, "--save", "", "--appendonly", "yes"}
+	if err := d.run(program, "", nil, args); err != nil {
+		return err
+	}
+	return d.awaitPort(ctx, port)
 }
 
 func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) error {
@@ -106,24 +123,13 @@ func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) 
 	var first string
 	var infos []string
 	for i := range max(1, cell.Nodes) {
-		name, tcp, ws, info := "n"+strconv.Itoa(
-			i+1,
-		), local(
-			d.port(),
-		), local(
-			d.port(),
-		), local(
-			d.port(),
-		)
+		name := "n" + strconv.Itoa(i+1)
+		tcp, ws, info := local(d.port()), local(d.port()), local(d.port())
 		args := []string{
-			"-data-dir",
-			filepath.Join(d.dir, name),
-			"-tcp",
-			tcp,
-			"-ws",
-			ws,
-			"-http",
-			info,
+			"-data-dir", filepath.Join(d.dir, name), "-tcp", tcp, "-ws", ws, "-http", info,
+		}
+		if d.redis != "" {
+			args = append(args, "-storage", "redis://"+d.redis)
 		}
 		if cell.Nodes > 0 {
 			gossip := d.port()
@@ -153,12 +159,8 @@ func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) 
 }
 
 func isReady(ctx context.Context, info string) bool {
-	request, err := http.NewRequestWithContext(
-		ctx,
-		http.MethodGet,
-		"http://"+info+"/readyz",
-		http.NoBody,
-	)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+info+"/readyz",
+		http.NoBody)
 	if err != nil {
 		return false
 	}
@@ -184,7 +186,9 @@ func (d *deployment) run(program, addr string, env, args []string) error {
 		_ = cmd.Wait() // it is killed in the end
 		close(p.ended)
 	}()
-	d.addrs, d.processes = append(d.addrs, addr), append(d.processes, p)
+	if d.processes = append(d.processes, p); addr != "" {
+		d.addrs = append(d.addrs, addr)
+	}
 	return nil
 }
 

@@ -24,7 +24,7 @@ import (
 // Config says what to measure.
 type Config struct {
 	// The programs. A broker whose program is not found is left out.
-	Generator, Shoal, Mosquitto, Mochi string
+	Generator, Shoal, Mosquitto, Mochi, Redis string
 
 	Commit string // of Shoal; it may be empty
 
@@ -72,6 +72,7 @@ func Run(ctx context.Context, cfg Config, tables []Table, earlier Results) (Resu
 	programs := make(map[string]string)
 	for broker, name := range map[string]string{
 		relay: cfg.Generator, shoal: cfg.Shoal, mosquitto: cfg.Mosquitto, mochi: cfg.Mochi,
+		redis: cfg.Redis,
 	} {
 		if path, err := exec.LookPath(name); err != nil {
 			fmt.Fprintf(cfg.Progress, "%s is left out: %v\n", broker, err)
@@ -90,7 +91,7 @@ func Run(ctx context.Context, cfg Config, tables []Table, earlier Results) (Resu
 		cells := make(map[string]*Result)
 		for run := range cfg.Runs {
 			for _, cell := range row.Cells {
-				if programs[cell.Broker] == "" {
+				if programs[cell.Broker] == "" || cell.Redis && programs[redis] == "" {
 					continue
 				}
 				if run == 0 {
@@ -105,15 +106,8 @@ func Run(ctx context.Context, cfg Config, tables []Table, earlier Results) (Resu
 				if ctx.Err() != nil {
 					return results, ctx.Err()
 				}
-				fmt.Fprintf(
-					cfg.Progress,
-					"%s, %s, run %d (%.1f s): %s\n",
-					row.ID,
-					cell.Column,
-					run+1,
-					time.Since(began).Seconds(),
-					result.add(row.Figures, report, err),
-				)
+				fmt.Fprintf(cfg.Progress, "%s, %s, run %d (%.1f s): %s\n", row.ID, cell.Column,
+					run+1, time.Since(began).Seconds(), result.add(row.Figures, report, err))
 			}
 		}
 		results.Rows[row.ID] = cells
@@ -161,12 +155,8 @@ func selectRows(tables []Table, ids, columns []string) ([]Row, error) {
 	check := func(kind string, names, known []string) error {
 		for _, name := range names {
 			if !slices.Contains(known, name) {
-				return fmt.Errorf(
-					"there is no %s %q; choose from %s",
-					kind,
-					name,
-					strings.Join(known, ","),
-				)
+				return fmt.Errorf("there is no %s %q; choose from %s", kind, name,
+					strings.Join(known, ","))
 			}
 		}
 		return nil
@@ -193,6 +183,11 @@ func measure(ctx context.Context, cfg *Config, programs map[string]string, cell 
 		}
 	}
 	defer d.stop()
+	if cell.Redis {
+		if err := d.startRedis(ctx, programs[redis]); err != nil {
+			return nil, err
+		}
+	}
 	if err := d.start(ctx, programs[cell.Broker], cell); err != nil {
 		return nil, err
 	}

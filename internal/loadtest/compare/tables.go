@@ -38,6 +38,7 @@ type Cell struct {
 	// Across puts the publishers on one node and the subscribers on another. Otherwise the clients
 	// are spread over all nodes.
 	Across bool
+	Redis  bool // the nodes share one
 }
 
 // A Figure is a value in the report of mqttload.
@@ -48,12 +49,13 @@ type Figure struct {
 	More  bool // more is better
 }
 
-// The brokers.
+// The programs.
 const (
 	relay     = "relay"
 	mosquitto = "mosquitto"
 	mochi     = "mochi"
 	shoal     = "Shoal"
+	redis     = "Redis"
 )
 
 var (
@@ -97,10 +99,8 @@ func Comparison() []Table {
 				args = strings.Replace(args, "--e2e-window 16", "--e2e-window 4", 1)
 			}
 			if b != relay || transport == "tcp" {
-				r.Cells = append(
-					r.Cells,
-					Cell{Column: b, Broker: b, Args: args, Transport: transport},
-				)
+				r.Cells = append(r.Cells,
+					Cell{Column: b, Broker: b, Args: args, Transport: transport})
 			}
 		}
 		return r
@@ -138,7 +138,20 @@ func Comparison() []Table {
 			{Column: three, Broker: shoal, Args: args, Nodes: 3, Across: across},
 		}}
 	}
-	return []Table{rivals, {
+	const log = "replicated log"
+	stores := Table{Name: "stores", Columns: []string{log, redis}, Ratios: []string{log}}
+	persistent := Row{
+		ID: "cluster-persistent", Title: "100 pairs with persistent sessions on three nodes, batched",
+		Figures: []Figure{perMessage},
+	}
+	for _, column := range stores.Columns {
+		persistent.Cells = append(persistent.Cells, Cell{
+			Column: column, Broker: shoal, Nodes: 3, Across: true, Redis: column == redis,
+			Args: batched + " --persistent",
+		})
+	}
+	stores.Rows = []Row{persistent}
+	return []Table{rivals, stores, {
 		Name: "cluster", Columns: []string{one, three}, Ratios: []string{one}, Rows: []Row{
 			pair("cluster-steady", "5,000 messages/s from one node to another", steady, true,
 				perMessage),
@@ -149,12 +162,7 @@ func Comparison() []Table {
 			{
 				ID: "cluster-sessions", Title: "50,000 absent sessions with one subscription",
 				Figures: []Figure{sessionBytes, perSession}, Cells: []Cell{
-					{
-						Column: three,
-						Broker: shoal,
-						Nodes:  3,
-						Args:   "sessions --n 50000 --settle 1500ms",
-					},
+					{Column: three, Broker: shoal, Nodes: 3, Args: "sessions --n 50000 --settle 1500ms"},
 				},
 			},
 		},
@@ -179,43 +187,16 @@ func Growth() []Table {
 			perConnection, idleBytes),
 		row("pairs", "90 pairs, 5,000 messages/s", "pairs --n %d --rate 5000"+timed, 90, 0,
 			perMessage),
-		row(
-			"filters",
-			"100,000 filters, two thirds with wildcards",
+		row("filters", "100,000 filters, two thirds with wildcards",
 			"subs --clients %d --filters 1000 --settle 1500ms --wildcard mix --window 4 --publishers 8"+timed,
-			100,
-			0,
-			perFilter,
-			filterBytes,
-			perMessage,
-		),
-		row(
-			"retained",
-			"10,000 retained messages",
-			"retained --settle 1500ms --qos 1 --count %d",
-			10_000,
-			0,
-			perStore,
-			retainedBytes,
-			perMessage,
-		),
-		row(
-			"group",
-			"100 members of a group, 5,000 messages/s",
-			"fanin --share g --publishers 10 --subscribers %d --rate 5000"+timed,
-			100,
-			0,
-			perMessage,
-		),
-		row(
-			"sessions",
-			"5,000 absent sessions on three nodes",
-			"sessions --settle 1500ms --n %d",
-			5000,
-			3,
-			perSession,
-			sessionBytes,
-		),
+			100, 0, perFilter, filterBytes, perMessage),
+		row("retained", "10,000 retained messages", "retained --settle 1500ms --qos 1 --count %d",
+			10_000, 0, perStore, retainedBytes, perMessage),
+		row("group", "100 members of a group, 5,000 messages/s",
+			"fanin --share g --publishers 10 --subscribers %d --rate 5000"+timed, 100, 0,
+			perMessage),
+		row("sessions", "5,000 absent sessions on three nodes", "sessions --settle 1500ms --n %d",
+			5000, 3, perSession, sessionBytes),
 	}}
 
 	nodes := Table{Name: "nodes", Columns: []string{"1", "3", "5", "7"}, Ratios: []string{"1"}}
@@ -234,12 +215,7 @@ func Growth() []Table {
 		perMessage, busiest(perMessage))
 	add("nodes-connect", "10,000 new connections", "conn --n 10000 --hold 0", false,
 		perConnection, busiest(perConnection), handshakes)
-	add(
-		"nodes-filters",
-		"100,000 filters",
-		"subs --clients 100 --filters 1000 --publishers 0",
-		false,
-		perFilter, busiest(perFilter),
-	)
+	add("nodes-filters", "100,000 filters", "subs --clients 100 --filters 1000 --publishers 0",
+		false, perFilter, busiest(perFilter))
 	return []Table{load, nodes}
 }

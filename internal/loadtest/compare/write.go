@@ -125,10 +125,8 @@ func (r Results) Markdown(t Table) string {
 		s.Duration,
 	)
 	if slices.Sort(noise); len(noise) > 0 {
-		text += fmt.Sprintf(
-			"\nOther processes used %.0f %% of the machine in the median run.",
-			noise[len(noise)/2],
-		)
+		text += fmt.Sprintf("\nOther processes used %.0f %% of the machine in the median run.",
+			noise[len(noise)/2])
 	}
 	text += "\n"
 	if losses != "" {
@@ -147,12 +145,8 @@ func (r Results) Headline(t Table) string {
 		if slices.Contains([]string{"idle", "single", "batched"}, row.ID) &&
 			len(r.Rows[row.ID]) > 0 {
 			f := row.Figures[0]
-			rows += line(
-				row.Title+": "+f.Title,
-				r.cell(t, row, f, shoal),
-				r.cell(t, row, f, mosquitto),
-				r.cell(t, row, f, mochi),
-			)
+			rows += line(row.Title+": "+f.Title, r.cell(t, row, f, shoal),
+				r.cell(t, row, f, mosquitto), r.cell(t, row, f, mochi))
 		}
 	}
 	if rows == "" {

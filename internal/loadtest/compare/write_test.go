@@ -25,11 +25,8 @@ func TestTableHasMediansRatiosAndLosses(t *testing.T) {
 	text := results.Markdown(table)
 	require.Contains(t, text, "| 1.00 µs | **2.00 µs** |  | 3.00 µs | 3.00 | 1.50 |  |\n")
 	require.Contains(t, text, "|  | 2,000 µs | failed | **20.0 µs** |  | 0.01 |  |\n")
-	require.Contains(
-		t,
-		text,
-		"loses:\n\n- 100 pairs, one message at a time: CPU per message, behind mosquitto\n\n",
-	)
+	require.Contains(t, text,
+		"loses:\n\n- 100 pairs, one message at a time: CPU per message, behind mosquitto\n\n")
 	require.Contains(t, text, "- 100 pairs, batched, mochi: 7 messages lost\n")
 	require.NotContains(t, text, "idle")
 	require.NoError(t, results.ShoalFailures([]Table{table}))

@@ -113,25 +113,11 @@ func (l *Loop) Wait(d time.Duration) error {
 	var n uintptr
 	var errno syscall.Errno
 	if d > 0 {
-		n, _, errno = syscall.Syscall6(
-			unix.SYS_EPOLL_PWAIT2,
-			uintptr(l.ep),
-			uintptr(unsafe.Pointer(&l.events[0])),
-			maxEvents,
-			uintptr(unsafe.Pointer(&ts)),
-			0,
-			0,
-		)
+		n, _, errno = syscall.Syscall6(unix.SYS_EPOLL_PWAIT2, uintptr(l.ep),
+			uintptr(unsafe.Pointer(&l.events[0])), maxEvents, uintptr(unsafe.Pointer(&ts)), 0, 0)
 	} else { // returns at once: no need to tell the scheduler
-		n, _, errno = syscall.RawSyscall6(
-			unix.SYS_EPOLL_PWAIT2,
-			uintptr(l.ep),
-			uintptr(unsafe.Pointer(&l.events[0])),
-			maxEvents,
-			uintptr(unsafe.Pointer(&ts)),
-			0,
-			0,
-		)
+		n, _, errno = syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT2, uintptr(l.ep),
+			uintptr(unsafe.Pointer(&l.events[0])), maxEvents, uintptr(unsafe.Pointer(&ts)), 0, 0)
 	}
 	l.Tick()
 	if errno == syscall.EINTR {
@@ -316,12 +302,7 @@ func (l *Loop) Dial(c *Conn, addr netip.AddrPort, src netip.Addr) error {
 	}
 	if src.IsValid() && src.Is4() == addr.Addr().Is4() {
 		// Choose the port at connect time, when only the 4-tuple must be unique.
-		if err := syscall.SetsockoptInt(
-			fd,
-			syscall.IPPROTO_IP,
-			unix.IP_BIND_ADDRESS_NO_PORT,
-			1,
-		); err != nil {
+		if err := syscall.SetsockoptInt(fd, syscall.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1); err != nil {
 			return fail("IP_BIND_ADDRESS_NO_PORT", err)
 		}
 		if err := syscall.Bind(fd, sockaddr(netip.AddrPortFrom(src, 0))); err != nil {
@@ -330,10 +311,7 @@ func (l *Loop) Dial(c *Conn, addr netip.AddrPort, src netip.Addr) error {
 	}
 	c.fd, c.open, c.opening = int32(fd), true, true
 	c.in, c.out, c.paused, c.missed = nil, nil, false, false
-	if err := syscall.Connect(
-		fd,
-		sockaddr(addr),
-	); err != nil &&
+	if err := syscall.Connect(fd, sockaddr(addr)); err != nil &&
 		!errors.Is(err, syscall.EINPROGRESS) {
 		c.open = false
 		return fail("connect "+addr.String(), err)
@@ -380,18 +358,14 @@ func (l *Loop) Listen(addr netip.AddrPort, newConn func() *Conn) error {
 	}
 	event := syscall.EpollEvent{Events: syscall.EPOLLIN, Fd: int32(fd)}
 	// Accepted sockets inherit TCP_NODELAY.
-	if err := cmp.Or(
-		syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1),
+	if err := cmp.Or(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1),
 		syscall.SetsockoptInt(fd, syscall.IPPROTO_TCP, syscall.TCP_NODELAY, 1),
-		syscall.Bind(fd, sockaddr(addr)),
-	); err != nil {
+		syscall.Bind(fd, sockaddr(addr))); err != nil {
 		_ = syscall.Close(fd)
 		return fmt.Errorf("bind %s: %w", addr, err)
 	}
-	if err := cmp.Or(
-		syscall.Listen(fd, 4096),
-		syscall.EpollCtl(l.ep, syscall.EPOLL_CTL_ADD, fd, &event),
-	); err != nil {
+	if err := cmp.Or(syscall.Listen(fd, 4096),
+		syscall.EpollCtl(l.ep, syscall.EPOLL_CTL_ADD, fd, &event)); err != nil {
 		_ = syscall.Close(fd)
 		return fmt.Errorf("listen on %s: %w", addr, err)
 	}

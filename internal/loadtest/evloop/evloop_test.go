@@ -53,11 +53,8 @@ func newPair(t *testing.T) (*Loop, *recorder, net.Conn) {
 	}
 	r := &recorder{}
 	r.conn.H = r
-	if err := l.Dial(
-		&r.conn,
-		netip.MustParseAddrPort(ln.Addr().String()),
-		netip.MustParseAddr("127.9.8.7"),
-	); err != nil {
+	if err := l.Dial(&r.conn, netip.MustParseAddrPort(ln.Addr().String()),
+		netip.MustParseAddr("127.9.8.7")); err != nil {
 		t.Fatal(err)
 	}
 	peer, err := ln.Accept()
@@ -136,11 +133,9 @@ func TestDialRefused(t *testing.T) {
 	defer l.Close()
 	r := &recorder{}
 	r.conn.H = r
-	if err := l.Dial(
-		&r.conn,
+	if err := l.Dial(&r.conn,
 		netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(testports.Reserve(t, 1)[0])),
-		netip.Addr{},
-	); err != nil {
+		netip.Addr{}); err != nil {
 		if !errors.Is(err, syscall.ECONNREFUSED) {
 			t.Error(err)
 		}

@@ -120,11 +120,8 @@ func Conn(ctx context.Context, cfg Config) (*Report, error) {
 	rep.add("conn/s", rate(uint64(sum.OK), int64(sum.Seconds*1e9)), "connections per second")
 	rep.quantiles("", &latency, "dial to CONNACK µs")
 	if len(cfg.PIDs) > 0 {
-		rep.add(
-			"broker_cpu_us_per_conn",
-			perUnit(u.used(), uint64(sum.OK)),
-			"broker CPU µs per connection",
-		)
+		rep.add("broker_cpu_us_per_conn", perUnit(u.used(), uint64(sum.OK)),
+			"broker CPU µs per connection")
 		rep.add("busiest_cpu_us_per_conn", perUnit(u.busiest, uint64(sum.OK)),
 			"of that, in the busiest process")
 	}
@@ -143,24 +140,17 @@ func Conn(ctx context.Context, cfg Config) (*Report, error) {
 	u.stop()
 	kernelAfter, _ := procstat.KernelMemory()
 	if len(cfg.PIDs) > 0 {
-		rep.add(
-			"broker_idle_cpu_percent",
+		rep.add("broker_idle_cpu_percent",
 			round(100*(u.stopCPU-before).Seconds()/time.Since(held).Seconds(), 1),
-			"broker CPU % while idle",
-		)
+			"broker CPU % while idle")
 		rep.add("broker_rss_mb", mb(u.stopRSS), "broker RSS after the hold, MiB")
 		rep.add("broker_rss_peak_mb", mb(u.peak), "broker RSS peak, MiB")
-		rep.add(
-			"broker_bytes_per_conn",
-			perConn(u.grown(), sum.OK),
-			"broker RSS bytes per connection",
-		)
+		rep.add("broker_bytes_per_conn", perConn(u.grown(), sum.OK),
+			"broker RSS bytes per connection")
 	}
-	rep.add(
-		"kernel_bytes_per_conn",
+	rep.add("kernel_bytes_per_conn",
 		perConn(kernelAfter.Slab-kernelBefore.Slab+kernelAfter.TCP-kernelBefore.TCP, sum.OK),
-		"kernel bytes per connection, both ends",
-	)
+		"kernel bytes per connection, both ends")
 	rep.add("machine_bytes_per_conn", perConn(kernelBefore.Available-kernelAfter.Available, sum.OK),
 		"machine bytes per connection, all in")
 
@@ -182,11 +172,8 @@ func Conn(ctx context.Context, cfg Config) (*Report, error) {
 		}
 	}
 	rep.add("alive", end.Alive, "alive after the hold (answered a ping)")
-	rep.add(
-		"gen_cpu_us_per_conn",
-		perUnit(end.CPU, uint64(sum.OK)),
-		"generator CPU µs per connection",
-	)
+	rep.add("gen_cpu_us_per_conn", perUnit(end.CPU, uint64(sum.OK)),
+		"generator CPU µs per connection")
 	rep.add("gen_bytes_per_conn", perConn(end.RSS, sum.OK), "generator RSS bytes per connection")
 	if sum.Failed > 0 {
 		rep.failf("%d connections failed, the first: %s", sum.Failed, sum.Reason)

@@ -69,10 +69,8 @@ func startBroker(t *testing.T, transport string) Config {
 		pair, err := tls.LoadX509KeyPair(cert, key)
 		require.NoError(t, err)
 		cfg.CA = cert
-		options = append(
-			options,
-			shoal.WithTLSConfig(&tls.Config{Certificates: []tls.Certificate{pair}}),
-		)
+		options = append(options,
+			shoal.WithTLSConfig(&tls.Config{Certificates: []tls.Certificate{pair}}))
 	}
 	b, err := shoal.New(options...)
 	require.NoError(t, err)
@@ -319,9 +317,7 @@ func TestTracker(t *testing.T) {
 func TestMessage(t *testing.T) {
 	b := newPayload(100)
 	putHeader(b, 200, 1<<24-1, 1<<32-1, 1<<62)
-	if phase, p, seq, ts := header(
-		b,
-	); phase != 200 || p != 1<<24-1 || seq != 1<<32-1 ||
+	if phase, p, seq, ts := header(b); phase != 200 || p != 1<<24-1 || seq != 1<<32-1 ||
 		ts != 1<<62 {
 		t.Error(phase, p, seq, ts)
 	}

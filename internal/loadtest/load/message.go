@@ -24,9 +24,7 @@ func header(b []byte) (phase byte, publisher, seq uint32, ts int64) {
 	w := binary.BigEndian.Uint32(b)
 	return byte(
 			w >> 24,
-		), w & 0xFFFFFF, binary.BigEndian.Uint32(
-			b[4:],
-		), int64(
+		), w & 0xFFFFFF, binary.BigEndian.Uint32(b[4:]), int64(
 			binary.BigEndian.Uint64(b[8:]),
 		)
 }

@@ -94,14 +94,8 @@ func (p *publisher) pump() bool {
 			b = append(b, p.tmpl.Bytes...)
 		} else {
 			r.topicBuf = p.topic(r.topicBuf[:0], p.sent)
-			b = appendMessage(
-				b,
-				r.cfg.Version,
-				r.topicBuf,
-				r.cfg.QoS,
-				p.retain,
-				p.tmpl.Bytes[p.tmpl.Payload:],
-			)
+			b = appendMessage(b, r.cfg.Version, r.topicBuf, r.cfg.QoS, p.retain,
+				p.tmpl.Bytes[p.tmpl.Payload:])
 			payload = len(b) - r.cfg.Size
 		}
 		if r.cfg.QoS > 0 {

@@ -163,11 +163,8 @@ func (r *Report) traffic(run *runner) {
 	r.add("lost", lost, "lost")
 	r.add("dup", run.dup, "duplicates")
 	r.add("misordered", run.misordered, "out of order")
-	r.add(
-		"seconds",
-		round(float64(run.lastDelivery-run.firstSend)/1e9, 3),
-		"seconds, first send to last delivery",
-	)
+	r.add("seconds", round(float64(run.lastDelivery-run.firstSend)/1e9, 3),
+		"seconds, first send to last delivery")
 	r.add("pub/s", rate(run.sent, published-run.firstSend), "published per second")
 	r.add("deliver/s", rate(run.delivered, run.lastDelivery-run.firstSend), "delivered per second")
 	r.quantiles("", &run.latency, "latency µs")
@@ -189,12 +186,8 @@ func (r *Report) traffic(run *runner) {
 		}
 	}
 	if run.corrupt > 0 || run.unexpected > 0 || run.strayAcks > 0 {
-		r.failf(
-			"%d damaged, %d misdirected messages, %d stray acknowledgements",
-			run.corrupt,
-			run.unexpected,
-			run.strayAcks,
-		)
+		r.failf("%d damaged, %d misdirected messages, %d stray acknowledgements", run.corrupt,
+			run.unexpected, run.strayAcks)
 	}
 	if run.misordered > 0 {
 		r.failf("%d messages out of order", run.misordered)

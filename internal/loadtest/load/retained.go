@@ -56,16 +56,11 @@ func Retained(ctx context.Context, cfg Config) (*Report, error) {
 		r.usage.stop()
 		rep.add("stored/s", rate(uint64(cfg.Count), stored-r.firstSend), "stored per second")
 		if len(cfg.PIDs) > 0 {
-			rep.add(
-				"broker_cpu_us_per_store",
-				perUnit(r.usage.used(), uint64(cfg.Count)),
-				"broker CPU µs per message stored",
-			)
-			rep.add(
-				"broker_bytes_per_retained",
+			rep.add("broker_cpu_us_per_store", perUnit(r.usage.used(), uint64(cfg.Count)),
+				"broker CPU µs per message stored")
+			rep.add("broker_bytes_per_retained",
 				round(float64(r.usage.grown())/float64(cfg.Count), 0),
-				"broker RSS bytes per message",
-			)
+				"broker RSS bytes per message")
 		}
 
 		var list []*client
@@ -98,11 +93,8 @@ func Retained(ctx context.Context, cfg Config) (*Report, error) {
 		rep.add("delivered", r.delivered, "delivered")
 		rep.add("lost", int64(want)-int64(r.delivered), "lost")
 		rep.add("dup", r.dup, "duplicates")
-		rep.add(
-			"seconds",
-			round(float64(r.lastDelivery-began)/1e9, 3),
-			"seconds, SUBSCRIBE to last delivery",
-		)
+		rep.add("seconds", round(float64(r.lastDelivery-began)/1e9, 3),
+			"seconds, SUBSCRIBE to last delivery")
 		rep.add("deliver/s", rate(r.delivered, r.lastDelivery-began), "delivered per second")
 		rep.quantiles("first_", &first, "first message after, µs")
 		rep.quantiles("whole_", &whole, "all messages after, µs")

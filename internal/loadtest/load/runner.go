@@ -246,12 +246,8 @@ func (r *runner) connect(list []*client) error {
 			before, quiet = tried(), r.loop.Now
 		}
 		if r.loop.Now-quiet > int64(stallTime) {
-			r.err = fmt.Errorf(
-				"no handshake finished in %v: %d of %d clients connected",
-				stallTime,
-				r.ok,
-				target,
-			)
+			r.err = fmt.Errorf("no handshake finished in %v: %d of %d clients connected",
+				stallTime, r.ok, target)
 		}
 		for next < len(list) && r.greeting < window {
 			if rate := r.cfg.ConnectRate; rate > 0 &&
@@ -449,12 +445,8 @@ func (r *runner) probe() (time.Duration, error) {
 	defer func() { r.cfg.E2E = e2e }()
 	for wait := every; r.reached < r.fan*len(r.publishers); wait += every {
 		if r.loop.Now-began > int64(20*time.Second) {
-			return 0, fmt.Errorf(
-				"messages got through to %d of %d subscribers in %v",
-				r.reached,
-				r.fan*len(r.publishers),
-				20*time.Second,
-			)
+			return 0, fmt.Errorf("messages got through to %d of %d subscribers in %v", r.reached,
+				r.fan*len(r.publishers), 20*time.Second)
 		}
 		for _, p := range r.publishers {
 			if p.reached < r.fan {
@@ -463,10 +455,8 @@ func (r *runner) probe() (time.Duration, error) {
 			}
 		}
 		// The first round may take its time; later ones are for what got lost.
-		r.until(
-			min(wait, 250*time.Millisecond),
-			func() bool { return r.reached >= r.fan*len(r.publishers) },
-		)
+		r.until(min(wait, 250*time.Millisecond),
+			func() bool { return r.reached >= r.fan*len(r.publishers) })
 		if r.err != nil {
 			return 0, r.err
 		}

@@ -101,20 +101,14 @@ func Subs(ctx context.Context, cfg Config) (*Report, error) {
 			if err != nil {
 				return err
 			}
-			rep.add(
-				"visible_ms",
-				round(took.Seconds()*1e3, 1),
-				"ms from the last SUBACK until the last subscriptions work",
-			)
+			rep.add("visible_ms", round(took.Seconds()*1e3, 1),
+				"ms from the last SUBACK until the last subscriptions work")
 		}
 		r.pause(cfg.Settle)
 		if len(cfg.PIDs) > 0 {
 			r.usage.stop()
-			rep.add(
-				"broker_bytes_per_sub",
-				round(float64(r.usage.grown())/float64(total), 0),
-				"broker RSS bytes per subscription",
-			)
+			rep.add("broker_bytes_per_sub", round(float64(r.usage.grown())/float64(total), 0),
+				"broker RSS bytes per subscription")
 		}
 		if cfg.Publishers == 0 || cfg.Messages == 0 && cfg.Duration == 0 {
 			return nil

@@ -58,15 +58,9 @@ func FanOut(ctx context.Context, cfg Config) (*Report, error) {
 // each message must have.
 func traffic(ctx context.Context, cfg Config, fan int, build func(r *runner)) (*Report, error) {
 	rep := &Report{
-		Title: fmt.Sprintf(
-			"%s: %d publishers, %d subscribers, QoS %d, %d bytes, MQTT %s",
-			cfg.Scenario,
-			cfg.Publishers,
-			cfg.Subscribers,
-			cfg.QoS,
-			cfg.Size,
-			versionName(cfg.Version),
-		),
+		Title: fmt.Sprintf("%s: %d publishers, %d subscribers, QoS %d, %d bytes, MQTT %s",
+			cfg.Scenario, cfg.Publishers, cfg.Subscribers, cfg.QoS, cfg.Size,
+			versionName(cfg.Version)),
 	}
 	rep.describe(&cfg)
 	run, err := run(ctx, cfg, func(r *runner) error {
@@ -84,11 +78,8 @@ func traffic(ctx context.Context, cfg Config, fan int, build func(r *runner)) (*
 			if err != nil {
 				return err
 			}
-			rep.add(
-				"ready_ms",
-				round(took.Seconds()*1e3, 1),
-				"ms until every route carried a message",
-			)
+			rep.add("ready_ms", round(took.Seconds()*1e3, 1),
+				"ms until every route carried a message")
 		}
 		if cfg.Warmup > 0 {
 			if err := r.publish(0, cfg.Warmup); err != nil {

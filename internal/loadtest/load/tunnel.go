@@ -181,10 +181,7 @@ func (t *tunnel) unframe(b []byte) ([]byte, error) {
 			t.frames = append(t.frames[:0], b...)
 			return nil, nil
 		}
-		if status, _, _ := bytes.Cut(
-			response,
-			[]byte("\r\n"),
-		); !bytes.Contains(
+		if status, _, _ := bytes.Cut(response, []byte("\r\n")); !bytes.Contains(
 			status,
 			[]byte(" 101"),
 		) {

@@ -38,12 +38,10 @@ func runTables(ctx context.Context, name string, args []string) error {
 	flags.StringVar(&cfg.Commit, "commit", "", "`commit` from which Shoal was built")
 	flags.StringVar(&cfg.Mosquitto, "mosquitto", "mosquitto", "`program` of mosquitto")
 	flags.StringVar(&cfg.Mochi, "mochi", "mochi", "`program` of mochi")
+	flags.StringVar(&cfg.Redis, "redis", "redis-server", "`program` of Redis")
 	flags.Func("rows", "`IDs` of the rows, separated by commas (default: all)", list(&cfg.Rows))
-	flags.Func(
-		"columns",
-		"`titles` of the columns, separated by commas (default: all)",
-		list(&cfg.Columns),
-	)
+	flags.Func("columns", "`titles` of the columns, separated by commas (default: all)",
+		list(&cfg.Columns))
 	flags.IntVar(&cfg.Runs, "runs", 5, "runs of which the median is taken")
 	flags.DurationVar(&cfg.Duration, "duration", time.Second, "time for which messages are sent")
 	flags.IntVar(&cfg.FirstPort, "port", 22000, "first `port` for the brokers, on 127.0.0.1")
@@ -134,11 +132,8 @@ func runDocs(args []string) error {
 				}
 			}
 			if len(missing) > 0 {
-				fmt.Printf(
-					"the table %s is left as it is; not measured: %s\n",
-					t.Name,
-					strings.Join(missing, ","),
-				)
+				fmt.Printf("the table %s is left as it is; not measured: %s\n", t.Name,
+					strings.Join(missing, ","))
 				continue
 			}
 			measured = true

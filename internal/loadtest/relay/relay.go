@@ -287,12 +287,8 @@ func (c *client) Data(_ *evloop.Conn, b []byte) (used int) {
 		}
 		before := len(c.batch)
 		var bye bool
-		c.batch, bye, _ = c.session.reply(
-			c.batch,
-			header,
-			body,
-			func(f string) { s.routes.subscribe(f, c) },
-		)
+		c.batch, bye, _ = c.session.reply(c.batch, header, body,
+			func(f string) { s.routes.subscribe(f, c) })
 		if bye {
 			s.loop.Drop(&c.conn)
 			return used

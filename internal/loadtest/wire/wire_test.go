@@ -101,15 +101,8 @@ func TestPublishRoundTrip(t *testing.T) {
 				b := AppendPublish(nil, version, "a/b", qos, true, 99, payload)
 				h, body, n, err := Next(b)
 				if err != nil || n != len(b) || h&TypeMask != PUBLISH || QoS(h) != qos || h&1 != 1 {
-					t.Fatalf(
-						"v%d qos%d size %d: header %x n %d err %v",
-						version,
-						qos,
-						size,
-						h,
-						n,
-						err,
-					)
+					t.Fatalf("v%d qos%d size %d: header %x n %d err %v", version, qos, size, h, n,
+						err)
 				}
 				var p Publish
 				if err := ParsePublish(h, body, version, &p); err != nil {
@@ -121,15 +114,8 @@ func TestPublishRoundTrip(t *testing.T) {
 				}
 				if string(p.Topic) != "a/b" || p.PID != wantPID ||
 					!bytes.Equal(p.Payload, payload) {
-					t.Errorf(
-						"v%d qos%d size %d: %q pid %d payload %d bytes",
-						version,
-						qos,
-						size,
-						p.Topic,
-						p.PID,
-						len(p.Payload),
-					)
+					t.Errorf("v%d qos%d size %d: %q pid %d payload %d bytes", version, qos, size,
+						p.Topic, p.PID, len(p.Payload))
 				}
 			}
 		}
@@ -139,12 +125,7 @@ func TestPublishRoundTrip(t *testing.T) {
 func TestParsePublishWithProperties(t *testing.T) {
 	body := []byte{0, 1, 't', 0, 5, 2, 0x01, 1, 'x'} // payload format indicator
 	var p Publish
-	if err := ParsePublish(
-		PUBLISH|2,
-		body,
-		V5,
-		&p,
-	); err != nil || string(p.Payload) != "x" ||
+	if err := ParsePublish(PUBLISH|2, body, V5, &p); err != nil || string(p.Payload) != "x" ||
 		p.PID != 5 {
 		t.Errorf("%+v %v", p, err)
 	}
