@@ -1,11 +1,14 @@
 package backlogtest
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -121,14 +124,18 @@ func TestDiskOverTenRounds(t *testing.T) {
 	const sessions, each = 50, 2000
 	eachSetup(t, func(t *testing.T, d *deployment) {
 		d.createSessions(sessions)
+		var first space
 		for round := range 10 {
 			d.fill(sessions, each)
 			full := d.stored()
+			first = cmp.Or(first, full)
 			for i := range sessions {
 				drain(d.node(i).connect(device(i), false), i, each)
 			}
 			d.node(0).connect("other", false).Subscribe(1, "other") // writes the deletions too
-			time.Sleep(2 * time.Second)                             // space is given back in the background
+			limit := min(full.total()-30, first.total())
+			require.Eventually(t, func() bool { return d.stored().total() < limit }, time.Minute,
+				100*time.Millisecond, "the space must shrink, and stay level")
 			d.report("round %d, 100 MB: %s; drained", round+1, full)
 		}
 	})

@@ -187,6 +187,8 @@ func (d *deployment) peakMemory(fn func()) (peak int64) {
 // space is the size of the files of the largest node, and the memory of Redis, in MB.
 type space struct{ disk, redis int64 }
 
+func (s space) total() int64 { return s.disk + s.redis }
+
 func (s space) String() string {
 	if s.redis == 0 {
 		return fmt.Sprintf("%d MB on disk", s.disk)

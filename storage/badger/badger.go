@@ -33,7 +33,9 @@ type Store struct {
 	gcEnded  chan struct{}
 	reserved uint64 // bytes that may be written until checkSpace must ask the system again
 
-	mu     sync.RWMutex // iterators hold it for reading, and Close for writing
+	garbage garbage
+
+	mu     sync.RWMutex // iterators hold it for reading, and Close and flush for writing
 	db     *badger.DB
 	closed bool
 
@@ -45,6 +47,7 @@ type Store struct {
 // [Store.Open] when it starts.
 func Open(dir string, opts ...Option) *Store {
 	s := &Store{dir: dir, options: defaults(), turn: make(chan struct{}, 1)}
+	s.garbage.much = make(chan struct{}, 1)
 	for _, opt := range opts {
 		opt(&s.options)
 	}

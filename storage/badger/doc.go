@@ -11,6 +11,12 @@
 // while it is open, so only one process can use it. Spaces and keys can have any length. The
 // store uses about 200 MiB of memory at most, whatever its size.
 //
+// # Space
+//
+// After 32 MiB of values have been deleted, the store merges its tables and rewrites the logs that
+// are half empty. Commits and reads wait for the first step, for at most a twentieth of the time.
+// The newest log, with up to 65,536 values or 256 MiB, stays until it is full.
+//
 // # Damaged files
 //
 // [Store.Open] reads all tables and verifies their checksums. It also knows how many Commits

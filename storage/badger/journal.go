@@ -16,7 +16,7 @@ import (
 // complete one is applied from the beginning, which leads to the same state.
 
 func (s *Store) commitInParts(db *badger.DB, ops []shoal.Op) error {
-	w := newWriter(db, true)
+	w := s.newWriter(db, true)
 	defer w.discard()
 	if err := w.removeAll(prefixJournal); err != nil { // entries of a failed Commit
 		return err
@@ -41,7 +41,7 @@ func (s *Store) commitInParts(db *badger.DB, ops []shoal.Op) error {
 
 // applyJournal applies a complete journal and deletes it.
 func (s *Store) applyJournal(db *badger.DB) error {
-	w := newWriter(db, true)
+	w := s.newWriter(db, true)
 	defer w.discard()
 	err := w.each(prefixJournal, func(key []byte) error {
 		op, err := w.journalOp(key)

@@ -119,7 +119,7 @@ func (s *Store) recover(db *badger.DB) (err error) {
 		return fmt.Errorf("%w: %d of %d commits are missing; %s, or accept the loss with WithAcceptLoss",
 			ErrDamaged, returned-s.last, returned, advice)
 	}
-	w := newWriter(db, true)
+	w := s.newWriter(db, true)
 	defer w.discard()
 	if err := w.removeAll(prefixJournal); err != nil {
 		return err

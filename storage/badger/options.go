@@ -41,7 +41,7 @@ func WithNoSync() Option { return func(o *options) { o.noSync = true } }
 func WithReserve(bytes uint64) Option { return func(o *options) { o.reserve = bytes } }
 
 // WithGCInterval sets how often the store rewrites log files of which at least half is unused.
-// The default is 10 minutes.
+// The default is 10 minutes. It also does so after 32 MiB of values have been deleted.
 func WithGCInterval(d time.Duration) Option { return func(o *options) { o.gcInterval = d } }
 
 // WithLogger sets the logger for errors and warnings of badger's background goroutines. By
@@ -61,6 +61,8 @@ const (
 	// only once, and not again when tables are merged.
 	valueThreshold   = 1 << 10
 	valueLogFileSize = 256 << 20
+	// valueLogEntries also ends a value log, because the space of the last one is never given back.
+	valueLogEntries = 1 << 16
 )
 
 func (o *options) badger(dir string) badger.Options {
@@ -71,6 +73,7 @@ func (o *options) badger(dir string) badger.Options {
 		WithNumCompactors(2).
 		WithValueThreshold(valueThreshold).
 		WithValueLogFileSize(valueLogFileSize).
+		WithValueLogMaxEntries(valueLogEntries).
 		WithCompression(badgeroptions.None).
 		WithBlockCacheSize(0). // blocks are read through memory-mapped files
 		WithVerifyValueChecksum(true).

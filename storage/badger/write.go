@@ -28,7 +28,7 @@ func (s *Store) commit(ops []shoal.Op) error {
 	if len(ops) == 0 {
 		return nil
 	}
-	w := newWriter(db, false)
+	w := s.newWriter(db, false)
 	defer w.discard()
 	err = w.applyAll(ops)
 	if err == nil {
@@ -63,10 +63,12 @@ type writer struct {
 	// read in base, and new keys are recorded by the prefix of their Space.
 	base *badger.Txn
 	puts map[string][][]byte
+
+	garbage *garbage
 }
 
-func newWriter(db *badger.DB, parts bool) *writer {
-	w := &writer{db: db, parts: parts}
+func (s *Store) newWriter(db *badger.DB, parts bool) *writer {
+	w := &writer{db: db, parts: parts, garbage: &s.garbage}
 	w.begin()
 	return w
 }
@@ -111,6 +113,9 @@ func (w *writer) put(prefix, key, value []byte) error {
 }
 
 func (w *writer) remove(key []byte) error {
+	if item, err := w.base.Get(key); err == nil { // otherwise there is nothing to count
+		w.garbage.add(item.ValueSize())
+	}
 	return w.try(func() error { return w.txn.Delete(key) })
 }
 
