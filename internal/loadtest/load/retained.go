@@ -52,7 +52,7 @@ func Retained(ctx context.Context, cfg Config) (*Report, error) {
 			return err
 		}
 		stored := r.loop.Now
-		r.pause(cfg.Settle)
+		r.settle()
 		r.usage.stop()
 		rep.add("stored/s", rate(uint64(cfg.Count), stored-r.firstSend), "stored per second")
 		if len(cfg.PIDs) > 0 {

@@ -430,6 +430,19 @@ func (r *runner) pause(d time.Duration) {
 	}
 }
 
+// settle pauses for Config.Settle, and then for up to a minute while the broker's processes are
+// busy. A large heap takes seconds to collect, which would otherwise count for the next phase.
+func (r *runner) settle() {
+	const step, busyShare = 200 * time.Millisecond, 4
+	r.pause(r.cfg.Settle - step)
+	for left := time.Minute; r.cfg.Settle > 0 && left > 0; left -= step {
+		before := r.usage.cpuNow()
+		if r.pause(step); r.usage.cpuNow()-before < step/busyShare {
+			return
+		}
+	}
+}
+
 // probe sends messages until every publisher has reached every subscriber that
 // it should, and returns how long that took. In a cluster a SUBACK does not mean
 // that the other nodes know.

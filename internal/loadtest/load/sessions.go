@@ -32,7 +32,7 @@ func Sessions(ctx context.Context, cfg Config) (*Report, error) {
 			return fmt.Errorf("%d of %d subscriptions granted", r.subacks-r.subRefused, n)
 		}
 		rep.add("sessions/s", rate(uint64(n), r.lastSuback-began), "sessions per second")
-		r.pause(cfg.Settle)
+		r.settle()
 		r.usage.stop()
 		rep.broker(&r.usage, uint64(n), "session")
 		if len(cfg.PIDs) > 0 {

@@ -104,7 +104,7 @@ func Subs(ctx context.Context, cfg Config) (*Report, error) {
 			rep.add("visible_ms", round(took.Seconds()*1e3, 1),
 				"ms from the last SUBACK until the last subscriptions work")
 		}
-		r.pause(cfg.Settle)
+		r.settle()
 		if len(cfg.PIDs) > 0 {
 			r.usage.stop()
 			rep.add("broker_bytes_per_sub", round(float64(r.usage.grown())/float64(total), 0),

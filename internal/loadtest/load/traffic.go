@@ -72,7 +72,7 @@ func traffic(ctx context.Context, cfg Config, fan int, build func(r *runner)) (*
 		if err := r.subscribe(r.subs); err != nil {
 			return err
 		}
-		r.pause(cfg.Settle)
+		r.settle()
 		if cfg.Probe {
 			took, err := r.probe()
 			if err != nil {

@@ -70,6 +70,14 @@ func (u *usage) sample() {
 	u.cpu, u.rss, u.peak = cpu, rss, max(u.peak, rss)
 }
 
+// cpuNow returns the CPU time of the processes so far.
+func (u *usage) cpuNow() time.Duration {
+	u.sample()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.cpu
+}
+
 // start and stop bracket the measured part of a run.
 func (u *usage) start() {
 	u.sample()
