@@ -106,7 +106,8 @@ type PagedFencedStorage interface {
 	PagedStorage
 
 	// CommitPaged is CommitFenced for operations that can share bodies and delete ranges.
-	CommitPaged(ctx context.Context, ops []PagedOp, fences map[string]Fence) (stale []string, err error)
+	CommitPaged(ctx context.Context, ops []PagedOp, fences map[string]Fence,
+	) (stale []string, err error)
 }
 
 // PagedOp is one operation of a [PagedFencedStorage].CommitPaged. Without Body and End, it is an

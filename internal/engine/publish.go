@@ -271,8 +271,8 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 	if c.b.cannotStore(batch) { // before joinSequence, which may wait for the same store
 		return c.refuseUnstored(batch, p)
 	}
-	if end := c.joinSequence(batch); end != nil { // the client sends it again on its next connection
-		return end
+	if end := c.joinSequence(batch); end != nil {
+		return end // the client sends the message again on its next connection
 	}
 	if batch.leaseInDoubt {
 		return c.endWithoutAck()

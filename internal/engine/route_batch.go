@@ -27,7 +27,7 @@ type Batch struct {
 	throttleFor time.Duration // how long full queues need to deliver the messages; see throttle
 	overfull    bool          // these queues are far over their limits
 	needsRoom   bool          // the batch has packets for which awaitRoom must wait
-	delivered   uint64        // not counted yet; Flush does that, because all processors share the counter
+	delivered   uint64        // Flush adds them to the counter, which all processors share
 	routed      Routed
 	matches     []target // of the routed message; see match
 	recent      topics.Recent[target]

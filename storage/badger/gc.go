@@ -48,9 +48,9 @@ func (s *Store) startGC(db *badger.DB) {
 	}()
 }
 
-// reclaim gives the space of deleted entries back. badger finds them only when it merges its tables,
-// which it does after many more writes, so reclaim makes it do that now. Commits and reads wait for
-// a part of that; therefore reclaim then pauses for twenty times as long as they have waited.
+// reclaim gives the space of deleted entries back. badger finds them only when it merges its
+// tables, which it does after many more writes, so reclaim makes it do that now. Commits and reads
+// wait for a part of that, so reclaim then pauses for twenty times as long as they have waited.
 func (s *Store) reclaim(ctx context.Context, db *badger.DB) {
 	if s.garbage.bytes.Load() < muchGarbage || s.takeTurn(ctx) != nil {
 		return
@@ -89,8 +89,8 @@ func (s *Store) flush(db *badger.DB) error {
 	if err != nil {
 		return err
 	}
-	// An iterator would keep the log of a table in memory, and a crash would then bring back entries
-	// whose deletions are gone.
+	// An iterator would keep the log of a table in memory, and a crash would then bring back
+	// entries whose deletions are gone.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return db.DropPrefix(key)
