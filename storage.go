@@ -89,7 +89,8 @@ type Opener interface {
 type PagedStorage interface {
 	// Paged gets the Storage that the broker uses. A driver returns true only if that is the driver
 	// itself, so that a type which embeds it and replaces some methods is not paged by accident.
-	// Such a type asks for paging with a Paged method of its own.
+	// Such a type asks for paging with a Paged method of its own. If it has replaced Commit or
+	// CommitFenced of a PagedFencedStorage, it must then replace CommitPaged too.
 	Paged(used Storage) bool
 }
 
@@ -99,8 +100,8 @@ func isPaged(s Storage) bool {
 }
 
 // PagedFencedStorage is for authors of Storage drivers: a [PagedStorage] that the nodes of a
-// cluster share. If Paged returns true, the broker calls CommitPaged in place of Commit and
-// CommitFenced.
+// cluster share. If Paged returns true, any broker, also one without a cluster, calls CommitPaged
+// in place of Commit and CommitFenced.
 type PagedFencedStorage interface {
 	FencedStorage
 	PagedStorage

@@ -17,5 +17,6 @@
 // disk causes an error that disappears when there is space again.
 //
 // If a driver implements [shoal.FencedStorage] and its method Shared returns true, Run tests
-// that interface as well.
+// that interface as well, and [shoal.PagedFencedStorage] if the driver is one and Paged returns
+// true.
 package storagetest
