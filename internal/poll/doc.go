@@ -11,5 +11,7 @@
 // A Handler may block. It calls Conn.Detach before, so that another worker takes over at once. A
 // turn that takes long without having done so is detached by a watchdog.
 //
+// Direct gives the same system calls to a connection that has a goroutine.
+//
 // There is a Poller only on Linux. The package knows nothing of MQTT.
 package poll

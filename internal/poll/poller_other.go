@@ -18,3 +18,6 @@ func (*Poller) Listener(l net.Listener) net.Listener { return l }
 
 // Close does nothing.
 func (*Poller) Close() {}
+
+// Direct returns nc.
+func Direct(nc net.Conn) net.Conn { return nc }

@@ -108,7 +108,7 @@ func New(cfg Config) *Mesh {
 // Start begins to accept connections.
 func (m *Mesh) Start() {
 	m.server = grpc.NewServer(
-		grpc.Creds(m.cfg.ServerCredentials),
+		grpc.Creds(direct{m.cfg.ServerCredentials}),
 		grpc.ForceServerCodecV2(m.codec),
 		grpc.MaxRecvMsgSize(math.MaxInt32),
 		grpc.StaticStreamWindowSize(streamWindow),

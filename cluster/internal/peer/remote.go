@@ -167,7 +167,7 @@ func (r *remote) connect(dial func(context.Context) (net.Conn, error)) (*grpc.Cl
 
 func (r *remote) dialOptions(dial func(context.Context) (net.Conn, error)) []grpc.DialOption {
 	return []grpc.DialOption{
-		grpc.WithTransportCredentials(r.mesh.cfg.ClientCredentials),
+		grpc.WithTransportCredentials(direct{r.mesh.cfg.ClientCredentials}),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return dial(ctx)
 		}),
