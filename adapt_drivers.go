@@ -99,6 +99,7 @@ func (a pagedStorageAdapter) CommitFenced(ctx context.Context, ops []kv.Op,
 		publicFences(fences))
 }
 
+// publicOps uses a literal without keys, as programs may. It fails to compile if Op gets a field.
 func publicOps(ops []kv.Op) []Op {
 	return convertAll(ops, func(op kv.Op) Op { return Op{op.Space, op.Key, op.Value} })
 }

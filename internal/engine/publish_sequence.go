@@ -156,7 +156,7 @@ func (c *Conn) joinSequence(batch *Batch) *connEnd {
 			return end
 		}
 	}
-	if c.b.cluster == nil || !c.b.journal.steps().HasSequences() {
+	if !c.b.journal.steps().HasSequences() {
 		return nil
 	}
 	// After a long pause, this node may have forgotten that the sequence has failed, while others

@@ -129,3 +129,14 @@ func TestQueueThatIsWaitedForHasAHardBound(t *testing.T) {
 		})
 	}
 }
+
+func TestAbsentClientKeepsOnlyAMaximumPacketSize(t *testing.T) {
+	for size, kept := range map[int]bool{0: false, 100: true} {
+		s := New(&Limits{}, nil, nil)
+		s.Attach(Conn{ReceiveMaximum: 5, MaximumPacketSize: size})
+		s.Detach()
+		require.Equal(t, kept, s.activity != &inactive)
+		require.Equal(t, size, s.Conn().MaximumPacketSize)
+	}
+	require.Zero(t, inactive)
+}

@@ -162,7 +162,8 @@ func (s *Session) Released() (ids []uint16) {
 // Detach ends the connection.
 func (s *Session) Detach() {
 	s.attached, s.next = false, 0
-	if s.live == 0 && s.conn.MaximumPacketSize == 0 { // that still explains why a message is lost
+	// A Maximum Packet Size stays, so that an operator can learn which messages are too large.
+	if s.live == 0 && s.conn.MaximumPacketSize == 0 {
 		s.activity = &inactive
 	} else {
 		s.activate().aliases = topicAliases{}
