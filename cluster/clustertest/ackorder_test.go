@@ -13,11 +13,12 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // sendTogether sends QoS 1 messages in one write, with the payloads and packet identifiers 1, 2…
-func sendTogether(t *testing.T, pub *mqtt.Client, topics ...string) {
+func sendTogether(t *testing.T, pub *mqtttest.Client, topics ...string) {
 	t.Helper()
 	var b []byte
 	for i, topic := range topics {
@@ -48,7 +49,7 @@ func TestMessagesThatArriveTogetherAreAnsweredInOrder(t *testing.T) {
 		near.Subscribe(1, "near")
 		sendTogether(t, pub, topics...)
 		for i, topic := range topics {
-			ack := mqtt.Expect[*packets.PubAck](pub)
+			ack := mqtttest.Expect[*packets.PubAck](pub)
 			require.Equal(t, uint16(i+1), ack.PacketID)
 			want := packets.Success
 			if topic == "nowhere" {
@@ -74,12 +75,12 @@ func TestReceiveMaximumOfMessagesThatArriveTogether(t *testing.T) {
 		for range 2 {
 			sendTogether(t, pub, "t", "t", "t", "t")
 			for i := range 4 {
-				require.Equal(t, uint16(i+1), mqtt.Expect[*packets.PubAck](pub).PacketID)
+				require.Equal(t, uint16(i+1), mqtttest.Expect[*packets.PubAck](pub).PacketID)
 			}
 		}
 		c.Network().SetDelay("c01", "c02", 100*time.Millisecond)
 		sendTogether(t, pub, "t", "t", "t", "t", "t")
-		d := pub.Closed()
+		d := pub.AwaitEnd()
 		require.NotNil(t, d)
 		require.Equal(t, packets.ReceiveMaximumExceeded, d.ReasonCode)
 	}, clustertest.WithBroker(func(int) []shoal.Option {
@@ -102,7 +103,7 @@ func TestClientThatIgnoresTheReceiveMaximumIsSlowedDown(t *testing.T) {
 		defer wg.Wait()
 		wg.Go(func() { sendTogether(t, pub, slices.Repeat([]string{"t"}, count)...) })
 		for i := range count {
-			ack := mqtt.Expect[*packets.PubAck](pub)
+			ack := mqtttest.Expect[*packets.PubAck](pub)
 			require.Equal(t, packets.PubAck{PacketID: uint16(i + 1)}, *ack)
 		}
 		for i := range count {

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,9 +25,9 @@ func TestBanEverywhere(t *testing.T) {
 		refused := func(node int, id string) {
 			t.Helper()
 			cl := mqtt.Dial(t, c, node)
-			cl.SendConnect(id, mqtt.Clean)
-			require.Equal(t, packets.Banned, mqtt.Expect[*packets.ConnAck](cl).ReasonCode)
-			cl.Closed()
+			mqtt.SendConnect(cl, id, mqtt.Clean)
+			require.Equal(t, packets.Banned, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode)
+			cl.AwaitEnd()
 		}
 		bad, good := mqtt.Connect(t, c, 2, "bad", mqtt.Clean),
 			mqtt.Connect(t, c, 2, "good", mqtt.Clean)
@@ -36,9 +37,8 @@ func TestBanEverywhere(t *testing.T) {
 			refused(i, "bad")
 			require.Len(t, c.Node(i).Broker().Bans(), 1)
 		}
-		require.Equal(t, packets.AdministrativeAction, bad.Closed().ReasonCode)
-		require.Equal(t, packets.Success, good.Post("t", "m", 1,
-			false)&^packets.NoMatchingSubscribers)
+		require.Equal(t, packets.AdministrativeAction, bad.AwaitEnd().ReasonCode)
+		require.Equal(t, packets.Success, good.Publish(1, "t", "m")&^packets.NoMatchingSubscribers)
 
 		c.Kill(2)
 		require.NoError(t, c.Node(1).Broker().Ban(t.Context(), shoal.Ban{ClientID: "worse"}))
@@ -73,9 +73,9 @@ func TestFlappingBansEverywhere(t *testing.T) {
 		refused := func(node int) {
 			t.Helper()
 			cl := mqtt.Dial(t, c, node)
-			cl.SendConnect("flaps", mqtt.Clean)
-			require.Equal(t, packets.Banned, mqtt.Expect[*packets.ConnAck](cl).ReasonCode)
-			cl.Closed()
+			mqtt.SendConnect(cl, "flaps", mqtt.Clean)
+			require.Equal(t, packets.Banned, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode)
+			cl.AwaitEnd()
 		}
 		refused(0)
 		time.Sleep(time.Second) // the refusal does not wait until the others know

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -23,7 +24,7 @@ func TestDeliveryPerSubscription(t *testing.T) {
 				Subscriptions: []packets.Subscription{{TopicFilter: filter, QoS: 1}},
 				Properties:    packets.Properties{SubscriptionIdentifiers: []uint32{uint32(i + 1)}},
 			})
-			mqtt.Expect[*packets.SubAck](sub)
+			mqtttest.Expect[*packets.SubAck](sub)
 		}
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 		receive := func() {
@@ -34,12 +35,12 @@ func TestDeliveryPerSubscription(t *testing.T) {
 				seen[ids[0]] = true
 			}
 			require.Len(t, seen, 3)
-			sub.Silent(0)
+			sub.ExpectNoMessage(0)
 		}
-		pub.Post("a/b", "m", 1, false)
+		pub.Publish(1, "a/b", "m")
 		receive()
-		sub.Drop()
-		pub.Post("a/b", "m", 1, false)
+		sub.Close()
+		pub.Publish(1, "a/b", "m")
 		sub = mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(600))
 		receive()
 	}, clustertest.WithBroker(func(int) []shoal.Option {
@@ -64,7 +65,7 @@ func TestStoppingNodeNamesAnother(t *testing.T) {
 			defer close(stopped)
 			c.Stop(0)
 		}()
-		d := cl.Closed()
+		d := cl.AwaitEnd()
 		<-stopped
 		require.NotNil(t, d)
 		require.Equal(t, packets.UseAnotherServer, d.ReasonCode)

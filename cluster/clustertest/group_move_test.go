@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -42,7 +43,7 @@ func startLoad(t *testing.T, c *clustertest.Cluster, node int) *load {
 				case <-time.After(5 * time.Millisecond):
 				}
 				began := time.Now()
-				code := pub.Post("t", "m", 1, false)
+				code := pub.Publish(1, "t", "m")
 				l.mu.Lock()
 				l.sent++
 				if code.IsError() {
@@ -68,7 +69,7 @@ func TestConsumersMoveUnderLoad(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
 				bubble.DelayAll(c, time.Millisecond)
-				var members []*mqtt.Client
+				var members []*mqtttest.Client
 				for i := range consumers {
 					m := mqtt.Connect(t, c, r.Other, fmt.Sprint("consumer", i), mqtt.Expiry(600))
 					m.Subscribe(1, "$share/g/t")
@@ -81,7 +82,7 @@ func TestConsumersMoveUnderLoad(t *testing.T) {
 						_ = c.Node(r.Other).Broker().Drain(t.Context(), shoal.DrainOptions{})
 					}()
 				} else {
-					members[0].Drop()
+					members[0].Close()
 				}
 				var wg sync.WaitGroup
 				for i, m := range members {
@@ -101,7 +102,7 @@ func TestConsumersMoveUnderLoad(t *testing.T) {
 
 // moveTo waits until the connection of a client ends. Then it connects the client to another node,
 // which must be done within a second.
-func moveTo(t *testing.T, c *clustertest.Cluster, node int, m *mqtt.Client, id string) {
+func moveTo(t *testing.T, c *clustertest.Cluster, node int, m *mqtttest.Client, id string) {
 	t.Helper()
 	var err error
 	for err == nil {
@@ -109,8 +110,8 @@ func moveTo(t *testing.T, c *clustertest.Cluster, node int, m *mqtt.Client, id s
 	}
 	began := time.Now()
 	again := mqtt.Dial(t, c, node)
-	again.SendConnect(id, mqtt.Expiry(600))
-	require.Equal(t, packets.Success, mqtt.Expect[*packets.ConnAck](again).ReasonCode)
+	mqtt.SendConnect(again, id, mqtt.Expiry(600))
+	require.Equal(t, packets.Success, mqtttest.Expect[*packets.ConnAck](again).ReasonCode)
 	require.Less(t, time.Since(began), time.Second)
 }
 
@@ -121,22 +122,22 @@ func TestMemberMovesWithTheMessagesOfItsGroup(t *testing.T) {
 		r := bubble.RolesOf(t, c)
 		mover := mqtt.Connect(t, c, r.Publisher, "mover", mqtt.Expiry(600))
 		mover.Subscribe(1, "$share/g/t")
-		mover.Drop()
+		mover.Close()
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		full := mqtt.Connect(t, c, r.Publisher, "full", mqtt.Expiry(600))
 		full.Subscribe(1, "$share/g/t")
 		for range 2 {
-			pub.Post("t", "fills the queue", 1, false)
-			full.Next()
+			pub.Publish(1, "t", "fills the queue")
+			full.NextPublish()
 		}
-		require.Equal(t, packets.Success, pub.Post("t", "kept", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "kept"))
 
 		elsewhere := mqtt.Connect(t, c, r.Leader, "elsewhere", mqtt.Clean)
 		bubble.Delay(c, r.Publisher, r.Other) // while the old node waits for this one, it gets more
-		time.AfterFunc(bubble.Slow*3/4, func() { pub.Post("t", "for whoever has room", 1, false) })
+		time.AfterFunc(bubble.Slow*3/4, func() { pub.Publish(1, "t", "for whoever has room") })
 		mover = mqtt.Connect(t, c, r.Leader, "mover", mqtt.Expiry(600))
 		for range 2 {
-			elsewhere.Post("t", "later", 1, false)
+			elsewhere.Publish(1, "t", "later")
 		}
 		time.Sleep(6 * time.Second) // longer than a node tries to redeliver a message
 		for string(mover.Receive().Payload) != "kept" {
@@ -157,23 +158,23 @@ func TestMemberMovesAgainBeforeItHasMoved(t *testing.T) {
 		r := bubble.RolesOf(t, c)
 		member := mqtt.Connect(t, c, r.Publisher, "member", mqtt.Expiry(600))
 		member.Subscribe(1, "$share/g/t")
-		member.Drop()
+		member.Close()
 		pub := mqtt.Connect(t, c, r.Other, "pub", mqtt.Clean)
 		time.Sleep(200 * time.Millisecond)
 		c.Network().SetDelay(c.Node(r.Other).Name, c.Node(r.Leader).Name, 100*time.Millisecond)
-		go mqtt.Dial(t, c, r.Other).SendConnect("member", mqtt.Expiry(600))
+		go mqtt.SendConnect(mqtt.Dial(t, c, r.Other), "member", mqtt.Expiry(600))
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for _, p := range mqtt.Numbered(messages) {
-				require.Equal(t, packets.Success, pub.Post("t", p, 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", p))
 				time.Sleep(20 * time.Millisecond)
 			}
 		})
 		time.Sleep(700 * time.Millisecond) // the first move has just been proposed
 		for code := packets.ServerBusy; code.IsError(); {
 			member = mqtt.Dial(t, c, r.Leader)
-			member.SendConnect("member", mqtt.Expiry(600))
-			code = mqtt.Expect[*packets.ConnAck](member).ReasonCode
+			mqtt.SendConnect(member, "member", mqtt.Expiry(600))
+			code = mqtttest.Expect[*packets.ConnAck](member).ReasonCode
 		}
 		for got := make(map[string]bool); len(got) < messages; {
 			got[string(member.Receive().Payload)] = true
@@ -255,7 +256,8 @@ func (l roaming) run(t *testing.T, fn func(c *clustertest.Cluster)) {
 
 // roamer is a client with a persistent session that connects to any node.
 type roamer struct {
-	*mqtt.Client
+	*mqtttest.Client
+	t    *testing.T
 	life roaming
 	c    *clustertest.Cluster
 	rnd  *rand.Rand
@@ -265,7 +267,7 @@ type roamer struct {
 func (l roaming) roam(t *testing.T, c *clustertest.Cluster, id string, seed uint64) *roamer {
 	t.Helper()
 	r := &roamer{
-		Client: &mqtt.Client{T: t, Version: packets.V5}, life: l, c: c, id: id,
+		t: t, life: l, c: c, id: id,
 		rnd: rand.New(rand.NewPCG(seed, uint64(id[0])<<8+uint64(id[len(id)-1]))),
 	}
 	r.connect()
@@ -283,14 +285,14 @@ func (r *roamer) connect() {
 		if err != nil {
 			continue
 		}
-		r.Conn = conn
+		r.Client = mqtt.Over(r.t, conn)
 		if r.try(&connect) == nil {
 			p, err := r.Read(time.Minute)
 			if ack, ok := p.(*packets.ConnAck); err == nil && ok && !ack.ReasonCode.IsError() {
 				return
 			}
 		}
-		r.Drop()
+		r.Close()
 	}
 }
 
@@ -330,7 +332,7 @@ func (r *roamer) consume(over <-chan struct{}) (payloads []string) {
 				_ = r.try(&packets.PubComp{PacketID: p.PacketID})
 			}
 		}
-		r.Drop()
+		r.Close()
 		if last {
 			return payloads
 		}
@@ -352,7 +354,7 @@ func (r *roamer) publish(publisher int) {
 		for r.exchange(&packets.PubRel{PacketID: id}, packets.TypePubComp) != nil {
 		}
 	}
-	r.Drop()
+	r.Close()
 }
 
 // exchange sends a packet and waits for its answer. If the connection ends first, it connects the
@@ -369,7 +371,7 @@ func (r *roamer) exchange(p packets.Packet, answer packets.Type) error {
 			return nil
 		}
 	}
-	r.Drop()
+	r.Close()
 	r.connect()
 	return err
 }
@@ -388,11 +390,11 @@ func TestStopGivesGroupMessagesOnce(t *testing.T) {
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		want := mqtt.Numbered(20)
 		for _, payload := range want { // all are for the first member, which is on the same node
-			require.Equal(t, packets.Success, pub.Post("t", payload, 2, false))
+			require.Equal(t, packets.Success, pub.Publish(2, "t", payload))
 		}
 		bubble.DelayAll(c, 100*time.Millisecond)
 		c.Stop(r.Publisher)
-		first.Drop()
+		first.Close()
 		first = mqtt.Connect(t, c, r.Leader, "first", mqtt.Expiry(3600))
 		require.ElementsMatch(t, want, append(completed(first), completed(second)...))
 	})
@@ -400,7 +402,7 @@ func TestStopGivesGroupMessagesOnce(t *testing.T) {
 
 // completed receives and completes QoS 2 messages until there are no more, and returns their
 // payloads.
-func completed(m *mqtt.Client) (payloads []string) {
+func completed(m *mqtttest.Client) (payloads []string) {
 	for {
 		p, err := m.Read(2 * time.Second)
 		if err != nil {

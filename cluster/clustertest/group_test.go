@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -52,7 +53,7 @@ func TestSharedStrategies(t *testing.T) {
 	} {
 		t.Run(strategy.String(), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-				var members []*mqtt.Client
+				var members []*mqtttest.Client
 				for i := range 3 {
 					cl := mqtt.Connect(t, c, i, fmt.Sprint("worker", i), mqtt.Clean)
 					cl.Subscribe(1, "$share/g/t")
@@ -61,7 +62,7 @@ func TestSharedStrategies(t *testing.T) {
 				time.Sleep(time.Second) // that they are connected is told in the background
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 				for range 60 {
-					require.Equal(t, packets.Success, pub.Post("t", "m", 1, false))
+					require.Equal(t, packets.Success, pub.Publish(1, "t", "m"))
 				}
 				counts := make([]int, len(members))
 				for i, cl := range members {
@@ -82,7 +83,7 @@ func TestSharedSurvivesNodeLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		member := mqtt.Connect(t, c, 2, "member", mqtt.Expiry(600))
 		member.Subscribe(1, "$share/g/t")
-		pubs := []*mqtt.Client{
+		pubs := []*mqtttest.Client{
 			mqtt.Connect(t, c, 0, "p0", mqtt.Clean),
 			mqtt.Connect(t, c, 1, "p1", mqtt.Clean),
 		}
@@ -108,7 +109,7 @@ func TestSharedSurvivesNodeLoss(t *testing.T) {
 		wg.Wait()
 		for _, pub := range pubs {
 			for range 60 {
-				require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+				require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 			}
 		}
 		member = mqtt.Connect(t, c, 0, "member", mqtt.Expiry(600))
@@ -121,7 +122,7 @@ func TestSharedSurvivesNodeLoss(t *testing.T) {
 
 // publishers publish to a shared group on several nodes, at a constant rate, until end.
 type publishers struct {
-	pubs []*mqtt.Client
+	pubs []*mqtttest.Client
 	wg   sync.WaitGroup
 	stop chan struct{}
 	sent []int
@@ -157,7 +158,7 @@ func (p *publishers) end(t *testing.T) map[string]bool {
 	accepted := make(map[string]bool)
 	for i, pub := range p.pubs {
 		for n := range p.sent[i] {
-			ack := mqtt.Expect[*packets.PubAck](pub)
+			ack := mqtttest.Expect[*packets.PubAck](pub)
 			if ack.ReasonCode == packets.Success {
 				accepted[fmt.Sprint(i, "/", n+1)] = true
 			}
@@ -186,16 +187,16 @@ func TestSharedWhileMemberMoves(t *testing.T) {
 				from, to := r.Other, r.Publisher
 				member := mqtt.Connect(t, c, from, "member", mqtt.Expiry(600))
 				member.Subscribe(1, "$share/g/t")
-				member.Leave()
+				member.Disconnect()
 				time.Sleep(200 * time.Millisecond)
 				const way = 200 * time.Millisecond
 				c.Network().SetDelay(c.Node(from).Name, c.Node(to).Name, way)
 				p := startPublishers(t, c, from, r.Leader)
 				again := mqtt.Dial(t, c, to)
-				again.SendConnect("member", mqtt.Expiry(600))
+				mqtt.SendConnect(again, "member", mqtt.Expiry(600))
 				began := time.Now()
 				if lostAfter == 0 {
-					ack := mqtt.Expect[*packets.ConnAck](again)
+					ack := mqtttest.Expect[*packets.ConnAck](again)
 					require.Equal(t, packets.Success, ack.ReasonCode, "%v",
 						ack.Properties.ReasonString)
 					require.True(t, ack.SessionPresent)
@@ -237,12 +238,12 @@ func TestSharedMemberThatKeepsNothingIsPassedOver(t *testing.T) {
 					m := mqtt.Connect(t, c, qos, []string{"forgets", "keeps"}[qos],
 						mqtt.Expiry(600))
 					m.Subscribe(packets.QoS(qos), "$share/g/t")
-					m.Drop()
+					m.Close()
 				}
 				time.Sleep(time.Second) // that they are away is told in the background
 				pub := mqtt.Connect(t, c, publisher, "pub", mqtt.Clean)
 				for _, p := range mqtt.Numbered(10) {
-					require.Equal(t, packets.Success, pub.Post("t", p, 1, false))
+					require.Equal(t, packets.Success, pub.Publish(1, "t", p))
 				}
 				keeps := mqtt.Connect(t, c, 1, "keeps", mqtt.Expiry(600))
 				for _, want := range mqtt.Numbered(10) {
@@ -262,10 +263,10 @@ func TestSharedGroupThatKeepsNothing(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				m := mqtt.Connect(t, c, 0, "forgets", mqtt.Expiry(600))
 				m.Subscribe(0, "$share/g/t")
-				m.Drop()
+				m.Close()
 				time.Sleep(time.Second)
 				pub := mqtt.Connect(t, c, publisher, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("t", "m", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "m"))
 				require.Equal(t, shoal.DroppedEvent{
 					TopicName: "t", QoS: 1,
 					Reason: shoal.DropOffline,
@@ -294,11 +295,11 @@ func TestFullGroupDelaysNobodyElse(t *testing.T) {
 				for i, node := range []int{r.Other, r.Leader}[:members] {
 					m := mqtt.Connect(t, c, node, fmt.Sprint("consumer", i), mqtt.Expiry(3600))
 					m.Subscribe(1, "$share/g/jobs")
-					m.Drop()
+					m.Close()
 				}
 				sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Clean)
 				sub.Subscribe(1, "other")
-				mqtt.Connect(t, c, r.Leader, "mover", mqtt.Expiry(600)).Drop()
+				mqtt.Connect(t, c, r.Leader, "mover", mqtt.Expiry(600)).Close()
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 				time.Sleep(time.Second) // that the consumers are away is told in the background
 				var wg sync.WaitGroup
@@ -309,7 +310,7 @@ func TestFullGroupDelaysNobodyElse(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 
 				began := time.Now()
-				require.Equal(t, packets.Success, pub.Post("other", "m", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "other", "m"))
 				sub.Receive()
 				mqtt.Connect(t, c, r.Other, "mover", mqtt.Expiry(600))
 				require.Less(t, time.Since(began), 100*time.Millisecond)
@@ -329,11 +330,11 @@ func TestFullGroupDelaysNobodyElse(t *testing.T) {
 
 // publishMany publishes messages with QoS 1, and does not wait for an answer before it sends the
 // next one. All must be acknowledged with success.
-func publishMany(pub *mqtt.Client, topic string, count int) {
+func publishMany(pub *mqtttest.Client, topic string, count int) {
 	const inFlight = 50
 	for i := range count + inFlight {
 		if i >= inFlight {
-			require.Equal(pub.T, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+			require.Equal(pub.T, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 		}
 		if i < count {
 			pub.Send(&packets.Publish{TopicName: topic, QoS: 1, PacketID: uint16(i%inFlight + 1)})
@@ -354,12 +355,12 @@ func TestMemberThatIsAwayTakesWhatTheOthersHaveNoRoomFor(t *testing.T) {
 		publishMany(pub, "t", queued)
 		away := mqtt.Connect(t, c, r.Publisher, "away", mqtt.Expiry(600))
 		away.Subscribe(1, "$share/g/t")
-		away.Drop()
+		away.Close()
 		time.Sleep(100 * time.Millisecond)
 		publishMany(pub, "t", queued)
 		away = mqtt.Connect(t, c, r.Publisher, "away", mqtt.Expiry(600))
 		for range queued {
-			away.Next()
+			away.NextPublish()
 		}
 	}, clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{
@@ -379,16 +380,16 @@ func TestFullGroupDoesNotLockAMemberOut(t *testing.T) {
 		for i, node := range []int{r.Other, r.Leader} {
 			m := mqtt.Connect(t, c, node, fmt.Sprint("away", i), mqtt.Expiry(3600))
 			m.Subscribe(1, "$share/g/jobs", "filler")
-			m.Drop()
+			m.Close()
 		}
 		time.Sleep(time.Second) // that they are away is told in the background
-		require.Equal(t, packets.Success, pub.Post("filler", "m", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "filler", "m"))
 		worker := mqtt.Connect(t, c, r.Publisher, "worker", mqtt.Clean)
 		worker.Subscribe(1, "$share/g/jobs")
 		time.Sleep(time.Second)
-		require.Equal(t, packets.Success, pub.Post("jobs", "left", 1, false))
-		worker.Next()
-		worker.Drop()
+		require.Equal(t, packets.Success, pub.Publish(1, "jobs", "left"))
+		worker.NextPublish()
+		worker.Close()
 		time.Sleep(21 * time.Second)
 		require.Empty(t, drops)
 

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -20,14 +21,14 @@ import (
 func TestSubscribeBarrier(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean)
-		pubs := []*mqtt.Client{
+		pubs := []*mqtttest.Client{
 			mqtt.Connect(t, c, 0, "p0", mqtt.Clean),
 			mqtt.Connect(t, c, 1, "p1", mqtt.Clean), mqtt.Connect(t, c, 2, "p2", mqtt.Clean),
 		}
 		for i := range 50 {
 			filter := fmt.Sprintf("t/%d", i)
 			sub.Subscribe(0, filter)
-			pubs[i%3].Post(filter, "now", 0, false)
+			pubs[i%3].Publish(0, filter, "now")
 			require.Equal(t, filter, sub.Receive().TopicName)
 		}
 	})
@@ -58,7 +59,7 @@ func TestSubscribeWaitsForSilentNode(t *testing.T) {
 		c.Heal()
 		c.AwaitServing(2)
 		again := mqtt.Connect(t, c, 2, "again", mqtt.Clean)
-		require.Equal(t, packets.Success, again.Post("t", "back", 1, false))
+		require.Equal(t, packets.Success, again.Publish(1, "t", "back"))
 		for {
 			if string(sub.Receive().Payload) == "back" {
 				return
@@ -77,7 +78,7 @@ func TestAckAfterAcceptance(t *testing.T) {
 				sub.Subscribe(2, "t")
 				c.Network().SetDelay("c01", "c02", 300*time.Millisecond)
 				began := time.Now()
-				require.Equal(t, packets.Success, pub.Post("t", "x", qos, false))
+				require.Equal(t, packets.Success, pub.Publish(qos, "t", "x"))
 				require.GreaterOrEqual(t, time.Since(began), 300*time.Millisecond,
 					"the acknowledgement came before the message could be there")
 				require.Equal(t, "x", string(sub.Receive().Payload))
@@ -90,25 +91,25 @@ func TestAckAfterAcceptance(t *testing.T) {
 // applies to its deletion.
 func TestRetainedEverywhere(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		pubs := []*mqtt.Client{
+		pubs := []*mqtttest.Client{
 			mqtt.Connect(t, c, 0, "p0", mqtt.Clean),
 			mqtt.Connect(t, c, 1, "p1", mqtt.Clean), mqtt.Connect(t, c, 2, "p2", mqtt.Clean),
 		}
 		for i := range 30 {
 			topic, payload := fmt.Sprintf("r/%d", i%4), fmt.Sprint(i)
-			pubs[i%3].Post(topic, payload, packets.QoS(1+i%2), true)
+			pubs[i%3].PublishRetained(packets.QoS(1+i%2), topic, payload)
 			sub := mqtt.Connect(t, c, (i+1)%3, "sub", mqtt.Clean)
 			sub.Subscribe(1, topic)
 			m := sub.Receive()
 			require.Equal(t, payload, string(m.Payload))
 			require.True(t, m.Retain)
-			sub.Leave()
+			sub.Disconnect()
 		}
-		pubs[1].Post("r/0", "", 1, true)
+		pubs[1].PublishRetained(1, "r/0", "")
 		for i := range 3 {
 			sub := mqtt.Connect(t, c, i, "sub", mqtt.Clean)
 			sub.Subscribe(1, "r/0")
-			sub.Silent(time.Second)
+			sub.ExpectNoMessage(time.Second)
 			list, err := c.Node(i).Broker().Retained("r/#")
 			require.NoError(t, err)
 			require.Len(t, list, 3)
@@ -142,7 +143,7 @@ func TestSharedOnce(t *testing.T) {
 	for _, qos := range []packets.QoS{0, 1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-				members := make([]*mqtt.Client, 3)
+				members := make([]*mqtttest.Client, 3)
 				for i := range members {
 					members[i] = mqtt.Connect(t, c, i, fmt.Sprint("m", i), mqtt.Clean)
 					members[i].Subscribe(2, "$share/g/s/#")
@@ -152,7 +153,7 @@ func TestSharedOnce(t *testing.T) {
 				for i := range 3 {
 					pub := mqtt.Connect(t, c, i, fmt.Sprint("pub", i), mqtt.Clean)
 					for _, p := range mqtt.Numbered(20) {
-						pub.Post(fmt.Sprint("s/", i), p, qos, false)
+						pub.Publish(qos, fmt.Sprint("s/", i), p)
 					}
 				}
 				for range 60 {
@@ -187,15 +188,15 @@ func TestSharedFailover(t *testing.T) {
 				first.Subscribe(1, "$share/g/s")
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 				for _, p := range mqtt.Numbered(10) {
-					pub.Post("s", p, 1, false)
+					pub.Publish(1, "s", p)
 				}
 				for range 10 {
-					first.Next() // and no acknowledgement
+					first.NextPublish() // and no acknowledgement
 				}
 				second := mqtt.Connect(t, c, 2, "second", mqtt.Clean)
 				second.Subscribe(1, "$share/g/s")
 				if how == "member leaves" {
-					first.Drop()
+					first.Close()
 				} else {
 					c.Kill(1)
 				}
@@ -204,7 +205,7 @@ func TestSharedFailover(t *testing.T) {
 				}
 				require.Equal(t, packets.Success, mqtt.AwaitCode(pub, "s", packets.Success))
 				require.Equal(t, "x", string(second.Receive().Payload))
-				second.Silent(time.Second)
+				second.ExpectNoMessage(time.Second)
 			})
 		})
 	}
@@ -228,7 +229,7 @@ func TestOrderAcrossNodes(t *testing.T) {
 				b, _ := packets.Append(nil, m, packets.V5)
 				_, _ = pub.Conn.Write(b)
 				if m.QoS > 0 {
-					mqtt.Expect[*packets.PubAck](pub)
+					mqtttest.Expect[*packets.PubAck](pub)
 				}
 			}
 		}()
@@ -252,7 +253,7 @@ func TestPartitionHeals(t *testing.T) {
 		c.Partition([]int{0, 1}, []int{2})
 		refused := mqtt.Dial(t, c, 2)
 		time.Sleep(5 * time.Second)
-		refused.SendConnect("late", mqtt.Clean)
+		mqtt.SendConnect(refused, "late", mqtt.Clean)
 		p, err := refused.Read(time.Minute)
 		if err == nil {
 			require.True(t, p.(*packets.ConnAck).ReasonCode.IsError())
@@ -262,7 +263,7 @@ func TestPartitionHeals(t *testing.T) {
 		c.Heal()
 		c.AwaitServing(2)
 		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "x", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "x"))
 		require.Equal(t, "x", string(sub.Receive().Payload))
 	})
 }
@@ -273,11 +274,11 @@ func TestDropsAreTold(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 1, "x", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Drop()
+		sub.Close()
 		synctest.Wait() // a message that is sent to the client takes no room in the queue
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		for range 5 {
-			pub.Post("t", "m", 1, false)
+			pub.Publish(1, "t", "m")
 		}
 		synctest.Wait()
 		require.Equal(t, uint64(2), c.Node(1).Broker().Metrics().Dropped[shoal.DropQueueFull])

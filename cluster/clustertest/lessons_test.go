@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -30,13 +31,13 @@ func TestMessagesReachAllNodesWithSubscribers(t *testing.T) {
 		a.Subscribe(1, "t")
 		b.Subscribe(1, "t")
 		for i := range 3 {
-			mqtt.Connect(t, c, i, fmt.Sprint("pub", i), mqtt.Clean).Post("t", fmt.Sprint(i), 1,
-				false)
+			mqtt.Connect(t, c, i, fmt.Sprint("pub", i), mqtt.Clean).Publish(1, "t", fmt.Sprint(i))
 			require.Equal(t, fmt.Sprint(i), string(a.Receive().Payload))
 			require.Equal(t, fmt.Sprint(i), string(b.Receive().Payload))
 		}
-		a.Unsubscribe("t") // and the second stays when the first goes
-		mqtt.Connect(t, c, 0, "last", mqtt.Clean).Post("t", "x", 1, false)
+		// And the second stays when the first goes.
+		require.Equal(t, packets.Success, a.Unsubscribe("t")[0])
+		mqtt.Connect(t, c, 0, "last", mqtt.Clean).Publish(1, "t", "x")
 		require.Equal(t, "x", string(b.Receive().Payload))
 	})
 }
@@ -57,7 +58,7 @@ func TestStartFromASnapshot(t *testing.T) {
 					sub.Subscribe(1, fmt.Sprint("t/", i))
 				}
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-				pub.Post("r", "kept", 1, true)
+				pub.PublishRetained(1, "r", "kept")
 				c.Kill(2)
 				for i := range 30 {
 					sub.Subscribe(1, fmt.Sprint("u/", i))
@@ -65,13 +66,13 @@ func TestStartFromASnapshot(t *testing.T) {
 				c.Restart(2)
 				again := mqtt.Connect(t, c, 2, "again", mqtt.Clean)
 				for _, topic := range []string{"t/0", "t/59", "u/0", "u/29"} {
-					require.Equal(t, packets.Success, again.Post(topic, "x", 1, false))
+					require.Equal(t, packets.Success, again.Publish(1, topic, "x"))
 					require.Equal(t, topic, sub.Receive().TopicName)
 				}
 				again.Subscribe(1, "r")
 				require.Equal(t, "kept", string(again.Receive().Payload))
 				mqtt.Connect(t, c, 2, "sub", mqtt.Clean)
-				require.Equal(t, packets.SessionTakenOver, sub.Closed().ReasonCode)
+				require.Equal(t, packets.SessionTakenOver, sub.AwaitEnd().ReasonCode)
 			}, opts...)
 		})
 	}
@@ -80,7 +81,7 @@ func TestStartFromASnapshot(t *testing.T) {
 // A restart of one node, or of all nodes, needs no manual recovery.
 func TestRestartsNeedNoManualRecovery(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Post("r", "kept", 1, true)
+		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).PublishRetained(1, "r", "kept")
 		for range 2 {
 			for i := range 3 {
 				c.Kill(i)
@@ -95,7 +96,7 @@ func TestRestartsNeedNoManualRecovery(t *testing.T) {
 		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
 		sub.Subscribe(1, "#")
 		require.Equal(t, "kept", string(sub.Receive().Payload))
-		mqtt.Connect(t, c, 2, "pub", mqtt.Clean).Post("t", "x", 1, false)
+		mqtt.Connect(t, c, 2, "pub", mqtt.Clean).Publish(1, "t", "x")
 		require.Equal(t, "x", string(sub.Receive().Payload))
 	}, clustertest.WithDisk())
 }
@@ -111,14 +112,14 @@ func TestRoutesOfFailedNodesAreDeleted(t *testing.T) {
 				gone.Subscribe(1, "both")
 				stays.Subscribe(1, "both")
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("gone", "x", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "gone", "x"))
 				if how == "kill" {
 					c.Kill(2)
 				} else {
 					c.Stop(2)
 				}
 				began := time.Now()
-				require.Equal(t, packets.Success, pub.Post("both", "y", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "both", "y"))
 				require.Less(t, time.Since(began), 3*time.Second,
 					"publishing waited for the failed node")
 				require.Equal(t, "y", string(stays.Receive().Payload))
@@ -183,7 +184,7 @@ func TestSubscribeWithoutLeader(t *testing.T) {
 			mqtt.Connect(t, c, from, "pub", mqtt.Clean)
 		c.Kill(leader)
 		sub.Subscribe(1, "t")
-		require.Equal(t, packets.Success, pub.Post("t", "x", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "x"))
 		require.Equal(t, "x", string(sub.Receive().Payload))
 	})
 }
@@ -199,19 +200,19 @@ func TestRoutesCanBeLookedUpDuringChanges(t *testing.T) {
 				cl := mqtt.Connect(t, c, i, fmt.Sprint("c", i), mqtt.Clean)
 				for range 100 {
 					cl.Subscribe(0, "t/+")
-					cl.Unsubscribe("t/+")
+					require.Equal(t, packets.Success, cl.Unsubscribe("t/+")[0])
 				}
 			})
 		}
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		for range 300 {
-			pub.Post("t/1", "x", 1, false)
+			pub.Publish(1, "t/1", "x")
 		}
 		wg.Wait()
 		for range 300 {
 			require.Equal(t, "x", string(steady.Receive().Payload))
 		}
-		steady.Silent(time.Second)
+		steady.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -237,9 +238,9 @@ func TestSessionsExistAfterRestart(t *testing.T) {
 		sub := mqtt.Connect(t, c, 2, "x", mqtt.Expiry(600))
 		sub.Subscribe(1, "q")
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-		pub.Post("q", "before", 1, false)
-		sub.Next() // not acknowledged
-		sub.Drop()
+		pub.Publish(1, "q", "before")
+		sub.NextPublish() // not acknowledged
+		sub.Close()
 		c.Kill(2)
 		c.Restart(2)
 		require.Equal(t, packets.Success, mqtt.AwaitCode(pub, "q", packets.Success))
@@ -250,8 +251,8 @@ func TestSessionsExistAfterRestart(t *testing.T) {
 		require.True(t, m.Dup)
 		require.Equal(t, "x", string(sub.Receive().Payload))
 		// The session can also move afterwards.
-		sub.Leave()
-		pub.Post("q", "after", 1, false)
+		sub.Disconnect()
+		pub.Publish(1, "q", "after")
 		sub = mqtt.Connect(t, c, 0, "x", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		require.Equal(t, "after", string(sub.Receive().Payload))
@@ -266,17 +267,17 @@ func TestIdleLinksWorkAndLoseNothing(t *testing.T) {
 			mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		sub.Subscribe(2, "t")
 		time.Sleep(3 * time.Minute) // many times what a link is silent for before it is tried
-		require.Equal(t, packets.Success, pub.Post("t", "after a pause", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "after a pause"))
 		require.Equal(t, "after a pause", string(sub.Receive().Payload))
 		large := bytes.Repeat([]byte("0123456789abcdef"), 1<<20/16*9) // 9 MiB
 		for i, size := range []int{900, 1500, 65536, 5 << 20, 900, 1500, 65536, len(large)} {
 			qos := packets.QoS(i % 3)
-			require.Equal(t, packets.Success, pub.Post("t", string(large[:size]), qos, false))
+			require.Equal(t, packets.Success, pub.Publish(qos, "t", string(large[:size])))
 			require.True(t, bytes.Equal(large[:size], sub.Receive().Payload), "%d bytes, QoS %d",
 				size, qos)
 		}
 		for _, p := range mqtt.Numbered(100) {
-			pub.Post("t", p, 1, false)
+			pub.Publish(1, "t", p)
 		}
 		go c.Stop(0)
 		for _, p := range mqtt.Numbered(100) {
@@ -302,7 +303,7 @@ func TestManySubscriptionsAtOnce(t *testing.T) {
 			}
 		}()
 		for i := range packetsAtOnce {
-			ack := mqtt.Expect[*packets.SubAck](sub)
+			ack := mqtttest.Expect[*packets.SubAck](sub)
 			require.Equal(t, uint16(i+1), ack.PacketID)
 			for _, code := range ack.ReasonCodes {
 				require.Equal(t, packets.GrantedQoS1, code)
@@ -312,7 +313,7 @@ func TestManySubscriptionsAtOnce(t *testing.T) {
 			pub := mqtt.Connect(t, c, node, fmt.Sprint("pub", node), mqtt.Clean)
 			for _, i := range []int{0, packetsAtOnce - 1} {
 				topic := fmt.Sprintf("b/%d/%d", i, filters-1)
-				require.Equal(t, packets.Success, pub.Post(topic, "x", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, topic, "x"))
 				require.Equal(t, topic, sub.Receive().TopicName)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -37,8 +38,8 @@ var bounds = []struct {
 	})}, func(t *testing.T, c *clustertest.Cluster) {
 		for node := range c.Nodes() {
 			cl := mqtt.Connect(t, c, node, "fast", mqtt.Clean)
-			cl.Post("t", "m", 1, false)
-			require.Equal(t, packets.QuotaExceeded, cl.Post("t", "m", 1, false))
+			cl.Publish(1, "t", "m")
+			require.Equal(t, packets.QuotaExceeded, cl.Publish(1, "t", "m"))
 		}
 	}},
 	{"subscriptions of a session that has moved", []shoal.Option{
@@ -46,10 +47,10 @@ var bounds = []struct {
 	}, func(t *testing.T, c *clustertest.Cluster) {
 		cl := mqtt.Connect(t, c, 0, "roams", mqtt.Expiry(600))
 		cl.Subscribe(1, "a", "b")
-		cl.Drop()
+		cl.Close()
 		cl = mqtt.Connect(t, c, 1, "roams", mqtt.Expiry(600))
 		require.Equal(t, packets.QuotaExceeded, subscribing(cl, "c"))
-		cl.Drop()
+		cl.Close()
 		c.Kill(1)
 		cl = mqtt.Connect(t, c, 2, "roams", mqtt.Expiry(600))
 		require.Equal(t, packets.QuotaExceeded, subscribing(cl, "c"))
@@ -59,7 +60,7 @@ var bounds = []struct {
 	}, func(t *testing.T, c *clustertest.Cluster) {
 		cl := mqtt.Connect(t, c, 0, "roams", mqtt.Expiry(600))
 		cl.Subscribe(1, "a", "b")
-		cl.Drop()
+		cl.Close()
 		cl = mqtt.Connect(t, c, 1, "roams", mqtt.Expiry(600))
 		require.Equal(t, packets.QuotaExceeded, subscribing(cl, "c"))
 		require.Equal(t, packets.QuotaExceeded, refused(t, c, 1, "other", mqtt.Clean))
@@ -69,7 +70,7 @@ var bounds = []struct {
 	{"sessions of a tenant, with one that came from elsewhere", []shoal.Option{
 		shoal.WithTenantLimits(func(string) string { return "acme" }, shoal.TotalLimits{Sessions: 1}),
 	}, func(t *testing.T, c *clustertest.Cluster) {
-		mqtt.Connect(t, c, 0, "roams", mqtt.Expiry(600)).Drop()
+		mqtt.Connect(t, c, 0, "roams", mqtt.Expiry(600)).Close()
 		mqtt.Connect(t, c, 1, "roams", mqtt.Expiry(600))
 		require.Equal(t, packets.QuotaExceeded, refused(t, c, 1, "other", mqtt.Clean))
 		synctest.Wait()
@@ -80,24 +81,24 @@ var bounds = []struct {
 	{"retained messages in total", []shoal.Option{
 		shoal.WithTotalLimits(shoal.TotalLimits{RetainedMessages: 1}),
 	}, func(t *testing.T, c *clustertest.Cluster) {
-		require.False(t, mqtt.Connect(t, c, 0, "a", mqtt.Clean).Post("a", "m", 1, true).IsError())
+		require.False(t, mqtt.Connect(t, c, 0, "a", mqtt.Clean).PublishRetained(1, "a", "m").IsError())
 		require.Equal(t, packets.QuotaExceeded,
-			mqtt.Connect(t, c, 1, "b", mqtt.Clean).Post("b", "m", 1, true))
+			mqtt.Connect(t, c, 1, "b", mqtt.Clean).PublishRetained(1, "b", "m"))
 	}},
 	{"queue of a session that is filled from elsewhere, and moves", []shoal.Option{
 		shoal.WithLimits(shoal.Limits{QueuedMessages: 3}),
 	}, func(t *testing.T, c *clustertest.Cluster) {
 		cl := mqtt.Connect(t, c, 0, "away", mqtt.Expiry(600))
 		cl.Subscribe(1, "t")
-		cl.Drop()
+		cl.Close()
 		synctest.Wait() // the queue of a connected client may exceed the limit for a moment
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 		for range 5 {
-			pub.Post("t", "m", 1, false)
+			pub.Publish(1, "t", "m")
 		}
 		c.Kill(0)
 		for range 5 {
-			pub.Post("t", "m", 1, false)
+			pub.Publish(1, "t", "m")
 		}
 		require.Equal(t, 3, mqtt.Connect(t, c, 2, "away", mqtt.Expiry(600)).Count(time.Second))
 	}},
@@ -106,10 +107,10 @@ var bounds = []struct {
 	}, func(t *testing.T, c *clustertest.Cluster) {
 		cl := mqtt.Connect(t, c, 0, "away", mqtt.Expiry(600))
 		cl.Subscribe(1, "t")
-		cl.Drop()
+		cl.Close()
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 		for range 20 {
-			pub.Post("t", string(make([]byte, 1<<10)), 1, false)
+			pub.Publish(1, "t", string(make([]byte, 1<<10)))
 		}
 		synctest.Wait()
 		require.NotZero(t, c.Node(0).Broker().Metrics().Dropped[shoal.DropBrokerFull])
@@ -121,9 +122,9 @@ var bounds = []struct {
 		})
 		cl.Subscribe(1, "t")
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		pub.Post("t", string(make([]byte, 100)), 0, false)
-		pub.Post("t", string(make([]byte, 100)), 1, false)
-		pub.Post("t", "once", 1, false)
+		pub.Publish(0, "t", string(make([]byte, 100)))
+		pub.Publish(1, "t", string(make([]byte, 100)))
+		pub.Publish(1, "t", "once")
 		mqtt.Once(cl)
 	}},
 }
@@ -146,14 +147,14 @@ func refused(t *testing.T, c *clustertest.Cluster, node int, id string,
 	opts ...mqtt.ConnectOption,
 ) packets.ReasonCode {
 	cl := mqtt.Dial(t, c, node)
-	cl.SendConnect(id, opts...)
-	return mqtt.Expect[*packets.ConnAck](cl).ReasonCode
+	mqtt.SendConnect(cl, id, opts...)
+	return mqtttest.Expect[*packets.ConnAck](cl).ReasonCode
 }
 
 // subscribing returns the reason code for a SUBSCRIBE.
-func subscribing(cl *mqtt.Client, filter string) packets.ReasonCode {
+func subscribing(cl *mqtttest.Client, filter string) packets.ReasonCode {
 	cl.Send(&packets.Subscribe{
 		PacketID: 999, Subscriptions: []packets.Subscription{{TopicFilter: filter}},
 	})
-	return mqtt.Expect[*packets.SubAck](cl).ReasonCodes[0]
+	return mqtttest.Expect[*packets.SubAck](cl).ReasonCodes[0]
 }

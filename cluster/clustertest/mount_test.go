@@ -35,9 +35,9 @@ func TestMountPointAcrossNodes(t *testing.T) {
 			mqtt.Will("bye", "w", 1, 0))
 		gone.Subscribe(1, "in", "$share/g/jobs")
 		stay.Subscribe(1, "bye")
-		require.Equal(t, packets.Success, stay.Post("in", "1", 1, true))
+		require.Equal(t, packets.Success, stay.PublishRetained(1, "in", "1"))
 		require.Equal(t, "in", gone.Receive().TopicName)
-		require.Equal(t, packets.Success, stay.Post("jobs", "j", 1, false))
+		require.Equal(t, packets.Success, stay.Publish(1, "jobs", "j"))
 		require.Equal(t, "jobs", gone.Receive().TopicName)
 
 		c.Kill(r.Publisher)
@@ -45,13 +45,13 @@ func TestMountPointAcrossNodes(t *testing.T) {
 		mqtt.AwaitCode(stay, "in", packets.Success)
 		again := mqtt.Connect(t, c, r.Other, "acme-gone", mqtt.Expiry(3600))
 		require.True(t, again.Ack.SessionPresent)
-		require.Equal(t, packets.Success, stay.Post("jobs", "k", 1, false))
+		require.Equal(t, packets.Success, stay.Publish(1, "jobs", "k"))
 		for string(again.Receive().Payload) != "k" { // what the failed node had sent may come again
 		}
 		late := mqtt.Connect(t, c, r.Other, "acme-late", mqtt.Clean)
 		late.Subscribe(1, "#")
 		require.Equal(t, "in", late.Receive().TopicName)
-		other.Silent(time.Second)
+		other.ExpectNoMessage(time.Second)
 	}, clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{shoal.WithAuthenticator(tenants{})}
 	}))

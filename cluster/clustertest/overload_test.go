@@ -47,7 +47,7 @@ func TestPublishersOnOtherNodesWaitForASubscriberThatGetsOn(t *testing.T) {
 			pub := mqtt.Connect(t, c, 1+i%2, fmt.Sprint("pub", i), mqtt.Clean)
 			go func() {
 				for range each {
-					pub.Post("t", "m", 1, false)
+					pub.Publish(1, "t", "m")
 				}
 				took <- time.Since(began)
 			}()
@@ -56,7 +56,7 @@ func TestPublishersOnOtherNodesWaitForASubscriberThatGetsOn(t *testing.T) {
 		longest := time.Duration(0)
 		for len(took) < publishers {
 			sent := time.Now()
-			require.Equal(t, packets.Success, bystander.Post("other", "m", 1, false))
+			require.Equal(t, packets.Success, bystander.Publish(1, "other", "m"))
 			longest = max(longest, time.Since(sent))
 			other.Receive()
 			time.Sleep(20 * time.Millisecond)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -36,8 +37,7 @@ func TestTenConnectionsASecond(t *testing.T) {
 			began := time.Now()
 			for qos := range packets.QoS(3) {
 				if qos > 0 {
-					require.Equal(t, packets.Success, pub.Post(fmt.Sprint("t/", qos),
-						fmt.Sprintf("%06d", round), qos, false))
+					require.Equal(t, packets.Success, pub.Publish(qos, fmt.Sprint("t/", qos), fmt.Sprintf("%06d", round)))
 				}
 			}
 			if round%4 > 1 {
@@ -64,7 +64,7 @@ func TestTenConnectionsASecond(t *testing.T) {
 		for next["t/1"] < rounds || next["t/2"] < rounds {
 			take(sub.Receive())
 		}
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -78,19 +78,19 @@ func TestWillDelayOverLoss(t *testing.T) {
 		// The stored time is in whole seconds.
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1900 * time.Millisecond)))
 		mqtt.Connect(t, c, 2, "gone", mqtt.Expiry(600),
-			mqtt.Will("will/gone", "1", 1, delay)).Drop()
+			mqtt.Will("will/gone", "1", 1, delay)).Close()
 		back := mqtt.Connect(t, c, 2, "back", mqtt.Expiry(600),
 			mqtt.Will("will/back", "2", 1, delay))
-		back.Drop()
+		back.Close()
 		went := time.Now()
 		time.Sleep(8 * time.Second)
 		c.Kill(2)
 		time.Sleep(4 * time.Second)
-		mqtt.Connect(t, c, 1, "back", mqtt.Expiry(600)).Leave()
+		mqtt.Connect(t, c, 1, "back", mqtt.Expiry(600)).Disconnect()
 		require.Equal(t, "will/gone", watch.Receive().TopicName)
 		require.GreaterOrEqual(t, time.Since(went).Seconds(), float64(delay))
 		require.Less(t, time.Since(went).Seconds(), float64(delay+2))
-		watch.Silent(time.Minute)
+		watch.ExpectNoMessage(time.Minute)
 	})
 }
 
@@ -108,17 +108,17 @@ func TestWillOnceOverLoss(t *testing.T) {
 				// The client's node has not told any other node that the client has the will.
 				late := mqtt.Connect(t, c, r.Publisher, "late", mqtt.Expiry(600))
 				late.Subscribe(1, "will")
-				late.Leave()
+				late.Disconnect()
 				breaks := mqtt.Connect(t, c, r.Publisher, "breaks", mqtt.Clean,
 					mqtt.Will("will", "once", qos, 0))
 				bubble.Delay(c, r.Publisher, r.Other, r.Leader)
-				breaks.Drop()
-				for _, s := range []*mqtt.Client{guest, persistent} {
+				breaks.Close()
+				for _, s := range []*mqtttest.Client{guest, persistent} {
 					require.Equal(t, "once", string(s.Receive().Payload))
 				}
 				c.Kill(r.Publisher)
-				guest.Silent(10 * time.Second)
-				persistent.Silent(time.Second)
+				guest.ExpectNoMessage(10 * time.Second)
+				persistent.ExpectNoMessage(time.Second)
 				mqtt.Once(mqtt.Connect(t, c, r.Other, "late", mqtt.Expiry(600)))
 			})
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,16 +30,16 @@ func TestMinority(t *testing.T) {
 			"there are others, and the node knows them")
 	}
 	// ends expects that the connection is closed with the address of another node.
-	ends := func(t *testing.T, c *mqtt.Client) {
+	ends := func(t *testing.T, c *mqtttest.Client) {
 		t.Helper()
-		d := c.Closed()
+		d := c.AwaitEnd()
 		require.NotNil(t, d, "the connection ended without a word")
 		refused(t, d.ReasonCode, &d.Properties)
 	}
 	// publishing expects that a PUBLISH is not accepted.
 	publishing := func(qos packets.QoS) func(t *testing.T, c *clustertest.Cluster,
-		there *mqtt.Client) {
-		return func(t *testing.T, c *clustertest.Cluster, there *mqtt.Client) {
+		there *mqtttest.Client) {
+		return func(t *testing.T, c *clustertest.Cluster, there *mqtttest.Client) {
 			there.Send(&packets.Publish{
 				TopicName: "t", QoS: qos, PacketID: uint16(qos),
 				Payload: []byte("minority"),
@@ -60,11 +61,11 @@ func TestMinority(t *testing.T) {
 			}
 		}
 	}
-	for name, do := range map[string]func(t *testing.T, c *clustertest.Cluster, there *mqtt.Client){
+	for name, do := range map[string]func(t *testing.T, c *clustertest.Cluster, there *mqtttest.Client){
 		"publish QoS 0": publishing(0),
 		"publish QoS 1": publishing(1),
 		"publish QoS 2": publishing(2),
-		"subscribe": func(t *testing.T, _ *clustertest.Cluster, there *mqtt.Client) {
+		"subscribe": func(t *testing.T, _ *clustertest.Cluster, there *mqtttest.Client) {
 			there.Send(&packets.Subscribe{
 				PacketID:      9,
 				Subscriptions: []packets.Subscription{{TopicFilter: "new", QoS: 1}},
@@ -83,14 +84,14 @@ func TestMinority(t *testing.T) {
 				}
 			}
 		},
-		"connect": func(t *testing.T, c *clustertest.Cluster, _ *mqtt.Client) {
+		"connect": func(t *testing.T, c *clustertest.Cluster, _ *mqtttest.Client) {
 			cl := mqtt.Dial(t, c, minority)
-			cl.SendConnect("new", mqtt.Clean)
-			ack := mqtt.Expect[*packets.ConnAck](cl)
+			mqtt.SendConnect(cl, "new", mqtt.Clean)
+			ack := mqtttest.Expect[*packets.ConnAck](cl)
 			refused(t, ack.ReasonCode, &ack.Properties)
 		},
 		"connect with the version that has no reference": func(t *testing.T, c *clustertest.Cluster,
-			_ *mqtt.Client,
+			_ *mqtttest.Client,
 		) {
 			cl := mqtt.Dial(t, c, minority)
 			cl.Version = packets.V311
@@ -99,26 +100,26 @@ func TestMinority(t *testing.T) {
 				CleanStart: true,
 			})
 			require.Equal(t, packets.ServerUnavailable,
-				mqtt.Expect[*packets.ConnAck](cl).ReasonCode)
+				mqtttest.Expect[*packets.ConnAck](cl).ReasonCode)
 		},
-		"take over there": func(t *testing.T, c *clustertest.Cluster, _ *mqtt.Client) {
+		"take over there": func(t *testing.T, c *clustertest.Cluster, _ *mqtttest.Client) {
 			mine := mqtt.Connect(t, c, 0, "mine", mqtt.Expiry(600))
 			thief := mqtt.Dial(t, c, minority)
-			thief.SendConnect("mine", mqtt.Expiry(600))
-			ack := mqtt.Expect[*packets.ConnAck](thief)
+			mqtt.SendConnect(thief, "mine", mqtt.Expiry(600))
+			ack := mqtttest.Expect[*packets.ConnAck](thief)
 			refused(t, ack.ReasonCode, &ack.Properties)
 			mine.Send(&packets.PingReq{})
-			mqtt.Expect[*packets.PingResp](mine)
+			mqtttest.Expect[*packets.PingResp](mine)
 		},
-		"take over from there": func(t *testing.T, c *clustertest.Cluster, there *mqtt.Client) {
+		"take over from there": func(t *testing.T, c *clustertest.Cluster, there *mqtttest.Client) {
 			again := mqtt.Connect(t, c, 1, "there", mqtt.Expiry(600))
 			require.True(t, again.Ack.SessionPresent)
 			ends(t, there)
 			pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-			require.Equal(t, packets.Success, pub.Post("t", "on this side", 2, false))
+			require.Equal(t, packets.Success, pub.Publish(2, "t", "on this side"))
 			require.Equal(t, "on this side", string(again.Receive().Payload))
 		},
-		"stay": func(t *testing.T, _ *clustertest.Cluster, there *mqtt.Client) { ends(t, there) },
+		"stay": func(t *testing.T, _ *clustertest.Cluster, there *mqtttest.Client) { ends(t, there) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -138,12 +139,12 @@ func TestMinority(t *testing.T) {
 					for qos := range packets.QoS(3) {
 						pub := mqtt.Connect(t, c, (node+1)%3, fmt.Sprint("pub", qos), mqtt.Clean)
 						want := fmt.Sprint(node, qos)
-						require.False(t, pub.Post("t", want, qos, false).IsError())
+						require.False(t, pub.Publish(qos, "t", want).IsError())
 						m := again.Receive()
 						require.Equal(t, want, string(m.Payload))
-						pub.Leave()
+						pub.Disconnect()
 					}
-					again.Silent(time.Second)
+					again.ExpectNoMessage(time.Second)
 				}
 			})
 		})

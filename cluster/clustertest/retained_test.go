@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -38,13 +39,13 @@ func TestLateRetainedMessageDoesNotReplaceALaterOne(t *testing.T) {
 					})
 					time.Sleep(time.Millisecond)
 					late(0)
-					old.Drop()
+					old.Close()
 					again := mqtt.Connect(t, c, r.Other, "pub", opts...)
-					require.False(t, again.Post("kept", "new", 1, true).IsError())
+					require.False(t, again.PublishRetained(1, "kept", "new").IsError())
 					time.Sleep(3 * time.Second)
 					reader := mqtt.Connect(t, c, r.Leader, "reader", mqtt.Clean)
 					reader.Subscribe(1, "kept")
-					require.Equal(t, "new", string(reader.Next().Payload))
+					require.Equal(t, "new", string(reader.NextPublish().Payload))
 				})
 			})
 		}
@@ -72,7 +73,7 @@ func TestLateOrdinaryMessageDoesNotHideTheRetainedOne(t *testing.T) {
 			PacketID: 9, Subscriptions: []packets.Subscription{{TopicFilter: "kept", QoS: 1}},
 		})
 		time.Sleep(20 * time.Millisecond)
-		send := func(p *mqtt.Client, payload string) {
+		send := func(p *mqtttest.Client, payload string) {
 			p.Send(&packets.Publish{
 				TopicName: "kept", Payload: []byte(payload), QoS: 1, PacketID: 7, Retain: true,
 			})
@@ -119,9 +120,9 @@ func TestSubscribeBeforeARetainedMessageComesFromItsNode(t *testing.T) {
 				late(0)
 				time.Sleep(20 * time.Millisecond)
 				sub.Subscribe(qos, "kept")
-				require.Equal(t, "x", string(sub.Next().Payload))
-				sub.Silent(2 * time.Second)
-				require.Equal(t, "x", string(other.Next().Payload))
+				require.Equal(t, "x", string(sub.NextPublish().Payload))
+				sub.ExpectNoMessage(2 * time.Second)
+				require.Equal(t, "x", string(other.NextPublish().Payload))
 			})
 		})
 	}
@@ -149,13 +150,13 @@ func TestRetainedMessageIsSentAgain(t *testing.T) {
 		late(0)
 		time.Sleep(20 * time.Millisecond)
 		sub.Subscribe(2, "kept")
-		pub.Drop()
+		pub.Close()
 		again := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(600))
 		p.Dup = true
 		again.Send(&p)
-		require.False(t, mqtt.Expect[*packets.PubRec](again).ReasonCode.IsError())
+		require.False(t, mqtttest.Expect[*packets.PubRec](again).ReasonCode.IsError())
 		mqtt.Once(sub)
-		sub.Silent(2 * time.Second)
+		sub.ExpectNoMessage(2 * time.Second)
 	})
 }
 
@@ -179,9 +180,9 @@ func TestRetainedMessageIsSentAgainAfterALoss(t *testing.T) {
 		again := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(600))
 		p.Dup = true
 		again.Send(&p)
-		require.False(t, mqtt.Expect[*packets.PubRec](again).ReasonCode.IsError())
+		require.False(t, mqtttest.Expect[*packets.PubRec](again).ReasonCode.IsError())
 		mqtt.Once(sub)
-		sub.Silent(2 * time.Second)
+		sub.ExpectNoMessage(2 * time.Second)
 	})
 }
 
@@ -211,7 +212,7 @@ func subscribeAroundARetain(t *testing.T, c *clustertest.Cluster, lateBy, after 
 	r := bubble.RolesOf(t, c)
 	subscriber := mqtt.Connect(t, c, r.Other, "subscriber", mqtt.Clean)
 	publisher := mqtt.Connect(t, c, r.Publisher, "publisher", mqtt.Clean)
-	publisher.Post("kept", "old", 1, true)
+	publisher.PublishRetained(1, "kept", "old")
 	bubble.DelayAll(c, 2*time.Millisecond)
 	time.Sleep(200 * time.Millisecond)
 	subscribe := func() {
@@ -275,7 +276,7 @@ func TestSubscribeAgainWithoutRetainedMessages(t *testing.T) {
 		sub.Send(&packets.Subscribe{PacketID: 9, Subscriptions: []packets.Subscription{
 			{TopicFilter: "a", QoS: 1, RetainHandling: 1},
 		}})
-		mqtt.Expect[*packets.SubAck](sub)
+		mqtttest.Expect[*packets.SubAck](sub)
 		require.Less(t, time.Since(began), 100*time.Millisecond)
 	})
 }
@@ -297,7 +298,7 @@ func TestFloodOfRetainedMessagesIsPaced(t *testing.T) {
 				Retain: true,
 			})
 		}
-		pub.Post("r/last", "x", 1, true)
+		pub.PublishRetained(1, "r/last", "x")
 		for i := range 3 {
 			require.Equal(t, messages+1, c.Node(i).Broker().Metrics().RetainedMessages, "node %d",
 				i)

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -21,11 +22,11 @@ func TestOneOwner(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		first := mqtt.Connect(t, c, 0, "x", mqtt.Clean)
 		second := mqtt.Connect(t, c, 1, "x", mqtt.Clean)
-		require.Equal(t, packets.SessionTakenOver, first.Closed().ReasonCode)
+		require.Equal(t, packets.SessionTakenOver, first.AwaitEnd().ReasonCode)
 		third := mqtt.Connect(t, c, 2, "x", mqtt.Clean)
-		require.Equal(t, packets.SessionTakenOver, second.Closed().ReasonCode)
+		require.Equal(t, packets.SessionTakenOver, second.AwaitEnd().ReasonCode)
 		third.Subscribe(1, "t")
-		require.Equal(t, packets.Success, third.Post("t", "still here", 1, false))
+		require.Equal(t, packets.Success, third.Publish(1, "t", "still here"))
 		require.Equal(t, "still here", string(third.Receive().Payload))
 	})
 }
@@ -36,10 +37,10 @@ func TestOneOwnerRace(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		for round := range 5 {
 			var wg sync.WaitGroup
-			conns := make([]*mqtt.Client, 9)
+			conns := make([]*mqtttest.Client, 9)
 			for i := range conns {
 				conns[i] = mqtt.Dial(t, c, i%3)
-				wg.Go(func() { conns[i].SendConnect("x", mqtt.Expiry(60)) })
+				wg.Go(func() { mqtt.SendConnect(conns[i], "x", mqtt.Expiry(60)) })
 			}
 			wg.Wait()
 			alive := 0
@@ -64,7 +65,7 @@ func TestOneOwnerRace(t *testing.T) {
 			}
 			require.Equal(t, 1, alive, "round %d: connections that are alive", round)
 			for _, cl := range conns {
-				cl.Drop()
+				cl.Close()
 			}
 		}
 	})
@@ -79,22 +80,22 @@ func TestSessionMoves(t *testing.T) {
 		require.False(t, sub.Ack.SessionPresent)
 		sub.Subscribe(2, "q/#")
 		for _, p := range mqtt.Numbered(10) {
-			pub.Post("q/1", p, 1, false)
-			pub.Post("q/2", p, 2, false)
+			pub.Publish(1, "q/1", p)
+			pub.Publish(2, "q/2", p)
 		}
-		a, b := sub.Next(), sub.Next() // in flight: a QoS 1, b QoS 2
+		a, b := sub.NextPublish(), sub.NextPublish() // in flight: a QoS 1, b QoS 2
 		sub.Send(&packets.PubRec{PacketID: b.PacketID})
-		require.Equal(t, b.PacketID, mqtt.Expect[*packets.PubRel](sub).PacketID)
-		sub.Drop()
+		require.Equal(t, b.PacketID, mqtttest.Expect[*packets.PubRel](sub).PacketID)
+		sub.Close()
 		for _, p := range mqtt.Numbered(5) {
-			pub.Post("q/3", p, 1, false)
+			pub.Publish(1, "q/3", p)
 		}
 		sub = mqtt.Connect(t, c, 1, "x", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
-		again := sub.Next()
+		again := sub.NextPublish()
 		require.Equal(t, a.PacketID, again.PacketID)
 		require.True(t, again.Dup)
-		require.Equal(t, b.PacketID, mqtt.Expect[*packets.PubRel](sub).PacketID)
+		require.Equal(t, b.PacketID, mqtttest.Expect[*packets.PubRel](sub).PacketID)
 		got := map[string][]string{"q/1": {string(again.Payload)}, "q/2": {string(b.Payload)}}
 		sub.Send(&packets.PubAck{PacketID: again.PacketID})
 		sub.Send(&packets.PubComp{PacketID: b.PacketID})
@@ -105,7 +106,7 @@ func TestSessionMoves(t *testing.T) {
 		require.Equal(t, mqtt.Numbered(10), got["q/1"])
 		require.Equal(t, mqtt.Numbered(10), got["q/2"])
 		require.Equal(t, mqtt.Numbered(5), got["q/3"])
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -123,7 +124,7 @@ func TestStreamFollowsSession(t *testing.T) {
 				go func() {
 					defer close(done)
 					for _, p := range mqtt.Numbered(messages) {
-						pub.Post("s", p, qos, false)
+						pub.Publish(qos, "s", p)
 						time.Sleep(time.Millisecond) // virtual: spreads the stream over the moves
 					}
 				}()
@@ -142,14 +143,14 @@ func TestStreamFollowsSession(t *testing.T) {
 					}
 					if next++; next%50 == 0 {
 						moves++
-						sub.Drop()
+						sub.Close()
 						sub = mqtt.Connect(t, c, moves%3, "x", mqtt.Expiry(600))
 						require.True(t, sub.Ack.SessionPresent)
 					}
 				}
 				<-done
 				require.LessOrEqual(t, repeated, moves*50)
-				sub.Silent(time.Second)
+				sub.ExpectNoMessage(time.Second)
 			})
 		})
 	}
@@ -164,17 +165,17 @@ func TestPublisherMovesMidQoS2(t *testing.T) {
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(600))
 		m := &packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Payload: []byte("once")}
 		pub.Send(m)
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
-		pub.Drop()
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
+		pub.Close()
 		pub = mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(600))
 		require.True(t, pub.Ack.SessionPresent)
 		m.Dup = true
 		pub.Send(m)
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
 		pub.Send(&packets.PubRel{PacketID: 7})
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubComp](pub).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubComp](pub).ReasonCode)
 		require.Equal(t, "once", string(sub.Receive().Payload))
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -183,13 +184,13 @@ func TestCleanStartElsewhere(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Drop()
+		sub.Close()
 		sub = mqtt.Connect(t, c, 1, "x", mqtt.Clean, mqtt.Expiry(600))
 		require.False(t, sub.Ack.SessionPresent)
 		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
 		require.Equal(t, packets.NoMatchingSubscribers,
 			mqtt.AwaitCode(pub, "t", packets.NoMatchingSubscribers))
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -200,7 +201,7 @@ func TestRetainedMessagesMoveWithTheSession(t *testing.T) {
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		const n = 300
 		for i := range n {
-			pub.Post(fmt.Sprint("r/", i), "kept", 1, true)
+			pub.PublishRetained(1, fmt.Sprint("r/", i), "kept")
 		}
 		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(3600))
 		sub.Subscribe(1, "r/#") // and acknowledges nothing
@@ -209,16 +210,16 @@ func TestRetainedMessagesMoveWithTheSession(t *testing.T) {
 		for len(got) < n {
 			got[sub.Receive().TopicName] = true
 		}
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
 // Guarantee 4: a session does not expire while it moves, even if the move takes longer than the
 // Session Expiry Interval, because a node does not answer.
 func TestMoveTakesLongerThanTheSessionLasts(t *testing.T) {
-	for name, leaves := range map[string]func(*mqtt.Client){
-		"connected":    func(*mqtt.Client) {},
-		"disconnected": (*mqtt.Client).Leave,
+	for name, leaves := range map[string]func(*mqtttest.Client){
+		"connected":    func(*mqtttest.Client) {},
+		"disconnected": (*mqtttest.Client).Disconnect,
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -231,7 +232,7 @@ func TestMoveTakesLongerThanTheSessionLasts(t *testing.T) {
 				time.AfterFunc(2*time.Second, func() { c.Resume(r.Other) })
 				sub = mqtt.Connect(t, c, r.Leader, "x", mqtt.Expiry(1))
 				require.True(t, sub.Ack.SessionPresent)
-				pub.Post("t", "m", 1, false)
+				pub.Publish(1, "t", "m")
 				require.Equal(t, "m", string(sub.Receive().Payload))
 			})
 		})
@@ -244,7 +245,7 @@ func TestNoMajorityForLongerThanTheSessionLasts(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(2))
 		sub.Subscribe(1, "t")
-		sub.Leave()
+		sub.Disconnect()
 		time.Sleep(time.Second)
 		c.Partition([]int{0}, []int{1}, []int{2})
 		time.AfterFunc(2*time.Second, c.Heal)
@@ -260,7 +261,7 @@ func TestLossIsNoticedLaterThanTheSessionLasts(t *testing.T) {
 		for i := range 6 { // with different successors
 			sub := mqtt.Connect(t, c, r.Other, fmt.Sprint(i), mqtt.Expiry(1))
 			sub.Subscribe(1, "t")
-			sub.Leave()
+			sub.Disconnect()
 		}
 		time.Sleep(100 * time.Millisecond) // all nodes know that they have left
 		c.Kill(r.Other)
@@ -299,13 +300,13 @@ func TestTakeoverByAnotherNodeDrainsTheOldConnection(t *testing.T) {
 			}
 			_, err := old.Conn.Write(b)
 			require.NoError(t, err)
-			old.Drop()
+			old.Close()
 			again := mqtt.Connect(t, c, 1-i%2, id)
 			require.False(t, again.Ack.SessionPresent)
-			p := witness.Next()
+			p := witness.NextPublish()
 			require.Equal(t, "said "+said, p.TopicName+" "+string(p.Payload))
 			again.Subscribe(0, "kept")
-			require.Equal(t, said, string(again.Next().Payload))
+			require.Equal(t, said, string(again.NextPublish().Payload))
 			again.Send(&packets.Disconnect{})
 		}
 	})
@@ -324,19 +325,19 @@ func TestClaimOfDeafNode(t *testing.T) {
 				r := bubble.RolesOf(t, c)
 				there := mqtt.Connect(t, c, r.Leader, "mover", mqtt.Expiry(600))
 				there.Subscribe(1, "t")
-				there.Drop()
+				there.Close()
 				pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("t", "before", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "before"))
 				c.Cut(r.Leader, r.Other)
 				deaf := mqtt.Dial(t, c, r.Other)
-				deaf.SendConnect("mover", mqtt.Expiry(600))
+				mqtt.SendConnect(deaf, "mover", mqtt.Expiry(600))
 				time.Sleep(lasts)
 				c.Heal()
-				ack := mqtt.Expect[*packets.ConnAck](deaf)
+				ack := mqtttest.Expect[*packets.ConnAck](deaf)
 				if !ack.ReasonCode.IsError() {
 					require.True(t, ack.SessionPresent, "where nothing was heard")
 				}
-				deaf.Drop()
+				deaf.Close()
 				c.AwaitServing(r.Other)
 				again := mqtt.Connect(t, c, r.Publisher, "mover", mqtt.Expiry(600))
 				require.True(t, again.Ack.SessionPresent, "after %s", ack.ReasonCode)

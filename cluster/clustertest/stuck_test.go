@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -108,8 +109,8 @@ func runIntoWhatIsStuck(t *testing.T, c *clustertest.Cluster) {
 	runInto(t, c, mqtt.Dial(t, c, 0))
 }
 
-func runInto(t *testing.T, c *clustertest.Cluster, cl *mqtt.Client) {
-	cl.SendConnect("stuck", mqtt.Clean, mqtt.Will("will", "", 1, 0), func(p *packets.Connect) {
+func runInto(t *testing.T, c *clustertest.Cluster, cl *mqtttest.Client) {
+	mqtt.SendConnect(cl, "stuck", mqtt.Clean, mqtt.Will("will", "", 1, 0), func(p *packets.Connect) {
 		p.Properties.MaximumPacketSize = packets.Some(uint32(100))
 	})
 	cl.Send(&packets.Subscribe{PacketID: 1, Subscriptions: []packets.Subscription{
@@ -119,7 +120,7 @@ func runInto(t *testing.T, c *clustertest.Cluster, cl *mqtt.Client) {
 	cl.Send(&packets.Publish{TopicName: "t", QoS: 1, PacketID: 3, Payload: make([]byte, 100)})
 	cl.Send(&packets.Unsubscribe{PacketID: 4, TopicFilters: []string{"u"}})
 	if s := mqtt.Connect(t, c, 1, "witness", mqtt.Clean); s != nil {
-		s.Post("t", "from elsewhere", 1, false)
+		s.Publish(1, "t", "from elsewhere")
 	}
 	time.Sleep(time.Second)
 	cl.Send(&packets.Disconnect{ReasonCode: packets.DisconnectWithWillMessage})
@@ -128,7 +129,7 @@ func runInto(t *testing.T, c *clustertest.Cluster, cl *mqtt.Client) {
 
 func othersGoOn(t *testing.T, c *clustertest.Cluster) {
 	began := time.Now()
-	pubs := []*mqtt.Client{
+	pubs := []*mqtttest.Client{
 		mqtt.Connect(t, c, 0, "p0", mqtt.Clean), mqtt.Connect(t, c, 1, "p1", mqtt.Clean),
 		mqtt.Connect(t, c, 2, "p2", mqtt.Clean),
 	}
@@ -136,9 +137,9 @@ func othersGoOn(t *testing.T, c *clustertest.Cluster) {
 	sub.Subscribe(1, "t")
 	for _, node := range []int{0, 1, 2, 0} {
 		for _, p := range pubs {
-			p.Post("t", "m", 1, false)
+			p.Publish(1, "t", "m")
 		}
-		sub.Drop()
+		sub.Close()
 		sub = mqtt.Connect(t, c, node, "roams", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		for range pubs {
@@ -165,19 +166,19 @@ func TestADeliverInterceptorMayPublish(t *testing.T) {
 	bubble.In(t, func(t *testing.T, cl *clustertest.Cluster) {
 		c = cl
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-		subs := make(map[string]*mqtt.Client)
+		subs := make(map[string]*mqtttest.Client)
 		for _, id := range []string{"a", "b", "c", "d"} {
 			subs[id] = mqtt.Connect(t, c, 2, id, mqtt.Expiry(600))
 			subs[id].Subscribe(1, "t", "echo")
 		}
-		pub.Post("t", "m", 1, false)
+		pub.Publish(1, "t", "m")
 		time.Sleep(time.Second)
 		for _, sub := range subs {
-			sub.Drop()
+			sub.Close()
 		}
 		c.Kill(2)
 		for range 5 {
-			pub.Post("t", "m", 1, false)
+			pub.Publish(1, "t", "m")
 		}
 		began := time.Now()
 		for id := range subs {
@@ -247,11 +248,11 @@ func TestNobodyInAClusterWaitsForAStuckConnection(t *testing.T) {
 				mine, brokers := pipe.New("stuck")
 				defer func() { _ = mine.Close() }()
 				require.NoError(t, c.Node(0).Broker().ServeConn(&stuckConn{brokers, method, released}))
-				runInto(t, c, &mqtt.Client{T: t, Conn: mine, Version: packets.V5})
+				runInto(t, c, mqtt.Over(t, mine))
 				othersGoOn(t, c)
 				for _, node := range []int{1, 0, 2} {
 					began := time.Now()
-					mqtt.Connect(t, c, node, "stuck", mqtt.Expiry(600)).Drop()
+					mqtt.Connect(t, c, node, "stuck", mqtt.Expiry(600)).Close()
 					require.Less(t, time.Since(began), 3*time.Second, "to node %d", node)
 				}
 			})
@@ -329,17 +330,17 @@ func TestNobodyInAClusterWaitsForAStuckStore(t *testing.T) {
 				one.Subscribe(1, "t")
 				two := mqtt.Connect(t, c, 2, "two", mqtt.Clean)
 				for range 3 {
-					two.Post("t", "m", 1, false)
+					two.Publish(1, "t", "m")
 					require.Equal(t, "t", one.Receive().TopicName)
 				}
-				one.Drop()
+				one.Close()
 				one = mqtt.Connect(t, c, 2, "one", mqtt.Expiry(600))
 				require.True(t, one.Ack.SessionPresent)
 				require.Less(t, time.Since(began), time.Second)
 
 				here := mqtt.Connect(t, c, 0, "here", mqtt.Clean)
 				here.Subscribe(1, "t")
-				two.Post("t", "m", 1, false)
+				two.Publish(1, "t", "m")
 				require.Equal(t, "t", here.Receive().TopicName)
 				require.Less(t, time.Since(began), 2*time.Second)
 
@@ -347,8 +348,8 @@ func TestNobodyInAClusterWaitsForAStuckStore(t *testing.T) {
 				// response in any case.
 				began = time.Now()
 				cl := mqtt.Dial(t, c, 1)
-				cl.SendConnect("kept", mqtt.Expiry(600))
-				mqtt.Expect[*packets.ConnAck](cl)
+				mqtt.SendConnect(cl, "kept", mqtt.Expiry(600))
+				mqtttest.Expect[*packets.ConnAck](cl)
 				require.Less(t, time.Since(began), 10*time.Second)
 
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

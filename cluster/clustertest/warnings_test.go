@@ -42,11 +42,11 @@ func TestOverflowOfAQueueIsLoggedByItsNode(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		absent := mqtt.Connect(t, c, 1, "absent", mqtt.Expiry(3600))
 		absent.Subscribe(1, "t")
-		absent.Leave()
+		absent.Disconnect()
 		for node := range 3 {
 			pub := mqtt.Connect(t, c, node, "pub", mqtt.Clean)
 			for range 5 {
-				pub.Post("t", "m", 1, false)
+				pub.Publish(1, "t", "m")
 			}
 		}
 		time.Sleep(time.Minute + time.Second)

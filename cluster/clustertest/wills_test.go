@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,16 +25,16 @@ func TestWillsReachEachSubscriberOnce(t *testing.T) {
 	for _, qos := range []packets.QoS{0, 1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-				subs := make([]*mqtt.Client, 2)
+				subs := make([]*mqtttest.Client, 2)
 				for i := range subs {
 					subs[i] = mqtt.Connect(t, c, i, fmt.Sprint("sub", i), mqtt.Clean)
 					subs[i].Subscribe(2, "will/#")
 				}
 				mqtt.Connect(t, c, 2, "breaks", mqtt.Clean,
-					mqtt.Will("will/breaks", "1", qos, 0)).Drop()
+					mqtt.Will("will/breaks", "1", qos, 0)).Close()
 				left := mqtt.Connect(t, c, 2, "leaves", mqtt.Clean,
 					mqtt.Will("will/leaves", "2", qos, 0))
-				left.Leave()
+				left.Disconnect()
 				mqtt.Connect(t, c, 2, "crashes", mqtt.Clean, mqtt.Will("will/crashes", "3", qos, 0))
 				mqtt.Connect(t, c, 2, "waits", mqtt.Expiry(600),
 					mqtt.Will("will/waits", "4", qos, 30))
@@ -52,7 +53,7 @@ func TestWillsReachEachSubscriberOnce(t *testing.T) {
 				mqtt.Connect(t, c, 0, "returns", mqtt.Expiry(600))
 				time.Sleep(10 * time.Second)
 				for _, s := range subs {
-					s.Silent(time.Millisecond)
+					s.ExpectNoMessage(time.Millisecond)
 				}
 				time.Sleep(20 * time.Second)
 				for _, s := range subs {
@@ -63,7 +64,7 @@ func TestWillsReachEachSubscriberOnce(t *testing.T) {
 				// This is longer than the delay of the will of the client that has returned.
 				time.Sleep(40 * time.Second)
 				for _, s := range subs {
-					s.Silent(time.Millisecond)
+					s.ExpectNoMessage(time.Millisecond)
 				}
 			})
 		})
@@ -83,7 +84,7 @@ func TestWillsOfFailedNodesAreAuthorized(t *testing.T) {
 		mqtt.Connect(t, c, 2, "two", mqtt.Clean, as, mqtt.Will("bob/will", "2", 1, 0))
 		c.Kill(2)
 		require.Equal(t, "ann/will", sub.Receive().TopicName)
-		sub.Silent(time.Minute)
+		sub.ExpectNoMessage(time.Minute)
 	}, clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{shoal.WithAuthenticator(nameAuthorizer{})}
 	}))
@@ -98,7 +99,7 @@ func TestWillsOfAQuickRestart(t *testing.T) {
 		c.Kill(2)
 		c.Restart(2)
 		require.Equal(t, "x", string(sub.Receive().Payload))
-		sub.Silent(time.Minute)
+		sub.ExpectNoMessage(time.Minute)
 	}, clustertest.WithDisk())
 }
 
@@ -112,9 +113,9 @@ func TestWillIsCancelledWhenTheConnectionIsClosed(t *testing.T) {
 		leaves := mqtt.Connect(t, c, r.Other, "leaves", mqtt.Clean, mqtt.Will("will", "x", 1, 0))
 		c.Cut(r.Other, r.Leader)
 		time.AfterFunc(100*time.Millisecond, c.Heal)
-		leaves.Leave()
+		leaves.Disconnect()
 		c.Kill(r.Other)
-		sub.Silent(10 * time.Second)
+		sub.ExpectNoMessage(10 * time.Second)
 	})
 }
 
@@ -138,7 +139,7 @@ func TestWillOfAProlongedSessionWaitsForItsDelay(t *testing.T) {
 		began := time.Now()
 		require.Equal(t, "will/short", sub.Receive().TopicName)
 		require.Less(t, time.Since(began), 20*time.Second)
-		sub.Silent(50 * time.Second)
+		sub.ExpectNoMessage(50 * time.Second)
 		time.Sleep(50 * time.Second)
 		require.Equal(t, "will/left", sub.Receive().TopicName)
 	})
@@ -153,14 +154,14 @@ func TestRefusedWillComesBeforeTheClientIsBack(t *testing.T) {
 		watch.Subscribe(1, "state")
 		x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Will("state", "offline", 1, 0))
 		s.FailWrites(errors.New("full"))
-		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Post("state", "noticed", 1, false)
+		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Publish(1, "state", "noticed")
 		watch.Receive()
-		x.Drop()
+		x.Close()
 		time.Sleep(35 * time.Second)
 		s.FailWrites(nil)
 		time.Sleep(6 * time.Second)
 		x = mqtt.Connect(t, c, 1, "x", mqtt.Clean)
-		require.Equal(t, packets.Success, x.Post("state", "online", 1, false))
+		require.Equal(t, packets.Success, x.Publish(1, "state", "online"))
 		require.Equal(t, "offline", string(watch.Receive().Payload))
 		require.Equal(t, "online", string(watch.Receive().Payload))
 	}, clustertest.WithSharedStorage(s))
@@ -175,12 +176,12 @@ func TestRefusedWillIsNotDelayedByConnects(t *testing.T) {
 		watch.Subscribe(1, "state")
 		x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Will("state", "offline", 1, 0))
 		s.FailWrites(errors.New("full"))
-		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Post("state", "noticed", 1, false)
+		mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Publish(1, "state", "noticed")
 		watch.Receive()
-		x.Drop()
+		x.Close()
 		for range 8 {
 			time.Sleep(100 * time.Millisecond)
-			mqtt.Connect(t, c, 1, "x", mqtt.Clean).Leave()
+			mqtt.Connect(t, c, 1, "x", mqtt.Clean).Disconnect()
 		}
 		s.FailWrites(nil)
 		recovered := time.Now()
@@ -200,7 +201,7 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 	}
 	refuse := func(t *testing.T, c *clustertest.Cluster, r bubble.Roles) {
 		t.Helper()
-		ack := mqtt.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
+		ack := mqtttest.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
 		require.True(t, ack.ReasonCode.IsError())
 	}
 	cases := map[string]func(*testing.T, *clustertest.Cluster, bubble.Roles){
@@ -237,12 +238,12 @@ func TestWillComesAfterARefusedConnect(t *testing.T) {
 				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
 				sub.Subscribe(1, "will")
 				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600),
-					mqtt.Will("will", "last words", 1, 60)).Drop()
+					mqtt.Will("will", "last words", 1, 60)).Close()
 				began := time.Now()
 				happens(t, c, r)
-				sub.Silent(time.Until(began.Add(59 * time.Second)))
+				sub.ExpectNoMessage(time.Until(began.Add(59 * time.Second)))
 				require.Equal(t, "last words", string(sub.Receive().Payload))
-				sub.Silent(time.Minute)
+				sub.ExpectNoMessage(time.Minute)
 			})
 		})
 	}
@@ -260,8 +261,8 @@ func TestWillIsCancelledAfterARefusedConnect(t *testing.T) {
 				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
 				sub.Subscribe(1, "will")
 				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600),
-					mqtt.Will("will", "last words", 1, 60)).Drop()
-				refused := mqtt.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
+					mqtt.Will("will", "last words", 1, 60)).Close()
+				refused := mqtttest.Expect[*packets.ConnAck](connectToDeafNode(t, c, r))
 				require.True(t, refused.ReasonCode.IsError())
 				c.Heal()
 				if lost {
@@ -269,7 +270,7 @@ func TestWillIsCancelledAfterARefusedConnect(t *testing.T) {
 				}
 				back := mqtt.Connect(t, c, r.Other, "ill", mqtt.Expiry(600))
 				require.True(t, back.Ack.SessionPresent)
-				sub.Silent(time.Minute)
+				sub.ExpectNoMessage(time.Minute)
 			})
 		})
 	}
@@ -277,13 +278,13 @@ func TestWillIsCancelledAfterARefusedConnect(t *testing.T) {
 
 // connectToDeafNode sends the CONNECT of a client to a node that cannot reach the owner of its
 // session. The will is the same as that of the last connection.
-func connectToDeafNode(t *testing.T, c *clustertest.Cluster, r bubble.Roles) *mqtt.Client {
+func connectToDeafNode(t *testing.T, c *clustertest.Cluster, r bubble.Roles) *mqtttest.Client {
 	t.Helper()
 	time.Sleep(100 * time.Millisecond)
 	c.Cut(r.Publisher, r.Other)
 	c.Cut(r.Other, r.Publisher)
 	again := mqtt.Dial(t, c, r.Other)
-	again.SendConnect("ill", mqtt.Expiry(600), mqtt.Will("will", "last words", 1, 60))
+	mqtt.SendConnect(again, "ill", mqtt.Expiry(600), mqtt.Will("will", "last words", 1, 60))
 	return again
 }
 
@@ -319,14 +320,14 @@ func TestWillOfARefusedConnectDoesNotCome(t *testing.T) {
 				r := bubble.RolesOf(t, c)
 				sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
 				sub.Subscribe(1, "will")
-				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600)).Leave()
+				mqtt.Connect(t, c, r.Publisher, "ill", mqtt.Expiry(600)).Disconnect()
 				c.Cut(r.Publisher, r.Other) // the session cannot move, so the CONNECT fails
 				c.Cut(r.Other, r.Publisher)
 				if tc.before != nil {
 					tc.before(c, r)
 				}
 				ill := mqtt.Dial(t, c, r.Other)
-				ill.SendConnect("ill", mqtt.Expiry(600), mqtt.Will("will", "once", 1, 0))
+				mqtt.SendConnect(ill, "ill", mqtt.Expiry(600), mqtt.Will("will", "once", 1, 0))
 				time.Sleep(100 * time.Millisecond)
 				var fault sync.WaitGroup
 				if tc.after != nil {
@@ -344,7 +345,7 @@ func TestWillOfARefusedConnectDoesNotCome(t *testing.T) {
 				if c.Node(r.Other).Broker() != nil {
 					c.Kill(r.Other)
 				}
-				sub.Silent(time.Minute)
+				sub.ExpectNoMessage(time.Minute)
 			})
 		})
 	}
@@ -370,10 +371,10 @@ func TestWillDoesNotReplaceWhatTheClientRetainedAfterwards(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", opts...)
-				require.False(t, pub.Post("status", "online", 1, true).IsError())
+				require.False(t, pub.PublishRetained(1, "status", "online").IsError())
 				time.Sleep(500 * time.Millisecond)
 				c.Kill(r.Publisher)
-				pub.Drop()
+				pub.Close()
 				time.Sleep(100 * time.Millisecond)
 				for _, to := range []int{r.Leader, r.Other} { // as between two data centres
 					c.Network().SetDelay(c.Node(r.Publisher).Name, c.Node(to).Name,
@@ -381,11 +382,11 @@ func TestWillDoesNotReplaceWhatTheClientRetainedAfterwards(t *testing.T) {
 				}
 				c.StartAgain(r.Publisher)
 				again := mqtt.Connect(t, c, r.Other, "pub", opts...)
-				require.False(t, again.Post("status", "online again", 1, true).IsError())
+				require.False(t, again.PublishRetained(1, "status", "online again").IsError())
 				time.Sleep(10 * time.Second)
 				reader := mqtt.Connect(t, c, r.Leader, "reader", mqtt.Clean)
 				reader.Subscribe(1, "status")
-				require.Equal(t, "online again", string(reader.Next().Payload))
+				require.Equal(t, "online again", string(reader.NextPublish().Payload))
 			})
 		})
 	}
@@ -410,17 +411,17 @@ func TestDelayedWillEndsWithTheSession(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600), will)
-				require.False(t, pub.Post("status", "online", 1, true).IsError())
+				require.False(t, pub.PublishRetained(1, "status", "online").IsError())
 				time.Sleep(500 * time.Millisecond)
 				end(c, r.Publisher)
-				pub.Drop()
+				pub.Close()
 				time.Sleep(10 * time.Second)
 				again := mqtt.Connect(t, c, r.Other, "pub", mqtt.Clean, mqtt.Expiry(600), will)
-				require.False(t, again.Post("status", "online again", 1, true).IsError())
+				require.False(t, again.PublishRetained(1, "status", "online again").IsError())
 				time.Sleep(time.Minute)
 				reader := mqtt.Connect(t, c, r.Leader, "reader", mqtt.Clean)
 				reader.Subscribe(1, "status")
-				require.Equal(t, "online again", string(reader.Next().Payload))
+				require.Equal(t, "online again", string(reader.NextPublish().Payload))
 			})
 		})
 	}

@@ -122,12 +122,12 @@ func TestDemonstrationProgram(t *testing.T) {
 	p := binary.Start(t)
 	p.Await(t, "Ctrl-C ends it")
 	sub := programtest.Connect(t, 1883, "sub", false)
-	sub.Subscribe("hello/#", 2)
+	sub.Subscribe(2, "hello/#")
 	for _, port := range []int{1883, 1885, 1887} {
 		pub := programtest.Connect(t, port, "pub", false)
-		pub.Publish("hello/shoal", 2, false, fmt.Sprint(port))
-		sub.Receive("hello/shoal", fmt.Sprint(port))
-		pub.Close()
+		pub.Publish(2, "hello/shoal", fmt.Sprint(port))
+		sub.ExpectPublish("hello/shoal", fmt.Sprint(port))
+		pub.Disconnect()
 	}
 	second := binary.Start(t)
 	require.Equal(t, 1, second.Exit(t))

@@ -24,10 +24,10 @@ func TestAnswersPings(t *testing.T) {
 	p := binary.Start(t, "-listen", fmt.Sprint("tcp://127.0.0.1:", port))
 	p.Await(t, "listening")
 	c := programtest.Connect(t, port, "c", false)
-	c.Subscribe("pong", 1)
+	c.Subscribe(1, "pong")
 	// A retained ping is answered even if the program has not subscribed yet.
-	c.Publish("ping", 1, true, "hello")
-	c.Receive("pong", "hello")
-	c.Close()
+	c.PublishRetained(1, "ping", "hello")
+	c.ExpectPublish("pong", "hello")
+	c.Disconnect()
 	p.Interrupt(t)
 }

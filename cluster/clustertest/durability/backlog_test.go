@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -41,7 +42,7 @@ func leaveSubscribed(t *testing.T, c *clustertest.Cluster, node int, id string, 
 	t.Helper()
 	sub := mqtt.Connect(t, c, node, id, mqtt.Expiry(3600))
 	sub.Subscribe(qos, filter)
-	sub.Leave()
+	sub.Disconnect()
 }
 
 // fillBacklog publishes the messages from one number up to another, and lets the nodes write them.
@@ -49,13 +50,13 @@ func fillBacklog(t *testing.T, c *clustertest.Cluster, node int, qos packets.QoS
 	t.Helper()
 	pub := mqtt.Connect(t, c, node, "pub", mqtt.Clean)
 	for i := from; i < to; i++ {
-		require.Equal(t, packets.Success, pub.Post("t", backlogBody(i, size), qos, false))
+		require.Equal(t, packets.Success, pub.Publish(qos, "t", backlogBody(i, size)))
 	}
-	pub.Leave()
+	pub.Disconnect()
 	time.Sleep(2 * time.Second)
 }
 
-func receiveBacklog(sub *mqtt.Client, from, to int) {
+func receiveBacklog(sub *mqtttest.Client, from, to int) {
 	sub.T.Helper()
 	for i := from; i < to; i++ {
 		require.Equal(sub.T, strconv.Itoa(i), strings.TrimSpace(string(sub.Receive().Payload)))
@@ -115,7 +116,7 @@ func TestBacklogIsOnlyOnDisk(t *testing.T) {
 		require.Less(t, time.Since(began), time.Second)
 		c.Network().SetSpeed(c.Node(0).Name, c.Node(2).Name, 0)
 		receiveBacklog(sub, 0, messages)
-		sub.Silent(5 * time.Second)
+		sub.ExpectNoMessage(5 * time.Second)
 		require.Zero(t, backlogBytes(c, 1))
 		require.Less(t, valueBytes(t, dir), int64(messages*size/4))
 	})
@@ -192,7 +193,7 @@ func TestBacklogSurvives(t *testing.T) {
 				require.Greater(t, backlogBytes(c, 1), int64(115*2000))
 				sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(3600))
 				receiveBacklog(sub, 0, 120)
-				sub.Silent(time.Second)
+				sub.ExpectNoMessage(time.Second)
 			}, tinyWindow)
 		})
 	}
@@ -216,11 +217,11 @@ func TestCopyOfAMessageOnDiskIsRecognised(t *testing.T) {
 		c.Cut(r.Other, r.Publisher)
 		c.Kill(r.Other)
 		for range 20 {
-			require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+			require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 		}
 		sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
 		receiveBacklog(sub, 0, 20)
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	}, tinyWindow)
 }
 
@@ -235,7 +236,7 @@ func TestBacklogOfASessionThatNoLongerLasts(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		receiveBacklog(sub, 0, 100)
-		sub.Leave()
+		sub.Disconnect()
 		time.Sleep(time.Second)
 		require.Zero(t, backlogBytes(c, 2))
 	}, tinyWindow)
@@ -253,7 +254,7 @@ func TestGroupGetsABacklogFromDisk(t *testing.T) {
 			second := mqtt.Connect(t, c, 2, "second", mqtt.Expiry(3600))
 			second.Subscribe(qos, "$share/g/t")
 			receiveBacklog(second, 0, 100)
-			mqtt.Connect(t, c, 1, "first", mqtt.Expiry(3600)).Silent(time.Second)
+			mqtt.Connect(t, c, 1, "first", mqtt.Expiry(3600)).ExpectNoMessage(time.Second)
 		}, tinyWindow)
 	}
 }
@@ -268,14 +269,14 @@ func TestExpiredBacklogLeavesAllDisks(t *testing.T) {
 				p.Properties.MessageExpiryInterval = packets.Some(uint32(20))
 			}
 			pub.Send(p)
-			mqtt.Expect[*packets.PubAck](pub)
+			mqtttest.Expect[*packets.PubAck](pub)
 		}
 		c.Kill(0) // the successor knows of the expiry without reading the queue
 		time.Sleep(30 * time.Second)
 		require.InDelta(t, 50*1130, backlogBytes(c, 2), 2000)
 		sub := mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(3600))
 		receiveBacklog(sub, 0, 50)
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	}, tinyWindow)
 }
 
@@ -286,20 +287,20 @@ func TestBacklogLimitRefusesOnEveryNode(t *testing.T) {
 		live := mqtt.Connect(t, c, 2, "live", mqtt.Expiry(3600))
 		live.Subscribe(1, "t", "other")
 		pub, taken := mqtt.Connect(t, c, 1, "pub", mqtt.Clean), 0
-		for ; pub.Post("t", backlogBody(taken, 1000), 1, false) == packets.Success; taken++ {
+		for ; pub.Publish(1, "t", backlogBody(taken, 1000)) == packets.Success; taken++ {
 			receiveBacklog(live, taken, taken+1)
 			time.Sleep(10 * time.Millisecond)
 			require.Less(t, taken, limit/1000)
 		}
 		require.Greater(t, taken, limit/1000*3/4)
-		require.Equal(t, packets.QuotaExceeded, pub.Post("t", "refused", 1, false))
-		require.Equal(t, packets.Success, pub.Post("other", "0", 1, false))
+		require.Equal(t, packets.QuotaExceeded, pub.Publish(1, "t", "refused"))
+		require.Equal(t, packets.Success, pub.Publish(1, "other", "0"))
 		receiveBacklog(live, 0, 1)
 
 		sub := mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(3600))
 		receiveBacklog(sub, 0, taken)
-		sub.Silent(time.Second)
-		require.Equal(t, packets.Success, pub.Post("t", "1", 1, false))
+		sub.ExpectNoMessage(time.Second)
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "1"))
 		receiveBacklog(sub, 1, 2)
 	}, shoal.WithBacklogLimit(limit))
 }

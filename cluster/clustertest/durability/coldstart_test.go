@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -17,13 +18,13 @@ func TestRetainedMessageIsReplacedAfterALossOfAll(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		busy := mqtt.Connect(t, c, 0, "busy", mqtt.Clean)
 		for range 200 { // so that the log of the new cluster is shorter
-			busy.Post("busy", "x", 1, true)
+			busy.PublishRetained(1, "busy", "x")
 		}
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(3600))
-		require.False(t, pub.Post("kept", "old", 2, true).IsError())
+		require.False(t, pub.PublishRetained(2, "kept", "old").IsError())
 		restartAll(c)
 		pub = mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(3600))
-		require.False(t, pub.Post("kept", "new", 2, true).IsError())
+		require.False(t, pub.PublishRetained(2, "kept", "new").IsError())
 		sub := mqtt.Connect(t, c, 2, "sub", mqtt.Clean)
 		sub.Subscribe(1, "kept")
 		require.Equal(t, "new", string(sub.Receive().Payload))
@@ -35,28 +36,28 @@ func TestRetainedMessageIsReplacedAfterALossOfAll(t *testing.T) {
 func TestWillsSurviveLossOfAll(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(2, "will/#")
-		with := func(node int, id string, delay uint32) *mqtt.Client {
+		with := func(node int, id string, delay uint32) *mqtttest.Client {
 			return mqtt.Connect(t, c, node, id, mqtt.Clean, mqtt.Expiry(3600),
 				mqtt.Will("will/"+id, id, 2, delay))
 		}
-		with(1, "left", 0).Leave()
+		with(1, "left", 0).Disconnect()
 		with(2, "waits", 60)
 		with(1, "returns", 60)
-		with(0, "dropped", 60).Drop()
+		with(0, "dropped", 60).Close()
 		mqtt.Connect(t, c, 1, "guest", mqtt.Clean, mqtt.Will("will/guest", "guest", 2, 60))
 		restartAll(c)
 		mqtt.Connect(t, c, 2, "returns", mqtt.Expiry(3600))
 		watch := mqtt.Connect(t, c, 1, "watch", mqtt.Expiry(3600))
 		require.True(t, watch.Ack.SessionPresent)
 		require.Equal(t, "guest", string(watch.Receive().Payload), "its session ended at once")
-		watch.Silent(40 * time.Second)
+		watch.ExpectNoMessage(40 * time.Second)
 		time.Sleep(30 * time.Second)
 		late := []string{string(watch.Receive().Payload), string(watch.Receive().Payload)}
 		require.ElementsMatch(t, []string{"waits", "dropped"}, late)
-		watch.Silent(2 * time.Minute)
+		watch.ExpectNoMessage(2 * time.Minute)
 		restartAll(c)
 		watch = mqtt.Connect(t, c, 0, "watch", mqtt.Expiry(3600))
-		watch.Silent(2 * time.Minute)
+		watch.ExpectNoMessage(2 * time.Minute)
 	})
 }
 
@@ -67,10 +68,10 @@ func TestConnackWaitsForTheStoredWill(t *testing.T) {
 		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "will")
 		s.Hang()
 		guest := mqtt.Dial(t, c, 1)
-		guest.SendConnect("guest", mqtt.Clean, mqtt.Will("will", "guest", 1, 0))
-		guest.Silent(time.Second)
+		mqtt.SendConnect(guest, "guest", mqtt.Clean, mqtt.Will("will", "guest", 1, 0))
+		guest.ExpectNoMessage(time.Second)
 		s.Resume()
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.ConnAck](guest).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.ConnAck](guest).ReasonCode)
 		time.Sleep(5 * time.Second) // the nodes notice a loss only after their first look at the store
 		s.Empty()
 		time.Sleep(5 * time.Second)
@@ -85,12 +86,12 @@ func TestConnackWaitsForTheStoredWill(t *testing.T) {
 func TestWillDelayOverLossOfAll(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "watch", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "will")
-		mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600), mqtt.Will("will", "x", 1, 60)).Drop()
+		mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600), mqtt.Will("will", "x", 1, 60)).Close()
 		went := time.Now()
 		time.Sleep(25 * time.Second)
 		restartAll(c)
 		watch := mqtt.Connect(t, c, 2, "watch", mqtt.Expiry(3600))
-		watch.Silent(59*time.Second - time.Since(went))
+		watch.ExpectNoMessage(59*time.Second - time.Since(went))
 		require.Equal(t, "x", string(watch.Receive().Payload))
 		require.Less(t, time.Since(went), 62*time.Second)
 	})

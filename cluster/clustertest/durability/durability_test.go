@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,7 +25,7 @@ func TestDurabilityDecidesTheWait(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 				sub.Subscribe(qos, "#")
-				sub.Leave()
+				sub.Disconnect()
 				near, far := mqtt.Connect(t, c, 0, "near", mqtt.Clean),
 					mqtt.Connect(t, c, 1, "far", mqtt.Clean)
 				time.Sleep(time.Second)
@@ -33,9 +34,9 @@ func TestDurabilityDecidesTheWait(t *testing.T) {
 						c.Network().SetDelay(c.Node(a).Name, c.Node(b).Name, delay)
 					}
 				}
-				took := func(cl *mqtt.Client, topic string) time.Duration {
+				took := func(cl *mqtttest.Client, topic string) time.Duration {
 					began := time.Now()
-					require.Equal(t, packets.Success, cl.Post(topic, topic, qos, false))
+					require.Equal(t, packets.Success, cl.Publish(qos, topic, topic))
 					return time.Since(began)
 				}
 				require.Less(t, took(near, "memory/1"), delay)
@@ -75,7 +76,7 @@ func TestDurabilityOfMessage(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "#")
-		sub.Leave()
+		sub.Disconnect()
 		time.Sleep(time.Second)
 		for _, far := range []int{1, 2} {
 			c.Network().SetDelay(c.Node(0).Name, c.Node(far).Name, delay)

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -16,14 +17,14 @@ import (
 // publisher's node knows that. Meanwhile the publisher's session has ended. The subscriber must not
 // get the message again from the successor.
 func TestPublishersSessionEndsBeforeTheSubscribersNodeIsLost(t *testing.T) {
-	type ending func(t *testing.T, c *clustertest.Cluster, node int, pub *mqtt.Client)
+	type ending func(t *testing.T, c *clustertest.Cluster, node int, pub *mqtttest.Client)
 	for name, end := range map[string]ending{
-		"stays": func(*testing.T, *clustertest.Cluster, int, *mqtt.Client) {},
-		"clean start": func(t *testing.T, c *clustertest.Cluster, node int, pub *mqtt.Client) {
-			pub.Drop()
+		"stays": func(*testing.T, *clustertest.Cluster, int, *mqtttest.Client) {},
+		"clean start": func(t *testing.T, c *clustertest.Cluster, node int, pub *mqtttest.Client) {
+			pub.Close()
 			mqtt.Connect(t, c, node, "pub", mqtt.Clean)
 		},
-		"ends": func(_ *testing.T, _ *clustertest.Cluster, _ int, pub *mqtt.Client) {
+		"ends": func(_ *testing.T, _ *clustertest.Cluster, _ int, pub *mqtttest.Client) {
 			pub.Send(&packets.Disconnect{Properties: packets.Properties{
 				SessionExpiryInterval: packets.Some(uint32(0)),
 			}})
@@ -43,11 +44,11 @@ func TestPublishersSessionEndsBeforeTheSubscribersNodeIsLost(t *testing.T) {
 				end(t, c, r.Publisher, pub)
 				time.Sleep(100 * time.Millisecond)
 				c.Kill(r.Other)
-				sub.Drop()
+				sub.Close()
 				time.Sleep(10 * time.Second)
 				sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(3600))
 				require.True(t, sub.Ack.SessionPresent)
-				sub.Silent(5 * time.Second)
+				sub.ExpectNoMessage(5 * time.Second)
 			})
 		})
 	}
@@ -72,19 +73,19 @@ func TestFirstMessageOfANewSessionArrives(t *testing.T) {
 		})
 		time.Sleep(time.Millisecond)
 		late(0)
-		pub.Drop()
+		pub.Close()
 		// the client has restarted
 		pub = mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean, mqtt.Expiry(3600))
 		require.Equal(t, "old", string(sub.Receive().Payload))
 		time.Sleep(time.Second)
 
-		pub.Drop() // before the broker has read the first PUBLISH with "new"
+		pub.Close() // before the broker has read the first PUBLISH with "new"
 		pub = mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(3600))
 		require.True(t, pub.Ack.SessionPresent)
 		pub.Send(&packets.Publish{
 			TopicName: "t", QoS: 2, PacketID: 1, Dup: true, Payload: []byte("new"),
 		})
-		require.False(t, mqtt.Expect[*packets.PubRec](pub).ReasonCode.IsError())
+		require.False(t, mqtttest.Expect[*packets.PubRec](pub).ReasonCode.IsError())
 		require.Equal(t, "new", string(sub.Receive().Payload))
 	})
 }
@@ -132,16 +133,16 @@ func TestPublisherResumesASessionThatEndsWithTheConnection(t *testing.T) {
 				x.p.Dup = true
 				pub.Send(x.p)
 				x.finish(pub)
-				sub.Silent(time.Second)
+				sub.ExpectNoMessage(time.Second)
 				x.p.Dup, x.p.Payload = false, []byte("next")
 				pub.Send(x.p)
 				x.finish(pub)
 				require.Equal(t, "next", string(sub.Receive().Payload))
 
-				pub.Drop()
+				pub.Close()
 				pub = mqtt.Connect(t, c, to, "pub", mqtt.Expiry(600))
 				require.False(t, pub.Ack.SessionPresent)
-				pub.Drop()
+				pub.Close()
 				pub = mqtt.Connect(t, c, to, "pub", mqtt.Expiry(600))
 				require.True(t, pub.Ack.SessionPresent)
 				pub.Send(&packets.Publish{
@@ -175,7 +176,7 @@ func TestSubscriberResumesASessionThatEndsWithTheConnection(t *testing.T) {
 					sub = mqtt.Connect(t, c, to, "sub", mqtt.Expiry(expiry))
 					require.True(t, sub.Ack.SessionPresent)
 					x.again(t, c, r.Leader, true)
-					sub.Silent(time.Second)
+					sub.ExpectNoMessage(time.Second)
 				})
 			})
 		}

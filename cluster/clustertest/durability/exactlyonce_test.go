@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -25,7 +26,7 @@ type exchange struct {
 	client string
 }
 
-func begin(pub *mqtt.Client, id, topic string) *exchange {
+func begin(pub *mqtttest.Client, id, topic string) *exchange {
 	x := &exchange{
 		&packets.Publish{TopicName: topic, QoS: 2, PacketID: 7, Payload: []byte("once")},
 		id,
@@ -36,7 +37,7 @@ func begin(pub *mqtt.Client, id, topic string) *exchange {
 
 // again connects the publisher to another node and repeats the message. If whole is set, it also
 // completes the exchange.
-func (x *exchange) again(t *testing.T, c *clustertest.Cluster, node int, whole bool) *mqtt.Client {
+func (x *exchange) again(t *testing.T, c *clustertest.Cluster, node int, whole bool) *mqtttest.Client {
 	t.Helper()
 	pub := mqtt.Connect(t, c, node, x.client, mqtt.Expiry(600))
 	require.True(t, pub.Ack.SessionPresent)
@@ -48,13 +49,13 @@ func (x *exchange) again(t *testing.T, c *clustertest.Cluster, node int, whole b
 	return pub
 }
 
-func (x *exchange) finish(pub *mqtt.Client) {
+func (x *exchange) finish(pub *mqtttest.Client) {
 	pub.T.Helper()
-	rec := mqtt.Expect[*packets.PubRec](pub)
+	rec := mqtttest.Expect[*packets.PubRec](pub)
 	require.Equal(pub.T, x.p.PacketID, rec.PacketID)
 	require.False(pub.T, rec.ReasonCode.IsError(), "%s", rec.ReasonCode)
 	pub.Send(&packets.PubRel{PacketID: x.p.PacketID})
-	require.Equal(pub.T, packets.Success, mqtt.Expect[*packets.PubComp](pub).ReasonCode)
+	require.Equal(pub.T, packets.Success, mqtttest.Expect[*packets.PubComp](pub).ReasonCode)
 }
 
 // The publisher's node fails before any other node has heard of the message. When the publisher
@@ -96,7 +97,7 @@ func TestPublisherLostWhileRouting(t *testing.T) {
 		c.Kill(r.Publisher)
 		x.again(t, c, r.Leader, true)
 		mqtt.Once(guest)
-		near.Silent(time.Second)
+		near.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -117,7 +118,7 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 						mqtt.Connect(t, c, r.Other, "away", mqtt.Expiry(600))
 					persistent.Subscribe(2, "t")
 					away.Subscribe(2, "t")
-					away.Leave()
+					away.Disconnect()
 					least := mqtt.Connect(t, c, r.Other, "least", mqtt.Expiry(600))
 					least.Subscribe(1, "t")
 					local, err := c.Node(r.Other).Broker().Subscribe(t.Context(), []string{"t"},
@@ -143,8 +144,8 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 						require.True(t, least.Ack.SessionPresent)
 					}
 					x.again(t, c, to, true)
-					for _, s := range []*mqtt.Client{guest, low, persistent, least} {
-						s.Silent(time.Second)
+					for _, s := range []*mqtttest.Client{guest, low, persistent, least} {
+						s.ExpectNoMessage(time.Second)
 					}
 					mqtt.Once(mqtt.Connect(t, c, r.Leader, "away", mqtt.Expiry(600)))
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -176,18 +177,18 @@ func TestPublisherLostWithSubscribers(t *testing.T) {
 				if taken {
 					require.Equal(t, "once", string(persistent.Receive().Payload))
 				} else {
-					persistent.Next()
+					persistent.NextPublish()
 				}
 				c.Kill(r.Publisher)
 				x.again(t, c, r.Other, true)
-				guest.Silent(time.Second)
+				guest.ExpectNoMessage(time.Second)
 				persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
 				require.True(t, persistent.Ack.SessionPresent)
 				if !taken {
 					// the one that was in flight
 					require.Equal(t, "once", string(persistent.Receive().Payload))
 				}
-				persistent.Silent(time.Second)
+				persistent.ExpectNoMessage(time.Second)
 			})
 		})
 	}
@@ -222,8 +223,8 @@ func TestPublishersSuccessorFails(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		c.Kill(second)
 		x.again(t, c, rest[2], true)
-		guest.Silent(time.Second)
-		persistent.Silent(time.Second)
+		guest.ExpectNoMessage(time.Second)
+		persistent.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -251,7 +252,7 @@ func TestPublisherAndSubscriberLost(t *testing.T) {
 				require.Equal(t, "once", string(watch.Receive().Payload))
 				switch has {
 				case "the message":
-					persistent.Next()
+					persistent.NextPublish()
 				case "completed it":
 					require.Equal(t, "once", string(persistent.Receive().Payload))
 				}
@@ -259,13 +260,13 @@ func TestPublisherAndSubscriberLost(t *testing.T) {
 				c.Kill(r.Other)
 				c.Heal()
 				x.again(t, c, r.Leader, true)
-				watch.Silent(time.Second)
+				watch.ExpectNoMessage(time.Second)
 				persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
 				require.True(t, persistent.Ack.SessionPresent)
 				if has != "completed it" {
 					require.Equal(t, "once", string(persistent.Receive().Payload))
 				}
-				persistent.Silent(time.Second)
+				persistent.ExpectNoMessage(time.Second)
 			})
 		})
 	}
@@ -279,7 +280,7 @@ func TestPublisherLostWithGroup(t *testing.T) {
 			t.Run(fmt.Sprintf("members last %t/%d", lasts, round), func(t *testing.T) {
 				bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 					r := bubble.RolesOf(t, c)
-					var members []*mqtt.Client
+					var members []*mqtttest.Client
 					for i, node := range []int{r.Other, r.Leader} {
 						how := mqtt.Clean
 						if lasts {
@@ -323,7 +324,7 @@ func TestRepetitionIsNotRetained(t *testing.T) {
 		}, "pub"}
 		pub.Send(x.p)
 		time.Sleep(50 * time.Millisecond)
-		require.Equal(t, packets.NoMatchingSubscribers, other.Post("t", "second", 1, true))
+		require.Equal(t, packets.NoMatchingSubscribers, other.PublishRetained(1, "t", "second"))
 		c.Kill(r.Publisher)
 		x.again(t, c, r.Leader, true)
 		sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Clean)
@@ -341,14 +342,14 @@ func TestPublisherMovesWhileMessageTravels(t *testing.T) {
 		guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
 		guest.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
-		require.False(t, pub.Post("t", "connects the nodes", 1, false).IsError())
+		require.False(t, pub.Publish(1, "t", "connects the nodes").IsError())
 		guest.Receive()
 		c.Network().SetDelay(c.Node(r.Publisher).Name, c.Node(r.Other).Name, 3*time.Second)
 		x := begin(pub, "pub", "t")
 		time.Sleep(50 * time.Millisecond)
 		x.again(t, c, r.Leader, true)
 		require.Equal(t, "once", string(guest.Receive().Payload))
-		guest.Silent(10 * time.Second)
+		guest.ExpectNoMessage(10 * time.Second)
 	})
 }
 
@@ -379,12 +380,12 @@ func TestSubscriberLostAfterCompletion(t *testing.T) {
 					sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 					require.True(t, sub.Ack.SessionPresent)
 					x.finish(pub)
-					require.Equal(t, packets.Success, pub.Post("t", "later", 2, false))
-					for _, s := range []*mqtt.Client{sub, member} {
+					require.Equal(t, packets.Success, pub.Publish(2, "t", "later"))
+					for _, s := range []*mqtttest.Client{sub, member} {
 						if p, err := s.Read(5 * time.Second); err == nil {
 							require.Equal(t, "later", string(p.(*packets.Publish).Payload))
 						}
-						s.Silent(time.Second)
+						s.ExpectNoMessage(time.Second)
 					}
 				})
 			})
@@ -413,19 +414,19 @@ func TestIdentifierUsedAgain(t *testing.T) {
 			pub.Send(x.p)
 			x.finish(pub)
 			require.Equal(t, fmt.Sprint(i), string(guest.Receive().Payload))
-			pub.Drop() // before what comes next has left
+			pub.Close() // before what comes next has left
 			x.p.Payload = fmt.Append(nil, "lost on the way ", i)
 			pub = x.again(t, c, []int{r.Leader, r.Other}[i%2], true)
 			require.Equal(t, string(x.p.Payload), string(guest.Receive().Payload))
 		}
-		guest.Silent(time.Second)
+		guest.ExpectNoMessage(time.Second)
 		for _, want := range []string{
 			"once", "0", "lost on the way 0", "1", "lost on the way 1",
 			"2", "lost on the way 2",
 		} {
 			require.Equal(t, want, string(persistent.Receive().Payload))
 		}
-		persistent.Silent(time.Second)
+		persistent.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -440,10 +441,10 @@ func TestIdentifierUsedAgainAfterMove(t *testing.T) {
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		x := begin(pub, "pub", "t")
 		x.finish(pub)
-		require.Equal(t, "once", string(persistent.Next().Payload)) // and does not acknowledge it
+		require.Equal(t, "once", string(persistent.NextPublish().Payload)) // and does not acknowledge it
 		persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
 		require.True(t, persistent.Ack.SessionPresent)
-		require.Equal(t, "once", string(persistent.Next().Payload))
+		require.Equal(t, "once", string(persistent.NextPublish().Payload))
 		time.Sleep(time.Second)
 
 		x.p.Payload = []byte("another")
@@ -465,7 +466,7 @@ func TestIdentifierUsedAgainAfterColdStart(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 				persistent := mqtt.Connect(t, c, 0, "lasting", mqtt.Expiry(36000))
 				persistent.Subscribe(2, "t")
-				persistent.Leave()
+				persistent.Disconnect()
 				pub := mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(36000))
 				x := begin(pub, "pub", "t")
 				x.finish(pub)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -42,31 +43,31 @@ func sessionSurvives(t *testing.T, c *clustertest.Cluster, qos packets.QoS, lost
 	sub := mqtt.Connect(t, c, lost, "sub", mqtt.Expiry(600))
 	sub.Subscribe(qos, "t/+", "other")
 	if !connected {
-		sub.Leave()
+		sub.Disconnect()
 	}
 	pub := mqtt.Connect(t, c, first, "pub", mqtt.Clean)
 	all := mqtt.Numbered(40)
 	for _, p := range all[:20] {
-		require.Equal(t, packets.Success, pub.Post("t/1", p, qos, false))
+		require.Equal(t, packets.Success, pub.Publish(qos, "t/1", p))
 	}
 	c.Kill(lost)
 	for _, p := range all[20:30] {
 		// The messages must not be acknowledged before they are safe.
-		require.Equal(t, packets.Success, pub.Post("t/1", p, qos, false))
+		require.Equal(t, packets.Success, pub.Publish(qos, "t/1", p))
 	}
 	sub = mqtt.Connect(t, c, second, "sub", mqtt.Expiry(600))
 	require.True(t, sub.Ack.SessionPresent)
 	for _, p := range all[30:] {
-		require.Equal(t, packets.Success, pub.Post("t/1", p, qos, false))
+		require.Equal(t, packets.Success, pub.Publish(qos, "t/1", p))
 	}
 	for _, want := range all {
 		require.Equal(t, want, string(sub.Receive().Payload))
 	}
-	sub.Silent(time.Second)
-	sub.Drop()
+	sub.ExpectNoMessage(time.Second)
+	sub.Close()
 	sub = mqtt.Connect(t, c, first, "sub", mqtt.Expiry(600))
 	require.True(t, sub.Ack.SessionPresent)
-	require.Equal(t, packets.Success, pub.Post("other", "still subscribed", qos, false))
+	require.Equal(t, packets.Success, pub.Publish(qos, "other", "still subscribed"))
 	require.Equal(t, "still subscribed", string(sub.Receive().Payload))
 }
 
@@ -75,7 +76,7 @@ func sessionSurvives(t *testing.T, c *clustertest.Cluster, qos packets.QoS, lost
 func TestLossUnderLoad(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600)).Subscribe(1, "t")
-		pubs := []*mqtt.Client{
+		pubs := []*mqtttest.Client{
 			mqtt.Connect(t, c, 1, "p1", mqtt.Clean),
 			mqtt.Connect(t, c, 2, "p2", mqtt.Clean),
 		}
@@ -93,7 +94,7 @@ func TestLossUnderLoad(t *testing.T) {
 		}
 		for _, p := range pubs {
 			for i := range each {
-				a := mqtt.Expect[*packets.PubAck](p)
+				a := mqtttest.Expect[*packets.PubAck](p)
 				require.Equal(t, uint16(i+1), a.PacketID)
 				require.Equal(t, packets.Success, a.ReasonCode)
 			}
@@ -123,11 +124,11 @@ func TestQoS2StateSurvivesNodeLoss(t *testing.T) {
 		watch := mqtt.Connect(t, c, 1, "watch", mqtt.Clean)
 		watch.Subscribe(2, "t")
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Payload: []byte("once")})
-		require.Equal(t, uint16(7), mqtt.Expect[*packets.PubRec](pub).PacketID)
+		require.Equal(t, uint16(7), mqtttest.Expect[*packets.PubRec](pub).PacketID)
 		require.Equal(t, "once", string(watch.Receive().Payload))
-		m := sub.Next()
+		m := sub.NextPublish()
 		sub.Send(&packets.PubRec{PacketID: m.PacketID})
-		require.Equal(t, m.PacketID, mqtt.Expect[*packets.PubRel](sub).PacketID)
+		require.Equal(t, m.PacketID, mqtttest.Expect[*packets.PubRel](sub).PacketID)
 		c.Kill(0)
 
 		pub = mqtt.Connect(t, c, 2, "pub", mqtt.Expiry(600))
@@ -136,10 +137,10 @@ func TestQoS2StateSurvivesNodeLoss(t *testing.T) {
 			TopicName: "t", QoS: 2, PacketID: 7, Dup: true,
 			Payload: []byte("once"),
 		})
-		require.Equal(t, uint16(7), mqtt.Expect[*packets.PubRec](pub).PacketID)
+		require.Equal(t, uint16(7), mqtttest.Expect[*packets.PubRec](pub).PacketID)
 		pub.Send(&packets.PubRel{PacketID: 7})
-		require.Equal(t, uint16(7), mqtt.Expect[*packets.PubComp](pub).PacketID)
-		watch.Silent(time.Second)
+		require.Equal(t, uint16(7), mqtttest.Expect[*packets.PubComp](pub).PacketID)
+		watch.ExpectNoMessage(time.Second)
 
 		sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
@@ -148,7 +149,7 @@ func TestQoS2StateSurvivesNodeLoss(t *testing.T) {
 		require.Equal(t, m.PacketID, rel.(*packets.PubRel).PacketID,
 			"the message itself must not come again")
 		sub.Send(&packets.PubComp{PacketID: m.PacketID})
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -161,12 +162,12 @@ func TestSessionsSurviveLossOfAll(t *testing.T) {
 			s := mqtt.Connect(t, c, i%3, fmt.Sprint("s", i), mqtt.Expiry(600))
 			s.Subscribe(packets.QoS(1+i%2), "all", fmt.Sprint("own/", i))
 			if i%2 == 0 {
-				s.Leave()
+				s.Disconnect()
 			}
 		}
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		for _, p := range mqtt.Numbered(10) {
-			require.Equal(t, packets.Success, pub.Post("all", p, 2, false))
+			require.Equal(t, packets.Success, pub.Publish(2, "all", p))
 		}
 		for i := range 3 {
 			c.Kill(i)
@@ -184,9 +185,9 @@ func TestSessionsSurviveLossOfAll(t *testing.T) {
 			for _, want := range mqtt.Numbered(10) {
 				require.Equal(t, want, string(s.Receive().Payload), "client %d", i)
 			}
-			require.Equal(t, packets.Success, pub.Post(fmt.Sprint("own/", i), "new", 1, false))
+			require.Equal(t, packets.Success, pub.Publish(1, fmt.Sprint("own/", i), "new"))
 			require.Equal(t, "new", string(s.Receive().Payload))
-			s.Silent(time.Second)
+			s.ExpectNoMessage(time.Second)
 		}
 	}, clustertest.WithDisk())
 }
@@ -199,7 +200,7 @@ func TestRestoredSessionExpires(t *testing.T) {
 		c.Kill(0)
 		require.Equal(t, packets.Success, mqtt.AwaitCode(pub, "t", packets.Success))
 		time.Sleep(40 * time.Second)
-		require.Equal(t, packets.Success, pub.Post("t", "kept", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "kept"))
 		time.Sleep(30 * time.Second)
 		require.Equal(t, packets.NoMatchingSubscribers,
 			mqtt.AwaitCode(pub, "t", packets.NoMatchingSubscribers))
@@ -217,19 +218,19 @@ func TestSessionSurvivesStop(t *testing.T) {
 			c.Stop(node)
 			pub := mqtt.Connect(t, c, (node+1)%3, "pub", mqtt.Clean)
 			for _, p := range all[node*20 : node*20+10] {
-				require.Equal(t, packets.Success, pub.Post("t", p, 2, false))
+				require.Equal(t, packets.Success, pub.Publish(2, "t", p))
 			}
 			c.StartAgain(node)
 			c.AwaitServing(node)
 			for _, p := range all[node*20+10 : node*20+20] {
-				require.Equal(t, packets.Success, pub.Post("t", p, 2, false))
+				require.Equal(t, packets.Success, pub.Publish(2, "t", p))
 			}
 			sub := mqtt.Connect(t, c, node, "sub", mqtt.Expiry(600))
 			require.True(t, sub.Ack.SessionPresent)
 			for _, p := range all[node*20 : node*20+20] {
 				require.Equal(t, p, string(sub.Receive().Payload))
 			}
-			sub.Silent(time.Second)
+			sub.ExpectNoMessage(time.Second)
 		}
 	})
 }
@@ -250,7 +251,7 @@ func TestMessageOutlivesACrashLoop(t *testing.T) {
 		}
 		sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Leave()
+		sub.Disconnect()
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		c.Kill(r.Other)
 		pub.Send(&packets.Publish{TopicName: "t", Payload: []byte("once"), QoS: 1, PacketID: 1})
@@ -264,7 +265,7 @@ func TestMessageOutlivesACrashLoop(t *testing.T) {
 			c.Kill(r.Other)
 		}
 		c.StartAgain(r.Other)
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 		sub = mqtt.Connect(t, c, r.Publisher, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		mqtt.Once(sub)
@@ -277,18 +278,18 @@ func TestMessageOutlivesACrashLoop(t *testing.T) {
 func TestQoS2GoesOnceItIsStored(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		require.Equal(t, packets.NoMatchingSubscribers, pub.Post("r", "retained", 2, true))
+		require.Equal(t, packets.NoMatchingSubscribers, pub.PublishRetained(2, "r", "retained"))
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(2, "r", "t")
 		require.Equal(t, "retained", string(sub.Receive().Payload))
-		require.Equal(t, packets.Success, pub.Post("t", "live", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "live"))
 		require.Equal(t, "live", string(sub.Receive().Payload))
 
 		c.Kill(0)
-		require.Equal(t, packets.Success, pub.Post("t", "to the successor", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "to the successor"))
 		sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600))
 		require.Equal(t, "to the successor", string(sub.Receive().Payload))
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -313,21 +314,21 @@ func TestRunningNodeGetsASnapshot(t *testing.T) {
 		}
 		moved = mqtt.Connect(t, c, 1, "moved", mqtt.Expiry(600))
 		require.True(t, moved.Ack.SessionPresent)
-		require.Equal(t, packets.Success, other.Post("stays", "first", 2, false))
+		require.Equal(t, packets.Success, other.Publish(2, "stays", "first"))
 		c.Heal()
 		c.AwaitServing(2)
 
 		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
 		for i, code := range []packets.ReasonCode{
-			pub.Post("moved", "x", 1, false),
-			pub.Post("stays", "second", 2, false), pub.Post("f/119", "y", 1, false),
+			pub.Publish(1, "moved", "x"),
+			pub.Publish(2, "stays", "second"), pub.Publish(1, "f/119", "y"),
 		} {
 			require.Equal(t, packets.Success, code, "%d", i)
 		}
 		require.Equal(t, "x", string(moved.Receive().Payload))
-		moved.Leave()
+		moved.Disconnect()
 		// and not for what was left of it on this node
-		require.Equal(t, packets.Success, pub.Post("work", "for who is away", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "work", "for who is away"))
 		moved = mqtt.Connect(t, c, 1, "moved", mqtt.Expiry(600))
 		require.Equal(t, "for who is away", string(moved.Receive().Payload))
 		require.Equal(t, "y", string(other.Receive().Payload))
@@ -335,7 +336,7 @@ func TestRunningNodeGetsASnapshot(t *testing.T) {
 		require.True(t, stays.Ack.SessionPresent)
 		require.Equal(t, "first", string(stays.Receive().Payload))
 		require.Equal(t, "second", string(stays.Receive().Payload))
-		require.Equal(t, packets.Success, other.Post("stays", "third", 2, false))
+		require.Equal(t, packets.Success, other.Publish(2, "stays", "third"))
 		require.Equal(t, "third", string(stays.Receive().Payload))
 	}, config)
 }
@@ -348,18 +349,18 @@ func TestBouncingSessionIsKept(t *testing.T) {
 		mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600)).Subscribe(2, "t")
 		all := mqtt.Numbered(21)
 		for i, p := range all[:20] {
-			require.Equal(t, packets.Success, pub.Post("t", p, packets.QoS(1+i%2), false))
+			require.Equal(t, packets.Success, pub.Publish(packets.QoS(1+i%2), "t", p))
 			// takes nothing
 			require.True(t, mqtt.Connect(t, c, i%2, "sub", mqtt.Expiry(600)).Ack.SessionPresent)
 		}
 		c.Kill(1)
-		require.Equal(t, packets.Success, pub.Post("t", all[20], 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", all[20]))
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		for _, want := range all {
 			require.Equal(t, want, string(sub.Receive().Payload))
 		}
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -376,13 +377,13 @@ func TestQuickRestartOfTheOwnerOfMovedSessions(t *testing.T) {
 				for i := range sessions {
 					sub := mqtt.Connect(t, c, 1, id(i), mqtt.Expiry(600))
 					sub.Subscribe(1, "t", "$share/"+id(i)+"/s")
-					sub.Drop()
+					sub.Close()
 				}
 				for i := range sessions {
 					require.True(t, mqtt.Connect(t, c, 2, id(i),
 						mqtt.Expiry(600)).Ack.SessionPresent)
 				}
-				require.Equal(t, packets.Success, pub.Post("t", "before", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "before"))
 				c.Kill(2)
 				time.Sleep(down)
 				c.StartAgain(2)
@@ -390,11 +391,11 @@ func TestQuickRestartOfTheOwnerOfMovedSessions(t *testing.T) {
 					sub := mqtt.Connect(t, c, i%2, id(i), mqtt.Expiry(600))
 					require.True(t, sub.Ack.SessionPresent)
 					require.Equal(t, "before", string(sub.Receive().Payload))
-					sub.Drop()
+					sub.Close()
 				}
 				require.Equal(t, packets.Success, mqtt.AwaitCode(pub, "t", packets.Success))
-				require.Equal(t, packets.Success, pub.Post("t", "after", 1, false))
-				require.Equal(t, packets.Success, pub.Post("s", "shared", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "after"))
+				require.Equal(t, packets.Success, pub.Publish(1, "s", "shared"))
 				c.AwaitServing(2)
 				for i := range sessions {
 					sub := mqtt.Connect(t, c, (i+1)%3, id(i), mqtt.Expiry(600))
@@ -452,7 +453,7 @@ func subscribeBetween(t *testing.T, c *clustertest.Cluster, qos packets.QoS,
 		sub.Subscribe(qos, filter)
 	}
 	pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
-	require.Equal(t, packets.Success, pub.Post("link", "opens the link", 0, false))
+	require.Equal(t, packets.Success, pub.Publish(0, "link", "opens the link"))
 	time.Sleep(time.Second)
 	send := func(id uint16, payload string) {
 		pub.Send(&packets.Publish{
@@ -466,7 +467,7 @@ func subscribeBetween(t *testing.T, c *clustertest.Cluster, qos packets.QoS,
 		sub.Send(&packets.Subscribe{PacketID: 9, Subscriptions: []packets.Subscription{
 			{TopicFilter: filter, QoS: qos, RetainHandling: 2},
 		}})
-		mqtt.Expect[*packets.SubAck](sub)
+		mqtttest.Expect[*packets.SubAck](sub)
 	}
 	send(2, "second")
 	for range n {
@@ -478,7 +479,7 @@ func subscribeBetween(t *testing.T, c *clustertest.Cluster, qos packets.QoS,
 	sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 	require.True(t, sub.Ack.SessionPresent)
 	later := mqtt.Connect(t, c, r.Leader, "later", mqtt.Clean)
-	require.Equal(t, packets.Success, later.Post("t/x", "later", qos, false))
+	require.Equal(t, packets.Success, later.Publish(qos, "t/x", "later"))
 	for {
 		m := sub.Receive()
 		if string(m.Payload) == "later" {
@@ -508,7 +509,7 @@ func testSuccessorRecords(t *testing.T, publisher []mqtt.ConnectOption) {
 		id := clientWithSuccessors(c, [][]int{{owner}}, []int{successor})
 		x := mqtt.Connect(t, c, owner, id, mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(2, "t")
-		x.Leave()
+		x.Disconnect()
 		pub := mqtt.Connect(t, c, sender, "pub", publisher...)
 		for _, i := range []int{leader, successor, last} {
 			c.Cut(owner, i)
@@ -521,13 +522,13 @@ func testSuccessorRecords(t *testing.T, publisher []mqtt.ConnectOption) {
 		x = mqtt.Connect(t, c, successor, id, mqtt.Expiry(3600))
 		require.True(t, x.Ack.SessionPresent)
 		require.Equal(t, "once", string(x.Receive().Payload)) // and completes it
-		x.Silent(500 * time.Millisecond)
+		x.ExpectNoMessage(500 * time.Millisecond)
 		c.Kill(successor)
 		time.Sleep(4 * time.Second)
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
 		x = mqtt.Connect(t, c, last, id, mqtt.Expiry(3600))
 		require.True(t, x.Ack.SessionPresent)
-		x.Silent(3 * time.Second)
+		x.ExpectNoMessage(3 * time.Second)
 	}, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
 }
 
@@ -544,9 +545,9 @@ func TestLateReadDoesNotEndASession(t *testing.T) {
 			[]int{slow, other, slow})
 		x := mqtt.Connect(t, c, owner, id, mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
-		x.Leave()
+		x.Disconnect()
 		pub := mqtt.Connect(t, c, last, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "1", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "1"))
 		s.Hold(c.Node(slow).Name)
 		c.Kill(owner)
 		time.Sleep(4 * time.Second)

@@ -40,9 +40,9 @@ func TestNodesWithStoresOfTheirOwn(t *testing.T) {
 		require.EqualValues(t, c.Nodes(), warnings.count.Load())
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(3600))
 		sub.Subscribe(1, "t")
-		sub.Leave()
+		sub.Disconnect()
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "m", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "m"))
 		for i := range c.Nodes() {
 			c.Stop(i)
 		}

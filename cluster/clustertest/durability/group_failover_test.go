@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -32,17 +33,17 @@ func TestGroupGetsWhatALostMemberHad(t *testing.T) {
 				if !other.connected {
 					m := mqtt.Connect(t, c, 2, "other", other.opts...)
 					m.Subscribe(1, "$share/g/t")
-					m.Drop()
+					m.Close()
 				}
 				idle := mqtt.Connect(t, c, 0, "idle", mqtt.Clean)
 				idle.Subscribe(1, "$share/g/t")
 				time.Sleep(time.Second) // who is connected is told in the background
 				all := mqtt.Numbered(messages)
 				for _, p := range all {
-					require.Equal(t, packets.Success, pub.Post("t", p, 1, false))
+					require.Equal(t, packets.Success, pub.Publish(1, "t", p))
 				}
-				idle.Next() // it has them, and acknowledges none
-				var m *mqtt.Client
+				idle.NextPublish() // it has them, and acknowledges none
+				var m *mqtttest.Client
 				if other.connected {
 					m = mqtt.Connect(t, c, 2, "other", other.opts...)
 					m.Subscribe(1, "$share/g/t")
@@ -56,13 +57,13 @@ func TestGroupGetsWhatALostMemberHad(t *testing.T) {
 				for len(seen) < messages {
 					seen[string(m.Receive().Payload)]++
 				}
-				m.Silent(time.Second)
+				m.ExpectNoMessage(time.Second)
 				for _, p := range all {
 					require.Equal(t, 1, seen[p], p)
 				}
 				again := mqtt.Connect(t, c, 1, "idle", mqtt.Expiry(600))
 				require.False(t, again.Ack.SessionPresent, "its session ended with its connection")
-				again.Silent(time.Second)
+				again.ExpectNoMessage(time.Second)
 			})
 		})
 	}
@@ -77,7 +78,7 @@ func TestPublisherAndMembersLost(t *testing.T) {
 		for i := range groups {
 			other := mqtt.Connect(t, c, survivor, fmt.Sprint("other", i), mqtt.Expiry(600))
 			other.Subscribe(2, fmt.Sprintf("$share/g%d/t", i))
-			other.Leave() // so that the message is for those who are online
+			other.Disconnect() // so that the message is for those who are online
 			had := mqtt.Connect(t, c, lost, fmt.Sprint("had", i), mqtt.Expiry(600))
 			had.Subscribe(2, fmt.Sprintf("$share/g%d/t", i))
 		}
@@ -129,7 +130,7 @@ func TestOwnerOfAMemberRestartsDuringTheMove(t *testing.T) {
 					c.Network().SetDelay(c.Node(next).Name, c.Node(to).Name, 50*time.Millisecond)
 				}
 				m = mqtt.Dial(t, c, next)
-				m.SendConnect("m", mqtt.Expiry(600))
+				mqtt.SendConnect(m, "m", mqtt.Expiry(600))
 				time.Sleep(after)
 				c.Kill(owner)
 				c.StartAgain(owner)
@@ -139,10 +140,10 @@ func TestOwnerOfAMemberRestartsDuringTheMove(t *testing.T) {
 					time.Sleep(10 * time.Millisecond)
 				}
 				for range count {
-					require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+					require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 				}
-				require.True(t, mqtt.Expect[*packets.ConnAck](m).SessionPresent)
-				require.Equal(t, count, len(m.Pending)+m.Count(5*time.Second))
+				require.True(t, mqtttest.Expect[*packets.ConnAck](m).SessionPresent)
+				require.Equal(t, count, len(m.Stashed())+m.Count(5*time.Second))
 			}, clustertest.WithDisk())
 		})
 	}

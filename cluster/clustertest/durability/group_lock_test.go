@@ -11,26 +11,27 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 func oneAtATime(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(1)) }
 
 // backlog connects a member that has the QoS 2 message "sent" unacknowledged, and others queued.
-func backlog(t *testing.T, c *clustertest.Cluster, node int, queued ...string) *mqtt.Client {
+func backlog(t *testing.T, c *clustertest.Cluster, node int, queued ...string) *mqtttest.Client {
 	t.Helper()
 	first := mqtt.Connect(t, c, node, "first", mqtt.Expiry(3600), oneAtATime)
 	first.Subscribe(2, "$share/g/t")
 	pub := mqtt.Connect(t, c, node, "pub", mqtt.Clean)
 	for _, payload := range append([]string{"sent"}, queued...) {
-		require.Equal(t, packets.Success, pub.Post("t", payload, 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", payload))
 	}
 	return first
 }
 
 // join connects another member, and waits until all nodes know of it.
 func join(t *testing.T, c *clustertest.Cluster, node int, id string, opts ...mqtt.ConnectOption,
-) *mqtt.Client {
+) *mqtttest.Client {
 	t.Helper()
 	m := mqtt.Connect(t, c, node, id, opts...)
 	m.Subscribe(2, "$share/g/t")
@@ -66,8 +67,8 @@ func TestMessageThatWasNotWithdrawnComesOnce(t *testing.T) {
 				second := join(t, c, r.Other, "second", mqtt.Expiry(3600))
 				s.Hold(c.Node(r.Publisher).Name)
 				defer s.Resume()
-				first.Drop()
-				require.Equal(t, "queued", string(second.Next().Payload))
+				first.Close()
+				require.Equal(t, "queued", string(second.NextPublish().Payload))
 				if all {
 					loseAll(c, s)
 				} else {
@@ -75,7 +76,7 @@ func TestMessageThatWasNotWithdrawnComesOnce(t *testing.T) {
 				}
 				first = mqtt.Connect(t, c, r.Leader, "first", mqtt.Expiry(3600))
 				require.Equal(t, "sent", string(first.Receive().Payload))
-				first.Silent(time.Second)
+				first.ExpectNoMessage(time.Second)
 				second = mqtt.Connect(t, c, r.Leader, "second", mqtt.Expiry(3600))
 				require.Equal(t, "queued", string(second.Receive().Payload))
 			})
@@ -90,20 +91,20 @@ func TestMessageThatWasRedeliveredTwiceComesOnce(t *testing.T) {
 		r := bubble.RolesOf(t, c)
 		first := backlog(t, c, r.Publisher, "taken", "queued")
 		second := join(t, c, r.Publisher, "second", mqtt.Expiry(3600), oneAtATime)
-		first.Drop()
-		require.Equal(t, "taken", string(second.Next().Payload))
+		first.Close()
+		require.Equal(t, "taken", string(second.NextPublish().Payload))
 		third := join(t, c, r.Other, "third", mqtt.Expiry(3600))
 		// The release of the lock reaches the leader, and the withdrawal does not.
 		bubble.Delay(c, r.Other, r.Publisher)
-		second.Drop()
+		second.Close()
 		time.Sleep(bubble.Slow / 2)
 		c.Cut(r.Publisher, r.Leader)
-		require.Equal(t, "queued", string(third.Next().Payload))
+		require.Equal(t, "queued", string(third.NextPublish().Payload))
 		c.Kill(r.Publisher)
-		third.Drop()
+		third.Close()
 		second = mqtt.Connect(t, c, r.Leader, "second", mqtt.Expiry(3600))
 		require.Equal(t, "taken", string(second.Receive().Payload))
-		second.Silent(time.Second)
+		second.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -117,9 +118,9 @@ func TestMemberThatLeavesReleasesItsLocks(t *testing.T) {
 				r := bubble.RolesOf(t, c)
 				first := backlog(t, c, r.Publisher, "taken", "won")
 				second := join(t, c, r.Publisher, "second", mqtt.Expiry(3600), oneAtATime)
-				first.Drop()
-				require.Equal(t, "taken", string(second.Next().Payload))
-				second.Leave()
+				first.Close()
+				require.Equal(t, "taken", string(second.NextPublish().Payload))
+				second.Disconnect()
 				if lost {
 					time.Sleep(time.Second)
 					c.Kill(r.Publisher)
@@ -127,7 +128,7 @@ func TestMemberThatLeavesReleasesItsLocks(t *testing.T) {
 				}
 				third := join(t, c, r.Other, "third", mqtt.Clean)
 				require.Equal(t, "won", string(third.Receive().Payload))
-				third.Silent(time.Second)
+				third.ExpectNoMessage(time.Second)
 			})
 		})
 	}
@@ -138,22 +139,22 @@ func TestMemberThatLeavesReleasesItsLocks(t *testing.T) {
 func TestMemberReturnsJustBeforeAllNodesAreLost(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
-		backlog(t, c, r.Publisher, "queued").Leave()
+		backlog(t, c, r.Publisher, "queued").Disconnect()
 		time.Sleep(time.Second)
 		s.Hold(c.Node(r.Publisher).Name)
 		defer s.Resume()
 		times := 0
-		count := func(m *mqtt.Client) {
+		count := func(m *mqtttest.Client) {
 			if _, err := m.Read(time.Second); err == nil {
 				times++
 			}
 		}
 		first := mqtt.Connect(t, c, r.Publisher, "first", mqtt.Expiry(3600))
-		require.Equal(t, "sent", string(first.Next().Payload))
+		require.Equal(t, "sent", string(first.NextPublish().Payload))
 		count(first)
 		loseAll(c, s)
 		second := join(t, c, r.Other, "second", mqtt.Expiry(3600))
-		times += len(second.Pending)
+		times += len(second.Stashed())
 		count(second)
 		require.Equal(t, 1, times)
 	})
@@ -171,8 +172,8 @@ func TestMemberDoesNotMoveWithAMessageThatIsNotRecorded(t *testing.T) {
 		x := begin(pub, "pub", "t")
 		time.Sleep(7 * time.Second)
 		first := mqtt.Dial(t, c, r.Leader)
-		first.SendConnect("first", mqtt.Expiry(3600))
-		require.Equal(t, packets.ServerUnavailable, mqtt.Expect[*packets.ConnAck](first).ReasonCode)
+		mqtt.SendConnect(first, "first", mqtt.Expiry(3600))
+		require.Equal(t, packets.ServerUnavailable, mqtttest.Expect[*packets.ConnAck](first).ReasonCode)
 		s.Resume()
 		time.Sleep(time.Second)
 		x.again(t, c, r.Publisher, true)
@@ -185,7 +186,7 @@ func TestLocksAreWrittenAgain(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		first := backlog(t, c, 0, "queued")
 		second := join(t, c, 1, "second", mqtt.Expiry(3600))
-		first.Drop()
+		first.Close()
 		second.Receive()
 		s.Empty()
 		time.Sleep(10 * time.Second)
@@ -212,13 +213,13 @@ func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
 	const groups = 4 // so that each of the other nodes is a successor
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
-		connect := func(node int, name string, group int) *mqtt.Client {
+		connect := func(node int, name string, group int) *mqtttest.Client {
 			return mqtt.Connect(t, c, node, fmt.Sprint(name, group), mqtt.Expiry(600))
 		}
 		for i := range groups {
 			other := connect(r.Leader, "other", i)
 			other.Subscribe(2, fmt.Sprintf("$share/g%d/t", i))
-			other.Leave() // so that the message is for the first member
+			other.Disconnect() // so that the message is for the first member
 			connect(r.Other, "first", i).Subscribe(2, fmt.Sprintf("$share/g%d/t", i))
 		}
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", publisher)
@@ -228,14 +229,14 @@ func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
 		x := begin(pub, "pub", "t")
 		time.Sleep(100 * time.Millisecond)
 		c.Kill(r.Other)
-		var others []*mqtt.Client
+		var others []*mqtttest.Client
 		for i := range groups {
 			others = append(others, connect(r.Leader, "other", i))
 		}
 		x.finish(pub)
 		for i, other := range others {
 			times := 0
-			for _, m := range []*mqtt.Client{other, connect(r.Publisher, "first", i)} {
+			for _, m := range []*mqtttest.Client{other, connect(r.Publisher, "first", i)} {
 				if _, err := m.Read(time.Second); err == nil { // and it does not acknowledge it
 					times++
 				}
@@ -257,7 +258,7 @@ func TestDedupRecordsOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
 		first := mqtt.Connect(t, c, r.Publisher, "first", mqtt.Clean)
 		first.Subscribe(1, group)
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
-		require.Equal(t, packets.Success, pub.Post("t", "noted", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "noted"))
 		first.Receive()
 		bubble.DelayAll(c, 50*time.Millisecond)
 		first = mqtt.Connect(t, c, r.Publisher, "first", mqtt.Clean)
@@ -267,12 +268,12 @@ func TestDedupRecordsOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
 		})
 		time.Sleep(10 * time.Millisecond)
 		x := begin(pub, "pub", "t")
-		require.Equal(t, uint16(1), first.Next().PacketID)
+		require.Equal(t, uint16(1), first.NextPublish().PacketID)
 		time.Sleep(10 * time.Millisecond)
 		c.Kill(r.Publisher)
 		require.Equal(t, "once", string(other.Receive().Payload))
 		x.again(t, c, r.Leader, true)
-		other.Silent(time.Second)
+		other.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -289,7 +290,7 @@ func TestMemberMovesBeforeTheNodeStopsThatKnowsOfItsMessage(t *testing.T) {
 		defer s.Resume()
 		x := begin(pub, "pub", "t")
 		require.False(t, member.Receive().Dup)
-		pub.Closed()
+		pub.AwaitEnd()
 		member = mqtt.Connect(t, c, r.Leader, "member", mqtt.Expiry(600))
 		s.Resume()
 		time.Sleep(2 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,22 +25,22 @@ func TestReceiverOfARedeliveredMessageIsLost(t *testing.T) {
 		first.Subscribe(2, "$share/g/t")
 		third := mqtt.Connect(t, c, r.Leader, "third", mqtt.Expiry(3600))
 		third.Subscribe(2, "$share/g/t")
-		third.Leave()
+		third.Disconnect()
 		second := mqtt.Connect(t, c, r.Other, "second", mqtt.Expiry(3600))
 		second.Subscribe(2, "$share/g/t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "sent", 2, false))
-		require.Equal(t, packets.Success, pub.Post("t", "queued", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "sent"))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "queued"))
 		time.Sleep(time.Second)
 		c.Cut(r.Other, r.Publisher)
-		first.Drop()
-		require.Equal(t, "queued", string(second.Next().Payload))
+		first.Close()
+		require.Equal(t, "queued", string(second.NextPublish().Payload))
 		c.Kill(r.Other)
 		third = mqtt.Connect(t, c, r.Leader, "third", mqtt.Expiry(3600))
-		third.Silent(10 * time.Second)
+		third.ExpectNoMessage(10 * time.Second)
 		first = mqtt.Connect(t, c, r.Publisher, "first", mqtt.Expiry(3600))
 		require.Equal(t, "sent", string(first.Receive().Payload))
-		first.Silent(time.Second)
+		first.ExpectNoMessage(time.Second)
 		second = mqtt.Connect(t, c, r.Leader, "second", mqtt.Expiry(3600))
 		require.Equal(t, "queued", string(second.Receive().Payload))
 	})
@@ -57,16 +58,16 @@ func TestSenderOfARedeliveredMessageIsLost(t *testing.T) {
 		second := mqtt.Connect(t, c, r.Other, "second", mqtt.Expiry(3600))
 		second.Subscribe(2, "$share/g/t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "sent", 2, false))
-		require.Equal(t, packets.Success, pub.Post("t", "queued", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "sent"))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "queued"))
 		time.Sleep(time.Second)
 		c.Cut(r.Publisher, r.Leader)
-		first.Drop()
-		require.Equal(t, "queued", string(second.Next().Payload))
+		first.Close()
+		require.Equal(t, "queued", string(second.NextPublish().Payload))
 		c.Kill(r.Publisher)
 		first = mqtt.Connect(t, c, r.Leader, "first", mqtt.Expiry(3600))
 		require.Equal(t, "sent", string(first.Receive().Payload))
-		first.Silent(time.Second)
+		first.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -77,13 +78,13 @@ func TestRedeliveredOnceWhileTheStoreStalls(t *testing.T) {
 	for node, name := range []string{"on the same node", "on another node"} {
 		t.Run(name, func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
-				var members []*mqtt.Client
+				var members []*mqtttest.Client
 				for i, at := range []int{0, node} {
 					m := mqtt.Connect(t, c, at, fmt.Sprint("m", i), mqtt.Clean, mqtt.Expiry(3600))
 					m.Subscribe(2, "$share/g/t")
 					members = append(members, m)
 				}
-				members[1].Drop()
+				members[1].Close()
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 				time.Sleep(time.Second)
 				s.Hang()
@@ -94,13 +95,13 @@ func TestRedeliveredOnceWhileTheStoreStalls(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 				members[1] = mqtt.Connect(t, c, node, "m1", mqtt.Expiry(3600))
 				time.Sleep(100 * time.Millisecond)
-				members[0].Drop()
+				members[0].Close()
 				time.Sleep(10 * time.Second)
 				s.Resume()
 				time.Sleep(3 * time.Second)
 				members[0] = mqtt.Connect(t, c, 2, "m0", mqtt.Expiry(3600))
 				require.True(t, members[0].Ack.SessionPresent)
-				members[0].Silent(time.Second)
+				members[0].ExpectNoMessage(time.Second)
 				mqtt.Once(members[1])
 			})
 		})
@@ -114,17 +115,17 @@ func TestRedeliveredMessageDelaysNoOthers(t *testing.T) {
 		first := mqtt.Connect(t, c, 0, "first", mqtt.Clean, mqtt.Expiry(3600))
 		first.Subscribe(1, "$share/g/t")
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "redelivered", 1, false))
-		mqtt.Expect[*packets.Publish](first)
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "redelivered"))
+		mqtttest.Expect[*packets.Publish](first)
 		second := mqtt.Connect(t, c, 1, "second", mqtt.Clean, mqtt.Expiry(3600))
 		second.Subscribe(1, "$share/g/t")
 		other := mqtt.Connect(t, c, 1, "other", mqtt.Clean)
 		other.Subscribe(1, "other")
 		s.Hang()
-		first.Drop()
+		first.Close()
 		time.Sleep(time.Second)
 		for i := range 3 {
-			require.Equal(t, packets.Success, pub.Post("other", fmt.Sprint(i), 1, false))
+			require.Equal(t, packets.Success, pub.Publish(1, "other", fmt.Sprint(i)))
 			require.Equal(t, fmt.Sprint(i), string(other.Receive().Payload))
 		}
 		s.Resume()
@@ -196,10 +197,10 @@ func breakRedelivery(t *testing.T, h *redelivery, step int, fault func(*redelive
 	leaver.Subscribe(2, "$share/g/t")
 	pub := mqtt.Connect(t, h.Cluster, h.leader, "pub", mqtt.Clean)
 	for i, payload := range []string{"sent 1", "sent 2", "queued 1", "queued 2"} {
-		require.Equal(t, packets.Success, pub.Post("t", payload, packets.QoS(1+i%2), false))
+		require.Equal(t, packets.Success, pub.Publish(packets.QoS(1+i%2), "t", payload))
 	}
-	require.Equal(t, "sent 1", string(leaver.Next().Payload))
-	require.Equal(t, "sent 2", string(leaver.Next().Payload))
+	require.Equal(t, "sent 1", string(leaver.NextPublish().Payload))
+	require.Equal(t, "sent 2", string(leaver.NextPublish().Payload))
 	second := startDevice(t, "second", packets.V5, firstOf(h.Cluster, h.receiver, h.leader))
 	second.subscribe("$share/g/t")
 	// The way of the messages is the longest, so that a withdrawal that did not wait for them would
@@ -207,7 +208,7 @@ func breakRedelivery(t *testing.T, h *redelivery, step int, fault func(*redelive
 	bubble.DelayAll(h.Cluster, hop)
 	h.Network().SetDelay(h.Node(h.giver).Host(), h.Node(h.receiver).Host(), 3*hop)
 
-	leaver.Drop()
+	leaver.Close()
 	awaitStep(step)
 	got, idle := second.state()
 	ended = len(got) == 3 && idle
@@ -247,24 +248,24 @@ func returnDuringRedelivery(t *testing.T, h *redelivery, toSameNode bool) {
 		func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(1)) })
 	leaver.Subscribe(2, "$share/g/t")
 	pub := mqtt.Connect(t, h.Cluster, h.leader, "pub", mqtt.Clean)
-	require.Equal(t, packets.Success, pub.Post("t", "sent", 1, false))
-	require.Equal(t, packets.Success, pub.Post("t", "queued", 2, false))
-	leaver.Next()
+	require.Equal(t, packets.Success, pub.Publish(1, "t", "sent"))
+	require.Equal(t, packets.Success, pub.Publish(2, "t", "queued"))
+	leaver.NextPublish()
 	second := mqtt.Connect(t, h.Cluster, h.receiver, "second", mqtt.Expiry(3600))
 	second.Subscribe(2, "$share/g/t")
 	time.Sleep(time.Second) // who is connected is told in the background
 
 	h.Cut(h.giver, h.receiver)
 	h.Cut(h.receiver, h.giver)
-	leaver.Drop()
+	leaver.Close()
 	time.Sleep(time.Second)
 	node := h.leader
 	if toSameNode {
 		node = h.giver
 	}
-	mqtt.Dial(t, h.Cluster, node).SendConnect("first", mqtt.Clean)
+	mqtt.SendConnect(mqtt.Dial(t, h.Cluster, node), "first", mqtt.Clean)
 	time.Sleep(11 * time.Second) // less than it takes until the leader relays the connection
-	second.Silent(time.Second)
+	second.ExpectNoMessage(time.Second)
 	h.kill(h.giver)
 	h.Network().ResetStreams(h.Node(h.giver).Host(), h.Node(h.receiver).Host())
 	h.Heal()
@@ -277,13 +278,13 @@ func returnDuringRedelivery(t *testing.T, h *redelivery, toSameNode bool) {
 // share makes the first member of a group get a message, which it does not acknowledge. Then
 // another member connects to another node.
 func share(t *testing.T, c *clustertest.Cluster, r bubble.Roles, first mqtt.ConnectOption,
-) (has, other *mqtt.Client) {
+) (has, other *mqtttest.Client) {
 	t.Helper()
 	has = mqtt.Connect(t, c, r.Publisher, "first", first)
 	has.Subscribe(1, "$share/g/t")
 	pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
-	require.False(t, pub.Post("t", "kept", 1, false).IsError())
-	mqtt.Expect[*packets.Publish](has)
+	require.False(t, pub.Publish(1, "t", "kept").IsError())
+	mqtttest.Expect[*packets.Publish](has)
 	other = mqtt.Connect(t, c, r.Other, "other", mqtt.Expiry(600))
 	other.Subscribe(1, "$share/g/t")
 	time.Sleep(time.Second)
@@ -292,11 +293,11 @@ func share(t *testing.T, c *clustertest.Cluster, r bubble.Roles, first mqtt.Conn
 
 // leave is share, but the first member leaves, and its session ends. The other member is on a node
 // that cannot be reached from there.
-func leave(t *testing.T, c *clustertest.Cluster, r bubble.Roles) (other *mqtt.Client) {
+func leave(t *testing.T, c *clustertest.Cluster, r bubble.Roles) (other *mqtttest.Client) {
 	t.Helper()
 	first, other := share(t, c, r, mqtt.Clean)
 	c.Network().Cut(c.Node(r.Publisher).Name, c.Node(r.Other).Name)
-	first.Leave()
+	first.Disconnect()
 	return other
 }
 
@@ -306,7 +307,7 @@ func TestGroupKeepsWhatASessionHasLeft(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		other := leave(t, c, r)
-		other.Silent(12 * time.Second)
+		other.ExpectNoMessage(12 * time.Second)
 		c.Kill(r.Publisher)
 		require.Equal(t, "kept", string(other.Receive().Payload))
 	})
@@ -359,7 +360,7 @@ func TestGroupKeepsTheRestOfAClientThatReturnsElsewhere(t *testing.T) {
 				r := bubble.RolesOf(t, c)
 				first, other := share(t, c, r, mqtt.Clean)
 				c.Network().SetDelay(c.Node(r.Publisher).Name, c.Node(r.Other).Name, bubble.Slow)
-				first.Leave()
+				first.Disconnect()
 				mqtt.Connect(t, c, r.Leader, "first", opt)
 				c.Kill(r.Publisher)
 				require.Equal(t, "kept", string(other.Receive().Payload))
@@ -383,14 +384,14 @@ func TestStopWithAQueuedMessageForTheNextMember(t *testing.T) {
 					})
 				first.Subscribe(2, "$share/g/t")
 				pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(600))
-				require.False(t, pub.Post("t", "sent", 2, false).IsError())
-				require.False(t, pub.Post("t", "queued", 2, false).IsError())
-				require.Equal(t, "sent", string(first.Next().Payload))
+				require.False(t, pub.Publish(2, "t", "sent").IsError())
+				require.False(t, pub.Publish(2, "t", "queued").IsError())
+				require.Equal(t, "sent", string(first.NextPublish().Payload))
 				other := mqtt.Connect(t, c, r.Other, "other", mqtt.Expiry(600))
 				other.Subscribe(2, "$share/g/t")
 				time.Sleep(time.Second)
 				c.Network().Cut(c.Node(r.Publisher).Name, c.Node(r.Other).Name)
-				first.Leave()
+				first.Disconnect()
 				time.Sleep(7 * time.Second)
 				c.Stop(r.Publisher)
 				require.Equal(t, "queued", string(other.Receive().Payload))
@@ -421,9 +422,9 @@ func TestNextMemberGetsWhatWaitsForADisconnectedOne(t *testing.T) {
 			topic := fmt.Sprint("t", node)
 			first := mqtt.Connect(t, c, 0, "first", mqtt.Expiry(3600))
 			first.Subscribe(1, "$share/g/"+topic)
-			first.Leave()
+			first.Disconnect()
 			pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-			require.False(t, pub.Post(topic, "waits", 1, false).IsError())
+			require.False(t, pub.Publish(1, topic, "waits").IsError())
 			next := mqtt.Connect(t, c, node, "next", mqtt.Expiry(3600))
 			next.Subscribe(1, "$share/g/"+topic)
 			require.Equal(t, "waits", string(next.Receive().Payload))

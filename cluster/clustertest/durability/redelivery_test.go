@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -36,20 +37,20 @@ func TestDupAfterNodeLoss(t *testing.T) {
 					sub := mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(600), narrow)
 					sub.Subscribe(qos, "t")
 					if !test.connected {
-						sub.Leave()
+						sub.Disconnect()
 					}
 					pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 					for _, p := range mqtt.Numbered(2) {
-						require.Equal(t, packets.Success, pub.Post("t", p, qos, false))
+						require.Equal(t, packets.Success, pub.Publish(qos, "t", p))
 					}
 					if test.taken {
 						// what the node's client answers is heard of nowhere else
 						c.Partition([]int{0, 1}, []int{2})
-						m := sub.Next()
+						m := sub.NextPublish()
 						require.False(t, m.Dup)
 						if qos == 1 {
 							sub.Send(&packets.PubAck{PacketID: m.PacketID})
-							require.False(t, sub.Next().Dup)
+							require.False(t, sub.NextPublish().Dup)
 						}
 						time.Sleep(100 * time.Millisecond)
 					}
@@ -57,7 +58,7 @@ func TestDupAfterNodeLoss(t *testing.T) {
 					c.Heal()
 					sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600), narrow)
 					require.True(t, sub.Ack.SessionPresent)
-					require.Equal(t, packets.Success, pub.Post("t", "later", qos, false))
+					require.Equal(t, packets.Success, pub.Publish(qos, "t", "later"))
 					for _, want := range mqtt.Numbered(2) {
 						m := sub.Receive()
 						require.Equal(t, want, string(m.Payload))
@@ -66,7 +67,7 @@ func TestDupAfterNodeLoss(t *testing.T) {
 					m := sub.Receive()
 					require.Equal(t, "later", string(m.Payload))
 					require.False(t, m.Dup, "it was published after the loss")
-					sub.Silent(time.Second)
+					sub.ExpectNoMessage(time.Second)
 				})
 			})
 		}
@@ -93,7 +94,7 @@ func TestDupAfterChainOfLosses(t *testing.T) {
 		require.False(t, sub.Receive().Dup)
 		c.Kill(r.Publisher)
 		c.Heal()
-		mqtt.Connect(t, c, r.Other, "pub", mqtt.Expiry(600)).Drop()
+		mqtt.Connect(t, c, r.Other, "pub", mqtt.Expiry(600)).Close()
 		sessions := func(i int) int { return c.Node(i).Broker().Metrics().Sessions }
 		successor := slices.IndexFunc(rest, func(i int) bool { return i != r.Other && sessions(i) == 1 })
 		if successor < 0 {
@@ -116,11 +117,11 @@ func TestDupAfterChainOfLosses(t *testing.T) {
 // the message again through another one. If the client gets the message a second time, it comes
 // with DUP, whatever has become of the client's node.
 func TestDupAfterAnyEndOfTheOwner(t *testing.T) {
-	for how, ends := range map[string]func(c *clustertest.Cluster, owner int, sub *mqtt.Client){
-		"killed":  func(c *clustertest.Cluster, owner int, _ *mqtt.Client) { c.Kill(owner) },
-		"stopped": func(c *clustertest.Cluster, owner int, _ *mqtt.Client) { c.Stop(owner) },
-		"killed after the client has left": func(c *clustertest.Cluster, owner int, sub *mqtt.Client) {
-			sub.Leave()
+	for how, ends := range map[string]func(c *clustertest.Cluster, owner int, sub *mqtttest.Client){
+		"killed":  func(c *clustertest.Cluster, owner int, _ *mqtttest.Client) { c.Kill(owner) },
+		"stopped": func(c *clustertest.Cluster, owner int, _ *mqtttest.Client) { c.Stop(owner) },
+		"killed after the client has left": func(c *clustertest.Cluster, owner int, sub *mqtttest.Client) {
+			sub.Disconnect()
 			time.Sleep(100 * time.Millisecond)
 			c.Kill(owner)
 		},
@@ -143,7 +144,7 @@ func TestDupAfterAnyEndOfTheOwner(t *testing.T) {
 				sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 				require.True(t, sub.Ack.SessionPresent)
 				later := mqtt.Connect(t, c, r.Leader, "later", mqtt.Clean)
-				require.Equal(t, packets.Success, later.Post("t", "later", 1, false))
+				require.Equal(t, packets.Success, later.Publish(1, "t", "later"))
 				m := sub.Receive()
 				if string(m.Payload) != "later" {
 					require.True(t, m.Dup)
@@ -165,16 +166,16 @@ func TestDupAfterAConnectionDuringALoss(t *testing.T) {
 				r := bubble.RolesOf(t, c)
 				sub := mqtt.Connect(t, c, r.Publisher, id, mqtt.Expiry(600))
 				sub.Subscribe(1, "t")
-				sub.Leave()
+				sub.Disconnect()
 				pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("t", "queued", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "queued"))
 				time.Sleep(time.Second)
 				c.Kill(r.Publisher)
 				c.Network().SetDelay(c.Node(r.Other).Name, c.Node(r.Leader).Name,
 					20*time.Millisecond)
 				sub = mqtt.Connect(t, c, r.Other, id, mqtt.Expiry(600))
 				require.True(t, sub.Ack.SessionPresent)
-				require.False(t, sub.Next().Dup)
+				require.False(t, sub.NextPublish().Dup)
 				c.Kill(r.Other)
 				sub = mqtt.Connect(t, c, r.Leader, id, mqtt.Expiry(600))
 				require.True(t, sub.Ack.SessionPresent)
@@ -239,9 +240,9 @@ func queueForSub(t *testing.T, c *clustertest.Cluster, owner int, filter string,
 	t.Helper()
 	sub := mqtt.Connect(t, c, owner, "sub", mqtt.Clean, mqtt.Expiry(600))
 	sub.Subscribe(qos, filter)
-	sub.Leave()
+	sub.Disconnect()
 	pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-	require.Equal(t, packets.Success, pub.Post("t", "queued", qos, false))
+	require.Equal(t, packets.Success, pub.Publish(qos, "t", "queued"))
 	time.Sleep(100 * time.Millisecond)
 }
 
@@ -252,6 +253,6 @@ func receiveUnknownToTheStore(t *testing.T, c *clustertest.Cluster, s *clusterte
 	s.Hold(c.Node(0).Name)
 	sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 	require.True(t, sub.Ack.SessionPresent)
-	require.False(t, sub.Next().Dup)
+	require.False(t, sub.NextPublish().Dup)
 	time.Sleep(100 * time.Millisecond)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -32,10 +33,10 @@ func TestRefusalThatIsNotHeardInTime(t *testing.T) {
 		owner, sender := (leader+1)%3, (leader+2)%3
 		x := mqtt.Connect(t, c, owner, "x", mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
-		x.Drop()
+		x.Close()
 		pub := mqtt.Connect(t, c, sender, "pub", mqtt.Clean)
 		s.Fail(errors.New("connection refused"))
-		require.True(t, pub.Post("t", "0", 1, false).IsError()) // after 5 s; its entry remains
+		require.True(t, pub.Publish(1, "t", "0").IsError()) // after 5 s; its entry remains
 		c.Cut(owner, sender)
 		send := func(id uint16, payload string) {
 			pub.Send(&packets.Publish{
@@ -50,7 +51,7 @@ func TestRefusalThatIsNotHeardInTime(t *testing.T) {
 		time.Sleep(2500 * time.Millisecond)
 		c.Kill(owner)
 		for range 2 {
-			require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+			require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 		}
 		x = mqtt.Connect(t, c, leader, "x", mqtt.Expiry(3600))
 		require.True(t, x.Ack.SessionPresent)
@@ -182,10 +183,10 @@ func refuseAlready(t *testing.T, f failing) {
 	t.Helper()
 	conn, err := f.sub(t.Context())
 	require.NoError(t, err)
-	other := &mqtt.Client{T: t, Conn: conn, Version: packets.V5}
-	defer other.Drop()
-	other.SendConnect("other", mqtt.Expiry(3600))
-	mqtt.Expect[*packets.ConnAck](other)
+	other := mqtt.Over(t, conn)
+	defer other.Close()
+	mqtt.SendConnect(other, "other", mqtt.Expiry(3600))
+	mqtttest.Expect[*packets.ConnAck](other)
 	other.Subscribe(1, "other")
 	f.setBroken(true)
 	other.Send(&packets.Publish{TopicName: "other", QoS: 1, PacketID: 1})
@@ -200,11 +201,11 @@ func TestNextOwnerAcceptsNothingBehindARefusal(t *testing.T) {
 		r := bubble.RolesOf(t, c)
 		x := mqtt.Connect(t, c, r.Other, "x", mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
-		x.Leave()
+		x.Disconnect()
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		s.Hold(c.Node(r.Other).Name)
 		defer s.Resume()
-		require.True(t, pub.Post("t", "0", 1, false).IsError()) // after 5 s; its entry remains
+		require.True(t, pub.Publish(1, "t", "0").IsError()) // after 5 s; its entry remains
 		bubble.Delay(c, r.Publisher, r.Other)
 		send := func(id uint16, payload string) {
 			pub.Send(&packets.Publish{
@@ -214,21 +215,21 @@ func TestNextOwnerAcceptsNothingBehindARefusal(t *testing.T) {
 		}
 		send(501, "1")
 		x = mqtt.Dial(t, c, r.Leader)
-		x.SendConnect("x", mqtt.Expiry(3600))
+		mqtt.SendConnect(x, "x", mqtt.Expiry(3600))
 		time.Sleep(200 * time.Millisecond)
 		send(502, "2")
-		require.True(t, mqtt.Expect[*packets.ConnAck](x).SessionPresent)
+		require.True(t, mqtttest.Expect[*packets.ConnAck](x).SessionPresent)
 		for range 2 {
-			require.True(t, mqtt.Expect[*packets.PubAck](pub).ReasonCode.IsError())
+			require.True(t, mqtttest.Expect[*packets.PubAck](pub).ReasonCode.IsError())
 		}
 		time.Sleep(2 * time.Second) // until the route to the previous owner is gone
 		for _, payload := range []string{"1", "2"} {
-			require.Equal(t, packets.Success, pub.Post("t", payload, 1, false))
+			require.Equal(t, packets.Success, pub.Publish(1, "t", payload))
 		}
 		for _, payload := range []string{"0", "1", "2"} {
 			require.Equal(t, payload, string(x.Receive().Payload))
 		}
-		x.Silent(time.Second)
+		x.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -242,7 +243,7 @@ func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 		for topic, node := range map[string]int{"t": lost, "u": r.Other} {
 			sub := mqtt.Connect(t, c, node, topic, mqtt.Expiry(3600))
 			sub.Subscribe(2, topic)
-			sub.Leave()
+			sub.Disconnect()
 		}
 		pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(3600))
 		send := func(topic string, qos packets.QoS, id uint16, dup bool) {
@@ -252,7 +253,7 @@ func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 			time.Sleep(50 * time.Millisecond)
 		}
 		s.Hold(c.Node(r.Other).Name)
-		require.True(t, pub.Post("u", "", 1, false).IsError()) // after 5 s
+		require.True(t, pub.Publish(1, "u", "").IsError()) // after 5 s
 		c.Kill(lost)
 		send("t", 2, 501, false)
 		send("u", 1, 600, false) // refused at once
@@ -271,7 +272,7 @@ func TestNextConnectionWaitsForAnUnansweredMessage(t *testing.T) {
 		for _, payload := range []string{"501", "502"} {
 			require.Equal(t, payload, string(sub.Receive().Payload))
 		}
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -281,16 +282,16 @@ func TestPublisherBeginsANewSequenceAfterALongPause(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		x := mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
-		x.Leave()
+		x.Disconnect()
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		s.Hold(c.Node(1).Name)
-		require.True(t, pub.Post("t", "waits", 1, false).IsError())
-		require.True(t, pub.Post("t", "refused", 1, false).IsError())
+		require.True(t, pub.Publish(1, "t", "waits").IsError())
+		require.True(t, pub.Publish(1, "t", "refused").IsError())
 		s.Resume()
 		time.Sleep(40 * time.Second)
 		mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600)) // node 1 tells node 2 of the publish sequence
 		time.Sleep(30 * time.Second)
-		require.Equal(t, packets.Success, pub.Post("t", "later", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "later"))
 	})
 }
 
@@ -312,10 +313,10 @@ func refuse(t *testing.T, c *clustertest.Cluster, r bubble.Roles, id string,
 	answer := 40 * time.Millisecond
 	c.Network().SetDelay(c.Node(r.Publisher).Name, c.Node(r.Other).Name, answer)
 	refused := mqtt.Dial(t, c, r.Other)
-	refused.SendConnect(id, opts...)
+	mqtt.SendConnect(refused, id, opts...)
 	time.Sleep(8*answer + answer/2)
 	c.Network().SetDelay(c.Node(r.Other).Name, c.Node(r.Leader).Name, 600*time.Millisecond)
-	require.True(t, mqtt.Expect[*packets.ConnAck](refused).ReasonCode.IsError())
+	require.True(t, mqtttest.Expect[*packets.ConnAck](refused).ReasonCode.IsError())
 	c.Network().SetDelay(c.Node(r.Publisher).Name, c.Node(r.Other).Name, 0)
 	c.Network().SetDelay(c.Node(r.Other).Name, c.Node(r.Leader).Name, 0)
 	time.Sleep(5 * time.Second)
@@ -330,15 +331,15 @@ func TestRefusedConnectDoesNotEndASession(t *testing.T) {
 		r := bubble.RolesOf(t, c)
 		sub := mqtt.Connect(t, c, r.Publisher, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Leave()
+		sub.Disconnect()
 		pub := mqtt.Connect(t, c, r.Leader, "pub", mqtt.Clean)
-		require.False(t, pub.Post("t", "kept", 1, false).IsError())
+		require.False(t, pub.Publish(1, "t", "kept").IsError())
 		time.Sleep(time.Second)
 		refuse(t, c, r, "sub", mqtt.Expiry(0))
 		c.Kill(r.Other)
 		time.Sleep(10 * time.Second)
 		sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
-		require.Equal(t, "kept", string(sub.Next().Payload))
+		require.Equal(t, "kept", string(sub.NextPublish().Payload))
 	}, clustertest.WithBroker(shortTimeout))
 }

@@ -37,11 +37,11 @@ func TestQueueLimitsOfAPrincipalHoldForItsSuccessor(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "away", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Drop()
+		sub.Close()
 		c.Kill(0)
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 		for range 5 {
-			pub.Post("t", "m", 1, false)
+			pub.Publish(1, "t", "m")
 		}
 		require.Equal(t, 3, mqtt.Connect(t, c, 2, "away", mqtt.Expiry(600)).Count(time.Second))
 	}, clustertest.WithBroker(func(int) []shoal.Option {
@@ -100,15 +100,15 @@ func TestSessionOfADeletedUserIsReplaced(t *testing.T) {
 		for _, id := range ids {
 			old := mqtt.Connect(t, c, 0, id, as("ann"), mqtt.Expiry(36000))
 			old.Subscribe(1, "t")
-			old.Leave()
+			old.Disconnect()
 		}
-		mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Post("t", "secret", 1, false)
+		mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Publish(1, "t", "secret")
 		for range 2 {
 			restartAll(c)
 			for node, id := range ids {
 				device := mqtt.Connect(t, c, node, id, as("bob"), mqtt.Expiry(36000))
-				mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Post("t", "secret", 1, false)
-				device.Silent(time.Second)
+				mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Publish(1, "t", "secret")
+				device.ExpectNoMessage(time.Second)
 			}
 		}
 	}, clustertest.WithDisk(), clustertest.WithBroker(func(int) []shoal.Option {

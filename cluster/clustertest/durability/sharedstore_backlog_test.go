@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -43,11 +44,11 @@ func withBacklog(t *testing.T, window int, fn func(t *testing.T, b *pagedCluster
 			}))...)
 		sub := mqtt.Connect(t, b.Cluster, 0, "sub", mqtt.Expiry(36000))
 		sub.Subscribe(2, "t")
-		sub.Leave()
+		sub.Disconnect()
 		if window == 0 { // a node with smaller queues keeps them in memory
 			leaveSubscribed(t, b.Cluster, 0, "large", 1, "large")
 			pub := mqtt.Connect(t, b.Cluster, 0, "large pub", mqtt.Clean)
-			require.Zero(t, pub.Post("large", strings.Repeat(".", 32<<20), 1, false))
+			require.Zero(t, pub.Publish(1, "large", strings.Repeat(".", 32<<20)))
 		}
 		time.Sleep(2 * time.Second) // the nodes have looked at the store
 		fn(t, b)
@@ -62,14 +63,14 @@ func (b *pagedCluster) publish(node, n int) {
 	pub := mqtt.Connect(b.t, b.Cluster, node, "pub", mqtt.Expiry(36000))
 	for ; n > 0; n-- {
 		qos := packets.QoS(1 + b.sent%2)
-		require.Equal(b.t, packets.Success, pub.Post("t", numberedPayload(b.sent), qos, false))
+		require.Equal(b.t, packets.Success, pub.Publish(qos, "t", numberedPayload(b.sent)))
 		b.sent++
 	}
-	pub.Leave()
+	pub.Disconnect()
 }
 
 // connect connects the client with a Receive Maximum of 1.
-func (b *pagedCluster) connect(node int) *mqtt.Client {
+func (b *pagedCluster) connect(node int) *mqtttest.Client {
 	b.t.Helper()
 	sub := mqtt.Connect(b.t, b.Cluster, node, "sub", mqtt.Expiry(36000), func(p *packets.Connect) {
 		p.Properties.ReceiveMaximum = packets.Some(uint16(1))
@@ -78,7 +79,7 @@ func (b *pagedCluster) connect(node int) *mqtt.Client {
 	return sub
 }
 
-func (b *pagedCluster) receive(sub *mqtt.Client, n int) {
+func (b *pagedCluster) receive(sub *mqtttest.Client, n int) {
 	b.t.Helper()
 	for ; n > 0; n-- {
 		require.Equal(b.t, numberedPayload(b.next), string(sub.Receive().Payload))
@@ -87,10 +88,10 @@ func (b *pagedCluster) receive(sub *mqtt.Client, n int) {
 }
 
 // drain receives all remaining messages, and checks that the store has none left.
-func (b *pagedCluster) drain(sub *mqtt.Client) {
+func (b *pagedCluster) drain(sub *mqtttest.Client) {
 	b.t.Helper()
 	b.receive(sub, b.sent-b.next)
-	sub.Silent(time.Second)
+	sub.ExpectNoMessage(time.Second)
 	require.NoError(b.t, b.store.Storage("test").Scan(b.t.Context(), "session/sub", nil,
 		func(key, _ []byte) error {
 			require.NotContains(b.t, "pq", string(key[:1]))
@@ -119,7 +120,7 @@ func TestBacklogStaysInTheSharedStore(t *testing.T) {
 					b.receive(sub, backlogLen/2)
 					require.Greater(t, b.store.Scanned()-before, backlogLen/2, "they were in memory")
 					time.Sleep(time.Second)
-					sub.Leave()
+					sub.Disconnect()
 				}
 				b.drain(b.connect(0))
 			})
@@ -143,7 +144,7 @@ func TestReroutedMessagesAreRecognisedInABacklog(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		b.Kill(0)
 		for range 10 {
-			require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+			require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 		}
 		b.drain(b.connect(2))
 	})
@@ -195,8 +196,8 @@ func TestFullSharedStoreCanBeDrained(t *testing.T) {
 			// The owner node refuses a forwarded message as it does while the store fails.
 			require.Contains(t, []packets.ReasonCode{
 				packets.QuotaExceeded, packets.ImplementationSpecificError,
-			}, pub.Post("t", "no", 1, false))
-			require.Equal(t, packets.QuotaExceeded, pub.Post("r", "no", 1, true))
+			}, pub.Publish(1, "t", "no"))
+			require.Equal(t, packets.QuotaExceeded, pub.PublishRetained(1, "r", "no"))
 		}
 		sub := b.connect(1)
 		sub.Subscribe(2, "t")

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -27,14 +28,14 @@ func TestStoreGoesAway(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 				x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600))
 				x.Subscribe(2, "t")
-				x.Drop()
+				x.Close()
 				// connected all the time
 				still := mqtt.Connect(t, c, 1, "still", mqtt.Clean, mqtt.Expiry(3600))
 				still.Subscribe(1, "s")
 				tmp := mqtt.Connect(t, c, 0, "tmp", mqtt.Clean)
 				tmp.Subscribe(1, "clean")
 				pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("t", "0", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "0"))
 				accepted := []string{"0"}
 
 				away(s) // for less than they wait
@@ -45,49 +46,49 @@ func TestStoreGoesAway(t *testing.T) {
 				_, err := pub.Read(2 * time.Second)
 				require.Error(t, err, "answered while the store is unavailable")
 				back(s)
-				require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+				require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 				accepted = append(accepted, "waits")
 
 				away(s) // for long
 				began := time.Now()
-				require.True(t, pub.Post("t", "refused", 1, false).IsError())
+				require.True(t, pub.Publish(1, "t", "refused").IsError())
 				require.Greater(t, time.Since(began), 4*time.Second)
 				require.Less(t, time.Since(began), 8*time.Second)
 				for range 50 { // promptly, and without being stored for later
 					began = time.Now()
-					require.True(t, pub.Post("t", "refused, too", packets.QoS(1), false).IsError())
+					require.True(t, pub.Publish(packets.QoS(1), "t", "refused, too").IsError())
 					require.Less(t, time.Since(began), 300*time.Millisecond)
 				}
 				require.Equal(t, uint64(50),
 					c.Node(0).Broker().Metrics().Dropped[shoal.DropStoreAway])
-				require.Equal(t, packets.Success, pub.Post("clean", "goes on", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "clean", "goes on"))
 				require.Equal(t, "goes on", string(tmp.Receive().Payload))
-				pub.Post("s", "QoS 0 goes on", 0, false)
+				pub.Publish(0, "s", "QoS 0 goes on")
 				require.Equal(t, "QoS 0 goes on", string(still.Receive().Payload))
-				mqtt.Connect(t, c, 1, "another", mqtt.Clean).Leave()
+				mqtt.Connect(t, c, 1, "another", mqtt.Clean).Disconnect()
 				for _, opts := range [][]mqtt.ConnectOption{
 					{mqtt.Clean, mqtt.Expiry(3600)},
 					{mqtt.Expiry(3600)},
 				} {
 					late := mqtt.Dial(t, c, 0)
 					began = time.Now()
-					late.SendConnect("late", opts...)
+					mqtt.SendConnect(late, "late", opts...)
 					require.Equal(t, packets.ServerUnavailable,
-						mqtt.Expect[*packets.ConnAck](late).ReasonCode)
+						mqtttest.Expect[*packets.ConnAck](late).ReasonCode)
 					require.Less(t, time.Since(began), 9*time.Second)
 				}
 				moving := mqtt.Dial(t, c, 1)
-				moving.SendConnect("x", mqtt.Expiry(3600))
+				mqtt.SendConnect(moving, "x", mqtt.Expiry(3600))
 				require.Equal(t, packets.ServerUnavailable,
-					mqtt.Expect[*packets.ConnAck](moving).ReasonCode,
+					mqtttest.Expect[*packets.ConnAck](moving).ReasonCode,
 					"its session cannot come here")
-				require.True(t, pub.Post("r", "retained", 1, true).IsError())
+				require.True(t, pub.PublishRetained(1, "r", "retained").IsError())
 				back(s)
 
 				require.Equal(t, packets.Success, mqtt.AwaitCode(pub, "t", packets.Success))
 				accepted = append(accepted, "x")
 				time.Sleep(2 * time.Second) // each node tries the store again for itself
-				require.False(t, pub.Post("r", "retained now", 1, true).IsError())
+				require.False(t, pub.PublishRetained(1, "r", "retained now").IsError())
 				restartAll(c)
 				x = mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600))
 				require.True(t, x.Ack.SessionPresent)
@@ -99,7 +100,7 @@ func TestStoreGoesAway(t *testing.T) {
 						require.Equal(t, "refused", p)
 					}
 				}
-				mqtt.Connect(t, c, 0, "late", mqtt.Clean, mqtt.Expiry(3600)).Leave()
+				mqtt.Connect(t, c, 0, "late", mqtt.Clean, mqtt.Expiry(3600)).Disconnect()
 				list, err := c.Node(1).Broker().Retained("r")
 				require.NoError(t, err)
 				require.Len(t, list, 1)
@@ -115,7 +116,7 @@ func TestNodeLostWhileStoreIsUnavailable(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "first", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "first"))
 		s.Fail(errors.New("no route to host"))
 		c.Kill(0)
 		time.Sleep(3 * time.Second)
@@ -123,7 +124,7 @@ func TestNodeLostWhileStoreIsUnavailable(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.Fail(nil)
 		time.Sleep(2 * time.Second) // each node tries the store again for itself
-		a := mqtt.Expect[*packets.PubAck](pub)
+		a := mqtttest.Expect[*packets.PubAck](pub)
 		x := mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600))
 		require.True(t, x.Ack.SessionPresent)
 		require.Equal(t, "first", string(x.Receive().Payload))
@@ -144,12 +145,12 @@ func TestStoreIsReachedAndNodesAreNot(t *testing.T) {
 			pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 			c.Cut(2, 0)
 			c.Cut(2, 1)
-			require.Equal(t, packets.Success, pub.Post("t", "m", 2, false))
-			sub.Silent(time.Second)
+			require.Equal(t, packets.Success, pub.Publish(2, "t", "m"))
+			sub.ExpectNoMessage(time.Second)
 			c.Heal()
 			sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(3600))
 			require.Equal(t, "m", string(sub.Receive().Payload))
-			sub.Silent(time.Second)
+			sub.ExpectNoMessage(time.Second)
 		})
 	})
 	// The client has gone away before the node was evicted, and all the store tells is that it has,
@@ -164,11 +165,11 @@ func TestStoreIsReachedAndNodesAreNot(t *testing.T) {
 			p := &packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Payload: []byte("m")}
 			pub.Send(p)
 			require.False(t, sub.Receive().Dup)
-			sub.Leave()
+			sub.Disconnect()
 			time.Sleep(6 * time.Second)
 			c.Heal()
 			sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(3600))
-			sub.Silent(time.Second)
+			sub.ExpectNoMessage(time.Second)
 			pub = mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(3600))
 			p.Dup = true
 			pub.Send(p)
@@ -192,7 +193,7 @@ func TestExchangeOutlivesAStoreThatStandsStill(t *testing.T) {
 				p := &packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Payload: []byte("once")}
 				pub.Send(p)
 				require.Equal(t, "once", string(sub.Receive().Payload))
-				pub.Closed()
+				pub.AwaitEnd()
 				time.Sleep(3 * time.Second)
 				s.Resume()
 				time.Sleep(3 * time.Second)
@@ -200,13 +201,13 @@ func TestExchangeOutlivesAStoreThatStandsStill(t *testing.T) {
 				require.True(t, pub.Ack.SessionPresent)
 				p.Dup = true
 				pub.Send(p)
-				require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
+				require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
 				pub.Send(&packets.PubRel{PacketID: 7})
-				mqtt.Expect[*packets.PubComp](pub)
-				sub.Silent(time.Second)
+				mqtttest.Expect[*packets.PubComp](pub)
+				sub.ExpectNoMessage(time.Second)
 				p.Dup = false
 				pub.Send(p)
-				require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
+				require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
 				require.Equal(t, "once", string(sub.Receive().Payload),
 					"another message with the identifier")
 			})
@@ -234,7 +235,7 @@ func TestSuccessorServesWithoutStore(t *testing.T) {
 				}
 				mqtt.Connect(t, c, 0, "group", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "$share/g/group")
 				mqtt.Connect(t, c, 0, "lost", mqtt.Clean).Subscribe(1, "free")
-				var pubs, guests []*mqtt.Client
+				var pubs, guests []*mqtttest.Client
 				for node := 1; node < 3; node++ {
 					pubs = append(pubs, mqtt.Connect(t, c, node, "pub", mqtt.Clean, func(p *packets.Connect) {
 						p.ClientID += c.Node(node).Name
@@ -244,15 +245,15 @@ func TestSuccessorServesWithoutStore(t *testing.T) {
 					guests = append(guests, guest)
 				}
 				for _, id := range persistent {
-					require.Equal(t, packets.Success, pubs[0].Post("lasting/"+id, "before", 2, false))
+					require.Equal(t, packets.Success, pubs[0].Publish(2, "lasting/"+id, "before"))
 				}
 				away(s)
 				c.Kill(0)
 				time.Sleep(4 * time.Second) // the cluster notices
-				post := func(pub *mqtt.Client, topic string, limit time.Duration) packets.ReasonCode {
+				post := func(pub *mqtttest.Client, topic string, limit time.Duration) packets.ReasonCode {
 					t.Helper()
 					began := time.Now()
-					code := pub.Post(topic, topic, 1, false)
+					code := pub.Publish(1, topic, topic)
 					require.Less(t, time.Since(began), limit, topic)
 					return code
 				}
@@ -272,14 +273,14 @@ func TestSuccessorServesWithoutStore(t *testing.T) {
 					for range 8 {
 						require.Equal(t, "free", string(guest.Receive().Payload))
 					}
-					guest.Silent(time.Second)
+					guest.ExpectNoMessage(time.Second)
 				}
 				for node := 1; node < 3; node++ {
 					began := time.Now()
 					x := mqtt.Dial(t, c, node)
-					x.SendConnect("a", mqtt.Expiry(3600))
+					mqtt.SendConnect(x, "a", mqtt.Expiry(3600))
 					require.Equal(t, packets.ServerUnavailable,
-						mqtt.Expect[*packets.ConnAck](x).ReasonCode)
+						mqtttest.Expect[*packets.ConnAck](x).ReasonCode)
 					require.Less(t, time.Since(began), limit)
 				}
 				s.Fail(nil)
@@ -291,7 +292,7 @@ func TestSuccessorServesWithoutStore(t *testing.T) {
 					require.True(t, x.Ack.SessionPresent)
 					require.Equal(t, "before", string(x.Receive().Payload))
 					require.Equal(t, "lasting/"+id, string(x.Receive().Payload))
-					x.Silent(time.Second)
+					x.ExpectNoMessage(time.Second)
 				}
 				require.Equal(t, packets.Success, post(pubs[0], "group", quick))
 			})
@@ -307,15 +308,15 @@ func TestMirrorWriterCannotReachTheStore(t *testing.T) {
 		mirrorWriter := mirrorWriterOf(t, c, s)
 		pub := mqtt.Connect(t, c, (mirrorWriter+1)%3, "pub", mqtt.Clean)
 		s.Hold(c.Node(mirrorWriter).Name)
-		require.False(t, pub.Post("r", "0", 1, true).IsError())
+		require.False(t, pub.PublishRetained(1, "r", "0").IsError())
 		for i := range 3 {
 			began := time.Now()
-			require.False(t, pub.Post("r", fmt.Sprint(i+1), packets.QoS(1+i%2), true).IsError())
+			require.False(t, pub.PublishRetained(packets.QoS(1+i%2), "r", fmt.Sprint(i+1)).IsError())
 			w := mqtt.Dial(t, c, (mirrorWriter+2)%3)
-			w.SendConnect("will", mqtt.Clean, func(p *packets.Connect) {
+			mqtt.SendConnect(w, "will", mqtt.Clean, func(p *packets.Connect) {
 				p.Will = &packets.Will{TopicName: "w", QoS: 1}
 			})
-			require.Equal(t, packets.Success, mqtt.Expect[*packets.ConnAck](w).ReasonCode)
+			require.Equal(t, packets.Success, mqtttest.Expect[*packets.ConnAck](w).ReasonCode)
 			require.Less(t, time.Since(began), time.Second)
 		}
 		s.Resume() // the old messages come late
@@ -339,7 +340,7 @@ func mirrorWriterOf(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedS
 		})
 		_, err := probe.Read(time.Second)
 		s.Resume()
-		probe.Drop()
+		probe.Close()
 		if err != nil {
 			return node
 		}
@@ -357,21 +358,21 @@ func TestSessionLeavesANodeThatCannotReachTheStore(t *testing.T) {
 			x := mqtt.Connect(t, c, node, id, mqtt.Clean, mqtt.Expiry(3600))
 			x.Subscribe(2, id)
 			pub := mqtt.Connect(t, c, (node+1)%3, "pub", mqtt.Clean)
-			x.Drop()
-			require.Equal(t, packets.Success, pub.Post(id, "before", 2, false))
+			x.Close()
+			require.Equal(t, packets.Success, pub.Publish(2, id, "before"))
 			s.Hold(c.Node(node).Name)
-			require.True(t, pub.Post(id, "refused", 1, false).IsError())
+			require.True(t, pub.Publish(1, id, "refused").IsError())
 			time.Sleep(5 * time.Second)
 			x = mqtt.Connect(t, c, (node+2)%3, id, mqtt.Expiry(3600))
 			require.True(t, x.Ack.SessionPresent)
 			require.Equal(t, "before", string(x.Receive().Payload))
-			for pub.Post(id, "after", 1, false).IsError() {
+			for pub.Publish(1, id, "after").IsError() {
 				time.Sleep(10 * time.Millisecond) // the old owner still gets it, and refuses it
 			}
 			receiveUntil(t, x, "after")
-			x.Drop()
-			require.Equal(t, packets.Success, pub.Post(id, "kept", 1, false))
-			pub.Drop()
+			x.Close()
+			require.Equal(t, packets.Success, pub.Publish(1, id, "kept"))
+			pub.Close()
 			s.Resume()
 			time.Sleep(5 * time.Second)
 		}
@@ -380,14 +381,14 @@ func TestSessionLeavesANodeThatCannotReachTheStore(t *testing.T) {
 			x := mqtt.Connect(t, c, node, fmt.Sprint("x", node), mqtt.Expiry(3600))
 			require.True(t, x.Ack.SessionPresent)
 			receiveUntil(t, x, "kept")
-			x.Silent(time.Second)
+			x.ExpectNoMessage(time.Second)
 		}
 	})
 }
 
 // receiveUntil receives messages up to the last one. Before that, messages may come that were
 // refused after a wait.
-func receiveUntil(t *testing.T, c *mqtt.Client, last string) {
+func receiveUntil(t *testing.T, c *mqtttest.Client, last string) {
 	t.Helper()
 	for got := ""; got != last; {
 		got = string(c.Receive().Payload)
@@ -400,7 +401,7 @@ func receiveUntil(t *testing.T, c *mqtt.Client, last string) {
 func TestStoreGetsAllRetainedMessagesAgain(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-		require.False(t, pub.Post("$app/x", "kept", 1, true).IsError())
+		require.False(t, pub.PublishRetained(1, "$app/x", "kept").IsError())
 		time.Sleep(2 * time.Second)
 		s.Empty()
 		time.Sleep(5 * time.Second)
@@ -417,9 +418,9 @@ func TestSessionThatEndedWhileTheStoreFailedIsOver(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		x := mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(1, "t")
-		x.Leave()
+		x.Disconnect()
 		s.Fail(errors.New("connection refused"))
-		mqtt.Connect(t, c, 0, "x", mqtt.Clean).Leave()
+		mqtt.Connect(t, c, 0, "x", mqtt.Clean).Disconnect()
 		time.Sleep(time.Second)
 		c.Kill(0)
 		time.Sleep(5 * time.Second)
@@ -440,15 +441,15 @@ func TestOldDataBringsNoSessionBack(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		restore := s.Backup()
-		mqtt.Connect(t, c, 0, "over", mqtt.Clean).Leave()
+		mqtt.Connect(t, c, 0, "over", mqtt.Clean).Disconnect()
 		mqtt.Connect(t, c, 0, "new", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "new")
 		time.Sleep(2 * time.Second)
 		restore()
 		time.Sleep(5 * time.Second)
 		restartAll(c)
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("old", "old", 1, false))
-		require.Equal(t, packets.Success, pub.Post("new", "new", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "old", "old"))
+		require.Equal(t, packets.Success, pub.Publish(1, "new", "new"))
 		require.False(t, mqtt.Connect(t, c, 1, "over").Ack.SessionPresent)
 		require.Equal(t, "new", string(mqtt.Connect(t, c, 2, "new").Receive().Payload))
 		require.Equal(t, "old", string(mqtt.Connect(t, c, 2, "lives").Receive().Payload))

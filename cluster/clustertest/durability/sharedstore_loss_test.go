@@ -38,9 +38,9 @@ func TestStoreLosesItsData(t *testing.T) {
 					sub := mqtt.Connect(t, c, i%3, id(i), mqtt.Clean, mqtt.Expiry(36000))
 					sub.Subscribe(packets.QoS(1+i%2), "all")
 					if i%2 == 0 {
-						sub.Drop()
+						sub.Close()
 					} else {
-						sub.Leave()
+						sub.Disconnect()
 					}
 				}
 				require.NoError(t, c.Node(2).Broker().Ban(t.Context(),
@@ -50,12 +50,12 @@ func TestStoreLosesItsData(t *testing.T) {
 					// the nodes serve, and have looked at the store once
 					time.Sleep(2 * time.Second)
 					pub := mqtt.Connect(t, c, round, "pub", mqtt.Clean)
-					require.False(t, pub.Post("r/kept", fmt.Sprint(round), 1, true).IsError())
+					require.False(t, pub.PublishRetained(1, "r/kept", fmt.Sprint(round)).IsError())
 					before := fmt.Sprint("before ", round)
-					require.Equal(t, packets.Success, pub.Post("all", before, 2, false))
+					require.Equal(t, packets.Success, pub.Publish(2, "all", before))
 					lose(s)
 					at := fmt.Sprint("at once ", round)
-					require.Equal(t, packets.Success, pub.Post("all", at, 1, false))
+					require.Equal(t, packets.Success, pub.Publish(1, "all", at))
 					want = append(want, before, at)
 					time.Sleep(5 * time.Second)
 					restartAll(c)
@@ -73,7 +73,7 @@ func TestStoreLosesItsData(t *testing.T) {
 					for _, payload := range want {
 						require.Equal(t, payload, string(sub.Receive().Payload), "client %d", i)
 					}
-					sub.Silent(time.Second)
+					sub.ExpectNoMessage(time.Second)
 				}
 			})
 		})
@@ -124,11 +124,11 @@ func (l *lines) String() string {
 func TestStoreLosesItsLastWrites(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "t")
-		mqtt.Connect(t, c, 0, "x", mqtt.Expiry(3600)).Drop()
+		mqtt.Connect(t, c, 0, "x", mqtt.Expiry(3600)).Close()
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 		time.Sleep(3 * time.Second)
 		restore := s.Backup()
-		require.Equal(t, packets.Success, pub.Post("t", "m", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "m"))
 		restore()
 		time.Sleep(10 * time.Second)
 		c.Kill(0)

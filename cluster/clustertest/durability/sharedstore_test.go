@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -50,27 +51,24 @@ func TestColdStart(t *testing.T) {
 			s := mqtt.Connect(t, c, i%3, fmt.Sprint("s", i), mqtt.Clean, mqtt.Expiry(36000))
 			s.Subscribe(packets.QoS(1+i%2), "all", fmt.Sprint("own/", i))
 			if i%2 == 0 {
-				s.Leave()
+				s.Disconnect()
 			}
 		}
 		gone := mqtt.Connect(t, c, 0, "gone", mqtt.Clean, mqtt.Expiry(5))
 		gone.Subscribe(1, "gone")
-		gone.Leave()
+		gone.Disconnect()
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		require.Equal(t, packets.NoMatchingSubscribers, pub.Post("r/expires", "x", 1, true))
-		require.Equal(t, packets.NoMatchingSubscribers, pub.Post("r/cleared", "x", 1, true))
-		require.Equal(t, packets.NoMatchingSubscribers, pub.Post("r/cleared", "", 2, true))
+		require.Equal(t, packets.NoMatchingSubscribers, pub.PublishRetained(1, "r/expires", "x"))
+		require.Equal(t, packets.NoMatchingSubscribers, pub.PublishRetained(1, "r/cleared", "x"))
+		require.Equal(t, packets.NoMatchingSubscribers, pub.PublishRetained(2, "r/cleared", ""))
 		require.NoError(t, c.Node(2).Broker().Ban(t.Context(), shoal.Ban{ClientID: "banned"}))
 		for round := range 3 {
 			pub = mqtt.Connect(t, c, round%3, "pub", mqtt.Clean)
-			require.Equal(t, packets.Success, pub.Post("all", fmt.Sprint("before ", round), 2,
-				false))
-			require.False(t, pub.Post("r/kept", fmt.Sprint(round), packets.QoS(1+round%2),
-				true).IsError())
+			require.Equal(t, packets.Success, pub.Publish(2, "all", fmt.Sprint("before ", round)))
+			require.False(t, pub.PublishRetained(packets.QoS(1+round%2), "r/kept", fmt.Sprint(round)).IsError())
 			restartAll(c)
 			pub = mqtt.Connect(t, c, round%3, "pub", mqtt.Clean)
-			require.Equal(t, packets.Success, pub.Post("all", fmt.Sprint("after ", round), 2,
-				false), "before any subscriber is back")
+			require.Equal(t, packets.Success, pub.Publish(2, "all", fmt.Sprint("after ", round)), "before any subscriber is back")
 			for i := range clients {
 				s := mqtt.Connect(t, c, (i+round)%3, fmt.Sprint("s", i), mqtt.Expiry(36000))
 				require.True(t, s.Ack.SessionPresent, "client %d", i)
@@ -78,11 +76,11 @@ func TestColdStart(t *testing.T) {
 					"client %d", i)
 				require.Equal(t, fmt.Sprint("after ", round), string(s.Receive().Payload),
 					"client %d", i)
-				require.Equal(t, packets.Success, pub.Post(fmt.Sprint("own/", i), "now", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, fmt.Sprint("own/", i), "now"))
 				require.Equal(t, "now", string(s.Receive().Payload))
-				s.Silent(100 * time.Millisecond)
+				s.ExpectNoMessage(100 * time.Millisecond)
 				if i%2 == 0 {
-					s.Leave()
+					s.Disconnect()
 				}
 			}
 			for node := range 3 {
@@ -93,7 +91,7 @@ func TestColdStart(t *testing.T) {
 				sub := mqtt.Connect(t, c, node, "reader", mqtt.Clean)
 				sub.Subscribe(1, "r/kept")
 				require.Equal(t, fmt.Sprint(round), string(sub.Receive().Payload))
-				sub.Leave()
+				sub.Disconnect()
 			}
 		}
 		require.Equal(t, packets.NoMatchingSubscribers,
@@ -108,7 +106,7 @@ func TestColdStartLosesItsNode(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		mqtt.Connect(t, c, 0, "x", mqtt.Clean, mqtt.Expiry(3600)).Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "before", 2, true))
+		require.Equal(t, packets.Success, pub.PublishRetained(2, "t", "before"))
 		for i := range 3 {
 			c.Kill(i)
 		}
@@ -124,12 +122,12 @@ func TestColdStartLosesItsNode(t *testing.T) {
 		c.AwaitServing(1)
 		c.AwaitServing(2)
 		pub = mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
-		require.Equal(t, packets.Success, pub.Post("t", "after", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "after"))
 		x := mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600))
 		require.True(t, x.Ack.SessionPresent)
 		require.Equal(t, "before", string(x.Receive().Payload))
 		require.Equal(t, "after", string(x.Receive().Payload))
-		x.Silent(time.Second)
+		x.ExpectNoMessage(time.Second)
 		list, err := c.Node(2).Broker().Retained("t")
 		require.NoError(t, err)
 		require.Len(t, list, 1)
@@ -155,7 +153,7 @@ func TestStaleOwnerIsFenced(t *testing.T) {
 				ends := mqtt.Connect(t, c, 0, "ends", mqtt.Clean, mqtt.Expiry(3600))
 				ends.Subscribe(1, "t")
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("t", "stored", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "stored"))
 				s.Hold("c01")
 				pub.Send(&packets.Publish{
 					TopicName: "t", QoS: 1, PacketID: 77,
@@ -176,9 +174,9 @@ func TestStaleOwnerIsFenced(t *testing.T) {
 				require.False(t, ends.Ack.SessionPresent)
 				ends.Subscribe(1, "t")
 				other := mqtt.Connect(t, c, 2, "other", mqtt.Clean)
-				require.Equal(t, packets.Success, other.Post("t", "new", 1, false))
-				x.Drop()
-				ends.Drop()
+				require.Equal(t, packets.Success, other.Publish(1, "t", "new"))
+				x.Close()
+				ends.Close()
 				s.Resume() // and now it arrives
 				time.Sleep(time.Second)
 				if name == "cut off" {
@@ -203,7 +201,7 @@ func TestStaleOwnerIsFenced(t *testing.T) {
 					cl := mqtt.Connect(t, c, i, id, mqtt.Expiry(3600))
 					require.True(t, cl.Ack.SessionPresent, id)
 					require.Equal(t, "new", string(cl.Receive().Payload), id)
-					cl.Silent(time.Second)
+					cl.ExpectNoMessage(time.Second)
 				}
 			})
 		})
@@ -231,7 +229,7 @@ func TestLateWritesOfTheOldOwner(t *testing.T) {
 			x = mqtt.Connect(t, c, (move+1)%2, "x", mqtt.Expiry(3600))
 			require.True(t, x.Ack.SessionPresent)
 			for range 5 {
-				require.Equal(t, packets.Success, mqtt.Expect[*packets.PubAck](pub).ReasonCode)
+				require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 			}
 			if move == 5 {
 				restartAll(c)
@@ -240,7 +238,7 @@ func TestLateWritesOfTheOldOwner(t *testing.T) {
 				require.True(t, x.Ack.SessionPresent)
 			}
 		}
-		x.Drop()
+		x.Close()
 		s.Hang()
 		time.Sleep(100 * time.Millisecond)
 		s.Resume()
@@ -250,7 +248,7 @@ func TestLateWritesOfTheOldOwner(t *testing.T) {
 		for _, want := range all {
 			require.Equal(t, want, string(x.Receive().Payload))
 		}
-		x.Silent(time.Second)
+		x.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -271,10 +269,10 @@ func TestMirrorWriterIsLost(t *testing.T) {
 				mirrorWriter = node
 			}
 			s.Resume()
-			pub.Drop()
+			pub.Close()
 		}
 		pub := mqtt.Connect(t, c, (mirrorWriter+1)%3, "pub", mqtt.Clean)
-		pub.Post("r/2", "1", 2, true)
+		pub.PublishRetained(2, "r/2", "1")
 		s.Hold(c.Node(mirrorWriter).Name)
 		pub.Send(&packets.Publish{
 			TopicName: "r/1", QoS: 1, PacketID: 70, Retain: true,
@@ -285,9 +283,9 @@ func TestMirrorWriterIsLost(t *testing.T) {
 		require.Error(t, err, "acknowledged before the store has it")
 		c.Kill(mirrorWriter)
 		for range 2 {
-			require.False(t, mqtt.Expect[*packets.PubAck](pub).ReasonCode.IsError())
+			require.False(t, mqtttest.Expect[*packets.PubAck](pub).ReasonCode.IsError())
 		}
-		require.False(t, pub.Post("r/3", "3", 1, true).IsError())
+		require.False(t, pub.PublishRetained(1, "r/3", "3").IsError())
 		s.Resume() // what the lost mirror writer had under way comes late
 		time.Sleep(time.Second)
 		c.Restart(mirrorWriter)
@@ -320,14 +318,14 @@ func TestUnacceptedQoS2IsNotPublished(t *testing.T) {
 		require.True(t, pub.Ack.SessionPresent)
 		m.Dup = true
 		pub.Send(m)
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
 		pub.Send(&packets.PubRel{PacketID: 7})
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubComp](pub).ReasonCode)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubComp](pub).ReasonCode)
 		require.Equal(t, "once", string(sub.Receive().Payload))
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 		c.Heal()
 		c.AwaitServing(0)
-		sub.Silent(time.Second)
+		sub.ExpectNoMessage(time.Second)
 	})
 }
 
@@ -340,7 +338,7 @@ func TestExpiredRetainedMessagesLeaveTheSharedStore(t *testing.T) {
 				TopicName: topic, QoS: 1, PacketID: 1, Retain: true, Payload: []byte("x"),
 				Properties: packets.Properties{MessageExpiryInterval: packets.Some(expiry)},
 			})
-			require.False(t, mqtt.Expect[*packets.PubAck](pub).ReasonCode.IsError())
+			require.False(t, mqtttest.Expect[*packets.PubAck](pub).ReasonCode.IsError())
 		}
 		retain("a", 5)
 		retain("b", 5)

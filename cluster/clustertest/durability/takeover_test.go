@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -28,23 +29,23 @@ func TestMessageBehindASessionThatMoves(t *testing.T) {
 		}
 		sub := mqtt.Connect(t, c, r.Publisher, "sub", mqtt.Expiry(600))
 		sub.Subscribe(2, "t")
-		sub.Leave()
+		sub.Disconnect()
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		time.Sleep(time.Second)
 		// The session's owner answers nine times, and then the proposal goes to the leader.
 		answer := 40 * time.Millisecond
 		delay(r.Publisher, r.Other, answer)
 		moving := mqtt.Dial(t, c, r.Other)
-		moving.SendConnect("sub", mqtt.Expiry(600))
+		mqtt.SendConnect(moving, "sub", mqtt.Expiry(600))
 		time.Sleep(8*answer + answer/2)
 		delay(r.Other, r.Leader, 500*time.Millisecond)
 		delay(r.Publisher, r.Other, 10*time.Second)
 		time.Sleep(2 * answer)
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 7, Payload: []byte("once")})
-		require.True(t, mqtt.Expect[*packets.ConnAck](moving).SessionPresent)
-		moving.Silent(100 * time.Millisecond)
+		require.True(t, mqtttest.Expect[*packets.ConnAck](moving).SessionPresent)
+		moving.ExpectNoMessage(100 * time.Millisecond)
 		c.Kill(r.Other)
-		require.False(t, mqtt.Expect[*packets.PubRec](pub).ReasonCode.IsError())
+		require.False(t, mqtttest.Expect[*packets.PubRec](pub).ReasonCode.IsError())
 		sub = mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		mqtt.Once(sub)
@@ -58,7 +59,7 @@ func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 	test := func(t *testing.T, c *clustertest.Cluster) {
 		x := mqtt.Connect(t, c, 1, "x", mqtt.Clean, mqtt.Expiry(3600))
 		x.Subscribe(2, "t")
-		x.Leave()
+		x.Disconnect()
 		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean, mqtt.Expiry(3600))
 		send := func(id uint16, dup bool) {
 			pub.Send(&packets.Publish{
@@ -70,21 +71,21 @@ func TestNodeIsLostWhileASessionMoves(t *testing.T) {
 		c.Cut(2, 1)
 		send(1, false)
 		x = mqtt.Dial(t, c, 0)
-		x.SendConnect("x", mqtt.Expiry(3600))
+		mqtt.SendConnect(x, "x", mqtt.Expiry(3600))
 		time.Sleep(300 * time.Millisecond)
 		send(2, false)
 		c.Cut(2, 0)
-		require.True(t, mqtt.Expect[*packets.ConnAck](x).SessionPresent)
+		require.True(t, mqtttest.Expect[*packets.ConnAck](x).SessionPresent)
 		pub = mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(3600))
 		require.True(t, pub.Ack.SessionPresent)
 		for id := range uint16(3) {
 			send(id+1, id < 2)
-			require.Equal(t, id+1, mqtt.Expect[*packets.PubRec](pub).PacketID)
+			require.Equal(t, id+1, mqtttest.Expect[*packets.PubRec](pub).PacketID)
 		}
 		for _, want := range []string{"1", "2", "3"} {
 			require.Equal(t, want, string(x.Receive().Payload))
 		}
-		x.Silent(time.Second)
+		x.ExpectNoMessage(time.Second)
 	}
 	t.Run("replicated log", func(t *testing.T) { bubble.In(t, test) })
 	t.Run("shared store", func(t *testing.T) {
@@ -104,14 +105,14 @@ func TestSessionMovesWithWhatTheStoreLacks(t *testing.T) {
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(600))
 		s.Hold(c.Node(0).Name)
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 500, Payload: []byte("x")})
-		sub.Silent(100 * time.Millisecond)
-		sub.Drop()
+		sub.ExpectNoMessage(100 * time.Millisecond)
+		sub.Close()
 		sub = mqtt.Dial(t, c, 1)
-		sub.SendConnect("sub", mqtt.Expiry(600))
+		mqtt.SendConnect(sub, "sub", mqtt.Expiry(600))
 		time.Sleep(time.Second)
 		s.Hold(c.Node(1).Name)
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.ConnAck](sub).ReasonCode)
-		sub.Silent(3 * time.Second)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.ConnAck](sub).ReasonCode)
+		sub.ExpectNoMessage(3 * time.Second)
 		s.Resume()
 		require.Equal(t, "x", string(sub.Receive().Payload))
 	})
@@ -142,7 +143,7 @@ func TestSuccessorKeepsASessionUntilItsMessagesAreRecorded(t *testing.T) {
 		s.Hold(successor)
 		time.Sleep(2 * time.Second)
 		for _, sub := range subs {
-			mqtt.Dial(t, c, r.Publisher).SendConnect(sub.id, mqtt.Expiry(600))
+			mqtt.SendConnect(mqtt.Dial(t, c, r.Publisher), sub.id, mqtt.Expiry(600))
 		}
 		time.Sleep(2 * time.Second)
 		s.Hold(c.Node(r.Publisher).Name)
@@ -165,12 +166,12 @@ func TestSessionWithRecordedMessagesLeavesANodeWithoutTheStore(t *testing.T) {
 		roamersOn(t, c, 0, 1)
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(600))
 		begin(pub, "pub", "t")
-		mqtt.Expect[*packets.PubRec](pub)
+		mqtttest.Expect[*packets.PubRec](pub)
 		s.Hold(c.Node(0).Name)
 		defer s.Resume()
-		require.True(t, pub.Post("t", "refused", 1, false).IsError())
+		require.True(t, pub.Publish(1, "t", "refused").IsError())
 		sub := mqtt.Connect(t, c, 2, "sub0", mqtt.Expiry(600))
-		require.Equal(t, "once", string(sub.Next().Payload))
+		require.Equal(t, "once", string(sub.NextPublish().Payload))
 	})
 }
 
@@ -190,7 +191,7 @@ func roamersOn(t *testing.T, c *clustertest.Cluster, node, n int) []*roamer {
 		roamers[i] = &roamer{fmt.Sprint("sub", i), make(map[uint16]bool)}
 		sub := mqtt.Connect(t, c, node, roamers[i].id, mqtt.Expiry(600))
 		sub.Subscribe(2, "t")
-		sub.Leave()
+		sub.Disconnect()
 	}
 	return roamers
 }
@@ -199,8 +200,8 @@ func roamersOn(t *testing.T, c *clustertest.Cluster, node, n int) []*roamer {
 func (r *roamer) visit(t *testing.T, c *clustertest.Cluster, node int, quiet time.Duration) {
 	t.Helper()
 	cl := mqtt.Dial(t, c, node)
-	defer cl.Drop()
-	cl.SendConnect(r.id, mqtt.Expiry(600))
+	defer cl.Close()
+	mqtt.SendConnect(cl, r.id, mqtt.Expiry(600))
 	for limit := mqtt.Timeout; ; limit = quiet {
 		p, err := cl.Read(limit)
 		if err != nil {
@@ -244,7 +245,7 @@ func roamWhileRepeating(t *testing.T, c *clustertest.Cluster, s *clustertest.Sha
 	s.Hold(c.Node(0).Name)
 	defer s.Resume()
 	x := begin(pub, "pub", "t")
-	pub.Closed()
+	pub.AwaitEnd()
 	bubble.DelayAll(c, time.Duration(1+rng.IntN(3))*time.Millisecond)
 	var wg sync.WaitGroup
 	for i, r := range roamers[1:] { // the first one stays, so that the message is refused
@@ -258,7 +259,7 @@ func roamWhileRepeating(t *testing.T, c *clustertest.Cluster, s *clustertest.Sha
 	}
 	for range 1 + rng.IntN(6) {
 		time.Sleep(time.Duration(rng.IntN(60)) * time.Millisecond)
-		x.again(t, c, 1+rng.IntN(2), false).Closed()
+		x.again(t, c, 1+rng.IntN(2), false).AwaitEnd()
 	}
 	wg.Wait()
 	s.Resume()

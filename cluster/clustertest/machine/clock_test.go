@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -86,11 +87,11 @@ func ends(t *testing.T, c *clustertest.Cluster, disturb func()) {
 		for _, what := range []string{"in time", "late"} {
 			queue := mqtt.Connect(t, c, i, each("queue " + what)[i], mqtt.Expiry(3600))
 			queue.Subscribe(1, "t")
-			queue.Leave()
-			mqtt.Connect(t, c, i, each("session " + what)[i], mqtt.Expiry(150)).Leave()
+			queue.Disconnect()
+			mqtt.Connect(t, c, i, each("session " + what)[i], mqtt.Expiry(150)).Disconnect()
 		}
 		mqtt.Connect(t, c, i, each("will")[i], mqtt.Expiry(3600),
-			mqtt.Will("will", fmt.Sprint(i), 1, 90)).Drop()
+			mqtt.Will("will", fmt.Sprint(i), 1, 90)).Close()
 	}
 	pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 	for _, p := range []*packets.Publish{
@@ -99,9 +100,9 @@ func ends(t *testing.T, c *clustertest.Cluster, disturb func()) {
 	} {
 		p.Properties.MessageExpiryInterval = packets.Some(uint32(120))
 		pub.Send(p)
-		mqtt.Expect[*packets.PubAck](pub)
+		mqtttest.Expect[*packets.PubAck](pub)
 	}
-	require.Equal(t, packets.Success, pub.Post("t", "stays", 1, false))
+	require.Equal(t, packets.Success, pub.Publish(1, "t", "stays"))
 	require.Less(t, time.Since(began), time.Second)
 	at(20)
 	disturb()
@@ -112,22 +113,22 @@ func ends(t *testing.T, c *clustertest.Cluster, disturb func()) {
 	watch := mqtt.Connect(t, c, 0, "watch", mqtt.Clean)
 	watch.Subscribe(1, "will")
 	at(90 - slack)
-	watch.Silent(time.Millisecond)
+	watch.ExpectNoMessage(time.Millisecond)
 	at(90 + slack)
 	for range 3 {
 		require.Equal(t, "will", watch.Receive().TopicName)
 	}
-	watch.Silent(time.Second)
+	watch.ExpectNoMessage(time.Second)
 
 	retained := func(node int) *packets.Publish {
 		cl := mqtt.Connect(t, c, node, "", mqtt.Clean)
-		defer cl.Drop()
+		defer cl.Close()
 		cl.Subscribe(1, "r")
-		if p, err := cl.Read(time.Second); err == nil || len(cl.Pending) > 0 {
-			if err == nil {
-				cl.Pending = append(cl.Pending, p)
-			}
-			return cl.Next()
+		if early := cl.Stashed(); len(early) > 0 {
+			return early[0]
+		}
+		if p, err := cl.Read(time.Second); err == nil {
+			return p.(*packets.Publish)
 		}
 		return nil
 	}
@@ -259,7 +260,7 @@ func TestClockIsAheadInANewClusterWithAnOldStore(t *testing.T) {
 	for wrong := range 3 {
 		t.Run(fmt.Sprint("node ", wrong), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-				mqtt.Connect(t, c, 1, "away", mqtt.Expiry(600)).Leave()
+				mqtt.Connect(t, c, 1, "away", mqtt.Expiry(600)).Disconnect()
 				time.Sleep(time.Second)
 				for i := range 3 {
 					c.Kill(i)

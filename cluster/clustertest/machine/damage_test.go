@@ -46,7 +46,7 @@ func TestNodeWithAShortenedLogWaitsForTheOthers(t *testing.T) {
 				_, common := logOf(t, c, behind)
 				time.Sleep(3 * time.Second) // the node is evicted
 				pub := mqtt.Connect(t, c, intact, "pub", mqtt.Clean)
-				require.False(t, pub.Post("t", "kept", 1, true).IsError())
+				require.False(t, pub.PublishRetained(1, "t", "kept").IsError())
 				c.Kill(intact)
 				c.Kill(damaged)
 				path, data := logOf(t, c, damaged)
@@ -75,7 +75,7 @@ func TestOperatorRebuildsOneOfTwoNodes(t *testing.T) {
 	bubble.Of(t, 2, func(t *testing.T, c *clustertest.Cluster) {
 		time.Sleep(time.Second) // both nodes vote
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
-		require.False(t, pub.Post("t", "kept", 1, true).IsError())
+		require.False(t, pub.PublishRetained(1, "t", "kept").IsError())
 		c.Kill(1)
 		path, data := logOf(t, c, 1)
 		data[20] ^= 1

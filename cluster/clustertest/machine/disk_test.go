@@ -53,18 +53,18 @@ func TestFullDisk(t *testing.T) {
 				all := mqtt.Numbered(40)
 				post := func(from, to int) {
 					for _, p := range all[from:to] {
-						require.Equal(t, packets.Success, pub.Post("t", p, 1, false))
+						require.Equal(t, packets.Success, pub.Publish(1, "t", p))
 					}
 				}
 				post(0, 10)
 				c.FullDisk(full, true)
 				post(10, 20)
-				sub.Closed()
+				sub.AwaitEnd()
 				require.NotEqual(t, full, leaderSeenBy(t, c, first))
 				require.False(t, c.Node(full).Status().Serving)
 				time.Sleep(time.Minute)
 				require.False(t, c.Node(full).Status().Serving)
-				mqtt.Connect(t, c, second, "sub", mqtt.Expiry(600)).Drop()
+				mqtt.Connect(t, c, second, "sub", mqtt.Expiry(600)).Close()
 				began := time.Now()
 				mqtt.Connect(t, c, first, "other", mqtt.Clean).Subscribe(1, "t")
 				require.Less(t, time.Since(began), time.Second,
@@ -102,9 +102,9 @@ func TestAllDisksFull(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Leave()
+		sub.Disconnect()
 		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(600))
-		require.Equal(t, packets.Success, pub.Post("t", "before", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "before"))
 		for i := range 3 {
 			c.FullDisk(i, true)
 		}
@@ -137,7 +137,7 @@ func TestAllDisksFull(t *testing.T) {
 			c.AwaitServing(i)
 		}
 		pub = mqtt.Connect(t, c, 1, "pub", mqtt.Expiry(600))
-		require.Equal(t, packets.Success, pub.Post("t", "after", 1, false))
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "after"))
 		sub = mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		require.Equal(t, "before", string(sub.Receive().Payload))
@@ -162,7 +162,7 @@ func TestSlowDisk(t *testing.T) {
 		pub := mqtt.Connect(t, c, leader, "pub", mqtt.Clean)
 		took := func() time.Duration {
 			began := time.Now()
-			require.Equal(t, packets.Success, pub.Post("t", "m", 1, false))
+			require.Equal(t, packets.Success, pub.Publish(1, "t", "m"))
 			return time.Since(began)
 		}
 		c.SlowDisk(other, slow)
@@ -181,7 +181,7 @@ func TestSlowDisk(t *testing.T) {
 		c.SlowDisk(leader, time.Hour)
 		away := mqtt.Connect(t, c, other, "away", mqtt.Clean)
 		began := time.Now()
-		require.Equal(t, packets.Success, away.Post("t", "m", 1, false),
+		require.Equal(t, packets.Success, away.Publish(1, "t", "m"),
 			fmt.Sprint(time.Since(began)))
 		require.Less(t, time.Since(began), 15*time.Second)
 		require.NotEqual(t, leader, leaderSeenBy(t, c, other))
@@ -206,8 +206,7 @@ func TestFullDiskCastsNoVote(t *testing.T) {
 		c.AwaitServing(full)
 		c.AwaitServing(third)
 		mqtt.Connect(t, c, full, "sub", mqtt.Clean).Subscribe(1, "t")
-		require.Equal(t, packets.Success, mqtt.Connect(t, c, third, "pub", mqtt.Clean).Post("t",
-			"m", 1, false))
+		require.Equal(t, packets.Success, mqtt.Connect(t, c, third, "pub", mqtt.Clean).Publish(1, "t", "m"))
 	}, clustertest.WithDisk())
 }
 
@@ -265,7 +264,7 @@ func TestSnapshotThatFindsNoRoom(t *testing.T) {
 		c.FullDisk(1, true)
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		for i := range 50 {
-			require.False(t, pub.Post("t", fmt.Sprint(i), 1, true).IsError())
+			require.False(t, pub.PublishRetained(1, "t", fmt.Sprint(i)).IsError())
 		}
 		count.Store(0)
 		time.Sleep(time.Minute)

@@ -22,7 +22,7 @@ func TestNodeWithoutALogWaitsForAVoterThatIsCutOff(t *testing.T) {
 		c.Partition([]int{behind}, []int{forgets, intact})
 		time.Sleep(3 * time.Second) // the node is evicted
 		pub := mqtt.Connect(t, c, intact, "pub", mqtt.Clean)
-		require.False(t, pub.Post("t", "kept", 1, true).IsError())
+		require.False(t, pub.PublishRetained(1, "t", "kept").IsError())
 		c.Kill(forgets)
 		c.Heal()
 		c.Partition([]int{intact}, []int{forgets, behind})
@@ -44,7 +44,7 @@ func TestNodeWithoutALogVotesInTheEnd(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				time.Sleep(time.Second) // all nodes vote
 				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
-				require.False(t, pub.Post("t", "kept", 1, true).IsError())
+				require.False(t, pub.PublishRetained(1, "t", "kept").IsError())
 				c.Kill(1)
 				c.Kill(2)
 				time.Sleep(3 * time.Second) // node 0 is no leader any more

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -94,7 +95,7 @@ func TestDrain(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		node := leaderOf(t, c)
 		const clients = 40
-		var list []*mqtt.Client
+		var list []*mqtttest.Client
 		for i := range clients {
 			list = append(list, mqtt.Connect(t, c, node, fmt.Sprint("c", i), mqtt.Clean))
 		}
@@ -109,7 +110,7 @@ func TestDrain(t *testing.T) {
 		_, err := c.DialContext(t.Context(), node)
 		require.Error(t, err)
 		sent := make(map[string]int)
-		var served []*mqtt.Client
+		var served []*mqtttest.Client
 		for _, cl := range list { // their turns come in no order
 			cl.Send(&packets.PingReq{})
 			p, err := cl.Read(time.Second)
@@ -125,7 +126,7 @@ func TestDrain(t *testing.T) {
 		require.NoError(t, <-drained)
 		require.InDelta(t, 2, time.Since(began).Seconds(), 0.1)
 		for _, cl := range served {
-			d := cl.Closed()
+			d := cl.AwaitEnd()
 			require.Equal(t, packets.UseAnotherServer, d.ReasonCode)
 			sent[d.Properties.ServerReference.Value]++
 		}
@@ -194,7 +195,7 @@ func TestLateMessageOfAFailedNode(t *testing.T) {
 		lost, at := (successor+4)%5, (successor+1)%5
 		sub := mqtt.Connect(t, c, lost, "sub", mqtt.Expiry(600))
 		sub.Subscribe(2, "t")
-		sub.Leave()
+		sub.Disconnect()
 		pub := mqtt.Connect(t, c, at, "pub", mqtt.Clean)
 		c.Cut(lost, at) // no acknowledgement comes back
 		pub.Send(&packets.Publish{TopicName: "t", QoS: 2, PacketID: 1, Payload: []byte("once")})
@@ -204,8 +205,8 @@ func TestLateMessageOfAFailedNode(t *testing.T) {
 		sub = mqtt.Connect(t, c, successor, "sub", mqtt.Expiry(600))
 		require.True(t, sub.Ack.SessionPresent)
 		require.Equal(t, "once", string(sub.Receive().Payload))
-		require.Equal(t, packets.Success, mqtt.Expect[*packets.PubRec](pub).ReasonCode)
-		sub.Silent(5 * time.Second)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
+		sub.ExpectNoMessage(5 * time.Second)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -23,12 +24,12 @@ func TestSuccessorsShareTheSessions(t *testing.T) {
 		for i := range clients {
 			s := mqtt.Connect(t, c, 2, fmt.Sprint("s", i), mqtt.Expiry(600))
 			s.Subscribe(1, fmt.Sprint("own/", i))
-			s.Leave()
+			s.Disconnect()
 		}
 		c.Kill(2)
 		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		for i := range clients {
-			require.Equal(t, packets.Success, pub.Post(fmt.Sprint("own/", i), "m", 1, false))
+			require.Equal(t, packets.Success, pub.Publish(1, fmt.Sprint("own/", i), "m"))
 		}
 		all := 0
 		for i := range 5 {
@@ -44,8 +45,8 @@ func TestSuccessorsShareTheSessions(t *testing.T) {
 			s := mqtt.Connect(t, c, []int{0, 1, 3, 4}[i%4], fmt.Sprint("s", i), mqtt.Expiry(600))
 			require.True(t, s.Ack.SessionPresent)
 			require.Equal(t, "m", string(s.Receive().Payload))
-			s.Silent(100 * time.Millisecond)
-			s.Drop()
+			s.ExpectNoMessage(100 * time.Millisecond)
+			s.Close()
 		}
 	})
 }
@@ -76,10 +77,10 @@ func TestChainOfLosses(t *testing.T) {
 						mqtt.Expiry(600))
 					s.Subscribe(packets.QoS(1+i/2%2), "t")
 					if i%3 > 0 {
-						s.Leave()
+						s.Disconnect()
 					}
 				}
-				pubs := []*mqtt.Client{
+				pubs := []*mqtttest.Client{
 					mqtt.Connect(t, c, rest[0], "p0", mqtt.Clean),
 					mqtt.Connect(t, c, rest[1], "p1", mqtt.Clean),
 				}
@@ -97,14 +98,14 @@ func TestChainOfLosses(t *testing.T) {
 							})
 							if i%5 == 4 {
 								for range 5 {
-									a := mqtt.Expect[*packets.PubRec](p)
+									a := mqtttest.Expect[*packets.PubRec](p)
 									if a.ReasonCode.IsError() {
 										refused.Add(1)
 									}
 									p.Send(&packets.PubRel{PacketID: a.PacketID})
 								}
 								for range 5 {
-									mqtt.Expect[*packets.PubComp](p)
+									mqtttest.Expect[*packets.PubComp](p)
 								}
 								time.Sleep(300 * time.Millisecond)
 							}
@@ -119,7 +120,7 @@ func TestChainOfLosses(t *testing.T) {
 					<-done
 				}
 				require.Zero(t, refused.Load())
-				subs := make([]*mqtt.Client, clients)
+				subs := make([]*mqtttest.Client, clients)
 				for i := range subs {
 					s := mqtt.Connect(t, c, rest[i%3], fmt.Sprint("s", i), mqtt.Expiry(600))
 					subs[i] = s
@@ -140,7 +141,7 @@ func TestChainOfLosses(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				for _, s := range subs {
-					s.Silent(time.Millisecond)
+					s.ExpectNoMessage(time.Millisecond)
 				}
 			})
 		})

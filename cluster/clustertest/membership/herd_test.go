@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -35,7 +36,7 @@ func TestHerdMovesToAnotherNode(t *testing.T) {
 		all(func(id string) {
 			cl := mqtt.Connect(t, c, r.Publisher, id, mqtt.Expiry(600))
 			cl.Subscribe(1, "t")
-			cl.Leave()
+			cl.Disconnect()
 		})
 		require.NoError(t, c.Node(r.Publisher).Broker().Publish(t.Context(),
 			shoal.Message{TopicName: "t", Payload: []byte(strings.Repeat("x", 20<<10)), QoS: 1}))
@@ -45,7 +46,7 @@ func TestHerdMovesToAnotherNode(t *testing.T) {
 		var connected atomic.Int64
 		all(func(id string) {
 			cl := mqtt.Dial(t, c, r.Other)
-			cl.SendConnect(id, mqtt.Expiry(600))
+			mqtt.SendConnect(cl, id, mqtt.Expiry(600))
 			p, _ := cl.Read(2 * time.Minute) // the count shows an error
 			if ack, ok := p.(*packets.ConnAck); ok && ack.SessionPresent {
 				connected.Add(1)
@@ -62,17 +63,17 @@ func TestAbandonedConnectTakesNothingOver(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		for i := range clients {
-			mqtt.Connect(t, c, r.Publisher, fmt.Sprint("client", i), mqtt.Expiry(600)).Leave()
+			mqtt.Connect(t, c, r.Publisher, fmt.Sprint("client", i), mqtt.Expiry(600)).Disconnect()
 		}
 		bubble.Delay(c, r.Other, r.Publisher)
-		var last *mqtt.Client
+		var last *mqtttest.Client
 		for i := range clients {
 			last = mqtt.Dial(t, c, r.Other)
-			last.SendConnect(fmt.Sprint("client", i), mqtt.Expiry(600))
+			mqtt.SendConnect(last, fmt.Sprint("client", i), mqtt.Expiry(600))
 			time.Sleep(time.Millisecond)
 		}
-		last.Drop()
+		last.Close()
 		again := mqtt.Connect(t, c, r.Publisher, fmt.Sprint("client", clients-1), mqtt.Expiry(600))
-		again.Silent(15 * time.Second)
+		again.ExpectNoMessage(15 * time.Second)
 	})
 }

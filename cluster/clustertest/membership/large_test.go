@@ -22,7 +22,7 @@ func TestLargestMessage(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t/#")
-		sub.Leave()
+		sub.Disconnect()
 		limit := int(sub.Ack.Properties.MaximumPacketSize.Value)
 		require.Equal(t, c.Node(0).Cluster().MaxCommand()-2<<20, limit)
 		large := bytes.Repeat([]byte("x"), limit-100)

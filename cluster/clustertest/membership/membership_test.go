@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -76,7 +77,7 @@ func (tr *traffic) end() []string {
 
 // arrives checks that a subscriber receives all acknowledged messages in order. Messages that were
 // sent twice may be repeated.
-func (tr *traffic) arrives(sub *mqtt.Client, acked []string) {
+func (tr *traffic) arrives(sub *mqtttest.Client, acked []string) {
 	tr.t.Helper()
 	last := ""
 	for _, want := range acked {
@@ -98,7 +99,7 @@ func TestReplaceOneAtATimeForEver(t *testing.T) {
 		newest := 2
 		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(100_000))
 		sub.Subscribe(1, "t")
-		sub.Leave()
+		sub.Disconnect()
 		tr := startTraffic(t, c, "t", 20*time.Millisecond, func() int { return newest })
 		for oldest := range 9 {
 			newest = c.Add()
@@ -143,7 +144,7 @@ func TestNonVotersServeAndArePromoted(t *testing.T) {
 		sub, pub := mqtt.Connect(t, c, others[0], "sub", mqtt.Expiry(600)),
 			mqtt.Connect(t, c, others[1], "pub", mqtt.Clean)
 		sub.Subscribe(2, "t")
-		require.Equal(t, packets.Success, pub.Post("t", "between those that do not vote", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "between those that do not vote"))
 		require.Equal(t, "between those that do not vote", string(sub.Receive().Payload))
 
 		// With five voters, the cluster survives the loss of two at once.
@@ -154,7 +155,7 @@ func TestNonVotersServeAndArePromoted(t *testing.T) {
 				lost = append(lost, i)
 			}
 		}
-		require.Equal(t, packets.Success, pub.Post("t", "three of five", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "three of five"))
 		require.Equal(t, "three of five", string(sub.Receive().Payload))
 		for _, i := range lost {
 			eventually(t, time.Minute, "it can be removed", func() bool {
@@ -175,7 +176,7 @@ func TestNonVotersServeAndArePromoted(t *testing.T) {
 				more++
 			}
 		}
-		require.Equal(t, packets.Success, pub.Post("t", "three of five again", 2, false))
+		require.Equal(t, packets.Success, pub.Publish(2, "t", "three of five again"))
 		require.Equal(t, "three of five again", string(sub.Receive().Payload))
 	})
 }
@@ -194,8 +195,7 @@ func TestRemove(t *testing.T) {
 				c.Stop(1)
 				require.NoError(t, c.Node(2).Cluster().Remove(t.Context(), "c02"))
 				require.Equal(t, []string{"c01", "c03"}, c.Node(2).Status().Voters)
-				require.Equal(t, packets.Success, mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Post("t",
-					"meanwhile", 1, false))
+				require.Equal(t, packets.Success, mqtt.Connect(t, c, 0, "pub", mqtt.Clean).Publish(1, "t", "meanwhile"))
 				if wiped {
 					c.Wipe(1)
 				}
@@ -219,11 +219,11 @@ func TestQuorumLostAndBack(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(6000))
 				sub.Subscribe(2, "t")
-				sub.Leave()
+				sub.Disconnect()
 				all := mqtt.Numbered(30)
 				pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 				for _, p := range all[:20] {
-					require.Equal(t, packets.Success, pub.Post("t", p, 2, false))
+					require.Equal(t, packets.Success, pub.Publish(2, "t", p))
 				}
 				for _, i := range lost {
 					c.Kill(i)
@@ -242,14 +242,14 @@ func TestQuorumLostAndBack(t *testing.T) {
 				}
 				pub = mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
 				for _, p := range all[20:] {
-					require.Equal(t, packets.Success, pub.Post("t", p, 2, false))
+					require.Equal(t, packets.Success, pub.Publish(2, "t", p))
 				}
 				sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(6000))
 				require.True(t, sub.Ack.SessionPresent)
 				for _, want := range all {
 					require.Equal(t, want, string(sub.Receive().Payload))
 				}
-				sub.Silent(time.Second)
+				sub.ExpectNoMessage(time.Second)
 			}, clustertest.WithDisk())
 		})
 	}
@@ -268,7 +268,7 @@ func TestLeaderStopsWithoutElection(t *testing.T) {
 		other := (leader + 1) % 3
 		sub := mqtt.Connect(t, c, other, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
-		sub.Leave() // so that every message is committed on
+		sub.Disconnect() // so that every message is committed on
 		tr := startTraffic(t, c, "t", 20*time.Millisecond, func() int { return other })
 		time.Sleep(time.Second)
 		c.Stop(leader)
@@ -301,13 +301,13 @@ func TestRestartElsewhere(t *testing.T) {
 				}
 				began := time.Now()
 				c.StartElsewhere(1)
-				require.Equal(t, packets.Success, pub.Post("t", "meanwhile", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "meanwhile"))
 				c.AwaitServing(1)
 				t.Log("back after", time.Since(began))
 				require.Less(t, time.Since(began), 10*time.Second)
 				require.Len(t, c.Node(0).Status().Voters, 3)
 				require.Equal(t, packets.Success, mqtt.Connect(t, c, 1, "other",
-					mqtt.Clean).Post("t", "from there", 1, false))
+					mqtt.Clean).Publish(1, "t", "from there"))
 				sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600))
 				require.True(t, sub.Ack.SessionPresent)
 				require.Equal(t, "meanwhile", string(sub.Receive().Payload))

@@ -39,8 +39,7 @@ func TestNodeThatKeepsSessionsElsewhereIsRefused(t *testing.T) {
 		require.NotZero(t, log.count("start it without WithStorage"))
 		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean)
 		sub.Subscribe(1, "t")
-		require.Equal(t, packets.Success, mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Post("t", "m", 1,
-			false))
+		require.Equal(t, packets.Success, mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Publish(1, "t", "m"))
 		require.Equal(t, "m", string(sub.Receive().Payload))
 	}, clustertest.WithBroker(func(i int) []shoal.Option {
 		opts := []shoal.Option{shoal.WithAnonymous()}

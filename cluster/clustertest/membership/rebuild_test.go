@@ -46,12 +46,12 @@ func TestDamagedNodeIsRebuilt(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600))
 				sub.Subscribe(1, "t")
-				sub.Leave()
+				sub.Disconnect()
 				pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
-				require.Equal(t, packets.Success, pub.Post("t", "before", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "before"))
 				c.Stop(0)
 				damage(t, dirs[0])
-				require.Equal(t, packets.Success, pub.Post("t", "meanwhile", 1, false))
+				require.Equal(t, packets.Success, pub.Publish(1, "t", "meanwhile"))
 				c.Restart(0)
 				eventually(t, time.Minute, "it is whole again", func() bool {
 					_, err := os.Stat(filepath.Join(dirs[0], "REBUILD"))
@@ -105,10 +105,9 @@ func TestDamagedNodeDoesNotVote(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(600))
 				sub.Subscribe(1, "t")
-				sub.Leave()
+				sub.Disconnect()
 				c.Kill(2) // it does not get what is sent now
-				require.Equal(t, packets.Success, mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Post("t",
-					"known to two", 1, false))
+				require.Equal(t, packets.Success, mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Publish(1, "t", "known to two"))
 				c.Stop(0)
 				c.Kill(1)
 				damage(t, dirs[0])

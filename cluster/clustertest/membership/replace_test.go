@@ -38,10 +38,10 @@ func serves(t *testing.T, c *clustertest.Cluster, pub, sub int) {
 	s := mqtt.Connect(t, c, sub, "serves-sub", mqtt.Clean)
 	s.Subscribe(1, "serves")
 	p := mqtt.Connect(t, c, pub, "serves-pub", mqtt.Clean)
-	require.Equal(t, packets.Success, p.Post("serves", "hello", 1, false))
+	require.Equal(t, packets.Success, p.Publish(1, "serves", "hello"))
 	require.Equal(t, "hello", string(s.Receive().Payload))
-	p.Leave()
-	s.Leave()
+	p.Disconnect()
+	s.Disconnect()
 }
 
 // awaitLeader returns the number of the leader.
@@ -72,15 +72,14 @@ func TestReplaceAllUnderNewNames(t *testing.T) {
 		bubble.Of(t, 3, func(t *testing.T, c *clustertest.Cluster) {
 			sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(6000))
 			sub.Subscribe(1, "t")
-			sub.Leave()
+			sub.Disconnect()
 			for old := range 3 {
 				c.Add()
 				c.Stop(old)
 			}
 			serves(t, c, 3, 4)
 			decide(t, c, 10*time.Second, 3, 4, 5)
-			require.Equal(t, packets.Success, mqtt.Connect(t, c, 5, "pub", mqtt.Clean).Post("t",
-				"later", 1, false))
+			require.Equal(t, packets.Success, mqtt.Connect(t, c, 5, "pub", mqtt.Clean).Publish(1, "t", "later"))
 			c.Kill(3)
 			serves(t, c, 4, 5)
 			sub = mqtt.Connect(t, c, 4, "sub", mqtt.Expiry(6000))

@@ -106,7 +106,7 @@ func TestTooOldNodeIsRefused(t *testing.T) {
 				c.StartAgain(node)
 				pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 				for _, p := range mqtt.Numbered(20) {
-					require.Equal(t, packets.Success, pub.Post("t", p, 1, false))
+					require.Equal(t, packets.Success, pub.Publish(1, "t", p))
 					time.Sleep(time.Second)
 				}
 				require.False(t, c.Node(node).Status().Serving)
@@ -116,7 +116,7 @@ func TestTooOldNodeIsRefused(t *testing.T) {
 				c.Upgrade(node, 1, 4)
 				c.Restart(node)
 				require.Equal(t, packets.Success, mqtt.Connect(t, c, node, "other",
-					mqtt.Clean).Post("t", "from there", 1, false))
+					mqtt.Clean).Publish(1, "t", "from there"))
 				for _, p := range append(mqtt.Numbered(20), "from there") {
 					require.Equal(t, p, string(sub.Receive().Payload))
 				}

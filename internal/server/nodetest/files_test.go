@@ -35,7 +35,7 @@ func TestClientsLeaveFilesForTheCluster(t *testing.T) {
 				}, m.args...)
 			}
 			var connected []*mqtttest.Client
-			var publishers []*programtest.Client
+			var publishers []*mqtttest.Client
 			for _, m := range members {
 				m.Await(t, "the limit of open files is low")
 				m.Await(t, started)
@@ -43,7 +43,7 @@ func TestClientsLeaveFilesForTheCluster(t *testing.T) {
 				connected = append(connected, overfill(t, m)...)
 			}
 			for i := range 40 { // more than two segments
-				publishers[i%nodes].Publish("big", 1, true, strings.Repeat("m", 1<<20))
+				publishers[i%nodes].PublishRetained(1, "big", strings.Repeat("m", 1<<20))
 			}
 			for _, c := range connected {
 				c.ExpectQuiet()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/packets"
 )
 
 var binary = programtest.Binary{Package: "../../../examples/cluster"}
@@ -103,16 +104,16 @@ func TestThreeProcessesAreOneBroker(t *testing.T) {
 			for i, m := range members {
 				// The same client connects to one node after another.
 				sub := programtest.Connect(t, m.tcp, "sub", false)
-				sub.Subscribe("a/+", 2)
+				sub.Subscribe(2, "a/+")
 				pub := programtest.Connect(t, members[(i+1)%3].tcp, "pub", false)
-				for qos := range byte(3) {
-					pub.Publish("a/b", qos, false, strconv.Itoa(int(qos)))
+				for qos := range packets.QoS(3) {
+					pub.Publish(qos, "a/b", strconv.Itoa(int(qos)))
 				}
-				for qos := range byte(3) {
-					require.Equal(t, qos, sub.Receive("a/b", strconv.Itoa(int(qos))).Qos())
+				for qos := range packets.QoS(3) {
+					require.Equal(t, qos, sub.ExpectPublish("a/b", strconv.Itoa(int(qos))).QoS)
 				}
-				pub.Close()
-				sub.Close()
+				pub.Disconnect()
+				sub.Disconnect()
 			}
 			for _, m := range members {
 				m.Interrupt(t)
@@ -128,9 +129,9 @@ func TestExpectedSize(t *testing.T) {
 	beginTogether(members)
 	startAll(t, members)
 	sub := programtest.Connect(t, members[0].tcp, "sub", false)
-	sub.Subscribe("a", 1)
-	programtest.Connect(t, members[2].tcp, "pub", false).Publish("a", 1, false, "x")
-	sub.Receive("a", "x")
+	sub.Subscribe(1, "a")
+	programtest.Connect(t, members[2].tcp, "pub", false).Publish(1, "a", "x")
+	sub.ExpectPublish("a", "x")
 	for _, m := range members {
 		m.Interrupt(t)
 	}
@@ -150,29 +151,29 @@ func TestOneProcessRestarts(t *testing.T) {
 			members := newMembers(t, 3, "-data-dir", t.TempDir())
 			startAll(t, members)
 			sub := programtest.Connect(t, members[1].tcp, "sub", true)
-			sub.Subscribe("a/#", 1)
-			sub.Close()
+			sub.Subscribe(1, "a/#")
+			sub.Disconnect()
 			home := programtest.Connect(t, members[0].tcp, "home", true)
-			home.Subscribe("home/#", 1)
-			home.Close()
+			home.Subscribe(1, "home/#")
+			home.Disconnect()
 			stop(t, members[0])
 
 			pub := programtest.Connect(t, members[2].tcp, "pub", false)
-			pub.Publish("a/meanwhile", 1, true, "kept")
+			pub.PublishRetained(1, "a/meanwhile", "kept")
 			members[0].start(t)
 			members[0].Await(t, started)
 			sub = programtest.Connect(t, members[0].tcp, "sub", true)
-			require.True(t, sub.SessionPresent)
-			sub.Receive("a/meanwhile", "kept")
+			require.True(t, sub.Ack.SessionPresent)
+			sub.ExpectPublish("a/meanwhile", "kept")
 			fresh := programtest.Connect(t, members[0].tcp, "fresh", false)
-			fresh.Subscribe("a/meanwhile", 0)
-			require.True(t, fresh.Receive("a/meanwhile", "kept").Retained())
-			pub.Publish("a/now", 1, false, "again")
-			sub.Receive("a/now", "again")
+			fresh.Subscribe(0, "a/meanwhile")
+			require.True(t, fresh.ExpectPublish("a/meanwhile", "kept").Retain)
+			pub.Publish(1, "a/now", "again")
+			sub.ExpectPublish("a/now", "again")
 			home = programtest.Connect(t, members[0].tcp, "home", true)
-			require.True(t, home.SessionPresent)
-			pub.Publish("home/now", 1, false, "again")
-			home.Receive("home/now", "again")
+			require.True(t, home.Ack.SessionPresent)
+			pub.Publish(1, "home/now", "again")
+			home.ExpectPublish("home/now", "again")
 		})
 	}
 }

@@ -30,22 +30,22 @@ func exchange(t *testing.T, from, to int) {
 	t.Helper()
 	walker := fmt.Sprintf("walker-%d-%d", from, to)
 	sub := programtest.Connect(t, to, walker, true)
-	sub.Subscribe("walk/#", 1)
+	sub.Subscribe(1, "walk/#")
 	pub := programtest.Connect(t, from, "talker", false)
-	pub.Publish("walk/on", 1, false, "hello")
-	sub.Receive("walk/on", "hello")
-	sub.Close()
-	pub.Publish("walk/later", 1, false, "kept")
+	pub.Publish(1, "walk/on", "hello")
+	sub.ExpectPublish("walk/on", "hello")
+	sub.Disconnect()
+	pub.Publish(1, "walk/later", "kept")
 	moved := programtest.Connect(t, from, walker, true)
-	require.True(t, moved.SessionPresent)
-	m := moved.Next()
-	if m.Topic() == "walk/on" { // sub was closed before it had acknowledged the message
-		require.True(t, m.Duplicate())
-		m = moved.Next()
+	require.True(t, moved.Ack.SessionPresent)
+	m := moved.NextPublish()
+	if m.TopicName == "walk/on" { // sub was closed before it had acknowledged the message
+		require.True(t, m.Dup)
+		m = moved.NextPublish()
 	}
-	require.Equal(t, "walk/later kept", m.Topic()+" "+string(m.Payload()))
-	moved.Close()
-	pub.Close()
+	require.Equal(t, "walk/later kept", m.TopicName+" "+string(m.Payload))
+	moved.Disconnect()
+	pub.Disconnect()
 }
 
 // The commands of comqtt's README work as docs/from-comqtt.md shows them, with other ports: three

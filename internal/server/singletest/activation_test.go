@@ -35,10 +35,10 @@ func TestSocketActivation(t *testing.T) {
 	p.Await(t, started)
 	port := l.Addr().(*net.TCPAddr).Port
 	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://127.0.0.1:%d", port), "c", false)
-	client.Subscribe("a", 1)
-	client.Publish("a", 1, false, "m")
-	client.Receive("a", "m")
-	client.Close()
+	client.Subscribe(1, "a")
+	client.Publish(1, "a", "m")
+	client.ExpectPublish("a", "m")
+	client.Disconnect()
 	for _, line := range p.Lines() {
 		require.NotContains(t, line, ":1883", "the default listener was opened, too")
 	}

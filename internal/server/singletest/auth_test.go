@@ -64,10 +64,10 @@ func TestUserWhoIsRemovedFromRedisIsDisconnected(t *testing.T) {
 	p.Await(t, started)
 	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://zhangsan:321654@127.0.0.1:%d", port),
 		"client", false)
-	require.Never(t, func() bool { return !client.IsConnected() }, time.Second, 50*time.Millisecond)
+	require.Never(t, func() bool { return !client.Connected() }, time.Second, 50*time.Millisecond)
 	_, err = server.Redis("HDEL", "comqtt-auth", "zhangsan")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return !client.IsConnected() }, time.Minute,
+	require.Eventually(t, func() bool { return !client.Connected() }, time.Minute,
 		50*time.Millisecond)
 	p.Interrupt(t)
 }
@@ -102,15 +102,15 @@ func TestFilesOfMosquitto(t *testing.T) {
 	require.Error(t, connectAs(port, "ann", "wrong"))
 	login := url.UserPassword("ann", "päss word")
 	ann := programtest.ConnectURL(t, fmt.Sprint("tcp://", login, "@127.0.0.1:", port), "a", false)
-	ann.Subscribe("#", 1)
+	ann.Subscribe(1, "#")
 	guest := programtest.Connect(t, port, "guest", false)
-	guest.Publish("home/door", 1, false, "guest")
-	ann.Publish("news/today", 1, false, "ann")
-	ann.Publish("home/door", 1, false, "ann")
-	ann.Receive("home/door", "ann")
+	guest.Publish(1, "home/door", "guest")
+	ann.Publish(1, "news/today", "ann")
+	ann.Publish(1, "home/door", "ann")
+	ann.ExpectPublish("home/door", "ann")
 
 	write(t, users, strings.Replace(string(hashes), "ann:", "anna:", 1))
-	require.Eventually(t, func() bool { return !ann.IsConnected() }, wait, tick)
+	require.Eventually(t, func() bool { return !ann.Connected() }, wait, tick)
 	p.Interrupt(t)
 
 	// Without a password_file, clients have the rights of the name that they give.
@@ -118,10 +118,10 @@ func TestFilesOfMosquitto(t *testing.T) {
 		"-acl-file", rules)
 	p.Await(t, started)
 	ann = programtest.ConnectURL(t, fmt.Sprint("tcp://ann:any@127.0.0.1:", port), "a", false)
-	ann.Subscribe("#", 1)
-	ann.Publish("news/today", 1, false, "ann")
-	ann.Publish("home/door", 1, false, "ann")
-	ann.Receive("home/door", "ann")
+	ann.Subscribe(1, "#")
+	ann.Publish(1, "news/today", "ann")
+	ann.Publish(1, "home/door", "ann")
+	ann.ExpectPublish("home/door", "ann")
 	p.Interrupt(t)
 
 	for says, args := range map[string][]string{
@@ -214,9 +214,9 @@ func TestHTTPServiceThatRefusesAConnectedClient(t *testing.T) {
 	p.Await(t, started)
 	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://ann:x@127.0.0.1:%d", ports[0]),
 		"client", false)
-	require.Never(t, func() bool { return !client.IsConnected() }, time.Second, tick)
+	require.Never(t, func() bool { return !client.Connected() }, time.Second, tick)
 	refused.Store(true)
-	require.Eventually(t, func() bool { return !client.IsConnected() }, wait, tick)
+	require.Eventually(t, func() bool { return !client.Connected() }, wait, tick)
 	a, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", ports[1]))
 	require.NoError(t, err)
 	defer func() { _ = a.Body.Close() }()

@@ -35,27 +35,27 @@ func TestDataOutlivesARestart(t *testing.T) {
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	sub := programtest.Connect(t, port, "sub", true)
-	require.False(t, sub.SessionPresent)
-	sub.Subscribe("queued/#", 1)
-	sub.Close()
+	require.False(t, sub.Ack.SessionPresent)
+	sub.Subscribe(1, "queued/#")
+	sub.Disconnect()
 	pub := programtest.Connect(t, port, "pub", false)
-	pub.Publish("kept", 1, true, "retained")
+	pub.PublishRetained(1, "kept", "retained")
 	for i := range 10 {
-		pub.Publish("queued/a", 1, false, strconv.Itoa(i))
+		pub.Publish(1, "queued/a", strconv.Itoa(i))
 	}
-	pub.Close()
+	pub.Disconnect()
 	p.Interrupt(t)
 
 	p = single.Start(t, args...)
 	p.Await(t, started)
 	sub = programtest.Connect(t, port, "sub", true)
-	require.True(t, sub.SessionPresent)
+	require.True(t, sub.Ack.SessionPresent)
 	for i := range 10 {
-		sub.Receive("queued/a", strconv.Itoa(i))
+		sub.ExpectPublish("queued/a", strconv.Itoa(i))
 	}
 	fresh := programtest.Connect(t, port, "fresh", false)
-	fresh.Subscribe("kept", 1)
-	require.True(t, fresh.Receive("kept", "retained").Retained())
+	fresh.Subscribe(1, "kept")
+	require.True(t, fresh.ExpectPublish("kept", "retained").Retain)
 	p.Interrupt(t)
 }
 
@@ -65,14 +65,14 @@ func TestDataOutlivesSIGKILL(t *testing.T) {
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	pub := programtest.Connect(t, port, "pub", false)
-	pub.Publish("kept", 1, true, "acknowledged")
+	pub.PublishRetained(1, "kept", "acknowledged")
 	p.Kill()
 
 	p = single.Start(t, args...)
 	p.Await(t, started)
 	sub := programtest.Connect(t, port, "sub", false)
-	sub.Subscribe("kept", 1)
-	sub.Receive("kept", "acknowledged")
+	sub.Subscribe(1, "kept")
+	sub.ExpectPublish("kept", "acknowledged")
 }
 
 // A will is published once although the broker was killed.
@@ -82,11 +82,11 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	watch := programtest.Connect(t, port, "watch", true)
-	watch.Subscribe("w/#", 1)
+	watch.Subscribe(1, "w/#")
 	for _, id := range []string{"a", "b"} {
 		programtest.ConnectWithWill(t, port, id, id == "a", "w/"+id, "will of "+id)
 	}
-	watch.Publish("nowhere", 1, true, "stored behind the wills")
+	watch.PublishRetained(1, "nowhere", "stored behind the wills")
 	p.Kill()
 
 	p = single.Start(t, args...)
@@ -94,23 +94,23 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 	watch = programtest.Connect(t, port, "watch", true)
 	var wills []string // in any order
 	for range 2 {
-		m := watch.Next()
-		wills = append(wills, m.Topic()+" "+string(m.Payload()))
+		m := watch.NextPublish()
+		wills = append(wills, m.TopicName+" "+string(m.Payload))
 	}
 	require.ElementsMatch(t, []string{"w/a will of a", "w/b will of b"}, wills)
-	watch.Publish("w/end", 1, false, "first")
-	watch.Receive("w/end", "first")
-	watch.Publish("nowhere", 1, true, "kept after the acknowledgements")
+	watch.Publish(1, "w/end", "first")
+	watch.ExpectPublish("w/end", "first")
+	watch.PublishRetained(1, "nowhere", "kept after the acknowledgements")
 	p.Kill()
 
 	p = single.Start(t, args...)
 	p.Await(t, started)
 	watch = programtest.Connect(t, port, "watch", true)
-	watch.Publish("w/end", 1, false, "second")
-	m := watch.Next()
-	for ; m.Duplicate(); m = watch.Next() { // its acknowledgement was lost with the process
+	watch.Publish(1, "w/end", "second")
+	m := watch.NextPublish()
+	for ; m.Dup; m = watch.NextPublish() { // its acknowledgement was lost with the process
 	}
-	require.Equal(t, "second", string(m.Payload()), "no will was published again")
+	require.Equal(t, "second", string(m.Payload), "no will was published again")
 	p.Interrupt(t)
 }
 
@@ -128,9 +128,9 @@ func TestListensOnLoopbackAndSaysSo(t *testing.T) {
 	require.Contains(t, said, fmt.Sprintf("mosquitto_sub -h 127.0.0.1 -p %d", ports[0]))
 
 	ws := programtest.ConnectURL(t, fmt.Sprintf("ws://127.0.0.1:%d/mqtt", ports[1]), "ws", false)
-	ws.Subscribe("a", 0)
-	programtest.Connect(t, ports[0], "tcp", false).Publish("a", 0, false, "x")
-	ws.Receive("a", "x")
+	ws.Subscribe(0, "a")
+	programtest.Connect(t, ports[0], "tcp", false).Publish(0, "a", "x")
+	ws.ExpectPublish("a", "x")
 	p.Interrupt(t)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
@@ -69,9 +70,9 @@ func TestReloadWithoutDisconnecting(t *testing.T) {
 	require.False(t, third.MaySubscribe("b"), "the new limit does not hold")
 	fourth := programtest.ConnectURL(t, fmt.Sprintf("ws://127.0.0.1:%d/mqtt", p[3]), "fourth", false)
 	require.Error(t, connectAs(p[2], "fifth", ""), "the new limit does not hold")
-	for _, c := range []*programtest.Client{first, second, fourth} {
-		c.Publish("a", 1, false, "still here")
-		third.Receive("a", "still here")
+	for _, c := range []*mqtttest.Client{first, second, fourth} {
+		c.Publish(1, "a", "still here")
+		third.ExpectPublish("a", "still here")
 	}
 	c, err := tls.Dial("tcp", fmt.Sprint("127.0.0.1:", p[4]), &tls.Config{InsecureSkipVerify: true})
 	require.NoError(t, err)

@@ -58,12 +58,12 @@ func requireRules(t *testing.T, datasource, path, published, subscribed string) 
 		require.Equal(t, may, reader.MaySubscribe(filter), filter)
 	}
 	writer := programtest.ConnectURL(t, url, "writer", false)
-	writer.Publish("both/denied", 1, false, "denied")
-	writer.Publish(subscribed, 1, false, "denied")
-	writer.Publish("both/1", 1, false, "both")
-	reader.Receive("both/1", "both")
-	writer.Close()
-	reader.Close()
+	writer.Publish(1, "both/denied", "denied")
+	writer.Publish(1, subscribed, "denied")
+	writer.Publish(1, "both/1", "both")
+	reader.ExpectPublish("both/1", "both")
+	writer.Disconnect()
+	reader.Disconnect()
 	p.Interrupt(t)
 }
 

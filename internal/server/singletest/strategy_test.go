@@ -15,13 +15,13 @@ func TestSharedStrategy(t *testing.T) {
 		"-shared-strategy", "sticky")
 	p.Await(t, started)
 	first, pub := programtest.Connect(t, port, "a", false), programtest.Connect(t, port, "pub", false)
-	first.Subscribe("$share/g/t", 1)
+	first.Subscribe(1, "$share/g/t")
 	for i := range 6 {
 		if i == 1 {
-			programtest.Connect(t, port, "b", false).Subscribe("$share/g/t", 1)
+			programtest.Connect(t, port, "b", false).Subscribe(1, "$share/g/t")
 		}
-		pub.Publish("t", 1, false, fmt.Sprint(i))
-		first.Receive("t", fmt.Sprint(i))
+		pub.Publish(1, "t", fmt.Sprint(i))
+		first.ExpectPublish("t", fmt.Sprint(i))
 	}
 	p.Interrupt(t)
 }

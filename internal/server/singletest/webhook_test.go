@@ -69,10 +69,10 @@ func TestWebhook(t *testing.T) {
 	running.Await(t, started)
 	running.Await(t, "the bridge has taken over its session")
 	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://127.0.0.1:%d", p[0]), "dev", false)
-	client.Publish("sensors/1", 1, false, "a")
-	client.Publish("other", 1, false, "not concerned")
+	client.Publish(1, "sensors/1", "a")
+	client.Publish(1, "other", "not concerned")
 	running.Await(t, "does not accept requests")
-	client.Close()
+	client.Disconnect()
 	running.Interrupt(t)
 
 	running = single.StartIn(t, dir, env, "-conf", conf)

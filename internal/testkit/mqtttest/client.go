@@ -16,8 +16,11 @@ import (
 // Client is a connection to a broker. It must be used on one goroutine at a time. Create one with
 // New.
 type Client struct {
+	T       testing.TB
 	Conn    net.Conn
 	Version packets.Version
+	// Ack is the CONNACK, once Connect or TryConnect has returned.
+	Ack *packets.ConnAck
 	// Timeout is the time limit of each call. New sets it to 5 seconds.
 	Timeout time.Duration
 	// Manual turns off the automatic responses to PUBLISH, PUBREC and PUBREL. Expect returns a
@@ -27,7 +30,6 @@ type Client struct {
 	// means no limit.
 	MaxPacket int
 
-	t      testing.TB
 	buf    []byte
 	stash  []*packets.Publish // received while another packet was expected
 	lastID uint16
@@ -36,27 +38,27 @@ type Client struct {
 
 // New returns a Client for conn, which is closed at the end of the test.
 func New(t testing.TB, conn net.Conn, v packets.Version) *Client {
-	c := &Client{Conn: conn, Version: v, Timeout: 5 * time.Second, t: t, name: "client"}
+	c := &Client{Conn: conn, Version: v, Timeout: 5 * time.Second, T: t, name: "client"}
 	t.Cleanup(func() { _ = conn.Close() })
 	return c
 }
 
 // Close closes the connection without a DISCONNECT.
 func (c *Client) Close() {
-	c.t.Helper()
+	c.T.Helper()
 	if err := c.Conn.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 		c.fatalf("close: %v", err)
 	}
 }
 
 func (c *Client) fatalf(format string, args ...any) {
-	c.t.Helper()
-	c.t.Fatalf("%s (%v): %s", c.name, c.Version, fmt.Sprintf(format, args...))
+	c.T.Helper()
+	c.T.Fatalf("%s (%v): %s", c.name, c.Version, fmt.Sprintf(format, args...))
 }
 
 // Send sends a packet.
 func (c *Client) Send(p packets.Packet) {
-	c.t.Helper()
+	c.T.Helper()
 	b, err := packets.Append(nil, p, c.Version)
 	if err != nil {
 		c.fatalf("encode %v: %v", p.Type(), err)
@@ -66,7 +68,7 @@ func (c *Client) Send(p packets.Packet) {
 
 // SendRaw sends bytes.
 func (c *Client) SendRaw(b []byte) {
-	c.t.Helper()
+	c.T.Helper()
 	if err := c.TrySend(b); err != nil {
 		c.fatalf("send: %v", err)
 	}
@@ -83,10 +85,11 @@ func (c *Client) TrySend(b []byte) error {
 }
 
 // errNothing means that nothing has arrived in time.
-var errNothing = errors.New("nothing came in time")
+var errNothing = fmt.Errorf("nothing came in time: %w", os.ErrDeadlineExceeded)
 
-// read returns the next packet of any type.
-func (c *Client) read(limit time.Duration) (packets.Packet, error) {
+// Read returns the next packet that arrives within the limit, and does not answer it. If none does,
+// the error is os.ErrDeadlineExceeded.
+func (c *Client) Read(limit time.Duration) (packets.Packet, error) {
 	if err := c.Conn.SetReadDeadline(time.Now().Add(limit)); err != nil {
 		return nil, err
 	}
@@ -137,7 +140,7 @@ func (c *Client) parse() (packets.Packet, error) {
 // next returns the next packet, after it has sent the automatic responses.
 func (c *Client) next(limit time.Duration) (packets.Packet, error) {
 	for {
-		p, err := c.read(limit)
+		p, err := c.Read(limit)
 		if err != nil || c.Manual {
 			return p, err
 		}
@@ -160,7 +163,7 @@ func (c *Client) next(limit time.Duration) (packets.Packet, error) {
 
 // Next returns the next packet of any type.
 func (c *Client) Next() packets.Packet {
-	c.t.Helper()
+	c.T.Helper()
 	if len(c.stash) > 0 {
 		return c.nextPublish()
 	}
@@ -187,7 +190,7 @@ func (c *Client) TryNext() (packets.Packet, error) {
 // Expect returns the next packet, which must be of type t. PUBLISH packets that come before
 // it are kept for ExpectPublish.
 func (c *Client) Expect(t packets.Type) packets.Packet {
-	c.t.Helper()
+	c.T.Helper()
 	if t == packets.TypePublish {
 		return c.nextPublish()
 	}
@@ -209,13 +212,13 @@ func (c *Client) Expect(t packets.Type) packets.Packet {
 
 // Expect returns the next packet of c, which must be a P.
 func Expect[P packets.Packet](c *Client) P {
-	c.t.Helper()
+	c.T.Helper()
 	var p P
 	return c.Expect(p.Type()).(P)
 }
 
 func (c *Client) nextPublish() *packets.Publish {
-	c.t.Helper()
+	c.T.Helper()
 	if len(c.stash) > 0 {
 		p := c.stash[0]
 		c.stash = c.stash[1:]
@@ -234,7 +237,7 @@ func (c *Client) nextPublish() *packets.Publish {
 
 // ExpectPublish returns the next PUBLISH, which must have this topic and this payload.
 func (c *Client) ExpectPublish(topic, payload string) *packets.Publish {
-	c.t.Helper()
+	c.T.Helper()
 	p := c.nextPublish()
 	if p.TopicName != topic || string(p.Payload) != payload {
 		c.fatalf("awaiting PUBLISH of %q to %q, got %q to %q (%+v)", shorten(payload), topic,
@@ -252,8 +255,8 @@ func shorten(s string) string {
 
 // ExpectClosed waits for the broker to close the connection. Nothing may come before that.
 func (c *Client) ExpectClosed() {
-	c.t.Helper()
-	p, err := c.read(c.Timeout)
+	c.T.Helper()
+	p, err := c.Read(c.Timeout)
 	switch {
 	case err == nil:
 		c.fatalf("awaiting the end, got %+v", p)
@@ -271,7 +274,7 @@ func closed(err error) bool {
 // ExpectDisconnect waits for the broker to end the connection: in v5 with a DISCONNECT that
 // carries code. It returns that.
 func (c *Client) ExpectDisconnect(code packets.ReasonCode) *packets.Disconnect {
-	c.t.Helper()
+	c.T.Helper()
 	var d *packets.Disconnect
 	if c.Version == packets.V5 {
 		d = Expect[*packets.Disconnect](c)
@@ -287,11 +290,11 @@ func (c *Client) ExpectDisconnect(code packets.ReasonCode) *packets.Disconnect {
 // ExpectNothing holds that nothing comes for d. Use it where time is virtual; otherwise see
 // ExpectQuiet.
 func (c *Client) ExpectNothing(d time.Duration) {
-	c.t.Helper()
+	c.T.Helper()
 	if len(c.stash) > 0 {
 		c.fatalf("awaiting nothing, got %+v", c.stash[0])
 	}
-	p, err := c.read(d)
+	p, err := c.Read(d)
 	if err == nil {
 		c.fatalf("awaiting nothing, got %+v", p)
 	}
@@ -303,7 +306,7 @@ func (c *Client) ExpectNothing(d time.Duration) {
 // ExpectQuiet holds that nothing was sent up to now, by means of a PINGREQ: what the broker
 // had for this client when it answers would have come before.
 func (c *Client) ExpectQuiet() {
-	c.t.Helper()
+	c.T.Helper()
 	c.Send(&packets.PingReq{})
 	c.Expect(packets.TypePingResp)
 	if len(c.stash) > 0 {

@@ -9,7 +9,7 @@ import (
 
 // ExpectBytes fails the test unless exactly these bytes are received next, within the time limit.
 func (c *Client) ExpectBytes(want ...byte) {
-	c.t.Helper()
+	c.T.Helper()
 	c.readWhile(func() bool { return len(c.buf) < len(want) && bytes.HasPrefix(want, c.buf) }, want)
 	n := min(len(c.buf), len(want))
 	if !bytes.Equal(c.buf[:n], want) {
@@ -20,7 +20,7 @@ func (c *Client) ExpectBytes(want ...byte) {
 
 // TakeBytes returns the next n bytes.
 func (c *Client) TakeBytes(n int) []byte {
-	c.t.Helper()
+	c.T.Helper()
 	c.readWhile(func() bool { return len(c.buf) < n }, nil)
 	b := c.buf[:n:n]
 	c.buf = append([]byte(nil), c.buf[n:]...)
@@ -29,7 +29,7 @@ func (c *Client) TakeBytes(n int) []byte {
 
 // readWhile reads more bytes as long as wanted returns true.
 func (c *Client) readWhile(wanted func() bool, awaiting []byte) {
-	c.t.Helper()
+	c.T.Helper()
 	if err := c.Conn.SetReadDeadline(time.Now().Add(c.Timeout)); err != nil {
 		c.fatalf("awaiting bytes: %v", err)
 	}

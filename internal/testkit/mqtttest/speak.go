@@ -5,7 +5,7 @@ import "github.com/shoalmq/shoal/packets"
 // Connect sends a CONNECT and returns the CONNACK. It fails the test if the broker refuses the
 // client.
 func (c *Client) Connect(p *packets.Connect) *packets.ConnAck {
-	c.t.Helper()
+	c.T.Helper()
 	ack := c.TryConnect(p)
 	if ack.ReasonCode != packets.Success {
 		c.fatalf("CONNACK with %v (%q)", ack.ReasonCode, ack.Properties.ReasonString.Value)
@@ -16,7 +16,7 @@ func (c *Client) Connect(p *packets.Connect) *packets.ConnAck {
 // TryConnect sends a CONNECT and returns the CONNACK, which must be the first packet
 // [MQTT-3.2.0-1].
 func (c *Client) TryConnect(p *packets.Connect) *packets.ConnAck {
-	c.t.Helper()
+	c.T.Helper()
 	if p.ClientID != "" {
 		c.name = p.ClientID
 	}
@@ -27,22 +27,23 @@ func (c *Client) TryConnect(p *packets.Connect) *packets.ConnAck {
 	if !ok {
 		c.fatalf("awaiting CONNACK, got %+v", first)
 	}
+	c.Ack = ack
 	return ack
 }
 
 // Disconnect sends a DISCONNECT and waits until the broker has closed the connection. It ignores
 // messages that arrive before that.
 func (c *Client) Disconnect() {
-	c.t.Helper()
+	c.T.Helper()
 	c.DisconnectWith(&packets.Disconnect{})
 }
 
 // DisconnectWith is Disconnect with the given packet.
 func (c *Client) DisconnectWith(p *packets.Disconnect) {
-	c.t.Helper()
+	c.T.Helper()
 	c.Send(p)
 	for {
-		p, err := c.read(c.Timeout)
+		p, err := c.Read(c.Timeout)
 		if err != nil && closed(err) {
 			break
 		}
@@ -68,7 +69,7 @@ func (c *Client) ID() uint16 {
 
 // Subscribe subscribes to filters, and fails the test unless all of them are granted with qos.
 func (c *Client) Subscribe(qos packets.QoS, filters ...string) {
-	c.t.Helper()
+	c.T.Helper()
 	p := new(packets.Subscribe)
 	for _, f := range filters {
 		p.Subscriptions = append(p.Subscriptions, packets.Subscription{TopicFilter: f, QoS: qos})
@@ -80,9 +81,16 @@ func (c *Client) Subscribe(qos packets.QoS, filters ...string) {
 	}
 }
 
+// MaySubscribe subscribes with QoS 1, and reports whether the broker has accepted that.
+func (c *Client) MaySubscribe(filter string) bool {
+	c.T.Helper()
+	p := &packets.Subscribe{Subscriptions: []packets.Subscription{{TopicFilter: filter, QoS: 1}}}
+	return !c.SubscribeWith(p).ReasonCodes[0].IsError()
+}
+
 // SubscribeWith sends p with a new packet identifier and returns the SUBACK.
 func (c *Client) SubscribeWith(p *packets.Subscribe) *packets.SubAck {
-	c.t.Helper()
+	c.T.Helper()
 	p.PacketID = c.ID()
 	c.Send(p)
 	ack := Expect[*packets.SubAck](c)
@@ -94,7 +102,7 @@ func (c *Client) SubscribeWith(p *packets.Subscribe) *packets.SubAck {
 
 // Unsubscribe sends an UNSUBSCRIBE and returns the reason codes, which are nil in MQTT 3.
 func (c *Client) Unsubscribe(filters ...string) []packets.ReasonCode {
-	c.t.Helper()
+	c.T.Helper()
 	id := c.ID()
 	c.Send(&packets.Unsubscribe{PacketID: id, TopicFilters: filters})
 	ack := Expect[*packets.UnsubAck](c)
@@ -107,13 +115,20 @@ func (c *Client) Unsubscribe(filters ...string) []packets.ReasonCode {
 // Publish publishes a message and completes the exchange of its QoS. It returns the reason code of
 // the PUBACK or PUBREC.
 func (c *Client) Publish(qos packets.QoS, topic, payload string) packets.ReasonCode {
-	c.t.Helper()
+	c.T.Helper()
 	return c.PublishWith(&packets.Publish{QoS: qos, TopicName: topic, Payload: []byte(payload)})
+}
+
+// PublishRetained is Publish with RETAIN.
+func (c *Client) PublishRetained(qos packets.QoS, topic, payload string) packets.ReasonCode {
+	c.T.Helper()
+	return c.PublishWith(
+		&packets.Publish{QoS: qos, TopicName: topic, Payload: []byte(payload), Retain: true})
 }
 
 // PublishWith is Publish for p. It sets the packet identifier.
 func (c *Client) PublishWith(p *packets.Publish) packets.ReasonCode {
-	c.t.Helper()
+	c.T.Helper()
 	c.PublishAsync(p)
 	return c.Published(p)
 }
@@ -121,7 +136,7 @@ func (c *Client) PublishWith(p *packets.Publish) packets.ReasonCode {
 // PublishAsync sends p with a new packet identifier and does not wait for a response; see
 // Published.
 func (c *Client) PublishAsync(p *packets.Publish) {
-	c.t.Helper()
+	c.T.Helper()
 	if p.QoS > 0 {
 		p.PacketID = c.ID()
 	}
@@ -130,7 +145,7 @@ func (c *Client) PublishAsync(p *packets.Publish) {
 
 // Published completes the exchange of p, like Publish.
 func (c *Client) Published(p *packets.Publish) packets.ReasonCode {
-	c.t.Helper()
+	c.T.Helper()
 	switch p.QoS {
 	case 1:
 		ack := Expect[*packets.PubAck](c)
@@ -159,15 +174,28 @@ func (c *Client) Published(p *packets.Publish) packets.ReasonCode {
 // Quiesce sends a PINGREQ and waits for the PINGRESP. The broker has then handled everything that
 // was sent before. PUBLISH packets that arrive in the meantime are kept for ExpectPublish.
 func (c *Client) Quiesce() {
-	c.t.Helper()
+	c.T.Helper()
 	c.Send(&packets.PingReq{})
 	c.Expect(packets.TypePingResp)
+}
+
+// Connected reports whether the broker answers a PINGREQ. It discards what arrives before that. It
+// never fails the test, so that a condition of require.Eventually may call it.
+func (c *Client) Connected() bool {
+	err := c.TrySend([]byte{byte(packets.TypePingReq) << 4, 0})
+	for err == nil {
+		var p packets.Packet
+		if p, err = c.Read(c.Timeout); err == nil && p.Type() == packets.TypePingResp {
+			return true
+		}
+	}
+	return false
 }
 
 // TakenOver reports whether another connection has taken over the session, in which case the broker
 // has sent a DISCONNECT with this reason, or sends it in response to a PINGREQ.
 func (c *Client) TakenOver() bool {
-	c.t.Helper()
+	c.T.Helper()
 	b, err := packets.Append(nil, &packets.PingReq{}, c.Version)
 	if err != nil {
 		c.fatalf("encode PINGREQ: %v", err)

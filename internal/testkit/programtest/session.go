@@ -11,25 +11,25 @@ import (
 func PrepareSession(t *testing.T, subscribeAt, publishAt int) {
 	t.Helper()
 	sub := Connect(t, subscribeAt, "sub", true)
-	sub.Subscribe("queued", 1)
-	sub.Close()
+	sub.Subscribe(1, "queued")
+	sub.Disconnect()
 	pub := Connect(t, publishAt, "pub", false)
-	pub.Publish("kept", 1, true, "retained")
+	pub.PublishRetained(1, "kept", "retained")
 	for i := range 10 {
-		pub.Publish("queued", 1, false, strconv.Itoa(i))
+		pub.Publish(1, "queued", strconv.Itoa(i))
 	}
-	pub.Close()
+	pub.Disconnect()
 }
 
 // RequireSession checks that everything from PrepareSession is still there.
 func RequireSession(t *testing.T, resumeAt, subscribeAt int) {
 	t.Helper()
 	fresh := Connect(t, subscribeAt, "fresh", false)
-	fresh.Subscribe("kept", 1)
-	require.True(t, fresh.Receive("kept", "retained").Retained())
+	fresh.Subscribe(1, "kept")
+	require.True(t, fresh.ExpectPublish("kept", "retained").Retain)
 	sub := Connect(t, resumeAt, "sub", true)
-	require.True(t, sub.SessionPresent, "the session is gone")
+	require.True(t, sub.Ack.SessionPresent, "the session is gone")
 	for i := range 10 {
-		sub.Receive("queued", strconv.Itoa(i))
+		sub.ExpectPublish("queued", strconv.Itoa(i))
 	}
 }
