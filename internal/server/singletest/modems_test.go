@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -157,8 +158,10 @@ func largestRecord(t *testing.T, port int, flags string) (largest int) {
 	require.NoError(t, err)
 	require.NoError(t, server.SetDeadline(time.Now().Add(time.Minute)))
 	go func() { _, _ = io.Copy(server, client) }()
-	_, err = io.Copy(io.MultiWriter(&records, client), server)
-	require.NoError(t, err)
+	// The end is a reset if OpenSSL answers the server's close_notify before the server has closed.
+	if _, err = io.Copy(io.MultiWriter(&records, client), server); err != nil {
+		require.ErrorIs(t, err, syscall.ECONNRESET)
+	}
 	require.NoError(t, cmd.Wait())
 	_, _ = client.Close(), server.Close()
 	require.True(t, strings.HasSuffix(got.String(), messages), "%d bytes", got.Len())
