@@ -36,7 +36,8 @@ func (b *Binary) Path(t testing.TB) string {
 			return
 		}
 		b.path = filepath.Join(b.dir, "program")
-		args := []string{"build", "-o", b.path}
+		// Without the information for a debugger, linking takes a fraction of the time.
+		args := []string{"build", "-ldflags=-s -w", "-o", b.path}
 		if raceEnabled {
 			args = append(args, "-race")
 		}

@@ -34,6 +34,7 @@ import (
 // goroutine, which is what a listener of the program gets.
 func TestBehaviourOnTheOtherPath(t *testing.T) {
 	t.Parallel()
+	longtest.Only(t, "it repeats all cases")
 	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
 		body func(*testing.T, behaviourtest.Env),
 	) {

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/behaviourtest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 var update = flag.Bool("update", false, "write the last column of the tables")
@@ -227,8 +228,8 @@ func constrained(f *ast.File) bool {
 	return false
 }
 
-// TestNamedTestsRun runs the tests that the tables name in addition to the cases. Each of them must
-// exist and pass, and must not be skipped.
+// TestNamedTestsRun checks that the tests exist that the tables name in addition to the cases. As a
+// long test it runs them too: each must pass, and must not be skipped.
 func TestNamedTestsRun(t *testing.T) {
 	byPackage := make(map[string][]string)
 	for _, s := range specifications {
@@ -252,6 +253,9 @@ func TestNamedTestsRun(t *testing.T) {
 		for _, name := range names {
 			require.Contains(t, exist, name, "of package %s", pkg)
 		}
+		if !longtest.Enabled(t) {
+			continue
+		}
 		passed := run(t, dir, names)
 		for _, name := range names {
 			require.Contains(t, passed, name, "of package %s does not pass, or does not run", pkg)
@@ -271,6 +275,7 @@ func run(t *testing.T, dir string, names []string) (passed []string) {
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-run",
 		"^("+strings.Join(names, "|")+")$", dir)
 	cmd.Dir = filepath.Join("..", "..", "..")
+	cmd.Env = append(cmd.Environ(), "SHOAL_TEST_LONG=") // as the quick tests run them
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
