@@ -55,7 +55,6 @@ type database struct {
 	tableBytes atomic.Int64 // the size of the tables, without the files of values
 	room       atomic.Int64 // of the reserve, a moment ago
 	reclaiming atomic.Bool
-	damaged    atomic.Bool // a read has found damage
 }
 
 // memTableSize returns how much pebble collects in memory. It keeps up to four logs of that size.
@@ -73,8 +72,14 @@ func (d *database) options() *pebble.Options {
 		MaxOpenFiles: 74, MaxManifestFileSize: d.memTable / 4,
 		// Merging can take seconds, during which Commits must not stop.
 		L0CompactionThreshold: 8, L0StopWritesThreshold: 200,
-		// By default damage ends the process. The call that has found it returns it.
-		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
+		EventListener: &pebble.EventListener{
+			// By default damage ends the process. The call that has found it returns it.
+			DataCorruption: func(pebble.DataCorruptionInfo) {},
+			BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) {
+				name := info.Input.DiskFileNum.String() + valuesSuffix
+				d.fs.rewriting.Store(new(filepath.Join(d.dir, name)))
+			},
+		},
 	}
 	o.Levels[0].BlockSize = 8 << 10
 	// Uncompressed, a backlog takes the space that the broker expects.
@@ -174,7 +179,8 @@ func (d *database) hasRoomToOpen() bool { return d.fs.reserve.Ensure(3*d.memTabl
 
 // asDamage marks an error of pebble as damage, unless the system has caused it.
 func asDamage(err error) error {
-	if err == nil || errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
+	if err == nil || errors.Is(err, ErrDamaged) ||
+		errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return fmt.Errorf("%w: %w; %s", ErrDamaged, err, advice)
@@ -237,7 +243,7 @@ func (d *database) read(space, from []byte, fn func(key, value []byte) bool) err
 		return err == nil && fn(it.Key()[len(prefix):], value)
 	})
 	if errors.Is(err, ErrDamaged) {
-		d.damaged.Store(true)
+		d.fs.damaged.Store(true)
 	}
 	return err
 }
@@ -249,7 +255,7 @@ func each(db *pebble.DB, from, end []byte, fn func(it *pebble.Iterator) bool) (e
 		return err
 	}
 	defer func() {
-		r := recover() // pebble panics while it reports a damaged file of values
+		r := recover() // see values.go
 		if err = asDamage(it.Close()); r != nil {
 			err = asDamage(fmt.Errorf("a value cannot be read: %v", r))
 		}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -31,6 +32,9 @@ type fileSystem struct {
 	// failed is cancelled, with the cause, when pebble cannot go on.
 	failed context.Context //nolint:containedctx // it is the state of the database
 	fail   context.CancelCauseFunc
+
+	damaged   atomic.Bool            // a read has found damage
+	rewriting atomic.Pointer[string] // the file of values that pebble last began to rewrite
 
 	mu        sync.RWMutex // held for reading during each change of the disk
 	abandoned bool
@@ -69,7 +73,7 @@ type use struct {
 }
 
 func useOf(name string, category vfs.DiskWriteCategory) use {
-	table := strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
+	table := strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, valuesSuffix)
 	return use{table, !table || strings.Contains(string(category), "flush")}
 }
 
@@ -107,6 +111,11 @@ func (f *fileSystem) open(u use, fn func() (vfs.File, error)) (vfs.File, error) 
 }
 
 func (f *fileSystem) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if c == rewriteCategory {
+		if err := f.checkRewrite(); err != nil {
+			return nil, err
+		}
+	}
 	return f.open(useOf(name, c), func() (vfs.File, error) { return f.FS.Create(name, c) })
 }
 

@@ -34,7 +34,7 @@ func (d *database) valuePolicy() pebble.ValueSeparationPolicy {
 	if d.isShort() {
 		p.TargetGarbageRatio = 0.1
 	}
-	if d.damaged.Load() { // pebble would end the process when it came to the damaged file
+	if d.fs.damaged.Load() { // pebble would try the damaged file again and again
 		p.MaxBlobReferenceDepth, p.TargetGarbageRatio = math.MaxInt32, 1
 	}
 	return p

@@ -231,6 +231,8 @@ func TestDiskThatStaysFull(t *testing.T) {
 	path := filepath.Join(disk.Dir, "db")
 	s := opened(t, config(path))
 	m.fill(t, s, 3)
+	// From here on only the Commits need space.
+	require.NoError(t, s.db.pebble.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
 	small := Op{Space: "small", Key: []byte("k"), Value: make([]byte, smallCommit)}
 	var err error
 	commits := 0
@@ -240,8 +242,10 @@ func TestDiskThatStaysFull(t *testing.T) {
 		err = s.Commit(t.Context(), []Op{small})
 	}
 	require.ErrorIs(t, err, diskspace.ErrFull)
-	// How many it takes depends on what the store writes in the background meanwhile.
-	require.Greater(t, commits, 1, "the reserve takes some")
+	require.Greater(t, commits, 6, "each sixth of the reserve takes at least one")
+	reserve, err := os.Stat(filepath.Join(path, diskspace.FileName))
+	require.NoError(t, err)
+	require.Zero(t, reserve.Size())
 	require.Negative(t, s.Room())
 	m.check(t, s)
 
@@ -301,6 +305,50 @@ func TestDamageIsFound(t *testing.T) {
 		}
 	}
 	require.Greater(t, found, 15)
+}
+
+// pebble comes to damaged files of values on its own goroutines, when it gives space back.
+func TestDamagedValuesDoNotEndTheProcess(t *testing.T) {
+	t.Parallel()
+	for name, damage := range map[string]func(content []byte) []byte{
+		"cut": func(content []byte) []byte { return content[:len(content)/2] },
+		"zeros": func(content []byte) []byte {
+			clear(content[:len(content)/2])
+			return content
+		},
+		"deleted": func([]byte) []byte { return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := config(filepath.Join(t.TempDir(), "db"))
+			cfg.Backlog = true // so that Open reads no values
+			s := opened(t, cfg)
+			make(model).fill(t, s, 1)
+			require.NoError(t, s.db.pebble.Flush())
+			require.NoError(t, s.Close())
+			s = opened(t, cfg)
+			files, err := filepath.Glob(filepath.Join(cfg.Path, "*.blob"))
+			require.NoError(t, err)
+			require.NotEmpty(t, files)
+			for _, path := range files {
+				content, err := os.ReadFile(path)
+				require.NoError(t, err)
+				require.NoError(t, os.Remove(path))
+				if content = damage(content); content != nil {
+					require.NoError(t, os.WriteFile(path, content, 0o600))
+				}
+			}
+			for q := 1; q < queues; q++ {
+				require.NoError(t, s.Commit(t.Context(), []Op{{Space: fmt.Sprint("q", q)}}))
+			}
+			s.db.garbage.Store(minGarbage)
+			eventually(t, s.db.fs.damaged.Load, "the damage is found")
+			err = s.Scan(t.Context(), "q0", nil, func(_, _ []byte) error { return nil })
+			require.ErrorIs(t, err, ErrDamaged)
+			m := make(model)
+			m.commit(t, s, Op{Space: "new", Key: []byte("k"), Value: make([]byte, 1000)})
+			m.check(t, s)
+		})
+	}
 }
 
 func TestFormat(t *testing.T) {
