@@ -29,7 +29,8 @@ type Store struct {
 	lock    *os.File // the file FORMAT, which is locked
 	commits *os.File // the file COMMITS
 	last    uint64   // the number of the last Commit
-	replay  bool     // there is a complete journal that must be applied
+	pages   smallPages
+	replay  bool // there is a complete journal that must be applied
 	stop    context.CancelFunc
 	gcEnded chan struct{}
 
@@ -65,6 +66,7 @@ func (s *Store) Commit(ctx context.Context, ops []shoal.Op) error {
 		return s.wrap("commit", err)
 	}
 	defer s.endTurn()
+	defer s.pages.advise(s.dir)
 	return s.wrap("commit", s.guard(func() error { return s.commit(ops) }))
 }
 

@@ -75,7 +75,7 @@ func (s *Store) startGC(db *badger.DB, unchecked []string) {
 
 func (s *Store) isShort() bool {
 	sp := s.space.Load()
-	return sp.Room() < sp.memTable
+	return sp.Room() < sp.unit
 }
 
 // mayRewrite reports whether the disk has room to merge tables, or to rewrite a value log.

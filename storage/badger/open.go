@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/dgraph-io/badger/v4"
@@ -56,7 +57,10 @@ func (s *Store) open(ctx context.Context) error {
 	}
 	var db *badger.DB
 	err = s.guard(func() (err error) {
-		if db, err = badger.Open(opt); err != nil {
+		if err = flushLargeLogs(opt); err == nil {
+			db, err = badger.Open(opt)
+		}
+		if err != nil {
 			db = nil // it may return an incomplete DB
 			return fmt.Errorf("%w: %w; %s", ErrDamaged, err, advice)
 		}
@@ -72,8 +76,27 @@ func (s *Store) open(ctx context.Context) error {
 	s.db = db
 	s.mu.Unlock()
 	sp.restoreBallast()
+	s.pages.advise(s.dir)
 	s.startGC(db, unchecked)
 	return nil
+}
+
+// flushLargeLogs turns the logs into tables if one may be from a larger table in memory, since
+// badger would end the process when it read that. A log has twice the size of its table, until a
+// start cuts off its unused end. Small entries need up to three times their size in memory.
+func flushLargeLogs(opt badger.Options) error {
+	logs, err := filepath.Glob(filepath.Join(opt.Dir, "*.mem"))
+	if err != nil || !slices.ContainsFunc(logs, func(path string) bool {
+		info, err := os.Stat(path)
+		return err == nil && info.Size() != 2*opt.MemTableSize && info.Size() > opt.MemTableSize/3
+	}) {
+		return err
+	}
+	db, err := badger.Open(opt.WithMemTableSize(formerMemTableSize))
+	if err != nil {
+		return err
+	}
+	return db.Close()
 }
 
 // lockDir opens the file FORMAT and locks it. It retries until the lock timeout ends.

@@ -57,8 +57,11 @@ func WithAcceptLoss() Option { return func(o *options) { o.acceptLoss = true } }
 // These sizes limit the memory: badger has up to memTables tables of memTableSize in memory, and
 // reads all others through memory-mapped files. On a small disk they are smaller.
 const (
-	memTableSize = 32 << 20
-	memTables    = 3
+	// memTableSize also limits the time for a start after a crash, which builds these tables again.
+	memTableSize = 4 << 20
+	// formerMemTableSize is that of earlier releases.
+	formerMemTableSize = 32 << 20
+	memTables          = 5
 	// valueThreshold is the size from which a value is stored in a value log. It is then written
 	// only once, and not again when tables are merged.
 	valueThreshold   = 1 << 10
@@ -70,13 +73,15 @@ const (
 func (o *options) badger(dir string, sp *space) badger.Options {
 	return badger.DefaultOptions(dir).
 		WithSyncWrites(!o.noSync).
-		WithMemTableSize(sp.memTable).
+		WithMemTableSize(min(sp.unit, memTableSize)).
 		WithNumMemtables(memTables).
+		WithNumLevelZeroTables(10).
+		WithNumLevelZeroTablesStall(40).
 		WithNumCompactors(2).
 		WithValueThreshold(valueThreshold).
 		WithValueLogFileSize(sp.valueLog).
-		WithValueLogMaxEntries(uint32(valueLogEntries * sp.memTable / memTableSize)).
-		WithBaseLevelSize(min(10<<20, sp.memTable)).
+		WithValueLogMaxEntries(uint32(valueLogEntries * sp.unit / maxUnit)).
+		WithBaseLevelSize(min(10<<20, sp.unit)).
 		WithCompression(badgeroptions.None).
 		WithBlockCacheSize(0). // blocks are read through memory-mapped files
 		WithVerifyValueChecksum(true).

@@ -3,8 +3,6 @@ package badger
 import (
 	"context"
 	"math"
-	"os"
-	"path/filepath"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
@@ -16,12 +14,15 @@ const (
 	headroom = 64 << 20
 	// ballastBelow is the free space below which the store keeps a ballast, which is large.
 	ballastBelow = 8 << 30
+	maxUnit      = 32 << 20
 )
 
 // space has the sizes that depend on the disk.
 type space struct {
 	*diskspace.Reserve
-	keepFree, memTable, valueLog int64
+	keepFree, valueLog int64
+	// unit is about the most that badger writes in one step of its own.
+	unit int64
 }
 
 func newSpace(dir string, o *options) *space {
@@ -30,21 +31,14 @@ func newSpace(dir string, o *options) *space {
 		total = math.MaxInt64
 	}
 	sp := &space{
-		keepFree: min(defaultReserve, total/4), memTable: min(max(total/32, 1<<20), memTableSize),
+		keepFree: min(defaultReserve, total/4), unit: min(max(total/32, 1<<20), maxUnit),
 		valueLog: min(max(total/4, 1<<20), valueLogFileSize),
 	}
 	if o.hasReserve {
 		sp.keepFree = int64(min(o.reserve, math.MaxInt64/2))
 	}
-	// badger cannot open a log from a larger table in memory. The file has twice that size.
-	logs, _ := filepath.Glob(filepath.Join(dir, "*.mem"))
-	for _, path := range logs {
-		if info, err := os.Stat(path); err == nil {
-			sp.memTable = max(sp.memTable, min(info.Size(), memTableSize*2)/2)
-		}
-	}
 	sp.Reserve = diskspace.New(dir, diskspace.Sizes{
-		Headroom: sp.keepFree + min(headroom, total/8), OneIn: 1, Ballast: 4 * sp.memTable,
+		Headroom: sp.keepFree + min(headroom, total/8), OneIn: 1, Ballast: 4 * sp.unit,
 	})
 	return sp
 }
@@ -75,9 +69,9 @@ func (s *Store) checkSpace(ops []shoal.Op) error {
 	}
 	need = 2 * (need + values) // the operations are also written to a journal
 	sp := s.space.Load()
-	least := min(sp.keepFree, 2*sp.memTable)
+	least := min(sp.keepFree, 2*sp.unit)
 	// Clients empty their queues with small Commits, so only these may use the reserve.
-	if values > sp.memTable/2 {
+	if values > sp.unit/2 {
 		least = sp.keepFree
 	}
 	return sp.Ensure(least + need)
