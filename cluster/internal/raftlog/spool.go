@@ -6,9 +6,11 @@ import (
 	"context"
 	"errors"
 	"io"
+	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Spooler is an optional interface of a state machine that keeps a part of its state on the node's
@@ -24,15 +26,18 @@ type Spooler interface {
 	// SnapshotStored reports that the last snapshot is on the disk. What only earlier ones refer to
 	// may be deleted.
 	SnapshotStored()
-	// WantsSnapshot reports whether a snapshot would give much space back.
+	// WantsSnapshot reports whether a snapshot would give much space back, or shorten a start.
 	WantsSnapshot() bool
 	// SpooledBytes returns the size of what the next snapshot would refer to.
 	SpooledBytes() int64
 }
 
 // verifiedAtStart is how much of what a snapshot refers to is read before the node starts. The rest
-// is read while it runs, so that the time to start does not grow with the backlog.
-const verifiedAtStart = 32 << 20
+// is read verifyDelay later, so that the time to start does not grow with the backlog.
+const (
+	verifiedAtStart = 32 << 20
+	verifyDelay     = time.Minute
+)
 
 // diskstoreLevel is the format level from which the backlog is not a file of bbolt. Before it, a
 // node may return to a release that reads nothing else.
@@ -91,8 +96,12 @@ func (s *limitedSink) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// verifySpool reads up to limit bytes of what the newest snapshot refers to.
+// verifySpool reads up to limit bytes of what the newest snapshot refers to. More than
+// verifiedAtStart would slow down the start, so it waits first.
 func (l *Log) verifySpool(ctx context.Context, limit int64) error {
+	if limit > verifiedAtStart && !syncx.Sleep(ctx, verifyDelay) {
+		return ctx.Err()
+	}
 	list, err := l.stores.Snapshots.List()
 	if err != nil || len(list) == 0 {
 		return nil // raft reports it

@@ -67,6 +67,7 @@ type Writer struct {
 	// reclaimed that at the last one that is stored; -1 before the first.
 	released, reclaimed int64
 	readers             int // of snapshots, for which no Sweep must run
+	start               startCost
 }
 
 // NewWriter returns a Writer, and makes it the Spool of cfg.State. It works until ctx ends.
@@ -148,9 +149,8 @@ func (w *Writer) Run() {
 		case <-ticker.C:
 			// Time without a lease does not count: no message is accepted in it.
 			if w.cfg.Serving() {
-				if served += tick; served%Period == 0 {
-					w.cfg.State.NextPeriod()
-				}
+				served += tick
+				w.passTime(served)
 			}
 		case <-w.ctx.Done():
 			return
@@ -158,6 +158,26 @@ func (w *Writer) Run() {
 		w.inTurn(w.round)
 		w.inTurn(w.sweepSome)
 	}
+}
+
+// passTime is called for each tick in which the node has served.
+func (w *Writer) passTime(served time.Duration) {
+	if served == tick { // any entry of the snapshot from which the node has started may be recent
+		needed, _ := w.cfg.State.SpooledBytes()
+		w.countWritten(needed)
+	}
+	if served%Period == 0 {
+		w.cfg.State.NextPeriod()
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.start.nextPeriod()
+	}
+}
+
+func (w *Writer) countWritten(bytes int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.start.recent[0] += bytes
 }
 
 // round writes the entries that wait, if there are enough. The caller has the turn.
@@ -174,6 +194,7 @@ func (w *Writer) round() {
 		if err == nil && len(list) > 0 {
 			err = w.runs.Write(w.ctx, list)
 			w.report(err)
+			w.countWritten(int64(size))
 		}
 		state.Spooled(list, err == nil)
 		list, size = nil, 0
@@ -243,26 +264,27 @@ func (w *Writer) BeforeSnapshot() {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.taken, w.released = s, released
+	w.taken, w.released, w.start.taken = s, released, w.start.old
 }
 
 // SnapshotStored is called when the last snapshot is on the disk, and replaces the earlier ones.
 func (w *Writer) SnapshotStored() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.start.old, w.start.taken = w.start.old-w.start.taken, 0
 	if w.taken != nil {
 		w.sweep, w.taken, w.reclaimed = w.taken, nil, w.released
 		syncx.Notify(w.wake)
 	}
 }
 
-// WantsSnapshot reports whether a snapshot would give much space back.
+// WantsSnapshot reports whether a snapshot would give much space back, or shorten the next start.
 func (w *Writer) WantsSnapshot() bool {
 	needed, released := w.cfg.State.SpooledBytes()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	unneeded := released - max(0, w.reclaimed)
-	return unneeded >= max(DefaultRoundBytes, needed/4) ||
+	return unneeded >= max(DefaultRoundBytes, needed/4) || w.start.isMostlyOld() ||
 		w.short.Load() && unneeded >= max(minRoundBytes, needed/32) ||
 		w.expanded.Load() && w.reclaimed < 0 && needed >= DefaultRoundBytes
 }

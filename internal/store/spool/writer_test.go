@@ -357,3 +357,29 @@ func TestOldSnapshotIsNoDamage(t *testing.T) {
 	require.ErrorIs(t, x.expand(), fsm.ErrSpool)
 	require.NoError(t, x.damage)
 }
+
+// The next start must not read a backlog that has arrived long before.
+func TestSnapshotFollowsWhenABacklogIsNoLongerRecent(t *testing.T) {
+	x := newTwins(t, 1)
+	m := x.newMessage()
+	m.Payload = make([]byte, 2*DefaultRoundBytes)
+	var enc fsm.Encoder
+	enc.Add(&fsm.Changes{
+		ClientID: "a", Epoch: x.claimed("a").Epoch, Entries: []session.Entry{x.newEntry("a", m)},
+	})
+	x.apply(enc.Take())
+	x.w.round()
+	x.w.round()
+	x.takeSnapshot()
+	for range 2 {
+		for served := tick; served <= 2*Period; served += tick {
+			require.False(t, x.w.WantsSnapshot())
+			x.w.passTime(served)
+		}
+		require.True(t, x.w.WantsSnapshot())
+		x.takeSnapshot()
+		require.False(t, x.w.WantsSnapshot())
+		x.restart()
+		x.takeSnapshot()
+	}
+}
