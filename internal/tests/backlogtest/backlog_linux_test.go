@@ -54,10 +54,13 @@ func (d *deployment) fill(sessions, each int) {
 	c.Disconnect()
 }
 
-// drain reads the queue of a session, and checks its order.
-func drain(c *mqtttest.Client, session, each int) {
-	for n := range each {
-		c.ExpectPublish(device(session), string(payload(session*each+n, 1000)))
+// drain reads the queue of a session, and checks its order. fills has the argument each of all calls
+// of fill.
+func drain(c *mqtttest.Client, session int, fills ...int) {
+	for _, each := range fills {
+		for n := range each {
+			c.ExpectPublish(device(session), string(payload(session*each+n, 1000)))
+		}
 	}
 	c.ExpectQuiet()
 	c.Disconnect()

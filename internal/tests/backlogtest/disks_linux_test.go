@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -87,25 +88,30 @@ func TestWritesAfterAPartialDrain(t *testing.T) {
 	})
 }
 
-// The same sessions have 40 MB and then 400 MB. Each time is the median of three starts after kill -9.
-func TestStartWithTenTimesTheBacklog(t *testing.T) {
-	const sessions = 200
-	eachSetup(t, func(t *testing.T, d *deployment) {
-		d.createSessions(sessions)
-		var took []float64
-		for _, more := range []int{200, 1800} {
-			d.written(func() { d.fill(sessions, more) })
-			var times []float64
-			for range 3 {
-				d.kill()
-				times = append(times, seconds(d.start))
-			}
-			slices.Sort(times)
-			took = append(took, times[1])
+// startWithTenTimes gives each session so many messages, and then nine times as many more. Each time
+// is the median of three starts after kill -9.
+func (d *deployment) startWithTenTimes(sessions, each int) {
+	d.createSessions(sessions)
+	var took []float64
+	for _, more := range []int{each, 9 * each} {
+		d.written(func() { d.fill(sessions, more) })
+		var times, cpu []float64
+		for range 3 {
+			d.kill()
+			times, cpu = append(times, seconds(d.start)), append(cpu, d.cpu())
 		}
-		d.report("started in %.2f s with 40 MB, and in %.2f s with 400 MB", took[0], took[1])
-		require.Less(t, took[1], 2*took[0])
-	})
+		d.report("started in %.2f s, with %.2f s of CPU", times, cpu)
+		slices.Sort(times)
+		took = append(took, times[1])
+	}
+	megabytes := sessions * each / 1000
+	d.report("started in %.2f s with %d MB, and in %.2f s with %d MB", took[0], megabytes, took[1],
+		10*megabytes)
+	assert.Less(d.t, took[1], 2*took[0])
+}
+
+func TestStartWithTenTimesTheBacklog(t *testing.T) {
+	eachSetup(t, func(_ *testing.T, d *deployment) { d.startWithTenTimes(200, 200) })
 }
 
 // queues publishes to absent sessions with MQTT 5, and remembers which messages were accepted.

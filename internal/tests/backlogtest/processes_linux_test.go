@@ -169,6 +169,22 @@ func (d *deployment) memory() (most int64) {
 	return most
 }
 
+// cpu returns the seconds of CPU that all nodes have used since their start.
+func (d *deployment) cpu() (sum float64) {
+	const userTime, ticksPerSecond = 11, 100
+	for _, n := range d.nodes {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.cmd.Process.Pid))
+		require.NoError(d.t, err)
+		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
+		for _, field := range fields[userTime : userTime+2] { // and system time
+			ticks, err := strconv.ParseFloat(field, 64)
+			require.NoError(d.t, err)
+			sum += ticks / ticksPerSecond
+		}
+	}
+	return sum
+}
+
 // peakMemory returns the greatest value of memory while fn runs.
 func (d *deployment) peakMemory(fn func()) (peak int64) {
 	done := make(chan struct{})

@@ -131,6 +131,7 @@ func TestEndOfALongQueue(t *testing.T) {
 		d.publishMany(1, device(0), 500_000)
 		other := d.node(0).connect("other", false)
 		other.Subscribe(1, "other")
+		longestCall := d.watchRedis()
 		var longest, took float64
 		var ended atomic.Bool
 		var echo sync.WaitGroup
@@ -151,6 +152,67 @@ func TestEndOfALongQueue(t *testing.T) {
 		d.report("ended in %.1f s with a peak of %d MB; another client waited %.2f s at most", took, peak,
 			longest)
 		require.LessOrEqual(t, peak, int64(memoryLimit))
+		longestCall()
+	})
+}
+
+// watchRedis returns a function that checks the longest script that Redis has run since.
+func (d *deployment) watchRedis() (check func()) {
+	if d.redis == nil {
+		return func() {}
+	}
+	for _, command := range []string{"SET latency-tracking-info-percentiles 100", "RESETSTAT"} {
+		answer, err := d.redis.Redis("CONFIG " + command)
+		require.NoError(d.t, err)
+		require.Equal(d.t, "+OK", answer)
+	}
+	return func() {
+		_, value, _ := strings.Cut(d.redis.RedisInfo("latencystats"), "evalsha:p100=")
+		var microseconds float64
+		_, err := fmt.Sscan(value, &microseconds)
+		require.NoError(d.t, err)
+		d.report("the longest call to Redis took %.2f s", microseconds/1e6)
+		require.Less(d.t, microseconds, 0.5e6)
+	}
+}
+
+// A session moves with 25 MB, which its node still has in memory.
+func TestMoveOfAQueueInMemory(t *testing.T) {
+	if *program == "" {
+		t.Skip("run by make backlog")
+	}
+	const messages = 25_000
+	d := deploy(t, setups[3])
+	d.createSessions(1)
+	d.fill(1, messages)
+	longestCall := d.watchRedis()
+	drain(d.node(1).connect(device(0), false), 0, messages)
+	longestCall()
+}
+
+// 30 queues are full of messages with different intervals, the last of which has just ended.
+func TestExpiredMessagesMakeRoom(t *testing.T) {
+	const sessions, limit, fresh, longest = 30, 1000, 100, 12
+	t.Setenv("SHOAL_LIMITS_QUEUED_MESSAGES", strconv.Itoa(limit))
+	eachSetup(t, func(t *testing.T, d *deployment) {
+		d.createSessions(sessions)
+		pub := d.node(0).connectWith(&packets.Connect{ProtocolVersion: packets.V5, ClientID: "pub"})
+		for n := range limit {
+			for i := range sessions {
+				p := &packets.Publish{TopicName: device(i), QoS: 1, Payload: payload(n, 2000)}
+				p.Properties.MessageExpiryInterval = packets.Some(uint32(longest - (i+n)%5))
+				pub.PublishAsync(p)
+			}
+			for range sessions {
+				require.Zero(t, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
+			}
+		}
+		time.Sleep((longest + 1) * time.Second)
+		d.fill(sessions, fresh)
+		for i := range sessions {
+			drain(d.node(i).connect(device(i), false), i, fresh)
+		}
+		d.report("all %d new messages have arrived", sessions*fresh)
 	})
 }
 
@@ -217,18 +279,25 @@ func (d *deployment) backUpAndRestore() int64 {
 	return size / 1e6
 }
 
-func TestRestoreOf400MB(t *testing.T) { restoreSessions(t, 200) }
-
-func TestRestoreOf4GB(t *testing.T) { restoreSessions(t, 2000) }
-
-func restoreSessions(t *testing.T, sessions int) {
-	const each, samples = 2000, 10
-	eachSetup(t, func(t *testing.T, d *deployment) {
+func TestRestoreOf400MB(t *testing.T) {
+	const sessions, each, samples = 200, 2000, 10
+	eachSetup(t, func(_ *testing.T, d *deployment) {
 		d.createSessions(sessions)
 		d.fill(sessions, each)
 		d.backUpAndRestore()
 		for i := 0; i < sessions; i += sessions / samples {
 			drain(d.node(i).connect(device(i), false), i, each)
+		}
+	})
+}
+
+func TestStartAndRestoreOf4GB(t *testing.T) {
+	const sessions, each, samples = 200, 2000, 4
+	eachSetup(t, func(_ *testing.T, d *deployment) {
+		d.startWithTenTimes(sessions, each)
+		d.backUpAndRestore()
+		for i := 0; i < sessions; i += sessions / samples {
+			drain(d.node(i).connect(device(i), false), i, each, 9*each)
 		}
 	})
 }
