@@ -52,7 +52,7 @@ func (sm *stateMachine) Receive(node string, data []byte, accepted func(error)) 
 	}
 	batch := n.b.NewBatch()
 	nodeBatchOf(batch).store = store
-	in := &inbound{n: n, from: node, id: id, accepted: accepted}
+	in := &inbound{n: n, from: node, id: id, accepted: accepted, storeFull: store.full}
 	in.wait.SetUp(in)
 	for r.More() {
 		n.receiveOne(batch, r, in)
@@ -137,6 +137,7 @@ type inbound struct {
 	// received counts the messages, and refusedByAll those that no subscriber has got for that
 	// reason.
 	received, refusedByAll uint64
+	storeFull              bool
 	// delay is how long the sender is to delay its acknowledgements, because queues are full.
 	// drain is set if they are far over their limits; see throttle.
 	delay, drain time.Duration
@@ -151,7 +152,11 @@ func (in *inbound) Complete(code packets.ReasonCode) {
 	case code.IsError():
 		n.Forwarder.Rejections().Add(in.from, in.id)
 		err := errs.Public(&errs.Error{ReasonCode: code})
-		if in.refusedByAll == in.received {
+		switch {
+		case in.refusedByAll < in.received:
+		case in.storeFull:
+			err = fmt.Errorf("%w: %w", err, forward.ErrNoRoom)
+		default:
 			err = fmt.Errorf("%w: %w", err, forward.ErrRefusedByAll)
 		}
 		in.accepted(err)

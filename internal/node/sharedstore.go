@@ -37,7 +37,7 @@ func (st *sharedStore) Meta(s *engine.Session) { st.write(s, nil, s.MetaOp()) }
 
 func (st *sharedStore) Replace(s *engine.Session) {
 	st.logStore.Replace(s)
-	s.WriteWhole()
+	s.WriteWhole(0) // the Space may have an earlier session
 }
 
 func (st *sharedStore) Forget(s *engine.Session) {

@@ -62,6 +62,7 @@ func (n *clusterNode) serveFailedSequences(r *codec.Reader) ([]byte, error) {
 // publisher sends the refused one again.
 type storeView struct {
 	refuses    bool             // see kv.Writer.RefusesMore
+	full       bool             // see kv.Writer.OnlyAtLimit
 	unreadable *unreadableIndex // sessions that cannot be read; nil if there are none
 }
 
@@ -70,7 +71,8 @@ type storeView struct {
 // node leaves the cluster before that.
 func (p sharedPlacement) viewStore(node string, index uint64) (v storeView, err error) {
 	n := p.n
-	if v.refuses = p.log.RefusesMore(); !v.refuses {
+	v.full = p.log.OnlyAtLimit()
+	if v.refuses = v.full || p.log.RefusesMore(); !v.refuses {
 		err = n.Forwarder.AwaitRejectionsKnown(node)
 	}
 	// Sessions that have been read meanwhile may not exist yet.

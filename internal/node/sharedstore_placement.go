@@ -21,10 +21,9 @@ import (
 //
 // From a live node, a session is fetched as described in takeover.go. The previous owner stores
 // everything before it sends the session. When the replicated log names the new owner, that node
-// writes the whole session again, in one commit and with a greater Fence, so that late writes of
-// the previous owner have no effect. Messages that the new owner has collected are stored by the
-// previous owner before the move is proposed. Later ones are acknowledged after the commit of the
-// new owner.
+// writes the whole session again, with a greater Fence, so that late writes of the previous owner
+// have no effect. Messages that the new owner has collected are stored by the previous owner before
+// the move is proposed. Later ones are acknowledged after the last commit of the new owner.
 //
 // From a failed node, a session is read from the store; see sharedstore_failover.go.
 //

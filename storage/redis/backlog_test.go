@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -102,10 +103,7 @@ func TestFullRedisCanBeDrained(t *testing.T) {
 				break
 			}
 		}
-		// Another node refuses a forwarded message as it does while the store fails.
-		require.Contains(t, []packets.ReasonCode{
-			packets.QuotaExceeded, packets.ImplementationSpecificError,
-		}, code)
+		require.Equal(t, packets.QuotaExceeded, code)
 		require.Greater(t, accepted, 20)
 		// Redis stays full until the queue is empty.
 		require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
@@ -203,4 +201,53 @@ func TestEmbeddedStoreIsNotBypassed(t *testing.T) {
 	for i := range 10 {
 		sub.ExpectPublish("t", body(i))
 	}
+}
+
+// measured records the most bytes that one call has stored.
+type measured struct {
+	*redis.Store
+	most *atomic.Int64
+}
+
+func (measured) Paged(shoal.Storage) bool { return true }
+
+func (s measured) CommitPaged(ctx context.Context, ops []shoal.PagedOp,
+	fences map[string]shoal.Fence,
+) ([]string, error) {
+	var size int64
+	for i := range ops {
+		size += int64(len(ops[i].Value) + len(ops[i].Body))
+	}
+	for most := s.most.Load(); size > most && !s.most.CompareAndSwap(most, size); {
+		most = s.most.Load()
+	}
+	return s.Store.CommitPaged(ctx, ops, fences)
+}
+
+// A queue of 10 MB is in memory, so the next owner of its session writes all of it again.
+func TestSessionMovesInShortCalls(t *testing.T) {
+	t.Parallel()
+	const messages = 200
+	var most atomic.Int64
+	server := testservers.Redis(t, "--appendonly", "no")
+	wrap := func(s *redis.Store) shoal.Storage { return measured{s, &most} }
+	c := startNodesWith(t, server, wrap, 2)
+	sub := c.connect(0, "sub", true)
+	sub.Subscribe(1, "t")
+	sub.Disconnect()
+	pub := c.connect(0, "pub", true)
+	for i := range messages {
+		require.Equal(t, packets.Success, pub.Publish(1, "t", body(i)))
+	}
+	moved, connect := c.dial(1), lasting("sub", false)
+	moved.Manual, connect.Properties.ReceiveMaximum = true, packets.Some(uint16(1))
+	require.True(t, moved.Connect(connect).SessionPresent)
+	moved.Close()
+	c.stop()
+	require.Less(t, most.Load(), int64(4<<20))
+	sub = startNodes(t, server, 1).connect(0, "sub", false)
+	for i := range messages {
+		sub.ExpectPublish("t", body(i))
+	}
+	sub.ExpectQuiet()
 }

@@ -34,7 +34,7 @@ func TestQoS2PublisherIsToldThatTheStoreIsFull(t *testing.T) {
 		store.Fill(true)
 		time.Sleep(3 * time.Second)
 		for range 3 {
-			require.Equal(t, packets.ImplementationSpecificError, pub.Publish(2, "alone", "refused"))
+			require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "alone", "refused"))
 		}
 		pub.PublishAsync(&packets.Publish{TopicName: "both", Payload: []byte("in doubt"), QoS: 2})
 		d := mqtttest.Expect[*packets.Disconnect](pub)

@@ -112,7 +112,10 @@ func TestBacklogStaysInTheSharedStore(t *testing.T) {
 			withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
 				for owner := range 2 {
 					b.publish(2, backlogLen)
-					time.Sleep(70 * time.Second) // the messages have left memory, and are no longer recent
+					// The first message leaves memory when its commit has settled, within 3 s, and the
+					// others in the next round. From then on they are recent for a minute.
+					time.Sleep(2 * 3 * time.Second)
+					time.Sleep(time.Minute)
 					before := b.store.Scanned()
 					change(b, owner)
 					sub := b.connect(owner + 1)
@@ -193,12 +196,11 @@ func TestFullSharedStoreCanBeDrained(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		for node := range 3 {
 			pub := mqtt.Connect(t, b.Cluster, node, fmt.Sprint("pub", node), mqtt.Clean)
-			// The owner node refuses a forwarded message as it does while the store fails.
-			require.Contains(t, []packets.ReasonCode{
-				packets.QuotaExceeded, packets.ImplementationSpecificError,
-			}, pub.Publish(1, "t", "no"))
+			require.Equal(t, packets.QuotaExceeded, pub.Publish(1, "t", "no"))
+			require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "t", "no"))
 			require.Equal(t, packets.QuotaExceeded, pub.PublishRetained(1, "r", "no"))
 		}
+		require.Zero(t, b.Node(0).Broker().Metrics().Dropped[shoal.DropStoreAway])
 		sub := b.connect(1)
 		sub.Subscribe(2, "t")
 		b.receive(sub, backlogLen/2)

@@ -306,9 +306,12 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 	case s.refuses(batch, e):
 		batch.routed.Refuse(packets.ImplementationSpecificError)
 		batch.routed.refusals++
+		reason := metrics.DropStoreAway
+		if s.b.journal.KVWriter().OnlyAtLimit() {
+			reason = metrics.DropBacklogFull
+		}
 		s.b.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-			Reason: metrics.DropStoreAway,
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 		})
 		return false, true
 	case s.roomFor(e.Msg):

@@ -261,13 +261,14 @@ func (r *Routed) Pending() *ack.Pending {
 // store, and no subscriber here has got it.
 func (r *Routed) IsRefusedByAll() bool { return r.refusals > 0 && r.refusals == r.takers }
 
-// IsNewExchangeOnly reports whether the message is the first attempt of a QoS 2 exchange that is
-// reserved (see Conn.reserves), and has had no effect on this node so far.
-func (r *Routed) IsNewExchangeOnly() bool {
-	return r.reserves && r.origin != nil && r.origin.Again == 0 && r.takers == 0 && !r.packet.Retain
+// HasHadNoEffect reports whether the message has had no effect on this node so far, and is neither
+// a will nor the repetition of a reserved QoS 2 exchange (see Conn.reserves).
+func (r *Routed) HasHadNoEffect() bool {
+	return (r.origin == nil || r.reserves && r.origin.Again == 0) && r.takers == 0 &&
+		!r.packet.Retain
 }
 
-// RefusedByAll is the result of a message that the store has no room for, if it is certain that no
+// RefusedByAll is the result of a message that a failing store cannot take, if it is certain that no
 // subscriber has it. So unlike other failures of another node, it may be told in a PUBREC.
 const RefusedByAll = packets.ServerBusy
 

@@ -17,16 +17,22 @@ import (
 
 // This file has the steps that change or read a session for a store that all nodes share.
 
-// WriteWhole replaces the contents of the session's Space in one commit, except for the entries
-// that are only there. The caller holds s.mu.
-func (s *Session) WriteWhole() {
-	space := SessionSpace(s.clientID)
-	ops := slices.Concat(spool.DeleteOthers(space, s.queue.Paged()), []kv.Op{s.MetaOp()},
-		s.backlogOps(), s.wholeOpsWith(s.SharedEntryOp))
+// WriteWhole replaces the contents of the session's Space, except for the entries that are only
+// there. For sameThrough, see spool.Replace. The caller holds s.mu.
+func (s *Session) WriteWhole(sameThrough uint64) {
+	space, w := SessionSpace(s.clientID), s.b.cluster.sharedWriter
+	ops := slices.Concat([]kv.Op{s.MetaOp()}, s.backlogOps(), s.wholeOpsWith(s.SharedEntryOp))
 	for _, seq := range s.endedInRange() {
 		ops = append(ops, EndOps(s.clientID, &core.Entry{Seq: seq})...)
 	}
-	s.b.cluster.sharedWriter.Write(space, s.fence, s.dedupRecords(), ops...)
+	if s.b.pager == nil { // the store cannot delete a range
+		sameThrough = 0
+	}
+	commits := spool.Replace(space, s.queue.Paged(), sameThrough, ops)
+	for _, part := range commits[:len(commits)-1] {
+		w.Write(space, s.fence, nil, part...)
+	}
+	w.Write(space, s.fence, s.dedupRecords(), commits[len(commits)-1]...)
 }
 
 // WriteRestored stores that the failover of the session is complete. For rewrite, see PhaseData.
@@ -37,7 +43,7 @@ func (s *Session) WriteRestored(rewrite bool) {
 		// This also stores, for the next successor, which messages are possibly delivered, and what
 		// the deduplication records added. The next successor must not find a later time of
 		// disconnection without that.
-		s.WriteWhole()
+		s.WriteWhole(s.queue.Last())
 		return
 	}
 	// The last owner node may have failed before it could propose the deduplication records.
@@ -115,7 +121,7 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 		// None of them is recent: what the last owner has not acknowledged is not rerouted here.
 		s.pagingState().backlog.LastPaged = paged.Through
 	}
-	s.WriteWhole()
+	s.WriteWhole(s.lastTransferred) // both nodes have numbered the later entries
 	s.beginPaging()
 	if s.conn == nil && s.timer == nil {
 		s.awaitConnect() // it may have timed out
@@ -270,7 +276,7 @@ func (cl *Cluster) RewriteSessions(ctx context.Context) (count int, err error) {
 			s.ensureRare().Rewrite = true // it is written when the failover ends
 			count++
 		case s.durable && (s.phase == PhaseOwned || s.phase == PhaseTransferring), s.isEnding():
-			s.WriteWhole()
+			s.WriteWhole(s.queue.Last())
 			count++
 		}
 		s.mu.Unlock()

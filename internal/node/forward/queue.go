@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -130,6 +131,10 @@ func (q *Queue) forward(o *OutgoingBatch) {
 // text of an error reaches the sender, which refuses the batch whether it knows this text or not.
 var ErrRefusedByAll = errors.New("all recipients have refused all messages")
 
+// ErrNoRoom is ErrRefusedByAll for a store that is full. A sender that does not know this text
+// finds the other one at its end.
+var ErrNoRoom = fmt.Errorf("the store is full: %w", ErrRefusedByAll)
+
 // accepted handles the result of a batch.
 func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 	held, isHeld := errs.As[*errs.HeldBack](err)
@@ -149,6 +154,8 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 		q.forwarder.rerouting.add(q, o)
 	case errors.Is(err, errs.ErrClosed):
 		q.refuse(o, packets.ServerShuttingDown)
+	case o.alone && strings.HasSuffix(err.Error(), ErrNoRoom.Error()):
+		q.refuse(o, packets.QuotaExceeded)
 	case o.alone && strings.HasSuffix(err.Error(), ErrRefusedByAll.Error()):
 		q.refuse(o, engine.RefusedByAll)
 	default: // the cluster has evicted the other node, or this one

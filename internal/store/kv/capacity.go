@@ -16,6 +16,9 @@ const capacityInterval = time.Second
 // AtLimit reports whether the store has said that it is full.
 func (w *Writer) AtLimit() bool { return w.atLimit.Load() }
 
+// OnlyAtLimit reports whether the store is full, and does not fail.
+func (w *Writer) OnlyAtLimit() bool { return w.AtLimit() && !w.Refuses() }
+
 // RefusesMore reports whether messages that must be stored are refused at present,
 // because the store fails or is at its limit.
 func (w *Writer) RefusesMore() bool { return w.Refuses() || w.AtLimit() }

@@ -147,7 +147,7 @@ func (w *Writer) committed(units []unit) (done []waiter) {
 	w.committing, w.compact, w.completing = 0, 0, true
 	if len(units) > 0 {
 		if time.Since(w.began) < w.timeout/4 {
-			w.chunk = min(2*w.chunk, maxCommitBytes)
+			w.chunk = min(2*w.chunk, w.maxChunk)
 		}
 		for i := range units {
 			w.bytes -= units[i].bytes

@@ -57,7 +57,7 @@ func NewFencedWriter(s FencedStorage, log *slog.Logger,
 	proposeDedup func(records [][]byte, wait *ack.Pending),
 ) *FencedWriter {
 	w := &FencedWriter{store: s, stale: stale, proposeDedup: proposeDedup}
-	w.init(log, FailureTimeout, FailureTimeout)
+	w.init(log, FailureTimeout, FailureTimeout, maxSharedCommitBytes)
 	w.teller, _ = s.(FullTeller)
 	w.put, w.afterCommit = w.putFenced, func(wait *ack.Pending) {
 		w.awaitStaleChecks(nil, wait)

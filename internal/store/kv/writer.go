@@ -31,6 +31,7 @@ type Writer struct {
 	// afterCommit makes wait also wait for everything that was committed before. It may be nil.
 	afterCommit func(wait *ack.Pending)
 	timeout     time.Duration // for one commit
+	maxChunk    int           // the limit for chunk
 	delay       time.Duration // of changes that nobody waits for; see lazy.go
 	log         *slog.Logger
 	health      health
@@ -93,6 +94,8 @@ const (
 	// be slow.
 	maxCommitBytes = 8 << 20
 	minCommitBytes = 64 << 10
+	// maxSharedCommitBytes replaces maxCommitBytes for a store that other nodes wait for.
+	maxSharedCommitBytes = 2 << 20
 	// localCommitTimeout is how long one commit may take in a broker without a cluster.
 	localCommitTimeout = 30 * time.Second
 	// hangTimeout is how long a commit may take to return after its context has ended.
@@ -102,7 +105,7 @@ const (
 // NewWriter returns the Writer of a broker without a cluster.
 func NewWriter(s Storage, log *slog.Logger) *Writer {
 	w := new(Writer)
-	w.init(log, localCommitTimeout, 0)
+	w.init(log, localCommitTimeout, 0, maxCommitBytes)
 	w.teller, _ = s.(FullTeller)
 	w.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
 		ops := units[0].ops
@@ -114,8 +117,8 @@ func NewWriter(s Storage, log *slog.Logger) *Writer {
 	return w
 }
 
-func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration) {
-	w.chunk = maxCommitBytes
+func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration, maxChunk int) {
+	w.chunk, w.maxChunk = maxChunk, maxChunk
 	w.storeRoom.Store(math.MaxInt64)
 	w.log, w.timeout, w.wake, w.mustWait = log, limit, make(chan struct{}, 1), func() bool {
 		return false

@@ -22,18 +22,6 @@ func EntryOpWithBody(space string, e *session.Entry) kv.Op {
 	return op
 }
 
-// DeleteOthers returns the Ops that delete all records of a session but those of its paged entries.
-// paged may be nil.
-func DeleteOthers(space string, paged *session.Paged) []kv.Op {
-	if paged == nil {
-		return []kv.Op{{Space: space}}
-	}
-	return []kv.Op{
-		{Space: space, Key: []byte{0}, End: entryKey(paged.From)},
-		{Space: space, Key: entryKey(paged.Through + 1), End: []byte{0xff}},
-	}
-}
-
 // Skip returns the key at which a Scan continues that leaves out the entries from one number
 // through another. It returns nil if key is not among these.
 func Skip(key []byte, from, through uint64) (next []byte) {
