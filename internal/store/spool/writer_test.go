@@ -368,7 +368,9 @@ func TestSnapshotFollowsWhenABacklogIsNoLongerRecent(t *testing.T) {
 		ClientID: "a", Epoch: x.claimed("a").Epoch, Entries: []session.Entry{x.newEntry("a", m)},
 	})
 	x.apply(enc.Take())
+	x.publish() // the entries of a connected client are written in the second round
 	x.w.round()
+	x.publish()
 	x.w.round()
 	x.takeSnapshot()
 	for range 2 {
