@@ -268,8 +268,8 @@ func (r *Routed) HasHadNoEffect() bool {
 		!r.packet.Retain
 }
 
-// RefusedByAll is the result of a message that a failing store cannot take, if it is certain that no
-// subscriber has it. So unlike other failures of another node, it may be told in a PUBREC.
+// RefusedByAll is the result of a message that a failing store cannot take, if it is certain that
+// no subscriber has it. So unlike other failures of another node, it may be told in a PUBREC.
 const RefusedByAll = packets.ServerBusy
 
 // Refuse records that the message was not accepted, so that the publisher gets an error.
