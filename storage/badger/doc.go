@@ -12,11 +12,12 @@
 //
 // # Space
 //
-// When as much has been deleted as remains in its tables, and at least 32 MiB, the store merges
-// them and rewrites the logs that are half empty. Commits and reads wait for the first step, for at
-// most a twentieth of the time. The newest log, with up to 65,536 values or 256 MiB, stays until it
-// is full. On Linux, the store advises the kernel not to read ahead in the newest logs, or each
-// small Commit would write up to some megabytes. That needs /proc.
+// When at least 32 MiB are deleted, and as much as remains in its tables or four times that in its
+// logs, the store merges the tables and rewrites the logs that are half empty. Commits and reads
+// wait for the first step, for at most a twentieth of the time. The newest log, with up to 65,536
+// values or 256 MiB, stays until it is full. On Linux, the store advises the kernel not to read
+// ahead in the newest logs, or each small Commit would write up to some megabytes. That needs
+// /proc.
 //
 // # Damaged files
 //

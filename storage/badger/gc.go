@@ -31,17 +31,19 @@ func (g *garbage) add(key, value int64) {
 }
 
 // isDue reports whether a reclaim frees at least as much as it writes, which is what remains in the
-// tables. On a disk that is nearly full, an eighth of that is enough.
+// tables. Values in the logs count a quarter, since rewriting the logs takes as much again. On a
+// disk that is nearly full, an eighth is enough.
 func (g *garbage) isDue(db *badger.DB, short bool) bool {
 	bytes := g.bytes.Load()
 	if bytes < muchGarbageShort || bytes < muchGarbage && !short {
 		return false
 	}
-	writes := -g.inTables.Load()
+	inTables := g.inTables.Load()
+	writes := -inTables
 	for _, level := range db.Levels() {
 		writes += level.Size
 	}
-	return bytes >= writes || short && bytes >= writes/8
+	return inTables+(bytes-inTables)/4 >= writes || short && bytes >= writes/8
 }
 
 // startGC starts the goroutine that verifies the tables, and then gives space back. Close stops it.
