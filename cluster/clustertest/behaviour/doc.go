@@ -1,0 +1,2 @@
+// Package behaviour has only tests: the table of behaviours on a cluster.
+package behaviour
