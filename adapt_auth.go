@@ -95,7 +95,7 @@ func enginePrincipal(p *Principal, c *Credentials) *engine.Principal {
 	}
 	return &engine.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
-		Limits: p.Limits.toEngine(), Public: p,
+		Limits: p.Limits.toEngine(), Realm: (*engine.Realm)(p.Realm), Public: p,
 	}
 }
 
@@ -108,7 +108,7 @@ func publicPrincipal(p *engine.Principal) *Principal {
 	if public, ok := p.Public.(*Principal); ok {
 		return public
 	}
-	return &Principal{Name: p.Name}
+	return &Principal{Name: p.Name, Realm: (*Realm)(p.Realm)}
 }
 
 func publicClient(c *engine.ClientInfo) ClientInfo {

@@ -68,6 +68,24 @@ type Principal struct {
 	Limits *ClientLimits
 	// Attributes is further information about the client, for hooks.
 	Attributes map[string]string
+	// Realm says from which of several independent sets of users the principal is. It may be nil.
+	Realm *Realm
+}
+
+// Realm is a set of users whose names mean nothing in other realms. A client cannot resume or end
+// the session of a principal of another realm, even with the same Name. Bans, limits and lists
+// know only the Name. The principals of a realm can share one Realm, which must not be changed.
+type Realm struct {
+	// Name is stored with sessions and wills. It must not contain U+0000. The empty name is the
+	// realm of principals without one.
+	Name string
+	// UserExists replaces the [UserChecker] for this realm. If it is nil, no user counts as deleted.
+	UserExists func(ctx context.Context, name string) (bool, error)
+	// Inherits also gives each user the sessions that were created under its name without a realm.
+	Inherits bool
+	// AnySession is [WithSessionsOfAnyPrincipal] for the clients of this realm: they may take any
+	// session, and the sessions that they create belong to nobody.
+	AnySession bool
 }
 
 // CheckMountPoint returns an error if [Principal].MountPoint cannot have the given value. A
@@ -129,7 +147,7 @@ func (a Action) String() string {
 type AccessRequest struct {
 	ClientID string
 	// Principal is that of the client. If the request is about the will of a client whose node has
-	// failed, Principal has only a Name.
+	// failed, Principal has only a Name, and the name of its Realm.
 	Principal *Principal
 	Action    Action
 	// Topic is the TopicName of a PUBLISH, also if the client used a topic alias, or the

@@ -39,6 +39,16 @@ type Bridge interface {
 // WithBridge adds a bridge to another system. It may be used several times.
 func WithBridge(br Bridge) Option { return func(c *config) { c.bridges = append(c.bridges, br) } }
 
+// AddBridge adds a bridge while the broker runs. If a bridge had its name before, it continues with
+// that session. Hooks cannot be added later, so br must not have the methods of one.
+func (b *Broker) AddBridge(br Bridge) error { return b.bridges.add(br) }
+
+// RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
+// session stays, and goes on collecting messages; [Broker.DeleteSession] ends it.
+func (b *Broker) RemoveBridge(ctx context.Context, name string) error {
+	return b.bridges.remove(ctx, name)
+}
+
 // BridgeState is the state of a bridge on this node.
 type BridgeState string
 
@@ -83,8 +93,9 @@ type BridgeStatus struct {
 
 // Bridges returns the status of the bridges on this node, in the order of their registration.
 func (b *Broker) Bridges() []BridgeStatus {
-	list := make([]BridgeStatus, 0, len(b.bridges.hosts))
-	for _, h := range b.bridges.hosts {
+	hosts := b.bridges.all()
+	list := make([]BridgeStatus, 0, len(hosts))
+	for _, h := range hosts {
 		list = append(list, h.report())
 	}
 	return list
@@ -97,6 +108,10 @@ type BridgeHost struct {
 	name   string
 	id     string // ClientID of the session, and publisher of the bridge's messages
 	log    *slog.Logger
+
+	// cancel stops the bridge, and done is closed when it has returned. Both are nil until it starts.
+	cancel context.CancelFunc
+	done   chan struct{}
 
 	status bridgeStatus
 	spread atomic.Bool

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 )
@@ -26,82 +27,201 @@ func (b *Broker) addBridges() error {
 	var errs []error
 	names := make(map[string]bool)
 	for _, br := range b.cfg.bridges {
-		if br == nil {
-			errs = append(errs, errors.New("shoal: WithBridge: nil"))
+		if errs = append(errs, checkBridge("WithBridge", br)); br == nil {
 			continue
 		}
 		name := br.Name()
-		if err := validateName(name); err != nil {
-			errs = append(errs, fmt.Errorf("shoal: WithBridge: %T: Name %q: %w", br, name, err))
-		}
 		if names[name] {
 			errs = append(errs, fmt.Errorf("shoal: WithBridge: two bridges have the Name %q; give each its own", name))
 		}
 		names[name] = true
-		if v, ok := br.(interface{ Validate() error }); ok {
-			if err := v.Validate(); err != nil {
-				errs = append(errs, fmt.Errorf("shoal: WithBridge %q: %w", name, err))
-			}
-		}
 		_, err := b.hooks.add(fmt.Sprintf("WithBridge %q", name), br)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
+// checkBridge checks the name and the configuration of a bridge that the function caller has got.
+func checkBridge(caller string, br Bridge) error {
+	if br == nil {
+		return fmt.Errorf("shoal: %s: nil", caller)
+	}
+	var errs []error
+	name := br.Name()
+	if err := validateName(name); err != nil {
+		errs = append(errs, fmt.Errorf("shoal: %s: %T: Name %q: %w", caller, br, name, err))
+	}
+	if v, ok := br.(interface{ Validate() error }); ok {
+		if err := v.Validate(); err != nil {
+			errs = append(errs, fmt.Errorf("shoal: %s %q: %w", caller, name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkNoHook returns an error if a bridge is a hook, because hooks are fixed by New.
+func checkNoHook(caller string, br Bridge) error {
+	found, err := new(hooks).add(caller, br)
+	if found {
+		return fmt.Errorf("shoal: %s %q: it has the methods of a hook, and hooks cannot change; "+
+			"give those to WithHook in a value of their own", caller, br.Name())
+	}
+	return err
+}
+
 // bridges runs the bridges of a broker. It implements engine.Bridges.
 type bridges struct {
-	b     *Broker
-	hosts []*BridgeHost
-	// cancel stops the bridges, and done is closed when all have returned. Both are nil until
-	// Start.
+	b *Broker
+
+	mu    sync.Mutex
+	hosts []*BridgeHost // replaced, and never changed
+	// ctx ends when the bridges are to stop. It is nil until Start.
+	ctx    context.Context //nolint:containedctx // for bridges that are added later
 	cancel context.CancelFunc
-	done   chan struct{}
+	// redelivering is closed when redeliverFromFailed has returned. It is nil if that never ran.
+	redelivering chan struct{}
 }
 
 func (bs *bridges) init(b *Broker) {
 	bs.b = b
 	for _, br := range b.cfg.bridges {
-		h := &BridgeHost{b: b, bridge: br, name: br.Name()}
-		h.id = bridgePrefix + h.name
-		h.log = b.engine.Logger().With("bridge", h.name)
-		h.status.state = BridgeWaiting
-		bs.hosts = append(bs.hosts, h)
+		bs.hosts = append(bs.hosts, bs.newHost(br))
 	}
+}
+
+func (bs *bridges) newHost(br Bridge) *BridgeHost {
+	h := &BridgeHost{b: bs.b, bridge: br, name: br.Name()}
+	h.id = bridgePrefix + h.name
+	h.log = bs.b.engine.Logger().With("bridge", h.name)
+	h.status.state = BridgeWaiting
+	return h
+}
+
+func (bs *bridges) all() []*BridgeHost {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	return bs.hosts
 }
 
 // Start binds all bridges and runs each on a goroutine, until Stop or the end of life.
 func (bs *bridges) Start(life context.Context) {
-	if len(bs.hosts) == 0 {
-		return
-	}
-	ctx, cancel := context.WithCancel(life)
-	bs.cancel, bs.done = cancel, make(chan struct{})
-	for _, h := range bs.hosts {
+	for _, h := range bs.all() {
 		h.bridge.Bind(h)
 	}
-	var running sync.WaitGroup
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.ctx, bs.cancel = context.WithCancel(life)
 	for _, h := range bs.hosts {
-		running.Go(func() { h.run(ctx) })
+		bs.start(h)
 	}
-	if len(bs.b.cfg.cluster) > 0 {
-		running.Go(func() { bs.redeliverFromFailed(ctx) })
-	}
+}
+
+// start runs a bridge that has been bound. The caller holds bs.mu.
+func (bs *bridges) start(h *BridgeHost) {
+	all := bs.ctx
+	ctx, cancel := context.WithCancel(all)
+	h.cancel, h.done = cancel, make(chan struct{})
 	go func() {
-		running.Wait()
-		close(bs.done)
+		defer close(h.done)
+		h.run(ctx)
 	}()
+	if len(bs.b.cfg.cluster) > 0 && bs.redelivering == nil {
+		done := make(chan struct{})
+		bs.redelivering = done
+		go func() {
+			defer close(done)
+			bs.redeliverFromFailed(all)
+		}()
+	}
+}
+
+// running returns an error unless the bridges run. The caller holds bs.mu.
+func (bs *bridges) running() error {
+	switch {
+	case bs.ctx == nil:
+		return ErrNotStarted
+	case bs.ctx.Err() != nil:
+		return ErrClosed
+	}
+	return nil
+}
+
+// named returns the bridge with a name, or nil. The caller holds bs.mu.
+func (bs *bridges) named(name string) *BridgeHost {
+	for _, h := range bs.hosts {
+		if h.name == name {
+			return h
+		}
+	}
+	return nil
+}
+
+func (bs *bridges) add(br Bridge) error {
+	if err := checkBridge("AddBridge", br); err != nil {
+		return err
+	}
+	if err := checkNoHook("AddBridge", br); err != nil {
+		return err
+	}
+	h := bs.newHost(br)
+	br.Bind(h)
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	if err := bs.running(); err != nil {
+		return err
+	}
+	if bs.named(h.name) != nil {
+		return fmt.Errorf("shoal: AddBridge: there is a bridge %q already; remove it first", h.name)
+	}
+	bs.hosts = append(slices.Clip(bs.hosts), h)
+	bs.start(h)
+	return nil
+}
+
+func (bs *bridges) remove(ctx context.Context, name string) error {
+	bs.mu.Lock()
+	h, err := bs.named(name), bs.running()
+	bs.mu.Unlock()
+	switch {
+	case err != nil:
+		return err
+	case h == nil:
+		return fmt.Errorf("shoal: RemoveBridge: there is no bridge %q", name)
+	}
+	if err := checkNoHook("RemoveBridge", h.bridge); err != nil {
+		return err
+	}
+	h.cancel()
+	select {
+	case <-h.done:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.hosts = slices.DeleteFunc(slices.Clone(bs.hosts), func(o *BridgeHost) bool { return o == h })
+	return nil
 }
 
 // Stop stops all bridges, and waits for them until ctx ends.
 func (bs *bridges) Stop(ctx context.Context) {
-	if bs.cancel == nil {
-		return
+	var running []chan struct{}
+	bs.mu.Lock()
+	if bs.cancel != nil {
+		bs.cancel()
+		for _, h := range bs.hosts {
+			running = append(running, h.done)
+		}
 	}
-	bs.cancel()
-	select {
-	case <-bs.done:
-	case <-ctx.Done():
+	if bs.redelivering != nil {
+		running = append(running, bs.redelivering)
+	}
+	bs.mu.Unlock()
+	for _, done := range running {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
 	}
 }
 
@@ -121,7 +241,7 @@ func (bs *bridges) redeliverFromFailed(ctx context.Context) {
 			return
 		}
 		for _, name := range bs.b.engine.FailedNodes() {
-			for _, h := range bs.hosts {
+			for _, h := range bs.all() {
 				if h.spread.Load() {
 					bs.b.engine.RedeliverGroupMessages(h.id + "@" + name)
 				}

@@ -397,9 +397,10 @@ func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { 
 
 // SetConnectionLimits replaces the limits of [WithConnectionLimits]. Open connections that
 // exceed the new limits stay open. If there was no limit for addresses or for principals
-// before, connections that are already open do not count for the new one.
+// before, connections that are already open do not count for the new one. Listeners may also name
+// those that were added while the broker runs.
 func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
-	if err := l.validate(b.cfg.listenerNames()); err != nil {
+	if err := l.validate(append(b.cfg.listenerNames(), b.engine.ListenerNames()...)); err != nil {
 		return err
 	}
 	b.engine.SetConnectionLimits(l.toEngine())

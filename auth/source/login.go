@@ -105,7 +105,7 @@ func (a *Authenticator) principal(name string, l *login, u *User,
 	}
 	a.n.logins.Add(1)
 	l.by = a
-	l.known.Store(&known{u, epoch})
+	l.known.Store(&known{u, epoch, a})
 	return &shoal.Principal{
 		Name: name, Data: l, Expires: u.Expires, ClientID: u.ClientID,
 		MountPoint: mount, Limits: u.Limits, Attributes: u.Attributes,

@@ -24,6 +24,7 @@ type login struct {
 type known struct {
 	user  *User
 	epoch uint64
+	of    *Authenticator // that counts epoch; a successor may check the clients of another
 }
 
 // revoked is the error for a connected client that must be disconnected.
@@ -59,7 +60,7 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 // error, it returns the previous data.
 func (a *Authenticator) current(ctx context.Context, p *shoal.Principal, l *login) (*User, error) {
 	k, epoch := l.known.Load(), a.epoch.Load()
-	if k.epoch == epoch || l.unasked {
+	if k.epoch == epoch && k.of == a || l.unasked {
 		return k.user, nil
 	}
 	u, err := a.again(ctx, p.Name, l, k.user)
@@ -69,7 +70,7 @@ func (a *Authenticator) current(ctx context.Context, p *shoal.Principal, l *logi
 	if err != nil {
 		return k.user, err
 	}
-	l.known.Store(&known{u, epoch})
+	l.known.Store(&known{u, epoch, a})
 	return u, nil
 }
 

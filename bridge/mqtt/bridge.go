@@ -93,14 +93,21 @@ const (
 // connect connects to the other broker again and again until ctx ends.
 func (c *crossing) connect(ctx context.Context) {
 	pause := firstPause
+	c.tellLocally("0")
 	told := false // the failure has been logged
 	for i := 0; ctx.Err() == nil; i++ {
 		address := c.b.cfg.Addresses[i%len(c.b.cfg.Addresses)]
 		served, began := false, time.Now()
 		err := c.serve(ctx, address, func() {
 			served = true
+			c.tellRemotely()
+			c.tellLocally("1")
 			c.h.Logger().Info("the other broker is reachable", "address", redact.URL(address))
 		})
+		// If only ctx has ended, another node has taken over, and the state is its own.
+		if served && (ctx.Err() == nil || c.ctx.Err() != nil) {
+			c.tellLocally("0")
+		}
 		if ctx.Err() != nil {
 			return
 		}
@@ -133,15 +140,21 @@ func (c *crossing) serve(ctx context.Context, address string, connected func()) 
 	cfg := &c.b.cfg
 	p := &packets.Connect{
 		ProtocolVersion: cfg.Version, ClientID: cfg.ClientID,
-		KeepAlive: uint16(cfg.KeepAlive / time.Second),
+		KeepAlive: uint16(cfg.KeepAlive / time.Second), CleanStart: cfg.CleanStart,
+		Bridge: cfg.TryPrivate && cfg.Version < packets.V5,
+	}
+	if cfg.StateTopic != "" {
+		p.Will = &packets.Will{TopicName: cfg.StateTopic, Payload: []byte("0"), QoS: 1, Retain: true}
 	}
 	if cfg.UserName != "" {
 		p.UserName = packets.Some(cfg.UserName)
 	}
 	p.Password = cfg.Password
-	if cfg.Version >= packets.V5 {
+	if cfg.Version >= packets.V5 && !cfg.CleanStart {
 		p.Properties.SessionExpiryInterval = packets.Some(uint32(min(cfg.SessionExpiry/time.Second,
 			0xFFFFFFFF)))
+	}
+	if cfg.Version >= packets.V5 {
 		p.Properties.ReceiveMaximum = packets.Some(uint16(1024))
 	}
 	var subs []packets.Subscription

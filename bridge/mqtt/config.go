@@ -33,6 +33,16 @@ type Config struct {
 	Password []byte
 	// Version is packets.V5, which is the default, or packets.V311.
 	Version packets.Version
+	// TryPrivate tells the other broker that the client is a bridge, as try_private of mosquitto
+	// does. A mosquitto or a Shoal then sends no message back, and keeps the RETAIN flag; other
+	// brokers may refuse the connection. It has no effect with MQTT 5.0, which does both anyway.
+	TryPrivate bool
+	// CleanStart does without a session on the other broker. Messages from there are lost while
+	// the bridge is disconnected, and those to it may arrive twice, also with QoS 2.
+	CleanStart bool
+	// StateTopic is a topic on the other broker, and LocalStateTopic one on this broker, with the
+	// retained message "1" while the bridge is connected, and otherwise "0". Default: none.
+	StateTopic, LocalStateTopic string
 	// KeepAlive is the Keep Alive of the connection. Default 30 s.
 	KeepAlive time.Duration
 	// SessionExpiry is how long the other broker keeps the session while the bridge is
@@ -135,7 +145,12 @@ func (c *Config) validate() error {
 			}
 		}
 	}
-	if c.Version == packets.V311 {
+	for _, topic := range []string{c.StateTopic, c.LocalStateTopic} {
+		if err := topics.ValidateName(topic); topic != "" && err != nil {
+			wrong("StateTopic or LocalStateTopic %q: %w", topic, err)
+		}
+	}
+	if c.Version == packets.V311 && !c.TryPrivate {
 		for i := range c.Out {
 			for j := range c.In {
 				if topics.Overlap(c.Out[i].remote(), c.In[j].remote()) {

@@ -42,7 +42,8 @@
 // it uses the option No Local of MQTT 5.0. For loops of more than two brokers, each bridge adds
 // the name of its broker (Config.Via) to the User Property shoal-hop. It drops messages that
 // have been here before, and those that have crossed [MaxHops] bridges. MQTT 3.1.1 does not
-// support this, so New refuses rules whose topics overlap on the other broker.
+// support this, so New refuses rules whose topics overlap on the other broker, unless
+// Config.TryPrivate is set.
 //
 // # Retained messages
 //

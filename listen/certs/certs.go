@@ -26,6 +26,8 @@ type Files struct {
 	// ClientCA is a file with the certificate authorities for client certificates. If it is
 	// set, clients must present a valid certificate; otherwise they are not asked for one.
 	ClientCA string
+	// OptionalClientCert also accepts clients that present no certificate.
+	OptionalClientCert bool
 	// CRLs are files with certificate revocation lists of these authorities, in PEM or DER
 	// format. Clients with a revoked certificate are refused. If the list of an authority has
 	// expired, all its clients are refused.

@@ -22,6 +22,9 @@ func (f *Files) askClients(config *tls.Config) error {
 		return err
 	}
 	config.ClientCAs, config.ClientAuth = pool, tls.RequireAndVerifyClientCert
+	if f.OptionalClientCert {
+		config.ClientAuth = tls.VerifyClientCertIfGiven
+	}
 	if len(f.CRLs) == 0 {
 		return nil
 	}

@@ -26,6 +26,7 @@ type Principal struct {
 	ClientID   string
 	MountPoint string
 	Limits     *ClientLimits
+	Realm      *Realm // may be nil
 	// Public is the shoal.Principal, for hooks. It is nil if only the name is known.
 	Public any
 }

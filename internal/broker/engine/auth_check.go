@@ -393,7 +393,7 @@ func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 	ctx, cancel := context.WithTimeout(b.life, routes.SubscribeTimeout)
 	defer cancel()
 	err := b.authorize(ctx, &AccessRequest{
-		ClientID: m.Publisher, Principal: &Principal{Name: who.Name}, Action: ActionPublish,
+		ClientID: m.Publisher, Principal: storedPrincipal(who.Name), Action: ActionPublish,
 		Topic: m.TopicName, QoS: m.QoS, Retain: true,
 	})
 	if err != nil {

@@ -19,22 +19,33 @@ import (
 func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connect, terms *Terms,
 	assigned bool,
 ) error {
-	err := b.attach(ctx, c, p, terms, assigned)
+	own := c.creator()
+	err := b.attach(ctx, c, p, terms, assigned, own)
 	if !errors.Is(err, ErrOtherPrincipal) || errors.Is(err, errWillInDoubt) {
 		return err
 	}
 	creator := b.creatorOf(p.ClientID)
-	if !creator.Admits(c.creator()) { // otherwise the session has ended meanwhile
-		if err := b.checkDeleted(ctx, creator.Name); err != nil {
+	switch inherited := c.principal.realm().Inherits && creator.Name == c.principal.Name &&
+		storedPrincipal(creator.Name).Realm == nil; {
+	case creator.Admits(own): // the session has ended meanwhile
+	case inherited && !p.CleanStart:
+		own.Name = creator.Name
+	case inherited:
+		if err := b.endSessionOf(ctx, p.ClientID, creator); err != nil {
+			return err
+		}
+	default:
+		owner := storedPrincipal(creator.Name)
+		if err := b.checkDeleted(ctx, owner, c.principal.realm()); err != nil {
 			return err
 		}
 		if err := b.endSessionOf(ctx, p.ClientID, creator); err != nil {
 			return err
 		}
 		b.log.Info("the session of a deleted user was ended, because another user has its ClientID",
-			"client_id", p.ClientID, "deleted_user", creator.Name, "user", c.principal.Name)
+			"client_id", p.ClientID, "deleted_user", owner.Name, "user", c.principal.Name)
 	}
-	return b.attach(ctx, c, p, terms, assigned)
+	return b.attach(ctx, c, p, terms, assigned, own)
 }
 
 // creatorRemains is ErrOtherPrincipal with the cause and the remedy, for the log.
@@ -43,10 +54,19 @@ type creatorRemains struct{ remedy string }
 func (e *creatorRemains) Error() string { return ErrOtherPrincipal.Error() + "; " + e.remedy }
 func (e *creatorRemains) Unwrap() error { return ErrOtherPrincipal }
 
-// checkDeleted returns nil only if the Authenticator says that there is no user with the name.
-func (b *Broker) checkDeleted(ctx context.Context, name string) error {
+// checkDeleted returns nil only if the Authenticator says that the owner of a session does not
+// exist. realm is that of the client who wants the ClientID.
+func (b *Broker) checkDeleted(ctx context.Context, owner *Principal, realm *Realm) error {
+	name, ask := owner.Name, realm.UserExists
+	if other := owner.realm().Name; other != realm.Name && (other != "" || !realm.Inherits) {
+		return &creatorRemains{fmt.Sprintf("use another ClientID, or delete the session of the user "+
+			"%.64q, who is from another source of users, %q", name, other)}
+	}
+	if realm == &noRealm {
+		ask = b.access.UserExists
+	}
 	exists, err := true, errors.ErrUnsupported
-	if ask := b.access.UserExists; ask != nil && !b.cfg.Compatibility.KeepSessionsOfDeletedUsers {
+	if ask != nil && !b.cfg.Compatibility.KeepSessionsOfDeletedUsers {
 		err = errPanic
 		b.Guard(func() { exists, err = ask(ctx, name) })
 	}

@@ -220,7 +220,7 @@ func (c *Conn) endReauthentication() {
 // reauthenticatedAs sets the new Principal of the client after a re-authentication, and discards
 // decisions for the old one.
 func (c *Conn) reauthenticatedAs(p *Principal) error {
-	if was := c.creator(); was.Known && was.Name != p.Name {
+	if was := c.creator(); was.Known && was.Name != p.storedName() {
 		return ErrOtherPrincipal
 	}
 	c.setPrincipal(p)

@@ -94,7 +94,7 @@ func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 	}
-	return c.b.attach(ctx, c, p, terms, false)
+	return c.b.attach(ctx, c, p, terms, false, c.creator())
 }
 
 // LocalClient is a client inside the program. It gets its messages without their being encoded,

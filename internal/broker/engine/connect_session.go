@@ -13,7 +13,7 @@ import (
 // attach attaches the connection to the client's session, which it finds, fetches or creates, and
 // answers with CONNACK.
 func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms *Terms,
-	assigned bool,
+	assigned bool, creator fsm.Creator,
 ) (err error) {
 	release, err := b.sessions.Claim(p.ClientID, ctx.Done())
 	if err != nil {
@@ -28,7 +28,6 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
 	w := newWill(b, c, p, terms.Will)
-	creator := c.creator()
 	var epoch uint64
 	old := b.sessions.Get(p.ClientID)
 	if old != nil && !old.createdBy().Admits(creator) {
@@ -293,8 +292,8 @@ func (c *Conn) setPrincipal(p *Principal) {
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
 	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.readRare().tenant}
-	if !c.b.cfg.AnyPrincipal {
-		creator.Known, creator.Name = true, c.principal.Name
+	if !c.b.cfg.AnyPrincipal && !c.principal.realm().AnySession {
+		creator.Known, creator.Name = true, c.principal.storedName()
 	}
 	return creator
 }

@@ -122,7 +122,7 @@ func (s *Session) connFacts() connFacts {
 	case s.lastConn != nil:
 		return *s.lastConn
 	}
-	return connFacts{user: s.creator.Name}
+	return connFacts{user: storedPrincipal(s.creator.Name).Name}
 }
 
 // state returns view.Connected or view.Disconnected.

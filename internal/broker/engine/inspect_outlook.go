@@ -146,6 +146,7 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	s.mu.Lock()
 	f, p := s.connFacts(), s.lastPrincipal()
 	known := p != nil || s.lastConn != nil || s.creator.Known
+	realm := storedPrincipal(s.creator.Name).Realm
 	s.mu.Unlock()
 	switch {
 	case isReserved(s.clientID):
@@ -158,7 +159,7 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 		return AccessAnswer{Asked: s.b.access.Authorize == nil}
 	}
 	if p == nil {
-		err := s.authorizeFor(ctx, &Principal{Name: f.user}, r)
+		err := s.authorizeFor(ctx, &Principal{Name: f.user, Realm: realm}, r)
 		return AccessAnswer{Asked: err == nil, Err: err}
 	}
 	return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, p, r)}

@@ -52,6 +52,16 @@ func (b *Broker) failedListener() error {
 	return nil
 }
 
+// ListenerNames returns the names of the open listeners.
+func (b *Broker) ListenerNames() (names []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, l := range b.listeners {
+		names = append(names, l.name)
+	}
+	return names
+}
+
 // ServedConn is the listener's name for connections of Broker.ServeConn.
 const ServedConn = "served-conn"
 

@@ -308,7 +308,7 @@ func EncodeWill(w *Will, expiry uint32) []byte {
 	b = record.AppendProperties(b, &w.message.Properties)
 	name := ""
 	if w.client.Principal != nil {
-		name = w.client.Principal.Name
+		name = w.client.Principal.storedName()
 	}
 	return codec.AppendString(b, name)
 }
@@ -359,7 +359,7 @@ func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disc
 		delay = max(0, delay-max(0, b.Now().Sub(time.Unix(disconnectedAt, 0))))
 	}
 	return &Will{
-		b: b, client: ClientInfo{ClientID: clientID, Principal: &Principal{Name: principal}},
+		b: b, client: ClientInfo{ClientID: clientID, Principal: storedPrincipal(principal)},
 		message: m, delay: delay, epoch: epoch,
 	}, nil
 }

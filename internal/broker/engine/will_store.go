@@ -219,7 +219,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 		}
 		m.Publisher = id
 		w := &Will{
-			b: b, client: ClientInfo{ClientID: id, Principal: &Principal{Name: principal}},
+			b: b, client: ClientInfo{ClientID: id, Principal: storedPrincipal(principal)},
 			message: m, delay: delay, stored: binary.BigEndian.Uint64(key), restored: true,
 		}
 		at := now.Add(delay)

@@ -26,26 +26,29 @@ type BridgeKafka struct {
 
 // KafkaOptions says how to connect to Kafka and how to write records.
 type KafkaOptions struct {
-	Brokers      []string `key:"brokers" default:"localhost:9092" doc:"addresses of one or more Kafka brokers"`
-	Topic        string   `key:"topic" is:"name" doc:"topic in Kafka for the events of clients; if it is empty, no events are sent"`
-	Balancer     int      `key:"balancer" names:"balancer" doc:"how the partition is chosen: 0 fewest waiting records, 1 in turn, 2 FNV-1a hash of the key, 3 CRC32 of the key, 4 like Kafka's own clients"`
-	Async        bool     `key:"async" doc:"acknowledge a message before its event is stored"`
-	RequiredAcks int      `key:"required-acks" names:"acks" doc:"which replicas must have a record: 0 none (records can be lost), 1 the leader, -1 all in-sync replicas"`
-	Compression  int      `key:"compression" names:"compression" doc:"compression: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd"`
-	WriteTimeout int      `key:"write-timeout" default:"10" is:"seconds" doc:"maximum duration of a request in seconds"`
+	KafkaClient
+	Topic        string `key:"topic" is:"name" doc:"topic in Kafka for the events of clients; if it is empty, no events are sent"`
+	Balancer     int    `key:"balancer" names:"balancer" doc:"how the partition is chosen: 0 fewest waiting records, 1 in turn, 2 FNV-1a hash of the key, 3 CRC32 of the key, 4 like Kafka's own clients"`
+	Async        bool   `key:"async" doc:"acknowledge a message before its event is stored"`
+	RequiredAcks int    `key:"required-acks" names:"acks" doc:"which replicas must have a record: 0 none (records can be lost), 1 the leader, -1 all in-sync replicas"`
+	Compression  int    `key:"compression" names:"compression" doc:"compression: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd"`
+	WriteTimeout int    `key:"write-timeout" default:"10" is:"seconds" doc:"maximum duration of a request in seconds"`
 
-	Format       string        `key:"format" default:"comqtt" is:"word" doc:"format of the events: comqtt or json"`
-	ClientID     string        `key:"client-id" default:"shoal"`
+	Format string `key:"format" default:"comqtt" is:"word" doc:"format of the events: comqtt or json"`
+}
+
+// KafkaClient says how to connect to Kafka.
+type KafkaClient struct {
+	Brokers      []string      `key:"brokers" default:"localhost:9092" doc:"addresses of one or more Kafka brokers"`
+	ClientID     string        `key:"client-id" default:"shoal" doc:"client ID of the bridge in Kafka"`
 	Linger       time.Duration `key:"linger" default:"5ms" doc:"how long a batch waits for more messages"`
 	BatchBytes   int           `key:"batch-bytes" default:"1000000" is:"bytes" doc:"maximum size of a batch in bytes; a larger record is sent alone"`
-	TLSEnable    bool          `key:"tls-enable"`
-	TLSCA        string        `key:"tls-ca" is:"path" doc:"certificates of the authorities that sign Kafka's certificates (default: those of the system)"`
-	TLSCert      string        `key:"tls-cert" is:"path"`
-	TLSKey       string        `key:"tls-key" is:"path"`
 	SASL         string        `key:"sasl-mechanism" doc:"PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"`
-	User         string        `key:"sasl-user"`
-	Password     string        `key:"sasl-password" is:"secret"`
+	User         string        `key:"sasl-user" doc:"user name in Kafka"`
+	Password     string        `key:"sasl-password" is:"secret" doc:"password in Kafka"`
 	PasswordFile string        `key:"sasl-password-file" is:"path" doc:"file with the password"`
+	TLSEnable    bool          `key:"tls-enable" doc:"connect with TLS"`
+	ClientTLS
 }
 
 // KafkaRules says which events of clients are sent to Kafka.
@@ -68,7 +71,7 @@ type KafkaIn struct {
 	Group     string   `key:"group" doc:"consumer group"`
 	Topic     string   `key:"topic" is:"template" doc:"topic in MQTT, which may contain ${topic}, ${key} and ${header:NAME}"`
 	QoS       int      `key:"qos" doc:"QoS of the messages: 1 or 2 (default 1)"`
-	Retain    bool     `key:"retain"`
+	Retain    bool     `key:"retain" doc:"publish the messages as retained ones"`
 	FromStart bool     `key:"from-start" doc:"let a new consumer group begin with the oldest record"`
 }
 
@@ -100,28 +103,26 @@ func (l *Loaded) bridgeKafka() (*BridgeKafka, error) {
 	case len(f.Rules.Topics)+len(f.Rules.Filters) > 0:
 		v.warn("kafka-options.topic", "it is empty, so no events are sent and rules has no effect")
 	}
-	for i := range f.Out {
-		f.Out[i].validate(v, fmt.Sprintf("out[%d]", i))
+	v.kafkaRules(f.Out, f.In)
+	return f, v.usageError()
+}
+
+func (v *validator) kafkaRules(out []KafkaOut, ins []KafkaIn) {
+	for i := range out {
+		out[i].validate(v, fmt.Sprintf("out[%d]", i))
 	}
-	for i, in := range f.In {
+	for i, in := range ins {
 		rule := fmt.Sprintf("in[%d]", i)
 		in.validate(v, rule)
-		if slices.ContainsFunc(f.In[:i], func(o KafkaIn) bool { return o.Group == in.Group }) {
+		if slices.ContainsFunc(ins[:i], func(o KafkaIn) bool { return o.Group == in.Group }) {
 			v.bad(rule+".group", "an earlier rule has it too; give each rule its own")
 		}
 	}
-	return f, v.usageError()
 }
 
 func (k *KafkaOptions) validate(v *validator) {
 	const o = "kafka-options."
-	k.Brokers = strings.Fields(strings.ReplaceAll(strings.Join(k.Brokers, " "), ",", " "))
-	if len(k.Brokers) == 0 {
-		v.bad(o+"brokers", "name at least one, such as kafka:9092")
-	}
-	for _, address := range k.Brokers {
-		v.hostPort(o+"brokers", address, "kafka:9092; tls-enable and sasl-mechanism set the protocol")
-	}
+	k.KafkaClient.validate(v, o)
 	if k.Topic != "" {
 		v.kafkaTopic(o+"topic", k.Topic)
 	}
@@ -129,8 +130,23 @@ func (k *KafkaOptions) validate(v *validator) {
 	v.oneOf(o+"required-acks", k.RequiredAcks, -1, 1)
 	v.oneOf(o+"compression", k.Compression, 0, 4)
 	v.oneOf(o+"write-timeout", k.WriteTimeout, 0, 900) // the most that the client library accepts
-	v.oneOf(o+"batch-bytes", k.BatchBytes, 1, 100<<20)
 	v.word(o+"format", k.Format, "comqtt", "json")
+	if k.RequiredAcks == 0 {
+		v.l.Notes = append(v.l.Notes, v.l.BridgePath+": kafka-options.required-acks is 0: Kafka does "+
+			"not confirm records, so they can be lost without a message; use -1 if none may be lost")
+	}
+}
+
+// validate checks the keys, which begin with o.
+func (k *KafkaClient) validate(v *validator, o string) {
+	k.Brokers = strings.Fields(strings.ReplaceAll(strings.Join(k.Brokers, " "), ",", " "))
+	if len(k.Brokers) == 0 {
+		v.bad(o+"brokers", "name at least one, such as kafka:9092")
+	}
+	for _, address := range k.Brokers {
+		v.hostPort(o+"brokers", address, "kafka:9092; tls-enable and sasl-mechanism set the protocol")
+	}
+	v.oneOf(o+"batch-bytes", k.BatchBytes, 1, 100<<20)
 	v.pair(o+"tls-cert", k.TLSCert, o+"tls-key", k.TLSKey)
 	v.needs(o+"tls-enable", k.TLSEnable, "true", o+"tls-ca", o+"tls-cert")
 	if k.TLSEnable {

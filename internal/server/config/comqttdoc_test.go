@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
@@ -148,7 +149,7 @@ func keysTable(t *testing.T) string {
 		if test == "" {
 			continue // comqtt does not have this key
 		}
-		doc := l.doc
+		doc := cmp.Or(l.comqtt, l.doc)
 		if l.def != "" && l.def != "false" {
 			doc += " (default " + l.def + ")"
 		}

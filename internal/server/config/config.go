@@ -12,25 +12,31 @@ import "time"
 //	         case is ignored), bytes, seconds, address (empty means none) or template
 //	only     the program that has this setting: cluster or single (default: both)
 //	doc      the description in -h, in the schema and in docs/configuration.md
+//	comqtt   the description in docs/from-comqtt.md; a key without doc is only there
 type Config struct {
-	DataDir        string         `key:"data-dir" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or -storage-way is set; otherwise the data is temporary and is deleted when the program ends)"`
-	StorageWay     int            `key:"storage-way" flag:"storage-way" default:"1" doc:"where sessions and retained messages are stored: 0 in memory, 1 on disk (bolt; in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
+	DataDir        string         `key:"data-dir" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
+	Storage        string         `key:"storage" default:"bolt" is:"word" doc:"where sessions and retained messages are stored: memory, bolt, badger or redis; in a cluster, bolt and badger mean the replicated log on disk"`
+	StorageWay     int            `key:"storage-way" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (bolt; in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
 	StoragePath    string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for bolt or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
-	StorageURL     string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies -storage-way 3"`
+	StorageURL     string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
+	StorageURLFile string         `key:"storage-url-file" is:"path" doc:"file with the URL, if that has a password"`
 	Durability     string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
 	WriteDelay     time.Duration  `key:"write-delay" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster sync them within 50 ms instead of 250 ms"`
 	DrainTimeout   time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
 	Leave          bool           `key:"leave" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
 	SharedStrategy string         `key:"shared-strategy" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky, by-client or least-loaded"`
-	BridgeWay      int            `key:"bridge-way" doc:"0 no bridge, 1 Kafka, 2 a webhook"`
-	BridgePath     string         `key:"bridge-path" is:"path" doc:"configuration file of the bridge"`
+	BridgeWay      int            `key:"bridge-way" comqtt:"0 no bridge, 1 Kafka, 2 a webhook"`
+	BridgePath     string         `key:"bridge-path" is:"path" comqtt:"configuration file of the bridge"`
 	PprofEnable    bool           `key:"pprof-enable" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
 	Dashboard      bool           `key:"dashboard-enable" default:"true" doc:"serve the dashboard on the info listener"`
 	DashboardCfg   DashboardUsers `key:"dashboard"`
 	Auth           Auth           `key:"auth"`
 	Cluster        Cluster        `key:"cluster" only:"cluster"`
 	MQTT           MQTT           `key:"mqtt"`
-	Listeners      []Listener     `key:"listeners" doc:"additional listeners"`
+	Listeners      []Listener     `key:"listeners" doc:"listeners for clients"`
+	Sources        []Named        `key:"sources" doc:"sources of users, by their names"`
+	Bridges        []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
+	OpenTelemetry  OpenTelemetry  `key:"opentelemetry"`
 	Limits         Limits         `key:"limits"`
 	Customs        Customs        `key:"customs"`
 	Redis          Redis          `key:"redis"`
@@ -45,19 +51,19 @@ type DashboardUsers struct {
 
 // Auth says where users and their rules come from.
 type Auth struct {
-	Way           int    `key:"way" flag:"auth-way" doc:"0 all clients are accepted; 1 or 2: the datasource decides"`
-	Datasource    int    `key:"datasource" flag:"auth-ds" doc:"where users and rules come from: 0 none, 1 Redis, 2 MySQL, 3 PostgreSQL, 4 an HTTP service, 5 a file in the format of package auth/file"`
-	ConfPath      string `key:"conf-path" flag:"auth-path" is:"path" doc:"configuration file of the datasource"`
-	BlacklistPath string `key:"blacklist-path" is:"path" doc:"file with rules that are applied before those of the datasource; ignored if auth.way is 0"`
+	Way           int    `key:"way" flag:"auth-way" comqtt:"0 all clients are accepted; 1 or 2: the datasource decides"`
+	Datasource    int    `key:"datasource" flag:"auth-ds" comqtt:"where users and rules come from: 0 none, 1 Redis, 2 MySQL, 3 PostgreSQL, 4 an HTTP service, 5 a file in the format of package auth/file"`
+	ConfPath      string `key:"conf-path" flag:"auth-path" is:"path" comqtt:"configuration file of the datasource"`
+	BlacklistPath string `key:"blacklist-path" is:"path" comqtt:"file with rules that are applied before those of the datasource; ignored if auth.way is 0"`
 
-	Recheck time.Duration `key:"recheck" doc:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
+	Recheck time.Duration `key:"recheck" comqtt:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
 
-	PasswordFile   string `key:"password-file" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users, instead of auth.way and a datasource"`
+	PasswordFile   string `key:"password-file" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users of the source default"`
 	ACLFile        string `key:"acl-file" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules (default: clients may do everything); without password-file, clients may give any user name"`
 	AllowAnonymous bool   `key:"allow-anonymous" flag:"allow-anonymous" doc:"accept clients without a user name beside those of password-file"`
 
 	StrictACLFile    bool `key:"strict-acl-file" doc:"apply acl-file more strictly than mosquitto: refuse subscriptions that it does not allow completely, and lines that match nothing; let deny win over all lines"`
-	FilterOnDelivery bool `key:"filter-on-delivery" doc:"accept subscriptions that the rules of the datasource do not allow completely, and deliver only what they allow, as with acl-file"`
+	FilterOnDelivery bool `key:"filter-on-delivery" comqtt:"accept subscriptions that the rules of the datasource do not allow completely, and deliver only what they allow, as with acl-file"`
 }
 
 // AcceptsAll reports whether there is no authentication.
@@ -103,6 +109,7 @@ type MQTT struct {
 	WSOrigins []string `key:"ws-origins" doc:"web pages that may connect by WebSocket, such as *.example.org (default: all)"`
 	WSProxies []string `key:"ws-trusted-proxies" doc:"addresses or networks of HTTP proxies whose header X-Forwarded-For is used as the address of a WebSocket client"`
 	QUIC      string   `key:"quic" flag:"quic" doc:"address for MQTT clients over QUIC; if mqtt.tls has no certificate, one for localhost is generated (default: no listener)"`
+	Sources   []string `key:"sources" doc:"sources of users for mqtt.tcp, mqtt.ws, mqtt.quic, the sockets of systemd, and listeners that name none"`
 	Info      Info     `key:"info"`
 	TLS       TLS      `key:"tls"`
 	Options   Options  `key:"options"`
@@ -122,13 +129,14 @@ type Info struct {
 
 // TLS has the TLS settings of a listener.
 type TLS struct {
-	CACert     string   `key:"ca-cert" is:"path" doc:"certificates of the authorities that sign the clients' certificates; if it is set, clients must have one"`
-	ServerCert string   `key:"server-cert" is:"path" doc:"server certificate; it is loaded again when the file changes"`
-	ServerKey  string   `key:"server-key" is:"path" doc:"key of the certificate"`
-	SNICerts   []string `key:"sni-certs" is:"path" doc:"additional certificates for other server names (SNI); each file has a certificate and its key"`
-	CRLs       []string `key:"crl" is:"path" doc:"certificate revocation lists of the authorities in ca-cert; they are loaded again when a file changes"`
-	OCSP       string   `key:"ocsp" is:"path" doc:"OCSP response for server-cert in DER format, which is sent to clients; it is loaded again when the file changes"`
-	ZeroRTT    bool     `key:"zero-rtt" doc:"let QUIC clients that reconnect send data at once (0-RTT); an attacker can send a copy of this data again"`
+	CACert       string   `key:"ca-cert" is:"path" doc:"certificates of the authorities that sign the clients' certificates; if it is set, clients must have one"`
+	CertOptional bool     `key:"cert-optional" doc:"also accept connections without a client certificate, and leave them to the sources of users"`
+	ServerCert   string   `key:"server-cert" is:"path" doc:"server certificate; it is loaded again when the file changes"`
+	ServerKey    string   `key:"server-key" is:"path" doc:"key of the certificate"`
+	SNICerts     []string `key:"sni-certs" is:"path" doc:"additional certificates for other server names (SNI); each file has a certificate and its key"`
+	CRLs         []string `key:"crl" is:"path" doc:"certificate revocation lists of the authorities in ca-cert; they are loaded again when a file changes"`
+	OCSP         string   `key:"ocsp" is:"path" doc:"OCSP response for server-cert in DER format, which is sent to clients; it is loaded again when the file changes"`
+	ZeroRTT      bool     `key:"zero-rtt" doc:"let QUIC clients that reconnect send data at once (0-RTT); an attacker can send a copy of this data again"`
 
 	MinVersion   string   `key:"min-version" is:"word" doc:"oldest version of TLS that clients may use: 1.0, 1.1, 1.2 or 1.3 (default 1.2)"`
 	MaxVersion   string   `key:"max-version" is:"word" doc:"newest version of TLS that clients may use; QUIC always has 1.3 (default 1.3)"`
@@ -136,9 +144,13 @@ type TLS struct {
 	RecordSize   int      `key:"record-size" is:"bytes" doc:"maximum size of the data in a TLS record, from 64 to 16384 bytes, for devices with small buffers (default: what the client asks for, which 16384 ignores)"`
 }
 
-// Listener is an additional listener.
+// Listener is a listener for clients.
 type Listener struct {
 	Address        string   `key:"address" doc:"URL: tcp://, tls://, ws://, wss://, unix:// or quic://"`
+	Sources        []string `key:"sources" doc:"sources of users that are asked in this order; anonymous accepts all clients, or behind others those without a user name"`
+	MountPoint     string   `key:"mount-point" doc:"prefix of all topics of the clients, which they do not see; rules contain it"`
+	UserAsClientID bool     `key:"user-as-client-id" doc:"replace the client ID by the user, and refuse clients without one"`
+	Connections    int      `key:"connections" doc:"maximum number of connections; 0 means no limit"`
 	TLS            TLS      `key:"tls"`
 	TrustedProxies []string `key:"trusted-proxies" doc:"addresses or networks of proxies whose connections begin with a header of the PROXY protocol"`
 }
@@ -215,7 +227,7 @@ type Customs struct {
 	AutoIDPrefix               string `key:"auto-id-prefix" default:"auto-" doc:"prefix of the client IDs that the broker assigns to clients without one"`
 }
 
-// Redis has the settings of the store for storage-way 3.
+// Redis has the settings of the storage redis.
 type Redis struct {
 	Options RedisOptions `key:"options"`
 	Prefix  string       `key:"prefix" default:"shoal" doc:"prefix of all keys in Redis"`
@@ -235,8 +247,8 @@ type RedisOptions struct {
 // Log has the settings of the log.
 type Log struct {
 	Enable      bool   `key:"enable" flag:"log-enable" default:"true" doc:"write a log"`
-	Format      string `key:"format" flag:"log-format" is:"word" doc:"text or 0, json or 1, or console (default: console, and text in files)"`
-	Output      int    `key:"output" flag:"log-output" doc:"0 console, 1 file, 2 both (default: 2 if a log file is set, otherwise 0)"`
+	Format      string `key:"format" flag:"log-format" is:"word" doc:"text, json or console (default: console, and text in files)" comqtt:"text or 0, json or 1, or console (default: console, and text in files)"`
+	Output      int    `key:"output" flag:"log-output" names:"output" doc:"console, file or both (default: both if a log file is set, otherwise console)" comqtt:"0 console, 1 file, 2 both (default: 2 if a log file is set, otherwise 0)"`
 	Level       string `key:"level" flag:"log-level" default:"info" is:"word" doc:"debug, info, warn or error, or the number of a level in log/slog (-4, 0, 4 or 8)"`
 	Filename    string `key:"filename" flag:"log-file" default:"./logs/shoal.log" is:"dir" doc:"log file"`
 	MaxSize     int    `key:"maxsize" default:"100" doc:"size in megabytes at which a log file is rotated"`
@@ -245,7 +257,7 @@ type Log struct {
 	Compress    bool   `key:"compress" doc:"compress rotated files"`
 	InfoFile    string `key:"info-file" flag:"info-file" is:"dir" doc:"additional file for messages below the level error"`
 	ErrorFile   string `key:"error-file" flag:"error-file" is:"dir" doc:"additional file for messages of the level error"`
-	Env         int    `key:"env" flag:"env" doc:"0 for development: console; 1 for production: JSON"`
+	Env         int    `key:"env" flag:"env" comqtt:"0 for development: console; 1 for production: JSON"`
 	Connections bool   `key:"connections" flag:"log-connections" doc:"log each client that connects or disconnects, at the level info"`
-	ZeroLevel   int    `key:"zerolog-level" flag:"level" default:"1" doc:"older form of -log-level: 0 debug, 1 info, 2 warn, 3 error, 4 to 7 no messages"`
+	ZeroLevel   int    `key:"zerolog-level" flag:"level" default:"1" comqtt:"older form of -log-level: 0 debug, 1 info, 2 warn, 3 error, 4 to 7 no messages"`
 }

@@ -127,7 +127,7 @@ func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
 		return
 	}
 	if d.first(key, fields[at].path) {
-		d.field(value, v.Field(fields[at].index), fields[at])
+		d.field(value, v.FieldByIndex(fields[at].index), fields[at])
 	}
 }
 
@@ -136,9 +136,13 @@ func (d *decoder) field(n *yaml.Node, v reflect.Value, f field) {
 	case yamlfile.IsNull(n) && f.is == "address":
 		v.SetString("")
 		d.note(n, f)
+	case yamlfile.IsNull(n) && f.key == "rules" && f.list:
+		d.note(n, f) // an empty list of rules may be a mistake
 	case yamlfile.IsNull(n):
 	case f.section:
 		d.section(n, v, f.path)
+	case f.named:
+		d.named(n, v, f)
 	case f.list:
 		d.sections(n, v, f)
 	default:
@@ -245,8 +249,8 @@ func (d *decoder) note(n *yaml.Node, f field) {
 	d.origins[f.path] = fmt.Sprintf("%s:%d", d.file, n.Line)
 }
 
-// templateName matches the names that the templates of the bridge to Kafka know.
-var templateName = regexp.MustCompile(`^(topic|client|key|\d+|header:.+)$`)
+// templateName matches the names that the templates of Kafka, LDAP and SQL know.
+var templateName = regexp.MustCompile(`^(topic|client|key|name|dn|\d+|header:.+)$`)
 
 // variableName matches what is clearly the name of a variable, and not a part of a secret.
 var variableName = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
@@ -291,7 +295,8 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 			return "", false
 		}
 		// A variable is mostly empty by accident, and the key would then switch a protection off.
-		if strings.TrimSpace(value) == "" && (f.is == "secret" || !d.main && n.Value == "${"+name+"}") {
+		strict := !d.main || strings.Contains(f.path, "sources") || strings.HasPrefix(f.path, "bridges.")
+		if strings.TrimSpace(value) == "" && (f.is == "secret" || strict && n.Value == "${"+name+"}") {
 			d.problem(n, "%s: the environment variable %s is empty; set it, or remove the key",
 				f.path, name)
 			return "", false
@@ -315,6 +320,9 @@ func (d *decoder) suggestion(key string, fields []field, path string) string {
 	}
 	if best := nearest(strings.ToLower(key), names); best != "" {
 		return fmt.Sprintf("; did you mean %q?", join(path, best))
+	}
+	if strings.HasPrefix(path, "sources.") || strings.HasPrefix(path, "bridges.") {
+		return "; the keys here are " + strings.Join(names, ", ")
 	}
 	for _, l := range leavesOf(reflect.ValueOf(&Config{}).Elem(), "", "") {
 		if l.key == key && d.main {

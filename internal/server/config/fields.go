@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"strings"
@@ -17,24 +18,33 @@ type field struct {
 	names   []string // of the numbers, as name=number
 	only    string
 	doc     string
-	index   int
+	comqtt  string
+	older   bool // the key is described only in docs/from-comqtt.md
+	index   []int
 	kind    reflect.Type
 	section bool // the field is a struct
 	list    bool // the field is a slice of structs
+	named   bool // the field is a slice of Named
 }
 
-// fieldsOf returns the fields of the struct t, whose section has the given path.
+// fieldsOf returns the fields of the struct t, whose section has the given path. The keys of
+// an embedded struct belong to the same section.
 func fieldsOf(t reflect.Type, path string) (all []field) {
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for _, f := range reflect.VisibleFields(t) {
 		key := f.Tag.Get("key")
+		if f.Anonymous || key == "-" {
+			continue
+		}
+		named := f.Type == reflect.TypeFor[[]Named]()
 		all = append(all, field{
 			path: join(path, key), key: key, keys: append([]string{key},
 				words(f.Tag.Get("key2"))...), flag: f.Tag.Get("flag"),
 			def: f.Tag.Get("default"), is: f.Tag.Get("is"), only: f.Tag.Get("only"),
-			doc: f.Tag.Get("doc"), names: numberNames[f.Tag.Get("names")], index: i, kind: f.Type,
+			doc: cmp.Or(f.Tag.Get("doc"), f.Tag.Get("comqtt")), comqtt: f.Tag.Get("comqtt"),
+			names: numberNames[f.Tag.Get("names")], index: f.Index, kind: f.Type, named: named,
+			older:   f.Tag.Get("doc") == "" && f.Tag.Get("comqtt") != "",
 			section: f.Type.Kind() == reflect.Struct,
-			list:    f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct,
+			list:    !named && f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct,
 		})
 	}
 	return all
@@ -55,22 +65,34 @@ type leaf struct {
 	value reflect.Value
 }
 
-// leaves returns all keys of the struct that cfg points to, including those in its sections, but
-// not those in lists of sections.
+// leaves returns all keys of the struct that cfg points to, including those in its sections,
+// sources and bridges, but not those in lists of sections.
 func leaves(cfg any) []leaf {
 	return leavesOf(reflect.ValueOf(cfg).Elem(), "", "")
 }
 
-func leavesOf(v reflect.Value, path, only string) (all []leaf) {
+func leavesOf(v reflect.Value, path, only string) []leaf { return walk(v, path, only, false) }
+
+// allLeaves is leaves with the keys in lists of sections.
+func allLeaves(cfg any) []leaf { return walk(reflect.ValueOf(cfg).Elem(), "", "", true) }
+
+func walk(v reflect.Value, path, only string, lists bool) (all []leaf) {
 	for _, f := range fieldsOf(v.Type(), path) {
-		if f.only == "" {
-			f.only = only
-		}
-		switch {
+		f.only = cmp.Or(f.only, only)
+		switch value := v.FieldByIndex(f.index); {
 		case f.section:
-			all = append(all, leavesOf(v.Field(f.index), f.path, f.only)...)
+			all = append(all, walk(value, f.path, f.only, lists)...)
+		case f.named:
+			named, _ := reflect.TypeAssert[[]Named](value)
+			for i := range named {
+				all = append(all, named[i].leaves(f.path, lists)...)
+			}
 		case !f.list:
-			all = append(all, leaf{f, v.Field(f.index)})
+			all = append(all, leaf{f, value})
+		case lists:
+			for i := range value.Len() {
+				all = append(all, walk(value.Index(i), fmt.Sprintf("%s[%d]", f.path, i), f.only, true)...)
+			}
 		}
 	}
 	return all

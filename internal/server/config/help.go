@@ -19,6 +19,7 @@ func (l *Loaded) help() string {
 		{"print-config", "print all settings and where each comes from, and exit"},
 		{"version", "print the version, and exit"},
 		{"hash-password", "read a password from standard input, print its hash for a users file, and exit"},
+		{"hash-scram", "the same, with a hash that also works with a source of the type scram"},
 	} {
 		writeFlag(&b, f[0], f[1])
 	}
@@ -61,7 +62,7 @@ var groups = []struct{ prefix, title string }{
 	{"auth", "Who may connect"},
 	{"cluster", "The cluster"},
 	{"", "Storage and stopping"},
-	{"redis", "Redis, with -storage-way 3"},
+	{"redis", "Redis, with -storage redis"},
 	{"log", "The log"},
 }
 

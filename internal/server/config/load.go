@@ -53,6 +53,7 @@ const (
 	PrintCommand                  // -print-config
 	VersionCommand                // -version
 	HashCommand                   // -hash-password
+	SCRAMCommand                  // -hash-scram
 )
 
 // UsageError is a mistake in the flags, the environment or a file.
@@ -92,6 +93,7 @@ func Load(p Program, args, environ []string, out io.Writer) (*Loaded, error) {
 	if p.Either {
 		l.chooseKind()
 	}
+	l.onlyListed()
 	if err := l.findPaths(); err != nil {
 		return nil, &UsageError{err}
 	}
@@ -148,6 +150,9 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 	known := map[string]bool{"SHOAL_CONF": true}
 	var errs []error
 	for _, leaf := range leaves(&l.Config) {
+		if leaf.is == "type" {
+			continue
+		}
 		name := variable(leaf.path)
 		known[name] = true
 		value, ok := env[name]
@@ -192,6 +197,12 @@ func (l *Loaded) GivenBy(path string) string {
 	for _, leaf := range leaves(&l.Config) {
 		if leaf.path == path && leaf.flag != "" {
 			return "-" + leaf.flag
+		}
+	}
+	// A key that is missing in a source, a bridge or a listener has the position of that.
+	for outer := path; strings.Contains(outer, "."); {
+		if outer = outer[:strings.LastIndex(outer, ".")]; l.Given(outer) {
+			return path + " in " + l.origins[outer]
 		}
 	}
 	return path
@@ -243,12 +254,12 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 	fs.StringVar(&l.File, "conf", "", "")
 	commands := map[string]Command{
 		"check": CheckCommand, "print-config": PrintCommand,
-		"version": VersionCommand, "hash-password": HashCommand,
+		"version": VersionCommand, "hash-password": HashCommand, "hash-scram": SCRAMCommand,
 	}
 	for name, command := range commands {
 		fs.BoolFunc(name, "", func(string) error { l.Command = command; return nil })
 	}
-	names := []string{"conf", "check", "print-config", "version", "hash-password"}
+	names := []string{"conf", "check", "print-config", "version", "hash-password", "hash-scram"}
 	for _, leaf := range leaves(&l.Config) {
 		if leaf.flag == "" || !l.Program.has(leaf.only) {
 			continue

@@ -19,20 +19,13 @@ import (
 //     copy all files to one directory
 func (l *Loaded) findPaths() error {
 	var errs []error
-	find := func(all []leaf) {
-		for _, leaf := range all {
-			if leaf.is != "path" && leaf.is != "optional-path" && leaf.is != "dir" ||
-				l.unused(leaf.path) {
-				continue
-			}
-			if err := l.findLeaf(leaf); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", l.GivenBy(leaf.path), err))
-			}
+	for _, leaf := range allLeaves(&l.Config) {
+		if leaf.is != "path" && leaf.is != "optional-path" && leaf.is != "dir" || l.unused(leaf.path) {
+			continue
 		}
-	}
-	find(leaves(&l.Config))
-	for i := range l.Listeners {
-		find(leavesOf(reflect.ValueOf(&l.Listeners[i]).Elem(), fmt.Sprintf("listeners[%d]", i), ""))
+		if err := l.findLeaf(leaf); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", l.GivenBy(leaf.path), err))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -11,12 +11,7 @@ import (
 // Print writes all settings with their origins. Secrets are masked. effective has the values in
 // force of settings for which they differ from the configured ones, by key.
 func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
-	all := leaves(&l.Config)
-	for i := range l.Listeners {
-		all = append(all, leavesOf(reflect.ValueOf(&l.Listeners[i]).Elem(),
-			fmt.Sprintf("listeners[%d]", i), "")...)
-	}
-	for _, leaf := range all {
+	for _, leaf := range allLeaves(&l.Config) {
 		if !(Program{Cluster: l.Program.Cluster}).has(leaf.only) {
 			continue
 		}
@@ -27,7 +22,7 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 		switch {
 		case leaf.is == "secret" && value != "":
 			value = "(secret)"
-		case leaf.is == "url":
+		case leaf.is == "url" && leaf.value.Kind() == reflect.String: // those in lists have no secret
 			value = redact.URL(value)
 		}
 		origin := l.origins[leaf.path]
@@ -41,9 +36,13 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 	return nil
 }
 
-// Changed returns the keys whose values differ between a and b.
+// Changed returns the keys whose values differ between a and b, except those of sources and bridges.
 func Changed(a, b *Loaded) (paths []string) {
-	x, y := leaves(&a.Config), leaves(&b.Config)
+	unnamed := func(c Config) []leaf {
+		c.Sources, c.Bridges = nil, nil
+		return leaves(&c)
+	}
+	x, y := unnamed(a.Config), unnamed(b.Config)
 	for i := range x {
 		if text(x[i].value) != text(y[i].value) {
 			paths = append(paths, x[i].path)

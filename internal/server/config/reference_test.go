@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,6 +22,9 @@ func TestReferenceOfKeys(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("\n| Key | Flag | Default | Meaning |\n|---|---|---|---|\n")
 	writeKeys(t, &table, reflect.TypeFor[Config](), "")
+	for _, section := range []string{"sources", "bridges"} {
+		writeNamed(t, &table, section)
+	}
 	page := before + begin + table.String() + "\n" + end + after
 	if os.Getenv("UPDATE") != "" {
 		require.NoError(t, os.WriteFile(path, []byte(page), 0o600))
@@ -38,6 +42,7 @@ func writeKeys(t *testing.T, table *strings.Builder, section reflect.Type, path 
 	}
 	for _, f := range fieldsOf(section, path) {
 		switch {
+		case f.older, f.named:
 		case f.section:
 			writeKeys(t, table, f.kind, f.path)
 		case f.list:
@@ -47,5 +52,34 @@ func writeKeys(t *testing.T, table *strings.Builder, section reflect.Type, path 
 			fmt.Fprintf(table, "| `%s` | %s | %s | %s |\n", f.path, code("-", f.flag), code("", f.def),
 				strings.ReplaceAll(f.doc, "|", `\|`))
 		}
+	}
+}
+
+// writeNamed writes the keys of all types of a section. Those that several types have come last.
+func writeNamed(t *testing.T, table *strings.Builder, section string) {
+	var rows []string
+	typesOf := make(map[string][]string)
+	var add func(name string, settings reflect.Type, path string)
+	add = func(name string, settings reflect.Type, path string) {
+		for _, f := range fieldsOf(settings, path) {
+			require.NotEmpty(t, f.doc, f.path)
+			row := fmt.Sprintf("`%s` | %s | %s", f.path, strings.ReplaceAll("`"+f.def+"`", "``", ""), f.doc)
+			if typesOf[row] == nil {
+				rows = append(rows, row)
+			}
+			typesOf[row] = append(typesOf[row], name)
+			if f.list && f.key != "rules" {
+				add(name, f.kind.Elem(), f.path+"[]")
+			}
+		}
+	}
+	for _, kind := range types[section] {
+		add(kind.name, kind.settings, "")
+	}
+	slices.SortStableFunc(rows, func(a, b string) int { return len(typesOf[a]) - len(typesOf[b]) })
+	fmt.Fprintf(table, "\n### Keys of %s\n\n| Types | Key | Default | Meaning |\n|---|---|---|---|\n",
+		section)
+	for _, row := range rows {
+		fmt.Fprintf(table, "| %s | %s |\n", strings.Join(typesOf[row], ", "), row)
 	}
 }

@@ -94,10 +94,35 @@ func addDead(properties object, dead, path, reason string) {
 	}
 }
 
+// schemaOfNamed returns the schema of sources or bridges, whose keys depend on their type.
+func schemaOfNamed(f field) object {
+	var cases []object
+	for _, t := range types[f.path] {
+		properties := object{"type": true}
+		for _, key := range fieldsOf(t.settings, join(f.path, t.name)) {
+			properties[key.key] = schemaOfField(key)
+		}
+		cases = append(cases, object{
+			"if":   object{"properties": object{"type": object{"const": t.name}}},
+			"then": object{"additionalProperties": false, "properties": properties},
+		})
+	}
+	return object{
+		"type": []string{"object", "null"}, "description": f.doc,
+		"propertyNames": object{"pattern": namePattern},
+		"additionalProperties": object{
+			"type": "object", "required": []string{"type"}, "allOf": cases,
+			"properties": object{"type": object{"enum": typeNames(f.path)}},
+		},
+	}
+}
+
 func schemaOfField(f field) object {
 	switch {
 	case f.section:
 		return schemaOf(f.kind, f.path)
+	case f.named:
+		return schemaOfNamed(f)
 	case f.list:
 		return object{
 			"type": []string{"array", "null"}, "description": f.doc,
@@ -114,6 +139,10 @@ func schemaOfField(f field) object {
 	case f.key == "headers":
 		s["type"] = []string{"array", "object", "string", "null"}
 		s["items"] = object{"type": []string{"string", "object"}}
+	case f.key == "qos" && f.kind.Kind() == reflect.Slice:
+		s["type"] = []string{"array", "integer", "string", "null"}
+	case f.key == "retain" && f.kind.Kind() == reflect.String:
+		s["type"] = []string{"boolean", "string", "null"}
 	case f.kind.Kind() == reflect.Slice:
 		s["type"], s["items"] = []string{"array", "string", "null"}, object{"type": "string"}
 	case f.kind.Kind() == reflect.Bool:

@@ -16,8 +16,7 @@ import (
 // validate checks all values, and reads the files with secrets.
 func (l *Loaded) validate() error {
 	v := &validator{l: l, leaves: leaves(&l.Config), origins: l.origins, givenBy: l.GivenBy}
-	v.oneOf("storage-way", l.StorageWay, 0, 3)
-	v.oneOf("bridge-way", l.BridgeWay, BridgeNone, BridgeToWebhook)
+	v.storage()
 	v.oneOf("auth.way", l.Auth.Way, 0, 2)
 	v.oneOf("auth.datasource", l.Auth.Datasource, 0, 5)
 	v.oneOf("log.output", l.Log.Output, 0, 2)
@@ -44,10 +43,10 @@ func (l *Loaded) validate() error {
 	v.secrets()
 	v.redis()
 	v.auth()
-	v.needs("bridge-way", l.BridgeWay != BridgeNone, "1 or 2", "bridge-path")
-	if l.BridgeWay != BridgeNone && l.BridgePath == "" {
-		v.bad("bridge-way", "the configuration file of the bridge is missing; set bridge-path")
-	}
+	v.access()
+	v.olderBridge()
+	v.each("bridges", l.Bridges)
+	v.within("opentelemetry", &l.OpenTelemetry)
 	v.listeners()
 	v.handshakes()
 	if l.Program.Cluster && l.IsNode() {
@@ -104,18 +103,14 @@ func (v *validator) secrets() {
 func (v *validator) redis() {
 	l := v.l
 	v.hostPort("redis.options.addr", l.Redis.Options.Addr, "127.0.0.1:6379")
-	if v.given("redis.options.addr") && (l.StorageURL != "" || !v.given("storage-way")) {
-		v.warn("redis.options.addr", "it has no effect; it needs storage-way 3 without storage-url")
+	if v.given("redis.options.addr") && (l.StorageURL != "" || !l.StorageGiven()) {
+		v.warn("redis.options.addr", "it has no effect; it needs storage redis without storage-url")
 	}
 	if l.StorageURL == "" {
 		return
 	}
 	if _, err := redisurl.Parse(l.StorageURL); err != nil {
 		v.bad("storage-url", "%q is not the URL of a Redis server; %v", redact.URL(l.StorageURL), err)
-	}
-	if l.Given("storage-way") && l.StorageWay != 3 {
-		v.bad("storage-way", "%d contradicts %s, which implies 3; set only one of them",
-			l.StorageWay, l.GivenBy("storage-url"))
 	}
 }
 
@@ -206,6 +201,8 @@ func (v *validator) tls(path string, t TLS, needed bool) {
 		v.bad(path+".ca-cert", "it requires server-cert, which is missing")
 	case len(t.CRLs) > 0 && t.CACert == "":
 		v.bad(path+".crl", "it requires ca-cert, which is missing")
+	case t.CertOptional && t.CACert == "":
+		v.bad(path+".cert-optional", "it requires ca-cert, which is missing")
 	case t.OCSP != "" && t.ServerCert == "":
 		v.bad(path+".ocsp", "it requires server-cert, which is missing")
 	case len(t.SNICerts) > 0 && t.ServerCert == "":

@@ -54,7 +54,7 @@ func (v *validator) word(path, word string, words ...string) {
 // probably forgotten, which is a mistake. If it is set to off, there is only a warning. value is
 // what switches it on.
 func (v *validator) needs(master string, on bool, value string, keys ...string) {
-	i := slices.IndexFunc(keys, v.hasValue)
+	i := slices.Index(keys, v.firstSet(keys...))
 	switch {
 	case on || i < 0:
 	case v.given(master):
@@ -64,12 +64,15 @@ func (v *validator) needs(master string, on bool, value string, keys ...string) 
 	}
 }
 
-// hasValue reports whether a key was set to something else than 0 or an empty text.
-func (v *validator) hasValue(path string) bool {
-	return v.given(path) && slices.ContainsFunc(v.leaves, func(l leaf) bool {
-		return l.path == path && !l.value.IsZero()
+// hasValue reports whether one of the keys was set to something else than 0 or an empty text.
+func (v *validator) hasValue(paths ...string) bool {
+	return slices.ContainsFunc(v.leaves, func(l leaf) bool {
+		return slices.Contains(paths, l.path) && v.given(l.path) && !l.value.IsZero()
 	})
 }
+
+// required reports a source or a bridge that lacks a key.
+func (v *validator) required(key string, present bool) { v.requires("", true, key, present) }
 
 // pair checks a certificate and its key, which must both be set or both be empty.
 func (v *validator) pair(certPath, cert, keyPath, key string) {

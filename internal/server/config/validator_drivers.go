@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -48,6 +49,19 @@ func (v *validator) hostPort(path, address, example string) bool {
 		v.bad(path, "write only the host and the port, such as %s", example)
 	}
 	return ok
+}
+
+// url checks the URL of a server, and returns its scheme, or "" if it is wrong.
+func (v *validator) url(path, text string, schemes ...string) string {
+	u, err := url.Parse(text)
+	if err == nil && slices.Contains(schemes, u.Scheme) && u.Opaque == "" {
+		if _, _, ok := splitAddress(u.Host); ok {
+			return u.Scheme
+		}
+	}
+	v.bad(path, "write it as %s://host:port; a password with special characters has a key of its own",
+		schemes[0])
+	return ""
 }
 
 // httpURL checks a URL, unless it is empty. tlsKey is the key that asks for TLS, or "".

@@ -18,7 +18,7 @@ func (f field) set(v reflect.Value, text string) error {
 	switch f.is {
 	case "word":
 		text = strings.ToLower(strings.TrimSpace(text))
-	case "name":
+	case "name", "url":
 		text = strings.TrimSpace(text)
 	}
 	if v.Kind() == reflect.String {
@@ -113,6 +113,7 @@ var numberNames = map[string][]string{
 		"least-bytes=0", "round-robin=1", "hash=2", "fnv-1a=2", "crc32=3", "crc32-balancer=3",
 		"murmur2=4",
 	},
+	"output":      {"console=0", "file=1", "both=2"},
 	"acks":        {"none=0", "leader=1", "one=1", "all=-1"},
 	"compression": {"none=0", "gzip=1", "snappy=2", "lz4=3", "zstd=4"},
 }

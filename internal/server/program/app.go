@@ -17,6 +17,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/auth/scram"
+	"github.com/shoalmq/shoal/hook/oteltrace"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -36,13 +38,14 @@ type App struct {
 	inForce   *config.Loaded // the settings of the last reload; Loaded has those of the start
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
-	auth      *authentication
+	auth      *gate
 	info      *info
 	dir       string // for data; empty if that is only in memory
 	tokenFile string // of the token that the program has created, if it has
 	listeners *listeners
-	bridge    shoal.Bridge   // nil if there is none
-	inherited []net.Listener // sockets that systemd has opened
+	bridges   bridgeSet
+	traces    *oteltrace.Hook // nil if there is no collector
+	inherited []net.Listener  // sockets that systemd has opened
 }
 
 // Create creates the same broker as the function serve of [Main], but does not start it.
@@ -65,8 +68,8 @@ func Main(p config.Program, args []string, s Streams, create Create,
 			_, err := fmt.Fprintf(s.Out, "shoal %s, %s, %s/%s\n", shoal.Version(),
 				runtime.Version(), runtime.GOOS, runtime.GOARCH)
 			return err
-		case config.HashCommand:
-			return hashPassword(s)
+		case config.HashCommand, config.SCRAMCommand:
+			return hashPassword(s, l.Command == config.SCRAMCommand)
 		}
 		a := &App{Loaded: l, Streams: s, args: args, inForce: l}
 		switch l.Command {
@@ -80,7 +83,7 @@ func Main(p config.Program, args []string, s Streams, create Create,
 }
 
 // hashPassword reads a password from the standard input and writes its hash.
-func hashPassword(s Streams) error {
+func hashPassword(s Streams, forSCRAM bool) error {
 	line, err := bufio.NewReader(s.In).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
@@ -89,11 +92,14 @@ func hashPassword(s Streams) error {
 		return Usagef("-hash-password: there is no password on standard input; " +
 			"try: echo secret | … -hash-password")
 	}
-	scheme, err := password.ParseScheme("argon2id")
-	if err != nil {
-		return err
+	var hash string
+	if forSCRAM {
+		var keys scram.Keys
+		keys, err = scram.NewKeys(line, 0)
+		hash = keys.String()
+	} else {
+		hash, err = password.Make(password.Argon2id, []byte(line))
 	}
-	hash, err := password.Make(scheme, []byte(line))
 	if err == nil {
 		_, err = fmt.Fprintln(s.Out, hash)
 	}
@@ -128,17 +134,21 @@ func (a *App) tryCreate(create Create) (b *shoal.Broker, err error) {
 	return b, nil
 }
 
-// prepare creates the authenticator, the bridge and the listeners, and reads their files. It does
+// prepare creates the sources of users, the bridges and the listeners, and reads their files. It does
 // not bind any port.
 func (a *App) prepare() (err error) {
 	if a.info, err = newInfo(a.Loaded); err != nil {
 		return &UsageError{Err: err}
 	}
-	if a.auth, err = newAuthentication(a.Loaded, a.Log); err != nil {
+	if a.auth, err = newGate(a.Loaded, len(a.inherited) > 0, a.Log); err != nil {
 		return err
 	}
-	if a.bridge, err = newBridge(a.Loaded); err == nil {
-		a.listeners, err = newListeners(a.Loaded, len(a.inherited) > 0)
+	for _, l := range a.inherited {
+		a.auth.opened(l.Addr(), inheritedSocket)
+	}
+	bridges, err := createBridges(a.Loaded, nil)
+	if a.bridges.set(bridges); err == nil {
+		a.listeners, err = newListeners(a.Loaded, len(a.inherited) > 0, a.auth.opened)
 	}
 	if err != nil {
 		return errors.Join(err, a.auth.close())
@@ -167,6 +177,13 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 	defer func() { err = errors.Join(err, a.auth.close()) }()
 	if err := a.checkPlaces(ctx); err != nil {
 		return err
+	}
+	if a.OpenTelemetry.Address != "" {
+		var stop func()
+		if a.traces, stop, err = startTraces(ctx, a.Loaded, a.Log); err != nil {
+			return fmt.Errorf("opentelemetry: %w", err)
+		}
+		defer stop()
 	}
 	return serve(ctx, a)
 }
@@ -198,7 +215,13 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 	if err := b.Start(ctx); err != nil {
 		return a.advise(err)
 	}
-	if err := a.listeners.openAll(ctx, b, a.Loaded, a.Log); err != nil {
+	if !a.Program.Cluster {
+		a.bridges.awaitSessions(ctx)
+	}
+	if err = a.listeners.openAll(ctx, b, a.Loaded, a.Log); err == nil {
+		err = a.limitConnections(b, a.Loaded)
+	}
+	if err != nil {
 		return errors.Join(err, stop(ctx, a.DrainTimeout, b))
 	}
 	return nil
@@ -222,7 +245,7 @@ func (a *App) advise(err error) error {
 	}
 	away := new(net.OpError)
 	switch {
-	case storageWay(a.Loaded) != storeRedis:
+	case a.Storage != storeRedis:
 		return fmt.Errorf("%w; -data-dir chooses another directory", err)
 	case errors.As(err, &away):
 		return fmt.Errorf("%w; start Redis and then this program again, or set the address of "+
@@ -231,7 +254,7 @@ func (a *App) advise(err error) error {
 	return fmt.Errorf("%w; see -redis and -redis-pass, or redis.options in the file", err)
 }
 
-// Greet logs the version, the authentication, the storage, the bridge and all warnings about the
+// Greet logs the version, the authentication, the storage, the bridges and all warnings about the
 // configuration, before anything is started. where describes the storage.
 func (a *App) Greet(where string, attrs ...any) {
 	a.Log.Info("shoal initializing", append(attrs, "version", shoal.Version())...)
@@ -245,18 +268,14 @@ func (a *App) Greet(where string, attrs ...any) {
 	for _, n := range a.Notes {
 		a.Log.Warn(n) //nolint:sloglint // the message is a whole sentence
 	}
-	if a.auth.Authenticator == nil {
-		a.Log.Warn(everyone)
-	} else {
-		a.Log.Info("authentication", "source", a.auth.what)
-	}
+	a.auth.now.Load().describe(a.Log)
 	a.Log.Info("storage", "where", where)
 	if a.temporary {
 		a.Log.Info("the data is temporary and is deleted when the program ends; -data-dir keeps it")
 	}
-	if a.bridge != nil {
-		//nolint:sloglint // the message is the same for each kind of bridge
-		a.Log.Info("bridge to "+bridgeWords[a.BridgeWay], "file", a.BridgePath)
+	for _, n := range a.bridges.all() {
+		//nolint:sloglint // the message is the same for each type of bridge
+		a.Log.Info("bridge to "+bridgeWords[n.settings.Type], "name", n.settings.Name)
 	}
 }
 
@@ -265,11 +284,11 @@ const everyone = "all clients are accepted: there is no authentication"
 // Directory returns the directory for data, and a function that deletes it if it is temporary. The
 // path is empty if the data is only in memory.
 func (a *App) Directory() (path string, remove func() error, err error) {
-	if a.StorageWay == storeMemory && a.DataDir == "" {
+	if a.Storage == storeMemory && a.DataDir == "" {
 		return "", func() error { return nil }, nil
 	}
 	dir := dataDir(a.Loaded)
-	a.temporary = dir == "" && storageWay(a.Loaded) != storeRedis
+	a.temporary = dir == "" && a.Storage != storeRedis
 	a.dir, remove, err = DataDir(dir)
 	return a.dir, remove, err
 }

@@ -2,96 +2,120 @@ package program
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/kafka"
+	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/bridge/webhook"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// newBridge creates the bridge in the configuration. It returns nil if there is none.
-func newBridge(l *config.Loaded) (shoal.Bridge, error) {
-	f, err := l.Bridge()
-	if err != nil {
-		return nil, err
-	}
-	var br shoal.Bridge
-	switch f := f.(type) {
-	case *config.BridgeKafka:
-		br, err = bridgeToKafka(l, f)
+// newBridge creates a bridge from its settings.
+func newBridge(n config.Named) (br shoal.Bridge, err error) {
+	switch f := n.Settings.(type) {
+	case *config.MQTTBridge:
+		br, err = bridgeToMQTT(n.Name, f)
+	case *config.KafkaBridge:
+		br, err = bridgeToKafka(n.Name, f)
 	case *config.BridgeWebhook:
-		br, err = bridgeToWebhook(l, f)
+		br, err = bridgeToWebhook(n.Name, f)
+	default:
+		err = fmt.Errorf("the program does not know the type %s", n.Type)
 	}
-	if err != nil || br == nil {
-		return nil, err
+	if v, ok := br.(interface{ Validate() error }); ok && err == nil {
+		err = v.Validate()
 	}
-	if v, ok := br.(interface{ Validate() error }); ok {
-		if err := v.Validate(); err != nil {
-			return nil, &UsageError{Err: fmt.Errorf("%s: %w", l.BridgePath, err)}
-		}
-	}
-	return br, nil
+	return br, err
 }
 
-// bridgeWords has the names of the bridges for the log.
-var bridgeWords = map[int]string{config.BridgeToKafka: "Kafka", config.BridgeToWebhook: "a webhook"}
+// bridgeWords has the types of bridges for the log.
+var bridgeWords = map[string]string{"mqtt": "an MQTT broker", "kafka": "Kafka", "webhook": "a webhook"}
 
-func bridgeToWebhook(l *config.Loaded, f *config.BridgeWebhook) (shoal.Bridge, error) {
+func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error) {
+	cfg := mqtt.Config{
+		Name: name, Addresses: f.Addresses, ClientID: f.ClientID, UserName: f.UserName,
+		TryPrivate: f.TryPrivate, CleanStart: f.CleanStart, KeepAlive: f.KeepAlive,
+		SessionExpiry: f.SessionExpiry, StateTopic: f.StateTopic, LocalStateTopic: f.LocalStateTopic,
+	}
+	if f.Password != "" {
+		cfg.Password = []byte(f.Password)
+	}
+	if f.Version == "3.1.1" {
+		cfg.Version = packets.V311
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, true); err != nil {
+		return nil, err
+	}
+	if cfg.TLS.ServerName = f.TLSServerName; f.TLSALPN != "" {
+		cfg.TLS.NextProtos = []string{f.TLSALPN}
+	}
+	for _, t := range f.Topics {
+		rule := mqtt.Rule{
+			Filter: t.Filter, LocalPrefix: t.LocalPrefix, RemotePrefix: t.RemotePrefix,
+			QoS: packets.QoS(t.QoS), QoS0: t.QoS == 0, //nolint:gosec // 0 to 2
+		}
+		if t.Direction != "in" {
+			cfg.Out = append(cfg.Out, rule)
+		}
+		if t.Direction != "out" {
+			cfg.In = append(cfg.In, rule)
+		}
+	}
+	return mqtt.New(cfg), nil
+}
+
+func bridgeToWebhook(name string, f *config.BridgeWebhook) (_ shoal.Bridge, err error) {
 	cfg := webhook.Config{
-		URL: f.URL, Secret: f.Secret, Header: f.Header(), Filters: f.Filters,
+		Name: name, URL: f.URL, Secret: f.Secret, Header: f.Header(), Filters: f.Filters,
 		QoS:    packets.QoS(f.QoS), //nolint:gosec // 1 or 2
 		Events: webhook.Events{Kinds: f.Events, Filters: f.EventFilters}, Spread: f.Spread,
 		Batch: f.Batch, BatchBytes: f.BatchBytes, Linger: f.Linger,
 		Timeout: f.Timeout, RetryFirst: f.RetryFirst, RetryLongest: f.RetryLongest,
 	}
-	if f.TLSCA != "" || f.TLSCert != "" {
-		var err error
-		if cfg.TLS, err = clientTLS(f.TLSCert, f.TLSKey, f.TLSCA); err != nil {
-			return nil, &UsageError{Err: fmt.Errorf("%s: %w", l.BridgePath, err)}
-		}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
 	}
 	return webhook.New(cfg), nil
 }
 
-func bridgeToKafka(l *config.Loaded, f *config.BridgeKafka) (_ shoal.Bridge, err error) {
-	k := &f.Kafka
-	cfg := kafka.Config{
-		Brokers: k.Brokers, ClientID: k.ClientID, CreateTopics: true, Linger: k.Linger,
-		BatchBytes:  k.BatchBytes,
-		Timeout:     time.Duration(k.WriteTimeout) * time.Second,
-		Compression: kafka.Compression(k.Compression), //nolint:gosec // 0 to 4
-		Partitioner: []kafka.Partitioner{
-			kafka.PartitionLeastBackup, kafka.PartitionRoundRobin, kafka.PartitionFNV1a,
-			kafka.PartitionCRC32, kafka.PartitionMurmur2,
-		}[k.Balancer],
-		Acks: map[int]kafka.Acks{
-			-1: kafka.AcksAll, 0: kafka.AcksNone,
-			1: kafka.AcksLeader,
-		}[k.RequiredAcks],
-		NotIdempotent: k.RequiredAcks != -1,
-		SASL:          kafka.SASL{Mechanism: k.SASL, User: k.User, Password: k.Password},
+// The words of a bridge to Kafka.
+var (
+	kafkaAcks = map[string]kafka.Acks{
+		"all": kafka.AcksAll, "leader": kafka.AcksLeader, "none": kafka.AcksNone,
 	}
-	if k.Linger == 0 {
+	kafkaCompressions = map[string]kafka.Compression{
+		"none": kafka.CompressionNone, "gzip": kafka.CompressionGzip, "lz4": kafka.CompressionLZ4,
+		"snappy": kafka.CompressionSnappy, "zstd": kafka.CompressionZstd,
+	}
+	kafkaPartitioners = map[string]kafka.Partitioner{
+		"murmur2": kafka.PartitionMurmur2, "fnv-1a": kafka.PartitionFNV1a,
+		"crc32": kafka.PartitionCRC32, "round-robin": kafka.PartitionRoundRobin,
+		"least-bytes": kafka.PartitionLeastBackup,
+	}
+)
+
+func bridgeToKafka(name string, f *config.KafkaBridge) (_ shoal.Bridge, err error) {
+	cfg := kafka.Config{
+		Name: name, Brokers: f.Brokers, ClientID: f.ClientID, CreateTopics: true, Linger: f.Linger,
+		BatchBytes: f.BatchBytes, Timeout: f.Timeout, Spread: f.Spread,
+		Compression: kafkaCompressions[f.Compression], Partitioner: kafkaPartitioners[f.Partitioner],
+		Acks: kafkaAcks[f.Acks], NotIdempotent: f.Acks != "all",
+		SASL: kafka.SASL{Mechanism: f.SASL, User: f.User, Password: f.Password},
+		Events: kafka.Events{
+			Topic: f.EventsTopic, Filters: f.EventFilters, Publish: f.PublishEvents,
+			PublishWaits: f.PublishWaits, Topics: f.PublishTopics,
+		},
+	}
+	if f.Linger == 0 {
 		cfg.Linger = -1
 	}
-	if k.RequiredAcks == 0 {
-		l.Notes = append(l.Notes, l.BridgePath+": kafka-options.required-acks is 0: Kafka does not "+
-			"confirm records, so they can be lost without a message; use -1 if none may be lost")
+	if f.Comqtt {
+		cfg.Events.Format = kafka.FormatComqtt
 	}
-	if k.TLSEnable {
-		if cfg.TLS, err = clientTLS(k.TLSCert, k.TLSKey, k.TLSCA); err != nil {
-			return nil, &UsageError{Err: fmt.Errorf("%s: kafka-options: %w", l.BridgePath, err)}
-		}
-	}
-	if k.Topic != "" {
-		cfg.Events = kafka.Events{
-			Topic: k.Topic, Publish: true, PublishWaits: !k.Async, Topics: f.Rules.Topics,
-			Filters: f.Rules.Filters,
-		}
-		if k.Format == "comqtt" {
-			cfg.Events.Format = kafka.FormatComqtt
+	if f.TLSEnable {
+		if cfg.TLS, err = clientTLS(f.ClientTLS, true); err != nil {
+			return nil, err
 		}
 	}
 	for _, o := range f.Out {

@@ -69,14 +69,14 @@ func effectivePlaces(l *config.Loaded, set func(key string, value any)) {
 		dir = "(temporary)"
 	}
 	c := &l.Cluster
-	inLog := l.Program.Cluster && storageWay(l) != storeMemory
-	if storageWay(l) != storeMemory {
+	inLog := l.Program.Cluster && l.Storage != storeMemory
+	if l.Storage != storeMemory {
 		set("data-dir", dir)
 	}
 	if inLog && c.RaftDir == "" {
 		set("cluster.raft-dir", filepath.Join(dir, c.NodeName, "raft"))
 	}
-	if name := fileIn[storageWay(l)]; !l.Program.Cluster && l.StoragePath == "" && name != "" {
+	if name := fileIn[l.Storage]; !l.Program.Cluster && l.StoragePath == "" && name != "" {
 		set("storage-path", filepath.Join(dir, name))
 	}
 	if c.AdvertiseAddr == "" {

@@ -73,9 +73,6 @@ func (a *App) startInfo(ctx context.Context, cfg admin.Config) error {
 	i := a.info
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	i.cleanups = append(i.cleanups, cancel)
-	if watch := a.auth.watch; watch != nil { // other nodes may have an info listener
-		i.wg.Go(func() { watch(ctx) })
-	}
 	if a.PprofEnable {
 		mux := http.NewServeMux()
 		for path, fn := range map[string]http.HandlerFunc{
@@ -135,12 +132,15 @@ func (a *App) adminConfig(cfg admin.Config) admin.Config {
 	}
 	cfg.Tokens, cfg.TokenFile = slices.Concat(i.tokens, i.own), a.tokenFile
 	cfg.Token, cfg.NoPage = a.MQTT.Info.Token, !a.Dashboard
-	cfg.Logger, cfg.Users, cfg.TempDir = a.Log, a.auth.users, a.dir
+	cfg.Logger, cfg.TempDir = a.Log, a.dir
+	if _, err := (redisUsers{a.auth}).store(); err == nil {
+		cfg.Users = redisUsers{a.auth}
+	}
 	if i.users != nil {
 		cfg.User, cfg.SetPassword = i.users.check, i.users.setPassword
 		cfg.UserRole = admin.RoleOperate
 	}
-	if a.auth.stats != nil {
+	if !a.auth.absent {
 		cfg.Collectors = append(cfg.Collectors, userMetrics{a.auth.stats})
 	}
 	return cfg

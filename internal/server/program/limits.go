@@ -20,7 +20,7 @@ func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
 	if a.Limits.TenantSeparator != "" {
 		eachTenant = total(&fresh.Limits.PerTenant)
 	}
-	return errors.Join(b.SetLimits(l), b.SetConnectionLimits(connectionLimits(&fresh.Limits)),
+	return errors.Join(b.SetLimits(l), a.limitConnections(b, fresh),
 		b.SetRateLimits(rateLimits(&fresh.Limits)),
 		b.SetTotalLimits(total(&fresh.Limits.Total), eachTenant))
 }
@@ -45,6 +45,18 @@ func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 		return a.Limits.TenantSeparator != ""
 	}
 	return strings.HasPrefix(key, "limits.")
+}
+
+// limitConnections applies the limits for connections, also those of the open listeners.
+func (a *App) limitConnections(b *shoal.Broker, l *config.Loaded) error {
+	limits := connectionLimits(&l.Limits)
+	limits.Listeners = make(map[string]shoal.ConnectionLimit)
+	for _, o := range a.listeners.opened {
+		if n := a.auth.now.Load().entries[o.url].Connections; n > 0 {
+			limits.Listeners[o.name] = shoal.ConnectionLimit{Open: n}
+		}
+	}
+	return b.SetConnectionLimits(limits)
 }
 
 func connectionLimits(l *config.Limits) shoal.ConnectionLimits {

@@ -25,6 +25,8 @@ type listeners struct {
 	opened    map[string]opened // the open listeners, by place.id
 	websocket listen.WebSocketOptions
 	certs     map[string]loaded // by filesOf
+	// announce is told the URL of each listener that the broker does not open itself.
+	announce func(addr net.Addr, url string)
 	// watch starts a goroutine that reloads changed certificates until ctx ends. It is nil until
 	// watchAll is called.
 	watch func(ctx context.Context, c *certs.Certificates)
@@ -44,6 +46,7 @@ type loaded struct {
 type opened struct {
 	place
 	addr net.Addr
+	name string // by which the broker knows it
 }
 
 // listening has the methods of shoal.Broker that listeners uses.
@@ -54,9 +57,10 @@ type listening interface {
 }
 
 // newListeners reads the certificates of all listeners. It does not open any listener.
-func newListeners(l *config.Loaded, inherited bool) (*listeners, error) {
+func newListeners(l *config.Loaded, inherited bool, announce func(net.Addr, string),
+) (*listeners, error) {
 	ls := &listeners{
-		inherited: inherited, opened: make(map[string]opened),
+		inherited: inherited, announce: announce, opened: make(map[string]opened),
 		certs: make(map[string]loaded), byAddr: make(map[string]*tls.Config),
 	}
 	proxies, err := listen.ParseProxies(l.MQTT.WSProxies)
@@ -88,7 +92,8 @@ func (ls *listeners) load(t config.TLS) (*tls.Config, error) {
 	minVersion, maxVersion, suites := t.Handshake()
 	c, err := certs.Load(certs.Files{
 		Cert: t.ServerCert, Key: t.ServerKey, Others: t.SNICerts, ClientCA: t.CACert, CRLs: t.CRLs,
-		OCSP: t.OCSP, MinVersion: minVersion, MaxVersion: maxVersion, CipherSuites: suites,
+		OptionalClientCert: t.CertOptional,
+		OCSP:               t.OCSP, MinVersion: minVersion, MaxVersion: maxVersion, CipherSuites: suites,
 	})
 	if err != nil {
 		return nil, err
@@ -165,10 +170,11 @@ func (ls *listeners) open(ctx context.Context, b listening, p place, log *slog.L
 		return ls.openPlain(ctx, b, p)
 	}
 	if err == nil {
+		ls.announce(l.Addr(), p.url)
 		err = b.ServeListener(l)
 	}
 	if err == nil {
-		ls.opened[p.id()] = opened{p, l.Addr()}
+		ls.opened[p.id()] = opened{p, l.Addr(), l.Addr().String()}
 	}
 	return err
 }
@@ -186,7 +192,7 @@ func (ls *listeners) openPlain(ctx context.Context, b listening, p place) error 
 	}
 	addr, err := b.Listen(ctx, p.url)
 	if err == nil {
-		ls.opened[p.id()] = opened{p, addr}
+		ls.opened[p.id()] = opened{p, addr, p.url}
 	}
 	return err
 }

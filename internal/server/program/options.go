@@ -41,8 +41,8 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithFileReserve(l.Limits.FileReserve),
 		shoal.WithWriteDelay(cmp.Or(l.WriteDelay, -1)),
 	}
-	if l.Auth.AcceptsAll() { // with an acl-file, clients have names, but nobody verifies them
-		opts = append(opts, shoal.WithSessionsOfAnyPrincipal())
+	if a.traces != nil {
+		opts = append(opts, shoal.WithHook(a.traces))
 	}
 	if l.Log.Connections {
 		opts = append(opts, shoal.WithConnectionLog())
@@ -52,9 +52,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		opts = append(opts, shoal.WithTenantLimits(tenantBefore(separator),
 			total(&l.Limits.PerTenant)))
 	}
-	if a.bridge != nil {
-		opts = append(opts, shoal.WithBridge(a.bridge))
-	}
+	opts = append(opts, a.bridges.options(l.File != "")...)
 	for _, l := range a.inherited {
 		opts = append(opts, shoal.WithListener(l))
 	}

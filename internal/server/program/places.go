@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -19,6 +20,9 @@ type place struct {
 	url     string
 	tls     config.TLS
 	proxies string // the proxies that use the PROXY protocol, separated by commas
+	// entry has the keys that say who may connect, with the sources in force. They can change while
+	// the listener is open.
+	entry config.Listener
 	// optional says that the address is a default, without which the program can start if another
 	// program uses it.
 	optional bool
@@ -56,6 +60,7 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 		all = append(all, place{
 			key: m.key, givenBy: l.GivenBy(m.key), tls: l.MQTT.TLS,
 			url:      scheme + "://" + hostFor(l, m.key, m.value) + m.path,
+			entry:    config.Listener{Sources: l.SourcesOf(nil)},
 			optional: m.key == "mqtt.ws" && !l.Given(m.key),
 		})
 	}
@@ -63,10 +68,19 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 		p := place{
 			key: fmt.Sprintf("listeners[%d]", i), url: e.Address, tls: e.TLS.OrElse(l.MQTT.TLS),
 			proxies: strings.Join(e.TrustedProxies, ","),
+			entry: config.Listener{
+				Sources: l.SourcesOf(e.Sources), MountPoint: e.MountPoint,
+				UserAsClientID: e.UserAsClientID, Connections: e.Connections,
+			},
 		}
 		p.givenBy = p.key
 		if err := p.check(); err != nil {
 			return nil, err
+		}
+		// Clients are told apart by the URL of their listener.
+		if i := slices.IndexFunc(all, func(o place) bool { return o.url == p.url }); i >= 0 {
+			return nil, Usagef("%s and %s are both %s; give each an address of its own", all[i].givenBy,
+				p.givenBy, p.url)
 		}
 		all = append(all, p)
 	}

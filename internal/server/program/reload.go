@@ -62,9 +62,13 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 			"remains in force", "error", err)
 		return
 	}
-	applied := a.reloadFiles()
-	opened, restart := a.listeners.change(ctx, b, fresh, a.Log)
-	applied = append(applied, opened...)
+	applied, restart, err := a.changeParts(ctx, b, fresh)
+	if err != nil {
+		a.Log.Error("the configuration has a mistake and was not reloaded; the previous one "+
+			"remains in force", "error", err)
+		return
+	}
+	applied = append(applied, a.reloadFiles()...)
 	if err := a.info.reloadTokens(fresh); err != nil {
 		a.Log.Error("tokens were not reloaded; the previous ones remain in force", "error", err)
 	} else if path := fresh.MQTT.Info.TokensFile; path != "" {
@@ -84,13 +88,62 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	}
 	// Each reload logs all changes since the start that need a restart.
 	for _, key := range config.Changed(a.Loaded, fresh) {
-		if !isLogLevel(key) && !isToken(key) && !isListener(key) && !a.isLimit(key, fresh) {
+		if !isLogLevel(key) && !isToken(key) && !isPart(key) && !a.isLimit(key, fresh) {
 			restart = append(restart, key)
+		}
+	}
+	for _, n := range fresh.Notes {
+		if !slices.Contains(a.inForce.Notes, n) {
+			a.Log.Warn(n) //nolint:sloglint // the message is a whole sentence
 		}
 	}
 	a.inForce = fresh
 	b.InvalidateAuthorization()
 	a.Log.Info("reloaded", "applied", each(applied), "needs_restart", each(restart))
+}
+
+// changeParts applies the sources, the listeners and the bridges of fresh. If one of them has a
+// mistake, it changes nothing. It returns the keys that it has applied, and those that need a
+// restart.
+func (a *App) changeParts(ctx context.Context, b *shoal.Broker, fresh *config.Loaded,
+) (applied, restart []string, err error) {
+	bridges, err := createBridges(fresh, a.bridges.all())
+	if err != nil {
+		return nil, nil, err
+	}
+	all, err := places(fresh, a.listeners.inherited)
+	if err != nil {
+		return nil, nil, err
+	}
+	old := a.auth.now.Load()
+	next, err := newAccess(fresh, a.listeners.inherited, old, a.auth.limiter, a.Log)
+	if err != nil {
+		return nil, nil, err
+	}
+	applied, restart = a.bridges.change(ctx, b, bridges, a.Log)
+	if !a.Program.Cluster {
+		a.bridges.awaitSessions(ctx)
+	}
+	if a.auth.absent && !next.allowsAll() {
+		// A new listener would accept all clients, whatever it is meant to ask.
+		a.Log.Warn("the program has started without any source of users, and accepts all clients " +
+			"until it is restarted; listeners were not changed")
+		restart = append(restart, "sources", "listeners")
+		return applied, append(restart, authKeys(a.Loaded, fresh)...), next.closeExcept(old)
+	}
+	changed, err := a.auth.replace(ctx, b, next, all)
+	if err != nil {
+		a.Log.Warn("a source of users that was replaced did not close", "error", err)
+	}
+	opened, later := a.listeners.change(ctx, b, fresh, a.Log)
+	return slices.Concat(applied, changed, opened), append(restart, later...), nil
+}
+
+// authKeys returns the keys of the section auth that have changed.
+func authKeys(was, fresh *config.Loaded) []string {
+	return slices.DeleteFunc(config.Changed(was, fresh), func(key string) bool {
+		return !strings.HasPrefix(key, "auth.")
+	})
 }
 
 // each returns the keys sorted and without duplicates.
@@ -105,10 +158,12 @@ func isToken(key string) bool {
 	return strings.HasPrefix(key, "mqtt.info.operator-token") || key == "mqtt.info.tokens-file"
 }
 
-// isListener reports whether listeners.change applies a key.
-func isListener(key string) bool {
-	return strings.HasPrefix(key, "mqtt.tls.") ||
-		slices.Contains([]string{"mqtt.tcp", "mqtt.ws", "mqtt.quic", "listeners"}, key)
+// isPart reports whether changeParts applies a key.
+func isPart(key string) bool {
+	return strings.HasPrefix(key, "mqtt.tls.") || strings.HasPrefix(key, "auth.") ||
+		slices.Contains([]string{
+			"mqtt.tcp", "mqtt.ws", "mqtt.quic", "mqtt.sources", "listeners", "bridge-way", "bridge-path",
+		}, key)
 }
 
 // reloadFiles reads certificates, users and rules again, and returns the names of those that were
@@ -122,13 +177,15 @@ func (a *App) reloadFiles() (applied []string) {
 			applied = append(applied, "certificates")
 		}
 	}
-	for _, path := range slices.Sorted(maps.Keys(a.auth.reload)) {
-		if err := a.auth.reload[path](); err != nil {
-			a.Log.Error("a file was not reloaded; its previous contents remain in force",
-				"file", path, "error", err)
-			continue
+	for _, s := range a.auth.now.Load().sources {
+		for _, path := range slices.Sorted(maps.Keys(s.reload)) {
+			if err := s.reload[path](); err != nil {
+				a.Log.Error("a file was not reloaded; its previous contents remain in force",
+					"file", path, "error", err)
+				continue
+			}
+			applied = append(applied, path)
 		}
-		applied = append(applied, path)
 	}
 	return applied
 }

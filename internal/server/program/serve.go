@@ -54,9 +54,7 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 		a.Log.Error("no info listener", "error", err)
 	}
 	defer a.info.stop(ctx)
-	for _, onChange := range a.auth.changes {
-		onChange(b.InvalidateAuthorization)
-	}
+	a.auth.start(ctx, b)
 	wait := a.watch(ctx, b)
 	defer wait()
 	return serve(ctx, a.Log, a.DrainTimeout, func() {

@@ -42,7 +42,7 @@ func RunSingle(ctx context.Context, a *App) (err error) {
 	}
 	return a.Serve(ctx, b, admin.Config{}, func() {
 		a.Log.Info("shoal server started")
-		if address := a.TCPAddress(); address != "" && a.Auth.AcceptsAll() {
+		if address := a.TCPAddress(); address != "" && a.AcceptsAll() {
 			HowToTry(a.Err, "Subscribe and publish:", address, address)
 		}
 	})

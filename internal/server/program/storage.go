@@ -15,35 +15,27 @@ import (
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
-// The values of the key storage-way.
+// The values of the key storage.
 const (
-	storeMemory = iota
-	storeBolt
-	storeBadger
-	storeRedis
+	storeMemory = "memory"
+	storeBolt   = "bolt"
+	storeBadger = "badger"
+	storeRedis  = "redis"
 )
 
-// storageWay returns the value of the key storage-way, or storeRedis if there is a storage-url.
-func storageWay(l *config.Loaded) int {
-	if l.StorageURL != "" {
-		return storeRedis
-	}
-	return l.StorageWay
-}
-
-// dataDir returns the directory for data, or "" for a temporary one. If storage-way is set or there
-// is a configuration file, the default is the directory "data", so that the data is kept.
+// dataDir returns the directory for data, or "" for a temporary one. If the storage is chosen or
+// there is a configuration file, the default is the directory "data", so that the data is kept.
 func dataDir(l *config.Loaded) string {
-	if l.DataDir == "" && (l.Given("storage-way") || l.File != "") && storageWay(l) != storeMemory {
+	if l.DataDir == "" && (l.StorageGiven() || l.File != "") && l.Storage != storeMemory {
 		return "data"
 	}
 	return l.DataDir
 }
 
-// fileIn has the name of a single broker's store in its directory for data, by storage-way.
-var fileIn = map[int]string{storeBolt: "mqtt.db", storeBadger: "badger"}
+// fileIn has the name of a single broker's store in its directory for data.
+var fileIn = map[string]string{storeBolt: "mqtt.db", storeBadger: "badger"}
 
-// redisStore returns the store for storage-way 3, and its URL without the password, for the log.
+// redisStore returns the store in Redis, and its URL without the password, for the log.
 func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
 	var options []redis.Option
 	if l.StorageURL == "" || l.Given("redis.prefix") {
@@ -71,9 +63,9 @@ func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
 func SingleStorage(l *config.Loaded, dir string) (store shoal.Storage, where string) {
 	path := l.StoragePath
 	if path == "" {
-		path = filepath.Join(dir, fileIn[storageWay(l)])
+		path = filepath.Join(dir, fileIn[l.Storage])
 	}
-	switch storageWay(l) {
+	switch l.Storage {
 	case storeBolt:
 		return bolt.Open(path), "bolt, " + path
 	case storeBadger:
@@ -93,7 +85,7 @@ func ClusterStorage(l *config.Loaded, dir string) (store shoal.Storage, logDir, 
 	if logDir == "" {
 		logDir = filepath.Join(dir, l.Cluster.NodeName, "raft")
 	}
-	switch storageWay(l) {
+	switch l.Storage {
 	case storeMemory:
 		return nil, "", "the replicated log, in memory: a node that restarts copies it from the others"
 	case storeRedis:

@@ -6,7 +6,7 @@ import (
 	"github.com/shoalmq/shoal/auth/source"
 )
 
-// userMetrics has the statistics of the source of users for Prometheus.
+// userMetrics has the statistics of the sources of users for Prometheus.
 type userMetrics struct{ stats func() source.Stats }
 
 // Describe implements prometheus.Collector. It describes nothing, so Prometheus checks the metrics
@@ -23,7 +23,7 @@ func (m userMetrics) Collect(to chan<- prometheus.Metric) {
 		{"logins_total", "Clients that were accepted.", s.Logins},
 		{
 			"refused_total", "Clients that were refused because of their user or password.",
-			s.UnknownUsers + s.BadPasswords + s.OtherRefusals,
+			s.OtherRefusals,
 		},
 		{
 			"revoked_total", "Connected clients that were refused when they were checked again.",
@@ -41,4 +41,18 @@ func (m userMetrics) Collect(to chan<- prometheus.Metric) {
 			prometheus.NewDesc("shoal_auth_"+c.name, c.help, nil, nil),
 			prometheus.CounterValue, float64(c.value))
 	}
+}
+
+// addStats adds those statistics of s to sum that Collect uses.
+func (s *userSource) addStats(sum *source.Stats) {
+	if s.users == nil {
+		return
+	}
+	own := s.users.Stats()
+	sum.Logins += own.Logins
+	sum.OtherRefusals += own.UnknownUsers + own.BadPasswords + own.OtherRefusals
+	sum.Revoked += own.Revoked
+	sum.Questions += own.Questions
+	sum.Failures += own.Failures
+	sum.Broken += own.Broken
 }

@@ -2,6 +2,7 @@ package behaviourtest
 
 import (
 	stdcontext "context"
+	"strings"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,6 +18,7 @@ func creatorCases() []Case {
 		},
 		{Name: "belonging/over with the session", Options: byUserName, run: belongsUntilItsEnd},
 		{Name: "belonging/any principal", Options: byAnyUserName, run: belongsToAny},
+		{Name: "belonging/realms", Options: byRealm, run: belongsToItsRealm},
 		{Name: "belonging/nobody is known", run: belongsToNobody},
 	}
 }
@@ -103,4 +105,48 @@ func belongsToNobody(c *context) {
 	_, ack := c.with(1, as("bob", persistent("c", false)))
 	require.True(c, ack.SessionPresent)
 	ann.ExpectDisconnect(packets.SessionTakenOver)
+}
+
+// realms is an Authenticator for User Names such as "ann@staff". The realm staff inherits.
+type realms struct{}
+
+func (realms) Authenticate(_ stdcontext.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	name, realm, ok := strings.Cut(c.UserName, "@")
+	if !ok {
+		return &shoal.Principal{Name: name}, nil
+	}
+	return &shoal.Principal{Name: name, Realm: &shoal.Realm{
+		Name: realm, Inherits: realm == "staff",
+		UserExists: func(_ stdcontext.Context, name string) (bool, error) { return name != "gone", nil },
+	}}, nil
+}
+
+func byRealm() []shoal.Option { return []shoal.Option{shoal.WithAuthenticator(realms{})} }
+
+// belongsToItsRealm checks on which side of a session's owner each user is, on another node.
+func belongsToItsRealm(c *context) {
+	const refused, resumed, replaced = "refused", "resumed", "replaced"
+	for _, tc := range []struct{ owner, user, want string }{
+		{"ann@staff", "ann@staff", resumed},
+		{"ann@staff", "ann@tokens", refused},
+		{"ann@tokens", "ann@staff", refused},
+		{"ann@staff", "ann", refused},
+		{"ann", "ann@tokens", refused},
+		{"ann", "ann@staff", resumed},
+		{"ann", "bob@staff", refused},
+		{"gone", "bob@staff", replaced},
+		{"gone@tokens", "bob@tokens", replaced},
+		{"gone@tokens", "bob@staff", refused},
+	} {
+		id := tc.owner + " " + tc.user
+		owner, _ := c.with(0, as(tc.owner, persistent(id, true)))
+		owner.Disconnect()
+		for _, clean := range []bool{false, true} {
+			user := c.dial(1, packets.V5)
+			ack := user.TryConnect(as(tc.user, persistent(id, clean)))
+			require.Equal(c, tc.want == refused, ack.ReasonCode == packets.NotAuthorized, id)
+			require.Equal(c, tc.want == resumed && !clean, ack.SessionPresent, id)
+			user.Close()
+		}
+	}
 }

@@ -189,7 +189,8 @@ func (e *RefusedError) Error() string {
 }
 
 // Run serves a connection until it ends, and closes it. connected is called once the session
-// goes on there. With ctx it ends by a DISCONNECT, and its error is ctx's.
+// goes on there. With ctx it ends by a DISCONNECT, unless that would discard a will, and its
+// error is ctx's.
 func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	subs []packets.Subscription, connected func(),
 ) error {
@@ -237,7 +238,7 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	}
 	l.downgraded = nil
 	c.unlock()
-	if outer.Err() != nil {
+	if outer.Err() != nil && p.Will == nil {
 		l.leave()
 	}
 	_ = nc.SetDeadline(time.Unix(1, 0)) // fails only if it is closed

@@ -1,0 +1,46 @@
+package engine
+
+import (
+	"context"
+	"strings"
+)
+
+// Realm is a shoal.Realm.
+type Realm struct {
+	Name       string
+	UserExists func(ctx context.Context, name string) (bool, error)
+	Inherits   bool
+	AnySession bool
+}
+
+// Sessions and wills store a Principal with a realm as realmMark, the realm, U+0000 and the name.
+// The mark is not UTF-8, so no name that was stored without a realm begins with it.
+const realmMark = "\x00\xffrealm "
+
+// noRealm is the realm of a Principal without one. It is never changed.
+var noRealm Realm
+
+func (p *Principal) realm() *Realm {
+	if p.Realm == nil {
+		return &noRealm
+	}
+	return p.Realm
+}
+
+// storedName returns what a session or a will stores of a Principal.
+func (p *Principal) storedName() string {
+	if realm := p.realm().Name; realm != "" || strings.HasPrefix(p.Name, realmMark) {
+		return realmMark + realm + "\x00" + p.Name
+	}
+	return p.Name
+}
+
+// storedPrincipal is the reverse of storedName.
+func storedPrincipal(stored string) *Principal {
+	rest, marked := strings.CutPrefix(stored, realmMark)
+	if !marked {
+		return &Principal{Name: stored}
+	}
+	realm, name, _ := strings.Cut(rest, "\x00")
+	return &Principal{Name: name, Realm: &Realm{Name: realm}}
+}

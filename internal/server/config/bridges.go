@@ -1,0 +1,159 @@
+package config
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/topics"
+)
+
+// MQTTBridge has the keys of a bridge to another MQTT broker.
+type MQTTBridge struct {
+	Addresses       []string      `key:"addresses" is:"url" doc:"addresses of the other broker, which are tried in turn: mqtt://host:1883, or mqtts://host:8883 for TLS"`
+	ClientID        string        `key:"client-id" doc:"client ID of the bridge on the other broker, which must be unique there"`
+	UserName        string        `key:"user-name" doc:"user name on the other broker"`
+	Password        string        `key:"password" is:"secret" doc:"password on the other broker"`
+	PasswordFile    string        `key:"password-file" is:"path" doc:"file with the password"`
+	Version         string        `key:"version" default:"5" is:"word" doc:"version of MQTT: 5 or 3.1.1"`
+	TryPrivate      bool          `key:"try-private" doc:"tell a mosquitto or Shoal that this is a bridge, so that it sends no message back; version 5 needs no such key"`
+	CleanStart      bool          `key:"clean-start" doc:"have no session on the other broker, which then keeps no messages while the bridge is away"`
+	KeepAlive       time.Duration `key:"keep-alive" default:"30s" doc:"Keep Alive of the connection"`
+	SessionExpiry   time.Duration `key:"session-expiry" default:"7d" doc:"how long the other broker keeps the session of the bridge, with version 5"`
+	StateTopic      string        `key:"state-topic" doc:"topic on the other broker with the retained message 1 while the bridge is connected, and otherwise 0 (default: none)"`
+	LocalStateTopic string        `key:"local-state-topic" doc:"the same on this broker; it must not begin with $"`
+	Topics          []BridgeTopic `key:"topics" doc:"messages that cross the bridge; the first entry that matches applies"`
+	TLSServerName   string        `key:"tls-server-name" doc:"name for which the server's certificate must be valid (default: the host in the address)"`
+	TLSALPN         string        `key:"tls-alpn" doc:"protocol that is requested in the TLS handshake (default: none)"`
+	ClientTLS
+}
+
+// BridgeTopic says which messages cross an MQTT bridge, and how their topics change.
+type BridgeTopic struct {
+	Filter       string `key:"filter" doc:"topic filter, without the prefixes"`
+	Direction    string `key:"direction" default:"out" is:"word" doc:"out (to the other broker), in or both"`
+	QoS          int    `key:"qos" default:"2" doc:"maximum QoS of the messages"`
+	LocalPrefix  string `key:"local-prefix" doc:"beginning of the topics on this broker"`
+	RemotePrefix string `key:"remote-prefix" doc:"beginning of the topics on the other broker"`
+}
+
+// KafkaBridge has the keys of a bridge to Kafka.
+type KafkaBridge struct {
+	KafkaClient
+	Acks         string        `key:"acks" default:"all" is:"word" doc:"which replicas must have a record: all, leader, or none (records can be lost)"`
+	Compression  string        `key:"compression" default:"none" is:"word" doc:"none, gzip, snappy, lz4 or zstd"`
+	Partitioner  string        `key:"partitioner" default:"murmur2" is:"word" doc:"how the partition is chosen: by the key with murmur2 (as Kafka's own clients), fnv-1a or crc32; round-robin; or least-bytes"`
+	Timeout      time.Duration `key:"timeout" default:"10s" doc:"maximum duration of a request"`
+	Spread       bool          `key:"spread" doc:"let all nodes send; the order is then kept per node"`
+	EventsTopic  string        `key:"events-topic" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON (default: none)"`
+	EventFilters []string      `key:"event-filters" doc:"filters for the subscriptions whose events are sent (default: all)"`
+	Out          []KafkaOut    `key:"out" doc:"rules for messages to Kafka, which are sent at least once"`
+	In           []KafkaIn     `key:"in" doc:"rules for records from Kafka"`
+
+	// These come from the file of bridge-path, which also has an event for each message.
+	PublishEvents, PublishWaits, Comqtt bool     `key:"-"`
+	PublishTopics                       []string `key:"-"`
+}
+
+// The words of a bridge to Kafka, in the order of comqtt's numbers. Those for acks begin with -1.
+var (
+	ackWords         = []string{"all", "none", "leader"}
+	compressionWords = []string{"none", "gzip", "snappy", "lz4", "zstd"}
+	partitionerWords = []string{"least-bytes", "round-robin", "fnv-1a", "crc32", "murmur2"}
+)
+
+func (k *KafkaBridge) validate(v *validator) {
+	k.KafkaClient.validate(v, "")
+	v.word("acks", k.Acks, ackWords...)
+	if k.Acks == "none" {
+		v.warn("acks", "Kafka does not confirm records, so they can be lost without a message")
+	}
+	v.word("compression", k.Compression, compressionWords...)
+	k.Partitioner = spelled(k.Partitioner, partitionerWords...)
+	v.word("partitioner", k.Partitioner, partitionerWords...)
+	if k.Timeout < time.Second || k.Timeout > 15*time.Minute { // as the client library demands
+		v.bad("timeout", "it must be from 1s to 15m")
+	}
+	if k.EventsTopic != "" {
+		v.kafkaTopic("events-topic", k.EventsTopic)
+	}
+	v.filters("event-filters", k.EventFilters)
+	v.needs("events-topic", k.EventsTopic != "", "a topic", "event-filters")
+	v.required("out, in or events-topic", len(k.Out)+len(k.In) > 0 || k.EventsTopic != "")
+	v.kafkaRules(k.Out, k.In)
+}
+
+func (m *MQTTBridge) validate(v *validator) {
+	m.validateAddresses(v)
+	m.ClientTLS.validate(v)
+	v.required("client-id", m.ClientID != "")
+	v.secret("password", &m.Password, "password-file", m.PasswordFile)
+	if m.Version == "5.0" {
+		m.Version = "5"
+	}
+	v.word("version", m.Version, "5", "3.1.1")
+	v.requires("version", m.Version == "3.1.1" && m.Password != "", "user-name", m.UserName != "")
+	if m.KeepAlive < time.Second || m.KeepAlive > 65535*time.Second {
+		v.bad("keep-alive", "it must be from 1s to 65535s")
+	}
+	if m.SessionExpiry < time.Second {
+		v.bad("session-expiry", "it must be at least 1s; for no session, set clean-start")
+	}
+	for key, topic := range map[string]string{
+		"state-topic": m.StateTopic, "local-state-topic": m.LocalStateTopic,
+	} {
+		if err := topics.ValidateName(topic); topic != "" && err != nil {
+			v.bad(key, "%v", err)
+		}
+	}
+	if strings.HasPrefix(m.LocalStateTopic, "$") {
+		v.bad("local-state-topic", "topics with $ belong to the server; write one such as bridges/hub")
+	}
+	v.required("topics", len(m.Topics) > 0)
+	for i := range m.Topics {
+		m.validateTopic(v, i)
+	}
+}
+
+func (m *MQTTBridge) validateAddresses(v *validator) {
+	v.required("addresses", len(m.Addresses) > 0)
+	secure := []string{"mqtts", "tls", "ssl"}
+	tlsKey := v.firstSet("tls-ca", "tls-cert", "tls-server-name", "tls-alpn")
+	for _, address := range m.Addresses {
+		u, err := url.Parse(address)
+		if err != nil || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" ||
+			!slices.Contains(append(secure, "mqtt", "tcp"), u.Scheme) {
+			v.bad("addresses", "write each as mqtt://host:1883 or mqtts://host:8883; user-name and "+
+				"password have keys of their own")
+		} else if v.hostPort("addresses", u.Host, "mqtt://host:1883") && tlsKey != "" &&
+			!slices.Contains(secure, u.Scheme) {
+			v.bad(tlsKey, "the connection to %s would have no TLS; write mqtts://, or remove the key",
+				u.Host)
+		}
+	}
+}
+
+func (m *MQTTBridge) validateTopic(v *validator, i int) {
+	t, path := &m.Topics[i], fmt.Sprintf("topics[%d]", i)
+	v.word(path+".direction", t.Direction, "out", "in", "both")
+	v.oneOf(path+".qos", t.QoS, 0, 2)
+	switch {
+	case topics.HasWildcard(t.LocalPrefix + t.RemotePrefix):
+		v.bad(path, "a prefix must not have a wildcard; write that in filter")
+	case t.Filter == "" && (t.LocalPrefix == "" || t.RemotePrefix == ""):
+		v.bad(path, "it needs filter, or a whole topic in each prefix")
+	default:
+		v.filters(path, slices.Compact([]string{t.LocalPrefix + t.Filter, t.RemotePrefix + t.Filter}))
+	}
+	if m.Version != "3.1.1" || m.TryPrivate || t.Direction == "in" {
+		return
+	}
+	if slices.ContainsFunc(m.Topics, func(o BridgeTopic) bool {
+		return o.Direction != "out" && topics.Overlap(t.RemotePrefix+t.Filter, o.RemotePrefix+o.Filter)
+	}) {
+		v.bad(path, "the other broker would send these messages back; set version to 5, or set "+
+			"try-private if that broker is a mosquitto or a Shoal")
+	}
+}

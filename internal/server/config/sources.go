@@ -1,0 +1,462 @@
+package config
+
+import (
+	"net/url"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/internal/base/textfile"
+)
+
+// AnonymousSource accepts all clients.
+type AnonymousSource struct {
+	ACLFile        string `key:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
+	TrustUserNames bool   `key:"trust-user-names" doc:"apply the rules to the user name that a client sends, although nobody verifies it; otherwise clients have no name"`
+	Rights
+}
+
+// FileSource has its users in a file of package auth/file.
+type FileSource struct {
+	Path             string `key:"path" is:"path" doc:"file with the users and their rules"`
+	FilterOnDelivery bool   `key:"filter-on-delivery" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+}
+
+// MosquittoSource has its users in the files of mosquitto.
+type MosquittoSource struct {
+	PasswordFile   string `key:"password-file" is:"path" doc:"password_file of mosquitto with the users"`
+	ACLFile        string `key:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules; without it, clients may do everything"`
+	AllowAnonymous bool   `key:"allow-anonymous" doc:"accept clients without a user name too"`
+	StrictACLFile  bool   `key:"strict-acl-file" doc:"refuse subscriptions that acl-file does not allow completely, and lines that match nothing; let deny win over all lines"`
+}
+
+// LedgerSource has its users in a ledger of mochi or comqtt. Without a Path it has no users.
+type LedgerSource struct {
+	Path string `key:"path" is:"path" doc:"file with the users and their rules"`
+}
+
+// CertificateSource takes the user from the certificate of the client.
+type CertificateSource struct {
+	UserFrom string   `key:"user-from" default:"common-name" is:"word" doc:"field of the certificate that is the user: common-name, subject, dns, email, uri or serial; the user name that the client sends is ignored"`
+	CRLs     []string `key:"crl" is:"path" doc:"certificate revocation lists; a change also disconnects the clients that it revokes"`
+	ACLFile  string   `key:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
+	Rights
+}
+
+// JWTSource accepts clients with a JSON Web Token.
+type JWTSource struct {
+	Secret          string        `key:"secret" is:"secret" doc:"key of at least 32 bytes for tokens that are signed with an HMAC"`
+	SecretFile      string        `key:"secret-file" is:"path" doc:"file with the secret"`
+	PublicKeys      []string      `key:"public-key" is:"path" doc:"one or more files, each with a public key or a certificate in PEM format"`
+	JWKSURL         string        `key:"jwks-url" is:"url" doc:"URL of a JWK set with the public keys"`
+	Issuer          string        `key:"issuer" doc:"value that the claim iss must have (default: any)"`
+	Audience        string        `key:"audience" doc:"value that the claim aud must have (default: any)"`
+	Leeway          time.Duration `key:"leeway" doc:"tolerated difference between clocks"`
+	TokenIn         string        `key:"token-in" default:"password" is:"word" doc:"where clients send the token: password or user-name"`
+	AnyUserName     bool          `key:"any-user-name" doc:"ignore the user name that a client sends; otherwise it must be empty or that of the token"`
+	UserClaim       string        `key:"user-claim" default:"sub" doc:"claim with the user"`
+	RulesClaim      string        `key:"rules-claim" default:"acl" doc:"claim with further rules of the client"`
+	ClientIDClaim   string        `key:"client-id-claim" doc:"claim that must be equal to the client ID (default: none)"`
+	MountPointClaim string        `key:"mount-point-claim" doc:"claim with the mount point; tokens without it are refused (default: none)"`
+	Rights
+	ClientTLS
+
+	PEMs [][]byte `key:"-"` // the contents of PublicKeys
+}
+
+// LDAPSource has its users in a directory.
+type LDAPSource struct {
+	URL              string      `key:"url" is:"url" doc:"ldap://host:389, ldaps://host:636 or ldapi:///path"`
+	StartTLS         bool        `key:"start-tls" doc:"use TLS with ldap://"`
+	BindDN           string      `key:"bind-dn" doc:"name with which the directory is searched (default: anonymous)"`
+	BindPassword     string      `key:"bind-password" is:"secret" doc:"password of bind-dn"`
+	BindPasswordFile string      `key:"bind-password-file" is:"path" doc:"file with the password"`
+	BaseDN           string      `key:"base-dn" doc:"subtree with the users"`
+	UserFilter       string      `key:"user-filter" default:"(uid=${name})" is:"template" doc:"filter for the entry of a user"`
+	GroupBaseDN      string      `key:"group-base-dn" doc:"subtree with the groups (default: no groups)"`
+	GroupFilter      string      `key:"group-filter" is:"template" doc:"filter for the groups of a user, with ${dn} and ${name} (default: by member, uniqueMember and memberUid)"`
+	RequiredGroup    string      `key:"required-group" doc:"group whose members may connect (default: all users may)"`
+	Groups           []LDAPGroup `key:"groups" doc:"groups with their rules"`
+	Rights
+	Lookups
+	ClientTLS
+}
+
+// LDAPGroup has the rules for the members of a group.
+type LDAPGroup struct {
+	Name  string `key:"name" doc:"common name of the group"`
+	Rules []Rule `key:"rules" doc:"rules for its members"`
+}
+
+// HTTPSource asks an HTTP service.
+type HTTPSource struct {
+	AuthURL   string `key:"auth-url" is:"url" doc:"URL for logins; package auth/http describes the requests and responses"`
+	ACLURL    string `key:"acl-url" is:"url" doc:"URL for rules (default: only those in the response to a login, and rules)"`
+	ReviewURL string `key:"review-url" is:"url" doc:"URL that is asked at each recheck whether a connected client may stay"`
+	ExistsURL string `key:"exists-url" is:"url" doc:"URL that is asked whether a user exists, when another user has the client ID of its session"`
+	Method    string `key:"method" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
+	Form      bool   `key:"form" doc:"post forms instead of JSON"`
+	PerTopic  bool   `key:"per-topic" doc:"ask acl-url about each topic, and not once for all rules of a client"`
+	RequestHeaders
+	Names
+	Rights
+	Lookups
+	ClientTLS
+
+	Comqtt bool `key:"-"` // requests and responses have comqtt's format
+}
+
+// Database has the keys of all sources that store password hashes on a server.
+type Database struct {
+	URL          string `key:"url" is:"url" doc:"address of the server, such as redis://host:6379/0, mysql://user@host:3306/db or postgres://user@host:5432/db?sslmode=require"`
+	Password     string `key:"password" is:"secret" doc:"password for the server, instead of one in url"`
+	PasswordFile string `key:"password-file" is:"path" doc:"file with the password"`
+	PasswordHash string `key:"password-hash" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash says it, as those of -hash-password do)"`
+	HashKey      string `key:"hash-key" is:"secret" doc:"key for the HMACs"`
+	HashKeyFile  string `key:"hash-key-file" is:"path" doc:"file with the key"`
+	Names
+	Rights
+	Lookups
+	ClientTLS
+}
+
+// RedisSource has its users in Redis.
+type RedisSource struct {
+	Database
+	UsersKey string `key:"users-key" default:"comqtt:auth" doc:"key of the hash with all users; package auth/redis describes the data"`
+	RulesKey string `key:"rules-key" default:"comqtt:acl" doc:"prefix of the keys of the hashes with rules"`
+}
+
+// SQL has the keys of MySQL and PostgreSQL.
+type SQL struct {
+	Database
+	UserQuery   string `key:"user-query" is:"template" doc:"query for the user ${name}; package auth/sqlsource describes its columns (default: username, password and allow of the table auth)"`
+	RulesQuery  string `key:"rules-query" is:"template" doc:"query for the rules of ${name} (default: username, topic and access of the table acl)"`
+	Connections int    `key:"connections" doc:"maximum number of connections to the database (default 16)"`
+
+	// These come from the file of auth.conf-path.
+	Idle      int          `key:"-"`
+	UserTable SQLAuthTable `key:"-"`
+	RuleTable SQLACLTable  `key:"-"`
+}
+
+// MySQLSource has its users in MySQL or MariaDB.
+type MySQLSource struct{ SQL }
+
+// PostgresSource has its users in PostgreSQL.
+type PostgresSource struct{ SQL }
+
+// SCRAMSource lets the users of another source log in with SCRAM-SHA-256.
+type SCRAMSource struct {
+	Source     string `key:"source" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their rules; its hashes must be those of -hash-scram"`
+	Secret     string `key:"secret" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
+	SecretFile string `key:"secret-file" is:"path" doc:"file with the secret"`
+}
+
+// Rights has the rules for all clients of a source.
+type Rights struct {
+	Rules            []Rule `key:"rules" doc:"rules for all clients of the source, as in a file of users: allow or deny, topic or topics, qos and retain"`
+	Order            string `key:"order" default:"deny-wins" is:"word" doc:"which of several rules decides: deny-wins, as-written or longest-wins"`
+	FilterOnDelivery bool   `key:"filter-on-delivery" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+}
+
+// Rule is a rule as in a file of users.
+type Rule struct {
+	Allow  string   `key:"allow" is:"word" doc:"what the rule allows: publish, subscribe or both"`
+	Deny   string   `key:"deny" is:"word" doc:"what the rule denies: publish, subscribe or both"`
+	Topic  string   `key:"topic" doc:"topic filter, in which %u is the user and %c the client ID"`
+	Topics []string `key:"topics" doc:"several such filters"`
+	QoS    []string `key:"qos" doc:"levels of QoS to which the rule applies (default: all)"`
+	Retain string   `key:"retain" is:"word" doc:"true or false: the rule applies only to messages with or without RETAIN"`
+}
+
+// Names says by what users and rules are found.
+type Names struct {
+	UsersBy string `key:"users-by" default:"user-name" is:"word" doc:"by what users are found: user-name or client-id; with anyone, all clients are accepted"`
+	RulesBy string `key:"rules-by" default:"user-name" is:"word" doc:"by what rules are found: user-name or client-id; with anyone, everything is allowed"`
+}
+
+// Lookups says how a server with users is asked.
+type Lookups struct {
+	Timeout  time.Duration `key:"timeout" default:"3s" doc:"maximum duration of a query"`
+	Cache    time.Duration `key:"cache" default:"1m" doc:"how long answers are used; 0 asks each time"`
+	Recheck  time.Duration `key:"recheck" doc:"how often connected clients are checked again (default: never)"`
+	WhenDown string        `key:"when-down" default:"refuse" is:"word" doc:"what happens while the server is down: refuse, or stale (use answers for another hour)"`
+}
+
+// Verifies reports whether a source checks who its clients are.
+func (n *Named) Verifies() bool { return n.Type != "anonymous" }
+
+// KeepsClients reports whether the clients of the source n may stay connected when next replaces
+// it. That is so if next can check them again, or if it would have accepted them in the same way.
+func (n *Named) KeepsClients(next *Named) bool {
+	return n.Type == next.Type && (n.Blacklist == "") == (next.Blacklist == "") &&
+		reflect.DeepEqual(loginOf(n.Settings), loginOf(next.Settings))
+}
+
+// loginOf returns the settings of a source whose change it could not apply to a connected client.
+func loginOf(settings Settings) any {
+	switch s := settings.(type) {
+	case *AnonymousSource:
+		return s.TrustUserNames
+	case *CertificateSource:
+		return s.UserFrom
+	case *JWTSource:
+		login := *s
+		login.Rights, login.ClientTLS = Rights{Order: s.Order}, ClientTLS{}
+		login.SecretFile, login.PublicKeys = "", nil
+		return login
+	case *LDAPSource:
+		return []any{
+			s.URL, s.BaseDN, s.UserFilter, s.GroupBaseDN, s.GroupFilter, s.RequiredGroup, s.Groups,
+			s.Order,
+		}
+	case *HTTPSource:
+		return []any{s.AuthURL, s.UsersBy, s.Order}
+	case interface{ usersBy() string }:
+		return s.usersBy()
+	case *SCRAMSource:
+		return s.Source
+	}
+	return nil
+}
+
+func (d *Database) usersBy() string { return d.UsersBy }
+
+// Compile returns rules that have been checked as those of package acl.
+func Compile(rules []Rule) (all []acl.Rule) {
+	for i := range rules {
+		more, _ := rules[i].compile()
+		all = append(all, more...)
+	}
+	return all
+}
+
+func (r *Rule) compile() ([]acl.Rule, error) {
+	s := acl.Spec{Allow: r.Allow, Deny: r.Deny, Topic: r.Topic, Topics: r.Topics}
+	for _, text := range r.QoS {
+		var qos int
+		if err := (field{}).set(reflect.ValueOf(&qos).Elem(), text); err != nil {
+			return nil, err
+		}
+		s.QoS = append(s.QoS, qos)
+	}
+	if r.Retain != "" {
+		s.Retain = new(bool)
+		if err := (field{}).set(reflect.ValueOf(s.Retain).Elem(), r.Retain); err != nil {
+			return nil, err
+		}
+	}
+	return s.Rules()
+}
+
+func (v *validator) rules(path string, rules []Rule) {
+	for i := range rules {
+		if _, err := rules[i].compile(); err != nil {
+			v.bad(path+"["+strconv.Itoa(i)+"]", "%v", err)
+		}
+	}
+}
+
+func (r *Rights) validate(v *validator) {
+	v.rules("rules", r.Rules)
+	v.word("order", r.Order, "deny-wins", "as-written", "longest-wins")
+}
+
+// validateBeside checks the rights of a source that may have an acl_file instead of rules.
+func (r *Rights) validateBeside(v *validator, aclFile string) {
+	r.validate(v)
+	switch {
+	case aclFile != "" && len(r.Rules) > 0:
+		v.bad("acl-file", "%s is set too; set only one of them", v.givenBy("rules"))
+	case len(r.Rules) > 0:
+	case v.given("rules"):
+		v.bad("rules", "the list is empty, so everything would be allowed; add a rule, or remove it")
+	default:
+		v.needs("rules", false, "a list of rules", "order", "filter-on-delivery")
+	}
+}
+
+func (n *Names) validate(v *validator) {
+	ways := []string{"user-name", "client-id", "anyone"}
+	n.UsersBy, n.RulesBy = spelled(n.UsersBy, ways...), spelled(n.RulesBy, ways...)
+	v.word("users-by", n.UsersBy, ways...)
+	v.word("rules-by", n.RulesBy, ways...)
+	if n.UsersBy == "anyone" {
+		v.warn("users-by", "it is anyone, so everyone may connect")
+	}
+	if n.RulesBy == "anyone" && v.hasValue("rules[0].allow", "rules[0].deny") {
+		v.bad("rules-by", "anyone allows everything, so rules has no effect; remove one of them")
+	}
+}
+
+func (l *Lookups) validate(v *validator) { v.word("when-down", l.WhenDown, "refuse", "stale") }
+
+func (s *AnonymousSource) validate(v *validator) { s.validateBeside(v, s.ACLFile) }
+
+func (s *FileSource) validate(v *validator) { v.required("path", s.Path != "") }
+
+func (s *LedgerSource) validate(v *validator) { v.required("path", s.Path != "") }
+
+func (s *MosquittoSource) validate(v *validator) {
+	if s.PasswordFile == "" {
+		v.bad("", "it needs password-file; an acl-file alone belongs to the type anonymous or certificate")
+	}
+	v.requires("strict-acl-file", s.StrictACLFile, "acl-file", s.ACLFile != "")
+}
+
+func (s *CertificateSource) validate(v *validator) {
+	fields := []string{"common-name", "subject", "dns", "email", "uri", "serial"}
+	s.UserFrom = spelled(s.UserFrom, fields...)
+	v.word("user-from", s.UserFrom, fields...)
+	s.validateBeside(v, s.ACLFile)
+}
+
+func (s *JWTSource) validate(v *validator) {
+	const shortestSecret = 32
+	v.secret("secret", &s.Secret, "secret-file", s.SecretFile)
+	if s.Secret != "" && len(s.Secret) < shortestSecret {
+		v.bad(v.firstSet("secret-file", "secret"), "the secret has %d bytes; it must have at least %d",
+			len(s.Secret), shortestSecret)
+	}
+	for _, path := range s.PublicKeys {
+		data, err := textfile.ReadPEM(path)
+		if err != nil {
+			v.bad("public-key", "%v", err)
+		}
+		s.PEMs = append(s.PEMs, data)
+	}
+	v.required("secret, public-key or jwks-url",
+		v.hasValue("secret", "secret-file", "jwks-url") || len(s.PEMs) > 0)
+	v.httpURL("jwks-url", s.JWKSURL, s.tlsKey(v))
+	v.needs("jwks-url", s.JWKSURL != "", "a URL", "tls-ca", "tls-cert")
+	s.TokenIn = spelled(s.TokenIn, "user-name")
+	v.word("token-in", s.TokenIn, "password", "user-name")
+	s.Rights.validate(v)
+	s.ClientTLS.validate(v)
+}
+
+func (s *LDAPSource) validate(v *validator) {
+	scheme := v.url("url", s.URL, "ldap", "ldaps", "ldapi")
+	if s.StartTLS && scheme != "ldap" {
+		v.bad("start-tls", "it is for a url with ldap://; remove it")
+	}
+	if key := s.tlsKey(v); key != "" && !s.StartTLS && scheme != "ldaps" {
+		v.bad(key, "passwords would be sent in plain text; write ldaps:// in url, or set start-tls")
+	}
+	v.secret("bind-password", &s.BindPassword, "bind-password-file", s.BindPasswordFile)
+	v.pair("bind-dn", s.BindDN, "bind-password", s.BindPassword)
+	v.required("base-dn", s.BaseDN != "")
+	if !strings.Contains(s.UserFilter, "${name}") {
+		v.bad("user-filter", "it must contain ${name}, as in (uid=${name})")
+	}
+	v.requires("groups", len(s.Groups) > 0, "group-base-dn", s.GroupBaseDN != "")
+	v.requires("required-group", s.RequiredGroup != "", "group-base-dn", s.GroupBaseDN != "")
+	for i, g := range s.Groups {
+		path := "groups[" + strconv.Itoa(i) + "]"
+		v.requires(path, true, "name", g.Name != "")
+		v.rules(path+".rules", g.Rules)
+	}
+	if len(s.Rules)+len(s.Groups) == 0 {
+		v.bad("", "its users could do nothing; add groups, or rules such as {allow: both, topic: \"#\"}")
+	}
+	s.Rights.validate(v)
+	s.Lookups.validate(v)
+	s.ClientTLS.validate(v)
+}
+
+func (s *HTTPSource) validate(v *validator) {
+	s.Names.validate(v)
+	v.required("auth-url", s.AuthURL != "" || s.UsersBy == "anyone")
+	v.httpURL("auth-url", s.AuthURL, s.tlsKey(v))
+	v.httpURL("acl-url", s.ACLURL, s.tlsKey(v))
+	v.httpURL("review-url", s.ReviewURL, s.tlsKey(v))
+	v.httpURL("exists-url", s.ExistsURL, s.tlsKey(v))
+	v.requires("per-topic", s.PerTopic, "acl-url", s.ACLURL != "")
+	if s.ReviewURL != "" && s.Recheck == 0 {
+		v.warn("review-url", "it is not asked regularly, because recheck is not set")
+	}
+	v.word("method", s.Method, "get", "post")
+	s.RequestHeaders.validate(v)
+	s.Rights.validate(v)
+	s.Lookups.validate(v)
+	s.ClientTLS.validate(v)
+}
+
+// hashWords are the values of password-hash, in the order of comqtt's numbers.
+var hashWords = []string{
+	"plain", "bcrypt", "md5", "sha1", "sha256", "sha512", "hmac-sha1", "hmac-sha256", "hmac-sha512",
+}
+
+// Passwords returns the format of the stored passwords.
+func (d *Database) Passwords() password.Format {
+	return password.Format{Algorithm: password.Algorithm(d.PasswordHash), Key: d.HashKey}
+}
+
+// Address returns URL with Password in it.
+func (d *Database) Address() *url.URL {
+	u, err := url.Parse(d.URL)
+	if err != nil {
+		return new(url.URL) // it was checked
+	}
+	if d.Password != "" {
+		u.User = url.UserPassword(u.User.Username(), d.Password)
+	}
+	return u
+}
+
+// validateFor checks the keys, and returns the scheme of the URL, or "" if that is wrong.
+func (d *Database) validateFor(v *validator, schemes ...string) string {
+	v.secret("password", &d.Password, "password-file", d.PasswordFile)
+	v.secret("hash-key", &d.HashKey, "hash-key-file", d.HashKeyFile)
+	d.PasswordHash = spelled(d.PasswordHash, hashWords...)
+	v.word("password-hash", d.PasswordHash, slices.Concat(hashWords, []string{""})...)
+	keyed := strings.HasPrefix(d.PasswordHash, "hmac")
+	v.requires("password-hash", keyed, "hash-key", d.HashKey != "")
+	v.needs("password-hash", keyed, "one of the HMACs", "hash-key", "hash-key-file")
+	d.Names.validate(v)
+	d.Rights.validate(v)
+	d.Lookups.validate(v)
+	d.ClientTLS.validate(v)
+	return v.url("url", d.URL, schemes...)
+}
+
+func (s *RedisSource) validate(v *validator) {
+	scheme := s.validateFor(v, "redis", "rediss", "unix")
+	if _, err := redisurl.Parse(s.URL); scheme != "" && err != nil {
+		v.bad("url", "%v", err)
+	}
+	if key := s.tlsKey(v); key != "" && scheme != "rediss" {
+		v.bad(key, "the connection would have no TLS; write rediss:// in url, or remove it")
+	}
+}
+
+func (s *MySQLSource) validate(v *validator) { s.validateSQL(v, "mysql") }
+
+func (s *PostgresSource) validate(v *validator) { s.validateSQL(v, "postgres", "postgresql") }
+
+func (s *SQL) validateSQL(v *validator, schemes ...string) {
+	s.validateFor(v, schemes...)
+	v.oneOf("connections", s.Connections, 0, 10_000)
+	if s.UserQuery != "" && !strings.Contains(s.UserQuery, "${name}") {
+		v.bad("user-query", "it must contain ${name}, without quotes")
+	}
+}
+
+func (s *SCRAMSource) validate(v *validator) {
+	const shortestSecret = 16
+	v.secret("secret", &s.Secret, "secret-file", s.SecretFile)
+	if s.Secret != "" && len(s.Secret) < shortestSecret {
+		v.bad(v.firstSet("secret-file", "secret"), "the secret has %d bytes; it must have at least %d",
+			len(s.Secret), shortestSecret)
+	}
+	users := find(v.l.Sources, s.Source)
+	if users == nil || !slices.Contains([]string{"file", "redis", "mysql", "postgres"}, users.Type) {
+		v.bad("source", "it must be the name of a source of the type file, redis, mysql or postgres")
+	}
+}

@@ -1,0 +1,158 @@
+package config_test
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/santhosh-tekuri/jsonschema/v6"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/shoalmq/shoal/internal/server/config"
+)
+
+// Each mistake is in line 2, and OTHER is a file that exists.
+func TestMistakesInSourcesAndBridges(t *testing.T) {
+	source := func(keys string) string { return "mqtt: {sources: s}\nsources: {s: {" + keys + "}}" }
+	bridge := func(keys string) string {
+		return "\nbridges: {b: {type: mqtt, client-id: c, " + keys + "}}"
+	}
+	listener := func(keys string) string {
+		return "sources: {s: {type: certificate}, f: {type: file, path: OTHER}}\n" +
+			"listeners: [{address: 'tcp://:1', " + keys + "}]"
+	}
+	other := file(t, "x")
+	const to, topic = "addresses: 'mqtt://a', ", "topics: [{filter: a}]"
+	for text, says := range map[string]string{
+		"\nsources: [a]":                                                            `\{NAME: \{type`,
+		"\nsources: {a/b: {type: file}}":                                            "letters, digits",
+		"sources: {a: {type: anonymous},\n a: }":                                    "already in line 1",
+		"\nsources: {s: {type: file, path: OTHER}}":                                 "say which listener",
+		"\nsources: {anonymous: {type: file, path: OTHER}}":                         "choose another",
+		"auth: {password-file: OTHER}\nsources: {default: {type: anonymous}}":       "choose another",
+		"mqtt: {sources: anonymous}\nauth: {password-file: OTHER}":                  "add default to",
+		source("path: x"):                                                           "needs the key type, with one of anonymous, file",
+		source("type: radius"):                                                      `"radius" is not one of`,
+		source("type: file"):                                                        "needs path",
+		source("type: file, path: /none"):                                           "there is no file /none",
+		source("type: file, issuer: x"):                                             "the keys here are path",
+		source("type: mosquitto, acl-file: OTHER"):                                  "type anonymous or certificate",
+		"sources: {s: {type: certificate}}\nmqtt: {sources: s}":                     "ca-cert",
+		source("type: anonymous, rules: []"):                                        "everything would be allowed",
+		source("type: anonymous, rules: "):                                          "everything would be allowed",
+		source("type: anonymous, acl-file: '${EMPTY}'"):                             "EMPTY is empty",
+		source("type: anonymous, acl-file: OTHER, rules: [{deny: both, topic: a}]"): "only one",
+		source("type: anonymous, rules: [{allow: read, topic: a}]"):                 "publish, subscribe or both",
+		source("type: anonymous, rules: [{allow: both, topic: a, qos: x}]"):         "whole number",
+		source("type: jwt"):                                                         "secret, public-key or jwks-url",
+		source("type: jwt, secret: s3cret"):                                         "at least 32",
+		source("type: jwt, secret: s3cret, secret-file: OTHER"):                     "only one",
+		source("type: ldap, url: 'ldap://a', base-dn: dc=a"):                        "could do nothing",
+		source("type: ldap, url: 'ldap://a', tls-ca: OTHER"):                        "plain text",
+		source("type: ldap, url: 'ldap://a', bind-dn: cn=a"):                        "bind-password",
+		source("type: http"):                                                        "needs auth-url",
+		source("type: redis, url: 'a:6379'"):                                        "redis://host:port",
+		source("type: mysql, url: 'root:s3cret@tcp(a)/db'"):                         "mysql://host:port",
+		source("type: postgres, url: 'postgres://a', password-hash: hmac-sha1"):     "needs hash-key",
+		source("type: scram, source: s"):                                            "file, redis, mysql or postgres",
+		listener(""):                                                                "say which sources",
+		listener("sources: []"):                                                     "the list is empty",
+		listener("sources: [g]"):                                                    `no source "g"; there are anonymous, s, f`,
+		listener("sources: [anonymous, f]"):                                         "put it last",
+		listener("sources: [s]"):                                                    "ca-cert",
+		listener("sources: [f], mount-point: a/#"):                                  "mount point",
+		bridge(topic): "needs addresses",
+		bridge(to):    "needs topics",
+		bridge("addresses: 'mqtt://u:s3cret@a', " + topic):                    "keys of their own",
+		bridge(to + "tls-ca: OTHER, " + topic):                                "mqtts://",
+		bridge(to + "version: 4, " + topic):                                   "5, 3.1.1",
+		bridge(to + "topics: [{filter: a, direction: up}]"):                   "out, in, both",
+		bridge(to + "topics: [{filter: a, remote-prefix: +/}]"):               "wildcard",
+		bridge(to + "version: 3.1.1, topics: [{filter: a, direction: both}]"): "try-private",
+		"\nbridges: {b: {type: kafka}}":                                       "out, in or events-topic",
+		"\nbridges: {b: {type: webhook, url: 'https://a'}}":                   "filters or events",
+		"\nstorage: sqlite":                                                   "memory, bolt, badger, redis",
+		"storage: bolt\nstorage-way: 2":                                       "set only that",
+		"storage-url: 'redis://a'\nstorage: bolt":                             "contradicts",
+		"\nopentelemetry: {address: 'collector:4317'}":                        "https://",
+		"\nopentelemetry: {protocol: grpc}":                                   "set address",
+	} {
+		path := file(t, strings.ReplaceAll(text, "OTHER", other))
+		_, err := config.Load(single, []string{"-conf", path}, []string{"EMPTY="}, new(bytes.Buffer))
+		if assert.Error(t, err, text) {
+			assert.Regexp(t, `yml:2:.*`+says, err.Error(), text)
+			assert.NotContains(t, err.Error(), "s3cret")
+		}
+	}
+}
+
+func TestStorageByName(t *testing.T) {
+	for want, args := range map[string][]string{
+		"bolt":   nil,
+		"badger": {"-conf", file(t, "storage-way: 0"), "-storage", "Badger"},
+		"memory": {"-conf", file(t, "storage: redis"), "-storage-way", "0"},
+		"redis":  {"-conf", file(t, "storage-url-file: "+file(t, "redis://:x@a\n"))},
+	} {
+		require.Equal(t, want, load(t, single, args).Storage)
+	}
+}
+
+// Secrets come from the file, from other files and from variables, and are never printed.
+func TestPrintOfSourcesAndBridges(t *testing.T) {
+	conf := file(t, `mqtt: {sources: [db]}
+sources: {db: {type: postgres, url: "postgres://u:s3cret@a/db", password-hash: hmac-sha1,
+  hash-key-file: `+file(t, "s3cret")+`, rules: [{allow: both, topic: own}]}}
+bridges:
+  my-hub: {type: mqtt, addresses: "mqtt://a", client-id: c, topics: [{filter: a}]}
+  hook: {type: webhook, url: "https://a/?token=s3cret", headers: {X-Key: "${KEY}"}, filters: a}
+`)
+	l, err := config.Load(single, []string{"-conf", conf},
+		[]string{"KEY=s3cret", "SHOAL_BRIDGES_MY_HUB_PASSWORD=s3cret"}, new(bytes.Buffer))
+	require.NoError(t, err)
+	require.Empty(t, l.Notes)
+	var out strings.Builder
+	require.NoError(t, l.Print(&out, nil))
+	require.NotContains(t, out.String(), "s3cret")
+	for _, line := range []string{
+		`sources.db.type +"postgres" +# .*yml:2`, `sources.db.hash-key +"\(secret\)"`,
+		`sources.db.rules\[0\].topic +"own"`, `bridges.my-hub.topics\[0\].qos +"2" +# default`,
+		`bridges.my-hub.password +"\(secret\)" +# SHOAL_BRIDGES_MY_HUB_PASSWORD`,
+	} {
+		require.Regexp(t, line, out.String())
+	}
+}
+
+// The examples in docs/server.md fit the schema, and have no other mistake than missing files.
+func TestExamplesOfTheManual(t *testing.T) {
+	schema, err := jsonschema.NewCompiler().Compile("schema.json")
+	require.NoError(t, err)
+	fits := func(text string) error {
+		var value any
+		require.NoError(t, yaml.Unmarshal([]byte(text), &value))
+		return schema.Validate(value)
+	}
+	require.Error(t, fits("sources: {s: {type: file, issuer: x}}"))
+	require.Error(t, fits("bridges: {b: {url: x}}"))
+	page, err := os.ReadFile("../../../docs/server.md")
+	require.NoError(t, err)
+	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	require.NotEmpty(t, examples)
+	for _, example := range examples {
+		text, dir := example[1], t.TempDir()
+		require.NoError(t, fits(text), text)
+		for _, name := range regexp.MustCompile(`/etc/shoal/([\w.]+)`).FindAllStringSubmatch(text, -1) {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name[1]), []byte("x"), 0o600))
+		}
+		if !strings.Contains(text, "listeners:") && strings.HasPrefix(text, "sources:") {
+			text += "mqtt: {sources: anonymous}\n"
+		}
+		_, err := config.Load(single, []string{"-conf", file(t, strings.ReplaceAll(text, "/etc/shoal", dir))},
+			[]string{"PASSWORD=x", "TOKEN=x"}, new(bytes.Buffer))
+		require.NoError(t, err, text)
+	}
+}

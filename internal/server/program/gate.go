@@ -1,0 +1,286 @@
+package program
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/auth/scram"
+	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// gate is the Authenticator of the program. It passes each client to the sources of its listener,
+// and later asks only the source that has accepted the client.
+type gate struct {
+	now     atomic.Pointer[access]
+	limiter *password.Limiter
+	// absent says that the broker was created with shoal.WithAnonymous instead, which costs less
+	// for each connection, so that only a restart can add a source.
+	absent bool
+	urls   sync.Map // the URLs of the listeners that the broker knows by their socket
+
+	mu      sync.Mutex
+	retired source.Stats // of the sources that a reload has replaced
+}
+
+var _ interface {
+	shoal.Authenticator
+	shoal.Authorizer
+	shoal.Reviewer
+	shoal.EnhancedAuthenticator
+} = (*gate)(nil)
+
+// socket identifies a listener that the program has opened itself. QUIC may have the same address
+// as TCP.
+type socket struct {
+	address string
+	udp     bool
+}
+
+// admission is the Data of a Principal.
+type admission struct {
+	origin    *config.Named // see userSource.origin
+	url       string        // of the listener
+	mount     string        // of the listener
+	principal *shoal.Principal
+}
+
+// Unwrap returns the Principal that the source has returned.
+func (a *admission) Unwrap() *shoal.Principal { return a.principal }
+
+func newGate(l *config.Loaded, inherited bool, log *slog.Logger) (*gate, error) {
+	g := &gate{limiter: password.NewLimiter(0), absent: needsNoGate(l)}
+	a, err := newAccess(l, inherited, nil, g.limiter, log)
+	g.now.Store(a)
+	return g, err
+}
+
+func needsNoGate(l *config.Loaded) bool {
+	return !l.InWords() && l.Auth.AcceptsAll() && l.Auth.ACLFile == ""
+}
+
+func (g *gate) option() shoal.Option {
+	if g.absent {
+		return shoal.WithAnonymous()
+	}
+	return shoal.WithAuthenticator(g)
+}
+
+// start makes changes in the sources apply to the clients of b.
+func (g *gate) start(ctx context.Context, b *shoal.Broker) {
+	for _, s := range g.now.Load().sources {
+		s.start(ctx, b.InvalidateAuthorization)
+	}
+}
+
+func (g *gate) close() error { return g.now.Load().closeExcept(nil) }
+
+// replace puts next in force, and returns the keys of what has changed.
+func (g *gate) replace(ctx context.Context, b *shoal.Broker, next *access, all []place,
+) (changed []string, err error) {
+	old := g.now.Load()
+	for _, s := range next.except(old) {
+		s.start(ctx, b.InvalidateAuthorization)
+	}
+	g.mu.Lock()
+	g.now.Store(next)
+	for _, s := range old.except(next) {
+		s.addStats(&g.retired)
+	}
+	g.mu.Unlock()
+	for _, s := range slices.Concat(old.except(next), next.except(old)) {
+		changed = append(changed, "sources."+s.Name)
+	}
+	for _, p := range all {
+		if was, ok := old.entries[p.url]; ok && !reflect.DeepEqual(was, p.entry) {
+			changed = append(changed, p.key)
+		}
+	}
+	return changed, old.closeExcept(next)
+}
+
+// stats returns the sum of the statistics of all sources.
+func (g *gate) stats() source.Stats {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	sum := g.retired
+	for _, s := range g.now.Load().sources {
+		s.addStats(&sum)
+	}
+	return sum
+}
+
+// opened tells the gate the URL of a listener that the program has opened itself.
+func (g *gate) opened(addr net.Addr, url string) {
+	g.urls.Store(socket{addr.String(), addr.Network() == "udp"}, url)
+}
+
+// urlOf returns the URL of a client's listener.
+func (g *gate) urlOf(c *shoal.Credentials) string {
+	udp := c.RemoteAddr != nil && c.RemoteAddr.Network() == "udp"
+	known, _ := g.urls.Load(socket{c.Listener, udp})
+	if url, ok := known.(string); ok {
+		return url
+	}
+	return c.Listener
+}
+
+func refusal(reason string) error {
+	return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: reason}
+}
+
+// Authenticate implements shoal.Authenticator. If no source accepts the client, the error is that
+// of the last one, unless one could not answer: the client may then be accepted later.
+func (g *gate) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	a, url := g.now.Load(), g.urlOf(c)
+	refused := refusal("the listener was removed")
+	for i, name := range a.entries[url].Sources {
+		s, asked := a.source(name), c
+		switch {
+		case s.Verifies():
+		case i > 0 && c.UserName+string(c.Password) != "", isUnavailable(refused):
+			continue // a wrong password must not make a client anonymous
+		case !a.believes(s):
+			nameless := *c
+			nameless.UserName, nameless.HasUserName, asked = "", false, &nameless
+		}
+		if i > 0 && s.keysOf != nil {
+			continue // it would only hide why another source has refused the client
+		}
+		p, err := s.login.Authenticate(ctx, asked)
+		switch {
+		case err == nil:
+			return a.admit(s, url, p, c)
+		case shoal.ReasonCodeOf(err, packets.NotAuthorized) == packets.Banned:
+			return nil, err
+		case !isUnavailable(refused):
+			refused = err
+		}
+	}
+	return nil, refused
+}
+
+func isUnavailable(err error) bool {
+	code := shoal.ReasonCodeOf(err, packets.NotAuthorized)
+	return code == packets.ServerUnavailable || code == packets.ServerBusy
+}
+
+// admit returns the Principal of a client that s has accepted as p.
+func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.Credentials,
+) (*shoal.Principal, error) {
+	e, own := a.entries[url], *p
+	own.Data, own.Realm = &admission{s.origin, url, e.MountPoint, p}, a.realms[s.Name]
+	if e.MountPoint != "" {
+		own.MountPoint = strings.TrimSuffix(e.MountPoint, "/") + "/" + p.MountPoint
+	}
+	if !e.UserAsClientID {
+		return &own, nil
+	}
+	if own.ClientID = p.Name; !s.Verifies() {
+		own.ClientID = c.UserName
+	}
+	if own.ClientID == "" {
+		return nil, refusal("this listener needs a user name")
+	}
+	return &own, nil
+}
+
+// AuthenticationMethods implements shoal.EnhancedAuthenticator. The broker asks only once, and a
+// reload may add a source of the type scram.
+func (*gate) AuthenticationMethods() []string { return []string{scram.Method} }
+
+// BeginAuthentication implements shoal.EnhancedAuthenticator.
+func (g *gate) BeginAuthentication(ctx context.Context, c *shoal.Credentials, method string,
+) (shoal.AuthenticationExchange, error) {
+	a, url := g.now.Load(), g.urlOf(c)
+	for _, name := range a.entries[url].Sources {
+		s, own := a.source(name), *c
+		users, ok := s.login.(*scramUsers)
+		if !ok {
+			continue
+		}
+		if was := admissionOf(c.Principal); was != nil {
+			own.Principal = was.principal
+		}
+		x, err := users.BeginAuthentication(ctx, &own, method)
+		return scramExchange{x, users, func(p *shoal.Principal) (*shoal.Principal, error) {
+			return a.admit(s, url, p, c)
+		}}, err
+	}
+	return nil, &shoal.Error{
+		ReasonCode: packets.BadAuthenticationMethod, Reason: "this listener has no such method",
+	}
+}
+
+func admissionOf(p *shoal.Principal) (a *admission) {
+	if p != nil {
+		a, _ = p.Data.(*admission)
+	}
+	return a
+}
+
+var errSourceChanged = refusal("the source of your user was changed or removed")
+
+// sourceOf returns the source that decides about a client, and the Principal that it knows. The
+// source is nil if there is none any more.
+func (a *access) sourceOf(p *shoal.Principal) (s *userSource, known *shoal.Principal) {
+	switch was := admissionOf(p); {
+	case was != nil:
+		if s, known = a.source(was.origin.Name), was.principal; s != nil && s.origin != was.origin {
+			return nil, nil
+		}
+	case p.Realm != nil && p.Realm.Name != "": // the client has not connected to this process
+		s, known = a.source(p.Realm.Name), p
+	default:
+		s, known = a.heir, p
+	}
+	if s == nil || a.realms[s.Name] == nil {
+		return nil, nil
+	}
+	return s, known
+}
+
+// Authorize implements shoal.Authorizer.
+func (g *gate) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
+	own := *r
+	var s *userSource
+	switch s, own.Principal = g.now.Load().sourceOf(r.Principal); {
+	case s == nil:
+		return errSourceChanged
+	case s.rights == nil:
+		return nil
+	}
+	return s.rights.Authorize(ctx, &own)
+}
+
+// Review implements shoal.Reviewer. The clients of a listener that was removed stay, as long as
+// another listener asks their source.
+func (g *gate) Review(ctx context.Context, p *shoal.Principal) error {
+	a, was := g.now.Load(), admissionOf(p)
+	if was == nil {
+		return nil
+	}
+	s, known := a.sourceOf(p)
+	e, listens := a.entries[was.url]
+	switch {
+	case s == nil, listens && !slices.Contains(e.Sources, s.Name):
+		return errSourceChanged
+	case listens && e.MountPoint != was.mount:
+		return refusal("the mount point of the listener was changed")
+	case !s.Verifies() && p.Name != "" && s.rights != nil && !a.believes(s):
+		return errSourceChanged // the new rules would trust a name that nobody has verified
+	}
+	if r, ok := s.login.(shoal.Reviewer); ok {
+		return r.Review(ctx, known)
+	}
+	return nil
+}

@@ -1,0 +1,413 @@
+package program
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/url"
+	"strings"
+	"sync"
+
+	sqldriver "github.com/go-sql-driver/mysql"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/cert"
+	"github.com/shoalmq/shoal/auth/file"
+	authhttp "github.com/shoalmq/shoal/auth/http"
+	"github.com/shoalmq/shoal/auth/jwt"
+	"github.com/shoalmq/shoal/auth/ldap"
+	"github.com/shoalmq/shoal/auth/mysql"
+	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/auth/postgres"
+	"github.com/shoalmq/shoal/auth/redis"
+	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/auth/sqlsource"
+	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/server/config"
+)
+
+// userSource is a source of users that has been created from its settings.
+type userSource struct {
+	config.Named
+	// origin is the same for a source and those that replace it without disconnecting its clients.
+	origin *config.Named
+
+	login  shoal.Authenticator
+	rights shoal.Authorizer      // nil if everything is allowed
+	users  *source.Authenticator // the part of login that has a cache and statistics; may be nil
+	editor *redis.Editor         // nil unless the users are in Redis
+	keysOf *userSource           // for the type scram: the source that has the users
+
+	what    string                  // the description for the log
+	reload  map[string]func() error // functions that read a file again, by its path
+	changes []func(fn func())       // functions that register fn, which is called after changes
+	closers []io.Closer
+
+	stopWatching context.CancelFunc // nil until start
+	watching     sync.WaitGroup
+}
+
+// newUserSource creates a source and reads its files. It does not connect to any server. All
+// sources share limiter, so that slow hashes together leave processor time for messages.
+func newUserSource(n config.Named, limiter *password.Limiter, log *slog.Logger,
+) (*userSource, error) {
+	s := &userSource{Named: n, origin: &n, reload: make(map[string]func() error)}
+	base := source.Config{Limiter: limiter, Logger: log}
+	if n.Name != config.Default {
+		base.Name = n.Name
+	}
+	err := s.create(base)
+	if err == nil && n.Blacklist != "" {
+		err = s.ledger(file.LedgerConfig{Path: n.Blacklist, Next: s.login, Logger: log})
+		s.what += ", after " + n.Blacklist
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.close())
+	}
+	return s, nil
+}
+
+func (s *userSource) create(base source.Config) error {
+	files := file.Config{Limiter: base.Limiter, Logger: base.Logger}
+	switch f := s.Settings.(type) {
+	case *config.AnonymousSource:
+		return s.anonymous(f, base)
+	case *config.FileSource:
+		s.what, files.Path, files.FilterOnDelivery = "users of "+f.Path, f.Path, f.FilterOnDelivery
+		return s.files(f.Path, files)
+	case *config.MosquittoSource:
+		s.what, files.MosquittoPasswords = "users of "+f.PasswordFile, f.PasswordFile
+		files.MosquittoACL, files.Anonymous, files.StrictACL = f.ACLFile, f.AllowAnonymous, f.StrictACLFile
+		return s.files(f.PasswordFile, files)
+	case *config.LedgerSource:
+		if s.what, s.login = "no users", (nobody{}); f.Path == "" {
+			return nil
+		}
+		s.what = "users of " + f.Path
+		return s.ledger(file.LedgerConfig{Path: f.Path, Logger: base.Logger})
+	case *config.CertificateSource:
+		return s.certificates(f, base)
+	case *config.JWTSource:
+		s.what = "JSON Web Tokens"
+		return s.use(tokenSource(f, base))
+	case *config.LDAPSource:
+		s.what = "users of the directory at " + redact.URL(f.URL)
+		return s.use(ldapSource(f, base))
+	case *config.HTTPSource:
+		s.what = "the service at " + redact.URL(f.AuthURL)
+		return s.use(httpSource(f, base))
+	case *config.RedisSource:
+		s.what = "users of Redis at " + f.Address().Host
+		return s.redis(f, base)
+	case *config.MySQLSource:
+		s.what = databaseWords(f.Address())
+		return s.use(mysqlSource(&f.SQL, base))
+	case *config.PostgresSource:
+		s.what = databaseWords(f.Address())
+		return s.use(postgresSource(&f.SQL, base))
+	}
+	return fmt.Errorf("the program does not know the type %s", s.Type)
+}
+
+// use makes a the authenticator of the source, unless there is an error.
+func (s *userSource) use(a *source.Authenticator, err error) error {
+	if err == nil {
+		s.login, s.rights, s.users = a, a, a
+		s.changes, s.closers = append(s.changes, a.OnInvalidate), append(s.closers, a)
+	}
+	return err
+}
+
+// start makes changes of users and rules call changed.
+func (s *userSource) start(ctx context.Context, changed func()) {
+	for _, onChange := range s.changes {
+		onChange(changed)
+	}
+	ctx, s.stopWatching = context.WithCancel(context.WithoutCancel(ctx))
+	if s.editor != nil { // users may be changed through the HTTP API of any node
+		s.watching.Go(func() { s.editor.Watch(ctx, s.users) })
+	}
+}
+
+func (s *userSource) close() (err error) {
+	if s.stopWatching != nil {
+		s.stopWatching()
+		s.watching.Wait()
+	}
+	for _, c := range s.closers {
+		err = errors.Join(err, c.Close())
+	}
+	return err
+}
+
+// files uses the files of package auth/file. path is the one that the log names.
+func (s *userSource) files(path string, cfg file.Config) error {
+	f, err := file.New(cfg)
+	if err != nil {
+		return err
+	}
+	s.reload[path] = f.Reload
+	return s.use(f.Authenticator, nil)
+}
+
+func (s *userSource) ledger(cfg file.LedgerConfig) error {
+	l, err := file.NewLedger(cfg)
+	if err != nil {
+		return err
+	}
+	s.login, s.rights, s.reload[cfg.Path] = l, l, l.Reload
+	s.changes, s.closers = append(s.changes, l.OnChange), append([]io.Closer{l}, s.closers...)
+	return nil
+}
+
+func (s *userSource) anonymous(f *config.AnonymousSource, base source.Config) error {
+	s.what = everyone
+	switch {
+	case f.ACLFile != "":
+		if f.TrustUserNames {
+			s.what += ", so they may give any user name of " + f.ACLFile
+		}
+		return s.files(f.ACLFile, aclFile(f.ACLFile, base))
+	case len(f.Rules) > 0:
+		base = withRights(base, &f.Rights)
+		base.Login, base.Local = source.Anyone, true
+		return s.use(source.New(everybody{}, base))
+	}
+	s.login = everybody{}
+	return nil
+}
+
+// aclFile returns the configuration for an acl_file whose users are known from elsewhere.
+func aclFile(path string, base source.Config) file.Config {
+	return file.Config{MosquittoACL: path, Anonymous: true, Logger: base.Logger}
+}
+
+func (s *userSource) certificates(f *config.CertificateSource, base source.Config) error {
+	s.what = "the " + f.UserFrom + " of the client's certificate"
+	if base = withRights(base, &f.Rights); len(f.Rules) == 0 {
+		base.ACL = source.Anyone
+	}
+	if f.ACLFile != "" {
+		if err := s.files(f.ACLFile, aclFile(f.ACLFile, base)); err != nil {
+			return err
+		}
+	}
+	rules := s.rights
+	c, err := cert.New(cert.Config{
+		Name: cert.Field(f.UserFrom), AnyUserName: true, CRLs: f.CRLs, Logger: base.Logger,
+		Source: base,
+	})
+	if err != nil {
+		return err
+	}
+	if len(f.CRLs) > 0 {
+		s.reload[f.CRLs[0]] = c.Reload
+	}
+	err = s.use(c.Authenticator, nil)
+	if rules != nil {
+		s.rights = rules
+	}
+	return err
+}
+
+func withRights(c source.Config, r *config.Rights) source.Config {
+	c.Order, _ = acl.ParseOrder(r.Order) // it was checked
+	c.Everybody, c.FilterOnDelivery = config.Compile(r.Rules), r.FilterOnDelivery
+	return c
+}
+
+func withLookups(c source.Config, l *config.Lookups, n config.Names) source.Config {
+	c.Timeout, c.TTL, c.Recheck, c.WhenDown = l.Timeout, l.Cache, l.Recheck, source.Down(l.WhenDown)
+	if l.Cache == 0 {
+		c.TTL = -1
+	}
+	c.Login, c.ACL = source.By(n.UsersBy), source.By(n.RulesBy)
+	return c
+}
+
+func withDatabase(c source.Config, d *config.Database) source.Config {
+	c.Passwords = d.Passwords()
+	return withLookups(withRights(c, &d.Rights), &d.Lookups, d.Names)
+}
+
+func tokenSource(f *config.JWTSource, base source.Config) (_ *source.Authenticator, err error) {
+	base.MountAttribute = f.MountPointClaim
+	cfg := jwt.Config{
+		JWKS: f.JWKSURL, From: jwt.From(f.TokenIn), Issuer: f.Issuer, Audience: f.Audience,
+		Leeway: f.Leeway, NameClaim: f.UserClaim, AnyUserName: f.AnyUserName,
+		ClientIDClaim: f.ClientIDClaim, RulesClaim: f.RulesClaim, Source: withRights(base, &f.Rights),
+	}
+	if f.Secret != "" {
+		cfg.Keys = append(cfg.Keys, jwt.Key{Secret: []byte(f.Secret)})
+	}
+	for i, data := range f.PEMs {
+		key, err := jwt.ParsePublicKey(data)
+		if err != nil {
+			return nil, fmt.Errorf("public-key: %s: %w", f.PublicKeys[i], err)
+		}
+		cfg.Keys = append(cfg.Keys, jwt.Key{Public: key})
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
+	}
+	return jwt.New(cfg)
+}
+
+func ldapSource(f *config.LDAPSource, base source.Config) (_ *source.Authenticator, err error) {
+	cfg := ldap.Config{
+		URL: f.URL, StartTLS: f.StartTLS, BindDN: f.BindDN, BindPassword: f.BindPassword,
+		BaseDN: f.BaseDN, UserFilter: f.UserFilter, GroupBaseDN: f.GroupBaseDN,
+		GroupFilter: f.GroupFilter, Required: f.RequiredGroup, Groups: make(map[string][]acl.Rule),
+		Source: withLookups(withRights(base, &f.Rights), &f.Lookups, config.Names{}),
+	}
+	for _, g := range f.Groups {
+		cfg.Groups[g.Name] = append(cfg.Groups[g.Name], config.Compile(g.Rules)...)
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
+	}
+	return ldap.New(cfg)
+}
+
+func httpSource(f *config.HTTPSource, base source.Config) (_ *source.Authenticator, err error) {
+	cfg := authhttp.Config{
+		AuthURL: f.AuthURL, ACLURL: f.ACLURL, ReviewURL: f.ReviewURL, ExistsURL: f.ExistsURL,
+		Method: f.Method, Form: f.Form, PerTopic: f.PerTopic, Comqtt: f.Comqtt,
+		Headers: headerMap(&f.RequestHeaders),
+		Source:  withLookups(withRights(base, &f.Rights), &f.Lookups, f.Names),
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
+	}
+	return authhttp.New(cfg)
+}
+
+func headerMap(h *config.RequestHeaders) map[string]string {
+	all := make(map[string]string)
+	for name, values := range h.Header() {
+		all[name] = strings.Join(values, ", ")
+	}
+	return all
+}
+
+func (s *userSource) redis(f *config.RedisSource, base source.Config) (err error) {
+	cfg := redis.Config{
+		URL: f.Address().String(), UsersKey: f.UsersKey, RulesKey: f.RulesKey,
+		Source: withDatabase(base, &f.Database),
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return err
+	}
+	if s.editor, err = redis.NewEditor(cfg); err != nil {
+		return err
+	}
+	s.closers = append(s.closers, s.editor)
+	return s.use(redis.New(cfg))
+}
+
+func databaseWords(u *url.URL) string {
+	return fmt.Sprintf("users of the database %s at %s", strings.TrimPrefix(u.Path, "/"), u.Host)
+}
+
+func tables(f *config.SQL) sqlsource.Tables {
+	users, rules := &f.UserTable, &f.RuleTable
+	return sqlsource.Tables{
+		Users: users.Table, UserName: users.UserColumn, Password: users.PasswordColumn,
+		Allow: users.AllowColumn,
+		Rules: rules.Table, RuleName: rules.UserColumn, Topic: rules.TopicColumn,
+		Access: rules.AccessColumn,
+	}
+}
+
+func mysqlSource(f *config.SQL, base source.Config) (_ *source.Authenticator, err error) {
+	cfg := mysql.Config{
+		MaxOpen: f.Connections, MaxIdle: f.Idle, Tables: tables(f), UserQuery: f.UserQuery,
+		RulesQuery: f.RulesQuery, Source: withDatabase(base, &f.Database),
+	}
+	if cfg.DSN, err = mysqlDSN(f.Address()); err != nil {
+		return nil, err
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
+	}
+	return mysql.New(cfg)
+}
+
+// mysqlDSN converts a URL to the format of the driver. The parameter socket has the path of a Unix
+// socket, and all others are those of the driver.
+func mysqlDSN(u *url.URL) (string, error) {
+	query := u.Query()
+	socket := query.Get("socket")
+	query.Del("socket")
+	// The driver does not decode the commas in a list of character sets.
+	dsn, err := sqldriver.ParseDSN("/?" + strings.ReplaceAll(query.Encode(), "%2C", ","))
+	if err != nil {
+		return "", fmt.Errorf("url: %w", err)
+	}
+	dsn.User, dsn.DBName, dsn.Net, dsn.Addr = u.User.Username(), strings.TrimPrefix(u.Path, "/"), "tcp", u.Host
+	dsn.Passwd, _ = u.User.Password()
+	switch {
+	case socket != "":
+		dsn.Net, dsn.Addr = "unix", socket
+	case u.Port() == "":
+		dsn.Addr = net.JoinHostPort(u.Hostname(), "3306")
+	}
+	return dsn.FormatDSN(), nil
+}
+
+func postgresSource(f *config.SQL, base source.Config) (_ *source.Authenticator, err error) {
+	cfg := postgres.Config{
+		DSN: f.Address().String(), MaxOpen: f.Connections, MaxIdle: f.Idle, Tables: tables(f),
+		UserQuery: f.UserQuery, RulesQuery: f.RulesQuery, Source: withDatabase(base, &f.Database),
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
+	}
+	return postgres.New(cfg)
+}
+
+// clientTLS returns the TLS configuration of a client. If no file is set, it returns nil, unless
+// always is set.
+func clientTLS(t config.ClientTLS, always bool) (*tls.Config, error) {
+	if t == (config.ClientTLS{}) && !always {
+		return nil, nil
+	}
+	c := &tls.Config{MinVersion: tls.VersionTLS12}
+	if t.TLSCert != "" {
+		pair, err := textfile.ReadKeyPair(t.TLSCert, t.TLSKey)
+		if err != nil {
+			return nil, fmt.Errorf("%s and %s: %w", t.TLSCert, t.TLSKey, err)
+		}
+		c.Certificates = []tls.Certificate{pair}
+	}
+	if t.TLSCA != "" {
+		var err error
+		if c.RootCAs, _, err = textfile.ReadAuthorities(t.TLSCA); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// everybody accepts all clients under the name that they send. As a source.Source, which is never
+// asked for users, it has no rules of its own.
+type everybody struct{}
+
+// Authenticate implements shoal.Authenticator.
+func (everybody) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	return &shoal.Principal{Name: c.UserName}, nil
+}
+
+// User implements source.Source.
+func (everybody) User(context.Context, *source.Query) (*source.User, error) {
+	return &source.User{Verified: true}, nil
+}
+
+// Rules implements source.Source.
+func (everybody) Rules(context.Context, *source.Subject) (*acl.List, error) { return nil, nil }
