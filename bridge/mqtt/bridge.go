@@ -55,6 +55,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
 	c.remote = client.New(client.Config{
 		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
+		QoS2: slices.ContainsFunc(b.cfg.Out, func(r Rule) bool { return r.QoS == 2 }),
 	})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -72,6 +73,7 @@ type crossing struct {
 	ctx      context.Context //nolint:containedctx // the context of Run
 	remote   *client.Client
 	later    later
+	begun    bool            // there has been a connection
 	progress atomic.Bool     // a message has crossed since the last connection ended
 	limits   map[string]bool // the limits of the other broker that were logged
 }
@@ -99,7 +101,7 @@ func (c *crossing) connect(ctx context.Context) {
 		address := c.b.cfg.Addresses[i%len(c.b.cfg.Addresses)]
 		served, began := false, time.Now()
 		err := c.serve(ctx, address, func() {
-			served = true
+			served, c.begun = true, true
 			c.tellRemotely()
 			c.tellLocally("1")
 			c.h.Logger().Info("the other broker is reachable", "address", redact.URL(address))
@@ -142,6 +144,11 @@ func (c *crossing) serve(ctx context.Context, address string, connected func()) 
 		ProtocolVersion: cfg.Version, ClientID: cfg.ClientID,
 		KeepAlive: uint16(cfg.KeepAlive / time.Second), CleanStart: cfg.CleanStart,
 		Bridge: cfg.TryPrivate && cfg.Version < packets.V5,
+	}
+	// Without subscriptions, an earlier session has nothing but packet identifiers that are in the
+	// way. A new session costs less than releasing them, but MQTT 3.1.1 would not keep it.
+	if !c.begun && len(cfg.In) == 0 && cfg.Version >= packets.V5 {
+		p.CleanStart = true
 	}
 	if cfg.StateTopic != "" {
 		p.Will = &packets.Will{TopicName: cfg.StateTopic, Payload: []byte("0"), QoS: 1, Retain: true}

@@ -19,6 +19,11 @@
 // with the active bridge fails, messages that were being sent may arrive twice. Messages of QoS
 // 0 are lost while there is no connection.
 //
+// A bridge that starts does not know which messages of QoS 2 the other broker has half received
+// before. With MQTT 5.0 and no rule in Config.In, it begins a new session there. Otherwise it
+// releases all packet identifiers once, which takes about 260 kB in each direction; rules in
+// Config.Out with a QoS of 1 avoid that.
+//
 // If the other broker answers a message with Implementation specific error (0x83) or Quota
 // exceeded (0x97), for example because its disk is full, the bridge sends the message again. It
 // may then arrive after later ones. If the other broker accepts others but still refuses this

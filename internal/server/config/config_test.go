@@ -159,10 +159,10 @@ func TestFlags(t *testing.T) {
 		{"-storage-way x", `-storage-way: "x" is not a whole number`},
 		{"-raft-bootstrap true", `unexpected argument "true"`},
 		{"-tcp :1884", "add -node-name"},
-		{"-node-name c01 -storage bolt", `-storage: "bolt" is not the URL of a Redis server`},
+		{"-node-name c01 -storage sqlite", `-storage: "sqlite" is not the URL of a Redis server`},
 		{
 			"-node-name c01 -storage redis://x -storage-way 1",
-			"-storage-way: 1 contradicts -storage, which implies 3",
+			"-storage-way: bolt contradicts -storage, which implies redis",
 		},
 	} {
 		_, err := config.Load(node, strings.Fields(tc.args), nil, new(bytes.Buffer))

@@ -231,8 +231,8 @@ func TestUsage(t *testing.T) {
 		{[]string{"-node-name", "c01", "-tcp", "", "-ws", ""}, "-tcp and -ws"},
 		{[]string{"-node-name", "c01", "-raft-bootstrap", "true"}, `"true"`},
 		{
-			[]string{"-node-name", "c01", "-storage", "bolt"},
-			`-storage: "bolt" is not the URL of a Redis server`,
+			[]string{"-node-name", "c01", "-storage", "sqlite"},
+			`-storage: "sqlite" is not the URL of a Redis server`,
 		},
 		{
 			[]string{"-node-name", "c01", "-node-proxy", "here"},

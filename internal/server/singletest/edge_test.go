@@ -76,23 +76,32 @@ func measure(t *testing.T, c *mqtttest.Client, qos packets.QoS, from, to int) {
 }
 
 // An edge stores while its hub is away, and forwards everything in order afterwards, although it is
-// killed while it stores and while it forwards. What was on its way then may arrive twice. In the
-// long test, the backlog is that of a day with two messages a second.
+// killed while it stores and while it forwards. What was on its way then may arrive twice. A
+// day has two messages a second, which is more than a queue takes by default.
 func TestEdgeStoresAndForwards(t *testing.T) {
 	t.Parallel()
+	// With a topic that comes in, the bridge must keep its session on the hub.
+	const in = "      - {filter: commands, direction: in}\n"
 	for name, newHub := range map[string]func(*testing.T) hub{
 		"mosquitto": mosquittoHub, "shoal": shoalHub,
 	} {
-		for _, qos := range longtest.Or(t, []packets.QoS{2}, []packets.QoS{1, 2}) {
-			t.Run(fmt.Sprint(name, qos), func(t *testing.T) {
+		for variant, v := range longtest.Cases(t, map[string]struct {
+			qos   packets.QoS
+			total int
+			more  string
+		}{
+			"QoS 2": {2, 4000, ""}, "both ways": {2, 4000, in},
+			"3.1.1": {2, 4000, "    version: 3.1.1\n"}, "a day": {1, 2 * 24 * 60 * 60, ""},
+		}, "QoS 2", "both ways") {
+			t.Run(name+"/"+variant, func(t *testing.T) {
 				t.Parallel()
-				storeAndForward(t, newHub(t), qos, longtest.Or(t, 4000, 2*24*60*60))
+				storeAndForward(t, newHub(t), v.qos, v.total, v.more)
 			})
 		}
 	}
 }
 
-func storeAndForward(t *testing.T, h hub, qos packets.QoS, total int) {
+func storeAndForward(t *testing.T, h hub, qos packets.QoS, total int, more string) {
 	t.Helper()
 	reader, _ := h.connect(0, login{id: "reader"})
 	reader.Subscribe(1, "site-7/#")
@@ -100,7 +109,7 @@ func storeAndForward(t *testing.T, h hub, qos packets.QoS, total int) {
 	h.stop()
 
 	edge := newSite(t)
-	edge.start(edgeFile(t, h))
+	edge.start(edgeFile(t, h) + more)
 	sensor, _ := edge.connect(0, login{id: "sensor"})
 	measure(t, sensor, qos, 0, total/2)
 	edge.Kill()

@@ -203,3 +203,32 @@ func TestBridgesAreChecked(t *testing.T) {
 	require.ErrorContains(t, err, `two bridges have the Name "x"`)
 	require.ErrorContains(t, err, `WithBridge "x": brokers: empty`)
 }
+
+// A bridge that is added later continues with the session of one that was removed.
+func TestAddAndRemoveBridges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := make(chan shoal.Message, 10)
+		plain := struct{ shoal.Bridge }{&stub{name: "b", run: collect(got, "t")}}
+		b := start(t, shoal.WithBridge(&stub{name: "hook", run: collect(nil)}))
+		require.NoError(t, b.AddBridge(plain))
+		require.ErrorContains(t, b.AddBridge(plain), "already")
+		require.ErrorContains(t, b.AddBridge(&stub{name: "c"}), "WithHook")
+		require.ErrorContains(t, b.AddBridge(&stub{name: "c", bad: errors.New("wrong")}), "wrong")
+		require.ErrorContains(t, b.RemoveBridge(t.Context(), "hook"), "WithHook")
+		require.ErrorContains(t, b.RemoveBridge(t.Context(), "c"), "no bridge")
+		synctest.Wait()
+
+		require.NoError(t, b.RemoveBridge(t.Context(), "b"))
+		require.Len(t, b.Bridges(), 1)
+		require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
+		synctest.Wait()
+		require.Empty(t, got)
+		require.NoError(t, b.AddBridge(plain))
+		require.Equal(t, "t", (<-got).TopicName)
+
+		require.NoError(t, b.RemoveBridge(t.Context(), "b"))
+		require.NoError(t, b.DeleteSession(t.Context(), "$shoal/bridge/b"))
+		require.NoError(t, b.Shutdown(t.Context()))
+		require.ErrorIs(t, b.AddBridge(plain), shoal.ErrClosed)
+	})
+}

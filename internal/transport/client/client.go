@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
 	"time"
@@ -33,6 +34,8 @@ type Config struct {
 	// Limited is called with a description of each limit in a CONNACK that changes what the client
 	// was asked to do. It may be nil.
 	Limited func(what string)
+	// QoS2 says that the client publishes with QoS 2; see releaseAll.
+	QoS2 bool
 }
 
 // Client is the state of a client, over its connections.
@@ -46,6 +49,8 @@ type Client struct {
 	code  packets.ReasonCode                               // of the answer that is being handled
 	ended []func()                                         // to be called without the lock
 	link  *link                                            // nil while there is no connection
+	// inSync says that the broker has no packet identifier from an earlier Client.
+	inSync bool
 	// receiving counts the messages that Receive has and has not accepted; a new connection
 	// waits for them.
 	receiving int
@@ -343,6 +348,9 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 	l.maxQoS = packets.QoS(ack.Properties.MaximumQoS.Or(2))
 	l.retain = ack.Properties.RetainAvailable.Or(1) == 1
 	c.link = l
+	if c.inSync = c.inSync || !ack.SessionPresent; !c.inSync && c.cfg.QoS2 && l.maxQoS == 2 {
+		l.releaseAll()
+	}
 	c.resume(ack.SessionPresent, session.Conn{
 		Version: c.cfg.Version, ReceiveMaximum: int(ack.Properties.ReceiveMaximum.Or(65535)),
 		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),
@@ -350,6 +358,17 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 	})
 	c.s.SendQueued(&l.out, time.Now().UnixNano())
 	return &ack, nil
+}
+
+// releaseAll sends a PUBREL for each packet identifier. The session on the broker is that of an
+// earlier Client, whose process may have been killed between a PUBLISH and its PUBREL. The broker
+// would take a new message with that identifier for a duplicate, and acknowledge it without
+// delivering it [MQTT-4.3.3-10]. The caller holds c.mu.
+func (l *link) releaseAll() {
+	for id := range uint16(math.MaxUint16) {
+		l.out.Commit(packets.AppendAck(l.out.Reserve(8), packets.TypePubRel, l.c.cfg.Version, id+1,
+			packets.Success))
+	}
 }
 
 // freeID returns a packet identifier that no message has, or gets soon [MQTT-2.2.1-3].

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"time"
 
@@ -148,7 +149,10 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 	case *packets.PubRec:
 		l.answered(p.ReasonCode, func() { l.c.s.PubRec(&l.out, p.PacketID, p.ReasonCode) })
 	case *packets.PubComp:
-		l.answered(p.ReasonCode, func() { l.c.s.PubComp(p.PacketID) })
+		l.answered(p.ReasonCode, func() {
+			l.c.inSync = l.c.inSync || p.PacketID == math.MaxUint16 // the last one of releaseAll
+			l.c.s.PubComp(p.PacketID)
+		})
 	case *packets.PubRel:
 		l.released(p.PacketID)
 	}
