@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // The names of the sources that the file need not define.
@@ -116,8 +116,8 @@ func (v *validator) listenerAccess(path string, e *Listener) []string {
 	scheme, _, _ := strings.Cut(e.Address, "://")
 	v.certified(path+".sources", sources, e.TLS.OrElse(v.l.MQTT.TLS).CACert != "" &&
 		slices.Contains([]string{"tls", "wss", "quic"}, scheme))
-	if err := shoal.CheckMountPoint(e.MountPoint); err != nil {
-		v.bad(path+".mount-point", "%v", err)
+	if m := e.MountPoint; m != "" && (m[0] == '$' || topics.ValidateName(m) != nil) {
+		v.bad(path+".mount-point", "a mount point is a topic without wildcards, and without $ in front")
 	}
 	if e.Connections < 0 {
 		v.bad(path+".connections", "it must not be negative; 0 means no limit")

@@ -109,7 +109,7 @@ func (m *MQTTBridge) validate(v *validator) {
 		}
 	}
 	if strings.HasPrefix(m.LocalStateTopic, "$") {
-		v.bad("local-state-topic", "topics with $ belong to the server; write one such as bridges/hub")
+		v.bad("local-state-topic", "topics with $ belong to the server; write one like bridges/hub")
 	}
 	v.required("topics", len(m.Topics) > 0)
 	for i := range m.Topics {

@@ -152,7 +152,7 @@ func (d *decoder) field(n *yaml.Node, v reflect.Value, f field) {
 
 // moved decodes the value of an older key into the field of the key to.
 func (d *decoder) moved(n *yaml.Node, v reflect.Value, to string) {
-	for _, l := range leavesOf(v, "", "") {
+	for _, l := range leavesOf(v) {
 		if l.path == to && !yamlfile.IsNull(n) {
 			d.value(n, l.value, l.field)
 		}
@@ -324,7 +324,7 @@ func (d *decoder) suggestion(key string, fields []field, path string) string {
 	if strings.HasPrefix(path, "sources.") || strings.HasPrefix(path, "bridges.") {
 		return "; the keys here are " + strings.Join(names, ", ")
 	}
-	for _, l := range leavesOf(reflect.ValueOf(&Config{}).Elem(), "", "") {
+	for _, l := range leavesOf(reflect.ValueOf(&Config{}).Elem()) {
 		if l.key == key && d.main {
 			return fmt.Sprintf("; did you mean %q, in another place?", l.path)
 		}

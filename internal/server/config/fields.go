@@ -41,7 +41,8 @@ func fieldsOf(t reflect.Type, path string) (all []field) {
 				words(f.Tag.Get("key2"))...), flag: f.Tag.Get("flag"),
 			def: f.Tag.Get("default"), is: f.Tag.Get("is"), only: f.Tag.Get("only"),
 			doc: cmp.Or(f.Tag.Get("doc"), f.Tag.Get("comqtt")), comqtt: f.Tag.Get("comqtt"),
-			names: numberNames[f.Tag.Get("names")], index: f.Index, kind: f.Type, named: named,
+			names: numberNames[f.Tag.Get("names")], index: f.Index, kind: f.Type,
+			named:   named,
 			older:   f.Tag.Get("doc") == "" && f.Tag.Get("comqtt") != "",
 			section: f.Type.Kind() == reflect.Struct,
 			list:    !named && f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct,
@@ -68,10 +69,10 @@ type leaf struct {
 // leaves returns all keys of the struct that cfg points to, including those in its sections,
 // sources and bridges, but not those in lists of sections.
 func leaves(cfg any) []leaf {
-	return leavesOf(reflect.ValueOf(cfg).Elem(), "", "")
+	return leavesOf(reflect.ValueOf(cfg).Elem())
 }
 
-func leavesOf(v reflect.Value, path, only string) []leaf { return walk(v, path, only, false) }
+func leavesOf(v reflect.Value) []leaf { return walk(v, "", "", false) }
 
 // allLeaves is leaves with the keys in lists of sections.
 func allLeaves(cfg any) []leaf { return walk(reflect.ValueOf(cfg).Elem(), "", "", true) }
@@ -99,7 +100,7 @@ func walk(v reflect.Value, path, only string, lists bool) (all []leaf) {
 }
 
 func setDefaults(v reflect.Value) {
-	for _, l := range leavesOf(v, "", "") {
+	for _, l := range leavesOf(v) {
 		if l.def != "" {
 			if err := l.set(l.value, l.def); err != nil {
 				// The tests load all defaults.

@@ -211,7 +211,7 @@ func (f *AuthHTTP) inWords(a *Auth) Settings {
 	d := a.database(f.AuthMode, f.ACLMode, 0, "")
 	s := &HTTPSource{
 		AuthURL: f.AuthURL, ACLURL: f.ACLURL, ReviewURL: f.ReviewURL, ExistsURL: f.ExistsURL,
-		Method: f.Method, Form: f.Method != "get" && f.ContentType != "application/json",
+		Method: f.Method, Form: f.Method == "post" && f.ContentType != "application/json",
 		Names: d.Names, Rights: d.Rights, Lookups: d.Lookups, Comqtt: true,
 	}
 	if f.TLSEnable || f.TLSCA != "" {

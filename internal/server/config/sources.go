@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/auth/acl"
-	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 )
@@ -228,38 +226,27 @@ func loginOf(settings Settings) any {
 
 func (d *Database) usersBy() string { return d.UsersBy }
 
-// Compile returns rules that have been checked as those of package acl.
-func Compile(rules []Rule) (all []acl.Rule) {
-	for i := range rules {
-		more, _ := rules[i].compile()
-		all = append(all, more...)
-	}
-	return all
-}
-
-func (r *Rule) compile() ([]acl.Rule, error) {
-	s := acl.Spec{Allow: r.Allow, Deny: r.Deny, Topic: r.Topic, Topics: r.Topics}
-	for _, text := range r.QoS {
-		var qos int
-		if err := (field{}).set(reflect.ValueOf(&qos).Elem(), text); err != nil {
-			return nil, err
-		}
-		s.QoS = append(s.QoS, qos)
-	}
-	if r.Retain != "" {
-		s.Retain = new(bool)
-		if err := (field{}).set(reflect.ValueOf(s.Retain).Elem(), r.Retain); err != nil {
-			return nil, err
-		}
-	}
-	return s.Rules()
-}
-
+// rules checks the words of rules. Package acl checks their topics when the source is created.
 func (v *validator) rules(path string, rules []Rule) {
 	for i := range rules {
-		if _, err := rules[i].compile(); err != nil {
-			v.bad(path+"["+strconv.Itoa(i)+"]", "%v", err)
+		r, path := &rules[i], path+"["+strconv.Itoa(i)+"]"
+		if (r.Allow == "") == (r.Deny == "") {
+			v.bad(path, "a rule has either allow or deny, as in {allow: both, topic: a/#}")
+		} else {
+			v.word(path, r.Allow+r.Deny, "publish", "subscribe", "both")
 		}
+		v.requires(path, true, "topic", r.Topic != "" || len(r.Topics) > 0)
+		if r.Topic != "" {
+			v.filters(path+".topic", []string{r.Topic})
+		}
+		v.filters(path+".topics", r.Topics)
+		for _, qos := range r.QoS {
+			v.word(path+".qos", qos, "0", "1", "2")
+		}
+		if on, ok := textfile.Switch(r.Retain); ok {
+			r.Retain = strconv.FormatBool(on)
+		}
+		v.word(path+".retain", r.Retain, "", "true", "false")
 	}
 }
 
@@ -391,11 +378,6 @@ func (s *HTTPSource) validate(v *validator) {
 // hashWords are the values of password-hash, in the order of comqtt's numbers.
 var hashWords = []string{
 	"plain", "bcrypt", "md5", "sha1", "sha256", "sha512", "hmac-sha1", "hmac-sha256", "hmac-sha512",
-}
-
-// Passwords returns the format of the stored passwords.
-func (d *Database) Passwords() password.Format {
-	return password.Format{Algorithm: password.Algorithm(d.PasswordHash), Key: d.HashKey}
 }
 
 // Address returns URL with Password in it.

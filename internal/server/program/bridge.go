@@ -30,13 +30,16 @@ func newBridge(n config.Named) (br shoal.Bridge, err error) {
 }
 
 // bridgeWords has the types of bridges for the log.
-var bridgeWords = map[string]string{"mqtt": "an MQTT broker", "kafka": "Kafka", "webhook": "a webhook"}
+var bridgeWords = map[string]string{
+	"mqtt": "an MQTT broker", "kafka": "Kafka", "webhook": "a webhook",
+}
 
 func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error) {
 	cfg := mqtt.Config{
 		Name: name, Addresses: f.Addresses, ClientID: f.ClientID, UserName: f.UserName,
 		TryPrivate: f.TryPrivate, CleanStart: f.CleanStart, KeepAlive: f.KeepAlive,
-		SessionExpiry: f.SessionExpiry, StateTopic: f.StateTopic, LocalStateTopic: f.LocalStateTopic,
+		SessionExpiry: f.SessionExpiry,
+		StateTopic:    f.StateTopic, LocalStateTopic: f.LocalStateTopic,
 	}
 	if f.Password != "" {
 		cfg.Password = []byte(f.Password)
@@ -99,8 +102,9 @@ func bridgeToKafka(name string, f *config.KafkaBridge) (_ shoal.Bridge, err erro
 	cfg := kafka.Config{
 		Name: name, Brokers: f.Brokers, ClientID: f.ClientID, CreateTopics: true, Linger: f.Linger,
 		BatchBytes: f.BatchBytes, Timeout: f.Timeout, Spread: f.Spread,
-		Compression: kafkaCompressions[f.Compression], Partitioner: kafkaPartitioners[f.Partitioner],
-		Acks: kafkaAcks[f.Acks], NotIdempotent: f.Acks != "all",
+		Compression: kafkaCompressions[f.Compression],
+		Partitioner: kafkaPartitioners[f.Partitioner],
+		Acks:        kafkaAcks[f.Acks], NotIdempotent: f.Acks != "all",
 		SASL: kafka.SASL{Mechanism: f.SASL, User: f.User, Password: f.Password},
 		Events: kafka.Events{
 			Topic: f.EventsTopic, Filters: f.EventFilters, Publish: f.PublishEvents,

@@ -172,7 +172,8 @@ func (s *bridgeSet) awaitSessions(ctx context.Context) {
 // BridgeChanged implements shoal.BridgeObserver.
 func (s *bridgeSet) BridgeChanged(e shoal.BridgeEvent) {
 	n := bridgeNamed(s.all(), e.Bridge)
-	if n != nil && n.standing.Swap(e.State == shoal.BridgeStandby) && e.State == shoal.BridgeRunning {
+	if n != nil && n.standing.Swap(e.State == shoal.BridgeStandby) &&
+		e.State == shoal.BridgeRunning {
 		n.once.Do(func() { close(n.subscribed) })
 	}
 }
@@ -187,7 +188,9 @@ func tell[T, E any](s *bridgeSet, fn func(observer T, event E), event E) {
 }
 
 // Connected implements shoal.ConnectObserver.
-func (s *bridgeSet) Connected(e shoal.ConnectedEvent) { tell(s, shoal.ConnectObserver.Connected, e) }
+func (s *bridgeSet) Connected(e shoal.ConnectedEvent) {
+	tell(s, shoal.ConnectObserver.Connected, e)
+}
 
 // Disconnected implements shoal.DisconnectObserver.
 func (s *bridgeSet) Disconnected(e shoal.DisconnectedEvent) {

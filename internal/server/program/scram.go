@@ -12,7 +12,8 @@ import (
 )
 
 // newSCRAMSource creates a source that verifies the users of keysOf with SCRAM.
-func newSCRAMSource(n config.Named, f *config.SCRAMSource, keysOf *userSource) (*userSource, error) {
+func newSCRAMSource(n config.Named, f *config.SCRAMSource, keysOf *userSource,
+) (*userSource, error) {
 	cfg := scram.Config{Users: scram.Stored(keysOf.users)}
 	if f.Secret != "" {
 		cfg.Secret = []byte(f.Secret)

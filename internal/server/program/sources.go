@@ -30,6 +30,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // userSource is a source of users that has been created from its settings.
@@ -83,7 +84,8 @@ func (s *userSource) create(base source.Config) error {
 		return s.files(f.Path, files)
 	case *config.MosquittoSource:
 		s.what, files.MosquittoPasswords = "users of "+f.PasswordFile, f.PasswordFile
-		files.MosquittoACL, files.Anonymous, files.StrictACL = f.ACLFile, f.AllowAnonymous, f.StrictACLFile
+		files.MosquittoACL, files.StrictACL = f.ACLFile, f.StrictACLFile
+		files.Anonymous = f.AllowAnonymous
 		return s.files(f.PasswordFile, files)
 	case *config.LedgerSource:
 		if s.what, s.login = "no users", (nobody{}); f.Path == "" {
@@ -218,8 +220,38 @@ func (s *userSource) certificates(f *config.CertificateSource, base source.Confi
 
 func withRights(c source.Config, r *config.Rights) source.Config {
 	c.Order, _ = acl.ParseOrder(r.Order) // it was checked
-	c.Everybody, c.FilterOnDelivery = config.Compile(r.Rules), r.FilterOnDelivery
+	c.Everybody, c.FilterOnDelivery = aclRules(r.Rules), r.FilterOnDelivery
 	return c
+}
+
+// aclRules converts rules whose words have been checked. The source checks their topics.
+func aclRules(rules []config.Rule) (all []acl.Rule) {
+	actions := map[string]acl.Actions{
+		"publish": acl.Publish, "subscribe": acl.Subscribe, "both": acl.Both,
+	}
+	for _, r := range rules {
+		rule := acl.Rule{Effect: acl.Deny, Actions: actions[r.Allow+r.Deny]}
+		if r.Allow != "" {
+			rule.Effect = acl.Allow
+		}
+		for _, digit := range r.QoS {
+			rule.QoS = append(rule.QoS, packets.QoS(digit[0]-'0'))
+		}
+		switch r.Retain {
+		case "true":
+			rule.Retain = acl.RetainSet
+		case "false":
+			rule.Retain = acl.RetainNotSet
+		}
+		topics := r.Topics
+		if r.Topic != "" {
+			topics = append([]string{r.Topic}, topics...)
+		}
+		for _, rule.Filter = range topics {
+			all = append(all, rule)
+		}
+	}
+	return all
 }
 
 func withLookups(c source.Config, l *config.Lookups, n config.Names) source.Config {
@@ -232,7 +264,7 @@ func withLookups(c source.Config, l *config.Lookups, n config.Names) source.Conf
 }
 
 func withDatabase(c source.Config, d *config.Database) source.Config {
-	c.Passwords = d.Passwords()
+	c.Passwords = password.Format{Algorithm: password.Algorithm(d.PasswordHash), Key: d.HashKey}
 	return withLookups(withRights(c, &d.Rights), &d.Lookups, d.Names)
 }
 
@@ -241,7 +273,8 @@ func tokenSource(f *config.JWTSource, base source.Config) (_ *source.Authenticat
 	cfg := jwt.Config{
 		JWKS: f.JWKSURL, From: jwt.From(f.TokenIn), Issuer: f.Issuer, Audience: f.Audience,
 		Leeway: f.Leeway, NameClaim: f.UserClaim, AnyUserName: f.AnyUserName,
-		ClientIDClaim: f.ClientIDClaim, RulesClaim: f.RulesClaim, Source: withRights(base, &f.Rights),
+		ClientIDClaim: f.ClientIDClaim, RulesClaim: f.RulesClaim,
+		Source: withRights(base, &f.Rights),
 	}
 	if f.Secret != "" {
 		cfg.Keys = append(cfg.Keys, jwt.Key{Secret: []byte(f.Secret)})
@@ -267,7 +300,7 @@ func ldapSource(f *config.LDAPSource, base source.Config) (_ *source.Authenticat
 		Source: withLookups(withRights(base, &f.Rights), &f.Lookups, config.Names{}),
 	}
 	for _, g := range f.Groups {
-		cfg.Groups[g.Name] = append(cfg.Groups[g.Name], config.Compile(g.Rules)...)
+		cfg.Groups[g.Name] = append(cfg.Groups[g.Name], aclRules(g.Rules)...)
 	}
 	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
 		return nil, err

@@ -95,9 +95,7 @@ var typesOfSources = map[string]func(t *testing.T, s *site) string{
 	},
 	"ldap": func(t *testing.T, _ *site) string {
 		server := testservers.Slapd(t, `dn: dc=example,dc=com
-objectClass: dcObject
-objectClass: organization
-o: example
+objectClass: domain
 dc: example
 
 dn: uid=ann,dc=example,dc=com
