@@ -79,7 +79,7 @@ type Realm struct {
 	// Name is stored with sessions and wills. It must not contain U+0000. The empty name is the
 	// realm of principals without one.
 	Name string
-	// UserExists replaces the [UserChecker] for this realm. If it is nil, no user counts as deleted.
+	// UserExists replaces the [UserChecker] for this realm. If it is nil, no user is deleted.
 	UserExists func(ctx context.Context, name string) (bool, error)
 	// Inherits also gives each user the sessions that were created under its name without a realm.
 	Inherits bool

@@ -109,7 +109,7 @@ type BridgeHost struct {
 	id     string // ClientID of the session, and publisher of the bridge's messages
 	log    *slog.Logger
 
-	// cancel stops the bridge, and done is closed when it has returned. Both are nil until it starts.
+	// cancel stops the bridge, and done is closed when it has returned. They are set at its start.
 	cancel context.CancelFunc
 	done   chan struct{}
 

@@ -90,7 +90,7 @@ func handleUsers[In, Out any](h *Handler, method, path, action, summary string,
 	handle(h, rt, func(ctx context.Context, _ *call, in In) (out Out, err error) {
 		if h.cfg.Users == nil {
 			return out, failf(http.StatusNotImplemented, "users and rules can be listed and changed "+
-				"here only if they are in Redis (auth.datasource 1); this broker has them elsewhere, "+
+				"here only if they are in a source of the type redis; this broker has them elsewhere, "+
 				"or has none")
 		}
 		return fn(ctx, h.cfg.Users, in)

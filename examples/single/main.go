@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/server/program"
 )
 
-const usage = `Shoal as one broker. All clients are accepted, unless -auth-way, -password-file or a file says otherwise.
+const usage = `Shoal as one broker. All clients are accepted, unless -password-file or a file says otherwise.
 
   single -data-dir data
         MQTT on 127.0.0.1:1883, with sessions and retained messages in data/mqtt.db.

@@ -22,7 +22,7 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 		switch {
 		case leaf.is == "secret" && value != "":
 			value = "(secret)"
-		case leaf.is == "url" && leaf.value.Kind() == reflect.String: // those in lists have no secret
+		case leaf.is == "url" && leaf.value.Kind() == reflect.String: // lists have no secret
 			value = redact.URL(value)
 		}
 		origin := l.origins[leaf.path]
@@ -36,7 +36,7 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 	return nil
 }
 
-// Changed returns the keys whose values differ between a and b, except those of sources and bridges.
+// Changed returns the keys whose values differ between a and b, except in sources and bridges.
 func Changed(a, b *Loaded) (paths []string) {
 	unnamed := func(c Config) []leaf {
 		c.Sources, c.Bridges = nil, nil

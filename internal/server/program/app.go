@@ -134,8 +134,8 @@ func (a *App) tryCreate(create Create) (b *shoal.Broker, err error) {
 	return b, nil
 }
 
-// prepare creates the sources of users, the bridges and the listeners, and reads their files. It does
-// not bind any port.
+// prepare creates the sources of users, the bridges and the listeners, and reads their files. It
+// does not bind any port.
 func (a *App) prepare() (err error) {
 	if a.info, err = newInfo(a.Loaded); err != nil {
 		return &UsageError{Err: err}

@@ -122,8 +122,8 @@ func (s *bridgeSet) change(ctx context.Context, b *shoal.Broker, next []*namedBr
 			continue
 		}
 		if applied = append(applied, "bridges."+name); wanted == nil {
-			log.Warn("a bridge was removed, and its session still collects messages; if the bridge "+
-				"will not return, delete the session", "client_id", bridgeSession+name)
+			log.Warn("a bridge was removed, and its session still collects messages; if the "+
+				"bridge will not return, delete the session", "client_id", bridgeSession+name)
 		}
 	}
 	return applied, restart
@@ -178,7 +178,7 @@ func (s *bridgeSet) BridgeChanged(e shoal.BridgeEvent) {
 	}
 }
 
-// tell calls fn for each bridge that is an observer of the type T, and no hook of the broker itself.
+// tell calls fn for each bridge that is an observer of the type T, unless the broker calls it.
 func tell[T, E any](s *bridgeSet, fn func(observer T, event E), event E) {
 	for _, n := range s.all() {
 		if o, ok := n.bridge.(T); ok && !n.isFixed() {

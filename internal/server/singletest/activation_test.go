@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -17,6 +18,16 @@ import (
 // With socket activation, the program uses the sockets that systemd has opened, and not its default
 // listeners.
 func TestSocketActivation(t *testing.T) {
+	t.Run("open", func(t *testing.T) { activate(t) })
+	t.Run("with a source", func(t *testing.T) {
+		activate(t, "-conf", write(t, filepath.Join(t.TempDir(), "shoal.yml"), `
+storage: memory
+mqtt: {sources: [guests]}
+sources: {guests: {type: anonymous, rules: [{allow: both, topic: a}]}}`))
+	})
+}
+
+func activate(t *testing.T, args ...string) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = l.Close() }()
@@ -31,7 +42,7 @@ func TestSocketActivation(t *testing.T) {
 		c.Env = append(os.Environ(), "LISTEN_FDS=1")
 		c.ExtraFiles = []*os.File{socket}
 		return c
-	}, "-http", "")
+	}, append(args, "-http", "")...)
 	p.Await(t, started)
 	port := l.Addr().(*net.TCPAddr).Port
 	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://127.0.0.1:%d", port), "c", false)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/auth/authtest"
@@ -334,5 +335,89 @@ func TestFirstSourceOfAnOlderFile(t *testing.T) {
 	require.Contains(t, said, `applied=[] needs_restart="[auth.password-file listeners sources]"`)
 	_, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", s.ports[1]))
 	require.Error(t, err)
+	s.Interrupt(t)
+}
+
+// Every kind of listener asks its own sources, also where two have the same port.
+func TestSourcesOnEveryTransport(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.start(`
+storage: memory
+mqtt: {ws: "PORT1", sources: [staff]}
+listeners:
+  - {address: "quic://PORT0", sources: [devices], tls: {TLS}}
+  - {address: "tcp://PORT0", sources: [anonymous], trusted-proxies: [127.0.0.1]}
+  - {address: "unix://mqtt.sock", sources: [staff]}
+sources:
+  staff: {type: mosquitto, password-file: passwd}
+  devices: {type: certificate, rules: [{allow: both, topic: "%u"}]}
+`)
+	for name, dial := range map[string]func() (net.Conn, error){
+		"unix": func() (net.Conn, error) { return net.Dial("unix", filepath.Join(s.dir, "mqtt.sock")) },
+		"ws": func() (net.Conn, error) {
+			return mqtttest.DialWebSocket(t.Context(), s.words.Replace("ws://PORT1/any"), nil)
+		},
+	} {
+		for _, word := range []string{"secret", "wrong"} {
+			conn, err := dial()
+			require.NoError(t, err)
+			ack := mqtttest.New(t, conn, packets.V5).TryConnect(
+				login{id: name, user: "ann", password: word}.packet())
+			require.Equal(t, word == "wrong", ack.ReasonCode.IsError(), name)
+		}
+	}
+	q, err := quic.DialAddr(t.Context(), s.words.Replace("PORT0"), &tls.Config{
+		RootCAs: s.authority.Pool, NextProtos: []string{"mqtt"},
+		Certificates: []tls.Certificate{s.authority.Issue(t, nil)},
+	}, nil)
+	require.NoError(t, err)
+	stream, err := q.OpenStreamSync(t.Context())
+	require.NoError(t, err)
+	c := mqtttest.New(t, quicConn{stream, q}, packets.V5)
+	c.Connect(login{id: "quic"}.packet())
+	mayOnly(t, c, "localhost", "other")
+	require.NoError(t, q.CloseWithError(0, ""))
+	s.Interrupt(t)
+}
+
+// quicConn is a stream as a net.Conn.
+type quicConn struct {
+	*quic.Stream
+	conn *quic.Conn
+}
+
+func (q quicConn) LocalAddr() net.Addr  { return q.conn.LocalAddr() }
+func (q quicConn) RemoteAddr() net.Addr { return q.conn.RemoteAddr() }
+
+// A TLS session from one listener does not bring its certificate to a listener that trusts another
+// authority.
+func TestResumedSessionOfAnotherListener(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	own := s.authority.Issue(t, nil)
+	_, cert, key := s.authority.Files(t, &own)
+	other, _, _ := authtest.NewAuthority(t).Files(t, &own)
+	s.start(fmt.Sprintf(`
+storage: memory
+listeners:
+  - {address: "tls://PORT0", sources: [devices], tls: {TLS}}
+  - address: tls://PORT1
+    sources: [admins]
+    tls: {server-cert: %s, server-key: %s, ca-cert: %s, cert-optional: true}
+sources: {devices: {type: certificate}, admins: {type: certificate}}
+`, cert, key, other))
+	conf := &tls.Config{
+		RootCAs: s.authority.Pool, ServerName: "localhost", Certificates: []tls.Certificate{own},
+		ClientSessionCache: tls.NewLRUClientSessionCache(1),
+	}
+	for i, port := range []string{"PORT0", "PORT0", "PORT1"} {
+		conn, err := tls.Dial("tcp", s.words.Replace(port), conf)
+		require.NoError(t, err)
+		ack := mqtttest.New(t, conn, packets.V5).TryConnect(login{id: fmt.Sprint(i)}.packet())
+		require.Equal(t, i == 1, conn.ConnectionState().DidResume)
+		require.Equal(t, i == 2, ack.ReasonCode.IsError())
+		conf.Certificates = nil
+	}
 	s.Interrupt(t)
 }
