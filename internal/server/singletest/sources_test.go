@@ -1,6 +1,7 @@
 package singletest
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -356,7 +357,8 @@ sources:
 	for name, dial := range map[string]func() (net.Conn, error){
 		"unix": func() (net.Conn, error) { return net.Dial("unix", filepath.Join(s.dir, "mqtt.sock")) },
 		"ws": func() (net.Conn, error) {
-			return mqtttest.DialWebSocket(t.Context(), s.words.Replace("ws://PORT1/any"), nil)
+			return mqtttest.DialWebSocket(t.Context(), s.words.Replace("ws://PORT1/any"),
+				func(context.Context) (net.Conn, error) { return net.Dial("tcp", s.words.Replace("PORT1")) })
 		},
 	} {
 		for _, word := range []string{"secret", "wrong"} {
