@@ -82,9 +82,9 @@ func TestEdgeStoresAndForwards(t *testing.T) {
 	t.Parallel()
 	// With a topic that comes in, the bridge must keep its session on the hub.
 	const in = "      - {filter: commands, direction: in}\n"
-	for name, newHub := range map[string]func(*testing.T) hub{
+	for name, newHub := range longtest.Cases(t, map[string]func(*testing.T) hub{
 		"mosquitto": mosquittoHub, "shoal": shoalHub,
-	} {
+	}, "shoal") {
 		for variant, v := range longtest.Cases(t, map[string]struct {
 			qos   packets.QoS
 			total int
@@ -92,7 +92,7 @@ func TestEdgeStoresAndForwards(t *testing.T) {
 		}{
 			"QoS 2": {2, 4000, ""}, "both ways": {2, 4000, in},
 			"3.1.1": {2, 4000, "    version: 3.1.1\n"}, "a day": {1, 2 * 24 * 60 * 60, ""},
-		}, "QoS 2", "both ways") {
+		}, "both ways") {
 			t.Run(name+"/"+variant, func(t *testing.T) {
 				t.Parallel()
 				storeAndForward(t, newHub(t), v.qos, v.total, v.more)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/packets"
@@ -231,11 +232,11 @@ func TestSourcesKeepTheirSessions(t *testing.T) {
 // Sessions stay when a file with the older keys is written anew, and when an open broker gets users.
 func TestSessionsOutliveTheMoveToSources(t *testing.T) {
 	t.Parallel()
-	for _, before := range []string{
-		"auth: {password-file: passwd}\nmqtt: {tcp: 'PORT1', ws: ''}",
-		"mqtt: {tcp: 'PORT1', ws: ''}",
-		"listeners: [{address: 'tcp://PORT1', sources: [anonymous]}]",
-	} {
+	for _, before := range longtest.Cases(t, map[string]string{
+		"passwords": "auth: {password-file: passwd}\nmqtt: {tcp: 'PORT1', ws: ''}",
+		"open":      "mqtt: {tcp: 'PORT1', ws: ''}",
+		"anonymous": "listeners: [{address: 'tcp://PORT1', sources: [anonymous]}]",
+	}, "passwords") {
 		s := newSite(t)
 		s.file("staff.acl", "pattern #\n")
 		s.file("devices.acl", "pattern #\n")

@@ -118,7 +118,7 @@ member: uid=ann,dc=example,dc=com
 
 func TestTypesOfSources(t *testing.T) {
 	t.Parallel()
-	for name, keys := range longtest.Cases(t, typesOfSources, "file", "ledger", "http", "redis") {
+	for name, keys := range longtest.Cases(t, typesOfSources, "ledger", "http") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newSite(t)
