@@ -109,9 +109,7 @@ type BridgeHost struct {
 	id     string // ClientID of the session, and publisher of the bridge's messages
 	log    *slog.Logger
 
-	// cancel stops the bridge, and done is closed when it has returned. They are set at its start.
-	cancel context.CancelFunc
-	done   chan struct{}
+	task *bridgeTask // nil until the bridge starts
 
 	status bridgeStatus
 	spread atomic.Bool

@@ -116,13 +116,19 @@ func (bs *bridges) Start(life context.Context) {
 	}
 }
 
+// bridgeTask is the goroutine of a bridge.
+type bridgeTask struct {
+	cancel context.CancelFunc
+	done   chan struct{} // closed when it has returned
+}
+
 // start runs a bridge that has been bound. The caller holds bs.mu.
 func (bs *bridges) start(h *BridgeHost) {
 	all := bs.ctx
 	ctx, cancel := context.WithCancel(all)
-	h.cancel, h.done = cancel, make(chan struct{})
+	h.task = &bridgeTask{cancel, make(chan struct{})}
 	go func() {
-		defer close(h.done)
+		defer close(h.task.done)
 		h.run(ctx)
 	}()
 	if len(bs.b.cfg.cluster) > 0 && bs.redelivering == nil {
@@ -191,9 +197,9 @@ func (bs *bridges) remove(ctx context.Context, name string) error {
 	if err := checkNoHook("RemoveBridge", h.bridge); err != nil {
 		return err
 	}
-	h.cancel()
+	h.task.cancel()
 	select {
-	case <-h.done:
+	case <-h.task.done:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -210,7 +216,7 @@ func (bs *bridges) Stop(ctx context.Context) {
 	if bs.cancel != nil {
 		bs.cancel()
 		for _, h := range bs.hosts {
-			running = append(running, h.done)
+			running = append(running, h.task.done)
 		}
 	}
 	if bs.redelivering != nil {

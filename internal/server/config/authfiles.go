@@ -196,9 +196,8 @@ func (d *SQLSource) validate(v *validator) {
 	}
 	v.secret("dsn.login-password", &d.LoginPassword, "dsn.login-password-file", d.PasswordFile)
 	if v.l.Auth.Datasource == DatasourcePostgres {
-		modes := []string{"", "disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
-		d.SSLMode = spelled(d.SSLMode, modes...)
-		v.word("dsn.sslmode", d.SSLMode, modes...)
+		d.SSLMode = spelled(d.SSLMode, sslModes...)
+		v.word("dsn.sslmode", d.SSLMode, sslModes...)
 		return
 	}
 	if d.SSLMode != "" && d.SSLMode != "disable" {

@@ -420,7 +420,14 @@ func (s *RedisSource) validate(v *validator) {
 
 func (s *MySQLSource) validate(v *validator) { s.validateSQL(v, "mysql") }
 
-func (s *PostgresSource) validate(v *validator) { s.validateSQL(v, "postgres", "postgresql") }
+func (s *PostgresSource) validate(v *validator) {
+	s.validateSQL(v, "postgres", "postgresql")
+	if mode := s.Address().Query().Get("sslmode"); !slices.Contains(sslModes, mode) {
+		v.bad("url", "its sslmode is not one of %s", strings.Join(sslModes[1:], ", "))
+	}
+}
+
+var sslModes = []string{"", "disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
 
 func (s *SQL) validateSQL(v *validator, schemes ...string) {
 	s.validateFor(v, schemes...)

@@ -54,7 +54,9 @@ func (v *validator) hostPort(path, address, example string) bool {
 // url checks the URL of a server, and returns its scheme, or "" if it is wrong.
 func (v *validator) url(path, text string, schemes ...string) string {
 	u, err := url.Parse(text)
-	if err == nil && slices.Contains(schemes, u.Scheme) && u.Opaque == "" {
+	// With a /, ? or # in a password, what precedes that may look like a host and a port.
+	if err == nil && slices.Contains(schemes, u.Scheme) && u.Opaque == "" &&
+		(u.User != nil || u.Host == "" || !strings.Contains(text, "@")) {
 		if _, _, ok := splitAddress(u.Host); ok {
 			return u.Scheme
 		}

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
@@ -63,11 +64,20 @@ func newAccess(l *config.Loaded, inherited bool, old *access, limiter *password.
 	return a, nil
 }
 
+// keysOfFields replaces the fields that the errors of drivers name by the keys of the file.
+var keysOfFields = strings.NewReplacer(
+	"Config.Everybody or Order\n", "rules: ", "Config.BaseDN", "base-dn", "Config.BindDN", "bind-dn",
+	"Config.GroupBaseDN", "group-base-dn", "Config.UserFilter", "user-filter",
+	"Config.GroupFilter", "group-filter", "Config.Groups", "groups", "Config.DSN", "url",
+	"Config.URL", "url", "Config.Headers", "headers", "Config.UserQuery", "user-query",
+	"Config.RulesQuery", "rules-query",
+)
+
 // sourceError adds to an error where the settings of the source are.
 func sourceError(l *config.Loaded, n config.Named, err error) error {
 	switch key := "sources." + n.Name; {
 	case l.Given(key):
-		return fmt.Errorf("%s: %w", l.GivenBy(key), err)
+		return fmt.Errorf("%s: %s", l.GivenBy(key), keysOfFields.Replace(err.Error()))
 	case slices.Contains([]string{"redis", "mysql", "postgres", "http"}, n.Type):
 		return fmt.Errorf("%s: %w", l.Auth.ConfPath, err)
 	}

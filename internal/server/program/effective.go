@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -33,6 +35,11 @@ func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 			set(key, hostFor(l, key, address))
 		}
 	}
+	for i, e := range l.Listeners {
+		set(fmt.Sprintf("listeners[%d].sources", i), strings.Join(l.SourcesOf(e.Sources), ","))
+	}
+	set("storage-way",
+		slices.Index([]string{storeMemory, storeBolt, storeBadger, storeRedis}, l.Storage))
 	if l.Durability == "" {
 		set("durability", shoal.DurabilityQuorum)
 	}
