@@ -45,8 +45,8 @@ func (v *validator) oneOf(path string, n, from, to int) {
 
 func (v *validator) word(path, word string, words ...string) {
 	if !slices.Contains(words, word) {
-		v.bad(path, "%q is not one of %s", redact.Word(word), strings.Join(slices.DeleteFunc(words,
-			func(w string) bool { return w == "" }), ", "))
+		named := slices.DeleteFunc(slices.Clone(words), func(w string) bool { return w == "" })
+		v.bad(path, "%q is not one of %s", redact.Word(word), strings.Join(named, ", "))
 	}
 }
 
