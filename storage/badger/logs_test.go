@@ -13,7 +13,7 @@ import (
 // An earlier release was killed with more in its log than a table in memory has room for now. If
 // that was during its start, the log lacks its unused end.
 func TestLargeLogOfAnEarlierRelease(t *testing.T) {
-	const entries = 120_000
+	const entries = 240_000
 	running := t.TempDir()
 	s := Open(running, WithNoSync())
 	require.NoError(t, s.Open(t.Context()))

@@ -58,10 +58,12 @@ func WithAcceptLoss() Option { return func(o *options) { o.acceptLoss = true } }
 // reads all others through memory-mapped files. On a small disk they are smaller.
 const (
 	// memTableSize also limits the time for a start after a crash, which builds these tables again.
-	memTableSize = 4 << 20
+	// A transaction may have 15 % of it. With less, the deletions that a broker collects would need
+	// the journal, which writes several times as much.
+	memTableSize = 8 << 20
 	// formerMemTableSize is that of earlier releases.
 	formerMemTableSize = 32 << 20
-	memTables          = 5
+	memTables          = 4
 	// valueThreshold is the size from which a value is stored in a value log. It is then written
 	// only once, and not again when tables are merged.
 	valueThreshold   = 1 << 10

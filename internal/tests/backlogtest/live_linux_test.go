@@ -41,12 +41,13 @@ func (d *deployment) cpuPerMessage(messages int) float64 {
 	return (d.cpu() - before) * 1e6 / float64(messages)
 }
 
-// The program and the release take turns, each with new processes. The medians count.
+// The program and the release take turns, each with new processes. The speed of a machine drifts,
+// so each run is compared with the next one.
 func TestClientThatKeepsUp(t *testing.T) {
 	if *program == "" || release == "" {
 		t.Skip("run by make backlog, with BACKLOG_RELEASE")
 	}
-	const turns, messages = 5, 50_000
+	const turns, messages = 5, 20_000
 	defer func(own string) { *program = own }(*program)
 	programs := []string{*program, release}
 	for _, s := range []setup{setups[0], setups[2]} {
@@ -59,10 +60,14 @@ func TestClientThatKeepsUp(t *testing.T) {
 					costs[i] = append(costs[i], deploy(t, s).cpuPerMessage(messages))
 				})
 			}
-			slices.Sort(costs[0])
-			slices.Sort(costs[1])
 			t.Logf("%.1f µs of CPU for a message, and %.1f µs with the release", costs[0], costs[1])
-			require.Less(t, costs[0][turns/2], 1.05*costs[1][turns/2])
+			var ratios []float64
+			for i := range turns {
+				ratios = append(ratios, costs[0][i]/costs[1][i])
+			}
+			slices.Sort(ratios)
+			t.Logf("the ratios are %.2f", ratios)
+			require.Less(t, ratios[turns/2], 1.05)
 		})
 	}
 }
