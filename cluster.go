@@ -197,6 +197,8 @@ type ClusterReport struct {
 	AppliedIndex uint64 // of the last log entry that this node has applied
 	Reason       string // why this node does not serve clients, in plain English; it may be ""
 	Disk         Disk   // of this node
+	// Open is set if anybody on another machine can use the ports that this node has for others.
+	Open bool
 }
 
 // NodeReport describes a node in a [ClusterReport].

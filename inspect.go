@@ -455,7 +455,9 @@ const (
 type ClusterStatus struct {
 	Health Health
 	// Problems says in plain English why Health is not HealthOK, and what to do.
-	Problems  []string
+	Problems []string
+	// Warnings says in plain English what is unsafe, although it does not affect Health.
+	Warnings  []string
 	Clustered bool
 	Self      string       // the node that was asked
 	Leader    string       // "" if that node knows none
@@ -492,6 +494,7 @@ type NodeStatus struct {
 	Lag          uint64
 	Disk         Disk
 	StoreFailing bool // the Storage fails, so that messages for persistent sessions are refused
+	Open         bool // see ClusterReport
 	Goroutines   int
 	HeapBytes    uint64
 	Metrics      Metrics

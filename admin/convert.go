@@ -218,7 +218,7 @@ func clusterOf(s shoal.ClusterStatus) adminapi.Status {
 	return adminapi.Status{
 		Health: string(s.Health), Problems: append([]string{}, s.Problems...),
 		Clustered: s.Clustered, Self: s.Self, Leader: s.Leader, Majority: s.Majority,
-		Level:         s.Level,
+		Level: s.Level, Warnings: s.Warnings,
 		Nodes:         each(s.Nodes, nodeStatusOf),
 		LatencyBounds: each(shoal.HistogramBounds(), time.Duration.Seconds),
 	}

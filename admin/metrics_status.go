@@ -54,6 +54,8 @@ func (c *collector) collectStatus(emit emitter) {
 	gauge("shoal_cluster_majority", "Voters that the cluster needs.", float64(s.Majority))
 	gauge("shoal_cluster_missing_nodes", "Nodes that have failed or stopped, and are not removed.",
 		missing)
+	gauge("shoal_cluster_open", "1 if anybody on another machine can use this node's cluster ports.",
+		oneIf(self.Open))
 	gauge("shoal_cluster_lease", "1 while this node holds a lease.",
 		oneIf(self.State == shoal.NodeServing || self.State == shoal.NodeDraining))
 	gauge("shoal_raft_applied_index", "The last entry of the replicated log that this node has applied.",

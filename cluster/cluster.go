@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/peer"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
+	"github.com/shoalmq/shoal/cluster/internal/secure"
 )
 
 // AttributePeer is the name of the attribute of a [shoal.Node] with the address ("host:port")
@@ -37,8 +38,8 @@ const (
 // Cluster connects a broker to the other nodes; pass it to [shoal.WithCluster]. Create one with
 // [New]. It cannot be started a second time.
 //
-// Programs normally call only the methods Addr, Status, LeaveOnClose, Remove and SetGossipKeys.
-// The others are for the broker.
+// Programs normally call only the methods Addr, Status, LeaveOnClose, Remove, SetSecrets and
+// SetGossipKeys. The others are for the broker.
 type Cluster struct {
 	cfg Config
 	// ownLogger is set if Config has a Logger.
@@ -46,6 +47,7 @@ type Cluster struct {
 	configErr error
 	self      shoal.Node // as Self returns it
 	finder    finder
+	keyring   *secure.Keyring // nil without Config.Secrets
 
 	started      chan struct{} // closed when Start has succeeded
 	closed       chan struct{} // closed when Close begins
@@ -75,6 +77,7 @@ type running struct {
 	self shoal.Node // with addresses
 	mesh *peer.Mesh
 	log  *raftlog.Log
+	open bool // see isOpen
 }
 
 // New creates a [Cluster]. It does no I/O and starts no goroutine. If cfg is invalid,
@@ -91,6 +94,9 @@ func New(cfg Config) *Cluster {
 		stopped:   make(chan struct{}),
 		addresses: peerAddresses{live: make(map[string]string)},
 	}
+	if c.configErr == nil {
+		c.configErr = c.deriveKeys()
+	}
 	c.finder = newFinder(c)
 	return c
 }
@@ -101,6 +107,9 @@ func (c *Cluster) TakeLogger(l *slog.Logger) {
 	defer c.startMu.Unlock()
 	if !c.ownLogger && c.starts == 0 {
 		c.cfg.Logger = l
+		if c.keyring != nil {
+			c.keyring.SetLogger(l)
+		}
 		c.finder = newFinder(c)
 	}
 }
@@ -181,6 +190,7 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 	c.cfg.Logger.Info("cluster node started", "node", self.Name, found, c.Addr(),
 		attributeRaft, r.self.Attributes[attributeRaft], AttributePeer,
 		r.self.Attributes[AttributePeer])
+	c.logSecurity(r.open)
 	return nil
 }
 
@@ -205,7 +215,7 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 	}
 	h := &handler{sm: sm}
 	mesh := peer.New(peer.Config{
-		Self: self.Name, Boot: rand.Uint64(), Listener: peerListener,
+		Self: self.Name, Boot: rand.Uint64(), Listener: c.withTLS(peerListener),
 		Dial: c.dialer(), Handler: h, Logger: c.cfg.Logger, Levels: level.Of(c.cfg.Network),
 		Level: h.level,
 	})
@@ -218,7 +228,7 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		},
 		OnNewIncarnation: c.finder.announceIncarnation,
 		Unreached:        c.finder.unreached, WrongPort: c.wrongPort, Join: join,
-		Dial:          c.dialRaft(mesh),
+		WrongSecret: c.wrongSecret, Dial: c.dialRaft(mesh),
 		LeaseDuration: c.cfg.LeaseDuration, HeartbeatTimeout: c.cfg.HeartbeatTimeout,
 		ElectionTimeout: c.cfg.ElectionTimeout,
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
@@ -234,6 +244,7 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		if err != nil {
 			return nil, portError(c.cfg.Logger, "RaftPort", err)
 		}
+		l = c.withTLS(l)
 		undo = append(undo, func() error { _ = l.Close(); return nil })
 		rc.Addr, rc.Accept, rc.CloseListener = addr, l.Accept, l.Close
 	}
@@ -249,7 +260,7 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		return nil, err
 	}
 	h.log.Store(log)
-	return &running{self: self, mesh: mesh, log: log}, nil
+	return &running{self: self, mesh: mesh, log: log, open: c.isOpen(peerListener)}, nil
 }
 
 // listen opens a listener and returns the address at which other nodes reach it.
@@ -269,7 +280,7 @@ func (c *Cluster) listen(port, advertised int) (net.Listener, string, error) {
 		setUnlessZero(&announced, advertised)
 		addr = net.JoinHostPort(ip, strconv.Itoa(announced))
 	}
-	return c.withTLS(l), addr, nil
+	return l, addr, nil
 }
 
 // dialRaft returns a function that connects to the raft address that another node has

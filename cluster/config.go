@@ -134,6 +134,17 @@ type Config struct {
 	AdvertiseGossipPort, AdvertiseRaftPort, AdvertisePeerPort int
 	// RaftOverGRPC sends the traffic of raft through PeerPort. RaftPort is then not opened.
 	RaftOverGRPC bool
+	// Secrets encrypts gossip, raft and gRPC, and excludes everybody who lacks the secret. It is
+	// normally one secret, the same on all nodes: at least 32 random characters, as "shoalctl
+	// secret" or "openssl rand -hex 32" prints them. A weak or empty secret is an error.
+	//
+	// A node uses the first secret, and accepts all. [Cluster.SetSecrets] changes them while it
+	// runs. The word "none" stands for plain text, so that an open cluster gets a secret S by three
+	// rolling restarts: with {"none", S}, with {S, "none"}, and with {S}.
+	//
+	// The default is plain text. The node then logs a warning, unless BindIP is a loopback address.
+	Secrets []string
+	// TLS and GossipKeys are the alternative to Secrets for those who have a certificate authority.
 	// TLS encrypts the traffic of raft and gRPC, and requires a certificate on both sides. The
 	// certificate of each node must be valid for servers and clients, for the name
 	// TLS.ServerName, and be signed by one of TLS.RootCAs. To renew certificates without a

@@ -104,8 +104,9 @@
 // # Security
 //
 // By default the nodes communicate in plain text and accept everybody who can reach their
-// ports. Config.TLS protects raft and gRPC with certificates on both sides. Config.GossipKeys
-// encrypts gossip. Set both, or keep the ports in a private network.
+// ports. Give all nodes the same secret in Config.Secrets: gossip, raft and gRPC are then
+// encrypted, and both sides prove that they know it. With a certificate authority, Config.TLS and
+// Config.GossipKeys together do the same.
 //
 // [discovery]: https://pkg.go.dev/github.com/shoalmq/shoal/cluster/discovery
 package cluster

@@ -23,12 +23,18 @@ func newFinder(c *Cluster) (f finder) {
 	cfg := &c.cfg
 	describe := func() shoal.Node { return c.running.Load().log.Self() }
 	if cfg.Discovery == nil {
-		f.gossip = gossip.New(gossip.Config{
+		g := gossip.Config{
 			Network: cfg.Network, IP: cfg.BindIP, Port: max(cfg.GossipPort, 0),
 			AdvertiseIP: cfg.AdvertiseIP, AdvertisePort: cfg.AdvertiseGossipPort,
 			Join: cfg.Join, Resolver: cfg.Resolver,
 			Keys: cfg.GossipKeys, Logger: cfg.Logger, Describe: describe,
-		})
+		}
+		if c.keyring != nil {
+			keys := c.keyring.Keys()
+			g.Keys, g.Refused = keys.Gossip, c.keyring.Refused
+			g.AcceptPlain, g.SendPlain = keys.AcceptsPlain, keys.SendsPlain
+		}
+		f.gossip = gossip.New(g)
 		source = f.gossip
 	} else {
 		f.probe = probe.New(probe.Config{

@@ -9,8 +9,9 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/secure"
 )
 
-// validateSecurity checks Config.TLS and Config.GossipKeys.
+// validateSecurity checks Config.Secrets, Config.TLS and Config.GossipKeys.
 func (c *Config) validateSecurity(bad func(field, format string, args ...any)) {
+	c.validateSecrets(bad)
 	if t := c.TLS; t != nil {
 		if t.ServerName == "" {
 			bad("TLS", "ServerName is empty; set it to the name that the certificates of all nodes are made out to")
@@ -52,6 +53,9 @@ func (c *Cluster) SetGossipKeys(keys [][]byte) error {
 	if err := checkGossipKeys(keys); err != nil {
 		return fmt.Errorf("cluster: gossip keys: %w", err)
 	}
+	if c.keyring != nil {
+		return errors.New("cluster: the gossip keys come from Config.Secrets; call SetSecrets")
+	}
 	if c.finder.gossip == nil {
 		return errors.New("cluster: there are no gossip keys with Config.Discovery")
 	}
@@ -64,19 +68,30 @@ func (c *Cluster) SetGossipKeys(keys [][]byte) error {
 	return nil
 }
 
-// withTLS returns l. With TLS, it returns a listener for those connections of l that have shown a
-// valid certificate.
-func (c *Cluster) withTLS(l net.Listener) net.Listener {
-	if c.cfg.TLS == nil {
-		return l
+// handshaker returns what secures the connections of raft and gRPC, or nil for plain text.
+func (c *Cluster) handshaker() secure.Handshaker {
+	switch {
+	case c.keyring != nil:
+		return c.keyring
+	case c.cfg.TLS != nil:
+		return secure.NewCertificates(c.cfg.TLS, c.cfg.Logger)
 	}
-	return secure.Listen(l, secure.ServerConfig(c.cfg.TLS), c.cfg.Logger)
+	return nil
+}
+
+// withTLS returns l. With Secrets or TLS, it returns a listener for those connections of l that
+// have shown a valid certificate.
+func (c *Cluster) withTLS(l net.Listener) net.Listener {
+	if h := c.handshaker(); h != nil {
+		return secure.Listen(l, h)
+	}
+	return l
 }
 
 // dialer returns the function that connects to other nodes.
 func (c *Cluster) dialer() func(context.Context, string) (net.Conn, error) {
-	if c.cfg.TLS == nil {
-		return c.cfg.Network.Dial
+	if h := c.handshaker(); h != nil {
+		return secure.Dialer(h, c.cfg.Network.Dial)
 	}
-	return secure.Dialer(c.cfg.TLS, c.cfg.Logger, c.cfg.Network.Dial)
+	return c.cfg.Network.Dial
 }

@@ -54,7 +54,9 @@ function showHealth() {
   const [tone, title, more] = diagnosis() ?? [];
   // Only the overview says that all is well.
   update(health, tone && (tone !== "good" || path === "") &&
-    h("section", "banner " + tone, h("div", {}, h("b", {}, title), more)));
+    h("section", "banner " + tone, h("div", {}, h("b", {}, title), more)),
+    (path === "" || path === "nodes") && cluster.status?.warnings?.map((warning) =>
+      h("section", "banner warn", h("div", {}, h("b", {}, "Warning"), h("p", {}, capital(warning))))));
   update(updated, cluster.status && [cluster.status.self, clock(cluster.answered)].filter(Boolean).join(" · "));
   updated.className = "updated " + (tone ?? "");
   document.body.classList.toggle("stale", !!cluster.error);

@@ -448,6 +448,7 @@ declare namespace Api {
     nodes: Node[];
     problems: string[];
     self: string;
+    warnings?: string[];
   }
   interface SubscribeRequest {
     client_id: string;

@@ -74,6 +74,9 @@ func (c *ctl) writeStatus(s *api.Status) error {
 	for _, p := range s.Problems {
 		t.row("Problem", sentence(p))
 	}
+	for _, w := range s.Warnings {
+		t.row("Warning", sentence(w))
+	}
 	t.row("Clients", fmt.Sprintf("%d connected, %d disconnected with a session, %s", sum.Connected,
 		sum.Sessions-sum.Connected, counted(sum.Subscriptions, "subscription")))
 	t.row("Messages", fmt.Sprintf("%d received, %d sent, %d queued (%s), %d retained",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/server/program"
 )
 
@@ -63,6 +64,7 @@ func startDemo(ctx context.Context, addresses []string, dir string,
 	log *slog.Logger,
 ) (brokers []*shoal.Broker, err error) {
 	var join []string
+	secret := secrets.New() // so that no other process can join
 	for i, address := range addresses {
 		said := log
 		if i > 0 { // one node is enough to tell what happens in the cluster
@@ -70,7 +72,7 @@ func startDemo(ctx context.Context, addresses []string, dir string,
 		}
 		b, c, err := newBroker(cluster.Config{
 			Name: nodeName(i), Bootstrap: i == 0, GossipPort: cluster.AnyPort, Join: join,
-			ServerReference: address, Logger: said,
+			ServerReference: address, Secrets: []string{secret}, Logger: said,
 		}, []string{"tcp://" + address}, dir, log)
 		if err != nil {
 			return brokers, err

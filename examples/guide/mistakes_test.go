@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/storage/bolt"
 )
 
@@ -143,8 +144,10 @@ func mistakesInClusters(t *testing.T) map[string]string {
 	key := func(b byte) node {
 		return func(c *cluster.Config) { c.GossipKeys = [][]byte{bytes.Repeat([]byte{b}, 32)} }
 	}
+	secret := func(c *cluster.Config) { c.Secrets = []string{secrets.New()} }
 	return map[string]string{
-		"no node has `Bootstrap`": logOf(t, soon, plain, plain), //nolint:gocritic // two alike
+		"different `Secrets`":     logOf(t, soon, secret, secret), //nolint:gocritic // two alike
+		"no node has `Bootstrap`": logOf(t, soon, plain, plain),   //nolint:gocritic // two alike
 		"a wrong address in `Join`": logOf(t, soon, first, func(c *cluster.Config) {
 			c.Join = []string{"10.0.0.9:7946"}
 		}),

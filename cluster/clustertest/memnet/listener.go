@@ -54,3 +54,6 @@ func (l *listener) shut() {
 		}
 	}
 }
+
+// InMemory tells package cluster that a node needs no secret here.
+func (*listener) InMemory() {}

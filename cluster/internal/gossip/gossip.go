@@ -49,8 +49,12 @@ type Config struct {
 	// and otherwise the operating system's resolver.
 	Resolver network.Resolver
 	// the first encrypts, all are tried to decrypt; without keys, gossip is plain text
-	Keys   [][]byte
-	Logger *slog.Logger
+	Keys [][]byte
+	// AcceptPlain and SendPlain allow plain text in spite of Keys.
+	AcceptPlain, SendPlain bool
+	// Refused is called for gossip that this node or the other cannot decrypt. Default: a warning.
+	Refused func(detail string)
+	Logger  *slog.Logger
 	// Describe returns the current description of this node. It is called with memberlist's locks
 	// held. Default: the node that is passed to Run.
 	Describe func() shoal.Node
@@ -185,7 +189,7 @@ func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 	c.Transport = g.transport
 	c.AdvertisePort = int(g.transport.advertise.Port())
 	c.BindPort = c.AdvertisePort
-	c.Logger = newMemberlistLog(g.cfg.Logger)
+	c.Logger = newMemberlistLog(g.cfg)
 	c.Delegate = (*delegate)(g)
 	c.Events = (*delegate)(g)
 	c.TCPTimeout = dialTimeout
@@ -199,6 +203,7 @@ func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 		return nil, err
 	}
 	c.Keyring, g.ring = ring, ring
+	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = !g.cfg.AcceptPlain, !g.cfg.SendPlain
 	g.transport.start()
 	m, err := memberlist.Create(c)
 	if err != nil {

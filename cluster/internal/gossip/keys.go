@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -55,7 +55,7 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 	if err := g.ring.UseKey(keys[0]); err != nil {
 		return err
 	}
-	for _, old := range g.ring.GetKeys() {
+	for _, old := range slices.Clone(g.ring.GetKeys()) {
 		if slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, old) }) {
 			continue
 		}
@@ -72,23 +72,32 @@ const warnInterval = 10 * time.Second
 // memberlistLog writes memberlist's log at Debug. In addition, it logs at a higher level, but not
 // often, that a node gossips without the right keys.
 type memberlistLog struct {
-	log  *slog.Logger
+	cfg  Config
 	next *log.Logger
 	last atomic.Int64
 }
 
-func newMemberlistLog(l *slog.Logger) *log.Logger {
-	return log.New(&memberlistLog{log: l, next: logbridge.Std(l)}, "", 0)
+func newMemberlistLog(cfg Config) *log.Logger {
+	return log.New(&memberlistLog{cfg: cfg, next: logbridge.Std(cfg.Logger)}, "", 0)
 }
 
 func (c *memberlistLog) Write(p []byte) (int, error) {
+	line, to := string(bytes.TrimSpace(p)), c.cfg.Logger
 	now, last := time.Now().UnixNano(), c.last.Load()
-	if bytes.Contains(p, []byte("crypt")) && (last == 0 || now-last >= int64(warnInterval)) &&
-		c.last.CompareAndSwap(last, now) {
-		c.log.Warn("refused gossip from a node with a wrong key",
-			"remedy", setting.Sprintf(c.log, "give all nodes the same {GossipKeys}"),
-			"detail", string(bytes.TrimSpace(p)))
-		return len(p), nil
+	switch {
+	case !strings.Contains(line, "crypt") || strings.Contains(line, "Binding to public address"):
+		return len(p), c.next.Output(2, line)
+	case c.cfg.Refused != nil:
+		c.cfg.Refused(line)
+	case last != 0 && now-last < int64(warnInterval) || !c.last.CompareAndSwap(last, now):
+		return len(p), c.next.Output(2, line)
+	case len(c.cfg.Keys) == 0:
+		to.Warn("another node has a secret, and this one has none", "remedy",
+			setting.Sprintf(to, "give all nodes the same {Secrets}, or the same {GossipKeys}"),
+			"detail", line)
+	default:
+		to.Warn("refused gossip from a node with a wrong key",
+			"remedy", setting.Sprintf(to, "give all nodes the same {GossipKeys}"), "detail", line)
 	}
-	return len(p), c.next.Output(2, string(p))
+	return len(p), nil
 }

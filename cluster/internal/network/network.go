@@ -24,6 +24,9 @@ type Resolver interface {
 	LookupHost(ctx context.Context, host string) (addrs []string, err error)
 }
 
+// InMemory is implemented by the listeners of package memnet, which no other process can reach.
+type InMemory interface{ InMemory() }
+
 // Real is the operating system's network: UDP and TCP.
 type Real struct{}
 

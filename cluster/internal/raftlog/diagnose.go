@@ -80,6 +80,11 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 		return fmt.Sprintf("this node cannot take over the data that the leader, node %s, sends: %v", leader, why)
 	}
 	states := l.statesOfOthers(ctx)
+	if len(states) == 0 && l.cfg.WrongSecret != nil {
+		if why := l.cfg.WrongSecret(); why != "" {
+			return why
+		}
+	}
 	if closed := l.closedPort(slices.Sorted(maps.Keys(states))); closed != "" {
 		return closed
 	}
@@ -302,7 +307,7 @@ func (l *Log) foreignClusterRemedy(name string, s nodeState) string {
 	}
 	// Two clusters may also meet that have nothing to do with each other, for example if one gets
 	// an address that a node of the other one had.
-	start := setting.Sprintf(l.cfg.Logger, "without {Bootstrap} and with an empty {Dir}. If both are wanted, delete nothing, and give each its own {GossipKeys}")
+	start := setting.Sprintf(l.cfg.Logger, "without {Bootstrap} and with an empty {Dir}. If both are wanted, delete nothing, and give each its own {Secrets}")
 	mine := l.clusterSize()
 	sizes := fmt.Sprintf("%d voters and %d entries against %d and %d", mine.voters, mine.entries,
 		s.size.voters, s.size.entries)

@@ -55,6 +55,8 @@ type Config struct {
 	// WrongPort returns what is wrong with these addresses, if they have another port of a running
 	// node. It may be nil.
 	WrongPort func(ctx context.Context) string
+	// WrongSecret returns a reason if another node was just refused for its secret. It may be nil.
+	WrongSecret func() string
 	// Join is the address with which others join this node by gossip, or "".
 	Join   string
 	Peers  Peers

@@ -2,7 +2,6 @@ package secure
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -21,26 +20,11 @@ const (
 	warnInterval = 10 * time.Second
 )
 
-// ServerConfig returns the configuration of the accepting side. A caller must show a certificate
-// for the name of the nodes that is signed by the same authorities. A client certificate of the
-// same authorities is not sufficient.
-func ServerConfig(cfg *tls.Config) *tls.Config {
-	server := cfg.Clone()
-	server.ClientAuth = tls.RequireAndVerifyClientCert
-	if server.ClientCAs == nil {
-		server.ClientCAs = cfg.RootCAs
-	}
-	also := cfg.VerifyConnection
-	server.VerifyConnection = func(state tls.ConnectionState) error {
-		if err := state.PeerCertificates[0].VerifyHostname(cfg.ServerName); err != nil {
-			return fmt.Errorf("the certificate is not one of a node: %w", err)
-		}
-		if also != nil {
-			return also(state)
-		}
-		return nil
-	}
-	return server
+// A Handshaker secures a new connection, and logs why it refuses one. After an error, the caller
+// closes raw. The methods may be called concurrently.
+type Handshaker interface {
+	Client(ctx context.Context, raw net.Conn) (net.Conn, error)
+	Server(ctx context.Context, raw net.Conn) (net.Conn, error)
 }
 
 // warnLimiter limits how often refused connections are logged. The zero value is ready for use.
@@ -58,10 +42,9 @@ func (t *warnLimiter) level() slog.Level {
 
 // Dialer returns a function that connects with next and shows the certificate of this node. The
 // function may be called concurrently.
-func Dialer(cfg *tls.Config, log *slog.Logger,
+func Dialer(h Handshaker,
 	next func(ctx context.Context, addr string) (net.Conn, error)) func(context.Context,
 	string) (net.Conn, error) {
-	refused := new(warnLimiter)
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		raw, err := next(ctx, addr)
 		if err != nil {
@@ -69,11 +52,8 @@ func Dialer(cfg *tls.Config, log *slog.Logger,
 		}
 		ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 		defer cancel()
-		c := tls.Client(raw, cfg)
-		if err := c.HandshakeContext(ctx); err != nil {
-			log.Log(ctx, refused.level(),
-				"a node that does not show a valid certificate is not talked to", "address", addr,
-				"error", err)
+		c, err := h.Client(ctx, raw)
+		if err != nil {
 			return nil, errors.Join(fmt.Errorf("TLS with %s: %w", addr, err), raw.Close())
 		}
 		return c, nil
@@ -83,9 +63,7 @@ func Dialer(cfg *tls.Config, log *slog.Logger,
 // listener accepts only connections that have shown a valid certificate.
 type listener struct {
 	net.Listener
-	cfg     *tls.Config
-	log     *slog.Logger
-	refused warnLimiter
+	handshaker Handshaker
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -94,11 +72,11 @@ type listener struct {
 	conns  chan net.Conn
 }
 
-// Listen returns a listener for the connections of l that have shown a valid certificate. cfg must
-// come from ServerConfig. Close closes l and waits for handshakes in progress.
-func Listen(l net.Listener, cfg *tls.Config, log *slog.Logger) net.Listener {
+// Listen returns a listener for the connections of l that have shown a valid certificate. Close
+// closes l and waits for handshakes in progress.
+func Listen(l net.Listener, h Handshaker) net.Listener {
 	s := &listener{
-		Listener: l, cfg: cfg, log: log, places: make(chan struct{}, maxHandshakes),
+		Listener: l, handshaker: h, places: make(chan struct{}, maxHandshakes),
 		conns: make(chan net.Conn),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -137,14 +115,9 @@ func (s *listener) run() {
 func (s *listener) handshake(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(s.ctx, handshakeTimeout)
 	defer cancel()
-	c := tls.Server(raw, s.cfg)
-	if err := c.HandshakeContext(ctx); err != nil {
+	c, err := s.handshaker.Server(ctx, raw)
+	if err != nil {
 		_ = raw.Close()
-		if s.ctx.Err() == nil {
-			s.log.Log(s.ctx, s.refused.level(),
-				"a node that does not show a valid certificate was refused", "address",
-				raw.RemoteAddr().String(), "error", err)
-		}
 		return
 	}
 	select {

@@ -44,6 +44,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.peer }} does not answer {{ $labels.instance }}."
+      - alert: ShoalClusterOpen
+        expr: shoal_cluster_open == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Whoever reaches the cluster's ports of {{ $labels.instance }} can read and change everything. Give all nodes the same secret."
       - alert: ShoalRaftLag
         expr: shoal_raft_lag_entries > 10000
         for: 5m

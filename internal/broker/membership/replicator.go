@@ -63,6 +63,7 @@ type Report struct {
 	AppliedIndex uint64
 	Reason       string
 	Disk         Disk
+	Open         bool
 }
 
 // NodeReport is the internal form of shoal.NodeReport, which has the documentation.

@@ -103,7 +103,7 @@ func (in *Inspector) serveStatus(context.Context, none) (NodeStatus, error) {
 		State: nodeServing, Answered: true, Version: version(), StartedAt: facts.StartedAt,
 		Time: time.Now().Round(0), Listeners: facts.Listeners, AppliedIndex: report.AppliedIndex,
 		Disk: report.Disk, StoreFailing: facts.StoreFailing, Goroutines: runtime.NumGoroutine(),
-		HeapBytes: heap[0].Value.Uint64(), Metrics: in.b.Metrics(),
+		HeapBytes: heap[0].Value.Uint64(), Metrics: in.b.Metrics(), Open: report.Open,
 	}
 	switch {
 	case !facts.Serving:
@@ -117,18 +117,27 @@ func (in *Inspector) serveStatus(context.Context, none) (NodeStatus, error) {
 	return n, nil
 }
 
-// judge sets Health and Problems.
+// judge sets Health, Problems and Warnings.
 func (s *ClusterStatus) judge() {
 	if s.Majority > 0 && s.Leader == "" {
 		s.Problems = append(s.Problems, fmt.Sprintf("node %s knows no leader; an election needs %d "+
 			"voters", s.Self, s.Majority))
 	}
 	s.Health = healthDown
+	var open []string
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
 		if s.Problems = append(s.Problems, n.problems()...); n.State == nodeServing {
 			s.Health = healthOK
 		}
+		if n.Open {
+			open = append(open, n.Name)
+		}
+	}
+	if len(open) > 0 {
+		s.Warnings = append(s.Warnings, fmt.Sprintf("the cluster is open: whoever reaches the ports "+
+			"of %s can read and change everything; give all nodes the same secret",
+			strings.Join(open, ", ")))
 	}
 	if s.Health == healthOK && len(s.Problems) > 0 {
 		s.Health = healthDegraded

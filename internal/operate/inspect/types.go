@@ -102,6 +102,7 @@ type RetainedLevel struct {
 type ClusterStatus struct {
 	Health    string
 	Problems  []string
+	Warnings  []string
 	Clustered bool
 	Self      string
 	Leader    string
@@ -130,6 +131,7 @@ type NodeStatus struct {
 	Lag             uint64
 	Disk            membership.Disk
 	StoreFailing    bool
+	Open            bool
 	Goroutines      int
 	HeapBytes       uint64
 	Metrics         metrics.Snapshot

@@ -1,0 +1,124 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/shoalmq/shoal/cluster/internal/network"
+	"github.com/shoalmq/shoal/cluster/internal/secure"
+	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/base/setting"
+)
+
+// validateSecrets checks Config.Secrets.
+func (c *Config) validateSecrets(bad func(field, format string, args ...any)) {
+	if len(c.Secrets) == 0 {
+		return
+	}
+	if err := secrets.Check(c.Secrets); err != nil {
+		bad("Secrets", "%v", err)
+	}
+	if c.TLS != nil || len(c.GossipKeys) > 0 {
+		bad("Secrets", "replaces TLS and GossipKeys: set either it or those")
+	}
+}
+
+// deriveKeys creates the keyring of a valid Config with Secrets.
+func (c *Cluster) deriveKeys() error {
+	if len(c.cfg.Secrets) == 0 {
+		return nil
+	}
+	keys, err := secure.Derive(c.cfg.Secrets)
+	if err != nil {
+		return fmt.Errorf("cluster.Config.Secrets: %w", err)
+	}
+	c.keyring = secure.NewKeyring(keys, c.cfg.Logger)
+	return nil
+}
+
+// SetSecrets changes Config.Secrets while the node runs. To replace a secret without an
+// interruption, take each of these steps on all nodes before the next one: append the new secret,
+// move it to the front, remove the old one. The last step ends the connections that were made with
+// the old secret, and the nodes connect again.
+//
+// It returns an error and changes nothing if a secret is weak, if the node was created without
+// Secrets, or if "none" is added, removed, or moved to or from the front: these need a restart.
+func (c *Cluster) SetSecrets(list []string) error {
+	if err := c.setSecrets(list); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	return nil
+}
+
+func (c *Cluster) setSecrets(list []string) error {
+	if err := secrets.Check(list); err != nil {
+		return err
+	}
+	if c.keyring == nil {
+		return errors.New("the node has no secret, and gets its first one only by a restart")
+	}
+	keys, err := secure.Derive(list)
+	if err != nil {
+		return err
+	}
+	c.startMu.Lock()
+	defer c.startMu.Unlock()
+	old := c.keyring.Keys()
+	switch {
+	case slices.Equal(keys.Fingerprints, old.Fingerprints):
+		return nil
+	case keys.AcceptsPlain != old.AcceptsPlain || keys.SendsPlain != old.SendsPlain:
+		return fmt.Errorf("a change of %q among the secrets needs a restart", secrets.None)
+	case c.finder.gossip != nil:
+		if err := c.finder.gossip.SetKeys(keys.Gossip); err != nil {
+			return err
+		}
+	}
+	c.keyring.Set(keys)
+	c.cfg.Logger.Info("the secrets have changed", "fingerprints", keys.Fingerprints)
+	if !slices.Contains(old.Fingerprints, keys.Fingerprints[0]) {
+		c.cfg.Logger.Warn("the first secret is new, so nodes that lack it refuse this one",
+			"remedy", "append a new secret on all nodes before you move it to the front")
+	}
+	return nil
+}
+
+// wrongSecret returns why this node may see no other one, if that is a secret.
+func (c *Cluster) wrongSecret() string {
+	if c.keyring == nil || !c.keyring.HasRefused() {
+		return ""
+	}
+	return setting.Sprintf(c.cfg.Logger,
+		"another node has a different secret, or none: give all nodes the same {Secrets}")
+}
+
+// isOpen reports whether anybody on another machine can use the ports of this node. l is the
+// listener of one of them.
+func (c *Cluster) isOpen(l net.Listener) bool {
+	ip, err := netip.ParseAddr(c.cfg.BindIP)
+	if _, inMemory := l.(network.InMemory); inMemory || err != nil || ip.IsLoopback() {
+		return false
+	}
+	if c.keyring != nil {
+		return c.keyring.Keys().AcceptsPlain
+	}
+	return c.cfg.TLS == nil || c.cfg.Discovery == nil && len(c.cfg.GossipKeys) == 0
+}
+
+// logSecurity says at the start how the node is secured.
+func (c *Cluster) logSecurity(open bool) {
+	log, remedy := c.cfg.Logger, "give all nodes the same {Secrets}"
+	if c.keyring != nil {
+		log.Info("the node has a secret", "fingerprints", c.keyring.Keys().Fingerprints)
+		remedy = `remove "none" from {Secrets} when the secret is the first on all nodes`
+	} else if c.cfg.TLS != nil || len(c.cfg.GossipKeys) > 0 {
+		remedy = "set both {TLS} and {GossipKeys}, or {Secrets} instead"
+	}
+	if open {
+		log.Warn("the cluster is open: whoever reaches its ports can read and change everything",
+			"address", c.cfg.BindIP, "remedy", setting.Sprintf(log, remedy))
+	}
+}

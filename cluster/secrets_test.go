@@ -1,0 +1,271 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/network"
+	"github.com/shoalmq/shoal/cluster/internal/secure"
+	"github.com/shoalmq/shoal/internal/base/secrets"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+)
+
+var (
+	oldSecret, newSecret = secrets.New(), secrets.New()
+	threeNames           = []string{"c01", "c02", "c03"}
+)
+
+func (w *world) startThree() {
+	for _, name := range threeNames {
+		w.start(name)
+	}
+	w.formed(threeNames...)
+}
+
+// tapped is a Network that notices the name of a node, or the word "payload", in what it sends.
+type tapped struct {
+	Network
+	plain *atomic.Bool
+}
+
+func (n tapped) look(p []byte) {
+	if bytes.Contains(p, []byte("payload")) || bytes.Contains(p, []byte("c01#")) {
+		n.plain.Store(true)
+	}
+}
+
+func (n tapped) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.Network.Dial(ctx, addr)
+	return tappedConn{c, n}, err
+}
+
+type tappedConn struct {
+	net.Conn
+	tap tapped
+}
+
+func (c tappedConn) Write(p []byte) (int, error) {
+	c.tap.look(p)
+	return c.Conn.Write(p)
+}
+
+// exchange sends a message to another node, and a command to the log.
+func (w *world) exchange() {
+	done := make(chan error, 1)
+	w.nodes["c01"].Forward("c03", []byte("payload"), func(err error) { done <- err })
+	require.NoError(w.t, <-done)
+	_, err := w.nodes["c02"].Propose(context.Background(), []byte("payload"))
+	require.NoError(w.t, err)
+}
+
+func TestSecretEncrypts(t *testing.T) {
+	for name, tune := range map[string]func(*Config){
+		"no secret":      func(c *Config) { c.Secrets = nil },
+		"gossip":         func(*Config) {},
+		"raft over gRPC": func(c *Config) { c.RaftOverGRPC = true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, w *world) {
+				var plain atomic.Bool
+				w.tune = func(c *Config) {
+					c.Secrets, c.Network = []string{oldSecret}, tapped{c.Network, &plain}
+					tune(c)
+				}
+				w.startThree()
+				w.exchange()
+				require.Equal(t, name == "no secret", plain.Load())
+			})
+		})
+	}
+}
+
+func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
+	const line = "another node has a different secret, or none"
+	for name, tc := range longtest.Cases(t, map[string]struct {
+		secrets   []string
+		discovery bool
+		theirs    string
+	}{
+		"another":                    {[]string{newSecret}, false, line},
+		"another, with a Discovery":  {[]string{newSecret}, true, line},
+		"too early at the front":     {[]string{newSecret, oldSecret}, false, line},
+		"none":                       {nil, false, "another node has a secret, and this one has none"},
+		"plain text at the front":    {[]string{secrets.None, oldSecret}, false, line},
+		"plain text, with Discovery": {[]string{secrets.None, oldSecret}, true, ""},
+	}, "another", "another, with a Discovery", "none") {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, w *world) {
+				var ours, theirs logLines
+				list, log, d := []string{oldSecret}, &ours, new(directory)
+				w.tune = func(c *Config) {
+					if c.Secrets, c.Logger = list, log.logger(); tc.discovery {
+						c.Join, c.Discovery = nil, d
+					}
+				}
+				w.start("c01")
+				w.formed("c01")
+				require.NotContains(t, ours.String(), "secret")
+				list, log = tc.secrets, &theirs
+				stranger := w.start("c02")
+				time.Sleep(15 * time.Second)
+				require.Contains(t, ours.String(), line)
+				require.Contains(t, theirs.String(), tc.theirs)
+				if tc.theirs == line {
+					require.Contains(t, stranger.Status().Reason, line)
+				}
+				require.NotContains(t, ours.String()+theirs.String(), oldSecret)
+				require.Less(t, strings.Count(ours.String(), "\n"), 5, ours.String())
+				require.False(t, stranger.Serving())
+				require.NotContains(t, w.nodes["c01"].machine.nodesUp(), "c02")
+				if len(tc.secrets) == 1 {
+					require.NoError(t, stranger.SetSecrets([]string{oldSecret}))
+					w.formed("c01", "c02")
+				}
+			})
+		})
+	}
+}
+
+// While a secret is replaced, no node stops serving, and all messages and commands arrive once and
+// in order. Afterwards a connection that was made with the old secret is closed.
+func TestSecretRotates(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		var said logLines
+		w.tune = func(c *Config) { c.Secrets, c.Logger = []string{oldSecret}, said.logger() }
+		w.startThree()
+		keys, err := secure.Derive([]string{oldSecret})
+		require.NoError(t, err)
+		dial := secure.Dialer(secure.NewKeyring(keys, testLogger()), w.net.Host("former").Dial)
+		var former net.Conn
+		began := time.Now()
+		var sent []string
+		results := make(chan error, 1000)
+		for _, list := range [][]string{{oldSecret, newSecret}, {newSecret, oldSecret}, {newSecret}} {
+			for _, name := range threeNames {
+				require.NoError(t, w.nodes[name].SetSecrets(list))
+				if former == nil {
+					former, err = dial(t.Context(), "10.0.0.1:9946")
+					require.NoError(t, err)
+				}
+				for range 20 {
+					sent = append(sent, strconv.Itoa(len(sent)))
+					last := []byte(sent[len(sent)-1])
+					w.nodes["c01"].Forward("c03", last, func(err error) { results <- err })
+					_, err := w.nodes["c02"].Propose(t.Context(), last)
+					require.NoError(t, err)
+					time.Sleep(100 * time.Millisecond)
+				}
+			}
+		}
+		for range sent {
+			require.NoError(t, <-results)
+		}
+		require.Equal(t, sent, w.nodes["c03"].machine.from("c01"))
+		require.Len(t, w.nodes["c02"].machine.log(), len(sent))
+		for _, n := range w.nodes {
+			n.machine.locked(func() {
+				for _, e := range n.machine.edges {
+					require.False(t, e.at.After(began), "%s has stopped serving", n.name)
+				}
+			})
+		}
+		require.Empty(t, said.String())
+		require.NoError(t, former.SetReadDeadline(time.Now().Add(time.Second)))
+		_, err = new(bytes.Buffer).ReadFrom(former)
+		require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
+		_, err = dial(t.Context(), "10.0.0.1:9946")
+		require.ErrorContains(t, err, "another secret")
+	})
+}
+
+// An open cluster gets its first secret by three rolling restarts.
+func TestFirstSecret(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		var plain atomic.Bool
+		var list []string
+		w.tune = func(c *Config) { c.Secrets, c.Network = list, tapped{c.Network, &plain} }
+		w.startThree()
+		for _, list = range [][]string{
+			{secrets.None, newSecret}, {newSecret, secrets.None}, {newSecret},
+		} {
+			for _, name := range threeNames {
+				w.nodes[name].stop(t)
+				w.start(name)
+				w.formed(threeNames...)
+				w.exchange()
+			}
+			require.Equal(t, len(list) == 2, plain.Swap(false))
+		}
+	})
+}
+
+func TestSecretsAreChecked(t *testing.T) {
+	for want, cfg := range map[string]Config{
+		"Secrets: the secret is empty":    {Secrets: []string{""}},
+		"Secrets: the secret is too weak": {Secrets: []string{"sesame"}},
+		"Secrets: replaces TLS":           {Secrets: []string{oldSecret}, GossipKeys: [][]byte{gossipKey(1)}},
+	} {
+		cfg.Name = "c01"
+		_, err := New(cfg).Self()
+		require.ErrorContains(t, err, want)
+	}
+	require.ErrorContains(t, New(Config{Name: "c01"}).SetSecrets([]string{oldSecret}), "restart")
+	c := New(Config{Name: "c01", Secrets: []string{oldSecret}})
+	require.ErrorContains(t, c.SetSecrets(nil), "there is no secret")
+	require.ErrorContains(t, c.SetSecrets([]string{oldSecret, secrets.None}), "restart")
+	require.ErrorContains(t, c.SetGossipKeys([][]byte{gossipKey(1)}), "call SetSecrets")
+}
+
+// Nodes of all versions must derive the same keys.
+func TestKeysOfASecret(t *testing.T) {
+	keys, err := secure.Derive([]string{"9f86d081884c7d659a2feaa0c55ad015"})
+	require.NoError(t, err)
+	require.Equal(t, "adafa6235ba8dc2680f827906ce1c94579ff754eb7fdd94557eeac28e24744d7 b3a81896",
+		fmt.Sprintf("%x %s", keys.Gossip[0], keys.Fingerprints[0]))
+}
+
+// bindsLoopback opens its ports on 127.0.0.1, whatever BindIP is.
+type bindsLoopback struct{ network.Real }
+
+func (n bindsLoopback) Listen(string) (net.Listener, error) { return n.Real.Listen("127.0.0.1:0") }
+
+func TestOpenClusterWarns(t *testing.T) {
+	certificate := newAuthority(t).node("node.test")
+	keys := [][]byte{gossipKey(1)}
+	for name, tc := range map[string]struct {
+		cfg  Config
+		open bool
+	}{
+		"nothing":      {Config{}, true},
+		"loopback":     {Config{BindIP: "127.0.0.1"}, false},
+		"a secret":     {Config{Secrets: []string{oldSecret}}, false},
+		"also none":    {Config{Secrets: []string{oldSecret, secrets.None}}, true},
+		"only TLS":     {Config{TLS: certificate}, true},
+		"only keys":    {Config{GossipKeys: keys}, true},
+		"TLS and keys": {Config{TLS: certificate, GossipKeys: keys}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var said logLines
+			cfg := tc.cfg
+			setDefault(&cfg.BindIP, "192.0.2.1")
+			cfg.Name, cfg.Network, cfg.Logger = "c01", bindsLoopback{}, said.logger()
+			cfg.GossipPort = AnyPort
+			c := New(cfg)
+			require.NoError(t, c.Start(t.Context(), shoal.Node{Name: "c01"}, newMachine()))
+			require.Equal(t, tc.open, c.Report().Open)
+			require.NoError(t, c.Close())
+			require.Equal(t, tc.open, strings.Contains(said.String(), "the cluster is open"))
+		})
+	}
+}
