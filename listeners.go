@@ -22,7 +22,8 @@ import (
 //	wss://host:port/path
 //	unix:///path
 //
-// An empty host means all interfaces. With port 0 the system chooses a free port;
+// An empty host means all interfaces, and so do 0.0.0.0 and [::], with both versions of IP unless
+// the URL ends in ?only=ipv4 or ?only=ipv6. With port 0 the system chooses a free port;
 // [Broker.Addrs] returns it. The default path of a WebSocket listener is /mqtt; the path /
 // accepts clients on every path. tls and wss need [WithTLSConfig] or [WithListenTLS].
 func WithListen(urls ...string) Option {

@@ -134,7 +134,7 @@ func (c *ctl) root() *cobra.Command {
 		{"The cluster:", []*cobra.Command{
 			c.status(), c.nodes(), c.drain(), c.backup(), c.restore(), c.actions(), c.dashboard(),
 		}},
-		{"Setting up:", []*cobra.Command{c.secret()}},
+		{"Setting up:", []*cobra.Command{c.secret(), c.fromMosquitto()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
 		for _, cmd := range group.commands {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +19,7 @@ func (c *ctl) secret() *cobra.Command {
 			if path == "" || path == "-" {
 				return c.done(map[string]string{"secret": secret}, "%s", secret)
 			}
-			err := createFile(path, secret+"\n")
+			err := createFile(path, secret+"\n", privateMode(filepath.Dir(path)))
 			if errors.Is(err, fs.ErrExist) {
 				return exitf(statusUsage, "%s exists, and nodes may use it; to replace a secret, "+
 					"first append a new one: shoalctl secret >>%[1]s", word(path))
@@ -29,14 +30,24 @@ func (c *ctl) secret() *cobra.Command {
 			return c.done(map[string]string{"file": path},
 				"Wrote %s. Copy it to all nodes, and name it in cluster.secret-file.", word(path))
 		})
-	cmd.Long = cmd.Short + ".\n\nIt prints the secret, or creates a file that only you can read. " +
+	cmd.Long = cmd.Short + ".\n\nIt prints the secret, or creates a file that others cannot read. " +
 		"It needs no server."
 	return cmd
 }
 
-// createFile writes a new file that only its owner can read, or leaves none.
-func createFile(path, content string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+// privateMode returns the mode for a file with secrets in a directory. Its owner may read it, and
+// its group if the directory passes that on, as /etc/shoal of the packages does for the server.
+func privateMode(dir string) fs.FileMode {
+	if info, err := os.Stat(dir); err == nil && info.Mode()&fs.ModeSetgid != 0 &&
+		info.Mode()&0o007 == 0 {
+		return 0o640
+	}
+	return 0o600
+}
+
+// createFile writes a new file, or leaves none.
+func createFile(path, content string, mode fs.FileMode) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 // Endpoint is a parsed listener URL.
 type Endpoint struct {
 	URL       string // as given
-	Network   string // "tcp" or "unix"
+	Network   string // "tcp", "tcp4", "tcp6" or "unix"
 	Address   string
 	TLS       bool
 	WebSocket bool
@@ -41,10 +41,12 @@ func Parse(raw string) (Endpoint, error) {
 	if err != nil {
 		return Endpoint{}, fmt.Errorf("not a URL: %w", err)
 	}
-	if u.RawQuery != "" || u.Fragment != "" || u.User != nil {
-		return Endpoint{}, errors.New("a user, a query or a fragment has no meaning here")
+	network := map[string]string{"": "tcp", "only=ipv4": "tcp4", "only=ipv6": "tcp6"}[u.RawQuery]
+	if network == "" || u.Scheme == "unix" && u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+		return Endpoint{}, errors.New("a user, a query or a fragment has no meaning here, except " +
+			"?only=ipv4 or ?only=ipv6 behind a port")
 	}
-	e := Endpoint{URL: raw, Network: "tcp", Address: u.Host}
+	e := Endpoint{URL: raw, Network: network, Address: u.Host}
 	switch u.Scheme {
 	case "tcp", "mqtt":
 	case "tls", "mqtts":
