@@ -151,7 +151,9 @@ func TestSecretRotates(t *testing.T) {
 		began := time.Now()
 		var sent []string
 		results := make(chan error, 1000)
-		for _, list := range [][]string{{oldSecret, newSecret}, {newSecret, oldSecret}, {newSecret}} {
+		for _, list := range [][]string{
+			{oldSecret, newSecret}, {newSecret, oldSecret}, {newSecret},
+		} {
 			for _, name := range threeNames {
 				require.NoError(t, w.nodes[name].SetSecrets(list))
 				if former == nil {

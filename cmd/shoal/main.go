@@ -16,7 +16,7 @@ import (
 )
 
 const usage = `Shoal, an MQTT broker: alone, or as a node of a cluster.
-All clients are accepted, unless -auth-way, -password-file or a file says otherwise.
+All clients are accepted, unless -password-file or a file says otherwise.
 
   shoal -data-dir data
         A single broker on 127.0.0.1:1883, with its dashboard on http://127.0.0.1:8080.
@@ -33,8 +33,8 @@ All clients are accepted, unless -auth-way, -password-file or a file says otherw
 
 shoalctl and the dashboard use the token that the first start writes to DATA-DIR/operator.token.
 
-Anybody who can reach the ports of the nodes can join the cluster, unless cluster.tls and
-cluster.gossip-key-file are set in a file. Otherwise keep these ports in a private network.
+Anybody who can reach the ports of the nodes can join the cluster, unless all nodes have the same
+secret: "shoalctl secret FILE" makes one for -secret-file.
 `
 
 func main() {

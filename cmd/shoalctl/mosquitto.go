@@ -45,6 +45,9 @@ func (c *ctl) fromMosquitto() *cobra.Command {
 	cmd := c.command("from-mosquitto CONF DIR", "Convert the settings and the data of mosquitto 2.0",
 		func(ctx context.Context, args []string) error {
 			if err := m.convert(args[0], args[1]); err != nil {
+				if _, ofFile := errors.AsType[*fs.PathError](err); ofFile {
+					return err
+				}
 				for line := range strings.SplitSeq(err.Error(), "\n") {
 					c.note("%s", escaped(line))
 				}
@@ -164,7 +167,8 @@ func (m *move) install(names []string) error {
 		}
 	}
 	for _, name := range names {
-		if err := os.Rename(filepath.Join(m.staging, name), filepath.Join(m.Dir, name)); err != nil {
+		err := os.Rename(filepath.Join(m.staging, name), filepath.Join(m.Dir, name))
+		if err != nil {
 			return err
 		}
 	}
@@ -198,8 +202,10 @@ func (m *move) readDB() (*mosquittodb.DB, error) {
 
 func (m *move) writeBackup(ctx context.Context, c *ctl) error {
 	db, err := m.readDB()
-	if db == nil {
-		return err
+	if err != nil {
+		return fmt.Errorf("%w; --db none converts only the settings", err)
+	} else if db == nil {
+		return nil
 	}
 	f, err := os.OpenFile(filepath.Join(m.staging, backupName), os.O_RDWR|os.O_CREATE, m.mode)
 	if err != nil {

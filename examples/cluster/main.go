@@ -17,7 +17,7 @@ import (
 )
 
 const usage = `Shoal: many nodes, one broker.
-All clients are accepted, unless -auth-way, -password-file or a file says otherwise.
+All clients are accepted, unless -password-file or a file says otherwise.
 
   cluster
         Three nodes in one process, for MQTT clients on 127.0.0.1:1883, :1885 and :1887.
@@ -33,8 +33,8 @@ All clients are accepted, unless -auth-way, -password-file or a file says otherw
   cluster -conf node1.yml
         One node with the settings in a file, which may be one of comqtt.
 
-Anybody who can reach the ports of the nodes can join the cluster, unless cluster.tls and
-cluster.gossip-key-file are set in a file. Otherwise keep these ports in a private network.
+Anybody who can reach the ports of the nodes can join the cluster, unless all nodes have the same
+secret: "shoalctl secret FILE" makes one for -secret-file.
 `
 
 func main() {

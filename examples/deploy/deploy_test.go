@@ -13,8 +13,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
+
+var secret = secrets.New()
 
 var program = config.Program{Name: "cluster", Cluster: true}
 
@@ -45,6 +48,9 @@ func requireKubernetes(t *testing.T, text string) map[string]object {
 		if kind == "Service" {
 			services = append(services, d)
 			continue
+		}
+		if kind == "Secret" {
+			kind += " " + at(t, d, "metadata", "name").(string)
 		}
 		require.NotContains(t, byKind, kind)
 		byKind[kind] = d
@@ -83,7 +89,13 @@ func requireKubernetes(t *testing.T, text string) map[string]object {
 		require.Contains(t, ports, at(t, container, probe, "httpGet", "port"))
 	}
 	l := requireGood(t, at(t, byKind["ConfigMap"], "data", "shoal.yml").(string),
-		"POD_NAME=shoal-0", "POD_IP=10.1.2.3", "INFO_TOKEN=t")
+		"POD_NAME=shoal-0", "POD_IP=10.1.2.3", "INFO_TOKEN=t", "CLUSTER_SECRET="+secret)
+	require.Equal(t, secret, l.Cluster.Secret)
+	require.Equal(t, "CLUSTER_SECRET", at(t, container, "env", 3, "name"))
+	from := at(t, container, "env", 3, "valueFrom", "secretKeyRef")
+	if own := byKind["Secret "+at(t, from, "name").(string)]; own != nil {
+		require.Equal(t, secret, at(t, own, "stringData", at(t, from, "key")))
+	}
 	require.Equal(t, "shoal-0", l.Cluster.NodeName)
 	require.Equal(t, "t", l.MQTT.Info.Token)
 	require.Equal(t, at(t, set, "spec", "replicas"), l.Cluster.RaftExpect)
@@ -109,19 +121,26 @@ func TestKubernetes(t *testing.T) {
 
 func TestHelm(t *testing.T) {
 	t.Parallel()
-	requireKubernetes(t, render(t, object{"token": object{"value": "t"}}))
 	kinds := requireKubernetes(t, render(t, object{
+		"token": object{"value": "t"}, "clusterSecret": object{"value": secret},
+	}))
+	require.Contains(t, kinds, "Secret test-cluster")
+	kinds = requireKubernetes(t, render(t, object{
 		"replicaCount": 5, "token": object{"existingSecret": "mine"},
+		"clusterSecret":  object{"existingSecret": "mine"},
 		"persistence":    object{"enabled": false},
 		"serviceMonitor": object{"enabled": true},
 		"config":         object{"log": object{"level": "debug"}},
 	}))
-	require.NotContains(t, kinds, "Secret")
+	require.NotContains(t, kinds, "Secret test")
+	require.NotContains(t, kinds, "Secret test-cluster")
 	require.Equal(t, "/metrics", at(t, kinds["ServiceMonitor"], "spec", "endpoints", 0, "path"))
 	tls := render(t, object{
-		"token": object{"value": "t"},
-		"tls":   object{"existingSecret": "certs"},
+		"token":  object{"value": "t"},
+		"tls":    object{"existingSecret": "certs"},
+		"config": object{"cluster": object{"gossip-key-file": "keys"}},
 	})
+	require.NotContains(t, tls, "CLUSTER_SECRET")
 	require.Contains(t, tls, "server-cert: /etc/shoal-tls/tls.crt")
 	require.Contains(t, tls, "secretName: certs")
 }
@@ -134,7 +153,7 @@ func TestHelmCommandOfTheGuide(t *testing.T) {
 	require.True(t, found)
 	command, _, _ = strings.Cut(strings.ReplaceAll(command, "\\\n", " "), "\n")
 	args := strings.Fields(strings.NewReplacer("examples/deploy/", "",
-		"$(openssl rand -hex 20)", "0123abc").Replace(command))
+		"$(openssl rand -hex 20)", "0123abc", "$(openssl rand -hex 32)", secret).Replace(command))
 	requireKubernetes(t, helm(t, append([]string{"template"}, args...)...))
 	helm(t, append([]string{"lint", "--strict"}, args[1:]...)...)
 }
@@ -143,7 +162,8 @@ func TestHelmCommandOfTheGuide(t *testing.T) {
 func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
 	t.Parallel()
 	template := func(set string) any {
-		text := helm(t, "template", "test", "helm/shoal", "--set", "token.value=t", "--set", set)
+		text := helm(t, "template", "test", "helm/shoal", "--set", "token.value=t",
+			"--set", "clusterSecret.value="+secret, "--set", set)
 		for _, d := range documents(t, text) {
 			if d["kind"] == "StatefulSet" {
 				return at(t, d, "spec", "template")
@@ -154,6 +174,7 @@ func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
 	before := template("replicaCount=3")
 	require.NotEqual(t, before, template("config.limits.connections=5"))
 	require.NotEqual(t, before, template("token.value=other"))
+	require.NotEqual(t, before, template("clusterSecret.value="+secret+" "+secrets.New()))
 	require.Equal(t, before, template("replicaCount=5"), "adding nodes restarts none")
 }
 
@@ -173,6 +194,9 @@ func environment(t *testing.T, service string, files ...string) (env []string) {
 		maps.Copy(all, f.Services[service].Environment)
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if strings.HasPrefix(all[name], "${SHOAL_CLUSTER_SECRET:?") {
+			all[name] = secret
+		}
 		env = append(env, name+"="+strings.ReplaceAll(all[name], "${SHOAL_TOKEN:-}", "t"))
 	}
 	return env
@@ -184,10 +208,11 @@ func TestCompose(t *testing.T) {
 		require.Equal(t, name, l.Cluster.NodeName)
 		require.Contains(t, l.Cluster.Members, name+":7946")
 		require.Equal(t, len(l.Cluster.Members), l.Cluster.RaftExpect)
-		require.Equal(t, 1, l.StorageWay)
+		require.Equal(t, secret, l.Cluster.Secret)
+		require.Equal(t, "bolt", l.Storage)
 		l = requireGood(t, "", environment(t, name, "docker/compose.yml",
 			"docker/compose.redis.yml")...)
-		require.Equal(t, 3, l.StorageWay)
+		require.Equal(t, "redis", l.Storage)
 		require.Equal(t, "redis:6379", l.Redis.Options.Addr)
 	}
 }

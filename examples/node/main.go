@@ -25,6 +25,7 @@ func main() {
 	config := cluster.Config{
 		Name: *address, BindIP: *address, Dir: "data/" + *address,
 		ServerReference: *address + ":1883", // where the other nodes send their clients
+		Secrets:         []string{os.Getenv("SHOAL_CLUSTER_SECRET")},
 	}
 	if *first == "" {
 		config.Bootstrap = true // exactly one node begins the cluster

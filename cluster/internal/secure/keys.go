@@ -29,7 +29,9 @@ type Keys struct {
 
 // Derive returns the keys of a list that has passed secrets.Check.
 func Derive(list []string) (*Keys, error) {
-	k := &Keys{AcceptsPlain: slices.Contains(list, secrets.None), SendsPlain: list[0] == secrets.None}
+	k := &Keys{
+		AcceptsPlain: slices.Contains(list, secrets.None), SendsPlain: list[0] == secrets.None,
+	}
 	for _, secret := range list {
 		if secret == secrets.None {
 			k.Fingerprints = append(k.Fingerprints, secret)
@@ -47,7 +49,8 @@ func Derive(list []string) (*Keys, error) {
 			continue
 		}
 		template := &x509.Certificate{SerialNumber: big.NewInt(1)}
-		der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+		der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(),
+			private)
 		if err != nil {
 			return nil, err
 		}

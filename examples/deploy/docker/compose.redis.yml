@@ -3,7 +3,7 @@
 #   docker compose -f examples/deploy/docker/compose.yml -f examples/deploy/docker/compose.redis.yml up --build
 x-redis: &redis
   environment:
-    SHOAL_STORAGE_WAY: "3"
+    SHOAL_STORAGE: redis
     SHOAL_REDIS_OPTIONS_ADDR: redis:6379
   depends_on: [redis]
 

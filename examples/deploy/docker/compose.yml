@@ -1,6 +1,7 @@
 # A cluster of three nodes, for clients on 127.0.0.1:1883, :1885 and :1887. Their sessions are in the
 # replicated log.
 #
+#   (umask 077; echo SHOAL_CLUSTER_SECRET=$(openssl rand -hex 32) >>examples/deploy/docker/.env)   # once
 #   docker compose -f examples/deploy/docker/compose.yml up --build
 #   docker compose -f examples/deploy/docker/compose.yml exec shoal1 /shoalctl status
 #
@@ -21,11 +22,12 @@ x-environment: &environment
   SHOAL_MQTT_WS: ":1882"
   SHOAL_MQTT_HTTP: ":8080"
   SHOAL_MQTT_INFO_TOKEN: ${SHOAL_TOKEN:-}
+  SHOAL_CLUSTER_SECRET: ${SHOAL_CLUSTER_SECRET:?the nodes need a secret; see the top of compose.yml}
   SHOAL_CLUSTER_BIND_ADDR: 0.0.0.0
   SHOAL_CLUSTER_MEMBERS: shoal1:7946,shoal2:7946,shoal3:7946
   SHOAL_CLUSTER_RAFT_EXPECT: "3"
   SHOAL_DATA_DIR: /data
-  SHOAL_STORAGE_WAY: "1"
+  SHOAL_STORAGE: bolt
   SHOAL_DRAIN_TIMEOUT: 20s
 
 services:

@@ -1,13 +1,14 @@
 # Three nodes that find each other through a headless service:
 #
-#   kubectl create secret generic shoal --from-literal=token=$(openssl rand -hex 20)
+#   kubectl create secret generic shoal --from-literal=token=$(openssl rand -hex 20) \
+#       --from-literal=cluster-secret=$(openssl rand -hex 32)
 #   kubectl apply -f shoal.yaml
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: shoal, labels: {app: shoal}}
 data:
   shoal.yml: |
-    storage-way: 1
+    storage: bolt
     data-dir: /data
     drain-timeout: 40s
     mqtt: {tcp: ':1883', ws: ':1882', http: ':8080', info: {token: '${INFO_TOKEN}'}}
@@ -17,6 +18,7 @@ data:
       advertise-addr: ${POD_IP}
       members: ['shoal-nodes:7946']
       raft-expect: 3
+      secret: ${CLUSTER_SECRET}
 ---
 apiVersion: v1
 kind: Service
@@ -75,6 +77,7 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: INFO_TOKEN, valueFrom: {secretKeyRef: {name: shoal, key: token}}}
+            - {name: CLUSTER_SECRET, valueFrom: {secretKeyRef: {name: shoal, key: cluster-secret}}}
           ports:
             - {name: mqtt, containerPort: 1883}
             - {name: ws, containerPort: 1882}

@@ -38,7 +38,8 @@ func (db *DB) WriteBackup(w io.Writer, o Options) error {
 	var retained []*core.Message
 	for _, topic := range slices.Sorted(maps.Keys(byTopic)) {
 		m := byTopic[topic]
-		if len(m.Payload) > 0 && !m.Expired(o.Now.UnixNano()) && !strings.HasPrefix(topic, "$SYS/") {
+		if len(m.Payload) > 0 && !m.Expired(o.Now.UnixNano()) &&
+			!strings.HasPrefix(topic, "$SYS/") {
 			retained = append(retained, m)
 		}
 	}

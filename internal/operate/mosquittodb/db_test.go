@@ -44,7 +44,7 @@ var properties = packets.Properties{
 	UserProperties: []packets.UserProperty{{Key: "k", Value: "1"}, {Key: "k", Value: "2"}},
 }
 
-// Clients leave a real mosquitto in the middle of each kind of exchange, and complete it with Shoal.
+// Clients leave a real mosquitto in the middle of each kind of exchange, and end it with Shoal.
 func TestClientsContinue(t *testing.T) {
 	dir := t.TempDir()
 	old := testservers.Mosquitto(t, "persistence_file ../../"+filepath.Base(dir)+"/mosquitto.db")
@@ -159,7 +159,8 @@ func rewrite(data []byte, change func(kind uint32, chunk []byte) []byte) []byte 
 	for f := (fields{rest: data[headerSize:]}); len(f.rest) > 0; {
 		kind := f.uint32()
 		chunk := change(kind, slices.Clone(f.bytes(f.uint32())))
-		out = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(out, kind), uint32(len(chunk)))
+		out = binary.BigEndian.AppendUint32(out, kind)
+		out = binary.BigEndian.AppendUint32(out, uint32(len(chunk)))
 		out = append(out, chunk...)
 	}
 	return out

@@ -193,7 +193,8 @@ func (db *DB) addMessage(f *fields) error {
 	}
 	db.messages[number] = nil
 	p, err := readProperties(f.rest)
-	if err = errors.Join(err, topics.ValidateName(m.TopicName)); err != nil || !isText(m.TopicName) {
+	err = errors.Join(err, topics.ValidateName(m.TopicName))
+	if err != nil || !isText(m.TopicName) {
 		db.skip("a message for the topic %.100q, which MQTT does not allow (%v)", m.TopicName, err)
 		return nil
 	}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+
+	"github.com/shoalmq/shoal/internal/base/secrets"
 )
 
 // If the raft port and the gRPC port are not set, they are derived from the gossip port. Several
@@ -91,7 +93,25 @@ func (v *validator) cluster() {
 		t.ServerName == "") {
 		v.bad("cluster.tls", "set cert, key, ca and server-name; one of them is missing")
 	}
+	v.clusterSecret()
 	v.clusterPorts()
+}
+
+func (v *validator) clusterSecret() {
+	c, key := &v.l.Cluster, "cluster.secret"
+	given := c.Secret
+	if v.secret(key, &c.Secret, "cluster.secret-file", c.SecretFile); c.Secret != given {
+		key = "cluster.secret-file"
+	}
+	if c.Secret == "" {
+		return
+	}
+	if err := secrets.Check(secrets.Split(c.Secret)); err != nil {
+		v.bad(key, "%v", err)
+	}
+	if c.TLS != (NodeTLS{}) || c.GossipKeyFile != "" {
+		v.bad(key, "a secret replaces cluster.tls and cluster.gossip-key-file; set either it or those")
+	}
 }
 
 func (v *validator) clusterPorts() {

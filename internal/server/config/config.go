@@ -20,6 +20,7 @@ type Config struct {
 	StoragePath    string         `key:"storage-path" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for bolt or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
 	StorageURL     string         `key:"storage-url" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
 	StorageURLFile string         `key:"storage-url-file" is:"path" doc:"file with the URL, if that has a password"`
+	Restore        string         `key:"restore" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect"`
 	Durability     string         `key:"durability" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
 	WriteDelay     time.Duration  `key:"write-delay" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster sync them within 50 ms instead of 250 ms"`
 	DrainTimeout   time.Duration  `key:"drain-timeout" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
@@ -87,6 +88,8 @@ type Cluster struct {
 	GRPCPort      int      `key:"grpc-port" flag:"grpc-port" doc:"port for gRPC, with which the nodes send messages to each other (default: the gossip port + 10000, which is 17946)"`
 	Proxy         string   `key:"proxy" flag:"node-proxy" doc:"address of an HTTP proxy for the connections to other nodes; the UDP packets of gossip do not use it"`
 	Voters        int      `key:"voters" default:"5" doc:"maximum number of nodes that vote in raft, an odd number"`
+	Secret        string   `key:"secret" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret makes one. Of several, separated by white space, the first is used and all are accepted"`
+	SecretFile    string   `key:"secret-file" flag:"secret-file" is:"path" doc:"file with the secret of all nodes; SIGHUP reads it again"`
 	TLS           NodeTLS  `key:"tls"`
 	GossipKeyFile string   `key:"gossip-key-file" is:"path" doc:"file with the keys for gossip in base64, one on each line; the first one is used to encrypt, all to decrypt"`
 
@@ -157,7 +160,7 @@ type Listener struct {
 
 // Options are options of the broker, with the keys of comqtt's files.
 type Options struct {
-	SysTopicResendInterval int          `key:"sys-topic-resend-interval" default:"10" is:"seconds" doc:"interval in seconds at which the topics of $SYS are published"`
+	SysTopicResendInterval int          `key:"sys-topic-resend-interval" default:"10" is:"seconds" doc:"interval in seconds at which the topics of $SYS are published; -1 turns them off"`
 	Capabilities           Capabilities `key:"capabilities"`
 }
 

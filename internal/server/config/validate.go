@@ -17,6 +17,7 @@ import (
 func (l *Loaded) validate() error {
 	v := &validator{l: l, leaves: leaves(&l.Config), origins: l.origins, givenBy: l.GivenBy}
 	v.storage()
+	v.restore()
 	v.oneOf("auth.way", l.Auth.Way, 0, 2)
 	v.oneOf("auth.datasource", l.Auth.Datasource, 0, 5)
 	v.oneOf("log.output", l.Log.Output, 0, 2)
@@ -53,6 +54,16 @@ func (l *Loaded) validate() error {
 		v.cluster()
 	}
 	return errors.Join(v.errs...)
+}
+
+func (v *validator) restore() {
+	switch l := v.l; {
+	case l.Restore == "":
+	case l.Storage == "memory":
+		v.bad("restore", "it needs a storage that keeps the data; choose another one than memory")
+	case l.Program.Cluster && !l.Cluster.RaftBootstrap:
+		v.bad("restore", "set it only on the node with raft-bootstrap, and start that one first")
+	}
 }
 
 // leastMemory is the smallest memory limit. The process needs about as much without any client.

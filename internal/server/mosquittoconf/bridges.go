@@ -177,7 +177,8 @@ func (c *converter) bridgeTopic(l *line) bridgeTopic {
 	switch {
 	case !slices.Contains([]string{"out", "in", "both"}, t.Direction) || t.QoS < 0:
 		c.refuse(l, "write a pattern, then out, in or both, then 0, 1 or 2, and then the prefixes")
-	case topics.ValidateFilter(local) != nil || topics.ValidateFilter(t.RemotePrefix+t.Filter) != nil:
+	case topics.ValidateFilter(local) != nil,
+		topics.ValidateFilter(t.RemotePrefix+t.Filter) != nil:
 		c.refuse(l, "each prefix and the pattern must make a valid topic filter together")
 	case local[0] == '$' && (t.Direction != "out" || !strings.HasPrefix(local, "$SYS/")):
 		c.refuse(l, "clients and bridges of Shoal cannot publish to a topic with $; give it a local "+

@@ -12,7 +12,8 @@ const capabilities = "mqtt.options.capabilities."
 
 func (c *converter) convertStorage() {
 	c.settings.DataDir = c.DataDir
-	dir, name := c.broker.take("persistence_location").text(), c.broker.take("persistence_file").text()
+	dir := c.broker.take("persistence_location").text()
+	name := c.broker.take("persistence_file").text()
 	if c.settings.Storage = "memory"; c.flag(&c.broker, "persistence", false) || c.Persistent {
 		c.settings.Storage = "bolt"
 		c.DB = c.locate(filepath.Join(dir, cmp.Or(name, "mosquitto.db")))

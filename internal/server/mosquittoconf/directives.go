@@ -20,9 +20,10 @@ var scopes = func() map[string]scope {
 	all := make(map[string]scope)
 	for scope, names := range map[scope]string{
 		ofBroker: `allow_duplicate_messages autosave_interval autosave_on_changes
-			check_retain_source clientid_prefixes connection connection_messages include_dir listener
-			log_dest log_facility log_timestamp log_timestamp_format log_type max_inflight_bytes
-			max_inflight_messages max_keepalive max_packet_size max_queued_bytes max_queued_messages
+			check_retain_source clientid_prefixes connection connection_messages include_dir
+			listener log_dest log_facility log_timestamp log_timestamp_format log_type
+			max_inflight_bytes max_inflight_messages max_keepalive max_packet_size
+			max_queued_bytes max_queued_messages
 			memory_limit message_size_limit per_listener_settings persistence persistence_file
 			persistence_location persistent_client_expiration pid_file queue_qos0_messages
 			retain_available retry_interval set_tcp_nodelay store_clean_interval sys_interval

@@ -39,6 +39,9 @@ func (c *converter) convertListeners() {
 	if cause != nil || isLocal {
 		all = append([]*section{implicit}, all...)
 	}
+	if isLocal {
+		c.note(nil, "%s has no listener, so only clients on this machine can connect", c.path)
+	}
 	if cause != nil && !isNamed {
 		const text = "it is before any listener of its file, so mosquitto also opens port 1883 " +
 			"for it; move it behind the line listener if you do not want that"

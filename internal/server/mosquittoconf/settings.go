@@ -53,6 +53,7 @@ type source struct {
 	PasswordFile   string `yaml:"password-file,omitempty"`
 	UserFrom       string `yaml:"user-from,omitempty"`
 	ACLFile        string `yaml:"acl-file,omitempty"`
+	TrustUserNames bool   `yaml:"trust-user-names,omitempty"`
 	AllowAnonymous bool   `yaml:"allow-anonymous,omitempty"`
 }
 

@@ -37,7 +37,9 @@ func (c *converter) sourceOf(listener *section, tls *listenerTLS, isLocal bool) 
 		s.Type, s.PasswordFile, s.AllowAnonymous = "mosquitto", passwords, allowAnonymous
 		return c.addSource("users", s)
 	case allowAnonymous && s.ACLFile != "":
-		s.Type = anonymous
+		s.Type, s.TrustUserNames = anonymous, true
+		c.note(security.peek("acl_file"), "without a password_file, a client gets the rights of "+
+			"any user whose name it sends, as in mosquitto; trust-user-names: false ends that")
 		return c.addSource("guests", s)
 	case !allowAnonymous && security.peek("auth_plugin") == nil: // a plugin is refused by itself
 		at := cmp.Or(listener.head, security.peek("allow_anonymous"))
@@ -53,10 +55,13 @@ func (c *converter) sourceOf(listener *section, tls *listenerTLS, isLocal bool) 
 // userFrom returns the part of a certificate that is the user, and the line that says so, or nil.
 func (c *converter) userFrom(listener *section) (string, *line) {
 	const identity, subject = "use_identity_as_username", "use_subject_as_username"
-	switch byName, bySubject := c.flag(listener, identity, false), c.flag(listener, subject, false); {
+	byName, bySubject := c.flag(listener, identity, false), c.flag(listener, subject, false)
+	switch {
 	case byName:
 		return "common-name", listener.peek(identity)
 	case bySubject:
+		c.note(listener.peek(subject), "Shoal writes a subject as CN=a,OU=b,O=c,L=d,ST=e,C=f; "+
+			"adapt the rules if your certificates have other fields, or another order")
 		return "subject", listener.peek(subject)
 	}
 	return "", nil
@@ -84,7 +89,8 @@ func (c *converter) finishSources() {
 		s := c.settings.Sources[l.Sources[0]]
 		used[l.Sources[0]] = true
 		hasRules, hasPasswords = hasRules || s.ACLFile != "", hasPasswords || s.PasswordFile != ""
-		c.OneSource = len(used) == 1 && (s.UserFrom != "" || s.PasswordFile != "" && !s.AllowAnonymous)
+		c.OneSource = len(used) == 1 &&
+			(s.UserFrom != "" || s.PasswordFile != "" && !s.AllowAnonymous)
 	}
 	if len(used) > 1 {
 		c.note(nil, "the listeners have different sources of users, and a session belongs to a user "+

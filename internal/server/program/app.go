@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/scram"
+	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/hook/oteltrace"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
@@ -43,6 +44,7 @@ type App struct {
 	dir       string // for data; empty if that is only in memory
 	tokenFile string // of the token that the program has created, if it has
 	listeners *listeners
+	node      *cluster.Cluster // nil for a single broker
 	bridges   bridgeSet
 	traces    *oteltrace.Hook // nil if there is no collector
 	inherited []net.Listener  // sockets that systemd has opened

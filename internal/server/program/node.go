@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
@@ -36,10 +37,17 @@ func RunNode(ctx context.Context, a *App) (err error) {
 		a.Log.Warn("neither -members nor -raft-bootstrap is set: waiting until another node " +
 			"contacts this one")
 	}
+	if err := a.restore(ctx, func() ([]shoal.Option, error) {
+		opts, _, err := nodeOptions(ctx, a, dir)
+		return opts, err
+	}); err != nil {
+		return err
+	}
 	b, cl, err := newNode(ctx, a, dir)
 	if err != nil {
 		return err
 	}
+	a.node = cl
 	if c := a.Loaded; c.Leave {
 		cl.LeaveOnClose()
 	}
@@ -85,7 +93,7 @@ func CreateNode(a *App) (*shoal.Broker, error) {
 func newNode(ctx context.Context, a *App,
 	dir string,
 ) (*shoal.Broker, *cluster.Cluster, error) {
-	cfg, err := clusterConfig(ctx, a)
+	own, cl, err := nodeOptions(ctx, a, dir)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -93,14 +101,25 @@ func newNode(ctx context.Context, a *App,
 	if err != nil {
 		return nil, nil, err
 	}
+	b, err := shoal.New(append(opts, own...)...)
+	return b, cl, err
+}
+
+// nodeOptions returns the options with the cluster and the store of a node.
+func nodeOptions(ctx context.Context, a *App, dir string,
+) ([]shoal.Option, *cluster.Cluster, error) {
+	cfg, err := clusterConfig(ctx, a)
+	if err != nil {
+		return nil, nil, err
+	}
 	store, logDir, _ := ClusterStorage(a.Loaded, dir)
+	cfg.Dir = logDir
+	cl := cluster.New(cfg)
+	opts := []shoal.Option{shoal.WithCluster(cl)}
 	if store != nil {
 		opts = append(opts, shoal.WithStorage(store))
 	}
-	cfg.Dir = logDir
-	cl := cluster.New(cfg)
-	b, err := shoal.New(append(opts, shoal.WithCluster(cl))...)
-	return b, cl, err
+	return opts, cl, nil
 }
 
 func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
@@ -120,6 +139,7 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		ServerReference: serverReference(a.TCPAddress()), Attributes: a.Attributes(reached),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
 		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
+		Secrets: secrets.Split(c.Secret),
 	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
 		cfg.Logger = AtLeast(a.Log, slog.LevelInfo)
@@ -135,6 +155,26 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 	}
 	return cfg, nil
 }
+
+// reloadSecret applies the secret in fresh. It returns the key among those that were applied, or
+// among those that need a restart, if the secret has changed.
+func (a *App) reloadSecret(fresh *config.Loaded) (applied, restart []string) {
+	key, secret := []string{"cluster.secret"}, fresh.Cluster.Secret
+	if a.node == nil || secret == "" && a.Cluster.Secret == "" {
+		return nil, nil
+	}
+	if err := a.node.SetSecrets(secrets.Split(secret)); err != nil {
+		a.Log.Warn("the secret was not changed", "error", err)
+		return nil, key
+	}
+	if secret == a.inForce.Cluster.Secret {
+		return nil, nil
+	}
+	return key, nil
+}
+
+// isSecret reports whether reloadSecret applies a key.
+func isSecret(key string) bool { return strings.HasPrefix(key, "cluster.secret") }
 
 // nodeTLS returns the TLS configuration for the connections between nodes, or nil for plain text.
 func nodeTLS(t *config.NodeTLS) (*tls.Config, error) {

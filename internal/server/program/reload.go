@@ -74,6 +74,8 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	} else if path := fresh.MQTT.Info.TokensFile; path != "" {
 		applied = append(applied, path)
 	}
+	rotated, kept := a.reloadSecret(fresh)
+	applied, restart = append(applied, rotated...), append(restart, kept...)
 	limitsErr := a.setLimits(b, fresh)
 	if limitsErr != nil {
 		a.Log.Error("limits not changed", "error", limitsErr)
@@ -88,7 +90,8 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	}
 	// Each reload logs all changes since the start that need a restart.
 	for _, key := range config.Changed(a.Loaded, fresh) {
-		if !isLogLevel(key) && !isToken(key) && !isPart(key) && !a.isLimit(key, fresh) {
+		if !isLogLevel(key) && !isToken(key) && !isSecret(key) &&
+			!isPart(key) && !a.isLimit(key, fresh) {
 			restart = append(restart, key)
 		}
 	}

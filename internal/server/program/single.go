@@ -26,6 +26,12 @@ func RunSingle(ctx context.Context, a *App) (err error) {
 	defer func() { err = errors.Join(err, remove()) }()
 	store, where := SingleStorage(a.Loaded, dir)
 	a.Greet(where)
+	if err := a.restore(ctx, func() ([]shoal.Option, error) {
+		store, _ := SingleStorage(a.Loaded, dir)
+		return []shoal.Option{shoal.WithStorage(store)}, nil
+	}); err != nil {
+		return err
+	}
 	opts, err := a.Options()
 	if err == nil && store != nil {
 		opts = append(opts, shoal.WithStorage(store))

@@ -29,3 +29,6 @@ func Mosquitto(t testing.TB, lines ...string) *Server {
 	s.begin()
 	return s
 }
+
+// Conf returns the path of the configuration of a Mosquitto.
+func (s *Server) Conf() string { return s.args[1] }

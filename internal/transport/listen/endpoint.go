@@ -42,7 +42,8 @@ func Parse(raw string) (Endpoint, error) {
 		return Endpoint{}, fmt.Errorf("not a URL: %w", err)
 	}
 	network := map[string]string{"": "tcp", "only=ipv4": "tcp4", "only=ipv6": "tcp6"}[u.RawQuery]
-	if network == "" || u.Scheme == "unix" && u.RawQuery != "" || u.Fragment != "" || u.User != nil {
+	if network == "" || u.Scheme == "unix" && u.RawQuery != "" || u.Fragment != "" ||
+		u.User != nil {
 		return Endpoint{}, errors.New("a user, a query or a fragment has no meaning here, except " +
 			"?only=ipv4 or ?only=ipv6 behind a port")
 	}

@@ -12,6 +12,12 @@ config: {}
 # secret with the token under the given key. Required. For changes: kubectl exec POD -- /shoalctl
 token: {value: "", existingSecret: "", key: token}
 
+# The secret that encrypts and authenticates the traffic between the nodes, from "openssl rand -hex 32":
+# either a value, or an existing secret with it under the given key. Required, unless config has
+# cluster.tls or cluster.gossip-key-file. To replace it, or to give a running cluster its first one,
+# see "Secure a cluster" in docs/cluster.md.
+clusterSecret: {value: "", existingSecret: "", key: cluster-secret}
+
 # An existing secret of type kubernetes.io/tls for the listeners. A renewed certificate is loaded
 # automatically. With clientCA, clients need a certificate that ca.crt in the secret has signed. By
 # default the listeners use plain text.

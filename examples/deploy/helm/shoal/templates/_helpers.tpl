@@ -4,8 +4,13 @@ app.kubernetes.io/name: shoal
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 {{- define "shoal.secret" -}}{{ .Values.token.existingSecret | default (include "shoal.name" .) }}{{- end }}
+{{- /* The name of the Secret with the secret of the cluster; empty with certificates or gossip keys. */}}
+{{- define "shoal.clusterSecret" -}}
+{{- if not (or (dig "cluster" "tls" "" .Values.config) (dig "cluster" "gossip-key-file" "" .Values.config)) -}}
+{{ .Values.clusterSecret.existingSecret | default (print (include "shoal.name" .) "-cluster") }}
+{{- end }}
+{{- end }}
 {{- define "shoal.config" -}}
-storage-way: 1
 data-dir: /data
 drain-timeout: 40s
 mqtt:
@@ -27,6 +32,9 @@ cluster:
   advertise-addr: ${POD_IP}
   members: ['{{ include "shoal.name" . }}-nodes:7946']
   raft-expect: {{ .Values.replicaCount }}
+{{- if include "shoal.clusterSecret" . }}
+  secret: ${CLUSTER_SECRET}
+{{- end }}
 {{- end }}
 {{- define "shoal.file" -}}
 {{ toYaml (mergeOverwrite (include "shoal.config" . | fromYaml) .Values.config) }}

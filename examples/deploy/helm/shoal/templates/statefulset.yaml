@@ -17,7 +17,7 @@ spec:
         {{- include "shoal.labels" . | nindent 8 }}
       annotations:
         {{- /* A change restarts the pods. raft-expect matters only while the cluster is created. */}}
-        checksum/config: {{ print (regexReplaceAll "raft-expect: [0-9]+" (include "shoal.file" .) "") .Values.token.value | sha256sum | quote }}
+        checksum/config: {{ print (regexReplaceAll "raft-expect: [0-9]+" (include "shoal.file" .) "") .Values.token.value .Values.clusterSecret.value | sha256sum | quote }}
     spec:
       terminationGracePeriodSeconds: 60
       enableServiceLinks: false # otherwise variables such as SHOAL_PORT would look like settings
@@ -44,6 +44,9 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: INFO_TOKEN, valueFrom: {secretKeyRef: {name: {{ include "shoal.secret" . }}, key: {{ .Values.token.key }}}}}
+            {{- with include "shoal.clusterSecret" . }}
+            - {name: CLUSTER_SECRET, valueFrom: {secretKeyRef: {name: {{ . }}, key: {{ $.Values.clusterSecret.key }}}}}
+            {{- end }}
           ports:
             - {name: mqtt, containerPort: 1883}
             - {name: ws, containerPort: 1882}

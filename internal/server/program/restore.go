@@ -1,0 +1,108 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/shoalmq/shoal"
+)
+
+// restoredName is the file in the data directory that says which backup has been restored.
+const restoredName = "restored"
+
+// restore restores the backup that the key restore names, unless that was done at an earlier start.
+// It uses a broker of its own, without listeners and bridges, so that nothing is published before
+// the sessions exist. data returns the options with which that broker has the program's data.
+func (a *App) restore(ctx context.Context, data func() ([]shoal.Option, error)) error {
+	if a.Restore == "" {
+		return nil
+	}
+	f, err := os.Open(a.Restore)
+	if err != nil {
+		return fmt.Errorf("restore: %w", err)
+	}
+	defer func() { _ = f.Close() }() // errors do not matter after reading
+	id, err := identify(f)
+	if err != nil {
+		return fmt.Errorf("restore: %w", err)
+	}
+	mark := filepath.Join(a.dir, a.Cluster.NodeName, restoredName)
+	switch done, err := os.ReadFile(mark); {
+	case string(done) == id:
+		a.Log.Info("the backup was restored at an earlier start; the key restore can be removed",
+			"file", a.Restore)
+		return nil
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("restore: %w", err)
+	}
+	opts, err := data()
+	if err != nil {
+		return err
+	}
+	a.Log.Info("restoring a backup; the listeners open afterwards", "file", a.Restore)
+	s, err := a.restoreInto(ctx, f, opts)
+	switch {
+	case errors.Is(err, shoal.ErrNotEmpty):
+		return fmt.Errorf("restore: %s was not restored, because the broker has other data, or "+
+			"a part of it from a start that was interrupted; delete that data (%s) to restore the "+
+			"file, or remove the key restore to keep it", a.Restore, a.dir)
+	case err != nil:
+		return fmt.Errorf("restore: %s: %w", a.Restore, err)
+	}
+	a.Log.Info("the backup was restored", "sessions", s.Sessions, "messages", s.Messages,
+		"retained", s.Retained)
+	return writeSynced(mark, id)
+}
+
+// identify returns a text that differs for other backups: the size, and the checksum at the end.
+func identify(f *os.File) (string, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	var sum [4]byte
+	if _, err := f.ReadAt(sum[:], max(0, info.Size()-4)); err != nil && !errors.Is(err, io.EOF) {
+		return "", err
+	}
+	return fmt.Sprintf("%d %x\n", info.Size(), sum), nil
+}
+
+func (a *App) restoreInto(ctx context.Context, f *os.File, opts []shoal.Option,
+) (s shoal.BackupSummary, err error) {
+	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithLimits(limits(a.Loaded)),
+		shoal.WithCapabilities(capabilities(&a.MQTT.Options.Capabilities)),
+		shoal.WithMemoryLimit(memoryLimit(a.Loaded)), shoal.WithSysInterval(-1),
+		shoal.WithLogger(AtLeast(a.Log, slog.LevelWarn)))...)
+	if err != nil {
+		return s, err
+	}
+	if err := b.Start(ctx); err != nil {
+		return s, a.advise(err)
+	}
+	if err = b.Ready(ctx); err == nil {
+		s, err = b.Restore(ctx, f, shoal.BackupOptions{})
+	}
+	return s, errors.Join(err, stop(ctx, a.DrainTimeout, b))
+}
+
+// writeSynced writes a file that survives a loss of power.
+func writeSynced(path, content string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(content)
+	if dir, err := os.Open(filepath.Dir(path)); err == nil {
+		_, _ = dir.Sync(), dir.Close() // not all systems can sync a directory
+	}
+	return errors.Join(err, f.Sync(), f.Close())
+}
