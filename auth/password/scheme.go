@@ -84,6 +84,7 @@ func Make(s Scheme, password []byte) (string, error) {
 	case PBKDF2SHA512:
 		return makePBKDF2(s, sha512.New, password, salt, sha512Rounds, sha512.Size)
 	case Mosquitto:
+		salt = salt[:12] // mosquitto 2.0 takes no other length
 		key, err := pbkdf2.Key(sha512.New, string(password), salt, mosquittoRounds, sha512.Size)
 		return fmt.Sprintf("$7$%d$%s$%s", mosquittoRounds, base64.StdEncoding.EncodeToString(salt),
 			base64.StdEncoding.EncodeToString(key)), err
