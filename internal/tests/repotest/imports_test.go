@@ -110,7 +110,7 @@ var brokerRows = [][]string{
 	{"routes", "mirror", "trace"},
 	{"engine"},
 	{"forward", "replication", "inproc", "inspect", "backup"},
-	{"node"},
+	{"node", "mosquittodb"},
 }
 
 // brokerRow returns the index of a package in brokerRows, or -1.
