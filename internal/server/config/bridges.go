@@ -145,7 +145,8 @@ func (m *MQTTBridge) validateTopic(v *validator, i int) {
 	case t.Filter == "" && (t.LocalPrefix == "" || t.RemotePrefix == ""):
 		v.bad(path, "it needs filter, or a whole topic in each prefix")
 	default:
-		v.filters(path, slices.Compact([]string{t.LocalPrefix + t.Filter, t.RemotePrefix + t.Filter}))
+		both := []string{t.LocalPrefix + t.Filter, t.RemotePrefix + t.Filter}
+		v.filters(path, slices.Compact(both))
 	}
 	if m.Version != "3.1.1" || m.TryPrivate || t.Direction == "in" {
 		return

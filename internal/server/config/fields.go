@@ -45,7 +45,8 @@ func fieldsOf(t reflect.Type, path string) (all []field) {
 			named:   named,
 			older:   f.Tag.Get("doc") == "" && f.Tag.Get("comqtt") != "",
 			section: f.Type.Kind() == reflect.Struct,
-			list:    !named && f.Type.Kind() == reflect.Slice && f.Type.Elem().Kind() == reflect.Struct,
+			list: !named && f.Type.Kind() == reflect.Slice &&
+				f.Type.Elem().Kind() == reflect.Struct,
 		})
 	}
 	return all

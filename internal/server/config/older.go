@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"net"
+	"net/http"
 	"net/url"
 	"reflect"
 	"slices"
@@ -211,8 +212,9 @@ func (f *AuthHTTP) inWords(a *Auth) Settings {
 	d := a.database(f.AuthMode, f.ACLMode, 0, "")
 	s := &HTTPSource{
 		AuthURL: f.AuthURL, ACLURL: f.ACLURL, ReviewURL: f.ReviewURL, ExistsURL: f.ExistsURL,
-		Method: f.Method, Form: f.Method == "post" && f.ContentType != "application/json",
-		Names: d.Names, Rights: d.Rights, Lookups: d.Lookups, Comqtt: true,
+		Method: f.Method,
+		Form:   !strings.EqualFold(f.Method, http.MethodGet) && f.ContentType != "application/json",
+		Names:  d.Names, Rights: d.Rights, Lookups: d.Lookups, Comqtt: true,
 	}
 	if f.TLSEnable || f.TLSCA != "" {
 		s.ClientTLS = ClientTLS{f.TLSCA, f.TLSCert, f.TLSKey}

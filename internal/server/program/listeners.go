@@ -92,9 +92,8 @@ func (ls *listeners) load(t config.TLS) (*tls.Config, error) {
 	minVersion, maxVersion, suites := t.Handshake()
 	c, err := certs.Load(certs.Files{
 		Cert: t.ServerCert, Key: t.ServerKey, Others: t.SNICerts, ClientCA: t.CACert, CRLs: t.CRLs,
-
+		OCSP: t.OCSP, MinVersion: minVersion, MaxVersion: maxVersion, CipherSuites: suites,
 		OptionalClientCert: t.CertOptional,
-		OCSP:               t.OCSP, MinVersion: minVersion, MaxVersion: maxVersion, CipherSuites: suites,
 	})
 	if err != nil {
 		return nil, err
