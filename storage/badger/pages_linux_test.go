@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -23,23 +24,28 @@ func writtenBytes(t *testing.T) (bytes int) {
 	return bytes
 }
 
-// Each Commit adds to both kinds of logs, which have grown to some megabytes.
+// Each Commit adds to both kinds of logs. One has grown to some megabytes, and the other has begun
+// with a large Commit.
 func TestSmallCommitsWriteLittle(t *testing.T) {
-	const commits = 20
-	s := badger.Open(t.TempDir())
+	const commits = 40
+	dir := t.TempDir()
+	s := badger.Open(dir)
 	require.NoError(t, s.Open(t.Context()))
 	defer func() { require.NoError(t, s.Close()) }()
-	for i := range 8 {
-		key := fmt.Sprint(i, strings.Repeat("k", 50_000))
-		ops := one("large", key, strings.Repeat("v", 300_000))
-		for _, space := range []string{"a", "b", "c", "d", "e"} {
-			ops = append(ops, one(space, key, "v")...)
+	for second := os.ErrNotExist; second != nil; _, second = os.Stat(dir + "/00002.mem") {
+		ops := one("large", "k", strings.Repeat("v", 300_000))
+		for i := range 20 {
+			ops = append(ops, one("large", fmt.Sprint(i, strings.Repeat("k", 55_000)), "v")...)
 		}
 		require.NoError(t, s.Commit(t.Context(), ops))
 	}
+	require.Eventually(t, func() bool { // the first log has become a table
+		_, err := os.Stat(dir + "/00001.mem")
+		return err != nil
+	}, time.Minute, time.Millisecond)
 	before := writtenBytes(t)
 	for i := range commits {
 		require.NoError(t, s.Commit(t.Context(), one("s", fmt.Sprint(i), strings.Repeat("v", 1100))))
 	}
-	require.Less(t, (writtenBytes(t)-before)/commits, 50_000)
+	require.Less(t, (writtenBytes(t)-before)/commits, 20_000)
 }
