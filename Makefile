@@ -5,6 +5,7 @@ APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 VALKEY        := 9.1.0
 HELM          := 4.2.0
 TYPESCRIPT    := 7.1.2
+NFPM          := v2.45.2
 MOCHI         := v2.7.9
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
@@ -17,7 +18,7 @@ BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog compare growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog compare growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -42,6 +43,17 @@ cross:
 		echo "$$platform"; \
 		CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/} go build ./...; \
 	done
+
+# Archives, deb and rpm packages for Linux in bin/dist, with checksums. ARCHS narrows it down, for example
+# to amd64, and VERSION replaces the one from git. The first time, each architecture takes minutes.
+dist: nfpm
+	VERSION='$(VERSION)' packaging/dist.sh $(ARCHS)
+
+nfpm: $(BIN)/nfpm-$(NFPM)
+
+$(BIN)/nfpm-$(NFPM):
+	GOBIN=$(BIN) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM)
+	touch $@
 
 # The tests of the codec, the topics and the broker with an int of 32 bits. It needs Linux on x86.
 test-386:

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/sys"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 )
@@ -144,5 +144,5 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 // Version returns the version of this module in the running program, or "(devel)" if it is
 // unknown.
 func Version() string {
-	return sys.Version()
+	return release.Version()
 }

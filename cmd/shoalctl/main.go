@@ -21,7 +21,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/release"
 )
 
 // The exit statuses.
@@ -107,7 +107,7 @@ func exitf(status int, format string, args ...any) error {
 
 func (c *ctl) root() *cobra.Command {
 	root := &cobra.Command{
-		Use: "shoalctl", Long: about, Version: shoal.Version(),
+		Use: "shoalctl", Long: about, Version: release.Describe(),
 		SilenceErrors: true, SilenceUsage: true,
 	}
 	root.SetIn(c.in)

@@ -12,7 +12,11 @@
 // of a protobuf message, and the end of the preamble of a raft connection.
 package level
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/shoalmq/shoal/internal/base/release"
+)
 
 // Range is the range of levels that a program supports, from Oldest to Newest.
 type Range struct{ Oldest, Newest int }
@@ -24,7 +28,7 @@ const Max = 255
 // (membership.CallNamed), and whatever else the broker sends only if Member.HasLevel(2). Level 3
 // adds queues that are not in memory, in moves, commands and snapshots. Level 4 adds the request
 // for the history of a client.
-func Own() Range { return Range{Oldest: 1, Newest: 4} }
+func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a
 // program claims to support other levels. Only this module can refer to it.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	"runtime/debug"
 	rtmetrics "runtime/metrics"
 	"strconv"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/release"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -158,7 +158,7 @@ func (t *Tree) values(now time.Time) []TopicValue {
 	number := func(name string, n uint64) { text(name, strconv.FormatUint(n, 10)) }
 	count := func(name string, n int) { text(name, strconv.Itoa(n)) }
 
-	text("version", "shoal version "+Version())
+	text("version", "shoal version "+release.Version())
 	text("uptime", fmt.Sprintf("%d seconds", uptime))
 	text("timestamp", t.started.UTC().Format(time.RFC3339))
 	text("started", strconv.FormatInt(t.started.Unix(), 10))
@@ -228,22 +228,6 @@ func heapBytes() (live, most uint64) {
 		return s.Value.Uint64()
 	}
 	return value(samples[0]), value(samples[1])
-}
-
-// Version returns the version of this module in the running program, or "(devel)" if it is
-// unknown.
-func Version() string {
-	const unknown = "(devel)"
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return unknown
-	}
-	for _, m := range append(info.Deps, &info.Main) {
-		if m.Path == "github.com/shoalmq/shoal" && m.Version != "" {
-			return m.Version
-		}
-	}
-	return unknown
 }
 
 // Source is what the tree needs from its broker.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/sys"
+	"github.com/shoalmq/shoal/internal/base/release"
 )
 
 // The values of NodeStatus.State and ClusterStatus.Health, which are those of package shoal.
@@ -93,7 +93,7 @@ func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 	}
 }
 
-var version = sync.OnceValue(sys.Version)
+var version = sync.OnceValue(release.Version)
 
 func (in *Inspector) serveStatus(context.Context, none) (NodeStatus, error) {
 	facts, report := in.b.NodeFacts(), in.report()

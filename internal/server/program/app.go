@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime"
 	"strings"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -20,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/hook/oteltrace"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -67,8 +67,7 @@ func Main(p config.Program, args []string, s Streams, create Create,
 		}
 		switch l.Command {
 		case config.VersionCommand:
-			_, err := fmt.Fprintf(s.Out, "shoal %s, %s, %s/%s\n", shoal.Version(),
-				runtime.Version(), runtime.GOOS, runtime.GOARCH)
+			_, err := fmt.Fprintln(s.Out, "shoal", release.Describe())
 			return err
 		case config.HashCommand, config.SCRAMCommand:
 			return hashPassword(s, l.Command == config.SCRAMCommand)

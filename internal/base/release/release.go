@@ -1,0 +1,36 @@
+// Package release says which version of Shoal a program has.
+package release
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+)
+
+// FormatLevel is the newest level of the stored and transmitted formats; see package level.
+const FormatLevel = 4
+
+// version is set by the linker in packaging/dist.sh, so that a program and its package agree.
+var version string
+
+// Version returns the version of this module in the running program, or "(devel)" if it is
+// unknown.
+func Version() string {
+	if version != "" {
+		return version
+	}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range append(info.Deps, &info.Main) {
+			if m.Path == "github.com/shoalmq/shoal" && m.Version != "" {
+				return m.Version
+			}
+		}
+	}
+	return "(devel)"
+}
+
+// Describe returns what the programs print as their version.
+func Describe() string {
+	return fmt.Sprintf("%s, %s, %s/%s, format level %d", Version(), runtime.Version(), runtime.GOOS,
+		runtime.GOARCH, FormatLevel)
+}

@@ -1,0 +1,16 @@
+#!/bin/sh
+# dpkg passes "configure" and the previous version, rpm the number of installed versions.
+set -e
+[ -e /var/lib/shoal ] || install -d -m 750 -o shoal -g shoal /var/lib/shoal
+if [ -d /run/systemd/system ]; then
+	systemctl daemon-reload || true
+	# A node is ready only when its cluster has a majority, so the upgrade does not wait for that.
+	systemctl --no-block try-restart shoal.service || true
+fi
+# A first installation starts nothing: the broker would take port 1883 as soon as the one that it
+# replaces stops, and begin its data as a single broker.
+if [ "$1" = 1 ] || { [ "$1" = configure ] && [ -z "$2" ]; }; then
+	echo 'Shoal is installed, and not started. Edit /etc/shoal/shoal.yml, and then run:'
+	echo '    sudo systemctl enable --now shoal'
+	echo 'The next steps are in /usr/share/doc/shoal/docs/install.md.'
+fi

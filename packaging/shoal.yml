@@ -1,0 +1,44 @@
+# The settings of Shoal. As installed, only programs on this machine can connect.
+#
+#   sudo -u shoal shoal -conf /etc/shoal/shoal.yml -check    finds mistakes
+#   sudo systemctl reload shoal                              applies changes, and logs which
+#
+# /usr/share/doc/shoal/docs/configuration.md describes every key. A relative path is one in the
+# directory of this file.
+
+# Sessions, queued and retained messages, and the token that shoalctl uses.
+data-dir: /var/lib/shoal
+
+# Where clients connect. Each listener asks its sources of users, in order.
+listeners:
+  - address: tcp://127.0.0.1:1883
+    sources: [anonymous]
+
+#  - address: tls://:8883
+#    sources: [passwords]
+#    tls: {server-cert: server.crt, server-key: server.key}
+
+#  - address: tls://:8884
+#    sources: [certificates]
+#    tls: {server-cert: server.crt, server-key: server.key, ca-cert: ca.crt}
+
+#sources:
+#  passwords:
+#    type: file
+#    path: users.yml
+#  certificates:
+#    type: certificate
+#    rules:
+#      - {allow: both, topic: "devices/%u/#"}
+
+mqtt:
+  # The dashboard, the HTTP API and the metrics. "sudo shoalctl dashboard" prints a link.
+  http: 127.0.0.1:8080
+
+# With these keys the broker is a node of a cluster. Set them before its first start.
+#cluster:
+#  node-name: node1
+#  bind-addr: 10.0.0.1
+#  members: [10.0.0.1, 10.0.0.2, 10.0.0.3]
+#  raft-expect: 3
+#  secret-file: cluster.secret
