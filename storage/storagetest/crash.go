@@ -40,11 +40,11 @@ func Crash(t *testing.T, open func(dir string) shoal.Storage) {
 		t.Skip("processes that are killed")
 	}
 	dir, last := t.TempDir(), 0
-	for range killsOf(t) {
+	// Kills that all come before the first Commit would show nothing, so then there are more.
+	for kills := killsOf(t); kills > 0 || last == 0; kills-- {
 		printed := killSoon(t, dir, last)
 		last = requireBatches(t, open(dir), max(printed, last))
 	}
-	require.Positive(t, last)
 	t.Logf("%d commits", last)
 }
 

@@ -253,7 +253,12 @@ func TestRetainedMessagesEndWithTheSubscription(t *testing.T) {
 // TestProgramGetsAllRetainedMessages checks that a subscription of the program gets all retained
 // messages, even if there are many more than fit into its buffer, and then newer messages. It gets
 // each of them once, although several filters match and some are published at the same time.
+// Time is virtual, because the next values of $SYS would not fit into the buffer.
 func TestProgramGetsAllRetainedMessages(t *testing.T) {
+	synctest.Test(t, programGetsAllRetainedMessages)
+}
+
+func programGetsAllRetainedMessages(t *testing.T) {
 	b := start(t)
 	retain := func(topic, payload string) {
 		require.NoError(t, b.Publish(t.Context(), shoal.Message{
@@ -272,7 +277,7 @@ func TestProgramGetsAllRetainedMessages(t *testing.T) {
 	for got["r/0"] == "" { // it comes after the retained messages
 		m, err := sub.Next(t.Context())
 		require.NoError(t, err)
-		require.NotContains(t, got, m.TopicName)
+		require.Empty(t, got[m.TopicName], "%s again", m.TopicName)
 		got[m.TopicName] = string(m.Payload)
 	}
 	require.Greater(t, len(got), many)
