@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -95,7 +96,7 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 			n := newTestNode(t)
 			defer n.cancel()
 			c := n.awaitingPubRec()
-			*c.Internals().Broken = engine.ErrConnClosed // so that nothing is written
+			*c.Internals().Broken = net.ErrClosed // so that nothing is written
 			isAnswered := begin(c)
 			n.endTerm()
 			require.False(t, isAnswered())

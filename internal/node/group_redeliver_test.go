@@ -96,8 +96,7 @@ func TestHeldForAGroupStaysPossiblyDelivered(t *testing.T) {
 		n := newTestNode(t)
 		n.failovers.busy = true
 		batch := n.b.NewBatch()
-		p := engine.PublishOfShared(&core.Message{TopicName: "t", QoS: 1})
-		batch.Routed().Internals().BeginAgain(&p, &core.Message{TopicName: "t", QoS: 1}, batch.Nano())
+		beginAgain(batch, &core.Message{TopicName: "t", QoS: 1})
 		*batch.Routed().Internals().PossiblyDelivered = possiblyDelivered
 		n.RouteGroup(batch, testGroup)
 		a := batch.Routed().Wait()

@@ -74,7 +74,7 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 	err := attempt()
 	time.Sleep(time.Minute)
 	require.True(t, isStored(), "if this node fails now, nobody has the message")
-	require.ErrorIs(t, err, engine.ErrStillEnding)
+	require.ErrorContains(t, err, "still ending")
 	require.Same(t, m, n.b.Sessions().Get("m"))
 
 	sent := n.takeBatches()

@@ -37,8 +37,8 @@ func TestPossibleDeliveryKeepsTheExchange(t *testing.T) {
 			n := newTestNode(t)
 			s := n.newSession("pub")
 			markPersistent(s)
-			p := new(engine.AckResult)
-			slot := engine.AckSlot{ID: 7, Type: packets.TypePubRec, Pending: p}
+			slot := engine.AckSlot{ID: 7, Type: packets.TypePubRec}
+			p := allocate(&slot.Pending)
 			s.Queue().ReserveID(7, p)
 			s.Internals().Routed(slot, ack.DurabilityMemory, c.code)
 			taken, said := n.logStore.Internals().Changes(s).Received[7]

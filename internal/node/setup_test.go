@@ -409,8 +409,14 @@ func beginPublish(batch *engine.Batch, p *packets.Publish, publisher string) {
 
 // beginAgain makes a message that was routed before the one that a batch routes.
 func beginAgain(batch *engine.Batch, m *core.Message) {
-	p := engine.PublishOfShared(m)
+	p := packets.Publish{TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain}
 	batch.Routed().Internals().BeginAgain(&p, m, batch.Nano())
+}
+
+// allocate makes a field point to a new value of its type, which the engine need not export.
+func allocate[T any](field **T) *T {
+	*field = new(T)
+	return *field
 }
 
 // batchOf returns a batch in which another node forwards one message, also to some shared groups.
@@ -424,7 +430,7 @@ func setEpoch(s *engine.Session, epoch uint64) { *s.Internals().Epoch = epoch }
 func enterPhase(s *engine.Session, p engine.Phase) { s.Internals().Enter(p) }
 
 // beginMove makes messages for a session wait until its move is committed.
-func beginMove(s *engine.Session) { *s.Internals().Move = new(engine.PendingMove) }
+func beginMove(s *engine.Session) { allocate(s.Internals().Move) }
 
 // redeliverGroups gives the messages of a session's groups to other members, as a disconnect does.
 func redeliverGroups(s *engine.Session) { s.Internals().RedeliverGroups() }

@@ -38,8 +38,9 @@ func applyLoaded(in *engine.FailoverSession, stored *fsm.Session) {
 	in.Stored = stored
 }
 
-// nothingRecent is a time at which no entry is recent, for sessions that get no rerouted messages.
-const nothingRecent = math.MaxInt64
+// nothingReroutable is a time at which no entry is reroutable, for sessions that get no rerouted
+// messages.
+const nothingReroutable = math.MaxInt64
 
 // loaders is the number of sessions that are read at the same time.
 const loaders = 32
@@ -48,9 +49,9 @@ const loaders = 32
 // that are not in the store, because their first CONNECT was never answered, and those that this
 // node already has.
 func (p sharedPlacement) loadFailover(f *failover) {
-	n, began, recentAt := p.n, time.Now(), p.n.b.Nano()
+	n, began, reroutableAt := p.n, time.Now(), p.n.b.Nano()
 	if f.coldStart {
-		recentAt = nothingRecent
+		reroutableAt = nothingReroutable
 	}
 	// These are for markUnreadable, since loadOne replaces Stored.
 	replicated := make([]*fsm.Session, len(f.sessions))
@@ -69,7 +70,7 @@ func (p sharedPlacement) loadFailover(f *failover) {
 	for range min(loaders, len(f.sessions)) {
 		wg.Go(func() {
 			for i := range next {
-				loaded[i] = n.loadOne(&f.sessions[i], recentAt, failed)
+				loaded[i] = n.loadOne(&f.sessions[i], reroutableAt, failed)
 			}
 		})
 	}
@@ -90,13 +91,14 @@ func (p sharedPlacement) loadFailover(f *failover) {
 // loadWithIdleTimeout reads one session. It gives up when the store has not sent anything for
 // FailureTimeout. A session with many messages may take longer over a slow link. Nobody should wait
 // for that, so it calls late after each record.
-func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, recentAt int64, late func(),
+func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, reroutableAt int64,
+	late func(),
 ) (found bool, err error) {
 	ctx, cancel := context.WithCancel(n.Context())
 	defer cancel()
 	silent := time.AfterFunc(kv.FailureTimeout, cancel)
 	defer silent.Stop()
-	return n.loadStored(ctx, in, recentAt, func() {
+	return n.loadStored(ctx, in, reroutableAt, func() {
 		silent.Reset(kv.FailureTimeout)
 		late()
 	})
@@ -104,7 +106,7 @@ func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, recentAt i
 
 // loadOne reads one session. It repeats this until the store answers, or the session no longer
 // belongs to this node. It calls failed after each attempt that fails.
-func (n *clusterNode) loadOne(in *engine.FailoverSession, recentAt int64, failed func()) bool {
+func (n *clusterNode) loadOne(in *engine.FailoverSession, reroutableAt int64, failed func()) bool {
 	if s := n.b.Sessions().Get(in.ClientID); s != nil && n.IsCurrent(s) {
 		return false
 	}
@@ -113,7 +115,7 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, recentAt int64, failed
 			engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
 			return false
 		}
-		found, err := n.loadWithIdleTimeout(in, recentAt, failed)
+		found, err := n.loadWithIdleTimeout(in, reroutableAt, failed)
 		switch {
 		case errors.Is(err, errTakenOver) && time.Since(began) > staleTimeout:
 			// Usually the replicated log says much earlier that this node was evicted. Until then,
@@ -164,9 +166,9 @@ var errTakenOver = errors.New("shoal: another node already has this session of t
 
 // loadStored reads a session into in. Before that, it raises the Fence of the session's Space, so
 // that no previous owner can change it any more. Of a backlog it reads only the entries that were
-// recent at a time. It calls progress after each record.
-func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession, recentAt int64,
-	progress func(),
+// reroutable at a time. It calls progress after each record.
+func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession,
+	reroutableAt int64, progress func(),
 ) (found bool, err error) {
 	stale, err := n.SharedWriter().Store().CommitFenced(ctx, nil,
 		map[string]kv.Fence{engine.SessionSpace(in.ClientID): engine.FenceOf(&in.Placement)})
@@ -176,7 +178,7 @@ func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession
 	if len(stale) > 0 {
 		return false, errTakenOver
 	}
-	l, err := n.LoadShared(ctx, in.ClientID, recentAt, func(key []byte, damage error) {
+	l, err := n.LoadShared(ctx, in.ClientID, reroutableAt, func(key []byte, damage error) {
 		progress()
 		if damage != nil {
 			// An error would block all further failovers on this node.

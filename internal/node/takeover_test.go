@@ -138,7 +138,8 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 		asked(kind, old)
 		switch kind {
 		case membership.CallOffer:
-			*old.Internals().Offered, *old.Internals().Duplicates() = new(engine.TransferOffer), nil
+			allocate(old.Internals().Offered)
+			*old.Internals().Duplicates() = nil
 			return codec.AppendUint(codec.AppendUint(membership.NewAnswer(engine.AnswerSession), 60), 0), nil
 		case membership.CallFetch:
 			if first {

@@ -89,7 +89,7 @@ func (b *Broker) checkDeleted(ctx context.Context, owner *Principal, realm *Real
 func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creator) error {
 	release, err := b.sessions.Claim(id, ctx.Done())
 	if err != nil {
-		return ErrStillEnding
+		return errStillEnding
 	}
 	defer release()
 	old, cl := b.sessions.Get(id), b.cluster
@@ -118,7 +118,7 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 	})
 	defer cancel()
 	if <-ending.Done(); ctx.Err() != nil {
-		return ErrStillEnding
+		return errStillEnding
 	}
 	return nil
 }

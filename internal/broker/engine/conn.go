@@ -226,7 +226,7 @@ var errPanic = errors.New("shoal: panic while serving the client")
 // open does the handshakes of TLS and of MQTT.
 func (c *Conn) open() *connEnd {
 	if why := c.closing.Load(); why != nil {
-		return &connEnd{code: why.code, err: ErrConnClosed}
+		return &connEnd{code: why.code, err: errConnClosed}
 	}
 	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
 		ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))

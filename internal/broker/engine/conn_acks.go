@@ -14,15 +14,15 @@ type AckSlot struct {
 	ID      uint16
 	Type    packets.Type
 	code    packets.ReasonCode
-	Pending *AckResult // nil if it is ready
+	Pending *ackResult // nil if it is ready
 	reason  string     // Reason String of a refusal
 	began   int64      // when the PUBLISH arrived, if it is timed
 }
 
-// AckResult is the result of a message that is not accepted yet. It outlives the connection:
+// ackResult is the result of a message that is not accepted yet. It outlives the connection:
 // if the client sends a QoS 2 message again on its next connection, it gets the answer to the
 // first one. Its fields are guarded by the session's lock.
-type AckResult struct {
+type ackResult struct {
 	done bool
 	code packets.ReasonCode
 	// silent: the client gets no answer. Its connection is closed, and it sends the message
@@ -212,7 +212,7 @@ func (s *Session) recordResult(slot AckSlot, code packets.ReasonCode) {
 
 // recordQoS2Result records the result of a QoS 2 message. If the message could not be stored,
 // subscribers may already have got it, so the client gets no answer. The caller holds s.mu.
-func (s *Session) recordQoS2Result(p *AckResult, slot AckSlot, code packets.ReasonCode) {
+func (s *Session) recordQoS2Result(p *ackResult, slot AckSlot, code packets.ReasonCode) {
 	if token, _ := s.queue.Pending(slot.ID); token != any(p) {
 		return // the client has sent the message again or has released it
 	}
@@ -230,7 +230,7 @@ func (s *Session) recordQoS2Result(p *AckResult, slot AckSlot, code packets.Reas
 // repeatPubRec answers a QoS 2 PUBLISH that the client sends again. The caller holds s.mu.
 func (c *Conn) repeatPubRec(id uint16, token any) {
 	slot := AckSlot{ID: id, Type: packets.TypePubRec}
-	if p, ok := token.(*AckResult); ok {
+	if p, ok := token.(*ackResult); ok {
 		c.mu.Lock()
 		queued := c.acks.has(p)
 		c.mu.Unlock()
@@ -300,7 +300,7 @@ type publishAck struct {
 	wait    ack.Pending
 	s       *Session
 	slot    AckSlot
-	pending AckResult
+	pending ackResult
 }
 
 func (p *publishAck) Complete(code packets.ReasonCode) { p.s.resolve(p.slot, code) }
@@ -372,11 +372,11 @@ func (q *ackQueue) push(slot AckSlot) { q.slots = append(q.slots, slot) }
 func (q *ackQueue) waiting() []AckSlot { return q.slots[q.gone:] }
 
 // has reports whether an acknowledgement waits for this answer.
-func (q *ackQueue) has(p *AckResult) bool { return q.through(p) > 0 }
+func (q *ackQueue) has(p *ackResult) bool { return q.through(p) > 0 }
 
 // through returns how many acknowledgements wait up to the last one with this answer, 0 if there is
 // none.
-func (q *ackQueue) through(p *AckResult) int {
+func (q *ackQueue) through(p *ackResult) int {
 	for i, slot := range slices.Backward(q.waiting()) {
 		if slot.Pending == p {
 			return i + 1

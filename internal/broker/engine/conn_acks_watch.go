@@ -19,9 +19,9 @@ const (
 // watchAcks logs what a PUBLISH waits for if it gets no answer for long. It writes at most one line
 // for each look.
 func (b *Broker) watchAcks() {
-	var checks map[*AckResult]int
+	var checks map[*ackResult]int
 	for syncx.Sleep(b.life, ackCheckInterval) {
-		now := make(map[*AckResult]int)
+		now := make(map[*ackResult]int)
 		var slow []*Conn
 		for _, c := range b.allConns() {
 			if p := c.oldestPendingAck(); p != nil {
@@ -41,7 +41,7 @@ func (b *Broker) watchAcks() {
 }
 
 // oldestPendingAck returns the result that the next acknowledgement waits for, or nil.
-func (c *Conn) oldestPendingAck() *AckResult {
+func (c *Conn) oldestPendingAck() *ackResult {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if waiting := c.acks.waiting(); len(waiting) > 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// ErrConnClosed means that the connection has ended, or no longer has its session.
-var ErrConnClosed = errors.New("shoal: connection ended")
+// errConnClosed means that the connection has ended, or no longer has its session.
+var errConnClosed = errors.New("shoal: connection ended")
 
 // closeReason says why a connection is being closed.
 type closeReason struct {

@@ -71,7 +71,7 @@ func (c *Conn) handlePing(batch *Batch) *connEnd {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c { // the client has connected again
-		return &connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}
+		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
 	}
 	c.s.sendQueuedNow(batch.nano) // PINGRESP follows the messages that have already arrived
 	c.mu.Lock()
@@ -191,7 +191,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	// After PUBCOMP, the client may use the identifier for another message. So the journal must
 	// have released it before, also if it was released by an earlier PUBREL. DurabilityMemory makes
 	// no difference: otherwise a message from after a crash could be mistaken for an earlier one.
-	slot.Pending = new(AckResult)
+	slot.Pending = new(ackResult)
 	c.queueAck(slot)
 	a := ack.NewPending(nil)
 	c.b.journal.AwaitDespiteFailure(a, max(c.durability, ack.DurabilityQuorum))

@@ -347,7 +347,7 @@ func (c *Conn) discard() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.writeErr == nil {
-		c.writeErr = ErrConnClosed
+		c.writeErr = errConnClosed
 	}
 	if !c.writing {
 		c.out.Reset()

@@ -339,8 +339,8 @@ var ErrSuperseded = &errs.Error{
 	Reason:     "the client has connected to another node meanwhile",
 }
 
-// ErrStillEnding refuses a CONNECT while the end of the client's last session is not complete.
-var ErrStillEnding = &errs.Error{
+// errStillEnding refuses a CONNECT while the end of the client's last session is not complete.
+var errStillEnding = &errs.Error{
 	ReasonCode: packets.ServerUnavailable,
 	Reason:     "the last session of the client is still ending; connect again later",
 }

@@ -235,7 +235,7 @@ func (b *Broker) routeRedelivery(batch *Batch, group string,
 // prepareRedelivery makes an entry the routed message of the batch. For origin, see RedeliverOne.
 func (b *Broker) prepareRedelivery(batch *Batch, e *core.Entry, origin *core.Origin) {
 	r := &batch.routed
-	p := PublishOfShared(e.Msg)
+	p := publishOfShared(e.Msg)
 	r.beginAgain(&p, e.Msg, batch.nano)
 	if r.origin = origin; origin == nil {
 		// All nodes know that the group has had the message, or its exchange is over. Where the

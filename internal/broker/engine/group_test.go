@@ -55,7 +55,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 		broken error
 	}{
 		"too large":            {size: 20},
-		"connection is broken": {broken: ErrConnClosed},
+		"connection is broken": {broken: errConnClosed},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := New(Config{})
@@ -75,7 +75,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 // gets the message. The third one gets it.
 func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
 	b := New(Config{Strategies: map[string]SharedStrategy{"": SharedRoundRobin}})
-	connectedMember(t, b, "first", 0, 0).conn.writeErr = ErrConnClosed
+	connectedMember(t, b, "first", 0, 0).conn.writeErr = errConnClosed
 	second, third := connectedMember(t, b, "second", 1, 0), connectedMember(t, b, "third", 1, 0)
 	second.conn = nil
 	second.Queue().Detach()

@@ -261,7 +261,7 @@ func (w *Will) describe(payloads bool) (*view.MessageInfo, time.Duration) {
 		return nil, 0
 	}
 	m := &w.message
-	return new(DescribeMessage(&core.Message{
+	return new(describeMessage(&core.Message{
 		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
 		Publisher: w.client.ClientID, Properties: core.ForwardedProperties(&m.Properties),
 	}, payloads)), w.delay
@@ -270,8 +270,8 @@ func (w *Will) describe(payloads bool) (*view.MessageInfo, time.Duration) {
 // maxDescribedPayload is the most bytes of a payload in a description.
 const maxDescribedPayload = 64 << 10
 
-// DescribeMessage describes a message, except for its age.
-func DescribeMessage(m *core.Message, payloads bool) view.MessageInfo {
+// describeMessage describes a message, except for its age.
+func describeMessage(m *core.Message, payloads bool) view.MessageInfo {
 	info := view.MessageInfo{
 		TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
 		Size: len(m.Payload), ExpiresAt: timeOf(m.Expires),
@@ -287,7 +287,7 @@ func DescribeMessage(m *core.Message, payloads bool) view.MessageInfo {
 
 // DescribeRetained describes a retained message.
 func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageInfo {
-	info := DescribeMessage(m, payloads)
+	info := describeMessage(m, payloads)
 	// A message that was restored, from a store or from the log, has no time of its own.
 	at, since := int64(m.Retained), b.began.UnixNano()
 	if b.cluster != nil {
@@ -300,7 +300,7 @@ func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageIn
 // describeEntry is called with s.mu held.
 func (s *Session) describeEntry(e *core.Entry, payloads bool) view.QueuedMessage {
 	m := view.QueuedMessage{
-		MessageInfo: DescribeMessage(e.Msg, payloads), InFlight: e.State != core.Queued,
+		MessageInfo: describeMessage(e.Msg, payloads), InFlight: e.State != core.Queued,
 		PacketID: e.PacketID, Group: e.Share,
 	}
 	m.QoS, m.Retain = e.QoS, e.Retain

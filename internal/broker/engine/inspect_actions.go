@@ -260,7 +260,7 @@ func (s *Session) Subscribe(ctx context.Context, p *packets.Subscription) error 
 		return err
 	}
 	isNew, err := s.subscribeRestricted(sub, restriction)
-	if errors.Is(err, ErrConnClosed) {
+	if errors.Is(err, errConnClosed) {
 		return ErrSessionBusy
 	} else if err != nil {
 		return err

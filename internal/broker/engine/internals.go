@@ -41,7 +41,7 @@ type SessionInternals struct {
 	DisconnectedAt          *time.Time
 	Subs                    *sorted.Set[*Subscription]
 	Timer                   func() *time.Timer
-	Offered                 **TransferOffer
+	Offered                 **transferOffer
 	Duplicates              func() *[]MsgID
 	PhaseData               func() *PhaseData
 	Changes                 *any
@@ -50,7 +50,7 @@ type SessionInternals struct {
 	Watermarks              func() *map[Stream]uint64
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
-	Move                    **PendingMove
+	Move                    **pendingMove
 	Limits                  *activeLimits
 	SendQueued              func(now int64)
 	Send                    func(c *Conn, now int64)
@@ -448,13 +448,13 @@ func (j *journal) Internals() JournalInternals {
 	}
 }
 
-// PendingMoveInternals are the private parts of a PendingMove.
+// PendingMoveInternals are the private parts of a pendingMove.
 type PendingMoveInternals struct {
 	Waits []*ack.Pending
 }
 
 // Internals is for tests only.
-func (m *PendingMove) Internals() PendingMoveInternals {
+func (m *pendingMove) Internals() PendingMoveInternals {
 	return PendingMoveInternals{
 		Waits: m.waits,
 	}

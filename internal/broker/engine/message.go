@@ -44,8 +44,8 @@ func publishOf(m *Message) packets.Publish {
 	return p
 }
 
-// PublishOfShared returns the PUBLISH packet for m.
-func PublishOfShared(m *core.Message) packets.Publish {
+// publishOfShared returns the PUBLISH packet for m.
+func publishOfShared(m *core.Message) packets.Publish {
 	p := packets.Publish{TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain}
 	if m.Properties != nil {
 		p.Properties = *m.Properties

@@ -238,7 +238,7 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c {
-		return &connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}
+		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
 	}
 	if p.QoS == 2 {
 		c.s.queue.Release(p.PacketID)
@@ -338,7 +338,7 @@ func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) *connEnd {
 	a := batch.routed.wait
 	switch {
 	case batch.routed.reserves:
-		p := new(AckResult)
+		p := new(ackResult)
 		slot.Pending = p
 		c.s.mu.Lock()
 		c.s.queue.ReserveID(slot.ID, p) // until all recipients have the message or have refused it

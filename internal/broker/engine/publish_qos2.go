@@ -43,7 +43,7 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 	defer s.mu.Unlock()
 	if !s.serves(c) {
 		return exchange{over: true, end: &connEnd{
-			code: packets.SessionTakenOver, err: ErrConnClosed,
+			code: packets.SessionTakenOver, err: errConnClosed,
 		}}
 	}
 	if p.QoS == 2 {
@@ -149,7 +149,7 @@ func (s *Session) closeWithoutAck(slot AckSlot) {
 // identifier stays in use, so the exchange continues. When the client sends the message again, it
 // is answered as soon as the store has the identifier.
 func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
-	p, again, later := slot.Pending, new(AckResult), slot
+	p, again, later := slot.Pending, new(ackResult), slot
 	later.Pending = again
 	s.mu.Lock()
 	token, _ := s.queue.Pending(slot.ID)

@@ -106,7 +106,7 @@ func (c *Conn) checkFence() *connEnd {
 	case closeUntilAcked:
 		return c.protocolEnd(errEarlierRefused)
 	default:
-		end := &connEnd{code: packets.ReasonCode(code), err: ErrConnClosed}
+		end := &connEnd{code: packets.ReasonCode(code), err: errConnClosed}
 		if end.code != packets.SessionTakenOver { // the takeover sends its own DISCONNECT
 			end.reason, end.notify = reasonInDoubt, true
 		}
@@ -141,7 +141,7 @@ func (c *Conn) passFence(batch *Batch) *connEnd {
 		case <-c.woken(): // kick wakes it as well
 		case <-timer.C:
 			return &connEnd{
-				code: packets.ServerBusy, err: ErrConnClosed, notify: true, reason: reasonInDoubt,
+				code: packets.ServerBusy, err: errConnClosed, notify: true, reason: reasonInDoubt,
 			}
 		}
 	}

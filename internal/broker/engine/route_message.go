@@ -330,7 +330,7 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 // BeginWaiting prepares batch.r for a message that has waited on this node, or was relayed to it.
 // id is its publish sequence. For possiblyDelivered, see Routed.
 func (batch *Batch) BeginWaiting(m *core.Message, id sequence.ID, possiblyDelivered bool) {
-	p := PublishOfShared(m)
+	p := publishOfShared(m)
 	batch.routed.beginAgain(&p, m, batch.nano)
 	batch.routed.origin, batch.routed.sequence = m.Origin, id
 	batch.routed.possiblyDelivered = possiblyDelivered

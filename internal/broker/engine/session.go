@@ -59,7 +59,7 @@ type Session struct {
 	will           *Will
 	timer          *time.Timer
 
-	offered    *TransferOffer // nil if no other node has asked for the session
+	offered    *transferOffer // nil if no other node has asked for the session
 	oldConn    *Conn          // the previous connection, until it has stopped
 	lastConn   *connFacts     // nil until a connection to this node has ended
 	paging     *paging        // nil until the queue is paged
@@ -80,7 +80,7 @@ type Session struct {
 	// fence guards this node's writes of the session to a store that all nodes share. move is the
 	// move that brings the session here. See store_shared.go.
 	fence   kv.Fence
-	move    *PendingMove
+	move    *pendingMove
 	replays *replays // retained messages that are still to be sent; nil if there are none
 	charge  charge
 	limits  *activeLimits // for the client that connected last

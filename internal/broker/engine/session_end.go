@@ -161,7 +161,7 @@ func (s *Session) AwaitCleared(ctx context.Context) error {
 	case <-s.cleared:
 		return nil
 	case <-ctx.Done():
-		return ErrStillEnding
+		return errStillEnding
 	}
 }
 

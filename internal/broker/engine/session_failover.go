@@ -94,8 +94,8 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 		s.resumePaged(in.Paged)
 	}
 	s.queue.Entries(s.expectCopy)
-	if in.Recent != nil {
-		for e := range in.Recent {
+	if in.Reroutable != nil {
+		for e := range in.Reroutable {
 			s.expectCopy(e)
 			s.markSeen(e)
 			s.raiseWatermark(e)

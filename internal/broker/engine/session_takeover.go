@@ -64,9 +64,9 @@ func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 	return subs
 }
 
-// TransferOffer records when another node last fetched the subscriptions of a session. That node
+// transferOffer records when another node last fetched the subscriptions of a session. That node
 // collects new messages as well.
-type TransferOffer struct {
+type transferOffer struct {
 	at              time.Time
 	failedSequences sequence.Mark
 	last            uint64 // the number of the last entry at that time
@@ -79,7 +79,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	if !s.phase.lives() {
 		return nil, ErrSessionBusy
 	}
-	s.offered = &TransferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
+	s.offered = &transferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
 	s.ensureRare().duplicates = nil
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(s.subs.Len()))

@@ -182,7 +182,7 @@ func (ls *localStore) Unreserve(bytes int) { ls.log.Release(bytes) }
 // AcksWhenStored handles a QoS 2 message that the client sends again after it could not be
 // stored: the message is answered when the store works. The caller holds s.mu.
 func (ls *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
-	again := new(AckResult)
+	again := new(ackResult)
 	slot.Pending = again
 	s.queue.SetToken(slot.ID, again)
 	a := ack.NewPending(func(code packets.ReasonCode) {

@@ -261,9 +261,9 @@ type SessionLoader struct {
 	records queueReader
 
 	// These are from a shared store that is paged; see LoadShared.
-	backlog fsm.Backlog
-	paged   *core.Paged
-	recent  []recentEntry
+	backlog    fsm.Backlog
+	paged      *core.Paged
+	reroutable []reroutableEntry
 }
 
 // NewSessionLoader returns a loader for one session.

@@ -96,7 +96,7 @@ func (s *Session) fetchedStored(rest *codec.Reader) {
 func (s *Session) BeginMove() (collected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.move = new(PendingMove)
+	s.move = new(pendingMove)
 	return s.queue.Last() > s.lastTransferred
 }
 
@@ -118,7 +118,8 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	s.epoch, s.servedEpoch, s.fence = epoch, epoch, FenceOf(placed)
 	s.durable = true
 	if paged := s.queue.Paged(); paged != nil {
-		// None of them is recent: what the last owner has not acknowledged is not rerouted here.
+		// None of them is reroutable: what the last owner has not acknowledged is not rerouted
+		// here.
 		s.pagingState().backlog.LastPaged = paged.Through
 	}
 	s.WriteWhole(s.lastTransferred) // both nodes have numbered the later entries
@@ -159,16 +160,16 @@ func FenceOf(placed *fsm.Placement) kv.Fence {
 	return kv.Fence{Epoch: placed.MovedEpoch, Step: placed.FailoverIndex}
 }
 
-// PendingMove is the move of a session to this node, from its arrival until the session is in the
+// pendingMove is the move of a session to this node, from its arrival until the session is in the
 // store.
-type PendingMove struct {
+type pendingMove struct {
 	mu    sync.Mutex
 	waits []*ack.Pending
 	over  bool
 }
 
 // await makes a message wait until the session is stored. The caller holds the session's lock.
-func (m *PendingMove) await(r *Routed) {
+func (m *pendingMove) await(r *Routed) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.over {
@@ -179,7 +180,7 @@ func (m *PendingMove) await(r *Routed) {
 }
 
 // end ends the move and returns the acknowledgements that have waited.
-func (m *PendingMove) end() []*ack.Pending {
+func (m *pendingMove) end() []*ack.Pending {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	waits := m.waits

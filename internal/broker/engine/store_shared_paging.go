@@ -162,20 +162,21 @@ func (s *Session) WriteBacklog() {
 var errSkip = errors.New("the next records are left out")
 
 // LoadShared reads a session from the shared store, and leaves its backlog there. It calls each
-// after every record, with an error if that is damaged. For recentAt, see fsm.Backlog.RecentAfter.
-func (cl *Cluster) LoadShared(ctx context.Context, id string, recentAt int64,
+// after every record, with an error if that is damaged. For reroutableAt, see
+// fsm.Backlog.ReroutableAfter.
+func (cl *Cluster) LoadShared(ctx context.Context, id string, reroutableAt int64,
 	each func(key []byte, damage error),
 ) (*SessionLoader, error) {
 	l, whole := NewSessionLoader(), cl.b.pager == nil || cl.b.RestoresWhole()
 	var from []byte
 	read := func(key, value []byte) error {
 		if p := l.paged; p != nil && !whole {
-			old := min(p.Through, l.backlog.RecentAfter(recentAt))
+			old := min(p.Through, l.backlog.ReroutableAfter(reroutableAt))
 			if from = spool.Skip(key, p.From, old); from != nil {
 				return errSkip
 			}
 			if spool.Skip(key, p.From, p.Through) != nil {
-				each(key, l.addRecent(value))
+				each(key, l.addReroutable(value))
 				return nil
 			}
 		}
@@ -192,39 +193,39 @@ func (cl *Cluster) LoadShared(ctx context.Context, id string, recentAt int64,
 	return l, err
 }
 
-// recentEntry is what a successor must know of an entry to recognise its message.
-type recentEntry struct {
+// reroutableEntry is what a successor must know of an entry to recognise its message.
+type reroutableEntry struct {
 	id  MsgID
 	seq uint64
-	*recentKind
+	*reroutableKind
 }
 
-// recentKind is the part that consecutive entries usually have in common.
-type recentKind struct {
+// reroutableKind is the part that consecutive entries usually have in common.
+type reroutableKind struct {
 	publisher, share string
 	retain           bool
 }
 
-func (l *SessionLoader) addRecent(value []byte) error {
+func (l *SessionLoader) addReroutable(value []byte) error {
 	e, _, err := spool.ReadEntry(value)
 	if err != nil {
 		return err
 	}
-	kind := &recentKind{e.Msg.Publisher, e.Share, e.Retain}
-	if n := len(l.recent); n > 0 && *l.recent[n-1].recentKind == *kind {
-		kind = l.recent[n-1].recentKind
+	kind := &reroutableKind{e.Msg.Publisher, e.Share, e.Retain}
+	if n := len(l.reroutable); n > 0 && *l.reroutable[n-1].reroutableKind == *kind {
+		kind = l.reroutable[n-1].reroutableKind
 	}
-	l.recent = append(l.recent, recentEntry{e.Msg.ID, e.Seq, kind})
+	l.reroutable = append(l.reroutable, reroutableEntry{e.Msg.ID, e.Seq, kind})
 	return nil
 }
 
 // GiveBacklog tells a session that is being restored about the entries that stay in the store.
 func (l *SessionLoader) GiveBacklog(in *FailoverSession) {
 	in.Paged, in.Backlog = l.paged, l.backlog
-	recent := l.recent
-	in.Recent = func(yield func(*core.Entry) bool) {
+	reroutable := l.reroutable
+	in.Reroutable = func(yield func(*core.Entry) bool) {
 		e := core.Entry{Msg: new(core.Message)}
-		for _, r := range recent {
+		for _, r := range reroutable {
 			e.Msg.ID, e.Msg.Publisher = r.id, r.publisher
 			if e.Seq, e.Share, e.Retain = r.seq, r.share, r.retain; !yield(&e) {
 				return

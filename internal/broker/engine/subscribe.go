@@ -94,7 +94,7 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	}
 	lastNumber := c.b.retainedSoFar((*waitContext)(c), all)
 	if c.s.isDetached(c) {
-		return &connEnd{code: packets.SessionTakenOver, err: ErrConnClosed}
+		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
 	}
 	c.subscribing = nil
 	for i := range pending {

@@ -121,7 +121,7 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
-		return false, ErrConnClosed
+		return false, errConnClosed
 	}
 	old := s.subs.Get(sub.filter)
 	// What the client has subscribed to before stays, even if the limit is lower now.

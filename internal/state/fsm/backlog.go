@@ -289,7 +289,7 @@ func (s *State) Refers(run Run) bool {
 }
 
 // ReadBacklog completes a FailoverSession of a node for which the Spool has entries. It sets Paged
-// and Recent, or reads all entries if whole is set or they cannot stay there.
+// and Reroutable, or reads all entries if whole is set or they cannot stay there.
 func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error {
 	sess := *in.Stored
 	sp := sess.spooled.clone()
@@ -302,7 +302,7 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 	s.mu.RLock()
 	sp.advance(s.backlog.period)
 	s.mu.RUnlock()
-	recent := min(sp.newest[0], sp.newest[1])
+	reroutable := min(sp.newest[0], sp.newest[1])
 	whole = whole || sp.lockable > 0 && !in.PagesLockable
 	for i := first; i < len(sess.Entries); i++ {
 		e := &sess.Entries[i]
@@ -310,7 +310,7 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 			i < end && e.IsLockable() && !in.PagesLockable
 		if i < end && e.State != session.Done {
 			sp.sums.Add(e, e.Msg.Cost())
-			recent = min(recent, e.Seq)
+			reroutable = min(reroutable, e.Seq)
 		}
 	}
 	entries, err := slices.Clone(sess.Entries[:first]), error(nil)
@@ -321,9 +321,9 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 		})
 	} else {
 		sp.sums.From, sp.sums.Through, in.Paged = span.From, span.Through, &sp.sums
-		in.Recent = func(yield func(*session.Entry) bool) {
+		in.Reroutable = func(yield func(*session.Entry) bool) {
 			// After an error this node will not serve the session: it is evicted or faulty.
-			_ = s.EachEntry(node, in.ClientID, Range{max(recent, span.From), span.Through},
+			_ = s.EachEntry(node, in.ClientID, Range{max(reroutable, span.From), span.Through},
 				func(e session.Entry) bool { return yield(&e) })
 		}
 	}

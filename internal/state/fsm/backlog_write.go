@@ -230,7 +230,7 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 const none = math.MaxUint64
 
 // NextPeriod begins a new period of time. The entries that were written in this period and the one
-// before are those of FailoverSession.Recent.
+// before are those of FailoverSession.Reroutable.
 func (s *State) NextPeriod() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -40,11 +40,11 @@ type FailoverSession struct {
 	// Served is the epoch of the last claim with which the failed node served the client, 0 if the
 	// client had disconnected since.
 	Served uint64
-	// Paged describes the entries that stay in the store, and are not among Stored.Entries. Recent
-	// has those of them whose messages may still be on their way to the failed node. Both may be
-	// nil.
-	Paged  *session.Paged
-	Recent iter.Seq[*session.Entry]
+	// Paged describes the entries that stay in the store, and are not among Stored.Entries.
+	// Reroutable has those of them whose messages may still be on their way to the failed node.
+	// Both may be nil.
+	Paged      *session.Paged
+	Reroutable iter.Seq[*session.Entry]
 	// PagesLockable lets ReadBacklog leave lockable entries in the Spool.
 	PagesLockable bool
 

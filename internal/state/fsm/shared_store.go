@@ -138,7 +138,7 @@ type Backlog struct {
 	Since        int64
 }
 
-// backlogPeriod is how long a message counts as recent at least, after it has left memory: its
+// backlogPeriod is how long a message counts as reroutable at least, after it has left memory: its
 // sender may not have got the acknowledgement, and would reroute it if the owner failed.
 const backlogPeriod = int64(30 * time.Second)
 
@@ -148,13 +148,13 @@ func (b *Backlog) Settle(through uint64, now int64) {
 		return
 	}
 	if now-b.Since >= backlogPeriod {
-		b.Older, b.Newer, b.Since = b.RecentAfter(now), b.LastPaged, now
+		b.Older, b.Newer, b.Since = b.ReroutableAfter(now), b.LastPaged, now
 	}
 	b.LastPaged = through
 }
 
-// RecentAfter returns the number up to which no entry is recent.
-func (b *Backlog) RecentAfter(now int64) uint64 {
+// ReroutableAfter returns the number up to which no entry is reroutable.
+func (b *Backlog) ReroutableAfter(now int64) uint64 {
 	switch age := now - b.Since; {
 	case age >= 2*backlogPeriod:
 		return b.LastPaged

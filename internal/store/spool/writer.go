@@ -25,7 +25,7 @@ const (
 	commitBytes = 4 << 20
 	// relieveBytes is how much may wait before the replicated log waits for the disk.
 	relieveBytes = 16 << 20
-	// Period is how long, at least, a written entry counts as recent; see fsm.State.NextPeriod.
+	// Period is how long, at least, a written entry counts as reroutable; see fsm.State.NextPeriod.
 	Period = 30 * time.Second
 	tick   = time.Second
 )
@@ -162,7 +162,8 @@ func (w *Writer) Run() {
 
 // passTime is called for each tick in which the node has served.
 func (w *Writer) passTime(served time.Duration) {
-	if served == tick { // any entry of the snapshot from which the node has started may be recent
+	// Any entry of the snapshot from which the node has started may be reroutable.
+	if served == tick {
 		needed, _ := w.cfg.State.SpooledBytes()
 		w.countWritten(needed)
 	}
@@ -177,7 +178,7 @@ func (w *Writer) passTime(served time.Duration) {
 func (w *Writer) countWritten(bytes int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.start.recent[0] += bytes
+	w.start.reroutable[0] += bytes
 }
 
 // round writes the entries that wait, if there are enough. The caller has the turn.

@@ -359,7 +359,7 @@ func TestOldSnapshotIsNoDamage(t *testing.T) {
 }
 
 // The next start must not read a backlog that has arrived long before.
-func TestSnapshotFollowsWhenABacklogIsNoLongerRecent(t *testing.T) {
+func TestSnapshotFollowsWhenABacklogIsNoLongerReroutable(t *testing.T) {
 	x := newTwins(t, 1)
 	m := x.newMessage()
 	m.Payload = make([]byte, 2*DefaultRoundBytes)
