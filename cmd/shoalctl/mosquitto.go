@@ -216,7 +216,7 @@ func (m *move) writeBackup(ctx context.Context, c *ctl) error {
 	err = db.WriteBackup(f, mosquittodb.Options{
 		Now: time.Now(), Owned: r.OneSource, Bridges: r.Bridges, SessionExpiry: r.SessionExpiry,
 	})
-	if err = errors.Join(err, f.Sync()); err != nil {
+	if err := errors.Join(err, f.Sync()); err != nil {
 		return err
 	}
 	saved, err := c.check(ctx, io.NewSectionReader(f, 0, 1<<62), "Checking")

@@ -11,9 +11,9 @@ import (
 
 // Certificates is the Handshaker for certificates that an authority has signed.
 type Certificates struct {
-	client, server  *tls.Config
-	log             *slog.Logger
-	dialed, arrived warnLimiter
+	client, server   *tls.Config
+	log              *slog.Logger
+	dialled, arrived warnLimiter
 }
 
 // NewCertificates returns a Certificates. A caller must show a certificate for the name of the
@@ -43,7 +43,7 @@ func (c *Certificates) Client(ctx context.Context, raw net.Conn) (net.Conn, erro
 	conn := tls.Client(raw, c.client)
 	err := conn.HandshakeContext(ctx)
 	if err != nil {
-		c.log.Log(ctx, c.dialed.level(),
+		c.log.Log(ctx, c.dialled.level(),
 			"a node that does not show a valid certificate is not talked to",
 			"address", raw.RemoteAddr().String(), "error", err)
 	}

@@ -72,7 +72,8 @@ func (c *converter) convertListeners() {
 
 // address returns the URL of a listener, and its port.
 func (c *converter) address(s *section, secure, isLocal bool) (address string, port int) {
-	l, words := s.head, []string{"1883", ""}
+	var words []string
+	l := s.head
 	if l != nil {
 		words = append(l.words(), "", "")
 	} else {

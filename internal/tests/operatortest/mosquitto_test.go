@@ -58,8 +58,8 @@ func TestConfigurationsOfMosquitto(t *testing.T) {
 	longtest.Only(t, "it starts two programs for each configuration")
 	t.Parallel()
 	root := t.TempDir()
-	mosquittoFiles(t, filepath.Join(root, "etc/mosquitto"))
-	mosquittoFiles(t, filepath.Join(root, "mosquitto/config"))
+	mosquittoFiles(t, root+"/etc/mosquitto")
+	mosquittoFiles(t, root+"/mosquitto/config")
 	paths, err := filepath.Glob("testdata/mosquitto/*.conf")
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(paths), 15)
@@ -154,10 +154,10 @@ func replaceMosquitto(t *testing.T, more []string) {
 	files, dir := t.TempDir(), t.TempDir()
 	mosquittoFiles(t, files)
 	hub := testservers.Mosquitto(t)
-	center := device{hub.Addr(), "center", ""}
-	c := center.connect(t, false)
+	centre := device{hub.Addr(), "centre", ""}
+	c := centre.connect(t, false)
 	c.Subscribe(1, "site/plant/#")
-	require.NoError(t, os.WriteFile(filepath.Join(files, "conf.d/hub.conf"), []byte("connection hub\n"+
+	require.NoError(t, os.WriteFile(files+"/conf.d/hub.conf", []byte("connection hub\n"+
 		"address "+hub.Addr()+"\ntopic down/# in 1\ntopic plant/# out 1 \"\" site/\n"), 0o600))
 	old := testservers.Mosquitto(t, "allow_anonymous false", "password_file "+files+"/passwd",
 		"acl_file "+files+"/acl", "include_dir "+files+"/conf.d")
@@ -174,7 +174,7 @@ func replaceMosquitto(t *testing.T, more []string) {
 	ann.Publish(1, "private", "not for ben")
 	old.Stop()
 	hub.Start()
-	c = center.connect(t, true)
+	c = centre.connect(t, true)
 	c.Publish(1, "down/1", "during the move")
 
 	args := append(convert(t, old, dir), more...)
