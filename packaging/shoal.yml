@@ -3,8 +3,7 @@
 #   sudo -u shoal shoal -conf /etc/shoal/shoal.yml -check    finds mistakes
 #   sudo systemctl reload shoal                              applies changes, and logs which
 #
-# /usr/share/doc/shoal/docs/configuration.md describes every key. A relative path is one in the
-# directory of this file.
+# /usr/share/doc/shoal/docs/configuration.md describes every key.
 
 # Sessions, queued and retained messages, and the token that shoalctl uses.
 data-dir: /var/lib/shoal
@@ -16,16 +15,21 @@ listeners:
 
 #  - address: tls://:8883
 #    sources: [passwords]
-#    tls: {server-cert: server.crt, server-key: server.key}
+#    tls:
+#      server-cert: /etc/shoal/server.crt
+#      server-key: /etc/shoal/server.key
 
 #  - address: tls://:8884
 #    sources: [certificates]
-#    tls: {server-cert: server.crt, server-key: server.key, ca-cert: ca.crt}
+#    tls:
+#      server-cert: /etc/shoal/server.crt
+#      server-key: /etc/shoal/server.key
+#      ca-cert: /etc/shoal/ca.crt
 
 #sources:
 #  passwords:
 #    type: file
-#    path: users.yml
+#    path: /etc/shoal/users.yml
 #  certificates:
 #    type: certificate
 #    rules:
@@ -39,6 +43,6 @@ mqtt:
 #cluster:
 #  node-name: node1
 #  bind-addr: 10.0.0.1
-#  members: [10.0.0.1, 10.0.0.2, 10.0.0.3]
+#  members: ['10.0.0.1:7946', '10.0.0.2:7946', '10.0.0.3:7946']
 #  raft-expect: 3
-#  secret-file: cluster.secret
+#  secret-file: /etc/shoal/cluster.secret

@@ -84,14 +84,19 @@ func (l *Loaded) find(path string) (string, error) {
 		tried = append(tried, filepath.Join(dir, path), filepath.Join(dir, "..", path),
 			filepath.Join(dir, filepath.Base(path)))
 	}
+	// A directory that may not be searched, such as root's home after sudo -u, hides no later one.
+	var failure error
 	for _, p := range tried {
 		_, err := os.Stat(p)
 		if err == nil {
 			return p, nil
 		}
-		if !errors.Is(err, os.ErrNotExist) {
-			return "", err
+		if failure == nil && !errors.Is(err, os.ErrNotExist) {
+			failure = err
 		}
+	}
+	if failure != nil {
+		return "", failure
 	}
 	return "", fmt.Errorf("there is no file %s", strings.Join(tried, ", nor "))
 }

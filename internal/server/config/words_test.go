@@ -130,7 +130,8 @@ bridges:
 	}
 }
 
-// The examples in docs/server.md fit the schema, and have no other mistake than missing files.
+// The examples of the manual, and the packaged file with its settings uncommented, fit the schema
+// and have no other mistake than missing files.
 func TestExamplesOfTheManual(t *testing.T) {
 	schema, err := jsonschema.NewCompiler().Compile("schema.json")
 	require.NoError(t, err)
@@ -141,20 +142,37 @@ func TestExamplesOfTheManual(t *testing.T) {
 	}
 	require.Error(t, fits("sources: {s: {type: file, issuer: x}}"))
 	require.Error(t, fits("bridges: {b: {url: x}}"))
-	page, err := os.ReadFile("../../../docs/server.md")
-	require.NoError(t, err)
-	examples := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(page), -1)
-	require.NotEmpty(t, examples)
-	for _, example := range examples {
-		text, dir := example[1], t.TempDir()
+	const secret = "5f0c9a7be31d48a2c6b09e74d1f8a3b5"
+	read := func(path string) string {
+		text, err := os.ReadFile("../../../" + path)
+		require.NoError(t, err)
+		return string(text)
+	}
+	examples := []string{
+		regexp.MustCompile(`(?m)^#(\w|  +(-|[\w-]+:))`).ReplaceAllString(read("packaging/shoal.yml"), "$1"),
+	}
+	for _, page := range []string{"docs/server.md", "docs/install.md"} {
+		blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(page), -1)
+		require.NotEmpty(t, blocks)
+		for _, block := range blocks {
+			if !strings.HasPrefix(block[1], "users:") {
+				examples = append(examples, block[1])
+			}
+		}
+	}
+	for _, text := range examples {
+		dir, program := t.TempDir(), single
+		if strings.Contains(text, "\ncluster:") {
+			program = node
+		}
 		require.NoError(t, fits(text), text)
 		for _, name := range regexp.MustCompile(`/etc/shoal/([\w.]+)`).FindAllStringSubmatch(text, -1) {
-			require.NoError(t, os.WriteFile(filepath.Join(dir, name[1]), []byte("x"), 0o600))
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name[1]), []byte(secret), 0o600))
 		}
 		if !strings.Contains(text, "listeners:") && strings.HasPrefix(text, "sources:") {
 			text += "mqtt: {sources: anonymous}\n"
 		}
-		_, err := config.Load(single, []string{"-conf", file(t, strings.ReplaceAll(text, "/etc/shoal", dir))},
+		_, err := config.Load(program, []string{"-conf", file(t, strings.ReplaceAll(text, "/etc/shoal", dir))},
 			[]string{"PASSWORD=x", "TOKEN=x"}, new(bytes.Buffer))
 		require.NoError(t, err, text)
 	}
