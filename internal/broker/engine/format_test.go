@@ -30,6 +30,8 @@ func TestFormat(t *testing.T) {
 		formatOfSession(t, f)
 		formatOfWill(t, f)
 		formatOfForwarded(t, f)
+		inRealm := Principal{Name: "ann", Realm: &Realm{Name: "staff"}}
+		f.Bytes("name of a principal with a realm", []byte(inRealm.storedName()))
 	})
 }
 
