@@ -56,7 +56,7 @@ func (s *situation) try() shoal.Verdict {
 	happened := shoal.VerdictNotDelivered
 	if got, qos := s.receive(false); got {
 		happened = shoal.VerdictDelivered
-		require.Equal(s.t, x.QoS, qos, "situation %s", s.id)
+		require.Equal(s.t, x.QoS, qos, "situation %s: %+v: %s", s.id, r, texts(x))
 	}
 	if got, _ := s.receive(true); got && happened != shoal.VerdictDelivered {
 		happened = shoal.VerdictQueued

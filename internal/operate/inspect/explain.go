@@ -223,7 +223,7 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	if len(x.Matching) == 0 {
 		x.checkMissingSubscription(ctx, subs)
 	} else if usable := x.checkSubscriptions(ctx); len(usable) > 0 {
-		x.checkDelivery(usable)
+		x.checkCopies(usable)
 	}
 	return x.Explanation, nil
 }
@@ -350,6 +350,36 @@ func (x *explainer) checkGroup(filter string) Finding {
 	}
 	return finding(delivered, "", "The shared subscription %q matches, and no other member is "+
 		"connected.", filter)
+}
+
+// checkCopies reports on the copy of the message that fares best. A client gets one copy for each
+// shared subscription, and one for all others, each with a QoS of its own.
+func (x *explainer) checkCopies(subs []view.ClientSubscription) {
+	copies := make([][]view.ClientSubscription, 1)
+	for _, sub := range subs {
+		if strings.HasPrefix(sub.TopicFilter, sharePrefix) {
+			copies = append(copies, []view.ClientSubscription{sub})
+		} else {
+			copies[0] = append(copies[0], sub)
+		}
+	}
+	var best explainer
+	bestRank := len(verdicts)
+	for _, subs := range copies {
+		if len(subs) == 0 {
+			continue
+		}
+		one, rank := *x, 0
+		one.Findings = nil
+		one.checkDelivery(subs)
+		for _, f := range one.Findings {
+			rank = max(rank, slices.Index(verdicts, f.Verdict))
+		}
+		if rank < bestRank || rank == bestRank && one.QoS > best.QoS {
+			best, bestRank = one, rank
+		}
+	}
+	x.QoS, x.Findings = best.QoS, append(x.Findings, best.Findings...)
 }
 
 // checkDelivery checks what the session does with a message that it is offered.
