@@ -301,7 +301,7 @@ func tryUsers(t *testing.T, s *scene) {
 	s.ok("DELETE "+users+"/ann", "")
 	s.expect(http.StatusNotFound, "DELETE "+users+"/bob", "")
 	newFace(t, admin.Config{Broker: s.c.Node(1).Broker()}).
-		expect(http.StatusNotImplemented, "GET "+users, "", "only if they are in Redis")
+		expect(http.StatusNotImplemented, "GET "+users, "", "only if they are in a source of the type redis")
 
 	s.ok("GET /api/v2/caller", "", `"name":"olga","role":"operate","users":true`)
 	s.ok("POST /dashboard/login", `{"username":"ann","password":"password"}`, `"role":"read"`)
