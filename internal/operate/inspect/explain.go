@@ -355,7 +355,7 @@ func (x *explainer) checkGroup(filter string) Finding {
 // checkCopies reports on the copy of the message that fares best. A client gets one copy for each
 // shared subscription, and one for all others, each with a QoS of its own.
 func (x *explainer) checkCopies(subs []view.ClientSubscription) {
-	copies := make([][]view.ClientSubscription, 1)
+	copies := [][]view.ClientSubscription{nil} // the first is for those that are not shared
 	for _, sub := range subs {
 		if strings.HasPrefix(sub.TopicFilter, sharePrefix) {
 			copies = append(copies, []view.ClientSubscription{sub})
