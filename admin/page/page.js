@@ -1,34 +1,17 @@
 // The frame of the dashboard: navigation, health, logging in, and the choice of the view.
 import { askToLogIn, caller, identify, logIn, loginFields, loginHelp, logOut, useToken } from "./api.js";
-import { bans } from "./bans.js";
-import { client, clients } from "./clients.js";
-import { explain, trace } from "./diagnose.js";
 import { button, card, form, h, href, submit, toast, toasts, update } from "./dom.js";
 import { capital, clock, counted } from "./format.js";
 import { cluster, poll, refreshStatus } from "./live.js";
-import { nodes } from "./nodes.js";
-import { overview } from "./overview.js";
-import { publish } from "./publish.js";
-import { retained } from "./retained.js";
-import { groups, subscriptions } from "./subscriptions.js";
+import { views } from "./views.js";
 
-/**
- * A view returns its contents. The signal ends what it has started.
- * @typedef {(parameters: URLSearchParams, signal: AbortSignal) => import("./dom.js").Leaf[]} View
- */
+/** @typedef {import("./views.js").View} View */
 
-/** The views by their address, with their titles. @type {Map<string, [string, View]>} */
-const views = new Map([
-  ["", ["Overview", overview]], ["nodes", ["Nodes", nodes]], ["clients", ["Clients", clients]],
-  ["subscriptions", ["Subscriptions", subscriptions]], ["groups", ["Groups", groups]],
-  ["retained", ["Retained", retained]], ["publish", ["Publish", publish]], ["explain", ["Explain", explain]],
-  ["trace", ["Trace", trace]], ["bans", ["Bans", bans]],
-]);
-
-const links = h("nav", { "aria-label": "Views" }), account = h("div", "account");
+const groups = h("nav", { class: "groups", "aria-label": "Sections" }), account = h("div", "account");
+const links = h("nav", { class: "views", "aria-label": "Views" });
 const health = h("div", { class: "health", role: "status" }), updated = h("span", "updated");
 const main = h("main", { tabindex: -1 });
-let path = "", leave = new AbortController(), known = false;
+let current = views[0], leave = new AbortController(), known = false;
 
 /** @returns {["good" | "warn" | "bad", string, import("./dom.js").Child] | undefined} */
 function diagnosis() {
@@ -51,7 +34,7 @@ function diagnosis() {
 }
 
 function showHealth() {
-  const [tone, title, more] = diagnosis() ?? [];
+  const [tone, title, more] = diagnosis() ?? [], { path } = current;
   // Only the overview says that all is well.
   update(health, tone && (tone !== "good" || path === "") &&
     h("section", "banner " + tone, h("div", {}, h("b", {}, title), more)),
@@ -61,7 +44,7 @@ function showHealth() {
   updated.className = "updated " + (tone ?? "");
   document.body.classList.toggle("stale", !!cluster.error);
   const alert = tone && tone !== "good";
-  document.title = `${alert ? title + " · " : ""}${views.get(path)?.[0] ?? "Client"} · Shoal`;
+  document.title = `${alert ? title + " · " : ""}${current.title} · Shoal`;
   const icon = document.querySelector("link[rel=icon]"), file = alert ? "icon-alert.svg" : "icon.svg";
   if (icon?.getAttribute("href") !== file) icon?.setAttribute("href", file);
 }
@@ -83,18 +66,30 @@ function showTheme() {
   dispatchEvent(new Event("status")); // charts have the colours of the theme
 }
 
+/** Shows the groups, and below them the views of the present one. */
+function showNavigation() {
+  const listed = views.filter((v) => !v.below), siblings = listed.filter((v) => v.group === current.group);
+  update(groups, [...new Set(listed.map((v) => v.group))].map((group) => {
+    const members = listed.filter((v) => v.group === group);
+    return h("a", {
+      href: href(members[0].path), title: members.map((v) => v.title).join(", "), "aria-current": group === current.group && "true",
+    }, group);
+  }));
+  update(links, siblings.map((v) =>
+    h("a", { href: href(v.path), "aria-current": v.path === (current.below ?? current.path) && "page" }, v.title)));
+  links.hidden = current.path === "" || caller.role === "none";
+}
+
 function showView() {
   leave.abort();
   leave = new AbortController();
   const [, wanted = "", query = ""] = location.hash.match(/^#\/([^?]*)\??(.*)$/s) ?? [];
-  path = views.has(wanted) || wanted === "client" ? wanted : "";
-  update(links, [...views].map(([to, [title]]) =>
-    h("a", { href: href(to), "aria-current": (to === path || to === path + "s") && "page" }, title)));
-  const view = views.get(path)?.[1] ?? client;
-  main.className = caller.role === "none" ? "login" : path === "" ? "overview" : "";
+  current = views.find((v) => v.path === wanted) ?? views[0];
+  showNavigation();
+  main.className = caller.role === "none" ? "login" : current.path === "" ? "overview" : "";
   main.replaceChildren(...h("div", {}, known && (caller.role === "none"
     ? card("Log in", h("p", "muted", loginHelp()), form(logIn, loginFields(), submit("Log in")))
-    : view(new URLSearchParams(query), leave.signal))).childNodes);
+    : current.show(new URLSearchParams(query), leave.signal))).childNodes);
   // On a phone, a field with the focus would cover the page with a keyboard.
   const first = matchMedia("(pointer: coarse)").matches ? null : main.querySelector("[data-first]");
   (first instanceof HTMLElement ? first : main).focus({ preventScroll: true });
@@ -118,21 +113,20 @@ async function takeToken() {
 document.body.append(
   button("Skip to the contents", () => main.focus(), "skip"),
   h("header", "bar", h("a", { class: "brand", href: href("") }, h("img", { src: "icon.svg", alt: "" }), "Shoal"),
-    links, updated, account),
-  health, main, toasts);
+    groups, updated, account),
+  links, health, main, toasts);
 addEventListener("status", showHealth);
 addEventListener("hashchange", () => takeToken().then(showView));
 addEventListener("caller", async () => {
   if (!cluster.status) await refreshStatus();
-  // These views are the same for all roles, and would lose what was typed.
-  const keep = ["publish", "trace", "explain"].includes(path) && caller.role !== "none" && main.className !== "login";
+  const keep = current.keep && caller.role !== "none" && main.className !== "login";
   if (keep) showTheme();
   else showView();
 });
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.target instanceof Element && event.target.closest("input, textarea, select, dialog")) return;
   event.preventDefault();
-  if (path === "clients") main.querySelector("input")?.focus();
+  if (current.path === "clients") main.querySelector("input")?.focus();
   else location.hash = href("clients");
 });
 dark.addEventListener("change", showTheme);

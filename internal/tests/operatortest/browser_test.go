@@ -104,11 +104,16 @@ func (b *browser) click(selector, text string) {
 	b.do(chromedp.Click(chromedp.JSPath(element(selector, text))))
 }
 
-// open goes to a view, and waits for its heading.
+// open goes to a view through its group, and waits until it is shown.
 func (b *browser) open(view string) {
 	b.t.Helper()
-	b.click("nav a", view)
-	b.see("nav a[aria-current]", view)
+	group := `.groups a[title*="` + view + `"]`
+	b.click(group, "")
+	b.see(group+"[aria-current]", "")
+	if view != "Overview" {
+		b.click(".views a", view)
+		b.see(".views a[aria-current]", view)
+	}
 }
 
 // fill replaces the text of a field by typing. "\r" is the key Enter.

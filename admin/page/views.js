@@ -1,0 +1,35 @@
+// The views, in the order of the navigation. A new view needs a file, and a line here.
+
+/**
+ * A view returns its contents. The signal ends what it has started.
+ * @typedef {(parameters: URLSearchParams, signal: AbortSignal) => import("./dom.js").Leaf[]} View
+ */
+
+/**
+ * @typedef {object} Options
+ * @property {string} [below] the address of the view that leads to this one, which then has no link of its own
+ * @property {boolean} [keep] the view is the same for all roles, so logging in keeps what was typed
+ */
+
+/** The group, the address, the title and the view. @type {[string, string, string, Promise<View>, Options?][]} */
+const all = [
+  ["Overview", "", "Overview", import("./overview.js").then((m) => m.overview)],
+
+  ["Clients", "clients", "Clients", import("./clients.js").then((m) => m.clients)],
+  ["Clients", "client", "Client", import("./clients.js").then((m) => m.client), { below: "clients" }],
+  ["Clients", "subscriptions", "Subscriptions", import("./subscriptions.js").then((m) => m.subscriptions)],
+  ["Clients", "groups", "Groups", import("./subscriptions.js").then((m) => m.groups)],
+
+  ["Messages", "retained", "Retained", import("./retained.js").then((m) => m.retained)],
+  ["Messages", "publish", "Publish", import("./publish.js").then((m) => m.publish), { keep: true }],
+
+  ["Access", "bans", "Bans", import("./bans.js").then((m) => m.bans)],
+
+  ["Diagnose", "explain", "Explain", import("./diagnose.js").then((m) => m.explain), { keep: true }],
+  ["Diagnose", "trace", "Trace", import("./diagnose.js").then((m) => m.trace), { keep: true }],
+
+  ["System", "nodes", "Nodes", import("./nodes.js").then((m) => m.nodes)],
+];
+
+export const views = await Promise.all(all.map(async ([group, path, title, view, options]) =>
+  ({ group, path, title, show: await view, ...options })));
