@@ -2,12 +2,15 @@ package shoal
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -113,6 +116,9 @@ type BridgeHost struct {
 
 	status bridgeStatus
 	spread atomic.Bool
+	// created is when the bridge was added, and asked has the options of its last Subscribe.
+	created time.Time
+	asked   atomic.Pointer[BridgeSubscription]
 
 	published, failed, delivered atomic.Uint64
 }
@@ -165,7 +171,35 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 // Messages are routed in the order of the calls. The caller must limit how many are
 // outstanding.
 func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(error)) error {
-	err := h.b.engine.PublishAsync(ctx, h.id, m.toEngine(), func(code packets.ReasonCode) {
+	return h.publish(ctx, m.toEngine(), then)
+}
+
+// Forward is PublishAsync for a message that only the bridge with the name to gets, whatever its
+// filters are. That bridge must subscribe with Inbox; Forward waits while it starts. If there is no
+// such bridge, the error has the reason code Topic Name invalid (0x90).
+//
+// m is a message that this bridge has received, and may have changed. It keeps its Publisher and
+// its Time. Its ID for the receiver follows from its own ID and from key, so a repetition can be
+// recognised there too. Give different keys to the messages that are made from the same one.
+func (h *BridgeHost) Forward(ctx context.Context, to, key string, m Message, then func(error),
+) error {
+	if m.delivery == nil {
+		return errors.New("shoal: Forward: the message must come from the bridge's subscription")
+	}
+	if err := topics.ValidateName(m.TopicName); err != nil {
+		return &Error{ReasonCode: packets.TopicNameInvalid, Err: err}
+	}
+	if err := h.b.bridges.awaitInbox(ctx, to); err != nil {
+		return err
+	}
+	return h.publish(ctx, inproc.Wrap(m.toEngine(), m.delivery.Derive(key), inboxOf(to)), then)
+}
+
+// inboxOf returns the topic on which a bridge gets the messages of Forward.
+func inboxOf(bridge string) string { return bridgePrefix + bridge + "/$inbox" }
+
+func (h *BridgeHost) publish(ctx context.Context, m engine.Message, then func(error)) error {
+	err := h.b.engine.PublishAsync(ctx, h.id, m, func(code packets.ReasonCode) {
 		err := engine.PublishResult(code)
 		if err != nil {
 			h.failed.Add(1)
@@ -215,6 +249,27 @@ type BridgeSubscription struct {
 	// group, so that each message still crosses once. The order of messages is then kept only
 	// per node. Without Spread, the bridge is active on one node, and the others stand by.
 	Spread bool
+	// Inbox lets other bridges send messages to this one with [BridgeHost.Forward].
+	Inbox bool
+	// SkipRetained leaves out the retained messages that a new filter would get.
+	SkipRetained bool
+	// QueuedBytes lets the queue of the session grow to this size, or to Limits.QueuedBytes if
+	// that is larger, whatever the number of its messages. Default: the limits of a client.
+	QueuedBytes int
+}
+
+// filters returns the TopicFilters with which the session of a bridge gets the messages of own.
+func (s *BridgeSubscription) filters(bridge string, own []string) []string {
+	all := slices.Clone(own)
+	if s.Inbox {
+		all = append(all, inboxOf(bridge))
+	}
+	for i, f := range all {
+		if _, shared, _ := topics.ParseShare(f); s.Spread && !shared {
+			all[i] = "$share/bridge-" + bridge + "/" + f
+		}
+	}
+	return all
 }
 
 // spreadExpiry is the Session Expiry Interval of a spread bridge's session on one node. If that
@@ -226,25 +281,26 @@ const spreadExpiry = 7 * 24 * time.Hour
 // has published itself. The subscription should be closed before Run returns; otherwise the
 // broker closes it.
 func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subscription, error) {
-	o := SubscribeOptions{
+	o := inproc.Options{Skip: h.id, QueuedBytes: s.QueuedBytes}
+	o.SubscribeOptions = engine.SubscribeOptions{
 		Name: h.name, QoS: s.QoS, Buffer: s.Buffer, BufferBytes: s.BufferBytes,
 		RetainHandling: 1, RetainAsPublished: s.RetainAsPublished, AcknowledgeByHand: true,
 	}
-	id, filters := h.id, s.Filters
+	if s.SkipRetained {
+		o.RetainHandling = 2
+	}
+	if s.Inbox {
+		o.Inbox = inboxOf(h.name)
+	}
+	id := h.id
 	if s.Spread {
 		h.spread.Store(true)
 		id += "@" + h.Node()
 		o.Expiry = spreadExpiry
-		filters = make([]string, 0, len(s.Filters))
-		for _, f := range s.Filters {
-			if _, shared, _ := topics.ParseShare(f); !shared {
-				f = "$share/bridge-" + h.name + "/" + f
-			}
-			filters = append(filters, f)
-		}
 	}
+	h.asked.Store(&s)
 	h.enter(BridgeStandby, nil)
-	sub, err := h.b.subscribeByName(ctx, id, h.id, filters, o)
+	sub, err := h.b.subscribeByName(ctx, id, s.filters(h.name, s.Filters), o)
 	if err != nil {
 		return nil, err
 	}
@@ -252,4 +308,21 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 	h.log.Info("the bridge has taken over its session")
 	h.enter(BridgeRunning, nil)
 	return sub, nil
+}
+
+// SetFilters replaces the Filters of the bridge's open subscription, without interrupting it. When
+// it returns, the new ones are active on all nodes. Only one goroutine at a time may call it. An
+// error closes the subscription.
+func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
+	h.status.mu.Lock()
+	sub := h.status.sub
+	h.status.mu.Unlock()
+	if sub == nil {
+		return ErrClosed
+	}
+	err := sub.named.SetFilters(ctx, h.asked.Load().filters(h.name, filters))
+	if err != nil {
+		_ = sub.Close() // cannot fail
+	}
+	return publicError(err)
 }

@@ -9,6 +9,10 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Each bridge runs on its own goroutine. It starts before the broker accepts clients, is
@@ -90,7 +94,7 @@ func (bs *bridges) init(b *Broker) {
 }
 
 func (bs *bridges) newHost(br Bridge) *BridgeHost {
-	h := &BridgeHost{b: bs.b, bridge: br, name: br.Name()}
+	h := &BridgeHost{b: bs.b, bridge: br, name: br.Name(), created: time.Now()}
 	h.id = bridgePrefix + h.name
 	h.log = bs.b.engine.Logger().With("bridge", h.name)
 	h.status.state = BridgeWaiting
@@ -229,6 +233,37 @@ func (bs *bridges) Stop(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// A bridge has inboxPatience to call Subscribe, before awaitInbox takes it for one without an inbox.
+const (
+	inboxPatience = 30 * time.Second
+	inboxInterval = 20 * time.Millisecond
+)
+
+// awaitInbox returns when a message to the inbox of a bridge would reach its session. That session
+// also exists while the bridge is being replaced.
+func (bs *bridges) awaitInbox(ctx context.Context, name string) error {
+	spread := BridgeSubscription{Inbox: true, Spread: true}
+	for !inproc.IsSubscribed(bs.b.engine, inboxOf(name), spread.filters(name, nil)[0]) {
+		bs.mu.Lock()
+		h := bs.named(name)
+		bs.mu.Unlock()
+		refusal := &Error{ReasonCode: packets.TopicNameInvalid}
+		if h == nil {
+			refusal.Reason = fmt.Sprintf("there is no bridge %q", name)
+			return refusal
+		}
+		if s := h.asked.Load(); s != nil && !s.Inbox ||
+			s == nil && time.Since(h.created) > inboxPatience {
+			refusal.Reason = fmt.Sprintf("the bridge %q takes no messages from other bridges", name)
+			return refusal
+		}
+		if !syncx.Sleep(ctx, inboxInterval) {
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // redeliverInterval is how often redeliverFromFailed looks for messages.

@@ -111,7 +111,8 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 		if err := validateName(opts.Name); err != nil {
 			return nil, fmt.Errorf("shoal: Subscribe: Name %q: %w", opts.Name, err)
 		}
-		return b.subscribeByName(ctx, engine.ReservedPrefix+opts.Name, "", filters, opts)
+		return b.subscribeByName(ctx, engine.ReservedPrefix+opts.Name, filters,
+			inproc.Options{SubscribeOptions: engine.SubscribeOptions(opts)})
 	}
 	if opts.AcknowledgeByHand || opts.Expiry != 0 {
 		return nil, errors.New("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
@@ -123,13 +124,11 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	return &Subscription{unnamed: sub}, nil
 }
 
-// subscribeByName makes a subscription with the persistent session of clientID. It does not
-// receive the messages of the publisher skip.
-func (b *Broker) subscribeByName(ctx context.Context, clientID, skip string, filters []string,
-	opts SubscribeOptions,
+// subscribeByName makes a subscription with the persistent session of clientID.
+func (b *Broker) subscribeByName(ctx context.Context, clientID string, filters []string,
+	opts inproc.Options,
 ) (*Subscription, error) {
-	sub, err := inproc.Subscribe(ctx, b.engine, clientID, skip, filters,
-		engine.SubscribeOptions(opts))
+	sub, err := inproc.Subscribe(ctx, b.engine, clientID, filters, opts)
 	if err != nil {
 		return nil, publicError(err)
 	}

@@ -1,6 +1,9 @@
 package shoal
 
 import (
+	"encoding/binary"
+	"time"
+
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -28,6 +31,35 @@ type Message struct {
 
 	delivery *inproc.Delivery // nil unless the program acknowledges the message
 }
+
+// ID returns a key with which a receiver can recognise a repetition. It is the same whenever the
+// session delivers the message, also after a restart and on another node. A message of QoS 1 that
+// its publisher sends again gets a new ID. The IDs of messages that follow each other usually differ
+// only in their last bytes.
+//
+// ID is zero unless the message comes from the subscription of a bridge, or from one with
+// AcknowledgeByHand.
+func (m *Message) ID() (id [16]byte) {
+	if d := m.delivery; d != nil {
+		binary.BigEndian.PutUint64(id[:8], d.ID.Origin)
+		binary.BigEndian.PutUint64(id[8:], d.ID.Number)
+	}
+	return id
+}
+
+// Time returns when the message has arrived at the broker, in steps of about 4 ms. It may be later
+// if the message has waited in memory while its node was restarted, or while its session moved. It
+// is zero where [Message.ID] is.
+func (m *Message) Time() time.Time {
+	if m.delivery == nil {
+		return time.Time{}
+	}
+	return time.Unix(0, m.delivery.Arrived)
+}
+
+// Forwarded reports whether another bridge has sent the message with [BridgeHost.Forward], so that
+// its topic need not match a filter.
+func (m *Message) Forwarded() bool { return m.delivery != nil && m.delivery.Forwarded }
 
 // Acknowledge tells the session that the program has handled a message, so that it is not
 // delivered again. It is for subscriptions with AcknowledgeByHand. For messages of QoS 0, and

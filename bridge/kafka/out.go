@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -101,7 +102,7 @@ type outgoing struct {
 func (b *Bridge) runOut(ctx context.Context, h *shoal.BridgeHost) error {
 	sub, err := h.Subscribe(ctx, shoal.BridgeSubscription{
 		Filters: b.filters(h), QoS: b.cfg.QoS, Buffer: b.cfg.Buffer, BufferBytes: b.cfg.BufferBytes,
-		RetainAsPublished: true, Spread: b.cfg.Spread,
+		RetainAsPublished: true, Spread: b.cfg.Spread, Inbox: len(b.outs) > 0,
 	})
 	if err != nil {
 		return err
@@ -154,9 +155,12 @@ func (o *outgoing) records(m *shoal.Message) (recs []*record, refused bool) {
 			Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)), Value: m.Payload,
 		}}}, false
 	}
+	// A message from another bridge whose topic matches no rule follows the first one.
+	unmatched := m.Forwarded() &&
+		!slices.ContainsFunc(o.b.outs, func(r rule) bool { return r.matches(m.TopicName) })
 	for i := range o.b.outs {
 		r := &o.b.outs[i]
-		if !r.matches(m.TopicName) {
+		if applies := r.matches(m.TopicName) || unmatched && i == 0; !applies {
 			continue
 		}
 		rec, ok := r.record(m, o.b.cfg.Name)

@@ -46,7 +46,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	sub, err := h.Subscribe(ctx, shoal.BridgeSubscription{
 		Filters: filters, QoS: 2, Buffer: b.cfg.Buffer, BufferBytes: b.cfg.BufferBytes,
-		RetainAsPublished: true,
+		RetainAsPublished: true, Inbox: true,
 	})
 	if err != nil {
 		return err

@@ -59,6 +59,9 @@ func (c *crossing) send(ctx context.Context, sub *shoal.Subscription) error {
 
 func (c *crossing) sendOne(m *shoal.Message) {
 	topic, qos, ok := route(c.b.cfg.Out, m.TopicName, atLocal, atRemote)
+	if !ok && m.Forwarded() {
+		topic, qos, ok = m.TopicName, 1, true
+	}
 	n, _ := hops(&m.Properties, "")
 	switch {
 	case !ok: // the subscription belongs to a rule that was removed

@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 
@@ -24,7 +25,7 @@ type Item struct {
 // item is a message in the session, with its content in the request.
 type item struct {
 	message shoal.Message
-	text    json.RawMessage
+	text    []byte
 }
 
 // gatherer combines the messages in the session to batches.
@@ -70,6 +71,9 @@ func (g *gatherer) next(ctx context.Context) (items []item, err error) {
 }
 
 func (g *gatherer) item(m *shoal.Message) item {
+	if g.cfg.Body == BodyLines || g.cfg.Body == BodyPayload {
+		return item{*m, m.Payload}
+	}
 	if m.TopicName == g.events {
 		return item{*m, encoded(map[string]json.RawMessage{"event": m.Payload})}
 	}
@@ -82,7 +86,21 @@ func encoded(v any) json.RawMessage {
 }
 
 // body returns the body of a request.
-func body(bridge, node string, items []item) []byte {
+func (s *sender) body(items []item) (text []byte) {
+	if s.cfg.Body != BodyLines && s.cfg.Body != BodyPayload {
+		return batchOf(s.h.Name(), s.h.Node(), items)
+	}
+	for i := range items {
+		text = append(text, items[i].text...)
+		if s.cfg.Body == BodyLines && !bytes.HasSuffix(items[i].text, []byte("\n")) {
+			text = append(text, '\n')
+		}
+	}
+	return text
+}
+
+// batchOf returns a Batch as JSON.
+func batchOf(bridge, node string, items []item) []byte {
 	list := make([]json.RawMessage, len(items))
 	for i := range items {
 		list[i] = items[i].text

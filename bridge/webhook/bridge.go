@@ -116,7 +116,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	sub, err := h.Subscribe(ctx, shoal.BridgeSubscription{
 		Filters: filters, QoS: b.cfg.QoS, Buffer: b.cfg.Buffer, BufferBytes: b.cfg.BufferBytes,
-		RetainAsPublished: true, Spread: b.cfg.Spread,
+		RetainAsPublished: true, Spread: b.cfg.Spread, Inbox: true,
 	})
 	if err != nil {
 		return err

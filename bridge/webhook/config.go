@@ -41,6 +41,13 @@ type Config struct {
 	// Spread makes the bridge active on all nodes of a cluster at the same time.
 	Spread bool
 
+	// Body says what the body of a request has. Default BodyJSON. If it is set, Filters and Events
+	// may be empty, for a bridge that gets its messages only from rules.
+	Body Body
+	// ContentType is the Content-Type of the requests. Default "application/json", and
+	// "text/plain; charset=utf-8" for BodyLines.
+	ContentType string
+
 	// Batch and BatchBytes are the maximum number of messages and events in a request, and the
 	// maximum size of their payloads. A single message may be larger. Defaults 100 and 1 MiB.
 	Batch, BatchBytes int
@@ -57,6 +64,16 @@ type Config struct {
 	// sent again. Defaults 500 ms and 30 s.
 	RetryFirst, RetryLongest time.Duration
 }
+
+// Body is the form of a request's body.
+type Body string
+
+// The forms of a body. In the last two, an event is its JSON document.
+const (
+	BodyJSON    Body = "json"    // a Batch
+	BodyLines   Body = "lines"   // the payloads of a batch, each followed by a line break
+	BodyPayload Body = "payload" // one payload, so that each message has a request of its own
+)
 
 // Events says which events are sent.
 type Events struct {
@@ -80,6 +97,13 @@ func EventKinds() []string {
 func (c *Config) setDefaults() {
 	setDefault(&c.Name, "webhook")
 	setDefault(&c.QoS, 1)
+	if c.Body == BodyPayload {
+		c.Batch = 1
+	}
+	if c.Body == BodyLines {
+		setDefault(&c.ContentType, "text/plain; charset=utf-8")
+	}
+	setDefault(&c.ContentType, "application/json")
 	setDefault(&c.Batch, 100)
 	setDefault(&c.BatchBytes, 1<<20)
 	setDefault(&c.Timeout, 10*time.Second)
@@ -138,8 +162,14 @@ func (c *Config) validate() error {
 		wrong("Timeout %v and RetryFirst %v must not be negative, and RetryLongest %v not shorter than RetryFirst",
 			c.Timeout, c.RetryFirst, c.RetryLongest)
 	}
-	if len(c.Filters) == 0 && len(c.Events.Kinds) == 0 {
-		wrong("nothing crosses: give Filters or Events.Kinds")
+	if !slices.Contains([]Body{"", BodyJSON, BodyLines, BodyPayload}, c.Body) {
+		wrong("Body: %q is none of %s, %s and %s", c.Body, BodyJSON, BodyLines, BodyPayload)
+	}
+	if !httpguts.ValidHeaderFieldValue(c.ContentType) {
+		wrong("ContentType: HTTP does not allow %q", c.ContentType)
+	}
+	if len(c.Filters) == 0 && len(c.Events.Kinds) == 0 && c.Body == "" {
+		wrong("nothing crosses: give Filters or Events.Kinds, or Body if rules give the messages")
 	}
 	for _, kind := range c.Events.Kinds {
 		if !slices.Contains(EventKinds(), kind) {

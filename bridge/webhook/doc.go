@@ -12,9 +12,10 @@
 //
 // # Requests
 //
-// The body of a request is a [Batch]. The header contains:
+// The body of a request is a [Batch], or with Config.Body the payloads themselves, which a rule of
+// package bridge/rules can shape. The header contains:
 //
-//   - Content-Type: application/json
+//   - Content-Type: application/json, or Config.ContentType
 //   - Shoal-Bridge: the name of the bridge
 //   - Shoal-Batch: an identifier of the batch, which stays the same when the batch is sent
 //     again

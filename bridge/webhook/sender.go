@@ -72,7 +72,7 @@ func (s *sender) deliver(ctx context.Context, items []item) error {
 
 // insist sends a batch repeatedly until there is a final response or ctx ends.
 func (s *sender) insist(ctx context.Context, items []item) (verdict, error) {
-	text, id := body(s.h.Name(), s.h.Node(), items), rand.Text()
+	text, id := s.body(items), rand.Text()
 	for pause := s.cfg.RetryFirst; ; pause = min(2*pause, s.cfg.RetryLongest) {
 		a := s.post(ctx, text, id)
 		if a.verdict == refused && len(items) == 1 {
@@ -98,7 +98,7 @@ func (s *sender) insist(ctx context.Context, items []item) (verdict, error) {
 // confirm checks the refusal of a single item, which would drop it. If an empty batch gets the same
 // response, the server refuses every request, as a port with TLS does with plain HTTP.
 func (s *sender) confirm(ctx context.Context, refusal answer, text []byte, id string) answer {
-	empty := s.post(ctx, body(s.h.Name(), s.h.Node(), nil), rand.Text())
+	empty := s.post(ctx, s.body(nil), rand.Text())
 	switch {
 	case empty.status == refusal.status && empty.length == refusal.length:
 		return answer{err: fmt.Errorf("%w; it answers the same to an empty batch, so check the URL "+
@@ -176,7 +176,7 @@ func (s *sender) post(ctx context.Context, text []byte, id string) answer {
 	if s.cfg.Header != nil {
 		r.Header = s.cfg.Header.Clone()
 	}
-	r.Header.Set("Content-Type", "application/json")
+	r.Header.Set("Content-Type", s.cfg.ContentType)
 	r.Header.Set(headerBridge, s.h.Name())
 	r.Header.Set(headerBatch, id)
 	if s.cfg.Secret != "" {

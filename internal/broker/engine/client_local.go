@@ -86,7 +86,10 @@ func (b *Broker) ServeLocal(local LocalClient) (client net.Conn, c *Conn) {
 
 // connectLocal handles a CONNECT of the program.
 func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
-	c.setPrincipal(&Principal{Name: p.ClientID})
+	c.setPrincipal(&Principal{Name: p.ClientID, Limits: c.local.Limits()})
+	if c.principal.Limits != nil {
+		c.applyLimits(c.principal.Limits)
+	}
 	c.who.Store(&identity{c.clientID, c.principal})
 	terms := &Terms{SessionExpiryInterval: p.Properties.SessionExpiryInterval.Or(NeverExpires)}
 	if cl := c.b.cluster; cl != nil {
@@ -104,6 +107,8 @@ type LocalClient interface {
 	// LastClaim returns the epoch that the latest claim of the ClientID must have for this client's
 	// claim to succeed; see fsm.Claim.Follows.
 	LastClaim() uint64
+	// Limits returns the client's own limits, or nil.
+	Limits() *ClientLimits
 }
 
 // NewReader returns a reader for the client's end of a connection of ServeLocal.
@@ -155,6 +160,11 @@ func (b *Broker) IsConnected(clientID string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.conn != nil
+}
+
+// HasSubscribers reports whether a subscription on this node matches a TopicName.
+func (b *Broker) HasSubscribers(topic string) bool {
+	return len(b.index.AppendMatches(nil, topic)) > 0
 }
 
 // Stopping returns a channel that is closed when Shutdown begins.

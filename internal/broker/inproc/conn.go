@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -20,17 +21,25 @@ import (
 // subscribeRetry is the pause after a refusal that may be temporary.
 const subscribeRetry = 200 * time.Millisecond
 
+// Options are the options of a Subscription.
+type Options struct {
+	engine.SubscribeOptions
+	// Skip is a publisher whose messages are acknowledged and not returned, or "".
+	Skip string
+	// Inbox is the topic whose messages are envelopes, or "".
+	Inbox string
+	// QueuedBytes raises the limits of the queue; see shoal.BridgeSubscription.
+	QueuedBytes int
+}
+
 // Subscribe begins a subscription with a Name. id is the ClientID.
-func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters []string,
-	opts engine.SubscribeOptions,
+func Subscribe(ctx context.Context, b *engine.Broker, id string, filters []string, opts Options,
 ) (*Subscription, error) {
 	if err := opts.Complete(); err != nil {
 		return nil, err
 	}
-	for _, f := range filters {
-		if err := topics.ValidateFilter(f); err != nil {
-			return nil, fmt.Errorf("shoal: Subscribe %q: %w", f, err)
-		}
+	if err := checkFilters(filters); err != nil {
+		return nil, err
 	}
 	if opts.Expiry < 0 {
 		return nil, fmt.Errorf("shoal: Subscribe: Expiry is %v; it must not be negative, 0 "+
@@ -47,7 +56,7 @@ func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters [
 			return nil, err
 		}
 		s := &Subscription{
-			b: b, id: id, skip: skip, follows: follows, opts: opts,
+			b: b, id: id, follows: follows, opts: opts,
 			answers: make(chan packets.Packet, 4), ended: make(chan struct{}),
 			signal: make(chan struct{}, 1),
 		}
@@ -64,6 +73,15 @@ func Subscribe(ctx context.Context, b *engine.Broker, id, skip string, filters [
 		case <-time.After(subscribeRetry):
 		}
 	}
+}
+
+func checkFilters(filters []string) error {
+	for _, f := range filters {
+		if err := topics.ValidateFilter(f); err != nil {
+			return fmt.Errorf("shoal: Subscribe %q: %w", f, err)
+		}
+	}
+	return nil
 }
 
 // isTemporary reports whether another attempt may succeed.
@@ -111,6 +129,19 @@ func (s *Subscription) open(ctx context.Context, filters []string) error {
 	if ack.ReasonCode.IsError() {
 		return &errs.Error{ReasonCode: ack.ReasonCode, Reason: ack.Properties.ReasonString.Or("")}
 	}
+	return s.SetFilters(ctx, filters)
+}
+
+// SetFilters subscribes to filters, and unsubscribes from all others. After an error the
+// Subscription must be closed, because the answer may still come.
+func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
+	if err := checkFilters(filters); err != nil {
+		return err
+	}
+	// The new filters come first, so that a topic is not missed that an old and a new one match.
+	if err := s.subscribe(ctx, filters); err != nil {
+		return err
+	}
 	if stale := s.staleFilters(filters); len(stale) > 0 {
 		if _, err := s.ask(ctx, &packets.Unsubscribe{
 			PacketID:     1,
@@ -119,7 +150,7 @@ func (s *Subscription) open(ctx context.Context, filters []string) error {
 			return err
 		}
 	}
-	return s.subscribe(ctx, filters)
+	return nil
 }
 
 func (s *Subscription) subscribe(ctx context.Context, filters []string) error {
@@ -131,7 +162,7 @@ func (s *Subscription) subscribe(ctx context.Context, filters []string) error {
 		_, shared, _ := topics.ParseShare(f)
 		p.Subscriptions = append(p.Subscriptions, packets.Subscription{
 			TopicFilter: f, QoS: s.opts.QoS, RetainHandling: s.opts.RetainHandling,
-			RetainAsPublished: s.opts.RetainAsPublished, NoLocal: s.skip != "" && !shared,
+			RetainAsPublished: s.opts.RetainAsPublished, NoLocal: s.opts.Skip != "" && !shared,
 		})
 	}
 	answer, err := s.ask(ctx, p)
@@ -159,6 +190,16 @@ func (s *Subscription) staleFilters(filters []string) (stale []string) {
 
 // LastClaim implements LocalClient.
 func (s *Subscription) LastClaim() uint64 { return s.follows }
+
+// Limits implements LocalClient.
+func (s *Subscription) Limits() *engine.ClientLimits {
+	if s.opts.QueuedBytes <= 0 {
+		return nil
+	}
+	return &engine.ClientLimits{
+		QueuedMessages: math.MaxInt32, QueuedBytes: max(s.opts.QueuedBytes, s.b.Limits().QueuedBytes),
+	}
+}
 
 func (s *Subscription) send(p packets.Packet) error {
 	b, err := p.Append(nil, packets.V5)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
@@ -28,5 +29,13 @@ func TestFormat(t *testing.T) {
 		*m.Internals().Replicator = cluster
 		require.Equal(t, stateWanted, askState(t.Context(), m, "other", "name"))
 		f.Bytes("request, named state", cluster.request)
+
+		m1 := engine.Message{TopicName: "a/b", Publisher: "p", Retain: true, Payload: []byte("text")}
+		stamp := Stamp{ID: engine.MsgID{Origin: 1001, Number: 1002}, Arrived: 1003}
+		m2, d := Wrap(m1, stamp, "inbox"), new(Delivery)
+		m2.Payload = f.Bytes("envelope", m2.Payload)
+		require.True(t, unwrap(&m2, d))
+		require.Equal(t, m1, m2)
+		require.Equal(t, stamp, d.Stamp)
 	})
 }

@@ -1,6 +1,7 @@
 package inproc
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"sync"
@@ -23,8 +24,7 @@ import (
 type Subscription struct {
 	b    *engine.Broker
 	id   string // ClientID
-	opts engine.SubscribeOptions
-	skip string // messages of this publisher are acknowledged and not returned; "" for none
+	opts Options
 	// follows is the epoch of the session's last claim when this node won the election, 0 if there
 	// was none; see election.go.
 	follows uint64
@@ -47,6 +47,9 @@ type Subscription struct {
 
 // Delivery is a message that waits for the program's acknowledgement.
 type Delivery struct {
+	Stamp
+	Forwarded bool // the message has come in an envelope
+
 	sub  *Subscription
 	id   uint16
 	qos  packets.QoS
@@ -72,6 +75,7 @@ func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
 	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
 	cost := e.Msg.Cost()
 	d := &Delivery{sub: s, id: e.PacketID, qos: e.QoS, cost: cost}
+	d.Stamp = Stamp{ID: e.Msg.ID, Arrived: cmp.Or(e.Msg.ArrivedAt(), now)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err != nil {
@@ -87,19 +91,24 @@ func (s *Subscription) wake() {
 	syncx.Notify(s.signal)
 }
 
-// Next waits for the next message. The delivery is nil unless the caller must finish it.
+// Next waits for the next message. The delivery is nil without AcknowledgeByHand.
 func (s *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, error) {
 	for {
 		q, ok, err := s.pop()
 		switch {
 		case err != nil:
 			return engine.Message{}, nil, err
-		case ok && s.skip != "" && q.message.Publisher == s.skip:
+		case ok && s.opts.Skip != "" && q.message.Publisher == s.opts.Skip:
 			q.delivery.Finish(packets.Success)
+			continue
+		case ok && q.message.TopicName == s.opts.Inbox && !unwrap(&q.message, q.delivery):
+			q.delivery.Finish(packets.PayloadFormatInvalid)
 			continue
 		case ok:
 			if q.message.QoS == 0 || !s.opts.AcknowledgeByHand {
 				q.delivery.Finish(packets.Success)
+			}
+			if !s.opts.AcknowledgeByHand {
 				q.delivery = nil
 			}
 			s.delivered.Add(1)

@@ -15,6 +15,9 @@ type BridgeWebhook struct {
 	EventFilters []string `key:"event-filters" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Spread       bool     `key:"spread" doc:"let all nodes send; the order is then kept per node"`
 
+	Body        string `key:"body" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only rules feed needs no filters (default: json)"`
+	ContentType string `key:"content-type" doc:"Content-Type of the requests (default: application/json, and text/plain for lines)"`
+
 	Batch        int           `key:"batch" default:"100" doc:"maximum number of messages and events in a request"`
 	BatchBytes   int           `key:"batch-bytes" default:"1048576" is:"bytes" doc:"maximum size of the payloads in a request in bytes"`
 	Linger       time.Duration `key:"linger" default:"0s" doc:"how long a batch waits for more messages"`
@@ -48,8 +51,9 @@ func (w *BridgeWebhook) validate(v *validator) {
 		w.Events[i] = spelled(w.Events[i], webhookEvents...)
 		v.word("events", w.Events[i], webhookEvents...)
 	}
-	if len(w.Filters)+len(w.Events) == 0 {
-		v.bad("url", "nothing would be sent to it; set filters or events")
+	v.word("body", w.Body, "", "json", "lines", "payload")
+	if len(w.Filters)+len(w.Events) == 0 && w.Body == "" {
+		v.bad("url", "nothing would be sent to it; set filters or events, or body if rules feed it")
 	}
 	if !v.given("retry-longest") {
 		w.RetryLongest = max(w.RetryLongest, w.RetryFirst)

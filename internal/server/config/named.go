@@ -55,6 +55,7 @@ var types = map[string][]namedType{
 		{"mqtt", reflect.TypeFor[MQTTBridge]()},
 		{"kafka", reflect.TypeFor[KafkaBridge]()},
 		{"webhook", reflect.TypeFor[BridgeWebhook]()},
+		{"postgres", reflect.TypeFor[PostgresBridge]()},
 	},
 }
 

@@ -1,11 +1,13 @@
 package program
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/kafka"
 	"github.com/shoalmq/shoal/bridge/mqtt"
+	"github.com/shoalmq/shoal/bridge/postgres"
 	"github.com/shoalmq/shoal/bridge/webhook"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
@@ -20,6 +22,8 @@ func newBridge(n config.Named) (br shoal.Bridge, err error) {
 		br, err = bridgeToKafka(n.Name, f)
 	case *config.BridgeWebhook:
 		br, err = bridgeToWebhook(n.Name, f)
+	case *config.PostgresBridge:
+		br, err = bridgeToPostgres(n.Name, f)
 	default:
 		err = fmt.Errorf("the program does not know the type %s", n.Type)
 	}
@@ -31,7 +35,7 @@ func newBridge(n config.Named) (br shoal.Bridge, err error) {
 
 // bridgeWords has the types of bridges for the log.
 var bridgeWords = map[string]string{
-	"mqtt": "an MQTT broker", "kafka": "Kafka", "webhook": "a webhook",
+	"mqtt": "an MQTT broker", "kafka": "Kafka", "webhook": "a webhook", "postgres": "PostgreSQL",
 }
 
 func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error) {
@@ -74,12 +78,28 @@ func bridgeToWebhook(name string, f *config.BridgeWebhook) (_ shoal.Bridge, err 
 		QoS:    packets.QoS(f.QoS), //nolint:gosec // 1 or 2
 		Events: webhook.Events{Kinds: f.Events, Filters: f.EventFilters}, Spread: f.Spread,
 		Batch: f.Batch, BatchBytes: f.BatchBytes, Linger: f.Linger,
+		Body: webhook.Body(f.Body), ContentType: f.ContentType,
 		Timeout: f.Timeout, RetryFirst: f.RetryFirst, RetryLongest: f.RetryLongest,
 	}
 	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
 		return nil, err
 	}
 	return webhook.New(cfg), nil
+}
+
+func bridgeToPostgres(name string, f *config.PostgresBridge) (_ shoal.Bridge, err error) {
+	cfg := postgres.Config{
+		Name: name, DSN: f.DSN(), Filters: f.Filters, Table: f.Table,
+		DeadLetterTopic: f.DeadLetterTopic, Batch: f.Batch, BatchBytes: f.BatchBytes,
+		Linger: cmp.Or(f.Linger, -1), QueuedBytes: f.QueuedBytes, Timeout: f.Timeout,
+	}
+	for _, c := range f.Columns {
+		cfg.Columns = append(cfg.Columns, postgres.Column(c))
+	}
+	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+		return nil, err
+	}
+	return postgres.New(cfg), nil
 }
 
 // The words of a bridge to Kafka.

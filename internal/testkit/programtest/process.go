@@ -102,6 +102,9 @@ func (b *Binary) StartBy(t testing.TB, command func(path string, args ...string)
 	return p
 }
 
+// PID returns the ID of the process.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
 func (p *Process) add(line string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,6 +14,17 @@ import (
 // runs as root, the server runs as the system's user postgres.
 func Postgres(t testing.TB) *Server {
 	t.Helper()
+	return postgres(t, "fsync=off")
+}
+
+// DurablePostgres is Postgres with a server that waits for its disk, for benchmarks.
+func DurablePostgres(t testing.TB) *Server {
+	t.Helper()
+	return postgres(t, "fsync=on")
+}
+
+func postgres(t testing.TB, setting string) *Server {
+	t.Helper()
 	s := newServer(t, "postgres", debianPostgres()...)
 	dir, err := os.MkdirTemp("", "shoal-postgres-") // other users cannot read t.TempDir
 	if err != nil {
@@ -31,7 +42,7 @@ func Postgres(t testing.TB) *Server {
 	s.path = filepath.Join(bin, "postgres")
 	s.args = []string{
 		"-D", data, "-p", strconv.Itoa(s.port), "-k", dir, "-c", "listen_addresses=127.0.0.1", "-c",
-		"fsync=off",
+		setting,
 	}
 	s.gentle = syscall.SIGINT // fast shutdown, which also ends its child processes
 	s.ready = func() error {

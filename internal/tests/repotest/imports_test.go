@@ -24,7 +24,7 @@ import (
 //	storage, auth, bridge, cluster, admin,
 //	listen, hook                             root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource;
-//	                                         bridge/… also what all bridges write: bridge/document
+//	                                         bridge/… also what all bridges write: bridge/document, and bridge/internal/…
 //	…test                                    anything; only tests and packages of this row import them
 //	cmd, internal/server/program                    anything but …test; only they and examples import them
 //	examples                                 anything; nothing imports them
@@ -153,7 +153,7 @@ func driverOf(name string) string {
 // parts of authenticators and of bridges, which all of them share.
 var parts = []string{
 	"auth/acl", "auth/password", "auth/source", "auth/sqlsource",
-	"bridge/document",
+	"bridge/document", "bridge/internal/deadletter", "bridge/internal/expression",
 }
 
 // kindOf is what a driver is for: auth, bridge, …

@@ -1,0 +1,105 @@
+// Package deadletter describes the messages that a bridge or a rule cannot handle.
+package deadletter
+
+import (
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Prefix begins the default topics. Because of its $, the filter # does not match them, so that a
+// client sees the messages of others there only if it may subscribe to this prefix.
+const Prefix = "$dead-letter/"
+
+// mark is the User Property of a dead letter. Rules pass it on, like all properties.
+const mark = "shoal-dead-letter"
+
+// Letter is the payload of a dead letter.
+type Letter struct {
+	Reason string `json:"reason"`
+	Bridge string `json:"bridge,omitempty"`
+	Rule   string `json:"rule,omitempty"`
+	// Text is the beginning of the payload, for people, if that is UTF-8.
+	Text string `json:"text,omitempty"`
+	// Truncated says that Message lacks its properties and a part of its payload.
+	Truncated bool              `json:"truncated,omitempty"`
+	Message   *document.Message `json:"message"`
+}
+
+// shown is how many bytes a Letter has of a reason, of a text, and of a payload that is truncated.
+const shown = 1024
+
+// Shorten returns the beginning of a text, as valid UTF-8.
+func Shorten(text string) string {
+	if len(text) > shown {
+		text = text[:shown] + "…"
+	}
+	return strings.ToValidUTF8(text, "\uFFFD")
+}
+
+// CheckTopic returns an error if dead letters cannot be published to a topic.
+func CheckTopic(topic string) error {
+	if strings.HasPrefix(topic, "$shoal/") || strings.HasPrefix(topic, "$SYS/") {
+		return errors.New("this topic belongs to the broker")
+	}
+	return topics.ValidateName(topic)
+}
+
+// Send passes the dead letter for m to publish, and again a shorter one if it is too large. It
+// sends none for a message that is a dead letter, or was made from one, so that loops end. An error
+// is temporary.
+func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) error) error {
+	if slices.ContainsFunc(m.Properties.UserProperties,
+		func(u packets.UserProperty) bool { return u.Key == mark }) {
+		return nil
+	}
+	l.Reason, l.Message = Shorten(l.Reason), document.OfMessage(m)
+	l.Message.Time = m.Time().UTC().Format(time.RFC3339Nano)
+	if utf8.Valid(m.Payload) {
+		l.Text = Shorten(string(m.Payload[:min(len(m.Payload), shown+1)]))
+	}
+	err := publish(l.message(topic))
+	if shoal.ReasonCodeOf(err, packets.Success) == packets.PacketTooLarge {
+		l.Truncated, l.Text = true, ""
+		l.Message = &document.Message{
+			Topic: Shorten(m.TopicName), Payload: m.Payload[:min(len(m.Payload), shown)],
+			QoS: byte(m.QoS), Retain: m.Retain, Client: Shorten(m.Publisher), Time: l.Message.Time,
+		}
+		err = publish(l.message(topic))
+	}
+	if IsFinal(err) {
+		return nil // the caller counts and logs the message all the same
+	}
+	return err
+}
+
+func (l *Letter) message(topic string) shoal.Message {
+	payload, _ := json.Marshal(l) // all fields can be encoded
+	return shoal.Message{TopicName: topic, Payload: payload, QoS: 1, Properties: packets.Properties{
+		ContentType:    packets.Some("application/json"),
+		UserProperties: []packets.UserProperty{{Key: mark, Value: l.Bridge + l.Rule}},
+	}}
+}
+
+// IsFinal reports whether the broker would refuse a message again, however long it waits.
+func IsFinal(err error) bool {
+	e, ok := errors.AsType[*shoal.Error](err)
+	if !ok {
+		return false
+	}
+	switch e.ReasonCode {
+	case packets.TopicNameInvalid, packets.PacketTooLarge, packets.QoSNotSupported:
+		return true
+	case packets.QuotaExceeded: // also the code for a lack of memory or disk, which passes
+		return strings.Contains(e.Reason, "retained") || strings.Contains(e.Reason, "User Properties")
+	}
+	return false
+}

@@ -1,0 +1,112 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+)
+
+// The table of keys says which messages a bridge has written. The IDs of messages that follow each
+// other differ only in their last bits, so one row has a block of 64 IDs, with a bit for each.
+// Writing a block locks its row. So if a node that has lost the session still writes a batch, and
+// its successor writes it too, one waits for the other and then finds the bits set.
+
+const keysName = "shoal_keys"
+
+const (
+	createKeys = `CREATE TABLE IF NOT EXISTS %[1]s (
+	bridge text, block uuid, ids bigint NOT NULL, earlier bigint NOT NULL DEFAULT 0,
+	time timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (bridge, block));
+CREATE INDEX IF NOT EXISTS shoal_keys_time ON %[1]s (bridge, time)`
+
+	// claimKeys sets bits, and returns those that were set earlier. It leaves the time alone unless
+	// that is old, because a change of an indexed column makes an update dearer.
+	claimKeys = `WITH claimed AS (
+	INSERT INTO %s AS k (bridge, block, ids) SELECT $1::text, * FROM unnest($2::uuid[], $3::bigint[])
+	ON CONFLICT (bridge, block) DO UPDATE SET earlier = k.ids, ids = k.ids | excluded.ids,
+		time = CASE WHEN k.time < now() - interval '1 hour' THEN now() ELSE k.time END
+	RETURNING block, earlier)
+SELECT block, earlier FROM claimed WHERE earlier <> 0`
+
+	pruneKeys = `DELETE FROM %[1]s WHERE bridge = $1 AND block = ANY (ARRAY(
+	SELECT block FROM %[1]s WHERE bridge = $1 AND time < now() - interval '25 hours' LIMIT %[2]d))`
+)
+
+const (
+	// pruneInterval is the time between deletions, and before the first one on a connection. After
+	// an outage of any length, the repetitions come within that time.
+	pruneInterval = 10 * time.Minute
+	pruneRows     = 10_000
+)
+
+// keys is the table of keys, as one bridge uses it.
+type keys struct {
+	name   string // quoted
+	bridge string
+	due    time.Time // of the next deletion
+}
+
+// prepare creates the table if it does not exist, in the schema of the table of messages.
+func (k *keys) prepare(ctx context.Context, conn *pgx.Conn, of pgx.Identifier, bridge string) error {
+	k.name = append(slices.Clone(of[:len(of)-1]), keysName).Sanitize()
+	k.bridge, k.due = bridge, time.Now().Add(pruneInterval)
+	return createUnlessExists(ctx, conn, k.name, fmt.Sprintf(createKeys, k.name))
+}
+
+type block = [16]byte
+
+func blockOf(id [16]byte) (b block, bit int64) {
+	bit = 1 << (id[15] & 63)
+	id[15] &^= 63
+	return id, bit
+}
+
+// claim records the rows that have no error in the open transaction. It calls isNew for each that
+// was not recorded before, in their order.
+func (k *keys) claim(ctx context.Context, conn *pgx.Conn, rows []row, isNew func(*row)) error {
+	wanted := make(map[block]int64)
+	for i := range rows {
+		if b, bit := blockOf(rows[i].message.ID()); rows[i].err == nil {
+			wanted[b] |= bit
+		}
+	}
+	var blocks []string
+	var bits []int64
+	inOrder := func(a, b block) int { return bytes.Compare(a[:], b[:]) } // against deadlocks
+	for _, b := range slices.SortedFunc(maps.Keys(wanted), inOrder) {
+		blocks, bits = append(blocks, hex.EncodeToString(b[:])), append(bits, wanted[b])
+	}
+	found, _ := conn.Query(ctx, fmt.Sprintf(claimKeys, k.name), k.bridge, blocks, bits) // see found
+	var at block
+	var earlier int64
+	if _, err := pgx.ForEachRow(found, []any{&at, &earlier}, func() error {
+		wanted[at] &^= earlier
+		return nil
+	}); err != nil {
+		return fmt.Errorf("write to the table %s: %w", k.name, err)
+	}
+	for i := range rows {
+		if b, bit := blockOf(rows[i].message.ID()); rows[i].err == nil && wanted[b]&bit != 0 {
+			wanted[b] &^= bit
+			isNew(&rows[i])
+		}
+	}
+	return nil
+}
+
+func (k *keys) isDue() bool { return !time.Now().Before(k.due) }
+
+// prune deletes some of the keys that are older than a day. If there are more, it stays due.
+func (k *keys) prune(ctx context.Context, conn *pgx.Conn) error {
+	tag, err := conn.Exec(ctx, fmt.Sprintf(pruneKeys, k.name, pruneRows), k.bridge)
+	if tag.RowsAffected() < pruneRows {
+		k.due = time.Now().Add(pruneInterval)
+	}
+	return err
+}

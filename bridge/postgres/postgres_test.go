@@ -1,0 +1,366 @@
+package postgres_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/bridgetest"
+	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/postgres"
+	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/storage/memory"
+)
+
+func TestMain(m *testing.M) { leaktest.Main(m) }
+
+// database is a schema of its own on a server.
+type database struct {
+	*testservers.Server
+	dsn string
+}
+
+func newDatabase(t *testing.T, s *testservers.Server) *database {
+	schema := pgx.Identifier{strings.ToLower(strings.NewReplacer("/", "_").Replace(t.Name()))}
+	d := &database{s, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres search_path=%s", s.Port(),
+		schema[0])}
+	d.exec(t, "CREATE SCHEMA "+schema.Sanitize())
+	return d
+}
+
+func (d *database) with(t testing.TB, fn func(conn *pgx.Conn) error) error {
+	conn, err := pgx.Connect(t.Context(), d.dsn)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close(t.Context()) }()
+	return fn(conn)
+}
+
+func (d *database) exec(t testing.TB, statements string) {
+	t.Helper()
+	require.NoError(t, d.with(t, func(conn *pgx.Conn) error {
+		return conn.PgConn().Exec(t.Context(), statements).Close()
+	}))
+}
+
+// texts returns the result of a query with one column, or nil after an error.
+func (d *database) texts(t testing.TB, query string) (list []string) {
+	_ = d.with(t, func(conn *pgx.Conn) (err error) {
+		rows, _ := conn.Query(t.Context(), query)
+		list, err = pgx.CollectRows(rows, pgx.RowTo[string])
+		return err
+	})
+	return list
+}
+
+func (d *database) config() postgres.Config {
+	return postgres.Config{DSN: d.dsn, Filters: []string{"out/#"}}
+}
+
+func publish(t *testing.T, b *shoal.Broker, topic string, payloads ...string) {
+	t.Helper()
+	for _, payload := range payloads {
+		require.NoError(t, b.Publish(t.Context(),
+			shoal.Message{TopicName: topic, Payload: []byte(payload), QoS: 1}))
+	}
+}
+
+func awaitWritten(t *testing.T, b *shoal.Broker) {
+	t.Helper()
+	bridgetest.Eventually(t, "all is acknowledged", func() bool { return b.Bridges()[0].Queued == 0 })
+}
+
+// journal is a log that can be searched.
+type journal struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (j *journal) Write(p []byte) (int, error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.text.Write(p)
+}
+
+func (j *journal) option() shoal.Option {
+	return shoal.WithLogger(slog.New(slog.NewTextHandler(j, nil)))
+}
+
+func (j *journal) await(t *testing.T, text string) {
+	t.Helper()
+	bridgetest.Eventually(t, "the log has "+text, func() bool {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		return strings.Contains(j.text.String(), text)
+	})
+}
+
+func (d *database) far() bridgetest.Far {
+	return bridgetest.Far{
+		Bridge: func(testing.TB) shoal.Bridge { return postgres.New(d.config()) },
+		Arrived: func(t testing.TB) []string {
+			return d.texts(t, "SELECT convert_from(payload, 'UTF8') FROM mqtt_messages ORDER BY n")
+		},
+		Away: func(testing.TB) { d.Kill() }, Back: func(testing.TB) { d.Start() },
+	}
+}
+
+const numbered = "CREATE TABLE mqtt_messages (n serial, payload bytea)"
+
+func TestSuite(t *testing.T) {
+	longtest.Only(t, "it kills the database several times")
+	s := testservers.Postgres(t)
+	bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
+		d := newDatabase(t, s)
+		d.exec(t, numbered)
+		return d.far()
+	})
+	t.Run("Cluster", func(t *testing.T) {
+		d := newDatabase(t, s)
+		d.exec(t, numbered)
+		bridgetest.RunCluster(t, d.far())
+		require.Len(t, d.far().Arrived(t), 300, "no second row after the failover")
+	})
+}
+
+func TestWithServer(t *testing.T) {
+	s := testservers.Postgres(t)
+	for name, run := range map[string]func(*testing.T, *database){
+		"Standard": standardColumns, "Expressions": expressions, "Refused": refusedRows,
+		"Repeated": repeatedBatch, "Existing": existingTable, "Privileges": privileges,
+		"Waiting": waitingBeyondTheLimitsOfClients, "Grafana": grafana,
+	} {
+		t.Run(name, func(t *testing.T) { run(t, newDatabase(t, s)) })
+	}
+}
+
+func standardColumns(t *testing.T, d *database) {
+	cfg := d.config()
+	cfg.Table = `Odd "table"; --`
+	b := bridgetest.Start(t, postgres.New(cfg))
+	const topic = "out/'); DROP TABLE x;\t\\N\n\\.\r"
+	before := time.Now().Add(-10 * time.Millisecond)
+	require.NoError(t, b.Publish(t.Context(), shoal.Message{
+		TopicName: topic, Payload: []byte("\x00\xff\n\\.\n"), QoS: 2, Retain: true,
+		Properties: packets.Properties{
+			CorrelationData: []byte{0}, UserProperties: []packets.UserProperty{{Key: `"\`, Value: "\n"}},
+		},
+	}))
+	publish(t, b, "out/empty", "")
+	awaitWritten(t, b)
+	const from = ` FROM "Odd ""table""; --" ORDER BY qos DESC`
+	require.Equal(t, []string{topic, "out/empty"}, d.texts(t, "SELECT topic"+from))
+	require.Equal(t, []string{
+		`2 t \x00ff0a5c2e0a {"user": {"\"\\": "\n"}, "correlationData": "AA=="}`, `1 f \x`,
+	}, d.texts(t, "SELECT concat_ws(' ', qos, retain, payload, properties)"+from))
+	require.Equal(t, []string{"true", "true"}, d.texts(t, fmt.Sprintf(
+		"SELECT (id IS NOT NULL AND time BETWEEN '%s' AND now())::text", before.Format(time.RFC3339Nano))+from))
+}
+
+func expressions(t *testing.T, d *database) {
+	cfg := d.config()
+	cfg.Columns = []postgres.Column{
+		{Name: "time", Value: "fromUnixMilli(json.at)"},
+		{Name: "payload", Type: "jsonb", Value: "payload"},
+		{Name: `the "sensor"`, Value: "levels[1]"},
+		{Name: "value", Type: "numeric(10, 2)", Value: "json.value"},
+		{Name: "serial", Type: "bigint", Value: "json.serial"},
+		{Name: "tags", Type: "text[]", Value: "json.tags"},
+		{Name: "note", Type: "jsonb", Value: "json.note"},
+	}
+	b := bridgetest.Start(t, postgres.New(cfg))
+	publish(t, b, "out/a", `{"at": 1500, "value": 21.5, "serial": 1234567, "tags": ["a,\"}", null], "note": "x"}`,
+		`{"at": 2500}`)
+	awaitWritten(t, b)
+	require.Equal(t, []string{`1.500000 1500 a 21.50 1234567 {"a,\"}",NULL} "x"`, "2.500000 2500 a"},
+		d.texts(t, `SELECT concat_ws(' ', extract(epoch FROM time)::numeric(9, 6), payload->'at',
+			"the ""sensor""", value, serial, tags, note) FROM mqtt_messages ORDER BY time`))
+}
+
+func refusedRows(t *testing.T, d *database) {
+	d.exec(t, `CREATE TABLE known (n int PRIMARY KEY); INSERT INTO known VALUES (1), (2), (3), (13), (-1);
+		CREATE TABLE mqtt_messages (note text,
+			n int CHECK (n > 0) REFERENCES known DEFERRABLE INITIALLY DEFERRED);
+		CREATE FUNCTION odd() RETURNS trigger LANGUAGE plpgsql AS
+			$$ BEGIN IF NEW.n = 13 THEN RAISE 'unlucky' USING ERRCODE = 'ZZ001'; END IF; RETURN NEW; END $$;
+		CREATE TRIGGER odd BEFORE INSERT ON mqtt_messages FOR EACH ROW EXECUTE FUNCTION odd()`)
+	cfg := d.config()
+	cfg.Columns = []postgres.Column{{Name: "n", Value: "json.n"}, {Name: "note", Value: "json.note"}}
+	b := bridgetest.Start(t, postgres.New(cfg))
+	letters, err := b.Subscribe(t.Context(), []string{"$dead-letter/bridge/postgres"},
+		shoal.SubscribeOptions{QoS: 1})
+	require.NoError(t, err)
+	refused := [][2]string{
+		{`{"n": "x"}`, "22P02"},
+		{`{"n": -1}`, "23514"},
+		{`{"n": 4}`, "23503"},
+		{`{"n": 13}`, "unlucky"},
+		{"\xff", "column n: the payload is not JSON"},
+		{`{"note": "\u0000"}`, "column note: the value has"},
+	}
+	publish(t, b, "out/a", `{"n": 1}`)
+	for _, r := range refused {
+		publish(t, b, "out/a", r[0], `{"n": 2}`)
+	}
+	awaitWritten(t, b)
+	require.Equal(t, []string{"13"}, d.texts(t, "SELECT sum(n)::text FROM mqtt_messages"))
+	for _, r := range refused {
+		m, err := letters.Next(t.Context())
+		require.NoError(t, err)
+		var l deadletter.Letter
+		require.NoError(t, json.Unmarshal(m.Payload, &l))
+		require.Equal(t, r[0], string(l.Message.Payload))
+		require.Contains(t, l.Reason, r[1])
+	}
+}
+
+// A broker that is killed before it has stored its acknowledgements is like one that starts from a
+// copy of its earlier data. Here two of them write the same batch at the same time, to a table that
+// is partitioned by time, and whose times differ.
+func repeatedBatch(t *testing.T, d *database) {
+	d.exec(t, `CREATE TABLE mqtt_messages (time timestamptz, payload text) PARTITION BY RANGE (time);
+		CREATE TABLE everything PARTITION OF mqtt_messages DEFAULT`)
+	away, store := d.config(), memory.New()
+	away.DSN += " dbname=none"
+	b := bridgetest.Start(t, postgres.New(away), shoal.WithStorage(store))
+	for i := range 200 {
+		publish(t, b, "out/a", fmt.Sprint(i))
+	}
+	var backup bytes.Buffer
+	_, err := b.Backup(t.Context(), &backup, shoal.BackupOptions{})
+	require.NoError(t, err)
+	bridgetest.Stop(t, b)
+	other, err := shoal.New(shoal.WithAnonymous())
+	require.NoError(t, err)
+	require.NoError(t, other.Start(t.Context()))
+	defer bridgetest.Stop(t, other)
+	_, err = other.Restore(t.Context(), &backup, shoal.BackupOptions{})
+	require.NoError(t, err)
+
+	cfg := d.config()
+	cfg.Columns = []postgres.Column{{Name: "time", Value: "now()"}}
+	require.NoError(t, other.AddBridge(postgres.New(cfg)))
+	b = bridgetest.Start(t, postgres.New(cfg), shoal.WithStorage(store))
+	for _, b := range []*shoal.Broker{b, other} {
+		bridgetest.Eventually(t, "all is delivered", func() bool { return b.Bridges()[0].Delivered == 200 })
+		awaitWritten(t, b)
+	}
+	const counts = "SELECT count(*) || ' ' || count(DISTINCT payload) FROM mqtt_messages"
+	require.Equal(t, []string{"200 200"}, d.texts(t, counts))
+	publish(t, b, "out/a", "0") // the same contents are another message
+	awaitWritten(t, b)
+	require.Equal(t, []string{"201 200"}, d.texts(t, counts))
+
+	d.exec(t, "UPDATE shoal_keys SET time = now() - interval '2 days' WHERE block <> (SELECT block FROM shoal_keys LIMIT 1)")
+	require.NoError(t, d.with(t, func(c *pgx.Conn) error { return postgres.Prune(t.Context(), c, "postgres") }))
+	require.Equal(t, []string{"1"}, d.texts(t, "SELECT count(*)::text FROM shoal_keys"))
+}
+
+// A table keeps its own columns, gets a configured one, and is created again when it is dropped.
+func existingTable(t *testing.T, d *database) {
+	d.exec(t, "CREATE TABLE mqtt_messages (id serial, time bigint, topic varchar(20), payload text)")
+	cfg := d.config()
+	cfg.Columns = []postgres.Column{{Name: "size", Type: "int", Value: "len(payload)"}}
+	b := bridgetest.Start(t, postgres.New(cfg))
+	publish(t, b, "out/a", `a\b`)
+	awaitWritten(t, b)
+	require.Equal(t, []string{`1 out/a a\b 3`},
+		d.texts(t, "SELECT concat_ws(' ', id, time, topic, payload, size) FROM mqtt_messages"))
+	d.exec(t, "DROP TABLE mqtt_messages")
+	publish(t, b, "out/b", "")
+	awaitWritten(t, b)
+	require.Equal(t, []string{"out/b"}, d.texts(t, "SELECT topic FROM mqtt_messages"))
+}
+
+// Missing privileges lose no message, and the log says what to do.
+func privileges(t *testing.T, d *database) {
+	schema := d.texts(t, "SELECT current_schema()::text")[0]
+	d.exec(t, numbered+"; CREATE USER writer; GRANT USAGE ON SCHEMA "+schema+" TO writer")
+	cfg, log := d.config(), new(journal)
+	cfg.DSN += " user=writer"
+	b := bridgetest.Start(t, postgres.New(cfg), log.option())
+	publish(t, b, "out/a", "waits")
+	log.await(t, "or run: CREATE TABLE IF NOT EXISTS")
+	d.exec(t, "GRANT CREATE ON SCHEMA "+schema+" TO writer")
+	log.await(t, "permission denied for table mqtt_messages")
+	d.exec(t, "GRANT INSERT ON mqtt_messages TO writer; GRANT USAGE ON mqtt_messages_n_seq TO writer")
+	awaitWritten(t, b)
+	require.Equal(t, []string{"waits"}, d.far().Arrived(t))
+}
+
+// Messages wait beyond the limits of a client's queue, and keep the time of their arrival.
+func waitingBeyondTheLimitsOfClients(t *testing.T, d *database) {
+	cfg := d.config()
+	cfg.Table = "later.readings"
+	b := bridgetest.Start(t, postgres.New(cfg), shoal.WithLimits(shoal.Limits{
+		InFlight: 10, QueuedMessages: 10, WhenFull: shoal.QueueDropNewest,
+	}))
+	for range 100 {
+		publish(t, b, "out/a", "")
+	}
+	published := time.Now()
+	d.exec(t, "CREATE SCHEMA later")
+	awaitWritten(t, b)
+	require.Equal(t, []string{"100"}, d.texts(t, "SELECT count(*)::text FROM later.readings WHERE time <= '"+
+		published.Format(time.RFC3339Nano)+"'"))
+}
+
+// The queries of the example dashboard work, with its macros written out.
+func grafana(t *testing.T, d *database) {
+	cfg := d.config()
+	cfg.Table = "readings"
+	cfg.Columns = []postgres.Column{
+		{Name: "sensor", Value: "levels[1]"}, {Name: "celsius", Type: "double precision", Value: "json.value"},
+	}
+	b := bridgetest.Start(t, postgres.New(cfg))
+	publish(t, b, "out/hall", `{"value": 21.5}`)
+	awaitWritten(t, b)
+	text, err := os.ReadFile("../../examples/deploy/readings/dashboard.json")
+	require.NoError(t, err)
+	var dashboard struct {
+		Panels []struct{ Targets []struct{ RawSQL string } }
+	}
+	require.NoError(t, json.Unmarshal(text, &dashboard))
+	require.NotEmpty(t, dashboard.Panels)
+	macros := strings.NewReplacer("$__timeFilter(time)", "time > now() - interval '1 hour'",
+		"$__timeGroupAlias(time, $__interval)", `floor(extract(epoch from time)/60)*60 AS "time"`)
+	for _, p := range dashboard.Panels {
+		rows := d.texts(t, "SELECT q::text FROM ("+macros.Replace(p.Targets[0].RawSQL)+") q")
+		require.Len(t, rows, 1, p.Targets[0].RawSQL)
+		require.Contains(t, rows[0], "hall,21.5")
+	}
+}
+
+func TestMistakes(t *testing.T) {
+	const dsn = "postgres://127.0.0.1/db"
+	column := func(c ...postgres.Column) postgres.Config { return postgres.Config{DSN: dsn, Columns: c} }
+	for want, cfg := range map[string]postgres.Config{
+		"DSN cannot be read":       {DSN: "postgres://u:hidden@127.0.0.1:port/"},
+		"NAME or SCHEMA.NAME":      {DSN: dsn, Table: "a."},
+		"Filters":                  {DSN: dsn, Filters: []string{"a/#/b"}},
+		"belongs to the broker":    {DSN: dsn, DeadLetterTopic: "$SYS/x"},
+		"from 1 to 10000":          {DSN: dsn, Batch: 20_000},
+		"it needs a value":         column(postgres.Column{Name: "a"}),
+		`column "a": unknown name`: column(postgres.Column{Name: "a", Value: "celsius"}),
+		"is no type":               column(postgres.Column{Name: "a", Value: "1", Type: "int); DROP TABLE x; --"}),
+		"a name of its own":        column(postgres.Column{Name: "a", Value: "1"}, postgres.Column{Name: "a", Value: "2"}),
+	} {
+		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(postgres.New(cfg)))
+		require.ErrorContains(t, err, want)
+		require.NotContains(t, err.Error(), "hidden")
+	}
+}

@@ -1,0 +1,63 @@
+package inproc
+
+import (
+	"hash/fnv"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/record"
+)
+
+// A bridge sends a message to another one by publishing an envelope to the inbox of that bridge,
+// which is a reserved topic. So the message is stored and replicated like any other. The payload of
+// an envelope has what the publishing would replace, and then the payload of the message.
+
+// Stamp has the identity of a message, and its time of arrival in Unix nanoseconds.
+type Stamp struct {
+	ID      engine.MsgID
+	Arrived int64
+}
+
+// Derive returns the Stamp of a message that is made from this one. The same key gives the same ID.
+func (s Stamp) Derive(key string) Stamp {
+	h := fnv.New64a()
+	_, _ = h.Write(append(codec.AppendFixed64(nil, s.ID.Origin), key...)) // cannot fail
+	s.ID.Origin = h.Sum64()
+	return s
+}
+
+// Wrap returns the envelope with m for the topic inbox.
+func Wrap(m engine.Message, s Stamp, inbox string) engine.Message {
+	b := slices.Grow(record.New(), 48+len(m.TopicName)+len(m.Publisher)+len(m.Payload))
+	b = codec.AppendUint(codec.AppendUint(b, s.ID.Origin), s.ID.Number)
+	b = codec.AppendBool(codec.AppendUint(b, uint64(s.Arrived)), m.Retain)
+	b = codec.AppendString(codec.AppendString(b, m.TopicName), m.Publisher)
+	m.TopicName, m.Payload, m.Retain = inbox, append(b, m.Payload...), false
+	return m
+}
+
+// unwrap replaces an envelope by the message in it. It returns false if m is no envelope.
+func unwrap(m *engine.Message, d *Delivery) bool {
+	r, err := record.Open(m.Payload)
+	if err != nil {
+		return false
+	}
+	d.Stamp = Stamp{ID: engine.MsgID{Origin: r.Uint(), Number: r.Uint()}, Arrived: int64(r.Uint())}
+	m.Retain, m.TopicName, m.Publisher = r.Bool(), r.String(), r.String()
+	m.Payload, d.Forwarded = r.Rest(), true
+	return r.Err() == nil
+}
+
+// IsSubscribed reports whether a session on any node gets the messages of an inbox. shared is the
+// TopicFilter with which the members of a group would subscribe to it.
+func IsSubscribed(b *engine.Broker, inbox, shared string) bool {
+	cl := b.Cluster()
+	if cl == nil {
+		return b.HasSubscribers(inbox)
+	}
+	has := func(node string) bool {
+		return cl.State().HasRoute(node, inbox) || cl.State().HasRoute(node, shared)
+	}
+	return cl.IsUp() && (has(cl.Name()) || slices.ContainsFunc(cl.OtherMembers(), has))
+}
