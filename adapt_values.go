@@ -216,6 +216,8 @@ func publicMetrics(m metrics.Snapshot) Metrics {
 		QueuedBytes:          m.QueuedBytes,
 		BacklogBytes:         m.BacklogBytes,
 		BacklogLimit:         m.BacklogLimit,
+		TableRecords:         m.TableRecords,
+		TableBytes:           m.TableBytes,
 		RetainedMessages:     m.RetainedMessages,
 		RetainedBytes:        m.RetainedBytes,
 		PacketsReceived:      m.PacketsReceived,

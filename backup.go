@@ -26,7 +26,7 @@ type BackupOptions struct {
 	// the reader is an [io.ReaderAt] and an [io.Seeker], such as a file. Default: [os.TempDir].
 	TempDir string
 	// Plain makes Backup write a payload once for each session that waits for it, in the format of
-	// level 2, which earlier versions can read too.
+	// level 2, which earlier versions can read too. It has no effect while a table has records.
 	Plain bool
 }
 
@@ -39,6 +39,7 @@ type BackupSummary struct {
 	Wills         int
 	Retained      int
 	Bans          int
+	Records       int   // of tables
 	Bytes         int64 // the size of the backup
 }
 
@@ -49,8 +50,8 @@ func (o BackupOptions) progress() func(backup.Summary) {
 	return func(s backup.Summary) { o.Progress(BackupSummary(s)) }
 }
 
-// Backup writes the persistent sessions, wills, retained messages and bans to w, in a cluster those
-// of all nodes. Clients are served meanwhile, however slow w is.
+// Backup writes the persistent sessions, wills, retained messages, bans and tables to w, in a
+// cluster those of all nodes. Clients are served meanwhile, however slow w is.
 //
 // The backup has every message that was acknowledged before the call, unless its recipient has got
 // it by the time that its session is copied. Later changes may be included or not; docs/backup.md
@@ -63,7 +64,8 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 
 // Restore reads a backup from r, and returns when the broker has stored its contents. The broker,
 // or its cluster, must be running and empty; otherwise the error is [ErrNotEmpty]. Its Storage and
-// its number of nodes may differ from those of the backup.
+// its number of nodes may differ from those of the backup. Its tables may have records; those of
+// the backup replace them where the keys are the same, and get new versions.
 //
 // Restore reads and checks all of r before it changes anything, and then reads the queues again, a
 // few megabytes at a time; see [BackupOptions.TempDir]. From then on, it does not stop when ctx

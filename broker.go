@@ -1,6 +1,7 @@
 package shoal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 )
@@ -22,6 +24,7 @@ type Broker struct {
 	cfg       config
 	hooks     hooks
 	bridges   bridges
+	tables    *tables.Service
 	backups   *backup.Service
 }
 
@@ -48,7 +51,8 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	b.inspector = inspect.New(b.engine)
 	b.bridges.init(b)
-	b.backups = backup.New(b.engine)
+	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
+	b.backups = backup.New(b.engine, b.tables)
 	return b, nil
 }
 

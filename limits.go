@@ -311,6 +311,10 @@ func (c *config) validateTotals() error {
 		errs = append(errs, fmt.Errorf("shoal: WithBacklogWindow: %d is negative; 0 is the default",
 			c.backlogWindow))
 	}
+	if c.tableLimit < 0 {
+		errs = append(errs, fmt.Errorf("shoal: WithTableLimit: %d is negative; 0 is the default",
+			c.tableLimit))
+	}
 	if c.memoryLimit < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithMemoryLimit: %d is negative; 0 means no limit",
 			c.memoryLimit))

@@ -40,6 +40,10 @@ type Metrics struct {
 	RetainedMessages int
 	RetainedBytes    int64
 
+	// The records of all tables, and their size; see WithTableLimit.
+	TableRecords int
+	TableBytes   int64
+
 	// Traffic with clients.
 	PacketsReceived      uint64 // packets of all types
 	PacketsSent          uint64

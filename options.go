@@ -50,6 +50,7 @@ type config struct {
 	writeDelay          time.Duration
 	backlogLimit        int64
 	backlogWindow       int
+	tableLimit          int64
 	compat              engine.Compatibility
 	origins             []string
 	proxies             []string

@@ -79,6 +79,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		"Limit for shoal_backlog_bytes, at which messages are refused; 0 if there is none.",
 		float64(m.BacklogLimit))
 	emit(gauge, "shoal_retained_bytes", "Bytes of retained messages.", float64(m.RetainedBytes))
+	emit(gauge, "shoal_table_records", "Records in all tables, such as users.",
+		float64(m.TableRecords))
+	emit(gauge, "shoal_table_bytes", "Bytes of the records in all tables.", float64(m.TableBytes))
 	emit(gauge, "shoal_session_subscriptions",
 		"Subscriptions of this node's sessions, each counted.", float64(m.SessionSubscriptions))
 	emit(gauge, "shoal_memory_used_bytes", "Memory of the process; 0 without a memory limit.",

@@ -47,6 +47,7 @@ declare namespace Api {
     began: string;
     bytes: number;
     messages: number;
+    records: number;
     retained: number;
     sessions: number;
     subscriptions: number;

@@ -17,10 +17,14 @@ import (
 )
 
 func contents(b api.Backup) string {
-	return fmt.Sprintf("%s, %s, %s, %s, %s, %s; %s", counted(b.Sessions, "session"),
+	records := ""
+	if b.Records > 0 {
+		records = ", " + counted(b.Records, "record") + " of tables"
+	}
+	return fmt.Sprintf("%s, %s, %s, %s, %s, %s%s; %s", counted(b.Sessions, "session"),
 		counted(b.Subscriptions, "subscription"), counted(b.Messages, "queued message"),
 		counted(b.Wills, "will"), counted(b.Retained, "retained message"), counted(b.Bans, "ban"),
-		size(b.Bytes))
+		records, size(b.Bytes))
 }
 
 // check reads a whole backup and checks it. It shows its progress after the word doing.

@@ -13,11 +13,13 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
+	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/legacy"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -191,6 +193,7 @@ const (
 	_ // no longer used
 	_
 	snapMirrorIndex // see mirror.Writer.LastIndex
+	snapTable       // a record of a table; from level 4 on
 )
 
 // Snapshot implements StateMachine.
@@ -213,7 +216,19 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	if sm.spool != nil {
 		sm.spool.BeforeSnapshot()
 	}
-	return sm.State().Snapshot(records), nil
+	ofTables := sm.b.Tables().All() // there may be millions, so they are encoded later
+	return sm.State().Snapshot(func(yield func([]byte) bool) {
+		for _, b := range records {
+			if !yield(b) {
+				return
+			}
+		}
+		for _, r := range ofTables {
+			if !yield(r.Append([]byte{snapTable})) {
+				return
+			}
+		}
+	}), nil
 }
 
 // Restore implements StateMachine.
@@ -237,9 +252,12 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 	if n.spool != nil {
 		n.spool.BeforeRestore(in)
 	}
-	if err := n.State().Restore(in, n.restoreRecord); err != nil {
+	restored := new(table.State) // apart, so that no reader sees half of a table
+	err := n.State().Restore(in, func(r *codec.Reader) error { return n.restoreRecord(r, restored) })
+	if err != nil {
 		return err
 	}
+	n.b.Tables().Replace(restored)
 	n.AppliedCommands().Notify()
 	n.Mirror().CheckRole()
 	n.b.DisconnectAllBanned()
@@ -258,7 +276,7 @@ func (n *clusterNode) clearReplicated() {
 	n.remote.Reset()
 }
 
-func (n *clusterNode) restoreRecord(r *codec.Reader) error {
+func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) error {
 	switch r.Byte() {
 	case snapRetained:
 		if m := record.ReadMessage(r); r.Err() == nil {
@@ -267,6 +285,10 @@ func (n *clusterNode) restoreRecord(r *codec.Reader) error {
 	case snapBan:
 		if ban := admission.ReadBan(r); r.Err() == nil {
 			n.b.BanList().Put(ban)
+		}
+	case snapTable:
+		if stored := table.ReadRecord(r); r.Err() == nil {
+			restored.Restore(stored)
 		}
 	case snapMirrorIndex:
 		n.Mirror().Advance(r.Uint())
@@ -357,6 +379,11 @@ func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 func (ob *stateObserver) Ban(index uint64, r *codec.Reader) any {
 	defer ob.Mirror().Advance(index)
 	return ob.b.ApplyBanCommand(r)
+}
+
+// Table implements fsm.Node.
+func (ob *stateObserver) Table(index uint64, r *codec.Reader) any {
+	return tables.Apply(ob.b, index, r)
 }
 
 // applyFailure applies the log entry that evicts a failed node: its sessions and routes go to its

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
@@ -45,6 +46,11 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	n.b.BanList().Put(admission.Ban{ClientID: "client", Until: time.Unix(0, 1<<62), Reason: "why"})
 	n.Mirror().Advance(201)
 	committed := f.Bytes("snapshot", snapshot(n))
+	require.NoError(t, restored.machine().Restore(bytes.NewReader(committed)))
+	require.Equal(t, committed, snapshot(restored))
+
+	n.b.Tables().Restore(table.NewRecord("table/key", []byte("value"), 202))
+	committed = f.Bytes("snapshot with a table", snapshot(n))
 	require.NoError(t, restored.machine().Restore(bytes.NewReader(committed)))
 	require.Equal(t, committed, snapshot(restored))
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -16,8 +17,10 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
+	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -33,8 +36,8 @@ const (
 //
 // The replicated log chooses one node, the restorer. Before any node serves clients, the restorer
 // creates the sessions of the store, waits until all nodes know their routes, and proposes the
-// wills, retained messages and bans. Each session later moves to the node to which its client
-// connects.
+// wills, retained messages, bans and tables. Each session later moves to the node to which its
+// client connects.
 //
 // The epochs of the new cluster must be greater than those of the old one, since Fences have them.
 // So the store counts the clusters. This number, the generation, is the upper part of each epoch.
@@ -171,10 +174,27 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
 	}
+	if err := j.restoreTables(ctx); err != nil {
+		return fmt.Errorf("shoal: restore tables: %w", err)
+	}
 	n.Log().Info("the new cluster begins with the data in the store",
 		"sessions", sessions, "wills", wills, "retained", messages, "bans", bans, "took",
 		time.Since(began).Round(time.Millisecond))
 	return nil
+}
+
+// restoreTables proposes the records of the tables. If there are any, it waits until all nodes
+// understand them.
+func (j joinAttempt) restoreTables(ctx context.Context) error {
+	awaitLevel := sync.OnceValue(func() error { return tables.AwaitLevel(ctx, j.n.Member) })
+	var tooEarly error
+	_, err := j.restoreSpace(ctx, kv.SpaceTables, func(r *codec.Reader) []byte {
+		if tooEarly = awaitLevel(); tooEarly != nil {
+			return nil
+		}
+		return table.AppendRestore(fsm.TableCommand(), table.ReadRecord(r))
+	})
+	return errors.Join(tooEarly, err)
 }
 
 // restoreSessions makes this node the owner of all sessions in the store that have none.

@@ -46,11 +46,15 @@ type Options struct {
 }
 
 // Run lets clients work with the cluster while faults happen to it, lets the cluster recover,
-// and returns what the clients saw. It fails the test if the cluster does not recover, or
-// somebody waits in vain.
+// and returns what the clients saw. It fails the test if the cluster does not recover, if
+// somebody waits in vain, or if a write to a table is lost.
 func Run(t testing.TB, c *clustertest.Cluster, o Options) history.History {
 	t.Helper()
-	h := RunOn(t, newSimulated(c, o), o)
+	target := newSimulated(c, o)
+	editors := startEditors(t, target, o.Seed)
+	defer editors.end()
+	h := RunOn(t, target, o)
+	editors.check()
 	checkExchanges(t, c, o)
 	return h
 }

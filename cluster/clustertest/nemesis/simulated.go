@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 )
 
@@ -81,6 +82,16 @@ func (s *simulated) DialContext(ctx context.Context, node int) (net.Conn, error)
 	there := s.there[node]
 	s.mu.Unlock()
 	return s.c.DialContext(ctx, there)
+}
+
+// broker returns nil for a node that is down or has left.
+func (s *simulated) broker(node int) *shoal.Broker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if node >= len(s.there) {
+		return nil
+	}
+	return s.c.Node(s.there[node]).Broker()
 }
 
 func (s *simulated) Kill(node int)         { s.c.Kill(s.at(node)) }

@@ -27,6 +27,8 @@ type Snapshot struct {
 	LongestQueue         int
 	FullestQueue         float64
 	RetainedMessages     int
+	TableRecords         int
+	TableBytes           int64
 	RetainedBytes        int64
 	PacketsReceived      uint64
 	PacketsSent          uint64

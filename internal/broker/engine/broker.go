@@ -26,6 +26,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/internal/broker/warnings"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/internal/transport/poll"
@@ -57,6 +58,7 @@ type Broker struct {
 	retainedStore retain.Store
 	wills         storedWills
 	banList       admission.BanList
+	tables        table.State
 	durability    ack.Durability // for messages that do not come from a listener
 	connLimits    *admission.ConnectionLimiter
 	rateLimits    atomic.Pointer[admission.RateLimiters] // nil without limits
@@ -111,6 +113,7 @@ type Broker struct {
 	journalEnd  context.CancelFunc
 	journalDone chan struct{}
 
+	hasRun   atomic.Bool // Start has succeeded
 	wasReady atomic.Bool // Ready has returned nil
 
 	begun        chan struct{} // closed when start has returned
@@ -135,6 +138,12 @@ func (b *Broker) RetainedStore() *retain.Store { return &b.retainedStore }
 
 // BanList returns the bans.
 func (b *Broker) BanList() *admission.BanList { return &b.banList }
+
+// Tables returns the records of the tables, which package tables changes.
+func (b *Broker) Tables() *table.State { return &b.tables }
+
+// StoreWriter returns the writer to the Storage, or nil if there is none.
+func (b *Broker) StoreWriter() *kv.Writer { return b.journal.KVWriter() }
 
 // Sessions returns the sessions on this node.
 func (b *Broker) Sessions() *Sessions { return &b.sessions }
@@ -227,6 +236,9 @@ func (b *Broker) NodeName() string {
 
 // Done returns a channel that is closed when the broker has drained. It is valid after Start.
 func (b *Broker) Done() <-chan struct{} { return b.life.Done() }
+
+// Begun returns a channel that is closed when Start has succeeded or failed.
+func (b *Broker) Begun() <-chan struct{} { return b.begun }
 
 // Stopped returns a channel that is closed when Shutdown has finished.
 func (b *Broker) Stopped() <-chan struct{} { return b.stopped }

@@ -116,7 +116,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	cl := &Cluster{Member: m, b: b, node: node, sharedWriter: shared, rounds: routes.NewRounds(m)}
 	cl.routes = routes.NewAnnouncer(m, cl.rounds, restores,
 		func(name string) fsm.Members { return b.groups.Get(name).Count() })
-	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, b.Nano)
+	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
 	b.cluster, b.localWriter = cl, nil
 	cl.pageSharedStore()
 	return cl

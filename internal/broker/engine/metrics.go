@@ -21,6 +21,7 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.QueuedBytes = b.totals.Whole.Used(quota.QueuedBytes)
 	m.BacklogBytes, m.BacklogLimit = b.BacklogBytes()
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
+	m.TableRecords, m.TableBytes = b.tables.Total()
 	m.SessionSubscriptions = int(b.totals.Whole.Used(quota.Subscriptions))
 	d := b.depths.of(&b.sessions)
 	m.QueuedMessages, m.LongestQueue, m.FullestQueue = d.all, d.longest, d.fullest

@@ -15,8 +15,12 @@ func (b *Broker) becomeRunning() {
 	defer b.mu.Unlock()
 	if b.state == stateStarting {
 		b.state = stateRunning
+		b.hasRun.Store(true)
 	}
 }
+
+// HasRun reports whether the broker runs, or has run.
+func (b *Broker) HasRun() bool { return b.hasRun.Load() }
 
 // Running returns nil from the end of Start until Shutdown, and otherwise ErrNotStarted or
 // ErrClosed.

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
@@ -52,6 +53,9 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	}
 	if err := b.restoreBans(ctx); err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
+	}
+	if err := b.restoreTables(ctx); err != nil {
+		return fmt.Errorf("shoal: restore tables: %w", err)
 	}
 	restored, err := b.restoreSessions(ctx)
 	if err != nil {
@@ -321,5 +325,18 @@ func (b *Broker) restoreBans(ctx context.Context) error {
 		}
 		_, _, err = b.banList.Change(ban, false, now)
 		return err
+	})
+}
+
+func (b *Broker) restoreTables(ctx context.Context) error {
+	return b.cfg.Storage.Scan(ctx, kv.SpaceTables, nil, func(_, value []byte) error {
+		r, err := record.Open(value)
+		if err != nil {
+			return err
+		}
+		if stored := table.ReadRecord(r); r.Err() == nil {
+			b.tables.Restore(stored)
+		}
+		return r.Err()
 	})
 }

@@ -46,7 +46,7 @@ func (w *Writer) deleteEnded(ctx context.Context) error {
 	})
 }
 
-// resyncAll writes the retained messages, wills, delivery locks and bans that differ to the store.
+// resyncAll writes everything that belongs to no session to the store, where it differs.
 func (w *Writer) resyncAll(ctx context.Context) error {
 	w.mu.Lock()
 	fence, missed := w.fence, w.missed
@@ -55,6 +55,7 @@ func (w *Writer) resyncAll(ctx context.Context) error {
 	stale, err := w.shared.Store().CommitFenced(first, nil, map[string]kv.Fence{
 		kv.SpaceRetained:      fence,
 		kv.SpaceBans:          fence,
+		kv.SpaceTables:        fence,
 		kv.SpaceClientWills:   fence,
 		kv.SpaceDeliveryLocks: fence,
 	})
@@ -90,6 +91,13 @@ func (w *Writer) resyncAll(ctx context.Context) error {
 		keys = append(keys, string(ban.Op(false).Key))
 	}
 	if err := w.resyncSpace(ctx, kv.SpaceBans, fence, keys, w.bans.Stored); err != nil {
+		return err
+	}
+	keys = nil
+	for _, r := range w.tables.All() {
+		keys = append(keys, r.Key())
+	}
+	if err := w.resyncSpace(ctx, kv.SpaceTables, fence, keys, w.tables.Stored); err != nil {
 		return err
 	}
 	w.mu.Lock()

@@ -13,11 +13,12 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
-// Retained messages, wills, delivery locks and bans belong to no session. All nodes have them in
-// memory, in the order of the replicated log. If the nodes share a store, one node, the mirror
+// Retained messages, wills, delivery locks, bans and tables belong to no session. All nodes have
+// them in memory, in the order of the log. If the nodes share a store, one node, the mirror
 // writer, also writes them there in that order, so that a new cluster can restore them. The
 // replicated log chooses the mirror writer. Each mirror writer has a greater Fence than the
 // previous one, and first brings the store up to date. The publisher of a QoS 1 or 2 message gets
@@ -33,6 +34,7 @@ type Writer struct {
 	shared   *kv.FencedWriter // nil if the nodes share no store
 	retained *retain.Store
 	bans     *admission.BanList
+	tables   *table.State
 	now      func() int64 // the time of the cluster, in Unix nanoseconds
 
 	mu    sync.Mutex // makes changes and their writes happen in the same order
@@ -189,10 +191,10 @@ func (w *Writer) Wills(clientID string) []byte {
 
 // NewWriter returns the Writer of a node. If log is nil, it only makes the changes in memory.
 func NewWriter(n *membership.Member, log *kv.FencedWriter, messages *retain.Store,
-	banned *admission.BanList, now func() int64,
+	banned *admission.BanList, tables *table.State, now func() int64,
 ) *Writer {
 	w := &Writer{
-		member: n, shared: log, retained: messages, bans: banned, now: now,
+		member: n, shared: log, retained: messages, bans: banned, tables: tables, now: now,
 		wake: make(chan struct{}, 1), waits: syncx.NewBatcher[indexWaiter](),
 	}
 	messages.OnExpired(w.expired)

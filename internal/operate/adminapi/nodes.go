@@ -88,5 +88,6 @@ type Backup struct {
 	Wills         int       `json:"wills"`
 	Retained      int       `json:"retained"`
 	Bans          int       `json:"bans"`
+	Records       int       `json:"records" doc:"of tables, such as users"`
 	Bytes         int64     `json:"bytes" doc:"of the file"`
 }

@@ -52,6 +52,9 @@ const (
 // without that; see bodies.go.
 const kindReference byte = 10
 
+// kindTable is a record of a table, as table.Record.Append encodes it. It needs level 4.
+const kindTable byte = 11
+
 // maxRecord is the size of the largest record: the largest packet of MQTT, and room for the rest.
 const maxRecord = 256<<20 + 1<<20
 
@@ -130,6 +133,7 @@ type Summary struct {
 	Wills         int
 	Retained      int
 	Bans          int
+	Records       int
 	Bytes         int64
 }
 
@@ -153,6 +157,8 @@ func (c *counter) count(rec []byte) {
 		c.Bytes += int64(len(magic))
 	case kindBan:
 		c.Bans++
+	case kindTable:
+		c.Records++
 	case kindRetained:
 		c.Retained++
 	case kindWill:

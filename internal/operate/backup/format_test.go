@@ -15,9 +15,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
@@ -93,7 +95,7 @@ func TestFormat(t *testing.T) {
 		c := new(contents)
 		read, err := c.read(bytes.NewReader(file), nil, func() error { return nil })
 		require.NoError(t, err)
-		require.Equal(t, Summary{sampleTime, 1, 1, 2, 1, 1, 1, int64(len(file))}, read.Summary)
+		require.Equal(t, Summary{sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file))}, read.Summary)
 		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].SessionCopy))
 		require.Equal(t, sampleSession().Subscriptions, c.sessions[0].Subscriptions)
 
@@ -107,6 +109,12 @@ func TestFormat(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, entries[1].Msg.Payload, 256)
 		require.Same(t, entries[0].Msg, entries[1].Msg)
+		stored := table.NewRecord("table/key", []byte("value"), 613)
+		file = f.Bytes("backup with a table", fileOf(t, stored.Append([]byte{kindTable})))
+		c = new(contents)
+		_, err = c.read(bytes.NewReader(file), nil, func() error { return nil })
+		require.NoError(t, err)
+		require.Equal(t, []table.Record{stored}, c.records)
 		f.Bytes("request for the rest", restRequest("client", 611, 612))
 
 		f.Constants("kinds of requests", "askOpen")
@@ -188,7 +196,7 @@ func FuzzRestore(f *testing.F) {
 			return
 		}
 		b := engine.New(engine.Config{Logger: slog.New(slog.DiscardHandler)})
-		s := New(b)
+		s := New(b, tables.New(b, tables.DefaultLimit))
 		require.NoError(t, b.Start(t.Context()))
 		defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
 		_, err := s.Restore(t.Context(), bytes.NewReader(file), "", nil)

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -36,6 +37,7 @@ type contents struct {
 	bans     []admission.Ban
 	retained []*core.Message
 	wills    []engine.WillCopy
+	records  []table.Record
 	sessions []*target
 	// groupEntries has the offsets of the messages of shared groups that belong to no session.
 	groupEntries []int64
@@ -56,6 +58,7 @@ type checking struct {
 	bodies    readBodies
 	last      *target // the session whose records are being read
 	lastSeq   uint64  // of its last entry
+	lastKey   string  // of the last record of a table
 }
 
 // forget frees everything that is not needed to check the rest.
@@ -124,6 +127,15 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 		ban, err := admission.ReadBan(r).Normalise(time.Time{}, false)
 		c.bans = append(c.bans, ban)
 		return err
+	case kindTable:
+		stored := table.ReadRecord(r)
+		if stored.Key() <= c.lastKey {
+			return errRecord
+		}
+		c.records, c.lastKey = append(c.records, stored), stored.Key()
+		c.heldBytes += stored.Size()
+		w := writeOf(stored)
+		return w.Check()
 	case kindRetained:
 		m := record.ReadMessage(r)
 		c.retained, c.heldBytes = append(c.retained, m), c.heldBytes+int64(m.Cost())

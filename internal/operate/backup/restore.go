@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 )
 
 // ErrNotEmpty is shoal.ErrNotEmpty.
@@ -54,7 +55,8 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress
 			return Summary{}, fmt.Errorf("shoal: nothing was restored: %w", err)
 		}
 	}
-	if err := errors.Join(s.checkEmpty(ctx, c), ctx.Err()); err != nil {
+	err = errors.Join(s.checkTables(ctx, c.records), s.checkEmpty(ctx, c), ctx.Err())
+	if err != nil {
 		return Summary{}, err
 	}
 	// It is of no use to stop halfway, so ctx counts no more.
@@ -63,7 +65,7 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress
 			"with an empty broker: %w", err)
 	}
 	s.b.Logger().Info("a backup was restored", "began", f.Began, "sessions", f.Sessions,
-		"messages", f.Messages, "retained", f.Retained, "bans", f.Bans)
+		"messages", f.Messages, "retained", f.Retained, "bans", f.Bans, "records", f.Records)
 	return f.Summary, nil
 }
 
@@ -136,7 +138,8 @@ func inSteps[T any](life context.Context, list []T, size func(T) int, report fun
 }
 
 // apply changes the broker. Retained messages follow the sessions, by which they find their
-// tenants. Wills come last, so that their subscribers exist.
+// tenants. Wills come later, so that their subscribers exist. Tables come last: they may let
+// clients in, or have messages that are due.
 func (q *queues) apply() error {
 	life := q.b.Life()
 	banSize := func(ban admission.Ban) int { return len(ban.ClientID + ban.Principal + ban.Reason) }
@@ -156,6 +159,10 @@ func (q *queues) apply() error {
 	}
 	if q.cl != nil {
 		q.node.PublishWills()
+	}
+	size := func(r table.Record) int { return int(r.Size()) }
+	if err := inSteps(life, q.records, size, q.report, q.restoreRecords); err != nil {
+		return fmt.Errorf("tables: %w", err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -32,6 +33,8 @@ type Service struct {
 	cl   *engine.Cluster // nil without a cluster, like node
 	node Node
 
+	tables *tables.Service
+
 	mu        sync.Mutex
 	parts     map[uint64]*part // by the number of their backup
 	restoring bool
@@ -41,8 +44,8 @@ type Service struct {
 const requestName = "backup"
 
 // New returns the Service of a broker that has not been started.
-func New(b *engine.Broker) *Service {
-	s := &Service{b: b, cl: b.Cluster(), parts: make(map[uint64]*part)}
+func New(b *engine.Broker, t *tables.Service) *Service {
+	s := &Service{b: b, tables: t, cl: b.Cluster(), parts: make(map[uint64]*part)}
 	if s.cl != nil {
 		s.node, _ = s.cl.Node().(Node)
 		s.cl.Handle(requestName, s.serve)

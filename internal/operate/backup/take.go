@@ -15,15 +15,17 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/internal/state/table"
 )
 
 // taking is one backup on the node that writes it.
 type taking struct {
 	*Service
-	number uint64
-	nodes  []string // that were asked to open their parts
-	index  uint64   // the membership index at that time
-	out    *writer
+	number  uint64
+	nodes   []string // that were asked to open their parts
+	index   uint64   // the membership index at that time
+	out     *writer
+	records []table.Record // of the tables
 	// session is the last one that was written, with the number of its last entry so far in After.
 	session *engine.SessionCopy
 }
@@ -44,18 +46,20 @@ func (s *Service) Take(ctx context.Context, w io.Writer, plain bool, progress fu
 		return Summary{}, err
 	}
 	t := &taking{Service: s, number: rand.Uint64()}
-	written := s.level()
-	if plain {
-		written = plainLevel
-	}
-	t.out = newWriter(w, written, s.b.Now(), progress)
-	if err := t.run(ctx); err != nil {
+	err := t.run(ctx, func() *writer {
+		written := s.level()
+		if plain && len(t.records) == 0 {
+			written = plainLevel
+		}
+		return newWriter(w, written, s.b.Now(), progress)
+	})
+	if err != nil {
 		return Summary{}, fmt.Errorf("shoal: the backup is not complete; take it again: %w", err)
 	}
 	return t.out.Summary, nil
 }
 
-func (t *taking) run(ctx context.Context) error {
+func (t *taking) run(ctx context.Context, begin func() *writer) error {
 	defer t.closeParts(ctx)
 	if err := t.openParts(ctx); err != nil {
 		return err
@@ -75,6 +79,9 @@ func (t *taking) run(ctx context.Context) error {
 	if err := t.catchUp(ctx); err != nil {
 		return err
 	}
+	// The tables come before the sessions, since a message may go from a table to a session.
+	t.records = t.copyTables()
+	t.out = begin()
 	ids := t.b.ClientIDs(false)
 	if err := t.writeShared(ctx); err != nil {
 		return err
@@ -140,8 +147,13 @@ func (t *taking) askAll(ctx context.Context, kind byte) []error {
 	return results
 }
 
-// writeShared writes what all nodes have: bans, wills and retained messages.
+// writeShared writes what all nodes have: tables, bans, wills and retained messages.
 func (t *taking) writeShared(ctx context.Context) error {
+	for _, r := range t.records {
+		if err := errors.Join(ctx.Err(), t.out.write(r.Append([]byte{kindTable}))); err != nil {
+			return err
+		}
+	}
 	for _, ban := range t.b.Bans() {
 		if err := t.out.write(admission.AppendBan([]byte{kindBan}, &ban)); err != nil {
 			return err

@@ -203,6 +203,7 @@ type Limits struct {
 	Memory             string        `key:"memory" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; auto means nine tenths of the container's memory, 0 no limit"`
 	BacklogBytes       int           `key:"backlog-bytes" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
+	TableBytes         int           `key:"table-bytes" is:"bytes" doc:"maximum size of built-in users, rules and delayed messages together, in bytes; 0 means 1 GiB"`
 	Total              Total         `key:"total"`
 	PerTenant          Total         `key:"per-tenant"`
 	TenantSeparator    string        `key:"tenant-separator" doc:"character that separates the tenant from the rest of a user name, such as a slash; required for per-tenant"`

@@ -1,15 +1,21 @@
 package singletest
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
 // The store accepts the connection and does not answer, so the broker is still starting.
@@ -37,4 +43,21 @@ func TestProbesAreAnsweredWhileTheStoreOpens(t *testing.T) {
 		require.NoError(t, answer.Body.Close())
 		require.Equal(t, want, fmt.Sprintf("%d %s", answer.StatusCode, body))
 	}
+}
+
+// The file is a named pipe, so the signal comes while the program reads it for the first time.
+func TestHangUpDuringTheStart(t *testing.T) {
+	conf := filepath.Join(t.TempDir(), "shoal.yml")
+	require.NoError(t, exec.CommandContext(t.Context(), testservers.Tool(t, "mkfifo"), conf).Run())
+	p := single.Start(t, "-conf", conf)
+	pipe, err := os.OpenFile(conf, os.O_WRONLY, 0)
+	require.NoError(t, err)
+	settings := fmt.Sprintf("storage-way: 0\nmqtt: {tcp: '127.0.0.1:%d', ws: '', http: ''}\n",
+		programtest.FreePorts(t, 1)[0])
+	require.NoError(t, os.Remove(conf))
+	write(t, conf, settings+"limits: {subscriptions: 1}\n")
+	p.Signal(t, syscall.SIGHUP)
+	_, err = pipe.WriteString(settings)
+	require.NoError(t, errors.Join(err, pipe.Close()))
+	p.Await(t, "reloaded applied=[limits.subscriptions]")
 }

@@ -12,8 +12,8 @@
 //   - which member of a shared group gets a QoS 2 message of which there may be copies
 //     (DeliveryLock).
 //
-// Retained messages and bans are replicated too. A Node implements these, since a broker without a
-// cluster needs them as well.
+// Retained messages, bans and tables are replicated too. A Node implements these, since a broker
+// without a cluster needs them as well.
 //
 // The effect of a command depends only on the command and the State. The package uses no clock, no
 // configuration and no randomness, so that all nodes have the same State. A State calls its Node

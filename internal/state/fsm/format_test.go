@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"io"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -89,10 +90,11 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	check("wills", WillsCommand(sampleState(t).Wills("client")))
 	check("no changes", NoChangesCommand())
 
-	// The packages node and admission have samples of what follows the kind of these two.
+	// The packages node, admission and table have samples of what follows the kind of these.
 	f.Bytes("command, retain", RetainCommand())
 	f.Bytes("command, ban", BanCommand())
-	kinds = append(kinds, RetainCommand()[1], BanCommand()[1])
+	f.Bytes("command, table", TableCommand())
+	kinds = append(kinds, RetainCommand()[1], BanCommand()[1], TableCommand()[1])
 
 	for name, e := range map[string]*Encoder{"changes": {}, "after a move": EncoderAfterMove()} {
 		e.Add(changes)
@@ -167,7 +169,7 @@ func sampleState(t *testing.T) *State {
 func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	t.Helper()
 	var written, again bytes.Buffer
-	require.NoError(t, sampleState(t).Snapshot([][]byte{[]byte("other")})(&written))
+	require.NoError(t, sampleState(t).Snapshot(slices.Values([][]byte{[]byte("other")}))(&written))
 	committed := f.Bytes("snapshot", written.Bytes())
 
 	var others [][]byte
@@ -179,7 +181,7 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 		others = append(others, r.Rest())
 		return nil
 	}))
-	require.NoError(t, restored.Snapshot(others)(&again))
+	require.NoError(t, restored.Snapshot(slices.Values(others))(&again))
 	require.Equal(t, committed, again.Bytes())
 }
 

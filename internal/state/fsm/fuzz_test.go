@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -73,7 +74,7 @@ func FuzzSnapshots(f *testing.F) {
 func restore(t *testing.T, s *scenario) *scenario {
 	t.Helper()
 	var b bytes.Buffer
-	require.NoError(t, s.state.Snapshot([][]byte{{7}})(&b))
+	require.NoError(t, s.state.Snapshot(slices.Values([][]byte{{7}}))(&b))
 	again := newScenario()
 	others := 0
 	require.NoError(t, again.state.Restore(&b, func(r *codec.Reader) error {

@@ -129,6 +129,7 @@ func (s *scenario) LocksAged() { s.tell("the locks have aged") }
 
 func (s *scenario) StoreChanged()                    {}
 func (s *scenario) Retain(uint64, *codec.Reader) any { return nil }
+func (s *scenario) Table(uint64, *codec.Reader) any  { return nil }
 func (s *scenario) Ban(uint64, *codec.Reader) any    { return nil }
 
 func (s *scenario) do(args []string) []string {

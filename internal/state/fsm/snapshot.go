@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -38,7 +39,7 @@ const (
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
 // while more commands are applied. others are records of the Node that belong to the snapshot.
-func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
+func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := State{
@@ -70,8 +71,10 @@ func (s *State) Snapshot(others [][]byte) (write func(io.Writer) error) {
 			out.put(b)
 		}
 		c.writeSessions(out)
-		for _, b := range others {
-			out.put(append([]byte{snapOther}, b...))
+		if others != nil {
+			for b := range others {
+				out.put(append([]byte{snapOther}, b...))
+			}
 		}
 		return out.end()
 	}

@@ -44,9 +44,10 @@ type Node interface {
 	LocksAged()
 	// StoreChanged reports that Store has changed.
 	StoreChanged()
-	// Retain and Ban apply the commands for which the Node has the state.
+	// Retain, Ban and Table apply the commands for which the Node has the state.
 	Retain(index uint64, r *codec.Reader) any
 	Ban(index uint64, r *codec.Reader) any
+	Table(index uint64, r *codec.Reader) any
 }
 
 // State is the replicated state.
@@ -130,6 +131,7 @@ const (
 	kindReleaseLocks
 	kindRestoreLock
 	kindClaimAndBegin // from level 3 on
+	kindTable         // from level 4 on
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -139,6 +141,9 @@ func RetainCommand() []byte { return command(kindRetain) }
 
 // BanCommand begins a command that Node.Ban applies.
 func BanCommand() []byte { return command(kindBan) }
+
+// TableCommand begins a command that Node.Table applies.
+func TableCommand() []byte { return command(kindTable) }
 
 // Apply applies a command that node has proposed, and returns its result. If the command cannot be
 // read, that is an error for which IsUnreadable is true, and the State may differ from that of the
@@ -174,6 +179,8 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 		return s.applyChanges(node, r, true)
 	case kindBan:
 		return s.node.Ban(index, r)
+	case kindTable:
+		return s.node.Table(index, r)
 	case kindStore:
 		return s.applyStore(index, node, r)
 	case kindDedupRecords:

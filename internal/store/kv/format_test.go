@@ -13,6 +13,7 @@ func TestFormat(t *testing.T) {
 		f.Text("space of a single broker's wills", SpaceWills)
 		f.Text("space of a cluster's wills", SpaceClientWills)
 		f.Text("space of bans", SpaceBans)
+		f.Text("space of tables", SpaceTables)
 		f.Text("space of delivery locks", SpaceDeliveryLocks)
 		f.Text("generation, space and key", SpaceCluster+" "+string(GenerationKey))
 	})

@@ -18,6 +18,9 @@ const SpaceClientWills = "client-wills"
 // SpaceBans has the bans.
 const SpaceBans = "bans"
 
+// SpaceTables has the records of all tables, from level 4 on.
+const SpaceTables = "tables"
+
 // SpaceDeliveryLocks has the delivery locks of QoS 2 messages for shared groups. Its value is part
 // of the stored format, so it cannot follow the name.
 const SpaceDeliveryLocks = "awards"

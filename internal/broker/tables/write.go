@@ -1,0 +1,192 @@
+package tables
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/setting"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/table"
+	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const (
+	// level is the format level that has introduced tables.
+	level = 4
+	// levelTimeout is how long a write waits for it. A new cluster reaches it just after its start.
+	levelTimeout = 5 * time.Second
+	// writeTimeout is how long a write waits for the other nodes and for the store.
+	writeTimeout = 30 * time.Second
+)
+
+// AwaitLevel returns when all nodes understand tables, or an error if they do not soon.
+func AwaitLevel(ctx context.Context, m *membership.Member) error {
+	for began := time.Now(); !m.HasLevel(level); {
+		if time.Since(began) > levelTimeout {
+			return unavailable(fmt.Sprintf("tables need format level %d, and the cluster has level "+
+				"%d: upgrade all nodes", level, m.Level()), nil)
+		}
+		if !syncx.Sleep(ctx, 20*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+func unavailable(reason string, cause error) error {
+	return &errs.Error{ReasonCode: packets.ServerUnavailable, Reason: reason, Err: cause}
+}
+
+// AwaitWritable returns when a write can begin, or an error if it cannot soon.
+func (s *Service) AwaitWritable(ctx context.Context) error {
+	if err := s.awaitStart(ctx); err != nil {
+		return err
+	}
+	if s.cl != nil {
+		if err := s.cl.AwaitServingToPublish(ctx); err != nil {
+			return err
+		}
+		if err := AwaitLevel(ctx, s.cl.Member); err != nil {
+			return err
+		}
+	}
+	if w := s.b.StoreWriter(); w != nil {
+		if w.Throttle(ctx); w.Refuses() {
+			return unavailable("the store fails; nothing was changed", nil)
+		}
+	}
+	return ctx.Err()
+}
+
+// Write changes records of a table, and returns their version when they are safe, and the watchers
+// have handled them.
+func (s *Service) Write(ctx context.Context, name string, changes []table.Change) (uint64, error) {
+	w := &table.Write{Table: name, Changes: changes, Limit: s.limit}
+	if err := w.Check(); err != nil || len(changes) == 0 {
+		return 0, err
+	}
+	if err := s.AwaitWritable(ctx); err != nil {
+		return 0, err
+	}
+	store := s.b.StoreWriter()
+	w.NoRoom = s.b.IsOutOfMemory() || store != nil && store.LacksRoom(0)
+
+	limited, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	defer context.AfterFunc(s.b.Life(), cancel)()
+	commit := s.replicate
+	if s.cl == nil {
+		commit = s.store
+	}
+	r, err := commit(limited, w)
+	switch {
+	case err != nil:
+		return 0, unavailable("the change was not confirmed, and may still take effect; read "+
+			"the record, or repeat the change", errors.Join(ctx.Err(), err))
+	case errors.Is(r.refusal, table.ErrLimit):
+		return 0, s.quotaExceeded(r.refusal, "delete records, or raise {WithTableLimit}")
+	case errors.Is(r.refusal, table.ErrNoRoom):
+		return 0, s.quotaExceeded(r.refusal, "no record can be added until there is room")
+	case r.refusal != nil:
+		return 0, r.refusal
+	}
+	s.awaitWatchers(ctx, name)
+	return r.version, nil
+}
+
+func (s *Service) quotaExceeded(cause error, remedy string) error {
+	problem := cause.Error()[len("shoal: "):]
+	return &errs.Error{
+		ReasonCode: packets.QuotaExceeded,
+		Reason:     problem + "; " + setting.Sprintf(s.b.Logger(), remedy),
+	}
+}
+
+// result is that of a command.
+type result struct {
+	version uint64
+	refusal error  // why nothing has changed
+	index   uint64 // in the replicated log
+}
+
+func apply(state *table.State, command *codec.Reader) (r result, ops []kv.Op) {
+	var keys []string
+	r.version, keys, r.refusal = state.Apply(command)
+	for _, key := range keys {
+		ops = append(ops, kv.Op{Space: kv.SpaceTables, Key: []byte(key), Value: state.Stored(key)})
+	}
+	return r, ops
+}
+
+// store makes the write of a single broker.
+func (s *Service) store(ctx context.Context, w *table.Write) (result, error) {
+	writer, command := s.b.StoreWriter(), codec.NewReader(w.Append(nil))
+	s.mu.Lock()
+	r, ops := apply(s.b.Tables(), command)
+	if writer != nil && len(ops) > 0 {
+		writer.Write(ops...)
+	}
+	s.mu.Unlock()
+	if writer == nil || r.refusal != nil {
+		return r, nil
+	}
+	return r, writer.Flush(ctx)
+}
+
+// replicate makes the write of a cluster.
+func (s *Service) replicate(ctx context.Context, w *table.Write) (result, error) {
+	var r result // is read only after applied has an answer
+	applied := make(chan error, 1)
+	s.cl.Replicator().ProposeStable(w.Append(fsm.TableCommand()), func(answer any, err error) {
+		r, _ = answer.(result)
+		failure, _ := answer.(error)
+		applied <- cmp.Or(err, failure)
+	})
+	if err := await(ctx, applied); err != nil {
+		return result{}, err
+	}
+	if r.refusal != nil {
+		return r, nil
+	}
+	everywhere := make(chan error, 1)
+	s.cl.AfterBarrier(func(err error) { everywhere <- err })
+	if err := await(ctx, everywhere); err != nil || s.cl.SharedWriter() == nil {
+		return r, err
+	}
+	mirrored := make(chan error, 1)
+	s.cl.Mirror().Await(r.index, func(err error) { mirrored <- err })
+	return r, await(ctx, mirrored)
+}
+
+func await(ctx context.Context, answer <-chan error) error {
+	select {
+	case err := <-answer:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Apply applies a command of the replicated log to a node, and returns its result.
+func Apply(b *engine.Broker, index uint64, command *codec.Reader) any {
+	var r result
+	mirror := b.Cluster().Mirror()
+	mirror.Apply(func() (ops []kv.Op) {
+		r, ops = apply(b.Tables(), command)
+		return ops
+	})
+	mirror.Advance(index)
+	if r.index = index; command.Err() != nil {
+		return command.Err()
+	}
+	return r
+}
