@@ -9,7 +9,9 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/coreos/go-systemd/v22/activation"
@@ -36,6 +38,7 @@ type App struct {
 	Log *slog.Logger
 
 	args      []string
+	hangups   <-chan os.Signal
 	inForce   *config.Loaded // the settings of the last reload; Loaded has those of the start
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
@@ -61,6 +64,10 @@ func Main(p config.Program, args []string, s Streams, create Create,
 	serve func(ctx context.Context, a *App) error,
 ) int {
 	return Run(p.Name, s.Err, func(ctx context.Context) error {
+		// SIGHUP would end a program that is still starting. It waits here until watch reloads.
+		hangups := make(chan os.Signal, 1)
+		signal.Notify(hangups, syscall.SIGHUP)
+		defer signal.Stop(hangups)
 		l, err := config.Load(p, args, os.Environ(), s.Err)
 		if err != nil {
 			return err
@@ -72,7 +79,7 @@ func Main(p config.Program, args []string, s Streams, create Create,
 		case config.HashCommand, config.SCRAMCommand:
 			return hashPassword(s, l.Command == config.SCRAMCommand)
 		}
-		a := &App{Loaded: l, Streams: s, args: args, inForce: l}
+		a := &App{Loaded: l, Streams: s, args: args, hangups: hangups, inForce: l}
 		switch l.Command {
 		case config.CheckCommand:
 			return a.check(create)

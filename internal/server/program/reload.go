@@ -4,11 +4,9 @@ import (
 	"context"
 	"maps"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -25,8 +23,6 @@ const certificateInterval = 5 * time.Second
 // change, reload the configuration at each SIGHUP, and notify the watchdog of systemd. wait waits
 // until they have ended.
 func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
-	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP)
 	var wg sync.WaitGroup
 	a.listeners.watchAll(func(used context.Context, c *certs.Certificates) {
 		both, cancel := context.WithCancel(ctx)
@@ -34,12 +30,11 @@ func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
 		wg.Go(func() { c.Watch(both, certificateInterval, a.Log) })
 	})
 	wg.Go(func() {
-		defer signal.Stop(hangups)
 		for {
 			select {
 			case <-ctx.Done():
 				return
-			case <-hangups:
+			case <-a.hangups:
 				notify("RELOADING=1\nMONOTONIC_USEC=" + monotonic())
 				a.reload(ctx, b)
 				notify(daemon.SdNotifyReady)
