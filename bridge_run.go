@@ -235,7 +235,8 @@ func (bs *bridges) Stop(ctx context.Context) {
 	}
 }
 
-// A bridge has inboxPatience to call Subscribe, before awaitInbox takes it for one without an inbox.
+// A bridge has inboxPatience to call Subscribe, before awaitInbox takes it for one without an
+// inbox.
 const (
 	inboxPatience = 30 * time.Second
 	inboxInterval = 20 * time.Millisecond

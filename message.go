@@ -34,8 +34,8 @@ type Message struct {
 
 // ID returns a key with which a receiver can recognise a repetition. It is the same whenever the
 // session delivers the message, also after a restart and on another node. A message of QoS 1 that
-// its publisher sends again gets a new ID. The IDs of messages that follow each other usually differ
-// only in their last bytes.
+// its publisher sends again gets a new ID. The IDs of messages that follow each other usually
+// differ only in their last bytes.
 //
 // ID is zero unless the message comes from the subscription of a bridge, or from one with
 // AcknowledgeByHand.

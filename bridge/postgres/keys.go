@@ -28,7 +28,8 @@ CREATE INDEX IF NOT EXISTS shoal_keys_time ON %[1]s (bridge, time)`
 	// claimKeys sets bits, and returns those that were set earlier. It leaves the time alone unless
 	// that is old, because a change of an indexed column makes an update dearer.
 	claimKeys = `WITH claimed AS (
-	INSERT INTO %s AS k (bridge, block, ids) SELECT $1::text, * FROM unnest($2::uuid[], $3::bigint[])
+	INSERT INTO %s AS k (bridge, block, ids)
+	SELECT $1::text, * FROM unnest($2::uuid[], $3::bigint[])
 	ON CONFLICT (bridge, block) DO UPDATE SET earlier = k.ids, ids = k.ids | excluded.ids,
 		time = CASE WHEN k.time < now() - interval '1 hour' THEN now() ELSE k.time END
 	RETURNING block, earlier)
@@ -53,8 +54,9 @@ type keys struct {
 }
 
 // prepare creates the table if it does not exist, in the schema of the table of messages.
-func (k *keys) prepare(ctx context.Context, conn *pgx.Conn, of pgx.Identifier, bridge string) error {
-	k.name = append(slices.Clone(of[:len(of)-1]), keysName).Sanitize()
+func (k *keys) prepare(ctx context.Context, conn *pgx.Conn, of pgx.Identifier, bridge string,
+) error {
+	k.name = quote(append(slices.Clone(of[:len(of)-1]), keysName)...)
 	k.bridge, k.due = bridge, time.Now().Add(pruneInterval)
 	return createUnlessExists(ctx, conn, k.name, fmt.Sprintf(createKeys, k.name))
 }

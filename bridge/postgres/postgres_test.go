@@ -34,10 +34,10 @@ type database struct {
 }
 
 func newDatabase(t *testing.T, s *testservers.Server) *database {
-	schema := pgx.Identifier{strings.ToLower(strings.NewReplacer("/", "_").Replace(t.Name()))}
+	schema := strings.ToLower(strings.ReplaceAll(t.Name(), "/", "_"))
 	d := &database{s, fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres search_path=%s", s.Port(),
-		schema[0])}
-	d.exec(t, "CREATE SCHEMA "+schema.Sanitize())
+		schema)}
+	d.exec(t, "CREATE SCHEMA "+schema)
 	return d
 }
 

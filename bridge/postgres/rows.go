@@ -36,7 +36,8 @@ var standardColumns = []column{
 	{
 		name: "time", sqlType: "timestamptz NOT NULL", needs: []string{"timestamptz", "timestamp"},
 		value: func(e *encoder, _ *column) error {
-			e.data = e.m.Time().UTC().Truncate(time.Millisecond).AppendFormat(e.data, time.RFC3339Nano)
+			at := e.m.Time().UTC().Truncate(time.Millisecond)
+			e.data = at.AppendFormat(e.data, time.RFC3339Nano)
 			return nil
 		},
 	},
@@ -58,7 +59,8 @@ var standardColumns = []column{
 	{name: "properties", sqlType: "jsonb", value: func(e *encoder, c *column) error {
 		p := &e.m.Properties
 		if !p.ContentType.Set && !p.ResponseTopic.Set && p.CorrelationData == nil &&
-			!p.PayloadFormatIndicator.Set && !p.MessageExpiryInterval.Set && len(p.UserProperties) == 0 {
+			!p.PayloadFormatIndicator.Set && !p.MessageExpiryInterval.Set &&
+			len(p.UserProperties) == 0 {
 			return e.value(c, nil)
 		}
 		return e.value(c, expression.Properties(p))

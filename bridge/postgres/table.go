@@ -20,7 +20,7 @@ type table struct {
 // which columns to write.
 func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted []column,
 ) (*table, error) {
-	name := id.Sanitize()
+	name := quote(id...)
 	var definitions []string
 	for _, c := range wanted {
 		definitions = append(definitions, c.definition())
@@ -51,7 +51,7 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 			continue
 		}
 		c.has = has
-		t.columns, names = append(t.columns, c), append(names, pgx.Identifier{c.name}.Sanitize())
+		t.columns, names = append(t.columns, c), append(names, quote(c.name))
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("the table %s has none of the standard columns; configure its columns",
@@ -61,8 +61,13 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 	return t, nil
 }
 
+// quote returns a name for a statement.
+func quote(parts ...string) string {
+	return pgx.Identifier(parts).Sanitize() //nolint:misspell // the library's name
+}
+
 func (c *column) definition() string {
-	return pgx.Identifier{c.name}.Sanitize() + " " + cmp.Or(c.sqlType, "text")
+	return quote(c.name) + " " + cmp.Or(c.sqlType, "text")
 }
 
 // createUnlessExists looks first, because even IF NOT EXISTS needs the privilege to create tables.

@@ -166,7 +166,8 @@ func (w *writer) commit(ctx context.Context, rows []row) (refusal, err error) {
 	ctx, cancel := context.WithTimeout(ctx, w.b.cfg.Timeout)
 	defer cancel()
 	conn := w.conn.PgConn()
-	if err := conn.Exec(ctx, fmt.Sprintf(begin, w.b.cfg.Timeout.Milliseconds())).Close(); err != nil {
+	timeout := w.b.cfg.Timeout.Milliseconds()
+	if err := conn.Exec(ctx, fmt.Sprintf(begin, timeout)).Close(); err != nil {
 		return nil, err
 	}
 	w.data = w.data[:0]

@@ -75,8 +75,8 @@ var (
 	escapeString      = strings.NewReplacer(`"`, `\"`, `\`, `\\`)
 )
 
-// influxLine returns a point in InfluxDB's line protocol for a measurement, tags, fields and a time.
-// No value can add a tag, a field or a line.
+// influxLine returns a point in InfluxDB's line protocol for a measurement, tags, fields and a
+// time. No value can add a tag, a field or a line.
 func influxLine(args ...any) (any, error) {
 	tags, okTags := args[1].(map[string]any)
 	fields, okFields := args[2].(map[string]any)

@@ -197,7 +197,8 @@ func (s *Subscription) Limits() *engine.ClientLimits {
 		return nil
 	}
 	return &engine.ClientLimits{
-		QueuedMessages: math.MaxInt32, QueuedBytes: max(s.opts.QueuedBytes, s.b.Limits().QueuedBytes),
+		QueuedMessages: math.MaxInt32,
+		QueuedBytes:    max(s.opts.QueuedBytes, s.b.Limits().QueuedBytes),
 	}
 }
 
