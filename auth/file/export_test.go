@@ -1,5 +1,7 @@
 package file
 
+import "github.com/shoalmq/shoal/auth/internal/userfile"
+
 // ParseUsers parses a users file.
 func ParseUsers(data []byte) error {
 	_, err := parseUsers("fuzz", data)
@@ -14,13 +16,13 @@ func ParseLedger(data []byte) error {
 
 // ParseMosquitto parses a password_file and an acl_file.
 func ParseMosquitto(passwords, rules []byte) error {
-	users, _ := parseMosquittoPasswords(passwords)
-	if _, _, err := loadMosquittoACL("fuzz", rules); err != nil {
+	users, _ := userfile.ParseMosquittoPasswords(passwords)
+	if _, _, err := userfile.LoadMosquittoACL("fuzz", rules); err != nil {
 		return err
 	}
-	m, err := parseMosquittoACL("fuzz", rules)
+	m, err := userfile.ParseMosquittoACL("fuzz", rules)
 	if err != nil {
 		return err
 	}
-	return (&contents{users: users, mosquitto: m}).compileStrictly()
+	return (&contents{users: usersByName(users), mosquitto: m}).compileStrictly()
 }

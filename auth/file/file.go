@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/textfile"
@@ -189,14 +190,15 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		return parseUsers(p, []byte(data[p]))
 	}
 	passwords, rules := f.cfg.MosquittoPasswords, f.cfg.MosquittoACL
-	users, doubts := parseMosquittoPasswords([]byte(data[passwords]))
+	listed, doubts := userfile.ParseMosquittoPasswords([]byte(data[passwords]))
+	users := usersByName(listed)
 	if len(doubts) > 0 && !strings.Contains(data[passwords], ":") {
 		return nil, fmt.Errorf("%s:%d: no line is user:hash; name the file that mosquitto_passwd "+
-			"has written", passwords, doubts[0].line)
+			"has written", passwords, doubts[0].Line)
 	}
 	for _, d := range doubts {
-		f.log.Warn("a line of the password_file has a mistake", "file", passwords, "line", d.line,
-			"problem", d.problem)
+		f.log.Warn("a line of the password_file has a mistake", "file", passwords, "line", d.Line,
+			"problem", d.Problem)
 	}
 	c := &contents{
 		users: users, anonymous: f.cfg.Anonymous, unruled: rules == "", anyName: passwords == "",
@@ -207,20 +209,20 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 	case c.unruled:
 		return c, nil
 	case f.cfg.StrictACL:
-		if c.mosquitto, err = parseMosquittoACL(rules, []byte(data[rules])); err == nil {
+		if c.mosquitto, err = userfile.ParseMosquittoACL(rules, []byte(data[rules])); err == nil {
 			err = c.compileStrictly()
 		}
 	default:
-		c.mosquitto, doubts, err = loadMosquittoACL(rules, []byte(data[rules]))
+		c.mosquitto, doubts, err = userfile.LoadMosquittoACL(rules, []byte(data[rules]))
 	}
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range doubts {
 		f.log.Warn("a line of the acl_file probably has no effect, as in mosquitto", "file", rules,
-			"line", d.line, "problem", d.problem)
+			"line", d.Line, "problem", d.Problem)
 	}
-	for name, line := range c.mosquitto.lines {
+	for name, line := range c.mosquitto.Lines {
 		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources
 			f.log.Warn("the rules of a user have no effect, because the password file does "+
 				"not have this name", "user", name, "file", rules, "line", line)

@@ -13,6 +13,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 )
 
@@ -231,55 +232,58 @@ func (c *ledgerClient) checkRemote() error {
 }
 
 func (l *ledger) readYAML(path string, data []byte) error {
-	d := &document{path: path}
+	d := &document{userfile.Document{Path: path}}
 	l.users = make(map[string]*ledgerUser)
 	check := func(n *yaml.Node, path string, err error) {
 		if err != nil {
-			d.wrong(n, path, "%v", err)
+			d.Wrong(n, path, "%v", err)
 		}
 	}
-	root := d.parse(data)
-	d.mapping(root, "", field{
+	root := d.Parse(data)
+	d.Mapping(root, "", userfile.Fields{
 		"users": func(n *yaml.Node, path string) {
-			d.each(n, path, func(key string, k, v *yaml.Node, path string) {
+			d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
 				u := new(ledgerUser)
-				d.mapping(v, path, field{
-					"username": d.text(&u.Username), "password": d.text((*string)(&u.Password)),
-					"acl": d.numbers(&u.ACL), "disallow": d.boolean(&u.Disallow),
+				d.Mapping(v, path, userfile.Fields{
+					"username": d.Text(&u.Username), "password": d.Text((*string)(&u.Password)),
+					"acl": d.numbers(&u.ACL), "disallow": d.Boolean(&u.Disallow),
 				})
 				check(k, path, l.checkUser(u))
 				l.users[key] = u
 			})
 		},
 		"auth": func(n *yaml.Node, path string) {
-			d.sequence(n, path, func(n *yaml.Node, path string) {
+			d.Sequence(n, path, func(n *yaml.Node, path string) {
 				var a ledgerAuth
 				fields := d.clientFields(&a.ledgerClient)
-				fields["password"], fields["allow"] = d.text((*string)(&a.Password)),
-					d.boolean(&a.Allow)
-				d.mapping(n, path, fields)
+				fields["password"], fields["allow"] = d.Text((*string)(&a.Password)),
+					d.Boolean(&a.Allow)
+				d.Mapping(n, path, fields)
 				check(n, path, l.checkAuth(&a))
 				l.auth = append(l.auth, a)
 			})
 		},
 		"acl": func(n *yaml.Node, path string) {
-			d.sequence(n, path, func(n *yaml.Node, path string) {
+			d.Sequence(n, path, func(n *yaml.Node, path string) {
 				var a ledgerACL
 				fields := d.clientFields(&a.ledgerClient)
 				fields["filters"] = d.numbers(&a.Filters)
-				d.mapping(n, path, fields)
+				d.Mapping(n, path, fields)
 				check(n, path, a.checkRemote())
 				l.acl = append(l.acl, a)
 			})
 		},
 	})
-	return d.err()
+	return d.Err()
 }
 
-func (d *document) clientFields(c *ledgerClient) field {
-	return field{
-		"client": d.text((*string)(&c.Client)), "username": d.text((*string)(&c.Username)),
-		"remote": d.text((*string)(&c.Remote)),
+// document reads a ledger in YAML.
+type document struct{ userfile.Document }
+
+func (d *document) clientFields(c *ledgerClient) userfile.Fields {
+	return userfile.Fields{
+		"client": d.Text((*string)(&c.Client)), "username": d.Text((*string)(&c.Username)),
+		"remote": d.Text((*string)(&c.Remote)),
 	}
 }
 
@@ -287,8 +291,8 @@ func (d *document) clientFields(c *ledgerClient) field {
 func (d *document) numbers(to *map[string]int) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
 		*to = make(map[string]int)
-		d.each(n, path, func(key string, k, v *yaml.Node, path string) {
-			access, ok := d.integer(v, path)
+		d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
+			access, ok := d.Integer(v, path)
 			if !ok {
 				return
 			}
@@ -297,7 +301,7 @@ func (d *document) numbers(to *map[string]int) func(*yaml.Node, string) {
 				_, err = acl.Compile(acl.LongestWins, rules)
 			}
 			if err != nil {
-				d.wrong(k, path, "%v", err)
+				d.Wrong(k, path, "%v", err)
 			}
 			(*to)[key] = access
 		})

@@ -1,4 +1,4 @@
-package file
+package userfile
 
 import (
 	"errors"
@@ -8,7 +8,6 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
-	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 )
@@ -56,10 +55,10 @@ func checkUnquoted(text string) error {
 	return nil
 }
 
-// parseMosquittoPasswords parses a password_file, whose lines are "user:hash". Like mosquitto 2.0,
+// ParseMosquittoPasswords parses a password_file, whose lines are "user:hash". Like mosquitto 2.0,
 // it skips the lines that it cannot use, and the last valid line of a user counts.
-func parseMosquittoPasswords(data []byte) (users map[string]*user, doubts []doubt) {
-	users = make(map[string]*user)
+func ParseMosquittoPasswords(data []byte) (users []*User, doubts []Doubt) {
+	seen := make(map[string]bool)
 	for i, line := range strings.Split(textfile.Decode(data), "\n") {
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
@@ -68,13 +67,13 @@ func parseMosquittoPasswords(data []byte) (users map[string]*user, doubts []doub
 		if err != nil {
 			err = fmt.Errorf("it is ignored: %w", err)
 		} else {
-			if users[name] != nil {
+			if seen[name] {
 				err = fmt.Errorf("user %q is there twice; this line counts", name)
 			}
-			users[name] = &user{user: source.User{Hash: hash}}
+			users, seen[name] = append(users, &User{Name: name, Hash: hash, Line: i + 1}), true
 		}
 		if err != nil && len(doubts) < maxProblems {
-			doubts = append(doubts, doubt{i + 1, err})
+			doubts = append(doubts, Doubt{i + 1, err})
 		}
 	}
 	return users, doubts
@@ -99,27 +98,27 @@ func parsePasswordLine(line string) (name, hash string, err error) {
 		redact.Word(name), err)
 }
 
-// mosquittoACL has the contents of an acl_file.
-type mosquittoACL struct {
-	anonymous []acl.Rule
-	everybody []acl.Rule // from "pattern" lines
-	users     map[string][]acl.Rule
-	lines     map[string]int // the line of each user
+// MosquittoACL has the contents of an acl_file.
+type MosquittoACL struct {
+	Anonymous []acl.Rule
+	Everybody []acl.Rule // from "pattern" lines
+	Users     map[string][]acl.Rule
+	Lines     map[string]int // the line of each user
 }
 
-func newMosquittoACL() *mosquittoACL {
-	return &mosquittoACL{users: make(map[string][]acl.Rule), lines: make(map[string]int)}
+func newMosquittoACL() *MosquittoACL {
+	return &MosquittoACL{Users: make(map[string][]acl.Rule), Lines: make(map[string]int)}
 }
 
 // add adds a rule that follows the line of a user, or precedes all such lines if name is "".
-func (m *mosquittoACL) add(name string, pattern bool, r acl.Rule) {
+func (m *MosquittoACL) add(name string, pattern bool, r acl.Rule) {
 	switch {
 	case pattern:
-		m.everybody = append(m.everybody, r)
+		m.Everybody = append(m.Everybody, r)
 	case name == "":
-		m.anonymous = append(m.anonymous, r)
+		m.Anonymous = append(m.Anonymous, r)
 	default:
-		m.users[name] = append(m.users[name], r)
+		m.Users[name] = append(m.Users[name], r)
 	}
 }
 
@@ -131,8 +130,8 @@ func checkName(name string) error {
 	return checkUnquoted(name)
 }
 
-// parseMosquittoACL parses an acl_file, and refuses lines that would match nothing.
-func parseMosquittoACL(path string, data []byte) (*mosquittoACL, error) {
+// ParseMosquittoACL parses an acl_file, and refuses lines that would match nothing.
+func ParseMosquittoACL(path string, data []byte) (*MosquittoACL, error) {
 	m, name := newMosquittoACL(), ""
 	err := lines(path, data, func(number int, line string) error {
 		switch word, rest := cutWord(line); word {
@@ -140,7 +139,7 @@ func parseMosquittoACL(path string, data []byte) (*mosquittoACL, error) {
 			if rest == "" {
 				return errors.New("user wants a name")
 			}
-			name, m.lines[rest] = rest, number
+			name, m.Lines[rest] = rest, number
 			return checkName(rest)
 		case "topic", "pattern":
 			r, err := mosquittoRule(rest, word == "pattern")
@@ -200,24 +199,4 @@ func escape(topic string, pattern bool) string {
 		topic = strings.NewReplacer("%%u", "%u", "%%c", "%c").Replace(topic)
 	}
 	return topic
-}
-
-// compileStrictly gives the users the rules of the acl_file as package acl applies them.
-func (c *contents) compileStrictly() error {
-	m := c.mosquitto
-	var errs []error
-	compile := func(rules ...acl.Rule) *acl.List {
-		l, err := acl.Compile(acl.DenyWins, rules)
-		errs = append(errs, err)
-		return l
-	}
-	c.unknown = compile(m.everybody...)
-	c.nameless = compile(append(m.anonymous, m.everybody...)...)
-	for name, u := range c.users {
-		u.rules = c.unknown
-		if own := m.users[name]; len(own) > 0 {
-			u.rules = compile(append(own, m.everybody...)...)
-		}
-	}
-	return errors.Join(errs...)
 }

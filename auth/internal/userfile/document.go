@@ -1,4 +1,4 @@
-package file
+package userfile
 
 import (
 	"errors"
@@ -17,34 +17,34 @@ import (
 // maxProblems is the maximum number of errors that are reported for one file.
 const maxProblems = 20
 
-// document reads a YAML file, and collects its errors with their positions.
-type document struct {
-	path     string
+// Document reads a YAML file, and collects its errors with their positions.
+type Document struct {
+	Path     string
 	problems []error
 	more     int
 }
 
-// wrong records an error in a field.
-func (d *document) wrong(n *yaml.Node, field, format string, args ...any) {
+// Wrong records an error in a field.
+func (d *Document) Wrong(n *yaml.Node, field, format string, args ...any) {
 	if len(d.problems) >= maxProblems {
 		d.more++
 		return
 	}
-	d.problems = append(d.problems, fmt.Errorf("%s:%d:%d: %s: %s", d.path, n.Line, n.Column, field,
+	d.problems = append(d.problems, fmt.Errorf("%s:%d:%d: %s: %s", d.Path, n.Line, n.Column, field,
 		fmt.Sprintf(format, args...)))
 }
 
-// err returns all recorded errors as one.
-func (d *document) err() error {
+// Err returns all recorded errors as one.
+func (d *Document) Err() error {
 	if d.more > 0 {
-		return errors.Join(append(d.problems, fmt.Errorf("%s: and %d more", d.path, d.more))...)
+		return errors.Join(append(d.problems, fmt.Errorf("%s: and %d more", d.Path, d.more))...)
 	}
 	return errors.Join(d.problems...)
 }
 
-// parse returns the mapping at the top of the file, or nil if the file is empty or invalid.
-func (d *document) parse(data []byte) *yaml.Node {
-	root, err := yamlfile.Parse(d.path, data)
+// Parse returns the mapping at the top of the file, or nil if the file is empty or invalid.
+func (d *Document) Parse(data []byte) *yaml.Node {
+	root, err := yamlfile.Parse(d.Path, data)
 	if err != nil {
 		d.problems = append(d.problems, err)
 		return nil
@@ -52,12 +52,12 @@ func (d *document) parse(data []byte) *yaml.Node {
 	return root
 }
 
-// field has a function for each key of a mapping that reads its value.
-type field map[string]func(n *yaml.Node, path string)
+// Fields has a function for each key of a mapping that reads its value.
+type Fields map[string]func(n *yaml.Node, path string)
 
-// mapping reads a mapping with known keys.
-func (d *document) mapping(n *yaml.Node, path string, fields field) {
-	d.each(n, path, func(key string, k, v *yaml.Node, path string) {
+// Mapping reads a mapping with known keys.
+func (d *Document) Mapping(n *yaml.Node, path string, fields Fields) {
+	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
 		read, known := fields[key]
 		if !known {
 			names := make([]string, 0, len(fields))
@@ -65,7 +65,7 @@ func (d *document) mapping(n *yaml.Node, path string, fields field) {
 				names = append(names, name)
 			}
 			sort.Strings(names)
-			d.wrong(k, path, "unknown key; there are %s", strings.Join(names, ", "))
+			d.Wrong(k, path, "unknown key; there are %s", strings.Join(names, ", "))
 			return
 		}
 		if !yamlfile.IsNull(v) {
@@ -74,15 +74,15 @@ func (d *document) mapping(n *yaml.Node, path string, fields field) {
 	})
 }
 
-// each reads a mapping with arbitrary keys.
-func (d *document) each(n *yaml.Node, path string,
+// Each reads a mapping with arbitrary keys.
+func (d *Document) Each(n *yaml.Node, path string,
 	fn func(key string, k, v *yaml.Node, path string),
 ) {
 	if yamlfile.IsNull(n) {
 		return
 	}
 	if n.Kind != yaml.MappingNode {
-		d.wrong(n, name(path), "must be a mapping (key: value), not %s", kind(n))
+		d.Wrong(n, name(path), "must be a mapping (key: value), not %s", kind(n))
 		return
 	}
 	seen := make(map[string]bool)
@@ -91,9 +91,9 @@ func (d *document) each(n *yaml.Node, path string,
 		inner := strings.TrimPrefix(path+"."+shown(k, v), ".")
 		switch {
 		case k.Kind != yaml.ScalarNode || k.Tag == "!!merge":
-			d.wrong(k, name(path), "a key must be a text")
+			d.Wrong(k, name(path), "a key must be a text")
 		case seen[k.Value]:
-			d.wrong(k, inner, "is there twice")
+			d.Wrong(k, inner, "is there twice")
 		default:
 			seen[k.Value] = true
 			fn(k.Value, k, v, inner)
@@ -110,18 +110,18 @@ func shown(k, v *yaml.Node) string {
 }
 
 // oneOrMore reads a list, or a single value in place of a list with one entry.
-func (d *document) oneOrMore(n *yaml.Node, path string, fn func(n *yaml.Node, path string)) {
+func (d *Document) oneOrMore(n *yaml.Node, path string, fn func(n *yaml.Node, path string)) {
 	if n.Kind == yaml.ScalarNode {
 		fn(n, path)
 		return
 	}
-	d.sequence(n, path, fn)
+	d.Sequence(n, path, fn)
 }
 
-// sequence reads a list.
-func (d *document) sequence(n *yaml.Node, path string, fn func(n *yaml.Node, path string)) {
+// Sequence reads a list.
+func (d *Document) Sequence(n *yaml.Node, path string, fn func(n *yaml.Node, path string)) {
 	if n.Kind != yaml.SequenceNode {
-		d.wrong(n, name(path), "must be a list, not %s", kind(n))
+		d.Wrong(n, name(path), "must be a list, not %s", kind(n))
 		return
 	}
 	for i, item := range n.Content {
@@ -129,43 +129,45 @@ func (d *document) sequence(n *yaml.Node, path string, fn func(n *yaml.Node, pat
 	}
 }
 
-// text returns a function that stores the text of a scalar. Numbers and dates are not interpreted.
-func (d *document) text(to *string) func(*yaml.Node, string) {
+// Text returns a function that stores the text of a scalar. Numbers and dates are not interpreted.
+func (d *Document) Text(to *string) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
 		if n.Kind != yaml.ScalarNode {
-			d.wrong(n, path, "must be a text, not %s", kind(n))
+			d.Wrong(n, path, "must be a text, not %s", kind(n))
 			return
 		}
 		*to = n.Value
 	}
 }
 
-func (d *document) texts(to *[]string) func(*yaml.Node, string) {
+func (d *Document) texts(to *[]string) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
-		d.sequence(n, path, func(n *yaml.Node, path string) {
+		d.Sequence(n, path, func(n *yaml.Node, path string) {
 			var s string
-			d.text(&s)(n, path)
+			d.Text(&s)(n, path)
 			*to = append(*to, s)
 		})
 	}
 }
 
-func (d *document) boolean(to *bool) func(*yaml.Node, string) {
+// Boolean returns a function that stores a switch.
+func (d *Document) Boolean(to *bool) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
 		var ok bool
 		if *to, ok = textfile.Switch(n.Value); !ok || n.Kind != yaml.ScalarNode {
-			d.wrong(n, path, "must be true or false")
+			d.Wrong(n, path, "must be true or false")
 		}
 	}
 }
 
-func (d *document) integer(n *yaml.Node, path string) (value int, ok bool) {
+// Integer reads a whole number.
+func (d *Document) Integer(n *yaml.Node, path string) (value int, ok bool) {
 	value, err := strconv.Atoi(n.Value)
 	switch {
 	case n.Kind != yaml.ScalarNode:
-		d.wrong(n, path, "must be a number, not %s", kind(n))
+		d.Wrong(n, path, "must be a number, not %s", kind(n))
 	case err != nil:
-		d.wrong(n, path, "must be a number, not %q", redact.Word(n.Value))
+		d.Wrong(n, path, "must be a number, not %q", redact.Word(n.Value))
 	default:
 		return value, true
 	}

@@ -1,0 +1,109 @@
+package userfile
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Doubt is a line of an acl_file that probably does not do what its author meant.
+type Doubt struct {
+	Line    int
+	Problem error
+}
+
+// LoadMosquittoACL reads an acl_file as mosquitto 2.0 does. If mosquitto would refuse the file,
+// ParseMosquittoACL decides, which accepts tabs and indented comments, and explains errors.
+func LoadMosquittoACL(path string, data []byte) (m *MosquittoACL, doubts []Doubt, err error) {
+	m, doubts, ok := parseAsMosquitto(data)
+	if !ok {
+		if m, err = ParseMosquittoACL(path, data); err != nil {
+			return nil, nil, err
+		}
+	}
+	for _, rules := range m.Users {
+		slices.SortStableFunc(rules, deniesFirst)
+	}
+	slices.SortStableFunc(m.Anonymous, deniesFirst)
+	slices.SortStableFunc(m.Everybody, deniesFirst)
+	return m, doubts, nil
+}
+
+func deniesFirst(a, b acl.Rule) int { return cmp.Compare(a.Effect, b.Effect) }
+
+// blanks are the characters that mosquitto removes around names and topics. Only a space separates
+// words.
+const blanks = " \t\n\v\f\r"
+
+// parseAsMosquitto returns false if mosquitto would refuse the file.
+func parseAsMosquitto(data []byte) (m *MosquittoACL, doubts []Doubt, ok bool) {
+	m = newMosquittoACL()
+	name, number := "", 0
+	for line := range strings.Lines(textfile.Decode(data)) {
+		number++
+		if line = strings.TrimRight(line, blanks); line == "" || line[0] == '#' {
+			continue
+		}
+		word, rest, _ := strings.Cut(strings.TrimLeft(line, " "), " ")
+		problem := checkCharacters(line)
+		switch {
+		case rest == "":
+			return nil, nil, false
+		case word == "user":
+			name = strings.Trim(rest, blanks)
+			m.Lines[name] = number
+			problem = cmp.Or(problem, checkName(name))
+		case word == "topic", word == "pattern":
+			r, ok := ruleAsMosquitto(rest)
+			if !ok {
+				return nil, nil, false
+			}
+			problem = cmp.Or(problem, checkUnquoted(r.Filter), checkAccessInTopic(r.Filter))
+			if err := topics.ValidateFilter(r.Filter); err != nil { // no topic matches it
+				problem = cmp.Or(problem, err)
+				break
+			}
+			r.Filter = escape(r.Filter, word == "pattern")
+			m.add(name, word == "pattern", r)
+		default:
+			return nil, nil, false
+		}
+		if problem != nil && len(doubts) < maxProblems {
+			doubts = append(doubts, Doubt{number, problem})
+		}
+	}
+	return m, doubts, true
+}
+
+// ruleAsMosquitto parses what follows "topic" or "pattern". A single word is always the topic.
+func ruleAsMosquitto(text string) (r acl.Rule, ok bool) {
+	access, topic, found := strings.Cut(strings.TrimLeft(text, " "), " ")
+	if found {
+		topic = strings.Trim(topic, blanks)
+	} else {
+		access, topic = "readwrite", access
+	}
+	r, ok = accessWords[access]
+	r.Filter = topic
+	levels := strings.Split(topic, "/")
+	for i, level := range levels {
+		if strings.ContainsAny(level, "+#") && level != "+" && (level != "#" || i < len(levels)-1) {
+			return r, false
+		}
+	}
+	return r, ok
+}
+
+// checkAccessInTopic returns an error if a topic begins with an access word that no space follows.
+func checkAccessInTopic(topic string) error {
+	word, _ := cutWord(topic)
+	if _, is := accessWords[word]; is {
+		return errors.New("the access word is a part of the topic; put a space and a topic behind it")
+	}
+	return nil
+}

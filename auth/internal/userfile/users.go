@@ -1,0 +1,158 @@
+// Package userfile reads the files in which people write users and rules: the YAML file that
+// package auth/file describes, and the password_file and the acl_file of mosquitto. Package
+// auth/file serves them as they are, and package auth/builtin imports them.
+package userfile
+
+import (
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/base/redact"
+)
+
+// File is a users file in YAML. Its method Err returns the mistakes in it.
+type File struct {
+	Document
+	Order                 acl.Order
+	Anonymous             bool
+	Rules, AnonymousRules []acl.Rule
+	Groups                map[string][]acl.Rule
+	Users                 []*User // in the order of the file
+}
+
+// User is a user in a file.
+type User struct {
+	Name, Hash, MountPoint string
+	Disabled, Superuser    bool
+	Attributes             map[string]string
+	Groups                 []string
+	Rules                  []acl.Rule
+	Line                   int
+
+	at *yaml.Node
+}
+
+// Parse parses a users file. It does not check that users have passwords and that their groups
+// exist; see CheckComplete.
+func Parse(path string, data []byte) *File {
+	d := &File{Document: Document{Path: path}, Groups: make(map[string][]acl.Rule)}
+	if root := d.Parse(data); root != nil {
+		d.Mapping(root, "", Fields{
+			"order":           d.readOrder,
+			"anonymous":       d.Boolean(&d.Anonymous),
+			"rules":           d.readRules(&d.Rules),
+			"anonymous-rules": d.readRules(&d.AnonymousRules),
+			"groups":          d.readGroups,
+			"users":           d.readUsers,
+		})
+	}
+	return d
+}
+
+func (d *File) readOrder(n *yaml.Node, path string) {
+	order, err := acl.ParseOrder(strings.ToLower(redact.Word(n.Value)))
+	if err != nil {
+		d.Wrong(n, path, "%v", err)
+	}
+	d.Order = order
+}
+
+func (d *Document) readRules(to *[]acl.Rule) func(*yaml.Node, string) {
+	return func(n *yaml.Node, path string) {
+		d.Sequence(n, path, func(n *yaml.Node, path string) {
+			var s acl.Spec
+			before := len(d.problems) + d.more
+			d.Mapping(n, path, Fields{
+				"allow": d.Text(&s.Allow), "deny": d.Text(&s.Deny), "topic": d.Text(&s.Topic),
+				"topics": d.texts(&s.Topics),
+				"qos": func(n *yaml.Node, path string) {
+					d.oneOrMore(n, path, func(n *yaml.Node, path string) {
+						if q, ok := d.Integer(n, path); ok {
+							s.QoS = append(s.QoS, q)
+						}
+					})
+				},
+				"retain": func(n *yaml.Node, path string) {
+					s.Retain = new(bool)
+					d.Boolean(s.Retain)(n, path)
+				},
+			})
+			if len(d.problems)+d.more > before {
+				return
+			}
+			s.Allow, s.Deny = strings.ToLower(s.Allow), strings.ToLower(s.Deny)
+			rules, err := s.Rules()
+			if err != nil {
+				d.Wrong(n, path, "%v", err)
+			}
+			*to = append(*to, rules...)
+		})
+	}
+}
+
+func (d *File) readGroups(n *yaml.Node, path string) {
+	d.Each(n, path, func(key string, _, v *yaml.Node, path string) {
+		var rules []acl.Rule
+		d.Mapping(v, path, Fields{"rules": d.readRules(&rules)})
+		d.Groups[key] = rules
+	})
+}
+
+func (d *File) readUsers(n *yaml.Node, path string) {
+	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
+		u := &User{Name: key, Line: k.Line, at: k}
+		d.Mapping(v, path, Fields{
+			"password": func(n *yaml.Node, path string) {
+				d.Text(&u.Hash)(n, path)
+				if _, err := password.Parse(u.Hash); err != nil {
+					d.Wrong(n, path, "%v", err)
+				}
+			},
+			"mount-point": func(n *yaml.Node, path string) {
+				d.Text(&u.MountPoint)(n, path)
+				if err := shoal.CheckMountPoint(u.MountPoint); err != nil {
+					d.Wrong(n, path, "%v", err)
+				}
+			},
+			"disabled": d.Boolean(&u.Disabled), "superuser": d.Boolean(&u.Superuser),
+			"rules": d.readRules(&u.Rules),
+			"groups": func(n *yaml.Node, path string) {
+				d.oneOrMore(n, path, func(n *yaml.Node, path string) {
+					var group string
+					d.Text(&group)(n, path)
+					u.Groups = append(u.Groups, group)
+				})
+			},
+			"attributes": func(n *yaml.Node, path string) {
+				u.Attributes = make(map[string]string)
+				d.Each(n, path, func(key string, _, v *yaml.Node, path string) {
+					var value string
+					d.Text(&value)(v, path)
+					u.Attributes[key] = value
+				})
+			},
+		})
+		if key == "" {
+			d.Wrong(k, path, "a user must have a name; for clients without one, set anonymous")
+		}
+		d.Users = append(d.Users, u)
+	})
+}
+
+// CheckComplete records an error for each missing password, and each group that is not in the file.
+func (d *File) CheckComplete() {
+	for _, u := range d.Users {
+		if u.Hash == "" {
+			d.Wrong(u.at, "users."+redact.Word(u.Name)+".password", "is missing; every user has one")
+		}
+		for _, g := range u.Groups {
+			if _, ok := d.Groups[g]; !ok {
+				d.Wrong(u.at, "users."+u.Name+".groups", "there is no group %q", g)
+			}
+		}
+	}
+}
