@@ -9,6 +9,8 @@
 //	                                            also as written by passlib
 //	$7$101$salt$hash                            mosquitto_passwd, PBKDF2 with SHA-512
 //	$6$salt$hash                                mosquitto_passwd before 2.0, SHA-512
+//	$salted-sha256$salt$hash                    md5, sha1, sha256 or sha512 with the salt before or
+//	                                            behind the password, as imported from EMQX
 //	SCRAM-SHA-256$4096:salt$StoredKey:ServerKey package auth/scram, PostgreSQL
 //
 // A [Format] is for passwords from other brokers that are stored without such information: in

@@ -71,6 +71,8 @@ func Parse(stored string) (*Hash, error) {
 		return parseScrypt(parts[2:])
 	case "pbkdf2", "pbkdf2-sha1", "pbkdf2-sha256", "pbkdf2-sha512":
 		return parsePBKDF2(scheme, parts[2:])
+	case "salted-md5", "salted-sha1", "salted-sha256", "salted-sha512":
+		return parseSalted(scheme, parts[2:])
 	case "7":
 		return parseMosquitto(parts[2:])
 	case "6":

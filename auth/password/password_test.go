@@ -16,6 +16,22 @@ import (
 
 const secret = "päss word"
 
+func TestSaltedDigests(t *testing.T) {
+	for _, stored := range []string{
+		"$salted-md5$YQ$kAFQmDzST7DWlj99KOF/cg", // "a" and "bc"
+		"$salted-sha1$$WyUFA5rFr54Zf12tBBE5BqnPmio",
+	} {
+		h, err := password.Parse(stored)
+		require.NoError(t, err)
+		require.True(t, h.Verify([]byte("bc")), stored)
+		require.False(t, h.Verify([]byte("abc")), stored)
+	}
+	for _, stored := range []string{"$salted-md5$YQ$YQ", "$salted-sha256$YQ", "$salted-md4$YQ$YQ"} {
+		_, err := password.Parse(stored)
+		require.ErrorIs(t, err, password.ErrMalformed)
+	}
+}
+
 func TestHashesOfOthersAreRead(t *testing.T) {
 	for _, stored := range described {
 		h, err := password.Parse(stored)
