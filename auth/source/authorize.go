@@ -44,7 +44,8 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 	if a.cfg.ACL == ByClientID {
 		s.Name = s.ClientID
 	}
-	if l != nil && l.by != a { // see auth.Authorized: this source need not know the user
+	// With auth.Authorized, this source need not know the user, unless it has reviewed the client.
+	if l != nil && l.by != a && l.known.Load().of != a {
 		s.User, l = l.known.Load().user, nil
 	}
 	if l != nil {
@@ -63,8 +64,11 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 		return a.judge(ctx, j, l, s, r)
 	}
 	list, err := a.rules(ctx, s)
-	if err != nil {
+	switch {
+	case err != nil:
 		return acl.NoMatch, err
+	case s.User != nil && s.User.Superuser: // Source.Rules has found the user
+		return acl.Allowed, nil
 	}
 	access := a.access(l, s, list)
 	d := access.Decide(r)
