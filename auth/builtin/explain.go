@@ -1,0 +1,121 @@
+package builtin
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Verdict is the result of [Users.Explain].
+type Verdict struct {
+	Allowed bool
+	// Topic is what the rules were applied to: the topic of the request behind the mount point.
+	Topic string
+	// Rule is the rule that decides, or nil if none does.
+	Rule *acl.Rule
+	// Reason says in a sentence why, and whose rule it is.
+	Reason string
+}
+
+// Explain says whether a user may do what r describes, and by which rule. r.Topic is the topic as
+// the client sends it, and r.Principal is ignored. The name "" stands for anonymous clients.
+func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest) (Verdict, error) {
+	t, err := u.open(ctx)
+	if err != nil {
+		return Verdict{}, err
+	}
+	if r.Topic, err = topicOf(&r); err != nil {
+		return Verdict{}, invalidf("%v", err)
+	}
+	rights, err := rightsOf(ctx, readerOf(t), name)
+	if err != nil {
+		return Verdict{}, err
+	}
+	user := rights.user
+	if user.mountPoint != "" {
+		r.Topic = strings.TrimSuffix(user.mountPoint, "/") + "/" + r.Topic
+	}
+	v := Verdict{Topic: r.Topic}
+	switch {
+	case !user.exists && name != "":
+		return Verdict{}, failf(fs.ErrNotExist, "%s does not exist", user)
+	case !user.exists:
+		v.Reason = "the policy accepts no anonymous clients"
+	case user.disabled:
+		v.Reason = "the user is disabled"
+	case r.Action == shoal.ActionPublish && topics.Match("$SYS/#", r.Topic) &&
+		!topics.Match("$SYS/broker/connection/+/state", r.Topic):
+		v.Reason = "only the broker publishes below $SYS"
+	case user.superuser:
+		v.Allowed, v.Reason = true, "the user is a superuser"
+	case rights.missing != nil:
+		v.Reason = fmt.Sprintf("%s of the user does not exist", rights.missing)
+	default:
+		c := acl.Client{UserName: name, ClientID: r.ClientID, Attributes: user.attributes}
+		rights.explain(&v, c, &r)
+		if !v.Allowed && u.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe {
+			v.Reason += "; the subscription is accepted, but gets only the topics that rules allow"
+		}
+	}
+	return v, nil
+}
+
+// topicOf checks a request, and returns its topic without the prefix of a shared subscription.
+func topicOf(r *shoal.AccessRequest) (string, error) {
+	switch {
+	case r.QoS > 2:
+		return "", invalidf("the QoS must be 0, 1 or 2")
+	case r.Action == shoal.ActionPublish:
+		return r.Topic, topics.ValidateName(r.Topic)
+	case r.Action != shoal.ActionSubscribe:
+		return "", invalidf("the action must be publish or subscribe")
+	}
+	if share, ok, err := topics.ParseShare(r.Topic); ok || err != nil {
+		return share.Filter, err
+	}
+	return r.Topic, topics.ValidateFilter(r.Topic)
+}
+
+// explain decides as for a client, and then finds the rule that alone would decide the same.
+func (r *rights) explain(v *Verdict, c acl.Client, request *shoal.AccessRequest) {
+	decision := r.compile().For(c).Decide(request)
+	v.Allowed, v.Reason = decision == acl.Allowed, "no rule allows it"
+	if decision == acl.NoMatch {
+		if c.ClientID == "" && slices.ContainsFunc(r.lists, (*record).usesClientID) {
+			v.Reason += "; rules with %c allow something only if you name a ClientID"
+		}
+		return
+	}
+	longest := -1
+	for _, from := range r.lists {
+		for _, rule := range from.rules {
+			alone := apply(rule, c)
+			if alone.Decide(request) != decision {
+				continue
+			}
+			length := len(alone.Readable(request)[0].Filter)
+			if v.Rule == nil || r.order == acl.LongestWins && length > longest {
+				v.Rule, longest = &rule, length
+				v.Reason = fmt.Sprintf("%s has the rule: %s", from, FormatRule(rule))
+			}
+		}
+	}
+}
+
+func (r *record) usesClientID() bool { return slices.ContainsFunc(r.rules, usesClientID) }
+
+func usesClientID(r acl.Rule) bool {
+	return strings.Contains(strings.ReplaceAll(r.Filter, "%%", ""), "%c")
+}
+
+// apply returns one stored rule for a client.
+func apply(rule acl.Rule, c acl.Client) *acl.Access {
+	list, _ := acl.Compile(acl.AsWritten, []acl.Rule{rule}) // it was checked
+	return list.For(c)
+}

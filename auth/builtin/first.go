@@ -1,0 +1,74 @@
+package builtin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/textfile"
+)
+
+// readFirst reads the files of the first users, and checks them as if there were no users yet.
+func readFirst(paths []string) (files []File, err error) {
+	for _, path := range paths {
+		data, err := textfile.ReadBytes(path)
+		if err != nil {
+			return nil, fmt.Errorf("the first users: %w", err)
+		}
+		files = append(files, File{Name: path, Data: data})
+	}
+	if files == nil {
+		return nil, nil
+	}
+	empty := func(_ context.Context, key string) (*record, error) { return &record{key: key}, nil }
+	_, err = newPlan(context.Background(), empty, ImportOptions{}, files)
+	return files, err
+}
+
+// retryInterval is the pause after the first users could not be stored.
+const retryInterval = 5 * time.Second
+
+// importFirst imports the first users, unless that has been done. It calls tried after each
+// attempt, and goes on until one succeeds: a cluster that is being upgraded has no tables yet.
+func (u *Users) importFirst(ctx context.Context, t *shoal.Table, tried func()) {
+	defer tried()
+	for logged := ""; u.first != nil; {
+		switch err := u.tryFirst(By(ctx, "the file of the first users"), t); {
+		case err == nil, ctx.Err() != nil, errors.Is(err, shoal.ErrClosed):
+			u.first = nil
+			return
+		case errors.Is(err, shoal.ErrConflict): // another node does the same
+			continue
+		case err.Error() != logged:
+			logged = err.Error()
+			u.cfg.Logger.ErrorContext(ctx, "the first users were not imported; trying again",
+				"error", err)
+		}
+		tried()
+		select {
+		case <-time.After(retryInterval):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (u *Users) tryFirst(ctx context.Context, t *shoal.Table) error {
+	if mark, err := t.Get(ctx, firstKey); err != nil || mark.Version != 0 {
+		return err
+	}
+	p, err := newPlan(ctx, readerOf(t), ImportOptions{Existing: KeepExisting}, u.first)
+	if err != nil {
+		return err
+	}
+	for _, w := range p.writes {
+		w.record.first = true
+	}
+	// The mark comes last, so that an import that is interrupted continues at the next start.
+	p.last = []shoal.Record{{Key: firstKey, Value: []byte{recordFormat}}}
+	if err = u.carryOut(ctx, t, p); err == nil && len(p.result.Notes) > 0 {
+		u.cfg.Logger.WarnContext(ctx, "the first users were imported", "notes", p.result.Notes)
+	}
+	return err
+}

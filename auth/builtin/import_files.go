@@ -1,0 +1,150 @@
+package builtin
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userfile"
+	"github.com/shoalmq/shoal/internal/base/textfile"
+)
+
+// The lines by which the formats are recognised.
+var (
+	yamlLine = regexp.MustCompile(
+		`(?m)\A\s*\{|^\s*["']?(users|groups|rules|order|anonymous|anonymous-rules)["']?\s*:(\s|$)`)
+	passwordsLine = regexp.MustCompile(`(?m)^[^#\n].*:\s*(\$\w|SCRAM-)`)
+	aclLine       = regexp.MustCompile(`(?m)^\s*(topic|pattern)[ \t]`)
+)
+
+// formatOf returns the format that a text looks like. The errors of CSV explain most.
+func formatOf(text string) Format {
+	text = text[:min(len(text), 1<<20)]
+	switch _, _, isCSV := findHeader(text); {
+	case isCSV:
+	case yamlLine.MatchString(text):
+		return YAML
+	case passwordsLine.MatchString(text):
+		return MosquittoPasswords
+	case aclLine.MatchString(text):
+		return MosquittoACL
+	}
+	return CSV
+}
+
+// readFile adds the contents of p.file to the plan.
+func (p *plan) readFile() {
+	f := p.file
+	if len(f.Data) > MaxFileSize {
+		p.wrong(0, "it has more than %d MiB; split it", MaxFileSize>>20)
+		return
+	}
+	text := textfile.Decode(f.Data)
+	switch f.Format = cmp.Or(f.Format, formatOf(text)); {
+	case strings.HasPrefix(text, "PK\x03\x04"), strings.HasPrefix(text, "\xd0\xcf\x11\xe0"):
+		p.wrong(0, `it is a workbook or an archive; save the sheet as "CSV UTF-8"`)
+	case strings.TrimSpace(text) == "":
+		p.wrong(0, "it is empty")
+	case f.Format == CSV:
+		p.readCSV(text)
+	case f.Format == YAML:
+		p.readYAML()
+	case f.Format == MosquittoPasswords:
+		p.readPasswords()
+	case f.Format == MosquittoACL:
+		p.readACL()
+	default:
+		p.wrong(0, "%v", unknownFormat(f.Format))
+	}
+}
+
+func unknownFormat(f Format) error {
+	return invalidf("the format is %.100q; it must be %s, %s, %s or %s", f, YAML, CSV,
+		MosquittoPasswords, MosquittoACL)
+}
+
+// failed records the mistakes in an error of package userfile, which has one on each line.
+func (p *plan) failed(err error) bool {
+	if err != nil {
+		for line := range strings.SplitSeq(err.Error(), "\n") {
+			p.problem(line)
+		}
+	}
+	return err != nil
+}
+
+func (p *plan) readYAML() {
+	f := userfile.Parse(p.file.Name, p.file.Data)
+	if p.failed(f.Err()) {
+		return
+	}
+	policy := &Policy{
+		Order: f.Order, Rules: f.Rules, Anonymous: f.Anonymous, AnonymousRules: f.AnonymousRules,
+	}
+	if f.Order != acl.DenyWins || f.Anonymous || len(f.Rules)+len(f.AnonymousRules) > 0 {
+		p.add(policyKey, 0, func(r *record) { r.setPolicy(policy) })
+	}
+	if f.Anonymous {
+		p.note("the policy of the file accepts clients without a user name")
+	}
+	for _, name := range slices.Sorted(maps.Keys(f.Groups)) {
+		rules := f.Groups[name]
+		p.add(groupPrefix+name, 0, func(r *record) { r.rules = rules })
+	}
+	for _, u := range f.Users {
+		p.add(userPrefix+u.Name, u.Line, func(r *record) {
+			r.hash = cmp.Or(u.Hash, r.hash)
+			r.setUser(&User{
+				Groups: u.Groups, Rules: u.Rules, Attributes: u.Attributes, MountPoint: u.MountPoint,
+				Superuser: u.Superuser, Disabled: u.Disabled,
+			})
+		})
+	}
+}
+
+func (p *plan) readPasswords() {
+	users, doubts := userfile.ParseMosquittoPasswords(p.file.Data)
+	for _, d := range doubts {
+		p.wrong(d.Line, "%s", strings.NewReplacer("it is ignored: ", "", "; this line counts", "").
+			Replace(d.Problem.Error()))
+	}
+	if len(doubts) > 0 {
+		return
+	}
+	for _, u := range users {
+		p.add(userPrefix+u.Name, u.Line, func(r *record) { r.hash = u.Hash })
+	}
+}
+
+func (p *plan) readACL() {
+	m, err := userfile.ParseMosquittoACL(p.file.Name, p.file.Data)
+	if p.failed(err) {
+		return
+	}
+	p.hasACL = true
+	if len(m.Everybody)+len(m.Anonymous) > 0 {
+		p.add(policyKey, 0, func(r *record) {
+			r.rules, r.anonymousRules = deniesFirst(m.Everybody), deniesFirst(m.Anonymous)
+		})
+	}
+	if len(m.Anonymous) > 0 {
+		p.note("the lines before the first user are for anonymous clients, which can connect " +
+			"only if the policy accepts them")
+	}
+	if slices.ContainsFunc(m.Everybody, func(r acl.Rule) bool { return r.Effect == acl.Deny }) {
+		p.note("a pattern that denies wins over the lines of a user, unlike in mosquitto, unless " +
+			"the order of the policy is as-written")
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Lines)) {
+		p.add(userPrefix+name, m.Lines[name], func(r *record) { r.rules = deniesFirst(m.Users[name]) })
+	}
+}
+
+// deniesFirst sorts rules as mosquitto does, so that they mean the same in the order as-written.
+func deniesFirst(rules []acl.Rule) []acl.Rule {
+	slices.SortStableFunc(rules, func(a, b acl.Rule) int { return cmp.Compare(a.Effect, b.Effect) })
+	return rules
+}

@@ -1,0 +1,138 @@
+package builtin
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/source"
+)
+
+// logins is the source.Source. It decodes the records of a user at each login, so that the table is
+// the only copy of the users in memory.
+type logins struct{ u *Users }
+
+var _ interface {
+	source.Reviewer
+	shoal.UserChecker
+	io.Closer
+} = logins{}
+
+// read is the reader for clients.
+func (l logins) read(ctx context.Context, key string) (*record, error) {
+	t := l.u.table.Load()
+	if t == nil {
+		return nil, errNoBroker
+	}
+	l.u.inUse.add(key)
+	return readerOf(t)(ctx, key)
+}
+
+// User implements source.Source.
+func (l logins) User(ctx context.Context, q *source.Query) (*source.User, error) {
+	u, err := l.lookUp(ctx, q.Name)
+	if errors.Is(err, source.ErrUnknownUser) && len(l.u.cfg.FirstUsers) > 0 {
+		// The first users may still be on their way into the table.
+		if _, err = l.u.open(ctx); err == nil {
+			return l.lookUp(ctx, q.Name)
+		}
+	}
+	return u, err
+}
+
+func (l logins) lookUp(ctx context.Context, name string) (*source.User, error) {
+	r, err := rightsOf(ctx, l.read, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !r.user.exists:
+		return nil, source.ErrUnknownUser
+	}
+	return &source.User{
+		Hash: r.user.hash, Verified: name == "", Disabled: r.user.disabled,
+		Superuser: r.user.superuser, Attributes: r.user.attributes, MountPoint: r.user.mountPoint,
+		Rules: r.compile(), HasRules: true,
+	}, nil
+}
+
+// Rules implements source.Source. It is called only for clients that have not logged in here: for
+// the will of a client whose node has failed, and if another authenticator knows the client.
+func (l logins) Rules(ctx context.Context, s *source.Subject) (*acl.List, error) {
+	r, err := rightsOf(ctx, l.read, s.Name)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.user.disabled:
+		return acl.Nothing(), nil
+	case s.User == nil:
+		s.User = &source.User{Superuser: r.user.superuser, Attributes: r.user.attributes}
+	}
+	return r.compile(), nil
+}
+
+// Review implements source.Reviewer. It is called only for anonymous clients, because all others
+// have a password hash.
+func (l logins) Review(ctx context.Context, _ *source.User) (*source.User, error) {
+	return l.lookUp(ctx, "")
+}
+
+// UserExists implements shoal.UserChecker.
+func (l logins) UserExists(ctx context.Context, name string) (bool, error) {
+	return source.Has(ctx, l, name)
+}
+
+// Close is called by the method Close of Users.
+func (l logins) Close() error {
+	l.u.stop()
+	l.u.running.Wait()
+	return nil
+}
+
+// rights has all that decides about a user.
+type rights struct {
+	user  *record
+	order acl.Order
+	lists []*record // those with rules for the user, in their order
+	// missing is a group of the user that does not exist, or nil. The user may then do nothing,
+	// because the group may have denied what other rules allow.
+	missing *record
+}
+
+// rightsOf reads the rights of a user. The name "" stands for anonymous clients.
+func rightsOf(ctx context.Context, read reader, name string) (*rights, error) {
+	policy, err := read(ctx, policyKey)
+	if err != nil {
+		return nil, err
+	}
+	user := &record{key: policyKey, exists: policy.anonymous, rules: policy.anonymousRules}
+	if name != "" {
+		if user, err = read(ctx, userPrefix+name); err != nil {
+			return nil, err
+		}
+	}
+	r := &rights{user: user, order: policy.order, lists: []*record{user}}
+	for _, name := range user.groups {
+		g, err := read(ctx, groupPrefix+name)
+		if err != nil {
+			return nil, err
+		}
+		if r.lists = append(r.lists, g); !g.exists {
+			r.missing = g
+		}
+	}
+	r.lists = append(r.lists, policy)
+	return r, nil
+}
+
+func (r *rights) compile() (all *acl.List) {
+	if r.missing != nil {
+		return acl.Nothing()
+	}
+	for _, from := range r.lists {
+		list, _ := acl.Compile(r.order, from.rules) // they were checked, and list is safe anyway
+		all = all.Merge(list)
+	}
+	return all
+}

@@ -1,0 +1,9 @@
+package builtin_test
+
+import (
+	"testing"
+
+	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+)
+
+func TestMain(m *testing.M) { leaktest.Main(m) }

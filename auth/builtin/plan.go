@@ -1,0 +1,213 @@
+package builtin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal"
+)
+
+const (
+	maxProblems = 100
+	maxImported = 1_000_000 // records in one import
+)
+
+// plan is an import that has been checked.
+type plan struct {
+	ImportOptions
+	writes []*write       // the users last, so that they find their groups
+	last   []shoal.Record // stored with the last of the writes
+	result ImportResult
+	hasACL bool
+
+	byKey    map[string]*write
+	file     *File // the one that is being read
+	mistakes ImportError
+}
+
+// write is what the files say about one record.
+type write struct {
+	key  string
+	file *File
+	line int // 0 if it is not known
+	// edits changes the record, once for each file that has it.
+	edits []func(*record)
+	// onlyRules says that only an acl_file has the record. It creates no user, and adds to what
+	// exists without replacing it as long as that has no rules.
+	onlyRules bool
+	password  string // in plain text, to be hashed
+	generated bool   // the password is to be generated
+
+	record *record
+	was    []byte // the value in the table; nil if the record is new
+}
+
+// newPlan reads files, and compares them with what read finds.
+func newPlan(ctx context.Context, read reader, o ImportOptions, files []File) (*plan, error) {
+	o.Existing = cmp.Or(o.Existing, RefuseExisting)
+	switch {
+	case !slices.Contains([]Existing{RefuseExisting, KeepExisting, UpdateExisting}, o.Existing):
+		return nil, invalidf("existing is %.100q; it must be refuse, keep or update", o.Existing)
+	case !slices.Contains([]string{"", "sha1", "sha256", "sha512"}, o.PBKDF2):
+		return nil, invalidf("pbkdf2 is %.100q; it must be sha1, sha256 or sha512", o.PBKDF2)
+	case o.Iterations != 0 && o.PBKDF2 == "":
+		return nil, invalidf("iterations are for pbkdf2; name its digest too")
+	}
+	p := &plan{ImportOptions: o, byKey: make(map[string]*write)}
+	for _, f := range files {
+		f.Name = cmp.Or(f.Name, "file")
+		p.file = &f
+		p.readFile()
+	}
+	if err := p.compare(ctx, read); err != nil {
+		return nil, err
+	}
+	if p.byKey = nil; len(p.mistakes.Problems) > 0 {
+		return nil, &p.mistakes
+	}
+	return p, nil
+}
+
+// wrong records a mistake in a line of the file that is being read.
+func (p *plan) wrong(line int, format string, args ...any) {
+	place := p.file.Name
+	if line > 0 {
+		place += fmt.Sprint(":", line)
+	}
+	p.problem(place + ": " + fmt.Sprintf(format, args...))
+}
+
+func (p *plan) problem(text string) {
+	if len(p.mistakes.Problems) < maxProblems {
+		p.mistakes.Problems = append(p.mistakes.Problems, fmt.Sprintf("%.1000s", text))
+	} else {
+		p.mistakes.More++
+	}
+}
+
+func (p *plan) note(text string) {
+	if len(p.result.Notes) < maxProblems && !slices.Contains(p.result.Notes, text) {
+		p.result.Notes = append(p.result.Notes, text)
+	}
+}
+
+// add adds what a line of the file that is being read says about a record.
+func (p *plan) add(key string, line int, edit func(*record)) *write {
+	onlyRules := p.file.Format == MosquittoACL
+	if strings.ContainsFunc(key, func(c rune) bool { return c >= 0x300 && c <= 0x36f }) {
+		p.note(fmt.Sprintf("%s:%d: the name has a separate accent, as macOS may write it; a client "+
+			"must send it in the same way", p.file.Name, line))
+	}
+	w := p.byKey[key]
+	switch {
+	case w == nil && len(p.byKey) == maxImported:
+		p.wrong(line, "an import can have %d users; split the file", maxImported)
+		return new(write)
+	case w == nil:
+		w = &write{key: key, file: p.file, line: line, onlyRules: onlyRules}
+		p.byKey[key], p.writes = w, append(p.writes, w)
+	case w.file == p.file || w.onlyRules == onlyRules:
+		p.wrong(line, "%s is there twice; see %s:%d", &record{key: key}, w.file.Name, w.line)
+		return new(write)
+	case !onlyRules: // the rules of the acl_file count, whichever file comes first
+		w.edits, w.onlyRules = slices.Insert(w.edits, 0, edit), false
+		return w
+	}
+	w.edits = append(w.edits, edit)
+	return w
+}
+
+// compare makes the record of each write, checks it, and drops the writes that change nothing.
+func (p *plan) compare(ctx context.Context, read reader) error {
+	planned := func(ctx context.Context, key string) (*record, error) {
+		if w := p.byKey[key]; w != nil && w.record != nil {
+			return w.record, nil
+		}
+		return read(ctx, key)
+	}
+	isUser := func(w *write) bool { return strings.HasPrefix(w.key, userPrefix) }
+	all := slices.Concat(slices.DeleteFunc(slices.Clone(p.writes), isUser),
+		slices.DeleteFunc(p.writes, func(w *write) bool { return !isUser(w) }))
+	p.writes = nil
+	powerless := 0
+	for _, w := range all {
+		r, err := read(ctx, w.key)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if p.file = w.file; !p.decide(w, r) {
+			continue
+		}
+		if err := r.check(ctx, planned); errors.Is(err, fs.ErrInvalid) {
+			p.wrong(w.line, "%v", err)
+		} else if err != nil {
+			return err
+		}
+		if w.record, p.writes = r, append(p.writes, w); r.isUser() && !r.superuser &&
+			len(r.rules)+len(r.groups) == 0 {
+			powerless++
+		}
+	}
+	policy, err := planned(ctx, policyKey)
+	if err == nil && powerless > 0 && len(policy.rules) == 0 {
+		p.note(fmt.Sprintf("%d of the users can neither publish nor subscribe yet: they have no "+
+			"rules and no groups, and the policy has no rules for all", powerless))
+	}
+	return err
+}
+
+// decide applies the edits of w to r, and reports whether the result is to be stored.
+func (p *plan) decide(w *write, r *record) bool {
+	replaces := r.exists && (!w.onlyRules || len(r.rules)+len(r.anonymousRules) > 0)
+	if r.exists {
+		w.was = r.encode()
+	} else if w.onlyRules && r.isUser() {
+		p.note(fmt.Sprintf("%s:%d: %s does not exist, so its rules were left out; import the "+
+			"password file first", w.file.Name, w.line, r))
+		return false
+	}
+	r.exists = true
+	for _, edit := range w.edits {
+		edit(r)
+	}
+	w.edits = nil
+	switch {
+	case replaces && p.Existing == KeepExisting,
+		w.was != nil && w.password == "" && bytes.Equal(r.encode(), w.was):
+		p.result.Unchanged++
+		return false
+	case replaces && p.Existing == RefuseExisting:
+		p.wrong(w.line, "%s exists already; choose whether to keep or to update existing ones", r)
+	case r.isUser() && r.hash == "" && w.password == "":
+		if w.generated = true; p.Passwords == nil {
+			p.wrong(w.line, "%s has no password; give it one, or have passwords generated", r)
+		}
+	}
+	return true
+}
+
+// count adds writes that have been stored to the result.
+func (p *plan) count(writes []*write) {
+	for _, w := range writes {
+		switch {
+		case w.was == nil:
+			p.result.Created++
+		case bytes.Equal(w.was, w.record.encode()) && !p.DryRun: // it has had this password
+			p.result.Unchanged++
+		default:
+			p.result.Updated++
+		}
+	}
+}
+
+func (p *plan) progress(done int) {
+	if p.Progress != nil {
+		p.Progress(done, len(p.writes))
+	}
+}
