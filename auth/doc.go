@@ -9,6 +9,7 @@
 //
 // The packages below this one have authenticators:
 //
+//   - [auth/builtin] keeps users and rules in the broker itself, on all nodes of a cluster.
 //   - [auth/file] reads users and rules from files, including those of mosquitto and comqtt.
 //   - [auth/redis], [auth/mysql] and [auth/postgres] read them from databases.
 //   - [auth/http], [auth/ldap] and [auth/jwt] use services and tokens.
@@ -19,6 +20,7 @@
 // simple lookup of users. Package [auth/authtest] tests an implementation. The packages [auth/acl]
 // (rules) and [auth/password] (hashes) can also be used separately.
 //
+// [auth/builtin]: https://pkg.go.dev/github.com/shoalmq/shoal/auth/builtin
 // [auth/file]: https://pkg.go.dev/github.com/shoalmq/shoal/auth/file
 // [auth/redis]: https://pkg.go.dev/github.com/shoalmq/shoal/auth/redis
 // [auth/mysql]: https://pkg.go.dev/github.com/shoalmq/shoal/auth/mysql

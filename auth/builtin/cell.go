@@ -6,7 +6,7 @@ import (
 )
 
 // notText matches the cells that a spreadsheet may take for a formula, a number, a date or a truth
-// value. It also matches those with an apostrophe before that, so that fromText can tell them apart.
+// value. It also matches those with an apostrophe before that, so that fromText can tell.
 var notText = regexp.MustCompile(`^'*(?i:[-+=@＝＋－＠\s]|[.,($€£]?\d|#|(true|false)$|` +
 	`(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*[-/. ]*\d[-/., \d]*$)`)
 

@@ -106,7 +106,8 @@ func (e *exporter) mosquittoLines(r *rights, c acl.Client) {
 
 // mosquittoLine writes a rule. One that mosquitto cannot express allows nothing, or denies more.
 func (e *exporter) mosquittoLine(word string, r acl.Rule, filter string) {
-	writable := strings.TrimSpace(filter) == filter && !strings.ContainsFunc(filter, unicode.IsControl)
+	writable := strings.TrimSpace(filter) == filter &&
+		!strings.ContainsFunc(filter, unicode.IsControl)
 	exact := writable && len(r.QoS)%3 == 0 && r.Retain == acl.AnyRetain
 	if r.Effect == acl.Allow {
 		access := map[acl.Actions]string{acl.Publish: "write", acl.Subscribe: "read"}[r.Actions]

@@ -86,7 +86,8 @@ func (r *record) policy() Policy {
 }
 
 func (r *record) setPolicy(p *Policy) {
-	r.order, r.rules, r.anonymous, r.anonymousRules = p.Order, p.Rules, p.Anonymous, p.AnonymousRules
+	r.order, r.rules = p.Order, p.Rules
+	r.anonymous, r.anonymousRules = p.Anonymous, p.AnonymousRules
 }
 
 // Policy returns the policy.

@@ -48,7 +48,8 @@ var separators = strings.NewReplacer(" ", "", "\u00a0", "", "_", "", "-", "", "\
 // columnOf returns the column with a heading, or "" if there is none.
 func columnOf(heading string) string {
 	heading = strings.TrimSpace(heading)
-	if n := len(attributeColumn); len(heading) > n && strings.EqualFold(heading[:n], attributeColumn) {
+	const n = len(attributeColumn)
+	if len(heading) > n && strings.EqualFold(heading[:n], attributeColumn) {
 		return attributeColumn + heading[n:]
 	}
 	return columnNames[separators.Replace(strings.ToLower(heading))]

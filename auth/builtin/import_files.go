@@ -98,8 +98,8 @@ func (p *plan) readYAML() {
 		p.add(userPrefix+u.Name, u.Line, func(r *record) {
 			r.hash = cmp.Or(u.Hash, r.hash)
 			r.setUser(&User{
-				Groups: u.Groups, Rules: u.Rules, Attributes: u.Attributes, MountPoint: u.MountPoint,
-				Superuser: u.Superuser, Disabled: u.Disabled,
+				Groups: u.Groups, Rules: u.Rules, Attributes: u.Attributes,
+				MountPoint: u.MountPoint, Superuser: u.Superuser, Disabled: u.Disabled,
 			})
 		})
 	}
@@ -139,7 +139,8 @@ func (p *plan) readACL() {
 			"the order of the policy is as-written")
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Lines)) {
-		p.add(userPrefix+name, m.Lines[name], func(r *record) { r.rules = deniesFirst(m.Users[name]) })
+		rules := deniesFirst(m.Users[name])
+		p.add(userPrefix+name, m.Lines[name], func(r *record) { r.rules = rules })
 	}
 }
 

@@ -138,7 +138,7 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 	powerless := 0
 	for _, w := range all {
 		r, err := read(ctx, w.key)
-		if err = cmp.Or(err, ctx.Err()); err != nil {
+		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 		if p.file = w.file; !p.decide(w, r) {

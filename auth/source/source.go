@@ -118,8 +118,8 @@ type Subject struct {
 	Name     string
 	UserName string // the name of the principal
 	ClientID string
-	// User is the user as of the login. It is nil for the will of a client whose node was lost. With
-	// Config.Local, Source.Rules may then set it, so that Superuser and Attributes apply.
+	// User is the user as of the login. It is nil for the will of a client whose node was lost.
+	// With Config.Local, Source.Rules may then set it, so that Superuser and Attributes apply.
 	User *User
 }
 

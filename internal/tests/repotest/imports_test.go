@@ -23,7 +23,7 @@ import (
 //	root                                     packets, topics, internal/…; no library but what internal/… brings along
 //	storage, auth, bridge, cluster, admin,
 //	listen, hook                             root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
-//	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource;
+//	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource, auth/internal/…;
 //	                                         bridge/… also what all bridges write: bridge/document, and bridge/internal/…
 //	…test                                    anything; only tests and packages of this row import them
 //	cmd, internal/server/program                    anything but …test; only they and examples import them
@@ -152,7 +152,7 @@ func driverOf(name string) string {
 
 // parts of authenticators and of bridges, which all of them share.
 var parts = []string{
-	"auth/acl", "auth/password", "auth/source", "auth/sqlsource",
+	"auth/acl", "auth/password", "auth/source", "auth/sqlsource", "auth/internal/userfile",
 	"bridge/document", "bridge/internal/deadletter", "bridge/internal/expression",
 }
 
@@ -164,6 +164,9 @@ func kindOf(name string) string {
 
 // mayImportDriver reports whether a package of rowDriver may import another one.
 func mayImportDriver(name, other string) bool {
+	if name == "admin" && (other == "auth/builtin" || other == "auth/acl") { // it manages the users
+		return true
+	}
 	return driverOf(name) == driverOf(other) || slices.Contains(parts,
 		other) && kindOf(name) == kindOf(other)
 }
