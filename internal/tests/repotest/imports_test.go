@@ -109,6 +109,7 @@ var brokerRows = [][]string{
 	{"retain", "spool", "admission", "sys", "membership"},
 	{"routes", "mirror", "trace"},
 	{"engine"},
+	{"tables"},
 	{"forward", "replication", "inproc", "inspect", "backup"},
 	{"node", "mosquittodb"},
 }
