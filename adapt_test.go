@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -185,6 +186,7 @@ func TestReshapedTypesHaveTheSameFields(t *testing.T) {
 		reshape.Check[SharedGroup, inspect.SharedGroup](),
 		reshape.Check[RetainedLevel, inspect.RetainedLevel](),
 		reshape.Check[ClusterStatus, inspect.ClusterStatus](),
+		reshape.Check[RebalanceStatus, rebalance.Status](),
 		reshape.Check[UnansweredError, inspect.UnansweredError](),
 		reshape.Check[Explanation, inspect.Explanation](),
 		reshape.Check[Page[Ban], inspect.Page[admission.Ban]](),

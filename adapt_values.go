@@ -2,12 +2,17 @@ package shoal
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"log/slog"
+	"reflect"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Public types are declared in this package, so that their documentation shows their fields. The
@@ -269,4 +274,40 @@ func convertValues[From, To any](m map[string]From, convert func(From) To) map[s
 		converted[k] = convert(v)
 	}
 	return converted
+}
+
+func init() {
+	inventory.Of = func(broker any) inventory.Source {
+		b, _ := broker.(*Broker)
+		return inventorySource{b.inspector}
+	}
+}
+
+// inventorySource has the public errors.
+type inventorySource struct{ *inspect.Inspector }
+
+func (s inventorySource) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
+	list, err := s.Inspector.Settings(ctx, node)
+	return list, inspectError(err)
+}
+
+func (bs *bridges) describe() (list []inventory.Bridge) {
+	for _, h := range bs.all() {
+		s := h.report()
+		warning, at := inventory.LastWarning(h.log)
+		list = append(list, inventory.Bridge{
+			Name: s.Name, State: string(s.State), Since: s.Since, Restarts: s.Restarts,
+			Queued: s.Queued, QueuedBytes: s.QueuedBytes, Delivered: s.Delivered,
+			Published: s.Published, Failed: s.Failed, LastError: warning, LastErrorAt: at,
+		})
+	}
+	return list
+}
+
+// describeLimits returns the settings of an embedded broker. The server replaces them with its keys.
+func (b *Broker) describeLimits() (list []inventory.Setting) {
+	for field, value := range reflect.ValueOf(b.Limits()).Fields() {
+		list = append(list, inventory.Setting{Key: "Limits." + field.Name, Value: fmt.Sprint(value)})
+	}
+	return list
 }

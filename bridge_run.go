@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/packets"
@@ -96,7 +98,7 @@ func (bs *bridges) init(b *Broker) {
 func (bs *bridges) newHost(br Bridge) *BridgeHost {
 	h := &BridgeHost{b: bs.b, bridge: br, name: br.Name(), created: time.Now()}
 	h.id = bridgePrefix + h.name
-	h.log = bs.b.engine.Logger().With("bridge", h.name)
+	h.log = inventory.RememberWarnings(bs.b.engine.Logger().With("bridge", h.name))
 	h.status.state = BridgeWaiting
 	return h
 }

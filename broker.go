@@ -51,6 +51,8 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	b.inspector = inspect.New(b.engine)
 	b.bridges.init(b)
+	b.inspector.SetBridges(b.bridges.describe)
+	b.inspector.SetSettings(b.describeLimits)
 	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
 	b.backups = backup.New(b.engine, b.tables)
 	return b, nil
@@ -64,7 +66,12 @@ func New(opts ...Option) (*Broker, error) {
 // In a cluster, Start does not wait for other nodes; [Broker.Ready] does. Clients that connect
 // before the node has joined wait, for up to Limits.ConnectTimeout.
 func (b *Broker) Start(ctx context.Context) error {
-	return publicError(b.engine.Start(ctx))
+	if err := b.engine.Start(ctx); err != nil {
+		return publicError(err)
+	}
+	b.inspector.Start()
+	_ = b.engine.Spawn(b.countChosenTopics) // or else it is shutting down already
+	return nil
 }
 
 // Run starts the broker, waits until ctx ends, and shuts the broker down with a time limit of
@@ -117,8 +124,8 @@ const DefaultDrainRate = 1000
 // this node leaves the cluster.
 //
 // If ctx ends first, Drain returns its error. The remaining clients then stay connected, but
-// the broker accepts no new connections until it is restarted. If there is no other node, Drain
-// closes all connections at once.
+// the broker accepts no new connections until [Broker.UndrainNode] or a restart. If there is no
+// other node, Drain closes all connections at once.
 //
 // Shutdown calls Drain with the zero DrainOptions and then leaves the cluster, so calling Drain
 // is only necessary to change the options.
@@ -127,7 +134,7 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 		return fmt.Errorf("shoal: DrainOptions.Rate is %d; use connections per second, or 0 for %d",
 			o.Rate, DefaultDrainRate)
 	}
-	return publicError(b.engine.Drain(ctx, o.Rate))
+	return publicError(b.engine.Drain(ctx, o.Rate, false))
 }
 
 // Shutdown stops the broker without losing data. It stops accepting connections, disconnects

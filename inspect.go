@@ -86,6 +86,10 @@ type ClientQuery struct {
 	State   ClientState
 	// MinQueued selects sessions with at least this many messages, queued or in flight.
 	MinQueued int
+	// Sort is "queued" (with those in flight), "dropped" or "rate", for the clients with the most
+	// first; "" sorts by ClientID. Each page then examines all sessions, and the first one by rate
+	// measures for a second. A client whose value changes may be on two pages, or on none.
+	Sort string
 }
 
 // Client describes a session and its connection. For a disconnected client, the fields of the
@@ -122,6 +126,10 @@ type Client struct {
 	InFlight      int    // messages that were sent and are not acknowledged
 	QueuedBytes   int    // size of both, as Limits.QueuedBytes counts it
 	Dropped       uint64 // sum of ClientDetail.Drops
+
+	// MessageRate is the PUBLISH packets per second in both directions. It is set only in a list
+	// that is sorted by it.
+	MessageRate float64
 }
 
 // ClientOptions are the options of [Broker.Client].
@@ -439,7 +447,7 @@ type NodeState string
 const (
 	// NodeServing: the node serves clients.
 	NodeServing NodeState = "serving"
-	// NodeDraining: the node accepts no connections until it is restarted; see Broker.Drain.
+	// NodeDraining: the node accepts no connections; see Broker.Drain and Broker.UndrainNode.
 	NodeDraining NodeState = "draining"
 	// NodeNotServing: the node answers but has no lease: it is joining, or sees no majority.
 	NodeNotServing NodeState = "not_serving"
@@ -498,6 +506,7 @@ type NodeStatus struct {
 	Goroutines   int
 	HeapBytes    uint64
 	Metrics      Metrics
+	CPUTime      time.Duration // that the process has used; 0 if that is unknown
 }
 
 // ClusterStatus asks all nodes for their state and their [Metrics]. Nodes that do not answer are
@@ -572,10 +581,22 @@ func (b *Broker) DeleteRetained(ctx context.Context, filter string) (deleted int
 	return deleted, inspectError(err)
 }
 
-// DrainNode calls [Broker.Drain] on a node of the cluster, which may be this one, and waits for it.
-// The node accepts no connections until it is restarted. "" names a broker without a cluster.
+// DrainNode is [Broker.Drain] on a node of the cluster, which may be this one, and waits for it.
+// The node accepts no connections until [Broker.UndrainNode] or a restart. "" names a broker without
+// a cluster. Unlike Drain, it leaves the listeners that the program has made open, since it could
+// not open them again, and closes each connection that they accept.
 func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) error {
 	return inspectError(b.inspector.Drain(ctx, node, o.Rate))
+}
+
+// UndrainNode makes a drained node accept connections again, and ends a drain that is under way.
+// The clients that have left stay where they are; [Broker.Rebalance] brings some back. It does
+// nothing if the node is not drained.
+//
+// If a listener cannot be opened again, the node stays drained, and the [*Error] says why. For a
+// node of an earlier version, the error is errors.ErrUnsupported.
+func (b *Broker) UndrainNode(ctx context.Context, node string) error {
+	return inspectError(b.inspector.Undrain(ctx, node))
 }
 
 // RemoveNode removes a node that has failed or stopped from the cluster, so that it no longer
@@ -586,6 +607,71 @@ func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) err
 // no [NodeRemover].
 func (b *Broker) RemoveNode(ctx context.Context, node string) error {
 	return inspectError(b.inspector.RemoveNode(ctx, node))
+}
+
+// RebalanceOptions are the options of [Broker.Rebalance]. The zero value has the defaults.
+type RebalanceOptions struct {
+	// Rate is the most connections that are closed per second, in the whole cluster. Default 100.
+	Rate int
+	// DryRun only returns the plan.
+	DryRun bool
+}
+
+// RebalanceStatus describes a rebalance, or the plan for one.
+type RebalanceStatus struct {
+	Running bool
+	// Even reports whether the fullest and the emptiest node differ by at most a tenth of the
+	// average, or by one client.
+	Even bool
+	// Summary says in plain English what is planned, how far it is, or why it has ended.
+	Summary string
+	// Node leads the rebalance. If it stops, the rebalance ends and is forgotten.
+	Node      string
+	StartedAt time.Time // zero for a plan, and if there has been no rebalance
+	EndedAt   time.Time
+	Rate      int
+	// Disconnected counts the connections that were closed. Remaining is how many more must be if
+	// each client goes where it is sent.
+	Disconnected int
+	Remaining    int
+	Nodes        []RebalanceNode // those that take part, sorted by name
+}
+
+// RebalanceNode has the numbers of connected clients of one node.
+type RebalanceNode struct {
+	Name         string
+	Before       int
+	Connected    int
+	Target       int
+	Disconnected int // by the rebalance
+}
+
+// Rebalance begins to even out the numbers of clients on the nodes that serve, and returns at once.
+// Nodes with too many close connections, first those of persistent sessions. MQTT 5 clients get Use
+// another server (0x9C), with the Server Reference of a node that has too few. As after
+// [Broker.Disconnect], wills are published, and sessions follow their clients.
+//
+// No client is disconnected twice. Bridges, also those of other brokers that say that they are one,
+// and clients in the process or on a Unix socket are never disconnected. The rebalance ends when
+// the nodes are even, when the clients come back to the nodes that they have left, when none is left
+// to try, or when a node stops serving.
+//
+// The error is an [*Error] if a rebalance is running, an [*UnansweredError] if a node does not
+// answer, and errors.ErrUnsupported without a cluster or while a node runs an earlier version.
+func (b *Broker) Rebalance(ctx context.Context, o RebalanceOptions) (RebalanceStatus, error) {
+	return publicResult[RebalanceStatus](b.inspector.Rebalance(ctx, o.Rate, o.DryRun))
+}
+
+// RebalanceStatus describes the rebalance that is running, or else the last one, whichever node
+// leads it.
+func (b *Broker) RebalanceStatus(ctx context.Context) (RebalanceStatus, error) {
+	return publicResult[RebalanceStatus](b.inspector.RebalanceStatus(ctx, false))
+}
+
+// StopRebalance ends the rebalance that is running, if there is one, and describes it. Clients stay
+// where they are. After an [*UnansweredError], that node may still lead one.
+func (b *Broker) StopRebalance(ctx context.Context) (RebalanceStatus, error) {
+	return publicResult[RebalanceStatus](b.inspector.RebalanceStatus(ctx, true))
 }
 
 // onePage converts the query and the result of a list in package inspect.

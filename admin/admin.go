@@ -21,6 +21,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Node describes a node of the cluster in the API.
@@ -86,25 +87,27 @@ type Config struct {
 
 // Handler is an [http.Handler]. Create one with [New].
 type Handler struct {
-	cfg      Config
-	mux      *http.ServeMux
-	started  time.Time
-	users    chan struct{} // limits concurrent checks of passwords
-	long     longRequests
-	routes   []*route
-	origins  http.CrossOriginProtection
-	tokens   atomic.Pointer[[]Token]
-	name     atomic.Pointer[string] // of this node; see self
-	attempts attempts
-	logins   logins
-	actions  actions
+	cfg       Config
+	inventory inventory.Source
+	mux       *http.ServeMux
+	started   time.Time
+	users     chan struct{} // limits concurrent checks of passwords
+	long      longRequests
+	routes    []*route
+	origins   http.CrossOriginProtection
+	tokens    atomic.Pointer[[]Token]
+	name      atomic.Pointer[string] // of this node; see self
+	attempts  attempts
+	logins    logins
+	actions   actions
 }
 
 // maxUserChecks is the maximum number of passwords that are checked concurrently, because their
 // hashes are slow by design.
 const maxUserChecks = 2
 
-// New creates a [Handler]. It starts no goroutine.
+// New creates a [Handler]. It starts no goroutine. Unless NoPage is set, the broker from then on
+// records the counters of all nodes every ten seconds, for the charts of the last hour.
 func New(cfg Config) (*Handler, error) {
 	if cfg.Broker == nil {
 		return nil, errors.New("admin: Config.Broker is nil")
@@ -127,9 +130,10 @@ func New(cfg Config) (*Handler, error) {
 	}
 	h := &Handler{
 		cfg: cfg, mux: http.NewServeMux(), started: time.Now(),
-		users:    make(chan struct{}, maxUserChecks),
-		attempts: attempts{failures: make(map[netip.Prefix]failures)},
-		logins:   logins{open: make(map[[sha256.Size]byte]login)},
+		inventory: inventory.Of(cfg.Broker),
+		users:     make(chan struct{}, maxUserChecks),
+		attempts:  attempts{failures: make(map[netip.Prefix]failures)},
+		logins:    logins{open: make(map[[sha256.Size]byte]login)},
 	}
 	if err := h.SetTokens(cfg.Tokens); err != nil {
 		return nil, err
@@ -150,6 +154,9 @@ func New(cfg Config) (*Handler, error) {
 	h.mux.HandleFunc("GET "+adminapi.Prefix+"/openapi.json", serveOpenAPI)
 	h.loginRoutes()
 	h.clusterRoutes()
+	h.rebalanceRoutes()
+	h.inventoryRoutes()
+	h.topicMetricRoutes()
 	h.clientRoutes()
 	h.messageRoutes()
 	h.auditRoutes()
@@ -159,6 +166,7 @@ func New(cfg Config) (*Handler, error) {
 	h.mux.HandleFunc(anyAPIPath, h.noRoute)
 	if !cfg.NoPage {
 		h.page()
+		h.inventory.Record()
 	}
 	return h, nil
 }

@@ -40,7 +40,9 @@ func TestEveryRoute(t *testing.T) {
 	done := new(sync.Map)
 	scenes := map[string]func(*testing.T, *scene){
 		"clients": tryClients, "messages": tryMessages, "streams": tryStreams, "nodes": tryNodes,
-		"backup": tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
+		"inventory": tryInventory, "history": tryHistory, "rebalance": tryRebalance,
+		"topic metrics": tryTopicMetrics,
+		"backup":        tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
 	}
 	ran := 0
 	for name, try := range scenes {

@@ -33,7 +33,7 @@ func (c *call) mayShow(payloads bool) error {
 }
 
 func (h *Handler) clientRoutes() {
-	handle(h, reads("/clients", "List the sessions of all nodes, sorted by ClientID"), h.clients)
+	handle(h, reads("/clients", "List the sessions of all nodes"), h.clients)
 	handle(h, reads("/client", "Describe one client"), h.client)
 	handle(h, reads("/client/messages", "List the messages of a session, first those in flight"),
 		h.queue)
@@ -64,7 +64,7 @@ func (h *Handler) clients(ctx context.Context, _ *call, in api.ClientQuery,
 	}
 	p, err := h.cfg.Broker.ClientsPage(ctx, shoal.ClientQuery{
 		Prefix: in.Prefix, Search: in.Search, User: in.User, Address: address, Node: in.Node,
-		State: shoal.ClientState(in.State), MinQueued: in.MinQueued,
+		State: shoal.ClientState(in.State), MinQueued: in.MinQueued, Sort: in.Sort,
 	}, shoal.Paging(in.Paging))
 	return pageOf(p, clientOf), err
 }

@@ -22,9 +22,13 @@ func (h *Handler) clusterRoutes() {
 		return clusterOf(s), err
 	})
 	drain := changes("POST", "/node/drain", "drain node",
-		"Send the clients of a node to the others; it accepts none until it is restarted")
+		"Send the clients of a node to the others; it accepts none until that is undone")
 	drain.long = true
 	handle(h, drain, h.drain)
+	handle(h, changes("DELETE", "/node/drain", "undrain node", "Let a drained node accept clients again"),
+		func(ctx context.Context, _ *call, in api.NodeRef) (nothing, error) {
+			return nothing{}, h.cfg.Broker.UndrainNode(ctx, in.Node)
+		})
 	handle(h, changes("DELETE", "/node", "remove node", "Remove a node that has failed or stopped"),
 		func(ctx context.Context, _ *call, in api.NodeRef) (nothing, error) {
 			return nothing{}, h.cfg.Broker.RemoveNode(ctx, in.Node)

@@ -99,6 +99,7 @@ func clientOf(c shoal.Client) adminapi.Client {
 		MessagesReceived: c.MessagesReceived, MessagesSent: c.MessagesSent,
 		SessionExpiry: c.SessionExpiryInterval, Subscriptions: c.Subscriptions,
 		Queued: c.Queued, InFlight: c.InFlight, QueuedBytes: c.QueuedBytes, Dropped: c.Dropped,
+		MessageRate: c.MessageRate,
 	}
 }
 
@@ -239,7 +240,8 @@ func nodeStatusOf(n shoal.NodeStatus) adminapi.Node {
 		Listeners: append([]string{}, n.Listeners...), AppliedIndex: n.AppliedIndex, Lag: n.Lag,
 		DiskBytes: n.Disk.TotalBytes, DiskFree: n.Disk.FreeBytes, DiskFault: n.Disk.Fault,
 		StoreFailing: n.StoreFailing, Goroutines: n.Goroutines, HeapBytes: n.HeapBytes,
-		Connected: online(*m), Sessions: m.Sessions, Subscriptions: m.SessionSubscriptions,
+		CPUSeconds: n.CPUTime.Seconds(),
+		Connected:  online(*m), Sessions: m.Sessions, Subscriptions: m.SessionSubscriptions,
 		QueuedMessages: m.QueuedMessages, QueuedBytes: m.QueuedBytes,
 		RetainedMessages: m.RetainedMessages, RetainedBytes: m.RetainedBytes,
 		MessagesReceived: m.MessagesReceived, MessagesSent: m.PublishesSent,

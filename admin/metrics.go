@@ -135,6 +135,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		float64(c.h.cfg.Broker.Limits().QueuedMessages))
 	collectLatencies(to, &m.Latency)
 	c.collectStatus(emit)
+	c.collectInventory(emit)
 	ready := 1.0
 	if c.h.cfg.Ready(context.Background()) != nil {
 		ready = 0

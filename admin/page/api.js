@@ -32,6 +32,7 @@ function forgetToken() {
  */
 async function send(method, path, parameters, signal, token = storedToken()) {
   const headers = new Headers({ "X-Requested-With": "dashboard" });
+  if (path.endsWith("/backup")) headers.set("Shoal-Backup-Level", "4"); // without it, the answer is for an earlier shoalctl
   if (token) headers.set("Authorization", "Bearer " + token);
   const query = new URLSearchParams();
   const body = method === "POST" ? JSON.stringify(parameters) : null;
@@ -42,7 +43,12 @@ async function send(method, path, parameters, signal, token = storedToken()) {
     });
   if (response.ok) return response;
   const answer = await response.json().catch(() => `${response.status} ${response.statusText}`);
-  throw new Refusal(capital(String(answer.error ?? answer)), response.status);
+  const text = capital(String(answer.error ?? answer));
+  // Behind a load balancer, another node may answer than the one that has served this page.
+  if (/^(There is no such path|There is no parameter|This path takes only)/.test(text)) {
+    throw new Refusal("The node that has answered runs an earlier version, which cannot do this; upgrade it", 501);
+  }
+  throw new Refusal(text, response.status);
 }
 
 /**
@@ -79,6 +85,24 @@ export async function follow(route, parameters, signal, each) {
       if (line.kind === "ended") return;
     }
   }
+}
+
+/**
+ * Returns the body of a response. It fails if that is cut.
+ * @param {string} path @param {AbortSignal} signal @param {(bytes: number) => void} progress
+ */
+export async function download(path, signal, progress) {
+  const response = await send("GET", "api/v2" + path, {}, signal);
+  let size = 0;
+  const counting = new TransformStream({
+    transform(part, next) {
+      progress(size += part.length);
+      next.enqueue(part);
+    },
+  });
+  return new Response(response.body?.pipeThrough(counting)).blob().catch(() => {
+    throw new Error("The download was cut, so nothing is saved. The log of the node says why.");
+  });
 }
 
 /** Asks who is logged in. It forgets a token that is no longer valid. */

@@ -1,7 +1,7 @@
 // Charts of the history.
 import { h, update } from "./dom.js";
 import { clock } from "./format.js";
-import { cluster, onStatus } from "./live.js";
+import { cluster, loadPast, onStatus } from "./live.js";
 
 /**
  * @typedef {object} Series
@@ -36,7 +36,7 @@ function powersOfTen(min, max) {
  */
 export function chart(signal, title, format, series, { least = 4, increments, logarithmic } = {}) {
   const legend = h("ul", "legend");
-  const area = h("div", { class: "plot", role: "img", "aria-label": title + ", over the last minutes" });
+  const area = h("div", { class: "plot", role: "img", "aria-label": title + ", over the last hour" });
   /** @type {uPlot | undefined} */
   let plot;
   let shown = series(), look = "";
@@ -73,8 +73,8 @@ export function chart(signal, title, format, series, { least = 4, increments, lo
       },
       axes: [
         {
-          ...axis, grid: { show: false }, size: 2.4 * em, gap: 0.8 * em, space: 7 * em, incrs: [15, 30, 60, 120, 300],
-          values: (_, ticks) => ticks.map((t) => clock(t * 1000)),
+          ...axis, grid: { show: false }, size: 2.4 * em, gap: 0.8 * em, space: 7 * em, incrs: [15, 30, 60, 120, 300, 600, 900, 1200, 1800],
+          values: (_, ticks) => ticks.map((t) => clock(t * 1000).slice(0, ticks.every((tick) => tick % 60 === 0) ? 5 : 8)),
         },
         {
           ...axis, grid: { stroke: colour("line"), width: 1 }, size: 5 * em, space: 2.5 * em, incrs: increments,
@@ -116,5 +116,22 @@ export function chart(signal, title, format, series, { least = 4, increments, lo
     plot?.destroy();
   });
   onStatus(signal, draw);
+  loadPast();
   return h("section", "card chart", h("h2", {}, title), legend, area);
 }
+
+/** @param {number} i */
+export const nth = (i) => "series" + (i % 6 + 1);
+
+/** @param {[string, string][]} keys labels and keys @returns {() => Series[]} */
+export const fixed = (keys) => () => keys.map(([label, key], i) => ({ label, colour: nth(i), value: (v) => v[key] }));
+
+/** Many nodes are shown as their sum. @param {string} key @returns {() => Series[]} */
+export const byNode = (key) => () => {
+  const nodes = cluster.status?.nodes ?? [];
+  if (nodes.length > 1 && nodes.length <= 6) return fixed(nodes.map((n) => [n.name, `${key} ${n.name}`]))();
+  return [{
+    label: "all", colour: nth(0),
+    value: (v) => (Object.keys(v).length ? nodes.reduce((sum, n) => sum + (v[`${key} ${n.name}`] ?? 0), 0) : undefined),
+  }];
+};

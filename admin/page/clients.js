@@ -5,8 +5,9 @@ import {
   badge, button, card, clientLink, empty, facts, failure, h, heading, href, input, name, select, selectQoS,
   stateBadge, table, update,
 } from "./dom.js";
-import { age, bytes, count, counted, moment, payload, since, span, words } from "./format.js";
+import { age, bytes, compact, count, counted, moment, payload, since, span, words } from "./format.js";
 import { cluster, list, poll, search } from "./live.js";
+import { selection } from "./selection.js";
 
 /** @param {Api.Client} c */
 const changedAt = (c) => (c.state === "connected" ? c.connected_at : c.disconnected_at);
@@ -15,10 +16,23 @@ const changedAt = (c) => (c.state === "connected" ? c.connected_at : c.disconnec
 export function clients(parameters, signal) {
   const get = (/** @type {string} */ key) => parameters.get(key) ?? "";
   const clustered = cluster.status?.clustered ?? false;
-  const { element, restart } = list(signal, "No client matches.", (cursor) => api("GET /clients", {
-    search: get("search"), node: get("node"), min_queued: Number(get("min_queued")), cursor, limit: 50,
-    state: /** @type {Api.ClientQuery["state"]} */ (get("state")),
-  }, signal), [
+  /** @type {{cursor: string, page: Api.ClientPage} | undefined} */
+  let shown;
+  const selected = selection(() => refresh());
+  const { element, refresh, restart } = list(signal, "No client matches.", async (cursor) => {
+    // While clients are selected the rows stand still, or else a sorted list would move below the pointer.
+    if (selected.isEmpty() || shown?.cursor !== cursor) {
+      const page = await api("GET /clients", {
+        search: get("search"), node: get("node"), min_queued: Number(get("min_queued")), cursor, limit: 50,
+        state: /** @type {Api.ClientQuery["state"]} */ (get("state")),
+        sort: /** @type {Api.ClientQuery["sort"]} */ (get("sort")),
+      }, signal);
+      shown = { cursor, page };
+    }
+    selected.show(shown.page.items);
+    return shown.page;
+  }, () => [
+    selected.column,
     ["ClientID", (c) => clientLink(c.client_id)],
     clustered && ["Node", (c) => c.node, "tight"],
     ["State", (c) => stateBadge(c.state)],
@@ -29,15 +43,17 @@ export function clients(parameters, signal) {
     ["Queued", (c) => count(c.queued), "number"],
     ["In flight", (c) => count(c.in_flight), "number"],
     ["Dropped", (c) => h("span", c.dropped ? "alarming" : "", count(c.dropped)), "number"],
+    get("sort") === "rate" && ["Messages / s", (c) => compact(c.message_rate ?? 0), "number"],
   ]);
   /** @type {[string, string][]} */
   const nodes = cluster.status?.nodes.map((n) => [n.name, n.name]) ?? [];
-  return [heading("Clients"), card("", search(parameters, restart,
+  return [heading("Clients"), card("", search(parameters, () => (shown = undefined, selected.clear(), restart()),
     input("ClientID, user or address", { name: "search", type: "search", value: get("search"), "data-first": true }),
     select("State", "state", [["", "any"], ["connected", "connected"], ["disconnected", "disconnected"]], get("state")),
     clustered && select("Node", "node", [["", "any"], ...nodes], get("node")),
     input("Queued, at least", { name: "min_queued", type: "number", min: 0, value: get("min_queued") }),
-  ), element)];
+    select("Sort by", "sort", [["", "ClientID"], ["queued", "queue"], ["dropped", "drops"], ["rate", "rate"]], get("sort")),
+  ), element, selected.bar)];
 }
 
 /** @param {Api.ClientDetail} c */

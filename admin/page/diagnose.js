@@ -75,7 +75,7 @@ export function trace(parameters, signal) {
   // Many steps happen within one millisecond, which is all that Date has.
   const fraction = (/** @type {Api.Event} */ e) => Number(e.time.match(/\.\d+/)?.[0] ?? 0);
   const events = stream(signal, "Name a client, an address or a topic filter. The trace follows it on all nodes.",
-    columns, (a, b) => Date.parse(a.time) - Date.parse(b.time) || fraction(a) - fraction(b));
+    columns, (a, b) => Date.parse(a.time) - Date.parse(b.time) || fraction(a) - fraction(b), "shoal-trace");
   return [heading("Trace"), card("", form(({ client_id, filter, address, seconds, payloads }) => {
     if (!client_id && !filter && !address) throw new Error("Give a ClientID, a topic filter or an address.");
     events.start((stop, each) => follow("GET /trace",

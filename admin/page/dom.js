@@ -72,6 +72,7 @@ function patch(old, fresh) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
   old.onclick = fresh.onclick;
+  if (old instanceof HTMLInputElement && fresh instanceof HTMLInputElement) old.checked = fresh.checked;
   patchChildren(old, fresh);
 }
 
@@ -143,7 +144,7 @@ export const facts = (rows) =>
 /**
  * A column: its heading, its cells, and their class.
  * @template T
- * @typedef {[string, (item: T) => Child, string?] | false} Column
+ * @typedef {[string | (() => Child), (item: T) => Child, string?] | false} Column
  */
 
 /**
@@ -154,7 +155,8 @@ export const facts = (rows) =>
 export function table(items, columns) {
   const shown = columns.filter((column) => column !== false);
   return h("div", { class: "scroll", tabindex: 0 }, h("table", {},
-    h("thead", {}, h("tr", {}, shown.map(([title, , kind]) => h("th", { scope: "col", class: kind }, title)))),
+    h("thead", {}, h("tr", {}, shown.map(([title, , kind]) =>
+      h("th", { scope: "col", class: kind }, typeof title === "string" ? title : title())))),
     h("tbody", {}, items.map((item) =>
       h("tr", {}, shown.map(([, cell, kind]) => h("td", { class: kind }, cell(item))))))));
 }
@@ -224,6 +226,13 @@ export function ask({ title, text, fields, verb, danger }, action) {
       button("Cancel", () => dialog.close()), submit(verb, danger ? "danger solid" : "primary"))));
   document.body.append(dialog);
   dialog.showModal();
+}
+
+/** Lets the browser save a file. @param {string} file its name @param {Blob} contents */
+export function save(file, contents) {
+  const url = URL.createObjectURL(contents);
+  h("a", { href: url, download: file }).click();
+  setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }
 
 export const toasts = h("div", { class: "toasts", role: "status" });

@@ -67,3 +67,9 @@ export function payload(m, most) {
   if (!m.payload && !m.payload_base64) return false;
   return h("bdi", "payload", spelled(text, most, /((?![\t\r\n])[\p{Cc}\p{Bidi_Control}])/u));
 }
+
+/** @param {number} share of one processor */
+export const percent = (share) => `${count(Math.round(share * 100))} %`;
+
+/** Returns the present time for the name of a file. */
+export const stamp = () => moment(new Date().toISOString()).replace(" ", "-").replaceAll(":", "");

@@ -1,15 +1,10 @@
 // What refreshes itself: the state of the cluster with its history, and lists.
 import { api, caller, identify, Refusal } from "./api.js";
 import { button, empty, failure, h, table, update } from "./dom.js";
+import { countersOf, recorder } from "./history.js";
 
 const interval = 2000; // milliseconds
-export const historySeconds = 600;
-const latencySamples = 5; // over which quantiles are calculated
-
-/**
- * One point of the charts. The values are by the name of their series, and missing in a gap.
- * @typedef {{time: number, values: Record<string, number>}} Sample
- */
+const historySeconds = 3600;
 
 export const cluster = {
   /** @type {Api.Status | undefined} */
@@ -18,11 +13,9 @@ export const cluster = {
   answered: 0,
   /** Why it does not answer now. */
   error: "",
-  /** @type {Sample[]} */
-  history: JSON.parse(sessionStorage.getItem("shoal.history") ?? "[]"),
+  /** @type {import("./history.js").Point[]} */
+  history: [],
 };
-
-addEventListener("pagehide", () => sessionStorage.setItem("shoal.history", JSON.stringify(cluster.history)));
 
 /**
  * Calls a function now, after each change that this page makes, and at an interval, until the
@@ -76,61 +69,33 @@ export async function refreshStatus() {
   dispatchEvent(new Event("status"));
 }
 
-/** The latest counts of each histogram since the sample before. @type {Record<string, number[]>[]} */
-const recent = [];
+const live = recorder();
+let hasPast = false;
 
 /** @param {Api.Status} status */
 function record(status) {
   const time = Date.now() / 1000;
-  const last = cluster.history.at(-1);
-  const gap = last && time - last.time > 90; // longer than browsers pause a hidden tab
-  if (gap || last && cluster.error) cluster.history.push({ time: last.time + 0.001, values: {} });
-  /** @type {Record<string, number>} */
-  const values = {};
-  /** @type {Record<string, number[]>} */
-  const counts = { acknowledge: [], deliver: [] };
-  const add = (/** @type {string} */ key, /** @type {number} */ n) => (values[key] = (values[key] ?? 0) + n);
-  for (const { name, report: now } of status.nodes) {
-    if (!now) continue;
-    add("connected " + name, now.connected);
-    add("queued " + name, now.queued_messages);
-    const was = cluster.status?.nodes.find((node) => node.name === name)?.report;
-    const seconds = was ? (Date.parse(now.time) - Date.parse(was.time)) / 1000 : 0;
-    if (!was || was.started_at !== now.started_at || seconds <= 0) continue;
-    for (const key of /** @type {const} */ (["messages_received", "messages_sent", "bytes_received", "bytes_sent"])) {
-      add(key, (now[key] - was[key]) / seconds);
-    }
-    add("dropped", 0);
-    for (const [reason, n] of Object.entries(now.dropped)) {
-      const rate = (n - (was.dropped[reason] ?? 0)) / seconds;
-      add("dropped", rate);
-      if (rate > 0) add("dropped " + reason, rate);
-    }
-    for (const key of /** @type {const} */ (["acknowledge", "deliver"])) {
-      counts[key] = now.latency[key].map((n, i) => (counts[key][i] ?? 0) + n - was.latency[key][i]);
-    }
-  }
-  recent.push(counts);
-  recent.splice(0, recent.length - latencySamples);
-  for (const key of Object.keys(counts)) {
-    const sum = counts[key].map((_, i) => recent.reduce((n, sample) => n + (sample[key][i] ?? 0), 0));
-    if (!sum.some((n) => n > 0)) continue;
-    values[key + " 50"] = quantile(sum, status.latency_bounds, 0.5);
-    values[key + " 99"] = quantile(sum, status.latency_bounds, 0.99);
-  }
-  cluster.history = [...cluster.history, { time, values }]
-    .filter((sample) => sample.time > time - historySeconds && sample.time <= time);
+  cluster.history = [...cluster.history, ...live(time, countersOf(status), status.latency_bounds, !!cluster.error)]
+    .filter((point) => point.time > time - historySeconds && point.time <= time);
 }
 
-/**
- * Interpolates within a bucket. The last one has no upper bound, and counts as its lower one.
- * @param {number[]} counts @param {number[]} bounds @param {number} q
- */
-export function quantile(counts, bounds, q) {
-  let rank = q * counts.reduce((a, b) => a + b, 0), i = 0;
-  for (; i < counts.length - 1 && rank > counts[i]; i++) rank -= counts[i];
-  const low = bounds[i - 1] ?? 0;
-  return low + ((bounds[i] ?? low) - low) * rank / counts[i];
+/** Puts what the nodes have recorded before the points of this page. It asks only once. */
+export async function loadPast() {
+  const status = cluster.status, own = status?.nodes.find((n) => n.name === status.self)?.report;
+  if (hasPast || !status || !own) return;
+  hasPast = true;
+  const ahead = (cluster.answered - Date.parse(own.time)) / 1000; // the browser's clock may differ
+  try {
+    const { samples } = await api("GET /history", {}), past = recorder();
+    // The first point of this page has no rates, so the last one of the past stands for it.
+    const points = samples.flatMap((s) => past(Date.parse(s.time) / 1000 + ahead, s.nodes, status.latency_bounds))
+      .filter((point) => point.time < (cluster.history[0]?.time ?? Infinity));
+    if (points.length && cluster.history.length) cluster.history[0].values = { ...points.at(-1)?.values, ...cluster.history[0].values };
+    cluster.history = [...points, ...cluster.history];
+    dispatchEvent(new Event("status"));
+  } catch {
+    hasPast = false; // the next view with charts tries again
+  }
 }
 
 /**
@@ -139,7 +104,7 @@ export function quantile(counts, bounds, q) {
  * @param {AbortSignal} signal
  * @param {string} none the text for an empty list
  * @param {(cursor: string) => Promise<{items: T[], next?: string, unanswered?: Api.Unanswered[]}>} load
- * @param {import("./dom.js").Column<T>[]} columns
+ * @param {import("./dom.js").Column<T>[] | (() => import("./dom.js").Column<T>[])} columns
  */
 export function list(signal, none, load, columns) {
   const element = h("div", "list", empty("Loading…"));
@@ -157,7 +122,8 @@ export function list(signal, none, load, columns) {
       update(element,
         h("div", {}, unanswered.map((u) =>
           h("p", "notice warn", `This list is incomplete: ${u.node} did not answer (${u.reason}).`))),
-        items.length ? table(items, columns) : empty(next ? "Nothing so far; the search continues on the next page." : none),
+        items.length ? table(items, Array.isArray(columns) ? columns : columns())
+          : empty(next ? "Nothing so far; the search continues on the next page." : none),
         (next || shown.length > 1) && h("div", "pages", `Page ${shown.length}`,
           h("button", { type: "button", disabled: shown.length < 2, onclick: () => turn(shown.slice(0, -1)) }, "Previous"),
           h("button", { type: "button", disabled: !next, onclick: () => turn([...shown, next ?? ""]) }, "Next")));
@@ -165,7 +131,7 @@ export function list(signal, none, load, columns) {
       if (shown === cursors) update(element, failure(error), shown.length > 1 && button("First page", () => turn([""])));
     }
   });
-  return { element, restart: () => turn([""]) };
+  return { element, refresh, restart: () => turn([""]) };
 }
 
 /**

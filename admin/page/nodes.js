@@ -1,8 +1,10 @@
 // The nodes, and what operators have done.
 import { api, mayRead, operate } from "./api.js";
+import { byNode, chart } from "./chart.js";
 import { badge, button, card, empty, h, heading, href, table, update } from "./dom.js";
-import { bytes, count, counted, latency, moment, since, span, words } from "./format.js";
+import { bytes, count, counted, latency, moment, percent, since, span, words } from "./format.js";
 import { cluster, list, onStatus } from "./live.js";
+import { planRebalance, rebalanceCard } from "./rebalance.js";
 
 /** @param {Api.Node} node */
 export const nodeName = (node) => node.name || "This broker";
@@ -20,13 +22,30 @@ export const nodeBadge = (node) => badge(toneOf(node),
 /** @param {Api.Report} r */
 export const uptime = (r) => span((Date.parse(r.time) - Date.parse(r.started_at)) / 1000);
 
+/** Returns the CPU of a node in the last seconds, or "" if that is unknown. @param {Api.Node} node */
+export function cpu(node) {
+  const share = cluster.history.at(-1)?.values["cpu " + node.name];
+  return share === undefined ? "" : percent(share);
+}
+
+/** @param {Api.Node} node */
+function undrain({ name }) {
+  operate({
+    title: `Undrain ${name}?`, verb: "Undrain",
+    text: `${name} will accept clients again. Those that have left stay where they are, until you rebalance.`,
+  }, async () => {
+    await api("DELETE /node/drain", { node: name });
+    return `${name} accepts clients.`;
+  });
+}
+
 /** @param {Api.Node} node */
 function drain({ name, report }) {
   const alone = !cluster.status?.nodes.some((n) => n.name !== name && n.state === "serving");
   operate({
     title: `Drain ${name}?`, verb: "Drain", danger: true,
     text: `This sends ${counted(report?.connected ?? 0, "client")} to the other nodes. ${name} then accepts ` +
-      `no clients until it is restarted.${alone ? " No other node serves clients now." : ""}`,
+      `no clients until it is undrained or restarted.${alone ? " No other node serves clients now." : ""}`,
   }, async () => {
     await api("POST /node/drain", { node: name });
     return `Drained ${name}.`;
@@ -51,7 +70,7 @@ function nodeTable(status) {
   const reported = (cell) => (node) => (node.report ? cell(node.report) : "–");
   return table(status.nodes, [
     ["Node", (n) => [h("b", {}, nodeName(n)), h("small", {}, n.server_reference)], "tight"],
-    ["State", (n) => [nodeBadge(n), h("small", {}, n.report?.disk_fault ?? n.reason)]],
+    ["State", (n) => [nodeBadge(n), h("small", "reason", n.report?.disk_fault ?? n.reason)]],
     status.clustered && ["Role", (n) => (n.leader ? "leader" : n.voter ? "voter" : "no vote")],
     ["For", (n) => (n.report ? uptime(n.report) : since(n.missing_since)), "number"],
     ["Clients", (n) => (n.report
@@ -59,11 +78,13 @@ function nodeTable(status) {
     ["Sessions", reported((r) => count(r.sessions)), "number"],
     status.clustered && ["Lag", reported((r) => count(r.lag)), "number"],
     status.clustered && ["Round trip", reported((r) => (r.round_trip ? latency(r.round_trip) : "this node")), "number"],
+    ["CPU", (n) => cpu(n) || (n.report && !n.report.cpu_seconds
+      ? h("span", { class: "muted", title: "This node runs an earlier version, which does not tell." }, "unknown") : "–"), "number"],
     ["Heap", reported((r) => bytes(r.heap_bytes)), "number"],
     status.clustered && ["Free disk", reported((r) => (r.disk_bytes ? bytes(r.disk_free_bytes) : "–")), "number"],
     ["Version", reported((r) => r.version)],
     status.clustered && ["Action", (n) => (n.report
-      ? n.state === "serving" && button("Drain", () => drain(n))
+      ? n.state === "draining" ? button("Undrain", () => undrain(n)) : n.state === "serving" && button("Drain", () => drain(n))
       : button("Remove", () => remove(n), "danger")), "end"],
   ]);
 }
@@ -80,7 +101,7 @@ function dropTable(status) {
 
 /** @type {import("./page.js").View} */
 export function nodes(_, signal) {
-  const all = h("div"), drops = h("div"), summary = h("span", "muted");
+  const all = h("div"), drops = h("div"), summary = h("span", "muted"), clustered = !!cluster.status?.clustered;
   onStatus(signal, () => {
     const s = cluster.status;
     if (!s) return;
@@ -90,7 +111,10 @@ export function nodes(_, signal) {
     update(drops, dropTable(s));
   });
   return [
-    heading("Nodes", summary), card("", all), card("Dropped messages since each node's start", drops),
+    heading("Nodes", summary, clustered && button("Rebalance", planRebalance)), card("", all),
+    clustered && rebalanceCard(signal),
+    h("div", "halves", chart(signal, "CPU, where 100 % is one core", percent, byNode("cpu"), { least: 0.1 }),
+      card("Dropped messages since each node's start", drops)),
     mayRead() && card("Latest actions through this node",
       list(signal, "Nobody has changed anything.", () => api("GET /actions", {}), [
         ["Time", (a) => moment(a.time), "tight"],

@@ -1,9 +1,9 @@
 // The overview: health, nodes, totals and charts.
-import { chart } from "./chart.js";
+import { byNode, chart, fixed, nth } from "./chart.js";
 import { h, href, update } from "./dom.js";
 import { bytes, compact, count, counted, latency, since, words } from "./format.js";
 import { cluster, onStatus } from "./live.js";
-import { nodeName, nodeBadge, toneOf, uptime } from "./nodes.js";
+import { cpu, nodeName, nodeBadge, toneOf, uptime } from "./nodes.js";
 
 /** @param {Api.Node} node */
 function nodeCard(node) {
@@ -12,7 +12,8 @@ function nodeCard(node) {
   return h("a", { class: "card node " + toneOf(node), href: href("nodes"), "data-node": node.name },
     h("div", "title", h("b", {}, nodeName(node)), h("span", "muted", role), nodeBadge(node)),
     h("p", {}, r
-      ? `${counted(r.connected, "client")} · ${bytes(r.heap_bytes)} heap · up ${uptime(r)}`
+      ? [counted(r.connected, "client"), cpu(node) && cpu(node) + " CPU", bytes(r.heap_bytes) + " heap", "up " + uptime(r)]
+        .filter(Boolean).join(" · ")
       : node.missing_since ? `Missing for ${since(node.missing_since)}` : "Does not answer"));
 }
 
@@ -43,22 +44,6 @@ function totals(status) {
 }
 
 /** @typedef {import("./chart.js").Series} Series */
-
-/** @param {number} i */
-const nth = (i) => "series" + (i % 6 + 1);
-
-/** @param {[string, string][]} keys labels and keys @returns {() => Series[]} */
-const fixed = (keys) => () => keys.map(([label, key], i) => ({ label, colour: nth(i), value: (v) => v[key] }));
-
-/** Many nodes are shown as their sum. @param {string} key @returns {() => Series[]} */
-const byNode = (key) => () => {
-  const nodes = cluster.status?.nodes ?? [];
-  if (nodes.length > 1 && nodes.length <= 6) return fixed(nodes.map((n) => [n.name, `${key} ${n.name}`]))();
-  return [{
-    label: "all", colour: nth(0),
-    value: (v) => (Object.keys(v).length ? nodes.reduce((sum, n) => sum + (v[`${key} ${n.name}`] ?? 0), 0) : undefined),
-  }];
-};
 
 /** @returns {Series[]} */
 function byReason() {

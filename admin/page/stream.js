@@ -1,9 +1,9 @@
 // A table of the items of a stream, the newest first.
 import { needs } from "./api.js";
-import { badge, button, empty, failure, h, table, update } from "./dom.js";
-import { count } from "./format.js";
+import { badge, button, empty, failure, h, save, table, update } from "./dom.js";
+import { count, stamp } from "./format.js";
 
-const mostRows = 300;
+const mostRows = 300, mostSaved = 10_000;
 
 /**
  * @template T
@@ -11,8 +11,9 @@ const mostRows = 300;
  * @param {string} idle the text before the first start
  * @param {import("./dom.js").Column<T>[]} columns
  * @param {(a: T, b: T) => number} [order]
+ * @param {string} [file] begins the name of the file with the items; without it, they cannot be downloaded
  */
-export function stream(view, idle, columns, order) {
+export function stream(view, idle, columns, order, file) {
   const element = h("div", "stream", empty(idle));
   /** @type {AbortController | undefined} */
   let current;
@@ -24,9 +25,16 @@ export function stream(view, idle, columns, order) {
     const run = (current = new AbortController());
     /** @type {T[]} */
     let items = [];
+    /** @type {T[]} */
+    const saved = [];
     let state = "starting", total = 0, left = 0, timer = 0;
     /** @type {unknown} */
     let problem;
+
+    function download() {
+      const lines = (order ? saved.toSorted(order) : saved).map((item) => JSON.stringify(item) + "\n");
+      save(`${file}-${stamp()}.jsonl`, new Blob(lines, { type: "application/x-ndjson" }));
+    }
 
     function draw() {
       timer = 0;
@@ -38,7 +46,8 @@ export function stream(view, idle, columns, order) {
         h("div", "tools", badge(running ? "good" : "plain", state),
           h("span", "muted", total > mostRows ? `the last ${mostRows} of ${count(total)}` : `${total} so far`),
           left > 0 && h("span", "muted", `${count(left)} left out, because they came too fast`),
-          running && button("Stop", () => run.abort())),
+          running && button("Stop", () => run.abort()),
+          saved.length > 0 && button("Download", download)),
         h("div", {}, !!problem && failure(problem)),
         items.length > 0 ? table(items.toReversed(), columns) : running && empty("Nothing has happened yet."));
     }
@@ -48,6 +57,7 @@ export function stream(view, idle, columns, order) {
       await follow(AbortSignal.any([view, run.signal]), ({ item, skipped }) => {
         state = "running", left = skipped ?? left;
         if (item) total += 1, items.push(item);
+        if (item && file && saved.length < mostSaved) saved.push(item);
         if (items.length > 2 * mostRows) items = items.slice(-mostRows);
         timer ||= setTimeout(draw, 200);
       });

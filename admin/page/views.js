@@ -22,6 +22,7 @@ const all = [
 
   ["Messages", "retained", "Retained", import("./retained.js").then((m) => m.retained)],
   ["Messages", "publish", "Publish", import("./publish.js").then((m) => m.publish), { keep: true }],
+  ["Messages", "topics", "Topics", import("./topics.js").then((m) => m.topics)],
 
   ["Access", "bans", "Bans", import("./bans.js").then((m) => m.bans)],
 
@@ -29,6 +30,10 @@ const all = [
   ["Diagnose", "trace", "Trace", import("./diagnose.js").then((m) => m.trace), { keep: true }],
 
   ["System", "nodes", "Nodes", import("./nodes.js").then((m) => m.nodes)],
+  ["System", "listeners", "Listeners", import("./system.js").then((m) => m.listeners)],
+  ["System", "bridges", "Bridges", import("./system.js").then((m) => m.bridges)],
+  ["System", "settings", "Settings", import("./system.js").then((m) => m.settings)],
+  ["System", "backup", "Backup", import("./system.js").then((m) => m.backup), { keep: true }],
 ];
 
 export const views = await Promise.all(all.map(async ([group, path, title, view, options]) =>

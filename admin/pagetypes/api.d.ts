@@ -4,9 +4,20 @@ declare namespace Api {
     "GET /caller": { in: Record<string, never>; out: Caller };
     "GET /status": { in: Record<string, never>; out: Status };
     "POST /node/drain": { in: DrainRequest; out: Record<string, never> };
+    "DELETE /node/drain": { in: NodeRef; out: Record<string, never> };
     "DELETE /node": { in: NodeRef; out: Record<string, never> };
     "GET /backup": { in: Record<string, never>; out: Record<string, never> };
     "POST /restore": { in: Record<string, never>; out: Backup };
+    "POST /rebalance": { in: RebalanceRequest; out: Rebalance };
+    "GET /rebalance": { in: Record<string, never>; out: Rebalance };
+    "DELETE /rebalance": { in: Record<string, never>; out: Rebalance };
+    "GET /listeners": { in: Record<string, never>; out: ListenerPage };
+    "GET /bridges": { in: Record<string, never>; out: BridgePage };
+    "GET /settings": { in: SettingsQuery; out: SettingPage };
+    "GET /history": { in: Record<string, never>; out: History };
+    "GET /topic-metrics": { in: Record<string, never>; out: TopicMetricPage };
+    "POST /topic-metrics": { in: FilterRef; out: Record<string, never> };
+    "DELETE /topic-metrics": { in: FilterRef; out: Record<string, never> };
     "GET /clients": { in: ClientQuery; out: ClientPage };
     "GET /client": { in: ClientRequest; out: ClientDetail };
     "GET /client/messages": { in: QueueQuery; out: QueuedMessagePage };
@@ -82,11 +93,36 @@ declare namespace Api {
     seconds?: number;
     user?: string;
   }
+  interface Bridge {
+    delivered: number;
+    failed: number;
+    last_error?: string;
+    last_error_at?: string;
+    name: string;
+    node: string;
+    published: number;
+    queued: number;
+    queued_bytes: number;
+    restarts: number;
+    since?: string;
+    state: "waiting" | "standby" | "running" | "failed" | "stopped";
+  }
+  interface BridgePage {
+    items: Bridge[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
   interface Caller {
     name: string;
     role: "none" | "local" | "read" | "operate";
     token_file?: string;
     users: boolean;
+  }
+  interface Certificate {
+    expires_at: string;
+    issuer: string;
+    names?: string[];
+    subject: string;
   }
   interface Client {
     address: string;
@@ -100,6 +136,7 @@ declare namespace Api {
     in_flight: number;
     keep_alive: number;
     listener: string;
+    message_rate?: number;
     messages_received: number;
     messages_sent: number;
     node: string;
@@ -128,6 +165,7 @@ declare namespace Api {
     in_flight: number;
     keep_alive: number;
     listener: string;
+    message_rate?: number;
     messages_received: number;
     messages_sent: number;
     node: string;
@@ -161,6 +199,7 @@ declare namespace Api {
     node?: string;
     prefix?: string;
     search?: string;
+    sort?: "queued" | "dropped" | "rate";
     state?: "connected" | "disconnected";
     user?: string;
   }
@@ -184,6 +223,21 @@ declare namespace Api {
   }
   interface Count {
     count: number;
+  }
+  interface Counters {
+    acknowledge: number[];
+    bytes_received: number;
+    bytes_sent: number;
+    connected: number;
+    cpu_seconds?: number;
+    deliver: number[];
+    dropped?: Record<string, number>;
+    messages_received: number;
+    messages_sent: number;
+    name: string;
+    queued_messages: number;
+    started_at: string;
+    time: string;
   }
   interface DisconnectRequest {
     client_id: string;
@@ -286,6 +340,9 @@ declare namespace Api {
     next?: string;
     unanswered?: Unanswered[];
   }
+  interface History {
+    samples: Sample[];
+  }
   interface Latency {
     acknowledge: number[];
     commit: number[];
@@ -309,6 +366,19 @@ declare namespace Api {
     cursor?: string;
     limit?: number;
     prefix?: string;
+  }
+  interface Listener {
+    accepting: boolean;
+    address: string;
+    certificates: Certificate[];
+    node: string;
+    tls: boolean;
+    url?: string;
+  }
+  interface ListenerPage {
+    items: Listener[];
+    next?: string;
+    unanswered?: Unanswered[];
   }
   interface Member {
     backlog: number;
@@ -399,6 +469,29 @@ declare namespace Api {
     next?: string;
     unanswered?: Unanswered[];
   }
+  interface Rebalance {
+    disconnected: number;
+    ended_at?: string;
+    even: boolean;
+    node?: string;
+    nodes: RebalanceNode[];
+    rate: number;
+    remaining: number;
+    running: boolean;
+    started_at?: string;
+    summary: string;
+  }
+  interface RebalanceNode {
+    before: number;
+    connected: number;
+    disconnected: number;
+    name: string;
+    target: number;
+  }
+  interface RebalanceRequest {
+    dry_run?: boolean;
+    rate?: number;
+  }
   interface Refusal {
     at?: string;
     filter: string;
@@ -410,6 +503,7 @@ declare namespace Api {
     bytes_received: number;
     bytes_sent: number;
     connected: number;
+    cpu_seconds?: number;
     disk_bytes: number;
     disk_fault?: string;
     disk_free_bytes: number;
@@ -438,6 +532,24 @@ declare namespace Api {
     filter?: string;
     limit?: number;
     payloads?: boolean;
+  }
+  interface Sample {
+    nodes: Counters[];
+    time: string;
+  }
+  interface Setting {
+    key: string;
+    needs_restart?: boolean;
+    origin?: string;
+    value: string;
+  }
+  interface SettingPage {
+    items: Setting[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface SettingsQuery {
+    node?: string;
   }
   interface Status {
     clustered: boolean;
@@ -482,6 +594,23 @@ declare namespace Api {
     limit?: number;
     node?: string;
     topic?: string;
+  }
+  interface TopicCount {
+    bytes: number;
+    messages: number;
+    node: string;
+    time: string;
+  }
+  interface TopicMetric {
+    bytes: number;
+    filter: string;
+    messages: number;
+    nodes: TopicCount[];
+  }
+  interface TopicMetricPage {
+    items: TopicMetric[];
+    next?: string;
+    unanswered?: Unanswered[];
   }
   interface TraceRequest {
     address?: string;

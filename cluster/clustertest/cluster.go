@@ -125,13 +125,16 @@ func (c *Cluster) start(i int) {
 	if c.opts.config != nil {
 		c.opts.config(i, &cfg)
 	}
-	l, err := host.Listen(net.JoinHostPort(host.IP(), mqttPort))
+	open := func(context.Context) (net.Listener, error) {
+		return host.Listen(net.JoinHostPort(host.IP(), mqttPort))
+	}
+	l, err := open(context.Background())
 	if err != nil {
 		c.t.Fatalf("clustertest: node %s cannot listen: %v", n.Name, err)
 	}
 	cl := cluster.New(cfg)
 	opts := []shoal.Option{
-		shoal.WithListener(l), shoal.WithCluster(cl),
+		shoal.WithListener(&listen.Managed{Listener: l, Reopen: open}), shoal.WithCluster(cl),
 		shoal.WithLogger(c.opts.logger.With("node", n.Name)),
 	}
 	if c.opts.ws {

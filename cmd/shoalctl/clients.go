@@ -20,6 +20,7 @@ func (c *ctl) clients() *cobra.Command {
 	cmd.Aliases = []string{"client"}
 	cmd.Example = `  shoalctl clients sensor          # those whose ClientID, user or address contains "sensor"
   shoalctl clients --min-queued 100
+  shoalctl clients --sort rate -n 10
   shoalctl clients show sensor-17
   shoalctl clients disconnect sensor-17 --reason "restart, please"`
 	return cmd
@@ -30,14 +31,21 @@ func (c *ctl) listClients(name string) *cobra.Command {
 	cmd := c.command(name+" [SEARCH]", "List the sessions of all nodes",
 		func(ctx context.Context, args []string) error {
 			q.Search = cmp.Or(args[0], q.Search)
+			heading := "CLIENT NODE STATE FOR USER ADDRESS SUBS QUEUED IN-FLIGHT DROPPED"
+			if q.Sort == "rate" {
+				heading += " MESSAGES/S"
+			}
 			return listing[api.Client]{
-				"/clients", &q, &q.Paging, "clients",
-				"CLIENT NODE STATE FOR USER ADDRESS SUBS QUEUED IN-FLIGHT DROPPED",
+				"/clients", &q, &q.Paging, "clients", heading,
 				func(i api.Client) []any {
-					return []any{
+					row := []any{
 						word(i.ClientID), word(i.Node), i.State, since(changedAt(i)), word(i.User),
 						word(i.Address), i.Subscriptions, i.Queued, i.InFlight, i.Dropped,
 					}
+					if q.Sort == "rate" {
+						row = append(row, fmt.Sprintf("%.1f", i.MessageRate))
+					}
+					return row
 				},
 			}.write(ctx, c)
 		})
@@ -48,6 +56,8 @@ func (c *ctl) listClients(name string) *cobra.Command {
 	f.StringVar(&q.Address, "address", "", "IP `address` or network, such as 192.0.2.0/24")
 	f.StringVar(&q.State, "state", "", "`state`: connected or disconnected")
 	f.IntVar(&q.MinQueued, "min-queued", 0, "least `number` of messages, queued or in flight")
+	f.StringVar(&q.Sort, "sort", "", "`order`: queued, dropped or rate, the most first; use it with --limit")
+	completeFlag(cmd, "sort", cobra.FixedCompletions([]string{"queued", "dropped", "rate"}, noFiles))
 	c.nodeFlag(cmd, &q.Node)
 	limitFlag(cmd, &q.Paging)
 	completeFlag(cmd, "state", cobra.FixedCompletions([]string{"connected", "disconnected"}, noFiles))

@@ -41,8 +41,8 @@ On the machine of the broker it finds the operator's token by itself, if you may
 Elsewhere, use --token-file or SHOALCTL_TOKEN.
 
 Exit status: 0 done; 1 failed; 2 mistake in the command; 3 no such client, node or ban; 4 the token
-is missing, wrong or has too small a role; 5 no server answers; 6 the cluster is not healthy, the
-message would not arrive, or nodes are missing in a list; 130 interrupted.`
+is missing, wrong or has too small a role; 5 no server answers; 6 the cluster is not healthy or not
+even, the message would not arrive, or nodes are missing in a list; 130 interrupted.`
 
 // ctl has the settings and the streams of one run.
 type ctl struct {
@@ -122,7 +122,7 @@ func (c *ctl) root() *cobra.Command {
 		"(default $SHOALCTL_CA, or those of the system)")
 	f.StringVarP(&c.output, "output", "o", "table", "`format`: table or json")
 	f.BoolVar(&c.json, "json", false, "the same as --output json")
-	f.BoolVarP(&c.yes, "yes", "y", false, "do not ask before deleting, removing or draining")
+	f.BoolVarP(&c.yes, "yes", "y", false, "do not ask before deleting, removing or disconnecting")
 	f.DurationVar(&c.timeout, "timeout", 40*time.Second, "how long the server may be silent")
 	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json"}, noFiles))
 	for _, group := range []struct {
@@ -130,9 +130,12 @@ func (c *ctl) root() *cobra.Command {
 		commands []*cobra.Command
 	}{
 		{"Clients:", []*cobra.Command{c.clients(), c.subscriptions(), c.groups(), c.bans()}},
-		{"Messages:", []*cobra.Command{c.explain(), c.trace(), c.retained(), c.publish(), c.watch()}},
+		{"Messages:", []*cobra.Command{
+			c.explain(), c.trace(), c.retained(), c.publish(), c.watch(), c.topicMetrics(),
+		}},
 		{"The cluster:", []*cobra.Command{
-			c.status(), c.nodes(), c.drain(), c.backup(), c.restore(), c.actions(), c.dashboard(),
+			c.status(), c.nodes(), c.drain(), c.undrain(), c.rebalance(), c.listeners(), c.bridges(),
+			c.settings(), c.backup(), c.restore(), c.actions(), c.dashboard(),
 		}},
 		{"Setting up:", []*cobra.Command{c.secret(), c.fromMosquitto()}},
 	} {

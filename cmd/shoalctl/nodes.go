@@ -127,7 +127,8 @@ func (c *ctl) writeNodes(nodes []api.Node) error {
 }
 
 func (c *ctl) nodes() *cobra.Command {
-	cmd := c.withList("nodes", "List, drain and remove nodes", c.listNodes, c.removeNode(), c.drain())
+	cmd := c.withList("nodes", "List, drain and remove nodes", c.listNodes, c.removeNode(), c.drain(),
+		c.undrain())
 	cmd.Aliases = []string{"node"}
 	return cmd
 }
@@ -180,7 +181,8 @@ func (c *ctl) drain() *cobra.Command {
 			if stop(); err != nil {
 				return err
 			}
-			return c.done(out, "Drained %s. It accepts no clients until it is restarted.", word(r.Node))
+			return c.done(out, "Drained %s. It accepts no clients until it is undrained or restarted.",
+				word(r.Node))
 		})
 	cmd.Flags().Uint32Var(&r.Rate, "rate", 0, "`number` of connections that are closed per second")
 	return cmd
@@ -203,7 +205,7 @@ func (c *ctl) confirmDrain(ctx context.Context, s *api.Status, node string) erro
 	}) {
 		last = ", although NO OTHER NODE serves clients"
 	}
-	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is restarted%s",
+	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is undrained%s",
 		counted(s.Nodes[at].Report.Connected, "client"), word(node), last)
 }
 

@@ -41,3 +41,37 @@ func Word(text string) string {
 	}
 	return text
 }
+
+var (
+	urlInText = regexp.MustCompile(`[a-zA-Z][a-zA-Z0-9+.-]*://[^\s"]*`)
+	// plainPath matches the schemes whose paths name a database or a socket.
+	plainPath = regexp.MustCompile(`^(?i:redis|mysql|postgres|unix|ldap|tcp|tls|mqtt|quic)`)
+)
+
+// Address is URL for those who need to know only which server is meant. It also hides the query,
+// and a path that may be a secret, as that of a webhook. A text that is no URL, and has keys and
+// values like a DSN, is hidden completely.
+func Address(text string) string {
+	prefix := scheme.FindString(text)
+	if prefix == "" && strings.Contains(text, "=") {
+		return hidden
+	}
+	rest := text[len(prefix):]
+	if at := strings.LastIndexByte(rest, '@'); at >= 0 {
+		if strings.ContainsAny(rest[:at], "/?#") { // the host may be before or after it
+			return prefix + hidden
+		}
+		prefix, rest = prefix+hidden+"@", rest[at+1:]
+	}
+	ends := "/?#;"
+	if plainPath.MatchString(prefix) {
+		ends = "?#;"
+	}
+	if i := strings.IndexAny(rest, ends); i >= 0 && i+1 < len(rest) {
+		rest = rest[:i+1] + hidden
+	}
+	return prefix + rest
+}
+
+// Text applies Address to the URLs in a text.
+func Text(text string) string { return urlInText.ReplaceAllStringFunc(text, Address) }

@@ -83,6 +83,7 @@ type Broker struct {
 	ackFlusher  ackFlusher
 	filters     filterCounts
 	tracer      trace.Tracer
+	topicCounts metrics.TopicCounts
 	events      chan func() // for reportEvents; nil without such observers
 
 	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
@@ -119,9 +120,13 @@ type Broker struct {
 	begun        chan struct{} // closed when start has returned
 	shuttingDown chan struct{} // closed when Shutdown begins
 
+	// switching has a value while listeners are added, or closed or opened for a drain.
+	switching chan struct{}
+
 	mu        sync.Mutex
+	drains    map[*context.CancelCauseFunc]struct{} // those that are under way
 	state     brokerState
-	closing   bool // no connections are accepted any more
+	closing   bool // the broker is drained, or shuts down
 	accepting bool // connections are accepted
 	listeners []*listener
 	poller    *poll.Poller // nil until a listener needs it
@@ -157,6 +162,19 @@ func (b *Broker) Cluster() *Cluster { return b.cluster }
 // Counters returns the counters behind Metrics.
 func (b *Broker) Counters() *metrics.Counters { return &b.counters }
 
+// TopicCounts returns the counters of the topic filters that an operator has chosen.
+func (b *Broker) TopicCounts() *metrics.TopicCounts { return &b.topicCounts }
+
+// Spawn runs fn on a goroutine for which Shutdown waits, unless the broker does not run.
+func (b *Broker) Spawn(fn func(life context.Context)) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.state == stateRunning {
+		b.wg.Go(func() { fn(b.life) })
+	}
+	return b.state.check()
+}
+
 // Origin returns the Origin in the IDs of the messages that this run of the broker accepts.
 func (b *Broker) Origin() uint64 { return b.origin }
 
@@ -184,6 +202,7 @@ func New(cfg Config) *Broker {
 		begun: make(chan struct{}), shuttingDown: make(chan struct{}),
 		recheck: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
 	}
+	b.switching, b.drains = make(chan struct{}, 1), make(map[*context.CancelCauseFunc]struct{})
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
 	b.SetLimits(cfg.Limits)

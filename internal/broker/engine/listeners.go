@@ -23,10 +23,18 @@ import (
 
 // listener is a listener that the broker accepts connections from.
 type listener struct {
-	net.Listener
+	listen.Managed
 	name    string // its URL, or the address of a net.Listener of the program
 	foreign bool   // created by the program, so that methods of its connections may block
 	failure atomic.Pointer[acceptFailure]
+	closed  atomic.Bool // by the broker
+}
+
+func (l *listener) close() error {
+	if l.closed.Swap(true) {
+		return nil
+	}
+	return l.Close()
 }
 
 // acceptFailure is an error of Accept that is final, or that has lasted for a second.
@@ -44,12 +52,17 @@ func (b *Broker) failedListener() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, l := range b.listeners {
-		f := l.failure.Load()
-		if f != nil && (errors.Is(f.err, net.ErrClosed) || time.Since(f.at) < 2*maxAcceptDelay) {
-			return fmt.Errorf("shoal: the listener %s accepts no connections: %w", l.name, f.err)
+		if l.failing() {
+			return fmt.Errorf("shoal: the listener %s accepts no connections: %w", l.name,
+				l.failure.Load().err)
 		}
 	}
 	return nil
+}
+
+func (l *listener) failing() bool {
+	f := l.failure.Load()
+	return f != nil && (errors.Is(f.err, net.ErrClosed) || time.Since(f.at) < 2*maxAcceptDelay)
 }
 
 // ListenerNames returns the names of the open listeners.
@@ -60,6 +73,16 @@ func (b *Broker) ListenerNames() (names []string) {
 		names = append(names, l.name)
 	}
 	return names
+}
+
+// EachListener calls fn for each listener, with whether it accepts connections.
+func (b *Broker) EachListener(fn func(l listen.Managed, accepting bool)) {
+	b.mu.Lock()
+	listeners, closing := b.listeners, b.closing
+	b.mu.Unlock()
+	for _, l := range listeners {
+		fn(l.Managed, !closing && !l.failing())
+	}
 }
 
 // ServedConn is the listener's name for connections of Broker.ServeConn.
@@ -90,7 +113,11 @@ func (b *Broker) Serve(nc net.Conn, listener string) {
 
 // ServeListener accepts connections from a listener of the program. It closes l if it fails.
 func (b *Broker) ServeListener(l net.Listener) error {
-	return b.addListener(&listener{Listener: l, name: l.Addr().String(), foreign: true})
+	m := listen.Managed{Listener: l}
+	if known, ok := l.(*listen.Managed); ok {
+		m = *known
+	}
+	return b.addListener(&listener{Managed: m, name: l.Addr().String(), foreign: true})
 }
 
 // CloseListener closes the listener with an address. Its connections stay open.
@@ -108,7 +135,7 @@ func (b *Broker) CloseListener(addr net.Addr) error {
 	b.listeners = slices.Concat(b.listeners[:i], b.listeners[i+1:])
 	b.mu.Unlock()
 	b.log.Info("listener closed", "address", addr.String(), "listener", l.name)
-	return l.Close()
+	return l.close()
 }
 
 // ServeConn serves a connection that the program has accepted. It closes nc if it fails.
@@ -167,26 +194,43 @@ func (b *Broker) bind(ctx context.Context, e Endpoint) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shoal: WithListen %q: %w", e.URL, err)
 	}
-	return l, b.addListener(&listener{Listener: l, name: e.URL})
+	bound := e.BoundTo(l.Addr())
+	m := listen.Managed{Listener: l, URL: e.URL, Reopen: func(ctx context.Context,
+	) (net.Listener, error) {
+		return bound.Listen(ctx, e.TLSConfig)
+	}}
+	if e.TLS {
+		m.TLS = e.TLSConfig
+	}
+	return l, b.addListener(&listener{Managed: m, name: e.URL})
+}
+
+func (b *Broker) reportHandshakes(l *listener) {
+	if r, ok := l.Listener.(listen.Reporter); ok {
+		r.ReportFailures(b.HandshakeFailed)
+	}
 }
 
 // addListener adds a listener, and begins to accept connections if the broker already does.
 func (b *Broker) addListener(l *listener) error {
-	if r, ok := l.Listener.(listen.Reporter); ok {
-		r.ReportFailures(b.HandshakeFailed)
-	}
+	b.reportHandshakes(l)
+	b.switching <- struct{}{}
+	defer func() { <-b.switching }()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
 	case b.state == stateNew:
 		return errors.Join(errs.ErrNotStarted, l.Close())
-	case b.state > stateRunning || b.closing:
+	case b.state > stateRunning:
 		return errors.Join(errs.ErrClosed, l.Close())
 	}
 	if len(b.listeners) == 0 {
 		b.warnOfFileLimit()
 	}
 	b.listeners = append(slices.Clip(b.listeners), l) // other goroutines may read the old slice
+	if b.closing && l.Reopen != nil {
+		return l.close() // until Undrain
+	}
 	if b.accepting {
 		b.acceptFrom(l)
 	}
@@ -239,10 +283,7 @@ func (b *Broker) accept(l *listener) {
 			b.serve(nc, l.name, l.foreign)
 			continue
 		}
-		b.mu.Lock()
-		wanted := !b.closing && slices.Contains(b.listeners, l)
-		b.mu.Unlock()
-		if !wanted || b.Running() != nil {
+		if l.closed.Load() || b.Running() != nil {
 			return
 		}
 		final := errors.Is(err, net.ErrClosed)

@@ -62,7 +62,7 @@ func (b *Broker) AwaitRunning(ctx context.Context) error {
 
 var errDrained = &errs.Error{
 	ReasonCode: packets.ServerUnavailable, Err: errs.ErrNotServing,
-	Reason: "this node is drained, and accepts no connections until it is restarted",
+	Reason: "this node is drained, and accepts no connections until it is undrained or restarted",
 }
 
 // Ready waits until the broker serves clients, and returns an error if a client cannot connect now.

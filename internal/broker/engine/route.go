@@ -47,6 +47,9 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 		matched = b.cluster.node.Route(batch) || matched
 	}
 	b.traceRouted(r, matched)
+	if b.topicCounts.On() && !r.groupsOnly {
+		b.topicCounts.Add(r.packet.TopicName, len(r.packet.Payload))
+	}
 	b.AwaitStored(r)
 	b.WeighLag(batch)
 	b.holdBackAck(r)

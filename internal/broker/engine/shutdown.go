@@ -139,30 +139,9 @@ func (b *Broker) stopBridges(ctx context.Context) {
 	}
 }
 
-// DefaultDrainRate is how many connections per second Drain closes by default.
-const DefaultDrainRate = 1000
-
-// Drain closes the listeners, and then rate connections per second; 0 means the default.
-func (b *Broker) Drain(ctx context.Context, rate int) error {
-	if err := b.AwaitRunning(ctx); err != nil {
-		return err
-	}
-	b.closeListeners()
-	if err := b.closeAllConns(ctx, rate, b.shuttingDown); err != nil {
-		return err
-	}
-	return b.Running() // or Shutdown has taken over
-}
-
-// closeListeners stops accepting connections.
+// closeListeners stops accepting connections for ever.
 func (b *Broker) closeListeners() {
-	b.mu.Lock()
-	b.closing = true
-	listeners := b.listeners
-	b.mu.Unlock()
-	for _, l := range listeners {
-		_ = l.Close() // nothing is lost with a listener
-	}
+	b.stopAccepting(false)
 	for _, l := range b.cfg.Listeners { // some were never used if Start has failed
 		_ = l.Close()
 	}
@@ -203,6 +182,9 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 			case <-ctx.Done():
 				return ctx.Err()
 			}
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
 		}
 		c.kick(b.shutdownReason())
 	}

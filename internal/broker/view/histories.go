@@ -82,3 +82,14 @@ func (s *Histories) Get(clientID string) (h History, ok bool) {
 	}
 	return h, false
 }
+
+// AddDropped adds the number of dropped messages of each ClientID that has some to sums.
+func (s *Histories) AddDropped(sums map[string]uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for element := s.lost.entries.Front(); element != nil; element = element.Next() {
+		if e, _ := element.Value.(*historyEntry); len(e.Drops) > 0 {
+			sums[e.clientID] += TotalDrops(e.Drops)
+		}
+	}
+}

@@ -41,6 +41,7 @@ type Client struct {
 	InFlight              int
 	QueuedBytes           int
 	Dropped               uint64
+	MessageRate           float64 `json:",omitempty"`
 }
 
 // ClientDetail is the internal form of shoal.ClientDetail.

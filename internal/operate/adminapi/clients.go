@@ -30,6 +30,7 @@ type ClientQuery struct {
 	Node      string `json:"node,omitempty"`
 	State     string `json:"state,omitempty" enum:"connected disconnected"`
 	MinQueued int    `json:"min_queued,omitempty" doc:"least number of messages, queued or in flight"`
+	Sort      string `json:"sort,omitempty" enum:"queued dropped rate" doc:"the clients with the most first; default: by ClientID"`
 	Paging
 }
 
@@ -57,6 +58,7 @@ type Client struct {
 	InFlight         int       `json:"in_flight" doc:"messages that were sent and are not acknowledged"`
 	QueuedBytes      int       `json:"queued_bytes" doc:"size of both"`
 	Dropped          uint64    `json:"dropped"`
+	MessageRate      float64   `json:"message_rate,omitempty" doc:"per second, in both directions; only with sort=rate"`
 }
 
 // ClientRef names a client.

@@ -44,6 +44,7 @@ type Report struct {
 	StoreFailing bool      `json:"store_failing"`
 	Goroutines   int       `json:"goroutines"`
 	HeapBytes    uint64    `json:"heap_bytes"`
+	CPUSeconds   float64   `json:"cpu_seconds,omitempty" doc:"that the process has used; absent on a node of an earlier version"`
 
 	Connected        int               `json:"connected" doc:"sessions with a connection"`
 	Sessions         int               `json:"sessions"`

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -136,19 +135,25 @@ func (in *Inspector) Drain(ctx context.Context, node string, rate int) error {
 	if rate < 0 {
 		return invalid("the rate is %d; use connections per second, or 0 for the default", rate)
 	}
-	in.awaitLevel(ctx)
-	err := error(&silence{errs.ErrNodeLost})
-	if slices.Contains(in.members(), node) {
-		_, err = in.drain(ctx, node, rate)
-	}
-	if _, silent := errors.AsType[*silence](err); silent {
-		return cmp.Or[error](ctx.Err(), &UnansweredError{[]Unanswered{in.unanswered(node, err)}})
-	}
+	_, err := askNode(ctx, in, node, in.drain, rate)
 	return err
 }
 
 func (in *Inspector) serveDrain(ctx context.Context, rate int) (none, error) {
-	return none{}, in.b.Drain(ctx, rate)
+	return none{}, in.b.Drain(ctx, rate, true)
+}
+
+// Undrain makes a node accept connections again.
+func (in *Inspector) Undrain(ctx context.Context, node string) error {
+	if err := cmp.Or(in.begin(ctx), in.checkNode(node)); err != nil {
+		return err
+	}
+	_, err := askNode(ctx, in, node, in.undrain, none{})
+	return err
+}
+
+func (in *Inspector) serveUndrain(ctx context.Context, _ none) (none, error) {
+	return none{}, in.b.Undrain(ctx)
 }
 
 // RemoveNode removes a node that is not running.

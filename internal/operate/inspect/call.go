@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,8 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -52,6 +55,22 @@ type Inspector struct {
 	drain       call[int, none]
 	poll        call[pollRequest, pollAnswer]
 	histories   call[[]string, map[string]view.History]
+
+	undrain     call[none, none]
+	formerDrops call[none, map[string]uint64]
+	ranked      call[rankRequest, part[view.Client]]
+	load        call[loadRequest, rebalance.Load]
+	candidates  call[candidatesRequest, []string]
+	redirect    call[redirectRequest, int]
+	progress    call[bool, rebalance.Status]
+	inventory   call[none, inventory.Node]
+	settings    call[none, []inventory.Setting]
+	samples     call[time.Time, []inventory.Sample]
+
+	rates      rateMeter
+	rebalancer rebalance.Rebalancer
+	timeline   timeline
+	describers describers
 }
 
 type none struct{}
@@ -77,6 +96,17 @@ func New(b *engine.Broker) *Inspector {
 	in.drain = handle(in, "drain", in.serveDrain)
 	in.poll = handle(in, "trace", in.servePoll)
 	in.histories = handle(in, "histories", in.serveHistories)
+	in.undrain = handleRecent(in, "undrain", in.serveUndrain)
+	in.formerDrops = handleRecent(in, "former drops", in.serveFormerDrops)
+	in.ranked = handleRecent(in, "ranked clients", in.serveRanked)
+	in.load = handleRecent(in, "load", in.serveLoad)
+	in.candidates = handleRecent(in, "candidates", in.serveCandidates)
+	in.redirect = handleRecent(in, "redirect", in.serveRedirect)
+	in.progress = handleRecent(in, "rebalance", in.serveProgress)
+	in.inventory = handleRecent(in, "inventory", in.serveInventory)
+	in.settings = handleRecent(in, "settings", in.serveSettings)
+	in.samples = handleRecent(in, "samples", in.serveSamples)
+	in.timeline.wanted = make(chan struct{})
 	return in
 }
 
@@ -165,6 +195,50 @@ func handle[Request, Answer any](in *Inspector, name string,
 		}
 		return a.Result, nil
 	}
+}
+
+// recentLevel is the format level that has the requests of handleRecent.
+const recentLevel = 4
+
+// earlierVersion is the error of a request that was not sent, because its node would not know it.
+type earlierVersion struct{ node string }
+
+func (e *earlierVersion) Error() string {
+	return "node " + e.node + " runs an earlier version, which cannot do this; upgrade it"
+}
+
+func (e *earlierVersion) Unwrap() error { return errors.ErrUnsupported }
+
+// handleRecent is handle for a request that the nodes of earlier releases do not know.
+func handleRecent[Request, Answer any](in *Inspector, name string,
+	serve func(context.Context, Request) (Answer, error),
+) call[Request, Answer] {
+	ask := handle(in, name, serve)
+	return func(ctx context.Context, node string, r Request) (a Answer, _ error) {
+		if node != in.b.NodeName() && !in.cluster.HasLevel(recentLevel) {
+			for _, n := range in.report().Nodes {
+				if n.Node.Name == node && n.Level < recentLevel {
+					return a, &earlierVersion{node}
+				}
+			}
+		}
+		return ask(ctx, node, r)
+	}
+}
+
+// askNode sends a request to one node that belongs to the cluster.
+func askNode[Request, Answer any](ctx context.Context, in *Inspector, node string,
+	ask call[Request, Answer], r Request,
+) (a Answer, err error) {
+	in.awaitLevel(ctx)
+	err = &silence{errs.ErrNodeLost}
+	if slices.Contains(in.members(), node) {
+		a, err = ask(ctx, node, r)
+	}
+	if _, silent := errors.AsType[*silence](err); silent {
+		err = cmp.Or[error](ctx.Err(), &UnansweredError{[]Unanswered{in.unanswered(node, err)}})
+	}
+	return a, err
 }
 
 // sentinels are the errors that keep their identity on the way between two nodes, by their names in
@@ -290,6 +364,9 @@ func (in *Inspector) tooOld() (names []string) {
 // unanswered describes the error of a call.
 func (in *Inspector) unanswered(node string, err error) Unanswered {
 	u := Unanswered{Node: node, Reason: (&silence{err}).Error()}
+	if _, earlier := errors.AsType[*earlierVersion](err); earlier {
+		u.Reason = "it runs an earlier version; upgrade it"
+	}
 	if errors.Is(err, membership.ErrLevel) {
 		if old := in.tooOld(); len(old) > 0 {
 			u.Reason = fmt.Sprintf("it was not asked, because the cluster stays at format level 1 "+
@@ -323,6 +400,16 @@ func askAll[Request, Answer any](ctx context.Context, nodes []string, ask call[R
 ) []result[Answer] {
 	ctx, cancel := withAnswerTimeout(ctx)
 	defer cancel()
+	return askEach(ctx, nodes, ask, r)
+}
+
+// scanTimeout is how long a node has for a request for which it may examine all its sessions.
+const scanTimeout = 10 * time.Second
+
+// askEach is askAll without a time limit of its own.
+func askEach[Request, Answer any](ctx context.Context, nodes []string, ask call[Request, Answer],
+	r Request,
+) []result[Answer] {
 	results, began := make([]result[Answer], len(nodes)), time.Now()
 	var wg sync.WaitGroup
 	for i, node := range nodes {

@@ -24,11 +24,16 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 	case q.MinQueued < 0:
 		err = invalid("the least number of queued messages is %d; it must not be negative",
 			q.MinQueued)
+	case q.Sort != "" && sortValues[q.Sort] == nil:
+		err = invalid("the order is %.100q; use queued, dropped or rate", q.Sort)
 	case err == nil:
 		q.Address, err = normalNetwork(q.Address)
 	}
 	if err != nil {
 		return Page[view.Client]{}, err
+	}
+	if q.Sort != "" {
+		return in.rankedClients(ctx, q, p)
 	}
 	page, err := in.clients.page(ctx, q, q.Node, p)
 	if err != nil || len(page.Items) == 0 {
@@ -65,13 +70,18 @@ func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Cli
 			return false
 		}
 		c, ip, ok := s.Summary()
-		if ok && id != after && (q.User == "" || c.User == q.User) &&
-			(q.State == "" || c.State == q.State) && c.Queued+c.InFlight >= q.MinQueued &&
-			(!q.Address.IsValid() || q.Address.Contains(ip)) && wanted.in(id, c.User, c.Address) {
+		if ok && id != after && q.selects(&c, ip, wanted) {
 			return p.add(id, &c, len(id)+len(c.User))
 		}
 		return p.skip(id)
 	})
+}
+
+// selects reports whether a client matches all of q but its Prefix. wanted is its Search.
+func (q *ClientQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
+	return (q.User == "" || c.User == q.User) && (q.State == "" || c.State == q.State) &&
+		c.Queued+c.InFlight >= q.MinQueued && (!q.Address.IsValid() || q.Address.Contains(ip)) &&
+		wanted.in(c.ClientID, c.User, c.Address)
 }
 
 // mergeClients chooses between the two copies of a session that is moving.

@@ -6,6 +6,10 @@
 //	page      lists: the parts of all nodes are merged into one page
 //	pace      pauses between pages, which protect the traffic of clients
 //	clients, subscriptions, retained, status, actions
+//	ranked    clients sorted by their queues, drops or rates
+//	rebalance the requests with which package rebalance counts and redirects clients
+//	inventory listeners, bridges, settings and counted topic filters, for package admin
+//	timeline  the counters of the last hour, for the charts of the dashboard
 //	history   what the nodes remember of sessions that have ended or moved
 //	explain   why a message would not arrive; nearest finds a filter with a typing error
 //	trace     collects the events of package trace from all nodes
@@ -16,5 +20,5 @@
 // with JSON, so the names of the fields are part of the format.
 //
 // The package keeps no state about sessions. It reads and changes them only through the methods in
-// the engine's files inspect*.go.
+// the engine's files inspect*.go and drain.go.
 package inspect

@@ -12,7 +12,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -27,6 +30,7 @@ func TestFormat(t *testing.T) {
 	}
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("requests", requestPrefix+strings.Join(names, ", "))
+		f.Text("counted filters", inventory.CountedTable+" "+inventory.CountedKey+" "+string(inventory.EncodeCounted([]string{"a/#"})))
 		f.Text("errors", strings.Join(slices.Sorted(maps.Keys(sentinels)), ", "))
 		for _, sample := range []struct {
 			name  string
@@ -43,6 +47,17 @@ func TestFormat(t *testing.T) {
 			{"request to subscribe", subscriptionRequest{}},
 			{"poll", pollRequest{}},
 			{"answer to a poll", pollAnswer{}},
+			{"request for ranked clients", rankRequest{}},
+			{"request for the load", loadRequest{}},
+			{"load", rebalance.Load{}},
+			{"request for candidates", candidatesRequest{}},
+			{"request to redirect", redirectRequest{Clients: []rebalance.Redirection{{}}}},
+			{"inventory", inventory.Node{
+				Listeners: []inventory.Listener{{Certificates: []inventory.Certificate{{}}}}, Bridges: []inventory.Bridge{{}},
+				Topics: []metrics.TopicCount{{}},
+			}},
+			{"setting", inventory.Setting{}},
+			{"sample", inventory.Sample{Nodes: []inventory.Counters{{Dropped: map[string]uint64{"reason": 1}}}}},
 			{"history", view.History{Beginning: &view.Beginning{}, End: &view.End{}}},
 		} {
 			data, err := json.Marshal(sample.value)

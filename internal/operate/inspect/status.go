@@ -104,13 +104,15 @@ func (in *Inspector) serveStatus(context.Context, none) (NodeStatus, error) {
 		Time: time.Now().Round(0), Listeners: facts.Listeners, AppliedIndex: report.AppliedIndex,
 		Disk: report.Disk, StoreFailing: facts.StoreFailing, Goroutines: runtime.NumGoroutine(),
 		HeapBytes: heap[0].Value.Uint64(), Metrics: in.b.Metrics(), Open: report.Open,
+		CPUTime: cpuTime(),
 	}
 	switch {
 	case !facts.Serving:
 		n.State = nodeNotServing
 		n.Reason = in.cluster.WhyNotServing()
 	case facts.Draining:
-		n.State, n.Reason = nodeDraining, "it is drained, and accepts no connections until it is restarted"
+		n.State = nodeDraining
+		n.Reason = "it is drained, and accepts no connections until it is undrained or restarted"
 	case facts.Failure != nil:
 		n.Reason = facts.Failure.Error()
 	}

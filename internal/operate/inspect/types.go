@@ -40,6 +40,7 @@ type ClientQuery struct {
 	Node      string
 	State     string
 	MinQueued int
+	Sort      string `json:",omitempty"`
 }
 
 // QueueQuery is the internal form of shoal.QueueQuery.
@@ -135,6 +136,7 @@ type NodeStatus struct {
 	Goroutines      int
 	HeapBytes       uint64
 	Metrics         metrics.Snapshot
+	CPUTime         time.Duration
 }
 
 // DisconnectOptions is the internal form of shoal.DisconnectOptions.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/redact"
 )
@@ -52,4 +54,43 @@ func Changed(a, b *Loaded) (paths []string) {
 		paths = append(paths, "listeners")
 	}
 	return paths
+}
+
+// Setting is a key with its value. Origin is empty for a default.
+type Setting struct{ Key, Value, Origin string }
+
+// Settings is Print for the dashboard. Its readers cannot read the configuration, so it hides more
+// of a URL, and does so under any key.
+func (l *Loaded) Settings(effective map[string]string) (list []Setting) {
+	for _, leaf := range allLeaves(&l.Config) {
+		if !(Program{Cluster: l.Program.Cluster}).has(leaf.only) {
+			continue
+		}
+		values := []string{text(leaf.value)}
+		if v, ok := effective[leaf.path]; ok {
+			values[0] = v
+		} else if all, ok := reflect.TypeAssert[[]string](leaf.value); ok {
+			values = slices.Clone(all)
+		}
+		for i, v := range values {
+			values[i] = leaf.masked(v)
+		}
+		list = append(list, Setting{leaf.path, strings.Join(values, ","), l.origins[leaf.path]})
+	}
+	return list
+}
+
+// masked returns a value of the key, or an item of its list, without secrets.
+func (f *field) masked(value string) string {
+	switch {
+	case value == "":
+	case f.is == "secret":
+		return "(secret)"
+	case f.is == "url":
+		return redact.Address(value)
+	case strings.HasPrefix(f.path, "listeners["): // their paths and queries are no secrets
+	default:
+		return redact.Text(value)
+	}
+	return value
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/hook/oteltrace"
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -39,7 +40,8 @@ type App struct {
 
 	args      []string
 	hangups   <-chan os.Signal
-	inForce   *config.Loaded // the settings of the last reload; Loaded has those of the start
+	inForce   *config.Loaded      // the settings of the last reload; Loaded has those of the start
+	shown     []inventory.Setting // see showSettings
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
 	auth      *gate
@@ -220,6 +222,7 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 			a.info.stop(ctx)
 		}
 	}()
+	a.showSettings(b, nil)
 	if err := b.Start(ctx); err != nil {
 		return a.advise(err)
 	}

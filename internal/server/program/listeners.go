@@ -159,7 +159,7 @@ func (ls *listeners) openAll(ctx context.Context, b listening, l *config.Loaded,
 }
 
 func (ls *listeners) open(ctx context.Context, b listening, p place, log *slog.Logger) error {
-	var l net.Listener
+	var l *listen.Managed
 	var err error
 	switch {
 	case p.isQUIC():
@@ -229,7 +229,7 @@ func (ls *listeners) find(local string) *tls.Config {
 	return nil
 }
 
-func (ls *listeners) quic(p place, log *slog.Logger) (net.Listener, error) {
+func (ls *listeners) quic(p place, log *slog.Logger) (*listen.Managed, error) {
 	_, host := p.parse()
 	var conf *tls.Config
 	if p.tls.ServerCert == "" {
@@ -245,11 +245,13 @@ func (ls *listeners) quic(p place, log *slog.Logger) (net.Listener, error) {
 			return nil, err
 		}
 	}
-	return quic.Listen(host, conf, quic.Options{ZeroRTT: p.tls.ZeroRTT})
+	// It has no Reopen, because closing it would end the connections of its clients.
+	l, err := quic.Listen(host, conf, quic.Options{ZeroRTT: p.tls.ZeroRTT})
+	return &listen.Managed{Listener: l, URL: p.url, TLS: conf}, err
 }
 
 // proxied opens a listener for proxies that use the PROXY protocol.
-func (ls *listeners) proxied(ctx context.Context, p place) (net.Listener, error) {
+func (ls *listeners) proxied(ctx context.Context, p place) (*listen.Managed, error) {
 	endpoint, err := listen.Parse(p.url)
 	if err != nil {
 		return nil, err
@@ -260,15 +262,20 @@ func (ls *listeners) proxied(ctx context.Context, p place) (net.Listener, error)
 			return nil, err
 		}
 	}
-	var lc net.ListenConfig
-	l, err := lc.Listen(ctx, endpoint.Network, endpoint.Address)
-	if err != nil {
-		return nil, err
-	}
-	proxied, err := proxyproto.New(l, strings.Split(p.proxies, ","))
-	if err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
 	endpoint.Options = ls.websocket
-	return endpoint.Over(proxied, conf), nil
+	open := func(ctx context.Context) (net.Listener, error) {
+		var lc net.ListenConfig
+		l, err := lc.Listen(ctx, endpoint.Network, endpoint.Address)
+		if err != nil {
+			return nil, err
+		}
+		proxied, err := proxyproto.New(l, strings.Split(p.proxies, ","))
+		if err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+		endpoint = endpoint.BoundTo(l.Addr())
+		return endpoint.Over(proxied, conf), nil
+	}
+	l, err := open(ctx)
+	return &listen.Managed{Listener: l, URL: p.url, TLS: conf, Reopen: open}, err
 }

@@ -96,6 +96,7 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 		}
 	}
 	a.inForce = fresh
+	a.showSettings(b, restart)
 	b.InvalidateAuthorization()
 	a.Log.Info("reloaded", "applied", each(applied), "needs_restart", each(restart))
 }

@@ -49,15 +49,17 @@ type server struct {
 	t         *testing.T
 	dir, http string
 	tcp       int
+	args      []string
 }
 
 func start(t *testing.T, args ...string) *server {
 	t.Helper()
 	ports := programtest.FreePorts(t, 2)
 	s := &server{t: t, dir: t.TempDir(), tcp: ports[0], http: fmt.Sprint("127.0.0.1:", ports[1])}
-	s.Process = shoal.Start(t, append([]string{
+	s.args = append([]string{
 		"-data-dir", s.dir, "-tcp", fmt.Sprint("127.0.0.1:", s.tcp), "-ws", "", "-http", s.http,
-	}, args...)...)
+	}, args...)
+	s.Process = shoal.Start(t, s.args...)
 	return s
 }
 

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+)
+
+func (c *ctl) listeners() *cobra.Command {
+	return c.command("listeners", "List the listeners of all nodes, and when their certificates expire",
+		func(ctx context.Context, _ []string) error {
+			return listing[api.Listener]{
+				"/listeners", nil, new(api.Paging), "listeners", "NODE LISTENER STATE EXPIRES SUBJECT",
+				func(l api.Listener) []any {
+					var first api.Certificate
+					if len(l.Certificates) > 0 {
+						first = slices.MinFunc(l.Certificates, func(a, b api.Certificate) int {
+							return a.ExpiresAt.Compare(b.ExpiresAt)
+						})
+					}
+					return []any{
+						word(l.Node), word(cmp.Or(l.URL, l.Address)),
+						flags(map[string]bool{"accepting": l.Accepting, "CLOSED": !l.Accepting}),
+						moment(first.ExpiresAt), word(first.Subject),
+					}
+				},
+			}.write(ctx, c)
+		})
+}
+
+func (c *ctl) bridges() *cobra.Command {
+	return c.command("bridges", "List the bridges of all nodes, with backlog and last error",
+		func(ctx context.Context, _ []string) error {
+			return listing[api.Bridge]{
+				"/bridges", nil, new(api.Paging), "bridges",
+				"BRIDGE NODE STATE FOR QUEUED OUT IN LAST-ERROR",
+				func(b api.Bridge) []any {
+					last := "-"
+					if b.LastError != "" {
+						last = since(b.LastErrorAt) + " ago: " + sentence(b.LastError)
+					}
+					return []any{
+						word(b.Name), word(b.Node), b.State, since(b.Since), b.Queued, b.Delivered,
+						b.Published, last,
+					}
+				},
+			}.write(ctx, c)
+		})
+}
+
+func (c *ctl) settings() *cobra.Command {
+	return c.command("settings [NODE]", "List the settings that are in force on a node, without secrets",
+		func(ctx context.Context, args []string) error {
+			return listing[api.Setting]{
+				"/settings",
+				api.SettingsQuery{Node: args[0]},
+				new(api.Paging), "settings",
+				"KEY VALUE FROM", func(s api.Setting) []any {
+					from := sentence(cmp.Or(s.Origin, "default"))
+					if s.NeedsRestart {
+						from += "; A NEW VALUE NEEDS A RESTART"
+					}
+					return []any{word(s.Key), word(s.Value), from}
+				},
+			}.write(ctx, c)
+		})
+}

@@ -1,0 +1,125 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/transport/listen"
+)
+
+// describers has the functions that describe what this package does not know.
+type describers struct {
+	bridges  func() []inventory.Bridge
+	settings atomic.Pointer[func() []inventory.Setting]
+}
+
+// SetBridges must be called before the broker starts.
+func (in *Inspector) SetBridges(describe func() []inventory.Bridge) { in.describers.bridges = describe }
+
+// SetSettings may be called at any time.
+func (in *Inspector) SetSettings(describe func() []inventory.Setting) {
+	in.describers.settings.Store(&describe)
+}
+
+// Settings returns the settings of a node; "" is this one.
+func (in *Inspector) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
+	node = cmp.Or(node, in.b.NodeName())
+	if err := cmp.Or(in.begin(ctx), in.checkNode(node)); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	return askNode(ctx, in, node, in.settings, none{})
+}
+
+func (in *Inspector) serveSettings(context.Context, none) ([]inventory.Setting, error) {
+	return (*in.describers.settings.Load())(), nil
+}
+
+// Inventories describes all nodes, sorted by their names.
+func (in *Inspector) Inventories(ctx context.Context,
+) (nodes []inventory.Node, silent []inventory.Unanswered, _ error) {
+	if err := in.begin(ctx); err != nil {
+		return nil, nil, err
+	}
+	in.awaitLevel(ctx)
+	for _, r := range askAll(ctx, in.members(), in.inventory, none{}) {
+		if r.err != nil {
+			silent = append(silent, inventory.Unanswered(in.unanswered(r.node, r.err)))
+		} else {
+			nodes = append(nodes, r.answer)
+		}
+	}
+	return nodes, silent, ctx.Err()
+}
+
+func (in *Inspector) serveInventory(context.Context, none) (inventory.Node, error) {
+	return in.Inventory(), nil
+}
+
+// Inventory describes this node.
+func (in *Inspector) Inventory() inventory.Node {
+	own := inventory.Node{
+		Name: in.b.NodeName(), Time: time.Now().Round(0), Topics: in.b.TopicCounts().Counts(),
+		Bridges: in.describers.bridges(),
+	}
+	in.b.EachListener(func(l listen.Managed, accepting bool) {
+		d := inventory.Listener{URL: l.URL, Address: l.Addr().String(), TLS: l.TLS != nil, Accepting: accepting}
+		if d.TLS {
+			in.b.Guard(func() { d.Certificates = certificatesOf(l.TLS, l.Addr()) })
+		}
+		own.Listeners = append(own.Listeners, d)
+	})
+	return own
+}
+
+// addressOnly is the connection of a ClientHello that no client has sent.
+type addressOnly struct {
+	net.Conn
+	addr net.Addr
+}
+
+func (a addressOnly) LocalAddr() net.Addr  { return a.addr }
+func (a addressOnly) RemoteAddr() net.Addr { return a.addr }
+
+// certificatesOf returns the certificates of a configuration. It calls its functions as for a client
+// that names no server, so that it gets the ones that were loaded last.
+func certificatesOf(c *tls.Config, addr net.Addr) (list []inventory.Certificate) {
+	hello := &tls.ClientHelloInfo{Conn: addressOnly{addr: addr}}
+	if c.GetConfigForClient != nil {
+		if own, err := c.GetConfigForClient(hello); err == nil && own != nil {
+			c = own
+		}
+	}
+	pairs := c.Certificates
+	if len(pairs) == 0 && c.GetCertificate != nil {
+		if pair, err := c.GetCertificate(hello); err == nil && pair != nil {
+			pairs = []tls.Certificate{*pair}
+		}
+	}
+	for i := range pairs {
+		chain, err := x509.ParseCertificates(slices.Concat(pairs[i].Certificate...))
+		if err != nil || len(chain) == 0 {
+			continue
+		}
+		leaf := chain[0]
+		d := inventory.Certificate{leaf.Subject.String(), leaf.Issuer.String(), leaf.DNSNames, leaf.NotAfter}
+		for _, ip := range leaf.IPAddresses {
+			d.Names = append(d.Names, ip.String())
+		}
+		for _, issuer := range chain[1:] {
+			if issuer.NotAfter.Before(d.ExpiresAt) {
+				d.ExpiresAt = issuer.NotAfter
+			}
+		}
+		list = append(list, d)
+	}
+	return list
+}

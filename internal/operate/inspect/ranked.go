@@ -1,0 +1,241 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/view"
+)
+
+// No index has the clients in the order of their queues, drops or rates, because it would change
+// with each message. So for each page, each node examines all its sessions. The key of a client is
+// its value, inverted so that the greatest comes first, and then its ClientID.
+
+// sortValues has the values by which clients can be sorted.
+var sortValues = map[string]func(*view.Client) uint64{
+	"queued":  func(c *view.Client) uint64 { return uint64(c.Queued + c.InFlight) },
+	"dropped": func(c *view.Client) uint64 { return c.Dropped },
+	"rate":    func(c *view.Client) uint64 { return uint64(c.MessageRate * 1000) },
+}
+
+type rankRequest struct {
+	partRequest[ClientQuery]
+	// FormerDrops are those of sessions that have moved or ended, by ClientID.
+	FormerDrops map[string]uint64
+}
+
+func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
+) (page Page[view.Client], _ error) {
+	c, limit, err := parsePaging("clients by "+q.Sort, p)
+	if err = cmp.Or(in.begin(ctx), err); err == nil && q.Node != "" {
+		err = in.checkNode(q.Node)
+	}
+	if err != nil {
+		return page, err
+	}
+	in.awaitLevel(ctx)
+	r := rankRequest{FormerDrops: make(map[string]uint64)}
+	r.Query, r.After, r.Limit = q, c.After, limit
+	var nodes []string
+	for _, former := range askAll(ctx, in.members(), in.formerDrops, none{}) {
+		for id, n := range former.answer {
+			r.FormerDrops[id] += n
+		}
+		switch {
+		case q.Node != "" && former.node != q.Node:
+		case former.err != nil: // so that a silent node does not cost the time of a scan
+			page.Unanswered = append(page.Unanswered, in.unanswered(former.node, former.err))
+		default:
+			nodes = append(nodes, former.node)
+		}
+	}
+	if in.cluster != nil {
+		r.Index = in.cluster.State().MembershipIndex()
+	}
+	limited, cancel := context.WithTimeout(ctx, scanTimeout)
+	defer cancel()
+	var parts []part[view.Client]
+	for _, a := range askEach(limited, nodes, in.ranked, r) {
+		if a.err != nil || len(a.answer.Keys) != len(a.answer.Items) {
+			page.Unanswered = append(page.Unanswered, in.unanswered(a.node, cmp.Or(a.err, errMalformed)))
+			continue
+		}
+		parts = append(parts, a.answer)
+	}
+	if in.clients.take(&page, parts, &c, limit) {
+		page.Next = c.String()
+	}
+	return page, ctx.Err()
+}
+
+func (in *Inspector) serveFormerDrops(context.Context, none) (map[string]uint64, error) {
+	sums := make(map[string]uint64)
+	in.b.Sessions().Histories().AddDropped(sums)
+	return sums, nil
+}
+
+// rank is the place of a client in a sorted list.
+type rank struct {
+	inverted uint64
+	clientID string
+}
+
+const rankDigits = 16
+
+func (r rank) key() string { return fmt.Sprintf("%0*x%s", rankDigits, r.inverted, r.clientID) }
+
+func (r rank) compare(o rank) int {
+	return cmp.Or(cmp.Compare(r.inverted, o.inverted), strings.Compare(r.clientID, o.clientID))
+}
+
+func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.Client], error) {
+	p, q, value := newPart[view.Client](r.Limit), &r.Query, sortValues[r.Query.Sort]
+	var after rank
+	if r.After != "" {
+		if _, err := fmt.Sscanf(r.After, "%16x", &after.inverted); err != nil || len(r.After) < rankDigits {
+			return p, invalid("the cursor is damaged; begin without one")
+		}
+		after.clientID = r.After[rankDigits:]
+	}
+	switch {
+	case value == nil:
+		return p, errMalformed
+	case in.cluster != nil && !in.cluster.IsUp():
+		return p, errs.ErrNotServing
+	}
+	if err := in.b.AwaitSessions(ctx, r.Index); err != nil {
+		return p, err
+	}
+	var rates map[string]float64
+	if q.Sort == "rate" {
+		rates = in.rates.measure(ctx, in.b.Sessions())
+	}
+	// One more than the limit shows that the list continues.
+	best, wanted := topClients{size: p.limit + 1}, newSearch(q.Search)
+	in.b.Sessions().From(q.Prefix, func(s *engine.Session) bool {
+		c, ip, ok := s.Summary()
+		if !strings.HasPrefix(c.ClientID, q.Prefix) {
+			return false
+		}
+		c.Dropped, c.MessageRate = c.Dropped+r.FormerDrops[c.ClientID], rates[c.ClientID]
+		if at := (rank{math.MaxUint64 - value(&c), c.ClientID}); ok && at.compare(after) > 0 &&
+			q.selects(&c, ip, wanted) {
+			best.add(at, &c)
+		}
+		return true
+	})
+	best.trim()
+	for i := range best.list {
+		if c := &best.list[i]; !p.add(c.key(), &c.client, len(c.clientID)+len(c.client.User)) {
+			break
+		}
+	}
+	return p, ctx.Err()
+}
+
+// topClients keeps the first size clients of those that are added.
+type topClients struct {
+	size int
+	list []rankedClient
+	last *rank // of the last one that the previous trim has kept, if it has dropped any
+}
+
+type rankedClient struct {
+	rank
+	client view.Client
+}
+
+func (t *topClients) add(at rank, c *view.Client) {
+	if t.last != nil && at.compare(*t.last) > 0 {
+		return
+	}
+	if t.list = append(t.list, rankedClient{at, *c}); len(t.list) >= 2*t.size {
+		t.trim()
+	}
+}
+
+func (t *topClients) trim() {
+	slices.SortFunc(t.list, func(a, b rankedClient) int { return a.compare(b.rank) })
+	if len(t.list) > t.size {
+		t.list, t.last = t.list[:t.size], new(t.list[t.size-1].rank)
+	}
+}
+
+const (
+	// A rate is measured over at least rateWindow, and at most rateMemory.
+	rateWindow = time.Second
+	rateMemory = 30 * time.Second
+)
+
+// rateMeter calculates the rates of clients from two readings of their counters, so that a message
+// costs nothing for it.
+type rateMeter struct {
+	mu     sync.Mutex
+	latest *reading // nil unless somebody has asked lately
+}
+
+// reading does not change once it is complete.
+type reading struct {
+	at       time.Time
+	messages map[string]uint64 // of the connected clients that have had any
+	rates    map[string]float64
+}
+
+func (m *rateMeter) get() *reading {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.latest != nil && time.Since(m.latest.at) > rateMemory {
+		m.latest = nil
+	}
+	return m.latest
+}
+
+// measure returns the messages per second since the previous call. Without one, it takes a second.
+func (m *rateMeter) measure(ctx context.Context, sessions *engine.Sessions) map[string]float64 {
+	before := m.get()
+	if before == nil {
+		before = read(sessions, nil)
+		if !syncx.Sleep(ctx, rateWindow) {
+			return nil
+		}
+	} else if time.Since(before.at) < rateWindow {
+		return before.rates
+	}
+	now := read(sessions, before)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.latest = now
+	return now.rates
+}
+
+func read(sessions *engine.Sessions, before *reading) *reading {
+	r := &reading{time.Now(), make(map[string]uint64), make(map[string]float64)}
+	sessions.From("", func(s *engine.Session) bool {
+		c, _, _ := s.Summary()
+		n := c.MessagesReceived + c.MessagesSent
+		if n == 0 || c.State != view.Connected {
+			return true
+		}
+		if r.messages[c.ClientID] = n; before == nil {
+			return true
+		}
+		// The counters begin again with each connection.
+		if was := before.messages[c.ClientID]; was <= n && !c.ConnectedAt.After(before.at) {
+			n -= was
+		}
+		if n > 0 {
+			r.rates[c.ClientID] = float64(n) / r.at.Sub(before.at).Seconds()
+		}
+		return true
+	})
+	return r
+}

@@ -1,0 +1,92 @@
+// Package inventory has what the dashboard shows beyond the public API: the listeners, bridges,
+// settings and counted topic filters of the nodes, and their counters over the last hour. Through
+// it, package admin and the server reach these without a public name for each.
+//
+// The nodes send these types to each other as JSON, so the names of the fields are part of the
+// format. Package inspect does that.
+package inventory
+
+import (
+	"context"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+)
+
+// Of returns the Source of a *shoal.Broker. Package shoal sets it.
+var Of func(broker any) Source
+
+// Source answers for the cluster of a broker. Its methods may be called at any time.
+type Source interface {
+	// Inventory describes this node.
+	Inventory() Node
+	// Inventories describes all nodes, sorted by name.
+	Inventories(ctx context.Context) ([]Node, []Unanswered, error)
+	// Settings returns the settings of a node; "" is this one.
+	Settings(ctx context.Context, node string) ([]Setting, error)
+	// SetSettings replaces the function that returns those of this node.
+	SetSettings(describe func() []Setting)
+	// Record makes the broker record samples while it runs.
+	Record()
+	// Timeline returns the samples of the last hour, the oldest first.
+	Timeline(ctx context.Context) ([]Sample, error)
+}
+
+// Unanswered is shoal.Unanswered.
+type Unanswered struct{ Node, Reason string }
+
+// Node is what a node has.
+type Node struct {
+	Name      string
+	Time      time.Time // when the counters were read
+	Listeners []Listener
+	Bridges   []Bridge
+	Topics    []metrics.TopicCount
+}
+
+// Listener describes a listener for clients.
+type Listener struct {
+	URL, Address   string
+	TLS, Accepting bool
+	Certificates   []Certificate
+}
+
+// Certificate describes a certificate that a listener presents.
+type Certificate struct {
+	Subject, Issuer string
+	Names           []string
+	// ExpiresAt is the earliest end in its chain.
+	ExpiresAt time.Time
+}
+
+// Bridge describes a bridge on one node; see shoal.BridgeStatus.
+type Bridge struct {
+	Name, State, LastError                 string
+	Since, LastErrorAt                     time.Time
+	Queued, QueuedBytes                    int
+	Restarts, Delivered, Published, Failed uint64
+}
+
+// Setting is a key with its value in force, without secrets.
+type Setting struct {
+	Key, Value, Origin string
+	NeedsRestart       bool // the configuration has another value by now
+}
+
+// Sample has the counters of the nodes that have answered at a time.
+type Sample struct {
+	Time  time.Time
+	Nodes []Counters
+}
+
+// Counters is the part of a shoal.NodeStatus that the charts show.
+type Counters struct {
+	Name                           string
+	StartedAt, Time                time.Time
+	Connected, QueuedMessages      int
+	MessagesReceived, MessagesSent uint64
+	BytesReceived, BytesSent       uint64
+	Dropped                        map[string]uint64 `json:",omitempty"`
+	Acknowledge, Deliver           []uint64
+	CPUTime                        time.Duration
+}

@@ -1,0 +1,119 @@
+package rebalance
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Load is what a node says of its clients.
+type Load struct {
+	Node      string
+	Reference string    // its Server Reference
+	Now       time.Time // its clock
+	Serving   bool      // and not drained
+	Full      bool      // it refuses new clients
+	Connected int
+	// Movable is how many of these may be disconnected. It is counted only on request.
+	Movable int
+}
+
+// share is one node in a rebalance.
+type share struct {
+	Load
+	began                        time.Time // by the node's clock
+	before, target, disconnected int
+}
+
+// excess returns how many connections the node has to close.
+func (s *share) excess() int { return max(0, min(s.Connected-s.target, s.Movable)) }
+
+// plan has the nodes that take part, sorted by name.
+type plan []*share
+
+// newPlan leaves out the nodes that do not serve, and those that would get clients and refuse them.
+func newPlan(loads []Load) (p plan) {
+	for _, l := range loads {
+		if l.Serving {
+			p = append(p, &share{Load: l, began: l.Now, before: l.Connected})
+		}
+	}
+	nodes, total := len(p), p.connected()
+	p = slices.DeleteFunc(p, func(s *share) bool { return s.Full && s.Connected*nodes < total })
+	p.aim()
+	return p
+}
+
+func (p plan) sum(of func(*share) int) (n int) {
+	for _, s := range p {
+		n += of(s)
+	}
+	return n
+}
+
+func (p plan) connected() int    { return p.sum(func(s *share) int { return s.Connected }) }
+func (p plan) disconnected() int { return p.sum(func(s *share) int { return s.disconnected }) }
+func (p plan) remaining() int    { return p.sum((*share).excess) }
+
+// surplus returns the number of clients above the targets.
+func (p plan) surplus() int {
+	return p.sum(func(s *share) int { return max(0, s.Connected-s.target) })
+}
+
+// away estimates how many of the clients that were disconnected have not come back.
+func (p plan) away() int {
+	return max(0, min(p.sum(func(s *share) int { return s.before })-p.connected(), p.disconnected()))
+}
+
+// aim sets the targets. Clients that are away count, or else slow ones would lower the targets, and
+// too many would be sent after them. The fullest nodes keep the remainder.
+func (p plan) aim() {
+	total := p.connected() + p.away()
+	fullest := slices.SortedStableFunc(slices.Values(p), func(a, b *share) int {
+		return cmp.Compare(b.Connected, a.Connected)
+	})
+	for i, s := range fullest {
+		if s.target = total / len(p); i < total%len(p) {
+			s.target++
+		}
+	}
+}
+
+// even reports whether the nodes differ by at most a tenth of the average, or by one client.
+func (p plan) even() bool {
+	if len(p) == 0 {
+		return true
+	}
+	least, most := p[0].Connected, 0
+	for _, s := range p {
+		least, most = min(least, s.Connected), max(most, s.Connected)
+	}
+	return most-least <= max(1, p.connected()/len(p)/10)
+}
+
+// move sends one client from a node to another.
+type move struct{ from, to *share }
+
+// moves returns up to n moves, each from the fullest node to the emptiest one at that time.
+func (p plan) moves(n int) (list []move) {
+	change := make(map[*share]int)
+	over := func(s *share) int { return s.Connected + change[s] - s.target }
+	for len(list) < n {
+		var m move
+		for _, s := range p {
+			if -change[s] < s.excess() && (m.from == nil || over(s) > over(m.from)) {
+				m.from = s
+			}
+			if over(s) < 0 && (m.to == nil || over(s) < over(m.to)) {
+				m.to = s
+			}
+		}
+		if m.from == nil || m.to == nil {
+			break
+		}
+		change[m.from]--
+		change[m.to]++
+		list = append(list, m)
+	}
+	return list
+}

@@ -1,0 +1,373 @@
+package rebalance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const (
+	defaultRate = 100 // connections per second
+
+	// A round closes the connections of roundSeconds, and at most MaxRound.
+	roundSeconds = 10
+	// MaxRound is the most clients that a node is asked for.
+	MaxRound = 20_000
+	// step is the least time between two requests to close connections.
+	step = 100 * time.Millisecond
+	// countInterval is how often the clients are counted during a round.
+	countInterval = 500 * time.Millisecond
+	// returnTimeout is how long a round waits for its clients.
+	returnTimeout = 10 * time.Second
+	// futileLimit is the number of connections that are closed without an improvement before the
+	// rebalance ends. Fewer may all come back by chance.
+	futileLimit = 20
+)
+
+// Cluster has the requests to the nodes. before is a time of the node's own clock: younger
+// connections stay.
+type Cluster interface {
+	// Loads asks all nodes, and sorts the answers by name.
+	Loads(ctx context.Context, countMovable bool) ([]Load, error)
+	// Candidates returns up to n ClientIDs that Redirect would accept.
+	Candidates(ctx context.Context, node string, before time.Time, n int) ([]string, error)
+	// Redirect closes connections, and returns their number.
+	Redirect(ctx context.Context, node string, before time.Time, clients []Redirection) (int, error)
+}
+
+// Redirection sends a client to the server with a Server Reference.
+type Redirection struct{ ClientID, Reference string }
+
+// Status is the internal form of shoal.RebalanceStatus.
+type Status struct {
+	Running      bool
+	Even         bool
+	Summary      string
+	Node         string
+	StartedAt    time.Time
+	EndedAt      time.Time
+	Rate         int
+	Disconnected int
+	Remaining    int
+	Nodes        []Node
+}
+
+// Node is the internal form of shoal.RebalanceNode.
+type Node struct {
+	Name         string
+	Before       int
+	Connected    int
+	Target       int
+	Disconnected int
+}
+
+// Run is a rebalance that is planned. Only one goroutine may use it.
+type Run struct {
+	cluster Cluster
+	plan    plan
+	serving []string // the names of the nodes that served at the start
+	rate    int
+	show    func() // publishes the progress
+}
+
+// Plan counts the clients. A rate of 0 means the default.
+func Plan(ctx context.Context, c Cluster, rate int) (*Run, error) {
+	loads, err := c.Loads(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	return &Run{
+		cluster: c, plan: newPlan(loads), serving: serving(loads), rate: cmp.Or(rate, defaultRate),
+	}, nil
+}
+
+func serving(loads []Load) (names []string) {
+	for _, l := range loads {
+		if l.Serving {
+			names = append(names, l.Node)
+		}
+	}
+	return names
+}
+
+// Status describes the plan as it is now.
+func (r *Run) Status() Status {
+	s := Status{Even: r.plan.even(), Rate: r.rate, Disconnected: r.plan.disconnected()}
+	for _, n := range r.plan {
+		s.Nodes = append(s.Nodes, Node{n.Node, n.before, n.Connected, n.target, n.disconnected})
+	}
+	if s.Summary = r.whyDone(); s.Summary == "" {
+		s.Remaining = r.plan.remaining()
+		s.Summary = fmt.Sprintf("%s would be disconnected, at up to %d per second; more if they do "+
+			"not go where they are sent", clients(s.Remaining), r.rate)
+	}
+	return s
+}
+
+func clients(n int) string {
+	if n == 1 {
+		return "1 client"
+	}
+	return fmt.Sprint(n, " clients")
+}
+
+// whyDone returns "" if there are connections to close.
+func (r *Run) whyDone() string {
+	switch p := r.plan; {
+	case len(p) < 2:
+		return "fewer than two nodes accept clients"
+	case p.even():
+		return "the nodes are even"
+	case p.surplus() == 0:
+		return "no node has too many clients, but some have not come back yet"
+	case p.remaining() == 0:
+		return "the other clients of the full nodes are bridges or local, or have connected since " +
+			"the start"
+	}
+	return ""
+}
+
+// carryOut runs the rounds, and returns why they have ended.
+func (r *Run) carryOut(ctx context.Context) (string, error) {
+	least, since := r.plan.surplus(), 0
+	for r.whyDone() == "" {
+		if err := r.round(ctx); err != nil {
+			return "", err
+		}
+		// Clients that connect and leave by themselves change the surplus too, so a small
+		// improvement is none.
+		closed := r.plan.disconnected() - since
+		if gain := least - r.plan.surplus(); gain > closed/20 {
+			least, since = r.plan.surplus(), r.plan.disconnected()
+		} else if closed >= futileLimit && !r.plan.even() {
+			return "the clients come back to the nodes that they have left; make them follow the " +
+				"Server Reference, or the load balancer choose the node with the fewest connections", nil
+		}
+	}
+	return r.whyDone(), nil
+}
+
+func (r *Run) round(ctx context.Context) error {
+	moves := r.plan.moves(min(r.rate, MaxRound/roundSeconds) * roundSeconds)
+	candidates, err := r.candidates(ctx, moves)
+	if err != nil {
+		return err
+	}
+	wasAway, wasDisconnected := r.plan.away(), r.plan.disconnected()
+	counted := time.Now()
+	for batch := range slices.Chunk(moves, max(1, r.rate/int(time.Second/step))) {
+		next := time.Now().Add(time.Duration(len(batch)) * time.Second / time.Duration(r.rate))
+		if err := r.redirect(ctx, batch, candidates); err != nil {
+			return err
+		}
+		if !syncx.Sleep(ctx, time.Until(next)) {
+			return ctx.Err()
+		}
+		if time.Since(counted) >= countInterval {
+			if err := r.count(ctx); err != nil {
+				return err
+			}
+			counted = time.Now()
+		}
+	}
+	// One in twenty may take longer.
+	allowed := wasAway + (r.plan.disconnected()-wasDisconnected)/20
+	for end := time.Now().Add(returnTimeout); ; {
+		if !syncx.Sleep(ctx, countInterval) {
+			return ctx.Err()
+		}
+		if err := r.count(ctx); err != nil || r.plan.away() <= allowed || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+// candidates returns the clients for moves, by their nodes.
+func (r *Run) candidates(ctx context.Context, moves []move) (map[*share][]string, error) {
+	wanted, found := make(map[*share]int), make(map[*share][]string)
+	for _, m := range moves {
+		wanted[m.from]++
+	}
+	for s, n := range wanted {
+		ids, err := r.cluster.Candidates(ctx, s.Node, s.began, n)
+		if err != nil {
+			return nil, err
+		}
+		if found[s] = ids; len(ids) == 0 {
+			s.Movable = 0
+		}
+	}
+	return found, nil
+}
+
+// redirect carries out moves with the first candidates, which it removes.
+func (r *Run) redirect(ctx context.Context, moves []move, candidates map[*share][]string) error {
+	batches := make(map[*share][]Redirection)
+	for _, m := range moves {
+		if ids := candidates[m.from]; len(ids) > 0 {
+			batches[m.from] = append(batches[m.from], Redirection{ids[0], m.to.Reference})
+			candidates[m.from] = ids[1:]
+		}
+	}
+	for s, batch := range batches {
+		// A stop does not interrupt the request, so that the count is right.
+		n, err := r.cluster.Redirect(context.WithoutCancel(ctx), s.Node, s.began, batch)
+		if err != nil {
+			return err
+		}
+		s.disconnected, s.Movable = s.disconnected+n, s.Movable-len(batch)
+		s.Connected = max(0, s.Connected-n) // until the next count
+	}
+	r.show()
+	return nil
+}
+
+var errNodesChanged = errors.New("a node has begun or ceased to serve; begin again")
+
+// count updates the numbers of clients and the targets.
+func (r *Run) count(ctx context.Context) error {
+	loads, err := r.cluster.Loads(ctx, false)
+	if err != nil {
+		return err
+	}
+	if !slices.Equal(serving(loads), r.serving) {
+		return errNodesChanged
+	}
+	for _, s := range r.plan {
+		l := loads[slices.IndexFunc(loads, func(l Load) bool { return l.Node == s.Node })]
+		if s.Connected = l.Connected; l.Full && s.Connected < s.target {
+			return fmt.Errorf("node %s refuses new clients", s.Node)
+		}
+	}
+	r.plan.aim()
+	r.show()
+	return nil
+}
+
+// Rebalancer has the rebalance that a node leads, or has led last. The zero value is ready for
+// use, and its methods may be called concurrently.
+type Rebalancer struct {
+	mu     sync.Mutex
+	status Status
+	stop   chan struct{} // closed by Stop
+	ended  chan struct{}
+}
+
+// Busy returns the error for a rebalance that cannot begin, because a node leads another one.
+func Busy(node string) error {
+	return &errs.Error{
+		ReasonCode: packets.ServerBusy,
+		Reason:     "node " + node + " is leading a rebalance; wait for it, or stop it",
+	}
+}
+
+// Start carries out r on the goroutine that spawn starts. Before that, it calls alone, which returns
+// an error if another node leads a rebalance. By then the others see this one, so of two that begin
+// at the same time, at most one goes on.
+func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() error,
+	spawn func(func(context.Context)) error,
+) (Status, error) {
+	began, stop, ended := time.Now().Round(0), make(chan struct{}), make(chan struct{})
+	progress := func() Status {
+		s := r.Status()
+		s.Running, s.Node, s.StartedAt = true, node, began
+		s.Summary = fmt.Sprintf("%s disconnected, about %d to go", clients(s.Disconnected),
+			s.Remaining)
+		return s
+	}
+	r.show = func() { b.set(progress()) }
+	first := progress()
+	b.mu.Lock()
+	last := b.status
+	if !last.Running {
+		b.status, b.stop, b.ended = first, stop, ended
+	}
+	b.mu.Unlock()
+	if last.Running {
+		return Status{}, Busy(node)
+	}
+	err := alone()
+	if err == nil {
+		err = spawn(func(ctx context.Context) {
+			defer close(ended)
+			log.Info("rebalancing", "clients", first.Remaining, "rate", first.Rate)
+			why := r.carryOutUntil(ctx, stop)
+			s := progress()
+			s.Running, s.EndedAt, s.Remaining = false, time.Now().Round(0), 0
+			s.Summary = clients(s.Disconnected) + " disconnected; " + why
+			log.Info("the rebalance has ended", "result", s.Summary)
+			b.set(s)
+		})
+	}
+	if err != nil {
+		b.set(last)
+		close(ended)
+	}
+	return first, err
+}
+
+// carryOutUntil is carryOut with a stop, and with the error as the reason.
+func (r *Run) carryOutUntil(ctx context.Context, stop <-chan struct{}) string {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() {
+		select {
+		case <-stop:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	why, err := r.carryOut(ctx)
+	switch {
+	case err == nil:
+		return why
+	case ctx.Err() != nil:
+		return "it was stopped"
+	}
+	return "it has ended early: " + strings.TrimPrefix(err.Error(), "shoal: ")
+}
+
+func (b *Rebalancer) set(s Status) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.status = s
+}
+
+// Status returns the zero value if this node has led no rebalance.
+func (b *Rebalancer) Status() Status {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.status
+}
+
+// Stop ends the rebalance, and waits until it closes no more connections.
+func (b *Rebalancer) Stop(ctx context.Context) error {
+	b.mu.Lock()
+	if b.stop != nil {
+		close(b.stop)
+		b.stop = nil
+	}
+	running, ended := b.status.Running, b.ended
+	b.mu.Unlock()
+	if !running {
+		return nil
+	}
+	select {
+	case <-ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
