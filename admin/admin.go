@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -65,6 +66,9 @@ type Config struct {
 	// Users has the users of MQTT clients, for comqtt's paths below /api/v1/auth. Default: these
 	// paths answer 501.
 	Users UserStore
+	// BuiltinUsers returns the users for the paths /api/v2/user… and the dashboard. It is called for
+	// each request. If it is nil or returns nil, these paths answer 501.
+	BuiltinUsers func() *builtin.Users
 	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
 	NodeSettings map[string]any
 	// Leave is called for DELETE /api/v1/node/{name}. It must begin to shut the broker down, so
@@ -163,6 +167,7 @@ func New(cfg Config) (*Handler, error) {
 	h.comqttRoutes()
 	h.comqttClusterRoutes()
 	h.userRoutes()
+	h.builtinRoutes()
 	h.mux.HandleFunc(anyAPIPath, h.noRoute)
 	if !cfg.NoPage {
 		h.page()

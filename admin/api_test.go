@@ -43,6 +43,7 @@ func TestEveryRoute(t *testing.T) {
 		"inventory": tryInventory, "history": tryHistory, "rebalance": tryRebalance,
 		"topic metrics": tryTopicMetrics,
 		"backup":        tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
+		"built-in users": tryBuiltinUsers,
 	}
 	ran := 0
 	for name, try := range scenes {

@@ -27,6 +27,7 @@ func statusOf(err error) int {
 		{http.StatusNotFound, []error{shoal.ErrNoSession, shoal.ErrUnknownNode, fs.ErrNotExist}},
 		{http.StatusConflict, []error{
 			shoal.ErrNotConnected, shoal.ErrNodeRunning, shoal.ErrNotEmpty, fs.ErrExist,
+			shoal.ErrConflict,
 		}},
 		{http.StatusNotImplemented, []error{errors.ErrUnsupported}},
 		{http.StatusServiceUnavailable, []error{

@@ -29,14 +29,16 @@ function forgetToken() {
  * @param {string} path
  * @param {object} parameters the body of a POST, and otherwise the query
  * @param {AbortSignal} [signal]
+ * @param {string | null} [token]
+ * @param {Blob} [file] the body of a POST whose parameters are in the query
  */
-async function send(method, path, parameters, signal, token = storedToken()) {
+async function send(method, path, parameters, signal, token = storedToken(), file = undefined) {
   const headers = new Headers({ "X-Requested-With": "dashboard" });
   if (path.endsWith("/backup")) headers.set("Shoal-Backup-Level", "4"); // without it, the answer is for an earlier shoalctl
   if (token) headers.set("Authorization", "Bearer " + token);
   const query = new URLSearchParams();
-  const body = method === "POST" ? JSON.stringify(parameters) : null;
-  for (const [key, value] of Object.entries(body ? {} : parameters)) if (value) query.set(key, String(value));
+  const body = file ?? (method === "POST" ? JSON.stringify(parameters) : null);
+  for (const [key, value] of Object.entries(body && !file ? {} : parameters)) if (value) query.set(key, String(value));
   const response = await fetch(path + (query.size ? "?" + query : ""), { method, headers, body, signal })
     .catch((error) => {
       throw error.name === "AbortError" ? error : new Error("The node that serves this page does not answer.");
@@ -74,6 +76,19 @@ export async function api(route, parameters, signal) {
  */
 export async function follow(route, parameters, signal, each) {
   const response = await send("GET", "api/v2" + route.slice("GET ".length), parameters, signal);
+  await readLines(response, each);
+}
+
+/**
+ * Sends a file, and calls a function with each line of the answer.
+ * @param {"/users/import"} path @param {object} parameters @param {Blob} file @param {(line: Api.ImportEvent) => void} each
+ */
+export async function upload(path, parameters, file, each) {
+  await readLines(await send("POST", "api/v2" + path, parameters, undefined, storedToken(), file), each);
+}
+
+/** @param {Response} response @param {(line: any) => void} each */
+async function readLines(response, each) {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = ""; ;) {
     const part = await reader?.read().catch(() => undefined);

@@ -24,6 +24,9 @@ const all = [
   ["Messages", "publish", "Publish", import("./publish.js").then((m) => m.publish), { keep: true }],
   ["Messages", "topics", "Topics", import("./topics.js").then((m) => m.topics)],
 
+  ["Access", "users", "Users", import("./users.js").then((m) => m.users)],
+  ["Access", "user", "User", import("./users.js").then((m) => m.user), { below: "users" }],
+  ["Access", "user-rules", "Groups and policy", import("./users.js").then((m) => m.userRules)],
   ["Access", "bans", "Bans", import("./bans.js").then((m) => m.bans)],
 
   ["Diagnose", "explain", "Explain", import("./diagnose.js").then((m) => m.explain), { keep: true }],

@@ -41,6 +41,35 @@ declare namespace Api {
     "GET /trace": { in: TraceRequest; out: EventLine };
     "GET /watch": { in: WatchRequest; out: MessageLine };
     "GET /actions": { in: Record<string, never>; out: Actions };
+    "GET /users": { in: UserQuery; out: UserPage };
+    "POST /users": { in: CreateUserRequest; out: UserWithPassword };
+    "GET /user": { in: UserRef; out: User };
+    "POST /user": { in: ChangeUserRequest; out: User };
+    "DELETE /user": { in: UserVersionRef; out: Record<string, never> };
+    "POST /user/password": { in: PasswordRequest; out: UserWithPassword };
+    "GET /user/access": { in: AccessQuery; out: Access };
+    "GET /user-groups": { in: UserGroupQuery; out: UserGroupPage };
+    "GET /user-group": { in: UserRef; out: UserGroup };
+    "POST /user-group": { in: UserGroup; out: UserGroup };
+    "DELETE /user-group": { in: UserVersionRef; out: Record<string, never> };
+    "GET /user-policy": { in: Record<string, never>; out: UserPolicy };
+    "POST /user-policy": { in: UserPolicy; out: UserPolicy };
+    "POST /users/import": { in: ImportRequest; out: ImportEvent };
+    "GET /users/export": { in: ExportRequest; out: Record<string, never> };
+  }
+  interface Access {
+    allowed: boolean;
+    reason: string;
+    rule?: string;
+    topic: string;
+  }
+  interface AccessQuery {
+    action: "publish" | "subscribe";
+    client_id?: string;
+    name?: string;
+    qos?: number;
+    retain?: boolean;
+    topic: string;
   }
   interface Action {
     action: string;
@@ -123,6 +152,16 @@ declare namespace Api {
     issuer: string;
     names?: string[];
     subject: string;
+  }
+  interface ChangeUserRequest {
+    attributes?: Record<string, string>;
+    disabled?: boolean;
+    groups?: string[];
+    mount_point?: string;
+    name: string;
+    rules?: string[];
+    superuser?: boolean;
+    version: string;
   }
   interface Client {
     address: string;
@@ -239,6 +278,16 @@ declare namespace Api {
     started_at: string;
     time: string;
   }
+  interface CreateUserRequest {
+    attributes?: Record<string, string>;
+    disabled?: boolean;
+    groups?: string[];
+    mount_point?: string;
+    name: string;
+    password?: string;
+    rules?: string[];
+    superuser?: boolean;
+  }
   interface DisconnectRequest {
     client_id: string;
     reason?: string;
@@ -300,6 +349,10 @@ declare namespace Api {
     summary: string;
     verdict: "delivered" | "queued" | "maybe" | "not_delivered";
   }
+  interface ExportRequest {
+    format?: "yaml" | "csv" | "mosquitto-passwords" | "mosquitto-acl";
+    hashes?: boolean;
+  }
   interface Filter {
     filter: string;
     nodes: Record<string, number>;
@@ -342,6 +395,28 @@ declare namespace Api {
   }
   interface History {
     samples: Sample[];
+  }
+  interface ImportEvent {
+    created?: number;
+    done?: number;
+    error?: string;
+    kind: "progress" | "passwords" | "ended";
+    notes?: string[];
+    passwords?: string;
+    total?: number;
+    unchanged?: number;
+    updated?: number;
+  }
+  interface ImportRequest {
+    dry_run?: boolean;
+    existing?: "refuse" | "keep" | "update";
+    file?: string;
+    format?: "yaml" | "csv" | "mosquitto-passwords" | "mosquitto-acl";
+    generate_passwords?: boolean;
+    ignore_unknown_columns?: boolean;
+    iterations?: number;
+    pbkdf2?: "sha1" | "sha256" | "sha512";
+    random_passwords?: boolean;
   }
   interface Latency {
     acknowledge: number[];
@@ -426,6 +501,11 @@ declare namespace Api {
   }
   interface NodeRef {
     node: string;
+  }
+  interface PasswordRequest {
+    name: string;
+    password?: string;
+    version?: string;
   }
   interface PublishRequest {
     content_type?: string;
@@ -628,9 +708,71 @@ declare namespace Api {
     client_id: string;
     filter: string;
   }
+  interface User {
+    attributes?: Record<string, string>;
+    disabled?: boolean;
+    groups?: string[];
+    mount_point?: string;
+    name: string;
+    rules?: string[];
+    superuser?: boolean;
+    version: string;
+  }
+  interface UserGroup {
+    name: string;
+    rules?: string[];
+    version?: string;
+  }
+  interface UserGroupPage {
+    items: UserGroup[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface UserGroupQuery {
+    cursor?: string;
+    limit?: number;
+    search?: string;
+  }
+  interface UserPage {
+    items: User[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface UserPolicy {
+    anonymous?: boolean;
+    anonymous_rules?: string[];
+    order?: "deny-wins" | "as-written" | "longest-wins";
+    rules?: string[];
+    version: string;
+  }
   interface UserProperty {
     name: string;
     value: string;
+  }
+  interface UserQuery {
+    cursor?: string;
+    group?: string;
+    limit?: number;
+    prefix?: string;
+    search?: string;
+  }
+  interface UserRef {
+    name: string;
+  }
+  interface UserVersionRef {
+    name: string;
+    version?: string;
+  }
+  interface UserWithPassword {
+    attributes?: Record<string, string>;
+    disabled?: boolean;
+    groups?: string[];
+    mount_point?: string;
+    name: string;
+    password?: string;
+    rules?: string[];
+    superuser?: boolean;
+    version: string;
   }
   interface WatchRequest {
     filter: string;

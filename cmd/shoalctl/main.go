@@ -129,7 +129,9 @@ func (c *ctl) root() *cobra.Command {
 		title    string
 		commands []*cobra.Command
 	}{
-		{"Clients:", []*cobra.Command{c.clients(), c.subscriptions(), c.groups(), c.bans()}},
+		{"Clients:", []*cobra.Command{
+			c.clients(), c.subscriptions(), c.groups(), c.bans(), c.users(),
+		}},
 		{"Messages:", []*cobra.Command{
 			c.explain(), c.trace(), c.retained(), c.publish(), c.watch(), c.topicMetrics(),
 		}},

@@ -39,6 +39,7 @@ type namedType struct {
 var types = map[string][]namedType{
 	"sources": {
 		{"anonymous", reflect.TypeFor[AnonymousSource]()},
+		{"builtin", reflect.TypeFor[BuiltinSource]()},
 		{"file", reflect.TypeFor[FileSource]()},
 		{"mosquitto", reflect.TypeFor[MosquittoSource]()},
 		{"ledger", reflect.TypeFor[LedgerSource]()},

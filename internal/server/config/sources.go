@@ -19,6 +19,12 @@ type AnonymousSource struct {
 	Rights
 }
 
+// BuiltinSource has its users in the broker itself.
+type BuiltinSource struct {
+	FirstUsers       []string `key:"first-users" is:"path" doc:"one or more files whose users are imported once: YAML, CSV, or those of mosquitto"`
+	FilterOnDelivery bool     `key:"filter-on-delivery" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+}
+
 // FileSource has its users in a file of package auth/file.
 type FileSource struct {
 	Path             string `key:"path" is:"path" doc:"file with the users and their rules"`
@@ -285,6 +291,14 @@ func (n *Names) validate(v *validator) {
 func (l *Lookups) validate(v *validator) { v.word("when-down", l.WhenDown, "refuse", "stale") }
 
 func (s *AnonymousSource) validate(v *validator) { s.validateBeside(v, s.ACLFile) }
+
+func (s *BuiltinSource) validate(v *validator) {
+	first := slices.IndexFunc(v.l.Sources, func(n Named) bool { return n.Type == "builtin" })
+	if n := v.l.Sources[first]; n.Settings != s {
+		v.bad("", "a broker has one set of built-in users, which is the source %s; let all "+
+			"listeners ask that", n.Name)
+	}
+}
 
 func (s *FileSource) validate(v *validator) { v.required("path", s.Path != "") }
 

@@ -223,6 +223,7 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 		}
 	}()
 	a.showSettings(b, nil)
+	a.auth.now.Load().attach(b)
 	if err := b.Start(ctx); err != nil {
 		return a.advise(err)
 	}
@@ -284,6 +285,7 @@ func (a *App) Greet(where string, attrs ...any) {
 	if a.temporary {
 		a.Log.Info("the data is temporary and is deleted when the program ends; -data-dir keeps it")
 	}
+	a.warnOfLostUsers()
 	for _, n := range a.bridges.all() {
 		//nolint:sloglint // the message is the same for each type of bridge
 		a.Log.Info("bridge to "+bridgeWords[n.settings.Type], "name", n.settings.Name)

@@ -88,6 +88,7 @@ func (g *gate) close() error { return g.now.Load().closeExcept(nil) }
 func (g *gate) replace(ctx context.Context, b *shoal.Broker, next *access, all []place,
 ) (changed []string, err error) {
 	old := g.now.Load()
+	next.attach(b)
 	for _, s := range next.except(old) {
 		s.start(ctx, b.InvalidateAuthorization)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
+	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/listen/certs"
 )
@@ -136,6 +137,7 @@ func (a *App) adminConfig(cfg admin.Config) admin.Config {
 	if _, err := (redisUsers{a.auth}).store(); err == nil {
 		cfg.Users = redisUsers{a.auth}
 	}
+	cfg.BuiltinUsers = func() *builtin.Users { return a.auth.now.Load().builtinUsers() }
 	if i.users != nil {
 		cfg.User, cfg.SetPassword = i.users.check, i.users.setPassword
 		cfg.UserRole = admin.RoleOperate

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/auth/cert"
 	"github.com/shoalmq/shoal/auth/file"
 	authhttp "github.com/shoalmq/shoal/auth/http"
@@ -39,11 +40,12 @@ type userSource struct {
 	// origin is the same for a source and those that replace it without disconnecting its clients.
 	origin *config.Named
 
-	login  shoal.Authenticator
-	rights shoal.Authorizer      // nil if everything is allowed
-	users  *source.Authenticator // the part of login that has a cache and statistics; may be nil
-	editor *redis.Editor         // nil unless the users are in Redis
-	keysOf *userSource           // for the type scram: the source that has the users
+	login   shoal.Authenticator
+	rights  shoal.Authorizer      // nil if everything is allowed
+	users   *source.Authenticator // the part of login that has a cache and statistics; may be nil
+	editor  *redis.Editor         // nil unless the users are in Redis
+	builtin *builtin.Users        // nil unless the type is builtin
+	keysOf  *userSource           // for the type scram: the source that has the users
 
 	what    string                  // the description for the log
 	reload  map[string]func() error // functions that read a file again, by its path
@@ -79,6 +81,8 @@ func (s *userSource) create(base source.Config) error {
 	switch f := s.Settings.(type) {
 	case *config.AnonymousSource:
 		return s.anonymous(f, base)
+	case *config.BuiltinSource:
+		return s.builtinUsers(f, base)
 	case *config.FileSource:
 		s.what, files.Path, files.FilterOnDelivery = "users of "+f.Path, f.Path, f.FilterOnDelivery
 		return s.files(f.Path, files)

@@ -1,0 +1,86 @@
+// The rules that built-in users share: those of groups, and the policy for all.
+import { api, operate } from "./api.js";
+import { button, card, checkbox, empty, facts, failure, h, heading, href, input, name, select, update } from "./dom.js";
+import { list, poll } from "./live.js";
+
+/** @param {string} text */
+export const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
+
+/** @param {string} label @param {string} key @param {string} value @param {number} rows @param {string} placeholder */
+export function textarea(label, key, value, rows, placeholder) {
+  const area = h("textarea", { name: key, rows, placeholder, spellcheck: "false", autocapitalize: "off" });
+  area.value = value; // as a child, a long text would be shortened
+  return h("label", "field wide", h("span", {}, label), area);
+}
+
+/** @param {string} label @param {string} key @param {string[]} [rules] */
+export const rulesField = (label, key, rules = []) =>
+  textarea(label + ", one on each line; %u is the user, %c the ClientID", key, rules.join("\n"), 4,
+    "allow publish sensors/%u/#\nallow subscribe commands/%u\ndeny both secret/#");
+
+/** @param {string[] | undefined} rules @param {number} most */
+export const ruleList = (rules, most) => (rules?.length
+  ? h("div", {}, rules.slice(0, most).map((rule) => h("div", {}, name(rule))), rules.length > most && h("small", {}, `and ${rules.length - most} more`))
+  : h("span", "muted", "none"));
+
+/** @param {Api.UserGroup} [g] */
+function setGroup(g) {
+  operate({
+    title: g ? "Edit the group" : "Add a group", verb: g ? "Save" : "Add",
+    text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its rules apply to the users that name it.",
+    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Rules", "rules", g?.rules)],
+  }, async (values) => {
+    await api("POST /user-group", { name: g?.name ?? values.name.trim(), version: g?.version, rules: lines(values.rules) });
+    return "The change holds on all nodes.";
+  });
+}
+
+/** @param {Api.UserGroup} g */
+function removeGroup(g) {
+  operate({ title: "Delete this group?", verb: "Delete", danger: true, text: [name(g.name), " must have no members."] }, async () => {
+    await api("DELETE /user-group", { name: g.name, version: g.version });
+    return "The group is deleted.";
+  });
+}
+
+/** @type {[NonNullable<Api.UserPolicy["order"]>, string][]} */
+const orders = [["deny-wins", "one that denies"], ["as-written", "the first one"], ["longest-wins", "the one with the longest filter"]];
+
+/** @param {Api.UserPolicy} p */
+function editPolicy(p) {
+  operate({
+    title: "Edit the policy", verb: "Save", text: "All connected clients get their new rights at once.",
+    fields: [
+      rulesField("Rules for all", "rules", p.rules), select("Of several rules, this decides", "order", orders, p.order),
+      checkbox("Clients without a user name may connect", "anonymous", p.anonymous), rulesField("Their rules", "own", p.anonymous_rules),
+    ],
+  }, async ({ rules, order, anonymous, own }) => {
+    await api("POST /user-policy", {
+      version: p.version, rules: lines(rules), order: orders.find(([key]) => key === order)?.[0], anonymous: !!anonymous, anonymous_rules: lines(own),
+    });
+    return "The change holds on all nodes.";
+  });
+}
+
+/** @param {AbortSignal} signal */
+export function groupsAndPolicy(signal) {
+  const groups = list(signal, "There is no group.", (cursor) => api("GET /user-groups", { cursor, limit: 50 }, signal), [
+    ["Group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["Rules", (g) => ruleList(g.rules, 10)],
+    ["Action", (g) => [button("Edit", () => setGroup(g)), " ", button("Delete", () => removeGroup(g), "danger")], "end"],
+  ]);
+  const policy = h("div", {}, empty("Loading…"));
+  poll(signal, async () => {
+    try {
+      const p = await api("GET /user-policy", {}, signal);
+      update(policy, card(["Policy", button("Edit the policy", () => editPolicy(p))], facts([
+        ["Rules for all", ruleList(p.rules, 1000)], ["Of several rules", `${orders.find(([key]) => key === p.order)?.[1]} decides`],
+        ["Without a user name", p.anonymous ? "clients may connect" : "clients are refused"],
+        ["Their rules", p.anonymous && ruleList(p.anonymous_rules, 1000)],
+      ])));
+    } catch (error) {
+      update(policy, card("Policy", failure(error)));
+    }
+  });
+  return [heading("Groups and policy", button("Add a group", () => setGroup(), "primary")),
+    h("div", "halves top", card("Groups of users", groups.element), policy)];
+}

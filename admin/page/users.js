@@ -1,0 +1,180 @@
+// The built-in users: their list, and one user with the question what it may do.
+import { api, mayRead, needs, operate } from "./api.js";
+import { badge, button, card, checkbox, empty, facts, failure, form, h, heading, href, input, name, select, selectQoS, submit, update } from "./dom.js";
+import { capital } from "./format.js";
+import { list, poll, search } from "./live.js";
+import { exportUsers, importUsers } from "./users-files.js";
+import { groupsAndPolicy, lines, rulesField, ruleList, textarea } from "./users-rules.js";
+
+/** Shows a generated password, which nobody can ask for again. @param {Api.UserWithPassword} u */
+function showPassword(u) {
+  if (!u.password) return;
+  /** @type {HTMLDialogElement} */
+  const dialog = h("dialog", { "aria-labelledby": "password-title", onclose: () => dialog.remove() },
+    h("h2", { id: "password-title" }, "The password of ", name(u.name)),
+    h("p", {}, "Copy it now. It is shown only this once."),
+    form(() => dialog.close(),
+      input("Password", { name: "generated", value: u.password, readonly: true, onfocus: (e) => e.target.select() }),
+      h("div", "buttons", submit("I have copied it"))));
+  document.body.append(dialog);
+  dialog.showModal();
+}
+
+const passwordField = () => input("Password; leave it empty to get a generated one", { name: "password", type: "password", autocomplete: "new-password" });
+
+/** The values of the fields of a user, as a form has them. @param {Partial<Api.User>} u */
+const valuesOf = (u) => ({
+  rules: u.rules?.join("\n") ?? "", groups: u.groups?.join(", ") ?? "", mount: u.mount_point ?? "",
+  attributes: Object.entries(u.attributes ?? {}).map((pair) => pair.join("=")).join("\n"),
+});
+
+/** @param {Partial<Api.User>} u */
+function userFields(u) {
+  const was = valuesOf(u);
+  return [
+    rulesField("Rules", "rules", u.rules), input("Groups, with commas", { name: "groups", value: was.groups }),
+    textarea("Attributes, one name=value on each line", "attributes", was.attributes, 2, ""),
+    input("Mount point", { name: "mount", value: was.mount }),
+    checkbox("Superuser: may do everything", "superuser", u.superuser),
+  ];
+}
+
+/** @param {string} line @returns {[string, string]} */
+function attribute(line) {
+  const at = line.indexOf("=");
+  if (at < 0) throw new Error("Write each attribute as name=value.");
+  return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
+}
+
+/** Returns the fields of a request for the values of userFields. @param {Record<string, string>} now @param {Partial<Api.User>} u */
+function changes(now, u) {
+  const was = valuesOf(u);
+  const edited = (/** @type {keyof typeof was} */ key) => now[key].replaceAll("\r", "") !== was[key];
+  return {
+    rules: edited("rules") ? lines(now.rules) : undefined,
+    groups: edited("groups") ? lines(now.groups.replaceAll(",", "\n")) : undefined,
+    attributes: edited("attributes") ? Object.fromEntries(lines(now.attributes).map(attribute)) : undefined,
+    mount_point: edited("mount") ? now.mount.trim() : undefined,
+    superuser: !!now.superuser !== !!u.superuser ? !!now.superuser : undefined,
+  };
+}
+
+function addUser() {
+  operate({
+    title: "Add a user", verb: "Add", text: "It can connect to all nodes at once, and may do what its rules allow.",
+    fields: [input("Name", { name: "name", required: true }), passwordField(), ...userFields({})],
+  }, async (values) => {
+    showPassword(await api("POST /users", { name: values.name.trim(), password: values.password, ...changes(values, {}) }));
+    return "The user is added.";
+  });
+}
+
+/** @param {Api.User} u */
+function edit(u) {
+  operate({
+    title: "Edit the user", verb: "Save", fields: userFields(u),
+    text: ["Connected clients of ", name(u.name), " get their new rights at once."],
+  }, async (values) => {
+    await api("POST /user", { name: u.name, version: u.version, ...changes(values, u) });
+    return "The change holds on all nodes.";
+  });
+}
+
+/** @param {Api.User} u */
+function toggle(u) {
+  const verb = u.disabled ? "Enable" : "Disable";
+  operate({
+    title: verb + " this user?", verb, danger: !u.disabled,
+    text: ["The clients of ", name(u.name), u.disabled ? " may then connect again." : " are disconnected and refused. Their sessions stay."],
+  }, async () => {
+    await api("POST /user", { name: u.name, version: u.version, disabled: !u.disabled });
+    return `The user is ${verb.toLowerCase()}d.`;
+  });
+}
+
+/** @param {Api.User} u */
+function replacePassword(u) {
+  operate({
+    title: "Replace the password?", verb: "Replace", danger: true, fields: passwordField(),
+    text: ["The clients of ", name(u.name), " are disconnected, and need the new password."],
+  }, async ({ password }) => {
+    showPassword(await api("POST /user/password", { name: u.name, version: u.version, password }));
+    return "The password is replaced.";
+  });
+}
+
+/** @param {Api.User} u */
+function remove(u) {
+  operate({
+    title: "Delete this user?", verb: "Delete", danger: true, text: ["The clients of ", name(u.name), " are disconnected and refused."],
+  }, async () => {
+    await api("DELETE /user", { name: u.name, version: u.version });
+    location.hash = href("users");
+    return "The user is deleted.";
+  });
+}
+
+/** @param {Api.User} u */
+const state = (u) => [u.disabled ? badge("bad", "disabled") : badge("good", "enabled"), " ", u.superuser && badge("warn", "superuser")];
+
+/** @param {Api.User} u */
+const groupLinks = (u) => u.groups?.flatMap((group) => [h("a", { href: href("users", { group }) }, name(group)), " "]);
+
+const loginNeeded = () => card("", empty("Users are shown only with a token."), h("div", "tools", button("Log in", () => needs("read"), "primary")));
+
+/** @type {import("./views.js").View} */
+export function users(parameters, signal) {
+  if (!mayRead()) return [heading("Users"), loginNeeded()];
+  const get = (/** @type {string} */ key) => parameters.get(key) ?? "";
+  const { element, restart } = list(signal, "No user matches. A client can connect only with a user.",
+    (cursor) => api("GET /users", { search: get("search"), group: get("group"), cursor, limit: 50 }, signal), [
+      ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name))], ["State", state, "tight"],
+      ["Groups", groupLinks], ["Own rules", (u) => ruleList(u.rules, 3)],
+      ["Action", (u) => button("Edit", () => edit(u)), "end"],
+    ]);
+  return [
+    heading("Users", button("Import", importUsers), button("Export", () => exportUsers(signal)), button("Add a user", addUser, "primary")),
+    card("", search(parameters, restart,
+      input("Name", { name: "search", type: "search", value: get("search"), "data-first": true }),
+      input("Group", { name: "group", type: "search", value: get("group") })), element),
+  ];
+}
+
+/** @type {import("./views.js").View} */
+export const userRules = (_, signal) => (mayRead() ? groupsAndPolicy(signal) : [heading("Groups and policy"), loginNeeded()]);
+
+/** @type {import("./views.js").View} */
+export function user(parameters, signal) {
+  const wanted = parameters.get("name") ?? "";
+  if (!mayRead()) return [heading(name(wanted)), loginNeeded()];
+  const top = h("div"), about = h("div", {}, empty("Loading…")), answer = h("div", { role: "status" });
+  let version = "";
+  poll(signal, async () => {
+    try {
+      const u = await api("GET /user", { name: wanted }, signal);
+      if (u.version !== version) update(answer); // it may be wrong now
+      version = u.version;
+      update(top, heading(name(u.name), button("Edit", () => edit(u), "primary"), button("New password", () => replacePassword(u)),
+        button(u.disabled ? "Enable" : "Disable", () => toggle(u)), button("Delete", () => remove(u), "danger")));
+      update(about, facts([
+        ["State", state(u)], ["Groups", groupLinks(u)], ["Mount point", u.mount_point && name(u.mount_point)],
+        ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
+        ["Own rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],
+      ]));
+    } catch (error) {
+      update(top, heading(name(wanted)));
+      update(about, failure(error));
+    }
+  });
+  const question = form(async ({ action, topic, qos, retain, client }) => {
+    update(answer);
+    const a = await api("GET /user/access", {
+      name: wanted, action: action === "publish" ? action : "subscribe", topic, qos: Number(qos), retain: !!retain, client_id: client,
+    }, signal);
+    update(answer, h("section", "banner " + (a.allowed ? "good" : "bad"),
+      h("div", {}, h("b", {}, a.allowed ? "Allowed" : "Not allowed"), h("p", {}, name(a.topic)), h("p", {}, capital(a.reason)))));
+  }, select("Action", "action", [["publish", "publish"], ["subscribe", "subscribe"]]),
+  input("Topic", { name: "topic", required: true, placeholder: "plant/7/temp" }), selectQoS(null),
+  input("ClientID, for rules with %c", { name: "client" }), checkbox("Retain", "retain"), submit("Check"));
+  return [top, h("div", "halves top", card("User", about), card("May it do this?", question, answer))];
+}
