@@ -27,9 +27,9 @@ type Snapshot struct {
 	LongestQueue         int
 	FullestQueue         float64
 	RetainedMessages     int
+	RetainedBytes        int64
 	TableRecords         int
 	TableBytes           int64
-	RetainedBytes        int64
 	PacketsReceived      uint64
 	PacketsSent          uint64
 	BytesReceived        uint64
