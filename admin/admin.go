@@ -66,9 +66,11 @@ type Config struct {
 	// Users has the users of MQTT clients, for comqtt's paths below /api/v1/auth. Default: these
 	// paths answer 501.
 	Users UserStore
-	// BuiltinUsers returns the users for the paths /api/v2/user… and the dashboard. It is called for
-	// each request. If it is nil or returns nil, these paths answer 501.
+	// BuiltinUsers returns the users for the paths /api/v2/user… and the dashboard. It is called
+	// for each request. If it is nil or returns nil, these paths answer 501.
 	BuiltinUsers func() *builtin.Users
+	// Rules is the Engine of package bridge/rules. Default: the paths for rules answer 501.
+	Rules RuleEngine
 	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
 	NodeSettings map[string]any
 	// Leave is called for DELETE /api/v1/node/{name}. It must begin to shut the broker down, so
@@ -163,6 +165,7 @@ func New(cfg Config) (*Handler, error) {
 	h.topicMetricRoutes()
 	h.clientRoutes()
 	h.messageRoutes()
+	h.ruleRoutes()
 	h.auditRoutes()
 	h.comqttRoutes()
 	h.comqttClusterRoutes()

@@ -39,6 +39,7 @@ type scene struct {
 func TestEveryRoute(t *testing.T) {
 	done := new(sync.Map)
 	scenes := map[string]func(*testing.T, *scene){
+		"rules":   tryRules,
 		"clients": tryClients, "messages": tryMessages, "streams": tryStreams, "nodes": tryNodes,
 		"inventory": tryInventory, "history": tryHistory, "rebalance": tryRebalance,
 		"topic metrics": tryTopicMetrics,

@@ -139,7 +139,12 @@ func (h *Handler) explain(ctx context.Context, _ *call, in api.ExplainRequest,
 		r.QoS = packets.Some(packets.QoS(in.QoS[0] - '0'))
 	}
 	e, err := h.cfg.Broker.Explain(ctx, r)
-	return explanationOf(e), err
+	if err != nil {
+		return api.Explanation{}, err
+	}
+	explanation := explanationOf(e)
+	explanation.Takers = h.takers(ctx, in.Topic)
+	return explanation, nil
 }
 
 func (h *Handler) trace(ctx context.Context, c *call, in api.TraceRequest,

@@ -109,6 +109,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		emit(counter, "shoal_messages_dropped_total", "Messages that were dropped, by reason.",
 			float64(n), "reason", string(reason))
 	}
+	c.h.collectRules(func(name, help string, n uint64, rule string) {
+		emit(counter, name, help, float64(n), "rule", rule)
+	})
 	for _, br := range c.h.cfg.Broker.Bridges() {
 		emit(gauge, "shoal_bridge_state", "1, with the bridge and what it does at this node.", 1,
 			"bridge", br.Name, "state", string(br.State))

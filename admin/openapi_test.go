@@ -39,6 +39,9 @@ func typeName(t reflect.Type) string {
 	if strings.HasSuffix(t.PkgPath(), "/admin") {
 		return "Comqtt" + name
 	}
+	if strings.HasSuffix(t.PkgPath(), "/rules/spec") && name != "Rule" {
+		return "Rule" + name
+	}
 	return name
 }
 

@@ -68,7 +68,7 @@ export async function api(route, parameters, signal) {
 
 /**
  * Calls a function with each line of a stream. It fails if the stream is cut.
- * @template {"GET /trace" | "GET /watch"} R
+ * @template {"GET /trace" | "GET /watch" | "GET /rules/watch"} R
  * @param {R} route
  * @param {Api.Routes[R]["in"]} parameters
  * @param {AbortSignal} signal

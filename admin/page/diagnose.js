@@ -31,6 +31,10 @@ function explanation(e, topic) {
         ["Nearest filter", e.nearest && name(e.nearest)],
         ["Live", h("a", { href: href("trace", { client_id: e.client.client_id }) }, "Trace this client")],
       ]))),
+    !!(e.rules ?? e.bridges) && card("Others whose filters match", facts([
+      ["Rules", e.rules?.map((r) => h("div", {}, h("a", { href: href("rule", { name: r }) }, name(r))))],
+      ["Bridges", e.bridges?.map((b) => h("div", {}, name(b)))],
+    ])),
     e.drops.length > 0 && card("Messages of this client that were dropped before", dropTable(e.drops)),
   ].filter((part) => part !== false);
 }

@@ -22,6 +22,8 @@ const all = [
 
   ["Messages", "retained", "Retained", import("./retained.js").then((m) => m.retained)],
   ["Messages", "publish", "Publish", import("./publish.js").then((m) => m.publish), { keep: true }],
+  ["Messages", "rules", "Rules", import("./rules.js").then((m) => m.rules)],
+  ["Messages", "rule", "Rule", import("./rules.js").then((m) => m.rule), { below: "rules", keep: true }],
   ["Messages", "topics", "Topics", import("./topics.js").then((m) => m.topics)],
 
   ["Access", "users", "Users", import("./users.js").then((m) => m.users)],

@@ -40,6 +40,12 @@ declare namespace Api {
     "GET /explain": { in: ExplainRequest; out: Explanation };
     "GET /trace": { in: TraceRequest; out: EventLine };
     "GET /watch": { in: WatchRequest; out: MessageLine };
+    "GET /rules": { in: Record<string, never>; out: RuleList };
+    "POST /rules": { in: Rule; out: Rule };
+    "DELETE /rules": { in: RuleRef; out: Record<string, never> };
+    "POST /rules/try": { in: RuleTry; out: RuleTrial };
+    "GET /rules/watch": { in: RuleWatchRequest; out: TrialLine };
+    "GET /rules/explain": { in: TopicRef; out: Takers };
     "GET /actions": { in: Record<string, never>; out: Actions };
     "GET /users": { in: UserQuery; out: UserPage };
     "POST /users": { in: CreateUserRequest; out: UserWithPassword };
@@ -339,6 +345,7 @@ declare namespace Api {
     topic: string;
   }
   interface Explanation {
+    bridges?: string[];
     cause?: string;
     client?: Client;
     drops: Drop[];
@@ -346,6 +353,7 @@ declare namespace Api {
     matching: Subscription[];
     nearest?: string;
     qos: number;
+    rules?: string[];
     summary: string;
     verdict: "delivered" | "queued" | "maybe" | "not_delivered";
   }
@@ -613,6 +621,73 @@ declare namespace Api {
     limit?: number;
     payloads?: boolean;
   }
+  interface Rule {
+    actions: RuleAction[];
+    disabled?: boolean;
+    filters: string[];
+    if?: string;
+    name: string;
+    version?: number;
+  }
+  interface RuleAction {
+    bridge?: string;
+    payload?: string;
+    qos?: number;
+    retain?: boolean;
+    topic?: string;
+  }
+  interface RuleList {
+    bridges: string[];
+    items: RuleStatus[];
+    node?: string;
+    queued: number;
+    running: boolean;
+  }
+  interface RuleOutput {
+    bridge?: string;
+    payload: string;
+    qos: number;
+    retain?: boolean;
+    topic: string;
+  }
+  interface RuleRef {
+    name: string;
+  }
+  interface RuleStatus {
+    failed: number;
+    fixed?: boolean;
+    last_error?: string;
+    last_error_at?: string;
+    last_error_topic?: string;
+    matched: number;
+    passed: number;
+    problem?: string;
+    rule: Rule;
+  }
+  interface RuleTrial {
+    error?: string;
+    outputs: RuleOutput[];
+    payload: string;
+    result: "no_match" | "skipped" | "passed" | "failed";
+    topic: string;
+  }
+  interface RuleTry {
+    content_type?: string;
+    correlation_data?: string;
+    payload?: string;
+    payload_base64?: string;
+    publisher?: string;
+    qos?: number;
+    response_topic?: string;
+    retain?: boolean;
+    rule: Rule;
+    topic: string;
+    user_properties?: UserProperty[];
+  }
+  interface RuleWatchRequest {
+    rule: string;
+    seconds?: number;
+  }
   interface Sample {
     nodes: Counters[];
     time: string;
@@ -675,6 +750,10 @@ declare namespace Api {
     node?: string;
     topic?: string;
   }
+  interface Takers {
+    bridges?: string[];
+    rules?: string[];
+  }
   interface TopicCount {
     bytes: number;
     messages: number;
@@ -692,6 +771,9 @@ declare namespace Api {
     next?: string;
     unanswered?: Unanswered[];
   }
+  interface TopicRef {
+    topic: string;
+  }
   interface TraceRequest {
     address?: string;
     client_id?: string;
@@ -699,6 +781,11 @@ declare namespace Api {
     max_events?: number;
     payload_bytes?: number;
     seconds?: number;
+  }
+  interface TrialLine {
+    item?: RuleTrial;
+    kind: "started" | "item" | "alive" | "ended";
+    skipped?: number;
   }
   interface Unanswered {
     node: string;

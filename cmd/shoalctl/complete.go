@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoalmq/shoal/bridge/rules/spec"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
 
@@ -42,6 +43,11 @@ func (c *ctl) complete(kind string) cobra.CompletionFunc {
 			status, _ := get[api.Status](ctx, c, "/status", nil)
 			for _, node := range status.Nodes {
 				add(node.Name)
+			}
+		case "RULE", "[RULE]":
+			list, _ := get[spec.List](ctx, c, "/rules", nil)
+			for _, s := range list.Items {
+				add(s.Rule.Name)
 			}
 		case "FILE":
 			return nil, cobra.ShellCompDirectiveDefault

@@ -134,9 +134,11 @@ func (c *ctl) root() *cobra.Command {
 		}},
 		{"Messages:", []*cobra.Command{
 			c.explain(), c.trace(), c.retained(), c.publish(), c.watch(), c.topicMetrics(),
+			c.rules(),
 		}},
 		{"The cluster:", []*cobra.Command{
-			c.status(), c.nodes(), c.drain(), c.undrain(), c.rebalance(), c.listeners(), c.bridges(),
+			c.status(), c.nodes(), c.drain(), c.undrain(), c.rebalance(), c.listeners(),
+			c.bridges(),
 			c.settings(), c.backup(), c.restore(), c.actions(), c.dashboard(),
 		}},
 		{"Setting up:", []*cobra.Command{c.secret(), c.fromMosquitto()}},

@@ -243,6 +243,9 @@ func (c *ctl) writeExplanation(e *api.Explanation) error {
 	for _, f := range e.Findings {
 		t.row("  "+verdicts[f.Verdict].mark, sentence(f.Text))
 	}
+	if text := takersText(e.Takers); text != "" {
+		t.row("\n" + text)
+	}
 	if len(e.Drops) > 0 {
 		t.row("\nMessages of this client that were dropped before:")
 	}

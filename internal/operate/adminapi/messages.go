@@ -113,6 +113,7 @@ type Explanation struct {
 	Nearest  string         `json:"nearest,omitempty" doc:"the client's filter that is most like the topic"`
 	QoS      int            `json:"qos" doc:"with which the client would get the message"`
 	Drops    []Drop         `json:"drops"`
+	Takers
 }
 
 // Finding is the result of one check.

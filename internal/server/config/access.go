@@ -35,7 +35,7 @@ func (l *Loaded) SourcesOf(own []string) []string {
 
 // InWords reports whether the settings have a key that came with the named sources and bridges.
 func (l *Loaded) InWords() bool {
-	return l.Given("sources") || l.Given("bridges") || l.Given("storage") ||
+	return l.Given("sources") || l.Given("bridges") || l.Given("storage") || l.Given("rules") ||
 		l.Given("mqtt.sources") || l.Given("opentelemetry.address") ||
 		slices.ContainsFunc(l.Listeners, func(e Listener) bool {
 			return len(e.Sources) > 0 || e.MountPoint != "" || e.UserAsClientID

@@ -31,7 +31,7 @@ type PostgresBridge struct {
 type PostgresColumn struct {
 	Name  string `key:"name" doc:"name of the column"`
 	Type  string `key:"type" doc:"type with which the column is created if the table lacks it (default: text)"`
-	Value string `key:"value" doc:"expression for the value, such as levels[1] or json.temperature"`
+	Value string `key:"value" is:"expression" doc:"expression for the value, such as levels[1] or json.temperature"`
 }
 
 // DSN returns the URL with the password.

@@ -9,7 +9,8 @@ import "time"
 //	default  the default, in the format of a flag
 //	is       the kind of value: path (a file that must exist), optional-path, dir (a file or
 //	         directory that the program creates), secret, url (it may contain a secret), word (its
-//	         case is ignored), bytes, seconds, address (empty means none) or template
+//	         case is ignored), bytes, seconds, address (empty means none), template or
+//	         expression
 //	only     the program that has this setting: cluster or single (default: both)
 //	doc      the description in -h, in the schema and in docs/configuration.md
 //	comqtt   the description in docs/from-comqtt.md; a key without doc is only there
@@ -37,6 +38,8 @@ type Config struct {
 	Listeners      []Listener     `key:"listeners" doc:"listeners for clients"`
 	Sources        []Named        `key:"sources" doc:"sources of users, by their names"`
 	Bridges        []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
+	Rules          []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
+	RuleEngine     RuleEngine     `key:"rule-engine"`
 	OpenTelemetry  OpenTelemetry  `key:"opentelemetry"`
 	Limits         Limits         `key:"limits"`
 	Customs        Customs        `key:"customs"`

@@ -213,6 +213,9 @@ func (d *decoder) value(n *yaml.Node, v reflect.Value, f field) {
 			d.problem(n, "%s: %v", f.path, err)
 			return
 		}
+	case f.is == "expression":
+		d.problem(n, "%s needs quotes, because YAML takes braces and brackets for its own", f.path)
+		return
 	case f.path == "storage":
 		d.problem(n, "storage is only a name, as in storage: bolt; see also storage-path and storage-url")
 		return

@@ -47,6 +47,7 @@ func (l *Loaded) validate() error {
 	v.access()
 	v.olderBridge()
 	v.each("bridges", l.Bridges)
+	v.messageRules(l.Rules)
 	v.within("opentelemetry", &l.OpenTelemetry)
 	v.listeners()
 	v.handshakes()

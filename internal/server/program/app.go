@@ -51,6 +51,7 @@ type App struct {
 	listeners *listeners
 	node      *cluster.Cluster // nil for a single broker
 	bridges   bridgeSet
+	rules     ruleSet
 	traces    *oteltrace.Hook // nil if there is no collector
 	inherited []net.Listener  // sockets that systemd has opened
 }
@@ -141,7 +142,7 @@ func (a *App) tryCreate(create Create) (b *shoal.Broker, err error) {
 	if b, err = create(a); err != nil {
 		return nil, &UsageError{Err: err}
 	}
-	return b, nil
+	return b, a.createRules(b)
 }
 
 // prepare creates the sources of users, the bridges and the listeners, and reads their files. It
@@ -158,6 +159,9 @@ func (a *App) prepare() (err error) {
 	}
 	bridges, err := createBridges(a.Loaded, nil)
 	if a.bridges.set(bridges); err == nil {
+		a.rules.fixed, err = fixedRules(a.Loaded, bridges)
+	}
+	if err == nil {
 		a.listeners, err = newListeners(a.Loaded, len(a.inherited) > 0, a.auth.opened)
 	}
 	if err != nil {
@@ -224,16 +228,21 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 	}()
 	a.showSettings(b, nil)
 	a.auth.now.Load().attach(b)
+	if err := a.createRules(b); err != nil {
+		return err
+	}
 	if err := b.Start(ctx); err != nil {
 		return a.advise(err)
 	}
 	if !a.Program.Cluster {
 		a.bridges.awaitSessions(ctx)
 	}
+	a.startRules(ctx)
 	if err = a.listeners.openAll(ctx, b, a.Loaded, a.Log); err == nil {
 		err = a.limitConnections(b, a.Loaded)
 	}
 	if err != nil {
+		defer a.rules.stop()
 		return errors.Join(err, stop(ctx, a.DrainTimeout, b))
 	}
 	return nil

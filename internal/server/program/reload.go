@@ -110,6 +110,10 @@ func (a *App) changeParts(ctx context.Context, b *shoal.Broker, fresh *config.Lo
 	if err != nil {
 		return nil, nil, err
 	}
+	rules, err := fixedRules(fresh, bridges)
+	if err != nil {
+		return nil, nil, err
+	}
 	all, err := places(fresh, a.listeners.inherited)
 	if err != nil {
 		return nil, nil, err
@@ -123,6 +127,7 @@ func (a *App) changeParts(ctx context.Context, b *shoal.Broker, fresh *config.Lo
 	if !a.Program.Cluster {
 		a.bridges.awaitSessions(ctx)
 	}
+	applied = append(applied, a.changeRules(ctx, rules)...)
 	if a.auth.absent && !next.allowsAll() {
 		// A new listener would accept all clients, whatever it is meant to ask.
 		a.Log.Warn("the program has started without any source of users, and accepts all clients " +

@@ -168,6 +168,9 @@ func mayImportDriver(name, other string) bool {
 	if name == "admin" && (other == "auth/builtin" || other == "auth/acl") { // it manages the users
 		return true
 	}
+	if name == "admin" && other == "bridge/rules/spec" { // and the rules, without linking them
+		return true
+	}
 	return driverOf(name) == driverOf(other) || slices.Contains(parts,
 		other) && kindOf(name) == kindOf(other)
 }

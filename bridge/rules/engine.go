@@ -1,0 +1,203 @@
+package rules
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/rules/spec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+)
+
+// bridgeName is the name of the bridge that runs the rules, and of their table.
+const bridgeName = "shoal.rules"
+
+// sessionID is the ClientID of that bridge.
+const sessionID = "$shoal/bridge/" + bridgeName
+
+// Config is the configuration of an [Engine].
+type Config struct {
+	// Rules are the fixed rules, which must be the same on all nodes. One hides a rule in the table
+	// that has its name.
+	Rules []spec.Rule
+	// DeadLetterPrefix, followed by the name of a rule, is the topic for the messages that the rule
+	// cannot handle. Default "$dead-letter/rule/".
+	DeadLetterPrefix string
+	// QueuedBytes is the size up to which messages wait for the rules; see
+	// shoal.BridgeSubscription. Default 1 GiB.
+	QueuedBytes int
+	// Logger gets the problems of rules in the table. Default slog.Default().
+	Logger *slog.Logger
+}
+
+// Engine runs the rules of a broker. Each node of a cluster needs one. Create it with [New]. All
+// methods may be called concurrently.
+type Engine struct {
+	b     *shoal.Broker
+	cfg   Config
+	table *shoal.Table
+
+	wanted  atomic.Pointer[set]
+	running atomic.Pointer[set]    // whose filters the session has; nil unless it is on this node
+	node    atomic.Pointer[string] // the name of this node; nil until there has been a bridge
+
+	changing      *syncx.Mutex // for the following; it is held while the bridge is added or removed
+	fixed, stored map[string]*rule
+	hasBridge     bool
+	loaded        chan struct{} // closed when the table has been read
+}
+
+// New creates an [Engine] for a broker, which need not have been started. It does no I/O.
+func New(b *shoal.Broker, cfg Config) (*Engine, error) {
+	cfg.DeadLetterPrefix = cmp.Or(cfg.DeadLetterPrefix, deadletter.Prefix+"rule/")
+	cfg.QueuedBytes, cfg.Logger = cmp.Or(cfg.QueuedBytes, 1<<30), cmp.Or(cfg.Logger, slog.Default())
+	if err := deadletter.CheckTopic(cfg.DeadLetterPrefix + "name"); err != nil {
+		return nil, fmt.Errorf("rules: DeadLetterPrefix %q: %w", cfg.DeadLetterPrefix, err)
+	}
+	e := &Engine{
+		b: b, cfg: cfg, table: b.Table(bridgeName), changing: syncx.NewMutex(),
+		loaded: make(chan struct{}),
+	}
+	var err error
+	if e.fixed, err = e.compileFixed(cfg.Rules); err != nil {
+		return nil, err
+	}
+	e.wanted.Store(newSet(e.fixed, nil))
+	return e, nil
+}
+
+// compileFixed keeps the rules that have not changed, with their counters.
+func (e *Engine) compileFixed(all []spec.Rule) (map[string]*rule, error) {
+	if len(all) > maxRules {
+		return nil, fmt.Errorf("rules: there are %d rules; %d are possible", len(all), maxRules)
+	}
+	fixed := make(map[string]*rule)
+	for _, s := range all {
+		s.Version = 0
+		r, err := e.compile(s)
+		if err == nil && fixed[s.Name] != nil {
+			err = errors.New("two rules have this name")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("rules: %q: %w", s.Name, err)
+		}
+		r.fixed = true
+		if old := e.fixed[s.Name]; old != nil && reflect.DeepEqual(old.Rule, r.Rule) {
+			r = old
+		}
+		fixed[s.Name] = r
+	}
+	return fixed, nil
+}
+
+// Run follows the table and runs the rules, until ctx ends or the broker stops. Then it returns.
+// Messages for the rules wait in their session while no node runs them. Call it once.
+func (e *Engine) Run(ctx context.Context) {
+	_ = e.table.Watch(ctx, e.load) // it fails only for these two reasons
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	if e.hasBridge {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*finishTime)
+		defer cancel()
+		_ = e.b.RemoveBridge(ctx, bridgeName) // if the broker stops, it does that itself
+	}
+	e.hasBridge, e.stored = false, nil
+}
+
+// Ready waits until [Engine.Run] has read the table, and a node has subscribed for the rules. From
+// then on they miss no message.
+func (e *Engine) Ready(ctx context.Context) error {
+	select {
+	case <-e.loaded:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for len(e.wanted.Load().filters) > 0 {
+		if e.running.Load() == e.wanted.Load() {
+			return nil
+		}
+		if _, ok := e.ask(ctx, bridgeName, shortWait); ok && e.running.Load() == nil {
+			return nil
+		}
+		if !syncx.Sleep(ctx, pollInterval) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// SetRules replaces the fixed rules on this node. If one has a mistake, nothing changes.
+func (e *Engine) SetRules(ctx context.Context, all []spec.Rule) error {
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	fixed, err := e.compileFixed(all)
+	if err == nil {
+		e.fixed = fixed
+		e.install(ctx)
+	}
+	return err
+}
+
+// retryInterval is the pause after the broker was not ready for something.
+const retryInterval = 100 * time.Millisecond
+
+// install makes the present rules the wanted ones, and adds or removes the bridge. The caller holds
+// e.changing.
+func (e *Engine) install(ctx context.Context) {
+	s := newSet(e.fixed, e.stored)
+	close(e.wanted.Swap(s).replaced)
+	switch needed := len(s.filters) > 0; {
+	case e.stored == nil: // without the table, the bridge would unsubscribe from its filters
+	case needed && !e.hasBridge:
+		err := e.b.AddBridge(&runner{e: e})
+		for errors.Is(err, shoal.ErrNotStarted) && syncx.Sleep(ctx, retryInterval) {
+			err = e.b.AddBridge(&runner{e: e})
+		}
+		if e.hasBridge = err == nil; err != nil && !errors.Is(err, shoal.ErrClosed) {
+			e.cfg.Logger.Error("the rules do not run", "error", err)
+		}
+	case !needed && e.hasBridge:
+		// The bridge ends within finishTime, and must be gone before it can be added again.
+		_ = e.b.RemoveBridge(context.WithoutCancel(ctx), bridgeName) // fails if the broker stops
+		e.hasBridge = false
+		e.deleteSession(ctx)
+	}
+}
+
+// deleteSession ends the session, which would collect messages for rules that are gone. That fails
+// while another node has the bridge, and the last node to remove it succeeds.
+func (e *Engine) deleteSession(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, longWait)
+	defer cancel()
+	_ = e.b.DeleteSession(ctx, sessionID) // mostly there is none
+}
+
+// Matching returns the names of the rules whose filters match a topic.
+func (e *Engine) Matching(topic string) []string {
+	s, names := e.wanted.Load(), []string{}
+	for _, i := range s.matching(nil, topic) {
+		names = append(names, s.rules[i].Name)
+	}
+	return names
+}
+
+// Tester returns a function that says what a rule would do with a message. It publishes nothing,
+// and does not follow the results through other rules. The error is that of [Engine.Put].
+func (e *Engine) Tester(s spec.Rule) (func(*shoal.Message) spec.Trial, error) {
+	s.Name = cmp.Or(s.Name, "unnamed")
+	r, err := e.compile(s)
+	if err == nil {
+		err = e.checkBridges(r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r.try, nil
+}

@@ -1,0 +1,175 @@
+package rules
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/rules/spec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+)
+
+// A record of the table has the name of a rule as its key, and the rule's JSON as its value.
+
+func encode(s spec.Rule) []byte {
+	s.Version = 0
+	value, _ := json.Marshal(s) // all fields can be encoded
+	return value
+}
+
+// decode returns the rule in a record. One that this version cannot run has a problem.
+func (e *Engine) decode(record shoal.Record) *rule {
+	var s spec.Rule
+	d := json.NewDecoder(bytes.NewReader(record.Value))
+	d.DisallowUnknownFields() // to ignore a field of a later version would change what a rule does
+	err := d.Decode(&s)
+	s.Name, s.Version = record.Key, record.Version
+	var r *rule
+	if err == nil {
+		r, err = e.compile(s)
+	}
+	if err != nil {
+		e.cfg.Logger.Error("a stored rule does not run", "rule", s.Name, "error", err)
+		return &rule{Rule: clone(s), problem: err.Error()}
+	}
+	return r
+}
+
+// compile also checks the filters against the limits of the broker. The rules share one SUBSCRIBE,
+// so a filter that is refused would stop all of them.
+func (e *Engine) compile(s spec.Rule) (*rule, error) {
+	l := e.b.Limits()
+	for _, f := range s.Filters {
+		if l.TopicLength > 0 && len(f) > l.TopicLength ||
+			l.TopicLevels > 0 && strings.Count(f, "/") >= l.TopicLevels {
+			return nil, invalid{fmt.Errorf("filters: %.100q has more levels or bytes than the broker allows", f)}
+		}
+	}
+	return compile(s)
+}
+
+// load reads the table after a change.
+func (e *Engine) load(ctx context.Context, _ []string) {
+	o := shoal.TableListOptions{Limit: 2 * maxRules}
+	records, err := e.table.List(ctx, o)
+	for ; err != nil; records, err = e.table.List(ctx, o) {
+		if errors.Is(err, shoal.ErrClosed) || !syncx.Sleep(ctx, retryInterval) {
+			return
+		}
+	}
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	before := e.stored
+	e.stored = make(map[string]*rule, len(records))
+	for _, record := range records {
+		r := before[record.Key]
+		if r == nil || r.Version != record.Version {
+			r = e.decode(record)
+		}
+		if e.stored[r.Name] = r; e.fixed[r.Name] != nil && before[r.Name] == nil {
+			e.cfg.Logger.Warn("a rule in the configuration hides a stored one with its name",
+				"rule", r.Name)
+		}
+	}
+	if e.install(ctx); before == nil {
+		if !e.hasBridge {
+			e.deleteSession(ctx) // of fixed rules that were removed before this start
+		}
+		close(e.loaded)
+	}
+}
+
+// bridges returns the names that an action may use.
+func (e *Engine) bridges() []string {
+	names := []string{}
+	for _, br := range e.b.Bridges() {
+		if br.Name != bridgeName {
+			names = append(names, br.Name)
+		}
+	}
+	return names
+}
+
+func (e *Engine) checkBridges(r *rule) error {
+	names := e.bridges()
+	for i, a := range r.Actions {
+		if a.Bridge != "" && !slices.Contains(names, a.Bridge) {
+			return invalid{fmt.Errorf("actions[%d]: there is no bridge %.100q; the server's file has %s",
+				i, a.Bridge, cmp.Or(strings.Join(names, ", "), "none"))}
+		}
+	}
+	return nil
+}
+
+// refusal is an error that matches one of package fs, without its text.
+type refusal struct {
+	kind error
+	text string
+}
+
+func (r refusal) Error() string { return r.text }
+
+func (r refusal) Unwrap() error { return r.kind }
+
+func errFixed(name string) error {
+	return refusal{fs.ErrExist, fmt.Sprintf("the rule %q is in the server's file; change it there", name)}
+}
+
+// Put stores a rule in the table, in place of one with its name, and returns it with its Version.
+// When it returns, the rule gets all messages that are published on any node.
+//
+// The error matches [shoal.ErrInvalidArgument] for a mistake in the rule, and [fs.ErrExist] if a
+// fixed rule has the name, or the stored one does not have the Version.
+func (e *Engine) Put(ctx context.Context, s spec.Rule) (spec.Rule, error) {
+	r, err := e.compile(s)
+	if err == nil && !s.Disabled { // a rule whose bridge is gone can still be switched off
+		err = e.checkBridges(r)
+	}
+	if err != nil {
+		return s, err
+	}
+	present := e.wanted.Load()
+	switch old := present.named(s.Name); {
+	case old != nil && old.fixed:
+		return s, errFixed(s.Name)
+	case old == nil && len(present.rules) >= maxRules:
+		return s, invalid{fmt.Errorf("there are %d rules already; delete one first", maxRules)}
+	}
+	version, err := e.table.Put(ctx, shoal.Record{
+		Key: s.Name, Value: encode(s), Version: cmp.Or(s.Version, shoal.AnyVersion),
+	})
+	if errors.Is(err, shoal.ErrConflict) {
+		return s, refusal{fs.ErrExist, fmt.Sprintf("the rule %q has been changed or deleted since the version %d; load it again, or leave out the version", s.Name, s.Version)}
+	}
+	if err != nil {
+		return s, err
+	}
+	s.Version = version
+	return s, e.awaitRule(ctx, s.Name, version)
+}
+
+// Delete deletes a rule in the table. The error matches [fs.ErrNotExist] if there is none, and
+// [fs.ErrExist] for a fixed rule.
+func (e *Engine) Delete(ctx context.Context, name string) error {
+	var record shoal.Record
+	var err error
+	if validName.MatchString(name) {
+		record, err = e.table.Get(ctx, name)
+	}
+	switch {
+	case err != nil:
+		return err
+	case record.Version != 0:
+		return e.table.Delete(ctx, name, shoal.AnyVersion)
+	case e.wanted.Load().named(name) != nil:
+		return errFixed(name)
+	}
+	return refusal{fs.ErrNotExist, fmt.Sprintf("there is no rule %.100q", name)}
+}
