@@ -1,6 +1,6 @@
 // Import and export of the built-in users.
 import { download, needs, operate, upload } from "./api.js";
-import { button, checkbox, form, h, input, save, select, submit, update } from "./dom.js";
+import { button, checkbox, form, h, input, save, select, submit, toast, update } from "./dom.js";
 import { capital, count } from "./format.js";
 
 /** @type {[string, string][]} */
@@ -20,7 +20,10 @@ export function exportUsers(signal) {
 }
 
 /** @param {string} tone @param {string} text */
-const notices = (tone, text) => text.split("\n").map((line) => h("p", "notice " + tone, line));
+function notices(tone, text) {
+  const [first, ...rest] = text.split("\n"), notice = h("p", "notice " + tone, first);
+  return rest.length ? [notice, h("pre", { class: "text", tabindex: 0 }, rest.map((line) => h("div", {}, line)))] : [notice];
+}
 
 /** Opens a dialog that stays open with the result, because that may have passwords and many mistakes. */
 export function importUsers() {
@@ -55,9 +58,11 @@ export function importUsers() {
     if (passwords.length) savePasswords(); // also after an error, since some of the users may exist
     update(outcome, result, passwords.length > 0 && h("p", "notice warn",
       "The generated passwords are in the download passwords.csv, and nowhere else. ", button("Save it again", savePasswords)));
+    if (!dialog.open) toast(result[0]?.textContent ?? ""); // closing it does not stop an import
     outcome.scrollIntoView({ block: "nearest" });
     dispatchEvent(new Event("changed"));
   }
+  /** @type {HTMLDialogElement} */
   const dialog = h("dialog", { "aria-labelledby": "import-title", onclose: () => dialog.remove() },
     h("h2", { id: "import-title" }, "Import users"),
     h("p", {}, "From CSV with headings such as name, password and groups, from YAML, or from the password file and then " +

@@ -125,10 +125,15 @@ func (p *plan) add(key string, line int, edit func(*record)) *write {
 
 // compare makes the record of each write, checks it, and drops the writes that change nothing.
 func (p *plan) compare(ctx context.Context, read reader) error {
+	named := make(map[string]bool) // a missing group is reported once, not for each member
 	planned := func(ctx context.Context, key string) (*record, error) {
 		if w := p.byKey[key]; w != nil && w.record != nil {
 			return w.record, nil
 		}
+		if named[key] {
+			return &record{key: key, exists: true}, nil
+		}
+		named[key] = true
 		return read(ctx, key)
 	}
 	isUser := func(w *write) bool { return strings.HasPrefix(w.key, userPrefix) }

@@ -140,7 +140,7 @@ func TestUsersWithShoalctl(t *testing.T) {
 
 	passwords := filepath.Join(t.TempDir(), "passwords.csv")
 	importAll := []string{"users", "import", spreadsheet(t, 10_000), "--generate-passwords", passwords}
-	require.Contains(t, nodes[0].ctl(1, importAll...), "\ndevices.csv:3: the user \"device-00001\"")
+	require.Contains(t, nodes[0].ctl(1, importAll...), "\ndevices.csv:2: the user \"device-00000\"")
 	nodes[1].ctl(0, "users", "groups", "set", "fleet", "--rule", "allow publish %{site}/%u")
 	require.Contains(t, nodes[0].ctl(0, importAll...), "Created 10000,")
 	requirePrivate(t, passwords)
@@ -271,7 +271,7 @@ func importInThePage(b *browser, other *server) {
 		b.click("dialog button[type=submit]", "Import")
 	}
 	upload()
-	b.see("dialog .notice.bad", `devices.csv:2: the user "device-00000": the group "fleet"`)
+	b.see("dialog pre", `devices.csv:2: the user "device-00000": the group "fleet"`)
 	b.shoot("users-import-mistakes")
 	b.click("dialog button", "Close")
 	b.open("Groups and policy")
