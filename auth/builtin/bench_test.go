@@ -8,8 +8,10 @@ import (
 	"math/rand/v2"
 	"net"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
@@ -65,26 +67,34 @@ func TestUserIsSmall(t *testing.T) {
 
 func BenchmarkMemory(b *testing.B) { b.ReportMetric(bytesPerUser(b, 1_000_000), "B/user") }
 
-// BenchmarkLogin authenticates random users.
-func BenchmarkLogin(b *testing.B) {
-	for _, n := range []int{1000, 1_000_000} {
-		b.Run(fmt.Sprint(n, " users"), func(b *testing.B) {
-			r := start(b, builtin.Config{})
-			var passwords [][]string
-			r.fleet(n, &passwords)
-			logins := make([]shoal.Credentials, 100_000)
-			for i := range logins {
-				row := passwords[rand.IntN(n)]
-				logins[i] = shoal.Credentials{UserName: strings.Clone(row[0]), Password: []byte(row[1])}
-			}
-			passwords = nil
-			runtime.GC()
-			for i := 0; b.Loop(); i++ {
-				if _, err := r.Authenticate(b.Context(), &logins[i%len(logins)]); err != nil {
-					b.Fatal(err)
-				}
-			}
-		})
+// BenchmarkFleetSize authenticates random users of a small and of a large fleet by turns. It
+// reports medians, which other work on the machine disturbs least.
+func BenchmarkFleetSize(b *testing.B) {
+	type fleet struct {
+		*rig
+		passwords [][]string
+		took      []time.Duration
+	}
+	var fleets [2]fleet
+	for i, n := range []int{1000, 1_000_000} {
+		fleets[i].rig = start(b, builtin.Config{})
+		fleets[i].fleet(n, &fleets[i].passwords)
+	}
+	runtime.GC()
+	for i := 0; b.Loop(); i++ {
+		f := &fleets[i/100%2]
+		row := f.passwords[rand.IntN(len(f.passwords))]
+		c := &shoal.Credentials{UserName: strings.Clone(row[0]), Password: []byte(row[1])}
+		began := time.Now()
+		_, err := f.Authenticate(b.Context(), c)
+		if f.took = append(f.took, time.Since(began)); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for _, f := range fleets {
+		if slices.Sort(f.took); len(f.took) > 0 {
+			b.ReportMetric(float64(f.took[len(f.took)/2]), fmt.Sprint("ns/login-of-", len(f.passwords)))
+		}
 	}
 }
 

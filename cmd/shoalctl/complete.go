@@ -39,6 +39,13 @@ func (c *ctl) complete(kind string) cobra.CompletionFunc {
 			for _, client := range page.Items {
 				add(client.ClientID)
 			}
+		case "USER":
+			page, _ := get[api.Page[api.User]](ctx, c, "/users", api.UserQuery{Prefix: prefix})
+			for _, user := range page.Items {
+				add(user.Name)
+			}
+		case "ACTION":
+			names = []string{"publish", "subscribe"}
 		case "NODE":
 			status, _ := get[api.Status](ctx, c, "/status", nil)
 			for _, node := range status.Nodes {
