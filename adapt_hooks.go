@@ -10,7 +10,9 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // hooks has the registered hooks, by event.
@@ -280,6 +282,13 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 	}
 	if e.Will != nil {
 		terms.Will = new(e.Will.toEngine())
+	}
+	if len(e.Rewrites)+len(e.Subscriptions) > 0 {
+		rewrites := slices.DeleteFunc(slices.Clone(e.Rewrites),
+			func(r *topics.Rewrite) bool { return r == nil })
+		terms.Topics = &session.Topics{
+			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions),
+		}
 	}
 	return terms, nil
 }

@@ -304,7 +304,8 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 	return list
 }
 
-// describeLimits returns the settings of an embedded broker. The server replaces them with its keys.
+// describeLimits returns the settings of an embedded broker. The server replaces them with its
+// keys.
 func (b *Broker) describeLimits() (list []inventory.Setting) {
 	for field, value := range reflect.ValueOf(b.Limits()).Fields() {
 		list = append(list, inventory.Setting{Key: "Limits." + field.Name, Value: fmt.Sprint(value)})

@@ -68,6 +68,8 @@ type Principal struct {
 	Limits *ClientLimits
 	// Attributes is further information about the client, for hooks.
 	Attributes map[string]string
+	// Groups are the groups of the user, for hooks. The broker does not use them.
+	Groups []string
 	// Realm says from which of several independent sets of users the principal is. It may be nil.
 	Realm *Realm
 }

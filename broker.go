@@ -36,11 +36,13 @@ func New(opts ...Option) (*Broker, error) {
 		o(&b.cfg)
 	}
 	endpoints, err := b.cfg.validate()
-	if err := errors.Join(err, b.addHooks(), b.addBridges()); err != nil {
+	handlers, wrong := engineHandlers(b.cfg.handlers)
+	if err := errors.Join(err, wrong, b.addHooks(), b.addBridges()); err != nil {
 		return nil, err
 	}
 	cfg := b.cfg.toEngine()
 	cfg.Endpoints, cfg.Hooks, cfg.Bridges = endpoints, b.hooks.toEngine(), &b.bridges
+	cfg.Hooks.Handlers = handlers
 	if cfg.Access, err = accessOf(b.cfg.auth[0]); err != nil {
 		return nil, err
 	}

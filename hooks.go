@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // ConnectInterceptor is called for each CONNECT, after the client was authenticated and before
@@ -15,7 +16,8 @@ type ConnectInterceptor interface {
 }
 
 // ConnectEvent describes a CONNECT for a [ConnectInterceptor], which may change
-// SessionExpiryInterval, KeepAlive, Will and ResponseInformation. Other changes have no effect.
+// SessionExpiryInterval, KeepAlive, Will, ResponseInformation, Rewrites and Subscriptions. Other
+// changes have no effect.
 type ConnectEvent struct {
 	Client                ClientInfo
 	CleanStart            bool
@@ -26,6 +28,14 @@ type ConnectEvent struct {
 	// ResponseInformation is the Response Information that the client requested, and gets in
 	// its CONNACK; see WithResponseInformation.
 	ResponseInformation string
+	// Rewrites translate the topics of this connection, before it gets its mount point and before
+	// its rights are checked. The first that matches applies. Messages for a subscription that was
+	// rewritten are translated back, also on later connections that have the same Rewrite. In a
+	// cluster, such a subscription needs format level 4.
+	Rewrites []*topics.Rewrite
+	// Subscriptions are made as if the client had sent them, but without a SUBACK. In a new session
+	// they are active on all nodes before the CONNACK. Those that are not allowed are left out.
+	Subscriptions []packets.Subscription
 }
 
 // ClientInfo describes one connection.

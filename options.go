@@ -51,6 +51,7 @@ type config struct {
 	backlogLimit        int64
 	backlogWindow       int
 	tableLimit          int64
+	handlers            []handler
 	compat              engine.Compatibility
 	origins             []string
 	proxies             []string

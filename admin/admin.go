@@ -21,6 +21,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/hook/delayed"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -71,6 +72,8 @@ type Config struct {
 	BuiltinUsers func() *builtin.Users
 	// Rules is the Engine of package bridge/rules. Default: the paths for rules answer 501.
 	Rules RuleEngine
+	// Delayed has the delayed messages. Default: their paths answer 501.
+	Delayed *delayed.Publisher
 	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
 	NodeSettings map[string]any
 	// Leave is called for DELETE /api/v1/node/{name}. It must begin to shut the broker down, so
@@ -166,6 +169,7 @@ func New(cfg Config) (*Handler, error) {
 	h.clientRoutes()
 	h.messageRoutes()
 	h.ruleRoutes()
+	h.delayedRoutes()
 	h.auditRoutes()
 	h.comqttRoutes()
 	h.comqttClusterRoutes()

@@ -42,8 +42,8 @@ func TestEveryRoute(t *testing.T) {
 		"rules":   tryRules,
 		"clients": tryClients, "messages": tryMessages, "streams": tryStreams, "nodes": tryNodes,
 		"inventory": tryInventory, "history": tryHistory, "rebalance": tryRebalance,
-		"topic metrics": tryTopicMetrics,
-		"backup":        tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
+		"topic metrics": tryTopicMetrics, "delayed": tryDelayed,
+		"backup": tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
 		"built-in users": tryBuiltinUsers,
 	}
 	ran := 0

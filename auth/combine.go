@@ -83,6 +83,7 @@ func (m *members) principal(name string, found []*shoal.Principal) *shoal.Princi
 				p.Attributes[name] = value
 			}
 		}
+		p.Groups = append(p.Groups, f.Groups...)
 		if p.ClientID == "" {
 			p.ClientID = f.ClientID
 		}

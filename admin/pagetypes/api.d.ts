@@ -46,6 +46,8 @@ declare namespace Api {
     "POST /rules/try": { in: RuleTry; out: RuleTrial };
     "GET /rules/watch": { in: RuleWatchRequest; out: TrialLine };
     "GET /rules/explain": { in: TopicRef; out: Takers };
+    "GET /delayed": { in: DelayedQuery; out: DelayedMessagePage };
+    "DELETE /delayed": { in: DelayedRef; out: Record<string, never> };
     "GET /actions": { in: Record<string, never>; out: Actions };
     "GET /users": { in: UserQuery; out: UserPage };
     "POST /users": { in: CreateUserRequest; out: UserWithPassword };
@@ -293,6 +295,31 @@ declare namespace Api {
     password?: string;
     rules?: string[];
     superuser?: boolean;
+  }
+  interface DelayedMessage {
+    due: string;
+    id: string;
+    key?: string;
+    payload?: string;
+    payload_base64?: string;
+    publisher: string;
+    qos: number;
+    retain: boolean;
+    size: number;
+    topic: string;
+  }
+  interface DelayedMessagePage {
+    items: DelayedMessage[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface DelayedQuery {
+    cursor?: string;
+    limit?: number;
+    payloads?: boolean;
+  }
+  interface DelayedRef {
+    id: string;
   }
   interface DisconnectRequest {
     client_id: string;

@@ -238,7 +238,7 @@ func wrap(p *shoal.Principal, c *shoal.Credentials) *shoal.Principal {
 	return &shoal.Principal{
 		Name: p.Name, Data: e, Expires: p.Expires,
 		ClientID:   p.ClientID,
-		MountPoint: p.MountPoint, Limits: p.Limits, Attributes: p.Attributes,
+		MountPoint: p.MountPoint, Limits: p.Limits, Attributes: p.Attributes, Groups: p.Groups,
 	}
 }
 

@@ -85,7 +85,7 @@ func usersByName(all []*userfile.User) map[string]*user {
 	for _, u := range all {
 		users[u.Name] = &user{user: source.User{
 			Hash: u.Hash, Disabled: u.Disabled, Superuser: u.Superuser, Attributes: u.Attributes,
-			MountPoint: u.MountPoint,
+			MountPoint: u.MountPoint, Groups: u.Groups,
 		}}
 	}
 	return users

@@ -108,7 +108,7 @@ func (a *Authenticator) principal(name string, l *login, u *User,
 	l.known.Store(&known{u, epoch, a})
 	return &shoal.Principal{
 		Name: name, Data: l, Expires: u.Expires, ClientID: u.ClientID,
-		MountPoint: mount, Limits: u.Limits, Attributes: u.Attributes,
+		MountPoint: mount, Limits: u.Limits, Attributes: u.Attributes, Groups: u.Groups,
 	}, nil
 }
 

@@ -94,6 +94,8 @@ type User struct {
 	// Attributes is information about the user for rules with %{name}, and for hooks (see
 	// UserOf).
 	Attributes map[string]string
+	// Groups become those of the Principal.
+	Groups []string
 	// Rules has the rules of the client if HasRules is set. They apply until the client
 	// connects again, and Source.Rules is not called.
 	Rules    *acl.List

@@ -253,8 +253,8 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 		n.spool.BeforeRestore(in)
 	}
 	restored := new(table.State) // apart, so that no reader sees half of a table
-	err := n.State().Restore(in, func(r *codec.Reader) error { return n.restoreRecord(r, restored) })
-	if err != nil {
+	each := func(r *codec.Reader) error { return n.restoreRecord(r, restored) }
+	if err := n.State().Restore(in, each); err != nil {
 		return err
 	}
 	n.b.Tables().Replace(restored)

@@ -62,34 +62,23 @@ func (c *Conn) applyPrincipal(p *packets.Connect) error {
 // mountTopic adds the mount point to a TopicName of the client. Names that begin with "$" stay
 // unchanged, and are refused later. Below the mount point, they would match the client's
 // wildcards, which "$" topics must not do [MQTT-4.7.2-1].
-func (c *Conn) mountTopic(name string) string {
-	if c.mount == "" || strings.HasPrefix(name, "$") {
+func (c *Conn) mountTopic(name string) string { return mounted(c.mount, name) }
+
+func mounted(mount, name string) string {
+	if mount == "" || strings.HasPrefix(name, "$") {
 		return name
 	}
-	return c.mount + name
-}
-
-// mountFilter adds the mount point to a TopicFilter. Invalid filters stay unchanged, and are
-// refused later.
-func (c *Conn) mountFilter(filter string) string {
-	if c.mount == "" || topics.ValidateFilter(filter) != nil {
-		return filter
-	}
-	share, ok, _ := topics.ParseShare(filter)
-	if !ok {
-		return c.mountTopic(filter)
-	}
-	return strings.TrimSuffix(filter, share.Filter) + c.mountTopic(share.Filter)
+	return mount + name
 }
 
 func (c *Conn) mountPublish(p *packets.Publish) {
-	p.TopicName = c.mountTopic(p.TopicName)
+	p.TopicName = c.brokerTopic(p.TopicName)
 	c.mountResponse(&p.Properties)
 }
 
 func (c *Conn) mountResponse(p *packets.Properties) {
 	if topic, ok := p.ResponseTopic.Get(); ok {
-		p.ResponseTopic = packets.Some(c.mountTopic(topic))
+		p.ResponseTopic = packets.Some(c.brokerTopic(topic))
 	}
 }
 

@@ -109,6 +109,7 @@ type Conn struct {
 
 // rareFields are the fields of a connection's reader that most connections never set.
 type rareFields struct {
+	topics       *core.Topics      // see Terms
 	tenant       string            // see creator
 	aliases      map[uint16]string // Topic Aliases that the client has set
 	authCache    authCache

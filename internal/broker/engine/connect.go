@@ -190,6 +190,9 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		if terms, err = intercept(ctx, c.info(), p, terms); err != nil {
 			return errs.WithCode(err, packets.NotAuthorized)
 		}
+		if err := c.applyTopics(&terms); err != nil {
+			return err
+		}
 	}
 	if !asked {
 		terms.ResponseInformation = "" // [MQTT-3.1.2-28]
@@ -211,6 +214,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.attachInTurn(ctx, p, &terms, assigned); err != nil {
 		return err
 	}
+	c.finishGivenSubscriptions()
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if !c.isAuthorized(c.b.Nano()) { // permissions may have changed since the authentication

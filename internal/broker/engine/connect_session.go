@@ -145,6 +145,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		ReceiveMaximum:    min(int(p.Properties.ReceiveMaximum.Or(65535)), int(c.limits.InFlight)),
 		MinimumWindow:     c.minimumWindow(p),
 		Mount:             c.mount,
+		Topics:            terms.Topics,
 		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
 	})
@@ -155,6 +156,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 
 	c.established = true
 	c.resendPubRels(released, durable)
+	c.beginGivenSubscriptions() // so that a message that is published after the CONNACK arrives
 	c.Flush()
 	c.logConnected(p, present)
 	c.observeConnected(present, p.CleanStart)

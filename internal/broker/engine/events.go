@@ -167,7 +167,8 @@ func (c *Conn) observeAcknowledged(batch *Batch) {
 	c.rare.acknowledged = nil
 	c.mayBlock()
 	m := MessageOf(e.Msg, batch.nano)
-	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
+	m.QoS, m.Retain = e.QoS, e.Retain
+	m.Properties.SubscriptionIdentifiers = core.Identifiers(e.SubIDs)
 	for _, observe := range c.b.hooks.Acknowledged {
 		observe(c.info(), m, e.PacketID, e.Share)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -21,6 +22,9 @@ type Hooks struct {
 		error)
 	InterceptDeliver func(_ context.Context, clientID string, _ Message) error
 	InterceptWill    func(context.Context, ClientInfo, Message) (Message, error)
+
+	// Handlers take messages in place of their subscribers, by the first level of the topic.
+	Handlers map[string]Handler
 
 	// These observers run on the goroutine of a connection, which ends if one of them panics.
 	Connected    func(_ ClientInfo, sessionPresent, cleanStart bool)
@@ -55,6 +59,7 @@ type Terms struct {
 	KeepAlive             uint16 // seconds
 	Will                  *Message
 	ResponseInformation   string
+	Topics                *core.Topics // nil without rewrites and subscriptions
 }
 
 // Guard calls a hook that does not run on the goroutine of a connection, or runs after the

@@ -343,8 +343,8 @@ func (sub *Subscription) describe() view.ClientSubscription {
 		TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
 		RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
 	}
-	if len(sub.ids()) > 0 {
-		d.Identifier = sub.ids()[0]
+	if ids := core.Identifiers(sub.ids()); len(ids) > 0 {
+		d.Identifier = ids[0]
 	}
 	return d
 }

@@ -26,11 +26,14 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *
 	if err := c.checkPublish(p); err != nil {
 		return c.protocolEnd(err)
 	}
-	if c.mount != "" {
+	if c.b.hooks.Handlers != nil {
+		batch.call, p.TopicName = c.b.findHandler(p.TopicName)
+	}
+	if c.mount != "" || c.readRare().topics != nil {
 		c.mountPublish(p)
 	}
 	if p.QoS == 0 {
-		code := c.permit(batch, p)
+		code := c.accept(batch, p)
 		if code.IsError() {
 			return c.refusedPublish(batch, p, code)
 		}
@@ -269,7 +272,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 			return x.end
 		}
 	}
-	if code := c.permit(batch, p); code.IsError() {
+	if code := c.accept(batch, p); code.IsError() {
 		return c.refusedPublish(batch, p, code)
 	}
 	batch.routed.begin(p, c.clientID, s, batch)
@@ -318,7 +321,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 	if batch.routed.leaseInDoubt || batch.leaseInDoubt {
 		return c.closeWithoutAck(batch, slot)
 	}
-	if !matched && c.version >= packets.V5 {
+	if !matched && c.version >= packets.V5 && p.TopicName != handledTopic {
 		slot.code = packets.NoMatchingSubscribers
 	}
 	batch.throttleFor, batch.overfull = batch.routed.delay, batch.routed.overfull
@@ -365,7 +368,7 @@ func (c *Conn) endWithoutAck() *connEnd {
 }
 
 func (c *Conn) published(p *packets.Publish) {
-	if len(c.b.hooks.Published) == 0 {
+	if len(c.b.hooks.Published) == 0 || p.TopicName == handledTopic {
 		return
 	}
 	c.mayBlock()

@@ -16,6 +16,9 @@ import (
 // Publish publishes a message of the program, and waits as long as a client would for its
 // acknowledgement.
 func (b *Broker) Publish(ctx context.Context, m Message) error {
+	if handled, err := b.handleLocal(ctx, m); handled {
+		return err
+	}
 	wait, err := b.publishAs(ctx, "", &m)
 	if err != nil {
 		return err

@@ -19,7 +19,8 @@ type Batch struct {
 	// served: this node could accept messages at now; see serving.
 	served bool
 
-	pub packets.Publish // the decoded PUBLISH
+	pub  packets.Publish // the decoded PUBLISH
+	call handlerCall     // for pub
 
 	reason string // Reason String, if pub is refused
 	size   int    // size of the packet in bytes
@@ -116,7 +117,7 @@ func (batch *Batch) match() {
 func (batch *Batch) Release() {
 	batch.Flush()
 	batch.conn, batch.reason, batch.throttleFor, batch.needsRoom = nil, "", 0, false
-	batch.leaseInDoubt = false
+	batch.leaseInDoubt, batch.call = false, handlerCall{}
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.recent.Forget()

@@ -48,8 +48,7 @@ func (c *Conn) handleSubscribe(p *packets.Subscribe) *connEnd {
 		made: make([]*Subscription, n), isNew: make([]bool, n),
 	}
 	for i := range p.Subscriptions {
-		p.Subscriptions[i].TopicFilter = c.mountFilter(p.Subscriptions[i].TopicFilter)
-		ps.made[i], ps.isNew[i], err = c.subscribe(ctx, &p.Subscriptions[i], ids,
+		ps.made[i], ps.isNew[i], err = c.subscribeAsAsked(ctx, &p.Subscriptions[i], ids,
 			p.Properties.UserProperties)
 		if err == nil {
 			ps.ack.ReasonCodes[i] = packets.ReasonCode(ps.made[i].qos)
@@ -99,7 +98,11 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	c.subscribing = nil
 	for i := range pending {
 		ps := &pending[i]
-		c.s.sendRetained(batch, ps.made, ps.isNew, lastNumber, func() { c.appendPacket(ps.ack) })
+		c.s.sendRetained(batch, ps.made, ps.isNew, lastNumber, func() {
+			if ps.p.PacketID != 0 { // see beginGivenSubscriptions
+				c.appendPacket(ps.ack)
+			}
+		})
 		batch.markDirty(c)
 		c.observeSubscribed(ps)
 	}
@@ -305,7 +308,8 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd 
 	}
 	var gone []*Subscription
 	for i, filter := range p.TopicFilters {
-		switch sub := c.s.unsubscribe(c.mountFilter(filter)); {
+		own, _ := c.brokerFilter(filter)
+		switch sub := c.s.unsubscribe(own); {
 		case topics.ValidateFilter(filter) != nil:
 			ack.ReasonCodes[i] = packets.TopicFilterInvalid
 		case sub == nil:

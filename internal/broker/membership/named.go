@@ -6,8 +6,12 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Level returns the format level of the cluster, which never decreases. It is 1 before this node
@@ -28,6 +32,23 @@ func (m *Member) HasLevel(level int) bool {
 	now := m.Level()
 	m.named.level.Store(int32(now))
 	return now >= level
+}
+
+// levelTimeout is how long AwaitLevel waits. A new cluster reaches its level just after its start.
+const levelTimeout = 5 * time.Second
+
+// AwaitLevel returns when HasLevel is true. Otherwise its error says that things need the level.
+func (m *Member) AwaitLevel(ctx context.Context, level int, things string) error {
+	for began := time.Now(); !m.HasLevel(level); {
+		if time.Since(began) > levelTimeout || !syncx.Sleep(ctx, 20*time.Millisecond) {
+			return &errs.Error{
+				ReasonCode: packets.ServerUnavailable, Err: ctx.Err(),
+				Reason: fmt.Sprintf("%s need format level %d, and the cluster has level %d: upgrade all "+
+					"nodes", things, level, m.Level()),
+			}
+		}
+	}
+	return nil
 }
 
 // A named request lets a package above the node call its counterpart on another node, without a

@@ -23,7 +23,8 @@ const requestName = "table-watchers"
 type inWatcher struct{}
 
 // Watch calls fn for the changes of a table, until ctx ends or the broker stops.
-func (s *Service) Watch(ctx context.Context, name string, fn func(context.Context, []string)) error {
+func (s *Service) Watch(ctx context.Context, name string, fn func(context.Context, []string),
+) error {
 	if err := table.CheckName(name); err != nil {
 		return err
 	}

@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/setting"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -22,24 +20,13 @@ import (
 const (
 	// level is the format level that has introduced tables.
 	level = 4
-	// levelTimeout is how long a write waits for it. A new cluster reaches it just after its start.
-	levelTimeout = 5 * time.Second
 	// writeTimeout is how long a write waits for the other nodes and for the store.
 	writeTimeout = 30 * time.Second
 )
 
 // AwaitLevel returns when all nodes understand tables, or an error if they do not soon.
 func AwaitLevel(ctx context.Context, m *membership.Member) error {
-	for began := time.Now(); !m.HasLevel(level); {
-		if time.Since(began) > levelTimeout {
-			return unavailable(fmt.Sprintf("tables need format level %d, and the cluster has level "+
-				"%d: upgrade all nodes", level, m.Level()), nil)
-		}
-		if !syncx.Sleep(ctx, 20*time.Millisecond) {
-			return ctx.Err()
-		}
-	}
-	return nil
+	return m.AwaitLevel(ctx, level, "tables")
 }
 
 func unavailable(reason string, cause error) error {

@@ -227,7 +227,8 @@ func checkMessage(m *core.Message) error {
 	return topics.ValidateName(m.TopicName)
 }
 
-// areIdentifiers reports whether all of ids are valid Subscription Identifiers.
+// areIdentifiers reports whether all of ids are valid Subscription Identifiers, or marks.
 func areIdentifiers(ids []uint32) bool {
-	return !slices.ContainsFunc(ids, func(id uint32) bool { return id == 0 || id >= 1<<28 })
+	invalid := func(id uint32) bool { return id == 0 || id >= 1<<28 }
+	return !slices.ContainsFunc(core.Identifiers(ids), invalid)
 }

@@ -157,7 +157,9 @@ func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Fin
 	ctx, cancel := context.WithTimeout(ctx, authorizerTimeout)
 	defer cancel()
 	a := s.MayPublish(ctx, r.Topic, r.QoS.Value, r.Retain)
-	return publishFinding(ctx, &r, a, "not all of its user is known"), nil
+	f := publishFinding(ctx, &r, a, "not all of its user is known")
+	f.Text += rewrittenText(s, r.Publisher, r.Topic)
+	return f, nil
 }
 
 // publishFinding words the rights of the publisher. unknown says why they could not be checked.
@@ -273,7 +275,7 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 			text += " " + refusalText(&r)
 		}
 	}
-	x.add(notDelivered, causeNoMatchingFilter, "%s", text)
+	x.add(notDelivered, causeNoMatchingFilter, "%s%s", text, rewrittenText(x.s, id, topic))
 }
 
 func refusalText(r *view.RefusedSubscription) string {
@@ -286,7 +288,8 @@ func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.Clien
 	var obstacles, chances []Finding
 	var shared []view.ClientSubscription
 	for _, sub := range x.Matching {
-		switch f := x.checkSubscription(ctx, &sub); f.Verdict {
+		f := x.checkSubscription(ctx, &sub)
+		switch f.Text += x.topicsText(sub.TopicFilter); f.Verdict {
 		case notDelivered:
 			obstacles = append(obstacles, f)
 		case maybe:

@@ -40,6 +40,9 @@ type Config struct {
 	Bridges        []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
 	Rules          []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
 	RuleEngine     RuleEngine     `key:"rule-engine"`
+	Delayed        Delayed        `key:"delayed"`
+	Rewrites       []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
+	Subscriptions  []AtConnect    `key:"subscriptions" doc:"subscriptions that the broker makes for clients when they connect"`
 	OpenTelemetry  OpenTelemetry  `key:"opentelemetry"`
 	Limits         Limits         `key:"limits"`
 	Customs        Customs        `key:"customs"`

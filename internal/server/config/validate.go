@@ -51,6 +51,7 @@ func (l *Loaded) validate() error {
 	v.within("opentelemetry", &l.OpenTelemetry)
 	v.listeners()
 	v.handshakes()
+	v.deviceTopics()
 	if l.Program.Cluster && l.IsNode() {
 		v.cluster()
 	}

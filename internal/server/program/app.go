@@ -50,6 +50,7 @@ type App struct {
 	tokenFile string // of the token that the program has created, if it has
 	listeners *listeners
 	node      *cluster.Cluster // nil for a single broker
+	topics    topicHooks
 	bridges   bridgeSet
 	rules     ruleSet
 	traces    *oteltrace.Hook // nil if there is no collector
@@ -163,6 +164,9 @@ func (a *App) prepare() (err error) {
 	}
 	if err == nil {
 		a.listeners, err = newListeners(a.Loaded, len(a.inherited) > 0, a.auth.opened)
+	}
+	if err == nil {
+		err = a.prepareTopics()
 	}
 	if err != nil {
 		return errors.Join(err, a.auth.close())

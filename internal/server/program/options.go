@@ -49,6 +49,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
 	opts = append(opts, customs(&l.Customs)...)
+	opts = append(opts, a.topics.options()...)
 	if separator := l.Limits.TenantSeparator; separator != "" {
 		opts = append(opts, shoal.WithTenantLimits(tenantBefore(separator),
 			total(&l.Limits.PerTenant)))

@@ -71,6 +71,8 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	}
 	rotated, kept := a.reloadSecret(fresh)
 	applied, restart = append(applied, rotated...), append(restart, kept...)
+	rewritten, waiting := a.reloadTopics(fresh)
+	applied, restart = append(applied, rewritten...), append(restart, waiting...)
 	limitsErr := a.setLimits(b, fresh)
 	if limitsErr != nil {
 		a.Log.Error("limits not changed", "error", limitsErr)
@@ -85,7 +87,7 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	}
 	// Each reload logs all changes since the start that need a restart.
 	for _, key := range config.Changed(a.Loaded, fresh) {
-		if !isLogLevel(key) && !isToken(key) && !isSecret(key) &&
+		if !isLogLevel(key) && !isToken(key) && !isSecret(key) && !isDeviceTopic(key) &&
 			!isPart(key) && !a.isLimit(key, fresh) {
 			restart = append(restart, key)
 		}

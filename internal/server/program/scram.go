@@ -42,6 +42,7 @@ func (s *scramUsers) complete(ctx context.Context, p *shoal.Principal) (*shoal.P
 		return nil, &shoal.Error{ReasonCode: packets.ServerUnavailable, Err: err}
 	}
 	own := *p
+	own.Groups = u.Groups
 	own.MountPoint, own.Attributes, own.Expires = u.MountPoint, u.Attributes, u.Expires
 	return &own, nil
 }

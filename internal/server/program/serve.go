@@ -49,7 +49,7 @@ func refusesClients(err error) bool {
 // Serve is like the function Serve for the broker of a program. It also runs the info listener, and
 // reloads the configuration.
 func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, ready func()) error {
-	info.Broker, info.Rules = b, a.rules.engine
+	info.Broker, info.Rules, info.Delayed = b, a.rules.engine, a.topics.later
 	defer a.rules.stop()
 	if err := a.startInfo(ctx, info); err != nil {
 		a.Log.Error("no info listener", "error", err)
@@ -58,6 +58,8 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 	a.auth.start(ctx, b)
 	wait := a.watch(ctx, b)
 	defer wait()
+	ctx, stopDelayed := a.runDelayed(ctx, b)
+	defer stopDelayed()
 	return serve(ctx, a.Log, a.DrainTimeout, func() {
 		ready()
 		notify(daemon.SdNotifyReady)

@@ -26,8 +26,10 @@ func (s *Session) takerHasRoom(e *Entry) bool { return s.conn.Taker == nil || s.
 // within reports whether the topic of m is below the client's mount point.
 func (s *Session) within(m *Message) bool { return strings.HasPrefix(m.TopicName, s.conn.Mount) }
 
-// topic returns the TopicName without the mount point.
-func (s *Session) topic(m *Message) string { return m.TopicName[len(s.conn.Mount):] }
+// topic returns the TopicName as the client has asked for it, and without the mount point.
+func (s *Session) topic(e *Entry) string {
+	return s.conn.Topics.ToClient(e.Msg.TopicName[len(s.conn.Mount):], e.SubIDs)
+}
 
 // appendPublish encodes e for this connection. It appends nothing and returns false if the packet
 // cannot be encoded, or is larger than the client's Maximum Packet Size.
@@ -41,7 +43,7 @@ func (s *Session) appendPublish(out *outbox.Buffer, e *Entry, dup bool, now int6
 	if v5 && (m.Properties != nil || m.Expires != 0 || len(e.SubIDs) > 0 || s.aliases.max > 0) {
 		return s.appendFull(out, e, dup, now)
 	}
-	name := s.topic(m)
+	name := s.topic(e)
 	remaining := 2 + len(name) + len(m.Payload)
 	if e.QoS > 0 {
 		remaining += 2
@@ -81,16 +83,17 @@ func (s *Session) appendPublish(out *outbox.Buffer, e *Entry, dup bool, now int6
 func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) bool {
 	m := e.Msg
 	p := packets.Publish{
-		Dup: dup, QoS: e.QoS, Retain: e.Retain, TopicName: s.topic(m), PacketID: e.PacketID,
+		Dup: dup, QoS: e.QoS, Retain: e.Retain, TopicName: s.topic(e), PacketID: e.PacketID,
 		Payload: m.Payload,
 	}
 	if m.Properties != nil {
 		p.Properties = *m.Properties
 		s.unmountResponse(&p.Properties)
 	}
-	p.Properties.SubscriptionIdentifiers = e.SubIDs // [MQTT-3.3.4-3]
+	p.Properties.SubscriptionIdentifiers = Identifiers(e.SubIDs) // [MQTT-3.3.4-3]
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
-	alias, known := s.aliases.lookup(m.TopicName)
+	name := p.TopicName
+	alias, known := s.aliases.lookup(name)
 	if alias != 0 {
 		p.Properties.TopicAlias = packets.Some(alias)
 		if known {
@@ -108,7 +111,7 @@ func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) 
 	out.Commit(b)
 	out.AppendShared(p.Payload)
 	if alias != 0 && !known {
-		s.aliases.learn(m.TopicName, alias)
+		s.aliases.learn(name, alias)
 	}
 	return true
 }

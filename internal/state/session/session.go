@@ -47,6 +47,8 @@ type Conn struct {
 	// Mount is a prefix of all topics of the client, which the client does not see. It is usually
 	// "".
 	Mount string
+	// Topics is usually nil.
+	Topics *Topics
 	// Taker receives the messages instead of the outbox, unless it is nil.
 	Taker Taker
 	// Intercept makes every message wait for Intercepted before it is sent for the first time.

@@ -45,7 +45,8 @@ func (r Record) Size() int64 { return int64(len(r.data) + recordCost) }
 
 // Append appends the form that the record has in a store, a snapshot and a backup.
 func (r Record) Append(b []byte) []byte {
-	return codec.AppendString(codec.AppendString(codec.AppendUint(b, r.Version), r.Key()), r.Value())
+	b = codec.AppendString(codec.AppendUint(b, r.Version), r.Key())
+	return codec.AppendString(b, r.Value())
 }
 
 // ReadRecord reads what Append has appended.

@@ -171,6 +171,9 @@ func mayImportDriver(name, other string) bool {
 	if name == "admin" && other == "bridge/rules/spec" { // and the rules, without linking them
 		return true
 	}
+	if name == "admin" && other == "hook/delayed" {
+		return true
+	}
 	return driverOf(name) == driverOf(other) || slices.Contains(parts,
 		other) && kindOf(name) == kindOf(other)
 }

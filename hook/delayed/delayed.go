@@ -1,0 +1,160 @@
+package delayed
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Prefix is the first level of the topics of delayed messages.
+const Prefix = "$delayed"
+
+// Config has the limits. A zero field means the default.
+type Config struct {
+	// MaxMessages and MaxBytes limit the messages that wait in the whole cluster. Further ones are
+	// refused with Quota exceeded (0x97). Publishers that write at the same moment may exceed the
+	// limits by one message each. Defaults 100,000 and 128 MiB.
+	MaxMessages int
+	MaxBytes    int64
+	// MaxDelay is the longest delay. Default 4,294,967 seconds, about 50 days.
+	MaxDelay time.Duration
+	Logger   *slog.Logger // may be nil
+}
+
+const (
+	maxKey  = 256
+	maxSize = 1 << 20 // of a value in a table
+)
+
+// Publisher keeps delayed messages, and publishes them when they are due. Its methods may be called
+// concurrently.
+type Publisher struct {
+	cfg      Config
+	schedule schedule
+	changed  chan struct{} // the schedule has
+	numbers  atomic.Uint64 // for IDs
+
+	running atomic.Bool
+	loaded  chan struct{} // closed when table is set, and the schedule has its messages
+	table   *shoal.Table
+}
+
+// New returns a Publisher. It accepts messages while [Publisher.Run] runs.
+func New(c Config) (*Publisher, error) {
+	if c.MaxMessages < 0 || c.MaxBytes < 0 || c.MaxDelay < 0 {
+		return nil, errors.New("delayed: a limit is negative; 0 means the default")
+	}
+	c.MaxMessages, c.MaxBytes = cmp.Or(c.MaxMessages, 100_000), cmp.Or(c.MaxBytes, 128<<20)
+	c.MaxDelay = cmp.Or(c.MaxDelay, 4_294_967*time.Second)
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+	return &Publisher{cfg: c, changed: make(chan struct{}, 1), loaded: make(chan struct{})}, nil
+}
+
+func refusal(code packets.ReasonCode, format string, args ...any) error {
+	return &shoal.Error{ReasonCode: code, Reason: fmt.Sprintf(format, args...)}
+}
+
+// awaitLoaded waits a while for Run, which may have been started at the same time as the broker.
+func (p *Publisher) awaitLoaded(ctx context.Context) error {
+	select {
+	case <-p.loaded:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(10 * time.Second):
+		return refusal(packets.ServerUnavailable, "the delayed messages are not loaded yet")
+	}
+}
+
+// Handle is the argument of [shoal.WithPublishHandler]. It returns when the message is stored.
+func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.PublishEvent) error {
+	when, key, keyed := strings.Cut(argument, ":")
+	seconds, err := strconv.ParseUint(when, 10, 32)
+	switch most := uint64(p.cfg.MaxDelay / time.Second); {
+	case keyed && (key == "" || len(key) > maxKey), !keyed && when == "cancel":
+		return refusal(packets.TopicNameInvalid, "the key after the colon needs 1 to %d bytes", maxKey)
+	case when == "cancel":
+		_, err := p.Cancel(ctx, idOf(&e.Client, key))
+		return err
+	case err != nil || seconds > most:
+		return refusal(packets.TopicNameInvalid, "the delay is %.20q; use whole seconds from 0 to %d, "+
+			"as in %s/60/topic", when, most, Prefix)
+	}
+	due := time.Now().Add(time.Duration(seconds) * time.Second)
+	m := Message{Due: due, Key: key, Message: e.Message}
+	if m.ID = newID(p.numbers.Add(1)); keyed {
+		m.ID = idOf(&e.Client, key)
+	}
+	return p.store(ctx, &m)
+}
+
+func (p *Publisher) store(ctx context.Context, m *Message) error {
+	value, err := m.encode()
+	if err = cmp.Or(err, p.awaitLoaded(ctx)); err != nil {
+		return err
+	}
+	switch n, bytes := p.schedule.totalsWithout(m.ID); {
+	case len(value) > maxSize:
+		return refusal(packets.QuotaExceeded, "a delayed message may have %d bytes", maxSize)
+	case n >= p.cfg.MaxMessages || bytes+int64(len(value)) > p.cfg.MaxBytes:
+		return refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and there is no "+
+			"room for more", n, bytes)
+	}
+	_, err = p.table.Put(ctx, shoal.Record{Key: m.ID, Value: value, Version: shoal.AnyVersion})
+	return err
+}
+
+// Cancel removes a message, and reports whether it was waiting. One that is due may be published
+// nevertheless.
+func (p *Publisher) Cancel(ctx context.Context, id string) (found bool, err error) {
+	if err := p.awaitLoaded(ctx); err != nil {
+		return false, err
+	}
+	r, err := p.table.Get(ctx, id)
+	if err != nil || r.Version == 0 {
+		return false, err
+	}
+	return true, p.table.Delete(ctx, id, shoal.AnyVersion)
+}
+
+// Page is a part of the messages that wait, in the order of their times.
+type Page struct {
+	Messages []Message
+	Total    int    // the number of all messages that wait
+	Next     string // the argument of List for the next page; "" after the last one
+}
+
+// List returns up to limit messages, and at most 1,000 or 16 MiB. cursor is "", or the Next of a
+// Page.
+func (p *Publisher) List(ctx context.Context, cursor string, limit int) (Page, error) {
+	if err := p.awaitLoaded(ctx); err != nil {
+		return Page{}, err
+	}
+	var page Page
+	page.Total, _ = p.schedule.totalsWithout("")
+	limit = min(max(limit, 1), 1000)
+	slots, size := p.schedule.after(cursor, limit+1), int64(0)
+	for i, s := range slots {
+		if size += s.size; i == limit || size > 16<<20 {
+			page.Next = slots[i-1].position
+			break
+		}
+		r, err := p.table.Get(ctx, s.id())
+		if err != nil {
+			return Page{}, err
+		}
+		if m, err := decode(r); err == nil { // otherwise it is gone
+			page.Messages = append(page.Messages, m)
+		}
+	}
+	return page, nil
+}

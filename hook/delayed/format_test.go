@@ -1,0 +1,39 @@
+package delayed
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/formattest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+func TestFormat(t *testing.T) {
+	m := Message{ID: "id", Due: time.Unix(0, 1<<60), Key: "key", Message: shoal.Message{
+		TopicName: "a/b", Payload: []byte("payload"), QoS: 2, Retain: true, Publisher: "client",
+		Properties: packets.Properties{
+			PayloadFormatIndicator: packets.Some(byte(1)), ContentType: packets.Some("text/plain"),
+			MessageExpiryInterval: packets.Some(uint32(801)), ResponseTopic: packets.Some("answer"),
+			CorrelationData: []byte("802"), UserProperties: []packets.UserProperty{{Key: "k", Value: "v"}},
+		},
+	}}
+	formattest.Check(t, func(f *formattest.File) {
+		value, err := m.encode()
+		require.NoError(t, err)
+		value = f.Bytes("message", value)
+		read, err := decode(shoal.Record{Key: m.ID, Value: value})
+		require.NoError(t, err)
+		require.Equal(t, m, read)
+		for n := range value {
+			_, err := decode(shoal.Record{Key: m.ID, Value: value[:n]})
+			require.ErrorContains(t, err, "damaged")
+		}
+		f.Text("table", tableName)
+		f.Text("ID for a key", idOf(&shoal.ClientInfo{
+			ClientID: "client", Principal: &shoal.Principal{Name: "user", Realm: &shoal.Realm{Name: "realm"}},
+		}, "key"))
+	})
+}

@@ -1,0 +1,73 @@
+package delayed
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// tableName is that of the table with the messages, by their IDs.
+const tableName = "shoal.delayed"
+
+// Message is a message that waits.
+type Message struct {
+	ID      string
+	Due     time.Time
+	Key     string        // that its publisher has given it, or ""
+	Message shoal.Message // with its Publisher
+}
+
+// newID returns the ID of a message without a key. Later IDs are greater, so that the messages of a
+// publisher keep their order if they are due at the same time.
+func newID(number uint64) string { return fmt.Sprintf("%016x%.8s", number, rand.Text()) }
+
+// idOf returns the ID of a client's message with a key.
+func idOf(client *shoal.ClientInfo, key string) string {
+	b := codec.AppendString(codec.AppendString(nil, key), client.ClientID)
+	if p := client.Principal; p != nil {
+		if b = codec.AppendString(b, p.Name); p.Realm != nil {
+			b = append(b, p.Realm.Name...)
+		}
+	}
+	return fmt.Sprintf("%.12x", sha256.Sum256(b))
+}
+
+const recordVersion = 1
+
+// encode returns the value of a record: the version, the time in Unix nanoseconds, the ClientID,
+// the key, and the message as a PUBLISH of MQTT 5.
+func (m *Message) encode() ([]byte, error) {
+	b := codec.AppendUint([]byte{recordVersion}, uint64(m.Due.UnixNano()))
+	b = codec.AppendString(codec.AppendString(b, m.Message.Publisher), m.Key)
+	from := &m.Message.Properties
+	return packets.Append(b, &packets.Publish{
+		TopicName: m.Message.TopicName, Payload: m.Message.Payload, QoS: m.Message.QoS,
+		Retain: m.Message.Retain, PacketID: min(1, uint16(m.Message.QoS)),
+		Properties: packets.Properties{
+			PayloadFormatIndicator: from.PayloadFormatIndicator, ContentType: from.ContentType,
+			MessageExpiryInterval: from.MessageExpiryInterval, ResponseTopic: from.ResponseTopic,
+			CorrelationData: from.CorrelationData, UserProperties: from.UserProperties,
+		},
+	}, packets.V5)
+}
+
+func decode(record shoal.Record) (Message, error) {
+	r := codec.NewReader(record.Value)
+	version, m := r.Byte(), Message{ID: record.Key, Due: time.Unix(0, int64(r.Uint()))}
+	m.Message.Publisher, m.Key = r.String(), r.String()
+	packet, err := packets.Read(bytes.NewReader(r.Rest()), packets.V5, len(record.Value))
+	p, ok := packet.(*packets.Publish)
+	if version != recordVersion || err != nil || !ok {
+		return Message{}, fmt.Errorf("delayed: the message %.80q is damaged, or of a later version",
+			record.Key)
+	}
+	m.Message.TopicName, m.Message.Payload = p.TopicName, p.Payload
+	m.Message.QoS, m.Message.Retain, m.Message.Properties = p.QoS, p.Retain, p.Properties
+	return m, nil
+}

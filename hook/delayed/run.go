@@ -1,0 +1,200 @@
+package delayed
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const (
+	// A batch is published and then deleted, so a failure repeats no more than one.
+	batchLen   = 256
+	batchBytes = 8 << 20
+	// batchTime is the time after which no further message of a batch is begun.
+	batchTime = 500 * time.Millisecond
+	// retryInterval is the pause before a message is published again that the broker has refused.
+	retryInterval = time.Second
+	// stopTimeout is how long Run waits for its last batch.
+	stopTimeout = 5 * time.Second
+)
+
+// Run follows the waiting messages, and publishes them if it is this node's turn, until ctx ends or
+// the broker stops. It may be called before the broker is started, and only once. If it has
+// returned before the broker shuts down, no message comes twice.
+func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
+	if p.running.Swap(true) {
+		return shoal.ErrStarted
+	}
+	p.table = b.Table(tableName)
+	var leading sync.WaitGroup
+	defer leading.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	begin := sync.OnceFunc(func() {
+		close(p.loaded)
+		leading.Go(func() { p.campaign(ctx, b) })
+	})
+	err := p.table.Watch(ctx, func(ctx context.Context, ids []string) {
+		p.follow(ctx, p.table, ids)
+		begin()
+	})
+	if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// campaign publishes whenever this node has the named subscription, which only one node of a
+// cluster has at a time. No message is ever published to its filter.
+func (p *Publisher) campaign(ctx context.Context, b *shoal.Broker) {
+	for ctx.Err() == nil {
+		turn, err := b.Subscribe(ctx, []string{Prefix},
+			shoal.SubscribeOptions{Name: "shoal.delayed", Expiry: time.Hour})
+		if err == nil {
+			p.lead(ctx, b, turn)
+		} else if errors.Is(err, shoal.ErrClosed) {
+			return
+		} else if ctx.Err() == nil {
+			p.cfg.Logger.Warn("this node cannot publish delayed messages now", "error", err)
+		}
+		syncx.Sleep(ctx, retryInterval)
+	}
+}
+
+// lead publishes the messages as they become due, until the turn of this node ends.
+func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subscription) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer turn.Close() //nolint:errcheck // the session has nothing to keep
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() {
+		defer cancel()
+		for err := error(nil); err == nil; {
+			_, err = turn.Next(ctx)
+		}
+	})
+	// position is that of the last message that was tried. Earlier ones are tried again after
+	// retryInterval, so that a message that is refused holds up no others.
+	position, began := "", time.Now()
+	for ctx.Err() == nil {
+		if time.Since(began) >= retryInterval {
+			position, began = "", time.Now()
+		}
+		wait, next := retryInterval, p.schedule.after(position, batchLen)
+		if len(next) > 0 {
+			wait = min(wait, time.Until(next[0].due))
+		}
+		if wait <= 0 {
+			refused, last := p.publishBatch(ctx, b, next)
+			if errors.Is(refused, shoal.ErrClosed) {
+				return
+			}
+			if refused != nil {
+				p.cfg.Logger.Warn("a delayed message was refused, and is tried again", "error", refused)
+				position, began = last, time.Now()
+			}
+			continue
+		}
+		select {
+		case <-p.changed:
+		case <-time.After(min(wait, retryInterval-time.Since(began))):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// dueMessage is a message, and the write that deletes it unless it has been replaced.
+type dueMessage struct {
+	Message
+	deletion shoal.Record
+}
+
+// publishBatch publishes and deletes the first slots, as far as they are due. It returns the error
+// of a message that stays, and the position of the last slot.
+func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*slot,
+) (refused error, last string) {
+	byPublisher, size := make(map[string][]dueMessage), int64(0)
+	for _, s := range slots {
+		if size += s.size; last != "" && (time.Until(s.due) > 0 || size > batchBytes) {
+			break
+		}
+		last = s.position
+		r, err := p.table.Get(ctx, s.id())
+		if err != nil {
+			return shoal.ErrClosed, last
+		}
+		m, err := decode(r)
+		if err != nil || positionOf(&m) != s.position {
+			// The schedule is about to learn that the message was cancelled or replaced.
+			syncx.Sleep(ctx, time.Millisecond)
+			break
+		}
+		from := m.Message.Publisher
+		byPublisher[from] = append(byPublisher[from],
+			dueMessage{m, shoal.Record{Key: r.Key, Version: r.Version}})
+	}
+	// What has begun is finished, so that the next node does not publish it again.
+	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() {
+		syncx.Sleep(finishing, stopTimeout)
+		cancel()
+	})()
+	var mu sync.Mutex
+	var done []shoal.Record
+	var publishers sync.WaitGroup
+	began := time.Now()
+	for _, list := range byPublisher {
+		publishers.Go(func() {
+			for i := 0; i < len(list) && ctx.Err() == nil && time.Since(began) < batchTime; i++ {
+				err := p.publish(finishing, b, &list[i].Message)
+				mu.Lock()
+				if err == nil {
+					done = append(done, list[i].deletion)
+				} else {
+					refused = err
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	publishers.Wait()
+	p.remove(finishing, done)
+	return refused, last
+}
+
+// publish returns nil also for a message that the broker will never accept.
+func (p *Publisher) publish(ctx context.Context, b *shoal.Broker, m *Message) error {
+	err := b.Publish(ctx, m.Message)
+	if slices.Contains([]packets.ReasonCode{
+		packets.TopicNameInvalid, packets.PacketTooLarge, packets.NotAuthorized,
+		packets.RetainNotSupported, packets.QoSNotSupported,
+	}, shoal.ReasonCodeOf(err, packets.Success)) {
+		p.cfg.Logger.Error("a delayed message is dropped", "topic", m.Message.TopicName,
+			"client_id", m.Message.Publisher, "error", err)
+		return nil
+	}
+	return err
+}
+
+// remove deletes records that were published. It tries until that succeeds or ctx ends.
+func (p *Publisher) remove(ctx context.Context, list []shoal.Record) {
+	for len(list) > 0 {
+		_, err := p.table.Put(ctx, list...)
+		if err == nil || errors.Is(err, shoal.ErrClosed) ||
+			!errors.Is(err, shoal.ErrConflict) && !syncx.Sleep(ctx, retryInterval) {
+			return
+		}
+		list = slices.DeleteFunc(list, func(deletion shoal.Record) bool {
+			now, err := p.table.Get(ctx, deletion.Key)
+			return err != nil || now.Version != deletion.Version
+		})
+	}
+}

@@ -1,0 +1,127 @@
+package delayed
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/sorted"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+)
+
+// slot is the place of a message in the schedule.
+type slot struct {
+	position string // the time and the ID, so that it sorts by both
+	due      time.Time
+	size     int64
+}
+
+// Key implements sorted.Keyed.
+func (s *slot) Key() string { return s.position }
+
+func (s *slot) id() string {
+	_, id, _ := strings.Cut(s.position, "-")
+	return id
+}
+
+func positionOf(m *Message) string { return fmt.Sprintf("%016x-%s", m.Due.UnixNano(), m.ID) }
+
+// schedule has the messages of the table in the order of their times. Every node has one.
+type schedule struct {
+	mu    sync.Mutex
+	slots sorted.Set[*slot]
+	byID  map[string]*slot
+	bytes int64
+}
+
+// set adds or moves a message, or removes it if s is nil.
+func (c *schedule) set(id string, s *slot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old := c.byID[id]; old != nil {
+		c.slots.Delete(old.position)
+		delete(c.byID, id)
+		c.bytes -= old.size
+	}
+	if s == nil {
+		return
+	}
+	if c.byID == nil {
+		c.byID = make(map[string]*slot)
+	}
+	c.slots.Put(s)
+	c.byID[s.id()] = s
+	c.bytes += s.size
+}
+
+func (c *schedule) replace(other *schedule) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.slots, c.byID, c.bytes = other.slots, other.byID, other.bytes
+}
+
+// after returns up to n slots that follow a position.
+func (c *schedule) after(position string, n int) (list []*slot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for s := range c.slots.From(position + "\x00") {
+		if list = append(list, s); len(list) == n {
+			break
+		}
+	}
+	return list
+}
+
+// totalsWithout returns the number and the size of the messages other than one.
+func (c *schedule) totalsWithout(id string) (n int, bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.byID[id]; s != nil {
+		return len(c.byID) - 1, c.bytes - s.size
+	}
+	return len(c.byID), c.bytes
+}
+
+// follow brings the schedule up to date with the table. Reads fail only when the watch ends.
+func (p *Publisher) follow(ctx context.Context, table *shoal.Table, ids []string) {
+	defer syncx.Notify(p.changed)
+	for _, id := range ids {
+		if r, err := table.Get(ctx, id); err == nil {
+			p.schedule.set(id, p.slotOf(r))
+		}
+	}
+	if ids != nil {
+		return
+	}
+	fresh := new(schedule)
+	for o := (shoal.TableListOptions{Limit: 100}); ; {
+		page, err := table.List(ctx, o)
+		if err != nil {
+			return
+		}
+		for _, r := range page {
+			fresh.set(r.Key, p.slotOf(r))
+			o.After = r.Key
+		}
+		if len(page) < o.Limit {
+			p.schedule.replace(fresh)
+			return
+		}
+	}
+}
+
+// slotOf returns nil for a record that does not exist or cannot be read.
+func (p *Publisher) slotOf(r shoal.Record) *slot {
+	if r.Version == 0 {
+		return nil
+	}
+	m, err := decode(r)
+	if err != nil {
+		p.cfg.Logger.Error("a delayed message is not published", "error", err)
+		return nil
+	}
+	return &slot{position: positionOf(&m), due: m.Due, size: int64(len(r.Value))}
+}

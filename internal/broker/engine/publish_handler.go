@@ -1,0 +1,94 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Handler takes a message in place of its subscribers; see shoal.WithPublishHandler.
+type Handler func(_ context.Context, argument string, _ ClientInfo, _ Message, id uint16) error
+
+// handlerCall is the meaning of a TopicName "$name/argument/topic" for which there is a Handler.
+type handlerCall struct {
+	handle   Handler // nil for any other TopicName
+	argument string
+	err      error // why the TopicName is wrong
+}
+
+// findHandler returns the call for a TopicName, and the topic of its message.
+func (b *Broker) findHandler(name string) (call handlerCall, topic string) {
+	first, rest, _ := strings.Cut(name, "/")
+	if call.handle = b.hooks.Handlers[first]; call.handle == nil {
+		return call, name
+	}
+	call.argument, topic, _ = strings.Cut(rest, "/")
+	// If calls could be nested, the rights would not be checked on the topic that is meant.
+	if inner, _, _ := strings.Cut(topic, "/"); topic == "" || b.hooks.Handlers[inner] != nil {
+		call.err = &errs.Error{
+			ReasonCode: packets.TopicNameInvalid,
+			Reason:     fmt.Sprintf("%s must be followed by one level and an ordinary topic", first),
+		}
+		return call, name
+	}
+	return call, topic
+}
+
+// handledTopic replaces the topic of a message that a Handler has taken. Nobody can subscribe to
+// it, so the exchange with the publisher goes on as for a message without subscribers.
+const handledTopic = ReservedPrefix + "handled"
+
+// accept is permit, followed by the call of the message's Handler if it has one.
+func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
+	call := batch.call
+	if call.handle == nil {
+		return c.permit(batch, p)
+	}
+	batch.call = handlerCall{}
+	err := call.err
+	if err == nil {
+		if code := c.permit(batch, p); code.IsError() {
+			return code
+		}
+		batch.Flush() // the handler may block
+		own := p.Clone()
+		if own.QoS == 0 {
+			own.PacketID = 0
+		}
+		err = call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
+			TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,
+			QoS: batch.routed.deliveryQoS.Or(own.QoS), Retain: own.Retain, Publisher: c.clientID,
+		}, own.PacketID)
+	}
+	if err != nil {
+		code := errs.ReasonCodeOf(err, packets.ImplementationSpecificError)
+		final := code == packets.TopicNameInvalid || code == packets.NotAuthorized
+		if c.version < packets.V5 && !final {
+			code = packets.ServerUnavailable // no acknowledgement, since it may succeed later
+		}
+		batch.reason = errs.ReasonStringOf(err)
+		return c.dropPublish(p, metrics.DropIntercepted, code)
+	}
+	*p = packets.Publish{TopicName: handledTopic, QoS: p.QoS, PacketID: p.PacketID, Dup: p.Dup}
+	return packets.Success
+}
+
+// handleLocal gives a message of the program to its Handler, if it has one.
+func (b *Broker) handleLocal(ctx context.Context, m Message) (handled bool, err error) {
+	call, topic := b.findHandler(m.TopicName)
+	if call.handle == nil || call.err != nil {
+		return call.handle != nil, call.err
+	}
+	m.TopicName, m.Publisher = topic, ""
+	if err := b.checkPublishable(ctx, &m); err != nil {
+		return true, err
+	}
+	if isSys(topic) {
+		return true, errTopicOfServer
+	}
+	return true, call.handle(ctx, call.argument, ClientInfo{}, m, 0)
+}

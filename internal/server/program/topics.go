@@ -1,0 +1,144 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/hook/devicetopics"
+	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// topicHooks has delayed publishing, and the rewrites and subscriptions for devices.
+type topicHooks struct {
+	later   *delayed.Publisher // nil unless it is enabled
+	devices *devicetopics.Hook // nil if the program has started without such rules
+	inForce devicetopics.Config
+	gate    *gate
+}
+
+// prepareTopics creates the hooks that the configuration asks for.
+func (a *App) prepareTopics() (err error) {
+	t := &a.topics
+	if d := a.Delayed; d.Enabled {
+		t.later, err = delayed.New(delayed.Config{
+			MaxMessages: d.Messages, MaxBytes: int64(d.Bytes), MaxDelay: d.Longest, Logger: a.Log,
+		})
+	}
+	if err != nil || len(a.Rewrites)+len(a.Subscriptions) == 0 {
+		return err
+	}
+	if t.inForce, err = a.deviceTopics(a.Loaded); err != nil {
+		return err
+	}
+	t.gate = a.auth
+	t.devices, err = devicetopics.New(t.inForce)
+	return err
+}
+
+// deviceTopics returns the rules of a configuration, or their mistakes with the lines.
+func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
+	all, err := places(l, len(a.inherited) > 0)
+	mistakes, c := []error{err}, devicetopics.Config{Logger: a.Log}
+	check := func(path string, clients config.Clients, one devicetopics.Config) {
+		if _, err := devicetopics.New(one); err != nil {
+			_, problem, _ := strings.Cut(err.Error(), "[0]: ")
+			mistakes = append(mistakes, fmt.Errorf("%s: %s", l.GivenBy(path), problem))
+		}
+		for _, url := range clients.Listeners {
+			if !slices.ContainsFunc(all, func(p place) bool { return p.url == url }) {
+				mistakes = append(mistakes, fmt.Errorf("%s: no listener has the address %q; spell it "+
+					"as in the section listeners", l.GivenBy(path+".for.listeners"), url))
+			}
+		}
+	}
+	for i, r := range l.Rewrites {
+		c.Rewrites = append(c.Rewrites, devicetopics.Rewrite{
+			Client: r.Client, Broker: r.Broker, For: devicetopics.Clients(r.For),
+		})
+		check(fmt.Sprintf("rewrites[%d]", i), r.For, devicetopics.Config{Rewrites: c.Rewrites[i:]})
+	}
+	for i, s := range l.Subscriptions {
+		c.Subscriptions = append(c.Subscriptions, devicetopics.Subscription{
+			Filter: s.Filter, For: devicetopics.Clients(s.For),
+			QoS: packets.QoS(s.QoS), //nolint:gosec // 0 to 2
+		})
+		check(fmt.Sprintf("subscriptions[%d]", i), s.For,
+			devicetopics.Config{Subscriptions: c.Subscriptions[i:]})
+	}
+	if err := errors.Join(mistakes...); err != nil {
+		return c, &UsageError{Err: err}
+	}
+	return c, nil
+}
+
+func (t *topicHooks) options() (opts []shoal.Option) {
+	if t.later != nil {
+		opts = append(opts, shoal.WithPublishHandler(delayed.Prefix, t.later.Handle))
+	}
+	if t.devices != nil {
+		opts = append(opts, shoal.WithHook(t))
+	}
+	return opts
+}
+
+// InterceptConnect implements shoal.ConnectInterceptor. The rules know a listener by its URL.
+func (t *topicHooks) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent) error {
+	name := e.Client.Listener
+	defer func() { e.Client.Listener = name }()
+	from := shoal.Credentials{Listener: name, RemoteAddr: e.Client.RemoteAddr}
+	e.Client.Listener = t.gate.urlOf(&from)
+	return t.devices.InterceptConnect(ctx, e)
+}
+
+// reloadTopics applies the rules of fresh, and returns their keys as applied or as needing a
+// restart.
+func (a *App) reloadTopics(fresh *config.Loaded) (applied, restart []string) {
+	t, keys := &a.topics, []string{"rewrites", "subscriptions"}
+	next, err := a.deviceTopics(fresh)
+	switch {
+	case err != nil:
+	case t.devices == nil && len(next.Rewrites)+len(next.Subscriptions) > 0:
+		return nil, keys
+	case t.devices == nil || reflect.DeepEqual(next, t.inForce):
+		return nil, nil
+	default:
+		err = t.devices.Set(next)
+	}
+	if err != nil {
+		a.Log.Error("rewrites and subscriptions were not changed", "error", err)
+		return nil, nil
+	}
+	t.inForce = next
+	return keys, nil
+}
+
+func isDeviceTopic(key string) bool {
+	return strings.HasPrefix(key, "rewrites") || strings.HasPrefix(key, "subscriptions")
+}
+
+// runDelayed publishes delayed messages until ctx ends. The context that it returns ends after
+// that, so that the broker stops only when the last messages are deleted, and none comes twice.
+func (a *App) runDelayed(ctx context.Context, b *shoal.Broker) (_ context.Context, stop func()) {
+	if a.topics.later == nil {
+		return ctx, func() {}
+	}
+	running, cancel := context.WithCancel(ctx)
+	after, ended := context.WithCancel(context.WithoutCancel(ctx))
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		defer ended()
+		if err := a.topics.later.Run(running, b); err != nil {
+			a.Log.Error("delayed messages are not published", "error", err)
+		}
+		<-running.Done()
+	})
+	return after, func() { cancel(); wg.Wait() }
+}

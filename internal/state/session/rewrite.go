@@ -1,0 +1,68 @@
+package session
+
+import (
+	"hash/crc32"
+	"slices"
+
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// A client gets a message under the name that it has asked for. So a subscription whose filter was
+// rewritten has a mark among its Subscription Identifiers: a number that is too large to be one,
+// and that stands for the Rewrite. Like an identifier, it is stored, moves with the session, and is
+// copied to each message for the subscription. It is never sent. Marks need format level 4.
+
+// firstMark is greater than every Subscription Identifier (section 3.8.2.1.2).
+const firstMark = 1 << 28
+
+// IsMark reports whether a number among Subscription Identifiers is a mark.
+func IsMark(id uint32) bool { return id>>28 == 1 }
+
+// MarkOf returns the mark of a Rewrite. It depends only on the client's template, so that it stays
+// the same when rules are added or removed.
+func MarkOf(r *topics.Rewrite) uint32 {
+	return firstMark | crc32.ChecksumIEEE([]byte(r.Client()))%firstMark
+}
+
+// Identifiers returns ids without the marks. It does not change ids.
+func Identifiers(ids []uint32) []uint32 {
+	if !slices.ContainsFunc(ids, IsMark) {
+		return ids
+	}
+	return slices.DeleteFunc(slices.Clone(ids), IsMark)
+}
+
+// Topics is what interceptors have decided about the topics of a connection, in the client's names.
+// It never changes. Its methods accept nil.
+type Topics struct {
+	Rewrites      []*topics.Rewrite
+	Subscriptions []packets.Subscription // that the broker makes for the client
+}
+
+// ToBroker applies the first Rewrite that matches a TopicName or TopicFilter, and returns it too.
+func (t *Topics) ToBroker(topic string) (string, *topics.Rewrite) {
+	if t != nil {
+		for _, r := range t.Rewrites {
+			if rewritten, ok := r.ToBroker(topic); ok {
+				return rewritten, r
+			}
+		}
+	}
+	return topic, nil
+}
+
+// ToClient returns the name under which a client gets a message for subscriptions with these
+// identifiers.
+func (t *Topics) ToClient(name string, ids []uint32) string {
+	if t != nil && len(ids) > 0 {
+		for _, r := range t.Rewrites {
+			if slices.Contains(ids, MarkOf(r)) {
+				if asked, ok := r.ToClient(name); ok {
+					return asked
+				}
+			}
+		}
+	}
+	return name
+}
