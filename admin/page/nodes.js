@@ -45,7 +45,8 @@ function drain({ name, report }) {
   operate({
     title: `Drain ${name}?`, verb: "Drain", danger: true,
     text: `This sends ${counted(report?.connected ?? 0, "client")} to the other nodes. ${name} then accepts ` +
-      `no clients until it is undrained or restarted.${alone ? " No other node serves clients now." : ""}`,
+      `no clients until it is ${report?.cpu_seconds ? "undrained or restarted" : "restarted, since it runs an earlier version"}.` +
+      `${alone ? " No other node serves clients now." : ""}`,
   }, async () => {
     await api("POST /node/drain", { node: name });
     return `Drained ${name}.`;

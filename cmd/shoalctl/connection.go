@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"net/url"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -205,10 +206,18 @@ func (conn *connection) lost(ctx context.Context, err error) error {
 		cmp.Or(context.Cause(ctx), err))
 }
 
+// unknownRequest matches the errors of a server that is older than this program.
+var unknownRequest = regexp.MustCompile(
+	`^(there is no such path|there is no parameter|this path takes only)`)
+
 func (conn *connection) refusal(answer *http.Response) error {
 	var refused api.Error
 	_ = json.NewDecoder(io.LimitReader(answer.Body, maxError)).Decode(&refused) // not from a proxy
 	text := cmp.Or(refused.Error, conn.server+" answers "+answer.Status)
+	if unknownRequest.MatchString(text) {
+		return exitf(statusFailed, "%s runs an earlier version, which cannot do this; upgrade it, or "+
+			"ask another node (%s)", conn.server, text)
+	}
 	switch answer.StatusCode {
 	case http.StatusBadRequest:
 		return exitf(statusUsage, "%s", text)

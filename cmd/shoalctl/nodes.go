@@ -205,8 +205,12 @@ func (c *ctl) confirmDrain(ctx context.Context, s *api.Status, node string) erro
 	}) {
 		last = ", although NO OTHER NODE serves clients"
 	}
-	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is undrained%s",
-		counted(s.Nodes[at].Report.Connected, "client"), word(node), last)
+	until := "undrained"
+	if s.Nodes[at].Report.CPUSeconds == 0 { // it runs an earlier version
+		until = "restarted"
+	}
+	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is %s%s",
+		counted(s.Nodes[at].Report.Connected, "client"), word(node), until, last)
 }
 
 // drained describes the progress of a drain.

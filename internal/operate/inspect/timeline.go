@@ -37,17 +37,18 @@ func (in *Inspector) Start() {
 		case <-ctx.Done():
 			return
 		}
-		for in.sample(ctx); syncx.Sleep(ctx, sampleInterval); {
-			in.sample(ctx)
+		for pause := time.Duration(0); syncx.Sleep(ctx, pause); {
+			// The sample of a node that has not joined would lack all others.
+			if pause = time.Second; in.cluster == nil || in.cluster.IsUp() {
+				in.sample(ctx)
+				pause = sampleInterval
+			}
 			in.rates.get() // frees a reading that is too old
 		}
 	})
 }
 
 func (in *Inspector) sample(ctx context.Context) {
-	if in.cluster != nil && !in.cluster.IsUp() {
-		return // it would lack all other nodes
-	}
 	s := inventory.Sample{Time: time.Now().Round(0)}
 	for _, r := range askAll(ctx, in.members(), in.status, none{}) {
 		if r.err == nil {

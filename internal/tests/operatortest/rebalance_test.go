@@ -36,6 +36,7 @@ type fleet struct {
 	next         [devices]atomic.Int64
 	acknowledged atomic.Int64
 	stopSending  func()
+	held         atomic.Bool // devices do not connect again
 }
 
 func startFleet(t *testing.T, nodes []*server) *fleet {
@@ -88,7 +89,9 @@ func (f *fleet) receive(ctx context.Context, device int, c *mqtttest.Client) {
 				return strings.HasSuffix(d.Properties.ServerReference.Value, fmt.Sprint(":", s.tcp))
 			}))]
 		}
-		c.Close()
+		for c.Close(); f.held.Load() && ctx.Err() == nil; {
+			time.Sleep(10 * time.Millisecond)
+		}
 		c = to.connect(fmt.Sprint("device-", device))
 	}
 }
@@ -166,6 +169,9 @@ func TestRebalanceWithTheDashboard(t *testing.T) {
 	b := newBrowser(t)
 	nodes := startCluster(t, 1_000_000)
 	f := startFleet(t, nodes)
+	require.Eventually(t, func() bool {
+		return strings.Contains(nodes[0].request(200, "GET /api/v2/history", ""), "c01")
+	}, patience, 200*time.Millisecond)
 	f.restart(2)
 	b.do(chromedp.Navigate(strings.TrimSpace(nodes[2].ctl(0, "dashboard"))))
 	b.see(".node", "% CPU")
@@ -189,11 +195,13 @@ func TestRebalanceWithTheDashboard(t *testing.T) {
 	b.click("td button", "Undrain")
 	b.confirm("Undrain")
 	require.Zero(t, f.settled()[1])
+	f.held.Store(true) // so the rebalance waits for them, and is still running when it is stopped
 	b.click(".heading button", "Rebalance")
 	b.fill("rate", "1")
 	b.confirm("Rebalance")
 	b.click(".rebalance button", "Stop")
 	b.confirm("Stop")
-	b.see(".rebalance", "Last rebalance")
+	b.see(".rebalance", "it was stopped")
+	f.held.Store(false)
 	f.requireNothingLost()
 }
