@@ -582,9 +582,9 @@ func (b *Broker) DeleteRetained(ctx context.Context, filter string) (deleted int
 }
 
 // DrainNode is [Broker.Drain] on a node of the cluster, which may be this one, and waits for it.
-// The node accepts no connections until [Broker.UndrainNode] or a restart. "" names a broker without
-// a cluster. Unlike Drain, it leaves the listeners that the program has made open, since it could
-// not open them again, and closes each connection that they accept.
+// The node accepts no connections until [Broker.UndrainNode] or a restart. "" names a broker
+// without a cluster. Unlike Drain, it leaves the listeners that the program has made open, since it
+// could not open them again, and closes each connection that they accept.
 func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) error {
 	return inspectError(b.inspector.Drain(ctx, node, o.Rate))
 }
@@ -653,8 +653,8 @@ type RebalanceNode struct {
 //
 // No client is disconnected twice. Bridges, also those of other brokers that say that they are one,
 // and clients in the process or on a Unix socket are never disconnected. The rebalance ends when
-// the nodes are even, when the clients come back to the nodes that they have left, when none is left
-// to try, or when a node stops serving.
+// the nodes are even, when the clients come back to the nodes that they have left, when none is
+// left to try, or when a node stops serving.
 //
 // The error is an [*Error] if a rebalance is running, an [*UnansweredError] if a node does not
 // answer, and errors.ErrUnsupported without a cluster or while a node runs an earlier version.

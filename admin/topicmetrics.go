@@ -28,7 +28,7 @@ func (h *Handler) topicMetrics(ctx context.Context, _ *call, _ nothing,
 	for _, n := range nodes {
 		for _, t := range n.Topics {
 			i, found := slices.BinarySearchFunc(page.Items, t.Filter,
-				func(m api.TopicMetric, filter string) int { return strings.Compare(m.Filter, filter) })
+				func(m api.TopicMetric, f string) int { return strings.Compare(m.Filter, f) })
 			if !found {
 				page.Items = slices.Insert(page.Items, i, api.TopicMetric{Filter: t.Filter})
 			}
@@ -77,7 +77,8 @@ func (h *Handler) removeTopicMetric(ctx context.Context, _ *call, in api.FilterR
 }
 
 // changeCounted changes the chosen filters. It tries again if somebody else has just done so.
-func (h *Handler) changeCounted(ctx context.Context, change func([]string) ([]string, error)) error {
+func (h *Handler) changeCounted(ctx context.Context, change func([]string) ([]string, error),
+) error {
 	table := h.cfg.Broker.Table(inventory.CountedTable)
 	for {
 		r, err := table.Get(ctx, inventory.CountedKey)

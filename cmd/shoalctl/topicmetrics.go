@@ -29,7 +29,9 @@ func (c *ctl) listTopicMetrics(name string) *cobra.Command {
 		func(ctx context.Context, _ []string) error {
 			return listing[api.TopicMetric]{
 				"/topic-metrics", nil, new(api.Paging), "chosen filters", "FILTER MESSAGES BYTES",
-				func(m api.TopicMetric) []any { return []any{word(m.Filter), m.Messages, size(m.Bytes)} },
+				func(m api.TopicMetric) []any {
+					return []any{word(m.Filter), m.Messages, size(m.Bytes)}
+				},
 			}.write(ctx, c)
 		})
 }

@@ -2,6 +2,7 @@ package operate_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -45,13 +46,15 @@ func TestClientsSortedByTheirPresentRate(t *testing.T) {
 			earlier.Publish(1, "t", "")
 		}
 		time.Sleep(time.Second)
-		lists := make(chan []shoal.Client, 1)
-		go func() { lists <- collect(t, w.node(0).Clients(t.Context(), shoal.ClientQuery{Sort: "rate"})) }()
-		time.Sleep(300 * time.Millisecond)
-		for range 5 {
-			now.Publish(1, "t", "")
-		}
-		list := <-lists
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			time.Sleep(300 * time.Millisecond)
+			for range 5 {
+				now.Publish(1, "t", "")
+			}
+		})
+		list := collect(t, w.node(0).Clients(t.Context(), shoal.ClientQuery{Sort: "rate"}))
+		wg.Wait()
 		require.Equal(t, []any{"now", 5.0, "earlier", 0.0},
 			[]any{list[0].ClientID, list[0].MessageRate, list[1].ClientID, list[1].MessageRate})
 	})

@@ -52,7 +52,8 @@ func (t *TopicCounts) Choose(filters []string) {
 	old, list := t.counters(), make([]*topicCounter, len(filters))
 	for i, filter := range filters {
 		list[i] = &topicCounter{filter: filter}
-		if at := slices.IndexFunc(old, func(c *topicCounter) bool { return c.filter == filter }); at >= 0 {
+		at := slices.IndexFunc(old, func(c *topicCounter) bool { return c.filter == filter })
+		if at >= 0 {
 			list[i] = old[at]
 		}
 	}

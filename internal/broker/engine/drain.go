@@ -144,7 +144,8 @@ func (s *Session) Redirectable(before time.Time) (ok, lasting bool) {
 func (s *Session) redirectable(before time.Time) bool {
 	c := s.conn
 	return c != nil && c.local == nil && !c.bridge && c.closing.Load() == nil &&
-		c.listener != InProcess && !strings.HasPrefix(c.listener, "unix:") && !c.started.After(before)
+		c.listener != InProcess && !strings.HasPrefix(c.listener, "unix:") &&
+		!c.started.After(before)
 }
 
 // Redirect closes the connection with Use another server, if the session is Redirectable.
@@ -153,7 +154,9 @@ func (s *Session) Redirect(before time.Time, reason, reference string) bool {
 	defer s.mu.Unlock()
 	ok := s.redirectable(before)
 	if ok {
-		s.conn.kick(closeReason{code: packets.UseAnotherServer, reason: reason, reference: reference})
+		s.conn.kick(closeReason{
+			code: packets.UseAnotherServer, reason: reason, reference: reference,
+		})
 	}
 	return ok
 }

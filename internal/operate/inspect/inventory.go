@@ -21,7 +21,9 @@ type describers struct {
 }
 
 // SetBridges must be called before the broker starts.
-func (in *Inspector) SetBridges(describe func() []inventory.Bridge) { in.describers.bridges = describe }
+func (in *Inspector) SetBridges(describe func() []inventory.Bridge) {
+	in.describers.bridges = describe
+}
 
 // SetSettings may be called at any time.
 func (in *Inspector) SetSettings(describe func() []inventory.Setting) {
@@ -71,7 +73,9 @@ func (in *Inspector) Inventory() inventory.Node {
 		Bridges: in.describers.bridges(),
 	}
 	in.b.EachListener(func(l listen.Managed, accepting bool) {
-		d := inventory.Listener{URL: l.URL, Address: l.Addr().String(), TLS: l.TLS != nil, Accepting: accepting}
+		d := inventory.Listener{
+			URL: l.URL, Address: l.Addr().String(), TLS: l.TLS != nil, Accepting: accepting,
+		}
 		if d.TLS {
 			in.b.Guard(func() { d.Certificates = certificatesOf(l.TLS, l.Addr()) })
 		}
@@ -89,8 +93,8 @@ type addressOnly struct {
 func (a addressOnly) LocalAddr() net.Addr  { return a.addr }
 func (a addressOnly) RemoteAddr() net.Addr { return a.addr }
 
-// certificatesOf returns the certificates of a configuration. It calls its functions as for a client
-// that names no server, so that it gets the ones that were loaded last.
+// certificatesOf returns the certificates of a configuration. It calls its functions as for a
+// client that names no server, so that it gets the ones that were loaded last.
 func certificatesOf(c *tls.Config, addr net.Addr) (list []inventory.Certificate) {
 	hello := &tls.ClientHelloInfo{Conn: addressOnly{addr: addr}}
 	if c.GetConfigForClient != nil {
@@ -110,7 +114,10 @@ func certificatesOf(c *tls.Config, addr net.Addr) (list []inventory.Certificate)
 			continue
 		}
 		leaf := chain[0]
-		d := inventory.Certificate{leaf.Subject.String(), leaf.Issuer.String(), leaf.DNSNames, leaf.NotAfter}
+		d := inventory.Certificate{
+			Subject: leaf.Subject.String(), Issuer: leaf.Issuer.String(), Names: leaf.DNSNames,
+			ExpiresAt: leaf.NotAfter,
+		}
 		for _, ip := range leaf.IPAddresses {
 			d.Names = append(d.Names, ip.String())
 		}

@@ -66,7 +66,8 @@ func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
 	var parts []part[view.Client]
 	for _, a := range askEach(limited, nodes, in.ranked, r) {
 		if a.err != nil || len(a.answer.Keys) != len(a.answer.Items) {
-			page.Unanswered = append(page.Unanswered, in.unanswered(a.node, cmp.Or(a.err, errMalformed)))
+			page.Unanswered = append(page.Unanswered,
+				in.unanswered(a.node, cmp.Or(a.err, errMalformed)))
 			continue
 		}
 		parts = append(parts, a.answer)

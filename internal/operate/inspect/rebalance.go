@@ -154,7 +154,8 @@ func (c rebalancing) Candidates(ctx context.Context, node string, before time.Ti
 
 // serveCandidates prefers the clients that lose no message while they are away. Among equals it
 // chooses by chance, because similar names often belong to the instances of one service.
-func (in *Inspector) serveCandidates(_ context.Context, r candidatesRequest) (ids []string, _ error) {
+func (in *Inspector) serveCandidates(_ context.Context, r candidatesRequest,
+) (ids []string, _ error) {
 	lasting, others := in.redirectable(r.Before)
 	for _, list := range [][]string{lasting, others} {
 		rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })

@@ -31,7 +31,8 @@ func DecodeCounted(value []byte) (filters []string) {
 	if json.Unmarshal(value, &filters) != nil {
 		return nil
 	}
-	filters = slices.DeleteFunc(filters, func(f string) bool { return topics.ValidateFilter(f) != nil })
+	filters = slices.DeleteFunc(filters,
+		func(f string) bool { return topics.ValidateFilter(f) != nil })
 	slices.Sort(filters)
 	filters = slices.Compact(filters)
 	return filters[:min(len(filters), MaxCounted)]

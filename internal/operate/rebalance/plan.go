@@ -62,7 +62,8 @@ func (p plan) surplus() int {
 
 // away estimates how many of the clients that were disconnected have not come back.
 func (p plan) away() int {
-	return max(0, min(p.sum(func(s *share) int { return s.before })-p.connected(), p.disconnected()))
+	before := p.sum(func(s *share) int { return s.before })
+	return max(0, min(before-p.connected(), p.disconnected()))
 }
 
 // aim sets the targets. Clients that are away count, or else slow ones would lower the targets, and

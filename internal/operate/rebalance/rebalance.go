@@ -271,9 +271,9 @@ func Busy(node string) error {
 	}
 }
 
-// Start carries out r on the goroutine that spawn starts. Before that, it calls alone, which returns
-// an error if another node leads a rebalance. By then the others see this one, so of two that begin
-// at the same time, at most one goes on.
+// Start carries out r on the goroutine that spawn starts. Before that, it calls alone, which
+// returns an error if another node leads a rebalance. By then the others see this one, so of two
+// that begin at the same time, at most one goes on.
 func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() error,
 	spawn func(func(context.Context)) error,
 ) (Status, error) {
