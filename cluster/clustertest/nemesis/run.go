@@ -43,6 +43,8 @@ type Options struct {
 	Store *clustertest.SharedStorage
 
 	tamper tamper
+	// beforeSettling ends other work, whose entries in the log could hide a standstill.
+	beforeSettling func()
 }
 
 // Run lets clients work with the cluster while faults happen to it, lets the cluster recover,
@@ -53,6 +55,7 @@ func Run(t testing.TB, c *clustertest.Cluster, o Options) history.History {
 	target := newSimulated(c, o)
 	editors := startEditors(t, target, o.Seed)
 	defer editors.end()
+	o.beforeSettling = editors.end
 	h := RunOn(t, target, o)
 	editors.check()
 	checkExchanges(t, c, o)
@@ -119,6 +122,9 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 	f.recover(schedules)
 	w.troubled.Store(false)
 	sleep(ctx, o.Lasts/4)
+	if o.beforeSettling != nil {
+		o.beforeSettling()
+	}
 	if err := w.settle(ctx, 2*time.Minute, o); err != nil {
 		t.Errorf("seed %d: the cluster is well again, and %v", o.Seed, err)
 	}

@@ -53,7 +53,7 @@ func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration
 	}
 	more := []string{
 		"-raft-snapshot-bytes", fmt.Sprint(nemesis.SnapshotBytes(seed)),
-		"-backlog-window", fmt.Sprint(nemesis.BacklogWindow(seed)),
+		"-backlog-window", fmt.Sprint(nemesis.BacklogWindow(seed)), "-delayed",
 	}
 	var store *redisServer
 	if redis {
@@ -70,11 +70,13 @@ func chaosOfProcesses(t *testing.T, redis bool, seed uint64, lasts time.Duration
 		proxied.redisServer = store
 		p = proxied
 	}
+	checkTable := writeToATable(t, p, lasts*3/2)
 	h := nemesis.RunOn(t, p, nemesis.Options{
 		Seed: seed, Kinds: kinds(p, redis), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
 	})
 	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"),
 		history.Options{})
+	checkTable()
 }
 
 // newRedis starts a Redis server on a host without a node.
@@ -125,7 +127,7 @@ func TestChaos(t *testing.T) {
 			chaosOfProcesses(t, store == "Redis", seed, lasts)
 		})
 		if !ok {
-			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test ./examples/cluster -run '^TestChaos$' -count=3 -failfast", store, seed)
+			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test ./internal/server/nodetest -run '^TestChaos$' -count=3 -failfast", store, seed)
 		}
 	}
 	stores := []string{"files", "Redis"}
