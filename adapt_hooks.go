@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -371,4 +372,34 @@ func (h *hooks) observeUnsubscribed(c engine.ClientInfo, packetID uint16, filter
 			o.Unsubscribed(e)
 		}
 	}
+}
+
+// handler has the arguments of WithPublishHandler.
+type handler struct {
+	name   string
+	handle func(context.Context, string, *PublishEvent) error
+}
+
+// engineHandlers checks and converts the arguments of WithPublishHandler.
+func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
+	for _, h := range list {
+		word, ok := strings.CutPrefix(h.name, "$")
+		if !ok || validateName(word) != nil || word == "SYS" || word == "share" || word == "shoal" ||
+			all[h.name] != nil || h.handle == nil {
+			err = errors.Join(err, fmt.Errorf("shoal: WithPublishHandler(%q): it needs a function, and "+
+				`a name such as "$later" that neither the broker nor another handler uses`, h.name))
+			continue
+		}
+		if all == nil {
+			all = make(map[string]engine.Handler)
+		}
+		all[h.name] = func(ctx context.Context, argument string, c engine.ClientInfo,
+			m engine.Message, packetID uint16,
+		) error {
+			return h.handle(ctx, argument, &PublishEvent{
+				Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID,
+			})
+		}
+	}
+	return all, err
 }

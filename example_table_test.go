@@ -19,13 +19,12 @@ func ExampleBroker_Table() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer b.Shutdown(ctx)
-
 	devices := b.Table("devices")
 	read, err := devices.Get(ctx, "pump-1")
 	if err != nil {
 		log.Fatal(err)
 	}
+	defer func() { _ = b.Shutdown(ctx) }()
 	for _, place := range []string{"cellar", "roof"} {
 		read.Value = []byte(place)
 		_, err := devices.Put(ctx, read)

@@ -76,6 +76,24 @@ type PublishEvent struct {
 	PacketID uint16 // Packet Identifier of the PUBLISH; 0 for QoS 0 and wills
 }
 
+// WithPublishHandler gives the messages with the TopicName "name/argument/topic" to handle, and to
+// no subscriber. name is one level that begins with "$", such as "$delayed"; argument is one level.
+//
+// The broker first treats the message like one to the topic: it rewrites that, adds the mount
+// point, checks limits and rights, and calls the publish interceptors. It then calls handle on the
+// goroutine of the connection, and acknowledges the message when handle returns nil.
+// [Broker.Publish] calls handle too, with an empty Client. Wills and the messages of bridges are
+// not given to it.
+//
+// An error refuses the message; an [*Error] chooses the reason code. MQTT 3 has no refusals, so the
+// broker closes the connection, unless the code says that the message will never be accepted: Topic
+// Name invalid (0x90) or Not authorized (0x87).
+func WithPublishHandler(name string,
+	handle func(ctx context.Context, argument string, e *PublishEvent) error,
+) Option {
+	return func(c *config) { c.handlers = append(c.handlers, handler{name, handle}) }
+}
+
 // DeliverInterceptor is called for each message before it is sent to a client of this node, or
 // returned by [Subscription.Next]. This includes queued and retained messages, and those of the
 // $SYS topics. It is not called again when a message is sent again after a reconnect.
