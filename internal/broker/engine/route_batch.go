@@ -75,13 +75,13 @@ func (b *Broker) NewBatch() *Batch {
 }
 
 // publisher returns the number of the session whose packets these are. For messages from another
-// node, it returns the number of their batch, as if each batch had its own publisher. It is 0 if no
-// client has sent the packets.
+// node, it returns the number of their batch, as if each batch had its own publisher. So it does
+// for a bridge, which publishes its messages one by one. Otherwise it is 0.
 func (batch *Batch) publisher() uint64 {
 	switch {
 	case batch.conn != nil:
 		return batch.conn.s.number
-	case batch.routed.senderIndex != 0:
+	case batch.routed.senderIndex != 0, isReserved(batch.routed.publisher):
 		return batch.routed.id.Number
 	}
 	return 0

@@ -28,7 +28,8 @@ import (
 // measured is a server with a file.
 type measured struct {
 	*programtest.Process
-	port int
+	port    int
+	allowed *atomic.Int64 // see programtest.Publishers
 }
 
 func startMeasured(b *testing.B, conf string) *measured {
@@ -39,7 +40,7 @@ listeners: [{address: "tcp://127.0.0.1:%d", sources: [anonymous]}]
 mqtt: {http: ""}
 limits: {queued-messages: 10000000, queued-bytes: 1GiB}
 %s`, dir, port, conf), 0o600))
-	m := &measured{single.Start(b, "-conf", path), port}
+	m := &measured{single.Start(b, "-conf", path), port, nil}
 	m.Await(b, started)
 	return m
 }
@@ -68,7 +69,8 @@ func (m *measured) measure(b *testing.B, arrived func() bool) {
 	before, err := procstat.CPU(m.PID())
 	require.NoError(b, err)
 	began := time.Now()
-	(&programtest.Publishers{Ports: []int{m.port}, Clients: 8, QoS: 1}).Run(b.Context(), b.N)
+	(&programtest.Publishers{Ports: []int{m.port}, Clients: 8, QoS: 1, Allowed: m.allowed}).
+		Run(b.Context(), b.N)
 	for !arrived() {
 		require.Less(b, time.Since(began), 5*time.Minute)
 		time.Sleep(10 * time.Millisecond)
@@ -80,21 +82,29 @@ func (m *measured) measure(b *testing.B, arrived func() bool) {
 	b.ReportMetric(0, "ns/op")
 }
 
+// Unless a backlog is wanted, the publishers stay at most 3,000 messages ahead of the subscriber. They
+// would otherwise outrun a rule, and the disk would take most of the time.
 func BenchmarkRules(b *testing.B) {
 	var others strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&others, "  - {name: r%d, filters: [sensors/+/other%[1]d], if: json.value > 1, actions: [{topic: x}]}\n", i)
 	}
+	// This includes the delivery of the result to the subscriber.
+	const republish = `rules:
+  - {name: r, filters: [sensors/+/temperature], actions: [{topic: "out/{levels[1]}", payload: json.value}]}`
 	for _, tc := range []struct{ name, conf, filter string }{
 		{"subscriber", "", "sensors/#"},
 		{"1000 other rules", "rules:\n" + others.String(), "sensors/#"},
-		// This includes the delivery of the result to the subscriber.
-		{"republished", `rules:
-  - {name: r, filters: [sensors/+/temperature], actions: [{topic: "out/{levels[1]}", payload: json.value}]}`, "out/#"},
+		{"republished", republish, "out/#"},
+		{"backlog", republish, "out/#"},
 	} {
 		b.Run(tc.name, func(b *testing.B) {
 			m := startMeasured(b, tc.conf)
-			m.measure(b, m.subscribe(b, tc.filter, func(*packets.Publish) {}))
+			allowed := new(atomic.Int64)
+			if allowed.Store(3000); tc.name != "backlog" {
+				m.allowed = allowed
+			}
+			m.measure(b, m.subscribe(b, tc.filter, func(*packets.Publish) { allowed.Add(1) }))
 		})
 	}
 }
