@@ -70,6 +70,10 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 		return nil
 	}
 	s.checkStallLater(w)
+	if store := s.b.StoreWriter(); store != nil && store.Lags(stallInterval) {
+		// The member may be waiting for the store, and every redelivery would add to its work.
+		return nil
+	}
 	total, rate := s.queue.Acknowledgements(s.b.Nano())
 	if w.silent++; total != w.total {
 		w.silent, w.total = 0, total

@@ -189,6 +189,13 @@ func (w *Writer) Full() bool {
 	return w.bytes >= MaxPendingBytes
 }
 
+// Lags reports whether a commit has been running for d, or more is pending than one commit takes.
+func (w *Writer) Lags(d time.Duration) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.committing > 0 && time.Since(w.began) >= d || w.bytes > maxCommitBytes
+}
+
 // Await makes a wait until everything written so far is durable.
 func (w *Writer) Await(a *ack.Pending) { w.AwaitWritten(a, false) }
 
