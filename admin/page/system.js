@@ -34,7 +34,7 @@ function bridgeBadge(b) {
 
 /** @type {import("./page.js").View} */
 export function bridges(_, signal) {
-  return [heading("Bridges"), card("", list(signal, "No bridge is configured.", () => api("GET /bridges", {}, signal), [
+  return [heading("Bridges"), card("", list(signal, "No bridge is configured. Add one to the section bridges of the server's file, and send SIGHUP.", () => api("GET /bridges", {}, signal), [
     ["Bridge", (b) => h("b", {}, b.name), "tight"],
     !!cluster.status?.clustered && ["Node", (b) => b.node, "tight"],
     ["State", (b) => [bridgeBadge(b), b.since && h("small", {}, "for " + since(b.since))], "tight"],

@@ -137,6 +137,19 @@ func (c *counter) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// confirmRestore asks first if the broker has built-in users. They do not keep it from counting as
+// empty, because a new broker gets its first users from a file.
+func (c *ctl) confirmRestore(ctx context.Context) error {
+	one := api.UserQuery{Paging: api.Paging{Limit: 1}}
+	// An error means that there are none, or comes again with the restore.
+	users, _ := call[api.Page[api.User]](ctx, c, http.MethodGet, "/users", one)
+	if len(users.Items) == 0 {
+		return nil
+	}
+	return c.confirm(ctx, "bring back the users of the backup as they were, also those that this "+
+		"broker has changed, disabled or deleted")
+}
+
 func (c *ctl) restore() *cobra.Command {
 	cmd := c.command("restore FILE", "Restore a backup into an empty broker or cluster",
 		func(ctx context.Context, args []string) error {
@@ -147,6 +160,9 @@ func (c *ctl) restore() *cobra.Command {
 			defer func() { _ = f.Close() }()
 			if info, err := os.Stat(args[0]); err == nil && info.IsDir() {
 				return exitf(statusUsage, "%s is a directory; name a file of shoalctl backup", args[0])
+			}
+			if err := c.confirmRestore(ctx); err != nil {
+				return err
 			}
 			sent := &counter{Reader: f}
 			stop := c.progress(func() string {

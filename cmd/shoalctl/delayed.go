@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"net/http"
 
@@ -26,7 +25,7 @@ func (c *ctl) listDelayed(name string) *cobra.Command {
 				func(m api.DelayedMessage) []any {
 					return []any{
 						word(m.ID), moment(m.Due), word(m.Topic), m.QoS, size(m.Size),
-						word(m.Publisher), word(cmp.Or(m.Key, "-")),
+						word(m.Publisher), word(m.Key),
 					}
 				},
 			}

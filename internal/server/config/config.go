@@ -99,6 +99,7 @@ type Cluster struct {
 	TLS           NodeTLS  `key:"tls"`
 	GossipKeyFile string   `key:"gossip-key-file" is:"path" doc:"file with the keys for gossip in base64, one on each line; the first one is used to encrypt, all to decrypt"`
 
+	ServerReference string        `key:"server-reference" flag:"server-reference" doc:"host:port at which clients reach this node; other nodes send it to MQTT 5 clients in a drain or a rebalance (default: mqtt.tcp or the first TCP or TLS listener, if it names a host)"`
 	RemoveLostAfter time.Duration `key:"remove-lost-after" flag:"remove-lost-after" default:"10m" doc:"how long the cluster waits for a lost node before it removes the node and its vote"`
 }
 

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -37,5 +38,23 @@ type Clients struct {
 func (v *validator) deviceTopics() {
 	for i, s := range v.l.Subscriptions {
 		v.oneOf(fmt.Sprintf("subscriptions[%d].qos", i), s.QoS, 0, 2)
+		v.clients(fmt.Sprintf("subscriptions[%d].for", i), s.For)
+	}
+	for i, r := range v.l.Rewrites {
+		v.clients(fmt.Sprintf("rewrites[%d].for", i), r.For)
+		if v.l.Delayed.Enabled && strings.HasPrefix(r.Broker, "$delayed/") {
+			v.bad(fmt.Sprintf("rewrites[%d].broker", i),
+				"a rewrite cannot delay a message; the client must publish to $delayed itself")
+		}
+	}
+}
+
+// clients refuses an empty list, which would mean all clients.
+func (v *validator) clients(path string, c Clients) {
+	for i, list := range [][]string{c.Listeners, c.Users, c.Groups} {
+		key := path + "." + [...]string{"listeners", "users", "groups"}[i]
+		if len(list) == 0 && v.given(key) {
+			v.bad(key, "the list is empty; name somebody, or remove it to mean all clients")
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/base64"
@@ -9,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"net/url"
 	"strconv"
 	"strings"
 
@@ -136,7 +138,7 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		Name: c.NodeName, Bootstrap: c.RaftBootstrap, ExpectNodes: c.RaftExpect, Join: c.Members,
 		BindIP: c.BindAddr, AdvertiseIP: advertise, GossipPort: c.BindPort, RaftPort: c.RaftPort,
 		AdvertiseGossipPort: c.AdvertisePort, PeerPort: c.GRPCPort, RaftOverGRPC: c.GRPCEnable,
-		ServerReference: serverReference(a.TCPAddress()), Attributes: a.Attributes(reached),
+		ServerReference: a.serverReference(), Attributes: a.Attributes(reached),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
 		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
 		Secrets: secrets.Split(c.Secret),
@@ -240,4 +242,15 @@ func serverReference(tcp string) string {
 		return ""
 	}
 	return tcp
+}
+
+// serverReference returns the address that other nodes give to clients, or "".
+func (a *App) serverReference() string {
+	reference := cmp.Or(a.Cluster.ServerReference, serverReference(a.TCPAddress()))
+	for _, l := range a.Listeners {
+		if u, err := url.Parse(l.Address); err == nil && (u.Scheme == "tcp" || u.Scheme == "tls") {
+			reference = cmp.Or(reference, serverReference(u.Host))
+		}
+	}
+	return reference
 }

@@ -158,7 +158,8 @@ func TestUsersWithShoalctl(t *testing.T) {
 	single.Await(t, started)
 	atStart.Await(t, started)
 	single.login("first", "pw").Disconnect()
-	single.ctl(0, "restore", backup)
+	single.ctl(0, "restore", backup, "-y")
+	require.Contains(t, single.ctl(2, "restore", backup), "also those that this broker has changed")
 	for i, s := range append(nodes, single, atStart) {
 		require.Equal(t, before, s.ctl(0, "users", "export", "--hashes"))
 		s.refuses("first", "pw")
