@@ -52,7 +52,7 @@ type action struct {
 // invalid is a mistake in a rule. It matches shoal.ErrInvalidArgument.
 type invalid struct{ error }
 
-func (invalid) Is(target error) bool { return target == shoal.ErrInvalidArgument } //nolint:errorlint // as errors.Is asks
+func (invalid) Is(target error) bool { return target == shoal.ErrInvalidArgument }
 
 // Check returns the mistakes in a rule, except for the names of bridges. The error matches
 // [shoal.ErrInvalidArgument].

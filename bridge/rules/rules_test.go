@@ -190,7 +190,7 @@ func TestAPayloadCannotChooseTheTopic(t *testing.T) {
 		{"t/{topic", "a", ``, "has no }"},
 		{"t/+", "a", ``, "wildcard"},
 	} {
-		got := ""
+		var got string
 		if try, err := e.Tester(republish("", tc.topic, tc.template)); err != nil {
 			require.ErrorIs(t, err, shoal.ErrInvalidArgument)
 			got = err.Error()
