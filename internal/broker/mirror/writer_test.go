@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
@@ -77,7 +78,7 @@ func newTestWriter(t testing.TB, store kv.FencedStorage, bans int) *Writer {
 	log := kv.NewFencedWriter(store, m.Log(), nil, func([][]byte, *ack.Pending) {})
 	messages, now := new(retain.Store), func() int64 { return time.Now().UnixNano() }
 	messages.Init(new(quota.Book), now, func() bool { return true })
-	w := NewWriter(m, log, messages, list, now)
+	w := NewWriter(m, log, messages, list, new(table.State), now)
 	w.fence = kv.Fence{Epoch: 1, Step: 1}
 	return w
 }
