@@ -99,7 +99,7 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 
 func (p *Publisher) store(ctx context.Context, m *Message) error {
 	value, err := m.encode()
-	if err = cmp.Or(err, p.awaitLoaded(ctx)); err != nil {
+	if err := cmp.Or(err, p.awaitLoaded(ctx)); err != nil {
 		return err
 	}
 	switch n, bytes := p.schedule.totalsWithout(m.ID); {

@@ -71,7 +71,7 @@ func (p *Publisher) campaign(ctx context.Context, b *shoal.Broker) {
 func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subscription) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	defer turn.Close() //nolint:errcheck // the session has nothing to keep
+	defer turn.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watching.Go(func() {
@@ -92,7 +92,7 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subsc
 			wait = min(wait, time.Until(next[0].due))
 		}
 		if wait <= 0 {
-			refused, last := p.publishBatch(ctx, b, next)
+			last, refused := p.publishBatch(ctx, b, next)
 			if errors.Is(refused, shoal.ErrClosed) {
 				return
 			}
@@ -116,10 +116,10 @@ type dueMessage struct {
 	deletion shoal.Record
 }
 
-// publishBatch publishes and deletes the first slots, as far as they are due. It returns the error
-// of a message that stays, and the position of the last slot.
+// publishBatch publishes and deletes the first slots, as far as they are due. It returns the
+// position of the last slot, and the error of a message that stays.
 func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*slot,
-) (refused error, last string) {
+) (last string, refused error) {
 	byPublisher, size := make(map[string][]dueMessage), int64(0)
 	for _, s := range slots {
 		if size += s.size; last != "" && (time.Until(s.due) > 0 || size > batchBytes) {
@@ -128,7 +128,7 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 		last = s.position
 		r, err := p.table.Get(ctx, s.id())
 		if err != nil {
-			return shoal.ErrClosed, last
+			return last, shoal.ErrClosed
 		}
 		m, err := decode(r)
 		if err != nil || positionOf(&m) != s.position {
@@ -167,7 +167,7 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 	}
 	publishers.Wait()
 	p.remove(finishing, done)
-	return refused, last
+	return last, refused
 }
 
 // publish returns nil also for a message that the broker will never accept.

@@ -3,6 +3,7 @@ package backup_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -91,11 +92,13 @@ func TestEditorsOfATableDoNotOverwriteEachOther(t *testing.T) {
 			editors.Go(func() {
 				for done := 0; done < 5; {
 					r, err := s.table(node).Get(t.Context(), "marks")
-					assert.NoError(t, err)
-					r.Value = append(r.Value, 'x')
-					if _, err = s.table(node).Put(t.Context(), r); err == nil {
+					if r.Value = append(r.Value, 'x'); err == nil {
+						_, err = s.table(node).Put(t.Context(), r)
+					}
+					if err == nil {
 						done++
-					} else if !assert.ErrorIs(t, err, shoal.ErrConflict) {
+					} else if !errors.Is(err, shoal.ErrConflict) {
+						t.Error(err)
 						return
 					}
 				}

@@ -31,7 +31,7 @@ func withDelays(t *testing.T, kinds []string, c delayed.Config, test func(t *tes
 		s := new(delayedSite)
 		s.site = start(func(node int) []shoal.Option {
 			later, err := delayed.New(c)
-			assert.NoError(t, err)
+			require.NoError(t, err)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.later[node] = later

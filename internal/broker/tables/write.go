@@ -123,7 +123,7 @@ func (s *Service) store(ctx context.Context, w *table.Write) (result, error) {
 		writer.Write(ops...)
 	}
 	s.mu.Unlock()
-	if writer == nil || r.refusal != nil {
+	if writer == nil || len(ops) == 0 {
 		return r, nil
 	}
 	return r, writer.Flush(ctx)
@@ -141,7 +141,7 @@ func (s *Service) replicate(ctx context.Context, w *table.Write) (result, error)
 	if err := await(ctx, applied); err != nil {
 		return result{}, err
 	}
-	if r.refusal != nil {
+	if r.version == 0 { // it was refused
 		return r, nil
 	}
 	everywhere := make(chan error, 1)

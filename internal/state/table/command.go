@@ -112,8 +112,9 @@ func AppendRestore(b []byte, r Record) []byte { return r.Append(append(b, kindRe
 var (
 	// ErrConflict is shoal.ErrConflict.
 	ErrConflict = errors.New("shoal: the record does not have the expected version")
-	// ErrLimit means that Write.Limit has refused a write, and ErrNoRoom that Write.NoRoom has.
-	ErrLimit  = errors.New("shoal: the tables are at their limit")
+	// ErrLimit means that Write.Limit has refused a write.
+	ErrLimit = errors.New("shoal: the tables are at their limit")
+	// ErrNoRoom means that Write.NoRoom has.
 	ErrNoRoom = errors.New("shoal: memory or a disk is nearly full")
 )
 

@@ -53,6 +53,7 @@ func startFleet(t *testing.T, nodes []*server) *fleet {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", nodes[0].tcp))
 	require.NoError(t, err)
 	publisher := mqtttest.New(t, conn, packets.V311) // a bridge, which no rebalance may disconnect
+	publisher.Timeout = patience
 	publisher.Connect(&packets.Connect{
 		ClientID: "publisher", Bridge: true, UserName: packets.Some("ann"), Password: []byte("pw"),
 	})
@@ -192,6 +193,12 @@ func TestRebalanceWithTheDashboard(t *testing.T) {
 
 	b.click("tr:nth-child(2) button", "Drain")
 	b.confirm("Drain")
+	// The button appears when the drain begins, and would end it with clients left.
+	require.Eventually(t, func() bool {
+		var s adminapi.Status
+		err := json.Unmarshal([]byte(nodes[0].request(200, "GET /api/v2/status", "")), &s)
+		return err == nil && s.Nodes[1].Report != nil && s.Nodes[1].Report.Connected == 0
+	}, patience, 200*time.Millisecond)
 	b.click("td button", "Undrain")
 	b.confirm("Undrain")
 	require.Zero(t, f.settled()[1])
