@@ -38,7 +38,7 @@ func (s *Session) PubRec(out *outbox.Buffer, id uint16, code packets.ReasonCode)
 		return
 	case e.State == Sent:
 		e.State = Released
-		s.activate().rate.Add()
+		s.ensurePacing().rate.Add()
 		s.log.PubRecReceived(e)
 	}
 	out.Commit(packets.AppendAck(out.Reserve(8), packets.TypePubRel, s.conn.Version, id,
@@ -61,7 +61,7 @@ func (s *Session) PubComp(id uint16) bool {
 	if e == nil || e.QoS != 2 || e.State != Released {
 		return false
 	}
-	s.activate().rate.AddCompletion()
+	s.ensurePacing().rate.AddCompletion()
 	s.end(e, Acknowledged)
 	return true
 }

@@ -29,7 +29,7 @@ func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
 // accepts more messages as long as the client acknowledges some.
 func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
-	switch progress := s.ensureProgress(); {
+	switch progress := &s.ensurePacing().progress; {
 	case s.live == 0:
 		progress.Empty(now)
 	case !s.limits.Wait:
@@ -73,7 +73,7 @@ func (s *Session) OfferBeyond(e *Entry, now int64) (p pace.Pressure, allowed boo
 func (s *Session) pressure(cost int, now int64) (p pace.Pressure, taken bool) {
 	p.Full = true
 	if s.attached {
-		over, bytes, progress := s.over(cost), s.bytes+cost, s.ensureProgress()
+		over, bytes, progress := s.over(cost), s.bytes+cost, &s.ensurePacing().progress
 		if delay, waits := progress.Delay(over, now); waits {
 			p.Delay, p.Lags = delay, progress.Lags(now)
 			p.Overfull = over > s.limits.QueuedMessages/2 || bytes > s.limits.QueuedBytes/2*3
@@ -202,10 +202,10 @@ func (s *Session) finish(e *Entry, why Why) {
 		cost = e.Msg.Cost()
 	}
 	if why == Acknowledged {
-		s.ensureProgress().Taken()
+		s.ensurePacing().progress.Taken()
 	}
 	if e.State == Sent && (why == Acknowledged || why == Refused) {
-		s.activate().rate.Add()
+		s.ensurePacing().rate.Add()
 	}
 	s.live--
 	s.bytes -= cost

@@ -114,11 +114,16 @@ type Session struct {
 
 // activity is the part of a Session that an absent client with an empty queue does not need.
 type activity struct {
-	conn     Conn
-	aliases  topicAliases
-	progress *pace.Progress // how fast the queue is emptied; see ensureProgress
-	rate     pace.Rate      // how fast the client acknowledges messages on this connection
-	batches  *pace.Batches  // nil until messages have waited for the window
+	conn    Conn
+	aliases topicAliases
+	pacing  *pacing // nil until ensurePacing is called
+}
+
+// pacing is what a client needs only if it gets messages of QoS 1 or 2.
+type pacing struct {
+	progress pace.Progress // how fast the queue is emptied
+	rate     pace.Rate     // how fast the client acknowledges messages on this connection
+	batches  *pace.Batches // nil until messages have waited for the window
 }
 
 // inactive is shared by sessions, and never changed.
@@ -132,13 +137,11 @@ func (s *Session) activate() *activity {
 	return s.activity
 }
 
-// ensureProgress returns the progress, which a client that gets no messages of QoS 1 and 2 does not
-// need.
-func (s *Session) ensureProgress() *pace.Progress {
-	if s.progress == nil {
-		s.activate().progress = new(pace.Progress)
+func (s *Session) ensurePacing() *pacing {
+	if s.pacing == nil {
+		s.activate().pacing = new(pacing)
 	}
-	return s.progress
+	return s.pacing
 }
 
 // New returns a Session without a connection. Several sessions may share limits, which must not
@@ -157,7 +160,9 @@ func (s *Session) Attach(c Conn) {
 	s.aliases = topicAliases{max: c.TopicAliasMaximum}
 	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
 	s.allowedUpTo, s.needsIntercept = 0, false
-	s.rate, s.batches, s.blocked = pace.Rate{}, nil, false
+	if s.blocked = false; s.pacing != nil {
+		s.pacing.rate, s.pacing.batches = pace.Rate{}, nil
+	}
 	for i := range s.out.n {
 		s.out.at(i).counted = 0
 	}
@@ -240,8 +245,8 @@ func (s *Session) SendQueued(out *outbox.Buffer, now int64) {
 
 // SendQueuedThrough is SendQueued for the entries up to a number.
 func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) {
-	if s.batches != nil {
-		s.batches.Observe(s.rate.Total(), s.window, s.blocked, now)
+	if p := s.pacing; p != nil && p.batches != nil {
+		p.batches.Observe(p.rate.Total(), s.window, s.blocked, now)
 	}
 	s.needsIntercept, s.locking.wanted, s.blocked = false, false, false
 	defer s.startBatches(now)
@@ -314,17 +319,24 @@ func (s *Session) windowSize(now int64) int {
 	if s.activity == &inactive {
 		return 0
 	}
-	rate := s.rate.PerSecond(now)
+	window := s.conn.MinimumWindow
+	if s.live > 0 || s.pacing != nil {
+		p := s.ensurePacing()
+		window = max(window, p.batches.Window(p.rate.PerSecond(now)))
+	}
 	if s.conn.MinimumWindow == 0 {
 		return s.conn.ReceiveMaximum
 	}
-	return min(s.conn.ReceiveMaximum, max(s.conn.MinimumWindow, s.batches.Window(rate)))
+	return min(s.conn.ReceiveMaximum, window)
 }
 
 // startBatches begins to watch how the client acknowledges, when messages wait for the first time.
 func (s *Session) startBatches(now int64) {
-	if s.blocked && s.batches == nil && s.conn.MinimumWindow > 0 {
-		s.batches = pace.NewBatches(s.rate.Total(), now)
+	if !s.blocked || s.conn.MinimumWindow == 0 {
+		return
+	}
+	if p := s.ensurePacing(); p.batches == nil {
+		p.batches = pace.NewBatches(p.rate.Total(), now)
 	}
 }
 
@@ -337,7 +349,7 @@ func (s *Session) HasRoom(now int64) bool { return !s.blocked && s.window < s.wi
 // Acknowledgements returns a number that changes whenever the client acknowledges a message, and
 // how many it acknowledges in a second.
 func (s *Session) Acknowledgements(now int64) (total uint32, perSecond int) {
-	rate := &s.activate().rate
+	rate := &s.ensurePacing().rate
 	return rate.Total(), rate.PerSecond(now)
 }
 
