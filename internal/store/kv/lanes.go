@@ -25,7 +25,9 @@ type lane struct {
 	stop  func() // nil for the first lane
 	// silent is set while the shard does not answer the check for lost data.
 	silent atomic.Bool
-	pinned []*pin // guarded by SharedWriter.mu
+	// unsynced is set from a sync that fails until one succeeds, or nobody waits for one.
+	unsynced atomic.Bool
+	pinned   []*pin // guarded by SharedWriter.mu
 }
 
 // pin keeps a Space in a lane, at least until its changes there are complete.

@@ -25,7 +25,7 @@ func (w *SharedWriter) ShardProblems() map[string]ShardProblem {
 	for _, l := range *w.all.Load() {
 		switch {
 		case l == w.first:
-		case l.Fails() || l.silent.Load():
+		case l.Fails() || l.silent.Load() || l.unsynced.Load():
 			problems[l.shard] = ShardFailing
 		case l.AtLimit():
 			problems[l.shard] = ShardFull

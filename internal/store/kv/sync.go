@@ -71,6 +71,9 @@ func (w *SharedWriter) runSyncs(shard string) {
 		ctx, cancel := context.WithTimeout(w.life, FailureTimeout)
 		err := w.Store().(Syncer).Sync(ctx, shard)
 		cancel()
+		if l := w.existing(shard); l != nil {
+			l.unsynced.Store(err != nil)
+		}
 		if err != nil {
 			w.logSyncFailure(shard, err)
 			syncx.Sleep(w.life, RetryInterval)
@@ -109,6 +112,9 @@ func (w *SharedWriter) takeSyncWaits(shard string) []syncWait {
 	waits := w.syncing[shard]
 	if w.syncing[shard] = nil; len(waits) == 0 {
 		delete(w.syncing, shard)
+		if l := w.lanes[shard]; l != nil {
+			l.unsynced.Store(false)
+		}
 	}
 	return waits
 }

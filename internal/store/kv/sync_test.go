@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -31,6 +32,42 @@ func (d slowDisk) Sync(ctx context.Context, _ string) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// slowShard is a slowDisk with one shard.
+type slowShard struct {
+	slowDisk
+	ShardedStorage
+}
+
+func (slowShard) Shards() []string { return []string{"a"} }
+
+func (slowShard) ShardOf(string) string { return "a" }
+
+func (slowShard) ShardFull(context.Context, string) bool { return false }
+
+// A shard has a problem while its sync fails, although its commits succeed.
+func TestShardWhoseSyncFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := slowDisk{results: make(chan error)}
+		w := NewSharedWriter(NewFencedWriter(slowShard{slowDisk: disk}, slog.New(slog.DiscardHandler), nil, nil))
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		wg.Go(func() { w.Run(ctx) })
+		time.Sleep(laneInterval) // the shard gets its lane
+		synctest.Wait()
+		wg.Go(func() { _ = ack.Await(ctx, func(a *ack.Pending) { w.Await(a, Wait{Sync: true}) }) })
+		for _, c := range []struct {
+			result  error
+			problem ShardProblem
+		}{{errors.New("not this time"), ShardFailing}, {nil, ""}} {
+			disk.results <- c.result
+			synctest.Wait()
+			require.Equal(t, map[string]ShardProblem{"a": c.problem}, w.ShardProblems())
+		}
+	})
 }
 
 // A wait with Sync ends with the first sync that succeeds, or fails in time. Other waits do not
