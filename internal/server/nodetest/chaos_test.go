@@ -1,11 +1,8 @@
 package nodetest
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -69,7 +66,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	switch sessionsIn {
 	case "Redis":
 		store = newRedis(t, s)
-		more = append(more, "-storage", "redis://"+store.addr)
+		more = append(more, "-storage", "redis://"+store.server.Addr())
 	case "shards":
 		shards, nodes = newRedisCluster(t, s, seed), 3
 		more = append(more, "-storage", shards.shards.URL())
@@ -95,35 +92,6 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"),
 		history.Options{})
 	checkTable()
-}
-
-// newRedis starts a Redis server on a host without a node.
-func newRedis(t *testing.T, s *programtest.Switch) *redisServer {
-	t.Helper()
-	if _, err := exec.LookPath("redis-server"); err != nil {
-		require.Empty(t, os.Getenv("SHOAL_REQUIRE_SERVERS"), "redis-server is not installed")
-		t.Skip("redis-server is not installed")
-	}
-	r := &redisServer{
-		t: t, dir: t.TempDir(), command: exec.Command,
-		dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		},
-	}
-	if s != nil {
-		r.addr = s.IP(outside) + ":6379"
-		r.command = func(path string, args ...string) *exec.Cmd {
-			return s.Command(outside, path, args...)
-		}
-		r.dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return s.DialContext(ctx, outside, addr)
-		}
-	} else {
-		r.addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(programtest.FreePorts(t, 1)[0]))
-	}
-	t.Cleanup(r.kill)
-	r.start()
-	return r
 }
 
 // TestChaos checks the guarantees for clients of processes while there are faults: SIGKILL,

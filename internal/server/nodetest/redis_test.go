@@ -1,95 +1,65 @@
 package nodetest
 
 import (
-	"bufio"
 	"context"
-	"fmt"
 	"net"
 	"os/exec"
-	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
+	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
 // redisServer is a Redis server that all nodes share. It stores everything that it has
 // acknowledged.
 type redisServer struct {
-	t       *testing.T
-	addr    string
-	command func(path string, args ...string) *exec.Cmd
-	dial    func(ctx context.Context, addr string) (net.Conn, error)
-	dir     string
-	cmd     *exec.Cmd
+	t      *testing.T
+	server *testservers.Server
 }
 
 var _ nemesis.Stores = (*redisServer)(nil)
 
-func (r *redisServer) start() {
-	r.t.Helper()
-	host, port, err := net.SplitHostPort(r.addr)
-	require.NoError(r.t, err)
-	r.cmd = r.command("redis-server", "--port", port, "--bind", host, "--dir", r.dir, "--save", "",
-		"--appendonly", "yes", "--appendfsync", "always", "--protected-mode", "no")
-	require.NoError(r.t, r.cmd.Start())
-	began := time.Now()
-	for r.say("PING") != nil {
-		require.Less(r.t, time.Since(began), time.Minute, "Redis does not listen on %s", r.addr)
-		time.Sleep(10 * time.Millisecond) // it is another process
+// newRedis starts a Redis server on a host without a node.
+func newRedis(t *testing.T, s *programtest.Switch) *redisServer {
+	t.Helper()
+	return &redisServer{t, outsideOf(s).Redis(t, "--protected-mode", "no")}
+}
+
+// outsideOf returns the host of a store that all nodes share. Without a switch, it is loopback.
+func outsideOf(s *programtest.Switch) testservers.Host {
+	if s == nil {
+		return testservers.Host{}
+	}
+	return testservers.Host{
+		IP:      s.IP(outside),
+		Command: func(path string, args ...string) *exec.Cmd { return s.Command(outside, path, args...) },
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			return s.DialContext(ctx, outside, addr)
+		},
 	}
 }
 
-func (r *redisServer) kill() {
-	if r.cmd != nil {
-		_ = r.cmd.Process.Kill()
-		_ = r.cmd.Wait() // the error says that it was killed
-		r.cmd = nil
-	}
+func mustSay(t *testing.T, s *testservers.Server, command string) {
+	t.Helper()
+	answer, err := s.Redis(command)
+	require.NoError(t, err)
+	require.Equal(t, "+OK", answer)
 }
 
-// say sends a command. It returns an error if the response is one.
-func (r *redisServer) say(command string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	conn, err := r.dial(ctx, r.addr)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = conn.Close() }()
-	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
-	if _, err := fmt.Fprintf(conn, "%s\r\n", command); err != nil {
-		return err
-	}
-	answer, err := bufio.NewReader(conn).ReadString('\n')
-	if err == nil && !strings.HasPrefix(answer, "+") {
-		err = fmt.Errorf("redis answers %q to %s", answer, command)
-	}
-	return err
-}
+func (r *redisServer) CrashStore() { r.server.Kill() }
 
-func (r *redisServer) must(command string) {
-	r.t.Helper()
-	require.NoError(r.t, r.say(command))
-}
-
-func (r *redisServer) CrashStore() { r.kill() }
-
-func (r *redisServer) StoreBack() { r.start() }
+func (r *redisServer) StoreBack() { r.server.Start() }
 
 func (r *redisServer) StallStore(stalled bool) {
-	sig := syscall.SIGCONT
-	if stalled {
-		sig = syscall.SIGSTOP
-	}
-	require.NoError(r.t, r.cmd.Process.Signal(sig))
+	r.server.Signal(map[bool]syscall.Signal{true: syscall.SIGSTOP, false: syscall.SIGCONT}[stalled])
 }
 
-func (r *redisServer) EmptyStore() { r.must("FLUSHALL") }
+func (r *redisServer) EmptyStore() { mustSay(r.t, r.server, "FLUSHALL") }
 
 func (r *redisServer) FillStore(full bool) {
-	r.must(map[bool]string{true: "CONFIG SET maxmemory 1", false: "CONFIG SET maxmemory 0"}[full])
+	mustSay(r.t, r.server, "CONFIG SET maxmemory "+map[bool]string{true: "1", false: "0"}[full])
 }

@@ -1,10 +1,7 @@
 package nodetest
 
 import (
-	"context"
 	"math/rand/v2"
-	"net"
-	"os/exec"
 	"slices"
 	"sync"
 	"syscall"
@@ -34,10 +31,7 @@ var _ nemesis.Stores = (*redisCluster)(nil)
 // newRedisCluster starts the servers on a host without a node.
 func newRedisCluster(t *testing.T, s *programtest.Switch, seed uint64) *redisCluster {
 	t.Helper()
-	shards := &testservers.Shards{Primaries: 3, Replicas: true, Valkey: seed%3 == 2}
-	if s != nil {
-		shards.Host = outsideOf(s)
-	}
+	shards := &testservers.Shards{Primaries: 3, Replicas: true, Valkey: seed%3 == 2, Host: outsideOf(s)}
 	return &redisCluster{t: t, shards: shards.Start(t), rng: rand.New(rand.NewPCG(seed, 0))}
 }
 
@@ -66,13 +60,6 @@ func (r *redisCluster) end() {
 	r.shards.AwaitWhole() // a primary that comes back learns late that it is a replica now
 }
 
-func (r *redisCluster) must(s *testservers.Server, command string) {
-	r.t.Helper()
-	answer, err := s.Redis(command)
-	require.NoError(r.t, err)
-	require.Equal(r.t, "+OK", answer)
-}
-
 func (r *redisCluster) CrashStore() { r.begin(true).Kill() }
 
 func (r *redisCluster) StoreBack() {
@@ -90,16 +77,16 @@ func (r *redisCluster) StallStore(stalled bool) {
 }
 
 func (r *redisCluster) EmptyStore() {
-	r.must(r.begin(false), "FLUSHALL")
+	mustSay(r.t, r.begin(false), "FLUSHALL")
 	r.end()
 }
 
 func (r *redisCluster) FillStore(full bool) {
 	if full {
-		r.must(r.begin(false), "CONFIG SET maxmemory 1")
+		mustSay(r.t, r.begin(false), "CONFIG SET maxmemory 1")
 		return
 	}
-	r.must(r.struck, "CONFIG SET maxmemory 0")
+	mustSay(r.t, r.struck, "CONFIG SET maxmemory 0")
 	r.end()
 }
 
@@ -130,14 +117,3 @@ type (
 		*redisCluster
 	}
 )
-
-// outsideOf returns the host of a store that all nodes share.
-func outsideOf(s *programtest.Switch) testservers.Host {
-	return testservers.Host{
-		IP:      s.IP(outside),
-		Command: func(path string, args ...string) *exec.Cmd { return s.Command(outside, path, args...) },
-		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return s.DialContext(ctx, outside, addr)
-		},
-	}
-}

@@ -13,7 +13,15 @@ import (
 // such as "--cluster-enabled", "yes".
 func Redis(t testing.TB, args ...string) *Server {
 	t.Helper()
-	return startRedis(t, newServer(t, "redis-server"), args)
+	return Host{}.Redis(t, args...)
+}
+
+// Redis starts a Redis server on the host.
+func (h Host) Redis(t testing.TB, args ...string) *Server {
+	t.Helper()
+	s := newServer(t, "redis-server")
+	s.host = h
+	return startRedis(t, s, args)
 }
 
 // Valkey is Redis with a Valkey server.

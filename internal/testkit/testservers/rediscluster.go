@@ -20,9 +20,9 @@ type Host struct {
 	Dial    func(ctx context.Context, addr string) (net.Conn, error)
 }
 
-func (h *Host) ip() string { return cmp.Or(h.IP, "127.0.0.1") }
+func (h Host) ip() string { return cmp.Or(h.IP, "127.0.0.1") }
 
-func (h *Host) command(ctx context.Context, path string, args ...string) *exec.Cmd {
+func (h Host) command(ctx context.Context, path string, args ...string) *exec.Cmd {
 	if h.Command != nil {
 		return h.Command(path, args...)
 	}
