@@ -101,7 +101,8 @@
 //
 // A snapshot is taken after SnapshotEntries entries or SnapshotBytes bytes of log, and then most of
 // the entries that it contains are deleted. After a large one, the entries must also need about as
-// much memory as it has bytes.
+// much memory as it has bytes. From a quarter of SnapshotBytes, it is enough that the log has twice
+// the size of the last snapshot.
 //
 // While another node catches up, the leader takes no snapshot that would delete entries which the
 // node still needs, unless the log has grown by twice the sum of SnapshotBytes and the size of the

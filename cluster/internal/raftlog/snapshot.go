@@ -283,10 +283,12 @@ const smallSnapshot = 8 << 20
 
 // isSnapshotDue reports whether the log has grown enough since a snapshot of a size. A large one is
 // not repeated for a log that is much smaller, or each entry would cost more the larger the state
-// is.
+// is. A small one is repeated early, because raft reads the whole log since then into memory when
+// the node starts.
 func (c *Config) isSnapshotDue(entries, bytes, size uint64) bool {
 	memory := bytes + entries*entryMemory
-	return bytes >= c.SnapshotBytes || entries >= c.SnapshotEntries &&
+	limit := min(c.SnapshotBytes, max(c.SnapshotBytes/4, 2*size))
+	return bytes >= limit || entries >= c.SnapshotEntries &&
 		(size <= smallSnapshot || memory >= min(size, c.SnapshotBytes))
 }
 

@@ -17,6 +17,10 @@ func TestLargeSnapshotsWaitForALargeLog(t *testing.T) {
 		{1000, mb, mb, true},
 		{1000, mb, 20 * mb, false},
 		{1000, 20 * mb, 20 * mb, true},
+		{1, 15 * mb, mb, false},
+		{1, 16 * mb, mb, true},
+		{1, 39 * mb, 20 * mb, false},
+		{1, 40 * mb, 20 * mb, true},
 		{1, 64 * mb, 500 * mb, true},
 		{64 * mb / entryMemory, 0, 500 * mb, true},
 	} {

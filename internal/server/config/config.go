@@ -89,7 +89,7 @@ type Cluster struct {
 	RaftBootstrap bool     `key:"raft-bootstrap" flag:"raft-bootstrap" doc:"create a new cluster if there is none to join; set this on exactly one node"`
 	RaftExpect    int      `key:"raft-expect" flag:"raft-expect" doc:"instead of -raft-bootstrap: create a new cluster as soon as this number of nodes see each other; set the same number on all of them"`
 	RaftLogLevel  string   `key:"raft-log-level" flag:"raft-log-level" default:"error" is:"word" doc:"set this and the log level to debug to log the messages of raft and gossip"`
-	SnapshotBytes uint32   `key:"raft-snapshot-bytes" flag:"raft-snapshot-bytes" is:"bytes" doc:"growth of the replicated log in bytes after which the node takes a snapshot and deletes old entries; 0 means the default, 64 MiB"`
+	SnapshotBytes uint32   `key:"raft-snapshot-bytes" flag:"raft-snapshot-bytes" is:"bytes" doc:"growth of the replicated log in bytes after which, at the latest, the node takes a snapshot and deletes old entries; 0 means the default, 64 MiB"`
 	GRPCEnable    bool     `key:"grpc-enable" flag:"grpc-enable" doc:"send the traffic of raft through the gRPC port as well; -raft-port is then not opened"`
 	GRPCPort      int      `key:"grpc-port" flag:"grpc-port" doc:"port for gRPC, with which the nodes send messages to each other (default: the gossip port + 10000, which is 17946)"`
 	Proxy         string   `key:"proxy" flag:"node-proxy" doc:"address of an HTTP proxy for the connections to other nodes; the UDP packets of gossip do not use it"`
