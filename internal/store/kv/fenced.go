@@ -84,10 +84,13 @@ func (w *FencedWriter) Write(space string, fence Fence, dedupRecord []byte, ops 
 		}
 		w.lastBody = &body[0]
 	}
+	first := len(w.units) == w.committing
 	w.add(u)
-	number := w.last
+	number, wake := w.last, w.mustWake(first)
 	w.mu.Unlock()
-	w.signal()
+	if wake {
+		w.signal()
+	}
 	return number
 }
 

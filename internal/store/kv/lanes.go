@@ -42,6 +42,10 @@ func (p *pin) isComplete() bool { return p.last <= p.lane.completed.Load() }
 // laneInterval is the time between two checks of a lane's Spaces.
 const laneInterval = time.Second
 
+// shardDelay is how long the changes that nobody waits for collect in the lane of a shard; see
+// lazy.go. With many shards, each of them would otherwise have a commit of its own.
+const shardDelay = 50 * time.Millisecond
+
 // Run commits changes until ctx ends, and then once more.
 func (w *SharedWriter) Run(ctx context.Context) {
 	w.first.relocateDue.Store(true)
@@ -132,6 +136,7 @@ func (w *SharedWriter) laneNamed(shard string) *lane {
 	writer := NewFencedWriter(like.store, like.log.With("shard", shard), like.stale,
 		like.proposeDedup)
 	writer.CommitTime, writer.teller = like.CommitTime, shardTeller{w.shards, shard}
+	writer.SetDelay(shardDelay)
 	l := w.addLane(shard, writer)
 	ctx, stop := context.WithCancel(w.life)
 	l.stop = stop

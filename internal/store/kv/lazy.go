@@ -36,6 +36,10 @@ func (w *Writer) untilDue() time.Duration {
 	return w.delay - time.Since(w.units[0].since)
 }
 
+// mustWake reports whether Run must look at a new change. It sets its timer for the first one after
+// a commit. The caller holds mu.
+func (w *Writer) mustWake(first bool) bool { return first || w.delay <= 0 || w.isUrgent() }
+
 // isUrgent reports whether the changes must be committed without a delay. The caller holds mu.
 func (w *Writer) isUrgent() bool {
 	return len(w.waiters) > 0 || w.bytes+w.reserved >= maxLazyBytes

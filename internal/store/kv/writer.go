@@ -170,7 +170,7 @@ func (w *Writer) Write(ops ...Op) {
 	} else {
 		w.add(unit{ops: append(spareOps(), ops...), bytes: size})
 	}
-	wake := first || w.delay <= 0 || w.isUrgent()
+	wake := w.mustWake(first)
 	w.mu.Unlock()
 	if wake {
 		w.signal()
