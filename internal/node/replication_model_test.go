@@ -87,7 +87,7 @@ func (m *logModel) push() {
 
 func (m *logModel) sendQueued() {
 	if !m.s.Queue().Attached() {
-		m.s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1 + m.IntN(4)})
+		m.s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: uint16(1 + m.IntN(4))})
 	}
 	m.s.Queue().SendQueued(&m.out, 0)
 }

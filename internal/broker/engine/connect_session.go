@@ -142,7 +142,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		Intercept:         b.hooks.InterceptDeliver != nil,
 		UseLocks:          b.cluster != nil,
 		Version:           p.ProtocolVersion,
-		ReceiveMaximum:    min(int(p.Properties.ReceiveMaximum.Or(65535)), int(c.limits.InFlight)),
+		ReceiveMaximum:    min(p.Properties.ReceiveMaximum.Or(65535), c.limits.InFlight),
 		MinimumWindow:     c.minimumWindow(p),
 		Mount:             c.mount,
 		Topics:            terms.Topics,
@@ -384,9 +384,9 @@ var ErrStoreUnavailable = &errs.Error{
 // minimumWindow returns core.Conn.MinimumWindow. The program, and a client that has asked for a
 // Receive Maximum, get a fixed window: they may wait for that many messages before they acknowledge
 // any.
-func (c *Conn) minimumWindow(p *packets.Connect) int {
+func (c *Conn) minimumWindow(p *packets.Connect) uint16 {
 	if c.local != nil || p.Properties.ReceiveMaximum.Or(65535) < 65535 {
 		return 0
 	}
-	return int(c.limits.InFlightMinimum)
+	return c.limits.InFlightMinimum
 }

@@ -212,7 +212,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 func (c *Conn) describe() *view.Connection {
 	conn := c.s.queue.Conn()
 	d := &view.Connection{
-		MountPoint: c.mount, ReceiveMaximum: conn.ReceiveMaximum,
+		MountPoint: c.mount, ReceiveMaximum: int(conn.ReceiveMaximum),
 		MaximumPacketSize: conn.MaximumPacketSize, LastReceivedAt: c.started.Round(0),
 		PacketsReceived: c.traffic.in.packets.Load(), PacketsSent: c.traffic.out.packets.Load(),
 		TLS: c.isTLS,

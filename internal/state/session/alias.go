@@ -10,30 +10,27 @@ func aliasBytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len
 
 // topicAliases assigns the Topic Aliases of one connection to the first topics that are sent. An
 // alias never changes its topic, so that the client cannot confuse two topics.
-type topicAliases struct {
-	max    uint16
-	topics map[string]uint16
-}
+type topicAliases map[string]uint16
 
 // lookup returns the alias of a topic, and whether the client already knows it. alias is 0 if
 // there is none left [MQTT-3.1.2-26, -27].
-func (a *topicAliases) lookup(topic string) (alias uint16, known bool) {
-	if a.max == 0 {
+func (a *topicAliases) lookup(topic string, maximum uint16) (alias uint16, known bool) {
+	if maximum == 0 {
 		return 0, false
 	}
-	if alias, known = a.topics[topic]; known {
+	if alias, known = (*a)[topic]; known {
 		return alias, true
 	}
-	if len(a.topics) >= int(a.max) {
+	if len(*a) >= int(maximum) {
 		return 0, false
 	}
-	return uint16(len(a.topics) + 1), false
+	return uint16(len(*a) + 1), false
 }
 
 // learn records that the client has been sent a PUBLISH with the topic and its new alias.
 func (a *topicAliases) learn(topic string, alias uint16) {
-	if a.topics == nil {
-		a.topics = make(map[string]uint16)
+	if *a == nil {
+		*a = make(topicAliases)
 	}
-	a.topics[topic] = alias
+	(*a)[topic] = alias
 }

@@ -17,7 +17,7 @@ func (s *Session) SendQoS0(out *outbox.Buffer, e *Entry, now int64) bool {
 // other clients of the same protocol version. size is its size. It must have neither Subscription
 // Identifiers nor a Topic Alias.
 func (s *Session) Plain(size int) bool {
-	return s.conn.Taker == nil && s.conn.Mount == "" && s.aliases.max == 0 &&
+	return s.conn.Taker == nil && s.conn.Mount == "" && s.conn.TopicAliasMaximum == 0 &&
 		(s.conn.MaximumPacketSize == 0 || size <= s.conn.MaximumPacketSize)
 }
 
@@ -40,7 +40,8 @@ func (s *Session) appendPublish(out *outbox.Buffer, e *Entry, dup bool, now int6
 	}
 	m := e.Msg
 	v5 := s.conn.Version >= packets.V5
-	if v5 && (m.Properties != nil || m.Expires != 0 || len(e.SubIDs) > 0 || s.aliases.max > 0) {
+	if v5 && (m.Properties != nil || m.Expires != 0 || len(e.SubIDs) > 0 ||
+		s.conn.TopicAliasMaximum > 0) {
 		return s.appendFull(out, e, dup, now)
 	}
 	name := s.topic(e)
@@ -93,7 +94,7 @@ func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) 
 	p.Properties.SubscriptionIdentifiers = Identifiers(e.SubIDs) // [MQTT-3.3.4-3]
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
 	name := p.TopicName
-	alias, known := s.aliases.lookup(name)
+	alias, known := s.aliases.lookup(name, s.conn.TopicAliasMaximum)
 	if alias != 0 {
 		p.Properties.TopicAlias = packets.Some(alias)
 		if known {

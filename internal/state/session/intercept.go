@@ -15,7 +15,7 @@ func (s *Session) AppendToIntercept(list []Entry, limit int) []Entry {
 	if !s.needsIntercept {
 		return list
 	}
-	limit = min(limit, s.conn.ReceiveMaximum-s.window)
+	limit = min(limit, int(s.conn.ReceiveMaximum)-s.window)
 	for i := s.next; i < s.out.n && limit > 0; i++ {
 		if e := s.out.at(i); e.State == Queued {
 			list = append(list, *e)

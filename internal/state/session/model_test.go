@@ -130,7 +130,7 @@ func (m *model) sendQueued(t *rapid.T) {
 				bytes += x.m.Cost()
 			}
 		}
-		if window >= m.conn.ReceiveMaximum || m.outLen >= m.limits.OutboxBytes {
+		if window >= int(m.conn.ReceiveMaximum) || m.outLen >= m.limits.OutboxBytes {
 			break
 		}
 		if most := m.limits.InFlightBytes; most > 0 && window > 0 && bytes > most {
@@ -372,7 +372,7 @@ func (m *model) connect(t *rapid.T) {
 			packets.V31, packets.V311,
 			packets.V5,
 		}).Draw(t, "version"),
-		ReceiveMaximum:    rapid.SampledFrom([]int{1, 2, 5, 1024}).Draw(t, "receive maximum"),
+		ReceiveMaximum:    rapid.SampledFrom([]uint16{1, 2, 5, 1024}).Draw(t, "receive maximum"),
 		MaximumPacketSize: rapid.SampledFrom([]int{0, 0, 2000}).Draw(t, "maximum packet size"),
 	}
 	if m.conn.Version == packets.V5 {

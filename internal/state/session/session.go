@@ -36,11 +36,6 @@ type Limits struct {
 
 // Conn is what a session must know of a connection and its CONNECT.
 type Conn struct {
-	ReceiveMaximum int // the client's Receive Maximum
-	// MinimumWindow, if it is not 0, limits the messages in flight to the client's rate of
-	// acknowledgements per second, but not to less than this number, nor to less than a client
-	// needs that acknowledges in batches.
-	MinimumWindow     int
 	MaximumPacketSize int // the client's Maximum Packet Size; 0 means no limit
 	// Mount is a prefix of all topics of the client, which the client does not see. It is usually
 	// "".
@@ -50,6 +45,11 @@ type Conn struct {
 	// Taker receives the messages instead of the outbox, unless it is nil.
 	Taker Taker
 
+	ReceiveMaximum uint16 // the client's Receive Maximum
+	// MinimumWindow, if it is not 0, limits the messages in flight to the client's rate of
+	// acknowledgements per second, but not to less than this number, nor to less than a client
+	// needs that acknowledges in batches.
+	MinimumWindow     uint16
 	TopicAliasMaximum uint16
 	Version           packets.Version
 	// Intercept makes every message wait for Intercepted before it is sent for the first time.
@@ -157,7 +157,7 @@ func (s *Session) SetLimits(limits *Limits) { s.limits = limits }
 // outbox.
 func (s *Session) Attach(c Conn) {
 	s.activate().conn, s.attached = c, true
-	s.aliases = topicAliases{max: c.TopicAliasMaximum}
+	s.aliases = nil
 	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
 	s.allowedUpTo, s.needsIntercept = 0, false
 	if s.blocked = false; s.pacing != nil {
@@ -187,7 +187,7 @@ func (s *Session) Detach() {
 	if s.live == 0 && s.conn.MaximumPacketSize == 0 {
 		s.activity = &inactive
 	} else {
-		s.activate().aliases = topicAliases{}
+		s.activate().aliases = nil
 	}
 }
 
@@ -319,15 +319,15 @@ func (s *Session) windowSize(now int64) int {
 	if s.activity == &inactive {
 		return 0
 	}
-	window := s.conn.MinimumWindow
+	window := int(s.conn.MinimumWindow)
 	if s.live > 0 || s.pacing != nil {
 		p := s.ensurePacing()
 		window = max(window, p.batches.Window(p.rate.PerSecond(now)))
 	}
 	if s.conn.MinimumWindow == 0 {
-		return s.conn.ReceiveMaximum
+		return int(s.conn.ReceiveMaximum)
 	}
-	return min(s.conn.ReceiveMaximum, window)
+	return min(int(s.conn.ReceiveMaximum), window)
 }
 
 // startBatches begins to watch how the client acknowledges, when messages wait for the first time.

@@ -22,7 +22,7 @@ import (
 
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
 const (
-	bytesPerConnection        = 1810
+	bytesPerConnection        = 1794
 	bytesPerAbsentSession     = 1130
 	bytesPerReplicatedSession = 535
 	bytesPerFilter            = 192

@@ -352,7 +352,7 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 		l.releaseAll()
 	}
 	c.resume(ack.SessionPresent, session.Conn{
-		Version: c.cfg.Version, ReceiveMaximum: int(ack.Properties.ReceiveMaximum.Or(65535)),
+		Version: c.cfg.Version, ReceiveMaximum: ack.Properties.ReceiveMaximum.Or(65535),
 		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(ack.Properties.TopicAliasMaximum.Or(0), 64),
 	})
