@@ -27,7 +27,7 @@ import (
 
 var (
 	growthRuns = flag.Int("growth", 0, "run TestGrowthWithShards so many times")
-	growthRate = flag.Int("growth-rate", 1000, "its messages per second")
+	growthRate = flag.Int("growth-rate", 4000, "its messages per second")
 	growthTime = flag.Duration("growth-time", 10*time.Second, "how long it publishes in each run")
 )
 
