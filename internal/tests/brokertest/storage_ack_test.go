@@ -186,10 +186,18 @@ func TestPubRecsThatWaitAreBounded(t *testing.T) {
 		sub.ExpectNothing(time.Second)
 		store.set(nil, nil)
 		close(gate)
-		for id := first; id <= first+more; id++ {
-			require.Equal(t, id, mqtttest.Expect[*packets.PubRel](sub).PacketID)
+		// The broker reads on after the first PUBREL. A PINGRESP does not wait for the store, so it
+		// may overtake the others.
+		require.Equal(t, first, mqtttest.Expect[*packets.PubRel](sub).PacketID)
+		last := first
+		for range more + 1 {
+			if p := sub.Next(); p.Type() != packets.TypePingResp {
+				last++
+				require.Equal(t, &packets.PubRel{PacketID: last,
+					ReasonCode: packets.PacketIdentifierNotFound}, p)
+			}
 		}
-		sub.Expect(packets.TypePingResp)
+		require.Equal(t, first+more, last)
 	})
 }
 
