@@ -18,7 +18,7 @@ BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog shards compare growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -128,17 +128,19 @@ shards: RUNS ?= 3
 shards:
 	go test -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/server/nodetest -growth $(RUNS)
 
-# Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only. EARLIER is
-# the program of an earlier Shoal. ROWS, ONLY, RUNS and DURATION narrow it down; see docs/performance.md. `make growth` has Shoal's costs at 1, 10 and 100 times the size, and with 1 to 7 nodes.
+# Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
+# `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
+# 10 and 100 times the size, and with 1 to 7 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see docs/performance.md.
 RESULTS ?= $(BIN)/results
 growth: RUNS ?= 1
-compare growth:
+compare regression growth:
 	go build -o $(RESULTS)/ ./cmd/shoal ./internal/loadtest/mqttload
 	PATH="$(BIN):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
-		--commit "$$(git rev-parse --short HEAD)" --rows '$(ROWS)' --columns '$(ONLY)' $(EARLIER:%=--earlier %) \
+		--commit "$$(git rev-parse --short HEAD)" --rows '$(ROWS)' --columns '$(ONLY)' \
+		$(EARLIER:%=--earlier %) $(EARLIER_COMMIT:%=--earlier-commit %) \
 		$(RUNS:%=--runs % --most-runs 0) $(DURATION:%=--duration %)
 
-# Copies the tables that `make compare` and `make growth` have completed, and the chart, into the documentation.
+# Copies the tables that these three have completed, and the chart, into the documentation.
 performance-docs:
 	go run ./internal/loadtest/mqttload docs $(RESULTS) .
 

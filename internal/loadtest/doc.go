@@ -1,5 +1,6 @@
 // Package loadtest has no code. The packages below it are mqttload, the load generator with which
-// `make compare` and `make growth` measure brokers as processes. It runs on Linux.
+// `make compare`, `make regression` and `make growth` measure brokers as processes. It runs on
+// Linux.
 //
 //	mqttload   the program
 //	compare    runs the rows of a table against several brokers, and writes the table and a chart

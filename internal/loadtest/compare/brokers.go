@@ -23,11 +23,13 @@ const startTimeout = time.Minute
 // A deployment is a broker or a cluster that runs for one measurement.
 type deployment struct {
 	dir       string
-	cert, key string // empty without TLS
-	redis     string // its address; empty without
-	nextPort  int
+	cert, key string   // empty without TLS
+	redis     string   // its address; empty without
+	ports     []int    // that are left
 	addrs     []string // for clients, one for each broker or node
 	processes []*process
+
+	brokerCore, generatorCore string // empty: any
 }
 
 type process struct {
@@ -38,11 +40,11 @@ type process struct {
 
 // port returns a port that is free on 127.0.0.1.
 func (d *deployment) port() string {
-	for ; d.nextPort < 1<<16; d.nextPort++ {
-		port := strconv.Itoa(d.nextPort)
+	for len(d.ports) > 0 {
+		port := strconv.Itoa(d.ports[0])
+		d.ports = d.ports[1:]
 		if l, err := net.Listen("tcp", local(port)); err == nil {
 			_ = l.Close()
-			d.nextPort++
 			return port
 		}
 	}
@@ -142,6 +144,7 @@ func (d *deployment) run(program, addr string, env, args []string) error {
 		return err
 	}
 	defer log.Close()
+	program, args = pin(d.brokerCore, program, args)
 	cmd := exec.Command(program, args...)
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = d.dir, append(os.Environ(), env...), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -5,7 +5,6 @@ package compare
 import (
 	"context"
 	"debug/buildinfo"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -34,7 +33,7 @@ type Config struct {
 	// A row has at least Runs runs, and up to MostRuns until its figures are steady.
 	Runs, MostRuns int
 	Duration       time.Duration // of the scenarios that send messages
-	FirstPort      int
+	Ports          []int         // the brokers take the first that are free
 	Progress       io.Writer
 }
 
@@ -59,6 +58,14 @@ type Result struct {
 	Failure string `json:",omitempty"`
 }
 
+// runs returns the values of a figure in the order of their runs. r may be nil.
+func (r *Result) runs(f Figure) []float64 {
+	if r == nil {
+		return nil
+	}
+	return r.Values[f.Key]
+}
+
 // noiseKey is the share of the machine that other processes used, in percent.
 const noiseKey = "noise_percent"
 
@@ -75,6 +82,10 @@ func Run(ctx context.Context, cfg Config, tables []Table, before Results) (Resul
 	programs, err := cfg.findPrograms()
 	if err != nil {
 		return before, err
+	}
+	if slices.ContainsFunc(rows, func(r Row) bool { return r.Together }) && programs[earlier] == "" {
+		return before, errors.New("there is nothing to compare with; name the program of an " +
+			"earlier Shoal with --earlier, or with EARLIER for make")
 	}
 	missing := slices.DeleteFunc([]string{mosquitto, mochi, flashMQ, rmqtt},
 		func(broker string) bool { return programs[broker] != "" })
@@ -120,40 +131,53 @@ func (cfg *Config) findPrograms() (map[string]string, error) {
 	return programs, nil
 }
 
-// measureRow runs the cells of a row in turns. It fails only if ctx ends.
+// measureRow runs the cells of a row in turns, or all at once. It fails only if ctx ends.
 func measureRow(ctx context.Context, cfg *Config, programs map[string]string, row Row,
 ) (map[string]*Result, error) {
 	results := make(map[string]*Result)
+	cells := slices.DeleteFunc(slices.Clone(row.Cells), func(c Cell) bool {
+		return programs[c.Broker] == "" || c.Redis && programs[redis] == ""
+	})
+	for _, cell := range cells {
+		results[cell.Column] = &Result{Values: make(map[string][]float64)}
+	}
+	atOnce := 1
+	if row.Together {
+		atOnce = max(1, len(cells))
+	}
 	for run := 0; run < cfg.Runs || run < cfg.MostRuns && !isSteady(row, results); run++ {
-		for _, cell := range row.Cells {
-			if programs[cell.Broker] == "" || cell.Redis && programs[redis] == "" {
-				continue
-			}
-			if run == 0 {
-				results[cell.Column] = &Result{Values: make(map[string][]float64)}
-			}
-			result := results[cell.Column]
-			if result.Failure != "" {
-				continue
-			}
+		cells = slices.DeleteFunc(cells, func(c Cell) bool { return results[c.Column].Failure != "" })
+		if row.Together { // so that none is always the one that starts first
+			slices.Reverse(cells)
+		}
+		for turn := range slices.Chunk(cells, atOnce) {
 			began := time.Now()
-			report, err := measure(ctx, cfg, programs, cell)
+			outcomes := measure(ctx, cfg, programs, turn, row.Together)
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			fmt.Fprintf(cfg.Progress, "%s, %s, run %d (%.1f s): %s\n", row.ID, cell.Column,
-				run+1, time.Since(began).Seconds(), result.add(row.Figures, report, err))
+			for i, cell := range turn {
+				fmt.Fprintf(cfg.Progress, "%s, %s, run %d (%.1f s): %s\n", row.ID, cell.Column,
+					run+1, time.Since(began).Seconds(),
+					results[cell.Column].add(row.Figures, outcomes[i].report, outcomes[i].err))
+			}
 		}
 	}
 	return results, nil
 }
 
-// isSteady reports whether the figures of a row have a spread of at most steadySpread. It does not
-// ask that of the latency, which a single pause of the machine decides.
+// isSteady reports whether the figures of a row, or the ratios of cells that run together, have a
+// small spread. It does not ask that of the latency, which a single pause of the machine decides.
 func isSteady(row Row, results map[string]*Result) bool {
+	if row.Together {
+		return !slices.ContainsFunc(row.Figures, func(f Figure) bool {
+			ratio, _ := divide(results[shoal].runs(f), results[earlier].runs(f))
+			return ratio.spread > steadyRatioSpread
+		})
+	}
 	for _, result := range results {
 		for _, f := range row.Figures {
-			runs := result.Values[f.Key]
+			runs := result.runs(f)
 			if f != latency && len(runs) > 0 && summarise(runs).spread > steadySpread {
 				return false
 			}
@@ -209,50 +233,6 @@ func selectRows(tables []Table, ids, columns []string) ([]Row, error) {
 		return nil
 	}
 	return rows, errors.Join(check("row", ids, knownRows), check("column", columns, knownColumns))
-}
-
-// Arguments returns Args as a list, for scenarios that last d.
-func (c Cell) Arguments(d time.Duration) []string {
-	return strings.Fields(strings.ReplaceAll(c.Args, "DURATION", d.String()))
-}
-
-// measure runs a cell once against a new broker, and returns the report of mqttload.
-func measure(ctx context.Context, cfg *Config, programs map[string]string, cell Cell,
-) (report map[string]any, err error) {
-	d := &deployment{nextPort: cfg.FirstPort}
-	if d.dir, err = os.MkdirTemp("", "mqttload"); err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
-	if cell.Transport == "tls" {
-		if d.cert, d.key, err = load.WriteCertificate(d.dir); err != nil {
-			return nil, err
-		}
-	}
-	defer d.stop()
-	if cell.Redis {
-		if err := d.startRedis(ctx, programs[redis]); err != nil {
-			return nil, err
-		}
-	}
-	if err := d.start(ctx, programs[cell.Broker], cell); err != nil {
-		return nil, err
-	}
-	file := filepath.Join(d.dir, "report.json")
-	args := slices.Concat(cell.Arguments(cfg.Duration), d.args(cell),
-		[]string{"--json", file, "--timeout", "10m"})
-	output, err := exec.CommandContext(ctx, programs[relay], args...).CombinedOutput()
-	if err != nil {
-		if found := regexp.MustCompile(`FAILED: (.*)`).FindSubmatch(output); found != nil {
-			output = found[1]
-		}
-		return nil, errors.New(lastLine(fmt.Appendf(nil, "%v\n%s", err, output)))
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, err
-	}
-	return report, json.Unmarshal(text, &report)
 }
 
 // versions names the brokers and their versions.

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// steadySpread is the spread up to which a figure needs no more runs.
-const steadySpread = 0.1
+// The spreads up to which a figure, and the ratio of cells that run together, need no more runs.
+const steadySpread, steadyRatioSpread = 0.1, 0.03
 
 // A summary is the median of the runs of a figure. spread is a share of the median.
 type summary struct{ median, spread float64 }
@@ -26,6 +26,20 @@ func summarise(runs []float64) summary {
 		s.spread = max(s.median-v[out], v[n-1-out]-s.median) / math.Abs(s.median)
 	}
 	return s
+}
+
+// divide summarises the ratios of two cells that have run together, run by run.
+func divide(runs, by []float64) (s summary, ok bool) {
+	var ratios []float64
+	for i := range min(len(runs), len(by)) {
+		if by[i] > 0 {
+			ratios = append(ratios, runs[i]/by[i])
+		}
+	}
+	if len(ratios) == 0 {
+		return s, false
+	}
+	return summarise(ratios), true
 }
 
 // below reports whether s is less than t by more than their spreads.

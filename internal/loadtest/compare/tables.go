@@ -4,6 +4,7 @@ package compare
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -18,7 +19,8 @@ type Table struct {
 	// Relative leaves out the figures, and divides each column by the first. It is for scenarios
 	// whose figures another table has.
 	Relative bool
-	// Rivals means that the columns are different brokers: the best is marked, and there is a chart.
+	// Rivals means that the columns are different brokers: the best is marked, and there is a
+	// chart.
 	Rivals bool
 }
 
@@ -30,6 +32,9 @@ type Row struct {
 	Cells   []Cell
 	// Base is the ID of a row by whose figures those of Shoal are divided, or "".
 	Base string
+	// Together runs the cells at the same time, with their brokers on one core. That changes the
+	// figures, but gives their ratios with a small spread.
+	Together bool
 }
 
 // A Cell is what runs for one column of a row.
@@ -190,6 +195,23 @@ func clusterTable() Table {
 		Cells: cells(Cell{Args: "sessions --n 50000 --settle 1500ms", Nodes: 3},
 			earlier, shoal),
 	}}}
+}
+
+// Regression returns the table of `make regression`: the scenarios of Comparison, for Shoal and an
+// earlier build together. It leaves out the latency, which they would cause each other.
+func Regression() []Table {
+	t := Table{Name: "regression", Columns: []string{earlier, shoal}, Relative: true}
+	for _, table := range Comparison() {
+		for _, row := range table.Rows {
+			row.Together, row.Base = true, ""
+			row.Cells = slices.DeleteFunc(row.Cells,
+				func(c Cell) bool { return !slices.Contains(t.Columns, c.Column) })
+			row.Figures = slices.DeleteFunc(row.Figures,
+				func(f Figure) bool { return f == latency })
+			t.Rows = append(t.Rows, row)
+		}
+	}
+	return []Table{t}
 }
 
 // Growth returns the tables of `make growth`.

@@ -15,11 +15,11 @@ import (
 
 // summary returns the summary of a figure in a cell, if it has one.
 func (r Results) summary(row, column string, f Figure) (s summary, ok bool) {
-	cell := r.Rows[row][column]
-	if cell == nil || len(cell.Values[f.Key]) == 0 {
+	runs := r.Rows[row][column].runs(f)
+	if len(runs) == 0 {
 		return s, false
 	}
-	return summarise(cell.Values[f.Key]), true
+	return summarise(runs), true
 }
 
 // ratio returns the figure of one cell divided by that of another, or "" if one has none.
@@ -88,6 +88,11 @@ func (r Results) cell(t Table, row Row, f Figure, column string) string {
 	s, ok := r.summary(row.ID, column, f)
 	all, _, worse := r.rivals(t, row, f, column)
 	switch {
+	case ok && row.Together:
+		cells := r.Rows[row.ID]
+		if ratio, ok := divide(cells[column].runs(f), cells[t.Columns[0]].runs(f)); ok {
+			return number(ratio.median) + ratio.plusMinus()
+		}
 	case ok && t.Relative:
 		return r.ratio(f, row.ID, column, row.ID, t.Columns[0])
 	case len(all) > 0 && len(worse) == len(all):
@@ -172,7 +177,7 @@ func (r Results) setup(t Table) string {
 	}
 	text += fmt.Sprintf("%s.\nRuns for each median: %s. Messages were sent for %v.\n",
 		s.Machine, runs, s.Duration)
-	if len(noise) > 0 {
+	if len(noise) > 0 && !t.Rows[0].Together { // where each broker is noise to the other
 		text += fmt.Sprintf("Other processes used %.0f %% of the machine in the median run.\n",
 			summarise(noise).median)
 	}

@@ -83,6 +83,22 @@ func TestOtherTablesReferToAFigureByARatio(t *testing.T) {
 	require.Contains(t, results.Markdown(Growth()[1]), "| CPU per message | 2.50 |\n")
 }
 
+func TestCellsThatRunTogetherAreDividedRunByRun(t *testing.T) {
+	table := Regression()[0]
+	row := table.Rows[1]
+	cells := map[string]*Result{earlier: cpu(10, 20, 40), shoal: cpu(11, 21.6, 44.4)}
+	results := Results{Rows: map[string]map[string]*Result{row.ID: cells}}
+	require.Contains(t, results.Markdown(table), "| CPU per message | 1.10 ±2 % |\n")
+	require.True(t, isSteady(row, cells))
+
+	cells[shoal] = cpu(11, 20, 44.4)
+	require.False(t, isSteady(row, cells))
+
+	cells[earlier] = &Result{Failure: "7 messages lost"}
+	require.Contains(t, results.Markdown(table), "| CPU per message |  |\n")
+	require.Contains(t, results.Markdown(table), "earlier Shoal: 7 messages lost\n")
+}
+
 func TestOneFailedRunVoidsItsCell(t *testing.T) {
 	table, results := example()
 	results.Rows["single"][shoal].add([]Figure{perMessage}, nil, errors.New("out of order"))

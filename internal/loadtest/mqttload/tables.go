@@ -17,8 +17,10 @@ import (
 	"github.com/shoalmq/shoal/internal/loadtest/compare"
 )
 
-// suites are the tables of the commands compare and growth.
-var suites = map[string][]compare.Table{"compare": compare.Comparison(), "growth": compare.Growth()}
+// suites are the tables of the commands that start brokers.
+var suites = map[string][]compare.Table{
+	"compare": compare.Comparison(), "regression": compare.Regression(), "growth": compare.Growth(),
+}
 
 // runTables measures a suite, and writes NAME.json, NAME.md and, for several brokers, NAME.svg.
 func runTables(ctx context.Context, name string, args []string) error {
@@ -48,9 +50,9 @@ func runTables(ctx context.Context, name string, args []string) error {
 		list(&cfg.Columns))
 	flags.IntVar(&cfg.Runs, "runs", 5, "runs of which the median is taken")
 	flags.IntVar(&cfg.MostRuns, "most-runs", 14,
-		"runs up to which a row is repeated while a spread is more than a tenth")
+		"runs up to which a row is repeated while a spread is large")
 	flags.DurationVar(&cfg.Duration, "duration", 3*time.Second, "time for which messages are sent")
-	flags.IntVar(&cfg.FirstPort, "port", 22000, "first `port` for the brokers, on 127.0.0.1")
+	first := flags.Uint("port", 22000, "first `port` for the brokers, on 127.0.0.1")
 	out := flags.String("out", ".", "`directory` for the results")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -59,6 +61,9 @@ func runTables(ctx context.Context, name string, args []string) error {
 		return errors.New(
 			"--runs and --duration must be positive, and there are no other arguments",
 		)
+	}
+	for port := *first; port < 1<<16; port++ {
+		cfg.Ports = append(cfg.Ports, int(port))
 	}
 	if err := os.MkdirAll(*out, 0o755); err != nil {
 		return err
