@@ -193,8 +193,8 @@ func TestPubRecsThatWaitAreBounded(t *testing.T) {
 		for range more + 1 {
 			if p := sub.Next(); p.Type() != packets.TypePingResp {
 				last++
-				require.Equal(t, &packets.PubRel{PacketID: last,
-					ReasonCode: packets.PacketIdentifierNotFound}, p)
+				want := &packets.PubRel{PacketID: last, ReasonCode: packets.PacketIdentifierNotFound}
+				require.Equal(t, want, p)
 			}
 		}
 		require.Equal(t, first+more, last)
