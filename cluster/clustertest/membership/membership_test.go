@@ -3,6 +3,7 @@ package membership_test
 import (
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -100,9 +101,12 @@ func TestReplaceOneAtATimeForEver(t *testing.T) {
 		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(100_000))
 		sub.Subscribe(1, "t")
 		sub.Disconnect()
-		tr := startTraffic(t, c, "t", 20*time.Millisecond, func() int { return newest })
+		var target atomic.Int64 // the publisher reads it on its own goroutine
+		target.Store(int64(newest))
+		tr := startTraffic(t, c, "t", 20*time.Millisecond, func() int { return int(target.Load()) })
 		for oldest := range 9 {
 			newest = c.Add()
+			target.Store(int64(newest))
 			if oldest%2 == 0 {
 				c.Kill(oldest)
 			} else {
