@@ -272,6 +272,9 @@ func (b *Broker) Request(ctx context.Context, m Message) (response Message, err 
 
 // Dial connects to the broker without using the network. The program speaks MQTT over the
 // connection, like any client. The name of the connection's listener is "inprocess".
+//
+// The connection is also a [sync.Locker]. paho.golang holds that lock while it writes the parts of
+// a packet, so that those of another packet do not come between them.
 func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return nil, err

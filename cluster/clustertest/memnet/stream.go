@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // window is the number of bytes in one direction of a stream after which Write blocks.
@@ -24,11 +26,11 @@ func newStream(a, b *Host, from, to netip.AddrPort) *stream {
 	there, back := newHalf(a, b), newHalf(b, a)
 	s.connA = &conn{
 		stream: s, in: back, out: there, local: from, remote: to,
-		readLimit: newDeadline(), writeLimit: newDeadline(),
+		readLimit: newDeadline(), writeLimit: newDeadline(), Locker: syncx.NewMutex(),
 	}
 	s.connB = &conn{
 		stream: s, in: there, out: back, local: to, remote: from,
-		readLimit: newDeadline(), writeLimit: newDeadline(),
+		readLimit: newDeadline(), writeLimit: newDeadline(), Locker: syncx.NewMutex(),
 	}
 	return s
 }
@@ -175,6 +177,7 @@ func (h *half) write(b []byte) (n int, changed <-chan struct{}, err error) {
 
 // conn is one end of a stream.
 type conn struct {
+	sync.Locker           // only for the caller; see shoal.Broker.Dial
 	stream                *stream
 	in, out               *half
 	local, remote         netip.AddrPort

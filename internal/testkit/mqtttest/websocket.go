@@ -12,6 +12,7 @@ import (
 
 	"github.com/coder/websocket"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 )
 
@@ -28,7 +29,7 @@ func DialWebSocket(ctx context.Context, url string,
 		return nil, err
 	}
 	ws.SetReadLimit(-1) // the stream may be in frames of any size
-	c := &wsConn{ws: ws, under: under}
+	c := &wsConn{Locker: syncx.NewMutex(), ws: ws, under: under}
 	var feed net.Conn
 	c.Conn, feed = pipe.New("websocket")
 	go c.receive(feed)
@@ -63,9 +64,10 @@ func DialFrames(
 // wsConn is the client's side of WebSocket as a net.Conn. The library's own net.Conn closes the
 // connection when a read deadline passes. So a goroutine reads, and passes the data through a pipe.
 type wsConn struct {
-	net.Conn // the client's end of the pipe, used for reading
-	ws       *websocket.Conn
-	under    net.Conn
+	net.Conn    // the client's end of the pipe, used for reading
+	sync.Locker // only for the caller; see shoal.Broker.Dial
+	ws          *websocket.Conn
+	under       net.Conn
 
 	mu       sync.Mutex
 	deadline time.Time          // write deadline

@@ -8,6 +8,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const capacity = 64 << 10
@@ -15,8 +17,7 @@ const capacity = 64 << 10
 // New returns the two ends of a new connection. name is the address of both.
 func New(name string) (a, b net.Conn) {
 	x, y := newHalf(), newHalf()
-	return &end{in: x, out: y, addr: addr(name), read: newDeadline(), write: newDeadline()},
-		&end{in: y, out: x, addr: addr(name), read: newDeadline(), write: newDeadline()}
+	return newEnd(x, y, name), newEnd(y, x, name)
 }
 
 type addr string
@@ -41,9 +42,17 @@ func (h *half) change() {
 }
 
 type end struct {
+	sync.Locker // only for the caller; see shoal.Broker.Dial
 	in, out     *half
 	addr        addr
 	read, write *deadline
+}
+
+func newEnd(in, out *half, name string) *end {
+	return &end{
+		Locker: syncx.NewMutex(), in: in, out: out, addr: addr(name),
+		read: newDeadline(), write: newDeadline(),
+	}
 }
 
 func (e *end) Read(p []byte) (int, error) {
