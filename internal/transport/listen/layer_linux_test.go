@@ -254,7 +254,8 @@ func TestConnectionEndsWithinAFrame(t *testing.T) {
 		for _, n := range []int{1, 4, 8} {
 			e, client, _ := serveEcho(t, "ws", 4096)
 			upgradeWith(t, client, frame[:n])
-			require.NoError(t, client.Close())
+			// Close would reset the connection if an echo has arrived, since nobody reads that.
+			require.NoError(t, client.(*net.TCPConn).CloseWrite())
 			err := <-e.ended
 			e.ended <- err
 			require.ErrorIs(t, err, io.EOF)
