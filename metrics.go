@@ -29,7 +29,7 @@ type Metrics struct {
 	Subscriptions        int    // those of clients and the program, a shared group counted once
 	QueuedBytes          int64  // size of the messages in the queues, those in flight included
 	BacklogBytes         int64  // size of the queued messages on disk; see WithBacklogLimit
-	BacklogLimit         int64  // the limit for that at present; 0 if there is none
+	BacklogLimit         int64  // its present limit; 0 if there is none, 1 if the store is full
 	// QueuedMessages is the number of these messages, and LongestQueue that in the longest queue.
 	// With very many sessions, they may be up to 30 s old.
 	QueuedMessages int

@@ -76,7 +76,8 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	emit(gauge, "shoal_backlog_bytes", "Bytes of queued messages that are only on disk.",
 		float64(m.BacklogBytes))
 	emit(gauge, "shoal_backlog_limit_bytes",
-		"Limit for shoal_backlog_bytes, at which messages are refused; 0 if there is none.",
+		"Limit for shoal_backlog_bytes, at which messages are refused; 0 if there is none, "+
+			"1 while a disk or the store is nearly full.",
 		float64(m.BacklogLimit))
 	emit(gauge, "shoal_retained_bytes", "Bytes of retained messages.", float64(m.RetainedBytes))
 	emit(gauge, "shoal_table_records", "Records in all tables, such as users.",

@@ -291,7 +291,8 @@ func (c *ctl) download(ctx context.Context, path string, in any, read func(io.Re
 	defer func() { _ = body.Close() }()
 	w.body = body
 	if err = read(w); err != nil && w.failed != nil {
-		return c.conn.lost(ctx, w.failed)
+		// A server cannot send an error after its answer has begun.
+		return c.conn.lost(ctx, fmt.Errorf("%w; the log of the server may have the reason", w.failed))
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -113,7 +114,7 @@ func (n *clusterNode) limitBacklog(node string, room int64) {
 		}
 	}
 	if least.room == 0 {
-		least.bytes = 1
+		least.bytes = metrics.NoRoom
 	}
 	n.b.LimitBacklog(least.bytes)
 	if n.spool != nil {

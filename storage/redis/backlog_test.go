@@ -109,6 +109,10 @@ func TestFullRedisCanBeDrained(t *testing.T) {
 		require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
 		sub = c.connect(2, "sub", false)
 		sub.Subscribe(2, "t")
+		require.Eventually(t, func() bool {
+			status, err := c.brokers[0].ClusterStatus(t.Context())
+			return err == nil && strings.Contains(strings.Join(status.Problems, ""), "has no room")
+		}, 30*time.Second, 50*time.Millisecond)
 		for n := range accepted {
 			sub.ExpectPublish("t", body(n))
 		}

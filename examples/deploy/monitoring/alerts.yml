@@ -99,11 +99,11 @@ groups:
         annotations:
           summary: "A queue on {{ $labels.instance }} is nearly full. shoalctl clients shows whose."
       - alert: ShoalBacklogNearLimit
-        expr: shoal_backlog_limit_bytes > 0 and shoal_backlog_bytes > 0.8 * shoal_backlog_limit_bytes
+        expr: shoal_backlog_limit_bytes == 1 or (shoal_backlog_limit_bytes > 0 and shoal_backlog_bytes > 0.8 * shoal_backlog_limit_bytes)
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will soon refuse messages for clients that are away. shoalctl clients shows the longest queues."
+          summary: "{{ $labels.instance }} refuses messages for clients that are away, or soon will. shoalctl clients shows the longest queues."
       - alert: ShoalMessagesDropped
         expr: rate(shoal_messages_dropped_total{reason=~"queue_full|slow_consumer|peer_full|broker_full|backlog_full|memory|store_away"}[5m]) > 0
         for: 1m

@@ -8,6 +8,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 )
 
+// NoRoom is the BacklogLimit while a store is full, because 0 means that there is no limit.
+const NoRoom = 1
+
 // Snapshot is the internal form of shoal.Metrics, which has the documentation.
 type Snapshot struct {
 	ConnectionsAccepted  uint64

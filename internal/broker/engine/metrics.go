@@ -19,7 +19,7 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.SessionsOffline = max(0, b.sessions.len()-int(b.counters.Online.Load()))
 	m.HeldBack = b.heldBack.Held()
 	m.QueuedBytes = b.totals.Whole.Used(quota.QueuedBytes)
-	m.BacklogBytes, m.BacklogLimit = b.BacklogBytes()
+	m.BacklogBytes, m.BacklogLimit = b.reportedBacklog()
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
 	m.TableRecords, m.TableBytes = b.tables.Total()
 	m.SessionSubscriptions = int(b.totals.Whole.Used(quota.Subscriptions))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -18,7 +19,7 @@ import (
 
 var errBacklogFull = &errs.Error{
 	ReasonCode: packets.QuotaExceeded,
-	Reason:     "the broker has no room for more queued messages; publish again when subscribers have caught up",
+	Reason:     "the broker has no room for more queued messages, or retained ones; publish again later",
 }
 
 // backlogLimit has the state of that limit.
@@ -58,6 +59,20 @@ func (b *Broker) BacklogBytes() (bytes, limit int64) {
 		return bytes, min(short, cmp.Or(b.cfg.BacklogLimit, math.MaxInt64))
 	}
 	return bytes, b.cfg.BacklogLimit
+}
+
+// reportedBacklog is BacklogBytes with the limit that the room in the Storage sets. Shards have
+// no common limit, and the status names one that is full.
+func (b *Broker) reportedBacklog() (bytes, limit int64) {
+	bytes, limit = b.BacklogBytes()
+	if w := b.journal.KVWriter(); w != nil && !b.IsSharded() {
+		if room, near := w.Room(); room == 0 {
+			limit = metrics.NoRoom
+		} else if near {
+			limit = min(bytes+room, cmp.Or(limit, math.MaxInt64))
+		}
+	}
+	return bytes, limit
 }
 
 // LimitBacklog sets the limit that the disks of the nodes require, 0 for none.

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
+	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // ErrNotEmpty is shoal.ErrNotEmpty.
@@ -61,6 +62,9 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress
 	}
 	// It is of no use to stop halfway, so ctx counts no more.
 	if err := s.newQueues(c, in.again, func() { f.report(false) }).apply(); err != nil {
+		if w := s.b.StoreWriter(kv.SpaceSessions); w != nil && w.OutOfSpace() {
+			err = in.diskFull(err)
+		}
 		return Summary{}, fmt.Errorf("shoal: only a part of the backup was restored; begin again "+
 			"with an empty broker: %w", err)
 	}

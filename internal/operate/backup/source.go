@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"os"
+	"path/filepath"
 )
 
 // source is a backup that is read once from its beginning, and then again in any order.
@@ -36,9 +37,21 @@ func newSource(r io.Reader, dir string) (*source, error) {
 	return s, nil
 }
 
+const withoutCopy = "a server that starts with -restore FILE needs no copy"
+
 func noCopy(err error) error {
 	return fmt.Errorf("shoal: nothing was restored, because a restore needs room for a copy of the "+
-		"backup: %w", err)
+		"backup (%s): %w", withoutCopy, err)
+}
+
+// diskFull explains the error of a store that has run out of space. The copy is deleted before
+// anybody can look at the disk, which then seems to have room.
+func (s *source) diskFull(err error) error {
+	if s.copy == nil {
+		return fmt.Errorf("the disk is full: %w", err)
+	}
+	return fmt.Errorf("the disk is full while %s has a copy of the backup (%s): %w",
+		filepath.Dir(s.copy.Name()), withoutCopy, err)
 }
 
 // Write adds to the copy.

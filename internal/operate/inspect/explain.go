@@ -428,8 +428,9 @@ func (x *explainer) checkQueue(o *engine.Outlook) {
 		x.add(notDelivered, causeStoreAway, "The store fails, so messages for persistent sessions "+
 			"are refused.")
 	case o.BacklogFull:
-		x.add(notDelivered, causeOverLimit, "The backlog on disk is at its limit, so messages for "+
-			"clients that are away or behind are refused (WithBacklogLimit; limits.backlog-bytes).")
+		x.add(notDelivered, causeOverLimit, "A disk is nearly full, or the backlog is at its limit "+
+			"(WithBacklogLimit; limits.backlog-bytes), so messages for clients that are away or "+
+			"behind are refused.")
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
 			"are full (TotalLimits.QueuedBytes; limits.total and limits.per-tenant).")

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -207,9 +208,14 @@ func (n *NodeStatus) problems() (list []string) {
 	if n.StoreFailing && len(n.Shards) == 0 {
 		add("cannot write to its store, and refuses messages for persistent sessions")
 	}
-	if m := &n.Metrics; m.BacklogLimit > 0 && m.BacklogBytes >= m.BacklogLimit && n.Witness {
+	m := &n.Metrics
+	switch atLimit := m.BacklogLimit > 0 && m.BacklogBytes >= m.BacklogLimit; {
+	case atLimit && n.Witness:
 		add("is a witness without room for more backlog: give it a disk as large as the others have")
-	} else if m.BacklogLimit > 0 && m.BacklogBytes >= m.BacklogLimit {
+	case m.BacklogLimit == metrics.NoRoom:
+		add("has no room for the messages of clients that are away or behind, because a disk or " +
+			"the store is nearly full: give it more room, or delete queues or retained messages")
+	case atLimit:
 		add("has a backlog at its limit of %d bytes, and refuses messages for clients that are "+
 			"away or behind", m.BacklogLimit)
 	}

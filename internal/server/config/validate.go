@@ -66,7 +66,8 @@ func (v *validator) restore() {
 	case l.Storage == "memory":
 		v.bad("restore", "it needs a storage that keeps the data; choose another one than memory")
 	case l.Program.Cluster && !l.Cluster.RaftBootstrap:
-		v.bad("restore", "set it only on the node with raft-bootstrap, and start that one first")
+		v.bad("restore", "set it only on the node with raft-bootstrap, and start that one first; "+
+			"or start the cluster without it, and use shoalctl restore")
 	}
 }
 

@@ -90,7 +90,7 @@ func expressions(v any) (list []string) {
 }
 
 func TestDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
-	notNames := regexp.MustCompile(`\{[^}]*\}|\[[^]]*\]|by \([^)]*\)|\w+\(|\b(and|sum|max|up)\b`)
+	notNames := regexp.MustCompile(`\{[^}]*\}|\[[^]]*\]|by \([^)]*\)|\w+\(|\b(and|or|sum|max|up)\b`)
 	names := regexp.MustCompile(`\b[a-z]\w+`)
 	store := clustertest.NewSharedStorage()
 	monitored(t, store, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {

@@ -26,6 +26,19 @@ func (w *Writer) RefusesMore() bool { return w.Refuses() || w.AtLimit() }
 // nearLimit is the room below which a store is asked once a second.
 const nearLimit = 1 << 30
 
+// littleRoom is the room below which a store counts as full.
+const littleRoom = 1 << 20
+
+// Room returns about how many more bytes of messages the store takes, 0 if it is full. near is
+// false if it is far from its limit, or does not tell.
+func (w *Writer) Room() (bytes int64, near bool) {
+	room := w.storeRoom.Load()
+	if w.AtLimit() || room < littleRoom {
+		return 0, true
+	}
+	return room / 2, room < nearLimit // see LacksRoom
+}
+
 // LacksRoom reports whether the store would use its reserve with so many more bytes, besides the
 // changes that are not committed. A store may write each byte to a log first, so they count twice.
 func (w *Writer) LacksRoom(bytes int) bool {
@@ -54,11 +67,10 @@ func (w *Writer) checkLimit(ctx context.Context) {
 	defer cancel()
 	full := w.teller.Full(ctx)
 	if teller, ok := w.teller.(RoomTeller); ok {
-		const little = 1 << 20
 		room := teller.Room(ctx)
-		if was := w.storeRoom.Swap(room); room < little && was >= little {
+		if was := w.storeRoom.Swap(room); room < littleRoom && was >= littleRoom {
 			w.logFull("the disk is nearly full; messages that would add to the backlog are refused " +
-				"until clients have emptied their queues, or the disk has more room")
+				"until queues are emptied, retained messages are deleted, or the disk has more room")
 		}
 	}
 	w.limitCheckedAt = time.Now()

@@ -81,8 +81,7 @@ func (h *health) failed(began time.Time, err error, expired func()) (tell func()
 	timeout := h.timeout
 	return func() {
 		h.log.Error("the store fails; messages that must be stored wait, and are refused after "+
-			"the time in timeout",
-			"timeout", timeout, "error", err)
+			"the timeout", "timeout", timeout, "error", err)
 	}
 }
 

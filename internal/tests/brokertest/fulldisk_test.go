@@ -1,6 +1,7 @@
 package brokertest
 
 import (
+	"bytes"
 	"fmt"
 	"path/filepath"
 	"strconv"
@@ -138,4 +139,76 @@ func TestMessageThatIsLargerThanTheRoomOnTheDisk(t *testing.T) {
 		require.Zero(f.t, f.publish(4, 1))
 		f.drain(0)
 	})
+}
+
+// problems returns those in the status of the broker.
+func (f *fullDisk) problems() string {
+	status, err := f.b.ClusterStatus(f.t.Context())
+	require.NoError(f.t, err)
+	return strings.Join(status.Problems, "\n")
+}
+
+// fillUntilReported calls publish until the status has a problem. One refusal is not enough, since
+// the store gets some room back when it deletes a log.
+func (f *fullDisk) fillUntilReported(publish func()) {
+	problems := f.problems()
+	require.Empty(f.t, problems)
+	for end := time.Now().Add(time.Minute); problems == ""; problems = f.problems() {
+		require.True(f.t, time.Now().Before(end), "the status has no problem")
+		publish()
+	}
+	require.Contains(f.t, problems, "has no room")
+}
+
+func (f *fullDisk) awaitNoProblem() {
+	require.Eventually(f.t, func() bool { return f.problems() == "" }, time.Minute, 20*time.Millisecond)
+}
+
+func TestStatusOfADiskThatABacklogFills(t *testing.T) {
+	onSmallDisks(t, func(f *fullDisk) {
+		require.Zero(f.t, f.publish(4, 1))
+		require.InDelta(f.t, 25<<20, f.b.Metrics().BacklogLimit, 20<<20, "an alert can come in time")
+		f.fillUntilReported(func() { f.publish(20, 1) })
+		for i := range f.accepted {
+			f.drain(i)
+		}
+		f.awaitNoProblem()
+	})
+}
+
+func TestStatusOfADiskThatRetainedMessagesFill(t *testing.T) {
+	onSmallDisks(t, func(f *fullDisk) {
+		retain := func(n, size int) error {
+			return f.b.Publish(f.t.Context(), shoal.Message{
+				TopicName: fmt.Sprint("r/", n), QoS: 1, Retain: true, Payload: make([]byte, size),
+			})
+		}
+		f.fillUntilReported(func() {
+			require.NoError(f.t, retain(f.sent, f.size), "the status has the problem before a refusal")
+			f.sent++
+		})
+		for n := range f.sent {
+			require.NoError(f.t, retain(n, 0))
+		}
+		f.awaitNoProblem()
+	})
+}
+
+// The disk has room for the copy of the file, but not for its contents as well.
+func TestRestoreOntoADiskThatIsTooSmall(t *testing.T) {
+	t.Parallel()
+	disk, from := testservers.SmallDisk(t, 40), start(t)
+	subscribeAndLeave(t, from, "sub", 1, "t")
+	for range 250 {
+		require.NoError(t, from.Publish(t.Context(),
+			shoal.Message{TopicName: "t", QoS: 1, Payload: make([]byte, 100_000)}))
+	}
+	var file bytes.Buffer
+	_, err := from.Backup(t.Context(), &file, shoal.BackupOptions{})
+	require.NoError(t, err)
+
+	to := start(t, shoal.WithStorage(bolt.Open(filepath.Join(disk.Dir, "db"))))
+	_, err = to.Restore(t.Context(), &file, shoal.BackupOptions{TempDir: disk.Dir})
+	require.ErrorContains(t, err, "the disk is full")
+	require.ErrorContains(t, err, "-restore")
 }
