@@ -101,11 +101,13 @@ func (d *deployment) startRMQTT(ctx context.Context, program string, cell Cell) 
 		dir := fmt.Sprintf("n%d/", i+1)
 		for name, text := range map[string]string{
 			"rmqtt.toml": d.rmqttConfig(i+1, dir, port, rpcPorts[i], cell),
-			// These two plugins always start.
+			// These two plugins start by default.
 			"rmqtt-acl.toml":      `rules = [["allow", "all"]]` + "\n",
 			"rmqtt-http-api.toml": fmt.Sprintf("http_laddr = %q\n", local(d.port())),
+			// Without grpc_reuseaddr, it cannot listen on a port that the run before has used.
 			"rmqtt-cluster-raft.toml": fmt.Sprintf(
-				"node_grpc_addrs = [%s]\nraft_peer_addrs = [%s]\nleader_id = 1\n",
+				"node_grpc_addrs = [%s]\nraft_peer_addrs = [%s]\nleader_id = 1\n"+
+					"raft.grpc_reuseaddr = true\n",
 				strings.Join(rpc, ", "), strings.Join(raft, ", ")),
 		} {
 			if err := d.write(dir+name, text); err != nil {
