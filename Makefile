@@ -86,9 +86,9 @@ api: $(BIN)/apidiff-$(APIDIFF)
 api-record: $(BIN)/apidiff-$(APIDIFF)
 	go run ./internal/tests/compattest/api -apidiff $(BIN)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
 
-# Replaces three processes of the latest release one by one under load, and goes back again.
+# Replaces three processes of the latest release one by one under load, and goes back again. The first run compiles each release, which takes minutes.
 upgrade:
-	go test -count=1 -timeout 15m -run '^TestUpgrade' -v ./internal/tests/compattest -upgrade
+	go test -count=1 -timeout 40m -run '^TestUpgrade' -v ./internal/tests/compattest -upgrade
 
 bench:
 	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)
