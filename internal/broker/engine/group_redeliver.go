@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -51,7 +52,8 @@ func (s *Session) redeliverReplicated() (waits bool) {
 	}
 	if s.hasPagedForOthers() {
 		s.startSweep(&sweep{
-			kind: sweepRedeliver,
+			kind: sweepRedeliver, done: s.redeliverTail,
+			tail: fsm.Range{From: s.queue.Paged().Through + 1, Through: s.queue.Last()},
 			wanted: func() bool {
 				return s.phase == PhaseOwned && s.conn == nil && s.mayRedeliver() &&
 					s.hasPagedForOthers()
@@ -68,6 +70,19 @@ func (s *Session) redeliverReplicated() (waits bool) {
 	s.mu.Unlock()
 	s.redeliver(reserved, s.b.watchEviction())
 	return waits
+}
+
+// redeliverTail redelivers the entries in memory when the sweep has ended. It reserves them at
+// once, since they could otherwise leave memory. The caller holds s.mu.
+func (s *Session) redeliverTail(err error) {
+	if err != nil || !s.mayRedeliver() {
+		return
+	}
+	// redeliverGroups is already waiting for those that the other nodes do not know.
+	if reserved, _ := s.reserveForOthers(); len(reserved) > 0 {
+		evicted := s.b.watchEviction()
+		s.b.wg.Go(func() { s.redeliver(reserved, evicted) })
+	}
 }
 
 // hasPagedForOthers reports whether a member that is online could get messages that are not in
@@ -89,6 +104,7 @@ func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
 	if s.phase != PhaseOwned || s.conn != nil {
 		return nil, false
 	}
+	w := s.runningSweep(sweepRedeliver)
 	reserved = s.queue.Reserve(func(e *core.Entry) bool {
 		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
 			return false
@@ -97,7 +113,7 @@ func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
 			waits = true
 			return false
 		}
-		return true
+		return w == nil || !w.tail.Has(e.Seq)
 	})
 	return reserved, waits
 }

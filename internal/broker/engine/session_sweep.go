@@ -59,6 +59,9 @@ type sweep struct {
 
 	next, through uint64 // the numbers of the entries that remain
 	again         bool   // it begins again at its end
+	// tail has the entries in memory that wait for the first pass, so that they do not overtake
+	// the paged ones. The sweep includes those of them that leave memory meanwhile.
+	tail fsm.Range
 }
 
 func (w *sweep) yields() bool { return w.kind >= sweepExpired }
@@ -128,7 +131,7 @@ func (s *Session) startSweep(w *sweep) {
 		return
 	}
 	st := s.sweepState()
-	w.through, st.list = paged.Through, append(st.list, w)
+	w.through, st.list = max(paged.Through, w.tail.Through), append(st.list, w)
 	s.startReader()
 }
 
@@ -188,7 +191,8 @@ func (s *Session) endFinishedSweeps() {
 		}
 		finished := max(w.next, paged.From) > min(w.through, paged.Through)
 		if finished && w.again {
-			w.next, w.through, w.again = 0, paged.Through, false
+			w.next, w.through = 0, max(paged.Through, w.through)
+			w.again, w.tail = false, fsm.Range{}
 			return false
 		}
 		return finished

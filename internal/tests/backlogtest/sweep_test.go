@@ -167,3 +167,21 @@ func TestMemberReturnsDuringARedelivery(t *testing.T) {
 		require.Equal(t, between(0, longQueue), all)
 	})
 }
+
+// The end of the absent member's queue is still in memory when another member subscribes.
+func TestBacklogOfAMemberIsPassedOnInOrder(t *testing.T) {
+	for _, qos := range []packets.QoS{1, 2} {
+		t.Run(fmt.Sprint("QoS", qos), func(t *testing.T) {
+			inEachPlace(t, func(t *testing.T, s *simulation) {
+				const group, paged, all = "$share/g/work", 1200, 1203
+				s.leave(0, "first", qos, group)
+				second := s.connect(2, "second")
+				s.publish(qos, "work", 0, paged, nil)
+				settle()
+				s.publish(qos, "work", paged, all, nil)
+				second.Subscribe(qos, group)
+				require.Equal(t, between(0, all), receive(t, second))
+			})
+		})
+	}
+}
