@@ -11,7 +11,7 @@ import (
 // round begins only when the store has what was written before the last one.
 
 const (
-	paceEntries = 8192 // in a round, for all sessions together
+	paceEntries = 4096 // in a round, for all sessions together
 	// paceTimeout lets clients go on while the store hangs, with a page each in this time.
 	paceTimeout = 2 * time.Second
 )
