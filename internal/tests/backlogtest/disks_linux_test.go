@@ -112,6 +112,8 @@ func (d *deployment) startWithTenTimes(sessions, each int) {
 
 func TestStartWithTenTimesTheBacklog(t *testing.T) {
 	eachSetup(t, func(_ *testing.T, d *deployment) { d.startWithTenTimes(200, 200) })
+	single := setup{"single with redis", 1, "3"}
+	t.Run(single.name, func(t *testing.T) { deploy(t, single).startWithTenTimes(200, 200) })
 }
 
 // queues publishes to absent sessions with MQTT 5, and remembers which messages were accepted.
