@@ -39,7 +39,7 @@ secret: "shoalctl secret FILE" makes one for -secret-file.
 
 func main() {
 	os.Exit(program.Main(config.Program{Name: "cluster", Cluster: true, Usage: usage}, os.Args[1:],
-		program.Streams{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}, create, run))
+		program.StandardStreams(), create, run))
 }
 
 // create creates the node that run would start. For the demonstration, it creates a single broker.

@@ -26,7 +26,7 @@ import (
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource, auth/internal/…;
 //	                                         bridge/… also what all bridges write: bridge/document, and bridge/internal/…
 //	…test                                    anything; only tests and packages of this row import them
-//	cmd, internal/server/program                    anything but …test; only they and examples import them
+//	cmd, internal/server/{program,shoalctl}  anything but …test; only they, examples and tests import them
 //	examples                                 anything; nothing imports them
 
 const module = "github.com/shoalmq/shoal"
@@ -70,7 +70,7 @@ func rowOf(name string) row {
 	}) && parts[0] != "examples" {
 		return rowTest
 	}
-	if parts[0] == "cmd" || name == "internal/server/program" {
+	if parts[0] == "cmd" || name == "internal/server/program" || name == "internal/server/shoalctl" {
 		return rowPrograms
 	}
 	switch parts[0] {

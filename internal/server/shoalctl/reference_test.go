@@ -1,4 +1,4 @@
-package main
+package shoalctl
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 
 // docs/commands.md has all commands and flags, with the descriptions in the code.
 func TestReferenceOfCommands(t *testing.T) {
-	const path, update = "../../docs/commands.md", "UPDATE=1 go test ./cmd/shoalctl"
+	const path, update = "../../../docs/commands.md", "UPDATE=1 go test ./internal/server/shoalctl"
 	var page strings.Builder
 	fmt.Fprintf(&page, "# The commands of shoalctl\n\n<!-- Written by %s -->\n\n"+
 		"[On call](on-call.md#shoalctl) explains tokens, output and exit statuses.\n", update)
