@@ -17,6 +17,13 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
+var binary = programtest.Binary{Name: "cluster", Main: func([]string) int {
+	main()
+	return 0
+}}
+
+func TestMain(m *testing.M) { programtest.Main(m, &binary) }
+
 // output is a buffer for the output of a program that is still running.
 type output struct {
 	mu   sync.Mutex
@@ -117,8 +124,6 @@ func TestDemonstrationProgram(t *testing.T) {
 		}
 		require.NoError(t, l.Close())
 	}
-	var binary programtest.Binary
-	t.Cleanup(func() { require.NoError(t, binary.Remove()) })
 	p := binary.Start(t)
 	p.Await(t, "Ctrl-C ends it")
 	sub := programtest.Connect(t, 1883, "sub", false)
@@ -133,5 +138,17 @@ func TestDemonstrationProgram(t *testing.T) {
 	require.Equal(t, 1, second.Exit(t))
 	require.Len(t, second.Lines(), 1)
 	require.Contains(t, second.Lines()[0], "127.0.0.1:1883 is already in use")
+	p.Interrupt(t)
+}
+
+// With the flags of a node, the program is that node and not the demonstration.
+func TestNodeProgram(t *testing.T) {
+	t.Parallel()
+	ports := programtest.FreePorts(t, 4)
+	p := binary.Start(t, "-node-name", "alone", "-raft-bootstrap", "-ws", "", "-http", "",
+		"-tcp", fmt.Sprint(":", ports[0]), "-gossip-port", fmt.Sprint(ports[1]),
+		"-raft-port", fmt.Sprint(ports[2]), "-grpc-port", fmt.Sprint(ports[3]))
+	p.Await(t, "shoal server started")
+	p.Await(t, "leader=alone")
 	p.Interrupt(t)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
@@ -28,6 +29,7 @@ func render(t *testing.T, values object) string {
 // helm runs helm without any Kubernetes cluster, and returns its output.
 func helm(t *testing.T, args ...string) string {
 	t.Helper()
+	testcache.DependOn(t, "helm")
 	cmd := exec.CommandContext(t.Context(), testservers.Tool(t, "helm"), args...)
 	cmd.Env = []string{"HOME=" + t.TempDir()}
 	var stderr strings.Builder

@@ -2,22 +2,17 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
-var binary programtest.Binary
+var binary = programtest.Binary{Name: "embed", Main: func([]string) int {
+	main()
+	return 0
+}}
 
-func TestMain(m *testing.M) {
-	status := m.Run()
-	if err := binary.Remove(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		status = 1
-	}
-	os.Exit(status)
-}
+func TestMain(m *testing.M) { programtest.Main(m, &binary) }
 
 func TestAnswersPings(t *testing.T) {
 	port := programtest.FreePorts(t, 1)[0]

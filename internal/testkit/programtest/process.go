@@ -3,10 +3,7 @@ package programtest
 
 import (
 	"bufio"
-	"cmp"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -15,46 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 )
-
-// Binary is a program. It is built once.
-type Binary struct {
-	// Package is its main package. Default: the current directory.
-	Package string
-
-	once   sync.Once
-	dir    string
-	path   string
-	output []byte
-	err    error
-}
-
-// Path returns the path of the built program.
-func (b *Binary) Path(t testing.TB) string {
-	t.Helper()
-	b.once.Do(func() {
-		if b.dir, b.err = os.MkdirTemp("", "shoal-program-"); b.err != nil {
-			return
-		}
-		b.path = filepath.Join(b.dir, "program")
-		// Without the information for a debugger, linking takes a fraction of the time.
-		args := []string{"build", "-ldflags=-s -w", "-o", b.path}
-		if raceEnabled {
-			args = append(args, "-race")
-		}
-		b.output, b.err = exec.Command("go", append(args, cmp.Or(b.Package, "."))...).
-			CombinedOutput()
-	})
-	require.NoError(t, b.err, "%s", b.output)
-	return b.path
-}
-
-// Remove deletes the built program. Call it in TestMain.
-func (b *Binary) Remove() error {
-	if b.dir == "" {
-		return nil
-	}
-	return os.RemoveAll(b.dir)
-}
 
 // Process is a running program.
 type Process struct {
@@ -79,10 +36,13 @@ func (b *Binary) StartBy(t testing.TB, command func(path string, args ...string)
 	args ...string,
 ) *Process {
 	t.Helper()
-	p := &Process{
-		cmd: command(b.Path(t), args...), done: make(chan struct{}),
-		changed: make(chan struct{}),
-	}
+	return StartCommand(t, command(b.Path(t), args...))
+}
+
+// StartCommand is [Binary.Start] for any command.
+func StartCommand(t testing.TB, cmd *exec.Cmd) *Process {
+	t.Helper()
+	p := &Process{cmd: cmd, done: make(chan struct{}), changed: make(chan struct{})}
 	stderr, err := p.cmd.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, p.cmd.Start())
@@ -96,7 +56,7 @@ func (b *Binary) StartBy(t testing.TB, command func(path string, args ...string)
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
-			t.Logf("%s wrote:\n%s", strings.Join(args, " "), strings.Join(p.Lines(), "\n"))
+			t.Logf("%s wrote:\n%s", strings.Join(cmd.Args, " "), strings.Join(p.Lines(), "\n"))
 		}
 	})
 	return p

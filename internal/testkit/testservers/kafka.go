@@ -10,9 +10,8 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 )
 
-// Kafka starts a single Apache Kafka server in KRaft mode, from the jars in bin/kafka of this
-// module (see make kafka). Its data survives Kill and Start. It allows everything on
-// resources without ACLs.
+// Kafka starts a single Apache Kafka server in KRaft mode, from the jars that make kafka installs.
+// Its data survives Kill and Start. It allows everything on resources without ACLs.
 func Kafka(t testing.TB) *Server {
 	t.Helper()
 	jars := kafkaJars(t)
@@ -49,12 +48,12 @@ func Kafka(t testing.TB) *Server {
 // kafkaJars returns the directory with Kafka's jars, or skips the test.
 func kafkaJars(t testing.TB) string {
 	t.Helper()
-	jars := filepath.Join(binDir(t), "kafka")
+	jars := filepath.Join(ToolsDir(), "kafka")
 	if found, err := filepath.Glob(filepath.Join(jars, "kafka_*.jar")); err == nil &&
 		len(found) > 0 {
 		return jars
 	}
-	const how = "Kafka's jars are not in bin/kafka; make kafka puts them there"
+	const how = "Kafka's jars are not installed; make kafka installs them"
 	if os.Getenv("SHOAL_REQUIRE_SERVERS") == "1" {
 		t.Fatal(how, ", and SHOAL_REQUIRE_SERVERS=1")
 	}

@@ -37,28 +37,20 @@ func program(t testing.TB, name string, others ...string) string {
 	return ""
 }
 
-// Tool returns the path of a program that is on PATH, or in the directory bin of this module, where
-// make puts it. It skips the test if the program is not installed.
+// Tool returns the path of a program that is on PATH, or in ToolsDir. It skips the test if the
+// program is not installed.
 func Tool(t testing.TB, name string) string {
 	t.Helper()
-	return program(t, name, filepath.Join(binDir(t), name))
+	return program(t, name, filepath.Join(ToolsDir(), name))
 }
 
-// binDir returns the directory bin of this module.
-func binDir(t testing.TB) string {
-	t.Helper()
-	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
+// ToolsDir returns the directory into which the Makefile installs tools: the one that SHOAL_TOOLS
+// names, or ~/.cache/shoal. It is outside the checkout, so that a fresh clone finds them.
+func ToolsDir() string {
+	if dir := os.Getenv("SHOAL_TOOLS"); dir != "" {
+		return dir
 	}
-	for ; ; dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
-			return filepath.Join(dir, "bin")
-		}
-		if dir == filepath.Dir(dir) {
-			t.Fatal("the folder of go.mod is not found; run the test inside of the module")
-		}
-	}
+	return filepath.Join(os.Getenv("HOME"), ".cache", "shoal")
 }
 
 // Server is a process that listens on one port.

@@ -13,7 +13,6 @@ import (
 	"go/token"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -24,6 +23,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/behaviourtest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 var update = flag.Bool("update", false, "write the last column of the tables")
@@ -272,9 +272,8 @@ func split(name string) (pkg, fn string) {
 // run runs tests of a package and returns those that have passed.
 func run(t *testing.T, dir string, names []string) (passed []string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "go", "test", "-json", "-run",
+	cmd := testcache.Go(t, "test", "-json", "-run",
 		"^("+strings.Join(names, "|")+")$", dir)
-	cmd.Dir = filepath.Join("..", "..", "..")
 	cmd.Env = append(cmd.Environ(), "SHOAL_TEST_LONG=") // as the quick tests run them
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

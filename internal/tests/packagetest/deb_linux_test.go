@@ -2,7 +2,6 @@ package packagetest
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
@@ -13,24 +12,21 @@ import (
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
-)
-
-var (
-	server = programtest.Binary{Package: "../../../cmd/shoal"}
-	ctl    = programtest.Binary{Package: "../../../cmd/shoalctl"}
 )
 
 // pack makes the packages of these versions from the same programs, and returns their directory.
 func pack(t *testing.T, versions ...string) string {
 	t.Helper()
-	t.Cleanup(func() { _, _ = server.Remove(), ctl.Remove() })
 	programs, out := t.TempDir(), t.TempDir()
-	require.NoError(t, os.Symlink(server.Path(t), filepath.Join(programs, "shoal")))
-	require.NoError(t, os.Symlink(ctl.Path(t), filepath.Join(programs, "shoalctl")))
+	build := testcache.Go(t, "build", "-ldflags=-s -w", "-o", programs, "./cmd/shoal", "./cmd/shoalctl")
+	build.Env = append(build.Environ(), "CGO_ENABLED=0")
+	text, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", text)
 	for _, version := range versions {
 		text, err := exec.Command("../../../packaging/pack.sh", version, runtime.GOARCH, programs,
-			ctl.Path(t), out).CombinedOutput()
+			filepath.Join(programs, "shoalctl"), out).CombinedOutput()
 		require.NoError(t, err, "%s", text)
 	}
 	return out
@@ -44,7 +40,7 @@ func (m *machine) serve() (stop func()) {
 		as="setpriv --reuid $(key User) --regid $(key User) --init-groups env $(key Environment)"
 		$as $(key ExecStartPre)
 		exec $as $(key ExecStart)`
-	p := server.StartBy(m.t, func(string, ...string) *exec.Cmd { return m.command(asInTheUnit) })
+	p := programtest.StartCommand(m.t, m.command(asInTheUnit))
 	p.Await(m.t, "shoal server started")
 	return func() { p.Interrupt(m.t) }
 }

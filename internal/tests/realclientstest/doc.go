@@ -4,5 +4,5 @@
 //
 // Clients that are not installed are skipped, unless the environment has
 // SHOAL_REQUIRE_SERVERS=1: then their absence is a failure. The libraries of Python and
-// Node.js are looked for in bin/python and bin/node at the root of the repository, too.
+// Node.js are looked for in the directory of the tools too, where .ci/install puts them.
 package realclientstest

@@ -7,7 +7,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/stretchr/testify/require"
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
 // script is a client in a language of its own: a program in testdata that takes these arguments
@@ -21,28 +22,28 @@ type script struct {
 	file        string
 	library     string // how to see whether the library is there: a program that ends with 0
 	env         string // the variable that names where libraries are looked for
-	dir         string // where they may be, from the root of the repository
+	dir         string // where they may be, below testservers.ToolsDir
 	version     string
 }
 
 func python(version string) script {
 	return script{
 		interpreter: "python3", file: "client.py", library: "import paho.mqtt.enums",
-		env: "PYTHONPATH", dir: "bin/python", version: version,
+		env: "PYTHONPATH", dir: "python", version: version,
 	}
 }
 
 func javaScript(version string) script {
 	return script{
 		interpreter: "node", file: "client.cjs", library: "require('mqtt')", env: "NODE_PATH",
-		dir: "bin/node/node_modules", version: version,
+		dir: "node/node_modules", version: version,
 	}
 }
 
 func (k script) command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
-	dir, err := filepath.Abs(filepath.Join("..", "..", "..", filepath.FromSlash(k.dir)))
-	require.NoError(t, err)
+	testcache.DependOn(t, filepath.Join("testdata", k.file))
+	dir := filepath.Join(testservers.ToolsDir(), filepath.FromSlash(k.dir))
 	cmd := exec.CommandContext(t.Context(), k.interpreter, args...)
 	cmd.Env = append(os.Environ(), k.env+"="+dir+string(filepath.ListSeparator)+os.Getenv(k.env))
 	return cmd

@@ -6,13 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os/exec"
 	"path"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 // Imports run one way only. The rows of the table, and what the packages of each may import
@@ -242,7 +243,7 @@ func rootViolations(root *listed, packages map[string]*listed) (wrong []string) 
 
 func listPackages(t *testing.T) map[string]*listed {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps",
+	cmd := testcache.Go(t, "list", "-deps",
 		"-json=ImportPath,Standard,Imports,Deps,Module", "./...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

@@ -1,6 +1,7 @@
 package repotest
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -56,4 +57,19 @@ func TestInternalHasOnlyItsWings(t *testing.T) {
 		names = append(names, e.Name())
 	}
 	require.ElementsMatch(t, wings, names)
+}
+
+// Go's cache of test results does not see what a child process compiles or reads. So a test links
+// the programs that it starts (programtest.Binary), and runs go only through package testcache.
+func TestNoTestRunsGoBehindTheCache(t *testing.T) {
+	runsGo := regexp.MustCompile(`exec\.Command(Context)?\(([^,\n]+, )?"go"`)
+	require.NoError(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		isTest := strings.HasSuffix(path, "_test.go") || strings.Contains(path, "testkit")
+		if err != nil || !isTest || filepath.Ext(path) != ".go" || filepath.Base(path) == "testcache.go" {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		require.Empty(t, runsGo.FindString(string(source)), "%s: use testcache.Go", path)
+		return err
+	}))
 }

@@ -9,12 +9,13 @@ import (
 	"go/token"
 	"go/types"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 var platforms = flag.String("platforms", "", "GOOS/GOARCH for TestPlatforms, separated by spaces")
@@ -39,7 +40,7 @@ type importerFunc func(path string) (*types.Package, error)
 func (f importerFunc) Import(path string) (*types.Package, error) { return f(path) }
 
 func typeCheck(t *testing.T, system, arch string) {
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps",
+	cmd := testcache.Go(t, "list", "-deps",
 		"-json=ImportPath,Dir,GoFiles,ImportMap,Standard", module+"/...")
 	cmd.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
 	var stderr bytes.Buffer

@@ -1,5 +1,0 @@
-//go:build race
-
-package programtest
-
-const raceEnabled = true

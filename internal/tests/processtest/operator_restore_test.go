@@ -1,0 +1,38 @@
+package processtest
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// The server refuses the file while most of it is still being sent.
+func TestRestorePrintsTheReasonOfTheServer(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	s.Await(t, started)
+	file := filepath.Join(t.TempDir(), "backup")
+	s.ctl(0, "backup", file)
+	require.NoError(t, os.Truncate(file, 200<<20))
+	for range 10 {
+		require.Contains(t, s.ctl(1, "restore", file), "other data follows its end")
+	}
+	s.ctl(0, "bans", "add", "--client", "c")
+	require.Contains(t, s.ctl(1, "restore", file), "only into an empty broker")
+	left, err := filepath.Glob(filepath.Join(s.dir, "restore-*"))
+	require.NoError(t, err)
+	require.Empty(t, left)
+}
+
+// The shoalctl of a57279f8 refuses a backup of a later level.
+func TestBackupHasTheLevelThatTheCallerReads(t *testing.T) {
+	t.Parallel()
+	s := start(t)
+	s.Await(t, started)
+	const level = len("shoal backup\n") + 5 // behind the length and the kind of the first record
+	require.EqualValues(t, 2, s.request(200, "GET /api/v2/backup", "")[level])
+	_, file, _ := shoalctl.Output(t, "", "-s", s.http, "backup", "-")
+	require.EqualValues(t, 4, file[level])
+}

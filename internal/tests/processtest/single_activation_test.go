@@ -1,0 +1,78 @@
+package processtest
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
+)
+
+// With socket activation, the program uses the sockets that systemd has opened, and not its default
+// listeners.
+func TestSocketActivation(t *testing.T) {
+	t.Run("open", func(t *testing.T) { activate(t) })
+	t.Run("with a source", func(t *testing.T) {
+		activate(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "shoal.yml"), `
+storage: memory
+mqtt: {sources: [guests]}
+sources: {guests: {type: anonymous, rules: [{allow: both, topic: a}]}}`))
+	})
+}
+
+func activate(t *testing.T, args ...string) {
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	defer func() { _ = l.Close() }()
+	socket, err := l.(*net.TCPListener).File()
+	require.NoError(t, err)
+	defer func() { _ = socket.Close() }()
+	p := single.StartBy(t, func(path string, args ...string) *exec.Cmd {
+		// LISTEN_PID must be the ID of the program. The shell replaces itself by the program, so it
+		// is the same.
+		c := exec.Command("sh", append([]string{"-c", `LISTEN_PID=$$ exec "$0" "$@"`, path},
+			args...)...)
+		c.Env = append(os.Environ(), "LISTEN_FDS=1")
+		c.ExtraFiles = []*os.File{socket}
+		return c
+	}, append(args, "-http", "")...)
+	p.Await(t, started)
+	port := l.Addr().(*net.TCPAddr).Port
+	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://127.0.0.1:%d", port), "c", false)
+	client.Subscribe(1, "a")
+	client.Publish(1, "a", "m")
+	client.ExpectPublish("a", "m")
+	client.Disconnect()
+	for _, line := range p.Lines() {
+		require.NotContains(t, line, ":1883", "the default listener was opened, too")
+	}
+	p.Interrupt(t)
+}
+
+// If Redis is unavailable at the start, the program ends within seconds with an error, so that it
+// can be started again.
+func TestRedisAwayAtStart(t *testing.T) {
+	server := testservers.Redis(t)
+	server.Kill()
+	port := programtest.FreePorts(t, 1)[0]
+	args := []string{
+		"-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "", "-storage",
+		"redis://" + server.Addr(),
+	}
+	began := time.Now()
+	status, _, said := single.Output(t, "", args...)
+	require.Equal(t, 1, status, said)
+	require.Less(t, time.Since(began), time.Minute)
+	require.Contains(t, said, server.Addr())
+	server.Start()
+	p := single.Start(t, args...)
+	p.Await(t, started)
+	p.Interrupt(t)
+}
