@@ -1,4 +1,4 @@
-# Tools are pinned here and installed into bin/ by `make tools`, once.
+# Tools are pinned here. Each is installed into TOOLS when a target first needs it.
 GOLANGCI_LINT := v2.12.2
 GOFUMPT       := v0.12.0
 APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
@@ -10,6 +10,8 @@ MOCHI         := v2.7.9
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
 
+# TOOLS is outside the checkout, so that a fresh clone finds it filled. BIN has what is built from the checkout.
+TOOLS    := $(or $(SHOAL_TOOLS),$(HOME)/.cache/shoal)
 BIN      := $(CURDIR)/bin
 FUZZTIME ?= 10s
 CHAOSTIME ?= 10m
@@ -31,7 +33,7 @@ test-long:
 
 # RACEFLAGS=-count=5 for the repetitions that must be clean; they take longer than go test's ten minutes a package on a busy machine.
 race:
-	go test -race -timeout 30m $(RACEFLAGS) $(PKG)
+	CGO_ENABLED=1 go test -race -timeout 30m $(RACEFLAGS) $(PKG)
 
 # Type-checks all packages and their libraries for PLATFORMS, in seconds.
 platforms:
@@ -49,42 +51,42 @@ cross:
 dist: nfpm
 	VERSION='$(VERSION)' packaging/dist.sh $(ARCHS)
 
-nfpm: $(BIN)/nfpm-$(NFPM)
+nfpm: $(TOOLS)/nfpm-$(NFPM)
 
-$(BIN)/nfpm-$(NFPM):
-	GOBIN=$(BIN) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM)
+$(TOOLS)/nfpm-$(NFPM):
+	GOBIN=$(TOOLS) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM)
 	touch $@
 
 # The tests of the codec, the topics and the broker with an int of 32 bits. It needs Linux on x86.
 test-386:
 	GOARCH=386 go test -short ./packets ./topics ./internal/base/codec ./internal/tests/brokertest
 
-# The cache belongs to this checkout: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
+# Each checkout has a cache of its own: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
 lint: tools
-	GOLANGCI_LINT_CACHE=$(BIN)/lint-cache $(BIN)/golangci-lint run
+	GOLANGCI_LINT_CACHE=$(TOOLS)/lint-cache/$(subst /,-,$(CURDIR)) $(TOOLS)/golangci-lint run
 
 # Checks the dashboard's JavaScript against the types of the HTTP API. It needs npm.
-types: $(BIN)/typescript-$(TYPESCRIPT)
-	$(BIN)/typescript/node_modules/.bin/tsc -p admin/pagetypes
+types: $(TOOLS)/typescript-$(TYPESCRIPT)
+	$(TOOLS)/typescript/node_modules/.bin/tsc -p admin/pagetypes
 
-$(BIN)/typescript-$(TYPESCRIPT):
-	npm install --silent --no-fund --no-audit --prefix $(BIN)/typescript typescript@$(TYPESCRIPT)
+$(TOOLS)/typescript-$(TYPESCRIPT):
+	npm install --silent --no-fund --no-audit --prefix $(TOOLS)/typescript typescript@$(TYPESCRIPT)
 	touch $@
 
 # What somebody on call does, with shoalctl and with the dashboard. It needs Chromium.
 operator:
-	SHOAL_TEST_LONG=all go test -timeout 10m -parallel 3 ./internal/tests/operatortest
+	SHOAL_TEST_LONG=all go test -timeout 10m -parallel 3 ./internal/tests/processtest -run "^($$(sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' internal/tests/processtest/operator_*.go | paste -sd '|'))$$"
 
 fmt: tools
-	$(BIN)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
+	$(TOOLS)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
 # Fails for an incompatible change of the API, the flags or the configuration keys since a release.
-api: $(BIN)/apidiff-$(APIDIFF)
-	go run ./internal/tests/compattest/api -apidiff $(BIN)/apidiff
+api: $(TOOLS)/apidiff-$(APIDIFF)
+	go run ./internal/tests/compattest/api -apidiff $(TOOLS)/apidiff
 
 # Writes the descriptions of RELEASE, a commit, that `make api` compares with.
-api-record: $(BIN)/apidiff-$(APIDIFF)
-	go run ./internal/tests/compattest/api -apidiff $(BIN)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
+api-record: $(TOOLS)/apidiff-$(APIDIFF)
+	go run ./internal/tests/compattest/api -apidiff $(TOOLS)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
 
 # Replaces three processes of the latest release one by one under load, and goes back again. The first run compiles each release, which takes minutes.
 upgrade:
@@ -115,7 +117,7 @@ chaos-pauses:
 # Random faults against three processes of examples/cluster, in real time, for CHAOSTIME in total, with files, with Redis and with a Redis Cluster. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_TOPOLOGY, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
-	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/server/nodetest
+	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/tests/processtest
 
 # The memory, the disk and the times for backlogs of up to 4 GB, with bolt, badger, three nodes, and three
 # nodes with Redis. It needs Linux and 20 GB of disk. BACKLOG narrows it down, for example to 400MB/cluster.
@@ -126,7 +128,7 @@ backlog:
 # What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/sizing.md. Linux only.
 shards: RUNS ?= 3
 shards:
-	go test -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/server/nodetest -growth $(RUNS)
+	go test -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/tests/processtest -growth $(RUNS)
 
 # Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
 # `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
@@ -135,7 +137,7 @@ RESULTS ?= $(BIN)/results
 growth: RUNS ?= 1
 compare regression growth:
 	go build -o $(RESULTS)/ ./cmd/shoal ./internal/loadtest/mqttload
-	PATH="$(BIN):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
+	PATH="$(TOOLS):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
 		--commit "$$(git rev-parse --short HEAD)" --rows '$(ROWS)' --columns '$(ONLY)' \
 		$(EARLIER:%=--earlier %) $(EARLIER_COMMIT:%=--earlier-commit %) \
 		$(RUNS:%=--runs % --most-runs 0) $(DURATION:%=--duration %)
@@ -146,8 +148,8 @@ performance-docs:
 
 # mochi's own program, outside this module.
 mochi:
-	GOBIN=$(BIN)/mochi-$(MOCHI) go install github.com/mochi-mqtt/server/v2/cmd@$(MOCHI)
-	ln -sf mochi-$(MOCHI)/cmd $(BIN)/mochi
+	GOBIN=$(TOOLS)/mochi-$(MOCHI) go install github.com/mochi-mqtt/server/v2/cmd@$(MOCHI)
+	ln -sf mochi-$(MOCHI)/cmd $(TOOLS)/mochi
 
 # A hundred thousand connections that misbehave, beside one that does not.
 hostile:
@@ -155,12 +157,12 @@ hostile:
 
 # The jars of Apache Kafka's server, for tests. It needs Maven and Java.
 kafka:
-	mvn -q -f .ci/kafka/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=$(BIN)/kafka
+	mvn -q -f .ci/kafka/pom.xml dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=$(TOOLS)/kafka
 
-# Valkey and helm from conda-forge, for tests. Only these two are linked into bin/, because Valkey also brings a redis-server.
+# Valkey and helm from conda-forge, for tests. Only these two are linked into TOOLS, because Valkey also brings a redis-server.
 valkey-helm:
-	micromamba create -y -q -p $(BIN)/conda-tests -c conda-forge valkey-server=$(VALKEY) kubernetes-helm=$(HELM)
-	ln -sf conda-tests/bin/valkey-server conda-tests/bin/helm $(BIN)/
+	micromamba create -y -q -p $(TOOLS)/conda-tests -c conda-forge valkey-server=$(VALKEY) kubernetes-helm=$(HELM)
+	ln -sf conda-tests/bin/valkey-server conda-tests/bin/helm $(TOOLS)/
 
 cover:
 	go test -coverpkg=./... -coverprofile=cover.out $(PKG)
@@ -168,26 +170,26 @@ cover:
 
 # The protobuf and gRPC code, which is committed. It needs protoc.
 gen:
-	GOBIN=$(BIN) go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GO)
-	GOBIN=$(BIN) go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GRPC)
-	cd cluster/internal/peer/peerpb && PATH="$(BIN):$$PATH" protoc --go_out=. --go_opt=paths=source_relative \
+	GOBIN=$(TOOLS) go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GO)
+	GOBIN=$(TOOLS) go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GRPC)
+	cd cluster/internal/peer/peerpb && PATH="$(TOOLS):$$PATH" protoc --go_out=. --go_opt=paths=source_relative \
 		--go-grpc_out=. --go-grpc_opt=paths=source_relative peer.proto
 
-tools: $(BIN)/golangci-lint-$(GOLANGCI_LINT) $(BIN)/gofumpt-$(GOFUMPT)
+tools: $(TOOLS)/golangci-lint-$(GOLANGCI_LINT) $(TOOLS)/gofumpt-$(GOFUMPT)
 
 # With micromamba this takes seconds. To compile it takes minutes.
-$(BIN)/golangci-lint-$(GOLANGCI_LINT):
-	if command -v micromamba >/dev/null && micromamba create -y -q -p $(BIN)/conda -c conda-forge golangci-lint=$(GOLANGCI_LINT:v%=%); then \
-		ln -sf conda/bin/golangci-lint $(BIN)/golangci-lint; \
+$(TOOLS)/golangci-lint-$(GOLANGCI_LINT):
+	if command -v micromamba >/dev/null && micromamba create -y -q -p $(TOOLS)/conda -c conda-forge golangci-lint=$(GOLANGCI_LINT:v%=%); then \
+		ln -sf conda/bin/golangci-lint $(TOOLS)/golangci-lint; \
 	else \
-		GOBIN=$(BIN) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT); \
+		GOBIN=$(TOOLS) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT); \
 	fi
 	touch $@
 
-$(BIN)/gofumpt-$(GOFUMPT):
-	GOBIN=$(BIN) go install mvdan.cc/gofumpt@$(GOFUMPT)
+$(TOOLS)/gofumpt-$(GOFUMPT):
+	GOBIN=$(TOOLS) go install mvdan.cc/gofumpt@$(GOFUMPT)
 	touch $@
 
-$(BIN)/apidiff-$(APIDIFF):
-	GOBIN=$(BIN) go install golang.org/x/exp/cmd/apidiff@$(APIDIFF)
+$(TOOLS)/apidiff-$(APIDIFF):
+	GOBIN=$(TOOLS) go install golang.org/x/exp/cmd/apidiff@$(APIDIFF)
 	touch $@

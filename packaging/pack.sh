@@ -4,7 +4,7 @@
 set -eu
 version=$1 arch=$2 programs=$3 shoalctl=$4 out=$5
 top=$(cd "$(dirname "$0")/.." && pwd)
-PATH=$top/bin:$PATH
+PATH=${SHOAL_TOOLS:-$HOME/.cache/shoal}:$PATH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 name=shoal_${version}_linux_$arch
