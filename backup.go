@@ -26,8 +26,12 @@ type BackupOptions struct {
 	// the reader is an [io.ReaderAt] and an [io.Seeker], such as a file. Default: [os.TempDir].
 	TempDir string
 	// Plain makes Backup write a payload once for each session that waits for it, in the format of
-	// level 2, which earlier versions can read too. It has no effect while a table has records.
+	// level 2, which earlier versions can read too. While a table has records, the level is 4.
 	Plain bool
+	// Level is the highest format level that Backup may write, for an earlier version that is to
+	// read the backup. Below 5, messages lose their time of arrival; below 4, it is the same as
+	// Plain. Default: that of this version.
+	Level int
 }
 
 // BackupSummary says what a backup contains.
@@ -61,7 +65,10 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err
 	}
-	s, err := b.backups.Take(ctx, w, o.Plain, o.progress())
+	if o.Plain {
+		o.Level = 2
+	}
+	s, err := b.backups.Take(ctx, w, o.Level, o.progress())
 	return BackupSummary(s), publicError(err)
 }
 

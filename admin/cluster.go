@@ -37,9 +37,9 @@ func (h *Handler) clusterRoutes() {
 		"Download all sessions, queues, retained messages and bans")
 	backup.long, backup.produces = true, binary
 	handle(h, backup, func(ctx context.Context, c *call, _ nothing) (nothing, error) {
-		// The shoalctl of an earlier release checks what it gets, and sends no such header.
+		// The shoalctl of an earlier release checks what it gets, and sends a lower level or none.
 		level, _ := strconv.Atoi(c.r.Header.Get("Shoal-Backup-Level"))
-		_, err := h.cfg.Broker.Backup(ctx, c, shoal.BackupOptions{Plain: level < 4})
+		_, err := h.cfg.Broker.Backup(ctx, c, shoal.BackupOptions{Level: max(level, 2)})
 		return nothing{}, err
 	})
 	restore := changes("POST", "/restore", "restore",

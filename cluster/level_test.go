@@ -25,10 +25,10 @@ func TestSnapshotOfALaterLevel(t *testing.T) {
 		disk := w.tune
 		w.tune = func(c *Config) {
 			disk(c)
-			c.Network = speaking{w.net.Host(c.Name), level.Range{Oldest: 1, Newest: 5}}
+			c.Network = speaking{w.net.Host(c.Name), level.Range{Oldest: 1, Newest: 6}}
 		}
 		n := w.start("c01")
-		eventually(t, time.Minute, "the next level", func() bool { return n.Status().Level == 5 })
+		eventually(t, time.Minute, "the next level", func() bool { return n.Status().Level == 6 })
 		w.propose("c01", 100)
 		time.Sleep(3 * time.Second) // a snapshot
 		n.stop(t)
@@ -39,7 +39,7 @@ func TestSnapshotOfALaterLevel(t *testing.T) {
 		self, err := old.Self()
 		require.NoError(t, err)
 		err = old.Start(t.Context(), self, newMachine())
-		require.ErrorContains(t, err, "does not speak the level of the cluster, 5: it speaks 1-4")
+		require.ErrorContains(t, err, "does not speak the level of the cluster, 6: it speaks 1-5")
 		require.NoError(t, old.Close())
 	})
 }

@@ -160,9 +160,9 @@ func TestRelayedButNotYetStored(t *testing.T) {
 				o := &core.Origin{PacketID: 7, At: 3}
 				msg := &core.Message{
 					ID: engine.MsgID{Origin: 4, Number: 2}, TopicName: "t", QoS: 2, Publisher: "p",
-					Origin:     o,
-					Durability: byte(ack.DurabilityQuorum),
+					Origin: o,
 				}
+				msg.SetDurability(byte(ack.DurabilityQuorum))
 				go func() {
 					_, _ = n.machine().Serve(t.Context(), "y",
 						relayRequest(0, &relay{group: testGroup, msg: msg, attempt: 1}))

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // importSessions imports the sessions of a store that this node had for itself; see
@@ -77,8 +78,12 @@ func (j joinAttempt) importMissing(ctx context.Context, stored map[string]*fsm.S
 	if err != nil {
 		return err
 	}
+	timed := n.HasLevel(core.TimedLevel)
 	for i := range own {
 		own[i].Stored = stored[own[i].ClientID]
+		for _, e := range own[i].Stored.Entries {
+			e.Msg.SetTimed(timed && e.Msg.IsTimed()) // a single broker may have written the store
+		}
 	}
 	count, err := j.restoreClaimed(ctx, own)
 	if err != nil {

@@ -26,8 +26,9 @@ const Max = 255
 
 // Own is the range that this program supports. Level 2 adds named requests between the nodes
 // (membership.CallNamed), and whatever else the broker sends only if Member.HasLevel(2). Level 3
-// adds queues that are not in memory, in moves, commands and snapshots. Level 4 adds the request
-// for the history of a client.
+// adds queues that are not in memory, in moves, commands and snapshots. Level 4 adds tables,
+// witnesses, shards, the marks of rewritten subscriptions, and further named requests. Level 5 adds
+// the time of arrival to each message.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

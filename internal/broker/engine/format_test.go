@@ -154,6 +154,7 @@ func formatOfForwarded(t *testing.T, f *formattest.File) {
 		sequence: sequence.ID{Number: 401}, durability: ack.DurabilityFsync, failoverIndex: 402,
 		sentAt: 403, firstBatch: 404, seenBy: []string{"a", "b"}, possiblyDelivered: true,
 		groupsOnly: true, mayDrop: true, sequenceFailed: true,
+		arrived: formattest.Timed().ArrivedAt(),
 	}, "g1", "g2"))
 	plain := &packets.Publish{TopicName: "topic"}
 	check("forwarded message, groups only", &Routed{packet: plain, groupsOnly: true})

@@ -20,6 +20,7 @@ type Forwarded struct {
 	Sequence      sequence.ID
 	publisher     string
 	expires       int64
+	arrived       int64 // see Routed
 	Groups        []string
 	seenBy        []string // see Routed
 	FailoverIndex uint64
@@ -38,6 +39,7 @@ const (
 	forwardOrigin            = 1 << 8
 	ForwardPossiblyDelivered = 1 << 9
 	forwardSeenBy            = 1 << 10 // has the ClientIDs of sessions that have already had it
+	forwardTimed             = 1 << 11 // has the time of arrival; from level 5 on
 	forwardSequence          = 1 << 12
 	forwardSequenceFailed    = 1 << 13 // see Routed.sequenceFailed
 	forwardMayDrop           = 1 << 14
@@ -71,6 +73,9 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 	if r.expires != 0 {
 		b = codec.AppendUint(b, uint64(r.expires))
 	}
+	if r.arrived != 0 {
+		b = record.AppendArrival(b, r.arrived)
+	}
 	if r.origin != nil {
 		b = record.AppendOrigin(b, r.origin)
 	}
@@ -97,6 +102,9 @@ func (r *Routed) forwardFlags() uint64 {
 	}
 	if r.expires != 0 {
 		flags |= forwardExpires
+	}
+	if r.arrived != 0 {
+		flags |= forwardTimed
 	}
 	if r.groupsOnly {
 		flags |= forwardGroupsOnly
@@ -155,6 +163,9 @@ func (f *Forwarded) Read(rd *codec.Reader, now int64) {
 	if f.flags&forwardExpires != 0 {
 		f.expires = int64(rd.Uint())
 		interval = packets.Some(uint32((max(0, f.expires-now) + 999_999_999) / 1_000_000_000))
+	}
+	if f.flags&forwardTimed != 0 {
+		f.arrived = record.ReadArrival(rd)
 	}
 	if f.flags&forwardOrigin != 0 {
 		f.Origin = record.ReadOrigin(rd)

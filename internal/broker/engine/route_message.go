@@ -22,6 +22,7 @@ type Routed struct {
 	sequence  sequence.ID // zero unless the nodes share a store
 	nano      int64
 	expires   int64
+	arrived   int64 // the time of arrival if the message is timed, and otherwise 0
 
 	// deliveryQoS is the QoS that an interceptor has set, if it differs from that of the PUBLISH.
 	deliveryQoS packets.Optional[packets.QoS]
@@ -157,6 +158,9 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	r.deliveryQoS = qos
 	r.packet, r.publisher, r.from, r.nano = p, publisher, from, batch.nano
 	r.id = batch.b.NewID()
+	if cl := batch.b.cluster; cl == nil || cl.HasLevel(core.TimedLevel) {
+		r.arrived = r.nano
+	}
 	r.durability = batch.b.cfg.Durabilities.ForTopic(p.TopicName, batch.b.durability)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		r.expires = r.nano + int64(v)*1_000_000_000
@@ -243,7 +247,12 @@ func (r *Routed) Message() *core.Message {
 			r.msg.Publisher = r.publisher
 		}
 		r.msg.ID, r.msg.QoS, r.msg.Expires = r.id, r.QoS(), r.expires
-		r.msg.Durability, r.msg.Origin = byte(r.durability), r.origin
+		r.msg.Origin = r.origin
+		r.msg.SetDurability(byte(r.durability))
+		if r.arrived != 0 {
+			r.msg.SetArrivedAt(r.arrived)
+			r.msg.SetTimed(true)
+		}
 	}
 	return r.msg
 }
@@ -252,7 +261,10 @@ func (r *Routed) Message() *core.Message {
 func (r *Routed) beginAgain(p *packets.Publish, m *core.Message, nano int64) {
 	r.Reset()
 	r.packet, r.publisher, r.nano, r.id, r.expires, r.msg = p, m.Publisher, nano, m.ID, m.Expires, m
-	r.durability = ack.Durability(m.Durability)
+	r.durability = ack.Durability(m.Durability())
+	if m.IsTimed() {
+		r.arrived = m.ArrivedAt()
+	}
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(nano)
 }
 
@@ -334,7 +346,7 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 	r.Reset()
 	r.packet, r.publisher, r.borrowed, r.nano = &f.Packet, f.publisher, true, nano
 	r.id, r.expires, r.sequence = f.ID, f.expires, f.Sequence
-	r.durability, r.origin = f.durability, f.Origin
+	r.durability, r.origin, r.arrived = f.durability, f.Origin, f.arrived
 }
 
 // BeginWaiting prepares batch.r for a message that has waited on this node, or was relayed to it.

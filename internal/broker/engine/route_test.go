@@ -83,9 +83,9 @@ func TestDurabilityTravels(t *testing.T) {
 		require.Equal(t, d, f.durability)
 		require.Equal(t, p.Payload, f.Packet.Payload)
 		m := r.Message()
-		require.Equal(t, byte(d), m.Durability)
+		require.Equal(t, byte(d), m.Durability())
 		for _, flags := range []core.Message{{QoS: 2, Retain: true, Expires: 1}, {}} {
-			flags.Durability = byte(d)
+			flags.SetDurability(byte(d))
 			got := record.ReadMessage(codec.NewReader(record.AppendMessage(nil, &flags)))
 			flags.Payload = got.Payload
 			require.Equal(t, &flags, got)

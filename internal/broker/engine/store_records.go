@@ -40,7 +40,7 @@ func receivedKey(id uint16) []byte { return binary.BigEndian.AppendUint16([]byte
 func EntryOp(client string, e *core.Entry) kv.Op {
 	return kv.Op{
 		Space: SessionSpace(client), Key: numberKey('q', e.Seq),
-		Value: record.AppendEntry(record.New(), e),
+		Value: record.AppendEntry(record.NewFor(e.Msg), e),
 	}
 }
 

@@ -70,7 +70,7 @@ func (w *Writer) resyncAll(ctx context.Context) error {
 		if !ok || m.Expired(w.now()) {
 			return nil
 		}
-		return record.AppendMessage(record.New(), m)
+		return record.AppendMessage(record.NewFor(m), m)
 	}
 	if err := w.resyncSpace(ctx, kv.SpaceRetained, fence, w.topics(), retained); err != nil {
 		return err

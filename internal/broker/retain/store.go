@@ -228,7 +228,7 @@ func OpFor(m *core.Message) kv.Op {
 	}
 	return kv.Op{
 		Space: kv.SpaceRetained, Key: []byte(m.TopicName),
-		Value: record.AppendMessage(record.New(), m),
+		Value: record.AppendMessage(record.NewFor(m), m),
 	}
 }
 

@@ -30,10 +30,13 @@ import (
 const magic = "shoal backup\n"
 
 // level is the format level of the backups that this version writes, and the highest that it reads.
-const level = 4
+const level = core.TimedLevel
 
-// plainLevel is that of a backup without kindReference, which a cluster writes before it has level.
-const plainLevel = 2
+// A backup has an earlier level if its cluster or its reader needs that.
+const (
+	untimedLevel = 4 // its messages have no time of arrival
+	plainLevel   = 2 // nor does it have kindReference and kindTable
+)
 
 // The kinds of records.
 const (
@@ -124,6 +127,22 @@ func entryRecord(kind byte, e core.Entry) []byte {
 	return record.AppendEntry([]byte{kind}, &e)
 }
 
+// withoutTime returns a record whose message, if it has one, is not timed.
+func withoutTime(rec []byte) []byte {
+	r := codec.NewReader(rec[1:])
+	switch {
+	case rec[0] == kindRetained:
+		m := record.ReadMessage(r)
+		m.SetTimed(false)
+		return retainedRecord(m)
+	case isEntry(rec[0]):
+		e := record.ReadEntry(r)
+		e.Msg.SetTimed(false)
+		return entryRecord(rec[0], e)
+	}
+	return rec
+}
+
 // Summary is the internal form of shoal.BackupSummary, which has the documentation.
 type Summary struct {
 	Began         time.Time
@@ -185,12 +204,13 @@ type writer struct {
 	counter
 	out    *bufio.Writer
 	sum    uint32
+	level  uint64
 	bodies *writtenBodies // nil at plainLevel
 }
 
 // newWriter begins a backup. It writes nothing to w before its buffer is full.
 func newWriter(w io.Writer, level uint64, began time.Time, progress func(Summary)) *writer {
-	f := &writer{out: bufio.NewWriterSize(w, 64<<10)}
+	f := &writer{out: bufio.NewWriterSize(w, 64<<10), level: level}
 	f.Began, f.progress = time.Unix(0, began.UnixNano()), progress
 	_, _ = f.out.WriteString(magic) // the buffer has room for both
 	_ = f.write(beginRecord(level, began))
@@ -201,6 +221,9 @@ func newWriter(w io.Writer, level uint64, began time.Time, progress func(Summary
 }
 
 func (f *writer) write(rec []byte) error {
+	if f.level <= untimedLevel {
+		rec = withoutTime(rec)
+	}
 	if f.bodies != nil {
 		rec = f.bodies.shorten(rec, f.Bytes)
 	}

@@ -115,6 +115,14 @@ func TestFormat(t *testing.T) {
 		_, err = c.read(bytes.NewReader(file), nil, func() error { return nil })
 		require.NoError(t, err)
 		require.Equal(t, []table.Record{stored}, c.records)
+		timed := [][]byte{
+			retainedRecord(formattest.Timed()),
+			entryRecord(kindGroupEntry, core.Entry{Msg: formattest.Timed(), Share: "$share/g/a"}),
+		}
+		f.Bytes("backup with times", fileOf(t, timed...))
+		require.Equal(t, fileAt(t, untimedLevel, retainedRecord(formattest.Message()),
+			entryRecord(kindGroupEntry, core.Entry{Msg: formattest.Message(), Share: "$share/g/a"})),
+			fileAt(t, untimedLevel, timed...))
 		f.Bytes("request for the rest", restRequest("client", 611, 612))
 
 		f.Constants("kinds of requests", "askOpen")
@@ -156,7 +164,7 @@ func TestErrorsSayWhatIsWrong(t *testing.T) {
 	require.NoError(t, errors.Join(w.write([]byte{kindBegin, level + 1}), w.finish()))
 	records := sampleRecords()
 	for want, data := range map[string][]byte{
-		"format level 5":      later.Bytes(),
+		"format level 6":      later.Bytes(),
 		"gunzip":              {0x1f, 0x8b, 8},
 		"does not begin with": []byte(`{"error": "not authorized"}`),
 		"is there twice":      fileOf(t, records[3], records[3]),

@@ -88,6 +88,7 @@ func (q *queues) entryAt(offset int64) (e storedEntry, next int64, err error) {
 			if e = readEntry(rec[0], r); r.Err() != nil {
 				return e, 0, errChanged
 			}
+			e.Msg.SetTimed(q.timed && e.Msg.IsTimed())
 			return e, f.Bytes, nil
 		}
 	}

@@ -34,6 +34,7 @@ func Check(ctx context.Context, r io.Reader, progress func(Summary)) (Summary, e
 // contents is what a restore keeps of a backup: everything but the entries, of which it has the
 // places.
 type contents struct {
+	timed    bool // it has timed messages, and these are to stay so
 	bans     []admission.Ban
 	retained []*core.Message
 	wills    []engine.WillCopy
@@ -139,6 +140,7 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 	case kindRetained:
 		m := record.ReadMessage(r)
 		c.retained, c.heldBytes = append(c.retained, m), c.heldBytes+int64(m.Cost())
+		c.timed = c.timed || m.IsTimed()
 		return checkMessage(m)
 	case kindWill:
 		w := engine.WillCopy{ClientID: r.String(), Encoded: r.Bytes()}
@@ -194,6 +196,7 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 			placed.add(e.Msg.ID)
 		}
 	}
+	c.timed = c.timed || e.Msg.IsTimed()
 	c.countBody(&e, offset)
 	return nil
 }

@@ -60,6 +60,7 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress
 	if err != nil {
 		return Summary{}, err
 	}
+	s.adaptTimes(ctx, c)
 	// It is of no use to stop halfway, so ctx counts no more.
 	if err := s.newQueues(c, in.again, func() { f.report(false) }).apply(); err != nil {
 		if w := s.b.StoreWriter(kv.SpaceSessions); w != nil && w.OutOfSpace() {
@@ -71,6 +72,21 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress
 	s.b.Logger().Info("a backup was restored", "began", f.Began, "sessions", f.Sessions,
 		"messages", f.Messages, "retained", f.Retained, "bans", f.Bans, "records", f.Records)
 	return f.Summary, nil
+}
+
+// adaptTimes makes the messages of a backup lose their time of arrival if a node of the cluster
+// could not read it. It waits a little first, because a new cluster is about to reach the level.
+func (s *Service) adaptTimes(ctx context.Context, c *contents) {
+	if !c.timed || s.cl == nil {
+		return
+	}
+	if err := s.cl.AwaitLevel(ctx, core.TimedLevel, "these"); err != nil {
+		s.b.Logger().Warn("the messages of the backup lose their times of arrival", "reason", err)
+		c.timed = false
+		for _, m := range c.retained {
+			m.SetTimed(false)
+		}
+	}
 }
 
 // fits reports whether the broker's memory limit allows what has been read so far.

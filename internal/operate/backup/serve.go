@@ -261,7 +261,7 @@ func (s *Service) servePage(ctx context.Context, kind byte, number uint64,
 	var answer page
 	for size := 0; size < pageBytes && (p.rest != nil || len(p.ids) > 0); {
 		rec, err := s.nextRecord(ctx, p, &answer)
-		if errors.Is(err, errMoved) && s.level() >= level {
+		if errors.Is(err, errMoved) && s.level() >= untimedLevel {
 			break // the rest of the session must follow its records
 		} else if err != nil {
 			return nil, err
@@ -351,10 +351,13 @@ func (s *Service) serveRest(ctx context.Context, r *codec.Reader) ([]byte, error
 
 // level returns the format level of the backups that all nodes can read.
 func (s *Service) level() uint64 {
-	if s.cl != nil && !s.cl.HasLevel(level) {
-		return plainLevel
+	switch {
+	case s.cl == nil || s.cl.HasLevel(level):
+		return level
+	case s.cl.HasLevel(untimedLevel):
+		return untimedLevel
 	}
-	return level
+	return plainLevel
 }
 
 func (s *Service) ownSession(ctx context.Context, id string) (*engine.Session, bool, error) {

@@ -39,8 +39,9 @@ const (
 
 var errMembersChanged = errors.New("a node has failed, left or joined meanwhile")
 
-// Take writes a backup to w. After an error, w lacks the last record.
-func (s *Service) Take(ctx context.Context, w io.Writer, plain bool, progress func(Summary),
+// Take writes a backup to w. After an error, w lacks the last record. highest is the highest format
+// level that the reader of the backup knows, or 0 if that is this version.
+func (s *Service) Take(ctx context.Context, w io.Writer, highest int, progress func(Summary),
 ) (Summary, error) {
 	if err := s.b.AwaitRunning(ctx); err != nil {
 		return Summary{}, err
@@ -48,8 +49,12 @@ func (s *Service) Take(ctx context.Context, w io.Writer, plain bool, progress fu
 	t := &taking{Service: s, number: rand.Uint64()}
 	err := t.run(ctx, func() *writer {
 		written := s.level()
-		if plain && len(t.records) == 0 {
+		switch {
+		case highest == 0 || highest >= level:
+		case highest < untimedLevel && len(t.records) == 0:
 			written = plainLevel
+		default:
+			written = min(written, untimedLevel)
 		}
 		return newWriter(w, written, s.b.Now(), progress)
 	})

@@ -14,7 +14,7 @@ import (
 func Write(w io.Writer, began time.Time, retained []*core.Message,
 	sessions iter.Seq[*engine.SessionCopy],
 ) error {
-	f := newWriter(w, level, began, nil)
+	f := newWriter(w, untimedLevel, began, nil) // such data has no times of arrival
 	// After an error of w, nothing more is written, and finish returns it.
 	for _, m := range retained {
 		_ = f.write(retainedRecord(m))

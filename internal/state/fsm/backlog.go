@@ -26,7 +26,7 @@ type Spool interface {
 	Read(run Run, within Range, fn func(e session.Entry) bool) (before uint64, err error)
 	// Relieve writes waiting entries if there are many. Restore calls it after each entry.
 	Relieve()
-	// Now returns the time of arrival for new messages; see session.Message.ArrivedAt.
+	// Now returns the time of arrival for messages that lack it; see session.Message.ArrivedAt.
 	Now() int64
 }
 

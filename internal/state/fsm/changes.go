@@ -207,7 +207,7 @@ type decoder struct {
 	msgs    []*session.Message
 	changes Changes // result of next, which reuses its slices and maps
 	meta    Meta
-	now     int64 // the time of arrival of the messages
+	now     int64 // the time of arrival of messages that are not timed
 }
 
 func (s *State) newDecoder(r *codec.Reader) decoder {
@@ -225,7 +225,9 @@ func (d *decoder) entry() session.Entry {
 	case at == 0:
 		e.Msg = record.ReadMessage(d.r)
 		e.Msg.Payload = append([]byte(nil), e.Msg.Payload...)
-		e.Msg.SetArrivedAt(d.now)
+		if !e.Msg.IsTimed() {
+			e.Msg.SetArrivedAt(d.now)
+		}
 		d.msgs = append(d.msgs, e.Msg)
 	case at <= uint64(len(d.msgs)):
 		e.Msg = d.msgs[at-1]

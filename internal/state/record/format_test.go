@@ -32,9 +32,13 @@ func TestFormat(t *testing.T) {
 		entry("entry, queued", session.Entry{State: session.Queued, Retain: true})
 		entry("entry, sent", session.Entry{State: session.Sent, PossiblyDelivered: true})
 		entry("entry, done", session.Entry{State: session.Done, Redelivered: true})
-		entry("entry, few properties", session.Entry{Msg: &session.Message{
-			Payload: []byte("p"), QoS: 1, Durability: 1,
+		few := &session.Message{
+			Payload: []byte("p"), QoS: 1,
 			Properties: &packets.Properties{ContentType: packets.Some("type")},
-		}})
+		}
+		few.SetDurability(1)
+		entry("entry, few properties", session.Entry{Msg: few})
+		entry("entry, timed", session.Entry{Msg: formattest.Timed()})
+		f.Bytes("version with a timed message", NewFor(formattest.Timed()))
 	})
 }

@@ -17,9 +17,30 @@ const (
 	flagOrigin     = 1 << 7
 )
 
+// markTimed and the time of arrival come before the first byte of a timed message. That byte is
+// never markTimed, because there is no QoS 3.
+const markTimed = 3
+
+// AppendArrival appends a time of arrival, which is given in Unix nanoseconds.
+func AppendArrival(b []byte, nano int64) []byte {
+	t := nano >> session.ArrivalShift
+	return append(b, byte(t), byte(t>>8), byte(t>>16), byte(t>>24), byte(t>>32))
+}
+
+// ReadArrival reads what AppendArrival wrote.
+func ReadArrival(r *codec.Reader) (nano int64) {
+	for i := range 5 {
+		nano |= int64(r.Byte()) << (8*i + session.ArrivalShift)
+	}
+	return nano
+}
+
 // AppendMessage appends a message, without version byte: it is part of larger records.
 func AppendMessage(b []byte, m *session.Message) []byte {
-	flags := byte(m.QoS) | m.Durability<<flagDurability
+	if m.IsTimed() {
+		b = AppendArrival(append(b, markTimed), m.ArrivedAt())
+	}
+	flags := byte(m.QoS) | m.Durability()<<flagDurability
 	if m.Retain {
 		flags |= FlagRetain
 	}
@@ -67,11 +88,15 @@ func ReadOrigin(r *codec.Reader) *session.Origin {
 
 // ReadMessage reads what AppendMessage wrote. The payload refers to the record.
 func ReadMessage(r *codec.Reader) *session.Message {
+	m := new(session.Message)
 	flags := r.Byte()
-	m := &session.Message{
-		QoS: packets.QoS(flags & 3), Retain: flags&FlagRetain != 0,
-		Durability: flags >> flagDurability & 3,
+	if flags == markTimed {
+		m.SetArrivedAt(ReadArrival(r))
+		m.SetTimed(true)
+		flags = r.Byte()
 	}
+	m.QoS, m.Retain = packets.QoS(flags&3), flags&FlagRetain != 0
+	m.SetDurability(flags >> flagDurability & 3)
 	m.ID.Origin = r.Uint()
 	m.ID.Number = r.Uint()
 	m.TopicName = r.String()

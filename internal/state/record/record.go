@@ -11,15 +11,29 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/session"
 )
 
 // ErrVersion says that a record was written by a later version of the program.
 var ErrVersion = errors.New("shoal: record of an unknown version")
 
-const version = 1
+const (
+	version = 1
+	// timedVersion begins a record in a store whose message is timed, so that an earlier release
+	// refuses the record and does not misread it. Package spool has the versions 2 and 4.
+	timedVersion = 3
+)
 
 // New begins a record.
 func New() []byte { return Append(make([]byte, 0, 64)) }
+
+// NewFor begins a record for a store that will contain m.
+func NewFor(m *session.Message) []byte {
+	if m.IsTimed() {
+		return append(make([]byte, 0, 64), timedVersion)
+	}
+	return New()
+}
 
 // Append begins a record at the end of b.
 func Append(b []byte) []byte { return append(b, version) }
@@ -27,7 +41,7 @@ func Append(b []byte) []byte { return append(b, version) }
 // Open checks the version of a record and returns a reader of the rest, which refers to b.
 func Open(b []byte) (*codec.Reader, error) {
 	r := codec.NewReader(b)
-	if v := r.Byte(); r.Err() != nil || v != version {
+	if v := r.Byte(); r.Err() != nil || v != version && v != timedVersion {
 		return nil, fmt.Errorf("%w: %d", ErrVersion, v)
 	}
 	return r, nil

@@ -21,7 +21,7 @@ func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 		Redelivered: true, Fresh: true, Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
 		Msg: &session.Message{
 			ID: session.ID{Origin: 3, Number: 4}, TopicName: "a/b", Payload: []byte("payload"),
-			Publisher: "client", Expires: 12345, QoS: 2, Retain: true, Durability: 3,
+			Publisher: "client", Expires: 12345, QoS: 2, Retain: true,
 			Origin: &session.Origin{PacketID: 5, Will: 6, At: 7, Again: 8},
 			Properties: &packets.Properties{
 				PayloadFormatIndicator: packets.Some(byte(1)), ContentType: packets.Some("text"),
@@ -30,6 +30,9 @@ func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 			},
 		},
 	}
+	full.Msg.SetDurability(3)
+	full.Msg.SetArrivedAt(1 << 60)
+	full.Msg.SetTimed(true)
 	requireNoZeroField(t, full, "SharesBody")    // package spool stores that
 	requireNoZeroField(t, *full.Msg, "Retained") // sessions do not look at it
 	bare := session.Entry{Msg: &session.Message{TopicName: "a", Payload: []byte{}}}

@@ -48,11 +48,22 @@ type Message struct {
 	Retained uint64
 	QoS      packets.QoS
 	Retain   bool // as published
-	// Durability is where the message must be stored before it is acknowledged, a value of the
-	// broker's type Durability. This package does not use it.
-	Durability byte
-	arrived    arrival // see ArrivedAt
+	flags    byte
+	arrived  arrival // see ArrivedAt
 }
+
+// The bits of Message.flags. They share a byte, because one more would enlarge every message by 16.
+const (
+	durabilityBits = 3
+	flagTimed      = 1 << 2
+)
+
+// Durability returns where the message must be stored before it is acknowledged, as a value of the
+// broker's type Durability. This package does not use it.
+func (m *Message) Durability() byte { return m.flags & durabilityBits }
+
+// SetDurability sets the Durability of a message that no session has yet.
+func (m *Message) SetDurability(d byte) { m.flags = m.flags&^durabilityBits | d&durabilityBits }
 
 // WithoutOrigin returns m if it has no Origin, and otherwise a copy without one. m may be nil.
 func (m *Message) WithoutOrigin() *Message {

@@ -30,6 +30,11 @@ func TestFormat(t *testing.T) {
 		read, _, err := ReadEntry(EntryOp("s", &e).Value)
 		require.NoError(t, err)
 		require.Equal(t, e, read)
+		timed := session.Entry{Msg: formattest.Timed(), Seq: 3, QoS: 1}
+		sample("timed entry", EntryOp("s", &timed))
+		read, _, err = ReadEntry(EntryOp("s", &timed).Value)
+		require.NoError(t, err)
+		require.Equal(t, timed, read)
 		e.SharesBody = true
 		sample("entry with a shared body", EntryOp("s", &e))
 		NewBodies(func(ops ...kv.Op) { sample("body", ops[0]) }).Acquire(m)

@@ -9,9 +9,11 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
-// version begins a record of this package, in place of the version of package record. The time of
-// arrival and the size of a shared body follow, and then the entry.
-const version = 2
+// A record of this package begins with one of these, in place of the version of package record.
+const (
+	version      = 2 // the time of arrival, the size of a shared body and the entry follow
+	timedVersion = 4 // the same without the time, which a timed message has itself
+)
 
 func entryKey(seq uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'q'}, seq) }
 
@@ -31,18 +33,20 @@ func appendEntry(prefix []byte, e *session.Entry) []byte {
 		shared, m.Payload = len(m.Payload), nil
 	}
 	b := make([]byte, 0, 64+len(m.TopicName)+len(m.Publisher)+len(m.Payload))
-	b = append(append(b, prefix...), version)
-	b = codec.AppendUint(codec.AppendUint(b, uint64(m.ArrivedAt())>>arrivalShift), uint64(shared))
+	b = append(b, prefix...)
+	if m.IsTimed() {
+		b = append(b, timedVersion)
+	} else {
+		b = codec.AppendUint(append(b, version), uint64(m.ArrivedAt())>>session.ArrivalShift)
+	}
+	b = codec.AppendUint(b, uint64(shared))
 	return record.AppendMessage(record.AppendEntryHead(b, e), &m)
 }
-
-// arrivalShift drops the bits that Message.ArrivedAt does not have.
-const arrivalShift = 22
 
 // ReadEntry reads a record of EntryOp, or an entry in a record of package record. The entry refers
 // to value. If it shares its body, it has no payload yet, and missing is the size of that.
 func ReadEntry(value []byte) (e session.Entry, missing int, err error) {
-	if len(value) == 0 || value[0] != version {
+	if len(value) == 0 || value[0] != version && value[0] != timedVersion {
 		r, err := record.Open(value)
 		if err != nil {
 			return e, 0, err
@@ -51,9 +55,15 @@ func ReadEntry(value []byte) (e session.Entry, missing int, err error) {
 		return e, 0, r.Err()
 	}
 	r := codec.NewReader(value[1:])
-	arrived, shared := r.Uint(), r.Uint32()
+	var arrived uint64
+	if value[0] == version {
+		arrived = r.Uint()
+	}
+	shared := r.Uint32()
 	e = record.ReadEntry(r)
-	e.Msg.SetArrivedAt(int64(arrived << arrivalShift))
+	if !e.Msg.IsTimed() {
+		e.Msg.SetArrivedAt(int64(arrived << session.ArrivalShift))
+	}
 	e.SharesBody = shared > 0
 	return e, int(shared), r.Err()
 }

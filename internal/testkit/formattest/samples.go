@@ -17,12 +17,22 @@ func Properties() *packets.Properties {
 // Message returns a sample in which all encoded fields are set. Here and in other samples numbers
 // are above 127, because a smaller varint cannot be told from a byte.
 func Message() *session.Message {
-	return &session.Message{
+	m := &session.Message{
 		ID: session.ID{Origin: 1001, Number: 1002}, TopicName: "topic", Payload: []byte("payload"),
 		Properties: Properties(), Publisher: "publisher", Expires: 1 << 62,
 		Origin: &session.Origin{PacketID: 1003, Will: 1004, At: 1005, Again: 1006},
-		QoS:    2, Retain: true, Durability: 3,
+		QoS:    2, Retain: true,
 	}
+	m.SetDurability(3)
+	return m
+}
+
+// Timed returns the sample Message with its time of arrival.
+func Timed() *session.Message {
+	m := Message()
+	m.SetArrivedAt(1<<60 | 0x0102030405<<session.ArrivalShift)
+	m.SetTimed(true)
+	return m
 }
 
 // Entry returns a sample in which all encoded fields are set.

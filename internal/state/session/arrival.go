@@ -1,0 +1,44 @@
+package session
+
+// Each message has its time of arrival. From format level 5 on, that time is encoded with the
+// message wherever it is stored or sent, and the message is called timed. The node that accepts a
+// message decides this once. So the encoding of a message never changes, and no encoder needs to
+// know the level of the cluster.
+
+// TimedLevel is the format level from which messages may be timed.
+const TimedLevel = 5
+
+// ArrivalShift is the number of low bits that a time of arrival in nanoseconds does not have.
+const ArrivalShift = 22
+
+// arrival is a time in units of 2^22 ns, about 4 ms. Its five bytes fit into the padding of a
+// Message, and last until the year 2116.
+type arrival [5]byte
+
+func arrivalAt(nano int64) arrival {
+	t := nano >> ArrivalShift
+	return arrival{byte(t), byte(t >> 8), byte(t >> 16), byte(t >> 24), byte(t >> 32)}
+}
+
+// ArrivedAt returns the time of arrival in Unix nanoseconds. For a timed message, that is when the
+// broker got it from its publisher. For another one it is when this node got it, or 0 if it was
+// read from bytes that lack the time.
+func (m *Message) ArrivedAt() int64 {
+	a := m.arrived
+	t := int64(a[0]) | int64(a[1])<<8 | int64(a[2])<<16 | int64(a[3])<<24 | int64(a[4])<<32
+	return t << ArrivalShift
+}
+
+// SetArrivedAt sets the time of arrival of a message that no session has yet.
+func (m *Message) SetArrivedAt(nano int64) { m.arrived = arrivalAt(nano) }
+
+// IsTimed reports whether the time of arrival is encoded with the message.
+func (m *Message) IsTimed() bool { return m.flags&flagTimed != 0 }
+
+// SetTimed says whether a message that no session has yet is timed.
+func (m *Message) SetTimed(timed bool) {
+	m.flags &^= flagTimed
+	if timed {
+		m.flags |= flagTimed
+	}
+}
