@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -15,22 +16,23 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 )
 
-// dropLog collects the lines about dropped messages.
-type dropLog struct {
+// matchingLog collects the lines that contain a word.
+type matchingLog struct {
+	word  string
 	mu    sync.Mutex
 	lines []string
 }
 
-func (l *dropLog) Write(line []byte) (int, error) {
+func (l *matchingLog) Write(line []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if strings.Contains(string(line), "dropped") {
+	if strings.Contains(string(line), l.word) {
 		l.lines = append(l.lines, string(line))
 	}
 	return len(line), nil
 }
 
-func (l *dropLog) all() []string {
+func (l *matchingLog) all() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lines
@@ -38,7 +40,7 @@ func (l *dropLog) all() []string {
 
 // The owner node of the session warns, once for the publishers of all nodes.
 func TestOverflowOfAQueueIsLoggedByItsNode(t *testing.T) {
-	var logs [3]dropLog
+	logs := [3]matchingLog{{word: "dropped"}, {word: "dropped"}, {word: "dropped"}}
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		absent := mqtt.Connect(t, c, 1, "absent", mqtt.Expiry(3600))
 		absent.Subscribe(1, "t")
@@ -63,4 +65,19 @@ func TestOverflowOfAQueueIsLoggedByItsNode(t *testing.T) {
 			shoal.WithLogger(slog.New(slog.NewTextHandler(&logs[i], nil))),
 		}
 	}))
+}
+
+// At their start, all nodes claim the session of a bridge, and all but one lose. That is no fault.
+func TestNodesThatLoseTheSessionOfABridgeDoNotWarn(t *testing.T) {
+	log := &matchingLog{word: "refused"}
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		var added sync.WaitGroup
+		for i := range 3 {
+			added.Go(func() { assert.NoError(t, c.Node(i).Broker().AddBridge(&ferry{far: new(far)})) })
+		}
+		added.Wait()
+		time.Sleep(5 * time.Second)
+		at(t, c)
+		require.Empty(t, log.all())
+	}, clustertest.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 }

@@ -85,6 +85,9 @@ func (c *Conn) warnRefused(code packets.ReasonCode, err error) {
 		code == packets.ServerShuttingDown {
 		return
 	}
+	if c.local != nil && errors.Is(err, ErrSuperseded) {
+		return // the nodes compete for the session of a bridge, and those that lose stand by
+	}
 	c.b.refusalWarnings.Add(code.String(), c.clientID, c.refusalDetail(err))
 }
 
