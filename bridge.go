@@ -1,6 +1,7 @@
 package shoal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/packets"
@@ -94,9 +96,20 @@ type BridgeStatus struct {
 	// yet.
 	Queued      int
 	QueuedBytes int
-	Delivered   uint64 // messages that the bridge has received
+	Delivered   uint64 // messages that the bridge has acknowledged, and has not set aside
 	Published   uint64 // messages from the bridge that were accepted
 	Failed      uint64 // messages from the bridge that were not accepted
+
+	// Problem says why the bridge does not deliver at present, or is "". The bridge has reported it
+	// with BridgeHost.SetProblem, or its Run fails, or its last ten messages or more have become
+	// dead letters, or dead letters cannot be stored.
+	Problem      string
+	ProblemSince time.Time
+	SetAside     uint64 // dead letters that the bridge has made on this node
+	// DeadLetters and DeadLetterBytes are the number and the size of the dead letters that are
+	// kept, if they are on this node. The size is what WithDeadLetterLimits limits.
+	DeadLetters     int
+	DeadLetterBytes int
 }
 
 // Bridges returns the status of the bridges on this node, in the order of their registration.
@@ -125,7 +138,7 @@ type BridgeHost struct {
 	created time.Time
 	asked   atomic.Pointer[BridgeSubscription]
 
-	published, failed, delivered atomic.Uint64
+	published, failed, delivered, setAside atomic.Uint64
 }
 
 // bridgePrefix is the prefix of the ClientIDs of bridges, and of their topics.
@@ -240,6 +253,14 @@ func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) 
 	})
 }
 
+// SetProblem reports why the bridge cannot deliver at present, for [BridgeStatus]. nil says that it
+// can again. A problem ends with the bridge's subscription. err must contain no secrets.
+func (h *BridgeHost) SetProblem(err error) {
+	h.status.mu.Lock()
+	defer h.status.mu.Unlock()
+	h.status.reported.set(err)
+}
+
 // BridgeSubscription has the options of [BridgeHost.Subscribe].
 type BridgeSubscription struct {
 	// Filters may be empty. The session is then only used to choose the node on which the
@@ -309,7 +330,12 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 	if err != nil {
 		return nil, err
 	}
-	h.status.hold(sub)
+	h.hold(sub, deadletters.Start(h.b.engine, sub.named, deadletters.Config{
+		Bridge: h.name, ClientID: h.id, Spread: s.Spread, Log: h.log, Limits: deadletters.Limits{
+			Bytes: cmp.Or(h.b.cfg.deadLetters.Bytes, deadletters.DefaultBytes),
+			Age:   cmp.Or(h.b.cfg.deadLetters.Age, deadletters.DefaultAge),
+		},
+	}))
 	h.log.Info("the bridge has taken over its session")
 	h.enter(BridgeRunning, nil)
 	return sub, nil

@@ -1,6 +1,7 @@
 package shoal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -168,6 +170,21 @@ func (bs *bridges) named(name string) *BridgeHost {
 	return nil
 }
 
+// find is named for a caller that does not hold bs.mu.
+func (bs *bridges) find(name string) *BridgeHost {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	return bs.named(name)
+}
+
+// keeperOf returns nil unless a bridge is active on this node.
+func (bs *bridges) keeperOf(name string) *deadletters.Keeper {
+	if h := bs.find(name); h != nil {
+		return h.keeper()
+	}
+	return nil
+}
+
 func (bs *bridges) add(br Bridge) error {
 	if err := checkBridge("AddBridge", br); err != nil {
 		return err
@@ -249,9 +266,7 @@ const (
 func (bs *bridges) awaitInbox(ctx context.Context, name string) error {
 	spread := BridgeSubscription{Inbox: true, Spread: true}
 	for !inproc.IsSubscribed(bs.b.engine, inboxOf(name), spread.filters(name, nil)[0]) {
-		bs.mu.Lock()
-		h := bs.named(name)
-		bs.mu.Unlock()
+		h := bs.find(name)
 		refusal := &Error{ReasonCode: packets.TopicNameInvalid}
 		if h == nil {
 			refusal.Reason = fmt.Sprintf("there is no bridge %q", name)
@@ -304,6 +319,7 @@ func (h *BridgeHost) run(ctx context.Context) {
 		case ctx.Err() != nil:
 		case errors.Is(err, ErrTakenOver):
 			h.log.Info("the bridge now runs on another node")
+			h.setFailure(nil)
 			continue
 		default:
 			if err == nil {
@@ -314,6 +330,7 @@ func (h *BridgeHost) run(ctx context.Context) {
 			}
 			wait := pause/2 + rand.N(pause/2)
 			h.log.Warn("a bridge has failed and will be restarted", "error", err, "pause", wait)
+			h.setFailure(err)
 			h.enter(BridgeFailed, err)
 			select {
 			case <-time.After(wait):
@@ -332,14 +349,7 @@ func (h *BridgeHost) once(ctx context.Context) (err error) {
 			h.log.Error("panic in a bridge", "panic", p, "stack", string(debug.Stack()))
 			err = fmt.Errorf("shoal: panic in the bridge: %v", p)
 		}
-		h.status.mu.Lock()
-		sub := h.status.sub
-		h.status.sub = nil
-		h.status.mu.Unlock()
-		if sub != nil {
-			_ = sub.Close() // cannot fail
-			h.delivered.Add(sub.named.Delivered())
-		}
+		h.hold(nil, nil)
 	}()
 	h.log.Info("bridge started")
 	h.enter(BridgeRunning, nil)
@@ -354,12 +364,66 @@ type bridgeStatus struct {
 	err      error
 	restarts uint64
 	sub      *Subscription
+	keeper   *deadletters.Keeper // of sub
+
+	reported problem // see SetProblem
+	failure  problem // of Run; see lastingFailure
 }
 
-func (s *bridgeStatus) hold(sub *Subscription) {
+// problem is a reason why a bridge does not deliver, with the time since which there has been one.
+type problem struct {
+	text  string
+	since time.Time
+}
+
+func (p *problem) set(err error) {
+	if err == nil {
+		*p = problem{}
+		return
+	}
+	if p.text == "" {
+		p.since = time.Now()
+	}
+	p.text = deadletters.Shorten(err.Error())
+}
+
+// lastingFailure returns the error of Run until the bridge has recovered from it. A bridge that
+// fails again and again is running for a moment each time. The caller holds s.mu.
+func (s *bridgeStatus) lastingFailure() problem {
+	if s.state != BridgeFailed && time.Since(s.since) >= longestRestart ||
+		s.sub != nil && s.sub.named.Delivered() > 0 {
+		s.failure = problem{}
+	}
+	return s.failure
+}
+
+func (h *BridgeHost) setFailure(err error) {
+	h.status.mu.Lock()
+	defer h.status.mu.Unlock()
+	h.status.failure = h.status.lastingFailure()
+	h.status.failure.set(err)
+}
+
+// hold replaces the subscription of the bridge, and closes the one before. sub may be nil.
+func (h *BridgeHost) hold(sub *Subscription, keeper *deadletters.Keeper) {
+	s := &h.status
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.sub = sub
+	old, oldKeeper := s.sub, s.keeper
+	s.failure = s.lastingFailure()
+	s.sub, s.keeper, s.reported = sub, keeper, problem{}
+	s.mu.Unlock()
+	if old != nil {
+		_ = old.Close() // cannot fail
+		h.delivered.Add(old.named.Delivered())
+		oldKeeper.Stop()
+	}
+}
+
+// keeper returns nil unless the bridge has a subscription.
+func (h *BridgeHost) keeper() *deadletters.Keeper {
+	h.status.mu.Lock()
+	defer h.status.mu.Unlock()
+	return h.status.keeper
 }
 
 // enter changes the state and tells the observers.
@@ -390,9 +454,15 @@ func (h *BridgeHost) report() BridgeStatus {
 	h.status.mu.Lock()
 	st.State, st.Since, st.Err, st.Restarts = h.status.state, h.status.since, h.status.err,
 		h.status.restarts
-	sub := h.status.sub
+	sub, keeper := h.status.sub, h.status.keeper
+	p := cmp.Or(h.status.reported, h.status.lastingFailure())
 	h.status.mu.Unlock()
-	st.Delivered = h.delivered.Load()
+	if p.text == "" && keeper != nil {
+		p.text, p.since = keeper.Problem()
+	}
+	st.Problem, st.ProblemSince = p.text, p.since
+	st.Delivered, st.SetAside = h.delivered.Load(), h.setAside.Load()
+	st.DeadLetters, st.DeadLetterBytes = h.b.engine.QueueSize(deadletters.SessionID(h.name))
 	id := h.id
 	if sub != nil {
 		id = sub.named.ClientID()

@@ -55,6 +55,7 @@ func New(opts ...Option) (*Broker, error) {
 	b.inspector = inspect.New(b.engine)
 	b.bridges.init(b)
 	b.inspector.SetBridges(b.bridges.describe)
+	b.inspector.SetKeepers(b.bridges.keeperOf)
 	b.inspector.SetSettings(b.describeLimits)
 	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
 	b.backups = backup.New(b.engine, b.tables)

@@ -315,6 +315,10 @@ func (c *config) validateTotals() error {
 		errs = append(errs, fmt.Errorf("shoal: WithTableLimit: %d is negative; 0 is the default",
 			c.tableLimit))
 	}
+	if l := c.deadLetters; l.Bytes < 0 || l.Age < 0 {
+		errs = append(errs, fmt.Errorf("shoal: WithDeadLetterLimits: %d bytes and %v must not be negative; 0 is the default",
+			l.Bytes, l.Age))
+	}
 	if c.memoryLimit < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithMemoryLimit: %d is negative; 0 means no limit",
 			c.memoryLimit))

@@ -70,15 +70,16 @@ func (m *Message) Forwarded() bool { return m.delivery != nil && m.delivery.Forw
 // message again.
 func (m *Message) Acknowledge() {
 	if m.delivery != nil {
-		m.delivery.Finish(packets.Success)
+		m.delivery.Acknowledge()
 	}
 }
 
 // Refuse acknowledges a message that the program cannot handle. The message is not delivered
-// again, and counts as dropped with the reason refused.
+// again, and counts as dropped with the reason refused. A bridge can keep such a message with
+// [BridgeHost.SetAside] instead.
 func (m *Message) Refuse() {
 	if m.delivery != nil {
-		m.delivery.Finish(packets.ImplementationSpecificError)
+		m.delivery.Refuse()
 	}
 }
 
@@ -96,7 +97,8 @@ const (
 	// DropSlowConsumer: the message has QoS 0, and the client does not read fast enough; see
 	// Limits.QoS0Bytes.
 	DropSlowConsumer DropReason = "slow_consumer"
-	// DropRefused: the client answered with a reason code of 0x80 or more.
+	// DropRefused: the client answered with a reason code of 0x80 or more, or a bridge has given up
+	// on the message, which it may keep as a dead letter.
 	DropRefused DropReason = "refused"
 	// DropSessionEnded: the session ended before the message was acknowledged.
 	DropSessionEnded DropReason = "session_ended"
@@ -125,6 +127,9 @@ const (
 	// DropOffline: the message has QoS 0, and the client of a persistent session, all members of
 	// the shared group, or the broker at the other end of a bridge, are disconnected.
 	DropOffline DropReason = "offline"
-	// DropCleared: the queue was emptied by Broker.ClearQueue.
+	// DropCleared: the queue was emptied by Broker.ClearQueue, or a dead letter was discarded.
 	DropCleared DropReason = "cleared"
+	// DropDeadLettersFull: the message was the oldest dead letter of a bridge, and the limit of
+	// WithDeadLetterLimits is reached.
+	DropDeadLettersFull DropReason = "dead_letters_full"
 )

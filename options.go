@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
@@ -51,6 +52,7 @@ type config struct {
 	backlogLimit        int64
 	backlogWindow       int
 	tableLimit          int64
+	deadLetters         deadletters.Limits
 	handlers            []handler
 	compat              engine.Compatibility
 	origins             []string

@@ -25,6 +25,8 @@ const (
 	DropOverLimit     DropReason = "over_limit"
 	DropOffline       DropReason = "offline"
 	DropCleared       DropReason = "cleared"
+
+	DropDeadLettersFull DropReason = "dead_letters_full"
 )
 
 // DroppedEvent is the internal form of shoal.DroppedEvent, which has the documentation.

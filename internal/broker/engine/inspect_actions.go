@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -250,6 +251,60 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 		},
 	})
 	return n, err
+}
+
+// LastNumber returns the number of the message that was queued last.
+func (s *Session) LastNumber() uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queue.Last()
+}
+
+// EachMessage calls fn for the messages whose numbers are greater than after, in order and with the
+// session's lock held, until it returns false.
+func (s *Session) EachMessage(ctx context.Context, after uint64,
+	fn func(number uint64, m *core.Message) bool,
+) error {
+	return s.eachEntryAfter(ctx, after, func(e *core.Entry) bool { return fn(e.Seq, e.Msg) })
+}
+
+// RemoveMessages removes the unsent messages that choose selects among those whose numbers are
+// greater than after, up to through. It returns their number when that is stored. They count as
+// dropped unless reason is "". choose is called with the session's lock held.
+func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
+	reason metrics.DropReason, choose func(number uint64, m *core.Message) bool,
+) (int, error) {
+	removal := fateDrop
+	if reason == "" {
+		removal = fateWithdraw
+	}
+	n := 0
+	w := &sweep{kind: sweepOrdered, reason: reason, next: after + 1}
+	w.wanted = func() bool { return w.next <= through }
+	w.decide = func(e *core.Entry) fate {
+		if e.Seq <= after || e.Seq > through || e.State != core.Queued || !choose(e.Seq, e.Msg) {
+			return fateKeep
+		}
+		n++
+		return removal
+	}
+	s.mu.Lock()
+	err := s.mayChange()
+	if err == nil && s.durable && s.b.isStoreFailing(s.clientID) {
+		err = errCannotStoreChange
+	}
+	if err == nil {
+		chosen := s.queue.Reserve(func(e *core.Entry) bool { return w.decide(e) != fateKeep })
+		s.carryOut(w, chosen, slices.Repeat([]fate{removal}, len(chosen))) // none is redelivered
+		s.notifyIfQuiescent()
+		err = s.awaitSweep(ctx, w)
+	}
+	removed := n
+	s.mu.Unlock()
+	if err != nil {
+		return 0, err
+	}
+	return removed, s.commitChange(ctx)
 }
 
 // Subscribe makes a subscription for the client, and returns when it is stored and all nodes know

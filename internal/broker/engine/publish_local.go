@@ -74,6 +74,11 @@ func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
 				"(mqtt.options.capabilities.maximum-packet-size) allows %d", size, most),
 		}
 	}
+	return b.awaitCluster(ctx)
+}
+
+// awaitCluster waits until the node serves, and the other nodes can take a message.
+func (b *Broker) awaitCluster(ctx context.Context) error {
 	if b.cluster != nil {
 		if err := b.cluster.AwaitServingToPublish(ctx); err != nil {
 			return err
@@ -222,6 +227,30 @@ func (b *Broker) PublishAsync(ctx context.Context, publisher string, m Message,
 		wait.Then(then)
 	}
 	return nil
+}
+
+// Requeue publishes a message that replaces one in the queue of the publisher, and calls then with
+// the result, on any goroutine. The limits of new messages and of the backlog do not apply, because
+// they would keep that queue from being emptied.
+func (b *Broker) Requeue(ctx context.Context, publisher string, m Message, then func(error)) {
+	if err := b.awaitCluster(ctx); err != nil {
+		then(err)
+		return
+	}
+	leave, err := b.enterJournal(ctx, &m)
+	if err != nil {
+		then(err)
+		return
+	}
+	defer leave()
+	if b.CannotPublish(&m, publisher) { // the message stays where it is, so it is not dropped
+		then(errCannotStore)
+		return
+	}
+	err = b.publish(&m, publisher, nil, func(code packets.ReasonCode) { then(PublishResult(code)) })
+	if err != nil {
+		then(err)
+	}
 }
 
 // PublishOrDrop publishes a message without waiting, so that hooks may call it. If that is not

@@ -17,7 +17,7 @@ var dropCauses = map[metrics.DropReason]string{
 	metrics.DropQueueFull:     "Limits.QueuedMessages and QueuedBytes (limits.queued-messages and queued-bytes)",
 	metrics.DropSlowConsumer:  "Limits.QoS0Bytes and QoS0Wait (limits.qos0-wait); the client reads too slowly",
 	metrics.DropTooLarge:      "the Maximum Packet Size in the client's CONNECT",
-	metrics.DropRefused:       "the reason code in the client's acknowledgement",
+	metrics.DropRefused:       "the reason code in the client's acknowledgement; a bridge keeps a dead letter",
 	metrics.DropPeerQueueFull: "the speed of the link to another node",
 	metrics.DropNotServing:    "the lease of this node",
 	metrics.DropStoreAway:     "the Storage, which fails",
@@ -27,6 +27,8 @@ var dropCauses = map[metrics.DropReason]string{
 	metrics.DropBacklogFull:   "WithBacklogLimit (limits.backlog-bytes), or a disk that is nearly full",
 	metrics.DropMemory:        "WithMemoryLimit (limits.memory)",
 	metrics.DropOverLimit:     "Limits.TopicLevels, TopicLength and UserProperties (limits.topic-levels, …)",
+
+	metrics.DropDeadLettersFull: "WithDeadLetterLimits (limits.dead-letter-bytes)",
 }
 
 // warnDropped counts a drop for the log. The caller may hold any lock.

@@ -30,6 +30,8 @@ type Options struct {
 	Inbox string
 	// QueuedBytes raises the limits of the queue; see shoal.BridgeSubscription.
 	QueuedBytes int
+	// Idle makes a subscription that takes no messages. It only creates or fetches the session.
+	Idle bool
 }
 
 // Subscribe begins a subscription with a Name. id is the ClientID.

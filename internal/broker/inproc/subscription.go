@@ -35,13 +35,15 @@ type Subscription struct {
 	answers chan packets.Packet
 	ended   chan struct{} // closed when the connection has ended
 
-	delivered atomic.Uint64 // number of messages that Next has returned
+	delivered   atomic.Uint64 // see Delivered
+	deliveredAt atomic.Int64
 
 	mu      sync.Mutex
 	queue   []queued
-	bytes   int   // cost of the unacknowledged messages, and of those of QoS 0 in the queue
-	stalled bool  // the session has more messages than there is room for
-	err     error // the error that Next returns after the end
+	offered []queued // see Offer
+	bytes   int      // cost of the unacknowledged messages, and of those of QoS 0 in the queue
+	stalled bool     // the session has more messages than there is room for
+	err     error    // the error that Next returns after the end
 	signal  chan struct{}
 }
 
@@ -49,16 +51,42 @@ type Subscription struct {
 type Delivery struct {
 	Stamp
 	Forwarded bool // the message has come in an envelope
+	// Source is nil for a message of the session; see Offer.
+	Source Source
 
 	sub  *Subscription
 	id   uint16
 	qos  packets.QoS
 	cost int
 	done atomic.Bool
+
+	answered atomic.Bool // by Acknowledge or Refuse
+	held     atomic.Bool
+	holds    atomic.Int32 // Acknowledge releases one more than there are, which ends the delivery
+}
+
+// Source has a message that is not in the session.
+type Source interface {
+	// Finished is called when the program has acknowledged or refused it. It must not block.
+	Finished(refused bool)
+}
+
+// Offer makes Next return a message before those of the session. The caller limits their number.
+func (s *Subscription) Offer(m engine.Message, stamp Stamp, forwarded bool, source Source) {
+	d := &Delivery{Stamp: stamp, Forwarded: forwarded, Source: source, sub: s}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil {
+		s.offered = append(s.offered, queued{m, d})
+		s.wake()
+	}
 }
 
 // Room implements session.Taker.
 func (s *Subscription) Room(e *core.Entry) bool {
+	if s.opts.Idle {
+		return false
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	room := s.bytes == 0 || s.bytes+e.Msg.Cost() <= s.opts.BufferBytes
@@ -98,6 +126,8 @@ func (s *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, err
 		switch {
 		case err != nil:
 			return engine.Message{}, nil, err
+		case ok && q.delivery.Source != nil:
+			return q.message, q.delivery, nil
 		case ok && s.opts.Skip != "" && q.message.Publisher == s.opts.Skip:
 			q.delivery.Finish(packets.Success)
 			continue
@@ -111,7 +141,6 @@ func (s *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, err
 			if !s.opts.AcknowledgeByHand {
 				q.delivery = nil
 			}
-			s.delivered.Add(1)
 			return q.message, q.delivery, nil
 		}
 		select {
@@ -134,19 +163,62 @@ func (s *Subscription) pop() (m queued, ok bool, err error) {
 	if s.err != nil {
 		return m, false, s.err
 	}
-	if len(s.queue) == 0 {
+	from := &s.queue
+	if len(s.offered) > 0 {
+		from = &s.offered
+	}
+	if len(*from) == 0 {
 		return m, false, nil
 	}
-	m = s.queue[0]
-	s.queue[0] = queued{}
-	s.queue = s.queue[1:]
+	m = (*from)[0]
+	(*from)[0] = queued{}
+	*from = (*from)[1:]
 	return m, true, nil
+}
+
+// IsFrom reports whether the message has come from a subscription.
+func (d *Delivery) IsFrom(s *Subscription) bool { return d.sub == s }
+
+// Acknowledge finishes a delivery for the program, as soon as nothing holds it.
+func (d *Delivery) Acknowledge() {
+	if d.answered.Swap(true) {
+		return
+	}
+	if !d.held.Load() {
+		d.sub.delivered.Add(1)
+		d.sub.deliveredAt.Store(d.sub.b.Nano())
+	}
+	d.Release()
+}
+
+// Refuse finishes a delivery that the program cannot handle.
+func (d *Delivery) Refuse() {
+	if !d.answered.Swap(true) {
+		d.Finish(packets.ImplementationSpecificError)
+	}
+}
+
+// Hold delays the effect of Acknowledge until Release. The message does not count as delivered.
+func (d *Delivery) Hold() {
+	d.held.Store(true)
+	d.holds.Add(1)
+}
+
+// Release ends a Hold.
+func (d *Delivery) Release() {
+	if d.holds.Add(-1) < 0 {
+		d.Finish(packets.Success)
+	}
 }
 
 // Finish acknowledges a message, or refuses it if code is 0x80 or more. Then the session can send
 // more messages. If the session has another connection by now, or none, Finish has no effect.
 func (d *Delivery) Finish(code packets.ReasonCode) {
 	if d.done.Swap(true) {
+		return
+	}
+	if d.Source != nil {
+		d.Source.Finished(code.IsError())
 		return
 	}
 	s := d.sub
@@ -166,7 +238,7 @@ func (s *Subscription) end(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
-		s.err, s.queue = err, nil
+		s.err, s.queue, s.offered = err, nil, nil
 		s.wake()
 	}
 }
@@ -202,5 +274,11 @@ func (s *Subscription) Remove() { s.close(true) }
 // ClientID returns the ClientID of the session.
 func (s *Subscription) ClientID() string { return s.id }
 
-// Delivered returns the number of messages that Next has returned.
+// Ended returns a channel that is closed when the connection has ended.
+func (s *Subscription) Ended() <-chan struct{} { return s.ended }
+
+// DeliveredAt returns when Delivered has last grown, in Unix nanoseconds, or 0.
+func (s *Subscription) DeliveredAt() int64 { return s.deliveredAt.Load() }
+
+// Delivered returns the number of messages that the program has acknowledged without a Hold.
 func (s *Subscription) Delivered() uint64 { return s.delivered.Load() }

@@ -67,6 +67,7 @@ type Inspector struct {
 	settings    call[none, []inventory.Setting]
 	samples     call[time.Time, []inventory.Sample]
 
+	letters    letterCalls
 	rates      rateMeter
 	rebalancer rebalance.Rebalancer
 	timeline   timeline
@@ -106,6 +107,7 @@ func New(b *engine.Broker) *Inspector {
 	in.inventory = handleRecent(in, "inventory", in.serveInventory)
 	in.settings = handleRecent(in, "settings", in.serveSettings)
 	in.samples = handleRecent(in, "samples", in.serveSamples)
+	in.handleDeadLetters()
 	in.timeline.wanted = make(chan struct{})
 	return in
 }

@@ -6,6 +6,7 @@
 //	page      lists: the parts of all nodes are merged into one page
 //	pace      pauses between pages, which protect the traffic of clients
 //	clients, subscriptions, retained, status, actions
+//	deadletters the dead letters of bridges
 //	ranked    clients sorted by their queues, drops or rates
 //	rebalance the requests with which package rebalance counts and redirects clients
 //	inventory listeners, bridges, settings and counted topic filters, for package admin

@@ -24,6 +24,9 @@ import (
 func TestFormat(t *testing.T) {
 	source, err := os.ReadFile("call.go")
 	require.NoError(t, err)
+	letters, err := os.ReadFile("deadletters.go")
+	require.NoError(t, err)
+	source = append(source, letters...)
 	var names []string
 	for _, m := range regexp.MustCompile(`= \w+\(in, "(.*?)"`).FindAllSubmatch(source, -1) {
 		names = append(names, string(m[1]))

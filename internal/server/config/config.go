@@ -212,6 +212,8 @@ type Limits struct {
 	BacklogBytes       int           `key:"backlog-bytes" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
 	TableBytes         int           `key:"table-bytes" is:"bytes" doc:"maximum size of built-in users, rules and delayed messages together, in bytes; 0 means 1 GiB"`
+	DeadLetterBytes    int           `key:"dead-letter-bytes" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
+	DeadLetterAge      time.Duration `key:"dead-letter-age" doc:"how long a dead letter is kept; 0 means seven days"`
 	Total              Total         `key:"total"`
 	PerTenant          Total         `key:"per-tenant"`
 	TenantSeparator    string        `key:"tenant-separator" doc:"character that separates the tenant from the rest of a user name, such as a slash; required for per-tenant"`

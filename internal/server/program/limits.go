@@ -31,7 +31,8 @@ const keyAliases = "mqtt.options.capabilities.topic-alias-maximum"
 func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 	switch key {
 	case "limits.memory", "limits.tenant-separator", "limits.backlog-bytes",
-		"limits.backlog-window", "limits.table-bytes":
+		"limits.backlog-window", "limits.table-bytes", "limits.dead-letter-bytes",
+		"limits.dead-letter-age":
 		return false
 	case keyAliases: // 0 disables topic aliases, which only a restart can change
 		return (a.MQTT.Options.Capabilities.TopicAliasMaximum == 0) ==

@@ -37,6 +37,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithConnectionLimits(connectionLimits(&l.Limits)),
 		shoal.WithRateLimits(rateLimits(&l.Limits)),
 		shoal.WithBacklogLimit(int64(l.Limits.BacklogBytes)),
+		shoal.WithDeadLetterLimits(int64(l.Limits.DeadLetterBytes), l.Limits.DeadLetterAge),
 		shoal.WithTableLimit(int64(l.Limits.TableBytes)),
 		shoal.WithBacklogWindow(l.Limits.BacklogWindow),
 		shoal.WithFileReserve(l.Limits.FileReserve),

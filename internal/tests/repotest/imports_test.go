@@ -110,8 +110,9 @@ var brokerRows = [][]string{
 	{"retain", "spool", "admission", "sys", "membership"},
 	{"routes", "mirror", "trace"},
 	{"engine"},
-	{"tables"},
-	{"forward", "replication", "inproc", "inspect", "backup"},
+	{"tables", "inproc"},
+	{"deadletters"},
+	{"forward", "replication", "inspect", "backup"},
 	{"node", "mosquittodb"},
 }
 
