@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +18,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// backlogSets have the content of the other data sets, and queues that are only on the disk.
+// backlogSets have the content of the other data sets, queues that are only on the disk, and tables.
 var backlogSets = map[string]dataSet{
 	"backlog-bolt":                  {store: "bolt"},
 	"backlog-bolt-crashed":          {store: "bolt", crashed: true},
@@ -33,6 +34,9 @@ var backlogSets = map[string]dataSet{
 // releasesWithBacklogs returns the releases that have backlogs on disk, and backups.
 func releasesWithBacklogs() []string { return compattest.Releases()[2:] }
 
+// releasesWithTables returns the releases that have tables, in their backlog sets and backups.
+func releasesWithTables() []string { return compattest.Releases()[3:] }
+
 // TestStoredBacklogs opens the backlogs that each release has stored, and finds all their messages.
 func TestStoredBacklogs(t *testing.T) {
 	sets := longtest.Cases(t, backlogSets, "backlog-bolt", "backlog-bolt-crashed", "backlog-badger",
@@ -43,7 +47,7 @@ func TestStoredBacklogs(t *testing.T) {
 				t.Parallel()
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, name+".tar.zst"), dir)
-				findEverything(t, set.start(t, dir).brokers)
+				findEverything(t, set.start(t, dir).brokers, commit)
 			})
 		}
 	}
@@ -64,7 +68,7 @@ func TestStoredBackup(t *testing.T) {
 				b := set.start(t, t.TempDir()).brokers
 				_, err := b[0].Restore(t.Context(), bytes.NewReader(data), shoal.BackupOptions{})
 				require.NoError(t, err)
-				findEverything(t, b)
+				findEverything(t, b, commit)
 			})
 		}
 	}
@@ -81,6 +85,7 @@ func TestRecordBacklogs(t *testing.T) {
 			dir := t.TempDir()
 			r := set.start(t, dir)
 			fill(t, r.brokers)
+			fillTables(t, r.brokers)
 			fillBacklogs(t, r.brokers)
 			require.Eventually(t, func() bool {
 				return r.brokers.at(1).Metrics().BacklogBytes > 0
@@ -95,6 +100,7 @@ func TestRecordBacklogs(t *testing.T) {
 	t.Run("backup", func(t *testing.T) {
 		b := dataSet{nodes: 3}.start(t, t.TempDir()).brokers
 		fill(t, b)
+		fillTables(t, b)
 		fillBacklogs(t, b)
 		var data bytes.Buffer
 		_, err := b[0].Backup(t.Context(), &data, shoal.BackupOptions{})
@@ -104,12 +110,15 @@ func TestRecordBacklogs(t *testing.T) {
 	})
 }
 
-func findEverything(t *testing.T, b brokers) {
+func findEverything(t *testing.T, b brokers, commit string) {
 	t.Helper()
 	findSessions(t, b)
 	findRetainedAndBans(t, b)
 	findWills(t, b, false)
 	findBacklogs(t, b)
+	if slices.Contains(releasesWithTables(), commit) {
+		findTables(t, b)
+	}
 }
 
 // A backlog has backlogLen messages. One client has received the first backlogDrained.

@@ -188,13 +188,15 @@ func (s dataSet) end(t *testing.T, r running, dir string) {
 	}
 }
 
-// snapshotBytes is more than fill adds to the log.
+// snapshotBytes is more than fill adds to the log, but not more than the backlogs do.
 const snapshotBytes = 256 << 10
 
-// snapshots returns how many nodes have a complete snapshot.
-func snapshots(t *testing.T, dir string) int {
+// snapshots returns how many nodes have a complete snapshot that is not among the old ones.
+func snapshots(t *testing.T, dir string, old ...string) int {
 	t.Helper()
-	files := snapshotNames(t, dir)
+	files := slices.DeleteFunc(snapshotNames(t, dir), func(name string) bool {
+		return slices.Contains(old, name)
+	})
 	for i := range files {
 		files[i] = filepath.Dir(filepath.Dir(files[i]))
 	}
@@ -209,15 +211,15 @@ func snapshotNames(t *testing.T, dir string) []string {
 	return files
 }
 
-// forceSnapshots lets the log grow until each node has taken its first snapshot.
+// forceSnapshots lets the log grow until each node has taken another snapshot.
 func forceSnapshots(t *testing.T, b brokers, dir string) {
 	t.Helper()
-	require.Zero(t, snapshots(t, dir), "a snapshot that lacks a part of the content")
+	old := snapshotNames(t, dir) // these lack a part of the content
 	for _, payload := range [][]byte{make([]byte, snapshotBytes), nil} {
 		require.NoError(t, b[0].Publish(t.Context(),
 			shoal.Message{TopicName: "filler", QoS: 1, Retain: true, Payload: payload}))
 	}
-	require.Eventually(t, func() bool { return snapshots(t, dir) == len(b) },
+	require.Eventually(t, func() bool { return snapshots(t, dir, old...) == len(b) },
 		time.Minute, 10*time.Millisecond)
 }
 
