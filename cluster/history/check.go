@@ -24,7 +24,8 @@ const (
 	ExactlyOnce Rule = "exactly-once"
 	// Repeated: a QoS 1 message was delivered on one connection more often than it was published
 	// [MQTT-4.4.0-1], or again on a later connection without DUP [MQTT-3.3.1-1]. The loss of a node
-	// excuses neither: its successor must set DUP on all that the node may have sent.
+	// excuses neither: its successor must set DUP on all that the node may have sent. But a member
+	// may get one copy from the backlog of its group after a fault (gap group-backlog-copy).
 	Repeated Rule = "repeated"
 	// AtMostOnce: a session got a QoS 0 message more often than it was published.
 	AtMostOnce Rule = "at-most-once"
@@ -40,8 +41,9 @@ const (
 	// Disorder: a session got two messages of the same publisher, topic and QoS in the wrong order
 	// (8). Only first deliveries count. A message is before another one if it was acknowledged
 	// before the other was sent, or if it was sent first on each connection on which the other was
-	// sent. Refused messages have no order. Neither have messages that a shared subscription gives
-	// to another member when one leaves, or that their publisher repeats during a fault.
+	// sent. Refused messages have no order. Neither have messages that a shared group passes on
+	// from a member that leaves, is away or hangs, or that their publisher repeats for a group
+	// (gap group-order).
 	Disorder Rule = "disorder"
 	// TwoConnections: the broker still answered or delivered on a connection after it had accepted
 	// a later connection of the same client (3). This is certain if the request or the message was
@@ -130,13 +132,16 @@ type Summary struct {
 	// MessageLost or SharedLost applied. WillsDue is the number for WillLost, and RetainedRead the
 	// number of retained topics that new subscriptions have read.
 	MustArrive, WillsDue, RetainedRead int
+
+	gaps gapCounts
 }
 
-// String returns the summary as one line of text.
+// String returns the summary as one line of text. It ends with the known gaps that the checker has
+// seen and accepted, and how often.
 func (s Summary) String() string {
-	return fmt.Sprintf("%d connections, %d sessions, %d messages of which %d were acknowledged, %d deliveries; %d had to arrive, %d wills were due, %d retained topics read",
+	return fmt.Sprintf("%d connections, %d sessions, %d messages of which %d were acknowledged, %d deliveries; %d had to arrive, %d wills were due, %d retained topics read; known gaps: %s",
 		s.Connections, s.Sessions, s.Messages, s.Acknowledged, s.Deliveries, s.MustArrive,
-		s.WillsDue, s.RetainedRead)
+		s.WillsDue, s.RetainedRead, s.gaps)
 }
 
 // checker collects violations.

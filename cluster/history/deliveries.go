@@ -141,16 +141,23 @@ func (c *checker) checkDup(s *session, d *delivery) {
 	if !d.dup || d.qos == 0 {
 		return
 	}
-	// A message of QoS 1 that was on its way to a lost node may have been delivered by that node.
-	rerouted := d.qos == 1 && (!c.calm(d.m.sentAt(), d.event) || c.followsFault(d.m.sentAt()))
-	if d.conn.present && (d.m.sentAt() < d.conn.connack || rerouted || c.repeatedAfterFault(d)) {
+	if d.conn.present && d.m.sentAt() < d.conn.connack {
 		return
 	}
-	for _, sub := range s.matching(d.m.topic) {
-		if sub.isShared() &&
-			(c.memberLost(sub.group, d.m.sentAt(), d.event) || c.repeatedAfterFault(d)) {
-			return // another member may have had the message before
-		}
+	// A message of QoS 1 that was on its way to a lost node may have been delivered by that node.
+	rerouted := d.qos == 1 && (!c.calm(d.m.sentAt(), d.event) || c.followsFault(d.m.sentAt()))
+	subs := s.matching(d.m.topic)
+	memberLeft := slices.ContainsFunc(subs, func(sub *subscription) bool {
+		return sub.isShared() && c.memberLost(sub.group, d.m.sentAt(), d.event)
+	})
+	if d.conn.present && rerouted || memberLeft {
+		c.accept(gapDupAfterFailure)
+		return
+	}
+	isMember := slices.ContainsFunc(subs, (*subscription).isShared)
+	if (d.conn.present || isMember) && c.repeatedAfterFault(d) {
+		c.accept(gapDupAfterResend)
+		return
 	}
 	c.found(DupFlag, s.client, d.m, []int{d.conn.connack, d.event},
 		"message %q has DUP set, and cannot have been sent on an earlier connection", d.m.name)

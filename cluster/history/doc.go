@@ -25,8 +25,9 @@
 //     then delivered again with DUP.
 //
 // No test switches a rule off. The rules allow what the specification and the known gaps in
-// docs/guarantees.md allow. Clients cannot see whether the cluster has evicted a node, so what the
-// gaps allow after the failure of a node is allowed during any fault.
+// docs/guarantees.md allow. The [Summary] counts the gaps that were met, by their names. Clients
+// cannot see whether the cluster has evicted a node, so what the gaps allow after the failure of a
+// node is allowed during any fault.
 //
 // The documentation of each [Rule] says what it checks, and which cases it leaves open. Whether a
 // message is missing is known only when no more messages can arrive. To mark this, the recorder

@@ -75,16 +75,24 @@ func (c *checker) checkStream(s *session, list []*delivery) {
 			latest = d
 			continue
 		}
+		passedOn := c.passedOn(s, d.m, d.event)
+		inGap := false
 		for _, before := range slices.Backward(list[max(0, i-reach):i]) {
-			if c.precedes(d.m, before.m) && !c.passedOn(s, d, before) && !sentAgain(s, d, before) &&
-				!c.sentAgainToGroup(s, d, before) {
-				c.found(Disorder, s.client, d.m, []int{
-					d.m.firstSent(), before.m.firstSent(),
-					before.event, d.event,
-				},
-					"message %q came after %q and was sent before it", d.m.name, before.m.name)
-				break
+			if !c.precedes(d.m, before.m) || sentAgain(s, d, before) {
+				continue
 			}
+			if passedOn || c.sentAgainToGroup(s, d, before) {
+				inGap = true
+				continue
+			}
+			c.found(Disorder, s.client, d.m,
+				[]int{d.m.firstSent(), before.m.firstSent(), before.event, d.event},
+				"message %q came after %q and was sent before it", d.m.name, before.m.name)
+			inGap = false
+			break
+		}
+		if inGap {
+			c.accept(gapGroupOrder)
 		}
 	}
 }
@@ -147,16 +155,4 @@ func (c *checker) sentAgainToGroup(s *session, late, early *delivery) bool {
 				})
 		})
 	})
-}
-
-// passedOn reports whether a member of a matching shared subscription left while the broker may
-// have had the two messages.
-func (c *checker) passedOn(s *session, late, early *delivery) bool {
-	from := min(late.m.firstSent(), early.m.firstSent())
-	for _, sub := range s.matching(late.m.topic) {
-		if sub.group != "" && c.memberLost(sub.group, from, late.event) {
-			return true
-		}
-	}
-	return false
 }

@@ -64,6 +64,9 @@ func (c *checker) checkMessage(s *session, list []*delivery, most int) {
 		}
 		return r
 	}
+	if m.interrupted > 0 && countFresh(list) > s.copies(m.topic) && countFresh(list) <= most {
+		c.accept(gapWillAfterTotalLoss)
+	}
 	if d := byQoS[2]; len(d) > most {
 		c.found(rule(ExactlyOnce), s.client, m, eventsOf(d),
 			"QoS 2 message %q came %d times and was published %s", m.name, len(d), times(most))
@@ -99,6 +102,7 @@ func (c *checker) checkAtLeastOnce(s *session, m *message, list []*delivery, mos
 			fresh = append(fresh, d)
 		}
 	}
+	most += c.backlogCopies(s, list, most, max(len(fresh), longest(perConn)))
 	for _, k := range s.conns {
 		if d := perConn[k]; len(d) > most {
 			c.found(r, s.client, m, eventsOf(d),
@@ -112,6 +116,37 @@ func (c *checker) checkAtLeastOnce(s *session, m *message, list []*delivery, mos
 			"QoS 1 message %q came %d times without DUP and was published %s", m.name, len(fresh),
 			times(most))
 	}
+}
+
+// backlogCopies returns how many more copies than most a session may have got of a QoS 1 message.
+// If a node fails while a group passes on a backlog, each publication in it may come twice.
+func (c *checker) backlogCopies(s *session, list []*delivery, most, got int) int {
+	if got <= most || got > 2*most {
+		return 0
+	}
+	m, last := list[0].m, list[len(list)-1].event
+	if c.calm(m.sentAt(), last) || !c.passedOn(s, m, last) {
+		return 0
+	}
+	c.accept(gapGroupBacklogCopy)
+	return most
+}
+
+// countFresh returns the number of deliveries without DUP.
+func countFresh(list []*delivery) (n int) {
+	for _, d := range list {
+		if !d.dup {
+			n++
+		}
+	}
+	return n
+}
+
+func longest(lists map[*conn][]*delivery) (n int) {
+	for _, list := range lists {
+		n = max(n, len(list))
+	}
+	return n
 }
 
 func eventsOf(list []*delivery) []int {

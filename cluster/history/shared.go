@@ -72,6 +72,9 @@ func (c *checker) checkSharedTwice(group string, m *message, list []*delivery) {
 	// In a fault, both the successor of a member and the sender may redeliver what that member
 	// never got.
 	if kept <= m.exchanges() && (left || !c.calm(from, to) && c.memberLost(group, from, to)) {
+		if m.qos == 2 {
+			c.accept(gapMemberWithoutQoS2)
+		}
 		return
 	}
 	c.found(SharedTwice, list[0].conn.client, m, append(eventsOf(list), from),

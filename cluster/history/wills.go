@@ -34,11 +34,17 @@ func (c *checker) checkEarly(m *message) {
 	earliest := k.aliveUntil + time.Duration(min(k.will.Delay, k.expiry))*time.Second
 	for _, s := range c.sessions {
 		for _, d := range s.deliveries {
-			if d.m == m && (d.event < k.served ||
-				c.h[d.event].At < earliest && !c.mayEndDelay(k, d.event)) {
+			if d.m != m {
+				continue
+			}
+			early := c.h[d.event].At < earliest
+			if d.event < k.served || early && !c.mayEndDelay(k, d.event) {
 				c.found(WillEarly, s.client, m, []int{k.connect, k.served, k.closed, d.event},
 					"the will %q of %s to %q came before it was due", m.name, k.client, m.topic)
 				return
+			}
+			if early && d.event < k.session.uncertain && c.storeMayMiss(k.connect, k.connack) {
+				c.accept(gapWillAfterTotalLoss)
 			}
 		}
 	}
@@ -158,13 +164,17 @@ func (c *checker) whyCancelled(m *message) (why string, events []int) {
 	k := m.will
 	if k.session == nil { // [MQTT-3.1.2-7]
 		if c.storeMayMiss(k.connect, k.connack) {
+			c.acceptWill(m, gapWillOfRefusedConnect)
 			return "", nil
 		}
 		return "its CONNECT was refused", []int{k.connack}
 	}
 	if k.disconnect != none && k.disconnectCode == 0 && k.closed != none && k.by == ByPeer &&
-		k.disconnected == none && !c.mayMissDisconnect(m) {
-		return "the client had said DISCONNECT", []int{k.disconnect, k.closed}
+		k.disconnected == none {
+		if !c.mayMissDisconnect(m) {
+			return "the client had said DISCONNECT", []int{k.disconnect, k.closed}
+		}
+		c.acceptWill(m, gapWillAfterDisconnect)
 	}
 	if k.closed == none || k.will.Delay == 0 {
 		return "", nil
@@ -187,6 +197,13 @@ func (c *checker) whyCancelled(m *message) (why string, events []int) {
 		return "", nil
 	}
 	return "", nil
+}
+
+// acceptWill counts a gap if a will has come that must not come without it.
+func (c *checker) acceptWill(m *message, g gap) {
+	if c.cameBefore(m, never) {
+		c.accept(g)
+	}
 }
 
 func (c *checker) checkVoid(m *message, why string, events []int) {

@@ -1,0 +1,52 @@
+package history
+
+import (
+	"fmt"
+	"strings"
+)
+
+// gap is a known gap of docs/guarantees.md that the checker accepts. No gap accepts a lost message.
+type gap int
+
+const (
+	gapDupAfterFailure gap = iota
+	gapDupAfterResend
+	gapMemberWithoutQoS2
+	gapGroupBacklogCopy
+	gapGroupOrder
+	gapWillAfterDisconnect
+	gapWillOfRefusedConnect
+	gapWillAfterTotalLoss
+	numberOfGaps
+)
+
+// gapNames has the names that the gaps have in the manual.
+var gapNames = [numberOfGaps]string{
+	gapDupAfterFailure:      "dup-after-failure",
+	gapDupAfterResend:       "dup-after-resend",
+	gapMemberWithoutQoS2:    "member-without-qos2",
+	gapGroupBacklogCopy:     "group-backlog-copy",
+	gapGroupOrder:           "group-order",
+	gapWillAfterDisconnect:  "will-after-disconnect",
+	gapWillOfRefusedConnect: "will-of-refused-connect",
+	gapWillAfterTotalLoss:   "will-after-total-loss",
+}
+
+// gapCounts says how often each gap was seen.
+type gapCounts [numberOfGaps]int
+
+func (g gapCounts) String() string {
+	var seen []string
+	for i, n := range g {
+		if n > 0 {
+			seen = append(seen, fmt.Sprint(gapNames[i], " ", n))
+		}
+	}
+	if len(seen) == 0 {
+		return "none"
+	}
+	return strings.Join(seen, ", ")
+}
+
+// accept counts something that would be a violation without this gap.
+func (c *checker) accept(g gap) { c.Summary.gaps[g]++ }
