@@ -127,5 +127,10 @@
 // encrypted, and both sides prove that they know it. With a certificate authority, Config.TLS and
 // Config.GossipKeys together do the same.
 //
+// # Building
+//
+// The package links pebble, one of whose libraries refuses Go 1.28 and later with an error such as
+// "undefined: hashFn". Raise github.com/cockroachdb/swiss, or build with -tags untested_go_version.
+//
 // [discovery]: https://pkg.go.dev/github.com/shoalmq/shoal/cluster/discovery
 package cluster

@@ -31,4 +31,9 @@
 // MiB. Damage in the rest is found by the Scan that reads it. Both return an error that matches
 // [ErrDamaged]. [WithAcceptLoss] opens a store that lacks Commits, if its files can be read. After
 // a crash of the whole machine, Open may not notice damage to the Commits of the last half minute.
+//
+// # Building
+//
+// The package links pebble, one of whose libraries refuses Go 1.28 and later with an error such as
+// "undefined: hashFn". Raise github.com/cockroachdb/swiss, or build with -tags untested_go_version.
 package bolt
