@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -299,6 +300,8 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 			Name: s.Name, State: string(s.State), Since: s.Since, Restarts: s.Restarts,
 			Queued: s.Queued, QueuedBytes: s.QueuedBytes, Delivered: s.Delivered,
 			Published: s.Published, Failed: s.Failed, LastError: warning, LastErrorAt: at,
+			Problem: redact.Text(s.Problem), ProblemSince: s.ProblemSince, OldestAge: s.OldestAge,
+			SetAside: s.SetAside, DeadLetters: s.DeadLetters, DeadLetterBytes: s.DeadLetterBytes,
 		})
 	}
 	return list

@@ -96,13 +96,15 @@ type BridgeStatus struct {
 	// yet.
 	Queued      int
 	QueuedBytes int
-	Delivered   uint64 // messages that the bridge has acknowledged, and has not set aside
-	Published   uint64 // messages from the bridge that were accepted
-	Failed      uint64 // messages from the bridge that were not accepted
+	OldestAge   time.Duration // since the first of these messages has arrived
+	Delivered   uint64        // messages that the bridge has acknowledged, and has not set aside
+	Published   uint64        // messages from the bridge that were accepted
+	Failed      uint64        // messages from the bridge that were not accepted
 
 	// Problem says why the bridge does not deliver at present, or is "". The bridge has reported it
-	// with BridgeHost.SetProblem, or its Run fails, or its last ten messages or more have become
-	// dead letters, or dead letters cannot be stored.
+	// with BridgeHost.SetProblem, or its Run fails, or dead letters cannot be stored. Or it has
+	// finished none of its waiting messages for 30 seconds. Or it makes many dead letters: ten in a
+	// row, or ten within five minutes that are at least one in a hundred of its messages.
 	Problem      string
 	ProblemSince time.Time
 	SetAside     uint64 // dead letters that the bridge has made on this node
@@ -139,6 +141,7 @@ type BridgeHost struct {
 	asked   atomic.Pointer[BridgeSubscription]
 
 	published, failed, delivered, setAside atomic.Uint64
+	letters                                deadletters.Recent
 }
 
 // bridgePrefix is the prefix of the ClientIDs of bridges, and of their topics.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"runtime/debug"
 	"slices"
@@ -460,7 +461,6 @@ func (h *BridgeHost) report() BridgeStatus {
 	if p.text == "" && keeper != nil {
 		p.text, p.since = keeper.Problem()
 	}
-	st.Problem, st.ProblemSince = p.text, p.since
 	st.Delivered, st.SetAside = h.delivered.Load(), h.setAside.Load()
 	st.DeadLetters, st.DeadLetterBytes = h.b.engine.QueueSize(deadletters.SessionID(h.name))
 	id := h.id
@@ -469,5 +469,36 @@ func (h *BridgeHost) report() BridgeStatus {
 		st.Delivered += sub.named.Delivered()
 	}
 	st.Queued, st.QueuedBytes = h.b.engine.QueueSize(id)
+	if s := h.b.engine.Sessions().Get(id); s != nil {
+		st.OldestAge = s.Detail(false).OldestAge
+	}
+	if p.text == "" && sub != nil {
+		p = h.observedProblem(&st, time.Unix(0, sub.named.DeliveredAt()))
+	}
+	st.Problem, st.ProblemSince = p.text, p.since
 	return st
+}
+
+// stallTime is how long a bridge may leave messages waiting without finishing one.
+const stallTime = 30 * time.Second
+
+// observedProblem returns the problem that the broker sees in an active bridge that reports none,
+// for example because it hangs. deliveredAt is when it has last delivered a message.
+func (h *BridgeHost) observedProblem(st *BridgeStatus, deliveredAt time.Time) (p problem) {
+	now := time.Now()
+	idle := min(st.OldestAge, now.Sub(st.Since), h.b.engine.Now().Sub(deliveredAt),
+		now.Sub(h.letters.Last()))
+	if idle >= stallTime {
+		p = problem{"it has stopped delivering", now.Add(-idle)}
+		if warning, at := inventory.LastWarning(h.log); !at.Before(p.since) {
+			p.text += "; its last warning: " + warning
+		}
+		return p
+	}
+	kept := st.DeadLetters
+	if h.spread.Load() {
+		kept = math.MaxInt // its letters may be on another node
+	}
+	p.text, p.since = h.letters.Problem(now, st.Delivered, kept)
+	return p
 }

@@ -69,6 +69,7 @@ func (h *BridgeHost) SetAside(m *Message, why Refusal) {
 	}
 	if keeper.Add(new(m.toEngine()), m.delivery, refusal) {
 		h.setAside.Add(1)
+		h.letters.Add(time.Now(), why.Reason, h.delivered.Load()+keeper.Subscription().Delivered())
 	}
 }
 

@@ -466,7 +466,8 @@ type ClusterStatus struct {
 	Health Health
 	// Problems says in plain English why Health is not HealthOK, and what to do.
 	Problems []string
-	// Warnings says in plain English what is unsafe, although it does not affect Health.
+	// Warnings says in plain English what is unsafe or needs attention, although it does not affect
+	// Health.
 	Warnings  []string
 	Clustered bool
 	Self      string       // the node that was asked

@@ -170,6 +170,7 @@ func New(cfg Config) (*Handler, error) {
 	h.messageRoutes()
 	h.ruleRoutes()
 	h.delayedRoutes()
+	h.deadLetterRoutes()
 	h.auditRoutes()
 	h.comqttRoutes()
 	h.comqttClusterRoutes()

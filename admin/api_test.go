@@ -42,7 +42,7 @@ func TestEveryRoute(t *testing.T) {
 		"rules":   tryRules,
 		"clients": tryClients, "messages": tryMessages, "streams": tryStreams, "nodes": tryNodes,
 		"inventory": tryInventory, "history": tryHistory, "rebalance": tryRebalance,
-		"topic metrics": tryTopicMetrics, "delayed": tryDelayed,
+		"topic metrics": tryTopicMetrics, "delayed": tryDelayed, "dead letters": tryDeadLetters,
 		"backup": tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
 		"built-in users": tryBuiltinUsers,
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 const (
@@ -17,10 +18,7 @@ const (
 func (h *Handler) clusterRoutes() {
 	status := reads("/status", "Describe the health of the cluster, and all nodes")
 	status.statistics = true
-	handle(h, status, func(ctx context.Context, _ *call, _ nothing) (api.Status, error) {
-		s, err := h.cfg.Broker.ClusterStatus(ctx)
-		return clusterOf(s), err
-	})
+	handle(h, status, h.status)
 	drain := changes("POST", "/node/drain", "drain node",
 		"Send the clients of a node to the others; it accepts none until that is undone")
 	drain.long = true
@@ -49,6 +47,22 @@ func (h *Handler) clusterRoutes() {
 		s, err := h.cfg.Broker.Restore(ctx, c, shoal.BackupOptions{TempDir: h.cfg.TempDir})
 		return api.Backup(s), err
 	})
+}
+
+// status leaves out why a bridge fails for a caller who may only get statistics, because the reason
+// may name a topic.
+func (h *Handler) status(ctx context.Context, c *call, _ nothing) (api.Status, error) {
+	s, err := h.cfg.Broker.ClusterStatus(ctx)
+	for i, problem := range s.Problems {
+		switch short, ofBridge := inventory.WithoutReason(problem); {
+		case !ofBridge:
+		case c.who.role == roleLocal && proxied(c.r):
+			s.Problems[i] = short
+		default:
+			s.Problems[i] = c.withoutPayload(problem)
+		}
+	}
+	return clusterOf(s), err
 }
 
 // drain continues if its request is cancelled. The node has closed its listeners by then, and

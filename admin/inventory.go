@@ -51,7 +51,7 @@ func (h *Handler) listeners(ctx context.Context, _ *call, _ nothing,
 	return page, err
 }
 
-func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api.Bridge], error) {
+func (h *Handler) bridges(ctx context.Context, c *call, _ nothing) (api.Page[api.Bridge], error) {
 	nodes, page, err := inventories[api.Bridge](ctx, h)
 	for _, n := range nodes {
 		for i := range n.Bridges {
@@ -59,8 +59,10 @@ func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api
 			page.Items = append(page.Items, api.Bridge{
 				Name: b.Name, Node: n.Name, State: b.State, Since: b.Since, Queued: b.Queued,
 				QueuedBytes: b.QueuedBytes, Delivered: b.Delivered, Published: b.Published,
-				Failed: b.Failed, Restarts: b.Restarts, LastError: b.LastError,
-				LastErrorAt: b.LastErrorAt,
+				Failed: b.Failed, Restarts: b.Restarts, LastError: c.withoutPayload(b.LastError),
+				LastErrorAt: b.LastErrorAt, Problem: c.withoutPayload(b.Problem),
+				ProblemSince: b.ProblemSince, OldestAge: b.OldestAge.Seconds(), SetAside: b.SetAside,
+				DeadLetters: b.DeadLetters, DeadLetterBytes: b.DeadLetterBytes,
 			})
 		}
 	}
@@ -68,6 +70,15 @@ func (h *Handler) bridges(ctx context.Context, _ *call, _ nothing) (api.Page[api
 		return strings.Compare(a.Name, b.Name)
 	})
 	return page, err
+}
+
+// withoutPayload cuts off the value that the error of a bridge quotes, unless the caller may see
+// payloads; see shoal.Refusal.
+func (c *call) withoutPayload(text string) string {
+	if !c.who.role.includes(RoleRead) {
+		text, _, _ = strings.Cut(text, `: "`)
+	}
+	return text
 }
 
 func (h *Handler) settings(ctx context.Context, _ *call, in api.SettingsQuery,

@@ -13,7 +13,7 @@ import (
 // not see the first value of a series as an increase.
 var alarmingDrops = []shoal.DropReason{
 	shoal.DropQueueFull, shoal.DropSlowConsumer, shoal.DropPeerQueueFull, shoal.DropBrokerFull,
-	shoal.DropMemory, shoal.DropStoreAway, shoal.DropBacklogFull,
+	shoal.DropMemory, shoal.DropStoreAway, shoal.DropBacklogFull, shoal.DropDeadLettersFull,
 }
 
 // collector gets the metrics from the broker when Prometheus requests them.
@@ -113,22 +113,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	c.h.collectRules(func(name, help string, n uint64, rule string) {
 		emit(counter, name, help, float64(n), "rule", rule)
 	})
-	for _, br := range c.h.cfg.Broker.Bridges() {
-		emit(gauge, "shoal_bridge_state", "1, with the bridge and what it does at this node.", 1,
-			"bridge", br.Name, "state", string(br.State))
-		emit(gauge, "shoal_bridge_queued",
-			"Messages of the bridge that wait or are not acknowledged, if its session is here.",
-			float64(br.Queued), "bridge", br.Name)
-		emit(counter, "shoal_bridge_delivered_total", "Messages that the bridge was handed.",
-			float64(br.Delivered), "bridge", br.Name)
-		emit(counter, "shoal_bridge_published_total", "Messages of the bridge that were accepted.",
-			float64(br.Published), "bridge", br.Name)
-		emit(counter, "shoal_bridge_failed_total", "Messages of the bridge that were not accepted.",
-			float64(br.Failed), "bridge", br.Name)
-		emit(counter, "shoal_bridge_restarts_total",
-			"How often the bridge began again after an error.", float64(br.Restarts), "bridge",
-			br.Name)
-	}
+	c.collectBridges(emit)
 	emit(gauge, "shoal_queued_messages", "Messages in the queues of this node's sessions.",
 		float64(m.QueuedMessages))
 	emit(gauge, "shoal_longest_queue_messages", "Messages in the longest of these queues.",
@@ -150,6 +135,40 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	if c.h.cfg.Nodes != nil {
 		emit(gauge, "shoal_cluster_nodes", "Nodes that are up, as this one sees them.",
 			float64(len(c.h.cfg.Nodes())))
+	}
+}
+
+// collectBridges emits the state of the bridges on this node.
+func (c *collector) collectBridges(emit emitter) {
+	for _, br := range c.h.cfg.Broker.Bridges() {
+		gauge := func(name, help string, value float64) {
+			emit(prometheus.GaugeValue, name, help, value, "bridge", br.Name)
+		}
+		counter := func(name, help string, value uint64) {
+			emit(prometheus.CounterValue, name, help, float64(value), "bridge", br.Name)
+		}
+		emit(prometheus.GaugeValue, "shoal_bridge_state",
+			"1, with the bridge and what it does at this node.", 1,
+			"bridge", br.Name, "state", string(br.State))
+		gauge("shoal_bridge_problem",
+			"1 while the bridge does not deliver, or makes many dead letters.", oneIf(br.Problem != ""))
+		gauge("shoal_bridge_queued",
+			"Messages of the bridge that wait or are not acknowledged, if its session is here.",
+			float64(br.Queued))
+		gauge("shoal_bridge_oldest_age_seconds",
+			"Time since the oldest of these has arrived; 0 if there is none.", br.OldestAge.Seconds())
+		gauge("shoal_bridge_dead_letters", "Dead letters that the bridge keeps, if they are here.",
+			float64(br.DeadLetters))
+		gauge("shoal_bridge_dead_letter_bytes", "Their size, as it counts against their limit.",
+			float64(br.DeadLetterBytes))
+		counter("shoal_bridge_set_aside_total", "Messages that have become dead letters.", br.SetAside)
+		counter("shoal_bridge_delivered_total", "Messages that the bridge has delivered.", br.Delivered)
+		counter("shoal_bridge_published_total", "Messages of the bridge that were accepted.",
+			br.Published)
+		counter("shoal_bridge_failed_total", "Messages of the bridge that were not accepted.",
+			br.Failed)
+		counter("shoal_bridge_restarts_total", "How often the bridge began again after an error.",
+			br.Restarts)
 	}
 }
 

@@ -13,6 +13,10 @@ const health = h("div", { class: "health", role: "status" }), updated = h("span"
 const main = h("main", { tabindex: -1 });
 let current = views[0], leave = new AbortController(), known = false;
 
+/** A problem or a warning. One about a bridge has a link. @param {string} text @param {string} view @param {string} link */
+const finding = (text, view, link) =>
+  h("p", {}, h("bdi", {}, capital(text)), text.startsWith("bridge ") && current.path !== view && [" · ", h("a", { href: href(view) }, link)]);
+
 /** @returns {["good" | "warn" | "bad", string, import("./dom.js").Child] | undefined} */
 function diagnosis() {
   const s = cluster.status;
@@ -32,7 +36,7 @@ function diagnosis() {
   if (s.health === "ok") return ["good", "Healthy", h("p", {}, s.clustered ? `${counts}; ${tolerance}` : "A single broker")];
   const failed = s.health === "down" || s.nodes.some((n) => !["serving", "draining", "witnessing"].includes(n.state));
   return [failed ? "bad" : "warn", (s.health === "down" ? "Down" : "Degraded") + (s.clustered ? ": " + counts : ""),
-    s.problems.map((problem) => h("p", {}, capital(problem)))];
+    s.problems.map((problem) => finding(problem, "bridges", "Show the bridges"))];
 }
 
 function showHealth() {
@@ -41,7 +45,7 @@ function showHealth() {
   update(health, tone && (tone !== "good" || path === "") &&
     h("section", "banner " + tone, h("div", {}, h("b", {}, title), more)),
     (path === "" || path === "nodes") && cluster.status?.warnings?.map((warning) =>
-      h("section", "banner warn", h("div", {}, h("b", {}, "Warning"), h("p", {}, capital(warning))))));
+      h("section", "banner warn", h("div", {}, h("b", {}, "Warning"), finding(warning, "dead-letters", "Show the dead letters")))));
   update(updated, cluster.status && [cluster.status.self, clock(cluster.answered)].filter(Boolean).join(" · "));
   updated.className = "updated " + (tone ?? "");
   document.body.classList.toggle("stale", !!cluster.error);

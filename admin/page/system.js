@@ -1,7 +1,7 @@
 // What the nodes have: listeners, bridges and settings. And the backup.
 import { api, download, mayRead, needs } from "./api.js";
-import { badge, button, card, empty, form, h, heading, input, name, save, select, submit, toast } from "./dom.js";
-import { bytes, count, counted, moment, since, stamp } from "./format.js";
+import { badge, button, card, empty, form, h, heading, href, input, name, save, select, submit, toast } from "./dom.js";
+import { bytes, count, counted, moment, since, span, stamp } from "./format.js";
 import { cluster, list, search } from "./live.js";
 
 const warnDays = 30;
@@ -26,10 +26,17 @@ export function listeners(_, signal) {
   ]).element)];
 }
 
-/** A bridge that has messages, and has lately logged an error, is probably retrying. @param {Api.Bridge} b */
-function bridgeBadge(b) {
-  if (b.state !== "running") return badge(b.state === "failed" ? "bad" : "plain", b.state);
-  return badge(b.last_error && b.queued > 0 ? "warn" : "good", b.state);
+/** @param {Api.Bridge} b */
+function bridgeState(b) {
+  const from = b.problem_since ?? b.since;
+  return [b.problem ? badge("bad", "failing") : badge(b.state === "running" ? "good" : b.state === "failed" ? "bad" : "plain", b.state),
+    from && h("small", {}, "for " + since(from))];
+}
+
+/** The present problem, or else the last warning, which may be over. @param {Api.Bridge} b */
+function bridgeError(b) {
+  if (b.problem) return h("bdi", "text", b.problem);
+  return b.last_error ? [h("bdi", "text muted", b.last_error), h("small", {}, since(b.last_error_at) + " ago")] : "–";
 }
 
 /** @type {import("./page.js").View} */
@@ -37,12 +44,14 @@ export function bridges(_, signal) {
   return [heading("Bridges"), card("", list(signal, "No bridge is configured. Add one to the section bridges of the server's file, and send SIGHUP.", () => api("GET /bridges", {}, signal), [
     ["Bridge", (b) => h("b", {}, b.name), "tight"],
     !!cluster.status?.clustered && ["Node", (b) => b.node, "tight"],
-    ["State", (b) => [bridgeBadge(b), b.since && h("small", {}, "for " + since(b.since))], "tight"],
+    ["State", bridgeState, "tight"],
     ["Backlog", (b) => [count(b.queued), b.queued > 0 && h("small", {}, bytes(b.queued_bytes))], "number"],
+    ["Oldest", (b) => (b.queued > 0 ? span(b.oldest_age) : "–"), "number"],
     ["Out", (b) => count(b.delivered), "number"],
+    ["Dead letters", (b) => (b.dead_letters ? h("a", { href: href("bridge-letters", { bridge: b.name }) }, count(b.dead_letters)) : 0), "number"],
     ["In", (b) => [count(b.published), b.failed > 0 && h("small", "alarming", `${count(b.failed)} refused`)], "number"],
     ["Restarts", (b) => count(b.restarts), "number"],
-    ["Last error", (b) => (b.last_error ? [h("bdi", "text", b.last_error), h("small", {}, since(b.last_error_at) + " ago")] : "–")],
+    ["Problem, or last error", bridgeError],
   ]).element)];
 }
 

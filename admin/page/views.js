@@ -24,6 +24,9 @@ const all = [
   ["Messages", "publish", "Publish", import("./publish.js").then((m) => m.publish), { keep: true }],
   ["Messages", "rules", "Rules", import("./rules.js").then((m) => m.rules)],
   ["Messages", "rule", "Rule", import("./rules.js").then((m) => m.rule), { below: "rules", keep: true }],
+  ["Messages", "delayed", "Delayed", import("./delayed.js").then((m) => m.delayed)],
+  ["Messages", "dead-letters", "Dead letters", import("./dead-letters.js").then((m) => m.deadLetters)],
+  ["Messages", "bridge-letters", "Dead letters", import("./dead-letters.js").then((m) => m.bridgeLetters), { below: "dead-letters" }],
   ["Messages", "topics", "Topics", import("./topics.js").then((m) => m.topics)],
 
   ["Access", "users", "Users", import("./users.js").then((m) => m.users)],

@@ -48,6 +48,10 @@ declare namespace Api {
     "GET /rules/explain": { in: TopicRef; out: Takers };
     "GET /delayed": { in: DelayedQuery; out: DelayedMessagePage };
     "DELETE /delayed": { in: DelayedRef; out: Record<string, never> };
+    "GET /dead-letters": { in: DeadLetterQuery; out: DeadLetterPage };
+    "GET /dead-letters/count": { in: DeadLetterSelection; out: DeadLetterCounts };
+    "POST /dead-letters/resend": { in: DeadLetterRequest; out: Count };
+    "DELETE /dead-letters": { in: DeadLetterRequest; out: Count };
     "GET /actions": { in: Record<string, never>; out: Actions };
     "GET /users": { in: UserQuery; out: UserPage };
     "POST /users": { in: CreateUserRequest; out: UserWithPassword };
@@ -131,16 +135,22 @@ declare namespace Api {
     user?: string;
   }
   interface Bridge {
+    dead_letter_bytes: number;
+    dead_letters: number;
     delivered: number;
     failed: number;
     last_error?: string;
     last_error_at?: string;
     name: string;
     node: string;
+    oldest_age: number;
+    problem?: string;
+    problem_since?: string;
     published: number;
     queued: number;
     queued_bytes: number;
     restarts: number;
+    set_aside: number;
     since?: string;
     state: "waiting" | "standby" | "running" | "failed" | "stopped";
   }
@@ -295,6 +305,69 @@ declare namespace Api {
     password?: string;
     rules?: string[];
     superuser?: boolean;
+  }
+  interface DeadLetter {
+    age: number;
+    age_is_minimum?: boolean;
+    arrived_at: string;
+    content_type?: string;
+    correlation_data?: string;
+    expires_at?: string;
+    id: number;
+    message_id: string;
+    payload?: string;
+    payload_base64?: string;
+    publisher: string;
+    qos: number;
+    reason: string;
+    response_topic?: string;
+    retain: boolean;
+    rule?: string;
+    set_aside_at: string;
+    size: number;
+    topic: string;
+    user_properties?: UserProperty[];
+  }
+  interface DeadLetterCounts {
+    bridge: string;
+    bytes: number;
+    count: number;
+    dropped: number;
+    reasons: DeadLetterReason[];
+  }
+  interface DeadLetterPage {
+    items: DeadLetter[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface DeadLetterQuery {
+    bridge: string;
+    cursor?: string;
+    ids?: string;
+    limit?: number;
+    payloads?: boolean;
+    reason?: string;
+    rule?: string;
+  }
+  interface DeadLetterReason {
+    count: number;
+    first: string;
+    last: string;
+    reason: string;
+    rule?: string;
+  }
+  interface DeadLetterRequest {
+    all?: boolean;
+    bridge: string;
+    ids?: string;
+    reason?: string;
+    rule?: string;
+  }
+  interface DeadLetterSelection {
+    bridge: string;
+    ids?: string;
+    reason?: string;
+    rule?: string;
   }
   interface DelayedMessage {
     due: string;

@@ -92,6 +92,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The bridge {{ $labels.bridge }} keeps failing."
+      - alert: ShoalBridgeFailing
+        expr: max by (job, bridge) (shoal_bridge_problem) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} does not deliver, or makes many dead letters. shoalctl status says why."
+      - alert: ShoalBridgeBehind
+        expr: max by (job, bridge) (shoal_bridge_oldest_age_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages wait more than five minutes for the bridge {{ $labels.bridge }}."
+      - alert: ShoalDeadLetters
+        expr: sum by (job, bridge) (shoal_bridge_dead_letters) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The bridge {{ $labels.bridge }} keeps dead letters, which will expire. shoalctl dead-letters counts them by reason."
       - alert: ShoalQueueNearlyFull
         expr: shoal_fullest_queue_ratio > 0.8
         for: 5m
@@ -105,7 +123,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses messages for clients that are away, or soon will. shoalctl clients shows the longest queues."
       - alert: ShoalMessagesDropped
-        expr: rate(shoal_messages_dropped_total{reason=~"queue_full|slow_consumer|peer_full|broker_full|backlog_full|memory|store_away"}[5m]) > 0
+        expr: rate(shoal_messages_dropped_total{reason=~"queue_full|slow_consumer|peer_full|broker_full|backlog_full|memory|store_away|dead_letters_full"}[5m]) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

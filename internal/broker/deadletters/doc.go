@@ -12,4 +12,5 @@
 //	queue   reading and removing letters, on the owner node of the session
 //	keeper  storing letters, the session and the limits
 //	resend  sending letters again: for an operator, and by itself
+//	recent  whether a bridge makes many letters
 package deadletters

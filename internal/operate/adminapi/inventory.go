@@ -24,16 +24,23 @@ type Certificate struct {
 type Bridge struct {
 	Name        string    `json:"name"`
 	Node        string    `json:"node"`
-	State       string    `json:"state" enum:"waiting standby running failed stopped" doc:"a running bridge may be waiting for the other system"`
+	State       string    `json:"state" enum:"waiting standby running failed stopped" doc:"a running bridge may have a problem"`
 	Since       time.Time `json:"since,omitzero"`
 	Queued      int       `json:"queued" doc:"messages that wait or are not acknowledged"`
 	QueuedBytes int       `json:"queued_bytes"`
-	Delivered   uint64    `json:"delivered" doc:"messages that the bridge was handed"`
+	Delivered   uint64    `json:"delivered" doc:"messages that the bridge has delivered to the other system"`
 	Published   uint64    `json:"published" doc:"messages from the bridge that were accepted"`
 	Failed      uint64    `json:"failed" doc:"messages from the bridge that were not accepted"`
 	Restarts    uint64    `json:"restarts"`
 	LastError   string    `json:"last_error,omitempty" doc:"its last warning, which may be over"`
 	LastErrorAt time.Time `json:"last_error_at,omitzero"`
+
+	Problem         string    `json:"problem,omitempty" doc:"why it does not deliver at present, or makes many dead letters"`
+	ProblemSince    time.Time `json:"problem_since,omitzero"`
+	OldestAge       float64   `json:"oldest_age" doc:"seconds since the oldest queued message has arrived"`
+	SetAside        uint64    `json:"set_aside" doc:"dead letters that it has made on this node"`
+	DeadLetters     int       `json:"dead_letters" doc:"those that are kept, if they are on this node"`
+	DeadLetterBytes int       `json:"dead_letter_bytes"`
 }
 
 // SettingsQuery names the node whose settings are wanted.

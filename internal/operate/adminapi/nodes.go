@@ -6,7 +6,7 @@ import "time"
 type Status struct {
 	Health        string    `json:"health" enum:"ok degraded down"`
 	Problems      []string  `json:"problems" doc:"why the health is not ok, and what to do"`
-	Warnings      []string  `json:"warnings,omitempty" doc:"what is unsafe, although it does not affect the health"`
+	Warnings      []string  `json:"warnings,omitempty" doc:"what is unsafe or needs attention, although it does not affect the health"`
 	Clustered     bool      `json:"clustered"`
 	Self          string    `json:"self" doc:"the node that was asked"`
 	Leader        string    `json:"leader"`

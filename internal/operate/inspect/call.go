@@ -46,7 +46,7 @@ type Inspector struct {
 	queue       call[partRequest[QueueQuery], part[view.QueuedMessage]]
 	explain     call[ExplainRequest, Explanation]
 	mayPublish  call[ExplainRequest, Finding]
-	status      call[none, NodeStatus]
+	status      call[none, statusAnswer]
 	disconnect  call[disconnectRequest, none]
 	delete      call[string, none]
 	clear       call[string, int]

@@ -44,9 +44,11 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	}
 	in.awaitLevel(ctx)
 	nodes := make(map[string]*NodeStatus)
+	s := ClusterStatus{Clustered: in.cluster != nil, Self: in.b.NodeName()}
 	var applied uint64
 	for _, r := range askAll(ctx, append(in.members(), in.witnesses()...), in.status, none{}) {
-		n := r.answer
+		n := r.answer.NodeStatus
+		s.addBridges(r.node, &r.answer)
 		if r.err != nil {
 			n = NodeStatus{State: nodeUnreachable, Reason: in.unanswered(r.node, r.err).Reason}
 		} else if r.node != in.b.NodeName() {
@@ -57,7 +59,6 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	if ctx.Err() != nil {
 		return ClusterStatus{}, ctx.Err()
 	}
-	s := ClusterStatus{Clustered: in.cluster != nil, Self: in.b.NodeName()}
 	if s.Clustered {
 		in.addReport(&s, nodes)
 	}
@@ -99,7 +100,7 @@ func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 
 var version = sync.OnceValue(release.Version)
 
-func (in *Inspector) serveStatus(context.Context, none) (NodeStatus, error) {
+func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	facts, report := in.b.NodeFacts(), in.report()
 	heap := []runtimemetrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	runtimemetrics.Read(heap)
@@ -122,11 +123,14 @@ func (in *Inspector) serveStatus(context.Context, none) (NodeStatus, error) {
 	case facts.Failure != nil:
 		n.Reason = facts.Failure.Error()
 	}
-	return n, nil
+	return statusAnswer{n, in.describers.bridges()}, nil
 }
 
-// judge sets Health, Problems and Warnings.
+// judge sets Health, and completes Problems and Warnings. The problems of bridges go to the end,
+// because they may follow from the others.
 func (s *ClusterStatus) judge() {
+	ofBridges := s.Problems
+	s.Problems = nil
 	if s.Majority > 0 && s.Leader == "" {
 		s.Problems = append(s.Problems, fmt.Sprintf("node %s knows no leader; an election needs %d "+
 			"voters", s.Self, s.Majority))
@@ -147,6 +151,7 @@ func (s *ClusterStatus) judge() {
 		s.Problems = append(s.Problems, "the cluster has only witnesses, which serve no clients: "+
 			"start nodes that are not witnesses")
 	}
+	s.Problems = append(s.Problems, ofBridges...)
 	if len(open) > 0 {
 		s.Warnings = append(s.Warnings, fmt.Sprintf("the cluster is open: whoever reaches the ports "+
 			"of %s can read and change everything; give all nodes the same secret",

@@ -52,7 +52,7 @@ func (in *Inspector) sample(ctx context.Context) {
 	s := inventory.Sample{Time: time.Now().Round(0)}
 	for _, r := range askAll(ctx, in.members(), in.status, none{}) {
 		if r.err == nil {
-			s.Nodes = append(s.Nodes, countersOf(r.node, &r.answer))
+			s.Nodes = append(s.Nodes, countersOf(r.node, &r.answer.NodeStatus))
 		}
 	}
 	t := &in.timeline

@@ -8,6 +8,7 @@ package inventory
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -65,6 +66,20 @@ type Bridge struct {
 	Since, LastErrorAt                     time.Time
 	Queued, QueuedBytes                    int
 	Restarts, Delivered, Published, Failed uint64
+
+	// A node below level 5 has none of these.
+	Problem                      string
+	ProblemSince                 time.Time
+	OldestAge                    time.Duration
+	SetAside                     uint64
+	DeadLetters, DeadLetterBytes int
+}
+
+// WithoutReason reports whether one of shoal.ClusterStatus.Problems is that of a bridge, and
+// returns it without the reason that the bridge gives.
+func WithoutReason(problem string) (short string, ofBridge bool) {
+	short, _, found := strings.Cut(problem, "): ")
+	return short + ")", found && strings.HasPrefix(problem, "bridge ")
 }
 
 // Setting is a key with its value in force, without secrets.

@@ -56,6 +56,11 @@ func (c *ctl) complete(kind string) cobra.CompletionFunc {
 			for _, s := range list.Items {
 				add(s.Rule.Name)
 			}
+		case "BRIDGE", "[BRIDGE]":
+			page, _ := get[api.Page[api.Bridge]](ctx, c, "/bridges", nil)
+			for _, name := range bridgeNames(page.Items) {
+				add(name)
+			}
 		case "FILE":
 			return nil, cobra.ShellCompDirectiveDefault
 		}

@@ -33,23 +33,34 @@ func (c *ctl) listeners() *cobra.Command {
 }
 
 func (c *ctl) bridges() *cobra.Command {
-	return c.command("bridges", "List the bridges of all nodes, with backlog and last error",
+	return c.command("bridges", "List the bridges of all nodes, with backlog, dead letters and problem",
 		func(ctx context.Context, _ []string) error {
 			return listing[api.Bridge]{
 				"/bridges", nil, new(api.Paging), "bridges",
-				"BRIDGE NODE STATE FOR QUEUED OUT IN LAST-ERROR",
+				"BRIDGE NODE STATE FOR QUEUED OUT IN OLDEST DEAD-LETTERS LAST-ERROR",
 				func(b api.Bridge) []any {
-					last := "-"
-					if b.LastError != "" {
-						last = since(b.LastErrorAt) + " ago: " + sentence(b.LastError)
+					oldest := "-"
+					if b.Queued > 0 {
+						oldest = span(b.OldestAge)
 					}
 					return []any{
 						word(b.Name), word(b.Node), b.State, since(b.Since), b.Queued, b.Delivered,
-						b.Published, last,
+						b.Published, oldest, b.DeadLetters, bridgeError(&b),
 					}
 				},
 			}.write(ctx, c)
 		})
+}
+
+// bridgeError returns the present problem of a bridge, or else its last warning, which may be over.
+func bridgeError(b *api.Bridge) string {
+	switch {
+	case b.Problem != "":
+		return "FAILING for " + since(b.ProblemSince) + ": " + sentence(b.Problem)
+	case b.LastError != "":
+		return since(b.LastErrorAt) + " ago: " + sentence(b.LastError)
+	}
+	return "-"
 }
 
 func (c *ctl) settings() *cobra.Command {

@@ -130,7 +130,7 @@ func (c *ctl) root() *cobra.Command {
 		}},
 		{"Messages:", []*cobra.Command{
 			c.explain(), c.trace(), c.retained(), c.publish(), c.watch(), c.topicMetrics(),
-			c.rules(), c.delayed(),
+			c.rules(), c.delayed(), c.deadLetters(),
 		}},
 		{"The cluster:", []*cobra.Command{
 			c.status(), c.nodes(), c.drain(), c.undrain(), c.rebalance(), c.listeners(),

@@ -1,0 +1,60 @@
+package inspect
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+// bridgePatience is how long the problem of a bridge must have lasted before it degrades the
+// health. A bridge usually gets over a broken connection sooner.
+const bridgePatience = 5 * time.Second
+
+// statusAnswer is the answer of a node to a request for its status. A node below level 5 sends no
+// Bridges, and ignores them.
+type statusAnswer struct {
+	NodeStatus
+	Bridges []inventory.Bridge `json:",omitempty"`
+}
+
+// addBridges adds the problems of a node's bridges, and a warning for those with dead letters.
+func (s *ClusterStatus) addBridges(node string, a *statusAnswer) {
+	for i := range a.Bridges {
+		b := &a.Bridges[i]
+		switch lasted := a.Time.Sub(b.ProblemSince); {
+		case b.Problem != "" && lasted >= bridgePatience:
+			s.Problems = append(s.Problems, bridgeProblem(node, b, lasted))
+		case b.DeadLetters > 0:
+			s.Warnings = append(s.Warnings, fmt.Sprintf("bridge %s keeps %s: send them again or "+
+				"discard them, before they expire", b.Name, counted(b.DeadLetters, "dead letter")))
+		}
+	}
+}
+
+// bridgeProblem describes a problem. inventory.WithoutReason depends on the form of the text.
+func bridgeProblem(node string, b *inventory.Bridge, lasted time.Duration) string {
+	who := "bridge " + b.Name
+	if node != "" {
+		who += " on node " + node
+	}
+	facts := []string{"no backlog"}
+	if b.Queued > 0 {
+		facts[0] = fmt.Sprintf("a backlog of %s, the oldest %v old", counted(b.Queued, "message"),
+			b.OldestAge.Round(time.Second))
+	}
+	if b.DeadLetters > 0 {
+		facts = append(facts, counted(b.DeadLetters, "dead letter"))
+	}
+	return fmt.Sprintf("%s has been failing for %v (%s): %.300s", who, lasted.Round(time.Second),
+		strings.Join(facts, "; "), b.Problem)
+}
+
+// counted returns a number with its noun.
+func counted(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
