@@ -24,6 +24,10 @@ type template struct {
 // NewRewrite returns the Rewrite between two TopicFilters with the same wildcards, such as
 // "old/+/temp" and "sensors/+/temperature". Wildcards correspond in their order, or by names that
 // follow them: "+site/+id/#rest" and "devices/+id/+site/#rest".
+//
+// broker may leave out wildcards that have a name, as with "a/+site/#" and "a/#". Such a Rewrite
+// cannot translate back, so it applies only to what the client publishes, and not to its
+// subscriptions and Response Topics.
 func NewRewrite(client, broker string) (*Rewrite, error) {
 	r := new(Rewrite)
 	ours, err1 := r.client.parse(client)
@@ -37,12 +41,18 @@ func NewRewrite(client, broker string) (*Rewrite, error) {
 	for _, wildcard := range theirs {
 		r.broker.slots = append(r.broker.slots, slices.Index(ours, wildcard))
 	}
-	if len(ours) != len(theirs) || slices.Contains(r.broker.slots, -1) {
-		return nil, fmt.Errorf("topics: %q and %q need the same wildcards, so that a topic can be "+
-			"translated in both directions", client, broker)
+	dropsUnnamed := slices.ContainsFunc(ours, func(wildcard string) bool {
+		return isUnnamed(wildcard) && !slices.Contains(theirs, wildcard)
+	})
+	if dropsUnnamed || slices.Contains(r.broker.slots, -1) {
+		return nil, fmt.Errorf("topics: %q and %q need the same wildcards; to drop a level of the "+
+			"first when a client publishes, give it a name, such as +site", client, broker)
 	}
 	return r, nil
 }
+
+// isUnnamed reports whether a wildcard that parse has returned has no name.
+func isUnnamed(wildcard string) bool { return wildcard == "#" || strings.HasPrefix(wildcard, "+/") }
 
 // parse returns the wildcards of a template. Those without a name are numbered.
 func (t *template) parse(text string) (wildcards []string, err error) {
@@ -83,8 +93,12 @@ func (r *Rewrite) ToBroker(topic string) (string, bool) {
 	return translate(topic, &r.client, &r.broker)
 }
 
-// ToClient is the reverse of [Rewrite.ToBroker].
+// ToClient is the reverse of [Rewrite.ToBroker]. It always returns false for a Rewrite that drops a
+// level.
 func (r *Rewrite) ToClient(topic string) (string, bool) {
+	if len(r.broker.slots) < len(r.client.slots) {
+		return "", false
+	}
 	return translate(topic, &r.broker, &r.client)
 }
 

@@ -42,9 +42,29 @@ func TestRewrite(t *testing.T) {
 	}
 }
 
+func TestRewriteThatDropsALevel(t *testing.T) {
+	for _, c := range [][4]string{
+		{"a/+site/#", "a/#", "a/s/x/y", "a/x/y"},
+		{"a/+site/#", "a/#", "a/s", "a"},
+		{"+site/+/+kind/+", "d/+/+", "s/1/k/2", "d/1/2"},
+		{"+id/#rest", "alive/+id", "7/x/y", "alive/7"},
+		{"+site/#", "#", "s/$SYS/x", ""},
+		{"+site/#", "#", "s", ""},
+	} {
+		r, err := topics.NewRewrite(c[0], c[1])
+		require.NoError(t, err)
+		got, _ := r.ToBroker(c[2])
+		require.Equal(t, c[3], got, c)
+		_, back := r.ToClient(got)
+		require.False(t, back, c)
+	}
+}
+
 func TestRewriteNeedsTwoTemplatesThatFit(t *testing.T) {
 	for _, c := range [][3]string{
 		{"a/+", "b", "the same wildcards"},
+		{"a/+/+", "b/+", "give it a name"},
+		{"a/#", "b/+x/#", "the same wildcards"},
 		{"a/+x", "b/+y", "the same wildcards"},
 		{"a/+x", "b/#x", "the same wildcards"},
 		{"+x/+x", "+x/+x", "twice"},
@@ -58,7 +78,7 @@ func TestRewriteNeedsTwoTemplatesThatFit(t *testing.T) {
 	}
 }
 
-// A name stays a name, and comes back as it was.
+// A name stays a name, and comes back as it was, if it can come back.
 func FuzzRewrite(f *testing.F) {
 	f.Add("+site/+id/#", "d/+id/+site/#", "s/i/a/b")
 	f.Fuzz(func(t *testing.T, client, broker, name string) {
@@ -68,8 +88,9 @@ func FuzzRewrite(f *testing.F) {
 		}
 		if got, ok := r.ToBroker(name); ok {
 			require.NoError(t, topics.ValidateName(got))
-			back, _ := r.ToClient(got)
-			require.Equal(t, name, back)
+			if back, ok := r.ToClient(got); ok {
+				require.Equal(t, name, back)
+			}
 		}
 	})
 }

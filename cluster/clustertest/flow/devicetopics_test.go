@@ -75,6 +75,26 @@ func TestMessagesComeUnderTheNameThatWasAskedFor(t *testing.T) {
 	})
 }
 
+func TestRewriteThatDropsALevelIsOnlyForPublishing(t *testing.T) {
+	c := devicetopics.Config{Rewrites: []devicetopics.Rewrite{{Client: "a/+site/#", Broker: "a/#"}}}
+	withDeviceTopics(t, []string{alone}, c, func(t *testing.T, s *site) {
+		all := s.client(0, "all", "u")
+		all.Subscribe(1, "#")
+		device := s.login(0, packets.V5, "d", "u", &packets.Will{TopicName: "a/s/state", Payload: []byte("gone")})
+		device.Subscribe(1, "a/s/#")
+		request := &packets.Publish{TopicName: "a/s/temp", Payload: []byte("m"), QoS: 1}
+		request.Properties.ResponseTopic = packets.Some("a/s/reply")
+		device.PublishWith(request)
+		require.Equal(t, "a/s/reply", all.ExpectPublish("a/temp", "m").Properties.ResponseTopic.Value)
+		device.ExpectNoMessage(time.Second)
+		all.Publish(1, "a/x/s/reply", "answer")
+		device.ExpectPublish("a/s/reply", "answer")
+		all.ExpectPublish("a/s/reply", "answer")
+		device.Close()
+		all.ExpectPublish("a/state", "gone")
+	})
+}
+
 func TestTopicsAreRewrittenThenMountedThenChecked(t *testing.T) {
 	withDeviceTopics(t, []string{alone}, oldTemperatures, func(t *testing.T, s *site) {
 		all := s.client(0, "all", "u")

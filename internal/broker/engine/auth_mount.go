@@ -78,7 +78,8 @@ func (c *Conn) mountPublish(p *packets.Publish) {
 
 func (c *Conn) mountResponse(p *packets.Properties) {
 	if topic, ok := p.ResponseTopic.Get(); ok {
-		p.ResponseTopic = packets.Some(c.brokerTopic(topic))
+		topic, _ = c.readRare().topics.ToBrokerAndBack(topic)
+		p.ResponseTopic = packets.Some(c.mountTopic(topic))
 	}
 }
 

@@ -28,7 +28,8 @@ func (c *Conn) applyTopics(terms *Terms) error {
 		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Reason: errOutsideMount.Reason}
 	}
 	if topic, ok := w.Properties.ResponseTopic.Get(); ok && !c.outsideMount(topic) {
-		w.Properties.ResponseTopic = packets.Some(c.brokerTopic(topic[len(c.mount):]))
+		w.Properties.ResponseTopic = packets.Some(topic[len(c.mount):])
+		c.mountResponse(&w.Properties)
 	}
 	return nil
 }
@@ -54,7 +55,7 @@ func filterFor(filter string, t *core.Topics, mount string) (string, *topics.Rew
 	if !shared {
 		share.Filter = filter
 	}
-	inner, r := t.ToBroker(share.Filter)
+	inner, r := t.ToBrokerAndBack(share.Filter)
 	return strings.TrimSuffix(filter, share.Filter) + mounted(mount, inner), r
 }
 

@@ -17,7 +17,7 @@ type Delayed struct {
 // TopicRewrite is a rewrite of package hook/devicetopics, which checks its templates.
 type TopicRewrite struct {
 	Client string  `key:"client" doc:"topic filter as the devices spell it; a wildcard may have a name, as in +id; %c is the client ID and %u the user"`
-	Broker string  `key:"broker" doc:"what everybody else calls these topics, with the same wildcards"`
+	Broker string  `key:"broker" doc:"what everybody else calls these topics, with the same wildcards; if it leaves out a named one, the rewrite applies only to publishing"`
 	For    Clients `key:"for"`
 }
 

@@ -40,13 +40,32 @@ type Topics struct {
 	Subscriptions []packets.Subscription // that the broker makes for the client
 }
 
-// ToBroker applies the first Rewrite that matches a TopicName or TopicFilter, and returns it too.
+// ToBroker applies the first Rewrite that matches the TopicName of a message that the client
+// publishes, and returns it too.
 func (t *Topics) ToBroker(topic string) (string, *topics.Rewrite) {
 	if t != nil {
 		for _, r := range t.Rewrites {
 			if rewritten, ok := r.ToBroker(topic); ok {
 				return rewritten, r
 			}
+		}
+	}
+	return topic, nil
+}
+
+// ToBrokerAndBack is ToBroker for a TopicFilter or a Response Topic, on which the client expects
+// messages. It skips the Rewrites that cannot translate these back.
+func (t *Topics) ToBrokerAndBack(topic string) (string, *topics.Rewrite) {
+	if t == nil {
+		return topic, nil
+	}
+	for _, r := range t.Rewrites {
+		rewritten, ok := r.ToBroker(topic)
+		if !ok {
+			continue
+		}
+		if _, ok := r.ToClient(rewritten); ok {
+			return rewritten, r
 		}
 	}
 	return topic, nil
