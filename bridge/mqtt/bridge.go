@@ -55,7 +55,8 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
 	c.remote = client.New(client.Config{
 		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
-		QoS2: slices.ContainsFunc(b.cfg.Out, func(r Rule) bool { return r.QoS == 2 }),
+		BeforeSubscribe: c.awaitBacklog,
+		QoS2:            slices.ContainsFunc(b.cfg.Out, func(r Rule) bool { return r.QoS == 2 }),
 	})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -73,6 +74,7 @@ type crossing struct {
 	ctx      context.Context //nolint:containedctx // the context of Run
 	remote   *client.Client
 	later    later
+	backlog  backlog
 	begun    bool            // there has been a connection
 	progress atomic.Bool     // a message has crossed since the last connection ended
 	limits   map[string]bool // the limits of the other broker that were logged
@@ -137,7 +139,7 @@ func (c *crossing) connect(ctx context.Context) {
 func (c *crossing) serve(ctx context.Context, address string, connected func()) error {
 	nc, err := c.b.dial(ctx, address)
 	if err != nil {
-		return err
+		return withTLSRemedy(c.h.Logger(), err)
 	}
 	cfg := &c.b.cfg
 	p := &packets.Connect{
@@ -164,15 +166,7 @@ func (c *crossing) serve(ctx context.Context, address string, connected func()) 
 	if cfg.Version >= packets.V5 {
 		p.Properties.ReceiveMaximum = packets.Some(uint16(1024))
 	}
-	var subs []packets.Subscription
-	for i := range cfg.In {
-		s := packets.Subscription{TopicFilter: cfg.In[i].remote(), QoS: cfg.In[i].QoS}
-		if cfg.Version >= packets.V5 {
-			s.NoLocal, s.RetainAsPublished, s.RetainHandling = true, true, 1
-		}
-		subs = append(subs, s)
-	}
-	return c.remote.Run(ctx, nc, p, subs, connected)
+	return c.remote.Run(ctx, nc, p, cfg.subscriptions(), connected)
 }
 
 func (b *Bridge) dial(ctx context.Context, address string) (net.Conn, error) {
@@ -189,11 +183,8 @@ func (b *Bridge) dial(ctx context.Context, address string) (net.Conn, error) {
 	if !secure {
 		return d.DialContext(ctx, "tcp", hostPort)
 	}
-	cfg := b.cfg.TLS
-	if cfg == nil {
-		cfg = &tls.Config{MinVersion: tls.VersionTLS12}
-	}
-	return (&tls.Dialer{NetDialer: &d, Config: cfg}).DialContext(ctx, "tcp", hostPort)
+	host, _, _ := net.SplitHostPort(hostPort) // parseAddress has joined them
+	return (&tls.Dialer{NetDialer: &d, Config: b.cfg.tlsFor(host)}).DialContext(ctx, "tcp", hostPort)
 }
 
 // failed adds the topic to the error for a message that this broker has not accepted.

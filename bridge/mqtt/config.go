@@ -24,6 +24,9 @@ type Config struct {
 	// TLS is the TLS configuration for mqtts, optionally with a client certificate. Default:
 	// the certificate authorities of the system.
 	TLS *tls.Config
+	// TLSCommonName also accepts a certificate that names the host only in its Common Name, as
+	// many self-made ones do. Its authority, its dates and that name are still checked.
+	TLSCommonName bool
 	// Dial replaces the function that connects to one of Addresses, for example to use a proxy.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// ClientID is the ClientID of the bridge on the other broker. It is required, and must be

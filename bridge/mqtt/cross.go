@@ -58,6 +58,7 @@ func (c *crossing) send(ctx context.Context, sub *shoal.Subscription) error {
 }
 
 func (c *crossing) sendOne(m *shoal.Message) {
+	c.backlog.note(m)
 	topic, qos, ok := route(c.b.cfg.Out, m.TopicName, atLocal, atRemote)
 	if !ok && m.Forwarded() {
 		topic, qos, ok = m.TopicName, 1, true

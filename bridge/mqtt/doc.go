@@ -17,7 +17,7 @@
 //
 // QoS 2 messages cross exactly once, even if the connection is interrupted. Only if the node
 // with the active bridge fails, messages that were being sent may arrive twice. Messages of QoS
-// 0 are lost while there is no connection.
+// 0 are lost while there is no connection, unless they are retained.
 //
 // A bridge that starts does not know which messages of QoS 2 the other broker has half received
 // before. With MQTT 5.0 and no rule in Config.In, it begins a new session there. Otherwise it
@@ -55,4 +55,9 @@
 // The bridge keeps the RETAIN flag in both directions (Retain As Published). With MQTT 3.1.1,
 // the other broker sets the flag only for messages that were retained before the bridge
 // subscribed.
+//
+// The last retained message of each topic crosses after an outage even with QoS 0. It waits in
+// memory, up to 64 MiB for all topics, so not through a restart of the bridge. If topics cross in
+// both directions, the bridge subscribes only when the other broker has what was waiting, or after
+// a minute, so that outdated retained messages from there do not replace newer ones here.
 package mqtt

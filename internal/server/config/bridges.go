@@ -26,6 +26,7 @@ type MQTTBridge struct {
 	LocalStateTopic string        `key:"local-state-topic" doc:"the same on this broker; it must not begin with $"`
 	Topics          []BridgeTopic `key:"topics" doc:"messages that cross the bridge; the first entry that matches applies"`
 	TLSServerName   string        `key:"tls-server-name" doc:"name for which the server's certificate must be valid (default: the host in the address)"`
+	TLSCommonName   bool          `key:"tls-common-name" doc:"also accept a certificate that has that name only as its Common Name (CN), as many self-made ones do"`
 	TLSALPN         string        `key:"tls-alpn" doc:"protocol that is requested in the TLS handshake (default: none)"`
 	ClientTLS
 }
@@ -120,7 +121,7 @@ func (m *MQTTBridge) validate(v *validator) {
 func (m *MQTTBridge) validateAddresses(v *validator) {
 	v.required("addresses", len(m.Addresses) > 0)
 	secure := []string{"mqtts", "tls", "ssl"}
-	tlsKey := v.firstSet("tls-ca", "tls-cert", "tls-server-name", "tls-alpn")
+	tlsKey := v.firstSet("tls-ca", "tls-cert", "tls-server-name", "tls-common-name", "tls-alpn")
 	for _, address := range m.Addresses {
 		u, err := url.Parse(address)
 		if err != nil || u.Hostname() == "" || u.User != nil || strings.Trim(u.Path, "/") != "" ||

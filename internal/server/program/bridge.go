@@ -42,8 +42,8 @@ func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error)
 	cfg := mqtt.Config{
 		Name: name, Addresses: f.Addresses, ClientID: f.ClientID, UserName: f.UserName,
 		TryPrivate: f.TryPrivate, CleanStart: f.CleanStart, KeepAlive: f.KeepAlive,
-		SessionExpiry: f.SessionExpiry,
-		StateTopic:    f.StateTopic, LocalStateTopic: f.LocalStateTopic,
+		SessionExpiry: f.SessionExpiry, TLSCommonName: f.TLSCommonName,
+		StateTopic: f.StateTopic, LocalStateTopic: f.LocalStateTopic,
 	}
 	if f.Password != "" {
 		cfg.Password = []byte(f.Password)

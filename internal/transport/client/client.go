@@ -36,6 +36,9 @@ type Config struct {
 	Limited func(what string)
 	// QoS2 says that the client publishes with QoS 2; see releaseAll.
 	QoS2 bool
+	// BeforeSubscribe is called on each connection before the client subscribes. Messages cross
+	// meanwhile, and ctx ends with the connection. It may be nil.
+	BeforeSubscribe func(ctx context.Context)
 }
 
 // Client is the state of a client, over its connections.
@@ -49,6 +52,8 @@ type Client struct {
 	code  packets.ReasonCode                               // of the answer that is being handled
 	ended []func()                                         // to be called without the lock
 	link  *link                                            // nil while there is no connection
+
+	unconfirmed unconfirmed
 	// inSync says that the broker has no packet identifier from an earlier Client.
 	inSync bool
 	// receiving counts the messages that Receive has and has not accepted; a new connection
@@ -73,6 +78,8 @@ func New(cfg Config) *Client {
 	}
 	c := &Client{cfg: cfg, then: make(map[uint64]func(session.Why, packets.ReasonCode))}
 	c.s = c.newSession()
+	c.unconfirmed.unsent = make(map[string]*session.Message)
+	c.unconfirmed.sent = make(map[string]sentMessage)
 	return c
 }
 
@@ -97,6 +104,9 @@ func (l *log) Ended(e *session.Entry, why session.Why) {
 	c := (*Client)(l)
 	if then := c.then[e.Seq]; then != nil {
 		delete(c.then, e.Seq)
+		if c.link != nil && e.Seq <= c.link.lastEarlier {
+			c.link.earlier--
+		}
 		code := c.code
 		c.ended = append(c.ended, func() { then(why, code) })
 	}
@@ -123,22 +133,25 @@ func (c *Client) Publish(m *session.Message, qos packets.QoS, retain bool,
 ) {
 	c.mu.Lock()
 	defer c.unlock()
+	if retain {
+		c.unconfirmed.forget(m.TopicName)
+	}
 	c.enqueue(publication{m, qos, retain, then})
 	if l := c.link; l != nil {
 		c.s.SendQueued(&l.out, time.Now().UnixNano())
 	}
 }
 
-// PublishQoS0 sends a message of QoS 0. It reports false if there is no connection, or no room.
+// PublishQoS0 sends a message of QoS 0. It reports false if a message is lost, because there is no
+// connection or no room. A retained message waits in that case, until the next one for its topic
+// replaces it.
 func (c *Client) PublishQoS0(m *session.Message, retain bool) bool {
 	c.mu.Lock()
 	defer c.unlock()
-	l := c.link
-	if l == nil || l.out.Len() > 4<<20 {
-		return false
+	if retain {
+		return c.publishRetained(m)
 	}
-	return c.s.SendQoS0(&l.out, &session.Entry{Msg: m, Retain: retain && l.retain},
-		time.Now().UnixNano())
+	return c.link.hasRoom() && c.link.sendQoS0(m, false)
 }
 
 // link is one connection.
@@ -155,6 +168,12 @@ type link struct {
 	// downgraded has the messages that are sent with QoS 0 because of maxQoS, until they are
 	// written. Guarded by c.mu.
 	downgraded []publication
+	// earlier counts the messages of the session that were there before the connection and are not
+	// answered yet. lastEarlier is the number of the last one. Guarded by c.mu.
+	earlier     int
+	lastEarlier uint64
+	// pings and pongs count the PINGREQs and the PINGRESPs. Guarded by c.mu.
+	pings, pongs uint64
 
 	out   outbox.Buffer // guarded by c.mu
 	acks  []*ack        // that are due, oldest first; guarded by c.mu
@@ -225,6 +244,9 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 	var wg sync.WaitGroup
 	wg.Go(func() { l.write(ctx) })
 	wg.Go(func() { fail(l.read()) })
+	if c.cfg.BeforeSubscribe != nil {
+		c.cfg.BeforeSubscribe(ctx)
+	}
 	for _, part := range c.subscribable(subs, &ack.Properties) {
 		if err = l.subscribe(ctx, part); err != nil {
 			break
@@ -242,6 +264,7 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 		c.enqueue(m)
 	}
 	l.downgraded = nil
+	c.unconfirmed.connectionEnded()
 	c.unlock()
 	if outer.Err() != nil && p.Will == nil {
 		l.leave()
@@ -356,7 +379,9 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(ack.Properties.TopicAliasMaximum.Or(0), 64),
 	})
+	l.earlier, l.lastEarlier = len(c.then), c.s.Last()
 	c.s.SendQueued(&l.out, time.Now().UnixNano())
+	l.sendAllUnsent()
 	return &ack, nil
 }
 

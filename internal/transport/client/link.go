@@ -59,8 +59,14 @@ func (l *link) ping() bool {
 	if time.Since(l.heard) > l.keepAlive*3/2+time.Second {
 		return false
 	}
-	l.out.Append([]byte{byte(packets.TypePingReq) << 4, 0})
+	l.appendPing()
 	return true
+}
+
+// appendPing appends a PINGREQ. The caller holds c.mu.
+func (l *link) appendPing() {
+	l.pings++
+	l.out.Append([]byte{byte(packets.TypePingReq) << 4, 0})
 }
 
 // take moves the packets in l.out to batch. If there are none, it first gets messages from the
@@ -127,6 +133,7 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 		}
 		return l.received(p.Clone())
 	case packets.TypePingResp:
+		l.pingAnswered()
 		return nil
 	}
 	p := packets.New(h.Type)
@@ -182,6 +189,7 @@ func (l *link) answered(code packets.ReasonCode, fn func()) {
 		fn()
 		c.code = packets.Success
 		c.s.SendQueued(&l.out, time.Now().UnixNano())
+		l.sendAllUnsent()
 	}
 }
 

@@ -1,0 +1,90 @@
+package mqtt
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// subscriptions returns what the bridge subscribes to on the other broker. It leaves out a rule if
+// another one brings its messages with at least its QoS, because they might otherwise come twice.
+func (c *Config) subscriptions() (subs []packets.Subscription) {
+	covers := func(a, b packets.Subscription) bool {
+		return a.QoS >= b.QoS && topics.Covers(a.TopicFilter, b.TopicFilter)
+	}
+	for i := range c.In {
+		s := packets.Subscription{TopicFilter: c.In[i].remote(), QoS: c.In[i].QoS}
+		if c.Version >= packets.V5 {
+			s.NoLocal, s.RetainAsPublished = true, true
+			// With QoS 0 the session has missed the changes, so it needs the retained messages again.
+			if s.QoS > 0 {
+				s.RetainHandling = 1
+			}
+		}
+		if slices.ContainsFunc(subs, func(o packets.Subscription) bool { return covers(o, s) }) {
+			continue
+		}
+		subs = slices.DeleteFunc(subs, func(o packets.Subscription) bool { return covers(s, o) })
+		subs = append(subs, s)
+	}
+	return subs
+}
+
+// crossesBothWays reports whether a topic of the other broker is in a rule of each direction.
+func (c *Config) crossesBothWays() bool {
+	for i := range c.Out {
+		for j := range c.In {
+			if topics.Overlap(c.Out[i].remote(), c.In[j].remote()) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+const (
+	// backlogPause is the time within which the session delivers the next part of a backlog.
+	backlogPause = 100 * time.Millisecond
+	// longestBacklog is how long a backlog may delay the subscriptions.
+	longestBacklog = time.Minute
+)
+
+// backlog follows the messages that had arrived before the present connection.
+type backlog struct {
+	connected atomic.Int64  // Unix nanoseconds
+	taken     atomic.Uint64 // the number of such messages that the session has delivered
+}
+
+// note is called for each message from the session.
+func (b *backlog) note(m *shoal.Message) {
+	if m.Time().UnixNano() < b.connected.Load() {
+		b.taken.Add(1)
+	}
+}
+
+// awaitBacklog returns when the other broker has the messages that have waited for it. The bridge
+// subscribes only then, because the answer has the other broker's retained messages, and outdated
+// ones would replace those of this broker.
+func (c *crossing) awaitBacklog(ctx context.Context) {
+	if !c.b.cfg.crossesBothWays() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, longestBacklog)
+	defer cancel()
+	c.backlog.connected.Store(time.Now().UnixNano())
+	more := c.remote.Flush(ctx)
+	for more {
+		before := c.backlog.taken.Load()
+		if !syncx.Sleep(ctx, backlogPause) {
+			return
+		}
+		c.remote.Flush(ctx)
+		more = c.backlog.taken.Load() != before
+	}
+}
