@@ -41,9 +41,7 @@ func (c *converter) convertBridge(s *section) {
 	c.bridgeVersion(s, b)
 	c.bridgeAddresses(s, b, c.bridgeTLS(s, b))
 	c.bridgeState(s, b)
-	for _, l := range s.all("topic") {
-		b.Topics = append(b.Topics, c.bridgeTopic(l))
-	}
+	c.bridgeTopics(s, b)
 	if len(b.Addresses) == 0 || len(b.Topics) == 0 {
 		c.refuse(s.head, "it needs the lines address and topic behind it, in the same file")
 	}
@@ -128,6 +126,7 @@ func (c *converter) bridgeTLS(s *section, b *bridge) bool {
 		b.CA = c.authorities(s, "bridge_cafile", "bridge_capath")
 	}
 	b.Cert, b.Key = c.file(s, "bridge_certfile"), c.file(s, "bridge_keyfile")
+	b.CommonName = true // mosquitto accepts such a certificate
 	b.ALPN = s.take("bridge_alpn").text()
 	if insecure {
 		c.note(s.peek("bridge_insecure"), "the bridge always checks the name in the certificate; "+
@@ -155,6 +154,20 @@ func (c *converter) bridgeState(s *section, b *bridge) {
 	}
 	c.note(s.head, "this broker has no %q; if a client reads it, set local-state-topic to a "+
 		"topic without $", topic)
+}
+
+func (c *converter) bridgeTopics(s *section, b *bridge) {
+	var lines []bridgeTopic
+	for _, l := range s.all("topic") {
+		lines = append(lines, c.bridgeTopic(l))
+	}
+	var changed bool
+	b.Topics, changed = resolveOverlaps(lines)
+	if changed {
+		c.note(s.head, "its topic lines overlap, and in Shoal the first entry that matches applies; "+
+			"so the entries differ from the lines, and give each message the topic that mosquitto "+
+			"gives it, and the highest QoS of its lines")
+	}
 }
 
 // bridgeTopic converts: topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]].

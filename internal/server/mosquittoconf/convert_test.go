@@ -56,6 +56,7 @@ func TestTranslations(t *testing.T) {
 		bridging + "bridge_capath /etc/ssl/certs/":   "- mqtts://h:1883",
 		bridging + `topic "" in 2 here there`: "filter: \"\"\n        direction: in\n        qos: 2\n" +
 			"        local-prefix: here\n        remote-prefix: there",
+		bridging + "bridge_cafile ca":               "tls-common-name: true",
 		bridging + "connection b;address i;topic a": "b-2:",
 	} {
 		got, err := convert(t, conf)

@@ -72,6 +72,7 @@ type bridge struct {
 	CA              string        `yaml:"tls-ca,omitempty"`
 	Cert            string        `yaml:"tls-cert,omitempty"`
 	Key             string        `yaml:"tls-key,omitempty"`
+	CommonName      bool          `yaml:"tls-common-name,omitempty"`
 	ALPN            string        `yaml:"tls-alpn,omitempty"`
 	Topics          []bridgeTopic `yaml:"topics"`
 }
