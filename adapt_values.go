@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -296,11 +297,12 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 	for _, h := range bs.all() {
 		s := h.report()
 		warning, at := inventory.LastWarning(h.log)
+		line := strings.Join(strings.Fields(redact.Text(s.Problem)), " ")
 		list = append(list, inventory.Bridge{
 			Name: s.Name, State: string(s.State), Since: s.Since, Restarts: s.Restarts,
 			Queued: s.Queued, QueuedBytes: s.QueuedBytes, Delivered: s.Delivered,
 			Published: s.Published, Failed: s.Failed, LastError: warning, LastErrorAt: at,
-			Problem: redact.Text(s.Problem), ProblemSince: s.ProblemSince, OldestAge: s.OldestAge,
+			Problem: line, ProblemSince: s.ProblemSince, OldestAge: s.OldestAge,
 			SetAside: s.SetAside, DeadLetters: s.DeadLetters, DeadLetterBytes: s.DeadLetterBytes,
 		})
 	}

@@ -210,8 +210,8 @@ type MessageInfo struct {
 	Publisher string    // ClientID; "" for the program
 	Size      int       // of the payload, in bytes
 	ExpiresAt time.Time // zero if the message does not expire
-	// Age is the time since the message was published. The time is not stored. So after a restart,
-	// a move or a failover, Age counts from then, and AgeIsMinimum is set.
+	// Age is the time since the message was published. If that was before format level 5, Age may
+	// count from a restart, a move or a failover, and then AgeIsMinimum is set.
 	Age          time.Duration
 	AgeIsMinimum bool
 	// Payload and Properties are set only if they were asked for. Payload has at most the first

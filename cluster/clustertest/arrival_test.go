@@ -172,6 +172,10 @@ func TestTimeOfArrivalAfterTheRestartOfASingleBroker(t *testing.T) {
 		require.NoError(t, b.Shutdown(t.Context()))
 		b = startSingle(t, append(k.options(0), store)...)
 		k.expect(t)
+		for m, err := range b.RetainedMessages(t.Context(), shoal.RetainedQuery{Filter: "t/0"}) {
+			require.NoError(t, err)
+			require.WithinDuration(t, k.published["0"], time.Now().Add(-m.Age), 5*time.Millisecond)
+		}
 		require.NoError(t, b.Shutdown(t.Context()))
 	})
 }

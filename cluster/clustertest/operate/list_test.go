@@ -172,7 +172,8 @@ func TestClientInDetail(t *testing.T) {
 		require.Equal(t, 4, d.Queued+d.InFlight)
 		queue = collect(t, w.node(2).QueuedMessages(ctx, shoal.QueueQuery{ClientID: "c"}))
 		require.Len(t, queue, 4)
-		require.True(t, queue[0].AgeIsMinimum)
+		require.False(t, queue[0].AgeIsMinimum)
+		require.Greater(t, queue[0].Age, 2*time.Minute)
 		require.Equal(t, []string{"c"}, w.ids(2, shoal.ClientQuery{}))
 	})
 }

@@ -289,7 +289,11 @@ func describeMessage(m *core.Message, payloads bool) view.MessageInfo {
 // DescribeRetained describes a retained message.
 func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageInfo {
 	info := describeMessage(m, payloads)
-	// A message that was restored, from a store or from the log, has no time of its own.
+	if m.IsTimed() {
+		info.Age = max(0, time.Duration(b.Nano()-m.ArrivedAt()))
+		return info
+	}
+	// Another message has no time of its own if it was restored, from a store or from the log.
 	at, since := int64(m.Retained), b.began.UnixNano()
 	if b.cluster != nil {
 		since = b.cluster.events.joinedAt.Load()
