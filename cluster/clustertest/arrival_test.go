@@ -95,6 +95,15 @@ func (k *timekeeper) expect(t *testing.T) {
 	}
 }
 
+// awaitLevel5 waits for the level, which a new cluster may reach just after it has begun to serve.
+func awaitLevel5(t *testing.T, c *clustertest.Cluster) {
+	t.Helper()
+	for i := range c.Nodes() {
+		require.Eventually(t, func() bool { return c.Node(i).Status().Level >= 5 }, time.Minute,
+			time.Millisecond)
+	}
+}
+
 func TestTimeOfArrivalTravelsWithTheMessage(t *testing.T) {
 	frequentSnapshots := clustertest.WithConfig(func(_ int, c *cluster.Config) {
 		c.SnapshotEntries = 8
@@ -125,6 +134,7 @@ func TestTimeOfArrivalTravelsWithTheMessage(t *testing.T) {
 					opts = append(opts, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
 				}
 				bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+					awaitLevel5(t, c)
 					owner := at(t, c)
 					k.publish(t, c.Node(owner).Broker(), 10, false)
 					k.publish(t, c.Node((owner+1)%3).Broker(), 10, false)
@@ -139,6 +149,7 @@ func TestTimeOfArrivalTravelsWithTheMessage(t *testing.T) {
 func TestTimeOfArrivalOfAMessageForAFailedNode(t *testing.T) {
 	k := newTimekeeper()
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		awaitLevel5(t, c)
 		owner := at(t, c)
 		c.Kill(owner)
 		k.publish(t, c.Node((owner+1)%3).Broker(), 1, false)
