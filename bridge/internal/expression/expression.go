@@ -3,14 +3,18 @@
 // expression has.
 //
 // Operators write the expressions, but any client writes the payloads. So an evaluation has limits
-// that no payload can lift; see limits.go.
+// that no payload can lift; see limits.go. And a value stays exact or is an error; see number.go.
+// For both, patch.go replaces most functions and operators of the library; see builtins.go.
 package expression
 
 import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
+	"sync"
+	_ "time/tzdata" // for timezone and date on a system without zone files, such as the image
 
 	"github.com/expr-lang/expr"
 	"github.com/expr-lang/expr/file"
@@ -21,6 +25,7 @@ import (
 type Program struct {
 	program *vm.Program
 	uses    variables
+	result  reflect.Type
 }
 
 // Compile compiles an expression with any result.
@@ -28,20 +33,27 @@ func Compile(source string) (*Program, error) {
 	if len(source) > maxSource {
 		return nil, fmt.Errorf("the expression has %d bytes; it may have %d", len(source), maxSource)
 	}
-	p := new(patcher)
-	options := append([]expr.Option{
-		expr.Env(&env{}), expr.Patch(p), expr.MaxNodes(maxNodes),
-		expr.DisableBuiltin("uniq"), // its time grows with the square of the length
-	}, functions...)
-	program, err := expr.Compile(source, options...)
+	// The library checks the expression as it is written, so that its errors name what is there.
+	in := new(inspector)
+	written, err := expr.Compile(source, append(options(), expr.Patch(in), expr.Optimize(false))...)
 	switch {
-	case p.err != nil:
-		return nil, p.err
+	case in.err != nil:
+		return nil, in.err
 	case err != nil:
 		return nil, advised(err)
 	}
-	return &Program{program, p.uses}, nil
+	program, err := expr.Compile(source, append(options(), expr.Patch(patcher{}))...)
+	if err != nil {
+		return nil, advised(err)
+	}
+	return &Program{program, in.uses, written.Node().Type()}, nil
 }
+
+// options returns the options of each compilation. Appending to the result copies it.
+var options = sync.OnceValue(func() []expr.Option {
+	general := []expr.Option{expr.Env(&env{}), expr.MaxNodes(maxNodes)}
+	return slices.Clip(slices.Concat(general, functions, patchedFunctions()))
+})
 
 // CompileCondition compiles an expression whose result is true or false.
 func CompileCondition(source string) (*Program, error) {
@@ -49,7 +61,7 @@ func CompileCondition(source string) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t := p.program.Node().Type(); t != nil && t.Kind() != reflect.Bool &&
+	if t := p.result; t != nil && t.Kind() != reflect.Bool &&
 		t.Kind() != reflect.Interface {
 		return nil, errors.New("the result must be true or false, as that of json.value > 30")
 	}
@@ -65,19 +77,27 @@ func (p *Program) ReadsContents() bool {
 // plain returns an error of the library in one line, without the source.
 func plain(err error) error {
 	e, ok := errors.AsType[*file.Error](err)
-	switch {
-	case !ok:
+	if !ok {
 		return err
-	case strings.Contains(e.Message, "<nil>"):
-		return fmt.Errorf("%s (at character %d); a field is missing, and ?? gives it a default",
-			e.Message, e.From+1)
 	}
-	return fmt.Errorf("%s (at character %d)", e.Message, e.From+1)
+	text := fmt.Sprintf("%.300s (at character %d)", e.Message, e.From+1)
+	switch {
+	case strings.HasPrefix(e.Message, "cannot fetch") && strings.HasSuffix(e.Message, "from <nil>"):
+		text += "; what is in front of it is missing, and ?. passes over that, as in json.a?.b ?? 0 or json.list?.[0]"
+	case strings.Contains(e.Message, "invalidUTF8"):
+		return errInvalidUTF8
+	case strings.Contains(e.Message, "<nil>"), strings.HasPrefix(e.Message, describe(nil)):
+		text += "; a field is missing, and ?? gives it a default"
+	}
+	return errors.New(text)
 }
 
 // advised adds the remedy for the common mistakes to an error of the compiler.
 func advised(err error) error {
-	switch err = plain(err); {
+	err = plain(err)
+	switch {
+	case strings.Contains(err.Error(), "integer literal"):
+		return fmt.Errorf(`%w; write a long number as int("12345678901234567890")`, err)
 	case strings.Contains(err.Error(), "unknown name"):
 		return fmt.Errorf("%w; the names are topic, levels, payload, json, client, qos, retain, time, id and properties, and a text needs quotes", err)
 	case strings.Contains(err.Error(), "type string has no field"):

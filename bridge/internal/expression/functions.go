@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math"
+	"math/big"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,54 +14,62 @@ import (
 	"github.com/expr-lang/expr"
 )
 
-// functions are those that an expression has in addition to the library's.
+// functions are those that an expression has in addition to the library's. The patcher replaces the
+// calls of influxLine, which needs the env.
 var functions = []expr.Option{
-	expr.Function(callJSON, func(args ...any) (any, error) { return envOf(args).parsed() }),
-	expr.Function(callTurn, func(args ...any) (any, error) { return nil, envOf(args).cost.turn() }),
-	expr.Function(callMeasure, func(args ...any) (any, error) {
-		return args[1], envOf(args).cost.walk(args[1])
-	}),
-	expr.Function("fromUnix", func(args ...any) (any, error) { return fromUnix(args[0], 1e6) },
+	expr.Function("fromUnix", func(args ...any) (any, error) { return fromUnix(args[0], time.Second) },
 		new(func(any) time.Time)),
-	expr.Function("fromUnixMilli", func(args ...any) (any, error) { return fromUnix(args[0], 1e3) },
-		new(func(any) time.Time)),
-	expr.Function("influxLine", influxLine, new(func(any, any, any, time.Time) string)),
+	expr.Function("fromUnixMilli", fromUnixMilli, new(func(any) time.Time)),
+	expr.Function("influxLine", func(args ...any) (any, error) { return influxLine(new(env), args) },
+		new(func(any, any, any, time.Time) string)),
 }
 
-func envOf(args []any) *env {
-	e, _ := args[0].(*env) // see call
-	return e
+func noUnixTime(v any) error {
+	return fmt.Errorf("%s is no Unix time in this unit; use fromUnix for seconds, and fromUnixMilli for milliseconds", describe(v))
 }
 
-// fromUnix returns the time for a number of units since 1970, each of so many microseconds.
-func fromUnix(v any, unit float64) (any, error) {
-	const year10000 = 253402300800e6
-	n, ok := number(v)
-	if !ok || !(math.Abs(n*unit) < year10000) {
-		return nil, fmt.Errorf("%s is no Unix time; use fromUnix for seconds, and fromUnixMilli for milliseconds", describe(v))
+// fromUnixMilli refuses the numbers that are the years 1973 to 5138 in seconds. As milliseconds
+// they would be a time from 1970 to 1973, at which no message was sent.
+func fromUnixMilli(args ...any) (any, error) {
+	if n, ok := asNumber(args[0]); ok && nearest(n) >= 1e8 && nearest(n) < 1e11 {
+		return nil, noUnixTime(n)
 	}
-	return time.UnixMicro(int64(math.Round(n * unit))).UTC(), nil
+	return fromUnix(args[0], time.Millisecond)
 }
 
-func number(v any) (float64, bool) {
-	switch v := v.(type) {
-	case int:
-		return float64(v), true
-	case int64:
-		return float64(v), true
-	case float64:
-		return v, true
+// fromUnix returns the time for a number of units since 1970. A number in a smaller unit is
+// refused, because it is after the year 9999.
+func fromUnix(v any, unit time.Duration) (any, error) {
+	const year1, year10000 = -62135596800, 253402300800
+	n, ok := asNumber(v)
+	seconds := nearest(n) * unit.Seconds()
+	if !ok || !(seconds >= year1 && seconds < year10000) {
+		return nil, noUnixTime(v)
 	}
-	return 0, false
+	if isWhole(n) {
+		return time.UnixMilli(int64(nearest(n)) * unit.Milliseconds()).UTC(), nil
+	}
+	r, err := rational(n)
+	if err != nil {
+		return nil, err
+	}
+	nanoseconds := new(big.Int).Mul(r.Num(), big.NewInt(int64(unit)))
+	nanoseconds.Quo(nanoseconds, r.Denom())
+	whole, rest := new(big.Int).QuoRem(nanoseconds, big.NewInt(1e9), new(big.Int))
+	return time.Unix(whole.Int64(), rest.Int64()).UTC(), nil
 }
 
 // describe names a value in an error.
 func describe(v any) string {
-	switch v.(type) {
+	switch v := v.(type) {
 	case nil:
 		return "a missing value"
 	case string:
 		return fmt.Sprintf("%.60q", v)
+	case decimal:
+		return fmt.Sprintf("%.60s", v.text)
+	case invalidUTF8:
+		return "a text with invalid UTF-8"
 	case bool, int, int64, float64:
 		return fmt.Sprint(v)
 	}
@@ -77,15 +85,19 @@ var (
 
 // influxLine returns a point in InfluxDB's line protocol for a measurement, tags, fields and a
 // time. No value can add a tag, a field or a line.
-func influxLine(args ...any) (any, error) {
+func influxLine(e *env, args []any) (any, error) {
 	tags, okTags := args[1].(map[string]any)
 	fields, okFields := args[2].(map[string]any)
 	at, okTime := args[3].(time.Time)
 	if !okTags || !okFields || !okTime {
 		return nil, errors.New(`write influxLine("name", {tag: value}, {field: value}, time)`)
 	}
-	var l line
-	if l.name("", args[0], escapeMeasurement); strings.HasPrefix(l.String(), "#") {
+	if !at.Equal(time.Unix(0, at.UnixNano())) {
+		return nil, fmt.Errorf("influxLine: InfluxDB has no time in the year %d", at.Year())
+	}
+	l := line{cost: &e.cost}
+	l.name("", args[0], escapeMeasurement)
+	if strings.HasPrefix(l.String(), "#") {
 		return nil, errors.New("influxLine: a measurement that begins with # would be a comment")
 	}
 	for _, key := range slices.Sorted(maps.Keys(tags)) {
@@ -102,7 +114,7 @@ func influxLine(args ...any) (any, error) {
 			separator = ","
 		}
 	}
-	if separator == " " {
+	if separator == " " && l.err == nil {
 		return nil, errors.New("influxLine: all fields are missing")
 	}
 	return l.String() + " " + strconv.FormatInt(at.UnixNano(), 10), l.err
@@ -111,7 +123,8 @@ func influxLine(args ...any) (any, error) {
 // line is a line of InfluxDB that is being written.
 type line struct {
 	strings.Builder
-	err error
+	cost *cost
+	err  error
 }
 
 func (l *line) name(separator string, v any, escape *strings.Replacer) {
@@ -120,30 +133,50 @@ func (l *line) name(separator string, v any, escape *strings.Replacer) {
 		l.err = fmt.Errorf("influxLine: %s cannot be a name or a tag", describe(v))
 		return
 	}
-	l.write(separator + escape.Replace(text))
+	l.write(separator, text, escape)
 }
 
 // field writes all numbers as floats, because InfluxDB refuses 21 in a field that has had 21.5.
 func (l *line) field(v any) {
-	n, isNumber := number(v)
+	n, isNumber := asNumber(v)
 	text, isText := v.(string)
 	switch truth, isBool := v.(bool); {
-	case isNumber && !math.IsNaN(n) && !math.IsInf(n, 0):
-		l.write("=" + strconv.FormatFloat(n, 'f', -1, 64))
+	case isNumber && fitsFloat(n):
+		l.write("=", strconv.FormatFloat(nearest(n), 'f', -1, 64), escapeString)
+	case isNumber:
+		l.err = fmt.Errorf("influxLine: %s cannot be a field, which is a float; string() keeps all digits",
+			describe(v))
 	case isBool:
-		l.write("=" + strconv.FormatBool(truth))
+		l.write("=", strconv.FormatBool(truth), escapeString)
 	case isText && !strings.ContainsAny(text, "\r\n") && utf8.ValidString(text):
-		l.write(`="` + escapeString.Replace(text) + `"`)
+		l.write(`="`, text, escapeString)
+		l.WriteByte('"')
 	default:
 		l.err = fmt.Errorf("influxLine: %s cannot be a field", describe(v))
 	}
 }
 
-func (l *line) write(text string) {
+// fitsFloat reports whether a float64 has all digits of a number before its point.
+func fitsFloat(n any) bool {
+	f := nearest(n)
+	if !isFinite(f) || !isWide(n) {
+		return isFinite(f)
+	}
+	order, err := compareNumbers(n, f)
+	return err == nil && order == 0
+}
+
+func (l *line) write(separator, text string, escape *strings.Replacer) {
 	if l.Len()+len(text) > maxJSON {
 		l.err = errTooLarge
 		return
 	}
+	text = escape.Replace(text)
+	if err := l.cost.allocate(int64(len(separator) + len(text))); err != nil {
+		l.err = err
+		return
+	}
+	l.WriteString(separator)
 	l.WriteString(text)
 }
 
@@ -152,7 +185,7 @@ func Scalar(v any) (text string, ok bool) {
 	switch v := v.(type) {
 	case string:
 		return v, true
-	case bool, int, int64, float64:
+	case bool, int, int64, float64, decimal:
 		b, err := Text(v)
 		return string(b), err == nil
 	}

@@ -1,13 +1,10 @@
 package expression
 
 import (
-	"bytes"
 	"encoding/base64"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"time"
@@ -72,12 +69,21 @@ func (in *Input) Set(m *shoal.Message) {
 	}
 }
 
+// keptMemory is the cost of an evaluation up to which the library's buffers are used again.
+const keptMemory = 64 << 10
+
 // Value returns the result of an expression.
 func (in *Input) Value(p *Program) (any, error) {
 	e := &in.env
 	e.prepare(p.uses &^ e.has &^ usesJSON)
 	e.cost, in.vm.MemoryBudget = cost{}, maxMemory
+	if p.uses&usesJSON != 0 {
+		e.cost.parsed = int64(len(e.message.Payload))
+	}
 	v, err := in.vm.Run(p.program, e)
+	if e.cost.memory > keptMemory {
+		in.vm = vm.VM{}
+	}
 	switch {
 	case err != nil && e.jsonErr != nil && errors.Is(err, e.jsonErr):
 		return nil, e.jsonErr
@@ -92,7 +98,7 @@ func (in *Input) Holds(p *Program) (bool, error) {
 	v, err := in.Value(p)
 	holds, ok := v.(bool)
 	if err == nil && !ok {
-		err = fmt.Errorf("the result is %.100s, and not true or false", fmt.Sprint(v))
+		err = fmt.Errorf("the result is %s, and not true or false", describe(v))
 	}
 	return holds, err
 }
@@ -119,52 +125,15 @@ func (e *env) prepare(missing variables) {
 // parsed returns the payload as JSON. It is parsed only when an evaluation gets that far, so that a
 // condition can keep other payloads away.
 func (e *env) parsed() (any, error) {
-	if e.has&usesJSON == 0 {
-		e.has |= usesJSON
-		e.JSON, e.jsonErr = parseJSON(e.message.Payload)
+	switch text := e.message.Payload; {
+	case e.has&usesJSON != 0:
+	case len(text) > maxJSON:
+		e.jsonErr = fmt.Errorf("the payload has %d bytes; json reads at most %d", len(text), maxJSON)
+	default:
+		e.JSON, e.jsonErr = parseJSON("the payload", text)
 	}
+	e.has |= usesJSON
 	return e.JSON, e.jsonErr
-}
-
-func parseJSON(text []byte) (v any, err error) {
-	if len(text) > maxJSON {
-		return nil, fmt.Errorf("the payload has %d bytes; json reads at most %d", len(text), maxJSON)
-	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	switch err = d.Decode(&v); {
-	case errors.Is(err, io.EOF):
-		return nil, errors.New("the payload is not JSON: it is empty")
-	case err != nil:
-		return nil, fmt.Errorf("the payload is not JSON: %w", err)
-	case len(bytes.TrimSpace(text[d.InputOffset():])) > 0:
-		return nil, errors.New("the payload is not JSON: it continues after the value")
-	}
-	return withNumbers(v), nil
-}
-
-// withNumbers replaces each json.Number. Whole numbers become ints, because a float would round
-// serial numbers and times in nanoseconds.
-func withNumbers(v any) any {
-	switch v := v.(type) {
-	case json.Number:
-		if !strings.ContainsAny(string(v), ".eE") {
-			if n, err := strconv.Atoi(string(v)); err == nil {
-				return n
-			}
-		}
-		f, _ := v.Float64() // infinite if it is too large
-		return f
-	case []any:
-		for i := range v {
-			v[i] = withNumbers(v[i])
-		}
-	case map[string]any:
-		for key, value := range v {
-			v[key] = withNumbers(value)
-		}
-	}
-	return v
 }
 
 // Properties returns the properties that a message has, by name. A User Property whose name occurs
@@ -204,17 +173,6 @@ func Properties(p *packets.Properties) map[string]any {
 	return all
 }
 
-// JSON returns a result as JSON.
-func JSON(v any) ([]byte, error) {
-	var text bytes.Buffer
-	e := json.NewEncoder(&text)
-	e.SetEscapeHTML(false)
-	if err := e.Encode(v); err != nil {
-		return nil, fmt.Errorf("the result cannot be written as JSON: %w", err)
-	}
-	return text.Bytes()[:text.Len()-1], nil
-}
-
 // Text returns a result as text: a string as it is, a time as in RFC 3339, a number without an
 // exponent, and everything else as JSON.
 func Text(v any) ([]byte, error) {
@@ -225,6 +183,8 @@ func Text(v any) ([]byte, error) {
 		return v, nil
 	case int:
 		return strconv.AppendInt(nil, int64(v), 10), nil
+	case decimal:
+		return []byte(v.text), nil
 	case float64:
 		return strconv.AppendFloat(nil, v, 'f', -1, 64), nil
 	case time.Time:
