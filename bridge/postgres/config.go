@@ -30,7 +30,8 @@ type Config struct {
 	// writes only what rules give it.
 	Filters []string
 	// Table is the name of the table, with a schema and a dot in front if it needs one. Its case
-	// matters. The bridge creates it if it does not exist. Default "mqtt_messages".
+	// matters. The bridge creates it if it does not exist, unless there is one whose name differs
+	// only in case. Default "mqtt_messages".
 	Table string
 	// Columns are written in addition to the standard columns: time, topic, client_id, qos, retain,
 	// payload, properties and id. A column with one of these names replaces the standard one. If
@@ -104,6 +105,8 @@ func (c *Config) validate() error {
 		if col.Type != "" && !typePattern.MatchString(col.Type) {
 			wrong("column %q: %q is no type such as text, double precision or numeric(10, 2)",
 				col.Name, col.Type)
+		} else if right := typeInPostgres(col.Type); right != "" {
+			wrong("column %q: PostgreSQL has no type %q; write %s", col.Name, col.Type, right)
 		}
 	}
 	for _, f := range c.Filters {

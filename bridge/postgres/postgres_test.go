@@ -140,6 +140,7 @@ func TestSuite(t *testing.T) {
 func TestWithServer(t *testing.T) {
 	s := testservers.Postgres(t)
 	for name, run := range map[string]func(*testing.T, *database){
+		"Exact": exactValues, "Remedies": remedies,
 		"Standard": standardColumns, "Expressions": expressions, "Refused": refusedRows,
 		"Repeated": repeatedBatch, "Existing": existingTable, "Privileges": privileges,
 		"Waiting": waitingBeyondTheLimitsOfClients, "Grafana": grafana,
@@ -357,6 +358,8 @@ func TestMistakes(t *testing.T) {
 		"it needs a value":         column(postgres.Column{Name: "a"}),
 		`column "a": unknown name`: column(postgres.Column{Name: "a", Value: "celsius"}),
 		"is no type":               column(postgres.Column{Name: "a", Value: "1", Type: "int); DROP TABLE x; --"}),
+		"write double precision":   column(postgres.Column{Name: "a", Value: "1", Type: "Double[]"}),
+		"write timestamptz":        column(postgres.Column{Name: "a", Value: "1", Type: "datetime NOT NULL"}),
 		"a name of its own":        column(postgres.Column{Name: "a", Value: "1"}, postgres.Column{Name: "a", Value: "2"}),
 	} {
 		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(postgres.New(cfg)))

@@ -73,7 +73,14 @@ var standardColumns = []column{
 }
 
 // payload appends the payload as it is. So for a column with JSON it is a document, and no string.
-func payload(e *encoder, c *column) error { return e.bytes(c, e.m.Payload) }
+func payload(e *encoder, c *column) error {
+	if c.hasJSON() {
+		return e.bytes(c, expression.WithoutByteOrderMark(e.m.Payload))
+	}
+	return e.bytes(c, e.m.Payload)
+}
+
+func (c *column) hasJSON() bool { return c.has == "json" || c.has == "jsonb" }
 
 // compileColumns returns the standard columns and the configured ones.
 func compileColumns(configured []Column) ([]column, error) {
@@ -164,10 +171,10 @@ func (e *encoder) value(c *column, v any) (err error) {
 	case v == nil:
 		e.data = append(e.data, `\N`...)
 		return nil
-	case c.has == "json" || c.has == "jsonb":
+	case c.hasJSON():
 		text, err = expression.JSON(v)
-	case c.has == arrayType && list.Kind() == reflect.Slice:
-		text, err = arrayText(list)
+	case strings.HasPrefix(c.has, arrayPrefix) && list.Kind() == reflect.Slice:
+		text, err = arrayText(c.has[len(arrayPrefix):], list)
 	default:
 		text, err = expression.Text(v)
 	}
@@ -180,15 +187,16 @@ func (e *encoder) value(c *column, v any) (err error) {
 var escapeElement = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // arrayText returns a list as an array of PostgreSQL.
-func arrayText(list reflect.Value) ([]byte, error) {
+func arrayText(elementType string, list reflect.Value) ([]byte, error) {
 	elements := make([]string, list.Len())
 	for i := range elements {
 		v := list.Index(i).Interface()
 		text, err := expression.Text(v)
-		if err != nil {
+		if err := cmp.Or(err, checkValue(elementType, text)); err != nil {
 			return nil, err
 		}
-		if elements[i] = "NULL"; v != nil {
+		elements[i] = "NULL"
+		if v != nil {
 			elements[i] = `"` + escapeElement.Replace(string(text)) + `"`
 		}
 	}
@@ -203,6 +211,9 @@ func (e *encoder) bytes(c *column, value []byte) error {
 	}
 	if !utf8.Valid(value) || bytes.IndexByte(value, 0) >= 0 {
 		return errors.New("the value has invalid UTF-8 or a NUL byte, which only bytea can hold")
+	}
+	if err := checkValue(c.has, value); err != nil {
+		return err
 	}
 	for _, b := range value {
 		switch b {
