@@ -1,6 +1,9 @@
 package config
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // MessageRule is a rule of package bridge/rules, which checks its expressions.
 type MessageRule struct {
@@ -36,7 +39,11 @@ func (v *validator) messageRules(all []MessageRule) {
 		seen[r.Name] = true
 		v.filters(path+".filters", r.Filters)
 		for j, a := range r.Actions {
-			v.word(fmt.Sprintf("%s.actions[%d].qos", path, j), a.QoS, "", "0", "1", "2")
+			action := fmt.Sprintf("%s.actions[%d]", path, j)
+			v.word(action+".qos", a.QoS, "", "0", "1", "2")
+			if v.given(action+".payload") && strings.TrimSpace(a.Payload) == "" {
+				v.bad(action+".payload", `it is no expression; write '""' for an empty payload, or remove the key to keep that of the message`)
+			}
 		}
 	}
 }

@@ -396,9 +396,16 @@ var hashWords = []string{
 
 // Address returns URL with Password in it.
 func (d *Database) Address() *url.URL {
-	u, err := url.Parse(d.URL)
-	if err != nil {
-		return new(url.URL) // it was checked
+	var u *url.URL
+	for _, text := range eachHost(d.URL) {
+		switch one, err := url.Parse(text); {
+		case err != nil:
+			return new(url.URL) // it was checked
+		case u == nil:
+			u = one
+		default:
+			u.Host += "," + one.Host
+		}
 	}
 	if d.Password != "" {
 		u.User = url.UserPassword(u.User.Username(), d.Password)

@@ -53,17 +53,44 @@ func (v *validator) hostPort(path, address, example string) bool {
 
 // url checks the URL of a server, and returns its scheme, or "" if it is wrong.
 func (v *validator) url(path, text string, schemes ...string) string {
+	scheme := ""
+	for _, one := range eachHost(text) {
+		scheme = schemeOf(one)
+		if !slices.Contains(schemes, scheme) {
+			v.bad(path, "write it as %s://host:port; a password with special characters has a key of its own",
+				schemes[0])
+			return ""
+		}
+	}
+	return scheme
+}
+
+// schemeOf returns the scheme of a URL with one host, or "" if the URL is wrong.
+func schemeOf(text string) string {
 	u, err := url.Parse(text)
 	// With a /, ? or # in a password, what precedes that may look like a host and a port.
-	if err == nil && slices.Contains(schemes, u.Scheme) && u.Opaque == "" &&
-		(u.User != nil || u.Host == "" || !strings.Contains(text, "@")) {
+	if err == nil && u.Opaque == "" && (u.User != nil || u.Host == "" || !strings.Contains(text, "@")) {
 		if _, _, ok := splitAddress(u.Host); ok {
 			return u.Scheme
 		}
 	}
-	v.bad(path, "write it as %s://host:port; a password with special characters has a key of its own",
-		schemes[0])
 	return ""
+}
+
+// severalHosts matches a URL of PostgreSQL with a list of hosts, which package url cannot read. Its
+// groups are what precedes the list, the list, and what follows it.
+var severalHosts = regexp.MustCompile(`^(postgres(?:ql)?://(?:[^/?#]*@)?)([^/?#@]*,[^/?#@]*)([/?].*)?$`)
+
+// eachHost returns a URL for each host of a URL.
+func eachHost(text string) (urls []string) {
+	parts := severalHosts.FindStringSubmatch(text)
+	if parts == nil {
+		return []string{text}
+	}
+	for host := range strings.SplitSeq(parts[2], ",") {
+		urls = append(urls, parts[1]+host+parts[3])
+	}
+	return urls
 }
 
 // httpURL checks a URL, unless it is empty. tlsKey is the key that asks for TLS, or "".

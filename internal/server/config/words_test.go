@@ -38,6 +38,10 @@ func TestMistakesInSourcesAndBridges(t *testing.T) {
 		"mqtt: {sources: anonymous}\nauth: {password-file: OTHER}":                  "add default to",
 		source("path: x"):                                                           "needs the key type, with one of anonymous, builtin, file",
 		source("type: builtin}, t: {type: builtin"):                                 "one set of built-in users",
+		"\nbridges: {b: {type: postgres, url: 'postgres://a:1,b:x/db'}}":            "write it as postgres://",
+		"\nbridges: {b: {type: postgres, url: 'postgres://u:1,s3cret/x@a/db'}}":     "write it as postgres://",
+		source("type: redis, url: 'redis://a:1,b:2'"):                               "write it as redis://",
+		"\nrules: [{name: r, filters: a, actions: [{topic: b, payload: ''}]}]":      "for an empty payload",
 		source("type: radius"):                                                      `"radius" is not one of`,
 		source("type: file"):                                                        "needs path",
 		source("type: file, path: /none"):                                           "there is no file /none",
@@ -92,6 +96,16 @@ func TestMistakesInSourcesAndBridges(t *testing.T) {
 			assert.Regexp(t, `yml:2:.*`+says, err.Error(), text)
 			assert.NotContains(t, err.Error(), "s3cret")
 		}
+	}
+}
+
+func TestPostgresWithSeveralHosts(t *testing.T) {
+	for _, hosts := range []string{"a:5432,b:5433", "a:5432,b", "a,b", "[::1]:5432,[::1],127.0.0.1"} {
+		const rest = "/db?target_session_attrs=read-write"
+		keys := "{type: postgres, password: 'a,b', url: 'postgres://u@" + hosts + rest + "'}"
+		load(t, single, []string{"-conf", file(t, "mqtt: {sources: s}\nsources: {s: "+keys+"}\nbridges: {b: "+keys+"}")})
+		b := config.PostgresBridge{URL: "postgres://u@" + hosts + rest, Password: "a@b"}
+		require.Equal(t, "postgres://u:a%40b@"+hosts+rest, b.DSN())
 	}
 }
 

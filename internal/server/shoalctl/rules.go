@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -121,10 +122,12 @@ type ruleFlags struct {
 	rule   spec.Rule
 	action spec.Action
 	qos    int
+	given  func(flag string) bool
 }
 
 func (r *ruleFlags) addTo(cmd *cobra.Command) {
 	f := cmd.Flags()
+	r.given = f.Changed
 	f.StringVarP(&r.file, "file", "f", "", "`file` with the rule as YAML or JSON; - is standard input")
 	f.StringArrayVar(&r.rule.Filters, "filter", nil, "a topic `filter`; it may be repeated")
 	f.StringVar(&r.rule.If, "if", "", "the `condition`")
@@ -145,6 +148,9 @@ func (r *ruleFlags) isEmpty() bool {
 // read returns the rule. A name replaces that in the file.
 func (r *ruleFlags) read(c *ctl, name string) (rule spec.Rule, err error) {
 	if r.file == "" {
+		if r.given("payload") && strings.TrimSpace(r.action.Payload) == "" {
+			return rule, exitf(statusUsage, "--payload: %s", emptyPayload)
+		}
 		if r.qos != -1 {
 			r.action.QoS = &r.qos
 		}
@@ -166,8 +172,24 @@ func (r *ruleFlags) read(c *ctl, name string) (rule spec.Rule, err error) {
 		return rule, exitf(statusUsage, "%s: %s; it must have one rule, with expressions in quotes",
 			r.file, strings.Join(strings.Fields(err.Error()), " "))
 	}
+	if i := indexOfEmptyPayload(text); i >= 0 {
+		return rule, exitf(statusUsage, "%s: actions[%d].payload: %s", r.file, i, emptyPayload)
+	}
 	rule.Name = cmp.Or(name, rule.Name)
 	return rule, nil
+}
+
+const emptyPayload = `it is no expression; write '""' for an empty payload, or leave it out to keep that of the message`
+
+// indexOfEmptyPayload returns the first action of a rule whose payload is given and empty, or -1. A
+// spec.Rule cannot tell that from one that is left out.
+func indexOfEmptyPayload(text []byte) int {
+	type action struct{ Payload *string }
+	var rule struct{ Actions []action }
+	_ = yaml.Unmarshal(text, &rule) // it has been decoded before
+	return slices.IndexFunc(rule.Actions, func(a action) bool {
+		return a.Payload != nil && strings.TrimSpace(*a.Payload) == ""
+	})
 }
 
 func (c *ctl) saveRule(ctx context.Context, r spec.Rule, verb string) error {
