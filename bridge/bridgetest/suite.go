@@ -28,6 +28,13 @@ type Far struct {
 	// Away makes the other system unreachable, and Back makes it reachable again, with its
 	// data. If they are nil, this is not tested.
 	Away, Back func(t testing.TB)
+	// Refuse makes the other system refuse all payloads that begin with a prefix, which may be
+	// empty, until mend is called. It gives the same answer for each. The bridge must then keep
+	// messages with shoal.BridgeHost.SetAside. If Refuse is nil, this is not tested.
+	Refuse func(t testing.TB, prefix string) (mend func())
+	// Slow makes the other system take so long for each message that 10 at a time are no problem
+	// for the bridge, while 100 exceed its timeout. If it is nil, this is not tested.
+	Slow func(t testing.TB)
 }
 
 // Patience is how long a test waits for something to happen. It is long because machines may be
@@ -37,6 +44,7 @@ const Patience = time.Minute
 // Run runs all tests. Each of them calls open for a system of its own.
 func Run(t *testing.T, open func(t *testing.T) Far) {
 	t.Helper()
+	var last Far
 	for _, tc := range []struct {
 		name string
 		run  func(t *testing.T, f Far)
@@ -48,7 +56,19 @@ func Run(t *testing.T, open func(t *testing.T) Far) {
 		{"EndsWhileAway", endsWhileAway},
 		{"FromFar", fromFar},
 	} {
-		t.Run(tc.name, func(t *testing.T) { tc.run(t, open(t)) })
+		t.Run(tc.name, func(t *testing.T) {
+			last = open(t)
+			tc.run(t, last)
+		})
+	}
+	// No further system is opened for what the last one cannot do. There is no last one if -run has
+	// left out the tests above.
+	if last.Bridge == nil || last.Refuse != nil {
+		t.Run("RefusesEverything", func(t *testing.T) { refusesEverything(t, open(t)) })
+		t.Run("BadMessages", func(t *testing.T) { badMessages(t, open(t)) })
+	}
+	if last.Bridge == nil || last.Slow != nil {
+		t.Run("Slow", func(t *testing.T) { slow(t, open(t)) })
 	}
 }
 

@@ -48,9 +48,9 @@ func (s SASL) mechanism() sasl.Mechanism {
 }
 
 // missingTopicRetries is how often Kafka must answer that a topic does not exist before the bridge
-// refuses the messages for it. It asks every few seconds. If it asked for ever, these messages
+// sets the messages for it aside. It asks every few seconds. If it asked for long, these messages
 // would fill the bridge, and no others would get through.
-const missingTopicRetries = 20
+const missingTopicRetries = 3
 
 // largestRequest is the default of Kafka's socket.request.max.bytes.
 const largestRequest = 100 << 20

@@ -128,8 +128,16 @@ func TestContractFake(t *testing.T) {
 		// Away makes Kafka accept no more records and send no more responses.
 		var mu sync.Mutex
 		away := false
-		c.ControlKey(int16(kmsg.Produce), func(kmsg.Request) (kmsg.Response, error, bool) {
+		p := new(picky)
+		far.Refuse = p.refuse
+		if longtest.Enabled(t) {
+			far.Slow = func(testing.TB) { p.slow.Store(true) }
+		}
+		c.ControlKey(int16(kmsg.Produce), func(req kmsg.Request) (kmsg.Response, error, bool) {
 			c.KeepControl()
+			if resp := p.answer(c, req.(*kmsg.ProduceRequest)); resp != nil {
+				return resp, nil, true
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if away {

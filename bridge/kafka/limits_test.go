@@ -74,7 +74,7 @@ func refusedAlone(t *testing.T, brokers []string) {
 	}
 	publish("large", 0, 2_000_000)
 	bridgetest.Eventually(t, "all are sent", func() bool { return b.Bridges()[0].Queued == 0 })
-	require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropRefused])
+	require.Equal(t, 2, b.Bridges()[0].DeadLetters)
 	numbers := make(map[string][]int)
 	for _, r := range f.await(t, 2*n+1) {
 		text, _, _ := strings.Cut(string(r.Value), " ")
@@ -115,13 +115,13 @@ func deniedTopic(t *testing.T, brokers []string) {
 	}
 	bridgetest.Eventually(t, "all are sent", func() bool { return b.Bridges()[0].Queued == 0 })
 	require.Len(t, f.await(t, 10), 10)
-	require.EqualValues(t, 10, b.Metrics().Dropped[shoal.DropRefused])
+	require.Equal(t, 10, b.Bridges()[0].DeadLetters)
 	require.NoError(t, b.Bridges()[0].Err)
 
 	// If a rule names the topic, the ACL is a mistake, and the messages wait until it is corrected.
 	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "fixed", QoS: 1}))
 	bridgetest.Eventually(t, "the bridge fails", func() bool { return b.Bridges()[0].Err != nil })
-	require.EqualValues(t, 10, b.Metrics().Dropped[shoal.DropRefused])
+	require.Equal(t, 10, b.Bridges()[0].DeadLetters)
 }
 
 // A topic that is deleted and created again has another ID.

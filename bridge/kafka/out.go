@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -10,9 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -139,21 +142,17 @@ func (o *outgoing) run(ctx context.Context, sub *shoal.Subscription) error {
 		if err != nil {
 			return err
 		}
-		recs, refused := o.records(&m)
-		if refused {
-			m.Refuse()
-			continue
-		}
-		o.send(&m, recs)
+		o.send(ctx, &m, o.records(&m))
 	}
 }
 
-// records returns the records for a message. refused reports that a rule leads to an invalid topic.
-func (o *outgoing) records(m *shoal.Message) (recs []*record, refused bool) {
+// records returns the records for a message. Those of rules that lead to an invalid topic are
+// empty. A dead letter gets only the record that was refused, because Kafka has the others.
+func (o *outgoing) records(m *shoal.Message) (recs []*record) {
 	if m.TopicName == o.h.Topic(eventTopic) {
 		return []*record{{Record: &kgo.Record{
 			Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)), Value: m.Payload,
-		}}}, false
+		}}}
 	}
 	// A message from another bridge whose topic matches no rule follows the first one.
 	unmatched := m.Forwarded() &&
@@ -165,39 +164,82 @@ func (o *outgoing) records(m *shoal.Message) (recs []*record, refused bool) {
 		}
 		rec, ok := r.record(m, o.b.cfg.Name)
 		if !ok {
-			return nil, true
+			rec = new(record)
 		}
+		rec.rule = i
 		recs = append(recs, rec)
 	}
-	return recs, false
+	if why, resent := m.Refusal(); resent {
+		// If that rule no longer applies, the rules have been changed, and all of them get it.
+		if i := slices.IndexFunc(recs, func(r *record) bool { return r.key() == why.Key }); i >= 0 {
+			return recs[i : i+1]
+		}
+	}
+	return recs
 }
 
-// send sends the records of a message, and acknowledges the message when Kafka has all of them.
-func (o *outgoing) send(m *shoal.Message, recs []*record) {
+// key tells the dead letters of one message apart.
+func (r *record) key() string { return strconv.Itoa(r.rule) }
+
+// refusal says why a record becomes a dead letter. err is nil if its topic is invalid.
+func (r *record) refusal(err error) shoal.Refusal {
+	why := shoal.Refusal{Key: r.key()}
+	switch {
+	case err == nil:
+		why.Reason = fmt.Sprintf("Out[%d] leads to a topic that Kafka does not allow", r.rule)
+		return why
+	case isAny(err, kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed):
+		why.Retry = shoal.RetryAlways
+	default:
+		why.Retry = shoal.RetryInDoubt
+	}
+	if e, ok := errors.AsType[*kerr.Error](err); ok {
+		err = e // without the sizes that the library adds
+	}
+	why.Reason = fmt.Sprintf("kafka refuses the record (%v) for the topic: %q", err, r.Topic)
+	return why
+}
+
+// send sends the records of a message. It acknowledges the message when each of them is in Kafka or
+// has a dead letter.
+func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 	if len(recs) == 0 { // the subscription belongs to a rule that was removed
+		if _, resent := m.Refusal(); resent {
+			o.h.SetAside(m, shoal.Refusal{Reason: "no rule of Out matches the topic any more"})
+		}
 		m.Acknowledge()
 		return
 	}
 	o.begin()
 	var left atomic.Int32
-	var refused atomic.Bool
+	var refused atomic.Pointer[shoal.Refusal] // the first; only this one is published
 	left.Store(int32(len(recs)))
-	done := func(recordRefused bool) {
-		if recordRefused {
-			refused.Store(true)
+	done := func(why *shoal.Refusal) {
+		if why != nil && !refused.CompareAndSwap(nil, why) {
+			o.h.SetAside(m, *why)
 		}
 		if left.Add(-1) > 0 {
 			return
 		}
 		o.end()
-		if refused.Load() {
-			m.Refuse()
+		if first := refused.Load(); first != nil {
+			deadletter.SetAside(ctx, o.h, deadletter.TopicOf(o.h.Name()), m, *first)
 		} else {
 			m.Acknowledge()
 		}
 	}
 	for _, rec := range recs {
-		rec.done = done
+		if rec.Record == nil {
+			done(new(rec.refusal(nil)))
+			continue
+		}
+		rec.done = func(err error) {
+			if err == nil {
+				done(nil)
+			} else {
+				done(new(rec.refusal(err)))
+			}
+		}
 		o.producer.add(rec)
 	}
 }
@@ -245,9 +287,12 @@ func (o *outgoing) watch(ctx context.Context) {
 		waits = waits && time.Since(since) > awayAfter
 		switch {
 		case waits && !away:
+			o.h.SetProblem(fmt.Errorf("kafka at %s acknowledges nothing",
+				strings.Join(o.b.cfg.Brokers, ", ")))
 			o.h.Logger().Warn("kafka acknowledges nothing; the bridge keeps trying, and messages wait in its session",
 				"brokers", o.b.cfg.Brokers, "since", since)
 		case !waits && away:
+			o.h.SetProblem(nil)
 			o.h.Logger().Info("kafka acknowledges again")
 		}
 		away = waits

@@ -20,7 +20,6 @@ import (
 // time. A batch that is refused is sent again in smaller ones.
 type producer struct {
 	cfg  *Config
-	log  *slog.Logger
 	cl   *kgo.Client
 	fail func(error)   // stops the bridge, which leaves the remaining messages in its session
 	stop chan struct{} // closed to end the lingering
@@ -39,7 +38,10 @@ type record struct {
 	// templated says that the topic depends on the message, and so on what a client has sent.
 	templated bool
 	queued    time.Time
-	done      func(refused bool)
+	// rule is the index of the Out that has made the record.
+	rule int
+	// done is called with nil when Kafka has the record, or with the reason why it is refused.
+	done func(refusal error)
 }
 
 // size returns an upper bound for the bytes that the record adds to a batch.
@@ -63,6 +65,7 @@ type queue struct {
 	// queues records for a topic that it does not know yet where OnBrokerRead has no effect.
 	maxRecords  int
 	deniedUntil time.Time
+	denial      error // the answer that has set deniedUntil
 }
 
 const (
@@ -74,7 +77,7 @@ const (
 
 func newProducer(cfg *Config, log *slog.Logger, fail func(error)) (p *producer, err error) {
 	p = &producer{
-		cfg: cfg, log: log, fail: fail, stop: make(chan struct{}), queues: make(map[string]*queue),
+		cfg: cfg, fail: fail, stop: make(chan struct{}), queues: make(map[string]*queue),
 	}
 	opts := append(cfg.connection(log), cfg.producing()...)
 	if p.cl, err = kgo.NewClient(append(opts, kgo.WithHooks(p))...); err != nil {
@@ -123,7 +126,7 @@ func (p *producer) add(r *record) {
 func (p *producer) write(q *queue) {
 	for batch := p.next(q); batch != nil; batch = p.next(q) {
 		if time.Now().Before(q.deniedUntil) && batch[0].templated {
-			p.finish(q, 1, true)
+			p.finish(q, 1, q.denial)
 			continue
 		}
 		if err := p.send(q, batch); err != nil {
@@ -166,13 +169,13 @@ func (p *producer) next(q *queue) []*record {
 }
 
 // finish removes the first n records from a queue, and reports their result.
-func (p *producer) finish(q *queue, n int, refused bool) {
+func (p *producer) finish(q *queue, n int, refusal error) {
 	p.mu.Lock()
 	first := q.records[:n]
 	q.records = q.records[n:]
 	p.mu.Unlock()
 	for _, r := range first {
-		r.done(refused)
+		r.done(refusal)
 	}
 	clear(first)
 }
@@ -201,7 +204,7 @@ func (p *producer) produce(batch []*record) []error {
 func (p *producer) send(q *queue, batch []*record) error {
 	var written, failed []*record
 	var err error
-	bytes := 0
+	bytes, began := 0, time.Now()
 	for i, e := range p.produce(batch) {
 		bytes += batch[i].size()
 		if e == nil {
@@ -214,19 +217,20 @@ func (p *producer) send(q *queue, batch []*record) error {
 	copy(q.records, append(written, failed...)) // the failed ones are in other partitions, or later
 	waiting := len(q.records) - len(written)
 	p.mu.Unlock()
-	p.finish(q, len(written), false)
+	p.finish(q, len(written), nil)
 
 	refused := 1
 	tooLarge := isAny(err, kerr.MessageTooLarge, kerr.RecordListTooLarge)
 	switch {
 	case err == nil:
-		q.maxRecords = min(8*q.maxRecords, 1<<16)
+		q.maxRecords = min(8*q.maxRecords, p.inTime(len(batch), time.Since(began)))
 		return nil
 	case isAny(err, kerr.InvalidTopicException, kerr.UnknownTopicOrPartition):
 		refused, q.maxRecords = waiting, 1
+		q.deniedUntil, q.denial = time.Now().Add(deniedFor), err
 	case errors.Is(err, kerr.TopicAuthorizationFailed) && failed[0].templated:
-		q.deniedUntil = time.Now().Add(deniedFor)
-	case !tooLarge && !errors.Is(err, kerr.InvalidRecord):
+		q.deniedUntil, q.denial = time.Now().Add(deniedFor), err
+	case !tooLarge && !isAny(err, recordErrors...):
 		return err // also UnknownTopicID: only a new client can use a topic that was created again
 	case len(batch) > 1 && tooLarge:
 		q.maxBytes = bytes / 2
@@ -235,10 +239,21 @@ func (p *producer) send(q *queue, batch []*record) error {
 		q.maxRecords = len(batch) / 2
 		return nil
 	}
-	p.log.Warn("kafka refuses a message", "kafka_topic", q.topic, "messages", refused,
-		"error", err)
-	p.finish(q, refused, true)
+	p.finish(q, refused, err)
 	return nil
+}
+
+// recordErrors are the answers that a record may have caused, apart from its size.
+var recordErrors = []error{
+	kerr.InvalidRecord, kerr.CorruptMessage, kerr.InvalidTimestamp, kerr.PolicyViolation,
+	kerr.UnknownServerError,
+}
+
+// inTime returns how many records Kafka is sure to take within half of the timeout, if n of them
+// took some time. The library would repeat a batch that is too slow for ever, without splitting it.
+func (p *producer) inTime(n int, took time.Duration) int {
+	fit := float64(n) * float64(p.cfg.Timeout/2) / float64(max(took, 1))
+	return int(min(max(fit, 1), 1<<16))
 }
 
 func isAny(err error, targets ...error) bool {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/transport/client"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -53,6 +54,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
+	c.refused = syncx.NewBatcher[refusal]()
 	c.remote = client.New(client.Config{
 		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
 		BeforeSubscribe: c.awaitBacklog,
@@ -61,6 +63,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { c.connect(ctx) })
+	wg.Go(func() { c.setAside(ctx) })
 	err = c.send(ctx, sub)
 	cancel()
 	wg.Wait()
@@ -78,6 +81,10 @@ type crossing struct {
 	begun    bool            // there has been a connection
 	progress atomic.Bool     // a message has crossed since the last connection ended
 	limits   map[string]bool // the limits of the other broker that were logged
+
+	refused   *syncx.Batcher[refusal] // limited by what the bridge may leave unacknowledged
+	overtaken overtaken
+	fruitless int // connections; see suspect
 }
 
 // limited logs a limit of the other broker once.
@@ -104,6 +111,9 @@ func (c *crossing) connect(ctx context.Context) {
 		served, began := false, time.Now()
 		err := c.serve(ctx, address, func() {
 			served, c.begun = true, true
+			if c.fruitless == 0 {
+				c.h.SetProblem(nil)
+			}
 			c.tellRemotely()
 			c.tellLocally("1")
 			c.h.Logger().Info("the other broker is reachable", "address", redact.URL(address))
@@ -114,6 +124,10 @@ func (c *crossing) connect(ctx context.Context) {
 		}
 		if ctx.Err() != nil {
 			return
+		}
+		c.h.SetProblem(fmt.Errorf("the other broker is unreachable: %s: %w", redact.URL(address), err))
+		if served && c.suspect(began) {
+			pause = firstPause
 		}
 		// A broker that ends each connection at once, for example at a message that it does not
 		// support, gets the same growing pauses as one that is unreachable.

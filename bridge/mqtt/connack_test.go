@@ -45,7 +45,7 @@ func TestLimitsOfMosquitto(t *testing.T) {
 			publish(0)
 			publish(1)
 			bridgetest.Eventually(t, "the bridge has both", func() bool {
-				return b.Bridges()[0].Delivered == 2
+				return b.Bridges()[0].Queued == 2 && dials.Load() == 1
 			})
 			close(waited)
 			bridgetest.Eventually(t, "they arrive, or the bridge reconnects", func() bool {

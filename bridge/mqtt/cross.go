@@ -3,10 +3,12 @@ package mqtt
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -64,11 +66,21 @@ func (c *crossing) sendOne(m *shoal.Message) {
 		topic, qos, ok = m.TopicName, 1, true
 	}
 	n, _ := hops(&m.Properties, "")
+	_, resent := m.Refusal()
 	switch {
+	case !ok && resent:
+		c.h.SetAside(m, shoal.Refusal{Reason: "no rule of Out matches the topic any more"})
+		m.Acknowledge()
+		return
 	case !ok: // the subscription belongs to a rule that was removed
 		m.Acknowledge()
 		return
-	case topics.ValidateName(topic) != nil || n >= MaxHops:
+	case topics.ValidateName(topic) != nil:
+		deadletter.SetAside(c.ctx, c.h, deadletter.TopicOf(c.h.Name()), m, shoal.Refusal{
+			Reason: fmt.Sprintf("the topic for the other broker is invalid: %.200q", topic),
+		})
+		return
+	case n >= MaxHops: // it has arrived at each broker of a loop
 		m.Refuse()
 		return
 	}
@@ -77,6 +89,11 @@ func (c *crossing) sendOne(m *shoal.Message) {
 	if qos == 0 {
 		if !c.remote.PublishQoS0(out, m.Retain) {
 			c.h.Drop(m.TopicName, 0, shoal.DropOffline)
+			m.Refuse() // which does not count QoS 0 as dropped, and not as delivered
+			return
+		}
+		if m.Retain {
+			c.overtaken.note(m, true)
 		}
 		m.Acknowledge()
 		return

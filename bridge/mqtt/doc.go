@@ -27,8 +27,10 @@
 // If the other broker answers a message with Implementation specific error (0x83) or Quota
 // exceeded (0x97), for example because its disk is full, the bridge sends the message again. It
 // may then arrive after later ones. If the other broker accepts others but still refuses this
-// message after ten minutes, or answers with another error, the message is dropped with the
-// reason refused. MQTT 3.1.1 has no such answers.
+// message after two seconds, or answers with another error, the message becomes a dead letter,
+// which the broker keeps and sends again; see docs/delivery.md. MQTT 3.1.1 has no such answers. So
+// a message also becomes one if three connections in a row end before it is acknowledged, and may
+// then cross twice.
 //
 // In a cluster, one node connects to the other broker. If it fails, another node takes over.
 //
@@ -36,7 +38,7 @@
 //
 // The bridge follows the CONNACK, and logs each limit that affects it once. It lowers the QoS to
 // the Maximum QoS, clears RETAIN if retained messages are not available, omits subscriptions that
-// the other broker does not support, and drops messages above its Maximum Packet Size. It also
+// the other broker does not support, and sets aside messages above its Maximum Packet Size. It also
 // follows Receive Maximum, Topic Alias Maximum, Server Keep Alive and Session Present. A Server
 // Reference is only logged. MQTT 3.1.1 cannot announce limits, so set Rule.QoS to what the other
 // broker supports.

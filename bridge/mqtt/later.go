@@ -1,6 +1,8 @@
 package mqtt
 
 import (
+	"cmp"
+	"errors"
 	"sync"
 	"time"
 
@@ -22,11 +24,24 @@ type sending struct {
 type later struct {
 	mu       sync.Mutex
 	list     []*sending
+	bytes    int       // of their payloads
 	accepted time.Time // when the other broker accepted a message last
 }
 
-// retryFor is how long a message is sent again if the other broker accepts others in the meantime.
-const retryFor = 10 * time.Minute
+func (l *later) acceptedSince(t time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.accepted.After(t)
+}
+
+// patience is how long a message is sent again before it may become a dead letter.
+const patience = 2 * time.Second
+
+// The limits of later are half of what the bridge may leave unacknowledged by default.
+const (
+	maxLater      = 512
+	maxLaterBytes = 8 << 20
+)
 
 // temporary reports whether a broker that answers with code may accept the message later. Brokers
 // use these codes if their store fails, or if a limit is reached.
@@ -35,40 +50,58 @@ func temporary(code packets.ReasonCode) bool {
 }
 
 func (c *crossing) publish(s *sending) {
-	c.remote.Publish(s.out, s.qos, s.m.Retain, func(why session.Why, code packets.ReasonCode) {
+	_, resent := s.m.Refusal()
+	late := resent || !s.since.IsZero()
+	retain := s.m.Retain && (!late || !c.overtaken.has(s.m))
+	c.remote.Publish(s.out, s.qos, retain, func(why session.Why, code packets.ReasonCode) {
+		if retain {
+			c.overtaken.note(s.m, why == session.Acknowledged)
+		}
 		switch {
 		case why == session.Acknowledged:
 			c.later.mu.Lock()
 			c.later.accepted = time.Now()
 			c.later.mu.Unlock()
 			c.progress.Store(true)
+			c.h.SetProblem(nil)
 			s.m.Acknowledge()
-		case why == session.Refused && temporary(code) && c.postpone(s, code):
-		default:
-			c.h.Logger().Warn("the other broker does not accept a message", "topic",
-				s.out.TopicName, "reason", why.String(), "code", code.String())
+		case why == session.Expired:
 			s.m.Refuse()
+		case why == session.Refused && temporary(code) && !resent && c.postpone(s, code):
+		default:
+			if why == session.Refused && !s.since.IsZero() && c.later.acceptedSince(s.since) {
+				c.h.SetProblem(nil) // the dead letters tell the rest
+			}
+			c.refused.Add(refusal{s.m, refusalOf(why, code)})
 		}
 	})
 }
 
-// postpone sends a message again after a pause. It returns false if that was tried for long enough.
+// postpone sends a message again after a pause. It returns false if the message is to become a dead
+// letter instead, because the other broker accepts others, or so that those behind it get their
+// turn.
 func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
-	l := &c.later
+	l, cfg := &c.later, &c.b.cfg
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	if s.since.IsZero() {
 		s.since, s.pause = time.Now(), firstPause
 	} else {
 		s.pause = min(2*s.pause, longestPause)
 	}
-	if time.Since(s.since) > retryFor && l.accepted.After(s.since) {
+	if len(l.list) >= min(maxLater, cmp.Or(cfg.Buffer/2, maxLater)) ||
+		l.bytes >= cmp.Or(cfg.BufferBytes/2, maxLaterBytes) ||
+		time.Since(s.since) > patience && l.accepted.After(s.since) {
+		l.mu.Unlock()
 		return false
 	}
-	if l.list = append(l.list, s); len(l.list) == 1 {
+	l.list, l.bytes = append(l.list, s), l.bytes+len(s.m.Payload)
+	first, pause := len(l.list) == 1, s.pause
+	l.mu.Unlock()
+	if first {
+		c.h.SetProblem(errors.New(refusalOf(session.Refused, code).Reason))
 		c.h.Logger().Warn("the other broker cannot accept a message now; it is sent again",
-			"topic", s.out.TopicName, "code", code.String(), "pause", s.pause)
-		time.AfterFunc(s.pause, c.repeat)
+			"topic", s.out.TopicName, "code", code.String(), "pause", pause)
+		time.AfterFunc(pause, c.repeat)
 	}
 	return true
 }
@@ -77,7 +110,7 @@ func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
 func (c *crossing) repeat() {
 	c.later.mu.Lock()
 	list := c.later.list
-	c.later.list = nil
+	c.later.list, c.later.bytes = nil, 0
 	c.later.mu.Unlock()
 	for _, s := range list {
 		if c.ctx.Err() != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
@@ -41,46 +42,23 @@ func (*Bridge) Bind(*shoal.BridgeHost) {}
 // Run implements shoal.Bridge.
 func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
-	sub, err := h.Subscribe(ctx, shoal.BridgeSubscription{
+	options := shoal.BridgeSubscription{
 		Filters: b.cfg.Filters, QoS: 2, RetainAsPublished: true, SkipRetained: true, Inbox: true,
 		Buffer: max(2*b.cfg.Batch, 4096), BufferBytes: max(b.cfg.BatchBytes, 16<<20),
 		QueuedBytes: b.cfg.QueuedBytes,
-	})
+	}
+	sub, err := h.Subscribe(ctx, options)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	w := &writer{b: b, h: h}
 	defer w.disconnect(ctx)
-	var batch []shoal.Message // the first one is empty, and creates the table
-	for {
-		if err := w.deliver(ctx, batch); err != nil {
-			return err
-		}
-		clear(batch)
-		if batch, err = b.gather(ctx, sub, batch[:0]); err != nil {
-			return err
-		}
-	}
-}
-
-// gather waits for a message. It appends that to batch, with those that arrive within Linger.
-func (b *Bridge) gather(ctx context.Context, sub *shoal.Subscription, batch []shoal.Message,
-) ([]shoal.Message, error) {
-	m, err := sub.Next(ctx)
-	if err != nil {
-		return nil, err
-	}
-	more, cancel := context.WithTimeout(ctx, b.cfg.Linger)
-	defer cancel()
-	for size := 0; err == nil; m, err = sub.Next(more) {
-		batch, size = append(batch, m), size+len(m.Payload)
-		if len(batch) == b.cfg.Batch || size >= b.cfg.BatchBytes {
-			return batch, nil
-		}
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		return batch, ctx.Err()
-	}
-	return nil, err // the session delivers the messages again
+	return delivery.Run(ctx, sub, w, delivery.Config{
+		Host: h, Subscription: options, Open: w.open, DeadLetterTopic: b.cfg.DeadLetterTopic,
+		Batch: b.cfg.Batch, BatchBytes: b.cfg.BatchBytes, Linger: b.cfg.Linger,
+		Timeout: b.cfg.Timeout, FirstPause: firstPause, LongestPause: longestPause,
+		Away: "the database does not accept rows; the bridge keeps trying, and messages wait in its session",
+		Back: "the database accepts rows again",
+	})
 }

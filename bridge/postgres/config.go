@@ -37,7 +37,7 @@ type Config struct {
 	// payload, properties and id. A column with one of these names replaces the standard one. If
 	// the table exists, it gets only those standard columns that it has.
 	Columns []Column
-	// DeadLetterTopic is the topic for messages that cannot become a row. Default
+	// DeadLetterTopic is where messages are published that cannot become a row. Default
 	// "$dead-letter/bridge/" and the Name.
 	DeadLetterTopic string
 
@@ -66,7 +66,7 @@ type Column struct {
 
 func (c *Config) setDefaults() {
 	c.Name, c.Table = cmp.Or(c.Name, "postgres"), cmp.Or(c.Table, "mqtt_messages")
-	c.DeadLetterTopic = cmp.Or(c.DeadLetterTopic, deadletter.Prefix+"bridge/"+c.Name)
+	c.DeadLetterTopic = cmp.Or(c.DeadLetterTopic, deadletter.TopicOf(c.Name))
 	c.Batch, c.BatchBytes = cmp.Or(c.Batch, 2000), cmp.Or(c.BatchBytes, 4<<20)
 	c.Linger, c.Timeout = cmp.Or(c.Linger, 20*time.Millisecond), cmp.Or(c.Timeout, 30*time.Second)
 	c.QueuedBytes = cmp.Or(c.QueuedBytes, 1<<30)

@@ -24,10 +24,12 @@
 //
 // # Errors
 //
-// If the database refuses the data of a batch, the bridge writes its halves separately, until the
-// refused row is alone. That message is published to the dead-letter topic with the reason, and
-// counts as dropped with the reason refused. The same happens if an expression fails.
+// If the database refuses the data of a batch, the bridge writes parts of it separately, until the
+// refused row is alone. That message becomes a dead letter, which the broker keeps and publishes.
+// It is written again by itself until it is refused although other rows are accepted, and for as
+// long as its partition is missing. A message for which an expression fails becomes a dead letter
+// too. A batch that exceeds Config.Timeout is written in smaller ones.
 //
-// After all other errors, such as a lost connection, a wrong password or missing privileges, the
-// bridge keeps trying and the messages wait. It logs each new error once.
+// After errors that come before the first row, such as a wrong password or missing privileges, the
+// bridge keeps trying and the messages wait. docs/delivery.md has the details.
 package postgres

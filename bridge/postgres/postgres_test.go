@@ -111,12 +111,27 @@ func (j *journal) await(t *testing.T, text string) {
 
 func (d *database) far() bridgetest.Far {
 	return bridgetest.Far{
-		Bridge: func(testing.TB) shoal.Bridge { return postgres.New(d.config()) },
+		Bridge: func(testing.TB) shoal.Bridge {
+			cfg := d.config()
+			cfg.Timeout = 1500 * time.Millisecond // for Slow
+			return postgres.New(cfg)
+		},
 		Arrived: func(t testing.TB) []string {
 			return d.texts(t, "SELECT convert_from(payload, 'UTF8') FROM mqtt_messages ORDER BY n")
 		},
 		Away: func(testing.TB) { d.Kill() }, Back: func(testing.TB) { d.Start() },
+		Refuse: func(t testing.TB, prefix string) func() {
+			d.trigger(t, "IF starts_with(convert_from(NEW.payload, 'UTF8'), '"+prefix+"') THEN RAISE 'no'; END IF;")
+			return func() { d.exec(t, "DROP FUNCTION picky CASCADE") }
+		},
+		Slow: func(t testing.TB) { d.trigger(t, "PERFORM pg_sleep(0.02);") },
 	}
+}
+
+// trigger runs statements before each row.
+func (d *database) trigger(t testing.TB, statements string) {
+	d.exec(t, `CREATE FUNCTION picky() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN `+statements+` RETURN NEW; END $$;
+		CREATE TRIGGER picky BEFORE INSERT ON mqtt_messages FOR EACH ROW EXECUTE FUNCTION picky()`)
 }
 
 const numbered = "CREATE TABLE mqtt_messages (n serial, payload bytea)"
@@ -147,6 +162,13 @@ func TestWithServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { run(t, newDatabase(t, s)) })
 	}
+	for name, change := range longtest.Cases(t, changes, "partition", "type") {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			change.run(t, newDatabase(t, s))
+		})
+	}
+	t.Run("Internal", func(t *testing.T) { internalError(t, newDatabase(t, s)) })
 }
 
 func standardColumns(t *testing.T, d *database) {
@@ -219,14 +241,18 @@ func refusedRows(t *testing.T, d *database) {
 	}
 	awaitWritten(t, b)
 	require.Equal(t, []string{"13"}, d.texts(t, "SELECT sum(n)::text FROM mqtt_messages"))
-	for _, r := range refused {
+	reasons := make(map[string]string)
+	for range refused {
 		m, err := letters.Next(t.Context())
 		require.NoError(t, err)
 		var l deadletter.Letter
 		require.NoError(t, json.Unmarshal(m.Payload, &l))
-		require.Equal(t, r[0], string(l.Message.Payload))
-		require.Contains(t, l.Reason, r[1])
+		reasons[string(l.Message.Payload)] = l.Reason
 	}
+	for _, r := range refused {
+		require.Contains(t, reasons[r[0]], r[1])
+	}
+	require.Equal(t, len(refused), b.Bridges()[0].DeadLetters)
 }
 
 // A broker that is killed before it has stored its acknowledgements is like one that starts from a
@@ -344,6 +370,60 @@ func grafana(t *testing.T, d *database) {
 		require.Len(t, rows, 1, p.Targets[0].RawSQL)
 		require.Contains(t, rows[0], "hall,21.5")
 	}
+}
+
+// change is a table that refuses all rows for a while.
+type change struct{ create, damage, mend string }
+
+var changes = map[string]change{
+	"partition": { // while another partition takes rows
+		create: `CREATE TABLE mqtt_messages (topic text, payload text) PARTITION BY LIST (topic);
+			CREATE TABLE other PARTITION OF mqtt_messages FOR VALUES IN ('out/other')`,
+		damage: "SELECT",
+		mend:   "CREATE TABLE late PARTITION OF mqtt_messages FOR VALUES IN ('out/a')",
+	},
+	"not null": {
+		create: "CREATE TABLE mqtt_messages (topic text, payload text)",
+		damage: "ALTER TABLE mqtt_messages ADD site text DEFAULT '' NOT NULL; ALTER TABLE mqtt_messages ALTER site DROP DEFAULT",
+		mend:   "ALTER TABLE mqtt_messages ALTER site SET DEFAULT ''",
+	},
+	"type": { // the bridge must notice that it no longer writes bytes
+		create: "CREATE TABLE mqtt_messages (topic text, payload bytea)",
+		damage: "ALTER TABLE mqtt_messages ALTER payload TYPE boolean USING true",
+		mend:   "ALTER TABLE mqtt_messages ALTER payload TYPE int USING 0",
+	},
+}
+
+func (c change) run(t *testing.T, d *database) {
+	d.exec(t, c.create)
+	b := bridgetest.Start(t, postgres.New(d.config()))
+	publish(t, b, "out/other", "0")
+	awaitWritten(t, b)
+	d.exec(t, c.damage)
+	for i := range 100 {
+		publish(t, b, "out/a", fmt.Sprint(i+2))
+	}
+	publish(t, b, "out/other", "102")
+	awaitWritten(t, b)
+	require.GreaterOrEqual(t, b.Bridges()[0].DeadLetters, 100)
+	if longtest.Enabled(t) {
+		time.Sleep(5 * time.Second) // so that the letters are refused again
+	}
+	d.exec(t, c.mend)
+	bridgetest.Eventually(t, "the letters are written", func() bool { return b.Bridges()[0].DeadLetters == 0 })
+	require.Equal(t, []string{"102 5252"},
+		d.texts(t, "SELECT count(*) || ' ' || sum(payload::int) FROM mqtt_messages"))
+}
+
+// Some types, such as hstore, report a bad value as an internal error of the server.
+func internalError(t *testing.T, d *database) {
+	d.exec(t, numbered)
+	d.trigger(t, "IF NEW.payload = 'a' THEN RAISE 'unexpected end' USING ERRCODE = 'XX000'; END IF;")
+	b := bridgetest.Start(t, postgres.New(d.config()))
+	publish(t, b, "out/a", "a", "b")
+	awaitWritten(t, b)
+	require.Equal(t, []string{"b"}, d.far().Arrived(t))
+	require.Equal(t, 1, b.Bridges()[0].DeadLetters)
 }
 
 func TestMistakes(t *testing.T) {

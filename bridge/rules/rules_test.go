@@ -275,6 +275,56 @@ func TestGivingToABridge(t *testing.T) {
 	})
 }
 
+// Only the rule that has failed runs again, and the rules before it in its chain do not.
+func TestDeadLetterIsSentAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, []spec.Rule{republish("first", "+/a", "second/a"), republish("copy", "second/a", "copied")})
+		second := republish("second", "second/a", "third/a")
+		second.If = "json.value > 1"
+		second = n.put(second)
+		got := n.watch("#")
+		n.publish("in/a", "warm")
+		require.Equal(t, []string{"in/a warm", "second/a warm", "copied warm"}, got())
+		q := shoal.DeadLetterQuery{Bridge: "shoal.rules", Rule: "second"}
+		resend := func(wantReason string) {
+			t.Helper()
+			counts, err := n.b.CountDeadLetters(t.Context(), q)
+			require.NoError(t, err)
+			require.Equal(t, 1, counts.Count)
+			require.Contains(t, counts.Reasons[0].Reason, wantReason)
+			_, err = n.b.ResendDeadLetters(t.Context(), q)
+			require.NoError(t, err)
+		}
+
+		second.Disabled = true
+		second = n.put(second)
+		resend("not JSON")
+		require.Empty(t, got())
+		second.Disabled, second.If = false, ""
+		n.put(second)
+		resend("gone or disabled")
+		require.Equal(t, []string{"third/a warm"}, got())
+		require.Zero(t, n.b.Bridges()[0].DeadLetters)
+	})
+}
+
+// The result for a bridge that is missing arrives with that bridge, and the other action runs once.
+func TestBridgeThatComesLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, []spec.Rule{{Name: "r", Filters: []string{"in"}, Actions: []spec.Action{{Topic: "out"}, {Bridge: "sink"}}}})
+		got, began := n.watch("out"), time.Now()
+		n.publish("in", "1", "2")
+		require.Equal(t, []string{"out 1", "out 2"}, got())
+		s := &sink{got: make(chan shoal.Message, 100)}
+		require.NoError(t, n.b.AddBridge(s))
+		require.Empty(t, got())
+		require.Len(t, s.got, 2)
+		m := <-s.got
+		require.WithinDuration(t, began, m.Time(), 5*time.Millisecond)
+		require.Zero(t, n.b.Bridges()[0].DeadLetters)
+	})
+}
+
 func TestLifeOfStoredRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := shoal.WithStorage(memory.New())

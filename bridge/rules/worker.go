@@ -29,7 +29,6 @@ type worker struct {
 	wake chan struct{} // a result has been accepted or refused
 
 	matches []int
-	warned  time.Time // when a dead letter was logged
 }
 
 // job is a message of the session.
@@ -49,7 +48,9 @@ type chain struct {
 	before *chain
 }
 
-func (c *chain) has(r *rule) bool { return c != nil && (c.rule == r || c.before.has(r)) }
+func (c *chain) has(r *rule) bool {
+	return c != nil && (c.rule.Name == r.Name || c.before.has(r))
+}
 
 // key tells the messages apart that are made of the same one. It is the same in a repetition.
 func (c *chain) key() string {
@@ -82,11 +83,14 @@ func (w *worker) work(ctx context.Context, sub *shoal.Subscription) error {
 			syncx.Notify(w.wake)
 		}
 		// With shoal.WithDeliveryPerSubscription, a message comes once for each filter.
-		if id := j.message.ID(); id != last {
+		if why, resent := j.message.Refusal(); resent {
+			err = w.resume(ctx, j, w.e.wanted.Load(), why)
+		} else if id := j.message.ID(); id != last {
 			last = id
-			if err := w.handle(ctx, j, w.e.wanted.Load(), &j.message, nil); err != nil {
-				return err
-			}
+			err = w.handle(ctx, j, w.e.wanted.Load(), &j.message, nil)
+		}
+		if err != nil {
+			return err
 		}
 		select {
 		case w.jobs <- j:
@@ -111,7 +115,7 @@ func (w *worker) handle(ctx context.Context, j *job, s *set, m *shoal.Message, f
 	}
 	if from != nil {
 		if j.chained++; j.chained > maxMade {
-			return w.refuseOnce(ctx, j, from.rule, m)
+			return w.refuseOnce(ctx, j, from, m)
 		}
 	}
 	w.in.Set(m)
@@ -127,7 +131,7 @@ func (w *worker) handle(ctx context.Context, j *job, s *set, m *shoal.Message, f
 	for _, o := range outcomes {
 		if o.err == nil {
 			o.rule.passed.Add(1)
-		} else if err := w.refuse(ctx, j, o.rule, m, o.err); err != nil {
+		} else if err := w.refuse(ctx, j, &chain{o.rule, allActions, from}, m, o.err); err != nil {
 			return err
 		}
 		for i := range o.made {
@@ -151,7 +155,7 @@ func (w *worker) send(ctx context.Context, j *job, s *set, m, made *shoal.Messag
 	}
 	switch {
 	case deadletter.IsFinal(err):
-		return w.refuse(ctx, j, by.rule, m, fmt.Errorf("actions[%d]: %w", by.action, err))
+		return w.refuse(ctx, j, by, m, fmt.Errorf("actions[%d]: %w", by.action, err))
 	case err != nil || bridge != "":
 		return err
 	}
@@ -170,27 +174,6 @@ func (j *job) await(start func() error) error {
 		j.open.Add(-1)
 	}
 	return err
-}
-
-// refuseOnce reports the first message of a job that is over maxMade.
-func (w *worker) refuseOnce(ctx context.Context, j *job, r *rule, m *shoal.Message) error {
-	if j.chained > maxMade+1 {
-		return nil
-	}
-	return w.refuse(ctx, j, r, m, errTooMany)
-}
-
-// refuse publishes the dead letter for a message that a rule cannot handle.
-func (w *worker) refuse(ctx context.Context, j *job, r *rule, m *shoal.Message, why error) error {
-	topic := w.e.cfg.DeadLetterPrefix + r.Name
-	if r.fail(m.TopicName, why); time.Since(w.warned) > time.Minute {
-		w.warned = time.Now()
-		w.h.Logger().Warn("a rule cannot handle a message, which goes to the dead-letter topic; this is logged once a minute at most",
-			"rule", r.Name, "topic", m.TopicName, "dead_letter_topic", topic,
-			"error", deadletter.Shorten(why.Error()))
-	}
-	return deadletter.Send(topic, deadletter.Letter{Reason: why.Error(), Rule: r.Name}, m,
-		func(letter shoal.Message) error { return w.publish(ctx, j, letter) })
 }
 
 // acknowledge acknowledges each job when its results are accepted. It returns when work has, or

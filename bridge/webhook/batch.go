@@ -2,7 +2,6 @@ package webhook
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 
 	"github.com/shoalmq/shoal"
@@ -22,77 +21,19 @@ type Item struct {
 	Event   *document.Event   `json:"event,omitempty"`
 }
 
-// item is a message in the session, with its content in the request.
-type item struct {
-	message shoal.Message
-	text    []byte
-}
-
-// gatherer combines the messages in the session to batches.
-type gatherer struct {
-	cfg    *Config
-	sub    *shoal.Subscription
-	events string // the topic of events
-	held   *shoal.Message
-}
-
-// next waits for a message. It returns the message together with those that are available already,
-// or arrive within Linger, up to the limits of a batch.
-func (g *gatherer) next(ctx context.Context) (items []item, err error) {
-	if g.held == nil {
-		m, err := g.sub.Next(ctx)
-		if err != nil {
-			return nil, err
-		}
-		g.held = &m
-	}
-	more, cancel := context.WithTimeout(ctx, g.cfg.Linger)
-	defer cancel()
-	for size := 0; ; {
-		size += len(g.held.Payload)
-		items = append(items, g.item(g.held))
-		g.held = nil
-		if len(items) == g.cfg.Batch || size >= g.cfg.BatchBytes {
-			return items, nil
-		}
-		m, err := g.sub.Next(more)
-		switch {
-		case err == nil:
-			g.held = &m
-		case more.Err() != nil && ctx.Err() == nil:
-			return items, nil
-		default:
-			return nil, err // the messages so far are sent again later
-		}
-		if size+len(m.Payload) > g.cfg.BatchBytes {
-			return items, nil
-		}
-	}
-}
-
-func (g *gatherer) item(m *shoal.Message) item {
-	if g.cfg.Body == BodyLines || g.cfg.Body == BodyPayload {
-		return item{*m, m.Payload}
-	}
-	if m.TopicName == g.events {
-		return item{*m, encoded(map[string]json.RawMessage{"event": m.Payload})}
-	}
-	return item{*m, encoded(Item{Message: document.OfMessage(m)})}
-}
-
 func encoded(v any) json.RawMessage {
 	text, _ := json.Marshal(v) // it cannot fail, because emit has already encoded events
 	return text
 }
 
 // body returns the body of a request.
-func (s *sender) body(items []item) (text []byte) {
+func (s *sender) body(batch []shoal.Message) (text []byte) {
 	if s.cfg.Body != BodyLines && s.cfg.Body != BodyPayload {
-		return batchOf(s.h.Name(), s.h.Node(), items)
+		return s.batchOf(batch)
 	}
-	for i := range items {
-		text = append(text, items[i].text...)
-		if s.cfg.Body == BodyLines && !bytes.HasSuffix(items[i].text, []byte("\n")) {
+	for i := range batch {
+		text = append(text, batch[i].Payload...)
+		if s.cfg.Body == BodyLines && !bytes.HasSuffix(batch[i].Payload, []byte("\n")) {
 			text = append(text, '\n')
 		}
 	}
@@ -100,14 +41,18 @@ func (s *sender) body(items []item) (text []byte) {
 }
 
 // batchOf returns a Batch as JSON.
-func batchOf(bridge, node string, items []item) []byte {
-	list := make([]json.RawMessage, len(items))
-	for i := range items {
-		list[i] = items[i].text
+func (s *sender) batchOf(batch []shoal.Message) []byte {
+	events, items := s.h.Topic(eventTopic), make([]any, len(batch))
+	for i := range batch {
+		if m := &batch[i]; m.TopicName == events {
+			items[i] = map[string]json.RawMessage{"event": m.Payload}
+		} else {
+			items[i] = Item{Message: document.OfMessage(m)}
+		}
 	}
 	return encoded(struct {
-		Bridge string            `json:"bridge"`
-		Node   string            `json:"node,omitempty"`
-		Items  []json.RawMessage `json:"items"`
-	}{bridge, node, list})
+		Bridge string `json:"bridge"`
+		Node   string `json:"node,omitempty"`
+		Items  []any  `json:"items"`
+	}{s.h.Name(), s.h.Node(), items})
 }

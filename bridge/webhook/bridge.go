@@ -8,6 +8,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
@@ -114,24 +116,22 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	if len(b.cfg.Events.Kinds) > 0 {
 		filters = append(filters, h.Topic(eventTopic))
 	}
-	sub, err := h.Subscribe(ctx, shoal.BridgeSubscription{
+	options := shoal.BridgeSubscription{
 		Filters: filters, QoS: b.cfg.QoS, Buffer: b.cfg.Buffer, BufferBytes: b.cfg.BufferBytes,
 		RetainAsPublished: true, Spread: b.cfg.Spread, Inbox: true,
-	})
+	}
+	sub, err := h.Subscribe(ctx, options)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	s := newSender(&b.cfg, h)
 	defer s.close()
-	g := gatherer{cfg: &b.cfg, sub: sub, events: h.Topic(eventTopic)}
-	for {
-		items, err := g.next(ctx)
-		if err != nil {
-			return err
-		}
-		if err := s.deliver(ctx, items); err != nil {
-			return err
-		}
-	}
+	return delivery.Run(ctx, sub, s, delivery.Config{
+		Host: h, Subscription: options, DeadLetterTopic: deadletter.TopicOf(b.cfg.Name),
+		Batch: b.cfg.Batch, BatchBytes: b.cfg.BatchBytes, Linger: b.cfg.Linger,
+		Timeout: b.cfg.Timeout, FirstPause: b.cfg.RetryFirst, LongestPause: b.cfg.RetryLongest,
+		Away: "the webhook's server does not accept requests; the bridge keeps trying, and messages wait in its session",
+		Back: "the webhook's server accepts requests again",
+	})
 }

@@ -39,17 +39,19 @@
 // # Responses
 //
 //   - 2xx: the batch is complete.
-//   - 400, 409, 413 and 422: the server refuses something in the batch. The bridge splits the
-//     batch into halves and sends them separately, until the refused message is alone. That
-//     message is dropped with the reason refused, and a warning is logged. Before that, the
-//     bridge sends a batch without items, which the server should accept. If it gets the same
-//     status and a body of the same length, the server refuses everything, for example because
-//     the URL has http instead of https, and the message waits as described next.
-//   - All other responses, timeouts and failed connections: the bridge sends the request again,
-//     without a limit. This includes 401, 403, 404 and redirects, because a wrong URL or wrong
-//     credentials are no reason to lose messages. The pause between two attempts starts with
-//     Config.RetryFirst and doubles up to RetryLongest. If the server sends Retry-After, that
-//     is used, up to RetryLongest.
+//   - 400, 409, 413 and 422: the server refuses something in the batch. The bridge sends parts of
+//     it separately, until the refused message is alone. That one becomes a dead letter, which the
+//     broker keeps. It is sent again until it is refused although a later message was accepted, so
+//     nothing is lost if the server refuses everything for a while.
+//   - Redirects, 401, 405, 407, 429, 502, 503 and no connection: the bridge sends the request
+//     again, without a limit. The pause between two attempts starts with Config.RetryFirst and
+//     doubles up to RetryLongest. If the server sends Retry-After, that is used, up to
+//     RetryLongest.
+//   - 408, 504 and timeouts: the bridge sends smaller batches.
+//   - All other responses: the bridge sends the request again. If that goes on, it tries each
+//     message alone. One that fails although another is accepted becomes a dead letter.
+//
+// The server gets no request without items. docs/delivery.md has the details.
 //
 // While the server is unreachable, the queue of the session grows up to the broker's
 // Limits.QueuedMessages and QueuedBytes. Messages that do not fit are handled by

@@ -20,28 +20,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/webhook"
 )
 
-// A server that answers 400 to everything does not refuse the messages. They wait, and arrive when
-// the server is repaired.
-func TestServerThatRefusesEverything(t *testing.T) {
-	t.Parallel()
-	var repaired atomic.Bool
-	s := newServer(t, func(*request) int {
-		if repaired.Load() {
-			return http.StatusOK
-		}
-		return http.StatusBadRequest
-	})
-	b := start(t, s, nil)
-	publish(t, b, "0", "1", "2")
-	dropped := func() uint64 { return b.Metrics().Dropped[shoal.DropRefused] }
-	bridgetest.Eventually(t, "the bridge retries", func() bool {
-		return len(s.had()) > 8 || dropped() > 0
-	})
-	require.Zero(t, dropped())
-	repaired.Store(true)
-	arrive(t, s, "0", "1", "2")
-}
-
 func TestPlainRequestsToAPortWithTLS(t *testing.T) {
 	t.Parallel()
 	var conns atomic.Int32
@@ -63,16 +41,14 @@ func TestPlainRequestsToAPortWithTLS(t *testing.T) {
 		Level: slog.LevelWarn,
 	}))))
 	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "a", QoS: 1}))
-	dropped := func() uint64 { return b.Metrics().Dropped[shoal.DropRefused] }
-	bridgetest.Eventually(t, "the bridge retries", func() bool {
-		return conns.Load() > 4 || dropped() > 0
-	})
-	require.Zero(t, dropped())
+	bridgetest.Eventually(t, "the bridge retries", func() bool { return conns.Load() > 1 })
+	require.Equal(t, 1, b.Bridges()[0].DeadLetters)
+	require.Zero(t, b.Metrics().Dropped[shoal.DropRefused])
 	var all string
 	for len(lines) > 0 {
 		all += <-lines
 	}
-	require.Contains(t, all, "the webhook's server does not accept requests")
+	require.Contains(t, all, "HTTP request to an HTTPS server")
 	require.NotContains(t, all, "Sesame")
 }
 

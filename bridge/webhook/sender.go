@@ -7,12 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	mathrand "math/rand/v2"
 	"net/http"
+	"net/http/httptrace"
+	"os"
+	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
 // The names of headers.
@@ -27,8 +31,14 @@ type sender struct {
 	cfg    *Config
 	h      *shoal.BridgeHost
 	client *http.Client
-	away   bool      // the last response did not complete a batch
-	warned time.Time // when a dropped message was logged
+	failed request // the last one, unless it was accepted or refused
+}
+
+// request is what is sent for a batch.
+type request struct {
+	messages [][16]byte // their IDs
+	id       string
+	body     []byte
 }
 
 func newSender(cfg *Config, h *shoal.BridgeHost) *sender {
@@ -48,115 +58,33 @@ func newSender(cfg *Config, h *shoal.BridgeHost) *sender {
 
 func (s *sender) close() { s.client.CloseIdleConnections() }
 
-// deliver sends a batch until the server has accepted or refused each item, or ctx ends.
-func (s *sender) deliver(ctx context.Context, items []item) error {
-	verdict, err := s.insist(ctx, items)
-	switch {
-	case err != nil:
-		return err
-	case verdict == taken:
-		for i := range items {
-			items[i].message.Acknowledge()
-		}
-	case len(items) == 1:
-		items[0].message.Refuse()
-	default:
-		half := len(items) / 2
-		if err := s.deliver(ctx, items[:half]); err != nil {
-			return err
-		}
-		return s.deliver(ctx, items[half:])
+// Send implements delivery.Sink. A batch that is repeated has the same request.
+func (s *sender) Send(ctx context.Context, batch []shoal.Message) (invalid []error, _ error) {
+	r := request{messages: make([][16]byte, len(batch))}
+	for i := range batch {
+		r.messages[i] = batch[i].ID()
 	}
-	return nil
-}
-
-// insist sends a batch repeatedly until there is a final response or ctx ends.
-func (s *sender) insist(ctx context.Context, items []item) (verdict, error) {
-	text, id := s.body(items), rand.Text()
-	for pause := s.cfg.RetryFirst; ; pause = min(2*pause, s.cfg.RetryLongest) {
-		a := s.post(ctx, text, id)
-		if a.verdict == refused && len(items) == 1 {
-			a = s.confirm(ctx, a, text, id)
-		}
-		if a.verdict != undecided {
-			s.isBack(a, len(items))
-			return a.verdict, nil
-		}
-		if ctx.Err() != nil {
-			return undecided, ctx.Err()
-		}
-		wait := min(max(a.retryAfter, pause/2+mathrand.N(pause/2+1)), s.cfg.RetryLongest)
-		s.isAway(a, wait)
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return undecided, ctx.Err()
-		}
+	if slices.Equal(r.messages, s.failed.messages) {
+		r = s.failed
+	} else {
+		r.id, r.body = rand.Text(), s.body(batch)
 	}
-}
-
-// confirm checks the refusal of a single item, which would drop it. If an empty batch gets the same
-// response, the server refuses every request, as a port with TLS does with plain HTTP.
-func (s *sender) confirm(ctx context.Context, refusal answer, text []byte, id string) answer {
-	empty := s.post(ctx, s.body(nil), rand.Text())
-	switch {
-	case empty.status == refusal.status && empty.length == refusal.length:
-		return answer{err: fmt.Errorf("%w; it answers the same to an empty batch, so check the URL "+
-			"(https or http?) and the headers", refusal.err)}
-	case empty.verdict == undecided && empty.status != http.StatusInternalServerError:
-		return empty // 500 may only mean that the server does not expect an empty batch
+	s.failed = request{}
+	failure := s.post(ctx, r.body, r.id)
+	if failure == nil {
+		return nil, nil
 	}
-	return s.post(ctx, text, id) // the server may have been repaired since the refusal
-}
-
-func (s *sender) isAway(a answer, wait time.Duration) {
-	if !s.away {
-		s.h.Logger().Warn("the webhook's server does not accept requests; the bridge keeps trying, and messages wait in its session",
-			"error", a.err, "pause", wait)
+	if failure.Kind != delivery.Refused {
+		s.failed = r
 	}
-	s.away = true
-}
-
-func (s *sender) isBack(a answer, items int) {
-	if s.away {
-		s.h.Logger().Info("the webhook's server accepts requests again")
-	}
-	s.away = false
-	switch {
-	case a.verdict != refused:
-	case items == 1 && time.Since(s.warned) > time.Minute:
-		s.warned = time.Now()
-		s.h.Logger().Warn("the webhook's server refuses a message, which is dropped; "+
-			"this is logged once a minute at most", "error", a.err)
-	default:
-		s.h.Logger().Debug("the webhook's server refuses a batch", "items", items, "error", a.err)
-	}
-}
-
-// verdict is the meaning of a response for the batch.
-type verdict int
-
-const (
-	undecided verdict = iota // the request is sent again
-	taken
-	refused
-)
-
-// answer is the result of a request.
-type answer struct {
-	verdict    verdict
-	err        error
-	retryAfter time.Duration
-	// status and length identify an error response. Its text is not compared, because it often has
-	// the time or the ID of the request.
-	status, length int
+	return nil, failure
 }
 
 // finishTime is how long a bridge that is stopped waits for the response to the last request.
 const finishTime = 3 * time.Second
 
-// post sends a request.
-func (s *sender) post(ctx context.Context, text []byte, id string) answer {
+// post sends a request. It returns nil if that is accepted.
+func (s *sender) post(ctx context.Context, text []byte, id string) *delivery.Error {
 	// The request continues for a while after ctx has ended. A cancelled request may have been
 	// accepted, and would be sent again.
 	req, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -169,9 +97,14 @@ func (s *sender) post(ctx context.Context, text []byte, id string) answer {
 		}
 	})
 	defer stop()
-	r, err := http.NewRequestWithContext(req, http.MethodPost, s.cfg.URL, bytes.NewReader(text))
-	if err != nil {
-		return answer{err: errors.New("webhook: the URL cannot be used")} // does not happen, because validate has parsed it
+	var connected atomic.Bool
+	traced := httptrace.WithClientTrace(req, &httptrace.ClientTrace{
+		GetConn: func(string) { connected.Store(false) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})
+	r, err := http.NewRequestWithContext(traced, http.MethodPost, s.cfg.URL, bytes.NewReader(text))
+	if err != nil { // does not happen, because validate has parsed it
+		return &delivery.Error{Err: errors.New("webhook: the URL cannot be used")}
 	}
 	if s.cfg.Header != nil {
 		r.Header = s.cfg.Header.Clone()
@@ -185,29 +118,49 @@ func (s *sender) post(ctx context.Context, text []byte, id string) answer {
 	resp, err := s.client.Do(r)
 	if err != nil {
 		// err itself contains the URL, whose path and query are often the secret of a webhook.
-		return answer{err: fmt.Errorf("webhook: %s: %w", r.URL.Host, errors.Unwrap(err))}
+		failure := &delivery.Error{Err: fmt.Errorf("webhook: %s: %w", r.URL.Host, errors.Unwrap(err))}
+		switch {
+		case !connected.Load():
+		case os.IsTimeout(err):
+			failure.Kind = delivery.TimedOut
+		default: // the server may have crashed on the request
+			failure.Kind = delivery.Failed
+		}
+		return failure
 	}
 	defer func() { _ = resp.Body.Close() }()
-	said, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for the log; the status decides
+	said, _ := io.ReadAll(io.LimitReader(resp.Body, 512)) // only for people; the status decides
 	_, _ = io.CopyN(io.Discard, resp.Body, 64<<10)        // so that the connection can be reused
 	return judge(resp, said)
 }
 
-// judge returns the meaning of a response; see the package documentation.
-func judge(resp *http.Response, said []byte) answer {
+// judge returns the meaning of a response, which is nil for success; see the package documentation.
+func judge(resp *http.Response, said []byte) *delivery.Error {
 	if resp.StatusCode >= 200 && resp.StatusCode < 300 {
-		return answer{verdict: taken}
+		return nil
 	}
-	a := answer{err: fmt.Errorf("webhook: the server answers %s: %.200q", resp.Status, said)}
-	a.status, a.length = resp.StatusCode, len(said)
-	switch resp.StatusCode {
+	return &delivery.Error{
+		Kind:       kindOf(resp.StatusCode),
+		Err:        fmt.Errorf("webhook: the server answers %s: %.200q", resp.Status, said),
+		RetryAfter: retryAfter(resp.Header.Get("Retry-After"), time.Now()),
+	}
+}
+
+func kindOf(status int) delivery.Kind {
+	switch status {
 	case http.StatusBadRequest, http.StatusConflict, http.StatusRequestEntityTooLarge,
 		http.StatusUnprocessableEntity:
-		a.verdict = refused
-	default:
-		a.retryAfter = retryAfter(resp.Header.Get("Retry-After"), time.Now())
+		return delivery.Refused
+	case http.StatusRequestTimeout, http.StatusGatewayTimeout:
+		return delivery.TimedOut
+	case http.StatusUnauthorized, http.StatusMethodNotAllowed, http.StatusProxyAuthRequired,
+		http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable:
+		return delivery.Unavailable
 	}
-	return a
+	if status < http.StatusBadRequest {
+		return delivery.Unavailable
+	}
+	return delivery.Failed
 }
 
 // retryAfter parses the header Retry-After: seconds or a date.

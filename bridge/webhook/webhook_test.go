@@ -26,18 +26,50 @@ func TestContract(t *testing.T) {
 	for name, batch := range map[string]int{"batches": 100, "one by one": 1} {
 		t.Run(name, func(t *testing.T) {
 			bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
-				s := newServer(t, nil)
-				return bridgetest.Far{
+				var refused atomic.Pointer[string]
+				var slow atomic.Bool
+				const timeout, perItem = 400 * time.Millisecond, 5 * time.Millisecond
+				s := newServer(t, func(r *request) int {
+					if len(r.batch.Items) == 0 {
+						t.Error("a request that no device has sent")
+					}
+					for _, i := range r.batch.Items {
+						if p := refused.Load(); p != nil && strings.HasPrefix(string(i.Message.Payload), *p) {
+							return http.StatusBadRequest
+						}
+					}
+					if took := time.Duration(len(r.batch.Items)) * perItem; slow.Load() {
+						time.Sleep(took)
+						if took > timeout {
+							return http.StatusServiceUnavailable // nobody waits for it
+						}
+					}
+					return http.StatusNoContent
+				})
+				var limit time.Duration // a timeout on a busy machine would repeat messages in the other cases
+				if strings.HasSuffix(t.Name(), "/Slow") {
+					limit = timeout
+				}
+				far := bridgetest.Far{
 					Bridge: func(testing.TB) shoal.Bridge {
 						return webhook.New(webhook.Config{
 							URL: s.url(), Filters: []string{"out/#"}, Batch: batch,
-							RetryFirst: 20 * time.Millisecond, RetryLongest: time.Second,
+							RetryFirst: 20 * time.Millisecond, RetryLongest: time.Second, Timeout: limit,
 						})
 					},
 					Arrived: func(testing.TB) []string { return s.payloads() },
 					Away:    s.kill,
 					Back:    s.start,
 				}
+				if batch == 1 && !longtest.Enabled(t) {
+					return far
+				}
+				far.Slow = func(testing.TB) { slow.Store(true) }
+				far.Refuse = func(_ testing.TB, prefix string) func() {
+					refused.Store(&prefix)
+					return func() { refused.Store(nil) }
+				}
+				return far
 			})
 		})
 	}
@@ -117,7 +149,7 @@ func TestTriedAgain(t *testing.T) {
 	}
 }
 
-// A message that the server permanently refuses is dropped with a reason. The others in its batch
+// A message that the server permanently refuses becomes a dead letter. The others in its batch
 // arrive in order.
 func TestRefused(t *testing.T) {
 	for _, status := range []int{400, 409, 413, 422} {
@@ -140,7 +172,7 @@ func TestRefused(t *testing.T) {
 			bridgetest.Eventually(t, "all is done with", func() bool {
 				return b.Bridges()[0].Queued == 0
 			})
-			require.EqualValues(t, 3, b.Metrics().Dropped[shoal.DropRefused])
+			require.Equal(t, 3, b.Bridges()[0].DeadLetters)
 		})
 	}
 }

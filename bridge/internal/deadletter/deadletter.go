@@ -1,7 +1,9 @@
-// Package deadletter describes the messages that a bridge or a rule cannot handle.
+// Package deadletter publishes the messages that a bridge or a rule sets aside, so that subscribers
+// learn of them. The broker keeps them; see shoal.BridgeHost.SetAside.
 package deadletter
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -53,11 +55,32 @@ func CheckTopic(topic string) error {
 	return topics.ValidateName(topic)
 }
 
+// TopicOf returns the default topic for the dead letters of a bridge.
+func TopicOf(bridge string) string { return Prefix + "bridge/" + bridge }
+
+// SetAside keeps a message as a dead letter, publishes that to a topic, and acknowledges the
+// message after both. A letter that cannot be published is still kept.
+func SetAside(ctx context.Context, h *shoal.BridgeHost, topic string, m *shoal.Message,
+	why shoal.Refusal,
+) {
+	h.SetAside(m, why)
+	published := false
+	_ = Send(topic, Letter{Reason: why.Reason, Bridge: h.Name()}, m, func(l shoal.Message) error {
+		err := h.PublishAsync(ctx, l, func(error) { m.Acknowledge() })
+		published = err == nil
+		return err
+	})
+	if !published {
+		m.Acknowledge()
+	}
+}
+
 // Send passes the dead letter for m to publish, and again a shorter one if it is too large. It
-// sends none for a message that is a dead letter, or was made from one, so that loops end. An error
-// is temporary.
+// sends none for a message that is a dead letter, or was made from one, so that loops end, nor
+// for one that is sent again. An error is temporary.
 func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) error) error {
-	if slices.ContainsFunc(m.Properties.UserProperties,
+	_, resent := m.Refusal()
+	if resent || slices.ContainsFunc(m.Properties.UserProperties,
 		func(u packets.UserProperty) bool { return u.Key == mark }) {
 		return nil
 	}
@@ -76,7 +99,7 @@ func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) 
 		err = publish(l.message(topic))
 	}
 	if IsFinal(err) {
-		return nil // the caller counts and logs the message all the same
+		return nil // the letter is kept all the same
 	}
 	return err
 }

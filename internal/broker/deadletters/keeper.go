@@ -135,6 +135,9 @@ func (k *Keeper) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew 
 	if !resent {
 		k.note(l)
 	}
+	if !resent && why.Retry == RetryNever {
+		k.drop(l, metrics.DropRefused)
+	}
 	if !k.enqueue(unstored{l, d}) {
 		k.drop(l, metrics.DropMemory)
 		d.Release()
@@ -348,9 +351,6 @@ func (k *Keeper) stored(u unstored) {
 	k.mu.Lock()
 	k.qos0Bytes -= u.qos0Cost()
 	k.mu.Unlock()
-	if u.Retry == RetryNever && u.delivery.Source == nil {
-		k.drop(u.Letter, metrics.DropRefused)
-	}
 	u.delivery.Release()
 }
 

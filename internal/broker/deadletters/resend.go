@@ -130,10 +130,8 @@ const (
 	// longestSamplePause.
 	sampleShare        = 8
 	longestSamplePause = time.Minute
-	// randomSamples are sent besides the oldest letter. Each is looked for among sampleReach
-	// letters.
-	randomSamples = 2
-	sampleReach   = 4096
+	// sampleReach is the number of letters among which a random sample is looked for.
+	sampleReach = 4096
 )
 
 func (r *resender) run(ctx context.Context) {
@@ -245,7 +243,8 @@ func (r *resender) isSample(l *Letter) bool {
 	return r.mayRetry(l) && (l.Retry == RetryAlways || l.ID > r.settled)
 }
 
-// sample sends the oldest sample again, and some random ones, because the oldest may be bad itself.
+// sample sends the oldest sample again. That one may be bad itself, so it adds a random one and
+// the newest.
 func (r *resender) sample(ctx context.Context, q *Queue) error {
 	var samples []*Letter
 	pick := func(l *Letter) bool {
@@ -263,25 +262,29 @@ func (r *resender) sample(ctx context.Context, q *Queue) error {
 		return nil
 	}
 	r.closed = samples[0].ID - 1
-	for range randomSamples {
-		after := samples[len(samples)-1].ID
-		if after >= r.last {
-			break
-		}
+	if after := samples[0].ID; after < r.last {
 		after += rand.N(r.last - after)
 		if err := q.each(ctx, span{after, min(after+sampleReach, r.last)}, pick); err != nil {
 			return err
 		}
 	}
+	newest := span{max(r.last-1, samples[len(samples)-1].ID), r.last}
+	if err := q.each(ctx, newest, pick); err != nil {
+		return err
+	}
 	refused, err := r.send(ctx, q, samples, false)
 	if err != nil || len(refused) == len(samples) {
 		return err
 	}
-	// The other system has changed. The next round settles the letters in doubt.
-	return r.sendAll(ctx, q, &pass{
+	// The other system has changed, so it may also accept the letters that were tried before.
+	err = r.sendAll(ctx, q, &pass{
 		within: span{r.closed, r.settled},
 		wanted: func(l *Letter) bool { return l.Retry == RetryAlways && r.mayRetry(l) },
 	})
+	if err != nil {
+		return err
+	}
+	return r.settle(ctx, q)
 }
 
 // pass goes through a part of the queue, and sends the wanted letters again a page at a time.

@@ -22,6 +22,8 @@ type Publishers struct {
 	QoS     packets.QoS
 	// Allowed, if it is set, is how many messages may be published so far.
 	Allowed *atomic.Int64
+	// Observe, if it is set, is called when a message is acknowledged, with the time of its sending.
+	Observe func(number int64, sent time.Time)
 
 	Acknowledged atomic.Int64
 }
@@ -52,9 +54,13 @@ func (p *Publishers) publish(ctx context.Context, c *client.Client, id int, next
 	ended := make(chan int64, publisherWindow) // the number of a refused message, or 0
 	send := func(number int64) {
 		payload := fmt.Appendf(nil, `{"n":%d,"value":21.5}`, number)
+		sent := time.Now()
 		c.Publish(&session.Message{TopicName: topic, Payload: payload, QoS: p.QoS}, p.QoS, false,
 			func(why session.Why, _ packets.ReasonCode) {
 				if why == session.Acknowledged {
+					if p.Observe != nil {
+						p.Observe(number, sent)
+					}
 					p.Acknowledged.Add(1)
 					number = 0
 				}

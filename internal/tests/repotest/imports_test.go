@@ -156,7 +156,8 @@ func driverOf(name string) string {
 // parts of authenticators and of bridges, which all of them share.
 var parts = []string{
 	"auth/acl", "auth/password", "auth/source", "auth/sqlsource", "auth/internal/userfile",
-	"bridge/document", "bridge/internal/deadletter", "bridge/internal/expression",
+	"bridge/document", "bridge/internal/deadletter", "bridge/internal/delivery",
+	"bridge/internal/expression",
 }
 
 // kindOf is what a driver is for: auth, bridge, …

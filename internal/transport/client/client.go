@@ -56,6 +56,8 @@ type Client struct {
 	unconfirmed unconfirmed
 	// inSync says that the broker has no packet identifier from an earlier Client.
 	inSync bool
+	// withdrawn has packet identifiers of QoS 2 that the broker may hold; see releaseAll.
+	withdrawn []uint16
 	// receiving counts the messages that Receive has and has not accepted; a new connection
 	// waits for them.
 	receiving int
@@ -140,6 +142,27 @@ func (c *Client) Publish(m *session.Message, qos packets.QoS, retain bool,
 	if l := c.link; l != nil {
 		c.s.SendQueued(&l.out, time.Now().UnixNano())
 	}
+}
+
+// WithdrawFirst ends the first message that was sent and has no answer, with session.Withdrawn. It
+// reports whether there was one. It must not be called while there is a connection.
+func (c *Client) WithdrawFirst() bool {
+	c.mu.Lock()
+	defer c.unlock()
+	found := false
+	withdrawn := c.s.Reserve(func(e *session.Entry) bool {
+		first := !found && e.State == session.Sent
+		found = found || first
+		return first
+	})
+	for i := range withdrawn {
+		e := &withdrawn[i]
+		if e.QoS == 2 {
+			c.withdrawn = append(c.withdrawn, e.PacketID)
+		}
+		c.s.CommitReserved(e.Seq)
+	}
+	return found
 }
 
 // PublishQoS0 sends a message of QoS 0. It reports false if a message is lost, because there is no
@@ -374,6 +397,10 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 	if c.inSync = c.inSync || !ack.SessionPresent; !c.inSync && c.cfg.QoS2 && l.maxQoS == 2 {
 		l.releaseAll()
 	}
+	for _, id := range c.withdrawn {
+		l.out.Append(packets.AppendAck(nil, packets.TypePubRel, c.cfg.Version, id, packets.Success))
+	}
+	c.withdrawn = nil
 	c.resume(ack.SessionPresent, session.Conn{
 		Version: c.cfg.Version, ReceiveMaximum: ack.Properties.ReceiveMaximum.Or(65535),
 		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),

@@ -1,0 +1,113 @@
+package mqtt
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// refusal is a message that is about to become a dead letter.
+type refusal struct {
+	m   *shoal.Message
+	why shoal.Refusal
+}
+
+// refusalOf says why the other broker has not accepted a message.
+func refusalOf(why session.Why, code packets.ReasonCode) shoal.Refusal {
+	r := shoal.Refusal{Retry: shoal.RetryInDoubt}
+	switch why {
+	case session.TooLarge:
+		r.Reason = "the message exceeds the Maximum Packet Size of the other broker"
+	case session.Withdrawn:
+		r.Reason = "the other broker closes the connection instead of acknowledging the message"
+	default:
+		r.Reason = fmt.Sprintf("the other broker refuses the message: %s (0x%02X)", code, byte(code))
+	}
+	if why == session.Refused && temporary(code) {
+		r.Retry = shoal.RetryAlways
+	}
+	return r
+}
+
+// setAside makes dead letters of the refused messages until ctx ends. The goroutine that learns of a
+// refusal must not wait until a letter is published.
+func (c *crossing) setAside(ctx context.Context) {
+	topic := deadletter.TopicOf(c.h.Name())
+	for c.refused.Wait(ctx) {
+		for _, r := range c.refused.Take() {
+			deadletter.SetAside(ctx, c.h, topic, r.m, r.why)
+		}
+	}
+}
+
+// MQTT 3.1.1 cannot refuse a message, so a broker closes the connection instead.
+const (
+	// suspectAfter is the number of short connections in a row without an acknowledgement, after
+	// which the first message in flight is set aside.
+	suspectAfter = 3
+	// shortConnection is less than a connection lasts that is silent.
+	shortConnection = 10 * time.Second
+	// quickSuspects is how many messages in a row are set aside before the pauses grow. The other
+	// broker may refuse all messages in this way, and then the rest should keep their order.
+	quickSuspects = 8
+)
+
+// suspect is called after a connection that was accepted at began. If the other broker seems to
+// close each connection at the same message, it sets that one aside. It reports whether the next
+// connection is likely to get further.
+func (c *crossing) suspect(began time.Time) bool {
+	if c.later.acceptedSince(began) || time.Since(began) > shortConnection {
+		c.fruitless = 0
+		return false
+	}
+	c.fruitless++
+	if c.fruitless%suspectAfter != 0 {
+		return false
+	}
+	if !c.remote.WithdrawFirst() {
+		c.fruitless = 0
+		return false
+	}
+	return c.fruitless <= suspectAfter*quickSuspects
+}
+
+// maxOvertaken limits the topics in overtaken.
+const maxOvertaken = 1 << 16
+
+// overtaken keeps a retained message that is sent late from replacing a newer one on the other
+// broker. For the topics on which one was refused, it has the time of the newest that was accepted.
+type overtaken struct {
+	mu     sync.Mutex
+	newest map[string]time.Time
+}
+
+// note records what has become of a retained message.
+func (o *overtaken) note(m *shoal.Message, accepted bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	newest, known := o.newest[m.TopicName]
+	if !known && (accepted || len(o.newest) >= maxOvertaken) {
+		return
+	}
+	if accepted && m.Time().After(newest) {
+		newest = m.Time()
+	}
+	if o.newest == nil {
+		o.newest = make(map[string]time.Time)
+	}
+	o.newest[strings.Clone(m.TopicName)] = newest // the topic shares its memory with the payload
+}
+
+// has reports whether the other broker has a newer retained message than m.
+func (o *overtaken) has(m *shoal.Message) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.newest[m.TopicName].After(m.Time())
+}
