@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/storage/memory"
 )
 
 // These tests run the loop of webhooks and of PostgreSQL in virtual time, with their defaults.
@@ -235,5 +237,62 @@ func TestBatchesFitTheTimeout(t *testing.T) {
 		_, attempts := s.after(time.Minute)
 		require.Less(t, attempts, 15, "the batches have grown again")
 		require.Zero(t, s.status().SetAside)
+	})
+}
+
+// The backlog leaves no room for dead letters, and only their messages can make any.
+func TestRefusalsAtTheLimitOfTheBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &system{t: t, batch: 100, answer: failingFor(time.Hour, delivery.Unavailable)}
+		s.b = bridgetest.Start(t, s, shoal.WithStorage(paged{memory.New()}), shoal.WithBacklogLimit(20_000),
+			shoal.WithBacklogWindow(4), shoal.WithLimits(shoal.Limits{InFlight: 10}))
+		sent := 0
+		for s.b.Publish(t.Context(), shoal.Message{TopicName: "out/a", QoS: 1}) == nil {
+			sent++
+			require.Less(t, sent, 10_000)
+			time.Sleep(100 * time.Millisecond)
+		}
+		s.mu.Lock()
+		s.answer = failingFor(2*time.Minute, delivery.Refused)
+		s.mu.Unlock()
+		time.Sleep(time.Minute)
+		require.NotEmpty(t, s.status().Problem)
+		arrived, _ := s.after(3 * time.Minute)
+		require.Len(t, arrived, sent)
+	})
+}
+
+// paged is a store that keeps backlogs.
+type paged struct{ *memory.Store }
+
+func (paged) Paged(shoal.Storage) bool { return true }
+
+// filling is a store that can be full.
+type filling struct {
+	*memory.Store
+	full atomic.Bool
+}
+
+func (f *filling) Full(context.Context) bool { return f.full.Load() }
+
+// The messages that cannot be set aside are all that the bridge may have, so it must try them again.
+func TestRefusalsWhileTheStoreIsFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &filling{Store: memory.New()}
+		s := &system{t: t, batch: 100, answer: failingFor(time.Hour, delivery.Unavailable)}
+		s.b = bridgetest.Start(t, s, shoal.WithStorage(store), shoal.WithLimits(shoal.Limits{InFlight: 10}))
+		sent := s.send("a", "", 50)
+		store.full.Store(true)
+		for s.b.Publish(t.Context(), shoal.Message{TopicName: "out/a", QoS: 1}) == nil {
+			sent = append(sent, "")
+			time.Sleep(time.Second)
+		}
+		s.mu.Lock()
+		s.answer = failingFor(2*time.Minute, delivery.Refused)
+		s.mu.Unlock()
+		time.Sleep(time.Minute)
+		require.Contains(t, s.status().Problem, "dead letters cannot be stored")
+		arrived, _ := s.after(2 * time.Minute)
+		require.Equal(t, sent, arrived)
 	})
 }

@@ -225,6 +225,10 @@ const (
 	checkInterval = 5 * time.Second
 	// failurePause is the pause after letters could not be stored.
 	failurePause = time.Second
+	// longestFailure is how long that may go on before the subscription ends. The next one gets the
+	// messages again, and the other system may accept them by then. Otherwise they could fill the
+	// subscription for ever, while only its backlog keeps the store full.
+	longestFailure = 30 * time.Second
 )
 
 // keep stores the letters and applies the limit of bytes, until ctx ends.
@@ -232,6 +236,7 @@ func (k *Keeper) keep(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	var waiting []unstored
+	defer func() { k.abandon(waiting) }()
 	for {
 		k.mu.Lock()
 		waiting, k.unstored = append(waiting, k.unstored...), nil
@@ -245,7 +250,9 @@ func (k *Keeper) keep(ctx context.Context) {
 		}
 		k.trim(ctx)
 		if len(waiting) > 0 {
-			k.setFailure(err.Error())
+			if k.setFailure(err.Error()) >= longestFailure {
+				k.sub.Fail(fmt.Errorf("dead letters cannot be stored: %w", err))
+			}
 			syncx.Sleep(ctx, failurePause)
 			continue
 		}
@@ -259,18 +266,34 @@ func (k *Keeper) keep(ctx context.Context) {
 	}
 }
 
-func (k *Keeper) setFailure(failure string) {
+// abandon counts the letters of QoS 0 that are not stored when the Keeper stops. The messages of the
+// others are still in the session of the bridge.
+func (k *Keeper) abandon(waiting []unstored) {
+	k.mu.Lock()
+	waiting, k.unstored = append(waiting, k.unstored...), nil
+	k.mu.Unlock()
+	for _, u := range waiting {
+		if u.Message.QoS == 0 && u.delivery.Source == nil {
+			k.drop(u.Letter, metrics.DropStoreAway)
+		}
+	}
+}
+
+// setFailure records why letters cannot be stored, or "", and returns for how long that is so.
+func (k *Keeper) setFailure(failure string) time.Duration {
 	k.mu.Lock()
 	begins := k.failure == "" && failure != ""
 	k.failure = failure
 	if begins {
 		k.failedAt = time.Now()
 	}
+	since := k.failedAt
 	k.mu.Unlock()
 	if begins {
 		k.cfg.Log.Warn("dead letters cannot be stored; their messages wait in the bridge's session",
 			"error", failure)
 	}
+	return time.Since(since)
 }
 
 const (

@@ -233,6 +233,9 @@ func (d *Delivery) Finish(code packets.ReasonCode) {
 	s.c.Acknowledge(d.qos, d.id, code)
 }
 
+// Fail makes Next return err from now on. The program then closes the subscription.
+func (s *Subscription) Fail(err error) { s.end(err) }
+
 // end makes Next return err from now on, unless it already returns another error.
 func (s *Subscription) end(err error) {
 	s.mu.Lock()
