@@ -1,5 +1,6 @@
-// Package durability tests what a cluster keeps when nodes fail: sessions, messages, and the state
-// of QoS 2 exchanges. Most tests run twice, with the replicated log and with a store that all nodes
-// share. The package is separate from the other tests of clusters so that each stays within the
-// time limit for the tests of a package, also with the race detector.
+// Package durability tests what a cluster keeps when nodes fail, in virtual time: sessions,
+// messages, and the state of QoS 2 exchanges. It has only tests. Besides those:
+//
+//	machine_*     the disk of a node is full, slow or hangs, or its clock is wrong
+//	membership_*  nodes are added, replaced, removed, drained, upgraded, and lost one after another
 package durability

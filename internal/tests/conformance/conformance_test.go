@@ -153,8 +153,7 @@ var harnesses = map[string][]string{
 		"TestBehaviour", "TestBehaviourTCP",
 		"TestBehaviourWebSocket",
 	},
-	"cluster/clustertest/behaviour":           {"TestBehaviour"},
-	"cluster/clustertest/behaviour/websocket": {"TestBehaviourWebSocket"},
+	"cluster/clustertest/behaviour": {"TestBehaviour", "TestBehaviourWebSocket"},
 }
 
 // TestCasesRun checks that all cases run with one node and with three, over TCP and over WebSocket.
@@ -170,7 +169,8 @@ func TestCasesRun(t *testing.T) {
 			for _, skip := range []string{"Skip", "Skipf", "SkipNow", "Short"} {
 				require.False(t, calls(fn, skip, ""), "%s in %s may not run", name, dir)
 			}
-			require.Equal(t, strings.HasSuffix(dir, "/websocket"), calls(fn, "Only", "longtest"),
+			require.Equal(t, strings.HasPrefix(dir, "cluster/") && name == "TestBehaviourWebSocket",
+				calls(fn, "Only", "longtest"),
 				"whether %s in %s is a long test", name, dir)
 		}
 	}

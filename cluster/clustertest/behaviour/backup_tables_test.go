@@ -1,0 +1,233 @@
+package behaviour_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/packets"
+)
+
+func (s *installation) table(node int) *shoal.Table { return s.broker(node).Table("things") }
+
+// records returns all records of a table as "key=value", read in pages of two.
+func (s *installation) records(node int, name, prefix string) (all []string) {
+	s.t.Helper()
+	for o := (shoal.TableListOptions{Prefix: prefix, Limit: 2}); ; {
+		page, err := s.broker(node).Table(name).List(s.t.Context(), o)
+		require.NoError(s.t, err)
+		for _, r := range page {
+			all, o.After = append(all, r.Key+"="+string(r.Value)), r.Key
+		}
+		if len(page) < o.Limit {
+			return all
+		}
+	}
+}
+
+// put writes records that are given as "key=value", and returns their version.
+func (s *installation) put(node int, name string, pairs ...string) uint64 {
+	s.t.Helper()
+	var list []shoal.Record
+	for _, pair := range pairs {
+		key, value, _ := strings.Cut(pair, "=")
+		list = append(list, shoal.Record{Key: key, Value: []byte(value), Version: shoal.AnyVersion})
+	}
+	version, err := s.broker(node).Table(name).Put(s.t.Context(), list...)
+	require.NoError(s.t, err)
+	return version
+}
+
+func TestLifeOfATable(t *testing.T) {
+	forKinds(t, kinds, func(t *testing.T, kind string) {
+		s, ctx := newInstallation(t, kind), t.Context()
+		require.Empty(t, s.records(0, "things", ""))
+		all := []string{"\x00=\xff", "a=1", "a/1=", "a/2=2", "a/3=3", "b=4"}
+		first := s.put(0, "things", all...)
+		s.put(1, "thing", "s/a=of another table")
+		s.put(1, "things2", "a=of another table")
+		require.Equal(t, all, s.records(1, "things", ""))
+		require.Equal(t, all[2:5], s.records(2, "things", "a/"))
+		empty, err := s.table(2).Get(ctx, "a/1")
+		require.NoError(t, err)
+		require.Equal(t, shoal.Record{Key: "a/1", Value: []byte{}, Version: first}, empty)
+
+		for _, stale := range []shoal.Record{
+			{Key: "a", Value: []byte("x")}, {Key: "a", Version: first + 1}, {Key: "c", Version: first},
+		} {
+			_, err = s.table(1).Put(ctx, shoal.Record{Key: "new", Value: []byte("x")}, stale)
+			require.ErrorIs(t, err, shoal.ErrConflict)
+		}
+		require.Equal(t, all, s.records(0, "things", ""), "a write that fails changes nothing")
+
+		last := s.put(2, "things", "b=5")
+		require.NoError(t, s.table(0).Delete(ctx, "b", last))
+		s.restart()
+		require.Equal(t, all[:5], s.records(1, "things", ""))
+		n, err := s.table(0).Len(ctx)
+		require.NoError(t, err)
+		require.Equal(t, 5, n)
+		require.Equal(t, 7, s.broker(0).Metrics().TableRecords)
+		require.Greater(t, s.put(0, "things", "b=6"), last, "a version is not given twice")
+		require.NoError(t, s.table(1).Delete(ctx, "a", first), "versions survive a restart")
+	})
+}
+
+func TestEditorsOfATableDoNotOverwriteEachOther(t *testing.T) {
+	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
+		s := newInstallation(t, kind)
+		var editors sync.WaitGroup
+		for node := range 3 {
+			editors.Go(func() {
+				for done := 0; done < 5; {
+					r, err := s.table(node).Get(t.Context(), "marks")
+					if r.Value = append(r.Value, 'x'); err == nil {
+						_, err = s.table(node).Put(t.Context(), r)
+					}
+					if err == nil {
+						done++
+					} else if !errors.Is(err, shoal.ErrConflict) {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		editors.Wait()
+		require.Equal(t, []string{"marks=" + strings.Repeat("x", 15)}, s.records(0, "things", ""))
+	})
+}
+
+func TestWriteWaitsForTheWatchersOfAllNodes(t *testing.T) {
+	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
+		s := newInstallation(t, kind)
+		ctx, cancel := context.WithCancel(t.Context())
+		var delay atomic.Int64
+		calls, ended := make(chan []string, 10), make(chan error)
+		go func() {
+			ended <- s.table(1).Watch(ctx, func(ctx context.Context, keys []string) {
+				time.Sleep(time.Duration(delay.Load()))
+				if len(keys) == 1 && keys[0] == "ask" {
+					_, err := s.table(1).Put(ctx, shoal.Record{Key: "answer", Value: []byte{}})
+					assert.NoError(t, err)
+				}
+				calls <- keys
+			})
+		}()
+		require.Nil(t, <-calls)
+		delay.Store(int64(time.Second))
+		s.put(0, "others", "c=")
+		s.put(0, "things", "b=", "a=")
+		require.Len(t, calls, 1)
+		require.Equal(t, []string{"a", "b"}, <-calls)
+
+		began := time.Now()
+		s.put(2, "things", "ask=")
+		require.Less(t, time.Since(began), 3*time.Second, "a watcher does not wait for itself")
+		require.Equal(t, [][]string{{"ask"}, {"answer"}}, [][]string{<-calls, <-calls})
+
+		delay.Store(int64(20 * time.Second))
+		s.put(0, "things", "late=")
+		require.Empty(t, calls, "a write does not wait for ever")
+		cancel()
+		require.ErrorIs(t, <-ended, context.Canceled)
+	})
+}
+
+func TestLimitsOfTables(t *testing.T) {
+	forKinds(t, kinds[1:3], func(t *testing.T, kind string) {
+		s, ctx := newInstallation(t, kind, shoal.WithTableLimit(2*int64(65+len("things")+1+100))), t.Context()
+		value := strings.Repeat("v", 100)
+		s.put(0, "things", "a="+value, "b="+value)
+		_, err := s.table(1).Put(ctx, shoal.Record{Key: "c", Value: []byte{}})
+		require.Equal(t, packets.QuotaExceeded, shoal.ReasonCodeOf(err, 0))
+		require.ErrorContains(t, err, "raise WithTableLimit")
+		s.put(1, "things", "a=shorter", "c=")
+
+		many := make([]shoal.Record, 10_001)
+		for i := range many {
+			many[i].Key = fmt.Sprint(i)
+		}
+		for want, records := range map[string][]shoal.Record{
+			"a key needs":    {{Key: strings.Repeat("k", 1025)}},
+			"1 to 1024":      {{}},
+			"the value has":  {{Key: "k", Value: make([]byte, 1<<20+1)}},
+			"write twice":    {{Key: "k"}, {Key: "k"}},
+			"bytes; split i": many,
+		} {
+			_, err = s.table(0).Put(ctx, records...)
+			require.ErrorContains(t, err, want)
+		}
+		for _, name := range []string{"", "a/b", "Users", "a b c", strings.Repeat("n", 65)} {
+			_, err = s.broker(0).Table(name).Get(ctx, "k")
+			require.ErrorContains(t, err, "cannot have the name")
+		}
+	})
+}
+
+func TestTableBeforeStartAndAfterShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := shoal.New(shoal.WithAnonymous())
+		require.NoError(t, err)
+		things, ctx := b.Table("things"), t.Context()
+		_, err = things.Get(ctx, "k")
+		require.ErrorIs(t, err, shoal.ErrNotStarted)
+		require.ErrorIs(t, things.Delete(ctx, "k", 0), shoal.ErrNotStarted)
+		calls, ended := make(chan []string, 1), make(chan error)
+		go func() { ended <- things.Watch(ctx, func(_ context.Context, k []string) { calls <- k }) }()
+		synctest.Wait()
+		require.Empty(t, calls)
+		require.NoError(t, b.Start(ctx))
+		require.Nil(t, <-calls)
+		require.NoError(t, b.Shutdown(ctx))
+		require.ErrorIs(t, <-ended, shoal.ErrClosed)
+		require.ErrorIs(t, things.Delete(ctx, "k", 0), shoal.ErrClosed)
+
+		b, err = shoal.New(shoal.WithAnonymous())
+		require.NoError(t, err)
+		require.NoError(t, b.Shutdown(ctx))
+		require.ErrorIs(t, b.Table("things").Watch(ctx, nil), shoal.ErrClosed)
+	})
+}
+
+func TestTablesInBackups(t *testing.T) {
+	next := map[string]string{
+		"storage": "shared store", "shared store": "replicated log", "replicated log": "storage",
+	}
+	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
+		from, ctx := newInstallation(t, kind), t.Context()
+		large := strings.Repeat("v", 900_000)
+		from.put(0, "things", "a=1", "b=")
+		for i := range 6 {
+			from.put(1, "large", fmt.Sprint(i, "=", large))
+		}
+		var file bytes.Buffer
+		summary, err := from.broker(2).Backup(ctx, &file, shoal.BackupOptions{Plain: true})
+		require.NoError(t, err)
+		require.Equal(t, 8, summary.Records)
+
+		small := newInstallation(t, "memory", shoal.WithTableLimit(1<<20))
+		_, err = small.broker(0).Restore(ctx, bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
+		require.ErrorContains(t, err, "nothing was restored")
+		require.Empty(t, small.records(0, "things", ""))
+
+		to := newInstallation(t, next[kind])
+		to.put(0, "things", "a=from the first start", "c=3")
+		_, err = to.broker(0).Restore(ctx, bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
+		require.NoError(t, err)
+		to.restart()
+		require.Equal(t, []string{"a=1", "b=", "c=3"}, to.records(1, "things", ""))
+		require.Len(t, to.records(2, "large", ""), 6)
+	})
+}
