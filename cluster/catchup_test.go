@@ -13,13 +13,14 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // A node returns after the others have deleted the log entries that it needs. While it restores a
 // snapshot, they write more entries than they keep after the next one. It must catch up under this
 // load.
 func TestNodeCatchesUpWhileOthersWrite(t *testing.T) {
-	for _, where := range []string{"disk", "memory"} {
+	for _, where := range longtest.Some(t, 1, []string{"disk", "memory"}) {
 		t.Run(where, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				dir := t.TempDir()

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // Two clusters that were created separately do not merge, and do not overwrite each other's log.
@@ -41,7 +43,7 @@ func TestTwoClustersStayApart(t *testing.T) {
 // If a new empty node has created a second cluster, both clusters log that the larger one should be
 // kept. The new node may have the name of a member that has returned without data.
 func TestTheLargerClusterIsKept(t *testing.T) {
-	for _, name := range []string{"c01", "c09"} {
+	for _, name := range longtest.Some(t, 1, []string{"c01", "c09"}) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				three, other := new(lines), new(lines)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // All nodes of a cluster without Dir restart, and the last one still runs for some seconds while
@@ -51,9 +52,9 @@ func TestNodesWithoutDirBeginAnewAfterAllHaveRestarted(t *testing.T) {
 // The same with nodes that are all told to stop at once, and each start again some time after they
 // have stopped, as a supervisor does it.
 func TestNodesWithoutDirAreRestartedTogether(t *testing.T) {
-	for _, pause := range []time.Duration{
+	for _, pause := range longtest.Some(t, 2, []time.Duration{
 		200 * time.Millisecond, 700 * time.Millisecond, time.Second, 1300 * time.Millisecond,
-	} {
+	}) {
 		t.Run(pause.String(), func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) { restartTogether(t, w, pause) })
 		})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // proposers propose numbered commands, each its own and one after another, until they are stopped.
@@ -93,7 +95,7 @@ func (w *world) converge(names ...string) []string {
 
 // C11, C12: when the leader is lost, no confirmed command is lost, and none is applied twice.
 func TestProposalsSurviveLeaderKills(t *testing.T) {
-	for seed := range 3 {
+	for seed := range longtest.Or(t, 1, 3) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				names := []string{"c01", "c02", "c03", "c04", "c05"}

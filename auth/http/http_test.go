@@ -170,17 +170,20 @@ func open(t testing.TB, cfg authhttp.Config) *source.Authenticator {
 }
 
 func TestContract(t *testing.T) {
+	t.Parallel()
 	for name, cfg := range map[string]authhttp.Config{
 		"POST JSON": {}, "POST form": {Form: true}, "GET": {Method: "get"},
 		"per topic": {PerTopic: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			s := serve(t, modern)
 			authtest.Run(t, suite(s, cfg, "down"))
 			require.Less(t, s.conns.Load(), int64(60), "connections are reused")
 		})
 	}
 	t.Run("stall", func(t *testing.T) {
+		t.Parallel()
 		authtest.Run(t, suite(serve(t, modern), authhttp.Config{}, "stall"))
 	})
 }

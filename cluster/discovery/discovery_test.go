@@ -20,9 +20,13 @@ import (
 	"github.com/shoalmq/shoal/cluster/discovery"
 	"github.com/shoalmq/shoal/cluster/discovery/discoverytest"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
+	leaktest.Main(m)
+}
 
 // table is a Resolver with one name.
 type table struct {
@@ -48,7 +52,9 @@ func hostOf(n shoal.Node) string {
 }
 
 func TestContract(t *testing.T) {
+	t.Parallel()
 	t.Run("Static", func(t *testing.T) {
+		t.Parallel()
 		discoverytest.Run(t, func(_ *testing.T, nodes []shoal.Node) []shoal.Discovery {
 			var list discovery.Static
 			for _, n := range nodes {
@@ -58,6 +64,7 @@ func TestContract(t *testing.T) {
 		})
 	})
 	t.Run("DNS", func(t *testing.T) {
+		t.Parallel()
 		discoverytest.Run(t, func(_ *testing.T, nodes []shoal.Node) []shoal.Discovery {
 			names := new(table)
 			for _, n := range nodes {
@@ -68,6 +75,7 @@ func TestContract(t *testing.T) {
 		})
 	})
 	t.Run("Gossip", func(t *testing.T) {
+		t.Parallel()
 		discoverytest.Run(t, func(_ *testing.T, nodes []shoal.Node) (all []shoal.Discovery) {
 			net := memnet.New(1)
 			for _, n := range nodes {

@@ -15,9 +15,14 @@ import (
 	"github.com/shoalmq/shoal/cluster/discovery"
 	"github.com/shoalmq/shoal/cluster/replicatortest"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.NotShort()
+	longtest.OverlapWaits()
+	leaktest.Main(m)
+}
 
 // The implementation in package cluster passes the tests.
 func TestCluster(t *testing.T) {

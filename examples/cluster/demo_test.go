@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/server/program"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
@@ -22,7 +23,10 @@ var binary = programtest.Binary{Name: "cluster", Main: func([]string) int {
 	return 0
 }}
 
-func TestMain(m *testing.M) { programtest.Main(m, &binary) }
+func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
+	programtest.Main(m, &binary)
+}
 
 // output is a buffer for the output of a program that is still running.
 type output struct {
@@ -117,6 +121,7 @@ func TestDemonstrationPortInUse(t *testing.T) {
 // TestDemonstrationProgram runs the program as in the README. Its ports are fixed, so the test
 // needs them to be free.
 func TestDemonstrationProgram(t *testing.T) {
+	t.Parallel()
 	for _, a := range demoAddresses {
 		l, err := net.Listen("tcp", a)
 		if err != nil {

@@ -8,11 +8,14 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // An earlier release was killed with more in its log than a table in memory has room for now. If
 // that was during its start, the log lacks its unused end.
 func TestLargeLogOfAnEarlierRelease(t *testing.T) {
+	longtest.Only(t, "it writes a large log")
 	const entries = 240_000
 	running := t.TempDir()
 	s := Open(running, WithNoSync())

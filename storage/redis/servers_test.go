@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/authtest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -58,6 +59,7 @@ func must(t *testing.T, server *testservers.Server, words ...string) {
 var restricted = []string{"ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous"}
 
 func TestContractValkey(t *testing.T) {
+	longtest.Only(t, "the whole contract with a third kind of server")
 	t.Parallel()
 	contract(t, "redis://"+testservers.Valkey(t).Addr())
 }

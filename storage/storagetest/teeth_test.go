@@ -214,9 +214,11 @@ func TestFault(t *testing.T) {
 }
 
 func TestSuiteFindsFaults(t *testing.T) {
+	t.Parallel()
 	for _, name := range slices.Concat(slices.Collect(maps.Keys(faults)),
 		slices.Collect(maps.Keys(fenceFaults))) {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFault$/^"+name+"$",
 				"-test.v", "-rapid.nofailfile")
 			cmd.Env = append(os.Environ(), faultVariable+"="+name)

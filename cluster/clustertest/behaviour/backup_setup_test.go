@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -79,7 +80,7 @@ func (s *installation) startCluster(kind string, opts []shoal.Option) {
 
 // forKinds runs a test in a bubble for each of some kinds.
 func forKinds(t *testing.T, some []string, test func(t *testing.T, kind string)) {
-	for _, kind := range some {
+	for _, kind := range longtest.Some(t, 2, some) {
 		t.Run(kind, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, kind) }) })
 	}
 }

@@ -10,5 +10,5 @@ import (
 // These are the same cases as for a single broker, with each client connected to another one of
 // three nodes, because clients must not be able to distinguish a cluster from a single broker.
 func TestBehaviour(t *testing.T) {
-	behaviourtest.Run(t, onThreeNodes((*clustertest.Cluster).Dial))
+	behaviourtest.RunSome(t, onThreeNodes((*clustertest.Cluster).Dial))
 }

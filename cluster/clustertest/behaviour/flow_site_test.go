@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -50,7 +51,7 @@ func forSites(t *testing.T, kinds []string,
 	test func(t *testing.T, start func(options func(node int) []shoal.Option) *site),
 ) {
 	t.Helper()
-	for _, kind := range kinds {
+	for _, kind := range longtest.Some(t, 2, kinds) {
 		t.Run(kind, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				test(t, func(options func(int) []shoal.Option) *site { return newSite(t, kind, options) })

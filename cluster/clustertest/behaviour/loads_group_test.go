@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -64,7 +65,7 @@ func TestHungMemberGetsOnlyItsWindow(t *testing.T) {
 		"steady": {qos: 1, messages: 600, size: 10, window: 20, every: 5 * time.Millisecond},
 		"QoS 2":  {qos: 2, messages: 900, size: 10, window: 100},
 	} {
-		for hung := range 2 {
+		for _, hung := range longtest.Some(t, 1, []int{0, 1}) {
 			t.Run(fmt.Sprintf("%s, on node %d", name, hung), func(t *testing.T) {
 				onOneAndThree(t, func(t *testing.T, s *loadSite) {
 					times := make([]time.Duration, 3)

@@ -22,7 +22,7 @@ func shortQueue(policy shoal.QueuePolicy) shoal.Option {
 var steady = load{qos: 1, messages: 3000, size: 100, window: 20, every: 5 * time.Millisecond}
 
 func TestSlowSubscriberPaysAlone(t *testing.T) {
-	for _, nodes := range [][2]int{{0, 0}, {0, 1}, {1, 0}, {1, 1}, {1, 2}} {
+	for _, nodes := range longtest.Some(t, 2, [][2]int{{0, 0}, {0, 1}, {1, 0}, {1, 1}, {1, 2}}) {
 		t.Run(fmt.Sprintf("slow on node %d, healthy on %d", nodes[0], nodes[1]), func(t *testing.T) {
 			onOneAndThree(t, func(t *testing.T, s *loadSite) {
 				s.subscriber(nodes[0], "slow", "t", 1, 50*time.Millisecond)
@@ -81,10 +81,10 @@ func TestQueueWaitAlwaysLosesNothing(t *testing.T) {
 
 // Publishers wait for subscribers for as long as nobody else would get their messages sooner.
 func TestSlowSubscribersSetThePaceIfNobodyElseWaits(t *testing.T) {
-	for name, filters := range map[string][]string{
+	for name, filters := range longtest.SomeOf(t, 1, map[string][]string{
 		"one subscriber": {"t"},
 		"a group":        {"$share/g/t", "$share/g/t"},
-	} {
+	}) {
 		t.Run(name, func(t *testing.T) {
 			onOneAndThree(t, func(t *testing.T, s *loadSite) {
 				var slow []*peer
@@ -116,8 +116,8 @@ func TestBurstLosesNothing(t *testing.T) {
 		{qos: 2, size: 1000},
 	} {
 		t.Run(fmt.Sprintf("QoS %d, %d bytes", l.qos, l.size), func(t *testing.T) {
-			if l.size < 10_000 {
-				longtest.Only(t, "hundreds of thousands of messages")
+			if l.size <= 10_000 {
+				longtest.Only(t, "thousands of messages, or more")
 			}
 			l.messages, l.window = bytes/l.size, 1000
 			onOneAndThree(t, func(t *testing.T, s *loadSite) {
@@ -133,7 +133,7 @@ func TestBurstLosesNothing(t *testing.T) {
 
 func TestAnswersDoNotWaitBehindABacklog(t *testing.T) {
 	for _, v := range []packets.Version{packets.V311, packets.V5} {
-		for _, qos := range []packets.QoS{1, 2} {
+		for _, qos := range longtest.Some(t, 1, []packets.QoS{1, 2}) {
 			t.Run(fmt.Sprintf("%v, QoS %d", v, qos), func(t *testing.T) {
 				onOneAndThree(t, func(t *testing.T, s *loadSite) {
 					c := s.connect(1, "device", v)

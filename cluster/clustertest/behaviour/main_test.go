@@ -4,6 +4,11 @@ import (
 	"testing"
 
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.NotShort()
+	longtest.CollectLess()
+	leaktest.Main(m)
+}

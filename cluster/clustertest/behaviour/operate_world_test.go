@@ -62,7 +62,7 @@ func everywhere(t *testing.T, options func() []shoal.Option, fn func(t *testing.
 			fn(t, w)
 		})
 	})
-	for name, shared := range map[string]bool{"replicated log": false, "shared store": true} {
+	for name, shared := range bubble.Stores(t) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				own := options()

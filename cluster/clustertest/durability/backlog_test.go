@@ -160,7 +160,7 @@ func TestBacklogSurvives(t *testing.T) {
 			c.Restart(1)
 		}
 	}
-	for name, fault := range map[string]func(*testing.T, *clustertest.Cluster){
+	for name, fault := range longtest.SomeOf(t, 3, map[string]func(*testing.T, *clustertest.Cluster){
 		"the loss of its node": func(_ *testing.T, c *clustertest.Cluster) {
 			c.Kill(0)
 			time.Sleep(5 * time.Second)
@@ -182,7 +182,7 @@ func TestBacklogSurvives(t *testing.T) {
 		"a wrong byte": damage(func(data []byte) []byte {
 			return []byte(strings.ReplaceAll(string(data), "77      ", "78      "))
 		}),
-	} {
+	}) {
 		t.Run(name, func(t *testing.T) {
 			withBacklogs(t, func(t *testing.T, c *clustertest.Cluster) {
 				leaveSubscribed(t, c, 0, "sub", 2, "t")

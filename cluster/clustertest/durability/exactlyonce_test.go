@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -276,7 +277,7 @@ func TestPublisherAndSubscriberLost(t *testing.T) {
 // would choose another member. The group must not get the message twice [MQTT-4.8.2-4].
 func TestPublisherLostWithGroup(t *testing.T) {
 	for _, lasts := range []bool{false, true} {
-		for round := range 4 { // the choice is by chance
+		for round := range longtest.Or(t, 2, 4) { // the choice is by chance
 			t.Run(fmt.Sprintf("members last %t/%d", lasts, round), func(t *testing.T) {
 				bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 					r := bubble.RolesOf(t, c)

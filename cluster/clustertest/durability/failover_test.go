@@ -24,7 +24,7 @@ import (
 // the remaining nodes.
 func TestSessionSurvivesNodeLoss(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
-		for lost := range 3 {
+		for _, lost := range longtest.Some(t, 2, []int{0, 1, 2}) {
 			for _, connected := range []bool{false, true} {
 				t.Run(fmt.Sprintf("QoS %d/node %d/connected %t", qos, lost, connected),
 					func(t *testing.T) {
@@ -413,7 +413,7 @@ func TestOwnerStopsDuringTheMove(t *testing.T) {
 // Guarantees 4 and 5: sessions have moved to a node, which is killed and restarts at once. Their
 // clients connect to other nodes in the meantime, and get their subscriptions and queued messages.
 func TestQuickRestartOfTheOwnerOfMovedSessions(t *testing.T) {
-	for _, ms := range []int{10, 100, 400, 1200, 2500} {
+	for _, ms := range longtest.Some(t, 2, []int{10, 100, 400, 1200, 2500}) {
 		down := time.Duration(ms) * time.Millisecond
 		t.Run(down.String(), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

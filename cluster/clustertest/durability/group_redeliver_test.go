@@ -166,7 +166,7 @@ func TestRedeliveryLosesNothingAtAnyStep(t *testing.T) {
 		"receiver is killed": func(h *redelivery) { h.kill(h.receiver) },
 		"link is cut":        (*redelivery).cut,
 	}
-	for where, shared := range map[string]bool{"replicated log": false, "shared store": true} {
+	for where, shared := range bubble.Stores(t) {
 		for name, fault := range faults {
 			t.Run(where+"/"+name, func(t *testing.T) {
 				atEveryStep(t, func(t *testing.T, step int) bool {
@@ -232,7 +232,7 @@ func breakRedelivery(t *testing.T, h *redelivery, step int, fault func(*redelive
 // the other member, and its client connects again. Then its node is killed. The new session must
 // not have replaced the stored one, which has the only copy of its messages.
 func TestReturningMemberDoesNotEraseWhatItHasLeft(t *testing.T) {
-	for where, shared := range map[string]bool{"replicated log": false, "shared store": true} {
+	for where, shared := range bubble.Stores(t) {
 		for to, same := range map[string]bool{"same node": true, "other node": false} {
 			t.Run(where+"/"+to, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 // If the clock of a node is changed, or wrong from its start on, sessions, messages, retained
 // messages and wills expire at the right time on every node, and no node loses its lease.
 func TestClockIsSet(t *testing.T) {
-	for name, set := range map[string]func(t *testing.T, c *clustertest.Cluster, off time.Duration){
+	for name, set := range longtest.SomeOf(t, 2, map[string]func(t *testing.T, c *clustertest.Cluster, off time.Duration){
 		"leader": func(t *testing.T, c *clustertest.Cluster, off time.Duration) {
 			t.Helper()
 			c.SetClock(leaderSeenBy(t, c, 0), off)
@@ -54,7 +54,7 @@ func TestClockIsSet(t *testing.T) {
 				c.AwaitServing(i)
 			}
 		},
-	} {
+	}) {
 		offsets := []time.Duration{time.Hour, -time.Hour}
 		for _, off := range longtest.Or(t, offsets[:1], offsets) {
 			t.Run(fmt.Sprint(name, off), func(t *testing.T) {
@@ -160,7 +160,7 @@ func ends(t *testing.T, c *clustertest.Cluster, disturb func()) {
 // A node that returns with a wrong clock before it was evicted counts the time of its clients from
 // then on.
 func TestClockIsWrongAtQuickRestart(t *testing.T) {
-	for name, restarted := range map[string][]int{"one": {1}, "two": {1, 2}} {
+	for name, restarted := range longtest.SomeOf(t, 1, map[string][]int{"one": {1}, "two": {1, 2}}) {
 		for _, off := range []time.Duration{time.Hour, -time.Hour} {
 			t.Run(fmt.Sprint(name, off), func(t *testing.T) {
 				for seed := range longtest.Or[uint64](t, 1, 4) {
@@ -228,7 +228,7 @@ func TestClocksMeet(t *testing.T) {
 
 // After a stop of all nodes, the clocks of the majority determine its duration.
 func TestClockIsWrongWhenAllRestart(t *testing.T) {
-	for wrong := range 3 {
+	for _, wrong := range longtest.Some(t, 1, []int{0, 1, 2}) {
 		for _, off := range []time.Duration{time.Hour, -time.Hour} {
 			t.Run(fmt.Sprint(wrong, off), func(t *testing.T) {
 				bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -257,7 +257,7 @@ func TestClockIsWrongWhenAllRestart(t *testing.T) {
 // All nodes have lost their data, and the new cluster begins with the sessions of the shared store.
 // None of them has expired, even if the clock of the node that creates the cluster is ahead.
 func TestClockIsAheadInANewClusterWithAnOldStore(t *testing.T) {
-	for wrong := range 3 {
+	for _, wrong := range longtest.Some(t, 1, []int{0, 1, 2}) {
 		t.Run(fmt.Sprint("node ", wrong), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				mqtt.Connect(t, c, 1, "away", mqtt.Expiry(600)).Disconnect()

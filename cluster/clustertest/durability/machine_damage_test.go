@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // logOf returns the only file with the replicated log of a node that is down, and its contents.
@@ -29,14 +30,14 @@ func logOf(t *testing.T, c *clustertest.Cluster, node int) (path string, data []
 func TestNodeWithAShortenedLogWaitsForTheOthers(t *testing.T) {
 	cut := func(data []byte, at int) []byte { return data[:at+3] }
 	zeros := func(data []byte, at int) []byte { clear(data[at:]); return data }
-	for name, tt := range map[string]struct {
+	for name, tt := range longtest.SomeOf(t, 1, map[string]struct {
 		damage   func(data []byte, at int) []byte
 		restarts int
 	}{
 		"the file is cut":        {damage: cut},
 		"the file ends in zeros": {damage: zeros},
 		"the node starts twice":  {damage: cut, restarts: 1},
-	} {
+	}) {
 		t.Run(name, func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				time.Sleep(time.Second) // all nodes vote

@@ -5,9 +5,12 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 func TestMain(m *testing.M) {
 	engine.PageSmallSharedBacklogs.Store(true)
+	longtest.NotShort()
+	longtest.CollectLess()
 	leaktest.Main(m)
 }

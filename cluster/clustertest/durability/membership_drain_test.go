@@ -167,7 +167,7 @@ func TestRollingRestartUnderLoad(t *testing.T) {
 				longtest.Only(t, "a second rolling restart")
 			}
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-				l := startLoad(t, c, 50*time.Millisecond)
+				l := startLoad(t, c, longtest.Or(t, 200*time.Millisecond, 50*time.Millisecond))
 				for i := range c.Nodes() {
 					time.Sleep(2 * time.Second)
 					if drained {

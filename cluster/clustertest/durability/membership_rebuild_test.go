@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -99,7 +100,7 @@ func TestDamagedNodeOfTwoIsRebuilt(t *testing.T) {
 // A node with damaged data may have forgotten its votes. If there is no majority without it, it
 // does not vote.
 func TestDamagedNodeDoesNotVote(t *testing.T) {
-	for what, damage := range damages() {
+	for what, damage := range longtest.SomeOf(t, 1, damages()) {
 		t.Run(what, func(t *testing.T) {
 			dirs := make(map[int]string)
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

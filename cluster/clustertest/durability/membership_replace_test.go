@@ -61,8 +61,11 @@ func awaitLeader(t *testing.T, c *clustertest.Cluster) int {
 }
 
 func withAndWithoutDisk(t *testing.T, fn func(t *testing.T, opts ...clustertest.Option)) {
-	t.Run("in memory", func(t *testing.T) { fn(t) })
-	t.Run("on disk", func(t *testing.T) { fn(t, clustertest.WithDisk()) })
+	for name, opts := range longtest.SomeOf(t, 1, map[string][]clustertest.Option{
+		"in memory": nil, "on disk": {clustertest.WithDisk()},
+	}) {
+		t.Run(name, func(t *testing.T) { fn(t, opts...) })
+	}
 }
 
 // Three nodes are replaced by nodes with new names. Each old one is stopped after the new one

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -50,7 +51,7 @@ lines:
 // lost, and no QoS 2 message is delivered twice.
 func TestRollingUpgrade(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		l := startLoad(t, c, 50*time.Millisecond)
+		l := startLoad(t, c, longtest.Or(t, 200*time.Millisecond, 50*time.Millisecond))
 		for i := range c.Nodes() {
 			time.Sleep(2 * time.Second)
 			for k := range c.Nodes() {

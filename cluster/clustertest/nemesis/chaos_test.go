@@ -62,19 +62,19 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 
 // Without faults there is nothing to excuse.
 func TestCalm(t *testing.T) {
-	for name, h := range longtest.Cases(t, topologies, "memory", "shared-disk") {
+	for name, h := range longtest.Cases(t, topologies, "shared-disk") {
 		t.Run(name, func(t *testing.T) { chaos(t, h, 1, 5*time.Second, history.Options{}) })
 	}
 }
 
 // One kind of fault at a time, each in one of the topologies of up to three nodes, in turn; or in
 // all topologies, with CHAOS_ALL. The seed is the first, or the one that CHAOS_SEED names. The
-// quick tests try every fifth kind.
+// quick tests try every tenth kind.
 func TestEachFault(t *testing.T) {
 	all := os.Getenv("CHAOS_ALL") != ""
-	everyFifth := !all && os.Getenv("CHAOS_KINDS") == "" && !longtest.Enabled(t)
+	everyTenth := !all && os.Getenv("CHAOS_KINDS") == "" && !longtest.Enabled(t)
 	for i, kind := range everyKind() {
-		if everyFifth && i%5 != 0 {
+		if everyTenth && i%10 != 0 {
 			continue
 		}
 		able := slices.DeleteFunc(slices.Sorted(maps.Keys(topologies)), func(name string) bool {
@@ -127,7 +127,7 @@ var runs = map[string]run{
 	"TestChaosOfRoamingSessions":     roamingSessions,
 }
 
-func TestChaos(t *testing.T)                      { fixedSeeds(t, 1, 2) }
+func TestChaos(t *testing.T)                      { fixedSeeds(t, 0, 2) }
 func TestChaosOnDisk(t *testing.T)                { fixedSeeds(t, 1, 1) }
 func TestChaosWithSharedStore(t *testing.T)       { fixedSeeds(t, 1, 2) }
 func TestChaosWithSharedStoreOnDisk(t *testing.T) { fixedSeeds(t, 0, 1) }

@@ -126,8 +126,10 @@ func TestFault(t *testing.T) {
 }
 
 func TestSuiteFindsFaults(t *testing.T) {
+	t.Parallel()
 	for name := range faults {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFault$/^"+name+"$",
 				"-test.v")
 			cmd.Env = append(os.Environ(), faultVariable+"="+name)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // After a frame was sent, the link no longer refers to its batches, which may be large.
@@ -71,7 +72,7 @@ func (r *random) answer(all bool) {
 // A batch that is not finished delays the results of no others. Each caller gets the result of its
 // batch exactly once, whatever happens to the connections.
 func TestBatchesFinishInAnyOrder(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range longtest.Or[uint64](t, 4, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const rounds, perRound = 40, 30

@@ -21,10 +21,12 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/loadtest/relay"
 	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 )
 
 func TestMain(m *testing.M) {
+	longtest.NotShort()
 	if len(os.Args) == 2 && os.Args[1] == WorkerCommand { // startProcess runs this binary
 		if Worker(context.Background(), os.Stdin, os.Stdout) != nil {
 			os.Exit(1)

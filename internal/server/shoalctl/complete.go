@@ -3,6 +3,7 @@ package shoalctl
 import (
 	"context"
 	"regexp"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,7 +20,9 @@ const (
 // safeName matches the names that are offered. Clients choose their names, and the completion
 // scripts expand what they get, or put it into the command line unquoted. So a name must mean
 // nothing to any shell, and must not begin like a flag.
-var safeName = regexp.MustCompile(`^[\pL\pN_/][\pL\pN_/.:@+-]{0,255}$`)
+var safeName = sync.OnceValue(func() *regexp.Regexp { // it takes milliseconds to compile
+	return regexp.MustCompile(`^[\pL\pN_/][\pL\pN_/.:@+-]{0,255}$`)
+})
 
 // complete returns the completion for a kind of argument. Errors only leave the list empty.
 func (c *ctl) complete(kind string) cobra.CompletionFunc {
@@ -29,7 +32,7 @@ func (c *ctl) complete(kind string) cobra.CompletionFunc {
 		defer cancel()
 		var names []string
 		add := func(name string) {
-			if safeName.MatchString(name) {
+			if safeName().MatchString(name) {
 				names = append(names, name)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -74,9 +75,17 @@ func Cases() []Case {
 
 // Run runs all cases as subtests with their names. It fails the test if a case did not run to its
 // end, because the table of statements in internal/tests/conformance relies on that.
-func Run(t *testing.T, h Harness) {
+func Run(t *testing.T, h Harness) { run(t, h, Cases()) }
+
+// RunSome is Run, but in the quick tests only for a quarter of the cases.
+func RunSome(t *testing.T, h Harness) {
+	all := Cases()
+	run(t, h, longtest.Some(t, len(all)/4, all))
+}
+
+func run(t *testing.T, h Harness, cases []Case) {
 	completed := make(map[string]bool)
-	for _, c := range Cases() {
+	for _, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {
 			h(t, &c, func(t *testing.T, env Env) {
 				c.Run(t, env)
@@ -88,7 +97,7 @@ func Run(t *testing.T, h Harness) {
 		strings.Contains(f.Value.String(), "/") {
 		return // only some were asked for
 	}
-	for _, c := range Cases() {
+	for _, c := range cases {
 		if !completed[c.Name] {
 			t.Errorf("the case %q did not run", c.Name)
 		}

@@ -1,15 +1,22 @@
-// Package longtest is the switch between the quick tests, which go test runs by default, and the
-// long ones. The variable SHOAL_TEST_LONG selects the tests that run at their full length:
+// Package longtest has the three lengths of the tests:
 //
-//	all    all of them, as in make test-long
-//	K/N    share K of N, from 1, as in .ci/run; a test's name decides its share
+//	go test -short       the quick tests without processes, servers and simulated scenarios
+//	go test              the quick tests
+//	SHOAL_TEST_LONG=all  all tests at their full length, as in make test-long
+//
+// SHOAL_TEST_LONG=K/N selects share K of N, from 1. A test's name decides its share.
 package longtest
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"flag"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"os"
+	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -72,10 +79,54 @@ func Cases[T any](t testing.TB, all map[string]T, quick ...string) map[string]T 
 	return Or(t, some, all)
 }
 
+// Some returns all cases if the test is Enabled, and otherwise n of them. The name of the test
+// chooses them, so a test always gets the same ones, and different tests get different ones.
+func Some[T any](t testing.TB, n int, all []T) []T {
+	t.Helper()
+	if Enabled(t) || n >= len(all) {
+		return all
+	}
+	hash := sha256.Sum256([]byte(t.Name()))
+	first := int(binary.BigEndian.Uint16(hash[:]))
+	some := make([]T, n)
+	for i := range some {
+		some[i] = all[(first+i*len(all)/n)%len(all)]
+	}
+	return some
+}
+
+// SomeOf is Some for cases with names.
+func SomeOf[T any](t testing.TB, n int, all map[string]T) map[string]T {
+	t.Helper()
+	return Cases(t, all, Some(t, n, slices.Sorted(maps.Keys(all)))...)
+}
+
+// NotShort leaves out all tests of a package with -short, unless -run asks for some. It reports
+// whether it has. Call it in TestMain.
+func NotShort() bool {
+	flag.Parse()
+	if !testing.Short() || flag.Lookup("test.run").Value.String() != "" {
+		return false
+	}
+	setFlag("test.run", "^$")
+	return true
+}
+
+// CollectLess lets the heap grow further between garbage collections, unless GOGC is set. Call it
+// in the TestMain of a package that simulates clusters: little lives for long there, and this saves
+// a fifth of the time.
+func CollectLess() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(400)
+	}
+}
+
 // OverlapWaits lets eight parallel tests run at a time, unless -parallel says otherwise. Call it in
 // the TestMain of a package whose parallel tests mostly wait: the default is one for each core.
-func OverlapWaits() {
-	if err := flag.Set("test.parallel", "8"); err != nil {
-		panic(err) // it was not called in TestMain
+func OverlapWaits() { setFlag("test.parallel", "8") }
+
+func setFlag(name, value string) {
+	if err := flag.Set(name, value); err != nil {
+		panic(err) // the caller is not in TestMain
 	}
 }

@@ -41,3 +41,22 @@ func TestSizes(t *testing.T) {
 	t.Setenv(variable, "all")
 	require.Equal(t, all, Cases(t, all, "a"))
 }
+
+func TestSome(t *testing.T) {
+	all := []int{0, 1, 2, 3, 4, 5}
+	t.Setenv(variable, "all")
+	require.Equal(t, all, Some(t, 2, all))
+
+	t.Setenv(variable, "")
+	chosen := make(map[int]bool)
+	for range 30 {
+		t.Run("case", func(t *testing.T) {
+			some := Some(t, 2, all)
+			require.Len(t, some, 2)
+			require.NotEqual(t, some[0], some[1])
+			require.Equal(t, some, Some(t, 2, all))
+			chosen[some[0]] = true
+		})
+	}
+	require.Len(t, chosen, len(all), "each case is chosen for some test")
+}

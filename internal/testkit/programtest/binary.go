@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // Binary is a program that is linked into the test binary. The test binary becomes the program when
@@ -21,13 +23,14 @@ type Binary struct {
 }
 
 // Main runs the program under whose name the process was started, and otherwise the tests. Call it
-// as the last step of TestMain. It does not return.
+// as the last step of TestMain. It does not return. With -short it leaves the tests out.
 func Main(m *testing.M, programs ...*Binary) {
 	for _, b := range programs {
 		if filepath.Base(os.Args[0]) == b.Name {
 			os.Exit(b.Main(os.Args[1:]))
 		}
 	}
+	longtest.NotShort()
 	status, err := runTests(m, programs)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "programtest:", err)

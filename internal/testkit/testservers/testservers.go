@@ -22,9 +22,12 @@ import (
 const startTime = 60 * time.Second
 
 // program returns the path of a program, which is on PATH or one of others. It skips the test if
-// the program is not installed.
+// the program is not installed, and with -short.
 func program(t testing.TB, name string, others ...string) string {
 	t.Helper()
+	if testing.Short() {
+		t.Skipf("-short starts no %s", name)
+	}
 	for _, candidate := range append([]string{name}, others...) {
 		if path, err := exec.LookPath(candidate); err == nil {
 			return path

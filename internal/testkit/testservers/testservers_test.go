@@ -43,6 +43,7 @@ func TestAnotherProcessOnThePortIsNoServer(t *testing.T) {
 
 // TestServersStart starts each server, and starts it again with its data after Kill and after Stop.
 func TestServersStart(t *testing.T) {
+	t.Parallel()
 	for name, start := range map[string]func(*testing.T) *Server{
 		"redis":    func(t *testing.T) *Server { return Redis(t) },
 		"mariadb":  func(t *testing.T) *Server { return MariaDB(t) },
@@ -52,6 +53,7 @@ func TestServersStart(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			s := start(t)
 			s.Kill()
 			_, err := net.DialTimeout("tcp", s.Addr(), time.Second)

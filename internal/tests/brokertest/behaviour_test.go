@@ -64,7 +64,7 @@ func TestBehaviour(t *testing.T) {
 // time.
 func TestBehaviourTCP(t *testing.T) {
 	t.Parallel()
-	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+	behaviourtest.RunSome(t, func(t *testing.T, c *behaviourtest.Case,
 		body func(*testing.T, behaviourtest.Env),
 	) {
 		if c.Timed {
@@ -87,7 +87,7 @@ func TestBehaviourTCP(t *testing.T) {
 // TestBehaviourWebSocket runs all cases over WebSocket, on the same networks.
 func TestBehaviourWebSocket(t *testing.T) {
 	t.Parallel()
-	behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+	behaviourtest.RunSome(t, func(t *testing.T, c *behaviourtest.Case,
 		body func(*testing.T, behaviourtest.Env),
 	) {
 		if c.Timed {

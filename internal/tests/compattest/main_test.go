@@ -9,5 +9,6 @@ import (
 
 func TestMain(m *testing.M) {
 	longtest.OverlapWaits()
+	longtest.NotShort()
 	leaktest.Main(m)
 }

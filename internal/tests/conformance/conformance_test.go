@@ -157,19 +157,21 @@ var harnesses = map[string][]string{
 }
 
 // TestCasesRun checks that all cases run with one node and with three, over TCP and over WebSocket.
-// Only the run with three nodes over WebSocket is left to the long tests.
+// The quick tests have all cases only with one node and connections in memory.
 func TestCasesRun(t *testing.T) {
 	for dir, names := range harnesses {
 		tests := testsIn(t, dir)
 		for _, name := range names {
 			fn := tests[name]
 			require.NotNil(t, fn, "%s has no %s, or not in every build", dir, name)
-			require.True(t, calls(fn, "Run", "behaviourtest"),
+			inCluster := strings.HasPrefix(dir, "cluster/")
+			some := (inCluster || name != "TestBehaviour") && calls(fn, "RunSome", "behaviourtest")
+			require.True(t, some || calls(fn, "Run", "behaviourtest"),
 				"%s in %s does not run the table", name, dir)
 			for _, skip := range []string{"Skip", "Skipf", "SkipNow", "Short"} {
 				require.False(t, calls(fn, skip, ""), "%s in %s may not run", name, dir)
 			}
-			require.Equal(t, strings.HasPrefix(dir, "cluster/") && name == "TestBehaviourWebSocket",
+			require.Equal(t, inCluster && name == "TestBehaviourWebSocket",
 				calls(fn, "Only", "longtest"),
 				"whether %s in %s is a long test", name, dir)
 		}

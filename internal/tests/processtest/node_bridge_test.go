@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
@@ -25,7 +27,7 @@ import (
 func TestConfWithBridge(t *testing.T) {
 	t.Parallel()
 	dir := copyComqttFiles(t)
-	kafka := testservers.Kafka(t)
+	kafka := startKafka(t)
 	redis := testservers.Redis(t)
 	_, err := redis.Redis("HSET", "comqtt-auth", "zhangsan", `'{"password":"321654","allow":true}'`)
 	require.NoError(t, err)
@@ -40,7 +42,7 @@ func TestConfWithBridge(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(changed), 0o600))
 	}
 	replace("auth-redis.yml", "127.0.0.1:6379", redis.Addr())
-	replace("bridge-kafka.yml", "127.0.0.1:9092, 127.0.0.2:9092", kafka.Addr())
+	replace("bridge-kafka.yml", "127.0.0.1:9092, 127.0.0.2:9092", kafka)
 	require.NoError(t, os.CopyFS(filepath.Join(dir, "cmd", "config"),
 		os.DirFS(filepath.Join(dir, "config"))))
 	p := programtest.FreePorts(t, 8)
@@ -63,7 +65,7 @@ func TestConfWithBridge(t *testing.T) {
 	running.Await(t, "bridge to Kafka")
 	running.Await(t, started)
 	running.Await(t, "the bridge has taken over its session")
-	consumer, err := kgo.NewClient(kgo.SeedBrokers(kafka.Addr()),
+	consumer, err := kgo.NewClient(kgo.SeedBrokers(kafka),
 		kgo.ConsumeTopics("comqtt"), kgo.AllowAutoTopicCreation(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	require.NoError(t, err)
@@ -90,4 +92,17 @@ func TestConfWithBridge(t *testing.T) {
 		}
 	}
 	running.Interrupt(t)
+}
+
+// startKafka returns the address of a Kafka that creates topics when they are used. In the quick
+// tests it is a fake, because a real one needs many seconds to start.
+func startKafka(t *testing.T) string {
+	t.Helper()
+	if longtest.Enabled(t) {
+		return testservers.Kafka(t).Addr()
+	}
+	fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.AllowAutoTopicCreation())
+	require.NoError(t, err)
+	t.Cleanup(fake.Close)
+	return fake.ListenAddrs()[0]
 }

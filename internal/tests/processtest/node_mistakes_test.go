@@ -50,11 +50,13 @@ func TestMistakes(t *testing.T) {
 	first := newMembers(t, 1, "-data-dir", dir)[0]
 	first.start(t)
 	first.Await(t, started)
+	t.Cleanup(func() { first.Interrupt(t) }) // after the parallel subtests
 	guide := mistakesOfGuide(t)
 	seen := 0
 	for _, m := range append(mistakesInFiles(t), mistakesInClusters(t, first, dir)...) {
 		seen++
 		t.Run(m.name, func(t *testing.T) {
+			t.Parallel()
 			began := time.Now()
 			p := binary.Start(t, m.args...)
 			want := guide[m.name]
@@ -76,7 +78,6 @@ func TestMistakes(t *testing.T) {
 		})
 	}
 	require.Len(t, guide, seen, "the guide has others")
-	first.Interrupt(t)
 }
 
 // printable replaces the parts of a message that differ from run to run.

@@ -175,6 +175,7 @@ func TestDataOutlivesARestartOfAllProcesses(t *testing.T) {
 }
 
 func TestPortOfANodeInUse(t *testing.T) {
+	t.Parallel()
 	for _, flag := range []string{"-tcp", "-ws", "-gossip-port", "-raft-port", "-grpc-port"} {
 		t.Run(flag, func(t *testing.T) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -193,6 +194,7 @@ func TestPortOfANodeInUse(t *testing.T) {
 }
 
 func TestUsageOfANode(t *testing.T) {
+	t.Parallel()
 	p := binary.Start(t, "-h")
 	require.Equal(t, 0, p.Exit(t))
 	require.Contains(t, strings.Join(p.Lines(), "\n"), "-raft-bootstrap")

@@ -18,6 +18,7 @@ import (
 // With socket activation, the program uses the sockets that systemd has opened, and not its default
 // listeners.
 func TestSocketActivation(t *testing.T) {
+	t.Parallel()
 	t.Run("open", func(t *testing.T) { activate(t) })
 	t.Run("with a source", func(t *testing.T) {
 		activate(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "shoal.yml"), `
@@ -59,6 +60,7 @@ func activate(t *testing.T, args ...string) {
 // If Redis is unavailable at the start, the program ends within seconds with an error, so that it
 // can be started again.
 func TestRedisAwayAtStart(t *testing.T) {
+	t.Parallel()
 	server := testservers.Redis(t)
 	server.Kill()
 	port := programtest.FreePorts(t, 1)[0]

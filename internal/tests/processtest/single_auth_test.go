@@ -40,6 +40,7 @@ func comqttFile(t *testing.T, name string, replaced ...string) string {
 
 // comqtt's auth-redis.yml works with the users and rules in comqtt's README.
 func TestComqttRedisUsers(t *testing.T) {
+	t.Parallel()
 	server := testservers.Redis(t)
 	for _, words := range [][]string{
 		{"HSET", "comqtt-auth", "zhangsan", `'{"password":"321654","allow":true}'`},
@@ -138,6 +139,7 @@ func TestFilesOfMosquitto(t *testing.T) {
 
 // comqtt's blacklist.yml is applied before the users of a file.
 func TestComqttBlacklist(t *testing.T) {
+	t.Parallel()
 	_, hash, _ := single.Output(t, "pw\n", "-hash-password")
 	dir := t.TempDir()
 	users := writeAt(t, filepath.Join(dir, "users.yml"),
@@ -165,6 +167,7 @@ const (
 // comqtt's auth-http.yml works with a service that uses TLS. The service accepts a client with the
 // body 1.
 func TestComqttHTTPService(t *testing.T) {
+	t.Parallel()
 	service := func(w http.ResponseWriter, r *http.Request) {
 		var asked struct{ User, Password string }
 		_ = json.NewDecoder(r.Body).Decode(&asked)

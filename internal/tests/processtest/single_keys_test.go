@@ -75,6 +75,7 @@ func TestCapabilities(t *testing.T) {
 
 // The keys of redis select the server, the user and the database.
 func TestRedisOptions(t *testing.T) {
+	t.Parallel()
 	server := testservers.Redis(t)
 	_, err := server.Redis("ACL", "SETUSER", "ann", "on", ">sesame", "~comqtt:*", "+@all")
 	require.NoError(t, err)
@@ -106,6 +107,7 @@ func TestRedisOptions(t *testing.T) {
 // The keys of mqtt.tls set the certificate of the server, and the authorities for client
 // certificates. A changed revocation list is read again.
 func TestClientCertificates(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cert, key := certificate(t, dir, "server")
 	known, knownKey := certificate(t, dir, "known")
@@ -140,6 +142,7 @@ func TestClientCertificates(t *testing.T) {
 // For clients of a trusted HTTP proxy, the limit for each address applies to the address in
 // X-Forwarded-For.
 func TestTrustedProxies(t *testing.T) {
+	t.Parallel()
 	for trusted, want := range map[string]bool{"127.0.0.1": true, "192.0.2.1": false} {
 		port := programtest.FreePorts(t, 1)[0]
 		p := single.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(

@@ -25,6 +25,7 @@ func writeAt(t *testing.T, path, text string) string {
 }
 
 func TestCommands(t *testing.T) {
+	t.Parallel()
 	status, out, _ := single.Output(t, "", "-version")
 	require.Zero(t, status)
 	require.Contains(t, out, "shoal ")
@@ -71,6 +72,7 @@ func connectAs(port int, user, password string) error {
 }
 
 func TestReload(t *testing.T) {
+	t.Parallel()
 	_, hash, _ := single.Output(t, "one\n", "-hash-password")
 	_, other, _ := single.Output(t, "two\n", "-hash-password")
 	port := programtest.FreePorts(t, 1)[0]
@@ -102,6 +104,7 @@ func TestReload(t *testing.T) {
 }
 
 func TestInfoListener(t *testing.T) {
+	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
 	p := single.Start(t, "-tcp", fmt.Sprint(":", ports[0]), "-ws", "", "-http",
 		fmt.Sprint(":", ports[1]))
@@ -152,6 +155,7 @@ func TestInfoListenerKeys(t *testing.T) {
 }
 
 func TestLogFiles(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	port := programtest.FreePorts(t, 1)[0]
 	log, info, errs := filepath.Join(dir, "all.log"), filepath.Join(dir, "info.log"),
@@ -180,6 +184,7 @@ func TestLogFiles(t *testing.T) {
 
 // comqtt's single.yml works without changes. The environment sets free ports.
 func TestComqttSingle(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(filepath.Join(dir, "config"),
 		os.DirFS("../../../internal/server/config/testdata/comqtt")))
@@ -203,6 +208,7 @@ func TestComqttSingle(t *testing.T) {
 
 // The program notifies systemd when it serves clients and when it stops.
 func TestNotifiesSystemd(t *testing.T) {
+	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "notify")
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)

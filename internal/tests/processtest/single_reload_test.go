@@ -36,6 +36,7 @@ func hangUp(t *testing.T, p *programtest.Process, times int) string {
 // SIGHUP changes listeners and limits without disconnecting clients. The log names settings that
 // need a restart.
 func TestReloadWithoutDisconnecting(t *testing.T) {
+	t.Parallel()
 	p := programtest.FreePorts(t, 5)
 	dir := t.TempDir()
 	cert, key := certificate(t, dir, "one")
@@ -87,6 +88,7 @@ func TestReloadWithoutDisconnecting(t *testing.T) {
 // If the address of a new listener is in use, this is logged, and the other listeners continue to
 // work.
 func TestReloadWithAPortThatIsTaken(t *testing.T) {
+	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = taken.Close() }()

@@ -60,7 +60,7 @@ func newSite(t *testing.T) *site {
 }
 
 func (s *site) file(name, text string) {
-	write(s.t, filepath.Join(s.dir, name), s.words.Replace(text))
+	writeAt(s.t, filepath.Join(s.dir, name), s.words.Replace(text))
 }
 
 // start starts the program. Without a configuration, it has the last one.

@@ -20,6 +20,7 @@ import (
 
 // The store accepts the connection and does not answer, so the broker is still starting.
 func TestProbesAreAnsweredWhileTheStoreOpens(t *testing.T) {
+	t.Parallel()
 	store, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = store.Close() }()
@@ -47,6 +48,7 @@ func TestProbesAreAnsweredWhileTheStoreOpens(t *testing.T) {
 
 // The file is a named pipe, so the signal comes while the program reads it for the first time.
 func TestHangUpDuringTheStart(t *testing.T) {
+	t.Parallel()
 	conf := filepath.Join(t.TempDir(), "shoal.yml")
 	require.NoError(t, exec.CommandContext(t.Context(), testservers.Tool(t, "mkfifo"), conf).Run())
 	p := single.Start(t, "-conf", conf)

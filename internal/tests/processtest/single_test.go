@@ -15,6 +15,7 @@ import (
 )
 
 func TestDataOutlivesARestart(t *testing.T) {
+	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
 	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", t.TempDir()}
 	p := single.Start(t, args...)
@@ -45,6 +46,7 @@ func TestDataOutlivesARestart(t *testing.T) {
 }
 
 func TestDataOutlivesSIGKILL(t *testing.T) {
+	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
 	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", t.TempDir()}
 	p := single.Start(t, args...)
@@ -62,6 +64,7 @@ func TestDataOutlivesSIGKILL(t *testing.T) {
 
 // A will is published once although the broker was killed.
 func TestWillsOutliveSIGKILL(t *testing.T) {
+	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
 	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", t.TempDir()}
 	p := single.Start(t, args...)
@@ -100,6 +103,7 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 }
 
 func TestListensOnLoopbackAndSaysSo(t *testing.T) {
+	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
 	p := single.Start(t, "-tcp", fmt.Sprint(":", ports[0]), "-ws", strconv.Itoa(ports[1]))
 	p.Await(t, started)
@@ -120,6 +124,7 @@ func TestListensOnLoopbackAndSaysSo(t *testing.T) {
 }
 
 func TestPortInUse(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = l.Close() }()
@@ -157,6 +162,7 @@ func TestTemporaryDataIsRemoved(t *testing.T) {
 }
 
 func TestUsage(t *testing.T) {
+	t.Parallel()
 	p := single.Start(t, "-h")
 	require.Equal(t, 0, p.Exit(t))
 	require.Contains(t, strings.Join(p.Lines(), "\n"), "-data-dir")

@@ -52,6 +52,7 @@ func (h *hook) all() []string {
 // A webhook in the configuration receives events and messages, including those that were published
 // while its server was down and the program was restarted.
 func TestWebhook(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	p := programtest.FreePorts(t, 2)
 	addr := fmt.Sprint("127.0.0.1:", p[1])

@@ -32,6 +32,9 @@ var nodes []endpoint
 
 func TestMain(m *testing.M) {
 	longtest.OverlapWaits()
+	if longtest.NotShort() {
+		os.Exit(m.Run()) // without a cluster
+	}
 	status, err := run(m)
 	if err == nil {
 		err = leaktest.Find()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // Of runs a test inside of a bubble, in virtual time, against a cluster of so many.
@@ -27,6 +28,7 @@ func In(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), opts ...clu
 }
 
 // Both is In, once with sessions in the replicated log, and once in a store that all nodes share.
+// A quick test runs only one of the two; see Stores.
 func Both(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), opts ...clustertest.Option) {
 	t.Helper()
 	BothOf(t, 3, fn, opts...)
@@ -37,11 +39,22 @@ func BothOf(t *testing.T, nodes int, fn func(t *testing.T, c *clustertest.Cluste
 	opts ...clustertest.Option,
 ) {
 	t.Helper()
-	t.Run("replicated log", func(t *testing.T) { Of(t, nodes, fn, opts...) })
-	t.Run("shared store", func(t *testing.T) {
-		Of(t, nodes, fn, append(slices.Clone(opts),
-			clustertest.WithSharedStorage(clustertest.NewSharedStorage()))...)
-	})
+	for name, shared := range Stores(t) {
+		t.Run(name, func(t *testing.T) {
+			opts := slices.Clone(opts)
+			if shared {
+				opts = append(opts, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
+			}
+			Of(t, nodes, fn, opts...)
+		})
+	}
+}
+
+// Stores returns the places of sessions that a test tries, by their names, and whether each is a
+// shared store. A quick test gets one of the two.
+func Stores(t *testing.T) map[string]bool {
+	t.Helper()
+	return longtest.SomeOf(t, 1, map[string]bool{"replicated log": false, "shared store": true})
 }
 
 // LocalFirst lets a test choose the member of a shared group by the node on which it publishes. The

@@ -28,7 +28,10 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.NotShort()
+	leaktest.Main(m)
+}
 
 // scenario is something that clients do.
 type scenario struct {

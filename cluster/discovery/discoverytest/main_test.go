@@ -1,0 +1,13 @@
+package discoverytest_test
+
+import (
+	"testing"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+)
+
+func TestMain(m *testing.M) {
+	longtest.NotShort()
+	longtest.OverlapWaits()
+	m.Run()
+}
