@@ -161,7 +161,7 @@ func onAPhone(b *browser) {
 	b.await(`document.documentElement.dataset.theme === "dark"`)
 	b.do(chromedp.EmulateViewport(375, 720))
 	for _, view := range strings.Fields("Nodes Clients Subscriptions Groups Retained Publish " +
-		"Topics Explain Trace Bans Listeners Bridges Settings Backup Overview") {
+		"Topics Delayed Dead Explain Trace Bans Listeners Bridges Settings Backup Overview") {
 		b.open(view)
 		b.miss(".empty", "Loading")
 		b.shoot("phone-" + strings.ToLower(view))
