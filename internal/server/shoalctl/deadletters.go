@@ -81,7 +81,7 @@ func (c *ctl) writeDeadLetterCounts(all []api.DeadLetterCounts) error {
 				word(counts.Bridge), counts.Dropped)
 		}
 	}
-	if !slices.ContainsFunc(all, func(counts api.DeadLetterCounts) bool { return counts.Count > 0 }) {
+	if !slices.ContainsFunc(all, func(n api.DeadLetterCounts) bool { return n.Count > 0 }) {
 		c.note("No dead letters found.")
 		return nil
 	}
@@ -108,7 +108,9 @@ func (c *ctl) listDeadLetters() *cobra.Command {
 			return listing[api.DeadLetter]{
 				"/dead-letters", &q, &q.Paging, "dead letters", heading,
 				func(l api.DeadLetter) []any {
-					cells := []any{l.ID, moment(l.ArrivedAt), word(l.Topic), size(l.Size), word(l.Rule)}
+					cells := []any{
+						l.ID, moment(l.ArrivedAt), word(l.Topic), size(l.Size), word(l.Rule),
+					}
 					if q.Payloads {
 						cells = append(cells, cmp.Or(preview(l.Payload, 60), "-"))
 					}
