@@ -394,10 +394,10 @@ func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
 			all = make(map[string]engine.Handler)
 		}
 		all[h.name] = func(ctx context.Context, argument string, c engine.ClientInfo,
-			m engine.Message, packetID uint16,
+			m engine.Message, packetID uint16, answer *engine.HandlerAnswer,
 		) error {
 			return h.handle(ctx, argument, &PublishEvent{
-				Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID,
+				Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID, answer: answer,
 			})
 		}
 	}

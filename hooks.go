@@ -5,6 +5,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -74,6 +75,23 @@ type PublishEvent struct {
 	Client   ClientInfo
 	Message  Message
 	PacketID uint16 // Packet Identifier of the PUBLISH; 0 for QoS 0 and wills
+
+	answer *engine.HandlerAnswer // nil unless a client's message is given to a handler
+}
+
+// AcknowledgeLater lets the function of [WithPublishHandler] return before it has finished with a
+// message, so that the broker reads the client's next one meanwhile. If that function returns nil,
+// the message is acknowledged when done is called with nil, on any goroutine. An error refuses it,
+// without a Reason String, and closes a connection of MQTT 3. done must be called in any case, and
+// the function must limit how many messages it has.
+//
+// ok is false for any other event, such as that of [Broker.Publish]. The function must then finish
+// before it returns.
+func (e *PublishEvent) AcknowledgeLater() (done func(error), ok bool) {
+	if e.answer == nil {
+		return nil, false
+	}
+	return e.answer.Later(), true
 }
 
 // WithPublishHandler gives the messages with the TopicName "name/argument/topic" to handle, and to
@@ -81,9 +99,9 @@ type PublishEvent struct {
 //
 // The broker first treats the message like one to the topic: it rewrites that, adds the mount
 // point, checks limits and rights, and calls the publish interceptors. It then calls handle on the
-// goroutine of the connection, and acknowledges the message when handle returns nil.
-// [Broker.Publish] calls handle too, with an empty Client. Wills and the messages of bridges are
-// not given to it.
+// goroutine of the connection, and acknowledges the message when handle returns nil; see also
+// [PublishEvent.AcknowledgeLater]. [Broker.Publish] calls handle too, with an empty Client. Wills
+// and the messages of bridges are not given to it.
 //
 // An error refuses the message; an [*Error] chooses the reason code. MQTT 3 has no refusals, so the
 // broker closes the connection, unless the code says that the message will never be accepted: Topic

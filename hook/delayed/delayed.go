@@ -21,8 +21,8 @@ const Prefix = "$delayed"
 // Config has the limits. A zero field means the default.
 type Config struct {
 	// MaxMessages and MaxBytes limit the messages that wait in the whole cluster. Further ones are
-	// refused with Quota exceeded (0x97). Publishers that write at the same moment may exceed the
-	// limits by one message each. Defaults 100,000 and 128 MiB.
+	// refused with Quota exceeded (0x97). Nodes that write at the same moment may exceed the
+	// limits by up to 8 MiB each. Defaults 100,000 and 128 MiB.
 	MaxMessages int
 	MaxBytes    int64
 	// MaxDelay is the longest delay. Default 4,294,967 seconds, about 50 days.
@@ -40,6 +40,7 @@ const (
 type Publisher struct {
 	cfg      Config
 	schedule schedule
+	writer   writer
 	changed  chan struct{} // the schedule has
 	numbers  atomic.Uint64 // for IDs
 
@@ -68,6 +69,11 @@ func (p *Publisher) awaitLoaded(ctx context.Context) error {
 	select {
 	case <-p.loaded:
 		return nil
+	default: // only now is a timer needed
+	}
+	select {
+	case <-p.loaded:
+		return nil
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-time.After(10 * time.Second):
@@ -75,7 +81,8 @@ func (p *Publisher) awaitLoaded(ctx context.Context) error {
 	}
 }
 
-// Handle is the argument of [shoal.WithPublishHandler]. It returns when the message is stored.
+// Handle is the argument of [shoal.WithPublishHandler]. The message is acknowledged when it is
+// stored. For a client, Handle does not wait for that; see [shoal.PublishEvent.AcknowledgeLater].
 func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.PublishEvent) error {
 	when, key, keyed := strings.Cut(argument, ":")
 	seconds, err := strconv.ParseUint(when, 10, 32)
@@ -83,34 +90,50 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 	case keyed && (key == "" || len(key) > maxKey), !keyed && when == "cancel":
 		return refusal(packets.TopicNameInvalid, "the key after the colon needs 1 to %d bytes", maxKey)
 	case when == "cancel":
-		_, err := p.Cancel(ctx, idOf(&e.Client, key))
-		return err
+		return p.store(ctx, e, idOf(&e.Client, key), nil)
 	case err != nil || seconds > most:
 		return refusal(packets.TopicNameInvalid, "the delay is %.20q; use whole seconds from 0 to %d, "+
 			"as in %s/60/topic", when, most, Prefix)
 	}
 	due := time.Now().Add(time.Duration(seconds) * time.Second)
-	m := Message{Due: due, Key: key, Message: e.Message}
-	if m.ID = newID(p.numbers.Add(1)); keyed {
+	m := Message{ID: newID(p.numbers.Add(1)), Due: due, Key: key, Message: e.Message}
+	if keyed {
 		m.ID = idOf(&e.Client, key)
 	}
-	return p.store(ctx, &m)
-}
-
-func (p *Publisher) store(ctx context.Context, m *Message) error {
 	value, err := m.encode()
-	if err := cmp.Or(err, p.awaitLoaded(ctx)); err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	switch n, bytes := p.schedule.totalsWithout(m.ID); {
 	case len(value) > maxSize:
 		return refusal(packets.QuotaExceeded, "a delayed message may have %d bytes", maxSize)
-	case n >= p.cfg.MaxMessages || bytes+int64(len(value)) > p.cfg.MaxBytes:
-		return refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and there is no "+
-			"room for more", n, bytes)
 	}
-	_, err = p.table.Put(ctx, shoal.Record{Key: m.ID, Value: value, Version: shoal.AnyVersion})
-	return err
+	return p.store(ctx, e, m.ID, value)
+}
+
+// store writes the record of a message, or deletes it if value is nil.
+func (p *Publisher) store(ctx context.Context, e *shoal.PublishEvent, id string, value []byte,
+) error {
+	if err := p.awaitLoaded(ctx); err != nil {
+		return err
+	}
+	var stored chan error // nil if the broker waits instead
+	err := p.enqueue(ctx, shoal.Record{Key: id, Value: value, Version: shoal.AnyVersion},
+		func() func(error) {
+			if done, ok := e.AcknowledgeLater(); ok {
+				return done
+			}
+			stored = make(chan error, 1)
+			return func(err error) { stored <- err }
+		})
+	if err != nil || stored == nil {
+		return err
+	}
+	select {
+	case err := <-stored:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // Cancel removes a message, and reports whether it was waiting. One that is due may be published

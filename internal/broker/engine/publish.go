@@ -286,6 +286,12 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 		return c.endWithoutAck()
 	}
 	batch.routed.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
+	if result := batch.call.result; result != nil {
+		batch.routed.Pending().Include(result)
+		// If the identifier were stored first, a repetition after a crash would be acknowledged
+		// although the Handler has lost the message.
+		x.reserves = x.reserves || qos == 2 && c.b.cluster == nil && c.b.journal != nil
+	}
 	if batch.routed.durability == ack.DurabilityMemory {
 		// an interceptor has changed the topic to one with another Durability
 		x.origin, x.reserves = nil, false

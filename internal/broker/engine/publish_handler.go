@@ -4,20 +4,57 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Handler takes a message in place of its subscribers; see shoal.WithPublishHandler.
-type Handler func(_ context.Context, argument string, _ ClientInfo, _ Message, id uint16) error
+// Handler takes a message in place of its subscribers; see shoal.WithPublishHandler. The
+// HandlerAnswer is nil for a message of the program.
+type Handler func(_ context.Context, argument string, _ ClientInfo, _ Message, id uint16,
+	_ *HandlerAnswer) error
+
+// HandlerAnswer lets a Handler give its result for a client's message after it has returned.
+type HandlerAnswer struct {
+	b       *Broker
+	dropped metrics.DroppedEvent // for a refusal
+	pending *ack.Pending         // nil until Later is called
+}
+
+// Later returns the function that takes the result.
+func (a *HandlerAnswer) Later() func(error) {
+	if a.pending == nil {
+		a.pending = ack.NewPending(nil)
+	}
+	a.pending.Add()
+	var called atomic.Bool
+	return func(err error) {
+		if called.Swap(true) {
+			return
+		}
+		code := packets.Success
+		if err != nil {
+			a.b.Drop(a.dropped)
+			code = errs.ReasonCodeOf(err, packets.UnspecifiedError)
+		}
+		// The code of a failing store would say that the store has the message when it works again.
+		if code == errCannotStore.ReasonCode || err != nil && !code.IsError() {
+			code = packets.UnspecifiedError
+		}
+		a.pending.Finish(code)
+	}
+}
 
 // handlerCall is the meaning of a TopicName "$name/argument/topic" for which there is a Handler.
 type handlerCall struct {
 	handle   Handler // nil for any other TopicName
 	argument string
 	err      error // why the TopicName is wrong
+	// result is what the acknowledgement waits for after the call, or nil.
+	result *ack.Pending
 }
 
 // findHandler returns the call for a TopicName, and the topic of its message.
@@ -59,10 +96,16 @@ func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 		if own.QoS == 0 {
 			own.PacketID = 0
 		}
+		answer := &HandlerAnswer{b: c.b, dropped: metrics.DroppedEvent{
+			ClientID: c.clientID, TopicName: own.TopicName, QoS: own.QoS, Reason: metrics.DropIntercepted,
+		}}
 		err = call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
 			TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,
 			QoS: batch.routed.deliveryQoS.Or(own.QoS), Retain: own.Retain, Publisher: c.clientID,
-		}, own.PacketID)
+		}, own.PacketID, answer)
+		if err == nil {
+			batch.call.result = answer.pending
+		}
 	}
 	if err != nil {
 		code := errs.ReasonCodeOf(err, packets.ImplementationSpecificError)
@@ -90,5 +133,5 @@ func (b *Broker) handleLocal(ctx context.Context, m Message) (handled bool, err 
 	if isSys(topic) {
 		return true, errTopicOfServer
 	}
-	return true, call.handle(ctx, call.argument, ClientInfo{}, m, 0)
+	return true, call.handle(ctx, call.argument, ClientInfo{}, m, 0, nil)
 }
