@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  timeout: 30m # .ci/run gives it only the time that the tests leave
+  timeout: 30m
   allow-parallel-runners: true # an editor may be checking at the same time
 
 linters:

@@ -55,7 +55,7 @@
 //
 // CHAOS_LOG names a file for the nodes' logs, CHAOS_DIR the directory that the clients'
 // history is left in, for cluster/history/check. CHAOS_PACE stretches the time between two acts
-// of a client: 0.1 is ten times the load. .ci/run runs new seeds for twenty seconds, and
+// of a client: 0.1 is ten times the load. .ci/full runs new seeds for two minutes, and
 // make chaos for CHAOSTIME, in all kinds of clusters in turn.
 //
 // Some faults show only when goroutines really run in parallel: run more test processes than there
