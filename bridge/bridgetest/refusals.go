@@ -70,8 +70,8 @@ func badMessages(t *testing.T, f Far) {
 		send("out/2", payload)
 	}
 	for i, payload := range bad[40:] {
-		publish(t, b, 1+10*i, 11+10*i)
 		send("out/1", payload)
+		publish(t, b, 1+10*i, 11+10*i)
 	}
 	f.expect(t, 31)
 	Eventually(t, "the bad ones are dead letters", func() bool {

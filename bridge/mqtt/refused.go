@@ -36,8 +36,8 @@ func refusalOf(why session.Why, code packets.ReasonCode) shoal.Refusal {
 	return r
 }
 
-// setAside makes dead letters of the refused messages until ctx ends. The goroutine that learns of a
-// refusal must not wait until a letter is published.
+// setAside makes dead letters of the refused messages until ctx ends. The goroutine that learns of
+// a refusal must not wait until a letter is published.
 func (c *crossing) setAside(ctx context.Context) {
 	topic := deadletter.TopicOf(c.h.Name())
 	for c.refused.Wait(ctx) {

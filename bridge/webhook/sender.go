@@ -36,9 +36,15 @@ type sender struct {
 
 // request is what is sent for a batch.
 type request struct {
-	messages [][16]byte // their IDs
+	messages []identity
 	id       string
 	body     []byte
+}
+
+// identity tells the messages of a subscription apart.
+type identity struct {
+	id    [16]byte
+	topic string
 }
 
 func newSender(cfg *Config, h *shoal.BridgeHost) *sender {
@@ -60,9 +66,9 @@ func (s *sender) close() { s.client.CloseIdleConnections() }
 
 // Send implements delivery.Sink. A batch that is repeated has the same request.
 func (s *sender) Send(ctx context.Context, batch []shoal.Message) (invalid []error, _ error) {
-	r := request{messages: make([][16]byte, len(batch))}
+	r := request{messages: make([]identity, len(batch))}
 	for i := range batch {
-		r.messages[i] = batch[i].ID()
+		r.messages[i] = identity{batch[i].ID(), batch[i].TopicName}
 	}
 	if slices.Equal(r.messages, s.failed.messages) {
 		r = s.failed

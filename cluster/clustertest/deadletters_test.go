@@ -108,7 +108,7 @@ func TestDeadLettersSurviveTheirNode(t *testing.T) {
 		time.Sleep(time.Second)
 		st := c.Node(owner).Broker().Bridges()[0]
 		require.Equal(t, []int{30, 30, 30, 0}, []int{int(st.Delivered), int(st.SetAside), st.DeadLetters, st.Queued})
-		require.Empty(t, st.Problem)
+		require.Contains(t, st.Problem, "30 of its last 60 messages")
 
 		c.Kill(owner)
 		time.Sleep(30 * time.Second)

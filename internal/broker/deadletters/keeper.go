@@ -266,8 +266,8 @@ func (k *Keeper) keep(ctx context.Context) {
 	}
 }
 
-// abandon counts the letters of QoS 0 that are not stored when the Keeper stops. The messages of the
-// others are still in the session of the bridge.
+// abandon counts the letters of QoS 0 that are not stored when the Keeper stops. The messages of
+// the others are still in the session of the bridge.
 func (k *Keeper) abandon(waiting []unstored) {
 	k.mu.Lock()
 	waiting, k.unstored = append(waiting, k.unstored...), nil

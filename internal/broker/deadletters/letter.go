@@ -80,11 +80,13 @@ func (l *Letter) Kind() string {
 // identity is the same for two letters if a message has been set aside twice by the same part of a
 // bridge.
 type identity struct {
-	message   core.ID
-	rule, key string
+	message          core.ID
+	topic, rule, key string
 }
 
-func (l *Letter) identity() identity { return identity{l.Message.ID, l.Rule, l.Key} }
+func (l *Letter) identity() identity {
+	return identity{l.Message.ID, l.Message.TopicName, l.Rule, l.Key}
+}
 
 // maxReason is the most bytes of a reason.
 const maxReason = 1024

@@ -130,7 +130,8 @@ func (in *Inspector) serveDeadLetters(ctx context.Context, r partRequest[DeadLet
 		return p, err
 	}
 	began := time.Now()
-	err = queue.Each(ctx, r.Query.selection(), after, func(l *deadletters.Letter, selected bool) bool {
+	selection := r.Query.selection()
+	err = queue.Each(ctx, selection, after, func(l *deadletters.Letter, selected bool) bool {
 		key := strconv.FormatUint(l.ID, 10)
 		if !selected {
 			p.Last, p.More = key, time.Since(began) > searchTime
@@ -218,7 +219,8 @@ func (in *Inspector) serveCountDeadLetters(ctx context.Context, q DeadLetterQuer
 		r.Count, r.Last = r.Count+1, at
 		return true
 	})
-	slices.SortStableFunc(counts.Reasons, func(a, b DeadLetterReason) int { return b.Count - a.Count })
+	slices.SortStableFunc(counts.Reasons,
+		func(a, b DeadLetterReason) int { return b.Count - a.Count })
 	counts.Dropped = droppedLetters(queue.Drops())
 	return counts, err
 }

@@ -22,7 +22,7 @@ type Publishers struct {
 	QoS     packets.QoS
 	// Allowed, if it is set, is how many messages may be published so far.
 	Allowed *atomic.Int64
-	// Observe, if it is set, is called when a message is acknowledged, with the time of its sending.
+	// Observe, if it is set, is called for each acknowledged message, with the time of its sending.
 	Observe func(number int64, sent time.Time)
 
 	Acknowledged atomic.Int64
