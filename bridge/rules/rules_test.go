@@ -138,6 +138,20 @@ func TestConditionAndDeadLetters(t *testing.T) {
 	}
 }
 
+func TestValuesStayExactInTopicsAndPayloads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, []spec.Rule{{
+			Name: "r", Filters: []string{"in"}, Actions: []spec.Action{{Topic: "out/{json.v}", Payload: "json"}},
+		}})
+		got := n.watch("out/#", "$dead-letter/#")
+		n.publish("in", `{"v":89490200001234567891}`, "\ufeff"+`{"v":1}`, `{"payload":"","v":"\ud800"}`)
+		all := got()
+		require.Len(t, all, 3)
+		require.Equal(t, []string{`out/89490200001234567891 {"v":89490200001234567891}`, `out/1 {"v":1}`}, all[:2])
+		require.Regexp(t, `^\$dead-letter/rule/r {"payload":"","v":"\\ud800"}: .*invalid UTF-8`, all[2])
+	})
+}
+
 func TestPropertiesQoSAndRetain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, nil)

@@ -3,7 +3,9 @@
 package deadletter
 
 import (
+	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -105,11 +107,26 @@ func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) 
 }
 
 func (l *Letter) message(topic string) shoal.Message {
-	payload, _ := json.Marshal(l) // all fields can be encoded
-	return shoal.Message{TopicName: topic, Payload: payload, QoS: 1, Properties: packets.Properties{
+	return shoal.Message{TopicName: topic, Payload: l.encode(), QoS: 1, Properties: packets.Properties{
 		ContentType:    packets.Some("application/json"),
 		UserProperties: []packets.UserProperty{{Key: mark, Value: l.Bridge + l.Rule}},
 	}}
+}
+
+// encode returns the letter as JSON. It inserts the payload itself, because package json would make
+// three copies of it, and a large payload is often the reason for a letter.
+func (l *Letter) encode() []byte {
+	rest, message, payload := *l, *l.Message, l.Message.Payload
+	rest.Message, message.Payload = &message, payload[:0]
+	text, _ := json.Marshal(&rest) // all fields can be encoded
+	if len(payload) == 0 {
+		return text
+	}
+	const key = `"payload":"` // no string has this, because its quotes are escaped
+	at := bytes.Index(text, []byte(key)) + len(key)
+	whole := make([]byte, 0, len(text)+base64.StdEncoding.EncodedLen(len(payload)))
+	whole = base64.StdEncoding.AppendEncode(append(whole, text[:at]...), payload)
+	return append(whole, text[at:]...)
 }
 
 // IsFinal reports whether the broker would refuse a message again, however long it waits.

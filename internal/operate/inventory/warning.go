@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
 // lastWarning is the handler of a bridge's logger. It remembers the last warning, because a bridge
@@ -56,6 +57,14 @@ func (l lastWarning) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 func (l lastWarning) WithGroup(name string) slog.Handler {
 	return lastWarning{l.Handler.WithGroup(name), l.last}
+}
+
+// SettingName implements setting.Namer, so that the remedies of a bridge name the program's keys.
+func (l lastWarning) SettingName(name string) string {
+	if n, ok := l.Handler.(setting.Namer); ok {
+		return n.SettingName(name)
+	}
+	return ""
 }
 
 // LastWarning returns the last warning or error of a logger, without the secrets in URLs.
