@@ -57,8 +57,11 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	c.refused = syncx.NewBatcher[refusal]()
 	c.remote = client.New(client.Config{
 		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
-		BeforeSubscribe: c.awaitBacklog,
-		QoS2:            slices.ContainsFunc(b.cfg.Out, func(r Rule) bool { return r.QoS == 2 }),
+		BeforeSubscribe: func(ctx context.Context) {
+			c.accepted = true
+			c.awaitBacklog(ctx)
+		},
+		QoS2: slices.ContainsFunc(b.cfg.Out, func(r Rule) bool { return r.QoS == 2 }),
 	})
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -78,6 +81,7 @@ type crossing struct {
 	remote   *client.Client
 	later    later
 	backlog  backlog
+	accepted bool            // the other broker has accepted the last CONNECT
 	begun    bool            // there has been a connection
 	progress atomic.Bool     // a message has crossed since the last connection ended
 	limits   map[string]bool // the limits of the other broker that were logged
@@ -109,6 +113,7 @@ func (c *crossing) connect(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
 		address := c.b.cfg.Addresses[i%len(c.b.cfg.Addresses)]
 		served, began := false, time.Now()
+		c.accepted = false
 		err := c.serve(ctx, address, func() {
 			served, c.begun = true, true
 			if c.fruitless == 0 {
@@ -126,7 +131,8 @@ func (c *crossing) connect(ctx context.Context) {
 			return
 		}
 		c.h.SetProblem(fmt.Errorf("the other broker is unreachable: %s: %w", redact.URL(address), err))
-		if served && c.suspect(began) {
+		// Messages are sent before the SUBACK, so one of them may end a connection that has not served.
+		if c.accepted && !client.IsRefusedSubscription(err) && c.suspect(began) {
 			pause = firstPause
 		}
 		// A broker that ends each connection at once, for example at a message that it does not

@@ -147,6 +147,8 @@ func TestMessageAtWhichTheConnectionEnds(t *testing.T) {
 	b := bridgetest.Start(t, mqtt.New(mqtt.Config{
 		Addresses: []string{"mqtt://" + m.Addr()}, ClientID: "bridge", Version: packets.V311,
 		Out: []mqtt.Rule{{Filter: "#", QoS: 2}},
+		// The connection then ends before the bridge has subscribed.
+		In: []mqtt.Rule{{Filter: "#"}}, TryPrivate: true,
 	}))
 	for _, payload := range []string{strings.Repeat("x", 2000), "one", "two"} {
 		require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", Payload: []byte(payload), QoS: 2}))

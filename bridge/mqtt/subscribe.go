@@ -84,6 +84,9 @@ func (c *crossing) awaitBacklog(ctx context.Context) {
 		if !syncx.Sleep(ctx, backlogPause) {
 			return
 		}
+		if c.fruitless == 0 {
+			c.h.SetProblem(nil) // messages cross again
+		}
 		c.remote.Flush(ctx)
 		more = c.backlog.taken.Load() != before
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
@@ -166,12 +167,20 @@ func (l *link) handle(h packets.FixedHeader, body []byte) error {
 	return nil
 }
 
+const refusesSubscription = "the broker refuses subscription"
+
+// IsRefusedSubscription reports whether a connection has ended because of a SUBACK.
+func IsRefusedSubscription(err error) bool {
+	e, ok := errors.AsType[*RefusedError](err)
+	return ok && strings.HasPrefix(e.What, refusesSubscription)
+}
+
 func refusedSubscription(p *packets.SubAck) error {
 	for i, code := range p.ReasonCodes {
 		if code.IsError() {
 			return &RefusedError{
 				code, p.Properties.ReasonString.Or(""),
-				fmt.Sprintf("the broker refuses subscription %d", i+1),
+				fmt.Sprintf("%s %d", refusesSubscription, i+1),
 			}
 		}
 	}
