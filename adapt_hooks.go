@@ -397,7 +397,8 @@ func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
 			m engine.Message, packetID uint16, answer *engine.HandlerAnswer,
 		) error {
 			return h.handle(ctx, argument, &PublishEvent{
-				Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID, answer: answer,
+				Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID,
+				answer: answer,
 			})
 		}
 	}

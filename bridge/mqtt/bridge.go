@@ -131,7 +131,7 @@ func (c *crossing) connect(ctx context.Context) {
 			return
 		}
 		c.h.SetProblem(fmt.Errorf("the other broker is unreachable: %s: %w", redact.URL(address), err))
-		// Messages are sent before the SUBACK, so one of them may end a connection that has not served.
+		// Messages are sent before the SUBACK, so one may end a connection that has not served.
 		if c.accepted && !client.IsRefusedSubscription(err) && c.suspect(began) {
 			pause = firstPause
 		}

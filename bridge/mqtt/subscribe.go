@@ -22,7 +22,7 @@ func (c *Config) subscriptions() (subs []packets.Subscription) {
 		s := packets.Subscription{TopicFilter: c.In[i].remote(), QoS: c.In[i].QoS}
 		if c.Version >= packets.V5 {
 			s.NoLocal, s.RetainAsPublished = true, true
-			// With QoS 0 the session has missed the changes, so it needs the retained messages again.
+			// With QoS 0 the session has missed changes, so it needs the retained messages again.
 			if s.QoS > 0 {
 				s.RetainHandling = 1
 			}

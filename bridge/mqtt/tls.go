@@ -22,7 +22,8 @@ func (c *Config) tlsFor(host string) *tls.Config {
 	own := given.Clone()
 	own.InsecureSkipVerify = true // VerifyConnection checks the chain and the name instead
 	own.VerifyConnection = func(state tls.ConnectionState) (err error) {
-		state.VerifiedChains, err = verify(given, state.PeerCertificates, cmp.Or(given.ServerName, host))
+		name := cmp.Or(given.ServerName, host)
+		state.VerifiedChains, err = verify(given, state.PeerCertificates, name)
 		if err != nil || given.VerifyConnection == nil {
 			return err
 		}

@@ -69,7 +69,8 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 // names without quotes into lower case, so its owner has probably meant that table.
 const otherCase = `SELECT coalesce(min(c.relname::text), '')
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-	WHERE to_regclass($1) IS NULL AND lower(c.relname) = lower($2) AND c.relkind IN ('r', 'p', 'f', 'v')
+	WHERE to_regclass($1) IS NULL AND lower(c.relname) = lower($2)
+		AND c.relkind IN ('r', 'p', 'f', 'v')
 		AND (n.nspname = $3 OR $3 = '' AND pg_table_is_visible(c.oid))`
 
 func checkCase(ctx context.Context, conn *pgx.Conn, id pgx.Identifier) error {

@@ -47,7 +47,8 @@ type writer struct {
 }
 
 // enqueue adds a write as soon as there is room, and then calls accepted for its function done.
-func (p *Publisher) enqueue(ctx context.Context, r shoal.Record, accepted func() func(error)) error {
+func (p *Publisher) enqueue(ctx context.Context, r shoal.Record, accepted func() func(error),
+) error {
 	for {
 		progress, err := p.tryEnqueue(r, accepted)
 		if progress == nil {
@@ -63,7 +64,8 @@ func (p *Publisher) enqueue(ctx context.Context, r shoal.Record, accepted func()
 
 // tryEnqueue returns a channel if the write has to wait for earlier ones. Near the limits it always
 // does, because those may replace or cancel messages, and only the table knows that.
-func (p *Publisher) tryEnqueue(r shoal.Record, accepted func() func(error)) (<-chan struct{}, error) {
+func (p *Publisher) tryEnqueue(r shoal.Record, accepted func() func(error),
+) (<-chan struct{}, error) {
 	w := &p.writer
 	w.mu.Lock()
 	defer w.mu.Unlock()

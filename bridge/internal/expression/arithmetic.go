@@ -30,7 +30,8 @@ type operation struct {
 
 var (
 	addition = &operation{
-		float: func(x, y float64) float64 { return x + y }, exact: (*big.Rat).Add, others: runtime.Add,
+		float: func(x, y float64) float64 { return x + y }, exact: (*big.Rat).Add,
+		others: runtime.Add,
 	}
 	subtraction = &operation{
 		float: func(x, y float64) float64 { return x - y }, exact: (*big.Rat).Sub,

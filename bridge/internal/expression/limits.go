@@ -10,9 +10,9 @@ import (
 )
 
 // The library does not limit the time of an evaluation, and counts only some memory, often after it
-// has been allocated. So each turn of a loop is counted, and each function says what it needs before
-// it runs. A list can also contain another one many times, which takes no memory. So values are
-// measured before anything goes through them.
+// has been allocated. So each turn of a loop is counted, and each function says what it needs
+// before it runs. A list can also contain another one many times, which takes no memory. So values
+// are measured before anything goes through them.
 const (
 	maxSource = 16 << 10
 	maxNodes  = 2000

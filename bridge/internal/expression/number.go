@@ -26,8 +26,8 @@ func (d decimal) isWhole() bool { return !strings.ContainsAny(d.text, ".eE") }
 const (
 	// floatLimit is the magnitude from which a float64 lacks whole numbers.
 	floatLimit = 1 << 53
-	// maxDigits limits the text and the exponent of an operand, and maxBits a result. Longer numbers
-	// can only be copied.
+	// maxDigits limits the text and the exponent of an operand, and maxBits a result. Longer
+	// numbers can only be copied.
 	maxDigits = 400
 	maxBits   = 1024
 )
@@ -174,7 +174,8 @@ func compareNumbers(a, b any) (int, error) {
 	f, g := nearest(a), nearest(b)
 	_, floatA := a.(float64)
 	_, floatB := b.(float64)
-	// A literal such as 0.10000000000000001 is a float64, and must equal the same digits in a payload.
+	// A literal such as 0.10000000000000001 is a float64, and must equal the same digits in a
+	// payload.
 	literal := (floatA || floatB) && !isWhole(a) && !isWhole(b)
 	_, smallA := small(a)
 	_, smallB := small(b)

@@ -97,7 +97,8 @@ func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 			own.PacketID = 0
 		}
 		answer := &HandlerAnswer{b: c.b, dropped: metrics.DroppedEvent{
-			ClientID: c.clientID, TopicName: own.TopicName, QoS: own.QoS, Reason: metrics.DropIntercepted,
+			ClientID: c.clientID, TopicName: own.TopicName, QoS: own.QoS,
+			Reason: metrics.DropIntercepted,
 		}}
 		err = call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
 			TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,

@@ -29,9 +29,10 @@ func resolveOverlaps(lines []bridgeTopic) (entries []bridgeTopic, changed bool) 
 
 // only returns the lines for one direction.
 func only(direction string, lines []bridgeTopic) []bridgeTopic {
-	return withDirection(direction, slices.DeleteFunc(slices.Clone(lines), func(t bridgeTopic) bool {
+	lines = slices.DeleteFunc(slices.Clone(lines), func(t bridgeTopic) bool {
 		return t.Direction != direction && t.Direction != "both"
-	}))
+	})
+	return withDirection(direction, lines)
 }
 
 func withDirection(direction string, lines []bridgeTopic) []bridgeTopic {
