@@ -22,7 +22,7 @@ func (c *Config) subscriptions() (subs []packets.Subscription) {
 		s := packets.Subscription{TopicFilter: c.In[i].remote(), QoS: c.In[i].QoS}
 		if c.Version >= packets.V5 {
 			s.NoLocal, s.RetainAsPublished = true, true
-			// With QoS 0 the session has missed the changes, so it needs the retained messages again.
+			// With QoS 0 the session has missed changes, so it needs the retained messages again.
 			if s.QoS > 0 {
 				s.RetainHandling = 1
 			}
@@ -83,6 +83,9 @@ func (c *crossing) awaitBacklog(ctx context.Context) {
 		before := c.backlog.taken.Load()
 		if !syncx.Sleep(ctx, backlogPause) {
 			return
+		}
+		if c.fruitless == 0 {
+			c.h.SetProblem(nil) // messages cross again
 		}
 		c.remote.Flush(ctx)
 		more = c.backlog.taken.Load() != before
