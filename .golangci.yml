@@ -74,7 +74,7 @@ linters:
       tab-width: 4
     misspell:
       locale: UK
-      ignore-rules: [mosquitto, initializing, leveler, materialize] # names of others
+      ignore-rules: [mosquitto, initializing, leveler, materialize, optimize] # names of others
     nolintlint:
       require-explanation: true
       require-specific: true

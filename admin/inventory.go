@@ -62,7 +62,8 @@ func (h *Handler) bridges(ctx context.Context, c *call, _ nothing) (api.Page[api
 				Failed: b.Failed, Restarts: b.Restarts, LastError: c.withoutPayload(b.LastError),
 				LastErrorAt: b.LastErrorAt, Problem: c.withoutPayload(b.Problem),
 				ProblemSince: b.ProblemSince, OldestAge: b.OldestAge.Seconds(),
-				SetAside: b.SetAside, DeadLetters: b.DeadLetters, DeadLetterBytes: b.DeadLetterBytes,
+				SetAside:    b.SetAside,
+				DeadLetters: b.DeadLetters, DeadLetterBytes: b.DeadLetterBytes,
 			})
 		}
 	}

@@ -86,7 +86,8 @@ func (m *model) endOf(d *delivery) int {
 	first := &m.h[d.event]
 	for i := d.event + 1; i < len(m.h); i++ {
 		e := &m.h[i]
-		if e.Conn == first.Conn && (e.Kind == Closed || e.Kind == last && e.PacketID == first.PacketID) {
+		ends := e.Kind == Closed || e.Kind == last && e.PacketID == first.PacketID
+		if ends && e.Conn == first.Conn {
 			return i
 		}
 	}

@@ -107,10 +107,11 @@ func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) 
 }
 
 func (l *Letter) message(topic string) shoal.Message {
-	return shoal.Message{TopicName: topic, Payload: l.encode(), QoS: 1, Properties: packets.Properties{
+	properties := packets.Properties{
 		ContentType:    packets.Some("application/json"),
 		UserProperties: []packets.UserProperty{{Key: mark, Value: l.Bridge + l.Rule}},
-	}}
+	}
+	return shoal.Message{TopicName: topic, Payload: l.encode(), QoS: 1, Properties: properties}
 }
 
 // encode returns the letter as JSON. It inserts the payload itself, because package json would make

@@ -218,7 +218,7 @@ func memoryOfEachFunction(t *testing.T) {
 		`influxLine("m", {}, json, time)`: object,
 	} {
 		_, err := evaluate(fmt.Sprintf(loop, call), payload)
-		assert.ErrorContains(t, err, "memory budget", call)
+		require.ErrorContains(t, err, "memory budget", call)
 	}
 	got, err := evaluate(`split(payload, ",", 3)[1] + split(payload, ";")[0][:1]`, "a,b"+commas)
 	require.NoError(t, err)

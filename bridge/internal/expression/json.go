@@ -61,8 +61,11 @@ func hasLoneSurrogate(text []byte) bool {
 	}
 	for {
 		at := escape.FindSubmatchIndex(text)
-		if at == nil || at[2] >= 0 {
-			return at != nil
+		if at == nil {
+			return false
+		}
+		if at[2] >= 0 {
+			return true
 		}
 		text = text[at[1]:]
 	}

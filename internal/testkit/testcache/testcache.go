@@ -16,8 +16,8 @@ import (
 func DependOn(t testing.TB, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
-		// WalkDir opens each directory, for which the cache notes the name, the size and the time of
-		// each entry.
+		// WalkDir opens each directory, for which the cache notes the name, the size and the time
+		// of each entry.
 		err := filepath.WalkDir(path, func(_ string, d fs.DirEntry, err error) error {
 			if err != nil {
 				return err
