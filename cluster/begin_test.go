@@ -50,6 +50,7 @@ func TestNewNodeStopsWhileItsDiskIsFull(t *testing.T) {
 // The first node of a cluster may be killed at any moment while it creates the cluster. It must do
 // it after a restart, because no other node can.
 func TestFirstNodeIsKilledWhileItBegins(t *testing.T) {
+	longtest.Only(t, "a new cluster for each moment")
 	step := longtest.Or[int64](t, 4, 1)
 	for _, names := range [][]string{{"c01"}, {"c01", "c02", "c03"}} {
 		for writes := int64(1); writes < 14; writes += step {

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // expecting sets ExpectNodes on all nodes, and lets them find each other.
@@ -45,11 +47,11 @@ func TestBeginWhenAllAreThere(t *testing.T) {
 // cluster.
 func TestOneClusterIsBegun(t *testing.T) {
 	all := []string{"c01", "c02", "c03", "c04", "c05"}
-	for name, groups := range map[string][][]string{
+	for name, groups := range longtest.SomeOf(t, 1, map[string][][]string{
 		"all at once": {all},
 		"two apart":   {{"c01", "c02"}, {"c03", "c04", "c05"}},
 		"in pairs":    {{"c01", "c02"}, {"c03", "c04"}, {"c05"}},
-	} {
+	}) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				expecting(w, 3)

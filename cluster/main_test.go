@@ -13,5 +13,6 @@ func TestMain(m *testing.M) {
 		os.Exit(runAsNode())
 	}
 	longtest.CollectLess()
+	longtest.OneCore()
 	leaktest.Main(m)
 }

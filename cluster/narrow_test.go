@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // narrow is the network of a node whose connections carry 1 MiB a second.
@@ -42,6 +43,7 @@ func (c narrowConn) Write(b []byte) (n int, err error) {
 // than a node waits for the leader. It must be agreed on nevertheless, or nothing ever would be
 // again, because it is proposed until it is applied.
 func TestLargeCommandOverNarrowLinks(t *testing.T) {
+	longtest.Only(t, "megabytes on narrow links")
 	if testing.Short() {
 		t.Skip("commands of many megabytes")
 	}
@@ -65,6 +67,7 @@ func TestLargeCommandOverNarrowLinks(t *testing.T) {
 // The leader stands still while it sends a snapshot to a node that has been away. That node must
 // not wait for the rest, because its vote is needed for a new leader.
 func TestLeaderStandsStillWhileItSendsASnapshot(t *testing.T) {
+	longtest.Only(t, "a large snapshot on narrow links")
 	if testing.Short() {
 		t.Skip("commands of many megabytes")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // If a node does not serve clients, it logs after a few seconds what it sees, what is missing and
@@ -136,7 +137,7 @@ func (f firewalled) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // If the ports for gossip and gRPC are open, but not the one for raft, the nodes see each other and
 // form no cluster. They say which port is closed.
 func TestNodesNameAClosedRaftPort(t *testing.T) {
-	for _, how := range []string{"ExpectNodes", "Bootstrap"} {
+	for _, how := range longtest.Some(t, 1, []string{"ExpectNodes", "Bootstrap"}) {
 		t.Run(how, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				w.tune = func(c *Config) {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 func onDisk(t *testing.T, w *world) {
@@ -71,7 +73,7 @@ func TestRestartOfAllFromDisk(t *testing.T) {
 // A restarted node gets a new incarnation, with or without its data, and catches up by a snapshot
 // or by the log.
 func TestRestartOfOne(t *testing.T) {
-	for _, where := range []string{"disk", "memory"} {
+	for _, where := range longtest.Some(t, 1, []string{"disk", "memory"}) {
 		for _, who := range []string{"c01", "c03"} { // c01 bootstraps
 			t.Run(where+" "+who, func(t *testing.T) {
 				bubble(t, func(t *testing.T, w *world) {

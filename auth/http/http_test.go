@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	authhttp "github.com/shoalmq/shoal/auth/http"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -183,6 +184,7 @@ func TestContract(t *testing.T) {
 		})
 	}
 	t.Run("stall", func(t *testing.T) {
+		longtest.Only(t, "it waits for timeouts")
 		t.Parallel()
 		authtest.Run(t, suite(serve(t, modern), authhttp.Config{}, "stall"))
 	})

@@ -18,6 +18,7 @@ import (
 
 // With FormatComqtt, events have the same bytes as those of comqtt's bridge.
 func TestComqttEvents(t *testing.T) {
+	t.Parallel()
 	for name, waits := range map[string]bool{"publishers go on": false, "publishers wait": true} {
 		t.Run(name, func(t *testing.T) {
 			_, brokers := fake(t, "comqtt")
@@ -69,6 +70,7 @@ func TestComqttEvents(t *testing.T) {
 // With FormatJSON, events have all available information, and the events of each client are in
 // order.
 func TestEvents(t *testing.T) {
+	t.Parallel()
 	_, brokers := fake(t, "events")
 	f := open(t, brokers, "events")
 	b := bridgetest.Start(t, kafka.New(kafka.Config{

@@ -122,6 +122,7 @@ func contract(t testing.TB, brokers []string, out, in string) bridgetest.Far {
 }
 
 func TestContractFake(t *testing.T) {
+	t.Parallel()
 	bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
 		c, brokers := fake(t, "out", "in")
 		far := contract(t, brokers, "out", "in")
@@ -195,6 +196,7 @@ func headers(r *kgo.Record) string {
 // A rule determines the topic, the key, the value and the headers of a record. When the record is
 // published again, the message is the same.
 func TestRulesAndHeaders(t *testing.T) {
+	t.Parallel()
 	_, brokers := fake(t, "plant.1", "json", "back")
 	f := open(t, brokers, "plant.1", "json")
 	b := bridgetest.Start(t, kafka.New(kafka.Config{
@@ -294,6 +296,7 @@ func TestRulesAndHeaders(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
+	t.Parallel()
 	for want, cfg := range map[string]kafka.Config{
 		"Brokers is empty":       {},
 		"nothing crosses":        {Brokers: []string{"x:1"}},
@@ -324,6 +327,7 @@ func TestConfigIsChecked(t *testing.T) {
 // A message that leads to an invalid topic in Kafka, or that Kafka never accepts, is dropped with a
 // reason, and does not delay others.
 func TestRefusedByKafka(t *testing.T) {
+	t.Parallel()
 	_, brokers := fake(t, "good")
 	f := open(t, brokers, "good")
 	b := bridgetest.Start(t, kafka.New(kafka.Config{

@@ -21,6 +21,7 @@ import (
 // Messages cross with what the other broker supports, on one connection: those that have waited for
 // the CONNACK, and later ones.
 func TestLimitsOfMosquitto(t *testing.T) {
+	t.Parallel()
 	for _, line := range []string{"max_qos 1", "max_qos 0", "retain_available false"} {
 		t.Run(line, func(t *testing.T) {
 			t.Parallel()
@@ -101,6 +102,7 @@ func subscribed(c *mqtttest.Client) (filters []string) {
 }
 
 func TestSubscriptionsFollowTheConnAck(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("x", 60)
 	_, accept := scripted(t, mqtt.Rule{Filter: "a/#"}, mqtt.Rule{Filter: long + "1"},
 		mqtt.Rule{Filter: long + "2"}, mqtt.Rule{Filter: long + long})
@@ -116,6 +118,7 @@ func TestSubscriptionsFollowTheConnAck(t *testing.T) {
 // If the other broker has lost the session, it uses the same packet identifiers for new messages
 // [MQTT-3.2.2-5].
 func TestSessionNotPresent(t *testing.T) {
+	t.Parallel()
 	b, accept := scripted(t, mqtt.Rule{Filter: "in"})
 	sub, err := b.Subscribe(t.Context(), []string{"in"}, shoal.SubscribeOptions{QoS: 2})
 	require.NoError(t, err)

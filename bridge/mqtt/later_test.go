@@ -38,6 +38,7 @@ func (f *failing) InterceptPublish(_ context.Context, e *shoal.PublishEvent) err
 // A message that the other broker cannot accept at the moment is sent again. One that it will never
 // accept becomes a dead letter.
 func TestOtherBrokerCannotAccept(t *testing.T) {
+	t.Parallel()
 	f := new(failing)
 	far, err := shoal.New(shoal.WithAnonymous(), shoal.WithListen("tcp://127.0.0.1:0"),
 		shoal.WithHook(f))

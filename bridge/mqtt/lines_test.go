@@ -41,6 +41,7 @@ func (l *line) cut() {
 // As long as both brokers run, QoS 2 messages cross exactly once and in order in both directions,
 // however often the connection is interrupted, and QoS 1 messages at least once.
 func TestExactlyOnceOverCuts(t *testing.T) {
+	t.Parallel()
 	for qos := packets.QoS(1); qos <= 2; qos++ {
 		for _, v := range []packets.Version{packets.V311, packets.V5} {
 			t.Run(fmt.Sprintf("QoS %d, version %d", qos, v), func(t *testing.T) {
@@ -113,6 +114,7 @@ func TestExactlyOnceOverCuts(t *testing.T) {
 // A bridge between two clusters: if the node with the bridge is lost, another node connects to any
 // node of the other cluster, and no message is lost.
 func TestBetweenClusters(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		far := clustertest.New(t, 3)
 		near := clustertest.New(t, 3, clustertest.WithBroker(func(int) []shoal.Option {
@@ -174,6 +176,7 @@ func TestBetweenClusters(t *testing.T) {
 // With mqtts, both sides verify certificates. Without its own certificate, the bridge is refused,
 // and the messages wait.
 func TestMutualTLS(t *testing.T) {
+	t.Parallel()
 	authority := authtest.NewAuthority(t)
 	far, err := shoal.New(shoal.WithAnonymous(), shoal.WithListen("tls://127.0.0.1:0"),
 		shoal.WithTLSConfig(&tls.Config{

@@ -118,7 +118,8 @@ func contract(t testing.TB, addr string, v packets.Version) bridgetest.Far {
 }
 
 func TestContractMosquitto(t *testing.T) {
-	for name, v := range map[string]packets.Version{"5.0": packets.V5, "3.1.1": packets.V311} {
+	t.Parallel()
+	for name, v := range longtest.SomeOf(t, 1, map[string]packets.Version{"5.0": packets.V5, "3.1.1": packets.V311}) {
 		t.Run(name, func(t *testing.T) {
 			bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
 				m := testservers.Mosquitto(t)
@@ -162,6 +163,7 @@ func startAnother(t testing.TB) *another {
 }
 
 func TestContractShoal(t *testing.T) {
+	t.Parallel()
 	bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
 		a := startAnother(t)
 		far := contract(t, a.addr, packets.V5)
@@ -173,6 +175,7 @@ func TestContractShoal(t *testing.T) {
 // All parts of a message cross in both directions, with the prefix replaced. The message does not
 // come back.
 func TestMessagesKeepWhatTheyHave(t *testing.T) {
+	t.Parallel()
 	for name, open := range map[string]func(t *testing.T) string{
 		"mosquitto": func(t *testing.T) string { return testservers.Mosquitto(t).Addr() },
 		"shoal":     func(t *testing.T) string { return startAnother(t).addr },
@@ -266,6 +269,7 @@ func TestMessagesKeepWhatTheyHave(t *testing.T) {
 
 // The first rule that matches determines the new topic and the QoS.
 func TestRulesInOrder(t *testing.T) {
+	t.Parallel()
 	a := startAnother(t)
 	w := join(t, a.addr, "observer", "#")
 	b := bridgetest.Start(t, mqtt.New(mqtt.Config{
@@ -294,6 +298,7 @@ func TestRulesInOrder(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
+	t.Parallel()
 	good := mqtt.Config{
 		Addresses: []string{"mqtt://h"}, ClientID: "c",
 		Out: []mqtt.Rule{{Filter: "a/#"}},

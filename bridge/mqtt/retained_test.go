@@ -59,6 +59,7 @@ func seen(t *testing.T, b *shoal.Broker, topic string) func() []string {
 
 // What is retained on one side during an outage is retained on both sides afterwards.
 func TestRetainedMessagesAfterAnOutage(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		version       packets.Version
 		rule, message packets.QoS
@@ -135,6 +136,7 @@ func TestRetainedMessagesAfterAnOutage(t *testing.T) {
 }
 
 func TestRetainedMessageWhileMosquittoIsDown(t *testing.T) {
+	t.Parallel()
 	far := testservers.Mosquitto(t)
 	w := join(t, far.Addr(), "observer", "value")
 	all := []mqtt.Rule{{Filter: "#", QoS0: true}}

@@ -13,6 +13,7 @@ import (
 )
 
 func TestCertificateWithOnlyACommonName(t *testing.T) {
+	t.Parallel()
 	ours, other := authtest.NewAuthority(t), authtest.NewAuthority(t)
 	named := func(by *authtest.Authority, name string, alternative ...string) tls.Certificate {
 		return by.Issue(t, func(c *x509.Certificate) {

@@ -25,7 +25,10 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-func TestMain(m *testing.M) { leaktest.Main(m) }
+func TestMain(m *testing.M) {
+	longtest.OverlapWaits()
+	leaktest.Main(m)
+}
 
 // database is a schema of its own on a server.
 type database struct {
@@ -153,6 +156,7 @@ func TestSuite(t *testing.T) {
 }
 
 func TestWithServer(t *testing.T) {
+	t.Parallel()
 	s := testservers.Postgres(t)
 	for name, run := range map[string]func(*testing.T, *database){
 		"Exact": exactValues, "Remedies": remedies,
@@ -427,6 +431,7 @@ func internalError(t *testing.T, d *database) {
 }
 
 func TestMistakes(t *testing.T) {
+	t.Parallel()
 	const dsn = "postgres://127.0.0.1/db"
 	column := func(c ...postgres.Column) postgres.Config { return postgres.Config{DSN: dsn, Columns: c} }
 	for want, cfg := range map[string]postgres.Config{

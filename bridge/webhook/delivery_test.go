@@ -130,6 +130,7 @@ func (s *system) after(d time.Duration) (arrived []string, attempts int) {
 func (s *system) status() shoal.BridgeStatus { return s.b.Bridges()[0] }
 
 func TestOutageKeepsTheOrder(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []delivery.Kind{delivery.Unavailable, delivery.Failed} {
 		synctest.Test(t, func(t *testing.T) {
 			s := startSystem(t, 100, failingFor(5*time.Minute, kind))
@@ -149,6 +150,7 @@ func TestOutageKeepsTheOrder(t *testing.T) {
 }
 
 func TestLongBacklogOutlastsFailures(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []delivery.Kind{delivery.Failed, delivery.Refused} {
 		synctest.Test(t, func(t *testing.T) {
 			s := startSystem(t, 100, failingFor(3*time.Minute, kind))
@@ -164,6 +166,7 @@ func TestLongBacklogOutlastsFailures(t *testing.T) {
 }
 
 func TestOneBadMessageWhateverTheAnswer(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []delivery.Kind{delivery.Failed, delivery.Refused} {
 		for _, batch := range []int{1, 100} {
 			synctest.Test(t, func(t *testing.T) {
@@ -184,6 +187,7 @@ func TestOneBadMessageWhateverTheAnswer(t *testing.T) {
 
 // The device sends four times as fast as the system refuses.
 func TestDeviceThatSendsOnlyBadMessages(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []delivery.Kind{delivery.Failed, delivery.Refused} {
 		synctest.Test(t, func(t *testing.T) {
 			s := startSystem(t, 1, failingAtBad(kind))
@@ -203,6 +207,7 @@ func TestDeviceThatSendsOnlyBadMessages(t *testing.T) {
 }
 
 func TestMessageThatCrashesTheSystem(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var back time.Time
 		s := startSystem(t, 100, func(payloads []string) error {
@@ -224,6 +229,7 @@ func TestMessageThatCrashesTheSystem(t *testing.T) {
 }
 
 func TestBatchesFitTheTimeout(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{t: t, batch: 100, answer: failingFor(time.Minute, delivery.Unavailable), perItem: 200 * time.Millisecond}
 		s.b = bridgetest.Start(t, s)
@@ -242,6 +248,7 @@ func TestBatchesFitTheTimeout(t *testing.T) {
 
 // The backlog leaves no room for dead letters, and only their messages can make any.
 func TestRefusalsAtTheLimitOfTheBacklog(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{t: t, batch: 100, answer: failingFor(time.Hour, delivery.Unavailable)}
 		s.b = bridgetest.Start(t, s, shoal.WithStorage(paged{memory.New()}), shoal.WithBacklogLimit(20_000),
@@ -277,6 +284,7 @@ func (f *filling) Full(context.Context) bool { return f.full.Load() }
 
 // The messages that cannot be set aside are all that the bridge may have, so it must try them again.
 func TestRefusalsWhileTheStoreIsFull(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		store := &filling{Store: memory.New()}
 		s := &system{t: t, batch: 100, answer: failingFor(time.Hour, delivery.Unavailable)}

@@ -23,6 +23,7 @@ import (
 )
 
 func TestContract(t *testing.T) {
+	t.Parallel()
 	for name, batch := range map[string]int{"batches": 100, "one by one": 1} {
 		t.Run(name, func(t *testing.T) {
 			bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
@@ -120,6 +121,7 @@ func arrive(t testing.TB, s *server, payloads ...string) {
 
 // A batch is sent again unchanged until the response is 2xx. Nothing is acknowledged before that.
 func TestTriedAgain(t *testing.T) {
+	t.Parallel()
 	for _, status := range []int{
 		301, 307, 401, 403, 404, 405, 408, 410, 425, 429, 500, 502, 503,
 		504,
@@ -152,6 +154,7 @@ func TestTriedAgain(t *testing.T) {
 // A message that the server permanently refuses becomes a dead letter. The others in its batch
 // arrive in order.
 func TestRefused(t *testing.T) {
+	t.Parallel()
 	for _, status := range []int{400, 409, 413, 422} {
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			t.Parallel()
@@ -179,6 +182,7 @@ func TestRefused(t *testing.T) {
 
 // If the server does not respond to a request, the bridge sends it again after the timeout.
 func TestServerThatDoesNotAnswer(t *testing.T) {
+	t.Parallel()
 	var n atomic.Int32
 	stuck := make(chan struct{})
 	s := newServer(t, func(*request) int {
@@ -195,6 +199,7 @@ func TestServerThatDoesNotAnswer(t *testing.T) {
 
 // Batches are limited by number and size. A single message may have any size.
 func TestBatchBounds(t *testing.T) {
+	t.Parallel()
 	gate := make(chan struct{})
 	var once atomic.Bool
 	s := newServer(t, func(*request) int {
@@ -219,6 +224,7 @@ func TestBatchBounds(t *testing.T) {
 
 // With Linger, a batch contains the messages that arrive during that time.
 func TestLinger(t *testing.T) {
+	t.Parallel()
 	s := newServer(t, nil)
 	b := start(t, s, func(c *webhook.Config) { c.Linger, c.Batch = time.Hour, 4 })
 	publish(t, b, "1", "2", "3", "4")
@@ -229,6 +235,7 @@ func TestLinger(t *testing.T) {
 // A request has the name of the bridge, a signature if there is a secret, and all parts of the
 // messages.
 func TestRequest(t *testing.T) {
+	t.Parallel()
 	s := newServer(t, nil)
 	b := start(t, s, func(c *webhook.Config) {
 		c.Name, c.Secret, c.QoS, c.Header = "hook", "s3cret", 2,
@@ -262,6 +269,7 @@ func TestRequest(t *testing.T) {
 
 // Verify checks the signature and its time.
 func TestVerify(t *testing.T) {
+	t.Parallel()
 	now := time.Unix(1_800_000_000, 0)
 	body := []byte("{}")
 	good := webhook.Sign("k", now, body)
@@ -295,6 +303,7 @@ func TestVerify(t *testing.T) {
 
 // Retry-After has seconds or a date.
 func TestRetryAfter(t *testing.T) {
+	t.Parallel()
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for value, want := range map[string]time.Duration{
 		"": 0, "7": 7 * time.Second, "-1": 0, "soon": 0, "99999999999999": 0,
@@ -307,6 +316,7 @@ func TestRetryAfter(t *testing.T) {
 
 // The selected events of clients are sent in order.
 func TestEvents(t *testing.T) {
+	t.Parallel()
 	s := newServer(t, nil)
 	b := start(t, s, func(c *webhook.Config) {
 		c.Filters, c.Events = nil, webhook.Events{
@@ -347,6 +357,7 @@ func TestEvents(t *testing.T) {
 
 // The bridge verifies the certificate of the server, and presents its own.
 func TestMutualTLS(t *testing.T) {
+	t.Parallel()
 	ca := authtest.NewAuthority(t)
 	s := newTLSServer(t, &tls.Config{
 		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{ca.Issue(t, nil)},
@@ -365,6 +376,7 @@ func TestMutualTLS(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
+	t.Parallel()
 	good := func() webhook.Config {
 		return webhook.Config{URL: "http://127.0.0.1/x", Filters: []string{"a"}}
 	}

@@ -196,6 +196,7 @@ func TestGroupOfRoamingClients(t *testing.T) {
 // TestGroupOfRoamingClientsWhileNodesStop checks guarantees 7 and 10: it is
 // TestGroupOfRoamingClients while one node after another is stopped and started again.
 func TestGroupOfRoamingClientsWhileNodesStop(t *testing.T) {
+	longtest.Only(t, "a long load")
 	life := roaming{
 		delay: 15 * time.Millisecond, stay: 300 * time.Millisecond, messages: 60, breaks: 8,
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -262,6 +263,7 @@ func TestSessionsExistAfterRestart(t *testing.T) {
 // Links work after they were idle for long, transfer large messages, and lose nothing when a
 // node stops.
 func TestIdleLinksWorkAndLoseNothing(t *testing.T) {
+	longtest.Only(t, "minutes of virtual time")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		sub, pub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean),
 			mqtt.Connect(t, c, 0, "pub", mqtt.Clean)

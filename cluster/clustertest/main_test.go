@@ -9,5 +9,6 @@ import (
 
 func TestMain(m *testing.M) {
 	longtest.CollectLess()
+	longtest.OneCore()
 	leaktest.Main(m)
 }

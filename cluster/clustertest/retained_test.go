@@ -190,7 +190,7 @@ func TestRetainedMessageIsSentAgainAfterALoss(t *testing.T) {
 // another one replaces the retained message at another node, at almost the same time. Whatever the
 // order, and however late the leader gets the new message, the subscriber gets it last, and once.
 func TestNewSubscriberEndsWithTheLatestRetainedMessage(t *testing.T) {
-	for _, lateBy := range []time.Duration{2 * time.Millisecond, 50 * time.Millisecond} {
+	for _, lateBy := range longtest.Some(t, 1, []time.Duration{2 * time.Millisecond, 50 * time.Millisecond}) {
 		for subscribesAfter := -30; subscribesAfter <= 10; subscribesAfter += 4 {
 			name := fmt.Sprintf("%v to the leader, subscribed after %d ms", lateBy, subscribesAfter)
 			t.Run(name, func(t *testing.T) {

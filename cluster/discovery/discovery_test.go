@@ -75,6 +75,7 @@ func TestContract(t *testing.T) {
 		})
 	})
 	t.Run("Gossip", func(t *testing.T) {
+		longtest.Only(t, "seconds of gossip in real time")
 		t.Parallel()
 		discoverytest.Run(t, func(_ *testing.T, nodes []shoal.Node) (all []shoal.Discovery) {
 			net := memnet.New(1)

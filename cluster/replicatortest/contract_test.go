@@ -26,6 +26,7 @@ func TestMain(m *testing.M) {
 
 // The implementation in package cluster passes the tests.
 func TestCluster(t *testing.T) {
+	longtest.Only(t, "three clusters in real time")
 	t.Parallel()
 	replicatortest.Run(t, func(_ *testing.T, nodes int) (all []shoal.Cluster) {
 		net := memnet.New(1)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
@@ -176,6 +177,7 @@ func TestNodesShareRedis(t *testing.T) {
 // TestRedisStaysAway checks what happens if Redis is unavailable for long: messages for persistent
 // sessions, and their CONNECTs, are refused with a reason code. Everything else works.
 func TestRedisStaysAway(t *testing.T) {
+	longtest.Only(t, "an outage of many seconds")
 	t.Parallel()
 	server := testservers.Redis(t)
 	c := startNodes(t, server, 2)

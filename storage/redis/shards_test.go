@@ -64,6 +64,7 @@ func (c *nodes) awaitProblem(text string) {
 
 // A shard is added, gets slots, gives them back and is removed, while messages are published.
 func TestReshardingRefusesAndLosesNothing(t *testing.T) {
+	longtest.Only(t, "hundreds of slots move")
 	t.Parallel()
 	type shape struct {
 		nodes  int

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/packets"
@@ -99,6 +100,7 @@ func buffered(c net.Conn) net.Conn {
 
 // A client handles one message after another, and returns to a backlog.
 func TestSlowConsumerGetsItsPingAnswered(t *testing.T) {
+	longtest.Only(t, "a long load")
 	aloneAndInACluster(t, func(t *testing.T, w *world) {
 		for _, c := range []struct {
 			each     time.Duration
@@ -157,6 +159,7 @@ func (c slowLink) Read(b []byte) (int, error) {
 func slow(c net.Conn) net.Conn { return slowLink{c} }
 
 func TestQoS0AtTwiceTheRateOfTheLink(t *testing.T) {
+	longtest.Only(t, "a long load")
 	aloneAndInACluster(t, func(t *testing.T, w *world) {
 		// The two sizes are kept in different ways.
 		for _, size := range []int{1000, 5000} {

@@ -51,7 +51,7 @@ func forSites(t *testing.T, kinds []string,
 	test func(t *testing.T, start func(options func(node int) []shoal.Option) *site),
 ) {
 	t.Helper()
-	for _, kind := range longtest.Some(t, 2, kinds) {
+	for _, kind := range longtest.Some(t, 1, kinds) {
 		t.Run(kind, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				test(t, func(options func(int) []shoal.Option) *site { return newSite(t, kind, options) })

@@ -215,7 +215,7 @@ func (w *watcher) read(t *testing.T, conn net.Conn) {
 // No subscriber gets a message before an earlier one of the same publisher, whatever their topics
 // and QoS, while the store goes away and comes back.
 func TestOrderWhileTheStoreIsAway(t *testing.T) {
-	for _, nodes := range []int{1, 3} {
+	for _, nodes := range longtest.Some(t, 1, []int{1, 3}) {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) { testOrder(t, nodes, 3) })
 		t.Run(fmt.Sprint(nodes, " nodes, long"), func(t *testing.T) {
 			longtest.Only(t, "minutes of outages")

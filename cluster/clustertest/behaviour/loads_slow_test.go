@@ -22,7 +22,7 @@ func shortQueue(policy shoal.QueuePolicy) shoal.Option {
 var steady = load{qos: 1, messages: 3000, size: 100, window: 20, every: 5 * time.Millisecond}
 
 func TestSlowSubscriberPaysAlone(t *testing.T) {
-	for _, nodes := range longtest.Some(t, 2, [][2]int{{0, 0}, {0, 1}, {1, 0}, {1, 1}, {1, 2}}) {
+	for _, nodes := range longtest.Some(t, 1, [][2]int{{0, 0}, {0, 1}, {1, 0}, {1, 1}, {1, 2}}) {
 		t.Run(fmt.Sprintf("slow on node %d, healthy on %d", nodes[0], nodes[1]), func(t *testing.T) {
 			onOneAndThree(t, func(t *testing.T, s *loadSite) {
 				s.subscriber(nodes[0], "slow", "t", 1, 50*time.Millisecond)
@@ -40,6 +40,7 @@ func TestSlowSubscriberPaysAlone(t *testing.T) {
 
 // The log names a subscriber for which nobody waits, also while its burst allowance prevents drops.
 func TestVerySlowSubscriberIsNamed(t *testing.T) {
+	longtest.Only(t, "minutes of virtual time")
 	onOneAndThree(t, func(t *testing.T, s *loadSite) {
 		s.subscriber(1, "slow", "t", 1, 500*time.Millisecond)
 		healthy := s.subscriber(2, "healthy", "t", 1, 0)

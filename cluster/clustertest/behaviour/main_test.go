@@ -10,5 +10,6 @@ import (
 func TestMain(m *testing.M) {
 	longtest.NotShort()
 	longtest.CollectLess()
+	longtest.OneCore()
 	leaktest.Main(m)
 }

@@ -160,7 +160,7 @@ func TestBacklogSurvives(t *testing.T) {
 			c.Restart(1)
 		}
 	}
-	for name, fault := range longtest.SomeOf(t, 3, map[string]func(*testing.T, *clustertest.Cluster){
+	for name, fault := range longtest.SomeOf(t, 2, map[string]func(*testing.T, *clustertest.Cluster){
 		"the loss of its node": func(_ *testing.T, c *clustertest.Cluster) {
 			c.Kill(0)
 			time.Sleep(5 * time.Second)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -167,7 +168,7 @@ func TestRedeliveryLosesNothingAtAnyStep(t *testing.T) {
 		"link is cut":        (*redelivery).cut,
 	}
 	for where, shared := range bubble.Stores(t) {
-		for name, fault := range faults {
+		for name, fault := range longtest.SomeOf(t, 1, faults) {
 			t.Run(where+"/"+name, func(t *testing.T) {
 				atEveryStep(t, func(t *testing.T, step int) bool {
 					return breakRedelivery(t, newRedelivery(t, shared), step, fault)

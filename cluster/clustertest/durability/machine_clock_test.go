@@ -19,7 +19,7 @@ import (
 // If the clock of a node is changed, or wrong from its start on, sessions, messages, retained
 // messages and wills expire at the right time on every node, and no node loses its lease.
 func TestClockIsSet(t *testing.T) {
-	for name, set := range longtest.SomeOf(t, 2, map[string]func(t *testing.T, c *clustertest.Cluster, off time.Duration){
+	for name, set := range longtest.SomeOf(t, 1, map[string]func(t *testing.T, c *clustertest.Cluster, off time.Duration){
 		"leader": func(t *testing.T, c *clustertest.Cluster, off time.Duration) {
 			t.Helper()
 			c.SetClock(leaderSeenBy(t, c, 0), off)
@@ -160,6 +160,7 @@ func ends(t *testing.T, c *clustertest.Cluster, disturb func()) {
 // A node that returns with a wrong clock before it was evicted counts the time of its clients from
 // then on.
 func TestClockIsWrongAtQuickRestart(t *testing.T) {
+	longtest.Only(t, "minutes of virtual time")
 	for name, restarted := range longtest.SomeOf(t, 1, map[string][]int{"one": {1}, "two": {1, 2}}) {
 		for _, off := range []time.Duration{time.Hour, -time.Hour} {
 			t.Run(fmt.Sprint(name, off), func(t *testing.T) {

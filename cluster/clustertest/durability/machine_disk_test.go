@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -39,7 +40,7 @@ func leaderSeenBy(t *testing.T, c *clustertest.Cluster, seenBy int) int {
 // have, its clients find their sessions on other nodes, and another node becomes the leader. When
 // there is space again, it returns by itself with all data.
 func TestFullDisk(t *testing.T) {
-	for name, leads := range map[string]bool{"leader": true, "follower": false} {
+	for name, leads := range longtest.SomeOf(t, 1, map[string]bool{"leader": true, "follower": false}) {
 		t.Run(name, func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				full := leaderSeenBy(t, c, 0)

@@ -12,5 +12,6 @@ func TestMain(m *testing.M) {
 	engine.PageSmallSharedBacklogs.Store(true)
 	longtest.NotShort()
 	longtest.CollectLess()
+	longtest.OneCore()
 	leaktest.Main(m)
 }

@@ -41,7 +41,7 @@ func damages() map[string]func(t *testing.T, dir string) {
 
 // A node with damaged data copies everything from the other nodes, and then votes again.
 func TestDamagedNodeIsRebuilt(t *testing.T) {
-	for what, damage := range damages() {
+	for what, damage := range longtest.SomeOf(t, 2, damages()) {
 		t.Run(what, func(t *testing.T) {
 			dirs := make(map[int]string)
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -96,6 +97,7 @@ func (tr *traffic) arrives(sub *mqtttest.Client, acked []string) {
 // The nodes are replaced one at a time by nodes with other names and without data, until none of
 // the first ones is left.
 func TestReplaceOneAtATimeForEver(t *testing.T) {
+	longtest.Only(t, "it replaces many nodes")
 	bubble.Of(t, 3, func(t *testing.T, c *clustertest.Cluster) {
 		newest := 2
 		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(100_000))

@@ -2,6 +2,7 @@ package durability_test
 
 import (
 	"bytes"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -82,6 +84,7 @@ func TestRollingUpgrade(t *testing.T) {
 // may be a new node, or one that has returned to an older version. With a suitable version it is
 // accepted.
 func TestTooOldNodeIsRefused(t *testing.T) {
+	const newest = release.FormatLevel
 	for name, late := range map[string]func(c *clustertest.Cluster) int{
 		"a new one": func(c *clustertest.Cluster) int { return c.AddStopped() },
 		"a downgraded one": func(c *clustertest.Cluster) int {
@@ -94,16 +97,16 @@ func TestTooOldNodeIsRefused(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				for i := range 3 {
 					c.Stop(i)
-					c.Upgrade(i, 1, 4)
+					c.Upgrade(i, 1, newest)
 					c.Restart(i)
 				}
 				eventually(t, 5*time.Second, "the next level", func() bool {
-					return c.Node(0).Status().Level == 4
+					return c.Node(0).Status().Level == newest
 				})
 				sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 				sub.Subscribe(1, "t")
 				node := late(c)
-				c.Upgrade(node, 1, 3)
+				c.Upgrade(node, 1, newest-1)
 				c.StartAgain(node)
 				pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
 				for _, p := range mqtt.Numbered(20) {
@@ -111,10 +114,10 @@ func TestTooOldNodeIsRefused(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				require.False(t, c.Node(node).Status().Serving)
-				said := s.count("ERROR", "supports=1-3", "node="+c.Node(node).Name, "this ")
+				said := s.count("ERROR", fmt.Sprint("supports=1-", newest-1), "node="+c.Node(node).Name, "this ")
 				require.Equal(t, 1, said, "the node says so once: %s", s.buf.String())
 				c.Stop(node)
-				c.Upgrade(node, 1, 4)
+				c.Upgrade(node, 1, newest)
 				c.Restart(node)
 				require.Equal(t, packets.Success, mqtt.Connect(t, c, node, "other",
 					mqtt.Clean).Publish(1, "t", "from there"))

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -202,7 +203,7 @@ func TestDupAfterAConnectionThatTheStoreDoesNotKnow(t *testing.T) {
 // [MQTT-3.3.1-1]: the same, but all nodes lose their data, so nobody knows of the connection. The
 // new cluster still sends the message with DUP, and so does the successor of its restorer.
 func TestDupAfterAConnectionThatNobodyKnowsOf(t *testing.T) {
-	for name, test := range map[string]struct {
+	for name, test := range longtest.SomeOf(t, 2, map[string]struct {
 		owner     int
 		filter    string
 		qos       packets.QoS
@@ -214,7 +215,7 @@ func TestDupAfterAConnectionThatNobodyKnowsOf(t *testing.T) {
 		// A QoS 2 message waits for the store, unless it has come with the session.
 		"QoS 2":                {2, "t", 2, false},
 		"QoS 2 at a successor": {2, "t", 2, true},
-	} {
+	}) {
 		t.Run(name, func(t *testing.T) {
 			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 				queueForSub(t, c, test.owner, test.filter, test.qos)

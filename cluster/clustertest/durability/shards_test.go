@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/shards"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -70,7 +71,7 @@ func promptly(t *testing.T, fn func()) {
 // A shard or a slot that fails concerns its sessions and their publishers. All else goes on at full
 // speed, from the first moment, also if both kinds of messages share the link between two nodes.
 func TestFailingShardConcernsOnlyItsSessions(t *testing.T) {
-	for name, fault := range map[string]struct {
+	for name, fault := range longtest.SomeOf(t, 1, map[string]struct {
 		begin func(l *shards.Layout)
 		named string
 	}{
@@ -80,7 +81,7 @@ func TestFailingShardConcernsOnlyItsSessions(t *testing.T) {
 			func(l *shards.Layout) { l.Open(sickSlot) },
 			fmt.Sprintf("shard slot %d of the store is failing", sickSlot),
 		},
-	} {
+	}) {
 		t.Run(name, func(t *testing.T) {
 			withShards(t, func(t *testing.T, c *shardedSite) {
 				c.subscriber(0, "sick").Close()

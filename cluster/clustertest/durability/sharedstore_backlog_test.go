@@ -134,6 +134,7 @@ func TestBacklogStaysInTheSharedStore(t *testing.T) {
 // The owner fails after it has stored messages and before their sender knows that. The successor
 // gets them again, and recognises them although they are not in its memory.
 func TestReroutedMessagesAreRecognisedInABacklog(t *testing.T) {
+	longtest.Only(t, "a large backlog")
 	t.Run("by another node", func(t *testing.T) { rerouteToABacklog(t, false) })
 	t.Run("after a restart", func(t *testing.T) { rerouteToABacklog(t, true, clustertest.WithDisk()) })
 }

@@ -69,12 +69,12 @@ func TestCalm(t *testing.T) {
 
 // One kind of fault at a time, each in one of the topologies of up to three nodes, in turn; or in
 // all topologies, with CHAOS_ALL. The seed is the first, or the one that CHAOS_SEED names. The
-// quick tests try every tenth kind.
+// quick tests try every twelfth kind.
 func TestEachFault(t *testing.T) {
 	all := os.Getenv("CHAOS_ALL") != ""
-	everyTenth := !all && os.Getenv("CHAOS_KINDS") == "" && !longtest.Enabled(t)
+	onlySome := !all && os.Getenv("CHAOS_KINDS") == "" && !longtest.Enabled(t)
 	for i, kind := range everyKind() {
-		if everyTenth && i%10 != 0 {
+		if onlySome && i%12 != 0 {
 			continue
 		}
 		able := slices.DeleteFunc(slices.Sorted(maps.Keys(topologies)), func(name string) bool {
@@ -128,7 +128,7 @@ var runs = map[string]run{
 }
 
 func TestChaos(t *testing.T)                      { fixedSeeds(t, 0, 2) }
-func TestChaosOnDisk(t *testing.T)                { fixedSeeds(t, 1, 1) }
+func TestChaosOnDisk(t *testing.T)                { fixedSeeds(t, 0, 1) }
 func TestChaosWithSharedStore(t *testing.T)       { fixedSeeds(t, 1, 2) }
 func TestChaosWithSharedStoreOnDisk(t *testing.T) { fixedSeeds(t, 0, 1) }
 func TestChaosWithShards(t *testing.T)            { fixedSeeds(t, 0, 2) }

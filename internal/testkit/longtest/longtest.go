@@ -15,6 +15,7 @@ import (
 	"hash/crc32"
 	"maps"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -121,9 +122,22 @@ func CollectLess() {
 	}
 }
 
-// OverlapWaits lets eight parallel tests run at a time, unless -parallel says otherwise. Call it in
+// OneCore runs the quick tests of a package that simulates clusters on one core. go test gives the
+// other cores to other packages, and a simulation takes a quarter less CPU on one. Long tests,
+// benchmarks and runs with the race detector keep all cores. Call it in TestMain.
+func OneCore() {
+	flag.Parse()
+	info, _ := debug.ReadBuildInfo()
+	race := info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+	benchmarks := flag.Lookup("test.bench").Value.String() != ""
+	if !race && !benchmarks && os.Getenv(variable) == "" && os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(1)
+	}
+}
+
+// OverlapWaits lets sixteen parallel tests run at a time, unless -parallel says otherwise. Call it in
 // the TestMain of a package whose parallel tests mostly wait: the default is one for each core.
-func OverlapWaits() { setFlag("test.parallel", "8") }
+func OverlapWaits() { setFlag("test.parallel", "16") }
 
 func setFlag(name, value string) {
 	if err := flag.Set(name, value); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -222,6 +223,7 @@ func TestKeepAliveOfAPacketThatArrives(t *testing.T) {
 // the buffer of the kernel is so full that no write succeeds. A client that does not read is
 // disconnected.
 func TestWriteTimeoutCountsProgress(t *testing.T) {
+	longtest.Only(t, "seconds of real time")
 	t.Parallel()
 	ended := make(chan shoal.DisconnectedEvent, 1)
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"),

@@ -39,6 +39,7 @@ func releasesWithTables() []string { return compattest.Releases()[3:] }
 
 // TestStoredBacklogs opens the backlogs that each release has stored, and finds all their messages.
 func TestStoredBacklogs(t *testing.T) {
+	t.Parallel()
 	sets := longtest.Cases(t, backlogSets, "backlog-bolt", "backlog-bolt-crashed", "backlog-badger",
 		"backlog-redis", "backlog-cluster-redis", "backlog-cluster-snapshot")
 	for _, commit := range releasesWithBacklogs() {
@@ -55,6 +56,7 @@ func TestStoredBacklogs(t *testing.T) {
 
 // TestStoredBackup restores the backup of each release into each kind of store.
 func TestStoredBackup(t *testing.T) {
+	t.Parallel()
 	targets := longtest.Cases(t, map[string]dataSet{
 		"bolt": {store: "bolt"}, "badger": {store: "badger"}, "redis": {store: "redis"},
 		"cluster": {nodes: 3}, "cluster-redis": {store: "redis", nodes: 3},

@@ -23,6 +23,7 @@ import (
 // A migration must count once: what the cluster stores or deletes afterwards stays so, whether a
 // node starts from the old entries again or from a snapshot.
 func TestRestartAfterMigration(t *testing.T) {
+	t.Parallel()
 	for _, set := range dataSets {
 		if set.name != "cluster-snapshot" && set.name != "cluster-log" && set.name != "cluster-bolt" {
 			continue
@@ -61,6 +62,7 @@ func TestRestartAfterMigration(t *testing.T) {
 
 // Nodes that share Redis need no directory: a new cluster begins with what the store has.
 func TestSharedStoreWithoutTheLog(t *testing.T) {
+	t.Parallel()
 	set := dataSet{name: "cluster-redis-stopped", store: "redis", nodes: 3}
 	for _, commit := range compattest.Releases() {
 		t.Run(commit, func(t *testing.T) {

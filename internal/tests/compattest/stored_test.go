@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/tests/compattest"
 	"github.com/shoalmq/shoal/storage/bolt"
@@ -60,11 +61,17 @@ var dataSets = []dataSet{
 }
 
 // TestStoredData opens what each release has stored, and finds everything in it. The latest
-// release must have all data sets. An earlier one has those that it could write.
+// release must have all data sets. An earlier one has those that it could write, of which the quick
+// tests open some.
 func TestStoredData(t *testing.T) {
+	t.Parallel()
 	releases := compattest.Releases()
 	for i, commit := range releases {
-		for _, set := range dataSets {
+		sets := dataSets
+		if i < len(releases)-1 {
+			sets = longtest.Some(t, 4, dataSets)
+		}
+		for _, set := range sets {
 			file := filepath.Join("testdata", commit, set.name+".tar.zst")
 			if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) &&
 				(i < len(releases)-1 || set.first) {
