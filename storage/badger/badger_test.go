@@ -147,6 +147,7 @@ func TestNewerFormatIsRefused(t *testing.T) {
 // A Commit that is too large for one transaction of badger is still atomic, also if it deletes many
 // Spaces.
 func TestCommitLargerThanATransaction(t *testing.T) {
+	longtest.Only(t, "it writes many megabytes")
 	s := opened(t, t.TempDir())
 	const n = 120_000
 	var ops []shoal.Op

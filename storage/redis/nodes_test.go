@@ -101,6 +101,7 @@ func (c *nodes) connect(node int, id string, clean bool) *mqtttest.Client {
 // TestNodesShareRedis checks that a session moves between nodes with its messages, that nothing
 // acknowledged is lost if Redis is killed or suspended, and that a new cluster has all the data.
 func TestNodesShareRedis(t *testing.T) {
+	longtest.Only(t, "three nodes meet several outages in real time")
 	t.Parallel()
 	server := testservers.Redis(t)
 	c := startNodes(t, server, 3)

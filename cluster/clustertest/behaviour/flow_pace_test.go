@@ -59,6 +59,7 @@ func acknowledge(c *mqtttest.Client, ids []uint16) {
 
 // A collector of metrics acknowledges when it has written a batch, which it does every three seconds.
 func TestConsumerThatAcknowledgesInBatchesKeepsUp(t *testing.T) {
+	longtest.Only(t, "a long load")
 	aloneAndInACluster(t, func(t *testing.T, w *world) {
 		for _, first := range []time.Duration{3 * time.Second, time.Second / 2} {
 			consumeInBatches(t, w, first)

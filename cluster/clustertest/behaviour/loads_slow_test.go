@@ -117,8 +117,8 @@ func TestBurstLosesNothing(t *testing.T) {
 		{qos: 2, size: 1000},
 	} {
 		t.Run(fmt.Sprintf("QoS %d, %d bytes", l.qos, l.size), func(t *testing.T) {
-			if l.size <= 10_000 {
-				longtest.Only(t, "thousands of messages, or more")
+			if l.size != 1<<20 {
+				longtest.Only(t, "further sizes of the same burst")
 			}
 			l.messages, l.window = bytes/l.size, 1000
 			onOneAndThree(t, func(t *testing.T, s *loadSite) {

@@ -159,7 +159,6 @@ func TestFailedWriteDoesNotHideADisconnect(t *testing.T) {
 // A packet that takes longer than the Keep Alive keeps its connection, also within one frame or one
 // record. Afterwards, silence ends it [MQTT-3.1.2-22].
 func TestKeepAliveCountsBytesThatArrive(t *testing.T) {
-	t.Parallel()
 	onAllTransports(t, func(t *testing.T, transport string) {
 		r := reach(t, transport, shoal.WithAnonymous())
 		// The broker does not see the records of a tls.Conn that the program has made.

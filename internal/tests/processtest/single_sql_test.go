@@ -10,6 +10,7 @@ import (
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
@@ -69,6 +70,7 @@ func requireRules(t *testing.T, datasource, path, published, subscribed string) 
 
 // comqtt's auth-mysql.yml works: access 1 allows subscribing, and 2 publishing.
 func TestComqttMySQLUsers(t *testing.T) {
+	longtest.Only(t, "it starts MariaDB")
 	t.Parallel()
 	server := testservers.MariaDB(t)
 	root := "root@tcp(" + server.Addr() + ")/"

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // Each kind of client receives, on one node, what each kind publishes on another, in order,
@@ -14,7 +16,7 @@ func TestPublishAcrossNodes(t *testing.T) {
 	t.Parallel()
 	topic := unique("t")
 	listeners := make(map[string]*listener)
-	for name, k := range kinds {
+	for name, k := range longtest.SomeOf(t, 3, kinds) {
 		t.Run("listen/"+name, func(sub *testing.T) {
 			k.require(sub)
 			listeners[name] = k.listen(t, nodes[0], listening{

@@ -65,9 +65,9 @@ var kinds = map[string]kind{
 	"mqttjs_5":                  javaScript("5"),
 }
 
-// forEachKind runs a test for each kind of client.
+// forEachKind runs a test for each kind of client, or in the quick tests for some.
 func forEachKind(t *testing.T, test func(t *testing.T, k kind)) {
-	for name, k := range kinds {
+	for name, k := range longtest.SomeOf(t, 5, kinds) {
 		t.Run(name, func(t *testing.T) {
 			if strings.HasPrefix(name, "paho_python") || strings.HasPrefix(name, "mqttjs") {
 				longtest.Only(t, "an interpreter starts for each connection")

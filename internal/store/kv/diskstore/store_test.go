@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/store/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
@@ -309,6 +310,7 @@ func TestDamageIsFound(t *testing.T) {
 
 // pebble comes to damaged files of values on its own goroutines, when it gives space back.
 func TestDamagedValuesDoNotEndTheProcess(t *testing.T) {
+	longtest.Only(t, "it damages a large store")
 	t.Parallel()
 	for name, damage := range map[string]func(content []byte) []byte{
 		"cut": func(content []byte) []byte { return content[:len(content)/2] },
