@@ -153,7 +153,7 @@ mochi:
 
 # A hundred thousand connections that misbehave, beside one that does not.
 hostile:
-	go test -count=1 -run '^TestHostileConnections$$' -v -timeout 30m ./internal/tests/brokertest -hostile 100000
+	SHOAL_TEST_LONG=all go test -count=1 -run '^TestHostileConnections$$' -v -timeout 30m ./internal/tests/brokertest -hostile 100000
 
 # The jars of Apache Kafka's server, for tests. It needs Maven and Java.
 kafka:

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -75,30 +77,37 @@ func Cases() []Case {
 
 // Run runs all cases as subtests with their names. It fails the test if a case did not run to its
 // end, because the table of statements in internal/tests/conformance relies on that.
-func Run(t *testing.T, h Harness) { run(t, h, Cases()) }
+func Run(t *testing.T, h Harness) { run(t, h, Cases(), 1) }
 
-// RunSome is Run, but in the quick tests only for a quarter of the cases.
+// RunSome is Run, but in the quick tests only for a quarter of the cases. It runs several at a time,
+// because they mostly wait if they are not in virtual time.
 func RunSome(t *testing.T, h Harness) {
 	all := Cases()
-	run(t, h, longtest.Some(t, len(all)/4, all))
+	run(t, h, longtest.Some(t, len(all)/4, all), 8)
 }
 
-func run(t *testing.T, h Harness, cases []Case) {
-	completed := make(map[string]bool)
-	for _, c := range cases {
-		t.Run(c.Name, func(t *testing.T) {
-			h(t, &c, func(t *testing.T, env Env) {
-				c.Run(t, env)
-				completed[c.Name] = !t.Skipped()
+func run(t *testing.T, h Harness, cases []Case, atATime int) {
+	completed := make([]bool, len(cases))
+	var running errgroup.Group
+	running.SetLimit(atATime)
+	for i, c := range cases {
+		running.Go(func() error {
+			t.Run(c.Name, func(t *testing.T) {
+				h(t, &c, func(t *testing.T, env Env) {
+					c.Run(t, env)
+					completed[i] = !t.Skipped()
+				})
 			})
+			return nil
 		})
 	}
+	_ = running.Wait() // no function returns an error
 	if f := flag.Lookup("test.run"); t.Failed() || f != nil &&
 		strings.Contains(f.Value.String(), "/") {
 		return // only some were asked for
 	}
-	for _, c := range cases {
-		if !completed[c.Name] {
+	for i, c := range cases {
+		if !completed[i] {
 			t.Errorf("the case %q did not run", c.Name)
 		}
 	}

@@ -102,6 +102,7 @@ func (f *fullDisk) fill() {
 }
 
 func TestBacklogFillsTheDisk(t *testing.T) {
+	longtest.Only(t, "it fills and drains a disk twice")
 	onSmallDisks(t, func(f *fullDisk) {
 		f.fill()
 		require.Greater(f.t, f.sent*f.size, 15<<20)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"flag"
 	"fmt"
 	"log/slog"
 	"net"
@@ -18,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -27,7 +29,11 @@ import (
 // must not panic, must send only well-formed packets, and must not use too much memory. Two other
 // clients must not notice anything.
 func FuzzConnection(f *testing.F) {
-	for _, script := range fuzzSeeds() {
+	seeds := fuzzSeeds()
+	if flag.Lookup("test.fuzz").Value.String() == "" {
+		seeds = longtest.Some(f, len(seeds)/8, seeds)
+	}
+	for _, script := range seeds {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {

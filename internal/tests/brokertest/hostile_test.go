@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -30,6 +31,7 @@ const hostileAtOnce = 4000
 // Connections that send nothing, too slowly, nonsense, or less than they have announced, or that do
 // not read, must not affect other clients, and must leave nothing behind.
 func TestHostileConnections(t *testing.T) {
+	longtest.Only(t, "it waits for timeouts in real time")
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"), shoal.WithLimits(shoal.Limits{
 		ConnectTimeout: 2 * time.Second, WriteTimeout: 2 * time.Second, QoS0Bytes: 64 << 10,
 		OutboxBytes: 32 << 10,

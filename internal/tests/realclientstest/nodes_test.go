@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
@@ -55,10 +57,12 @@ func run(m *testing.M) (status int, err error) {
 	}
 	stop, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+	// One after another, the last node would wait for a majority.
+	var stopping errgroup.Group
 	for _, b := range brokers {
-		err = errors.Join(err, b.Shutdown(stop))
+		stopping.Go(func() error { return b.Shutdown(stop) })
 	}
-	return status, err
+	return status, errors.Join(err, stopping.Wait())
 }
 
 func startCluster(ctx context.Context, n int) (brokers []*shoal.Broker, err error) {
