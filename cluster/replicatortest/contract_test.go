@@ -19,8 +19,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	longtest.NotShort()
 	longtest.OverlapWaits()
+	longtest.NotShort()
 	leaktest.Main(m)
 }
 

@@ -7,7 +7,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	longtest.NotShort()
 	longtest.OverlapWaits()
+	longtest.NotShort()
 	m.Run()
 }

@@ -127,17 +127,29 @@ func CollectLess() {
 // benchmarks and runs with the race detector keep all cores. Call it in TestMain.
 func OneCore() {
 	flag.Parse()
-	info, _ := debug.ReadBuildInfo()
-	race := info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 	benchmarks := flag.Lookup("test.bench").Value.String() != ""
-	if !race && !benchmarks && os.Getenv(variable) == "" && os.Getenv("GOMAXPROCS") == "" {
+	if !isHeavy() && !benchmarks && os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(1)
 	}
 }
 
-// OverlapWaits lets sixteen parallel tests run at a time, unless -parallel says otherwise. Call it in
-// the TestMain of a package whose parallel tests mostly wait: the default is one for each core.
-func OverlapWaits() { setFlag("test.parallel", "16") }
+// OverlapWaits lets sixteen parallel tests run at a time, or four if they are long or have the race
+// detector, unless -parallel says otherwise. Call it first in the TestMain of a package whose
+// parallel tests mostly wait: the default is one for each core.
+func OverlapWaits() {
+	if isHeavy() {
+		setFlag("test.parallel", "4")
+	} else {
+		setFlag("test.parallel", "16")
+	}
+}
+
+// isHeavy reports whether long tests run, or the race detector.
+func isHeavy() bool {
+	info, ok := debug.ReadBuildInfo()
+	race := ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+	return race || os.Getenv(variable) != ""
+}
 
 func setFlag(name, value string) {
 	if err := flag.Set(name, value); err != nil {

@@ -91,7 +91,7 @@ func TestDisconnectTogetherWithTheEndOfTheStream(t *testing.T) {
 			v := r.open(t)
 			v.Connect(device("c", 0))
 			v.leave(t, func() { v.Publish(0, "t", "last") })
-			require.NoError(t, v.link.Close())
+			_ = v.link.Close() // a client of WebSocket closes it itself when the broker answers
 			require.NoError(t, <-ended)
 		}
 	})
