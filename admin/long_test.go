@@ -69,6 +69,8 @@ func TestLookingDisturbsNobody(t *testing.T) {
 		require.Equal(t, 3*time.Second, time.Since(began))
 		require.Empty(t, b.Metrics().Dropped)
 		synctest.Wait()
+		stop()
+		requests.Wait() // the watch writes to its body until then
 		require.Contains(t, watch.Body.String(), `"skipped":`)
 	})
 }
