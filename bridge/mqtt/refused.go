@@ -63,7 +63,8 @@ const (
 // close each connection at the same message, it sets that one aside. It reports whether the next
 // connection is likely to get further.
 func (c *crossing) suspect(began time.Time) bool {
-	if c.later.acceptedSince(began) || time.Since(began) > shortConnection {
+	if !c.remote.HasUnanswered() || c.later.acceptedSince(began) ||
+		time.Since(began) > shortConnection {
 		c.fruitless = 0
 		return false
 	}

@@ -150,10 +150,16 @@ func TestRetainedMessageWhileMosquittoIsDown(t *testing.T) {
 	retain(t, near, 0, "value", "new")
 	sub, err := near.Subscribe(t.Context(), []string{"value"}, shoal.SubscribeOptions{})
 	require.NoError(t, err)
-	far.Start()
-	for range 2 { // the retained message here, and the one that the bridge gets for its SUBSCRIBE
-		m, err := sub.Next(t.Context())
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	expectNew := func() {
+		m, err := sub.Next(ctx)
 		require.NoError(t, err)
 		require.Equal(t, "new", string(m.Payload))
 	}
+	expectNew() // the retained message here
+	far.Start()
+	expectNew() // the one that the bridge gets for its SUBSCRIBE
+	require.Eventually(t, func() bool { return near.Bridges()[0].Problem == "" },
+		10*time.Second, 10*time.Millisecond, "the status still has the outage")
 }

@@ -144,6 +144,13 @@ func (c *Client) Publish(m *session.Message, qos packets.QoS, retain bool,
 	}
 }
 
+// HasUnanswered reports whether a message of QoS 1 or 2 waits for its answer.
+func (c *Client) HasUnanswered() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.then) > 0
+}
+
 // WithdrawFirst ends the first message that was sent and has no answer, with session.Withdrawn. It
 // reports whether there was one. It must not be called while there is a connection.
 func (c *Client) WithdrawFirst() bool {
