@@ -57,9 +57,9 @@ $(TOOLS)/nfpm-$(NFPM):
 	GOBIN=$(TOOLS) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM)
 	touch $@
 
-# The tests of the codec, the topics and the broker with an int of 32 bits. It needs Linux on x86.
+# The tests of the codec, the topics, the expressions and the broker with an int of 32 bits. It needs Linux on x86.
 test-386:
-	GOARCH=386 go test -short ./packets ./topics ./internal/base/codec ./internal/tests/brokertest
+	GOARCH=386 go test -short ./bridge/internal/expression ./packets ./topics ./internal/base/codec ./internal/tests/brokertest
 
 # Each checkout has a cache of its own: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
 lint: tools
