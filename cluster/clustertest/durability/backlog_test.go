@@ -103,7 +103,8 @@ func TestBacklogIsOnlyOnDisk(t *testing.T) {
 		leaveSubscribed(t, c, 0, "sub", 1, "t")
 		before := liveHeap()
 		fillBacklog(t, c, 0, 1, 0, messages, size)
-		require.Less(t, liveHeap()-before, int64(messages*size), "for all three nodes together")
+		const pebble = 3 * 10 << 20 // without cgo, its tables in memory and its cache are on the heap
+		require.Less(t, liveHeap()-before, int64(messages*size+pebble), "for all three nodes together")
 		c.Stop(1)
 		dir := filepath.Join(c.Dir(1), "raft")
 		require.Less(t, fileBytes(t, dir+"/snapshots/*/state.bin"), int64(messages*size/3))
