@@ -271,6 +271,7 @@ func TestWhatIsNotCommittedIsNotRedelivered(t *testing.T) {
 					require.Len(t, sent, 1, name)
 				}
 				time.Sleep(engine.RedeliverTimeout) // for somebody to accept it
+				synctest.Wait()                     // for the goroutine that ends the session
 				n.cancelAndWait()
 			})
 		}
