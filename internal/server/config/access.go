@@ -134,9 +134,6 @@ func (v *validator) asked(path string, names []string) []string {
 	for _, n := range v.l.Sources {
 		known = append(known, n.Name)
 	}
-	if len(names) == 0 && v.given(path) {
-		v.bad(path, "the list is empty; name a source, or %s for all clients", Anonymous)
-	}
 	for i, name := range names {
 		switch {
 		case !slices.Contains(known, name):

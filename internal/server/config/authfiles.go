@@ -13,18 +13,18 @@ import (
 // AuthRedis has the keys of comqtt's auth-redis.yml.
 type AuthRedis struct {
 	RedisOptions RedisOptions `key:"redis-options"`
-	AuthMode     int          `key:"auth-mode" names:"mode" doc:"0 everyone may connect, 1 users are found by user name, 2 by client ID"`
-	AuthPrefix   string       `key:"auth-prefix" default:"comqtt:auth" doc:"key of the hash with all users"`
-	ACLMode      int          `key:"acl-mode" names:"mode" doc:"0 everything is allowed, 1 rules are found by user name, 2 by client ID"`
-	ACLPrefix    string       `key:"acl-prefix" default:"comqtt:acl" doc:"prefix of the keys of the hashes with rules"`
-	PasswordHash int          `key:"password-hash" names:"hash" doc:"how passwords are stored: 0 plain text, 1 bcrypt, 2 md5, 3 sha1, 4 sha256, 5 sha512, 6 to 8 HMACs with sha1, sha256 and sha512"`
-	HashKey      string       `key:"hash-key" is:"secret" doc:"key for the HMACs"`
+	AuthMode     int          `key:"auth-mode" empty:"refused" names:"mode" doc:"0 everyone may connect, 1 users are found by user name, 2 by client ID"`
+	AuthPrefix   string       `key:"auth-prefix" empty:"literal" default:"comqtt:auth" doc:"key of the hash with all users"`
+	ACLMode      int          `key:"acl-mode" empty:"refused" names:"mode" doc:"0 everything is allowed, 1 rules are found by user name, 2 by client ID"`
+	ACLPrefix    string       `key:"acl-prefix" empty:"literal" default:"comqtt:acl" doc:"prefix of the keys of the hashes with rules"`
+	PasswordHash int          `key:"password-hash" empty:"literal" names:"hash" doc:"how passwords are stored: 0 plain text, 1 bcrypt, 2 md5, 3 sha1, 4 sha256, 5 sha512, 6 to 8 HMACs with sha1, sha256 and sha512"`
+	HashKey      string       `key:"hash-key" empty:"literal" is:"secret" doc:"key for the HMACs"`
 }
 
 // AuthSQL has the keys of comqtt's auth-mysql.yml and auth-postgresql.yml.
 type AuthSQL struct {
-	AuthMode int          `key:"auth-mode" names:"mode" doc:"0 everyone may connect, 1 users are found by user name, 2 by client ID"`
-	ACLMode  int          `key:"acl-mode" names:"mode" doc:"0 everything is allowed, 1 rules are found by user name, 2 by client ID"`
+	AuthMode int          `key:"auth-mode" empty:"refused" names:"mode" doc:"0 everyone may connect, 1 users are found by user name, 2 by client ID"`
+	ACLMode  int          `key:"acl-mode" empty:"refused" names:"mode" doc:"0 everything is allowed, 1 rules are found by user name, 2 by client ID"`
 	DSN      SQLSource    `key:"dsn"`
 	Auth     SQLAuthTable `key:"auth"`
 	ACL      SQLACLTable  `key:"acl"`
@@ -32,50 +32,50 @@ type AuthSQL struct {
 
 // SQLSource says how to connect to the database.
 type SQLSource struct {
-	Host          string `key:"host" is:"name" default:"localhost" doc:"host of the database, or the path of its socket"`
-	Port          int    `key:"port" doc:"port of the database (default 3306 or 5432)"`
-	Schema        string `key:"schema" is:"name" default:"comqtt" doc:"name of the database"`
-	Charset       string `key:"charset" is:"word" doc:"character set of the connection, for MySQL"`
-	SSLMode       string `key:"sslmode" is:"word" doc:"TLS mode of the connection, for PostgreSQL: disable, require, verify-ca or verify-full"`
-	LoginName     string `key:"login-name" doc:"user name for the database"`
-	LoginPassword string `key:"login-password" is:"secret" doc:"password for the database"`
-	PasswordFile  string `key:"login-password-file" is:"path" doc:"file with the password"`
-	MaxOpenConns  int    `key:"max-open-conns" doc:"maximum number of connections to the database"`
-	MaxIdleConns  int    `key:"max-idle-conns" doc:"maximum number of idle connections"`
+	Host          string `key:"host" empty:"literal" is:"name" default:"localhost" doc:"host of the database, or the path of its socket"`
+	Port          int    `key:"port" empty:"allowed" doc:"port of the database (default 3306 or 5432)"`
+	Schema        string `key:"schema" empty:"literal" is:"name" default:"comqtt" doc:"name of the database"`
+	Charset       string `key:"charset" empty:"allowed" is:"word" doc:"character set of the connection, for MySQL"`
+	SSLMode       string `key:"sslmode" empty:"literal" is:"word" doc:"TLS mode of the connection, for PostgreSQL: disable, require, verify-ca or verify-full"`
+	LoginName     string `key:"login-name" empty:"allowed" doc:"user name for the database"`
+	LoginPassword string `key:"login-password" empty:"literal" is:"secret" doc:"password for the database"`
+	PasswordFile  string `key:"login-password-file" empty:"literal" is:"path" doc:"file with the password"`
+	MaxOpenConns  int    `key:"max-open-conns" empty:"allowed" doc:"maximum number of connections to the database"`
+	MaxIdleConns  int    `key:"max-idle-conns" empty:"allowed" doc:"maximum number of idle connections"`
 }
 
 // SQLAuthTable describes the table with the users.
 type SQLAuthTable struct {
-	Table          string `key:"table" is:"name" default:"auth" doc:"table with the users"`
-	UserColumn     string `key:"user-column" is:"name" default:"username" doc:"column with the user name or the client ID"`
-	PasswordColumn string `key:"password-column" is:"name" default:"password" doc:"column with the password, stored as password-hash says"`
-	AllowColumn    string `key:"allow-column" is:"name" default:"allow" doc:"column that is 0 for users who may not connect"`
-	PasswordHash   int    `key:"password-hash" names:"hash" doc:"how passwords are stored: 0 plain text, 1 bcrypt, 2 md5, 3 sha1, 4 sha256, 5 sha512, 6 to 8 HMACs with sha1, sha256 and sha512"`
-	HashKey        string `key:"hash-key" is:"secret" doc:"key for the HMACs"`
+	Table          string `key:"table" empty:"literal" is:"name" default:"auth" doc:"table with the users"`
+	UserColumn     string `key:"user-column" empty:"literal" is:"name" default:"username" doc:"column with the user name or the client ID"`
+	PasswordColumn string `key:"password-column" empty:"literal" is:"name" default:"password" doc:"column with the password, stored as password-hash says"`
+	AllowColumn    string `key:"allow-column" empty:"literal" is:"name" default:"allow" doc:"column that is 0 for users who may not connect"`
+	PasswordHash   int    `key:"password-hash" empty:"literal" names:"hash" doc:"how passwords are stored: 0 plain text, 1 bcrypt, 2 md5, 3 sha1, 4 sha256, 5 sha512, 6 to 8 HMACs with sha1, sha256 and sha512"`
+	HashKey        string `key:"hash-key" empty:"literal" is:"secret" doc:"key for the HMACs"`
 }
 
 // SQLACLTable describes the table with the rules.
 type SQLACLTable struct {
-	Table        string `key:"table" is:"name" default:"acl" doc:"table with the rules"`
-	UserColumn   string `key:"user-column" is:"name" default:"username" doc:"column with the user name or the client ID"`
-	TopicColumn  string `key:"topic-column" is:"name" default:"topic" doc:"column with the topic filter"`
-	AccessColumn string `key:"access-column" is:"name" default:"access" doc:"column with the access number: 0 deny, 1 subscribe, 2 publish, 3 both"`
+	Table        string `key:"table" empty:"literal" is:"name" default:"acl" doc:"table with the rules"`
+	UserColumn   string `key:"user-column" empty:"literal" is:"name" default:"username" doc:"column with the user name or the client ID"`
+	TopicColumn  string `key:"topic-column" empty:"literal" is:"name" default:"topic" doc:"column with the topic filter"`
+	AccessColumn string `key:"access-column" empty:"literal" is:"name" default:"access" doc:"column with the access number: 0 deny, 1 subscribe, 2 publish, 3 both"`
 }
 
 // AuthHTTP has the keys of comqtt's auth-http.yml.
 type AuthHTTP struct {
-	AuthMode    int    `key:"auth-mode" names:"mode" doc:"0 everyone may connect, 1 users are found by user name, 2 by client ID"`
-	ACLMode     int    `key:"acl-mode" names:"mode" doc:"0 everything is allowed, 1 rules are found by user name, 2 by client ID"`
-	TLSEnable   bool   `key:"tls-enable" doc:"require https, and use the client certificate"`
-	TLSCert     string `key:"tls-cert" is:"path" doc:"client certificate"`
-	TLSKey      string `key:"tls-key" is:"path" doc:"key of the certificate"`
-	TLSCA       string `key:"tls-ca" is:"path" doc:"certificates of the authorities that sign the service's certificate"`
-	Method      string `key:"method" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
-	ContentType string `key:"content-type" default:"application/json" is:"word" doc:"format of the requests: application/json or application/x-www-form-urlencoded"`
-	AuthURL     string `key:"auth-url" is:"name" doc:"URL for logins; the response 1 accepts the client"`
-	ACLURL      string `key:"acl-url" is:"name" doc:"URL for rules; the response is an object with topic filters and access numbers"`
-	ReviewURL   string `key:"review-url" is:"name" doc:"URL that is asked every auth.recheck whether a connected client may stay, without its password; the response 1 means yes"`
-	ExistsURL   string `key:"exists-url" is:"name" doc:"URL that is asked whether a user exists, when another user has the client ID of its session; the response 0 ends the session"`
+	AuthMode    int    `key:"auth-mode" empty:"refused" names:"mode" doc:"0 everyone may connect, 1 users are found by user name, 2 by client ID"`
+	ACLMode     int    `key:"acl-mode" empty:"refused" names:"mode" doc:"0 everything is allowed, 1 rules are found by user name, 2 by client ID"`
+	TLSEnable   bool   `key:"tls-enable" empty:"literal" doc:"require https, and use the client certificate"`
+	TLSCert     string `key:"tls-cert" empty:"literal" is:"path" doc:"client certificate"`
+	TLSKey      string `key:"tls-key" empty:"literal" is:"path" doc:"key of the certificate"`
+	TLSCA       string `key:"tls-ca" empty:"refused" is:"path" doc:"certificates of the authorities that sign the service's certificate"`
+	Method      string `key:"method" empty:"allowed" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
+	ContentType string `key:"content-type" empty:"allowed" default:"application/json" is:"word" doc:"format of the requests: application/json or application/x-www-form-urlencoded"`
+	AuthURL     string `key:"auth-url" empty:"literal" is:"name" doc:"URL for logins; the response 1 accepts the client"`
+	ACLURL      string `key:"acl-url" empty:"literal" is:"name" doc:"URL for rules; the response is an object with topic filters and access numbers"`
+	ReviewURL   string `key:"review-url" empty:"refused" is:"name" doc:"URL that is asked every auth.recheck whether a connected client may stay, without its password; the response 1 means yes"`
+	ExistsURL   string `key:"exists-url" empty:"allowed" is:"name" doc:"URL that is asked whether a user exists, when another user has the client ID of its session; the response 0 ends the session"`
 }
 
 var deadAuthKeys = map[string]string{
@@ -91,6 +91,7 @@ func (l *Loaded) readOther(path string, into any) (*validator, error) {
 	d := &decoder{dead: deadAuthKeys, origins: make(map[string]string), env: os.LookupEnv}
 	err := d.decodeFile(path, into)
 	l.Dead = append(l.Dead, d.notes...)
+	l.Notes = append(l.Notes, d.warnings...)
 	if err != nil {
 		return nil, &UsageError{err}
 	}

@@ -27,52 +27,52 @@ type BridgeKafka struct {
 // KafkaOptions says how to connect to Kafka and how to write records.
 type KafkaOptions struct {
 	KafkaClient
-	Topic        string `key:"topic" is:"name" doc:"topic in Kafka for the events of clients; if it is empty, no events are sent"`
-	Balancer     int    `key:"balancer" names:"balancer" doc:"how the partition is chosen: 0 fewest waiting records, 1 in turn, 2 FNV-1a hash of the key, 3 CRC32 of the key, 4 like Kafka's own clients"`
-	Async        bool   `key:"async" doc:"acknowledge a message before its event is stored"`
-	RequiredAcks int    `key:"required-acks" names:"acks" doc:"which replicas must have a record: 0 none (records can be lost), 1 the leader, -1 all in-sync replicas"`
-	Compression  int    `key:"compression" names:"compression" doc:"compression: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd"`
-	WriteTimeout int    `key:"write-timeout" default:"10" is:"seconds" doc:"maximum duration of a request in seconds"`
+	Topic        string `key:"topic" empty:"allowed" is:"name" doc:"topic in Kafka for the events of clients; if it is empty, no events are sent"`
+	Balancer     int    `key:"balancer" empty:"allowed" names:"balancer" doc:"how the partition is chosen: 0 fewest waiting records, 1 in turn, 2 FNV-1a hash of the key, 3 CRC32 of the key, 4 like Kafka's own clients"`
+	Async        bool   `key:"async" empty:"allowed" doc:"acknowledge a message before its event is stored"`
+	RequiredAcks int    `key:"required-acks" empty:"allowed" names:"acks" doc:"which replicas must have a record: 0 none (records can be lost), 1 the leader, -1 all in-sync replicas"`
+	Compression  int    `key:"compression" empty:"allowed" names:"compression" doc:"compression: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd"`
+	WriteTimeout int    `key:"write-timeout" empty:"allowed" default:"10" is:"seconds" doc:"maximum duration of a request in seconds"`
 
-	Format string `key:"format" default:"comqtt" is:"word" doc:"format of the events: comqtt or json"`
+	Format string `key:"format" empty:"allowed" default:"comqtt" is:"word" doc:"format of the events: comqtt or json"`
 }
 
 // KafkaClient says how to connect to Kafka.
 type KafkaClient struct {
-	Brokers      []string      `key:"brokers" default:"localhost:9092" doc:"addresses of one or more Kafka brokers"`
-	ClientID     string        `key:"client-id" default:"shoal" doc:"client ID of the bridge in Kafka"`
-	Linger       time.Duration `key:"linger" default:"5ms" doc:"how long a batch waits for more messages"`
-	BatchBytes   int           `key:"batch-bytes" default:"1000000" is:"bytes" doc:"maximum size of a batch in bytes; a larger record is sent alone"`
-	SASL         string        `key:"sasl-mechanism" doc:"PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"`
-	User         string        `key:"sasl-user" doc:"user name in Kafka"`
-	Password     string        `key:"sasl-password" is:"secret" doc:"password in Kafka"`
-	PasswordFile string        `key:"sasl-password-file" is:"path" doc:"file with the password"`
-	TLSEnable    bool          `key:"tls-enable" doc:"connect with TLS"`
+	Brokers      []string      `key:"brokers" empty:"allowed" default:"localhost:9092" doc:"addresses of one or more Kafka brokers"`
+	ClientID     string        `key:"client-id" empty:"allowed" default:"shoal" doc:"client ID of the bridge in Kafka"`
+	Linger       time.Duration `key:"linger" empty:"allowed" default:"5ms" doc:"how long a batch waits for more messages"`
+	BatchBytes   int           `key:"batch-bytes" empty:"allowed" default:"1000000" is:"bytes" doc:"maximum size of a batch in bytes; a larger record is sent alone"`
+	SASL         string        `key:"sasl-mechanism" empty:"literal" doc:"PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512"`
+	User         string        `key:"sasl-user" empty:"allowed" doc:"user name in Kafka"`
+	Password     string        `key:"sasl-password" empty:"literal" is:"secret" doc:"password in Kafka"`
+	PasswordFile string        `key:"sasl-password-file" empty:"literal" is:"path" doc:"file with the password"`
+	TLSEnable    bool          `key:"tls-enable" empty:"refused" doc:"connect with TLS"`
 	ClientTLS
 }
 
 // KafkaRules says which events of clients are sent to Kafka.
 type KafkaRules struct {
-	Topics  []string `key:"topics" doc:"filters for the topics of published messages whose events are sent (default: all)"`
-	Filters []string `key:"filters" doc:"filters for the subscriptions whose events are sent (default: all)"`
+	Topics  []string `key:"topics" empty:"literal" doc:"filters for the topics of published messages whose events are sent (default: all)"`
+	Filters []string `key:"filters" empty:"literal" doc:"filters for the subscriptions whose events are sent (default: all)"`
 }
 
 // KafkaOut is a rule for messages to Kafka.
 type KafkaOut struct {
-	Filters []string `key:"filters" doc:"topic filters of the messages"`
-	Topic   string   `key:"topic" is:"template" doc:"topic in Kafka, which may contain ${topic}, ${1} for the first level, and ${client}"`
-	Key     string   `key:"key" is:"template" doc:"key of the record, with the same placeholders; - means no key (default ${topic})"`
-	Format  string   `key:"format" is:"word" doc:"format of the record: raw or json (default raw)"`
+	Filters []string `key:"filters" empty:"literal" doc:"topic filters of the messages"`
+	Topic   string   `key:"topic" empty:"literal" is:"template" doc:"topic in Kafka, which may contain ${topic}, ${1} for the first level, and ${client}"`
+	Key     string   `key:"key" empty:"allowed" is:"template" doc:"key of the record, with the same placeholders; - means no key (default ${topic})"`
+	Format  string   `key:"format" empty:"allowed" is:"word" doc:"format of the record: raw or json (default raw)"`
 }
 
 // KafkaIn is a rule for records from Kafka.
 type KafkaIn struct {
-	Topics    []string `key:"topics" doc:"topics in Kafka"`
-	Group     string   `key:"group" doc:"consumer group"`
-	Topic     string   `key:"topic" is:"template" doc:"topic in MQTT, which may contain ${topic}, ${key} and ${header:NAME}"`
-	QoS       int      `key:"qos" doc:"QoS of the messages: 1 or 2 (default 1)"`
-	Retain    bool     `key:"retain" doc:"publish the messages as retained ones"`
-	FromStart bool     `key:"from-start" doc:"let a new consumer group begin with the oldest record"`
+	Topics    []string `key:"topics" empty:"allowed" doc:"topics in Kafka"`
+	Group     string   `key:"group" empty:"allowed" doc:"consumer group"`
+	Topic     string   `key:"topic" empty:"literal" is:"template" doc:"topic in MQTT, which may contain ${topic}, ${key} and ${header:NAME}"`
+	QoS       int      `key:"qos" empty:"allowed" doc:"QoS of the messages: 1 or 2 (default 1)"`
+	Retain    bool     `key:"retain" empty:"allowed" doc:"publish the messages as retained ones"`
+	FromStart bool     `key:"from-start" empty:"allowed" doc:"let a new consumer group begin with the oldest record"`
 }
 
 // Bridge reads the file bridge-path. It returns a *BridgeKafka or a *BridgeWebhook, or nil if there

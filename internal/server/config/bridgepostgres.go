@@ -9,29 +9,29 @@ import (
 
 // PostgresBridge has the keys of a bridge that writes messages to a table in PostgreSQL.
 type PostgresBridge struct {
-	URL          string `key:"url" is:"url" doc:"address of the database, such as postgres://user@host:5432/db?sslmode=verify-full"`
-	Password     string `key:"password" is:"secret" doc:"password for the database, instead of one in url"`
-	PasswordFile string `key:"password-file" is:"path" doc:"file with the password"`
+	URL          string `key:"url" empty:"literal" is:"url" doc:"address of the database, such as postgres://user@host:5432/db?sslmode=verify-full"`
+	Password     string `key:"password" empty:"literal" is:"secret" doc:"password for the database, instead of one in url"`
+	PasswordFile string `key:"password-file" empty:"literal" is:"path" doc:"file with the password"`
 
-	Filters         []string         `key:"filters" doc:"topic filters of the messages that are written (default: only what rules give to the bridge)"`
-	Table           string           `key:"table" default:"mqtt_messages" is:"name" doc:"NAME or SCHEMA.NAME of the table, which is created if it does not exist"`
+	Filters         []string         `key:"filters" empty:"literal" doc:"topic filters of the messages that are written (default: only what rules give to the bridge)"`
+	Table           string           `key:"table" empty:"allowed" default:"mqtt_messages" is:"name" doc:"NAME or SCHEMA.NAME of the table, which is created if it does not exist"`
 	Columns         []PostgresColumn `key:"columns" doc:"columns in addition to the standard ones, or in place of one with the same name"`
-	DeadLetterTopic string           `key:"dead-letter-topic" doc:"topic for messages that cannot become a row (default: $dead-letter/bridge/NAME)"`
+	DeadLetterTopic string           `key:"dead-letter-topic" empty:"allowed" doc:"topic for messages that cannot become a row (default: $dead-letter/bridge/NAME)"`
 
-	Batch       int           `key:"batch" default:"2000" doc:"maximum number of rows in a transaction"`
-	BatchBytes  int           `key:"batch-bytes" default:"4194304" is:"bytes" doc:"size of the payloads in bytes at which a transaction takes no more"`
-	Linger      time.Duration `key:"linger" default:"20ms" doc:"how long a batch waits for more messages"`
-	QueuedBytes int           `key:"queued-bytes" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the database, unless limits.queued-bytes is larger"`
-	Timeout     time.Duration `key:"timeout" default:"30s" doc:"maximum duration of a transaction"`
+	Batch       int           `key:"batch" empty:"allowed" default:"2000" doc:"maximum number of rows in a transaction"`
+	BatchBytes  int           `key:"batch-bytes" empty:"allowed" default:"4194304" is:"bytes" doc:"size of the payloads in bytes at which a transaction takes no more"`
+	Linger      time.Duration `key:"linger" empty:"allowed" default:"20ms" doc:"how long a batch waits for more messages"`
+	QueuedBytes int           `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the database, unless limits.queued-bytes is larger"`
+	Timeout     time.Duration `key:"timeout" empty:"allowed" default:"30s" doc:"maximum duration of a transaction"`
 
 	ClientTLS
 }
 
 // PostgresColumn is a column whose values come from an expression.
 type PostgresColumn struct {
-	Name  string `key:"name" doc:"name of the column"`
-	Type  string `key:"type" doc:"type with which the column is created if the table lacks it (default: text)"`
-	Value string `key:"value" is:"expression" doc:"expression for the value, such as levels[1] or json.temperature"`
+	Name  string `key:"name" empty:"allowed" doc:"name of the column"`
+	Type  string `key:"type" empty:"allowed" doc:"type with which the column is created if the table lacks it (default: text)"`
+	Value string `key:"value" empty:"allowed" is:"expression" doc:"expression for the value, such as levels[1] or json.temperature"`
 }
 
 // DSN returns the URL with the password.

@@ -12,44 +12,44 @@ import (
 
 // MQTTBridge has the keys of a bridge to another MQTT broker.
 type MQTTBridge struct {
-	Addresses       []string      `key:"addresses" is:"url" doc:"addresses of the other broker, which are tried in turn: mqtt://host:1883, or mqtts://host:8883 for TLS"`
-	ClientID        string        `key:"client-id" doc:"client ID of the bridge on the other broker, which must be unique there"`
-	UserName        string        `key:"user-name" doc:"user name on the other broker"`
-	Password        string        `key:"password" is:"secret" doc:"password on the other broker"`
-	PasswordFile    string        `key:"password-file" is:"path" doc:"file with the password"`
-	Version         string        `key:"version" default:"5" is:"word" doc:"version of MQTT: 5 or 3.1.1"`
-	TryPrivate      bool          `key:"try-private" doc:"tell a mosquitto or Shoal that this is a bridge, so that it sends no message back; version 5 needs no such key"`
-	CleanStart      bool          `key:"clean-start" doc:"have no session on the other broker, which then keeps no messages while the bridge is away"`
-	KeepAlive       time.Duration `key:"keep-alive" default:"30s" doc:"Keep Alive of the connection"`
-	SessionExpiry   time.Duration `key:"session-expiry" default:"7d" doc:"how long the other broker keeps the session of the bridge, with version 5"`
-	StateTopic      string        `key:"state-topic" doc:"topic on the other broker with the retained message 1 while the bridge is connected, and otherwise 0 (default: none)"`
-	LocalStateTopic string        `key:"local-state-topic" doc:"the same on this broker; it must not begin with $"`
+	Addresses       []string      `key:"addresses" empty:"literal" is:"url" doc:"addresses of the other broker, which are tried in turn: mqtt://host:1883, or mqtts://host:8883 for TLS"`
+	ClientID        string        `key:"client-id" empty:"allowed" doc:"client ID of the bridge on the other broker, which must be unique there"`
+	UserName        string        `key:"user-name" empty:"allowed" doc:"user name on the other broker"`
+	Password        string        `key:"password" empty:"literal" is:"secret" doc:"password on the other broker"`
+	PasswordFile    string        `key:"password-file" empty:"literal" is:"path" doc:"file with the password"`
+	Version         string        `key:"version" empty:"allowed" default:"5" is:"word" doc:"version of MQTT: 5 or 3.1.1"`
+	TryPrivate      bool          `key:"try-private" empty:"allowed" doc:"tell a mosquitto or Shoal that this is a bridge, so that it sends no message back; version 5 needs no such key"`
+	CleanStart      bool          `key:"clean-start" empty:"allowed" doc:"have no session on the other broker, which then keeps no messages while the bridge is away"`
+	KeepAlive       time.Duration `key:"keep-alive" empty:"allowed" default:"30s" doc:"Keep Alive of the connection"`
+	SessionExpiry   time.Duration `key:"session-expiry" empty:"allowed" default:"7d" doc:"how long the other broker keeps the session of the bridge, with version 5"`
+	StateTopic      string        `key:"state-topic" empty:"allowed" doc:"topic on the other broker with the retained message 1 while the bridge is connected, and otherwise 0 (default: none)"`
+	LocalStateTopic string        `key:"local-state-topic" empty:"allowed" doc:"the same on this broker; it must not begin with $"`
 	Topics          []BridgeTopic `key:"topics" doc:"messages that cross the bridge; the first entry that matches applies"`
-	TLSServerName   string        `key:"tls-server-name" doc:"name for which the server's certificate must be valid (default: the host in the address)"`
-	TLSCommonName   bool          `key:"tls-common-name" doc:"also accept a certificate that has that name only as its Common Name (CN), as many self-made ones do"`
-	TLSALPN         string        `key:"tls-alpn" doc:"protocol that is requested in the TLS handshake (default: none)"`
+	TLSServerName   string        `key:"tls-server-name" empty:"literal" doc:"name for which the server's certificate must be valid (default: the host in the address)"`
+	TLSCommonName   bool          `key:"tls-common-name" empty:"allowed" doc:"also accept a certificate that has that name only as its Common Name (CN), as many self-made ones do"`
+	TLSALPN         string        `key:"tls-alpn" empty:"allowed" doc:"protocol that is requested in the TLS handshake (default: none)"`
 	ClientTLS
 }
 
 // BridgeTopic says which messages cross an MQTT bridge, and how their topics change.
 type BridgeTopic struct {
-	Filter       string `key:"filter" doc:"topic filter, without the prefixes"`
-	Direction    string `key:"direction" default:"out" is:"word" doc:"out (to the other broker), in or both"`
-	QoS          int    `key:"qos" default:"2" doc:"maximum QoS of the messages"`
-	LocalPrefix  string `key:"local-prefix" doc:"beginning of the topics on this broker"`
-	RemotePrefix string `key:"remote-prefix" doc:"beginning of the topics on the other broker"`
+	Filter       string `key:"filter" empty:"literal" doc:"topic filter, without the prefixes"`
+	Direction    string `key:"direction" empty:"allowed" default:"out" is:"word" doc:"out (to the other broker), in or both"`
+	QoS          int    `key:"qos" empty:"allowed" default:"2" doc:"maximum QoS of the messages"`
+	LocalPrefix  string `key:"local-prefix" empty:"literal" doc:"beginning of the topics on this broker"`
+	RemotePrefix string `key:"remote-prefix" empty:"literal" doc:"beginning of the topics on the other broker"`
 }
 
 // KafkaBridge has the keys of a bridge to Kafka.
 type KafkaBridge struct {
 	KafkaClient
-	Acks         string        `key:"acks" default:"all" is:"word" doc:"which replicas must have a record: all, leader, or none (records can be lost)"`
-	Compression  string        `key:"compression" default:"none" is:"word" doc:"none, gzip, snappy, lz4 or zstd"`
-	Partitioner  string        `key:"partitioner" default:"murmur2" is:"word" doc:"how the partition is chosen: by the key with murmur2 (as Kafka's own clients), fnv-1a or crc32; round-robin; or least-bytes"`
-	Timeout      time.Duration `key:"timeout" default:"10s" doc:"maximum duration of a request"`
-	Spread       bool          `key:"spread" doc:"let all nodes send; the order is then kept per node"`
-	EventsTopic  string        `key:"events-topic" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON (default: none)"`
-	EventFilters []string      `key:"event-filters" doc:"filters for the subscriptions whose events are sent (default: all)"`
+	Acks         string        `key:"acks" empty:"allowed" default:"all" is:"word" doc:"which replicas must have a record: all, leader, or none (records can be lost)"`
+	Compression  string        `key:"compression" empty:"allowed" default:"none" is:"word" doc:"none, gzip, snappy, lz4 or zstd"`
+	Partitioner  string        `key:"partitioner" empty:"allowed" default:"murmur2" is:"word" doc:"how the partition is chosen: by the key with murmur2 (as Kafka's own clients), fnv-1a or crc32; round-robin; or least-bytes"`
+	Timeout      time.Duration `key:"timeout" empty:"allowed" default:"10s" doc:"maximum duration of a request"`
+	Spread       bool          `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
+	EventsTopic  string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON (default: none)"`
+	EventFilters []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Out          []KafkaOut    `key:"out" doc:"rules for messages to Kafka, which are sent at least once"`
 	In           []KafkaIn     `key:"in" doc:"rules for records from Kafka"`
 

@@ -4,26 +4,26 @@ import "time"
 
 // BridgeWebhook has the keys of a bridge that sends messages and events to a URL.
 type BridgeWebhook struct {
-	URL        string `key:"url" is:"url" doc:"http or https URL for the requests"`
-	Secret     string `key:"secret" is:"secret" doc:"key with which requests are signed, in the header Shoal-Signature; if it is empty, they are not signed"`
-	SecretFile string `key:"secret-file" is:"path" doc:"file with the secret"`
+	URL        string `key:"url" empty:"literal" is:"url" doc:"http or https URL for the requests"`
+	Secret     string `key:"secret" empty:"refused" is:"secret" doc:"key with which requests are signed, in the header Shoal-Signature; if it is empty, they are not signed"`
+	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 	RequestHeaders
 
-	Filters      []string `key:"filters" doc:"topic filters of the messages that are sent"`
-	QoS          int      `key:"qos" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
-	Events       []string `key:"events" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended (default: none)"`
-	EventFilters []string `key:"event-filters" doc:"filters for the subscriptions whose events are sent (default: all)"`
-	Spread       bool     `key:"spread" doc:"let all nodes send; the order is then kept per node"`
+	Filters      []string `key:"filters" empty:"literal" doc:"topic filters of the messages that are sent"`
+	QoS          int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
+	Events       []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended (default: none)"`
+	EventFilters []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
+	Spread       bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 
-	Body        string `key:"body" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only rules feed needs no filters (default: json)"`
-	ContentType string `key:"content-type" doc:"Content-Type of the requests (default: application/json, and text/plain for lines)"`
+	Body        string `key:"body" empty:"allowed" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only rules feed needs no filters (default: json)"`
+	ContentType string `key:"content-type" empty:"allowed" doc:"Content-Type of the requests (default: application/json, and text/plain for lines)"`
 
-	Batch        int           `key:"batch" default:"100" doc:"maximum number of messages and events in a request"`
-	BatchBytes   int           `key:"batch-bytes" default:"1048576" is:"bytes" doc:"maximum size of the payloads in a request in bytes"`
-	Linger       time.Duration `key:"linger" default:"0s" doc:"how long a batch waits for more messages"`
-	Timeout      time.Duration `key:"timeout" default:"10s" doc:"maximum duration of a request"`
-	RetryFirst   time.Duration `key:"retry-first" default:"500ms" doc:"pause before a failed request is sent again; it doubles with each attempt"`
-	RetryLongest time.Duration `key:"retry-longest" default:"30s" doc:"longest pause between two attempts"`
+	Batch        int           `key:"batch" empty:"allowed" default:"100" doc:"maximum number of messages and events in a request"`
+	BatchBytes   int           `key:"batch-bytes" empty:"allowed" default:"1048576" is:"bytes" doc:"maximum size of the payloads in a request in bytes"`
+	Linger       time.Duration `key:"linger" empty:"allowed" default:"0s" doc:"how long a batch waits for more messages"`
+	Timeout      time.Duration `key:"timeout" empty:"allowed" default:"10s" doc:"maximum duration of a request"`
+	RetryFirst   time.Duration `key:"retry-first" empty:"allowed" default:"500ms" doc:"pause before a failed request is sent again; it doubles with each attempt"`
+	RetryLongest time.Duration `key:"retry-longest" empty:"allowed" default:"30s" doc:"longest pause between two attempts"`
 
 	ClientTLS
 }

@@ -12,9 +12,9 @@ import (
 
 // ClientTLS has the TLS settings of a connection that the program opens.
 type ClientTLS struct {
-	TLSCA   string `key:"tls-ca" is:"path" doc:"certificates of the authorities that sign the server's certificate (default: those of the system)"`
-	TLSCert string `key:"tls-cert" is:"path" doc:"client certificate for the server"`
-	TLSKey  string `key:"tls-key" is:"path" doc:"key of the certificate"`
+	TLSCA   string `key:"tls-ca" empty:"refused" is:"path" doc:"certificates of the authorities that sign the server's certificate (default: those of the system)"`
+	TLSCert string `key:"tls-cert" empty:"literal" is:"path" doc:"client certificate for the server"`
+	TLSKey  string `key:"tls-key" empty:"literal" is:"path" doc:"key of the certificate"`
 }
 
 func (t *ClientTLS) validate(v *validator) {
@@ -27,8 +27,8 @@ func (*ClientTLS) tlsKey(v *validator) string { return v.firstSet("tls-ca", "tls
 
 // RequestHeaders has the headers of the HTTP requests that the program sends.
 type RequestHeaders struct {
-	Headers     []string `key:"headers" is:"secret" doc:"additional headers of each request, such as Authorization: Bearer ${TOKEN}"`
-	HeadersFile string   `key:"headers-file" is:"path" doc:"file with more headers, one on each line"`
+	Headers     []string `key:"headers" empty:"literal" is:"secret" doc:"additional headers of each request, such as Authorization: Bearer ${TOKEN}"`
+	HeadersFile string   `key:"headers-file" empty:"literal" is:"path" doc:"file with more headers, one on each line"`
 }
 
 func (w *RequestHeaders) validate(v *validator) {

@@ -36,6 +36,7 @@ type decoder struct {
 	env      func(name string) (string, bool)
 	dead     map[string]string // keys without effect, with the reason
 	problems []error
+	warnings []string
 	notes    []DeadKey         // the dead keys that the file contains
 	origins  map[string]string // the position of each value, by the path of its key
 	lines    map[string]int    // the line of each key, by its current name
@@ -48,6 +49,11 @@ func (d *decoder) decodeFile(path string, into any) error {
 	if err != nil {
 		return err
 	}
+	return d.decode(path, data, into)
+}
+
+// decode is decodeFile for the contents of the file.
+func (d *decoder) decode(path string, data []byte, into any) error {
 	root, err := yamlfile.Parse(path, data)
 	if err != nil {
 		return err
@@ -133,6 +139,7 @@ func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
 
 func (d *decoder) field(n *yaml.Node, v reflect.Value, f field) {
 	switch {
+	case d.refuseEmpty(n, f):
 	case yamlfile.IsNull(n) && f.is == "address":
 		v.SetString("")
 		d.note(n, f)
@@ -153,8 +160,8 @@ func (d *decoder) field(n *yaml.Node, v reflect.Value, f field) {
 // moved decodes the value of an older key into the field of the key to.
 func (d *decoder) moved(n *yaml.Node, v reflect.Value, to string) {
 	for _, l := range leavesOf(v) {
-		if l.path == to && !yamlfile.IsNull(n) {
-			d.value(n, l.value, l.field)
+		if l.path == to {
+			d.field(n, l.value, l.field)
 		}
 	}
 }
@@ -258,6 +265,9 @@ func (d *decoder) note(n *yaml.Node, f field) {
 // templateName matches the names that the templates of Kafka, LDAP and SQL know.
 var templateName = regexp.MustCompile(`^(topic|client|key|name|dn|\d+|header:.+)$`)
 
+// variables matches the variables in a value.
+var variables = regexp.MustCompile(`\$\{[^}]*\}`)
+
 // variableName matches what is clearly the name of a variable, and not a part of a secret.
 var variableName = regexp.MustCompile(`^[A-Z_][A-Z0-9_]*$`)
 
@@ -300,11 +310,7 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 				f.path, "${"+name+"}")
 			return "", false
 		}
-		// A variable is mostly empty by accident, and the key would then switch a protection off.
-		strict := !d.main || strings.Contains(f.path, "sources") || strings.HasPrefix(f.path, "bridges.")
-		if strings.TrimSpace(value) == "" && (f.is == "secret" || strict && n.Value == "${"+name+"}") {
-			d.problem(n, "%s: the environment variable %s is empty; set it, or remove the key",
-				f.path, name)
+		if f.isBlank(value) && !d.emptyVariable(n, f, name, behind) {
 			return "", false
 		}
 		b.WriteString(before + value)

@@ -12,7 +12,8 @@
 // A flag overrides an environment variable, which overrides the file, which overrides the default.
 // The environment variable of a key is SHOAL_ and the key in capitals, such as SHOAL_MQTT_TCP. A
 // key without a value in the file, such as "password:", keeps its default; only for the address of
-// a listener it means none. ${NAME} in a value is replaced by the environment variable NAME.
+// a listener it means none. A key that protects something must have a value; see empty.go.
+// ${NAME} in a value is replaced by the environment variable NAME.
 //
 // What a file says takes effect, or it is refused with the line and a remedy. Settings that the
 // file itself switches off, as comqtt's files do with "way: 0", give a warning.

@@ -15,6 +15,7 @@ type field struct {
 	flag    string
 	def     string
 	is      string   // the kind of value; see Config
+	empty   string   // what a key without a value means; see empty.go
 	names   []string // of the numbers, as name=number
 	only    string
 	doc     string
@@ -42,7 +43,7 @@ func fieldsOf(t reflect.Type, path string) (all []field) {
 			def: f.Tag.Get("default"), is: f.Tag.Get("is"), only: f.Tag.Get("only"),
 			doc: cmp.Or(f.Tag.Get("doc"), f.Tag.Get("comqtt")), comqtt: f.Tag.Get("comqtt"),
 			names: numberNames[f.Tag.Get("names")], index: f.Index, kind: f.Type,
-			named:   named,
+			named: named, empty: f.Tag.Get("empty"),
 			older:   f.Tag.Get("doc") == "" && f.Tag.Get("comqtt") != "",
 			section: f.Type.Kind() == reflect.Struct,
 			list: !named && f.Type.Kind() == reflect.Slice &&

@@ -136,6 +136,7 @@ func (l *Loaded) readFile(env map[string]string) error {
 	}
 	err = d.decodeFile(l.File, &l.Config)
 	l.Dead = append(l.Dead, d.notes...)
+	l.Notes = append(l.Notes, d.warnings...)
 	if err != nil {
 		return fmt.Errorf("-conf: %w", err)
 	}
@@ -160,15 +161,9 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		if !ok || !l.Program.has(leaf.only) {
 			continue
 		}
-		// An empty variable is how a compose file says that there is no secret.
-		if leaf.is == "secret" && strings.TrimSpace(value) == "" && !leaf.value.IsZero() {
-			errs = append(errs, fmt.Errorf("environment variable %s: it is empty, and would remove "+
-				"the secret of %s; set it, or unset it", name, l.GivenBy(leaf.path)))
-		}
-		if err := leaf.set(leaf.value, value); err != nil {
+		if err := l.override(leaf, name, value); err != nil {
 			errs = append(errs, fmt.Errorf("environment variable %s: %w", name, err))
 		}
-		l.origins[leaf.path] = name
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		if strings.HasPrefix(name, "SHOAL_") && !strings.HasPrefix(name,
@@ -181,6 +176,17 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// override sets a key to the text of origin, which is an environment variable or a flag.
+func (l *Loaded) override(key leaf, origin, text string) error {
+	if key.isBlank(text) {
+		if err := l.emptyOverride(key, origin); err != nil {
+			return err
+		}
+	}
+	l.origins[key.path] = origin
+	return key.set(key.value, text)
 }
 
 // Given reports whether a key was set by a flag, the environment or the file.
@@ -301,10 +307,9 @@ func (l *Loaded) applyFlags(given map[string]string) error {
 		if !ok || leaf.flag == "" {
 			continue
 		}
-		if err := leaf.set(leaf.value, value); err != nil {
+		if err := l.override(leaf, "-"+leaf.flag, value); err != nil {
 			errs = append(errs, fmt.Errorf("-%s: %w", leaf.flag, err))
 		}
-		l.origins[leaf.path] = "-" + leaf.flag
 	}
 	for name, reason := range deadFlags {
 		if _, ok := given[name]; ok {

@@ -1,32 +1,29 @@
 package config
 
-import (
-	"fmt"
-	"strings"
-)
+import "fmt"
 
 // MessageRule is a rule of package bridge/rules, which checks its expressions.
 type MessageRule struct {
-	Name     string       `key:"name" is:"name" doc:"name of the rule"`
-	Filters  []string     `key:"filters" doc:"topic filters of the messages that the rule gets"`
-	If       string       `key:"if" is:"expression" doc:"condition, such as json.value > 30 (default: all messages pass)"`
+	Name     string       `key:"name" empty:"allowed" is:"name" doc:"name of the rule"`
+	Filters  []string     `key:"filters" empty:"literal" doc:"topic filters of the messages that the rule gets"`
+	If       string       `key:"if" empty:"refused" is:"expression" doc:"condition, such as json.value > 30 (default: all messages pass)"`
 	Actions  []RuleAction `key:"actions" doc:"what the rule makes of a message"`
-	Disabled bool         `key:"disabled" doc:"the rule gets no messages"`
+	Disabled bool         `key:"disabled" empty:"refused" doc:"the rule gets no messages"`
 }
 
 // RuleAction is an action of a MessageRule.
 type RuleAction struct {
-	Topic   string `key:"topic" is:"expression" doc:"topic of the result, with expressions in braces (default with a bridge: that of the message)"`
-	Payload string `key:"payload" is:"expression" doc:"expression for the payload of the result (default: that of the message)"`
-	Bridge  string `key:"bridge" is:"name" doc:"the only bridge that gets the result (default: it is published)"`
-	QoS     string `key:"qos" is:"word" doc:"QoS of the result: 0, 1 or 2 (default: that of the message)"`
-	Retain  bool   `key:"retain" doc:"retain the result"`
+	Topic   string `key:"topic" empty:"literal" is:"expression" doc:"topic of the result, with expressions in braces (default with a bridge: that of the message)"`
+	Payload string `key:"payload" empty:"refused" is:"expression" doc:"expression for the payload of the result (default: that of the message)"`
+	Bridge  string `key:"bridge" empty:"refused" is:"name" doc:"the only bridge that gets the result (default: it is published)"`
+	QoS     string `key:"qos" empty:"allowed" is:"word" doc:"QoS of the result: 0, 1 or 2 (default: that of the message)"`
+	Retain  bool   `key:"retain" empty:"allowed" doc:"retain the result"`
 }
 
 // RuleEngine has the settings for all rules, also for those of shoalctl and the dashboard.
 type RuleEngine struct {
-	DeadLetterPrefix string `key:"dead-letter-prefix" default:"$dead-letter/rule/" doc:"with the name of a rule, the topic for the messages that the rule cannot handle"`
-	QueuedBytes      int    `key:"queued-bytes" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the rules, unless limits.queued-bytes is larger"`
+	DeadLetterPrefix string `key:"dead-letter-prefix" empty:"allowed" default:"$dead-letter/rule/" doc:"with the name of a rule, the topic for the messages that the rule cannot handle"`
+	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the rules, unless limits.queued-bytes is larger"`
 }
 
 func (v *validator) messageRules(all []MessageRule) {
@@ -41,9 +38,6 @@ func (v *validator) messageRules(all []MessageRule) {
 		for j, a := range r.Actions {
 			action := fmt.Sprintf("%s.actions[%d]", path, j)
 			v.word(action+".qos", a.QoS, "", "0", "1", "2")
-			if v.given(action+".payload") && strings.TrimSpace(a.Payload) == "" {
-				v.bad(action+".payload", `it is no expression; write '""' for an empty payload, or remove the key to keep that of the message`)
-			}
 		}
 	}
 }

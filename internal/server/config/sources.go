@@ -14,59 +14,59 @@ import (
 
 // AnonymousSource accepts all clients.
 type AnonymousSource struct {
-	ACLFile        string `key:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
-	TrustUserNames bool   `key:"trust-user-names" doc:"apply the rules to the user name that a client sends, although nobody verifies it; otherwise clients have no name"`
+	ACLFile        string `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
+	TrustUserNames bool   `key:"trust-user-names" empty:"allowed" doc:"apply the rules to the user name that a client sends, although nobody verifies it; otherwise clients have no name"`
 	Rights
 }
 
 // BuiltinSource has its users in the broker itself.
 type BuiltinSource struct {
-	FirstUsers       []string `key:"first-users" is:"path" doc:"one or more files whose users are imported once: YAML, CSV, or those of mosquitto"`
-	FilterOnDelivery bool     `key:"filter-on-delivery" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+	FirstUsers       []string `key:"first-users" empty:"literal" is:"path" doc:"one or more files whose users are imported once: YAML, CSV, or those of mosquitto"`
+	FilterOnDelivery bool     `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
 }
 
 // FileSource has its users in a file of package auth/file.
 type FileSource struct {
-	Path             string `key:"path" is:"path" doc:"file with the users and their rules"`
-	FilterOnDelivery bool   `key:"filter-on-delivery" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+	Path             string `key:"path" empty:"literal" is:"path" doc:"file with the users and their rules"`
+	FilterOnDelivery bool   `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
 }
 
 // MosquittoSource has its users in the files of mosquitto.
 type MosquittoSource struct {
-	PasswordFile   string `key:"password-file" is:"path" doc:"password_file of mosquitto with the users"`
-	ACLFile        string `key:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules; without it, clients may do everything"`
-	AllowAnonymous bool   `key:"allow-anonymous" doc:"accept clients without a user name too"`
-	StrictACLFile  bool   `key:"strict-acl-file" doc:"refuse subscriptions that acl-file does not allow completely, and lines that match nothing; let deny win over all lines"`
+	PasswordFile   string `key:"password-file" empty:"refused" is:"path" doc:"password_file of mosquitto with the users"`
+	ACLFile        string `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it, clients may do everything"`
+	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" doc:"accept clients without a user name too"`
+	StrictACLFile  bool   `key:"strict-acl-file" empty:"refused" doc:"refuse subscriptions that acl-file does not allow completely, and lines that match nothing; let deny win over all lines"`
 }
 
 // LedgerSource has its users in a ledger of mochi or comqtt. Without a Path it has no users.
 type LedgerSource struct {
-	Path string `key:"path" is:"path" doc:"file with the users and their rules"`
+	Path string `key:"path" empty:"literal" is:"path" doc:"file with the users and their rules"`
 }
 
 // CertificateSource takes the user from the certificate of the client.
 type CertificateSource struct {
-	UserFrom string   `key:"user-from" default:"common-name" is:"word" doc:"field of the certificate that is the user: common-name, subject, dns, email, uri or serial; the user name that the client sends is ignored"`
-	CRLs     []string `key:"crl" is:"path" doc:"certificate revocation lists; a change also disconnects the clients that it revokes"`
-	ACLFile  string   `key:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
+	UserFrom string   `key:"user-from" empty:"allowed" default:"common-name" is:"word" doc:"field of the certificate that is the user: common-name, subject, dns, email, uri or serial; the user name that the client sends is ignored"`
+	CRLs     []string `key:"crl" empty:"refused" is:"path" doc:"certificate revocation lists; a change also disconnects the clients that it revokes"`
+	ACLFile  string   `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
 	Rights
 }
 
 // JWTSource accepts clients with a JSON Web Token.
 type JWTSource struct {
-	Secret          string        `key:"secret" is:"secret" doc:"key of at least 32 bytes for tokens that are signed with an HMAC"`
-	SecretFile      string        `key:"secret-file" is:"path" doc:"file with the secret"`
-	PublicKeys      []string      `key:"public-key" is:"path" doc:"one or more files, each with a public key or a certificate in PEM format"`
-	JWKSURL         string        `key:"jwks-url" is:"url" doc:"URL of a JWK set with the public keys"`
-	Issuer          string        `key:"issuer" doc:"value that the claim iss must have (default: any)"`
-	Audience        string        `key:"audience" doc:"value that the claim aud must have (default: any)"`
-	Leeway          time.Duration `key:"leeway" doc:"tolerated difference between clocks"`
-	TokenIn         string        `key:"token-in" default:"password" is:"word" doc:"where clients send the token: password or user-name"`
-	AnyUserName     bool          `key:"any-user-name" doc:"ignore the user name that a client sends; otherwise it must be empty or that of the token"`
-	UserClaim       string        `key:"user-claim" default:"sub" doc:"claim with the user"`
-	RulesClaim      string        `key:"rules-claim" default:"acl" doc:"claim with further rules of the client"`
-	ClientIDClaim   string        `key:"client-id-claim" doc:"claim that must be equal to the client ID (default: none)"`
-	MountPointClaim string        `key:"mount-point-claim" doc:"claim with the mount point; tokens without it are refused (default: none)"`
+	Secret          string        `key:"secret" empty:"literal" is:"secret" doc:"key of at least 32 bytes for tokens that are signed with an HMAC"`
+	SecretFile      string        `key:"secret-file" empty:"literal" is:"path" doc:"file with the secret"`
+	PublicKeys      []string      `key:"public-key" empty:"literal" is:"path" doc:"one or more files, each with a public key or a certificate in PEM format"`
+	JWKSURL         string        `key:"jwks-url" empty:"literal" is:"url" doc:"URL of a JWK set with the public keys"`
+	Issuer          string        `key:"issuer" empty:"refused" doc:"value that the claim iss must have (default: any)"`
+	Audience        string        `key:"audience" empty:"refused" doc:"value that the claim aud must have (default: any)"`
+	Leeway          time.Duration `key:"leeway" empty:"allowed" doc:"tolerated difference between clocks"`
+	TokenIn         string        `key:"token-in" empty:"allowed" default:"password" is:"word" doc:"where clients send the token: password or user-name"`
+	AnyUserName     bool          `key:"any-user-name" empty:"allowed" doc:"ignore the user name that a client sends; otherwise it must be empty or that of the token"`
+	UserClaim       string        `key:"user-claim" empty:"literal" default:"sub" doc:"claim with the user"`
+	RulesClaim      string        `key:"rules-claim" empty:"literal" default:"acl" doc:"claim with further rules of the client"`
+	ClientIDClaim   string        `key:"client-id-claim" empty:"refused" doc:"claim that must be equal to the client ID (default: none)"`
+	MountPointClaim string        `key:"mount-point-claim" empty:"refused" doc:"claim with the mount point; tokens without it are refused (default: none)"`
 	Rights
 	ClientTLS
 
@@ -75,16 +75,16 @@ type JWTSource struct {
 
 // LDAPSource has its users in a directory.
 type LDAPSource struct {
-	URL              string      `key:"url" is:"url" doc:"ldap://host:389, ldaps://host:636 or ldapi:///path"`
-	StartTLS         bool        `key:"start-tls" doc:"use TLS with ldap://"`
-	BindDN           string      `key:"bind-dn" doc:"name with which the directory is searched (default: anonymous)"`
-	BindPassword     string      `key:"bind-password" is:"secret" doc:"password of bind-dn"`
-	BindPasswordFile string      `key:"bind-password-file" is:"path" doc:"file with the password"`
-	BaseDN           string      `key:"base-dn" doc:"subtree with the users"`
-	UserFilter       string      `key:"user-filter" default:"(uid=${name})" is:"template" doc:"filter for the entry of a user"`
-	GroupBaseDN      string      `key:"group-base-dn" doc:"subtree with the groups (default: no groups)"`
-	GroupFilter      string      `key:"group-filter" is:"template" doc:"filter for the groups of a user, with ${dn} and ${name} (default: by member, uniqueMember and memberUid)"`
-	RequiredGroup    string      `key:"required-group" doc:"group whose members may connect (default: all users may)"`
+	URL              string      `key:"url" empty:"literal" is:"url" doc:"ldap://host:389, ldaps://host:636 or ldapi:///path"`
+	StartTLS         bool        `key:"start-tls" empty:"refused" doc:"use TLS with ldap://"`
+	BindDN           string      `key:"bind-dn" empty:"literal" doc:"name with which the directory is searched (default: anonymous)"`
+	BindPassword     string      `key:"bind-password" empty:"literal" is:"secret" doc:"password of bind-dn"`
+	BindPasswordFile string      `key:"bind-password-file" empty:"literal" is:"path" doc:"file with the password"`
+	BaseDN           string      `key:"base-dn" empty:"literal" doc:"subtree with the users"`
+	UserFilter       string      `key:"user-filter" empty:"literal" default:"(uid=${name})" is:"template" doc:"filter for the entry of a user"`
+	GroupBaseDN      string      `key:"group-base-dn" empty:"literal" doc:"subtree with the groups (default: no groups)"`
+	GroupFilter      string      `key:"group-filter" empty:"refused" is:"template" doc:"filter for the groups of a user, with ${dn} and ${name} (default: by member, uniqueMember and memberUid)"`
+	RequiredGroup    string      `key:"required-group" empty:"refused" doc:"group whose members may connect (default: all users may)"`
 	Groups           []LDAPGroup `key:"groups" doc:"groups with their rules"`
 	Rights
 	Lookups
@@ -93,19 +93,19 @@ type LDAPSource struct {
 
 // LDAPGroup has the rules for the members of a group.
 type LDAPGroup struct {
-	Name  string `key:"name" doc:"common name of the group"`
+	Name  string `key:"name" empty:"literal" doc:"common name of the group"`
 	Rules []Rule `key:"rules" doc:"rules for its members"`
 }
 
 // HTTPSource asks an HTTP service.
 type HTTPSource struct {
-	AuthURL   string `key:"auth-url" is:"url" doc:"URL for logins; package auth/http describes the requests and responses"`
-	ACLURL    string `key:"acl-url" is:"url" doc:"URL for rules (default: only those in the response to a login, and rules)"`
-	ReviewURL string `key:"review-url" is:"url" doc:"URL that is asked at each recheck whether a connected client may stay"`
-	ExistsURL string `key:"exists-url" is:"url" doc:"URL that is asked whether a user exists, when another user has the client ID of its session"`
-	Method    string `key:"method" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
-	Form      bool   `key:"form" doc:"post forms instead of JSON"`
-	PerTopic  bool   `key:"per-topic" doc:"ask acl-url about each topic, and not once for all rules of a client"`
+	AuthURL   string `key:"auth-url" empty:"literal" is:"url" doc:"URL for logins; package auth/http describes the requests and responses"`
+	ACLURL    string `key:"acl-url" empty:"refused" is:"url" doc:"URL for rules (default: only those in the response to a login, and rules)"`
+	ReviewURL string `key:"review-url" empty:"refused" is:"url" doc:"URL that is asked at each recheck whether a connected client may stay"`
+	ExistsURL string `key:"exists-url" empty:"allowed" is:"url" doc:"URL that is asked whether a user exists, when another user has the client ID of its session"`
+	Method    string `key:"method" empty:"allowed" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
+	Form      bool   `key:"form" empty:"allowed" doc:"post forms instead of JSON"`
+	PerTopic  bool   `key:"per-topic" empty:"allowed" doc:"ask acl-url about each topic, and not once for all rules of a client"`
 	RequestHeaders
 	Names
 	Rights
@@ -117,12 +117,12 @@ type HTTPSource struct {
 
 // Database has the keys of all sources that store password hashes on a server.
 type Database struct {
-	URL          string `key:"url" is:"url" doc:"address of the server, such as redis://host:6379/0, mysql://user@host:3306/db or postgres://user@host:5432/db?sslmode=require"`
-	Password     string `key:"password" is:"secret" doc:"password for the server, instead of one in url"`
-	PasswordFile string `key:"password-file" is:"path" doc:"file with the password"`
-	PasswordHash string `key:"password-hash" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash says it, as those of -hash-password do)"`
-	HashKey      string `key:"hash-key" is:"secret" doc:"key for the HMACs"`
-	HashKeyFile  string `key:"hash-key-file" is:"path" doc:"file with the key"`
+	URL          string `key:"url" empty:"literal" is:"url" doc:"address of the server, such as redis://host:6379/0, mysql://user@host:3306/db or postgres://user@host:5432/db?sslmode=require"`
+	Password     string `key:"password" empty:"literal" is:"secret" doc:"password for the server, instead of one in url"`
+	PasswordFile string `key:"password-file" empty:"literal" is:"path" doc:"file with the password"`
+	PasswordHash string `key:"password-hash" empty:"refused" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash says it, as those of -hash-password do)"`
+	HashKey      string `key:"hash-key" empty:"literal" is:"secret" doc:"key for the HMACs"`
+	HashKeyFile  string `key:"hash-key-file" empty:"literal" is:"path" doc:"file with the key"`
 	Names
 	Rights
 	Lookups
@@ -132,16 +132,16 @@ type Database struct {
 // RedisSource has its users in Redis.
 type RedisSource struct {
 	Database
-	UsersKey string `key:"users-key" default:"comqtt:auth" doc:"key of the hash with all users; package auth/redis describes the data"`
-	RulesKey string `key:"rules-key" default:"comqtt:acl" doc:"prefix of the keys of the hashes with rules"`
+	UsersKey string `key:"users-key" empty:"literal" default:"comqtt:auth" doc:"key of the hash with all users; package auth/redis describes the data"`
+	RulesKey string `key:"rules-key" empty:"literal" default:"comqtt:acl" doc:"prefix of the keys of the hashes with rules"`
 }
 
 // SQL has the keys of MySQL and PostgreSQL.
 type SQL struct {
 	Database
-	UserQuery   string `key:"user-query" is:"template" doc:"query for the user ${name}; package auth/sqlsource describes its columns (default: username, password and allow of the table auth)"`
-	RulesQuery  string `key:"rules-query" is:"template" doc:"query for the rules of ${name} (default: username, topic and access of the table acl)"`
-	Connections int    `key:"connections" doc:"maximum number of connections to the database (default 16)"`
+	UserQuery   string `key:"user-query" empty:"refused" is:"template" doc:"query for the user ${name}; package auth/sqlsource describes its columns (default: username, password and allow of the table auth)"`
+	RulesQuery  string `key:"rules-query" empty:"refused" is:"template" doc:"query for the rules of ${name} (default: username, topic and access of the table acl)"`
+	Connections int    `key:"connections" empty:"allowed" doc:"maximum number of connections to the database (default 16)"`
 
 	// These come from the file of auth.conf-path.
 	Idle      int          `key:"-"`
@@ -157,40 +157,40 @@ type PostgresSource struct{ SQL }
 
 // SCRAMSource lets the users of another source log in with SCRAM-SHA-256.
 type SCRAMSource struct {
-	Source     string `key:"source" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their rules; its hashes must be those of -hash-scram"`
-	Secret     string `key:"secret" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
-	SecretFile string `key:"secret-file" is:"path" doc:"file with the secret"`
+	Source     string `key:"source" empty:"allowed" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their rules; its hashes must be those of -hash-scram"`
+	Secret     string `key:"secret" empty:"refused" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
+	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 }
 
 // Rights has the rules for all clients of a source.
 type Rights struct {
 	Rules            []Rule `key:"rules" doc:"rules for all clients of the source, as in a file of users: allow or deny, topic or topics, qos and retain"`
-	Order            string `key:"order" default:"deny-wins" is:"word" doc:"which of several rules decides: deny-wins, as-written or longest-wins"`
-	FilterOnDelivery bool   `key:"filter-on-delivery" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+	Order            string `key:"order" empty:"allowed" default:"deny-wins" is:"word" doc:"which of several rules decides: deny-wins, as-written or longest-wins"`
+	FilterOnDelivery bool   `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
 }
 
 // Rule is a rule as in a file of users.
 type Rule struct {
-	Allow  string   `key:"allow" is:"word" doc:"what the rule allows: publish, subscribe or both"`
-	Deny   string   `key:"deny" is:"word" doc:"what the rule denies: publish, subscribe or both"`
-	Topic  string   `key:"topic" doc:"topic filter, in which %u is the user and %c the client ID"`
-	Topics []string `key:"topics" doc:"several such filters"`
-	QoS    []string `key:"qos" doc:"levels of QoS to which the rule applies (default: all)"`
-	Retain string   `key:"retain" is:"word" doc:"true or false: the rule applies only to messages with or without RETAIN"`
+	Allow  string   `key:"allow" empty:"literal" is:"word" doc:"what the rule allows: publish, subscribe or both"`
+	Deny   string   `key:"deny" empty:"literal" is:"word" doc:"what the rule denies: publish, subscribe or both"`
+	Topic  string   `key:"topic" empty:"literal" doc:"topic filter, in which %u is the user and %c the client ID"`
+	Topics []string `key:"topics" empty:"literal" doc:"several such filters"`
+	QoS    []string `key:"qos" empty:"refused" doc:"levels of QoS to which the rule applies (default: all)"`
+	Retain string   `key:"retain" empty:"refused" is:"word" doc:"true or false: the rule applies only to messages with or without RETAIN"`
 }
 
 // Names says by what users and rules are found.
 type Names struct {
-	UsersBy string `key:"users-by" default:"user-name" is:"word" doc:"by what users are found: user-name or client-id; with anyone, all clients are accepted"`
-	RulesBy string `key:"rules-by" default:"user-name" is:"word" doc:"by what rules are found: user-name or client-id; with anyone, everything is allowed"`
+	UsersBy string `key:"users-by" empty:"allowed" default:"user-name" is:"word" doc:"by what users are found: user-name or client-id; with anyone, all clients are accepted"`
+	RulesBy string `key:"rules-by" empty:"allowed" default:"user-name" is:"word" doc:"by what rules are found: user-name or client-id; with anyone, everything is allowed"`
 }
 
 // Lookups says how a server with users is asked.
 type Lookups struct {
-	Timeout  time.Duration `key:"timeout" default:"3s" doc:"maximum duration of a query"`
-	Cache    time.Duration `key:"cache" default:"1m" doc:"how long answers are used; 0 asks each time"`
-	Recheck  time.Duration `key:"recheck" doc:"how often connected clients are checked again (default: never)"`
-	WhenDown string        `key:"when-down" default:"refuse" is:"word" doc:"what happens while the server is down: refuse, or stale (use answers for another hour)"`
+	Timeout  time.Duration `key:"timeout" empty:"allowed" default:"3s" doc:"maximum duration of a query"`
+	Cache    time.Duration `key:"cache" empty:"allowed" default:"1m" doc:"how long answers are used; 0 asks each time"`
+	Recheck  time.Duration `key:"recheck" empty:"refused" doc:"how often connected clients are checked again (default: never)"`
+	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens while the server is down: refuse, or stale (use answers for another hour)"`
 }
 
 // Verifies reports whether a source checks who its clients are.

@@ -2,9 +2,9 @@ package config
 
 // OpenTelemetry says where the spans of messages go.
 type OpenTelemetry struct {
-	Address     string `key:"address" is:"url" doc:"URL of an OTLP collector, such as http://collector:4318, for the spans of messages that have the User Property traceparent (default: none)"`
-	Protocol    string `key:"protocol" default:"http" is:"word" doc:"transport of OTLP: http (usually port 4318) or grpc (4317)"`
-	ServiceName string `key:"service-name" default:"shoal" doc:"service.name of the spans"`
+	Address     string `key:"address" empty:"allowed" is:"url" doc:"URL of an OTLP collector, such as http://collector:4318, for the spans of messages that have the User Property traceparent (default: none)"`
+	Protocol    string `key:"protocol" empty:"allowed" default:"http" is:"word" doc:"transport of OTLP: http (usually port 4318) or grpc (4317)"`
+	ServiceName string `key:"service-name" empty:"allowed" default:"shoal" doc:"service.name of the spans"`
 	RequestHeaders
 	ClientTLS
 }
