@@ -4,7 +4,7 @@
 //	b, err := shoal.New(
 //		shoal.WithListen("tcp://:1883"),
 //		shoal.WithAuthenticator(users),
-//		shoal.WithStorage(bolt.Open("data/mqtt.db")),
+//		shoal.WithStorage(disk.Open("data/mqtt.db")),
 //	)
 //	…
 //	err = b.Run(ctx)

@@ -311,7 +311,7 @@ const (
 	// The nodes need a data directory for it (cluster.Config.Dir). With a shared store it also
 	// waits for the disks of that store, if the driver is a [Syncer]. A broker without a cluster
 	// acknowledges when its Storage has the data, as with DurabilityQuorum. Whether that is on disk
-	// depends on the driver: storage/bolt always waits for the disk.
+	// depends on the driver: storage/disk always waits for the disk.
 	DurabilityFsync
 )
 

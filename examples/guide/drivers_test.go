@@ -8,7 +8,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/postgres"
 	"github.com/shoalmq/shoal/bridge/kafka"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // withDrivers returns a broker that stores its data in a file, finds its users in PostgreSQL and
@@ -20,7 +20,7 @@ func withDrivers(database, kafkaBroker string) (*shoal.Broker, error) {
 	}
 	return shoal.New(
 		shoal.WithListen("tcp://127.0.0.1:1883"),
-		shoal.WithStorage(bolt.Open("data/mqtt.db")),
+		shoal.WithStorage(disk.Open("data/mqtt.db")),
 		shoal.WithAuthenticator(users),
 		shoal.WithBridge(kafka.New(kafka.Config{
 			Brokers: []string{kafkaBroker},

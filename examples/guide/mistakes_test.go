@@ -21,7 +21,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/internal/base/secrets"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // counter has a method of a hook, but only with a pointer receiver.
@@ -57,7 +57,7 @@ func mistakesInOptions() map[string]string {
 			Name: "c02", BindIP: "10.0.0.2", Join: []string{"10.0.0.1"},
 		}),
 		"a local `Storage` for a node without `Dir`": errorOfNew(anyone,
-			shoal.WithStorage(bolt.Open("mqtt.db")),
+			shoal.WithStorage(disk.Open("mqtt.db")),
 			shoal.WithCluster(cluster.New(cluster.Config{Name: "c02"}))),
 	}
 }

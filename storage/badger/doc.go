@@ -3,7 +3,7 @@
 //
 //	b, err := shoal.New(shoal.WithStorage(badger.Open("data/mqtt")), …)
 //
-// badger appends its changes to log files and merges them in the background. storage/bolt needs
+// badger appends its changes to log files and merges them in the background. storage/disk needs
 // less memory and less free space.
 //
 // A Commit is atomic over all its Spaces, and durable when it returns. The directory is locked

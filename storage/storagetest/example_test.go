@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
 
@@ -13,7 +13,7 @@ import (
 func ExampleRun() {
 	_ = func(t *testing.T) { // in a real test: func TestContract(t *testing.T)
 		storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
-			return bolt.Open(filepath.Join(dir, "mqtt.db"))
+			return disk.Open(filepath.Join(dir, "mqtt.db"))
 		}, storagetest.Persistent())
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
@@ -190,7 +190,7 @@ func BenchmarkDelayed(b *testing.B) {
 	brokers := map[string]func(b *testing.B) (dial func() net.Conn){
 		"single": func(b *testing.B) func() net.Conn {
 			broker, _ := startDelaying(b, limits, queues, shoal.WithListen("tcp://127.0.0.1:0"),
-				shoal.WithStorage(bolt.Open(filepath.Join(b.TempDir(), "data"))))
+				shoal.WithStorage(disk.Open(filepath.Join(b.TempDir(), "data"))))
 			return func() net.Conn {
 				conn, err := net.Dial("tcp", broker.Addrs()[0].String())
 				require.NoError(b, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // lineCounter counts the log lines that contain a text.
@@ -34,7 +34,7 @@ func TestNodesWithStoresOfTheirOwn(t *testing.T) {
 	warnings := &lineCounter{text: "no longer needs a store of its own"}
 	//nolint:staticcheck // the deprecated option must keep working
 	stores := clustertest.WithStorage(func(_ int, dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	})
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		require.EqualValues(t, c.Nodes(), warnings.count.Load())

@@ -11,7 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/storage/badger"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -70,7 +70,7 @@ func SingleStorage(l *config.Loaded, dir string) (store shoal.Storage, where str
 	}
 	switch l.Storage {
 	case storeBolt:
-		return bolt.Open(path), "bolt, " + path
+		return disk.Open(path), "bolt, " + path
 	case storeBadger:
 		return badger.Open(path), "badger, " + path
 	case storeRedis:

@@ -23,7 +23,7 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 )
 
-// The errors that storage/bolt exports.
+// The errors that storage/disk exports.
 var (
 	ErrDamaged = errors.New("the file is damaged")
 	ErrLocked  = errors.New("locked by another process")

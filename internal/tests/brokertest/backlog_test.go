@@ -20,7 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
@@ -55,7 +55,7 @@ func subscribeAndLeave(t *testing.T, b *shoal.Broker, id string, qos packets.QoS
 func TestBacklogIsNotInMemory(t *testing.T) {
 	for name, connected := range map[string]bool{"absent": false, "behind": true} {
 		t.Run(name, func(t *testing.T) {
-			b := start(t, shoal.WithStorage(bolt.Open(t.TempDir()+"/db", bolt.WithNoSync())))
+			b := start(t, shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())))
 			c, _ := connectWith(t, b, persistent("sub", true))
 			if c.Subscribe(1, "t"); !connected {
 				c.Disconnect()
@@ -382,7 +382,7 @@ func TestPagedBacklogLosesWhatTheClientMayNoLongerRead(t *testing.T) {
 func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 10_000
-		b := start(t, shoal.WithStorage(bolt.Open(t.TempDir()+"/db", bolt.WithNoSync())),
+		b := start(t, shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())),
 			shoal.WithBacklogLimit(limit))
 		subscribeAndLeave(t, b, "away", 1, "t", "will")
 		live, _ := connectWith(t, b, persistent("live", true))
@@ -426,7 +426,7 @@ func TestBacklogLimitWithoutEffectIsRefused(t *testing.T) {
 	for why, opts := range map[string][]shoal.Option{
 		"no store": {shoal.WithStorage(memory.New())},
 		"drop-oldest": {
-			shoal.WithStorage(bolt.Open("unused")),
+			shoal.WithStorage(disk.Open("unused")),
 			shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest}),
 		},
 	} {

@@ -17,7 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/badger"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // fullDisk is a broker on a small disk with absent clients, each of which has a topic.
@@ -34,7 +34,7 @@ type fullDisk struct {
 func onSmallDisks(t *testing.T, test func(f *fullDisk)) {
 	t.Parallel()
 	for name, open := range map[string]func(path string) shoal.Storage{
-		"bolt":   func(path string) shoal.Storage { return bolt.Open(path) },
+		"bolt":   func(path string) shoal.Storage { return disk.Open(path) },
 		"badger": func(path string) shoal.Storage { return badger.Open(path) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -198,7 +198,7 @@ func TestStatusOfADiskThatRetainedMessagesFill(t *testing.T) {
 // The disk has room for the copy of the file, but not for its contents as well.
 func TestRestoreOntoADiskThatIsTooSmall(t *testing.T) {
 	t.Parallel()
-	disk, from := testservers.SmallDisk(t, 40), start(t)
+	small, from := testservers.SmallDisk(t, 40), start(t)
 	subscribeAndLeave(t, from, "sub", 1, "t")
 	for range 250 {
 		require.NoError(t, from.Publish(t.Context(),
@@ -208,8 +208,8 @@ func TestRestoreOntoADiskThatIsTooSmall(t *testing.T) {
 	_, err := from.Backup(t.Context(), &file, shoal.BackupOptions{})
 	require.NoError(t, err)
 
-	to := start(t, shoal.WithStorage(bolt.Open(filepath.Join(disk.Dir, "db"))))
-	_, err = to.Restore(t.Context(), &file, shoal.BackupOptions{TempDir: disk.Dir})
+	to := start(t, shoal.WithStorage(disk.Open(filepath.Join(small.Dir, "db"))))
+	_, err = to.Restore(t.Context(), &file, shoal.BackupOptions{TempDir: small.Dir})
 	require.ErrorContains(t, err, "the disk is full")
 	require.ErrorContains(t, err, "-restore")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
@@ -28,7 +28,7 @@ func restarts(t *testing.T, fn func(t *testing.T, restart func() *shoal.Broker))
 		},
 		"bolt": func(t *testing.T) func() shoal.Storage {
 			path := filepath.Join(t.TempDir(), "mqtt.db")
-			return func() shoal.Storage { return bolt.Open(path, bolt.WithNoSync()) }
+			return func() shoal.Storage { return disk.Open(path, disk.WithNoSync()) }
 		},
 	} {
 		run := func(t *testing.T) {

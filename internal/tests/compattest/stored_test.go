@@ -23,7 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/tests/compattest"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -140,7 +140,7 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 			if s.nodes > 0 {
 				file = fmt.Sprintf("mqtt-%d.db", node)
 			}
-			opts = append(opts, shoal.WithStorage(bolt.Open(filepath.Join(dir, file))))
+			opts = append(opts, shoal.WithStorage(disk.Open(filepath.Join(dir, file))))
 		case "badger":
 			opts = append(opts, shoal.WithStorage(openBadger(filepath.Join(dir, "badger"))))
 		case "redis":

@@ -12,7 +12,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // startBroker starts a broker without a cluster.
@@ -38,7 +38,7 @@ func startMosquitto(t *testing.T, lines ...string) endpoint {
 func onOneAndThree(t *testing.T, test func(t *testing.T, near, far endpoint)) {
 	t.Run("one", func(t *testing.T) {
 		at := startBroker(t, shoal.WithAnonymous(),
-			shoal.WithStorage(bolt.Open(filepath.Join(t.TempDir(), "shoal.db"))))
+			shoal.WithStorage(disk.Open(filepath.Join(t.TempDir(), "shoal.db"))))
 		test(t, at, at)
 	})
 	t.Run("three", func(t *testing.T) { test(t, nodes[0], nodes[1]) })

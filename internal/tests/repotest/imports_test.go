@@ -298,15 +298,15 @@ func TestImportTableSeesViolations(t *testing.T) {
 		{"topics imports internal", imports{"topics": {"internal/x"}, "internal/x": nil}, 1},
 		{"internal imports the root", imports{"internal/x": {""}, "": nil}, 1},
 		{"internal imports two libraries", imports{"internal/x": {".a", ".b"}}, 1},
-		{"the root imports a driver", imports{"": {"storage/bolt"}, "storage/bolt": nil}, 1},
+		{"the root imports a driver", imports{"": {"storage/disk"}, "storage/disk": nil}, 1},
 		{"the root imports a library", imports{"": {".raft"}}, 2},
 		{"the root links a library", imports{"": {"internal/x"}, "internal/x": {".raft"}}, 1},
 		{"a driver imports another", imports{
-			"storage/bolt":  {"storage/redis"},
+			"storage/disk":  {"storage/redis"},
 			"storage/redis": nil,
 		}, 1},
 		{"a driver imports a test package", imports{
-			"storage/bolt":        {"storage/storagetest"},
+			"storage/disk":        {"storage/storagetest"},
 			"storage/storagetest": nil,
 		}, 1},
 		{"an authenticator imports another", imports{
@@ -345,7 +345,7 @@ func TestImportTableSeesViolations(t *testing.T) {
 		{"the engine imports the node", imports{"internal/broker/engine": {"internal/node"}, "internal/node": nil}, 1},
 		{"two packages of one row", imports{"internal/broker/routes": {"internal/broker/mirror"}, "internal/broker/mirror": nil}, 1},
 		{"a helper imports the broker", imports{"internal/x": {"internal/store/kv"}, "internal/store/kv": nil}, 1},
-		{"a driver imports the broker", imports{"storage/bolt": {"internal/store/kv"}, "internal/store/kv": nil}, 1},
+		{"a driver imports the broker", imports{"storage/disk": {"internal/store/kv"}, "internal/store/kv": nil}, 1},
 		{"the root imports the program", imports{"": {"internal/server/program"}, "internal/server/program": nil}, 1},
 		{"a wing imports a later one", imports{"internal/base/x": {"internal/state/y"}, "internal/state/y": nil}, 1},
 		{"a package of no row", imports{"util": nil}, 1},

@@ -60,7 +60,7 @@ func TestPagesNameTheNewestGo(t *testing.T) {
 	require.NoError(t, err)
 	limit := regexp.MustCompile(`//go:build .*!go(1\.\d+)\) \|\| (\w+)`).FindStringSubmatch(string(source))
 	require.NotNil(t, limit, "the limit is gone; remove it from the pages, and this test")
-	for _, page := range []string{"README.md", "docs/install.md", "cluster/doc.go", "storage/bolt/doc.go"} {
+	for _, page := range []string{"README.md", "docs/install.md", "cluster/doc.go", "storage/disk/doc.go"} {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		require.Contains(t, string(text), "Go "+limit[1], page)

@@ -1,5 +1,5 @@
 // Package diskstore is the ordered key-value store on a local disk. A single broker uses it through
-// storage/bolt, and a node of a cluster for its backlog.
+// storage/disk, and a node of a cluster for its backlog.
 //
 // A store is a directory of github.com/cockroachdb/pebble, a log-structured merge tree. Values are
 // kept apart from the keys, so merging the tables seldom writes them again. The cost of a Commit

@@ -1,4 +1,4 @@
-package bolt_test
+package disk_test
 
 import (
 	"context"
@@ -12,20 +12,20 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
 
 func TestContract(t *testing.T) {
 	storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"), bolt.WithNoSync())
+		return disk.Open(filepath.Join(dir, "mqtt.db"), disk.WithNoSync())
 	}, storagetest.Persistent())
 }
 
 func TestContractSynced(t *testing.T) {
 	longtest.Only(t, "hundreds of fsyncs")
 	storagetest.Run(t, func(_ *testing.T, dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	}, storagetest.Persistent())
 }
 
@@ -33,9 +33,9 @@ func one(space, key, value string) []shoal.Op {
 	return []shoal.Op{{Space: space, Key: []byte(key), Value: []byte(value)}}
 }
 
-func opened(t *testing.T, path string, opts ...bolt.Option) *bolt.Store {
+func opened(t *testing.T, path string, opts ...disk.Option) *disk.Store {
 	t.Helper()
-	s := bolt.Open(path, append(opts, bolt.WithNoSync())...)
+	s := disk.Open(path, append(opts, disk.WithNoSync())...)
 	require.NoError(t, s.Open(t.Context()))
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
@@ -46,12 +46,12 @@ func none([]byte, []byte) error { return nil }
 func TestOpenDoesNoIOUntilAsked(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "a", "b", "mqtt.db")
-	s := bolt.Open(path, bolt.WithNoSync())
+	s := disk.Open(path, disk.WithNoSync())
 	entries, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, entries)
-	require.ErrorIs(t, s.Commit(t.Context(), one("s", "k", "v")), bolt.ErrNotOpen)
-	require.ErrorIs(t, s.Scan(t.Context(), "s", nil, none), bolt.ErrNotOpen)
+	require.ErrorIs(t, s.Commit(t.Context(), one("s", "k", "v")), disk.ErrNotOpen)
+	require.ErrorIs(t, s.Scan(t.Context(), "s", nil, none), disk.ErrNotOpen)
 
 	require.NoError(t, s.Open(t.Context()))
 	info, err := os.Stat(path)
@@ -65,7 +65,7 @@ func TestOpenDoesNoIOUntilAsked(t *testing.T) {
 }
 
 func TestCloseWithoutOpen(t *testing.T) {
-	s := bolt.Open(filepath.Join(t.TempDir(), "mqtt.db"))
+	s := disk.Open(filepath.Join(t.TempDir(), "mqtt.db"))
 	require.NoError(t, s.Close())
 	require.ErrorIs(t, s.Commit(t.Context(), nil), shoal.ErrStorageClosed)
 }
@@ -76,7 +76,7 @@ func TestOpenErrorsNameTheFile(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("no database, but long enough to be looked at"),
 		0o600))
 	for _, path := range []string{filepath.Join(file, "mqtt.db"), file, dir} {
-		s := bolt.Open(path)
+		s := disk.Open(path)
 		require.ErrorContains(t, s.Open(t.Context()), path)
 		require.NoError(t, s.Close())
 	}
@@ -86,27 +86,27 @@ func TestOpenErrorsNameTheFile(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.ErrorIs(t, bolt.Open(filepath.Join(dir, "mqtt.db")).Open(ctx), context.Canceled)
+	require.ErrorIs(t, disk.Open(filepath.Join(dir, "mqtt.db")).Open(ctx), context.Canceled)
 }
 
 func TestLock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "mqtt.db")
 	first := opened(t, path)
 
-	err := bolt.Open(path, bolt.WithLockTimeout(0)).Open(t.Context())
-	require.ErrorIs(t, err, bolt.ErrLocked)
+	err := disk.Open(path, disk.WithLockTimeout(0)).Open(t.Context())
+	require.ErrorIs(t, err, disk.ErrLocked)
 	require.ErrorContains(t, err, path)
-	require.ErrorIs(t, bolt.Open(path, bolt.WithLockTimeout(50*time.Millisecond)).Open(t.Context()),
-		bolt.ErrLocked)
+	require.ErrorIs(t, disk.Open(path, disk.WithLockTimeout(50*time.Millisecond)).Open(t.Context()),
+		disk.ErrLocked)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	err = bolt.Open(path, bolt.WithLockTimeout(time.Hour)).Open(ctx)
-	require.ErrorIs(t, err, bolt.ErrLocked)
+	err = disk.Open(path, disk.WithLockTimeout(time.Hour)).Open(ctx)
+	require.ErrorIs(t, err, disk.ErrLocked)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 
 	// A store that waits for the lock gets it when the other one is closed.
-	second := bolt.Open(path, bolt.WithLockTimeout(time.Hour), bolt.WithNoSync())
+	second := disk.Open(path, disk.WithLockTimeout(time.Hour), disk.WithNoSync())
 	got := make(chan error, 1)
 	go func() { got <- second.Open(t.Context()) }()
 	require.NoError(t, first.Close())
@@ -142,7 +142,7 @@ func TestScanFuncMayWrite(t *testing.T) {
 func TestCommitWaitsNoLongerThanItsContext(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "mqtt.db")
 	first := opened(t, path)
-	waiting := bolt.Open(path, bolt.WithLockTimeout(time.Hour))
+	waiting := disk.Open(path, disk.WithLockTimeout(time.Hour))
 	opening, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	started := make(chan struct{})
@@ -163,30 +163,30 @@ func TestCommitWaitsNoLongerThanItsContext(t *testing.T) {
 
 func BenchmarkCommit(b *testing.B) {
 	storagetest.Benchmark(b, func(_ *testing.B, dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	})
 }
 
 func BenchmarkCommitNoSync(b *testing.B) {
 	storagetest.Benchmark(b, func(_ *testing.B, dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"), bolt.WithNoSync())
+		return disk.Open(filepath.Join(dir, "mqtt.db"), disk.WithNoSync())
 	})
 }
 
 func BenchmarkSize(b *testing.B) {
 	storagetest.BenchmarkSize(b, func(dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	})
 }
 
 func BenchmarkBroker(b *testing.B) {
 	storagetest.BenchmarkBroker(b, func(dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	}, nil)
 }
 
 func BenchmarkDrop(b *testing.B) {
 	storagetest.BenchmarkDrop(b, func(dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "store.db"))
+		return disk.Open(filepath.Join(dir, "store.db"))
 	})
 }

@@ -1,4 +1,4 @@
-package bolt_test
+package disk_test
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // A retained message is still there when another broker opens the file.
@@ -21,7 +21,7 @@ func ExampleOpen() {
 	ctx := context.Background()
 	for range 2 {
 		b, err := shoal.New(shoal.WithAnonymous(),
-			shoal.WithStorage(bolt.Open(filepath.Join(dir, "mqtt.db"))))
+			shoal.WithStorage(disk.Open(filepath.Join(dir, "mqtt.db"))))
 		if err != nil {
 			fmt.Println(err)
 			return

@@ -1,4 +1,4 @@
-package bolt_test
+package disk_test
 
 import (
 	"os"
@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
 
@@ -18,18 +18,18 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 		t.Setenv(storagetest.Kills, "2")
 	}
 	storagetest.Crash(t, func(dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	})
 }
 
 func TestFullDisk(t *testing.T) {
 	storagetest.FullDisk(t, 64, func(dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"))
+		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	})
 }
 
 // values returns how often each value occurs in a Space.
-func values(t *testing.T, s *bolt.Store, space string) map[string]int {
+func values(t *testing.T, s *disk.Store, space string) map[string]int {
 	t.Helper()
 	counts := map[string]int{}
 	require.NoError(t, s.Scan(t.Context(), space, nil, func(_, value []byte) error {

@@ -1,6 +1,6 @@
-// Package bolt implements [shoal.Storage] on a local disk.
+// Package disk implements [shoal.Storage] on a local disk.
 //
-//	b, err := shoal.New(shoal.WithStorage(bolt.Open("data/mqtt.db")), …)
+//	b, err := shoal.New(shoal.WithStorage(disk.Open("data/mqtt.db")), …)
 //
 // The path is that of a directory, which the store creates. It has the files of
 // github.com/cockroachdb/pebble. Each Commit is one write to a log with one fsync. It is atomic
@@ -36,4 +36,4 @@
 //
 // The package links pebble, one of whose libraries refuses Go 1.28 and later with an error such as
 // "undefined: hashFn". Raise github.com/cockroachdb/swiss, or build with -tags untested_go_version.
-package bolt
+package disk

@@ -1,4 +1,4 @@
-package bolt_test
+package disk_test
 
 import (
 	"fmt"
@@ -13,14 +13,14 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/store/boltfile"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/storage/bolt"
+	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
 
 func TestDamagedFilesAreReported(t *testing.T) {
 	longtest.Only(t, "a hundred copies of 30 MB; package diskstore has a small form")
 	storagetest.Damage(t, func(dir string) shoal.Storage {
-		return bolt.Open(filepath.Join(dir, "mqtt.db"), bolt.WithNoSync())
+		return disk.Open(filepath.Join(dir, "mqtt.db"), disk.WithNoSync())
 	})
 }
 
@@ -113,8 +113,8 @@ func TestDamagedFile(t *testing.T) {
 func TestLossIsReportedWithAdvice(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "mqtt.db")
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
-	err := bolt.Open(path).Open(t.Context())
-	require.ErrorIs(t, err, bolt.ErrDamaged)
+	err := disk.Open(path).Open(t.Context())
+	require.ErrorIs(t, err, disk.ErrDamaged)
 	require.ErrorContains(t, err, "it is empty")
 	require.ErrorContains(t, err, "restore a copy of the file, or move it away")
 
@@ -125,10 +125,10 @@ func TestLossIsReportedWithAdvice(t *testing.T) {
 		require.NoError(t, err)
 		clear(content[page*4096 : (page+1)*4096])
 		require.NoError(t, os.WriteFile(path, content, 0o600))
-		err = bolt.Open(path).Open(t.Context())
-		require.ErrorIs(t, err, bolt.ErrDamaged)
+		err = disk.Open(path).Open(t.Context())
+		require.ErrorIs(t, err, disk.ErrDamaged)
 		require.ErrorContains(t, err, "the last commit may be missing")
-		require.NoError(t, opened(t, path, bolt.WithAcceptLoss()).Close())
+		require.NoError(t, opened(t, path, disk.WithAcceptLoss()).Close())
 		require.NoError(t, opened(t, path).Close(), "opened once, it is whole again")
 	}
 }
@@ -164,7 +164,7 @@ func TestFileOfComqttIsLeftAlone(t *testing.T) {
 	require.NoError(t, db.Close())
 	before, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.ErrorIs(t, bolt.Open(path).Open(t.Context()), bolt.ErrForeign)
+	require.ErrorIs(t, disk.Open(path).Open(t.Context()), disk.ErrForeign)
 	after, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.Equal(t, before, after)
@@ -181,15 +181,15 @@ func TestNewerFormatIsRefused(t *testing.T) {
 		})
 	}))
 	require.NoError(t, db.Close())
-	err = bolt.Open(path).Open(t.Context())
-	require.ErrorIs(t, err, bolt.ErrNewerFormat)
+	err = disk.Open(path).Open(t.Context())
+	require.ErrorIs(t, err, disk.ErrNewerFormat)
 	require.ErrorContains(t, err, "has format 9, and this program knows 2")
 
 	require.NoError(t, os.Remove(path))
 	require.NoError(t, opened(t, path).Close())
 	require.NoError(t, os.WriteFile(filepath.Join(path, "FORMAT"), []byte("shoal store, format 9\n"),
 		0o600))
-	require.ErrorIs(t, bolt.Open(path).Open(t.Context()), bolt.ErrNewerFormat)
+	require.ErrorIs(t, disk.Open(path).Open(t.Context()), disk.ErrNewerFormat)
 }
 
 // Without the end of its log, a store opens only if the loss is accepted.
@@ -204,10 +204,10 @@ func TestMissingCommitsAreReported(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.Truncate(logs[len(logs)-1], 4500))
 
-	err = bolt.Open(path).Open(t.Context())
-	require.ErrorIs(t, err, bolt.ErrDamaged)
+	err = disk.Open(path).Open(t.Context())
+	require.ErrorIs(t, err, disk.ErrDamaged)
 	require.ErrorContains(t, err, "the last 6 of 10 commits are missing")
-	require.NoError(t, opened(t, path, bolt.WithAcceptLoss()).Close())
+	require.NoError(t, opened(t, path, disk.WithAcceptLoss()).Close())
 	require.Equal(t, map[string]int{fmt.Sprintf("%01000d", 0): 4}, values(t, opened(t, path), "s"))
 }
 
@@ -219,7 +219,7 @@ func fill(b []byte, v byte) {
 
 // useAll opens the file, and reads and writes all of it. It returns the first error.
 func useAll(t *testing.T, path string) (first error) {
-	s := bolt.Open(path, bolt.WithNoSync())
+	s := disk.Open(path, disk.WithNoSync())
 	note := func(err error) {
 		if first == nil {
 			first = err
