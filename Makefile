@@ -119,7 +119,7 @@ chaos-pauses:
 chaos-processes:
 	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/tests/processtest
 
-# The memory, the disk and the times for backlogs of up to 4 GB, with bolt, badger, three nodes, and three
+# The memory, the disk and the times for backlogs of up to 4 GB, with disk, badger, three nodes, and three
 # nodes with Redis. It needs Linux and 20 GB of disk. BACKLOG narrows it down, for example to 400MB/cluster.
 backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal

@@ -209,7 +209,7 @@ func TestCompose(t *testing.T) {
 		require.Contains(t, l.Cluster.Members, name+":7946")
 		require.Equal(t, len(l.Cluster.Members), l.Cluster.RaftExpect)
 		require.Equal(t, secret, l.Cluster.Secret)
-		require.Equal(t, "bolt", l.Storage)
+		require.Equal(t, "disk", l.Storage)
 		l = requireGood(t, "", environment(t, name, "docker/compose.yml",
 			"docker/compose.redis.yml")...)
 		require.Equal(t, "redis", l.Storage)

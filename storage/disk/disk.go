@@ -15,7 +15,7 @@ import (
 // The errors of this package. Use errors.Is to compare them.
 var (
 	// ErrNotOpen is returned by Commit and Scan before Store.Open.
-	ErrNotOpen = errors.New("bolt: not open")
+	ErrNotOpen = errors.New("disk: not open")
 	// ErrDamaged matches the errors for damaged, truncated or missing files.
 	ErrDamaged = diskstore.ErrDamaged
 	// ErrLocked matches the error of Store.Open if another process, or another Store, has opened
@@ -118,5 +118,5 @@ func (s *Store) wrap(what string, err error) error {
 	if errors.Is(err, diskstore.ErrClosed) {
 		err = shoal.ErrStorageClosed
 	}
-	return fmt.Errorf("bolt: %s %s: %w", what, s.path, err)
+	return fmt.Errorf("disk: %s %s: %w", what, s.path, err)
 }

@@ -12,8 +12,8 @@
 //
 // # Files of bbolt
 //
-// The package has its name from go.etcd.io/bbolt, with which earlier releases kept a single file at
-// the path. [Store.Open] verifies such a file. The store then works with it while it copies it in
+// Earlier releases, in which this package was storage/bolt, kept a single file of go.etcd.io/bbolt
+// at the path. [Store.Open] verifies such a file. The store works with it while it copies it in
 // the background, and finally puts the directory in its place. A crash at any time loses nothing.
 // While the disk has no room for the copy, or if the file cannot be renamed, the store goes on with
 // the file. Earlier releases cannot open the directory.

@@ -27,7 +27,7 @@ x-environment: &environment
   SHOAL_CLUSTER_MEMBERS: shoal1:7946,shoal2:7946,shoal3:7946
   SHOAL_CLUSTER_RAFT_EXPECT: "3"
   SHOAL_DATA_DIR: /data
-  SHOAL_STORAGE: bolt
+  SHOAL_STORAGE: disk
   SHOAL_DRAIN_TIMEOUT: 20s
 
 services:

@@ -8,7 +8,7 @@ kind: ConfigMap
 metadata: {name: shoal, labels: {app: shoal}}
 data:
   shoal.yml: |
-    storage: bolt
+    storage: disk
     data-dir: /data
     drain-timeout: 40s
     mqtt: {tcp: ':1883', ws: ':1882', http: ':8080', info: {token: '${INFO_TOKEN}'}}

@@ -163,7 +163,7 @@ func persistentTable() Table {
 	return Table{
 		Name: "persistent", Columns: []string{earlier, shoal}, Ratios: []string{earlier},
 		Rows: []Row{{
-			ID: "persistent", Title: "one broker on bolt", Base: "batched",
+			ID: "persistent", Title: "one broker on disk", Base: "batched",
 			Figures: []Figure{perMessage}, Cells: cells(Cell{Args: args}, earlier, shoal),
 		}, {
 			ID: "cluster-persistent", Title: "three nodes, replicated log", Base: "cluster-batched",

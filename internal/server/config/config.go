@@ -18,9 +18,9 @@ import "time"
 //	comqtt   the description in docs/from-comqtt.md; a key without doc is only there
 type Config struct {
 	DataDir        string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
-	Storage        string         `key:"storage" empty:"allowed" default:"bolt" is:"word" doc:"where sessions and retained messages are stored: memory, bolt, badger or redis; in a cluster, bolt and badger mean the replicated log on disk"`
-	StorageWay     int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (bolt; in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
-	StoragePath    string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for bolt or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
+	Storage        string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk or redis; in a cluster, disk means the replicated log on disk; deprecated: bolt, which is disk, and badger"`
+	StorageWay     int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger, deprecated; in a cluster the same as 1), 3 in Redis"`
+	StoragePath    string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
 	StorageURL     string         `key:"storage-url" empty:"allowed" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
 	StorageURLFile string         `key:"storage-url-file" empty:"literal" is:"path" doc:"file with the URL, if that has a password"`
 	Restore        string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect"`

@@ -162,7 +162,7 @@ func TestFlags(t *testing.T) {
 		{"-node-name c01 -storage sqlite", `-storage: "sqlite" is not the URL of a Redis server`},
 		{
 			"-node-name c01 -storage redis://x -storage-way 1",
-			"-storage-way: bolt contradicts -storage, which implies redis",
+			"-storage-way: disk contradicts -storage, which implies redis",
 		},
 	} {
 		_, err := config.Load(node, strings.Fields(tc.args), nil, new(bytes.Buffer))

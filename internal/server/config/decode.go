@@ -224,7 +224,7 @@ func (d *decoder) value(n *yaml.Node, v reflect.Value, f field) {
 		d.problem(n, "%s needs quotes, because YAML takes braces and brackets for its own", f.path)
 		return
 	case f.path == "storage":
-		d.problem(n, "storage is only a name, as in storage: bolt; see also storage-path and storage-url")
+		d.problem(n, "storage is only a name, as in storage: disk; see also storage-path and storage-url")
 		return
 	default:
 		d.problem(n, "%s is not a single value", f.path)

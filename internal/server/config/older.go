@@ -16,16 +16,24 @@ import (
 // bridges and the name of a store. The program knows only those.
 
 // storageWords are the values of storage, in the order of the numbers of storage-way.
-var storageWords = []string{"memory", "bolt", "badger", "redis"}
+var storageWords = []string{"memory", "disk", "badger", "redis"}
+
+// formerDiskWord is the deprecated name of the storage disk.
+const formerDiskWord = "bolt"
 
 // storage sets Storage from whichever of storage, storage-way and storage-url decides.
 func (v *validator) storage() {
 	l := v.l
 	v.oneOf("storage-way", l.StorageWay, 0, len(storageWords)-1)
 	v.secret("storage-url", &l.StorageURL, "storage-url-file", l.StorageURLFile)
-	if word := strings.ToLower(l.StorageURL); slices.Contains(storageWords, word) { // -storage bolt
+	word := strings.ToLower(l.StorageURL)
+	if slices.Contains(storageWords, word) || word == formerDiskWord { // -storage disk
 		l.Storage, l.StorageURL, l.origins["storage"] = word, "", l.origins["storage-url"]
 		delete(l.origins, "storage-url")
+	}
+	if l.Storage == formerDiskWord {
+		l.Storage = "disk"
+		v.warn("storage", "bolt is deprecated; write disk, which is the same store with the same data")
 	}
 	v.word("storage", l.Storage, storageWords...)
 	key := "storage"
@@ -36,6 +44,9 @@ func (v *validator) storage() {
 		v.bad("storage-way", "%s is set too; set only that", v.givenBy("storage"))
 	case l.StorageWay >= 0 && l.StorageWay < len(storageWords):
 		key, l.Storage = "storage-way", storageWords[l.StorageWay]
+	}
+	if l.Storage == "badger" {
+		v.warn(key, "badger is deprecated, and keeps working; to change to disk, restore a backup there")
 	}
 	if l.StorageURL == "" {
 		return

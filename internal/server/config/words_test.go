@@ -62,7 +62,7 @@ func TestMistakesInSourcesAndBridges(t *testing.T) {
 		source("type: ldap, url: 'ldap://a', bind-dn: cn=a"):                        "bind-password",
 		source("type: mysql, url: 'mysql://u:12/s3cret@a/db'"):                      "key of its own",
 		source("type: postgres, url: 'postgres://a?sslmode=disabled'"):              "disable, allow",
-		"\nstorage: {type: bolt}":                                                   "storage: bolt",
+		"\nstorage: {type: disk}":                                                   "storage: disk",
 		source("type: http"):                                                        "needs auth-url",
 		source("type: redis, url: 'a:6379'"):                                        "redis://host:port",
 		source("type: mysql, url: 'root:s3cret@tcp(a)/db'"):                         "mysql://host:port",
@@ -84,9 +84,9 @@ func TestMistakesInSourcesAndBridges(t *testing.T) {
 		bridge(to + "version: 3.1.1, topics: [{filter: a, direction: both}]"): "try-private",
 		"\nbridges: {b: {type: kafka}}":                                       "out, in or events-topic",
 		"\nbridges: {b: {type: webhook, url: 'https://a'}}":                   "filters or events",
-		"\nstorage: sqlite":                                                   "memory, bolt, badger, redis",
-		"storage: bolt\nstorage-way: 2":                                       "set only that",
-		"storage-url: 'redis://a'\nstorage: bolt":                             "contradicts",
+		"\nstorage: sqlite":                                                   "memory, disk, badger, redis",
+		"storage: disk\nstorage-way: 2":                                       "set only that",
+		"storage-url: 'redis://a'\nstorage: disk":                             "contradicts",
 		"\nopentelemetry: {address: 'collector:4317'}":                        "https://",
 		"\nopentelemetry: {protocol: grpc}":                                   "set address",
 	} {
@@ -111,12 +111,22 @@ func TestPostgresWithSeveralHosts(t *testing.T) {
 
 func TestStorageByName(t *testing.T) {
 	for want, args := range map[string][]string{
-		"bolt":   nil,
+		"disk":   nil,
 		"badger": {"-conf", file(t, "storage-way: 0"), "-storage", "Badger"},
 		"memory": {"-conf", file(t, "storage: redis"), "-storage-way", "0"},
 		"redis":  {"-conf", file(t, "storage-url-file: "+file(t, "redis://:x@a\n"))},
 	} {
 		require.Equal(t, want, load(t, single, args).Storage)
+	}
+}
+
+func TestDeprecatedStoresKeepWorking(t *testing.T) {
+	for word, want := range map[string]string{"bolt": "disk", "badger": "badger"} {
+		for _, args := range [][]string{{"-storage", word}, {"-conf", file(t, "storage: "+word)}} {
+			l := load(t, single, args)
+			require.Equal(t, want, l.Storage)
+			require.Contains(t, strings.Join(l.Notes, "\n"), word+" is deprecated")
+		}
 	}
 }
 

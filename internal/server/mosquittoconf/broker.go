@@ -15,7 +15,7 @@ func (c *converter) convertStorage() {
 	dir := c.broker.take("persistence_location").text()
 	name := c.broker.take("persistence_file").text()
 	if c.settings.Storage = "memory"; c.flag(&c.broker, "persistence", false) || c.Persistent {
-		c.settings.Storage = "bolt"
+		c.settings.Storage = "disk"
 		c.DB = c.locate(filepath.Join(dir, cmp.Or(name, "mosquitto.db")))
 	}
 	if l := c.broker.peek("pid_file"); l != nil {

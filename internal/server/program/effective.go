@@ -39,7 +39,7 @@ func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 		set(fmt.Sprintf("listeners[%d].sources", i), strings.Join(l.SourcesOf(e.Sources), ","))
 	}
 	set("storage-way",
-		slices.Index([]string{storeMemory, storeBolt, storeBadger, storeRedis}, l.Storage))
+		slices.Index([]string{storeMemory, storeDisk, storeBadger, storeRedis}, l.Storage))
 	if l.Durability == "" {
 		set("durability", shoal.DurabilityQuorum)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/server/config"
-	"github.com/shoalmq/shoal/storage/badger"
+	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
 )
@@ -18,7 +18,7 @@ import (
 // The values of the key storage.
 const (
 	storeMemory = "memory"
-	storeBolt   = "bolt"
+	storeDisk   = "disk"
 	storeBadger = "badger"
 	storeRedis  = "redis"
 )
@@ -33,7 +33,7 @@ func dataDir(l *config.Loaded) string {
 }
 
 // fileIn has the name of a single broker's store in its directory for data.
-var fileIn = map[string]string{storeBolt: "mqtt.db", storeBadger: "badger"}
+var fileIn = map[string]string{storeDisk: "mqtt.db", storeBadger: "badger"}
 
 // redisStore returns the store in Redis, and its URL without the password, for the log.
 func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
@@ -69,8 +69,8 @@ func SingleStorage(l *config.Loaded, dir string) (store shoal.Storage, where str
 		path = filepath.Join(dir, fileIn[l.Storage])
 	}
 	switch l.Storage {
-	case storeBolt:
-		return disk.Open(path), "bolt, " + path
+	case storeDisk:
+		return disk.Open(path), "disk, " + path
 	case storeBadger:
 		return badger.Open(path), "badger, " + path
 	case storeRedis:

@@ -35,7 +35,7 @@ type setup struct {
 }
 
 var setups = []setup{
-	{"bolt", 1, "1"}, {"badger", 1, "2"}, {"cluster", 3, "1"}, {"redis", 3, "3"},
+	{"disk", 1, "1"}, {"badger", 1, "2"}, {"cluster", 3, "1"}, {"redis", 3, "3"},
 }
 
 // eachSetup runs a measurement for each setup.

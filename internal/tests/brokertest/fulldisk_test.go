@@ -16,7 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/badger"
+	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
@@ -34,7 +34,7 @@ type fullDisk struct {
 func onSmallDisks(t *testing.T, test func(f *fullDisk)) {
 	t.Parallel()
 	for name, open := range map[string]func(path string) shoal.Storage{
-		"bolt":   func(path string) shoal.Storage { return disk.Open(path) },
+		"disk":   func(path string) shoal.Storage { return disk.Open(path) },
 		"badger": func(path string) shoal.Storage { return badger.Open(path) },
 	} {
 		t.Run(name, func(t *testing.T) {

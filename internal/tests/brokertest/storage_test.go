@@ -26,7 +26,7 @@ func restarts(t *testing.T, fn func(t *testing.T, restart func() *shoal.Broker))
 			s := memory.New()
 			return func() shoal.Storage { return s }
 		},
-		"bolt": func(t *testing.T) func() shoal.Storage {
+		"disk": func(t *testing.T) func() shoal.Storage {
 			path := filepath.Join(t.TempDir(), "mqtt.db")
 			return func() shoal.Storage { return disk.Open(path, disk.WithNoSync()) }
 		},

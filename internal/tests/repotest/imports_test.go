@@ -174,6 +174,9 @@ func mayImportDriver(name, other string) bool {
 	if name == "admin" && other == "bridge/rules/spec" { // and the rules, without linking them
 		return true
 	}
+	if name == "storage/bolt" && other == "storage/disk" { // its former name
+		return true
+	}
 	if name == "admin" && other == "hook/delayed" {
 		return true
 	}
