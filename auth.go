@@ -123,6 +123,12 @@ func WithSessionsOfDeletedUsers() Option {
 	return func(c *config) { c.compat.KeepSessionsOfDeletedUsers = true }
 }
 
+// WithEndOfDeniedSubscriptions ends a subscription that the [Authorizer] no longer allows, instead
+// of suspending it. MQTT cannot tell the client, which gets nothing until it subscribes again.
+func WithEndOfDeniedSubscriptions() Option {
+	return func(c *config) { c.compat.EndDeniedSubscriptions = true }
+}
+
 // WithReadOnlySys lets clients publish to no topic below $SYS. By default the [Authorizer] decides
 // about $SYS/broker/connection/+/state, where a bridge of mosquitto reports whether it is
 // connected.
@@ -200,7 +206,8 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 // The broker caches the decisions for each connection and topic. They expire after a minute,
 // and when [Broker.InvalidateAuthorization] is called. Then Authorize is called again: for the
 // next PUBLISH to a topic, and for the client's subscriptions before the next message is sent
-// to the client. The broker ends subscriptions that are refused then.
+// to the client. The broker suspends subscriptions that are refused then: they deliver nothing,
+// and work again when a later call allows them. That is asked at least once a minute.
 //
 // Server unavailable (0x88) means that there is no decision now. It is not cached. If existing
 // subscriptions are checked again only because a minute has passed, they remain for another
@@ -226,8 +233,9 @@ type Reviewer interface {
 // decisions of the [Authorizer] and checks all connected clients again:
 //
 //   - If there is a [Reviewer], the broker closes the connections of clients that it refuses.
-//   - If the Authorizer refuses an existing subscription, the broker ends it, and drops the
-//     messages that are queued for it, with the reason not_authorized.
+//   - If the Authorizer refuses an existing subscription, the broker suspends it until it is
+//     allowed again. Messages that are queued for it go to other members of its shared group, or
+//     are dropped with the reason not_authorized. For an absent client, they stay until it returns.
 //
 // The method returns before these checks are complete, and an Authorizer may call it. But no
 // client receives a message before it has been checked.

@@ -256,6 +256,8 @@ type ClientSubscription struct {
 	RetainAsPublished bool
 	RetainHandling    byte
 	Identifier        uint32 // the Subscription Identifier; 0 if there is none
+	// Suspended says that the subscription delivers nothing until the [Authorizer] allows it again.
+	Suspended bool
 }
 
 // FilterQuery selects TopicFilters for [Broker.Filters] and [Broker.SharedGroups].
@@ -564,9 +566,9 @@ func (b *Broker) ClearQueue(ctx context.Context, clientID string) (dropped int, 
 // nodes. The client gets retained messages as after a SUBSCRIBE. The TopicFilter must include the
 // client's mount point.
 //
-// No hook is called. The limits apply, and so does the [Authorizer], which would otherwise end the
-// subscription at its next check: a refusal is an [*Error]. For a disconnected client, it is asked
-// when the client returns.
+// No hook is called. The limits apply, and so does the [Authorizer], which would otherwise suspend
+// the subscription at its next check: a refusal is an [*Error]. For a disconnected client, it is
+// asked when the client returns.
 func (b *Broker) SubscribeClient(ctx context.Context, clientID string, s packets.Subscription,
 ) error {
 	return inspectError(b.inspector.Subscribe(ctx, clientID, s))

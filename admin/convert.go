@@ -133,7 +133,7 @@ func subscriptionOf(s shoal.ClientSubscription) adminapi.Subscription {
 	return adminapi.Subscription{
 		ClientID: s.ClientID, Node: s.Node, State: string(s.State), Filter: s.TopicFilter,
 		QoS: int(s.QoS), NoLocal: s.NoLocal, RetainAsPublished: s.RetainAsPublished,
-		RetainHandling: int(s.RetainHandling), Identifier: s.Identifier,
+		RetainHandling: int(s.RetainHandling), Identifier: s.Identifier, Suspended: s.Suspended,
 	}
 }
 

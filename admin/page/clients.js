@@ -140,7 +140,7 @@ export const dropTable = (drops) => table(drops, [
 
 /** @param {Api.Subscription} s */
 export const options = (s) => [
-  s.no_local && "no local", s.retain_as_published && "retain as published",
+  s.suspended && "suspended", s.no_local && "no local", s.retain_as_published && "retain as published",
   s.retain_handling && `retain handling ${s.retain_handling}`, s.identifier && `identifier ${s.identifier}`,
 ].filter(Boolean).join(", ");
 

@@ -838,6 +838,7 @@ declare namespace Api {
     retain_as_published: boolean;
     retain_handling: number;
     state: string;
+    suspended?: boolean;
   }
   interface SubscriptionPage {
     items: Subscription[];

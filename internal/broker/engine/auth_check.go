@@ -81,8 +81,8 @@ func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
 // The authorization of a connected client is checked again in these cases: when its session is
 // resumed, when it re-authenticates, when InvalidateAuthorization is called, and, for its
 // subscriptions, when a message is to be sent more than a minute after the last check. The broker
-// sends nothing to the client until the check is complete. It ends connections and subscriptions
-// that are refused, and drops the messages that are queued for them.
+// sends nothing to the client until the check is complete. It ends connections and suspends
+// subscriptions that are refused, and removes the messages that are queued for them.
 
 // InvalidateAuthorization discards all cached decisions, and has all connected clients checked
 // again. It does not wait for that.
@@ -91,27 +91,39 @@ func (b *Broker) InvalidateAuthorization() {
 	syncx.Notify(b.recheck)
 }
 
-// runAuthorizationChecks checks the existing subscriptions after each InvalidateAuthorization,
-// until the broker has drained.
+// runAuthorizationChecks checks the existing subscriptions after each InvalidateAuthorization, and
+// the restricted ones once a minute, until the broker has drained.
 func (b *Broker) runAuthorizationChecks() {
 	slots := make(chan struct{}, maxRecheckers)
+	tick := time.NewTicker(authCacheTime)
+	defer tick.Stop()
 	for {
+		isDue := (*Session).needsCheck
 		select {
 		case <-b.recheck:
+		case <-tick.C:
+			isDue = (*Session).expireRestrictions
 		case <-b.life.Done():
 			return
 		}
+		var connected, absent []*Session // connected clients must not wait for the others
 		for _, s := range b.sessions.all() {
-			if s.isAuthorizationCurrent() {
-				continue
+			switch {
+			case !isDue(s):
+			case s.online.Load():
+				connected = append(connected, s)
+			default:
+				absent = append(absent, s)
 			}
+		}
+		for _, s := range append(connected, absent...) {
 			select {
 			case slots <- struct{}{}:
 			case <-b.life.Done():
 				return
 			}
 			free := sync.OnceFunc(func() { <-slots })
-			check := s.refreshRestrictions
+			check := s.checkAbsent
 			if c := s.beginCheck(); c != nil {
 				check = c.checkAuthorization
 			}
@@ -145,17 +157,17 @@ func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.until = c.b.Nano() + int64(authCacheTime)
 }
 
-// isAuthorizationCurrent reports whether the session needs no new authorization check, because
-// none is due or one is running. A disconnected client is checked when it reconnects, unless its
-// subscriptions are restricted.
-func (s *Session) isAuthorizationCurrent() bool {
+// needsCheck reports whether the session has to be checked after InvalidateAuthorization. A client
+// that has not connected to this process is checked when it does.
+func (s *Session) needsCheck() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.conn
 	if c == nil {
-		return s.restrictions == nil || !s.areRestrictionsOutdated()
+		return s.subs.Len() > 0 && s.lastPrincipal() != nil &&
+			(s.restrictions != nil || !s.b.cfg.Compatibility.EndDeniedSubscriptions)
 	}
-	return c.check.checking || c.local != nil || c.check.epoch == s.b.authzEpoch.Load()
+	return !c.check.checking && c.local == nil && c.check.epoch != s.b.authzEpoch.Load()
 }
 
 // beginCheck returns the connection that the caller must check, or nil if there is nothing to
@@ -238,11 +250,13 @@ func (c *Conn) rightsNow(p *Principal, changed bool) rights {
 	}
 	ctx, cancel := context.WithTimeout(c.context(), timeout)
 	defer cancel()
-	return c.s.askRights(ctx, p, func(err error) bool {
-		unavailable := ctx.Err() != nil ||
-			errs.ReasonCodeOf(err, packets.NotAuthorized) == packets.ServerUnavailable
-		return changed || !unavailable
-	})
+	return c.s.askRights(ctx, p, func(err error) bool { return changed || !isUndecided(ctx, err) })
+}
+
+// isUndecided reports whether an error of the Authorizer means that it has not decided.
+func isUndecided(ctx context.Context, err error) bool {
+	return ctx.Err() != nil ||
+		errs.ReasonCodeOf(err, packets.NotAuthorized) == packets.ServerUnavailable
 }
 
 // recheckTimeout is how long messages wait for the Authorizer if permissions have not changed.
@@ -298,14 +312,16 @@ func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error
 	return r
 }
 
-// authorizeResumed ends subscriptions of a session that is about to be resumed, if the client does
-// not have the right to them or the Authorizer does not answer. The connection is not attached to
-// the session yet.
+// authorizeResumed suspends subscriptions of a session that is about to be resumed, if the client
+// does not have the right to them or the Authorizer does not answer. It ends those of another mount
+// point, which the client could not even unsubscribe from. The connection is not attached to the
+// session yet.
 func (c *Conn) authorizeResumed(ctx context.Context, s *Session) {
 	r := s.askRights(ctx, c.principal, func(error) bool { return true })
-	r.denied = append(r.denied, s.outside(c.mount)...)
+	outside := s.outside(c.mount)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.revoke(outside)
 	s.applyRights(r)
 }
 
@@ -323,18 +339,33 @@ func (s *Session) revoke(denied []*Subscription) {
 	}
 }
 
-// dropUnreadable drops the waiting messages that match one of suspects, unless the session has a
-// subscription with which the client may read them. The caller holds s.mu.
+// dropUnreadable removes the waiting messages that match one of suspects, unless the session has a
+// subscription with which the client may read them. Those of a shared group go to another member if
+// there is one. The caller holds s.mu.
 func (s *Session) dropUnreadable(suspects []*Subscription) {
-	stay := slices.Collect(s.subs.All())
 	lost := func(e *core.Entry) bool {
 		name := e.Msg.TopicName
-		return slices.ContainsFunc(suspects, func(sub *Subscription) bool {
+		if !slices.ContainsFunc(suspects, func(sub *Subscription) bool {
 			return topics.Match(sub.match(), name)
-		}) && !slices.ContainsFunc(stay, func(sub *Subscription) bool {
-			return topics.Match(sub.match(), name) &&
-				(s.restrictions == nil || s.restrictions.byFilter[sub.filter].Allows(name))
-		})
+		}) {
+			return false
+		}
+		for sub := range s.subs.All() {
+			if topics.Match(sub.match(), name) &&
+				(s.restrictions == nil || s.restrictions.byFilter[sub.filter].Allows(name)) {
+				return s.isForOtherMembers(e)
+			}
+		}
+		return true
+	}
+	decide := func(e *core.Entry) fate {
+		switch {
+		case !lost(e):
+			return fateKeep
+		case s.isForOtherMembers(e) && IsRedeliverable(e) && s.mayRedeliver():
+			return fateRedeliver
+		}
+		return fateDrop
 	}
 	drop := func(e *core.Entry) {
 		s.b.Drop(metrics.DroppedEvent{
@@ -343,17 +374,24 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 		})
 	}
 	s.releaseAllHeld(s.b.Nano())
+	var forOthers []core.Entry
 	for _, e := range s.queue.Reserve(func(e *core.Entry) bool {
 		// messages in flight would be sent again on the next connection
 		again := e.State == core.Sent && s.conn == nil
 		return (e.State == core.Queued || again) && lost(e)
 	}) {
+		if decide(&e) == fateRedeliver {
+			forOthers = append(forOthers, e)
+			continue
+		}
 		s.queue.CommitReserved(e.Seq)
 		drop(&e)
 	}
-	s.startSweep(&sweep{
-		kind: sweepUnreadable, reason: metrics.DropNotAuthorized, decide: dropIf(lost),
-	})
+	if len(forOthers) > 0 {
+		evicted := s.b.watchEviction()
+		s.b.wg.Go(func() { s.redeliver(forOthers, evicted) })
+	}
+	s.startSweep(&sweep{kind: sweepUnreadable, reason: metrics.DropNotAuthorized, decide: decide})
 	if c := s.conn; c != nil {
 		c.check.dropDeferred(func(e *core.Entry) bool {
 			if !lost(e) {
@@ -362,20 +400,6 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 			drop(e)
 			return true
 		})
-	}
-}
-
-// revokeIfRefused ends an existing subscription when the client has subscribed to the same filter
-// again and was refused with Not authorized.
-func (c *Conn) revokeIfRefused(filter string, err error) {
-	if errs.ReasonCodeOf(err, packets.UnspecifiedError) != packets.NotAuthorized {
-		return
-	}
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
-	if old := c.s.subs.Get(filter); old != nil {
-		c.s.revoke([]*Subscription{old})
-		c.s.sendQueued(c.b.Nano())
 	}
 }
 

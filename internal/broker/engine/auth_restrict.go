@@ -1,9 +1,9 @@
 package engine
 
 import (
-	"context"
 	"slices"
 
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -23,7 +23,10 @@ type TopicRule struct {
 
 // Restriction says which topics of one subscription the client may read. Each of its lists of rules
 // must allow a topic. The zero value allows all.
-type Restriction struct{ lists [][]TopicRule }
+type Restriction struct {
+	lists     [][]TopicRule
+	suspended bool // see auth_suspend.go
+}
 
 // Add adds the rules of one Authorizer, as far as they concern the subscription to a filter.
 func (r *Restriction) Add(filter string, rules []TopicRule) {
@@ -81,6 +84,12 @@ func (s *Session) mayRead(filter, topic string) bool {
 		(r.byFilter[filter].Allows(topic) || s.areRestrictionsOutdated())
 }
 
+// isForOtherMembers reports whether an entry is a message of a shared group that this member may
+// not read. The caller holds s.mu.
+func (s *Session) isForOtherMembers(e *core.Entry) bool {
+	return s.restrictions != nil && !s.restrictions.byFilter[e.Share].Allows(e.Msg.TopicName)
+}
+
 // restrict sets the Restriction of the subscription with a filter. The caller holds s.mu.
 func (s *Session) restrict(filter string, r Restriction) {
 	if r.lists == nil {
@@ -103,7 +112,7 @@ func (s *Session) restrictAgain(sub *Subscription, r Restriction) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.subs.Get(sub.filter) == sub {
-		s.restrict(sub.filter, r)
+		s.setRight(sub, r)
 		s.dropUnreadable([]*Subscription{sub})
 	}
 }
@@ -116,51 +125,43 @@ type rights struct {
 	allowed   map[*Subscription]Restriction
 }
 
-// applyRights ends the subscriptions that are denied, restricts the others, and drops the messages
-// that the client must not get. The caller holds s.mu, and calls sendQueued afterwards.
+// applyRights is setRights, and removes the messages that the client must not get. The caller holds
+// s.mu, and calls sendQueued afterwards.
 func (s *Session) applyRights(r rights) {
-	if old := s.restrictions; old != nil { // a new value tells refreshRestrictions of the change
+	s.setRights(r)
+	if s.restrictions != nil {
+		s.dropUnreadable(slices.Collect(s.subs.All()))
+	}
+}
+
+// setRights suspends the subscriptions that are denied, and restricts the others. The caller holds
+// s.mu.
+func (s *Session) setRights(r rights) {
+	if old := s.restrictions; old != nil { // a new value tells checkAbsent of the change
 		s.restrictions = &restrictions{byFilter: old.byFilter}
 	}
 	for sub, restriction := range r.allowed {
-		if s.subs.Get(sub.filter) == sub {
-			s.restrict(sub.filter, restriction)
-		}
+		s.setRight(sub, restriction)
 	}
-	s.revoke(r.denied)
-	if s.restrictions == nil {
+	if s.b.cfg.Compatibility.EndDeniedSubscriptions {
+		s.revoke(r.denied)
+	}
+	for _, sub := range r.denied {
+		s.setRight(sub, suspension)
+	}
+	if s.restrictions == nil || len(s.restrictions.byFilter) == 0 {
+		s.restrictions = nil
 		return
 	}
 	s.restrictions.principal, s.restrictions.epoch = r.principal, r.epoch
-	s.dropUnreadable(slices.Collect(s.subs.All()))
 }
 
-// beforeUnsubscribe drops the messages that the session has taken for sub only because its
-// restrictions are outdated. Without the subscription, the next check could not tell them from
-// allowed ones. The caller holds s.mu.
+// beforeUnsubscribe removes the messages for sub that the client must not read. The session has
+// such messages while its restrictions are outdated, or its client is away. Without the
+// subscription, the next check could not tell them from allowed ones. The caller holds s.mu.
 func (s *Session) beforeUnsubscribe(sub *Subscription) {
-	if s.restrictions != nil && s.areRestrictionsOutdated() {
+	if s.restrictions != nil && (s.conn == nil || s.areRestrictionsOutdated()) {
 		s.dropUnreadable([]*Subscription{sub})
-	}
-}
-
-// refreshRestrictions asks the Authorizer again for a disconnected client whose restrictions are
-// outdated, so that its queue does not fill with messages that it must not read. If there is a
-// refusal or an error, the next CONNECT decides. The caller holds no lock.
-func (s *Session) refreshRestrictions() {
-	s.mu.Lock()
-	old, connected := s.restrictions, s.conn != nil
-	s.mu.Unlock()
-	if connected || old == nil || old.principal == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(s.b.life, s.b.limits.Load().ConnectTimeout)
-	defer cancel()
-	r := s.askRights(ctx, old.principal, func(error) bool { return true })
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.restrictions == old && s.conn == nil && s.phase == PhaseOwned && len(r.denied) == 0 {
-		s.applyRights(r)
 	}
 }
 

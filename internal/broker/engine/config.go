@@ -100,6 +100,7 @@ type Compatibility struct {
 
 	StrictReceiveMaximum       bool
 	KeepSessionsOfDeletedUsers bool
+	EndDeniedSubscriptions     bool
 	ReadOnlySys                bool
 	TransportKeepAlive         bool
 }

@@ -31,6 +31,11 @@ func (b *Broker) deliverOverlapping(batch *Batch) {
 }
 
 func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
+	if s := subs[0].s; len(subs) > 1 && b.access.Authorize != nil {
+		s.mu.Lock()
+		subs = slices.DeleteFunc(subs, s.isPassedOver)
+		s.mu.Unlock()
+	}
 	if len(subs) == 1 {
 		b.deliverTo(batch, subs[0])
 		return

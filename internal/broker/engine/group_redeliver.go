@@ -156,6 +156,12 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 	switch {
 	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
+	case s.phase.lives() && s.isForOtherMembers(e):
+		s.queue.CommitReserved(e.Seq)
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+			Reason: metrics.DropNotAuthorized,
+		})
 	case s.phase.lives():
 		s.queue.RollBack(e.Seq)
 		s.sendQueued(s.b.Nano())

@@ -241,7 +241,7 @@ func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *S
 		return errOutsideMount
 	}
 	if err := c.authorizeSubscription(ctx, sub, r); err != nil {
-		return err
+		return deniedError{err}
 	}
 	if c.b.hooks.InterceptSubscribe != nil {
 		qos, err := c.b.hooks.InterceptSubscribe(ctx, c.info(), *p, user)

@@ -134,6 +134,9 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 	if old == nil && !s.takeSubscription() {
 		return false, errTooManySubscriptions
 	}
+	if old != nil {
+		s.setRight(old, r) // a suspended member returns to its group
+	}
 	s.subs.Put(sub)
 	s.restrict(sub.filter, r)
 	s.several.Store(s.subs.Len() > 1)
@@ -229,6 +232,9 @@ func (s *Session) stillGets(sub *Subscription, topic string) bool {
 func (s *Session) getsNevertheless(sub *Subscription, topic string) bool {
 	if !sub.ended && s.mayRead(sub.filter, topic) {
 		return true
+	}
+	if s.b.cfg.PerSubscription && s.isPassedOver(sub) {
+		return false // the others get their own copies
 	}
 	for other := range s.subs.All() {
 		if !sub.shared && !other.shared && topics.Match(other.match(), topic) &&

@@ -122,6 +122,7 @@ type ClientSubscription struct {
 	RetainAsPublished bool
 	RetainHandling    byte
 	Identifier        uint32
+	Suspended         bool `json:",omitempty"`
 }
 
 // GroupMember is the internal form of shoal.GroupMember.

@@ -166,6 +166,7 @@ type Subscription struct {
 	RetainAsPublished bool   `json:"retain_as_published"`
 	RetainHandling    int    `json:"retain_handling"`
 	Identifier        uint32 `json:"identifier,omitempty"`
+	Suspended         bool   `json:"suspended,omitempty" doc:"it delivers nothing until the rules allow it again"`
 }
 
 // SubscribeRequest adds a subscription to a session.

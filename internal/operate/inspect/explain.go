@@ -312,6 +312,12 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 	id, filter := x.r.ClientID, sub.TopicFilter
 	a := x.s.MayReceive(ctx, sub, x.r.Topic)
 	switch {
+	case sub.Suspended && a.Err != nil:
+		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but is "+
+			"suspended until it is allowed again: %v.", filter, a.Err)
+	case sub.Suspended:
+		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, and is suspended. "+
+			"It is allowed again, and works after its next check, within a minute.", filter)
 	case sub.NoLocal && x.r.Publisher == id:
 		return finding(notDelivered, causeNoLocal, "%q has subscribed to %q with No Local, so it does "+
 			"not get its own messages.", id, filter)
@@ -324,10 +330,10 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 			"client may not read this topic: %v.", filter, a.Err)
 	case a.Err != nil && x.present && verdictOf(ctx, a.Err) == notDelivered:
 		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but is no "+
-			"longer allowed, and ends at its next check: %v.", filter, a.Err)
+			"longer allowed, and delivers nothing after its next check: %v.", filter, a.Err)
 	case a.Err != nil:
-		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but ends at its next "+
-			"check if the Authorizer still answers: %v.", filter, a.Err)
+		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but delivers "+
+			"nothing after its next check if the Authorizer still answers: %v.", filter, a.Err)
 	}
 	f := finding(delivered, "", "The subscription %q matches, with QoS %d.", filter, sub.QoS)
 	if strings.HasPrefix(filter, sharePrefix) {

@@ -237,6 +237,7 @@ type Customs struct {
 	CheckRetainSource          bool   `key:"check-retain-source" empty:"refused" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
 	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" empty:"allowed" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
 	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" empty:"allowed" doc:"refuse another user with the client ID of a session even if the user who created it was deleted"`
+	EndDeniedSubscriptions     bool   `key:"end-denied-subscriptions" empty:"allowed" doc:"end a subscription that the rules no longer allow, instead of suspending it until they do"`
 	NoFileReserve              bool   `key:"no-file-reserve" empty:"allowed" doc:"let clients use all file descriptors, whatever limits.file-reserve says"`
 	ReadOnlySys                bool   `key:"read-only-sys" empty:"allowed" doc:"refuse the messages with which bridges of mosquitto report their state on $SYS/broker/connection/+/state"`
 	TransportKeepAlive         bool   `key:"transport-keep-alive" empty:"allowed" doc:"let TCP and QUIC close the connection of a client that does not answer their probes, after 150 s and 60 s, even if its Keep Alive is longer"`

@@ -119,6 +119,9 @@ func customs(c *config.Customs) (opts []shoal.Option) {
 	if c.KeepSessionsOfDeletedUsers {
 		opts = append(opts, shoal.WithSessionsOfDeletedUsers())
 	}
+	if c.EndDeniedSubscriptions {
+		opts = append(opts, shoal.WithEndOfDeniedSubscriptions())
+	}
 	if c.NoFileReserve {
 		opts = append(opts, shoal.WithFileReserve(-1))
 	}

@@ -196,7 +196,7 @@ func dropped(d api.Drop) string {
 
 func options(s api.Subscription) string {
 	return flags(map[string]bool{
-		"no-local": s.NoLocal, "retain-as-published": s.RetainAsPublished,
+		"no-local": s.NoLocal, "retain-as-published": s.RetainAsPublished, "suspended": s.Suspended,
 		fmt.Sprint("retain-handling=", s.RetainHandling): s.RetainHandling != 0,
 		fmt.Sprint("id=", s.Identifier):                  s.Identifier != 0,
 	})

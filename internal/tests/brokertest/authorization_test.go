@@ -17,7 +17,7 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// TestNothingIsDeliveredAfterARightIsWithdrawn checks that a subscription ends, together with its
+// TestNothingIsDeliveredAfterARightIsWithdrawn checks that a subscription delivers nothing, not even
 // queued messages, when the client loses the right to it: after InvalidateAuthorization, when the
 // session is resumed, and when a new SUBSCRIBE is refused.
 func TestNothingIsDeliveredAfterARightIsWithdrawn(t *testing.T) {
@@ -58,7 +58,7 @@ func TestNothingIsDeliveredAfterARightIsWithdrawn(t *testing.T) {
 				withdraw(t, b, func() packets.ReasonCode {
 					return sub.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{{TopicFilter: "secret/#", QoS: 1}}}).ReasonCodes[0]
 				}, func() { denied.Store(true) })
-				require.Equal(t, packets.NoMatchingSubscribers, pub.Publish(1, "secret/a", "3"))
+				pub.Publish(1, "secret/a", "3")
 				sub.Send(&packets.PubAck{PacketID: first.PacketID})
 				sub.ExpectPublish("public", "2")
 				sub.ExpectQuiet()
@@ -92,7 +92,7 @@ func TestRechecksOfRightsDoNotWaitForEachOther(t *testing.T) {
 						}
 						return ctx.Err()
 					},
-				}))
+				}), shoal.WithEndOfDeniedSubscriptions())
 				for i := range 300 {
 					connect(t, b, fmt.Sprint("stuck", i)).Subscribe(1, "t")
 				}
@@ -157,7 +157,7 @@ func TestRightsAreCheckedWhenASessionIsResumed(t *testing.T) {
 		sub, ack := connectWith(t, b, persistent("sub", false))
 		require.True(t, ack.SessionPresent)
 		sub.ExpectPublish("public", "waits")
-		require.Equal(t, packets.NoMatchingSubscribers, pub.Publish(1, "secret", "more"))
+		pub.Publish(1, "secret", "more")
 		sub.ExpectQuiet()
 		require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropNotAuthorized])
 	})
@@ -286,7 +286,8 @@ func TestNothingIsSentBeforeRightsAreCheckedAgain(t *testing.T) {
 				}
 				sub.ExpectQuiet()
 				require.EqualValues(t, 9, b.Metrics().Dropped[shoal.DropNotAuthorized])
-				require.Equal(t, packets.NoMatchingSubscribers, pub.Publish(1, "secret", "later"))
+				pub.Publish(1, "secret", "later")
+				sub.ExpectQuiet()
 			})
 		})
 	}
