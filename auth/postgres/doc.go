@@ -19,6 +19,6 @@
 // to password.Comqtt with comqtt's password-hash, and Source.Login and Source.ACL to
 // source.ComqttMode with comqtt's modes.
 //
-// Queries are prepared once for each connection. If a connection pooler does not support that,
-// add default_query_exec_mode=exec to the DSN.
+// Queries are not prepared, so they work through a pooler such as PgBouncer in transaction mode.
+// default_query_exec_mode=cache_statement in the DSN prepares them once for each connection.
 package postgres

@@ -56,6 +56,10 @@ func New(cfg Config) (*source.Authenticator, error) {
 			f.TLSConfig = verifying(cfg.TLS, f.Host)
 		}
 	}
+	if !strings.Contains(cfg.DSN, "default_query_exec_mode") {
+		// Without prepared statements, the source also works through a pooler such as PgBouncer.
+		c.DefaultQueryExecMode = pgx.QueryExecModeExec
+	}
 	if c.ConnectTimeout == 0 {
 		c.ConnectTimeout = dialTimeout
 	}

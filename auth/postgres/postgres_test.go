@@ -99,6 +99,8 @@ func TestContract(t *testing.T) {
 	})
 	t.Run("tables of one's own", func(t *testing.T) { ownTables(t, server) })
 	t.Run("queries of one's own", func(t *testing.T) { ownQueries(t, server) })
+	t.Run("queries of the manual", func(t *testing.T) { queriesOfTheManual(t, server) })
+	t.Run("behind PgBouncer", func(t *testing.T) { behindPgBouncer(t, server) })
 	t.Run("what is missing", func(t *testing.T) { missing(t, server) })
 	t.Run("input is no outage", func(t *testing.T) { inputIsNoOutage(t, server) })
 	t.Run("odd rows", func(t *testing.T) { oddRows(t, server) })

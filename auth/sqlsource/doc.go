@@ -22,7 +22,8 @@
 //   - topic: the filter, with the placeholders of package auth/acl. Required.
 //   - access: an access number of comqtt; see acl.FromNumber.
 //   - permission, action, qos and retain, instead of access: allow or deny; publish, subscribe
-//     or both; a list of numbers separated by commas; a boolean. NULL means all.
+//     or both; a list of numbers separated by commas; a boolean. For the last three, NULL or a
+//     missing column means all.
 //   - name: the stored name, as above.
 //
 // Invalid rules deny, and are logged.

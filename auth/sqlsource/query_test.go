@@ -66,7 +66,7 @@ func TestRowsOfRules(t *testing.T) {
 		{"topic": "a", "access": "x"},
 		{"topic": "a", "access": "4"},
 		{"topic": "a", "permission": "yes", "action": "both"},
-		{"topic": "a", "permission": "allow"},
+		{"topic": "a", "permission": "allow", "action": ""},
 		{"topic": "a", "permission": "allow", "action": "write"},
 		{"topic": "a", "permission": "allow", "action": "both", "qos": "0;1"},
 		{"topic": "a", "permission": "allow", "action": "both", "qos": "3"},

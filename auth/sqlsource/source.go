@@ -262,12 +262,16 @@ func (s *Source) rule(r row) ([]acl.Rule, error) {
 		}
 		return acl.FromNumber(s.cfg.Order, r["topic"], n)
 	}
+	action, ok := r["action"]
+	if !ok {
+		action = "both"
+	}
 	spec := acl.Spec{Topic: r["topic"]}
 	switch permission {
 	case "allow":
-		spec.Allow = r["action"]
+		spec.Allow = action
 	case "deny":
-		spec.Deny = r["action"]
+		spec.Deny = action
 	default:
 		return denied, fmt.Errorf("topic %q: permission is %q; it must be allow or deny",
 			r["topic"], permission)
