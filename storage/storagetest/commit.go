@@ -86,7 +86,10 @@ func testRefused(t *testing.T, s suite) {
 			del("refused-space", "old"), op,
 		})
 		require.Error(t, err, name)
-		require.ErrorContains(t, err, "refused-space", "%s: the error must name the Space", name)
+		if !strings.Contains(err.Error(), op.Check().Error()) {
+			require.ErrorContains(t, err, "refused-space",
+				"%s: the error must be that of Op.Check, or name the Space", name)
+		}
 		requirePairs(t, []pair{{"old", "1"}}, scan(t, st, "refused-space", nil), name)
 	}
 	commit(t, st, put("refused-space", "new", "1"))

@@ -7,10 +7,10 @@
 //     ClientID can have. Values may have more than 1 MB.
 //   - Keys may contain any bytes, and Spaces any text. One key or Space may be a prefix of
 //     another.
-//   - The error for an invalid Op contains the name of its Space, and no operation on that
-//     Space is applied.
-//   - If the context has ended, the methods return its error (for errors.Is). Scan checks it at
-//     least every 1,000 entries.
+//   - The error for an invalid Op is that of Op.Check or contains the name of its Space, and no
+//     operation on that Space is applied.
+//   - If the context has ended, the methods return its error (for errors.Is). Scan stops within
+//     1,000 entries, for which it has two seconds.
 //
 // Drivers that write to files should also pass [Crash], [Damage] and [FullDisk]: a killed
 // process loses nothing for which Commit has returned, damaged files are detected, and a full

@@ -60,7 +60,14 @@ func Run(t *testing.T, open func(t *testing.T, dir string) shoal.Storage, opts .
 		{"BodiesAndRanges", testBodiesAndRanges},
 		{"LongRange", testLongRange},
 	} {
-		t.Run(c.name, func(t *testing.T) { c.run(t, s) })
+		t.Run(c.name, func(t *testing.T) {
+			t.Cleanup(func() {
+				if t.Failed() {
+					t.Log("What to change:", remedies[c.name])
+				}
+			})
+			c.run(t, s)
+		})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -115,6 +116,9 @@ func testScanUnknown(t *testing.T, s suite) {
 	}
 }
 
+// scanOverrun is how many entries a Scan may pass after its context has ended.
+const scanOverrun = 1000
+
 func testContext(t *testing.T, s suite) {
 	st := s.new(t)
 	var ops []shoal.Op
@@ -128,10 +132,14 @@ func testContext(t *testing.T, s suite) {
 	err := st.Scan(ctx, "s", nil, func([]byte, []byte) error {
 		calls++
 		cancel()
+		if calls <= scanOverrun {
+			// database/sql, for example, learns of the end of a context on another goroutine.
+			time.Sleep(2 * time.Millisecond)
+		}
 		return nil
 	})
 	require.ErrorIs(t, err, context.Canceled, "Scan, cancelled on the way")
-	require.LessOrEqual(t, calls, 1000, "Scan went on for too long")
+	require.LessOrEqual(t, calls, scanOverrun, "Scan went on for too long")
 
 	err = st.Commit(ctx, []shoal.Op{put("s", "late", "v")})
 	require.ErrorIs(t, err, context.Canceled, "Commit, cancelled before")

@@ -225,6 +225,7 @@ func TestSuiteFindsFaults(t *testing.T) {
 			out, err := cmd.CombinedOutput()
 			require.Error(t, err, "the suite passed a driver with this fault")
 			require.Contains(t, string(out), "--- FAIL: TestFault/"+name)
+			require.Regexp(t, `What to change: \S`, string(out))
 			require.NotContains(t, string(out), "panic:")
 		})
 	}
