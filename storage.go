@@ -163,8 +163,9 @@ type RoomTeller interface {
 
 // StorageAdviser is for authors of Storage drivers: an optional interface of a [Storage] that can
 // detect a bad configuration of its server, such as a Redis that evicts keys. When the store is
-// open, the broker logs a warning for each text that Advice returns. A text says what is wrong and
-// how to correct it.
+// open, the broker logs a warning for each text that Advice returns. It asks again every few
+// seconds, and logs what is new, so Advice should do no I/O. A text says what is wrong and how to
+// correct it.
 type StorageAdviser interface {
 	Advice() []string
 }

@@ -11,11 +11,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
 )
 
@@ -58,6 +60,8 @@ func newStore(cfg Config) (*store, error) {
 		return nil, fmt.Errorf("redis: Config.URL cannot be read; %w", err)
 	}
 	option.DisableCache = true // package source has a cache
+	// In a Redis Cluster, a primary that stands still redirects nobody to its successor.
+	option.ClusterOption.ShardsRefreshInterval = time.Second
 	if cfg.TLS != nil {
 		option.TLSConfig = cfg.TLS
 		option.Sentinel.TLSConfig = cfg.TLS
@@ -127,7 +131,7 @@ func (r *store) where() string { return strings.Join(r.option.InitAddress, ", ")
 
 func (r *store) connect(done chan struct{}) {
 	defer r.attempts.Done()
-	client, err := rueidis.NewClient(r.option)
+	client, err := redisconn.New(r.option)
 	r.mu.Lock()
 	if r.closed && err == nil {
 		defer client.Close()

@@ -1,9 +1,12 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/redis/rueidis"
 )
@@ -113,11 +116,20 @@ func (set *settings) judge(addr string, eviction bool) (advice []string, err err
 }
 
 // Advice implements shoal.StorageAdviser. It returns what the last call of Open has found in
-// the configuration of the servers.
+// the configuration of the servers, and which of them refuse to wait for their replicas now.
 func (s *Store) Advice() []string {
 	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.advice
+	advice := slices.Clone(s.advice)
+	s.mu.RUnlock()
+	l := cmp.Or(s.layout.Load(), new(layout))
+	for _, name := range slices.Sorted(maps.Keys(l.shards)) {
+		if l.shards[name].replicas.forbidden.Load() {
+			advice = append(advice, fmt.Sprintf("%s refuses WAIT, so messages are acknowledged "+
+				"before its replicas have them, and a failover may lose some; give the user +wait, "+
+				"or accept that by setting the number of replicas to 0", cmp.Or(name, l.address)))
+		}
+	}
+	return advice
 }
 
 // Runs implements shoal.RunTeller with the run_id of all primary servers. It leaves out servers

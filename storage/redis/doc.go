@@ -22,7 +22,8 @@
 // same database.
 //
 // While the server is unreachable, Commit and Scan return errors, and the broker refuses what
-// it would have to store. The client reconnects by itself.
+// it would have to store. The client reconnects by itself, and follows the primary after a
+// failover, also behind one address.
 //
 // # Servers and commands
 //
@@ -52,8 +53,8 @@
 //
 // [Store.Open] checks the configuration. It returns [ErrEvicts] if maxmemory-policy is not
 // noeviction, unless [WithEviction] is set. The broker logs a warning if the server does not
-// write to disk, has only snapshots, has an appendfsync other than always, or does not reveal
-// its configuration.
+// write to disk, has only snapshots, has an appendfsync other than always, does not reveal its
+// configuration, or has replicas and refuses WAIT.
 //
 // If the server loses its data while a cluster runs, for example because it was restarted
 // without its files, the nodes notice this within two seconds, log it, and write their

@@ -36,26 +36,50 @@ func (s *Store) fail(err error, voids []string) {
 	s.failed = append(s.failed, voids...)
 }
 
-// voidFailed makes the failed calls void.
-func (s *Store) voidFailed(ctx context.Context, client rueidis.Client) error {
+// voidFailed makes the failed calls void, at the servers that have their Spaces now.
+func (s *Store) voidFailed(ctx context.Context, r *retries) error {
 	s.mu.Lock()
-	failed := s.failed
+	keys := s.failed
 	s.failed = nil
 	s.mu.Unlock()
-	if len(failed) == 0 {
-		return nil
-	}
-	calls := make([]rueidis.LuaExec, len(failed))
-	for i, key := range failed {
-		calls[i] = rueidis.LuaExec{Keys: []string{key}, Args: []string{milliseconds(lateTime)}}
-	}
-	for _, result := range expiringScript.run(ctx, client, calls) {
-		if err := result.Error(); err != nil {
+	for len(keys) > 0 {
+		var failed []attempt
+		keys, failed = s.void(ctx, keys)
+		if len(failed) == 0 {
+			break
+		}
+		if err := r.allow(ctx, failed...); err != nil {
 			s.mu.Lock()
-			s.failed = append(s.failed, failed...)
+			s.failed = append(s.failed, keys...)
 			s.mu.Unlock()
 			return err
 		}
 	}
 	return nil
+}
+
+// void tries once to create keys, and returns those that are left with their attempts.
+func (s *Store) void(ctx context.Context, keys []string) (left []string, failed []attempt) {
+	calls := make(map[*primary][]rueidis.LuaExec)
+	attempts := make(map[*primary][]attempt)
+	for _, key := range keys {
+		a := s.attemptAt(key)
+		if a.err != nil {
+			left, failed = append(left, key), append(failed, a)
+			continue
+		}
+		call := rueidis.LuaExec{Keys: []string{key}, Args: []string{milliseconds(lateTime)}}
+		calls[a.shard.primary] = append(calls[a.shard.primary], call)
+		attempts[a.shard.primary] = append(attempts[a.shard.primary], a)
+	}
+	for p, some := range calls {
+		for i, result := range expiringScript.run(ctx, attempts[p][0].shard.Client, some) {
+			a := attempts[p][i]
+			a.err = result.Error()
+			if a.err != nil {
+				left, failed = append(left, some[i].Keys[0]), append(failed, a)
+			}
+		}
+	}
+	return left, failed
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
 )
 
@@ -37,7 +38,7 @@ type Store struct {
 	running sync.WaitGroup
 
 	mu     sync.RWMutex // guards the fields below; held only for a short time
-	client rueidis.Client
+	client *redisconn.Client
 	advice []string
 	closed bool
 	// failed has the keys that make failed calls of Commit void; see late.go.
@@ -115,6 +116,17 @@ func (s *Store) Open(ctx context.Context) error {
 		client.Close()
 		return err
 	}
+	if err := s.start(client, l, advice); err != nil {
+		return err
+	}
+	for _, on := range l.shards {
+		_, _ = on.replicas.await(ctx) // so that Advice knows whether WAIT is allowed
+	}
+	return nil
+}
+
+// start begins to use a client.
+func (s *Store) start(client *redisconn.Client, l *layout, advice []string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed || s.client != nil {
@@ -127,8 +139,8 @@ func (s *Store) Open(ctx context.Context) error {
 	return nil
 }
 
-func connect(ctx context.Context, option rueidis.ClientOption) (rueidis.Client, error) {
-	client, err := rueidis.NewClient(option)
+func connect(ctx context.Context, option rueidis.ClientOption) (*redisconn.Client, error) {
+	client, err := redisconn.New(option)
 	if err != nil {
 		return nil, fmt.Errorf("redis: connect to %s: %w", strings.Join(option.InitAddress, ", "),
 			err)
@@ -163,7 +175,7 @@ func (s *Store) Shared() bool { return true }
 // Paged implements shoal.PagedStorage.
 func (s *Store) Paged(used shoal.Storage) bool { return used == s && !s.queuesInMemory }
 
-func (s *Store) use() (rueidis.Client, error) {
+func (s *Store) use() (*redisconn.Client, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	switch {

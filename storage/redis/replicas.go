@@ -7,10 +7,12 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -35,7 +37,10 @@ const (
 	defaultReplicas = 64
 )
 
-var errReplicasBehind = errors.New("a replica has not confirmed the write in time")
+var (
+	errReplicasBehind = errors.New("a replica has not confirmed the write in time")
+	errReplicaLost    = fmt.Errorf("%w, and no longer counts", errReplicasBehind)
+)
 
 // WithReplicas sets for how many replicas of a primary a commit waits at most. By default it waits
 // for all that are up. With 0 it waits for none, and a failover may lose confirmed data.
@@ -44,6 +49,8 @@ func WithReplicas(most int) Option { return func(s *Store) { s.maxReplicas = max
 // replicas counts the replicas of a primary that are up.
 type replicas struct {
 	counted chan struct{} // closed when the first count is known, or has failed
+	// forbidden is set while the primary may have replicas, and refuses WAIT.
+	forbidden atomic.Bool
 
 	mu         sync.Mutex
 	up         int
@@ -76,6 +83,7 @@ func (r *replicas) confirm(result rueidis.RedisResult, want int, began time.Time
 	if result.NonRedisError() != nil {
 		return err
 	}
+	r.noteWait(err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -86,8 +94,19 @@ func (r *replicas) confirm(result rueidis.RedisResult, want int, began time.Time
 		r.shortSince = began
 	case time.Since(r.shortSince) >= replicaGrace:
 		r.up, r.shortSince = min(r.up, int(got)), time.Time{}
+		return errors.Join(errReplicaLost, err)
 	}
 	return errors.Join(errReplicasBehind, err)
+}
+
+// noteWait records whether the result of a WAIT shows that the command is allowed.
+func (r *replicas) noteWait(err error) {
+	switch {
+	case err == nil:
+		r.forbidden.Store(false)
+	case lacksCommand(err) && strings.Contains(strings.ToLower(err.Error()), "wait"):
+		r.forbidden.Store(true)
+	}
 }
 
 // countReplicas looks for further replicas of a primary until ctx ends.
@@ -121,6 +140,7 @@ func (on shard) replicasUp(ctx context.Context, most int, first bool) int {
 		return 0
 	}
 	got, err := on.markAndWait(ctx, "WAIT", strconv.Itoa(most), milliseconds(countTimeout)).AsInt64()
+	on.replicas.noteWait(err)
 	if err == nil && trusted {
 		return most
 	}
@@ -134,6 +154,9 @@ func (n server) markAndWait(ctx context.Context, wait ...string) rueidis.RedisRe
 		Keys: []string{n.tag + markSuffix}, Args: []string{milliseconds(time.Minute)},
 	}
 	results := expiringScript.run(ctx, n.Client, []rueidis.LuaExec{mark}, wait...)
+	for errors.Is(results[1].Error(), redisconn.ErrReconnect) {
+		results = expiringScript.run(ctx, n.Client, []rueidis.LuaExec{mark}, wait...)
+	}
 	if results[0].Error() != nil {
 		return results[0]
 	}
@@ -162,7 +185,7 @@ func (on shard) sync(ctx context.Context) error {
 	got, err := on.markAndWait(ctx, "WAITAOF", "1", strconv.Itoa(want-1), milliseconds(syncTimeout)).
 		AsIntSlice() // the primary, and the replicas
 	switch {
-	case lacksWaitAOF(err):
+	case lacksCommand(err), answers(err, "appendonly is disabled"):
 		r.limitOnDisk(0)
 		return nil
 	case err != nil:
@@ -176,11 +199,8 @@ func (on shard) sync(ctx context.Context) error {
 	return nil
 }
 
-func lacksWaitAOF(err error) bool {
-	answer, ok := rueidis.IsRedisErr(err)
-	return ok && (strings.Contains(answer.Error(), "unknown command") ||
-		strings.Contains(answer.Error(), "NOPERM") ||
-		strings.Contains(answer.Error(), "appendonly is disabled"))
+func lacksCommand(err error) bool {
+	return answers(err, "unknown command") || answers(err, "NOPERM")
 }
 
 // serversOnDisk returns how many servers can confirm that a write is on disk.

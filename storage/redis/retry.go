@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/redis/rueidis"
 
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -20,6 +22,10 @@ import (
 const (
 	// slotPatience is how long a call with a Fence waits for a slot that moves.
 	slotPatience = 200 * time.Millisecond
+	// replicaPatience is how long a call waits for an address to lead to the new primary, and
+	// replicaPause the pause between its attempts.
+	replicaPatience = 2 * time.Second
+	replicaPause    = 100 * time.Millisecond
 	// scanPatience and commitPatience are how long any call tries again.
 	scanPatience   = 5 * time.Second
 	commitPatience = 30 * time.Second
@@ -47,7 +53,7 @@ func (s *Store) attemptAt(tag string) attempt {
 // retries decides whether to repeat the attempts of one call.
 type retries struct {
 	store  *Store
-	client rueidis.Client
+	client *redisconn.Client
 	began  time.Time
 	limit  time.Duration
 	pause  time.Duration
@@ -56,12 +62,20 @@ type retries struct {
 // allow returns nil, after a pause, if another attempt may succeed for each that has failed.
 // Otherwise it returns the error of one.
 func (r *retries) allow(ctx context.Context, failed ...attempt) error {
+	if !isCluster(r.client) && ctx.Err() == nil {
+		r.lookForPrimary(ctx, failed[0].err)
+	}
 	updated := false
 	for _, a := range failed {
 		if ctx.Err() != nil || time.Since(r.began) > r.limit || errors.Is(a.err, ErrOvertaken) {
 			return a.err
 		}
-		if errors.Is(a.err, errReplicasBehind) || isMoving(a.err) {
+		if errors.Is(a.err, errReplicasBehind) || errors.Is(a.err, redisconn.ErrReconnect) ||
+			isMoving(a.err) {
+			continue
+		}
+		if answers(a.err, "READONLY") && time.Since(r.began) < replicaPatience {
+			r.pause = replicaPause
 			continue
 		}
 		if !updated && !r.hasOtherShard(a) {
@@ -77,6 +91,22 @@ func (r *retries) allow(ctx context.Context, failed ...attempt) error {
 	}
 	r.pause = min(r.pause+pauseStep, maxPause)
 	return nil
+}
+
+// lookForPrimary is for a server that is not part of a Redis Cluster, and so redirects nobody. If
+// it has become a replica or has lost one, another server may have taken over. New connections then
+// lead there.
+func (r *retries) lookForPrimary(ctx context.Context, err error) {
+	if errors.Is(err, errReplicaLost) || answers(err, "READONLY") || answers(err, "NOREPLICAS") {
+		r.client.Reconnect()
+	}
+	_ = r.store.updateLayout(ctx, r.client, "") // it cannot fail here
+}
+
+// answers reports whether a server has answered with an error code. A script may put its own first.
+func answers(err error, code string) bool {
+	answer, ok := rueidis.IsRedisErr(err)
+	return ok && strings.Contains(answer.Error(), code)
 }
 
 // updateLayout reads the layout after an attempt has failed. If that fails too, the caller returns

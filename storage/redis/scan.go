@@ -9,13 +9,21 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 )
 
 // scanScript returns entries of one Space in order. KEYS are its sorted set, its values, its
 // digests, and the bodies. ARGV are the first key as for ZRANGEBYLEX, the greatest number of
 // entries, and the bytes after which to stop. The result is 1 if more entries may follow, and then
 // the key, the value and the body of each entry.
+//
+// KEYS[5] is the probe key. A replica refuses to write it, and must not answer: it may be behind.
 var scanScript = newScript(`
+local answer = redis.pcall('SET', KEYS[5], '', 'XX')
+if type(answer) == 'table' and string.find(answer.err or '', 'READONLY', 1, true) then
+  return answer
+end
 local keys = redis.call('ZRANGEBYLEX', KEYS[1], ARGV[1], '+', 'LIMIT', 0, ARGV[2])
 local result, left = {#keys == tonumber(ARGV[2]) and 1 or 0}, tonumber(ARGV[3])
 if #keys == 0 then return result end
@@ -93,6 +101,7 @@ func (s *Store) read(ctx context.Context, space, start string, entries, size int
 	result, err := s.runScan(ctx, client, tag, rueidis.LuaExec{
 		Keys: []string{
 			tag + orderSuffix, tag + entriesSuffix, tag + digestsSuffix, s.bodiesKey(client, tag),
+			tag + probeSuffix,
 		},
 		Args: []string{start, strconv.Itoa(entries), strconv.Itoa(size)},
 	})
@@ -116,7 +125,7 @@ func (s *Store) read(ctx context.Context, space, start string, entries, size int
 }
 
 // runScan calls scanScript for the Space with a tag, wherever that is.
-func (s *Store) runScan(ctx context.Context, client rueidis.Client, tag string,
+func (s *Store) runScan(ctx context.Context, client *redisconn.Client, tag string,
 	call rueidis.LuaExec,
 ) (result []rueidis.RedisMessage, err error) {
 	r := retries{store: s, client: client, began: time.Now(), limit: scanPatience}

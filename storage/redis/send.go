@@ -9,17 +9,20 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 )
 
 // This file brings the changes of a commit to their servers.
 
-// write makes the changes, and repeats those that were redirected or that a replica lacks.
-func (s *Store) write(ctx context.Context, client rueidis.Client, changes []change,
+// write makes the changes, and repeats those that were redirected or interrupted, or that a replica
+// lacks.
+func (s *Store) write(ctx context.Context, client *redisconn.Client, changes []change,
 ) (stale []string, err error) {
 	r := retries{store: s, client: client, began: time.Now(), limit: commitPatience}
 	for {
 		if slices.ContainsFunc(changes, func(c change) bool { return !c.fenced }) {
-			if err := s.voidFailed(ctx, client); err != nil {
+			if err := s.voidFailed(ctx, &r); err != nil {
 				return nil, err
 			}
 		}

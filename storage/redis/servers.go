@@ -4,10 +4,13 @@ import (
 	"context"
 	"crypto/sha1" //nolint:gosec // Redis names scripts by it
 	"encoding/hex"
+	"errors"
 	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
+
+	"github.com/shoalmq/shoal/internal/base/redisconn"
 )
 
 // script is a Lua script. rueidis.Lua is not used, because its ExecMulti loads the script on all
@@ -75,7 +78,12 @@ const askTimeout = 5 * time.Second
 func (n server) ask(ctx context.Context, words ...string) rueidis.RedisResult {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	return n.Do(ctx, n.B().Arbitrary(words...).Blocking().SetSlot(n.tag))
+	for {
+		result := n.Do(ctx, n.B().Arbitrary(words...).Blocking().SetSlot(n.tag))
+		if !errors.Is(result.Error(), redisconn.ErrReconnect) {
+			return result
+		}
+	}
 }
 
 // primaries returns the primary servers by their addresses.

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/redis/rueidis"
@@ -30,6 +32,8 @@ type layout struct {
 	ranges []slotRange      // in order
 	shards map[string]shard // by the address of the primary; "" if this is no Redis Cluster
 	names  []string         // the keys of shards in order; nil if this is no Redis Cluster
+	// address is that of the primary if this is no Redis Cluster. Sentinels change it.
+	address string
 }
 
 type slotRange struct {
@@ -118,8 +122,9 @@ func (s *Store) readLayout(ctx context.Context, client rueidis.Client, first str
 ) (*layout, error) {
 	if !isCluster(client) {
 		return &layout{
-			ranges: []slotRange{{0, slots - 1, ""}},
-			shards: map[string]shard{"": {server: server{client, s.tag(markSpace)}}},
+			ranges:  []slotRange{{0, slots - 1, ""}},
+			shards:  map[string]shard{"": {server: server{client, s.tag(markSpace)}}},
+			address: strings.Join(slices.Sorted(maps.Keys(client.Nodes())), " "),
 		}, nil
 	}
 	nodes := client.Nodes()
@@ -220,22 +225,21 @@ func (s *Store) tagOn(l *layout, name string) string {
 // useLayout makes l the present layout. It keeps what is known of primaries that remain. The caller
 // holds s.mu.
 func (s *Store) useLayout(l *layout) {
-	var old map[string]shard
-	if before := s.layout.Load(); before != nil {
-		old = before.shards
-	}
+	old := cmp.Or(s.layout.Load(), new(layout))
 	var added []*primary
 	for name, now := range l.shards {
-		if now.primary = old[name].primary; now.primary == nil {
+		now.primary = old.shards[name].primary
+		if now.primary == nil || l.address != old.address {
 			now.primary = &primary{name: name, replicas: replicas{counted: make(chan struct{})}}
 			added = append(added, now.primary)
 		}
 		l.shards[name] = now
 	}
 	s.layout.Store(l)
-	for name, before := range old {
-		if _, remains := l.shards[name]; !remains {
+	for name, before := range old.shards {
+		if l.shards[name].primary != before.primary {
 			before.stop()
+			s.client.Disconnect(cmp.Or(name, old.address)) // calls may still wait for its answer
 		}
 	}
 	for _, p := range added {
@@ -245,11 +249,8 @@ func (s *Store) useLayout(l *layout) {
 	}
 }
 
-// updateLayout reads the layout of a Redis Cluster again; see readLayout.
+// updateLayout reads the layout again; see readLayout.
 func (s *Store) updateLayout(ctx context.Context, client rueidis.Client, first string) error {
-	if !isCluster(client) {
-		return nil
-	}
 	l, err := s.readLayout(ctx, client, first)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -261,7 +262,7 @@ func (s *Store) updateLayout(ctx context.Context, client rueidis.Client, first s
 
 // watchLayout keeps the layout up to date until the Store is closed.
 func (s *Store) watchLayout(client rueidis.Client) {
-	for isCluster(client) && syncx.Sleep(s.life, layoutInterval) {
+	for syncx.Sleep(s.life, layoutInterval) {
 		_ = s.updateLayout(s.life, client, "") // the calls that fail because of it tell the cause
 	}
 }

@@ -260,6 +260,20 @@ func TestCommitWithoutWait(t *testing.T) {
 	}
 }
 
+func TestForbiddenWaitIsReported(t *testing.T) {
+	t.Parallel()
+	primary, _ := withReplica(t, testservers.Redis)
+	must(t, primary, "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all")
+	url := "redis://app:pw@" + primary.Addr()
+	earlier := openStore(t, url)
+	require.Empty(t, earlier.Advice())
+	must(t, primary, "ACL", "SETUSER", "app", "-wait")
+	require.Contains(t, fmt.Sprint(openStore(t, url).Advice()), "+wait")
+	require.Empty(t, openStore(t, url, redis.WithReplicas(0)).Advice())
+	require.NoError(t, put(t.Context(), earlier, "without waiting"))
+	require.Contains(t, fmt.Sprint(earlier.Advice()), "+wait")
+}
+
 // After Sentinel's failover, commits go to the new primary, which has the confirmed ones.
 func TestSentinelFailover(t *testing.T) {
 	t.Parallel()

@@ -101,6 +101,26 @@ func TestFailuresAreNoLoss(t *testing.T) {
 	}, clustertest.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 }
 
+// A replica that takes over may lack the last writes, which the nodes still have in memory. They
+// write them again, and report a loss only if more is missing.
+func TestLastWritesAreNoLoss(t *testing.T) {
+	log := new(lines)
+	withStore(t, func(t *testing.T, _ *clustertest.Cluster, s *clustertest.SharedStorage) {
+		goBack := func(by time.Duration) {
+			time.Sleep(5 * time.Second)
+			restore := s.Backup()
+			time.Sleep(by)
+			restore()
+			time.Sleep(3 * time.Second)
+		}
+		goBack(1500 * time.Millisecond)
+		require.Contains(t, log.String(), "the store gets the data of this node again")
+		require.NotContains(t, log.String(), "THE STORE HAS LOST DATA")
+		goBack(10 * time.Second)
+		require.Contains(t, log.String(), "THE STORE HAS LOST DATA")
+	}, clustertest.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+}
+
 // lines contains the log of the nodes.
 type lines struct {
 	mu  sync.Mutex

@@ -98,7 +98,6 @@ func (b *Broker) openLater(o kv.Opener) {
 		}
 		err := o.Open(b.life)
 		if err == nil {
-			b.logAdvice()
 			return
 		}
 		if text := err.Error(); text != last && !isUnreachable(err) {
@@ -108,13 +107,32 @@ func (b *Broker) openLater(o kv.Opener) {
 	}
 }
 
-// logAdvice logs what the store says about its configuration.
+// adviceInterval is how often the store is asked for new advice.
+const adviceInterval = 5 * time.Second
+
+// logAdvice logs what the store says about its configuration, now and whenever it says something
+// new, until the broker stops.
 func (b *Broker) logAdvice() {
-	if a, ok := b.cfg.Storage.(kv.StorageAdviser); ok {
-		for _, text := range a.Advice() {
-			b.log.Warn("the store is configured so that it can lose data", "advice", text)
-		}
+	a, ok := b.cfg.Storage.(kv.StorageAdviser)
+	if !ok {
+		return
 	}
+	var said []string
+	logNews := func() {
+		now := a.Advice()
+		for _, text := range now {
+			if !slices.Contains(said, text) {
+				b.log.Warn("the store is configured so that it can lose data", "advice", text)
+			}
+		}
+		said = now
+	}
+	logNews()
+	b.wg.Go(func() {
+		for syncx.Sleep(b.life, adviceInterval) {
+			logNews()
+		}
+	})
 }
 
 // runJournal runs the goroutine that commits changes, until the broker stops.

@@ -22,8 +22,8 @@ import (
 //
 // To notice this, every node writes a canary into the store, a number that grows, and checks every
 // second whether it is there. If it is missing, or is older than the last number that the store has
-// confirmed, the store has lost data. Only the writes after the last canary may be missing if the
-// server has restarted, or if a replica has taken over; see kv.RunTeller.
+// confirmed, the store has lost data. The last writes may be missing if the server has restarted,
+// or if a replica has taken over; see kv.RunTeller. That is no loss, since they have not settled.
 //
 //	Space "sign/NAME"  key "s" → the run of the node, number
 //
@@ -32,6 +32,8 @@ import (
 const (
 	// canaryInterval is the time between two checks.
 	canaryInterval = time.Second
+	// unsettled is the number of canaries that are written before a change settles.
+	unsettled = 2
 	// fenceIncrement is added to a Fence that was too small because a clock was set back.
 	fenceIncrement = 1 << 50
 )
@@ -89,21 +91,24 @@ func (c *Canary) check() {
 	ctx, cancel := context.WithTimeout(c.writer.member.Context(), kv.FailureTimeout)
 	defer cancel()
 	began, shard := time.Now(), c.writer.shared.ShardOf(c.space)
+	behind := false
 	if c.confirmed > 0 {
-		present, err := c.isPresent(ctx)
+		stored, err := c.stored(ctx)
 		if err != nil {
 			c.writer.shared.FoundSilent(shard)
 			return
 		}
-		if !present {
+		behind = stored < c.confirmed
+		if stored == 0 || stored+unsettled < c.confirmed {
 			c.confirmed, c.lost = 0, true
-			c.log(shard).Error("THE STORE HAS LOST DATA: it was emptied, or it restarted without " +
-				"data that it had confirmed. This node writes its data again. Configure the " +
-				"store so that it keeps all data: appendonly yes, maxmemory-policy noeviction")
+			c.log(shard).Error("THE STORE HAS LOST DATA: it was emptied, it restarted without " +
+				"data that it had confirmed, or a replica that was behind has taken over. This " +
+				"node writes its data again. Unless there was a failover, check that the store " +
+				"keeps all data: appendonly yes, maxmemory-policy noeviction")
 		}
 	}
 	shard = c.writer.shared.ShardOf(c.space) // the reading may have followed the Space
-	if c.restarted(ctx, shard) && !c.lost {
+	if (c.restarted(ctx, shard) || behind) && !c.lost {
 		c.lost = true
 		c.log(shard).Warn("the store has restarted, or another server has taken over. This node " +
 			"writes its data again, since the last writes may be missing.")
@@ -158,10 +163,9 @@ func (c *Canary) restarted(ctx context.Context, shard string) bool {
 	return is
 }
 
-// isPresent reports whether the store has the marker, and the last canary that it has confirmed or
-// a later one.
-func (c *Canary) isPresent(ctx context.Context) (present bool, err error) {
-	hasMarker, hasCanary := false, false
+// stored returns the number of the canary in the store, or 0 if that or the marker is missing.
+func (c *Canary) stored(ctx context.Context) (canary uint64, err error) {
+	hasMarker := false
 	err = c.writer.shared.Store().Scan(ctx, c.space, nil, func(key, value []byte) error {
 		r, err := record.Open(value)
 		if err != nil {
@@ -171,12 +175,15 @@ func (c *Canary) isPresent(ctx context.Context) (present bool, err error) {
 		own := r.Err() == nil && run == c.run
 		if bytes.Equal(key, markerKey) {
 			hasMarker = own
-		} else {
-			hasCanary = own && number >= c.confirmed
+		} else if own {
+			canary = number
 		}
 		return nil
 	})
-	return hasMarker && hasCanary, err
+	if !hasMarker {
+		return 0, err
+	}
+	return canary, err
 }
 
 // rewrite writes the data of this node to a shard that has lost it.

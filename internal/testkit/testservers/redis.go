@@ -97,8 +97,8 @@ func (s *Server) RedisInfo(section string) string {
 	return s.info("INFO", section)
 }
 
-// bulk sends a command and returns the text of the response.
-func (s *Server) bulk(words ...string) string { return strings.TrimSpace(s.info(words...)) }
+// RedisText sends a command and returns the text of the response.
+func (s *Server) RedisText(words ...string) string { return strings.TrimSpace(s.info(words...)) }
 
 func (s *Server) info(words ...string) string {
 	s.t.Helper()

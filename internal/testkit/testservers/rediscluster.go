@@ -18,6 +18,7 @@ type Host struct {
 	IP      string
 	Command func(path string, args ...string) *exec.Cmd
 	Dial    func(ctx context.Context, addr string) (net.Conn, error)
+	Listen  func(addr string) (net.Listener, error)
 }
 
 func (h Host) ip() string { return cmp.Or(h.IP, "127.0.0.1") }
@@ -174,10 +175,10 @@ func (c *Shards) cli(args ...string) {
 }
 
 // ID returns the ID of a server in a Redis Cluster.
-func (s *Server) ID() string { return s.bulk("CLUSTER", "MYID") }
+func (s *Server) ID() string { return s.RedisText("CLUSTER", "MYID") }
 
 // RedisNodes returns the response to CLUSTER NODES.
-func (s *Server) RedisNodes() string { return s.bulk("CLUSTER", "NODES") }
+func (s *Server) RedisNodes() string { return s.RedisText("CLUSTER", "NODES") }
 
 // IsPrimary reports whether a Redis server answers, and is no replica.
 func (s *Server) IsPrimary() bool { return strings.Contains(s.RedisInfo("replication"), "role:master") }
