@@ -79,13 +79,13 @@ func (c *Cluster) handshaker() secure.Handshaker {
 	return nil
 }
 
-// withTLS returns l. With Secrets or TLS, it returns a listener for those connections of l that
-// have shown a valid certificate.
+// withTLS returns a listener for those connections of l that have sent anything. With Secrets or
+// TLS, they must have shown a valid certificate.
 func (c *Cluster) withTLS(l net.Listener) net.Listener {
 	if h := c.handshaker(); h != nil {
 		return secure.Listen(l, h)
 	}
-	return l
+	return secure.ListenPlain(l)
 }
 
 // dialer returns the function that connects to other nodes.

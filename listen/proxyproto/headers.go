@@ -1,15 +1,15 @@
 package proxyproto
 
 import (
+	"context"
 	"errors"
 	"net"
 	"sync"
 
 	"github.com/pires/go-proxyproto"
-)
 
-// maxWaiting is the maximum number of connections whose header has not arrived yet.
-const maxWaiting = 1024
+	"github.com/shoalmq/shoal/internal/transport/pending"
+)
 
 // headers is a listener that reads the header of each connection before Accept returns the
 // connection. Otherwise RemoteAddr would have to wait for the header.
@@ -17,7 +17,8 @@ type headers struct {
 	net.Listener
 	conns   chan net.Conn
 	closed  chan struct{}
-	waiting chan struct{}
+	waiting pending.Limit      // the connections whose header has not arrived yet
+	stop    context.CancelFunc // ends the wait for room among these
 	running sync.WaitGroup
 	once    sync.Once
 	errs    chan error // of inner.Accept
@@ -26,15 +27,17 @@ type headers struct {
 func readHeaders(inner net.Listener) net.Listener {
 	h := &headers{
 		Listener: inner, conns: make(chan net.Conn), closed: make(chan struct{}),
-		waiting: make(chan struct{}, maxWaiting), errs: make(chan error),
+		errs: make(chan error),
 	}
-	h.running.Go(h.accept)
+	ctx, stop := context.WithCancel(context.Background())
+	h.stop = stop
+	h.running.Go(func() { h.accept(ctx) })
 	return h
 }
 
 // accept runs until Close is called. It passes errors to Accept, whose caller decides whether and
 // when to try again.
-func (h *headers) accept() {
+func (h *headers) accept(ctx context.Context) {
 	for {
 		c, err := h.Listener.Accept()
 		if err != nil {
@@ -45,22 +48,20 @@ func (h *headers) accept() {
 				return
 			}
 		}
-		select {
-		case h.waiting <- struct{}{}:
-			h.running.Go(func() { defer func() { <-h.waiting }(); h.pass(c) })
-		default:
-			_ = c.Close()
-		}
+		h.waiting.Add(ctx, c)
+		h.running.Go(func() { h.pass(c) })
 	}
 }
 
 // pass passes a connection to Accept after its header has arrived.
 func (h *headers) pass(c net.Conn) {
+	defer h.waiting.Remove(c)
 	if p, ok := c.(*proxyproto.Conn); ok && p.ProxyHeader() == nil {
 		// The header is missing or invalid.
 		_ = c.Close()
 		return
 	}
+	h.waiting.SetBusy(c, true)
 	select {
 	case h.conns <- c:
 	case <-h.closed:
@@ -85,6 +86,7 @@ func (h *headers) Accept() (net.Conn, error) {
 func (h *headers) Close() (err error) {
 	h.once.Do(func() {
 		close(h.closed)
+		h.stop()
 		err = h.Listener.Close()
 		h.running.Wait()
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/shoalmq/shoal/cluster/internal/network"
+	"github.com/shoalmq/shoal/internal/transport/pending"
 )
 
 const (
@@ -27,6 +28,7 @@ type transport struct {
 	net       network.Network
 	packets   net.PacketConn
 	streams   net.Listener
+	limit     pending.Limit // of the accepted streams, each of which has one short exchange
 	advertise netip.AddrPort
 	packetCh  chan *memberlist.Packet
 	streamCh  chan net.Conn
@@ -121,12 +123,24 @@ func (t *transport) acceptStreams() {
 			}
 			continue
 		}
+		t.limit.Add(t.ctx, c)
 		select {
-		case t.streamCh <- c:
+		case t.streamCh <- stream{c, &t.limit}:
 		case <-t.ctx.Done():
 			_ = c.Close()
 		}
 	}
+}
+
+// stream is an accepted connection, which counts until it is closed.
+type stream struct {
+	net.Conn
+	limit *pending.Limit
+}
+
+func (s stream) Close() error {
+	s.limit.Remove(s.Conn)
+	return s.Conn.Close()
 }
 
 // pauseAfter waits after an error of a listener. It returns false if the listener is closed.

@@ -9,13 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/transport/pending"
 )
 
 const (
 	handshakeTimeout = 5 * time.Second
-	// maxHandshakes is the maximum number of TLS handshakes at a time. More connections wait to be
-	// accepted.
-	maxHandshakes = 64
 	// warnInterval is the shortest time between two log lines about refused connections.
 	warnInterval = 10 * time.Second
 )
@@ -63,22 +62,21 @@ func Dialer(h Handshaker,
 // listener accepts only connections that have shown a valid certificate.
 type listener struct {
 	net.Listener
-	handshaker Handshaker
+	serve func(ctx context.Context, raw net.Conn) (net.Conn, error)
 
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	places chan struct{}
+	limit  pending.Limit // of the handshakes in progress
 	conns  chan net.Conn
 }
 
 // Listen returns a listener for the connections of l that have shown a valid certificate. Close
 // closes l and waits for handshakes in progress.
-func Listen(l net.Listener, h Handshaker) net.Listener {
-	s := &listener{
-		Listener: l, handshaker: h, places: make(chan struct{}, maxHandshakes),
-		conns: make(chan net.Conn),
-	}
+func Listen(l net.Listener, h Handshaker) net.Listener { return listen(l, h.Server) }
+
+func listen(l net.Listener, serve func(context.Context, net.Conn) (net.Conn, error)) net.Listener {
+	s := &listener{Listener: l, serve: serve, conns: make(chan net.Conn)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.run)
 	return s
@@ -86,20 +84,12 @@ func Listen(l net.Listener, h Handshaker) net.Listener {
 
 func (s *listener) run() {
 	for {
-		select {
-		case s.places <- struct{}{}:
-		case <-s.ctx.Done():
-			return
-		}
 		c, err := s.Listener.Accept()
 		if err == nil {
-			s.wg.Go(func() {
-				defer func() { <-s.places }()
-				s.handshake(c)
-			})
+			s.limit.Add(s.ctx, c)
+			s.wg.Go(func() { s.handshake(c) })
 			continue
 		}
-		<-s.places
 		if s.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 			s.cancel()
 			return
@@ -115,11 +105,13 @@ func (s *listener) run() {
 func (s *listener) handshake(raw net.Conn) {
 	ctx, cancel := context.WithTimeout(s.ctx, handshakeTimeout)
 	defer cancel()
-	c, err := s.handshaker.Server(ctx, raw)
+	defer s.limit.Remove(raw)
+	c, err := s.serve(ctx, raw)
 	if err != nil {
 		_ = raw.Close()
 		return
 	}
+	s.limit.SetBusy(raw, true)
 	select {
 	case s.conns <- c:
 	case <-s.ctx.Done():

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/transport/pending"
 	"github.com/shoalmq/shoal/listen/certs"
 )
 
@@ -194,13 +195,32 @@ func (a *App) listenHTTP(address, protocol, path string) net.Listener {
 }
 
 func (i *info) serve(l net.Listener, h http.Handler, log *slog.Logger) {
+	ctx, cancel := context.WithCancel(context.Background())
 	s := &http.Server{
 		Handler: h, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		IdleTimeout: time.Minute, MaxHeaderBytes: maxHeaderBytes,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug), // failed handshakes, mostly
+		ErrorLog:  slog.NewLogLogger(log.Handler(), slog.LevelDebug), // failed handshakes, mostly
+		ConnState: limitConnections(ctx),
 	}
+	s.RegisterOnShutdown(cancel)
 	i.servers = append(i.servers, s)
 	i.wg.Go(func() { _ = s.Serve(l) }) // until stop is called
+}
+
+// limitConnections returns a ConnState that limits the connections of a server. One that is idle
+// makes room for a new one. ctx must end before the server can.
+func limitConnections(ctx context.Context) func(net.Conn, http.ConnState) {
+	var limit pending.Limit
+	return func(c net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			limit.Add(ctx, c)
+		case http.StateActive, http.StateIdle:
+			limit.SetBusy(c, state == http.StateActive)
+		case http.StateHijacked, http.StateClosed:
+			limit.Remove(c)
+		}
+	}
 }
 
 // maxHeaderBytes is enough for the longest ClientID in a query, even if all of it is escaped.

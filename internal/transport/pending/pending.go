@@ -1,0 +1,100 @@
+// Package pending limits the connections of a port that have not shown yet what they want. Without
+// a limit they would use up the file descriptors that stores and other ports need. With a plain
+// one, those that stay silent would keep all others out. So the one that has waited longest makes
+// room for a new one.
+package pending
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+)
+
+const (
+	// A port may use one in so many of the process's descriptors, within the two bounds. That is a
+	// sixth of the default reserve if the limit is 1,024.
+	oneIn              = 32
+	minConns, maxConns = 8, 256
+	// grace is how long a connection may wait before it has to make room.
+	grace = 100 * time.Millisecond
+	// roomInterval is the time between two attempts to find room.
+	roomInterval = 5 * time.Millisecond
+)
+
+// Limit has the connections of one port. The zero value is ready for use. The methods may be called
+// concurrently.
+type Limit struct {
+	mu sync.Mutex
+	// since has the time from which each connection has been waiting; zero while it is busy.
+	since map[net.Conn]time.Time
+}
+
+// Add waits until there is room for a new connection, so the goroutine that accepts calls it. It
+// closes c if ctx ends first.
+func (l *Limit) Add(ctx context.Context, c net.Conn) {
+	size := min(max(fileLimit()/oneIn, minConns), maxConns)
+	for {
+		added, evicted := l.tryAdd(c, size)
+		switch {
+		case added:
+			return
+		case evicted != nil:
+			closeNow(evicted)
+		case !syncx.Sleep(ctx, roomInterval):
+			closeNow(c)
+			return
+		}
+	}
+}
+
+// tryAdd adds c if there is room. Otherwise it may remove a connection, which the caller closes.
+func (l *Limit) tryAdd(c net.Conn, size int) (added bool, evicted net.Conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.since == nil {
+		l.since = make(map[net.Conn]time.Time)
+	}
+	if len(l.since) < size {
+		l.since[c] = time.Now()
+		return true, nil
+	}
+	oldest := time.Now().Add(-grace)
+	for other, since := range l.since {
+		if !since.IsZero() && !since.After(oldest) {
+			evicted, oldest = other, since
+		}
+	}
+	delete(l.since, evicted)
+	return false, evicted
+}
+
+func closeNow(c net.Conn) {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn() // TLS would wait to say goodbye
+	}
+	_ = c.Close() // its owner may have closed it meanwhile
+}
+
+// SetBusy says whether a connection is being served. A busy one counts, and is never closed.
+func (l *Limit) SetBusy(c net.Conn, busy bool) {
+	var since time.Time
+	if !busy {
+		since = time.Now()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, counts := l.since[c]; counts {
+		l.since[c] = since
+	}
+}
+
+// Remove is called when a connection has ended, or no longer needs a limit.
+func (l *Limit) Remove(c net.Conn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.since, c)
+}
