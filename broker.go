@@ -96,10 +96,11 @@ func (b *Broker) Run(ctx context.Context) error {
 // Ready waits until the broker serves clients. In a cluster that is when the node has joined. If
 // ctx ends first, the Reason of the [*Error] says what the node waits for.
 //
-// Ready returns an error at once if the broker is drained, while a listener keeps failing, or if
-// one was closed other than by [Broker.CloseListener]. After it has returned nil once, it also does
-// so while the broker is at its limit of memory or of connections. So with a short timeout it is a
-// health check: it returns nil if a client can connect now.
+// Ready returns an error at once if the broker is drained, while the disk of its store fails,
+// while a listener keeps failing, or if one was closed other than by [Broker.CloseListener].
+// After it has returned nil once, it also does so while the broker is at its limit of memory or of
+// connections. So with a short timeout it is a health check: it returns nil if a client can connect
+// now.
 //
 // A witness serves no clients. It is ready when it has caught up and is in contact with the leader.
 func (b *Broker) Ready(ctx context.Context) error {

@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -155,9 +156,7 @@ func New(cfg Config) (*Handler, error) {
 			return nil, fmt.Errorf("admin: Config.Collectors: %w", err)
 		}
 	}
-	h.mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte("ok\n"))
-	})
+	h.mux.HandleFunc("GET /livez", h.live)
 	h.mux.HandleFunc("GET /readyz", h.ready)
 	h.guarded("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	h.mux.HandleFunc("GET "+adminapi.Prefix+"/openapi.json", serveOpenAPI)
@@ -203,6 +202,18 @@ var openAPI []byte
 func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(openAPI) // an error means that the client is gone
+}
+
+// live fails only if a restart helps, and nothing else does.
+func (h *Handler) live(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), 10*time.Millisecond)
+	defer cancel()
+	e, ok := errors.AsType[*shoal.Error](h.cfg.Broker.Ready(ctx))
+	if ok && advice.NeedsRestart(e.Reason) {
+		http.Error(w, e.Reason, http.StatusServiceUnavailable)
+		return
+	}
+	_, _ = w.Write([]byte("ok\n")) // an error means that the client is gone
 }
 
 func (h *Handler) ready(w http.ResponseWriter, r *http.Request) {

@@ -8,7 +8,7 @@
 //
 // The paths:
 //
-//	GET /livez      200 while the process responds
+//	GET /livez      200, or 503 with the reason if only a restart helps
 //	GET /readyz     200 while the broker serves clients or is a witness, otherwise 503 with the reason
 //	GET /metrics    for Prometheus: the 17 names of comqtt, and others with the prefix shoal_
 //	GET /           the dashboard, which loads nothing from other servers

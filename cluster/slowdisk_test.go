@@ -3,6 +3,8 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
@@ -44,5 +47,57 @@ func TestLargeCommandOnSlowDisks(t *testing.T) {
 		for _, name := range names {
 			require.Empty(t, falseEdges(w.nodes[name].machine), name)
 		}
+	})
+}
+
+// failingDisk is the network of a node whose disk may fail to sync.
+type failingDisk struct {
+	*memnet.Host
+	faults.SoundDisk
+	fails *atomic.Bool
+}
+
+func (d failingDisk) Disk() faults.Disk { return d }
+
+func (d failingDisk) Sync() error {
+	if d.fails.Load() {
+		return syscall.EIO
+	}
+	return nil
+}
+
+// After a failed sync only a new process can find out what is in the log. The node asks for the
+// restart when that helps, and its log says the same as its status.
+func TestNodeAsksForARestartWhenItsDiskWorksAgain(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		var fails atomic.Bool
+		var lines logLines
+		onDisk(t, w)
+		disk := w.tune
+		w.tune = func(c *Config) {
+			disk(c)
+			c.Network, c.Logger = failingDisk{Host: w.net.Host(c.Name), fails: &fails}, lines.logger()
+		}
+		n := w.start("c01")
+		w.formed("c01")
+		fails.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		for ctx.Err() == nil {
+			_, _ = n.Propose(ctx, []byte("x")) // the sync may come after the answer
+			time.Sleep(time.Second)
+		}
+		for _, needsRestart := range []bool{false, true} {
+			time.Sleep(5 * time.Second)
+			reason := n.Report().Reason
+			require.Contains(t, reason, "restart")
+			require.Equal(t, needsRestart, advice.NeedsRestart(reason), reason)
+			require.Contains(t, lines.String(), reason)
+			fails.Store(false)
+		}
+		w.kill("c01")
+		time.Sleep(time.Minute) // until it has unlocked its directory
+		w.start("c01")
+		w.formed("c01")
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/broker/admission"
@@ -63,7 +64,7 @@ func (n *clusterNode) halt(index uint64, from string, why error) {
 	n.Log().Error("this node cannot apply an entry of the replicated log, and serves no clients",
 		"node", n.Name(), "index", index, "from", from, "error", why)
 	if errors.Is(why, fsm.ErrSpool) {
-		n.Halt("the backlog of this node is damaged or cannot be read; restart the node")
+		n.Halt("the backlog of this node is damaged or cannot be read" + advice.RestartNode)
 	} else {
 		n.Halt("this node cannot apply an entry of the replicated log; its own log says what to do")
 	}

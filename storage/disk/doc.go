@@ -25,6 +25,12 @@
 // program fills the disk. When that is used up too, Commit returns an error that matches
 // syscall.ENOSPC. It works again when there is space.
 //
+// # Disks that fail
+//
+// After any other error of the system, Commit returns that error, and the store opens its files
+// again by itself. While the disk takes no writes, they can still be read. Without a free file
+// descriptor, Commit returns an error and Scan waits.
+//
 // # Damaged files
 //
 // All data has checksums. Open checks that no file and no Commit is missing, and reads up to 32

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
@@ -145,7 +146,12 @@ func (l *Log) diskReason() string {
 	case fault == nil:
 		return ""
 	case l.stores.Backlog.Damage() != nil:
-		return "the backlog of this node is damaged; restart the node, which then copies it from the others"
+		return "the backlog of this node is damaged" + advice.RestartNode +
+			", which then copies it from the others"
+	case l.stores.Health.NeedsRestart():
+		return "this node's disk works again, but has lost a write" + advice.RestartNode
+	case l.stores.Health.IsBroken():
+		return "this node's disk fails; when it works again, the node needs a restart"
 	case errors.Is(fault, syscall.ENOSPC):
 		return "this node's disk is full; the node returns by itself when there is space"
 	}

@@ -81,7 +81,8 @@ func (l *Log) diskChanged(fault error) {
 		return
 	}
 	if fault != nil {
-		l.cfg.Logger.Error("cannot write the replicated log to the disk; other nodes take over from this node until the disk works again", "dir", l.cfg.Dir, "error", fault)
+		l.cfg.Logger.Error("cannot write the replicated log to the disk; other nodes take over",
+			"dir", l.cfg.Dir, "error", fault, "advice", l.diskReason())
 		if l.stores.CanMakeRoom() {
 			l.transport.IsolateUntilSnapshot()
 		} else {

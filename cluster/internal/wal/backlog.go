@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
@@ -58,7 +59,10 @@ func (b *Backlog) use(fn func() error) error {
 	if err != nil {
 		return err
 	}
-	if err = fn(); errors.Is(err, diskstore.ErrDamaged) || errors.Is(err, diskstore.ErrStopped) {
+	err = fn()
+	// If an error of the system has stopped the store, that opens itself again.
+	crashed := errors.Is(err, diskstore.ErrStopped) && !errors.As(err, new(syscall.Errno))
+	if crashed || errors.Is(err, diskstore.ErrDamaged) {
 		b.MarkDamaged(err)
 	}
 	return err

@@ -39,10 +39,12 @@ type Health struct {
 	reserve *diskspace.Reserve // may be nil
 	broken  func() error       // returns why the log cannot be written any more
 
-	mu     sync.Mutex
-	err    error // why the disk has failed
-	size   int   // size of the largest write that has failed
-	writes map[*pendingWrite]struct{}
+	mu  sync.Mutex
+	err error // why the disk has failed
+	// needsRestart is set once the disk works again, but the log cannot be written any more.
+	needsRestart bool
+	size         int // size of the largest write that has failed
+	writes       map[*pendingWrite]struct{}
 }
 
 // pendingWrite is a write that is in progress.
@@ -118,12 +120,27 @@ func (h *Health) recheck() {
 	h.mu.Lock()
 	size := max(h.size, probeMinBytes)
 	h.mu.Unlock()
-	if h.broken() != nil || h.probe(size) != nil {
+	if h.NeedsRestart() || h.probe(size) != nil {
 		return
 	}
+	broken := h.IsBroken()
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if broken {
+		h.needsRestart = true
+		return
+	}
 	h.err, h.size = nil, 0
+}
+
+// IsBroken reports whether this process cannot write the log any more, even if the disk works.
+func (h *Health) IsBroken() bool { return h.broken() != nil }
+
+// NeedsRestart reports whether the log is broken, and the disk has worked since.
+func (h *Health) NeedsRestart() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.needsRestart
 }
 
 // probe tries to write size bytes.
@@ -205,11 +222,11 @@ func (h *Health) sleep() bool {
 }
 
 // Watch calls changed with the fault when the disk stops working, and with nil when it works again.
-// It returns when ctx ends.
+// It calls it again when NeedsRestart becomes true. It returns when ctx ends.
 func (h *Health) Watch(ctx context.Context, changed func(fault error)) {
 	t := time.NewTicker(probeInterval)
 	defer t.Stop()
-	faulty := false
+	faulty, needsRestart := false, false
 	for {
 		fault := h.Fault()
 		if faulty && h.hasFailed() {
@@ -225,8 +242,8 @@ func (h *Health) Watch(ctx context.Context, changed func(fault error)) {
 			}
 			fault = h.Fault()
 		}
-		if (fault != nil) != faulty {
-			faulty = fault != nil
+		if (fault != nil) != faulty || h.NeedsRestart() != needsRestart {
+			faulty, needsRestart = fault != nil, h.NeedsRestart()
 			changed(fault)
 		}
 		select {

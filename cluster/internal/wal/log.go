@@ -71,7 +71,7 @@ const (
 var (
 	_ raft.LogStore = (*diskLog)(nil)
 
-	errBroken = errors.New("the log cannot be written any more; restart the node when its disk is well")
+	errBroken = errors.New("the log cannot be written any more")
 )
 
 // logBound records outside of the log an index up to which the log has reached the disk. With it,

@@ -76,6 +76,9 @@ func (b *Broker) Ready(ctx context.Context) error {
 	if err := b.failedListener(); err != nil {
 		return err
 	}
+	if err := b.failedDisk(); err != nil {
+		return err
+	}
 	if cl := b.cluster; cl != nil {
 		if err := cl.AwaitReady(ctx); err != nil {
 			return err
@@ -98,4 +101,19 @@ func (b *Broker) checkRoom() error {
 }
 
 // whyRefusing returns why a broker that serves its clients accepts no further ones, or nil.
-func (b *Broker) whyRefusing() error { return cmp.Or(b.failedListener(), b.checkRoom()) }
+func (b *Broker) whyRefusing() error {
+	return cmp.Or(b.failedListener(), b.failedDisk(), b.checkRoom())
+}
+
+// failedDisk returns an error while the disk of a single broker's store fails. Only such a store
+// gives advice.
+func (b *Broker) failedDisk() error {
+	w := b.journal.KVWriter()
+	if w == nil || !w.Refuses() {
+		return nil
+	}
+	if text := w.Advice(); text != "" {
+		return &errs.Error{ReasonCode: packets.ServerUnavailable, Reason: text}
+	}
+	return nil
+}

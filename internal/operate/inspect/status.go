@@ -207,6 +207,8 @@ func (n *NodeStatus) problems() (list []string) {
 		add("is a witness that cannot vote at present: %s", n.Reason)
 	case n.State != nodeServing:
 		add("is %s: %s", strings.ReplaceAll(n.State, "_", " "), n.Reason)
+	case n.Reason != "" && n.StoreFailing:
+		add("is not ready: %s", n.Reason)
 	case n.Reason != "":
 		add("refuses new clients: %s", n.Reason)
 	}

@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/advice"
 )
 
 // HealthState is the state of a store.
@@ -48,6 +50,7 @@ type health struct {
 	recovered time.Time     // when the last failure ended
 	pause     time.Duration // before the next attempt
 	tries     int
+	advice    string      // that of the last error which had any, while the failure lasts
 	expiry    *time.Timer // runs until timeout is over
 }
 
@@ -59,13 +62,22 @@ func (h *health) refuses() bool { return HealthState(h.phase.Load()) == Refusing
 
 // failed records a failed commit, which had begun at began. expired is called when the timeout is
 // over. The caller must call tell after it has released the lock; it logs the failure if it is
-// the first one.
+// the first one, or has new advice.
 func (h *health) failed(began time.Time, err error, expired func()) (tell func()) {
 	h.tries++
+	earlier := h.advice
+	if e, ok := errors.AsType[*advice.Error](err); ok {
+		h.advice = e.Text
+	} else if isNoSpace(err) {
+		h.advice = ""
+	}
 	if !h.since.IsZero() {
 		h.pause = min(2*h.pause, MaxRetryInterval)
 		if time.Since(h.since) >= h.timeout {
 			h.phase.Store(uint32(RefusingWrites))
+		}
+		if h.advice != earlier {
+			return func() { h.log.Error("the store still fails", "error", err) }
 		}
 		return func() {}
 	}
@@ -103,7 +115,7 @@ func (h *health) works() (tell func()) {
 	h.stop()
 	lasted, tries, refused := time.Since(h.since).Round(time.Millisecond), h.tries,
 		h.refused.Swap(0)
-	h.since, h.recovered, h.tries = time.Time{}, time.Now(), 0
+	h.since, h.recovered, h.tries, h.advice = time.Time{}, time.Now(), 0, ""
 	h.phase.Store(uint32(Healthy))
 	return func() {
 		h.log.Info("the store works again", "failed_for", lasted, "tries", tries,

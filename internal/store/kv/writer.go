@@ -279,6 +279,13 @@ func (w *Writer) Refuses() bool { return w.health.refuses() }
 // Fails reports whether the last commit has failed.
 func (w *Writer) Fails() bool { return w.health.fails() }
 
+// Advice returns what an operator should do while the store fails, or "" if it has not said.
+func (w *Writer) Advice() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.health.advice
+}
+
 // CountRefused counts a message that was refused because the store fails, for the log.
 func (w *Writer) CountRefused() { w.health.refused.Add(1) }
 

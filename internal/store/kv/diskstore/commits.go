@@ -63,7 +63,7 @@ func checkFormat(dir string) error {
 	}
 	version := 0
 	if _, err := fmt.Sscanf(string(text), formatText, &version); err != nil || version < format {
-		return fmt.Errorf("%w: %s has no version; %s", ErrDamaged, formatFile, advice)
+		return fmt.Errorf("%w: %s has no version; %s", ErrDamaged, formatFile, damageAdvice)
 	}
 	if version > format {
 		return fmt.Errorf("%w: the store has format %d, and this program knows %d; "+
@@ -113,7 +113,8 @@ func (d *database) verify(cfg *Config) error {
 			return left > 0
 		})
 	}
-	return fmt.Errorf("%w: %s; %s, or accept the loss with WithAcceptLoss", ErrDamaged, lost, advice)
+	return fmt.Errorf("%w: %s; %s, or accept the loss with WithAcceptLoss", ErrDamaged, lost,
+		damageAdvice)
 }
 
 // resume makes the database that verify has checked ready for the next Commit.

@@ -1,6 +1,7 @@
 package diskstore
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,7 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
-const advice = "restore a copy of the directory, or move it away to start with an empty one"
+const damageAdvice = "restore a copy of the directory, or move it away to start with an empty one"
 
 // The first byte of a key in pebble.
 const (
@@ -49,7 +51,11 @@ type database struct {
 	unfinished chan error
 	merged     chan struct{} // closed when the last reclaim has ended; nil before the first
 	memTable   int64
-	readOnly   bool // the disk had no room to open it for writing
+	readOnly   error // why it was not opened for writing, or nil
+	// openError is set if the database could not replace another one; see reopen.go. It then only
+	// holds the lock.
+	openError   error
+	acceptsLoss bool // Config.AcceptLoss, until it has been opened for writing
 
 	garbage    atomic.Int64 // the bytes that were deleted since the last reclaim
 	tableBytes atomic.Int64 // the size of the tables, without the files of values
@@ -105,12 +111,16 @@ func newDatabase(dir string, cfg *Config) (*database, error) {
 	} else if err != nil {
 		return nil, ErrLocked
 	}
+	return lockedDatabase(dir, cfg, lock), nil
+}
+
+func lockedDatabase(dir string, cfg *Config, lock io.Closer) *database {
 	d := &database{
-		dir: dir, fs: newFileSystem(cfg), lock: lock,
+		dir: dir, fs: newFileSystem(cfg), lock: lock, acceptsLoss: cfg.AcceptLoss,
 		memTable: int64(memTableSize(cfg.Reserve.Usage())),
 	}
 	d.room.Store(cfg.Reserve.Room())
-	return d, nil
+	return d
 }
 
 // createDatabase returns an empty database in a new directory beside the path of the store.
@@ -148,46 +158,57 @@ func openDatabase(dir string, cfg *Config) (*database, error) {
 	if err != nil {
 		return nil, err
 	}
-	d.readOnly = !d.hasRoomToOpen()
-	err = d.run(context.Background(), func() (err error) {
-		// Opening for writing deletes the files that the manifest does not name, also if it is
-		// damaged.
-		o := d.options()
-		o.ReadOnly = true
-		if d.pebble, err = pebble.Open(dir, o); err != nil {
-			return asDamage(err)
-		}
-		if err := d.verify(cfg); err != nil || d.readOnly {
-			return err
-		}
-		if err, d.pebble = d.pebble.Close(), nil; err != nil {
-			return err
-		}
-		if d.pebble, err = pebble.Open(dir, d.options()); err != nil {
-			return asDamage(err)
-		}
-		return d.resume(cfg.AcceptLoss)
-	})
-	if err != nil {
+	d.readOnly = d.checkRoomToOpen()
+	if err := d.open(cfg); err != nil {
 		return nil, errors.Join(err, d.close())
 	}
 	return d, nil
 }
 
-// hasRoomToOpen reports whether pebble can write its logs to tables, as it does when it is opened.
-func (d *database) hasRoomToOpen() bool { return d.fs.reserve.Ensure(3*d.memTable) == nil }
+// open verifies the files, and opens them for writing unless d is readOnly.
+func (d *database) open(cfg *Config) error {
+	err := d.run(context.Background(), func() (err error) {
+		// Opening for writing deletes the files that the manifest does not name, also if it is
+		// damaged.
+		o := d.options()
+		o.ReadOnly = true
+		if d.pebble, err = pebble.Open(d.dir, o); err != nil {
+			return asDamage(err)
+		}
+		if err := d.verify(cfg); err != nil || d.readOnly != nil {
+			return err
+		}
+		if err, d.pebble = d.pebble.Close(), nil; err != nil {
+			return err
+		}
+		if d.pebble, err = pebble.Open(d.dir, d.options()); err != nil {
+			return asDamage(err)
+		}
+		return d.resume(cfg.AcceptLoss)
+	})
+	if err == nil && d.readOnly == nil {
+		d.acceptsLoss = false
+	}
+	return err
+}
+
+// checkRoomToOpen returns nil if pebble can write its logs to tables, as it does when it is opened.
+func (d *database) checkRoomToOpen() error { return d.fs.reserve.Ensure(3 * d.memTable) }
+
+// unusable returns why the database can be neither read nor written, or nil.
+func (d *database) unusable() error { return cmp.Or(d.openError, context.Cause(d.fs.failed)) }
 
 // asDamage marks an error of pebble as damage, unless the system has caused it.
 func asDamage(err error) error {
-	if err == nil || errors.Is(err, ErrDamaged) ||
+	if err == nil || errors.Is(err, ErrDamaged) || errors.Is(err, ErrStopped) ||
 		errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return fmt.Errorf("%w: %w; %s", ErrDamaged, err, advice)
+	return fmt.Errorf("%w: %w; %s", ErrDamaged, err, damageAdvice)
 }
 
-// run calls fn, which writes with pebble, on another goroutine. It ceases to wait if the disk is
-// full, pebble has stopped, or ctx ends. The next call then waits for fn first.
+// run calls fn, which writes with pebble, on another goroutine. It ceases to wait if a write has to
+// wait, pebble has stopped, or ctx ends. The next call then waits for fn first.
 func (d *database) run(ctx context.Context, fn func() error) error {
 	select {
 	case <-d.fs.waiting: // from before
@@ -203,7 +224,10 @@ func (d *database) run(ctx context.Context, fn func() error) error {
 	}
 	done := make(chan error, 1)
 	d.unfinished = done
-	go func() { done <- d.guard(fn) }()
+	go func() {
+		err := d.guard(fn)
+		done <- cmp.Or(context.Cause(d.fs.failed), err) // after a stop, writes only seem to succeed
+	}()
 	return d.await(ctx)
 }
 
@@ -212,8 +236,8 @@ func (d *database) await(ctx context.Context) error {
 	case err := <-d.unfinished:
 		d.unfinished = nil
 		return err
-	case <-d.fs.waiting:
-		return diskspace.ErrFull
+	case reason := <-d.fs.waiting:
+		return reason
 	case <-d.fs.failed.Done():
 		return context.Cause(d.fs.failed)
 	case <-ctx.Done():
@@ -225,8 +249,8 @@ func (d *database) await(ctx context.Context) error {
 func (d *database) guard(fn func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("%w: %v", ErrStopped, r)
-			d.fs.fail(err)
+			d.fs.crash(r)
+			err = context.Cause(d.fs.failed)
 		}
 	}()
 	return fn()
@@ -234,7 +258,7 @@ func (d *database) guard(fn func() error) (err error) {
 
 // read calls fn for the entries of a Space from a key on, until fn returns false.
 func (d *database) read(space, from []byte, fn func(key, value []byte) bool) error {
-	if err := context.Cause(d.fs.failed); err != nil {
+	if err := d.unusable(); err != nil {
 		return err
 	}
 	prefix := spacePrefix(space)
@@ -272,24 +296,51 @@ func (d *database) closeDurably() error {
 	return errors.Join(err, d.close())
 }
 
-// close closes the database. It abandons one that has stopped or waits for space: the Commits that
-// have returned are on the disk.
+// close closes the database, and unlocks its directory.
 func (d *database) close() error {
-	err := d.run(context.Background(), func() (err error) {
-		if d.merged != nil {
-			<-d.merged
-		}
-		if d.pebble != nil {
-			err = d.pebble.Close()
-		}
-		if d.commits != nil {
-			err = errors.Join(err, d.commits.Close())
-		}
-		return err
-	})
-	if d.unfinished != nil || d.fs.failed.Err() != nil {
-		d.fs.abandon()
-		err = nil
-	}
+	_, err := d.closeFiles()
 	return errors.Join(err, d.lock.Close())
+}
+
+// closeFiles closes pebble. If a write has to wait, it stops the database first: the Commits that
+// have returned are on the disk. It abandons a database that cannot be closed even so.
+func (d *database) closeFiles() (abandoned bool, err error) {
+	err = d.run(context.Background(), d.closePebble)
+	if d.unfinished == nil && d.fs.failed.Err() == nil {
+		return false, err
+	}
+	d.fs.fail(ErrClosed)
+	if !d.fs.crashed.Load() {
+		closed, unfinished := make(chan struct{}), d.unfinished
+		go func() {
+			defer close(closed)
+			if unfinished != nil {
+				<-unfinished
+			}
+			_ = d.guard(d.closePebble) // it writes nothing
+		}()
+		select {
+		case <-closed:
+			return false, nil
+		case <-time.After(closeTimeout):
+		}
+	}
+	d.fs.abandon()
+	return true, nil
+}
+
+// closePebble may be called again.
+func (d *database) closePebble() (err error) {
+	if d.merged != nil {
+		<-d.merged
+	}
+	db, commits := d.pebble, d.commits
+	d.pebble, d.commits = nil, nil
+	if db != nil {
+		err = db.Close()
+	}
+	if commits != nil {
+		err = errors.Join(err, commits.Close())
+	}
+	return err
 }

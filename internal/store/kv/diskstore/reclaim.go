@@ -46,12 +46,14 @@ func (d *database) mergeBytes() int64 { return min(d.tableBytes.Load(), 256<<20)
 // isShort reports whether the store cannot grow much more.
 func (d *database) isShort() bool { return d.room.Load() < d.mergeBytes()+d.memTable }
 
-// reclaim gives the space of deleted entries back, if that is due. After ctx has ended, only
-// close may be called.
+// reclaim gives the space of deleted entries back, if that is due. After ctx has ended or the
+// database has stopped, only close may be called.
 func (d *database) reclaim(ctx context.Context) {
 	wasShort := d.isShort()
 	d.room.Store(d.fs.reserve.Room())
 	// pebble blocks while the disk is full, and for ever if it has stopped.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	done := make(chan struct{})
 	d.merged = done
 	go func() {
@@ -62,6 +64,7 @@ func (d *database) reclaim(ctx context.Context) {
 	}()
 	select {
 	case <-done:
+	case <-d.fs.failed.Done():
 	case <-ctx.Done():
 	}
 }

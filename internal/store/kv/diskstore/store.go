@@ -10,6 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/store/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
@@ -22,7 +25,7 @@ var (
 	ErrDamaged     = boltfile.ErrDamaged
 	ErrLocked      = boltfile.ErrLocked
 	ErrNewerFormat = boltfile.ErrNewerFormat
-	ErrStopped     = errors.New("the store has stopped, and must be opened again")
+	ErrStopped     = errors.New("the store has stopped")
 	ErrClosed      = errors.New("the store is closed")
 )
 
@@ -35,6 +38,8 @@ type Config struct {
 	// MayConvert reports whether no earlier release will open the store any more. Until then a new
 	// store is a file of bbolt too. nil means always.
 	MayConvert func() bool
+	// FS is the file system of pebble, for tests. nil means that of the operating system.
+	FS vfs.FS
 }
 
 // Store is an open store. All methods may be called concurrently.
@@ -53,6 +58,8 @@ type Store struct {
 	db     *database
 	file   *boltfile.File // at most one of the two is set
 	failed error          // ErrClosed, or why there is neither
+
+	abandoned int // the number of databases that could not be closed; guarded by the turn
 }
 
 // Open opens and locks a store, or creates it. It does not wait for the lock.
@@ -98,14 +105,10 @@ func (s *Store) open() (err error) {
 	return err
 }
 
-// maintain converts a file, gives space back and restores the reserve, until ctx ends.
+// maintain converts a file, gives space back, restores the reserve and replaces a database that
+// cannot write, until ctx ends.
 func (s *Store) maintain(ctx context.Context) {
-	for pause := time.Duration(0); ; {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return
-		}
+	for pause := time.Duration(0); s.sleep(ctx, pause); {
 		pause = time.Second
 		s.mu.RLock()
 		db, file := s.db, s.file
@@ -114,11 +117,9 @@ func (s *Store) maintain(ctx context.Context) {
 			s.cfg.Reserve.Restore()
 		}
 		switch {
-		case db != nil && db.readOnly:
-			if db.hasRoomToOpen() {
-				s.reopen()
-			}
-		case db != nil:
+		case db != nil && db.needsReopen():
+			s.reopen()
+		case db != nil && db.unusable() == nil && db.readOnly == nil:
 			db.reclaim(ctx)
 		case file != nil && s.mayConvert(file) && s.convert(ctx) != nil:
 			pause = convertRetry
@@ -126,16 +127,21 @@ func (s *Store) maintain(ctx context.Context) {
 	}
 }
 
-// reopen opens a database for writing that could only be read.
-func (s *Store) reopen() {
-	s.turn <- struct{}{}
-	defer s.endTurn()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_ = s.db.close() // nothing was written
-	if err := s.open(); err != nil {
-		s.failed = fmt.Errorf("%w: %w", ErrStopped, err)
+// sleep waits for d, or only a moment if the database stops. It returns false if ctx has ended.
+func (s *Store) sleep(ctx context.Context, d time.Duration) bool {
+	var stopped <-chan struct{}
+	s.mu.RLock()
+	if s.db != nil && s.db.openError == nil {
+		stopped = s.db.fs.failed.Done()
 	}
+	s.mu.RUnlock()
+	select {
+	case <-time.After(d):
+	case <-stopped:
+		syncx.Sleep(ctx, fullPause)
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }
 
 func (s *Store) takeTurn(ctx context.Context) error {
@@ -171,7 +177,7 @@ func (s *Store) Commit(ctx context.Context, ops []Op) error {
 		}
 	}
 	if s.db != nil {
-		return s.db.commit(ctx, ops, true)
+		return withAdvice(s.db.commit(ctx, ops, true))
 	}
 	err := s.file.Commit(ops)
 	if s.copy != nil && (err != nil || s.copy.commit(ctx, ops, false) != nil) {
@@ -197,7 +203,8 @@ const (
 var batchBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // Scan is that of shoal.Storage. It holds no lock while it calls fn. Entries that are written or
-// deleted meanwhile may be passed or not.
+// deleted meanwhile may be passed or not. It waits while the store is being opened again, or has no
+// free descriptor.
 func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	fn func(key, value []byte) error,
 ) error {
@@ -211,13 +218,20 @@ func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	var ends []int // of each key and each value in data
 	// The batches begin small, since fn may want only one entry.
 	for limit, more := 1, true; more; limit = min(8*limit, batchEntries) {
-		data, ends, more = data[:0], append(ends[:0], 0), false
-		if err := s.read(space, from, func(key, value []byte) bool {
-			data = append(append(data, key...), value...)
-			ends = append(ends, len(data)-len(value), len(data))
-			more = len(ends) > 2*limit || len(data) >= batchBytes
-			return !more
-		}); err != nil {
+		readBatch := func() error {
+			data, ends, more = data[:0], append(ends[:0], 0), false
+			return s.read(space, from, func(key, value []byte) bool {
+				data = append(append(data, key...), value...)
+				ends = append(ends, len(data)-len(value), len(data))
+				more = len(ends) > 2*limit || len(data) >= batchBytes
+				return !more
+			})
+		}
+		err := readBatch()
+		for (errors.Is(err, ErrStopped) || lacksDescriptors(err)) && syncx.Sleep(ctx, fullPause) {
+			err = readBatch()
+		}
+		if err != nil {
 			return fmt.Errorf("space %q: %w", space, err)
 		}
 		part := func(i int) []byte { return data[ends[i]:ends[i+1]:ends[i+1]] }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/blob"
@@ -25,11 +26,19 @@ const (
 	rewriteCategory = "pebble-blob-file-rewrite"
 )
 
-func (f *fileSystem) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
-	if strings.HasSuffix(name, valuesSuffix) {
-		return f.openValues(name, false, opts...)
+func (f *fileSystem) Open(name string, opts ...vfs.OpenOption) (file vfs.File, err error) {
+	switch {
+	case f.failed.Err() != nil: // the file may only seem to have been written
+		err = ErrStopped
+	case strings.HasSuffix(name, valuesSuffix):
+		file, err = f.openValues(name, false, opts...)
+	default:
+		file, err = f.FS.Open(name, opts...)
 	}
-	return f.FS.Open(name, opts...)
+	if errors.Is(err, ErrStopped) || lacksDescriptors(err) {
+		time.Sleep(fullPause) // pebble begins a merge again at once
+	}
+	return file, err
 }
 
 // checkRewrite verifies the file that pebble is about to rewrite.
@@ -56,7 +65,8 @@ func (f *fileSystem) openValues(name string, withBlocks bool, opts ...vfs.OpenOp
 	}
 	f.damaged.Store(true)
 	// pebble must not find its own error in the result.
-	return nil, fmt.Errorf("%w: %s: %s; %s", ErrDamaged, filepath.Base(name), err.Error(), advice)
+	return nil, fmt.Errorf("%w: %s: %s; %s", ErrDamaged, filepath.Base(name), err.Error(),
+		damageAdvice)
 }
 
 func readValues(file vfs.File, withBlocks bool) error {

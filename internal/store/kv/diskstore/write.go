@@ -1,12 +1,11 @@
 package diskstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
-
-	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
 // smallCommit is the size of the values up to which a Commit is tried however full the disk is.
@@ -15,8 +14,8 @@ const smallCommit = 32 << 10
 
 // commit applies operations. Only a copy does not wait for the disk.
 func (d *database) commit(ctx context.Context, ops []Op, durable bool) error {
-	if d.readOnly {
-		return diskspace.ErrFull
+	if err := cmp.Or(d.unusable(), d.readOnly); err != nil {
+		return err
 	}
 	values := valueBytes(ops)
 	if values > smallCommit { // they go to the log, and then to a file of values
