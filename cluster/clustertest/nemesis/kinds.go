@@ -145,6 +145,10 @@ func Possible(t Target, kinds []Kind) []Kind {
 			_, able = t.(Stores)
 		case storeReshard, storeFailover:
 			_, able = t.(shardedStores)
+		case diskError, noDescriptors:
+			_, able = t.(systems)
+		case storeSwitch:
+			_, able = t.(replicatedStores)
 		case StoreApart:
 			_, able = t.(StoreLinks)
 		}

@@ -18,7 +18,7 @@ var aloneKinds = []Kind{StoreEmpty}
 // storeFaults are the faults of a shared store that keeps its data. With every second seed of those
 // with o.Overlap, they happen beside the faults of nodes, like faults of links. Then the nodes do
 // not lose all of their data, since the store may not have all of it yet.
-var storeFaults = []Kind{StoreCrash, StoreStall, StoreFull, StoreApart, storeReshard}
+var storeFaults = []Kind{StoreCrash, StoreStall, StoreFull, StoreApart, storeReshard, storeSwitch}
 
 // schedulesOf returns what is done to a cluster at the same time. With o.Overlap, faults of links
 // happen beside those of nodes: a node fails while others are cut off, for example.

@@ -17,7 +17,7 @@ type Step struct {
 	// Size is how much, for kinds that have a measure: the delay in milliseconds, the speed in KiB
 	// a second, the share that is lost in percent, how many times in a row, the seconds that a
 	// clock is ahead, or, negative, behind. For Damage it is the seed that chooses the file and the
-	// damage.
+	// damage. For a switch of the primary it is 1 if the old one stands still.
 	Size int
 }
 
@@ -95,6 +95,8 @@ func (s *Step) measure(rng *rand.Rand) {
 		if rng.IntN(2) == 0 {
 			s.Size = -s.Size
 		}
+	case storeSwitch:
+		s.Size = rng.IntN(2)
 	case Damage:
 		s.Size = rng.IntN(1_000_000)
 	case Loss:

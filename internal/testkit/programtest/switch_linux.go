@@ -141,6 +141,15 @@ func (s *Switch) Command(host int, path string, args ...string) *exec.Cmd {
 		args...)...)
 }
 
+// Listen opens a listener on a host.
+func (s *Switch) Listen(host int, addr string) (l net.Listener, err error) {
+	err = s.hosts[host].inside(func() (err error) {
+		l, err = net.Listen("tcp", addr)
+		return err
+	})
+	return l, err
+}
+
 // DialContext opens a connection from a host.
 func (s *Switch) DialContext(ctx context.Context, host int,
 	addr string,

@@ -41,3 +41,6 @@ func (*Switch) Loss(int, int, float64) {}
 
 // Reset resets all TCP connections on which one host sends data to another within the next 300 ms.
 func (*Switch) Reset(int, int) {}
+
+// Listen is not supported on this system.
+func (*Switch) Listen(int, string) (net.Listener, error) { return nil, net.ErrClosed }

@@ -26,8 +26,10 @@ func kinds(p nemesis.Target, redis bool) []nemesis.Kind {
 	case 2:
 		all = nemesis.PairKinds()
 	}
+	all = append(all, "disk-error", "no-descriptors")
 	if redis {
 		all = append(all, nemesis.StoreKinds()...)
+		all = append(all, "store-switch")
 	}
 	if ofShards := nemesis.Possible(p, nemesis.ShardKinds()); len(ofShards) > 0 {
 		// About half of the faults happen to the store.
@@ -37,6 +39,24 @@ func kinds(p nemesis.Target, redis bool) []nemesis.Kind {
 	return slices.DeleteFunc(nemesis.Possible(p, all), func(k nemesis.Kind) bool {
 		return chosen[0] != "" && !slices.Contains(chosen, string(k))
 	})
+}
+
+// withoutCluster is the topology of a single broker with the default store.
+const withoutCluster = "single"
+
+// startSingle starts a single broker, which counts as a node without links.
+func startSingle(t *testing.T) *proxied {
+	t.Helper()
+	p := &proxied{processes: newProcesses(t)}
+	p.program = &single
+	m := &member{name: nodeName(0), tcp: programtest.FreePorts(t, 1)[0]}
+	p.members = []*member{m}
+	m.args = []string{
+		"-tcp", fmt.Sprint("127.0.0.1:", m.tcp), "-ws", "", "-http", "", "-data-dir", p.Dir(0), "-delayed",
+	}
+	p.StartAgain(0)
+	p.AwaitServing(0)
+	return p
 }
 
 // nodesOf returns with how many nodes a seed begins. Of seven seeds, one has a single node, and one
@@ -50,7 +70,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	t.Helper()
 	sessionsIn, witness := strings.CutSuffix(topology, besideAWitness)
 	var s *programtest.Switch
-	if os.Getenv("CHAOS_PROXIES") == "" {
+	if os.Getenv("CHAOS_PROXIES") == "" && sessionsIn != withoutCluster {
 		s = programtest.StartSwitch(t, outside+1, seed)
 	}
 	more := []string{
@@ -66,19 +86,22 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	switch sessionsIn {
 	case "Redis":
 		store = newRedis(t, s)
-		more = append(more, "-storage", "redis://"+store.server.Addr())
+		more = append(more, "-storage", "redis://"+store.endpoint.Addr().String())
 	case "shards":
 		shards, nodes = newRedisCluster(t, s, seed), 3
 		more = append(more, "-storage", shards.shards.URL())
 	}
 	var p nemesis.Target
-	if s != nil {
+	switch {
+	case sessionsIn == withoutCluster:
+		p = startSingle(t)
+	case s != nil:
 		spaced := startSpaced(t, s, nodes, more...)
 		spaced.redisServer = store
 		if p = spaced; shards != nil {
 			p = spacedShards{spaced, shards}
 		}
-	} else {
+	default:
 		proxied := startProxied(t, nodes, more...)
 		proxied.redisServer = store
 		if p = proxied; shards != nil {
@@ -86,22 +109,29 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 		}
 	}
 	checkTable := writeToATable(t, p, lasts*3/2)
-	h := nemesis.RunOn(t, p, nemesis.Options{
-		Seed: seed, Kinds: kinds(p, sessionsIn != "files"), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
-	})
-	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"),
-		history.Options{})
+	o := nemesis.Options{
+		Seed: seed, Kinds: kinds(p, store != nil || shards != nil), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
+	}
+	var check history.Options
+	if sessionsIn == withoutCluster {
+		// A will is cancelled if its client reconnects while the store fails. That is a known gap,
+		// which the checker cannot tell from a fault.
+		o.Wills, check.Without = time.Second, []history.Rule{history.WillLost}
+	}
+	h := nemesis.RunOn(t, p, o)
+	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"), check)
 	checkTable()
 }
 
 // TestChaos checks the guarantees for clients of processes while there are faults: SIGKILL,
 // SIGTERM and SIGSTOP, links that are interrupted, slow, lossy or reset, restarts after
-// milliseconds, deleted or damaged data, and new nodes. The sessions are in the replicated log, in
-// a Redis server that all nodes share, or in a Redis Cluster, with failovers and resharding.
+// milliseconds, deleted or damaged data, failed writes, no free descriptors, and new nodes. The
+// sessions are in the replicated log, in a Redis server that all nodes share, or in a Redis Cluster,
+// with failovers and resharding, or on the disk of a single broker.
 //
 // By default it uses fixed seeds. CHAOS_SEED selects one seed. With CHAOS_TIME it uses new seeds
 // for that time in total: it begins no run for which the remaining time would not have been enough
-// so far. CHAOS_STORE, which is files, Redis or shards, selects where the sessions are.
+// so far. CHAOS_STORE, which is files, Redis, shards or single, selects where the sessions are.
 // With +witness after one of the first two, there are two servers and a witness.
 // CHAOS_TOPOLOGY=witness selects both of those.
 func TestChaos(t *testing.T) {
@@ -119,7 +149,7 @@ func TestChaos(t *testing.T) {
 		}
 	}
 	stores := slices.DeleteFunc(
-		[]string{"files", "Redis", "shards", "files" + besideAWitness, "Redis" + besideAWitness},
+		[]string{"files", "Redis", "shards", "files" + besideAWitness, "Redis" + besideAWitness, withoutCluster},
 		func(name string) bool { return !strings.Contains(name, os.Getenv("CHAOS_TOPOLOGY")) })
 	require.NotEmpty(t, stores, "CHAOS_TOPOLOGY")
 	if text := os.Getenv("CHAOS_SEED"); text != "" {

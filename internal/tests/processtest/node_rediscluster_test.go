@@ -56,7 +56,7 @@ func (r *redisCluster) begin(orReplica bool) *testservers.Server {
 func (r *redisCluster) end() {
 	defer r.turn.Unlock()
 	r.shards.AwaitWhole()
-	time.Sleep(1500 * time.Millisecond)
+	time.Sleep(replicaCounted)
 	r.shards.AwaitWhole() // a primary that comes back learns late that it is a replica now
 }
 
@@ -95,6 +95,19 @@ func (r *redisCluster) Reshard() {
 	primaries := r.primaries()
 	r.shards.Reshard(primaries[0], primaries[1], 400)
 	r.end()
+}
+
+// SwitchPrimary lets a replica take over. StallStore has the primary that stands still.
+func (r *redisCluster) SwitchPrimary(time.Duration) {
+	r.begin(false)
+	defer r.end()
+	next := r.shards.Servers[slices.IndexFunc(r.shards.Servers, func(s *testservers.Server) bool {
+		return !s.IsPrimary()
+	})]
+	require.Eventually(r.t, func() bool {
+		_, _ = next.Redis("CLUSTER", "FAILOVER") // it is repeated until it has worked
+		return next.IsPrimary()
+	}, time.Minute, 500*time.Millisecond, "the replica does not take over")
 }
 
 func (r *redisCluster) KillPrimary() (await func()) {
