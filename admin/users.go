@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/shoalmq/shoal/internal/base/typo"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -45,6 +46,7 @@ type comqttRule struct {
 	Topic  string `json:"topic"`
 	Access int    `json:"access" doc:"0 nothing, 1 subscribe, 2 publish, 3 both; -1 for a rule that is not a number"`
 	Rule   string `json:"rule,omitempty" doc:"the stored text of a rule that is not a number"`
+	Note   string `json:"note,omitempty" doc:"in the answer to a change: why the filter looks mistyped"`
 }
 
 type comqttTopic struct {
@@ -155,5 +157,8 @@ func setRule(ctx context.Context, s UserStore, in setRuleRequest) (comqttRule, e
 		return comqttRule{}, badRequestf("topic: %v", err)
 	}
 	rule := comqttRule{Topic: in.Topic, Access: *in.Access}
+	if err := typo.InFilter(rule.Topic, rule.Access != 3); err != nil {
+		rule.Note = err.Error()
+	}
 	return rule, s.SetRule(ctx, in.Name, rule.Topic, rule.Access)
 }

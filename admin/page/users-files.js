@@ -65,8 +65,8 @@ export function importUsers() {
   /** @type {HTMLDialogElement} */
   const dialog = h("dialog", { "aria-labelledby": "import-title", onclose: () => dialog.remove() },
     h("h2", { id: "import-title" }, "Import users"),
-    h("p", {}, "From CSV with headings such as name, password and groups, from YAML, or from the password file and then " +
-      "the ACL file of mosquitto. The whole file is checked before anything changes."),
+    h("p", {}, "From CSV with headings such as name, password and groups, from YAML, from the JSON of EMQX, or from mosquitto: " +
+      "its dynamic-security.json, or the password file and then the ACL file. The whole file is checked before anything changes."),
     form(run, chooser,
       select("If a user exists and differs", "existing", [["refuse", "import nothing"], ["keep", "keep it"], ["update", "update it"]]),
       checkbox("Generate passwords for new users without one", "generate"),

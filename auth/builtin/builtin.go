@@ -58,7 +58,7 @@ func New(cfg Config) (*Users, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	first, err := readFirst(cfg.FirstUsers)
+	first, err := readFirst(cfg.FirstUsers, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,8 @@ import (
 // notForMosquitto says why the files of mosquitto cannot have a user, or returns "".
 func notForMosquitto(r *record) string {
 	switch {
+	case r.attributes[clientIDAttribute] != "":
+		return "it may use only one ClientID"
 	case r.disabled:
 		return "it is disabled"
 	case r.mountPoint != "":

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -11,7 +12,7 @@ import (
 )
 
 // readFirst reads the files of the first users, and checks them as if there were no users yet.
-func readFirst(paths []string) (files []File, err error) {
+func readFirst(paths []string, log *slog.Logger) (files []File, err error) {
 	for _, path := range paths {
 		data, err := textfile.ReadBytes(path)
 		if err != nil {
@@ -23,8 +24,14 @@ func readFirst(paths []string) (files []File, err error) {
 		return nil, nil
 	}
 	empty := func(_ context.Context, key string) (*record, error) { return &record{key: key}, nil }
-	_, err = newPlan(context.Background(), empty, ImportOptions{}, files)
-	return files, err
+	p, err := newPlan(context.Background(), empty, true, ImportOptions{}, files)
+	if err != nil {
+		return nil, err
+	}
+	for _, doubt := range p.doubts {
+		log.Warn("the first users may not get the rights that their file means", "note", doubt)
+	}
+	return files, nil
 }
 
 // retryInterval is the pause after the first users could not be stored.
@@ -58,7 +65,7 @@ func (u *Users) tryFirst(ctx context.Context, t *shoal.Table) error {
 	if mark, err := t.Get(ctx, firstKey); err != nil || mark.Version != 0 {
 		return err
 	}
-	p, err := newPlan(ctx, readerOf(t), ImportOptions{Existing: KeepExisting}, u.first)
+	p, err := planFor(ctx, t, ImportOptions{Existing: KeepExisting}, u.first)
 	if err != nil {
 		return err
 	}

@@ -24,6 +24,8 @@ const (
 	CSV                Format = "csv"
 	MosquittoPasswords Format = "mosquitto-passwords"
 	MosquittoACL       Format = "mosquitto-acl"
+	// JSON is mosquitto's dynamic-security.json, or a file of EMQX. It cannot be exported.
+	JSON Format = "json"
 )
 
 // MaxFileSize is the most bytes that a [File] may have.
@@ -112,13 +114,13 @@ func (u *Users) Import(ctx context.Context, o ImportOptions, files ...File) (Imp
 	case <-ctx.Done():
 		return ImportResult{}, context.Cause(ctx)
 	}
-	p, err := newPlan(ctx, readerOf(t), o, files)
+	p, err := planFor(ctx, t, o, files)
 	if err != nil {
 		return ImportResult{}, err
 	}
-	if p.hasACL && !u.cfg.FilterOnDelivery {
-		p.note("mosquitto accepts every subscription and delivers what the rules allow; here one " +
-			"that they do not allow completely is refused, unless filter-on-delivery is set")
+	if p.filtersOnDelivery && !u.cfg.FilterOnDelivery {
+		p.note("mosquitto delivers to a subscription what the rules allow; here one that they do " +
+			"not allow completely is refused, unless filter-on-delivery is set")
 	}
 	if o.DryRun {
 		p.count(p.writes)

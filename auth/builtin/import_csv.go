@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -37,7 +38,8 @@ const (
 var columnNames = map[string]string{
 	"name": nameColumn, "user": nameColumn, "username": nameColumn, "userid": nameColumn,
 	"password": passwordColumn, "passwordhash": hashColumn, "hash": hashColumn, "salt": saltColumn,
-	"groups": groupsColumn, "group": groupsColumn, "rules": rulesColumn, "mountpoint": mountColumn,
+	"passwordsalt": saltColumn,
+	"groups":       groupsColumn, "group": groupsColumn, "rules": rulesColumn, "mountpoint": mountColumn,
 	"superuser": superuserColumn, "issuperuser": superuserColumn, "disabled": disabledColumn,
 }
 
@@ -55,19 +57,20 @@ func columnOf(heading string) string {
 	return columnNames[separators.Replace(strings.ToLower(heading))]
 }
 
-func newCSVReader(text string, comma rune) *csv.Reader {
-	r := csv.NewReader(strings.NewReader(text))
+func newCSVReader(text io.Reader, comma rune) *csv.Reader {
+	r := csv.NewReader(text)
 	r.Comma, r.FieldsPerRecord = comma, -1
 	return r
 }
 
-// findHeader returns the separator of the cells, and the number of lines before the headings, which
-// may have a title. A title such as "User" counts only if no row has more headings.
-func findHeader(text string) (comma rune, skip int, ok bool) {
-	most, line := 0, 0
+// findHeader returns the separator of the cells, the number of lines before the headings, which may
+// have a title, and the number of known headings.
+// A title such as "User" counts only if no row has more headings.
+func findHeader(text string) (comma rune, skip, most int) {
+	line := 0
 	for rest := text[:min(len(text), 1<<18)]; rest != "" && line < 20 && most < 2; line++ {
 		for _, c := range ",;\t|" {
-			r := newCSVReader(rest, c)
+			r := newCSVReader(strings.NewReader(rest), c)
 			r.LazyQuotes = true
 			cells, _ := r.Read() // what cannot be read has no headings
 			for i := range cells {
@@ -80,12 +83,21 @@ func findHeader(text string) (comma rune, skip int, ok bool) {
 		}
 		_, rest, _ = strings.Cut(rest, "\n")
 	}
-	return comma, skip, most > 0
+	return comma, skip, most
+}
+
+// maxRow limits the bytes of a row, because each of its cells takes memory, even an empty one.
+const maxRow = 2 * maxRecordSize
+
+// header has the column of each cell, which is "" for one without a heading, and all columns.
+type header struct {
+	columns []string
+	has     map[string]bool
 }
 
 func (p *plan) readCSV(text string) {
-	comma, skip, ok := findHeader(text)
-	if !ok {
+	comma, skip, known := findHeader(text)
+	if known == 0 {
 		p.wrong(0, "it is neither a users file in YAML, nor a password or ACL file of mosquitto, nor "+
 			"CSV with a row of headings such as name,password,groups")
 		return
@@ -93,44 +105,55 @@ func (p *plan) readCSV(text string) {
 	for range skip {
 		_, text, _ = strings.Cut(text, "\n")
 	}
-	r := newCSVReader(text, comma)
+	limited := &io.LimitedReader{R: strings.NewReader(text)}
+	r := newCSVReader(limited, comma)
 	// Whoever types a space behind each separator of the headings does so in the rows too.
 	first, _, _ := strings.Cut(text, "\n")
 	r.TrimLeadingSpace = comma != '\t' && strings.ContainsRune(first, comma) &&
 		strings.Count(first, string(comma)) == strings.Count(first, string(comma)+" ")
-	var headings, columns []string
-	for {
+	var headings []string
+	var h *header
+	for line := 0; ; {
+		limited.N = maxRow
 		cells, err := r.Read()
+		if limited.N == 0 {
+			p.wrong(skip+line+1, "the row has more than %d MiB, or a quotation mark is not closed",
+				maxRow>>20)
+			return
+		}
 		if wrong, ok := errors.AsType[*csv.ParseError](err); ok {
 			p.wrong(skip+wrong.StartLine, "a quotation mark is misplaced or not closed; a cell with "+
 				"one must be in quotes, and have it doubled")
-			if columns == nil {
+			if h == nil {
 				return
 			}
 			continue
 		} else if errors.Is(err, io.EOF) {
 			return
 		}
-		line, _ := r.FieldPos(0)
+		line, _ = r.FieldPos(0)
 		switch all := strings.Join(cells, ""); {
 		case textfile.CheckLine(all) != nil:
 			p.wrong(skip+line, `the line is not in UTF-8; save the file as "CSV UTF-8"`)
 			return
 		case strings.TrimSpace(all) == "", slices.Equal(cells, headings):
-		case columns == nil:
-			if headings, columns = cells, p.readHeadings(skip+line, cells); columns == nil {
+		case h == nil:
+			headings, h = cells, p.readHeadings(skip+line, cells)
+			if h == nil {
 				return
 			}
 		default:
-			if err := p.readRow(skip+line, columns, cells); err != nil {
+			if err := p.readRow(skip+line, h, cells); err != nil {
 				p.wrong(skip+line, "%v", err)
 			}
 		}
 	}
 }
 
-// readHeadings returns the column of each cell, or nil if there is a mistake.
-func (p *plan) readHeadings(line int, cells []string) (columns []string) {
+// readHeadings returns nil if there is a mistake.
+func (p *plan) readHeadings(line int, cells []string) *header {
+	var columns []string
+	has := make(map[string]bool)
 	for _, heading := range cells {
 		switch column := columnOf(heading); {
 		case column == "" && p.IgnoreUnknownColumns && strings.TrimSpace(heading) != "":
@@ -139,46 +162,54 @@ func (p *plan) readHeadings(line int, cells []string) (columns []string) {
 			p.wrong(line, "the column %.100q is unknown; have unknown columns ignored, or name "+
 				"it name, password, password_hash, salt, groups, rules, mount_point, superuser, "+
 				"disabled or attribute.NAME", redact.Word(heading))
-		case column != "" && slices.Contains(columns, column):
+		case column != "" && has[column]:
 			p.wrong(line, "the column %s is there twice", column)
 		default:
-			columns = append(columns, column)
+			columns, has[column] = append(columns, column), true
 		}
 	}
 	if len(columns) < len(cells) {
 		return nil
 	}
-	return columns
+	return &header{columns, has}
 }
 
 // rounded matches what a spreadsheet makes of a long number, such as an IMEI.
 var rounded = regexp.MustCompile(`^\d[.,]\d+E\+\d\d$`)
 
+// errorCell matches what a spreadsheet shows for a formula that fails, in many languages. It takes
+// a text for a formula if that begins with =, + or -.
+var errorCell = regexp.MustCompile(
+	`^(#[¿¡]?\p{Lu}[\p{Lu}/0. ]{1,15}[?!]|#(N/[ABD]|NV|Н/Д|GETTING_DATA)|#{3,}|(Err|Fehler):5\d\d)$`)
+
 // readRow adds the user in a row. Cells that are missing at its end are empty.
-func (p *plan) readRow(line int, columns, cells []string) error {
-	row := make(map[string]string, len(columns))
-	for i := range max(len(columns), len(cells)) {
-		var cell string
-		if i < len(cells) {
-			cell = cells[i]
-		}
+func (p *plan) readRow(line int, h *header, cells []string) error {
+	row := make(map[string]string)
+	for i, cell := range cells {
 		switch trimmed := strings.TrimSpace(cell); {
-		case i >= len(columns) || columns[i] == "":
-			if trimmed != "" {
-				return fmt.Errorf("cell %d has no heading; put a cell with a separator in quotes", i+1)
-			}
-		case columns[i] == ignoredColumn:
+		case trimmed == "":
+		case i >= len(h.columns) || h.columns[i] == "":
+			return fmt.Errorf("cell %d has no heading; put a cell with a separator in quotes", i+1)
+		case h.columns[i] == ignoredColumn:
 		case rounded.MatchString(trimmed):
 			return fmt.Errorf("a spreadsheet has rounded the number in the column %s; format the "+
-				"column as text, and enter it again", columns[i])
-		case columns[i] != passwordColumn:
-			row[columns[i]] = fromText(trimmed)
-		case trimmed != cell && trimmed != "":
+				"column as text, and enter it again", h.columns[i])
+		case errorCell.MatchString(trimmed):
+			return fmt.Errorf("a spreadsheet has put an error such as #NAME? into the column %s; "+
+				"format the column as text, and enter the value again", h.columns[i])
+		case h.columns[i] != passwordColumn:
+			row[h.columns[i]] = strings.Clone(fromText(trimmed)) // a cell keeps its row in memory
+		case trimmed != cell:
 			return errors.New("the password begins or ends with a space; remove that")
 		default:
-			row[passwordColumn] = trimmed
+			row[passwordColumn] = strings.Clone(trimmed)
 		}
 	}
+	return p.addRow(line, h.has, row)
+}
+
+// addRow adds the user with the cells in row. The other columns in has are empty.
+func (p *plan) addRow(line int, has map[string]bool, row map[string]string) error {
 	secret := row[passwordColumn]
 	hash, err := p.hashOf(row[hashColumn], row[saltColumn])
 	switch {
@@ -188,28 +219,40 @@ func (p *plan) readRow(line int, columns, cells []string) error {
 		return errors.New("the name is empty")
 	case secret != "" && hash != "":
 		return errors.New("there is both a password and a hash; leave one of them empty")
+	case row[saltColumn] != "" && hash == "":
+		return errors.New("there is a salt, but no hash; if the password is one, name its column " +
+			"password_hash, and otherwise remove the salt")
 	case secret != "" && p.RandomPasswords && utf8.RuneCountInString(secret) < shortestRandom:
 		return fmt.Errorf("a random password must have at least %d characters", shortestRandom)
-	case strings.HasPrefix(secret, "$") && isHash(secret):
+	case describedHash.MatchString(secret), isDigest(secret) && p.PBKDF2 != "":
 		return errors.New("the password is a hash; name its column password_hash")
+	case isDigest(secret) && !p.RandomPasswords:
+		p.noteOfFile("passwords look like hexadecimal hashes, and were taken as they are; if they " +
+			"are hashes, name their column password_hash")
 	}
-	edit, err := editOf(row, hash)
-	if err == nil {
-		p.add(userPrefix+row[nameColumn], line, edit).password = secret
+	u, err := userOfRow(row)
+	if err != nil {
+		return err
 	}
-	return err
+	p.doubtRules(line, u.Rules)
+	p.add(userPrefix+row[nameColumn], line, editOf(u, hash, has)).password = secret
+	return nil
 }
 
 const shortestRandom = 16
 
-func isHash(text string) bool {
-	_, err := password.Parse(text)
-	return err == nil
+// describedHash matches a hash that names its scheme, also one that package password does not know.
+var describedHash = regexp.MustCompile(
+	`^(\$[a-z0-9-]{1,16}\$[^$\s]*\$\S{20,}|\{[A-Z0-9-]+\}\S{20,}|(SCRAM-SHA-256|pbkdf2_sha\d+)\$\S+)$`)
+
+// isDigest reports whether a text may be one of digests in hexadecimal.
+func isDigest(text string) bool {
+	sum, err := hex.DecodeString(text)
+	return err == nil && digests[len(sum)] != ""
 }
 
-// editOf returns a function that sets the fields for which a row has columns.
-func editOf(row map[string]string, hash string) (func(*record), error) {
-	var u User
+func userOfRow(row map[string]string) (*User, error) {
+	u := &User{MountPoint: row[mountColumn]}
 	var errs [3]error
 	u.Rules, errs[0] = ParseRules(row[rulesColumn])
 	u.Superuser, errs[1] = switchOf(row, superuserColumn)
@@ -221,26 +264,41 @@ func editOf(row map[string]string, hash string) (func(*record), error) {
 			u.Groups = append(u.Groups, name)
 		}
 	}
+	for column, cell := range row {
+		if name, ok := strings.CutPrefix(column, attributeColumn); ok {
+			if u.Attributes == nil {
+				u.Attributes = make(map[string]string)
+			}
+			u.Attributes[name] = cell
+		}
+	}
+	return u, cmp.Or(errs[:]...)
+}
+
+// editOf returns a function that sets those fields of u for which the file has columns.
+func editOf(u *User, hash string, has map[string]bool) func(*record) {
 	return func(r *record) {
 		r.hash = cmp.Or(hash, r.hash)
-		for column, cell := range row {
-			switch column {
-			case groupsColumn:
-				r.groups = u.Groups
-			case rulesColumn:
-				r.rules = u.Rules
-			case mountColumn:
-				r.mountPoint = cell
-			case superuserColumn:
-				r.superuser = u.Superuser
-			case disabledColumn:
-				r.disabled = u.Disabled
-			}
-			if name, ok := strings.CutPrefix(column, attributeColumn); ok {
-				r.setAttribute(name, cell)
-			}
+		if has[groupsColumn] {
+			r.groups = u.Groups
 		}
-	}, cmp.Or(errs[:]...)
+		if has[rulesColumn] {
+			r.rules = u.Rules
+		}
+		if has[mountColumn] {
+			r.mountPoint = u.MountPoint
+		}
+		if has[superuserColumn] {
+			r.superuser = u.Superuser
+		}
+		if has[disabledColumn] {
+			r.disabled = u.Disabled
+		}
+		maps.DeleteFunc(r.attributes, func(name, _ string) bool { return has[attributeColumn+name] })
+		for name, value := range u.Attributes {
+			r.setAttribute(name, value)
+		}
+	}
 }
 
 // setAttribute removes the attribute if value is empty.

@@ -12,25 +12,36 @@ import (
 	"github.com/shoalmq/shoal/internal/base/textfile"
 )
 
+// yamlKey matches a key at the top of a users file.
+const yamlKey = `["']?(users|groups|rules|order|anonymous|anonymous-rules)["']?\s*:`
+
 // The lines by which the formats are recognised.
 var (
-	yamlLine = regexp.MustCompile(
-		`(?m)\A\s*\{|^\s*["']?(users|groups|rules|order|anonymous|anonymous-rules)["']?\s*:(\s|$)`)
+	yamlStart = regexp.MustCompile(`\A(\s*(#.*|---)\n)*\s*(\{|` + yamlKey +
+		`[ \t]*([\n{\[#]|\z|\S+[ \t]*(#.*)?\n))`)
+	yamlLine      = regexp.MustCompile(`(?m)^\s*` + yamlKey + `(\s|$)`)
 	passwordsLine = regexp.MustCompile(`(?m)^[^#\n].*:\s*(\$\w|SCRAM-)`)
 	aclLine       = regexp.MustCompile(`(?m)^\s*(topic|pattern)[ \t]`)
 )
 
-// formatOf returns the format that a text looks like. The errors of CSV explain most.
+// formatOf returns the format that a text looks like. A single heading says little, because "- user"
+// and "user name" are lines of other formats too. The errors of CSV explain most.
 func formatOf(text string) Format {
-	text = text[:min(len(text), 1<<20)]
-	switch _, _, isCSV := findHeader(text); {
-	case isCSV:
-	case yamlLine.MatchString(text):
+	start := text[:min(len(text), 1<<20)]
+	_, skip, headings := findHeader(start)
+	switch {
+	case foreignJSON.MatchString(text):
+		return JSON
+	case yamlStart.MatchString(start):
 		return YAML
-	case passwordsLine.MatchString(text):
-		return MosquittoPasswords
-	case aclLine.MatchString(text):
+	case headings > 1:
+	case yamlLine.MatchString(start):
+		return YAML
+	case aclLine.MatchString(start) && !passwordsLine.MatchString(start):
 		return MosquittoACL
+	case headings == 1 && skip == 0:
+	case passwordsLine.MatchString(start):
+		return MosquittoPasswords
 	}
 	return CSV
 }
@@ -46,12 +57,16 @@ func (p *plan) readFile() {
 	switch f.Format = cmp.Or(f.Format, formatOf(text)); {
 	case strings.HasPrefix(text, "PK\x03\x04"), strings.HasPrefix(text, "\xd0\xcf\x11\xe0"):
 		p.wrong(0, `it is a workbook or an archive; save the sheet as "CSV UTF-8"`)
+	case strings.HasPrefix(text, "\x1f\x8b"):
+		p.wrong(0, "it is an archive; unpack it, or for a backup of EMQX 5, see docs/from-emqx.md")
 	case strings.TrimSpace(text) == "":
 		p.wrong(0, "it is empty")
 	case f.Format == CSV:
 		p.readCSV(text)
 	case f.Format == YAML:
 		p.readYAML()
+	case f.Format == JSON:
+		p.readJSON(text)
 	case f.Format == MosquittoPasswords:
 		p.readPasswords()
 	case f.Format == MosquittoACL:
@@ -62,8 +77,8 @@ func (p *plan) readFile() {
 }
 
 func unknownFormat(f Format) error {
-	return invalidf("the format is %.100q; it must be %s, %s, %s or %s", f, YAML, CSV,
-		MosquittoPasswords, MosquittoACL)
+	return invalidf("the format is %.100q; it must be %s, %s, %s or %s, or for an import %s", f,
+		YAML, CSV, MosquittoPasswords, MosquittoACL, JSON)
 }
 
 // failed records the mistakes in an error of package userfile, which has one on each line.
@@ -80,6 +95,9 @@ func (p *plan) readYAML() {
 	f := userfile.Parse(p.file.Name, p.file.Data)
 	if p.failed(f.Err()) {
 		return
+	}
+	for _, d := range f.Typos {
+		p.doubt(d.Line, d.Problem)
 	}
 	policy := &Policy{
 		Order: f.Order, Rules: f.Rules, Anonymous: f.Anonymous, AnonymousRules: f.AnonymousRules,
@@ -124,9 +142,12 @@ func (p *plan) readACL() {
 	if p.failed(err) {
 		return
 	}
-	p.hasACL = true
+	for _, d := range m.Typos {
+		p.doubt(d.Line, d.Problem)
+	}
+	p.filtersOnDelivery = true
 	if len(m.Everybody)+len(m.Anonymous) > 0 {
-		p.add(policyKey, 0, func(r *record) {
+		p.addRules(policyKey, 0, func(r *record) {
 			r.rules, r.anonymousRules = deniesFirst(m.Everybody), deniesFirst(m.Anonymous)
 		})
 	}
@@ -140,7 +161,7 @@ func (p *plan) readACL() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Lines)) {
 		rules := deniesFirst(m.Users[name])
-		p.add(userPrefix+name, m.Lines[name], func(r *record) { r.rules = rules })
+		p.addRules(userPrefix+name, m.Lines[name], func(r *record) { r.rules = rules })
 	}
 }
 

@@ -8,7 +8,25 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/packets"
 )
+
+// clientIDAttribute is the attribute with the only ClientID under which a user may connect.
+const clientIDAttribute = "required-client-id"
+
+// Authenticate implements shoal.Authenticator.
+func (u *Users) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	p, err := u.Authenticator.Authenticate(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	if id := p.Attributes[clientIDAttribute]; id != "" && id != c.ClientID {
+		return nil, &shoal.Error{
+			ReasonCode: packets.NotAuthorized, Reason: "the user must connect with another ClientID",
+		}
+	}
+	return p, nil
+}
 
 // logins is the source.Source. It decodes the records of a user at each login, so that the table is
 // the only copy of the users in memory.

@@ -7,10 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/base/typo"
 )
 
 const (
@@ -24,7 +27,16 @@ type plan struct {
 	writes []*write       // the users last, so that they find their groups
 	last   []shoal.Record // stored with the last of the writes
 	result ImportResult
-	hasACL bool
+	// doubts are the notes about rules and users that do not do what the files say. They come first
+	// in the result.
+	doubts     []string
+	moreDoubts int
+
+	isFirst           bool // the table is empty
+	filtersOnDelivery bool // the files are from a broker that does so
+	needsOrder        bool // rules mean what they meant to their broker only if they apply as written
+	policyAllows      bool // rules for all may allow what those of a user do not
+	comparisons       int64
 
 	byKey    map[string]*write
 	file     *File // the one that is being read
@@ -38,7 +50,7 @@ type write struct {
 	line int // 0 if it is not known
 	// edits changes the record, once for each file that has it.
 	edits []func(*record)
-	// onlyRules says that only an acl_file has the record. It creates no user, and adds to what
+	// onlyRules says that only a file of rules has the record. It creates no user, and adds to what
 	// exists without replacing it as long as that has no rules.
 	onlyRules bool
 	password  string // in plain text, to be hashed
@@ -48,8 +60,18 @@ type write struct {
 	was    []byte // the value in the table; nil if the record is new
 }
 
-// newPlan reads files, and compares them with what read finds.
-func newPlan(ctx context.Context, read reader, o ImportOptions, files []File) (*plan, error) {
+// planFor is newPlan for a table.
+func planFor(ctx context.Context, t *shoal.Table, o ImportOptions, files []File) (*plan, error) {
+	some, err := t.List(ctx, shoal.TableListOptions{Limit: 1})
+	if err != nil {
+		return nil, err
+	}
+	return newPlan(ctx, readerOf(t), len(some) == 0, o, files)
+}
+
+// newPlan reads files, and compares them with what read finds. isFirst says that it finds nothing.
+func newPlan(ctx context.Context, read reader, isFirst bool, o ImportOptions, files []File,
+) (*plan, error) {
 	o.Existing = cmp.Or(o.Existing, RefuseExisting)
 	switch {
 	case !slices.Contains([]Existing{RefuseExisting, KeepExisting, UpdateExisting}, o.Existing):
@@ -59,7 +81,7 @@ func newPlan(ctx context.Context, read reader, o ImportOptions, files []File) (*
 	case o.Iterations != 0 && o.PBKDF2 == "":
 		return nil, invalidf("iterations are for pbkdf2; name its digest too")
 	}
-	p := &plan{ImportOptions: o, byKey: make(map[string]*write)}
+	p := &plan{ImportOptions: o, isFirst: isFirst, byKey: make(map[string]*write)}
 	for _, f := range files {
 		f.Name = cmp.Or(f.Name, "file")
 		p.file = &f
@@ -71,21 +93,53 @@ func newPlan(ctx context.Context, read reader, o ImportOptions, files []File) (*
 	if p.byKey = nil; len(p.mistakes.Problems) > 0 {
 		return nil, &p.mistakes
 	}
+	if p.moreDoubts > 0 {
+		p.doubts = append(p.doubts, fmt.Sprintf("and %d more of such notes", p.moreDoubts))
+	}
+	p.result.Notes = slices.Concat(p.doubts, p.result.Notes)
 	return p, nil
 }
 
 // wrong records a mistake in a line of the file that is being read.
 func (p *plan) wrong(line int, format string, args ...any) {
-	place := p.file.Name
-	if line > 0 {
-		place += fmt.Sprint(":", line)
-	}
-	p.problem(place + ": " + fmt.Sprintf(format, args...))
+	p.problem(p.place(line) + ": " + fmt.Sprintf(format, args...))
 }
+
+func (p *plan) place(line int) string {
+	if line == 0 {
+		return p.file.Name
+	}
+	return fmt.Sprint(p.file.Name, ":", line)
+}
+
+// doubt records that a line of the file that is being read may not do what it says.
+func (p *plan) doubt(line int, why error) {
+	switch text := p.place(line) + ": " + why.Error(); {
+	case slices.Contains(p.doubts, text):
+	case len(p.doubts) < maxProblems:
+		p.doubts = append(p.doubts, text)
+	default:
+		p.moreDoubts++
+	}
+}
+
+// doubtRules records the filters that look mistyped.
+func (p *plan) doubtRules(line int, rules []acl.Rule) {
+	for _, r := range rules {
+		if err := typo.InFilter(r.Filter, r.Effect == acl.Deny); err != nil {
+			p.doubt(line, err)
+		}
+	}
+}
+
+// hashInText matches the hash of a password, which gets into a message if it is in the wrong place.
+var hashInText = regexp.MustCompile(
+	`(\$(argon2\w*|\d[a-z]?|scrypt|pbkdf2[\w-]*|salted-\w+)|SCRAM-SHA-256)\$[^\s"]{8,}|[[:xdigit:]]{40,}`)
 
 func (p *plan) problem(text string) {
 	if len(p.mistakes.Problems) < maxProblems {
-		p.mistakes.Problems = append(p.mistakes.Problems, fmt.Sprintf("%.1000s", text))
+		text = hashInText.ReplaceAllString(fmt.Sprintf("%.1000s", text), "(a hash)")
+		p.mistakes.Problems = append(p.mistakes.Problems, text)
 	} else {
 		p.mistakes.More++
 	}
@@ -99,7 +153,13 @@ func (p *plan) note(text string) {
 
 // add adds what a line of the file that is being read says about a record.
 func (p *plan) add(key string, line int, edit func(*record)) *write {
-	onlyRules := p.file.Format == MosquittoACL
+	return p.addWrite(key, line, false, edit)
+}
+
+// addRules is add for a file that has only the rules of a record; see write.onlyRules.
+func (p *plan) addRules(key string, line int, edit func(*record)) { p.addWrite(key, line, true, edit) }
+
+func (p *plan) addWrite(key string, line int, onlyRules bool, edit func(*record)) *write {
 	if strings.ContainsFunc(key, func(c rune) bool { return c >= 0x300 && c <= 0x36f }) {
 		p.note(fmt.Sprintf("%s:%d: the name has a separate accent, as macOS may write it; a client "+
 			"must send it in the same way", p.file.Name, line))
@@ -113,7 +173,8 @@ func (p *plan) add(key string, line int, edit func(*record)) *write {
 		w = &write{key: key, file: p.file, line: line, onlyRules: onlyRules}
 		p.byKey[key], p.writes = w, append(p.writes, w)
 	case w.file == p.file || w.onlyRules == onlyRules:
-		p.wrong(line, "%s is there twice; see %s:%d", &record{key: key}, w.file.Name, w.line)
+		p.wrong(line, "%s is there twice; see %s", &record{key: key},
+			strings.TrimSuffix(fmt.Sprint(w.file.Name, ":", w.line), ":0"))
 		return new(write)
 	case !onlyRules: // the rules of the acl_file count, whichever file comes first
 		w.edits, w.onlyRules = slices.Insert(w.edits, 0, edit), false
@@ -160,6 +221,10 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 		}
 	}
 	policy, err := planned(ctx, policyKey)
+	if err == nil && p.needsOrder && policy.order != acl.AsWritten {
+		p.doubts = append(p.doubts, "some rules allow exceptions to later ones that deny, which "+
+			"works only if the order of the policy is as-written; that applies to all users")
+	}
 	if err == nil && powerless > 0 && len(policy.rules) == 0 {
 		p.note(fmt.Sprintf("%d of the users can neither publish nor subscribe yet: they have no "+
 			"rules and no groups, and the policy has no rules for all", powerless))

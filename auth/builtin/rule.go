@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/typo"
 )
 
 // ruleText matches the first rule of a text: its effect, actions, options and filter.
@@ -20,7 +21,7 @@ var ruleText = regexp.MustCompile(`^(?i)(allow|deny)\pZ+(\pL+)\pZ+((?:(?:qos|ret
 //	deny both secret/#; allow publish qos=0,1 retain=false "filter; in quotes"
 //
 // A rule has allow or deny, then publish, subscribe or both, optionally qos and retain, and a
-// filter, which may be quoted as in Go.
+// filter, which may be quoted as in Go. One that looks mistyped, such as pump/*, must be quoted.
 func ParseRules(text string) (rules []acl.Rule, err error) {
 	between := func(c rune) bool { return c == ';' || unicode.IsSpace(c) }
 	for text = strings.ReplaceAll(text, "\t", " "); ; {
@@ -77,7 +78,13 @@ func ruleOf(effect, actions, options, filter string) (_ []acl.Rule, err error) {
 			s.QoS = append(s.QoS, qos)
 		}
 	}
-	return s.Rules()
+	rules, err := s.Rules()
+	if err == nil && !strings.HasPrefix(filter, `"`) {
+		if err := typo.InFilter(filter, effect == "deny"); err != nil {
+			return nil, invalidf("%v; if it is meant so, put it in double quotes", err)
+		}
+	}
+	return rules, err
 }
 
 func hasOtherQuote(filter string) bool { return strings.TrimLeft(filter, "'“”„‘’") != filter }
@@ -93,7 +100,8 @@ func FormatRule(r acl.Rule) string {
 	}
 	quoted := strconv.Quote(r.Filter)
 	if quoted[1:len(quoted)-1] != r.Filter || strings.ContainsAny(r.Filter, "; ") ||
-		misplaced.MatchString(r.Filter) || hasOtherQuote(r.Filter) {
+		misplaced.MatchString(r.Filter) || hasOtherQuote(r.Filter) ||
+		typo.InFilter(r.Filter, r.Effect == acl.Deny) != nil {
 		return text + " " + quoted
 	}
 	return text + " " + r.Filter

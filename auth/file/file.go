@@ -1,11 +1,13 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -181,8 +183,15 @@ func (f *files) use(data map[string]string) error {
 	if err != nil {
 		return fmt.Errorf("file: %w", err)
 	}
+	logTypos(f.log, cmp.Or(f.cfg.Path, f.cfg.MosquittoACL), c.typos)
 	f.now.Store(c)
 	return nil
+}
+
+func logTypos(log *slog.Logger, path string, typos []userfile.Doubt) {
+	for _, d := range typos {
+		log.Warn("a rule probably has no effect", "file", path, "line", d.Line, "problem", d.Problem)
+	}
 }
 
 func (f *files) parse(data map[string]string) (*contents, error) {
@@ -222,6 +231,9 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		f.log.Warn("a line of the acl_file probably has no effect, as in mosquitto", "file", rules,
 			"line", d.Line, "problem", d.Problem)
 	}
+	c.typos = slices.DeleteFunc(c.mosquitto.Typos, func(typo userfile.Doubt) bool {
+		return slices.ContainsFunc(doubts, func(d userfile.Doubt) bool { return d.Line == typo.Line })
+	})
 	for name, line := range c.mosquitto.Lines {
 		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources
 			f.log.Warn("the rules of a user have no effect, because the password file does "+

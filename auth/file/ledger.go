@@ -93,6 +93,7 @@ func (l *Ledger) use(data map[string]string) error {
 	if err != nil {
 		return fmt.Errorf("file: %w", err)
 	}
+	logTypos(l.log, l.cfg.Path, parsed.typos)
 	l.now.Store(parsed)
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/base/typo"
 )
 
 // ledger has the contents of a ledger or of a blacklist.yml.
@@ -24,6 +25,7 @@ type ledger struct {
 	acl   []ledgerACL
 
 	blacklist bool
+	typos     []userfile.Doubt
 }
 
 // match is a pattern. An empty one and "*" match everything. "abc*" matches all longer texts that
@@ -131,14 +133,28 @@ func (l *ledger) readJSON(path string, data []byte) error {
 	}
 	for name, u := range l.users {
 		check("users."+name, l.checkUser(u))
+		l.findTypos(data, u.ACL)
 	}
 	for i := range l.auth {
 		check(fmt.Sprintf("auth[%d]", i), l.checkAuth(&l.auth[i]))
 	}
 	for i := range l.acl {
 		check(fmt.Sprintf("acl[%d]", i), l.acl[i].checkRemote())
+		l.findTypos(data, l.acl[i].Filters)
 	}
 	return errors.Join(errs...)
+}
+
+// findTypos notes the first filters of a JSON file that look mistyped. Each access number but 3
+// denies something.
+func (l *ledger) findTypos(data []byte, filters map[string]int) {
+	const most = 20
+	for filter, access := range filters {
+		if err := typo.InFilter(filter, access != 3); err != nil && len(l.typos) < most {
+			offset := max(0, bytes.Index(data, []byte(filter)))
+			l.typos = append(l.typos, userfile.Doubt{Line: lineAt(data, int64(offset)), Problem: err})
+		}
+	}
 }
 
 func lineAt(data []byte, offset int64) int {
@@ -274,6 +290,7 @@ func (l *ledger) readYAML(path string, data []byte) error {
 			})
 		},
 	})
+	l.typos = d.Typos
 	return d.Err()
 }
 
@@ -303,6 +320,7 @@ func (d *document) numbers(to *map[string]int) func(*yaml.Node, string) {
 			if err != nil {
 				d.Wrong(k, path, "%v", err)
 			}
+			d.CheckFilter(k, key, access != 3)
 			(*to)[key] = access
 		})
 	}

@@ -19,6 +19,7 @@ type contents struct {
 	// mosquitto has the rules of an acl_file. anyName is set if there is no password_file.
 	mosquitto *userfile.MosquittoACL
 	anyName   bool
+	typos     []userfile.Doubt // in the users file or the acl_file
 }
 
 type user struct {
@@ -64,7 +65,7 @@ func parseUsers(path string, data []byte) (*contents, error) {
 		errs = append(errs, err)
 		return l
 	}
-	c := &contents{users: usersByName(f.Users), anonymous: f.Anonymous}
+	c := &contents{users: usersByName(f.Users), anonymous: f.Anonymous, typos: f.Typos}
 	c.unknown = compile(f.Rules)
 	c.nameless = compile(append(f.AnonymousRules, f.Rules...))
 	for _, u := range f.Users {

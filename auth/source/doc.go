@@ -20,7 +20,11 @@
 // Slow hashes are computed with limited concurrency, and the addresses of clients take turns, so
 // that a flood from one address does not delay others. A password that was correct is remembered
 // as long as other answers, as an HMAC with a random key, so that clients can reconnect without
-// another slow hash. A login takes the same time for an unknown user as for a wrong password.
+// another slow hash.
+//
+// Once a slow hash has been verified, an unknown user and a wrong password for a fast hash cost
+// that hash too, so that the time of a refusal does not tell which users exist. It still tells
+// before that, and for users whose slow hashes have other algorithms or parameters.
 //
 // # Caching
 //

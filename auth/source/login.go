@@ -202,10 +202,7 @@ func (a *Authenticator) verify(ctx context.Context, q *Query, found answer) erro
 	switch {
 	case errors.Is(found.refusal, ErrUnknownUser):
 		a.n.unknown.Add(1)
-		if h := a.decoy.Load(); h != nil {
-			// so that the response takes the same time
-			_, _ = a.cfg.Limiter.VerifyFrom(ctx, hostOf(q), h, given)
-		}
+		a.verifyDecoy(ctx, q)
 		return badPassword(found.refusal)
 	case errors.Is(found.refusal, ErrMalformed):
 		a.n.otherRefusal.Add(1)
@@ -256,12 +253,23 @@ func (a *Authenticator) verifyHash(ctx context.Context, q *Query, u *User, given
 		return unavailable(err)
 	case !ok:
 		a.n.badPassword.Add(1)
+		if !h.Slow() {
+			a.verifyDecoy(ctx, q)
+		}
 		return badPassword(ErrRefused)
 	}
 	if proof != "" && a.cfg.TTL > 0 {
 		a.proofs.put(proof, a.label(q.Name), struct{}{}, time.Now(), a.cfg.TTL, 0)
 	}
 	return nil
+}
+
+// verifyDecoy makes a refusal take as long as that of a user with a slow hash, so that its time
+// does not tell which users exist.
+func (a *Authenticator) verifyDecoy(ctx context.Context, q *Query) {
+	if h := a.decoy.Load(); h != nil {
+		_, _ = a.cfg.Limiter.VerifyFrom(ctx, hostOf(q), h, q.Credentials.Password)
+	}
 }
 
 // hostOf returns the address of a client without its port.

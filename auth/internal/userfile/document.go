@@ -3,6 +3,7 @@ package userfile
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/base/typo"
 	"github.com/shoalmq/shoal/internal/base/yamlfile"
 )
 
@@ -20,6 +22,7 @@ const maxProblems = 20
 // Document reads a YAML file, and collects its errors with their positions.
 type Document struct {
 	Path     string
+	Typos    []Doubt // the filters that look mistyped
 	problems []error
 	more     int
 }
@@ -32,6 +35,36 @@ func (d *Document) Wrong(n *yaml.Node, field, format string, args ...any) {
 	}
 	d.problems = append(d.problems, fmt.Errorf("%s:%d:%d: %s: %s", d.Path, n.Line, n.Column, field,
 		fmt.Sprintf(format, args...)))
+}
+
+// CheckFilter adds the filter of a rule to Typos if it looks mistyped.
+func (d *Document) CheckFilter(n *yaml.Node, filter string, denies bool) {
+	d.Typos = withTypo(d.Typos, n.Line, filter, denies)
+}
+
+// withTypo adds a doubt if a filter looks mistyped. Beyond maxProblems, one that denies takes the
+// place of the last.
+func withTypo(doubts []Doubt, line int, filter string, denies bool) []Doubt {
+	switch err := typo.InFilter(filter, denies); {
+	case err == nil:
+	case len(doubts) < maxProblems:
+		return append(doubts, Doubt{line, err})
+	case denies:
+		doubts[len(doubts)-1] = Doubt{line, err}
+	}
+	return doubts
+}
+
+// needValues records an error for each of the keys that a mapping has without a value. They
+// restrict something only while they have one.
+func (d *Document) needValues(n *yaml.Node, path string, keys ...string) {
+	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
+		k, v := n.Content[i], n.Content[i+1]
+		isEmptyList := v.Kind == yaml.SequenceNode && len(v.Content) == 0
+		if slices.Contains(keys, k.Value) && (yamlfile.IsNull(v) || isEmptyList) {
+			d.Wrong(k, path+"."+k.Value, "has no value; give it one, or remove the key")
+		}
+	}
 }
 
 // Err returns all recorded errors as one.

@@ -104,6 +104,7 @@ type MosquittoACL struct {
 	Everybody []acl.Rule // from "pattern" lines
 	Users     map[string][]acl.Rule
 	Lines     map[string]int // the line of each user
+	Typos     []Doubt        // the filters that look mistyped
 }
 
 func newMosquittoACL() *MosquittoACL {
@@ -111,7 +112,8 @@ func newMosquittoACL() *MosquittoACL {
 }
 
 // add adds a rule that follows the line of a user, or precedes all such lines if name is "".
-func (m *MosquittoACL) add(name string, pattern bool, r acl.Rule) {
+func (m *MosquittoACL) add(line int, name string, pattern bool, r acl.Rule) {
+	m.Typos = withTypo(m.Typos, line, r.Filter, r.Effect == acl.Deny)
 	switch {
 	case pattern:
 		m.Everybody = append(m.Everybody, r)
@@ -143,7 +145,7 @@ func ParseMosquittoACL(path string, data []byte) (*MosquittoACL, error) {
 			return checkName(rest)
 		case "topic", "pattern":
 			r, err := mosquittoRule(rest, word == "pattern")
-			m.add(name, word == "pattern", r)
+			m.add(number, name, word == "pattern", r)
 			return err
 		}
 		// The line is not shown, because this may be a file with passwords.

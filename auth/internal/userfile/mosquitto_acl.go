@@ -69,7 +69,7 @@ func parseAsMosquitto(data []byte) (m *MosquittoACL, doubts []Doubt, ok bool) {
 				break
 			}
 			r.Filter = escape(r.Filter, word == "pattern")
-			m.add(name, word == "pattern", r)
+			m.add(number, name, word == "pattern", r)
 		default:
 			return nil, nil, false
 		}

@@ -66,6 +66,7 @@ func (d *Document) readRules(to *[]acl.Rule) func(*yaml.Node, string) {
 		d.Sequence(n, path, func(n *yaml.Node, path string) {
 			var s acl.Spec
 			before := len(d.problems) + d.more
+			d.needValues(n, path, "qos", "retain")
 			d.Mapping(n, path, Fields{
 				"allow": d.Text(&s.Allow), "deny": d.Text(&s.Deny), "topic": d.Text(&s.Topic),
 				"topics": d.texts(&s.Topics),
@@ -89,6 +90,9 @@ func (d *Document) readRules(to *[]acl.Rule) func(*yaml.Node, string) {
 			if err != nil {
 				d.Wrong(n, path, "%v", err)
 			}
+			for _, r := range rules {
+				d.CheckFilter(n, r.Filter, r.Effect == acl.Deny)
+			}
 			*to = append(*to, rules...)
 		})
 	}
@@ -105,6 +109,7 @@ func (d *File) readGroups(n *yaml.Node, path string) {
 func (d *File) readUsers(n *yaml.Node, path string) {
 	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
 		u := &User{Name: key, Line: k.Line, at: k}
+		d.needValues(v, path, "mount-point", "disabled")
 		d.Mapping(v, path, Fields{
 			"password": func(n *yaml.Node, path string) {
 				d.Text(&u.Hash)(n, path)

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
@@ -23,7 +24,10 @@ const maxProblems = 20
 // Errors begin with path and the line.
 func Parse(path string, data []byte) (*yaml.Node, error) {
 	text := textfile.Decode(data)
-	f := &file{path: path, lines: strings.Split(text, "\n"), used: make(map[*yaml.Node]bool)}
+	f := &file{
+		path: path, lines: strings.Split(otherLineEnds.Replace(text), "\n"),
+		used: make(map[*yaml.Node]bool),
+	}
 	if f.checkLines(); len(f.problems) > 0 {
 		return nil, errors.Join(f.problems...)
 	}
@@ -50,6 +54,9 @@ func Parse(path string, data []byte) (*yaml.Node, error) {
 	}
 }
 
+// otherLineEnds converts the characters at which the parser also begins a new line.
+var otherLineEnds = strings.NewReplacer("\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+
 // IsNull reports whether n has no value.
 func IsNull(n *yaml.Node) bool { return n == nil || n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
@@ -59,6 +66,15 @@ type file struct {
 	lines    []string
 	used     map[*yaml.Node]bool // the nodes to which an alias refers
 	problems []error
+	cursor   cursor
+}
+
+// cursor is the position that behind was last asked for. Counting the columns from there keeps a
+// file with one long line from taking quadratic time.
+type cursor struct {
+	line, column int
+	text         string // of the line
+	offset       int    // of the column in text
 }
 
 func (f *file) add(position, format string, args ...any) {
@@ -139,7 +155,7 @@ func (f *file) findAliases(n *yaml.Node) {
 
 // check checks n and all nodes below it.
 func (f *file) check(n *yaml.Node) {
-	if n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.Tag, "!!") {
+	if f.hasTag(n) {
 		f.wrong(n, "tags are not supported; a value that begins with ! must be in quotes")
 	}
 	if n.Kind == yaml.ScalarNode && n.Style == 0 {
@@ -154,6 +170,23 @@ func (f *file) check(n *yaml.Node) {
 		}
 		f.check(child)
 	}
+}
+
+var (
+	standardTag = regexp.MustCompile(`^!!(str|int|float|bool|null|seq|map)$`)
+	tagInSource = regexp.MustCompile(`^(&\S+\s+)?!`)
+)
+
+// hasTag reports whether YAML has taken the beginning of a value for a tag. The parser drops a
+// single ! without a trace, so only the source shows it.
+func (f *file) hasTag(n *yaml.Node) bool {
+	if n.Style&yaml.TaggedStyle != 0 {
+		return !standardTag.MatchString(n.Tag)
+	}
+	if n.Kind != yaml.ScalarNode && n.Style&yaml.FlowStyle == 0 {
+		return false // it has the position of its first entry
+	}
+	return tagInSource.MatchString(f.behind(n))
 }
 
 // checkPlain checks a scalar without quotes.
@@ -197,10 +230,17 @@ func (f *file) behind(n *yaml.Node) string {
 	if n.Line < 1 || n.Line > len(f.lines) {
 		return ""
 	}
-	rest := f.lines[n.Line-1]
-	for range n.Column - 1 {
-		_, size := utf8.DecodeRuneInString(rest)
-		rest = rest[size:]
+	c := &f.cursor
+	if c.line != n.Line {
+		*c = cursor{line: n.Line, column: 1, text: strings.TrimRightFunc(f.lines[n.Line-1], unicode.IsSpace)}
 	}
-	return strings.TrimSpace(rest)
+	for ; c.column < n.Column && c.offset < len(c.text); c.column++ {
+		_, size := utf8.DecodeRuneInString(c.text[c.offset:])
+		c.offset += size
+	}
+	for ; c.column > n.Column && c.offset > 0; c.column-- {
+		_, size := utf8.DecodeLastRuneInString(c.text[:c.offset])
+		c.offset -= size
+	}
+	return strings.TrimLeftFunc(c.text[c.offset:], unicode.IsSpace)
 }

@@ -110,7 +110,7 @@ type Access struct {
 // ImportRequest has the options of an import. The file is the body.
 type ImportRequest struct {
 	File                 string `json:"file,omitempty" doc:"its name, for errors and the log"`
-	Format               string `json:"format,omitempty" enum:"yaml csv mosquitto-passwords mosquitto-acl" doc:"default: the one that the file looks like"`
+	Format               string `json:"format,omitempty" enum:"yaml csv mosquitto-passwords mosquitto-acl json" doc:"default: the one that the file looks like"`
 	Existing             string `json:"existing,omitempty" enum:"refuse keep update" doc:"what happens to those that exist and differ; default refuse"`
 	DryRun               bool   `json:"dry_run,omitempty" doc:"only check and count"`
 	IgnoreUnknownColumns bool   `json:"ignore_unknown_columns,omitempty" doc:"of a CSV file; by default they are mistakes"`

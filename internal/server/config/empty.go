@@ -46,8 +46,12 @@ func (f field) lacksValue(n *yaml.Node) bool {
 		return true
 	case n.Kind == yaml.ScalarNode:
 		return f.isBlank(n.Value)
-	case n.Kind == yaml.SequenceNode && slices.ContainsFunc(n.Content, f.lacksValue):
-		return true
+	case n.Kind == yaml.SequenceNode:
+		for _, item := range n.Content {
+			if item = resolve(item); item.Kind == yaml.ScalarNode && f.isBlank(item.Value) {
+				return true
+			}
+		}
 	}
 	return len(n.Content) == 0
 }

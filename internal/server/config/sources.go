@@ -10,6 +10,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/redisurl"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/base/typo"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // AnonymousSource accepts all clients.
@@ -243,9 +245,11 @@ func (v *validator) rules(path string, rules []Rule) {
 		}
 		v.requires(path, true, "topic", r.Topic != "" || len(r.Topics) > 0)
 		if r.Topic != "" {
-			v.filters(path+".topic", []string{r.Topic})
+			v.ruleFilter(path+".topic", r.Topic, r.Deny != "")
 		}
-		v.filters(path+".topics", r.Topics)
+		for _, filter := range r.Topics {
+			v.ruleFilter(path+".topics", filter, r.Deny != "")
+		}
 		for _, qos := range r.QoS {
 			v.word(path+".qos", qos, "0", "1", "2")
 		}
@@ -253,6 +257,14 @@ func (v *validator) rules(path string, rules []Rule) {
 			r.Retain = strconv.FormatBool(on)
 		}
 		v.word(path+".retain", r.Retain, "", "true", "false")
+	}
+}
+
+func (v *validator) ruleFilter(path, filter string, denies bool) {
+	if err := topics.ValidateFilter(filter); err != nil {
+		v.bad(path, "%q: %v", filter, err)
+	} else if err := typo.InFilter(filter, denies); err != nil {
+		v.warn(path, "%v", err)
 	}
 }
 

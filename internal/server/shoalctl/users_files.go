@@ -42,7 +42,7 @@ func withNewFile(path string, write func(io.Writer) error, keep func(size int64,
 func (c *ctl) importUsers() *cobra.Command {
 	var r api.ImportRequest
 	var passwords string
-	cmd := c.command("import FILE", "Import users from YAML, CSV, or the files of mosquitto",
+	cmd := c.command("import FILE", "Import users from YAML, CSV, or the files of mosquitto or EMQX",
 		func(ctx context.Context, args []string) error {
 			if r.GeneratePasswords = passwords != ""; !r.GeneratePasswords {
 				return c.importFile(ctx, args[0], r, io.Discard)
@@ -61,7 +61,7 @@ func (c *ctl) importUsers() *cobra.Command {
 		"Passwords in plain text get a slow hash, so thousands of them take minutes. " +
 		"--generate-passwords and --random-passwords avoid that."
 	f := cmd.Flags()
-	f.StringVar(&r.Format, "format", "", "`format`: "+userFormats+" (default: by the contents)")
+	f.StringVar(&r.Format, "format", "", "`format`: json, "+userFormats+" (default: by the contents)")
 	f.StringVar(&r.Existing, "existing", "refuse",
 		"`what` happens to users that exist and differ: refuse, keep or update")
 	f.BoolVar(&r.DryRun, "dry-run", false, "only check the file, and count what would change")

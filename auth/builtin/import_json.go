@@ -1,0 +1,156 @@
+package builtin
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// foreignJSON matches the JSON of other brokers. A users file in JSON has none of these lists.
+var foreignJSON = regexp.MustCompile(`(?s)\A\s*(\[\s*(\{|\]|null)|\{.*?` +
+	`"(defaultACLAccess"|(clients|roles|auth_mnesia|auth_username|data)"\s*:\s*\[))`)
+
+// maxJSONParts limits the objects and values in a file, each of which takes more memory than text.
+const maxJSONParts = 8 * maxImported
+
+// readJSON reads a file of mosquitto's dynamic security, or of EMQX.
+func (p *plan) readJSON(text string) {
+	if strings.Count(text, ",")+4*strings.Count(text, "{") > maxJSONParts {
+		p.wrong(0, "it has too many entries; split it")
+		return
+	}
+	data := []byte(text)
+	if strings.HasPrefix(strings.TrimSpace(text), "[") {
+		if p.decodeJSON(data, new(json.RawMessage)) {
+			p.readEMQXList(data, 1)
+		}
+		return
+	}
+	var top struct {
+		Data           json.RawMessage
+		Meta           struct{ HasNext bool }
+		Clients, Roles json.RawMessage
+		Users          json.RawMessage `json:"auth_mnesia"`
+		OlderUsers     json.RawMessage `json:"auth_username"`
+	}
+	switch {
+	case !p.decodeJSON(data, &top):
+	case top.Clients != nil || top.Roles != nil:
+		p.readDynamicSecurity(data)
+	case top.Users != nil || top.OlderUsers != nil:
+		p.readEMQXExport(data)
+	case top.Meta.HasNext:
+		p.wrong(0, "it has only one page of a list; ask EMQX for it with a larger limit")
+	case bytes.HasPrefix(top.Data, []byte("[")):
+		p.readEMQXList(top.Data, lineAt(data, int64(bytes.Index(data, top.Data))))
+	default:
+		p.wrong(0, "it is neither the dynamic-security.json of mosquitto, nor a file of EMQX")
+	}
+}
+
+// decodeJSON decodes a whole file, and returns false if it has a mistake. The errors of package
+// json are not shown, because they may quote a password.
+func (p *plan) decodeJSON(data []byte, into any) bool {
+	err := json.Unmarshal(data, into)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		p.wrong(lineAt(data, wrong.Offset), "%s has the wrong kind of value",
+			strings.ToLower(wrong.Field))
+	} else if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		p.wrong(lineAt(data, syntax.Offset), "it is no valid JSON; look for a comma, a quotation "+
+			"mark or a bracket that is missing or too much")
+	} else if err != nil {
+		p.wrong(0, "it is no valid JSON")
+	}
+	return err == nil
+}
+
+func lineAt(data []byte, offset int64) int {
+	return 1 + bytes.Count(data[:min(max(offset, 0), int64(len(data)))], []byte("\n"))
+}
+
+// maxComparisons limits the work on the rules of one import, which compares them in pairs.
+const maxComparisons = 50_000_000
+
+// mayCompare counts n comparisons of rules, and returns false if there have been too many.
+func (p *plan) mayCompare(n, m int) bool {
+	if p.comparisons > maxComparisons {
+		return false
+	}
+	p.comparisons += int64(n) * int64(m)
+	if p.comparisons > maxComparisons {
+		p.wrong(0, "it has too many rules to translate; split it")
+		return false
+	}
+	return true
+}
+
+// firstMatch returns rules of another broker, of which the first that matches decides. It leaves
+// out a rule that denies the rest behind those that allow, as in "allow a/#, deny #", which is the
+// default here. If a rule still is an exception to a later one that denies, it sets p.needsOrder.
+func (p *plan) firstMatch(rules []acl.Rule) (kept []acl.Rule) {
+	for i, r := range rules {
+		if r.Effect == acl.Allow {
+			kept = append(kept, r)
+			continue
+		}
+		if !p.mayCompare(1, len(rules)) {
+			return nil
+		}
+		allowsPart := func(other acl.Rule) bool {
+			return other.Effect == acl.Allow && other.Actions&r.Actions != 0 &&
+				topics.Overlap(anyValue(other.Filter), anyValue(r.Filter))
+		}
+		if slices.ContainsFunc(rules[:i], allowsPart) {
+			if !slices.ContainsFunc(rules[i+1:], allowsPart) && !p.policyAllows {
+				continue
+			}
+			p.needsOrder = true
+		}
+		kept = append(kept, r)
+	}
+	return kept
+}
+
+// anyValue returns a filter with + for each level that has a placeholder.
+func anyValue(filter string) string {
+	if !strings.Contains(filter, "%") {
+		return filter
+	}
+	levels := strings.Split(filter, "/")
+	for i, level := range levels {
+		if strings.Contains(level, "%") {
+			levels[i] = "+"
+		}
+	}
+	return strings.Join(levels, "/")
+}
+
+// addForeignPolicy adds the rules of another broker for all clients and for anonymous ones. It
+// changes the order only in a broker without users, because that would change their rights.
+func (p *plan) addForeignPolicy(all, anonymous []acl.Rule) {
+	setsOrder := p.needsOrder && p.isFirst
+	if !setsOrder && len(all)+len(anonymous) == 0 {
+		return
+	}
+	p.addRules(policyKey, 0, func(r *record) {
+		if len(all) > 0 {
+			r.rules = all
+		}
+		if len(anonymous) > 0 {
+			r.anonymousRules = anonymous
+		}
+		if setsOrder {
+			r.order = acl.AsWritten
+		}
+	})
+}
+
+// noteOfFile is a doubt about the whole file that is being read.
+func (p *plan) noteOfFile(format string, args ...any) { p.doubt(0, fmt.Errorf(format, args...)) }

@@ -1,0 +1,110 @@
+package builtin_test
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// dynsecPassword has the keys of a client with the password "pw".
+const dynsecPassword = `"salt": "MDEyMzQ1Njc4OWFi", "iterations": 101, "password": ` +
+	`"vFbTB7Kf+gJLaly5vZjJVEn8l0QbC4MOGo84CxUMylg93aIeQWQJMp9tQfk5VldCj2oBULOWKYvvn1FCLgTk5g=="`
+
+var dynsec = strings.ReplaceAll(`{
+	"defaultACLAccess": {"publishClientSend": false, "publishClientReceive": true},
+	"clients": [
+		{"username": "nora", "textname": "\ud83d\udc1f", PW},
+		{"username": "otto", "disabled": true, PW},
+		{"username": "pump", "clientid": "p1", PW},
+		{"username": "new", "encoded_password": "HASH"},
+		{"username": "none"}],
+	"groups": [{"groupname": "staff", "roles": [{"rolename": "r"}], "clients": [{"username": "nora"}]}],
+	"roles": [{"rolename": "r", "acls": [
+		{"acltype": "publishClientSend", "topic": "a/#", "allow": false},
+		{"acltype": "publishClientSend", "topic": "a/b", "priority": 1, "allow": true},
+		{"acltype": "publishClientSend", "topic": "#", "allow": true}]}]
+}`, "PW", dynsecPassword)
+
+func (r *rig) mayPublish(name, topic string) bool {
+	r.t.Helper()
+	v, err := r.Explain(r.t.Context(), name,
+		shoal.AccessRequest{Action: shoal.ActionPublish, Topic: topic})
+	require.NoError(r.t, err)
+	return v.Allowed
+}
+
+func TestImportFromDynamicSecurity(t *testing.T) {
+	r := start(t, builtin.Config{})
+	notes := r.mustImport(builtin.ImportOptions{}, dynsec).Notes
+	assert.Contains(t, strings.Join(notes, "\n"), `"none" has no password`)
+	assert.True(t, r.mayPublish("nora", "a/b"))
+	assert.False(t, r.mayPublish("nora", "a/c"))
+	r.connect("nora", "pw")
+	r.connect("new", "pw")
+	r.refuses("otto", "pw")
+	r.refuses("pump", "pw")
+	conn, err := r.b.Dial(t.Context())
+	require.NoError(t, err)
+	mqtttest.New(t, conn, packets.V5).Connect(&packets.Connect{
+		ClientID: "p1", UserName: packets.Some("pump"), Password: []byte("pw"),
+	})
+	assert.NotContains(t, r.export(builtin.MosquittoPasswords, true), "pump:")
+	again := r.mustImport(builtin.ImportOptions{}, dynsec)
+	assert.Zero(t, again.Created+again.Updated)
+
+	// Another order would change the rights of the users that exist.
+	r = start(t, builtin.Config{})
+	r.create(builtin.User{Name: "old", Rules: rules(t, "allow both #; deny both x")})
+	notes = r.mustImport(builtin.ImportOptions{}, dynsec).Notes
+	assert.Contains(t, strings.Join(notes, "\n"), "as-written")
+	assert.False(t, r.mayPublish("old", "x"))
+}
+
+func TestImportJSONOfEMQX(t *testing.T) {
+	digest := fmt.Sprintf("%x", sha256.Sum256([]byte("saltpw")))
+	r := start(t, builtin.Config{})
+	r.mustImport(builtin.ImportOptions{},
+		`[{"user_id": "five", "password_hash": "`+digest+`", "salt": "salt", "is_superuser": false},
+		  {"user_id": "'7", "password": "#NAME?", "is_superuser": true, "salt": null}]`,
+		`{"meta": {"hasnext": false}, "data": [{"username": "five", "rules": [
+			{"topic": "a/${username}/x", "permission": "deny", "action": "all"},
+			{"topic": "a/#", "permission": "allow", "action": "publish", "qos": [0, 1], "retain": "all"}
+		]}]}`,
+		`{"version": "4.4", "users": [{"username": "admin"}], "auth_mnesia": [{"login": "four",
+			"type": "username", "password": "`+base64.StdEncoding.EncodeToString([]byte("salt"+digest))+`"}],
+		  "acl_mnesia": [{"type": "username", "type_value": "four", "topic": "b/%u", "action": "pub",
+			"access": "allow"}, {"type": "all", "topic": "c", "action": "pubsub", "access": "allow"}]}`)
+	r.connect("five", "pw")
+	r.connect("'7", "#NAME?")
+	r.connect("four", "pw")
+	assert.True(t, r.mayPublish("five", "a/b") && r.mayPublish("four", "b/four") &&
+		r.mayPublish("four", "c") && r.mayPublish("'7", "z"))
+	assert.False(t, r.mayPublish("five", "a/five/x"))
+
+	for text, says := range map[string]string{
+		"[\n{\"user_id\": \"a\",}]":                               "f:2: it is no valid JSON",
+		"[{\"user_id\": \"a\"},\n{\"user_id\": \"b\", \"x\": 1}]": `f:2: the key "x" is unknown`,
+		`[null]`:                         "must be an object",
+		`{"clients": [null]}`:            "null",
+		`{"clients": [{"username": 7}]}`: "clients.username",
+		`{"roles": [{"rolename": "r", "acls": [{"acltype": "send"}]}]}`:               `"send" is unknown`,
+		`{"data": [{"clientid": "c", "rules": []}]}`:                                  "clientid",
+		`{"data": [{"username": "five", "rules": [{"ipaddr": "::1"}]}]}`:              "ipaddr",
+		`{"data": [], "meta": {"hasnext": true}}`:                                     "one page",
+		`{"auth_mnesia": [], "acl_mnesia": [{"type": "clientid", "access": "deny"}]}`: "ClientID",
+		"\x1f\x8b\x08": "archive",
+	} {
+		_, err := r.Import(t.Context(), builtin.ImportOptions{}, files(text)...)
+		assert.ErrorContains(t, err, says, text)
+	}
+}
