@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
@@ -419,7 +420,8 @@ func (h *BridgeHost) SetAside(m *Message, why Refusal) {
 		return
 	}
 	refusal := deadletters.Refusal{
-		Reason: why.Reason, Rule: why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
+		Reason: redact.For(h.log.Handler(), why.Reason),
+		Rule:   why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
 	}
 	if keeper.Add(new(m.toEngine()), m.delivery, refusal) {
 		h.setAside.Add(1)

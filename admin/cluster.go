@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -59,7 +60,7 @@ func (h *Handler) status(ctx context.Context, c *call, _ nothing) (api.Status, e
 		case c.who.role == roleLocal && proxied(c.r):
 			s.Problems[i] = short
 		default:
-			s.Problems[i] = c.withoutPayload(problem)
+			s.Problems[i] = short + ": " + c.withoutPayload(strings.TrimPrefix(problem, short+": "))
 		}
 	}
 	return clusterOf(s), err

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -73,13 +74,22 @@ func (h *Handler) bridges(ctx context.Context, c *call, _ nothing) (api.Page[api
 	return page, err
 }
 
-// withoutPayload cuts off the value that the error of a bridge quotes, unless the caller may see
-// payloads; see shoal.Refusal.
+// commonReasons matches the usual phrases in the error of a bridge.
+var commonReasons = regexp.MustCompile(strings.Join([]string{
+	`^(\d+ of its|the) last \d+ messages have become dead letters`, `^dead letters cannot be stored`,
+	`^it has stopped delivering`, `^the other broker is unreachable`, `acknowledges nothing`,
+	`^webhook: the server answers \d{3}`, `the database refuses the row`, `connection refused`,
+	`connection reset`, `no such host`, `no route to host`, `timeout`, `failed to verify certificate`,
+}, "|"))
+
+// withoutPayload reduces the error of a bridge to its usual phrases, unless the caller may see
+// payloads. The other system may repeat a payload anywhere in its answer, and in any spelling.
 func (c *call) withoutPayload(text string) string {
-	if !c.who.role.includes(RoleRead) {
-		text, _, _ = strings.Cut(text, `: "`)
+	if text == "" || c.who.role.includes(RoleRead) {
+		return text
 	}
-	return text
+	phrases := slices.Compact(commonReasons.FindAllString(text, 3))
+	return strings.Join(append(phrases, "the details need a token"), "; ")
 }
 
 func (h *Handler) settings(ctx context.Context, _ *call, in api.SettingsQuery,

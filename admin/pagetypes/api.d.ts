@@ -519,7 +519,7 @@ declare namespace Api {
     dry_run?: boolean;
     existing?: "refuse" | "keep" | "update";
     file?: string;
-    format?: "yaml" | "csv" | "mosquitto-passwords" | "mosquitto-acl";
+    format?: "yaml" | "csv" | "mosquitto-passwords" | "mosquitto-acl" | "json";
     generate_passwords?: boolean;
     ignore_unknown_columns?: boolean;
     iterations?: number;

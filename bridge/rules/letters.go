@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
+	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -35,13 +36,15 @@ func (w *worker) refuseOnce(ctx context.Context, j *job, from *chain, m *shoal.M
 func (w *worker) refuse(ctx context.Context, j *job, step *chain, m *shoal.Message, why error,
 ) error {
 	r := step.rule
-	refusal := shoal.Refusal{Reason: why.Error(), Rule: r.Name, Key: step.key()}
+	refusal := shoal.Refusal{
+		Reason: redact.For(w.e.cfg.Logger.Handler(), why.Error()), Rule: r.Name, Key: step.key(),
+	}
 	if step.action >= 0 && isLacking(why, &r.actions[step.action]) {
 		refusal.Retry = shoal.RetryAlways
 	}
 	w.h.SetAside(m, refusal)
 	if _, resent := m.Refusal(); !resent {
-		r.fail(m.TopicName, why)
+		r.fail(m.TopicName, refusal.Reason)
 	}
 	return deadletter.Send(w.e.cfg.DeadLetterPrefix+r.Name,
 		deadletter.Letter{Reason: refusal.Reason, Rule: r.Name}, m,

@@ -200,8 +200,8 @@ func (a *action) shape(in *expression.Input, m *shoal.Message) (err error) {
 }
 
 // fail counts a message that the rule cannot handle.
-func (r *rule) fail(topic string, err error) {
-	text := deadletter.Shorten(err.Error())
+func (r *rule) fail(topic, reason string) {
+	text := deadletter.Shorten(reason)
 	r.lastError.Store(&failure{text, deadletter.Shorten(topic), time.Now()})
 	r.failed.Add(1)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -65,6 +66,7 @@ func TopicOf(bridge string) string { return Prefix + "bridge/" + bridge }
 func SetAside(ctx context.Context, h *shoal.BridgeHost, topic string, m *shoal.Message,
 	why shoal.Refusal,
 ) {
+	why.Reason = redact.For(h.Logger().Handler(), why.Reason)
 	h.SetAside(m, why)
 	published := false
 	_ = Send(topic, Letter{Reason: why.Reason, Bridge: h.Name()}, m, func(l shoal.Message) error {

@@ -2,6 +2,7 @@
 package redact
 
 import (
+	"log/slog"
 	"regexp"
 	"strings"
 )
@@ -75,3 +76,18 @@ func Address(text string) string {
 
 // Text applies Address to the URLs in a text.
 func Text(text string) string { return urlInText.ReplaceAllStringFunc(text, Address) }
+
+// Masker is an optional interface of a slog.Handler, for a program that knows which values are
+// secret.
+type Masker interface {
+	// Mask returns a text without these values.
+	Mask(text string) string
+}
+
+// For returns a text without the values that the program of a handler knows to be secret.
+func For(h slog.Handler, text string) string {
+	if m, ok := h.(Masker); ok {
+		return m.Mask(text)
+	}
+	return text
+}

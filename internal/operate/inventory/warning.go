@@ -43,7 +43,7 @@ func (l lastWarning) Handle(ctx context.Context, r slog.Record) error {
 				text += ": " + strings.TrimPrefix(a.Value.String(), "shoal: ")
 			}
 		}
-		l.last.Store(&warning{text, r.Time})
+		l.last.Store(&warning{l.Mask(text), r.Time})
 	}
 	if !l.Handler.Enabled(ctx, r.Level) {
 		return nil
@@ -66,6 +66,9 @@ func (l lastWarning) SettingName(name string) string {
 	}
 	return ""
 }
+
+// Mask implements redact.Masker.
+func (l lastWarning) Mask(text string) string { return redact.For(l.Handler, text) }
 
 // LastWarning returns the last warning or error of a logger, without the secrets in URLs.
 func LastWarning(log *slog.Logger) (text string, at time.Time) {

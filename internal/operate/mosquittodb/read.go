@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"strings"
@@ -85,6 +86,9 @@ func ReadFile(path string) (*DB, error) {
 		return nil, fmt.Errorf("%s has more than %d MiB; let clients empty their queues first", path,
 			maxFile>>20)
 	}
+	if err := checkFile(path); err != nil {
+		return nil, err
+	}
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -96,16 +100,40 @@ func ReadFile(path string) (*DB, error) {
 	return db, nil
 }
 
-func parse(data []byte) (*DB, error) {
+// checkFile checks the header of a file, so that another kind of file is not read into memory.
+func checkFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // errors do not matter after reading
+	header, err := io.ReadAll(io.LimitReader(f, int64(headerSize)))
+	if err != nil {
+		return err
+	}
+	if err := checkHeader(header); err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+func checkHeader(data []byte) error {
 	switch {
 	case len(data) == 0:
-		return nil, errors.New("it is empty; stop mosquitto with SIGTERM, so that it writes the file")
+		return errors.New("it is empty; stop mosquitto with SIGTERM, so that it writes the file")
 	case len(data) < headerSize || !bytes.HasPrefix(data, []byte(magic)):
-		return nil, errors.New("it is no database of mosquitto; copy the file again, unchanged")
+		return errors.New("it is no database of mosquitto; copy the file again, unchanged")
 	}
 	if v := binary.BigEndian.Uint32(data[headerSize-4:]); v != version {
-		return nil, fmt.Errorf("it has the format %d, and only %d is known; start and stop "+
+		return fmt.Errorf("it has the format %d, and only %d is known; start and stop "+
 			"mosquitto 2.0 once with it, which converts older formats", v, version)
+	}
+	return nil
+}
+
+func parse(data []byte) (*DB, error) {
+	if err := checkHeader(data); err != nil {
+		return nil, err
 	}
 	db := &DB{
 		order: binary.LittleEndian, messages: make(map[uint64]*core.Message),

@@ -89,7 +89,9 @@ var deadAuthKeys = map[string]string{
 func (l *Loaded) readOther(path string, into any) (*validator, error) {
 	setDefaults(reflect.ValueOf(into).Elem())
 	d := &decoder{dead: deadAuthKeys, origins: make(map[string]string), env: os.LookupEnv}
+	d.variables.names = l.variables.names
 	err := d.decodeFile(path, into)
+	l.variables.names = d.variables.names
 	l.Dead = append(l.Dead, d.notes...)
 	l.Notes = append(l.Notes, d.warnings...)
 	if err != nil {
@@ -101,7 +103,7 @@ func (l *Loaded) readOther(path string, into any) (*validator, error) {
 	}
 	for _, leaf := range v.leaves {
 		if leaf.is == "path" {
-			if err := l.findLeaf(leaf); err != nil {
+			for _, err := range l.findLeaf(leaf) {
 				v.bad(leaf.path, "%v", err)
 			}
 		}

@@ -32,15 +32,16 @@ func (p *Problem) Error() string {
 
 // decoder decodes one file.
 type decoder struct {
-	file     string
-	env      func(name string) (string, bool)
-	dead     map[string]string // keys without effect, with the reason
-	problems []error
-	warnings []string
-	notes    []DeadKey         // the dead keys that the file contains
-	origins  map[string]string // the position of each value, by the path of its key
-	lines    map[string]int    // the line of each key, by its current name
-	main     bool              // this is the main file
+	file      string
+	env       func(name string) (string, bool) // nil if ${NAME} is plain text
+	variables fromVariables
+	dead      map[string]string // keys without effect, with the reason
+	problems  []error
+	warnings  []string
+	notes     []DeadKey         // the dead keys that the file contains
+	origins   map[string]string // the position of each value, by the path of its key
+	lines     map[string]int    // the line of each key, by its current name
+	main      bool              // this is the main file
 }
 
 // decodeFile reads the YAML file at path into the struct that into points to.
@@ -230,6 +231,7 @@ func (d *decoder) value(n *yaml.Node, v reflect.Value, f field) {
 		d.problem(n, "%s is not a single value", f.path)
 		return
 	}
+	d.variables.rememberWritten(n, f)
 	d.note(n, f)
 }
 
@@ -278,6 +280,9 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 		d.problem(n, "%s contains something that is not a single value", f.path)
 		return "", false
 	}
+	if d.env == nil {
+		return n.Value, true
+	}
 	if name, ok := strings.CutPrefix(n.Value, "$"); ok && variableName.MatchString(name) {
 		if _, set := d.env(name); set && f.is == "secret" {
 			d.problem(n, "%s: to use the environment variable, write ${%s}", f.path, name)
@@ -312,6 +317,9 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 		}
 		if f.isBlank(value) && !d.emptyVariable(n, f, name, behind) {
 			return "", false
+		}
+		if value != "${"+name+"}" {
+			d.variables.remember(f, d.main, name, value)
 		}
 		b.WriteString(before + value)
 		rest = behind

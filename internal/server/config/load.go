@@ -40,7 +40,8 @@ type Loaded struct {
 
 	// origins has the origin of each value that is not a default, by the path of its key: a flag,
 	// an environment variable, or a position in the file.
-	origins map[string]string
+	origins   map[string]string
+	variables fromVariables
 }
 
 // Command says what a program does.
@@ -77,31 +78,40 @@ func Load(p Program, args, environ []string, out io.Writer) (*Loaded, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := l.load(given, environ); err != nil {
+		return nil, &UsageError{l.Masked(err)}
+	}
+	mask := Mask(l.Variables())
+	for i, note := range l.Notes {
+		l.Notes[i] = mask(note)
+	}
+	return l, nil
+}
+
+// load reads and checks the file, the environment, and the texts of the flags in given.
+func (l *Loaded) load(given map[string]string, environ []string) error {
 	env := environment(environ)
 	if l.File == "" {
 		l.File = env["SHOAL_CONF"]
 	}
 	if err := l.readFile(env); err != nil {
-		return nil, &UsageError{err}
+		return err
 	}
 	if err := l.readEnvironment(env); err != nil {
-		return nil, &UsageError{err}
+		return err
 	}
 	if err := l.applyFlags(given); err != nil {
-		return nil, &UsageError{err}
+		return err
 	}
-	if p.Either {
+	if l.Program.Either {
 		l.chooseKind()
 	}
 	l.reduceToWitness()
 	l.onlyListed()
 	if err := l.findPaths(); err != nil {
-		return nil, &UsageError{err}
+		return err
 	}
-	if err := l.validate(); err != nil {
-		return nil, &UsageError{err}
-	}
-	return l, nil
+	return l.validate()
 }
 
 func environment(environ []string) map[string]string {
@@ -135,6 +145,7 @@ func (l *Loaded) readFile(env map[string]string) error {
 		return v, ok
 	}
 	err = d.decodeFile(l.File, &l.Config)
+	l.variables = d.variables
 	l.Dead = append(l.Dead, d.notes...)
 	l.Notes = append(l.Notes, d.warnings...)
 	if err != nil {
@@ -164,6 +175,7 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		if err := l.override(leaf, name, value); err != nil {
 			errs = append(errs, fmt.Errorf("environment variable %s: %w", name, err))
 		}
+		l.variables.remember(leaf.field, true, name, value)
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		if strings.HasPrefix(name, "SHOAL_") && !strings.HasPrefix(name,

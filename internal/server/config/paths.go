@@ -23,15 +23,16 @@ func (l *Loaded) findPaths() error {
 		if leaf.is != "path" && leaf.is != "optional-path" && leaf.is != "dir" || l.unused(leaf.path) {
 			continue
 		}
-		if err := l.findLeaf(leaf); err != nil {
+		for _, err := range l.findLeaf(leaf) {
 			errs = append(errs, fmt.Errorf("%s: %w", l.GivenBy(leaf.path), err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// findLeaf finds the file or the files that one key names.
-func (l *Loaded) findLeaf(f leaf) error {
+// findLeaf finds the file or the files that one key names. It returns an error for each one that
+// is missing, and for -check also for each that cannot be read.
+func (l *Loaded) findLeaf(f leaf) (errs []error) {
 	files := []reflect.Value{f.value}
 	if f.value.Kind() == reflect.Slice {
 		files = files[:0]
@@ -51,12 +52,33 @@ func (l *Loaded) findLeaf(f leaf) error {
 			l.Notes = append(l.Notes, fmt.Sprintf("%s: %v; it is ignored", l.GivenBy(f.path), err))
 			found, err = "", nil
 		}
+		if err == nil && found != "" && f.is != "dir" && l.Command == CheckCommand {
+			err = checkReadable(found)
+		}
 		if err != nil {
-			return err
+			errs = append(errs, err)
+			continue
 		}
 		file.SetString(found)
 	}
-	return nil
+	return errs
+}
+
+// checkReadable returns an error if a file cannot be opened. It leaves a pipe to its one reader.
+func checkReadable(path string) error {
+	switch info, err := os.Stat(path); {
+	case err != nil:
+		return err
+	case info.IsDir():
+		return fmt.Errorf("%s is a directory; name a file", path)
+	case !info.Mode().IsRegular():
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return fmt.Errorf("%w; let the user who runs the server read it", err)
+	}
+	return f.Close()
 }
 
 // unused reports whether the program will not read the file that a key names. comqtt's files name

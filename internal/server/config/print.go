@@ -21,6 +21,9 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 		if v, ok := effective[leaf.path]; ok {
 			value = v
 		}
+		if written := l.Written(leaf.path); written != nil {
+			value = strings.Join(written, ",")
+		}
 		switch {
 		case leaf.is == "secret" && value != "":
 			value = "(secret)"
@@ -71,6 +74,11 @@ func (l *Loaded) Settings(effective map[string]string) (list []Setting) {
 			values[0] = v
 		} else if all, ok := reflect.TypeAssert[[]string](leaf.value); ok {
 			values = slices.Clone(all)
+		}
+		if written := l.Written(leaf.path); written != nil {
+			values = written
+		} else if origin := l.origins[leaf.path]; precedence(origin) == fromEnvironment && text(leaf.value) != "" {
+			values = []string{"${" + origin + "}"}
 		}
 		for i, v := range values {
 			values[i] = leaf.masked(v)

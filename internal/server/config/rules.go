@@ -1,6 +1,11 @@
 package config
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+
+	"github.com/shoalmq/shoal/bridge/rules/spec"
+)
 
 // MessageRule is a rule of package bridge/rules, which checks its expressions.
 type MessageRule struct {
@@ -9,6 +14,45 @@ type MessageRule struct {
 	If       string       `key:"if" empty:"refused" is:"expression" doc:"condition, such as json.value > 30 (default: all messages pass)"`
 	Actions  []RuleAction `key:"actions" doc:"what the rule makes of a message"`
 	Disabled bool         `key:"disabled" empty:"refused" doc:"the rule gets no messages"`
+}
+
+// Spec converts a rule that has been checked.
+func (r *MessageRule) Spec() spec.Rule {
+	s := spec.Rule{Name: r.Name, Filters: r.Filters, If: r.If, Disabled: r.Disabled}
+	for _, a := range r.Actions {
+		action := spec.Action{Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, Retain: a.Retain}
+		if a.QoS != "" {
+			action.QoS = new(int(a.QoS[0] - '0'))
+		}
+		s.Actions = append(s.Actions, action)
+	}
+	return s
+}
+
+// ruleFile is a file with one rule for the table.
+type ruleFile struct {
+	MessageRule
+	Version uint64 `key:"version" empty:"allowed"`
+}
+
+// ParseRule parses a file with one rule. It has the keys of a rule in the server's file, but no
+// variables, because their values would be stored and shown.
+func ParseRule(path string, data []byte) (spec.Rule, error) {
+	var f ruleFile
+	d := &decoder{origins: make(map[string]string)}
+	if err := d.decode(path, data, &f); err != nil {
+		return spec.Rule{}, err
+	}
+	v := &validator{givenBy: func(key string) string { return key + " in " + d.origins[key] }}
+	for i, a := range f.Actions {
+		v.word(fmt.Sprintf("actions[%d].qos", i), a.QoS, "", "0", "1", "2")
+	}
+	if err := errors.Join(v.errs...); err != nil {
+		return spec.Rule{}, err
+	}
+	rule := f.Spec()
+	rule.Version = f.Version
+	return rule, nil
 }
 
 // RuleAction is an action of a MessageRule.

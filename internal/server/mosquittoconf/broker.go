@@ -167,6 +167,7 @@ func (c *converter) convertLogDestinations() bool {
 		}
 	}
 	if file != "" {
+		c.logFile = file
 		c.settings.set("log.filename", file)
 		c.settings.set("log.output", map[bool]string{true: "both", false: "file"}[console])
 	}

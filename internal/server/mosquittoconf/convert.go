@@ -15,6 +15,8 @@ import (
 type Options struct {
 	// Root is the directory below which the absolute paths of the configuration are; "" for /.
 	Root string
+	// Volumes say where some of these paths are instead.
+	Volumes []Volume
 	// Ignore has the names of directives that are to be left out, whatever they limit.
 	Ignore []string
 	// Dir is the absolute path of the directory for the new files, and DataDir that for the data.
@@ -31,6 +33,8 @@ type Result struct {
 	Notes []string
 	// Files are further files that the settings need in Options.Dir, by their names.
 	Files map[string][]byte
+	// FirstUsers has the names of those with the built-in users.
+	FirstUsers []string
 
 	// DB and PIDFile are the paths of these files of mosquitto, or "".
 	DB, PIDFile string
@@ -52,6 +56,9 @@ type converter struct {
 	path     string
 	notes    []remark
 	refusals []remark
+
+	dynamicUsers string // the path of dynamic-security.json
+	logFile      string
 }
 
 // remark is a note or a refusal. It never has the value of a line, which may be a password.
@@ -76,6 +83,7 @@ func Convert(path string, o Options) (*Result, error) {
 	c.convertLimits()
 	c.convertLog()
 	c.reportRest()
+	c.noteUnit()
 	if len(c.refusals) > 0 {
 		return nil, errors.New(strings.Join(c.texts(c.refusals), "\n"))
 	}

@@ -114,8 +114,9 @@ const (
 
 // remedies say what to do about a directive that is left over, and is not harmless.
 var remedies = map[string]string{
-	"auth_plugin": "Shoal loads no plugins. Convert with a password_file instead, and then replace " +
-		"its source by one of the type http, jwt, ldap, mysql, postgres or redis",
+	"auth_plugin": "Shoal loads no plugins, and converts only dynamic security alone. Convert with a " +
+		"password_file instead, and then replace its source by one of the type " +
+		"http, jwt, ldap, mysql, postgres or redis",
 	"clientid_prefixes": "Shoal does not admit clients by their ClientID; give them passwords",
 	"bind_interface":    "Shoal binds to addresses; write that of the interface in the line listener",
 	"psk_file":          noPSK, "psk_hint": noPSK, "bridge_psk": noPSK, "bridge_identity": noPSK,

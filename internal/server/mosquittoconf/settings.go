@@ -55,6 +55,9 @@ type source struct {
 	ACLFile        string `yaml:"acl-file,omitempty"`
 	TrustUserNames bool   `yaml:"trust-user-names,omitempty"`
 	AllowAnonymous bool   `yaml:"allow-anonymous,omitempty"`
+
+	FirstUsers       []string `yaml:"first-users,omitempty"`
+	FilterOnDelivery bool     `yaml:"filter-on-delivery,omitempty"`
 }
 
 type bridge struct {

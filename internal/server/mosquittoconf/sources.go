@@ -2,6 +2,7 @@ package mosquittoconf
 
 import (
 	"cmp"
+	"reflect"
 	"strconv"
 )
 
@@ -30,9 +31,14 @@ func (c *converter) sourceOf(listener *section, tls *listenerTLS, isLocal bool) 
 	switch from, l := c.userFrom(listener); {
 	case l != nil && tls.CACert == "":
 		c.refuse(l, "it needs require_certificate true, certfile, keyfile and cafile; add them")
+	case l != nil && hasDynamicSecurity(security):
+		c.refuse(l, "the rules of built-in users are only for clients with a password; give this "+
+			"listener an acl_file instead of the plugin")
 	case l != nil:
 		s.Type, s.UserFrom = "certificate", from
 		return c.addSource("certificates", s)
+	case hasDynamicSecurity(security):
+		return c.builtinSource(security, allowAnonymous)
 	case security.peek("password_file") != nil:
 		s.Type, s.PasswordFile, s.AllowAnonymous = "mosquitto", passwords, allowAnonymous
 		return c.addSource("users", s)
@@ -74,7 +80,7 @@ func (c *converter) addSource(kind string, s source) string {
 		c.settings.Sources = make(map[string]source)
 	}
 	for n, name := 2, kind; ; n, name = n+1, kind+"-"+strconv.Itoa(n) {
-		if other, exists := c.settings.Sources[name]; !exists || other == s {
+		if other, exists := c.settings.Sources[name]; !exists || reflect.DeepEqual(other, s) {
 			c.settings.Sources[name] = s
 			return name
 		}
@@ -88,9 +94,11 @@ func (c *converter) finishSources() {
 	for _, l := range c.settings.Listeners {
 		s := c.settings.Sources[l.Sources[0]]
 		used[l.Sources[0]] = true
-		hasRules, hasPasswords = hasRules || s.ACLFile != "", hasPasswords || s.PasswordFile != ""
+		hasRules, hasPasswords = hasRules || s.ACLFile != "" || s.FirstUsers != nil,
+			hasPasswords || s.PasswordFile != ""
 		c.OneSource = len(used) == 1 &&
-			(s.UserFrom != "" || s.PasswordFile != "" && !s.AllowAnonymous)
+			(s.UserFrom != "" || s.PasswordFile != "" && !s.AllowAnonymous ||
+				s.FirstUsers != nil && c.Files[anonymousName] == nil)
 	}
 	if len(used) > 1 {
 		c.note(nil, "the listeners have different sources of users, and a session belongs to a user "+

@@ -72,8 +72,8 @@ func (c *converter) existing(l *line) string {
 		l.taken = true
 		return path
 	case errors.Is(err, fs.ErrNotExist):
-		c.refuse(l, "there is no %s; if mosquitto ran in a container, --root names the directory "+
-			"below which its paths are", path)
+		c.refuse(l, "there is no %s; if mosquitto ran in a container, say where its paths "+
+			"are with --volume HOST:CONTAINER, or --root", path)
 	default:
 		c.refuse(l, "%v; run the command as a user who may read it", err)
 	}
@@ -84,7 +84,7 @@ func (c *converter) existing(l *line) string {
 // directory, as for mosquitto, or else beside the main file.
 func (c *converter) locate(path string) string {
 	if filepath.IsAbs(path) {
-		path = filepath.Join(c.Root, path)
+		path = c.onHost(path)
 	} else if _, err := os.Stat(path); err != nil {
 		path = filepath.Join(filepath.Dir(c.path), path)
 	}

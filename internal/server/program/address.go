@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,20 +40,16 @@ func ListenAddress(flagName, value string) (string, error) {
 type Port struct {
 	Flag    string // the flag that sets the address, such as "-tcp", or another hint for messages
 	Address string
-	UDP     bool // the program listens on UDP as well as on TCP
+	Network string // as for net.Listen, or udp; default tcp
+	UDP     bool   // the program listens on UDP as well as on TCP
 }
 
 // CheckPorts returns an error if the program cannot listen on one of the ports, or if two of them
 // are the same. It is called before anything is started or written, and its errors name the flag to
 // change.
 func CheckPorts(ctx context.Context, ports []Port) error {
-	seen := make(map[string]string)
-	for _, p := range ports {
-		if other := seen[p.Address]; other != "" {
-			return Usagef("%s and %s are both %s; give each an address of its own", other, p.Flag,
-				p.Address)
-		}
-		seen[p.Address] = p.Flag
+	if err := checkCollisions(ports); err != nil {
+		return err
 	}
 	for _, p := range ports {
 		if err := tryListen(ctx, p); err != nil {
@@ -64,7 +61,7 @@ func CheckPorts(ctx context.Context, ports []Port) error {
 
 func tryListen(ctx context.Context, p Port) error {
 	var lc net.ListenConfig
-	l, err := lc.Listen(ctx, "tcp", p.Address)
+	l, err := lc.Listen(ctx, cmp.Or(p.Network, "tcp"), p.Address)
 	if err == nil {
 		err = l.Close()
 	}

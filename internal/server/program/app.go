@@ -86,11 +86,11 @@ func Main(p config.Program, args []string, s Streams, create Create,
 		a := &App{Loaded: l, Streams: s, args: args, hangups: hangups, inForce: l}
 		switch l.Command {
 		case config.CheckCommand:
-			return a.check(create)
+			return l.Masked(a.check(create))
 		case config.PrintCommand:
-			return a.print(create)
+			return l.Masked(a.print(create))
 		}
-		return a.run(ctx, serve)
+		return l.Masked(a.run(ctx, serve))
 	})
 }
 
@@ -120,9 +120,11 @@ func hashPassword(s Streams, forSCRAM bool) error {
 
 // check checks the settings and the files that they name, and writes the result.
 func (a *App) check(create Create) error {
-	if _, err := a.tryCreate(create); err != nil {
+	var warnings strings.Builder
+	if _, err := a.tryCreate(create, &warnings); err != nil {
 		return err
 	}
+	_, _ = io.WriteString(a.Out, config.Mask(a.Variables())(warnings.String()))
 	for _, d := range a.Dead {
 		_, _ = fmt.Fprintf(a.Out, "%s: %s has no effect: %s\n", d.Where, d.Key, d.Reason)
 	}
@@ -133,12 +135,14 @@ func (a *App) check(create Create) error {
 	return err
 }
 
-// tryCreate creates the broker, which is not to be started.
-func (a *App) tryCreate(create Create) (b *shoal.Broker, err error) {
-	a.Log = slog.New(slog.DiscardHandler)
+// tryCreate creates the broker, which is not to be started. It writes the warnings about the
+// files of users to warnings.
+func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err error) {
+	a.Log = slog.New(warningLines{warnings})
 	if err := a.prepare(); err != nil {
 		return nil, err
 	}
+	a.Log = slog.New(slog.DiscardHandler)
 	defer func() { err = errors.Join(err, a.auth.close()) }()
 	if b, err = create(a); err != nil {
 		return nil, &UsageError{Err: err}
@@ -193,6 +197,7 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		return err
 	}
 	defer func() { err = errors.Join(err, a.auth.close()) }()
+	a.logging.masks.learn(a.Loaded) // with the files of datasources and bridges
 	if err := a.checkPlaces(ctx); err != nil {
 		return err
 	}
@@ -214,7 +219,7 @@ func (a *App) checkPlaces(ctx context.Context) error {
 	}
 	var ports []Port
 	for _, p := range all {
-		if port := p.port(); port.Address != "" {
+		if port := p.port(); port.isTCP() && !p.optional {
 			ports = append(ports, port)
 		}
 	}

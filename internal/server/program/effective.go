@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,7 +16,7 @@ import (
 // print writes the settings. It creates the broker to know its limits. If that fails, print returns
 // the error after it has written the settings.
 func (a *App) print(create Create) error {
-	b, err := a.tryCreate(create)
+	b, err := a.tryCreate(create, io.Discard)
 	values := effective(a.Loaded, b)
 	if ip, err := a.AdvertiseIP(context.Background()); err == nil && ip != "" {
 		values["cluster.advertise-addr"] = ip

@@ -31,8 +31,8 @@ type listeners struct {
 	// watchAll is called.
 	watch func(ctx context.Context, c *certs.Certificates)
 
-	mu     sync.Mutex             // guards byAddr
-	byAddr map[string]*tls.Config // for the TLS listeners that the broker opens itself
+	mu     sync.Mutex              // guards byAddr
+	byAddr map[binding]*tls.Config // for the TLS listeners that the broker opens itself
 }
 
 // loaded has certificates, and the function that stops watching their files.
@@ -61,7 +61,7 @@ func newListeners(l *config.Loaded, inherited bool, announce func(net.Addr, stri
 ) (*listeners, error) {
 	ls := &listeners{
 		inherited: inherited, announce: announce, opened: make(map[string]opened),
-		certs: make(map[string]loaded), byAddr: make(map[string]*tls.Config),
+		certs: make(map[string]loaded), byAddr: make(map[binding]*tls.Config),
 	}
 	proxies, err := listen.ParseProxies(l.MQTT.WSProxies)
 	if err != nil {
@@ -187,7 +187,7 @@ func (ls *listeners) openPlain(ctx context.Context, b listening, p place) error 
 			return err
 		}
 		ls.mu.Lock()
-		ls.byAddr[host] = c
+		ls.byAddr[bindingOf(p.port().Network, host)] = c
 		ls.mu.Unlock()
 	}
 	addr, err := b.Listen(ctx, p.url)
@@ -214,19 +214,22 @@ func (ls *listeners) config() *tls.Config {
 	}
 }
 
+// find returns the configuration of the listener with a local address, or else of one with its port
+// and its family.
 func (ls *listeners) find(local string) *tls.Config {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if c := ls.byAddr[local]; c != nil {
+	at := bindingOf("tcp", local)
+	if c := ls.byAddr[at]; c != nil {
 		return c
 	}
-	_, port, err := net.SplitHostPort(local)
-	for address, c := range ls.byAddr {
-		if _, p, perr := net.SplitHostPort(address); err == nil && perr == nil && p == port {
-			return c
+	var found *tls.Config
+	for b, c := range ls.byAddr {
+		if b.port == at.port && (b.v4 && at.v4 || b.v6 && at.v6) && (found == nil || b.host == "") {
+			found = c
 		}
 	}
-	return nil
+	return found
 }
 
 func (ls *listeners) quic(p place, log *slog.Logger) (*listen.Managed, error) {

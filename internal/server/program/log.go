@@ -26,7 +26,7 @@ type logHandler struct {
 // NewLogger returns a logger that writes messages of the given level and above to w, in the format
 // of logHandler.
 func NewLogger(w io.Writer, level slog.Leveler) *slog.Logger {
-	return slog.New(rewording{newConsoleHandler(w, level)})
+	return slog.New(rewording{Handler: newConsoleHandler(w, level), masks: new(masks)})
 }
 
 func newConsoleHandler(w io.Writer, level slog.Leveler) slog.Handler {

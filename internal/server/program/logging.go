@@ -1,6 +1,7 @@
 package program
 
 import (
+	"context"
 	"errors"
 	"io"
 	"log/slog"
@@ -16,6 +17,7 @@ type logging struct {
 	*slog.Logger
 	level *slog.LevelVar
 	files []io.Closer
+	masks masks
 }
 
 // newLogging opens the log as configured. console is the standard error output.
@@ -26,6 +28,8 @@ func newLogging(l *config.Loaded, console io.Writer) (*logging, error) {
 	}
 	lg := &logging{level: new(slog.LevelVar)}
 	lg.level.Set(level)
+	lg.masks.values = make(map[string]string)
+	lg.masks.learn(l)
 	const toConsole, toFile, toBoth = 0, 1, 2
 	var handlers []slog.Handler
 	output := l.Log.Output
@@ -46,7 +50,7 @@ func newLogging(l *config.Loaded, console io.Writer) (*logging, error) {
 		handlers = append(handlers, between{newHandler(lg.open(l, l.Log.ErrorFile), fileFormat(l),
 			lg.level), slog.LevelError, slog.LevelError + 1000})
 	}
-	lg.Logger = slog.New(rewording{slog.NewMultiHandler(handlers...)})
+	lg.Logger = slog.New(rewording{Handler: slog.NewMultiHandler(handlers...), masks: &lg.masks})
 	return lg, nil
 }
 
@@ -105,4 +109,26 @@ func isTerminal(w io.Writer) bool {
 	}
 	info, err := f.Stat()
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
+}
+
+// warningLines is the handler for -check. It writes each warning as a line with its values.
+type warningLines struct{ w io.Writer }
+
+// Enabled implements slog.Handler.
+func (warningLines) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelWarn }
+
+// WithAttrs implements slog.Handler.
+func (h warningLines) WithAttrs([]slog.Attr) slog.Handler { return h }
+
+// WithGroup implements slog.Handler.
+func (h warningLines) WithGroup(string) slog.Handler { return h }
+
+// Handle implements slog.Handler.
+func (h warningLines) Handle(_ context.Context, r slog.Record) error {
+	line := r.Message
+	for a := range r.Attrs {
+		line += "; " + a.Key + ": " + a.Value.String()
+	}
+	_, err := io.WriteString(h.w, line+"\n")
+	return err
 }

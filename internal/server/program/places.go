@@ -84,7 +84,7 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 		}
 		all = append(all, p)
 	}
-	return all, nil
+	return all, checkSockets(l, all)
 }
 
 func (p place) check() error {
@@ -101,14 +101,14 @@ func (p place) check() error {
 	return nil
 }
 
-// port returns the TCP port that must be free for the listener. Its address is empty if there is
-// none.
+// port returns the socket that must be free for the listener.
 func (p place) port() Port {
-	scheme, host := p.parse()
-	if scheme == "unix" || scheme == "quic" || p.optional {
-		return Port{}
+	if p.isQUIC() {
+		_, host := p.parse()
+		return Port{Flag: p.givenBy, Address: host, Network: "udp"}
 	}
-	return Port{Flag: p.givenBy, Address: host}
+	e, _ := listen.Parse(p.url) // places has parsed it
+	return Port{Flag: p.givenBy, Address: e.Address, Network: e.Network}
 }
 
 // hostFor returns the address for a listener. If all clients are accepted, and the address has no
@@ -147,6 +147,9 @@ func (ls *listeners) change(ctx context.Context, b listening, l *config.Loaded,
 			if err := b.CloseListener(o.addr); err != nil {
 				log.Error("listener not closed", "error", err)
 			}
+			ls.mu.Lock()
+			delete(ls.byAddr, bindingOf(o.port().Network, o.port().Address))
+			ls.mu.Unlock()
 			delete(ls.opened, id)
 			applied = append(applied, o.key)
 		}

@@ -57,7 +57,9 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 			"remains in force", "error", err)
 		return
 	}
+	a.logging.masks.learn(fresh)
 	applied, restart, err := a.changeParts(ctx, b, fresh)
+	a.logging.masks.learn(fresh) // with the files of datasources and bridges
 	if err != nil {
 		a.Log.Error("the configuration has a mistake and was not reloaded; the previous one "+
 			"remains in force", "error", err)
@@ -129,7 +131,7 @@ func (a *App) changeParts(ctx context.Context, b *shoal.Broker, fresh *config.Lo
 	if !a.Program.Cluster {
 		a.bridges.awaitSessions(ctx)
 	}
-	applied = append(applied, a.changeRules(ctx, rules)...)
+	applied = append(applied, a.changeRules(ctx, fresh, rules)...)
 	if a.auth.absent && !next.allowsAll() {
 		// A new listener would accept all clients, whatever it is meant to ask.
 		a.Log.Warn("the program has started without any source of users, and accepts all clients " +

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/rules"
@@ -17,6 +18,7 @@ import (
 // ruleSet has the rules of the program.
 type ruleSet struct {
 	fixed  []spec.Rule // from the file
+	file   atomic.Pointer[fileRules]
 	engine *rules.Engine
 	stop   func() // ends the engine, and waits for it
 }
@@ -26,19 +28,12 @@ func fixedRules(l *config.Loaded, bridges []*namedBridge) (all []spec.Rule, _ er
 	var errs []error
 	for i, f := range l.Rules {
 		path := fmt.Sprintf("rules[%d]", i)
-		r := spec.Rule{Name: f.Name, Filters: f.Filters, If: f.If, Disabled: f.Disabled}
+		r := f.Spec()
 		for j, a := range f.Actions {
-			action := spec.Action{
-				Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, Retain: a.Retain,
-			}
-			if a.QoS != "" {
-				action.QoS = new(int(a.QoS[0] - '0')) // package config has checked it
-			}
 			if a.Bridge != "" && bridgeNamed(bridges, a.Bridge) == nil {
 				errs = append(errs, fmt.Errorf("%s: the section bridges has no %q",
 					l.GivenBy(fmt.Sprintf("%s.actions[%d].bridge", path, j)), a.Bridge))
 			}
-			r.Actions = append(r.Actions, action)
 		}
 		if err := rules.Check(r); err != nil {
 			for line := range strings.SplitSeq(err.Error(), "\n") {
@@ -59,6 +54,7 @@ func fixedRules(l *config.Loaded, bridges []*namedBridge) (all []spec.Rule, _ er
 
 // createRules creates the engine, and does not run it.
 func (a *App) createRules(b *shoal.Broker) (err error) {
+	a.rules.file.Store(newFileRules(a.Loaded, a.rules.fixed))
 	a.rules.engine, err = rules.New(b, rules.Config{
 		Rules: a.rules.fixed, DeadLetterPrefix: a.RuleEngine.DeadLetterPrefix,
 		QueuedBytes: a.RuleEngine.QueuedBytes, Logger: a.Log,
@@ -92,8 +88,10 @@ func (a *App) awaitRules(ctx context.Context) {
 }
 
 // changeRules applies the rules of a file that was reloaded, and returns the key if they differ.
-func (a *App) changeRules(ctx context.Context, fixed []spec.Rule) (applied []string) {
+func (a *App) changeRules(ctx context.Context, l *config.Loaded, fixed []spec.Rule,
+) (applied []string) {
 	if reflect.DeepEqual(fixed, a.rules.fixed) {
+		a.rules.file.Store(newFileRules(l, fixed))
 		return nil
 	}
 	if err := a.rules.engine.SetRules(ctx, fixed); err != nil {
@@ -101,6 +99,7 @@ func (a *App) changeRules(ctx context.Context, fixed []spec.Rule) (applied []str
 		return nil
 	}
 	a.rules.fixed = fixed
+	a.rules.file.Store(newFileRules(l, fixed))
 	a.awaitRules(ctx)
 	return []string{"rules"}
 }

@@ -50,7 +50,7 @@ func refusesClients(err error) bool {
 // reloads the configuration.
 func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, ready func()) error {
 	if info.Broker, info.Delayed = b, a.topics.later; !a.Cluster.Witness {
-		info.Rules = a.rules.engine
+		info.Rules = shownRules{a.rules.engine, &a.rules.file}
 	}
 	defer a.rules.stop()
 	if err := a.startInfo(ctx, info); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/url"
+	"slices"
 )
 
 // wordings maps messages of the broker and the cluster to those that comqtt logs for the same
@@ -21,23 +22,31 @@ var wordings = map[string]struct {
 	"cluster node started": {message: "cluster node created"},
 }
 
-// rewording is a handler that changes messages with reword.
-type rewording struct{ slog.Handler }
+// rewording is a handler that changes messages with reword, and masks the values of variables in
+// errors, and in all that a bridge logs.
+type rewording struct {
+	slog.Handler
+	*masks
+	ofBridge bool
+}
 
 // Handle implements slog.Handler.
 func (h rewording) Handle(ctx context.Context, r slog.Record) error {
-	reword(&r)
+	h.reword(&r)
 	return h.Handler.Handle(ctx, r)
 }
 
 // WithAttrs implements slog.Handler.
 func (h rewording) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return rewording{h.Handler.WithAttrs(attrs)}
+	h.Handler = h.Handler.WithAttrs(attrs)
+	h.ofBridge = h.ofBridge || slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "bridge" })
+	return h
 }
 
 // WithGroup implements slog.Handler.
 func (h rewording) WithGroup(name string) slog.Handler {
-	return rewording{h.Handler.WithGroup(name)}
+	h.Handler = h.Handler.WithGroup(name)
+	return h
 }
 
 // settingNames are the flags and keys of the program for the settings that remedies name.
@@ -55,7 +64,7 @@ func (rewording) SettingName(name string) string { return settingNames[name] }
 func (between) SettingName(name string) string { return settingNames[name] }
 
 // reword applies wordings to r, and replaces the URL of a listener by its protocol.
-func reword(r *slog.Record) {
+func (h rewording) reword(r *slog.Record) {
 	w, ok := wordings[r.Message]
 	if !ok {
 		w.message = r.Message
@@ -66,11 +75,22 @@ func reword(r *slog.Record) {
 		case a.Key == "listener":
 			said.AddAttrs(protocol(a.Value.String()))
 		case a.Key != w.hidden || w.hidden == "":
-			said.AddAttrs(a)
+			said.AddAttrs(h.masked(a))
 		}
 		return true
 	})
 	*r = said
+}
+
+func (h rewording) masked(a slog.Attr) slog.Attr {
+	if !h.ofBridge && a.Key != "error" && a.Key != "source" {
+		return a
+	}
+	text := a.Value.Resolve().String()
+	if masked := h.Mask(text); masked != text {
+		return slog.String(a.Key, masked)
+	}
+	return a
 }
 
 // protocol returns an attribute with the protocol in the URL of a listener.

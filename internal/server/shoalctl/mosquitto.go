@@ -1,11 +1,14 @@
 package shoalctl
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -15,6 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoalmq/shoal/auth/builtin"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/mosquittodb"
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -30,8 +34,9 @@ const (
 // move is one run of from-mosquitto.
 type move struct {
 	mosquittoconf.Options
-	db    string
-	force bool
+	db      string
+	force   bool
+	volumes []string
 
 	result *mosquittoconf.Result
 	saved  *api.Backup // nil without a database
@@ -66,6 +71,8 @@ func (c *ctl) fromMosquitto() *cobra.Command {
 	f.StringVar(&m.db, "db", "", "mosquitto's database `file`, or none (default: the one in CONF)")
 	f.StringVar(&m.Root, "root", "", "`directory` below which the absolute paths in CONF are, "+
 		"for a mosquitto in a container")
+	f.StringArrayVar(&m.volumes, "volume", nil, "`host:container`, a volume of mosquitto's container "+
+		"as in its Compose file; repeat it for more")
 	f.StringVar(&m.DataDir, "data-dir", "", "`directory` for the data of Shoal (default DIR/data, "+
 		"and /var/lib/shoal for /etc/shoal)")
 	f.StringSliceVar(&m.Ignore, "ignore", nil, "leave out the directives with these `names`, "+
@@ -91,6 +98,13 @@ func (m *move) convert(conf, dir string) (err error) {
 	if m.Host, err = os.Hostname(); err != nil {
 		return err
 	}
+	for _, text := range m.volumes {
+		v, err := mosquittoconf.ParseVolume(text)
+		if err != nil {
+			return fmt.Errorf("--volume: %w", err)
+		}
+		m.Volumes = append(m.Volumes, v)
+	}
 	m.Persistent = m.db != "" && m.db != "none"
 	m.result, err = mosquittoconf.Convert(conf, m.Options)
 	return err
@@ -105,6 +119,14 @@ func (m *move) write(ctx context.Context, c *ctl) (err error) {
 	if err := m.writeBackup(ctx, c); err != nil {
 		return err
 	}
+	for name, content := range m.result.Files {
+		if err := createFile(filepath.Join(m.staging, name), string(content), m.mode); err != nil {
+			return err
+		}
+	}
+	if err := m.checkUsers(); err != nil {
+		return err
+	}
 	backup := ""
 	if m.saved != nil {
 		backup = filepath.Join(m.Dir, backupName)
@@ -113,17 +135,14 @@ func (m *move) write(ctx context.Context, c *ctl) (err error) {
 	if err != nil {
 		return err
 	}
-	files := maps.Clone(m.result.Files)
-	files[settingsName] = settings
-	for name, content := range files {
-		if err := createFile(filepath.Join(m.staging, name), string(content), m.mode); err != nil {
-			return err
-		}
+	err = createFile(filepath.Join(m.staging, settingsName), string(settings), m.mode)
+	if err != nil {
+		return err
 	}
 	if err := m.check(string(settings)); err != nil {
 		return err
 	}
-	names := slices.Sorted(maps.Keys(files))
+	names := append(slices.Sorted(maps.Keys(m.result.Files)), settingsName)
 	if m.saved != nil {
 		names = slices.Insert(names, 0, backupName)
 	}
@@ -138,6 +157,28 @@ func (m *move) prepare() (err error) {
 	m.mode = privateMode(m.Dir)
 	m.staging, err = os.MkdirTemp(m.Dir, ".partial-")
 	return err
+}
+
+// checkUsers reads the built-in users as the server will, and notes what it would warn of.
+func (m *move) checkUsers() error {
+	var log bytes.Buffer
+	cfg := builtin.Config{Logger: slog.New(slog.NewJSONHandler(&log, nil))}
+	for _, name := range m.result.FirstUsers {
+		cfg.FirstUsers = append(cfg.FirstUsers, filepath.Join(m.staging, name))
+	}
+	short := strings.NewReplacer(m.staging+string(filepath.Separator), "", "\n", " ").Replace
+	users, err := builtin.New(cfg)
+	if err != nil {
+		return fmt.Errorf("nothing was written, because of the plugin's users: %s", short(err.Error()))
+	}
+	for lines := json.NewDecoder(&log); lines.More(); {
+		var warning struct{ Note string }
+		if err := lines.Decode(&warning); err != nil {
+			return errors.Join(err, users.Close())
+		}
+		m.note("%s", short(warning.Note))
+	}
+	return users.Close()
 }
 
 // check loads the settings as the server will, but with the new files in staging.
@@ -246,7 +287,7 @@ func (m *move) report(c *ctl) error {
 			contents(*m.saved))
 	}
 	return c.done(map[string]any{"file": path, "backup": m.saved, "notes": m.result.Notes},
-		"%sWrote %s. It uses mosquitto's users, rules and keys where they are.\n"+
+		"%sWrote %s. It uses mosquitto's password files, ACL files and keys where they are.\n"+
 			"As the user who will run Shoal, test it with: shoal -conf %[2]s -check",
 		text.String(), word(path))
 }

@@ -1,15 +1,12 @@
 package shoalctl
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/server/config"
 )
 
 func (c *ctl) rules() *cobra.Command {
@@ -151,46 +149,41 @@ func (r *ruleFlags) read(c *ctl, name string) (rule spec.Rule, err error) {
 		if r.given("payload") && strings.TrimSpace(r.action.Payload) == "" {
 			return rule, exitf(statusUsage, "--payload: %s", emptyPayload)
 		}
+		for flag, value := range map[string]string{"if": r.rule.If, "bridge": r.action.Bridge} {
+			if r.given(flag) && strings.TrimSpace(value) == "" {
+				return rule, exitf(statusUsage, "--%s is empty; give it a value, or leave it out", flag)
+			}
+		}
 		if r.qos != -1 {
 			r.action.QoS = &r.qos
 		}
 		r.rule.Name, r.rule.Actions = name, []spec.Action{r.action}
 		return r.rule, nil
 	}
-	var text []byte
-	if r.file == "-" {
-		text, err = io.ReadAll(c.in)
-	} else {
-		text, err = os.ReadFile(r.file)
-	}
+	f, err := c.open(r.file)
 	if err != nil {
 		return rule, err
 	}
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	d.KnownFields(true)
-	if err := d.Decode(&rule); err != nil {
-		return rule, exitf(statusUsage, "%s: %s; it must have one rule, with expressions in quotes",
-			r.file, strings.Join(strings.Fields(err.Error()), " "))
+	defer func() { _ = f.Close() }() // errors do not matter after reading
+	text, err := io.ReadAll(io.LimitReader(f, maxRuleFile+1))
+	if err != nil {
+		return rule, err
 	}
-	if i := indexOfEmptyPayload(text); i >= 0 {
-		return rule, exitf(statusUsage, "%s: actions[%d].payload: %s", r.file, i, emptyPayload)
+	if len(text) > maxRuleFile {
+		return rule, exitf(statusUsage, "%s has more than 1 MiB; it must have one rule", r.file)
+	}
+	rule, err = config.ParseRule(r.file, text)
+	if err != nil {
+		return rule, exitf(statusUsage, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	rule.Name = cmp.Or(name, rule.Name)
 	return rule, nil
 }
 
-const emptyPayload = `it is no expression; write '""' for an empty payload, or leave it out to keep that of the message`
-
-// indexOfEmptyPayload returns the first action of a rule whose payload is given and empty, or -1. A
-// spec.Rule cannot tell that from one that is left out.
-func indexOfEmptyPayload(text []byte) int {
-	type action struct{ Payload *string }
-	var rule struct{ Actions []action }
-	_ = yaml.Unmarshal(text, &rule) // it has been decoded before
-	return slices.IndexFunc(rule.Actions, func(a action) bool {
-		return a.Payload != nil && strings.TrimSpace(*a.Payload) == ""
-	})
-}
+const (
+	maxRuleFile  = 1 << 20
+	emptyPayload = `it is no expression; write '""' for an empty payload, or leave it out to keep that of the message`
+)
 
 func (c *ctl) saveRule(ctx context.Context, r spec.Rule, verb string) error {
 	saved, err := call[spec.Rule](ctx, c, http.MethodPost, "/rules", r)

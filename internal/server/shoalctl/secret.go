@@ -3,6 +3,7 @@ package shoalctl
 import (
 	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -17,7 +18,7 @@ func (c *ctl) secret() *cobra.Command {
 		func(_ context.Context, args []string) error {
 			secret, path := secrets.New(), args[0]
 			if path == "" || path == "-" {
-				return c.done(map[string]string{"secret": secret}, "%s", secret)
+				return c.done(map[string]string{"secret": secret}, "%s%s", lineBreakFor(c.out), secret)
 			}
 			err := createFile(path, secret+"\n", privateMode(filepath.Dir(path)))
 			if errors.Is(err, fs.ErrExist) {
@@ -33,6 +34,17 @@ func (c *ctl) secret() *cobra.Command {
 	cmd.Long = cmd.Short + ".\n\nIt prints the secret, or creates a file that others cannot read. " +
 		"It needs no server."
 	return cmd
+}
+
+// lineBreakFor returns a line break if w is a file with contents. Its last line may have none, and
+// an appended secret would then join the one before it.
+func lineBreakFor(w io.Writer) string {
+	if f, ok := w.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > 0 {
+			return "\n"
+		}
+	}
+	return ""
 }
 
 // privateMode returns the mode for a file with secrets in a directory. Its owner may read it, and

@@ -38,3 +38,16 @@ func TestSecret(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 0o600, info.Mode().Perm())
 }
+
+func TestAppendedSecretHasALineOfItsOwn(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "cluster.secret")
+	require.NoError(t, os.WriteFile(path, []byte(secrets.New()), 0o600))
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	require.NoError(t, err)
+	c := &ctl{out: f, err: f, getenv: func(string) string { return "" }}
+	require.Zero(t, c.run(t.Context(), []string{"secret"}))
+	require.NoError(t, f.Close())
+	content, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.Len(t, secrets.Split(string(content)), 2)
+}

@@ -256,3 +256,36 @@ func TestListenersOfMosquittoAreReplaced(t *testing.T) {
 	ben.ExpectPublish("2", "after")
 	nameless.connect(t, true).ExpectQuiet() // the rules allow it nothing
 }
+
+// The users of dynamic security come along with their sessions, on a port with a listener for each
+// family of addresses.
+func TestDynamicSecurityIsReplaced(t *testing.T) {
+	t.Parallel()
+	plugins, _ := filepath.Glob("/usr/lib/*/mosquitto_dynamic_security.so")
+	probe, err := new(net.ListenConfig).Listen(t.Context(), "tcp6", "[::1]:0")
+	if err != nil || probe.Close() != nil || len(plugins) == 0 {
+		t.Skip("it needs IPv6, and mosquitto's plugin for dynamic security")
+	}
+	path, port := filepath.Join(t.TempDir(), "d.json"), programtest.FreePorts(t, 1)[0]
+	require.NoError(t, os.WriteFile(path, []byte(`{"clients": [{"username": "ann", "iterations": 101,
+		"password": "vFbTB7Kf+gJLaly5vZjJVEn8l0QbC4MOGo84CxUMylg93aIeQWQJMp9tQfk5VldCj2oBULOWKYvvn1FCLgTk5g==",
+		"salt": "MDEyMzQ1Njc4OWFi"}], "defaultACLAccess":
+		{"publishClientSend": true, "publishClientReceive": true, "subscribe": true}}`), 0o600))
+	old := testservers.Mosquitto(t, "allow_anonymous false", "plugin "+plugins[0],
+		"plugin_opt_config_file "+path,
+		fmt.Sprint("listener ", port, " localhost"), "socket_domain ipv4",
+		fmt.Sprint("listener ", port, " ::1"), "socket_domain ipv6")
+	sensor := device{fmt.Sprint("127.0.0.1:", port), "sensor", "ann"}
+	display := device{fmt.Sprint("[::1]:", port), "display", "ann"}
+	c := display.connect(t, false)
+	c.Subscribe(1, "#")
+	c.Disconnect()
+	sensor.connect(t, false).Publish(1, "a", "before")
+	old.Stop()
+
+	shoal.Start(t, convert(t, old, t.TempDir())...).Await(t, started)
+	display.connect(t, true).ExpectPublish("a", "before")
+	sensor.connect(t, true)
+	_, ack := device{sensor.addr, "nameless", ""}.try(t, nil)
+	require.NotEqual(t, packets.Success, ack.ReasonCode)
+}

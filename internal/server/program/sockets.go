@@ -1,0 +1,101 @@
+package program
+
+import (
+	"net"
+	"net/netip"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/server/config"
+)
+
+// checkSockets returns an error if the program would need one socket twice. It opens none.
+func checkSockets(l *config.Loaded, all []place) error {
+	var ports []Port
+	for _, p := range all {
+		port := p.port()
+		if p.optional && collision(ports, port) != nil {
+			continue // the program starts without it
+		}
+		ports = append(ports, port)
+	}
+	if l.Given("mqtt.http") && l.MQTT.HTTP != "" {
+		ports = append(ports, Port{Flag: l.GivenBy("mqtt.http"), Address: hostFor(l, "mqtt.http", l.MQTT.HTTP)})
+	}
+	if l.Program.Cluster && l.IsNode() {
+		ports = append(ports, nodePorts(&l.Cluster)...)
+	}
+	return checkCollisions(ports)
+}
+
+func checkCollisions(ports []Port) error {
+	for i, p := range ports {
+		if err := collision(ports[:i], p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// collision returns an error if p cannot be opened while the others are open.
+func collision(others []Port, p Port) error {
+	for _, other := range others {
+		switch {
+		case !p.collides(other):
+		case other.Address == p.Address:
+			return Usagef("%s and %s are both %s; give each an address of its own", other.Flag, p.Flag,
+				p.Address)
+		default:
+			return Usagef("%s has %s, which collides with %s of %s; give each an address of its own",
+				other.Flag, other.Address, p.Address, p.Flag)
+		}
+	}
+	return nil
+}
+
+func (p Port) isTCP() bool { return p.Network != "udp" && p.Network != "unix" }
+func (p Port) isUDP() bool { return p.Network == "udp" || p.UDP }
+
+func (p Port) collides(other Port) bool {
+	if p.Network == "unix" || other.Network == "unix" {
+		return p.Network == other.Network && filepath.Clean(p.Address) == filepath.Clean(other.Address)
+	}
+	a, b := bindingOf(p.Network, p.Address), bindingOf(other.Network, other.Address)
+	switch {
+	case a.port == "" || a.port != b.port:
+	case p.isTCP() && other.isTCP(), p.isUDP() && other.isUDP():
+		// Other systems allow a single address beside all addresses.
+		return (a.v4 && b.v4 || a.v6 && b.v6) &&
+			(a.host == b.host || runtime.GOOS == "linux" && (a.host == "" || b.host == ""))
+	}
+	return false
+}
+
+// binding says which addresses a socket listens on.
+type binding struct {
+	host   string // "" for all addresses
+	port   string // "" for any free port
+	v4, v6 bool
+}
+
+// bindingOf does not look up names, other than localhost.
+func bindingOf(network, address string) binding {
+	host, port, _ := net.SplitHostPort(address)
+	b := binding{strings.ToLower(host), strings.TrimLeft(port, "0"), network != "tcp6", network != "tcp4"}
+	switch {
+	case b.host == "localhost" && b.v4:
+		b.host = Loopback
+	case b.host == "localhost":
+		b.host = "::1"
+	}
+	switch ip, err := netip.ParseAddr(b.host); {
+	case err != nil:
+	case ip.IsUnspecified(): // Go opens both families for it
+		b.host = ""
+	default:
+		ip = ip.Unmap()
+		b.host, b.v4, b.v6 = ip.String(), ip.Is4(), ip.Is6()
+	}
+	return b
+}
