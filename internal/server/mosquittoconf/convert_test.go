@@ -168,3 +168,13 @@ func FuzzConvert(f *testing.F) {
 		}
 	})
 }
+
+func TestPathsThatTheUnitHidesAreNoted(t *testing.T) {
+	c := &converter{Options: Options{Dir: "/etc/shoal", DataDir: "/srv/shoal"}}
+	c.settings.Sources = map[string]source{"users": {PasswordFile: "/home/pi/pw", ACLFile: "/homes/acl"}}
+	c.noteUnit()
+	notes := c.texts(c.notes)
+	require.Len(t, notes, 2)
+	require.Contains(t, notes[0], "hides /home/pi/pw from it")
+	require.Contains(t, notes[1], "for /srv/shoal, change")
+}

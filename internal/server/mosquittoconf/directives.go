@@ -114,7 +114,7 @@ const (
 
 // remedies say what to do about a directive that is left over, and is not harmless.
 var remedies = map[string]string{
-	"auth_plugin": "Shoal loads no plugins, and converts only dynamic security alone. Convert with a " +
+	"auth_plugin": "Shoal loads no plugins, and converts only dynamic security. Convert with a " +
 		"password_file instead, and then replace its source by one of the type " +
 		"http, jwt, ldap, mysql, postgres or redis",
 	"clientid_prefixes": "Shoal does not admit clients by their ClientID; give them passwords",

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -82,6 +83,8 @@ func TestConfigurationsOfMosquitto(t *testing.T) {
 				require.NoFileExists(t, filepath.Join(dir, "shoal.yml"))
 			}
 			got = strings.NewReplacer(root, "", path, "mosquitto.conf").Replace(got)
+			// Whether the unit hides the test's directory depends on the machine.
+			got = regexp.MustCompile(`# - .* unit hides .*\n`).ReplaceAllString(got, "")
 			expected := strings.TrimSuffix(path, "conf") + "txt"
 			if os.Getenv("UPDATE") != "" {
 				require.NoError(t, os.WriteFile(expected, []byte(got), 0o600))

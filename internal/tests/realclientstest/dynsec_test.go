@@ -104,7 +104,7 @@ func TestDynamicSecurityMeansWhatItMeansToMosquitto(t *testing.T) {
 			path, policy := filepath.Join(t.TempDir(), "d.json"), filepath.Join(t.TempDir(), "p.yml")
 			require.NoError(t, os.WriteFile(path, data, 0o600))
 			require.NoError(t, os.WriteFile(policy, []byte("anonymous: true"), 0o600))
-			old := testservers.Mosquitto(t, "set_tcp_nodelay true", "max_inflight_messages 100",
+			old := testservers.Mosquitto(t, "set_tcp_nodelay true",
 				"plugin "+plugins[0],
 				"plugin_opt_config_file "+path)
 			want := observeDynamicSecurity(t, old.Addr())
@@ -138,12 +138,14 @@ func observeDynamicSecurity(t *testing.T, address string) (lines []string) {
 	root := login("root")
 	defer root.Disconnect()
 	for _, user := range append([]string{""}, dynsecClients...) {
-		c := login(user)
 		for _, topic := range dynsecTopics {
+			c := login(user) // mosquitto 2.0.11 may close the connection after a refusal
 			if !c.Publish(1, topic, "m").IsError() {
 				lines = append(lines, user+" writes "+topic)
 			}
+			c.Close()
 		}
+		c := login(user)
 		for _, topic := range dynsecTopics {
 			c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{{TopicFilter: topic}}})
 			root.Publish(1, topic, "m")
