@@ -297,7 +297,8 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 	for _, h := range bs.all() {
 		s := h.report()
 		warning, at := inventory.LastWarning(h.log)
-		line := strings.Join(strings.Fields(redact.Text(redact.For(h.log.Handler(), s.Problem))), " ")
+		problem := redact.Text(redact.For(h.log.Handler(), s.Problem))
+		line := strings.Join(strings.Fields(problem), " ")
 		list = append(list, inventory.Bridge{
 			Name: s.Name, State: string(s.State), Since: s.Since, Restarts: s.Restarts,
 			Queued: s.Queued, QueuedBytes: s.QueuedBytes, Delivered: s.Delivered,

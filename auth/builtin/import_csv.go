@@ -38,9 +38,9 @@ const (
 var columnNames = map[string]string{
 	"name": nameColumn, "user": nameColumn, "username": nameColumn, "userid": nameColumn,
 	"password": passwordColumn, "passwordhash": hashColumn, "hash": hashColumn, "salt": saltColumn,
-	"passwordsalt": saltColumn,
-	"groups":       groupsColumn, "group": groupsColumn, "rules": rulesColumn, "mountpoint": mountColumn,
+	"groups": groupsColumn, "group": groupsColumn, "rules": rulesColumn, "mountpoint": mountColumn,
 	"superuser": superuserColumn, "issuperuser": superuserColumn, "disabled": disabledColumn,
+	"passwordsalt": saltColumn,
 }
 
 const listSeparators = ",;\n" // between the groups in a cell
@@ -294,7 +294,9 @@ func editOf(u *User, hash string, has map[string]bool) func(*record) {
 		if has[disabledColumn] {
 			r.disabled = u.Disabled
 		}
-		maps.DeleteFunc(r.attributes, func(name, _ string) bool { return has[attributeColumn+name] })
+		maps.DeleteFunc(r.attributes, func(name, _ string) bool {
+			return has[attributeColumn+name]
+		})
 		for name, value := range u.Attributes {
 			r.setAttribute(name, value)
 		}

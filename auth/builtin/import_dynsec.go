@@ -90,11 +90,14 @@ type dynsecImport struct {
 }
 
 func (p *plan) readDynamicSecurity(data []byte) {
-	d := &dynsecImport{plan: p, roles: make(map[string]roleRules), groupNames: make(map[string]string)}
+	d := &dynsecImport{
+		plan: p, roles: make(map[string]roleRules), groupNames: make(map[string]string),
+	}
 	if !p.decodeJSON(data, &d.dynsecFile) {
 		return
 	}
-	if slices.Contains(d.Clients, nil) || slices.Contains(d.Groups, nil) || slices.Contains(d.Roles, nil) {
+	if slices.Contains(d.Clients, nil) || slices.Contains(d.Groups, nil) ||
+		slices.Contains(d.Roles, nil) {
 		p.wrong(0, "a client, a group or a role is null; remove it")
 		return
 	}
@@ -131,7 +134,9 @@ func (p *plan) readDynamicSecurity(data []byte) {
 }
 
 func (d *dynsecImport) readRole(role *dynsecRole) {
-	slices.SortStableFunc(role.ACLs, func(a, b dynsecACL) int { return cmp.Compare(b.Priority, a.Priority) })
+	slices.SortStableFunc(role.ACLs, func(a, b dynsecACL) int {
+		return cmp.Compare(b.Priority, a.Priority)
+	})
 	var rules roleRules
 	var literal []acl.Rule
 	for _, a := range role.ACLs {
@@ -304,7 +309,8 @@ func (d *dynsecImport) readable(all roleRules) (rules []acl.Rule) {
 func intersection(r acl.Rule, filter string) string {
 	isWildcard := func(level string) bool { return level == "+" || level == "#" }
 	a, b := strings.Split(r.Filter, "/"), strings.Split(filter, "/")
-	if strings.HasPrefix(a[0], "$") && isWildcard(b[0]) || strings.HasPrefix(b[0], "$") && isWildcard(a[0]) {
+	if strings.HasPrefix(a[0], "$") && isWildcard(b[0]) ||
+		strings.HasPrefix(b[0], "$") && isWildcard(a[0]) {
 		return "" // [MQTT-4.7.2-1]
 	}
 	var levels []string

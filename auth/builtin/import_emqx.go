@@ -49,7 +49,7 @@ func (p *plan) readEMQXEntry(line int, entry []byte) error {
 		column, value := columnOf(key), values[key]
 		var cell string
 		switch {
-		case column == "" && (p.IgnoreUnknownColumns || key == "namespace" && string(value) == "null"):
+		case column == "" && p.IgnoreUnknownColumns, key == "namespace" && string(value) == "null":
 			continue
 		case column == "":
 			return fmt.Errorf("the key %.100q is unknown; have unknown columns ignored, or remove it",
@@ -188,8 +188,11 @@ func (p *plan) exportedHash(text string) (string, error) {
 
 // exportedRules returns the rules for all clients, and those of each user. The newest comes first,
 // as in EMQX.
-func (p *plan) exportedRules(list []emqxExportedRule) (all []acl.Rule, byUser map[string][]acl.Rule) {
-	slices.SortStableFunc(list, func(a, b emqxExportedRule) int { return cmp.Compare(b.CreatedAt, a.CreatedAt) })
+func (p *plan) exportedRules(list []emqxExportedRule,
+) (all []acl.Rule, byUser map[string][]acl.Rule) {
+	slices.SortStableFunc(list, func(a, b emqxExportedRule) int {
+		return cmp.Compare(b.CreatedAt, a.CreatedAt)
+	})
 	byUser = make(map[string][]acl.Rule)
 	for _, e := range list {
 		rules, err := emqxRule{

@@ -24,8 +24,8 @@ var (
 	aclLine       = regexp.MustCompile(`(?m)^\s*(topic|pattern)[ \t]`)
 )
 
-// formatOf returns the format that a text looks like. A single heading says little, because "- user"
-// and "user name" are lines of other formats too. The errors of CSV explain most.
+// formatOf returns the format that a text looks like. A single heading says little, because
+// "- user" and "user name" are lines of other formats too. The errors of CSV explain most.
 func formatOf(text string) Format {
 	start := text[:min(len(text), 1<<20)]
 	_, skip, headings := findHeader(start)

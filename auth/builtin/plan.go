@@ -34,7 +34,7 @@ type plan struct {
 
 	isFirst           bool // the table is empty
 	filtersOnDelivery bool // the files are from a broker that does so
-	needsOrder        bool // rules mean what they meant to their broker only if they apply as written
+	needsOrder        bool // rules keep their meaning only if they apply as written
 	policyAllows      bool // rules for all may allow what those of a user do not
 	comparisons       int64
 
@@ -157,7 +157,9 @@ func (p *plan) add(key string, line int, edit func(*record)) *write {
 }
 
 // addRules is add for a file that has only the rules of a record; see write.onlyRules.
-func (p *plan) addRules(key string, line int, edit func(*record)) { p.addWrite(key, line, true, edit) }
+func (p *plan) addRules(key string, line int, edit func(*record)) {
+	p.addWrite(key, line, true, edit)
+}
 
 func (p *plan) addWrite(key string, line int, onlyRules bool, edit func(*record)) *write {
 	if strings.ContainsFunc(key, func(c rune) bool { return c >= 0x300 && c <= 0x36f }) {

@@ -232,7 +232,8 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 			"line", d.Line, "problem", d.Problem)
 	}
 	c.typos = slices.DeleteFunc(c.mosquitto.Typos, func(typo userfile.Doubt) bool {
-		return slices.ContainsFunc(doubts, func(d userfile.Doubt) bool { return d.Line == typo.Line })
+		sameLine := func(d userfile.Doubt) bool { return d.Line == typo.Line }
+		return slices.ContainsFunc(doubts, sameLine)
 	})
 	for name, line := range c.mosquitto.Lines {
 		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources

@@ -151,8 +151,8 @@ func (l *ledger) findTypos(data []byte, filters map[string]int) {
 	const most = 20
 	for filter, access := range filters {
 		if err := typo.InFilter(filter, access != 3); err != nil && len(l.typos) < most {
-			offset := max(0, bytes.Index(data, []byte(filter)))
-			l.typos = append(l.typos, userfile.Doubt{Line: lineAt(data, int64(offset)), Problem: err})
+			line := lineAt(data, int64(max(0, bytes.Index(data, []byte(filter)))))
+			l.typos = append(l.typos, userfile.Doubt{Line: line, Problem: err})
 		}
 	}
 }

@@ -232,7 +232,8 @@ func (f *file) behind(n *yaml.Node) string {
 	}
 	c := &f.cursor
 	if c.line != n.Line {
-		*c = cursor{line: n.Line, column: 1, text: strings.TrimRightFunc(f.lines[n.Line-1], unicode.IsSpace)}
+		text := strings.TrimRightFunc(f.lines[n.Line-1], unicode.IsSpace)
+		*c = cursor{line: n.Line, column: 1, text: text}
 	}
 	for ; c.column < n.Column && c.offset < len(c.text); c.column++ {
 		_, size := utf8.DecodeRuneInString(c.text[c.offset:])

@@ -5,7 +5,7 @@ import "time"
 // BridgeWebhook has the keys of a bridge that sends messages and events to a URL.
 type BridgeWebhook struct {
 	URL        string `key:"url" empty:"literal" is:"url" doc:"http or https URL for the requests"`
-	Secret     string `key:"secret" empty:"refused" is:"secret" doc:"key with which requests are signed, in the header Shoal-Signature; if it is empty, they are not signed"`
+	Secret     string `key:"secret" empty:"literal" is:"secret" doc:"key with which requests are signed, in the header Shoal-Signature; if it is empty, they are not signed"`
 	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 	RequestHeaders
 

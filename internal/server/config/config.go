@@ -133,9 +133,9 @@ type Info struct {
 	Token     string `key:"token" empty:"refused" is:"secret" doc:"token with the role read, for the header Authorization: Bearer; if it is set, requests from this machine need credentials too"`
 	TokenFile string `key:"token-file" empty:"refused" is:"path" doc:"file with the token"`
 
-	OperatorToken     string `key:"operator-token" empty:"refused" is:"secret" doc:"token with the role operate, of at least 16 characters (default: the program creates one in DATA-DIR/operator.token)"`
-	OperatorTokenFile string `key:"operator-token-file" empty:"refused" flag:"operator-token-file" is:"path" doc:"file with the token that has the role operate (default: the program creates DATA-DIR/operator.token)"`
-	TokensFile        string `key:"tokens-file" empty:"refused" flag:"tokens-file" is:"path" doc:"file with further tokens for the info listener; each line has a name, the role read or operate, and a token of at least 16 characters"`
+	OperatorToken     string `key:"operator-token" empty:"literal" is:"secret" doc:"token with the role operate, of at least 16 characters (default: the program creates one in DATA-DIR/operator.token)"`
+	OperatorTokenFile string `key:"operator-token-file" empty:"allowed" flag:"operator-token-file" is:"path" doc:"file with the token that has the role operate (default: the program creates DATA-DIR/operator.token)"`
+	TokensFile        string `key:"tokens-file" empty:"allowed" flag:"tokens-file" is:"path" doc:"file with further tokens for the info listener; each line has a name, the role read or operate, and a token of at least 16 characters"`
 	Cert              string `key:"cert" empty:"refused" is:"path" doc:"certificate with which the info listener serves HTTPS instead of HTTP; it is loaded again when the file changes"`
 	Key               string `key:"key" empty:"refused" is:"path" doc:"key of the certificate"`
 }

@@ -75,15 +75,16 @@ func (l *Loaded) Settings(effective map[string]string) (list []Setting) {
 		} else if all, ok := reflect.TypeAssert[[]string](leaf.value); ok {
 			values = slices.Clone(all)
 		}
+		origin := l.origins[leaf.path]
 		if written := l.Written(leaf.path); written != nil {
 			values = written
-		} else if origin := l.origins[leaf.path]; precedence(origin) == fromEnvironment && text(leaf.value) != "" {
+		} else if precedence(origin) == fromEnvironment && text(leaf.value) != "" {
 			values = []string{"${" + origin + "}"}
 		}
 		for i, v := range values {
 			values[i] = leaf.masked(v)
 		}
-		list = append(list, Setting{leaf.path, strings.Join(values, ","), l.origins[leaf.path]})
+		list = append(list, Setting{leaf.path, strings.Join(values, ","), origin})
 	}
 	return list
 }

@@ -20,7 +20,9 @@ type MessageRule struct {
 func (r *MessageRule) Spec() spec.Rule {
 	s := spec.Rule{Name: r.Name, Filters: r.Filters, If: r.If, Disabled: r.Disabled}
 	for _, a := range r.Actions {
-		action := spec.Action{Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, Retain: a.Retain}
+		action := spec.Action{
+			Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, Retain: a.Retain,
+		}
 		if a.QoS != "" {
 			action.QoS = new(int(a.QoS[0] - '0'))
 		}

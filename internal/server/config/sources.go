@@ -122,7 +122,7 @@ type Database struct {
 	URL          string `key:"url" empty:"literal" is:"url" doc:"address of the server, such as redis://host:6379/0, mysql://user@host:3306/db or postgres://user@host:5432/db?sslmode=require"`
 	Password     string `key:"password" empty:"literal" is:"secret" doc:"password for the server, instead of one in url"`
 	PasswordFile string `key:"password-file" empty:"literal" is:"path" doc:"file with the password"`
-	PasswordHash string `key:"password-hash" empty:"refused" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash says it, as those of -hash-password do)"`
+	PasswordHash string `key:"password-hash" empty:"literal" is:"word" doc:"how passwords are stored: plain, bcrypt, md5, sha1, sha256, sha512, hmac-sha1, hmac-sha256 or hmac-sha512 (default: each hash says it, as those of -hash-password do)"`
 	HashKey      string `key:"hash-key" empty:"literal" is:"secret" doc:"key for the HMACs"`
 	HashKeyFile  string `key:"hash-key-file" empty:"literal" is:"path" doc:"file with the key"`
 	Names
@@ -160,7 +160,7 @@ type PostgresSource struct{ SQL }
 // SCRAMSource lets the users of another source log in with SCRAM-SHA-256.
 type SCRAMSource struct {
 	Source     string `key:"source" empty:"allowed" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their rules; its hashes must be those of -hash-scram"`
-	Secret     string `key:"secret" empty:"refused" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
+	Secret     string `key:"secret" empty:"literal" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
 	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 }
 

@@ -57,7 +57,8 @@ func isBelowAny(dirs []string, path string) bool {
 func (c *converter) noteUnit() {
 	var read, written []string
 	for _, l := range c.settings.Listeners {
-		read = slices.Concat(read, l.TLS.CRL, []string{l.TLS.ServerCert, l.TLS.ServerKey, l.TLS.CACert})
+		read = append(read, l.TLS.ServerCert, l.TLS.ServerKey, l.TLS.CACert)
+		read = append(read, l.TLS.CRL...)
 		if u, err := url.Parse(l.Address); err == nil && u.Scheme == "unix" {
 			written = append(written, u.Path)
 		}
@@ -80,7 +81,9 @@ func (c *converter) noteUnit() {
 		c.note(nil, "Shoal's systemd unit hides %s from it; if you use the unit, move that to /etc/shoal",
 			strings.Join(slices.Compact(read), ", "))
 	}
-	written = slices.DeleteFunc(written, func(path string) bool { return isBelowAny(writableInUnit, path) })
+	written = slices.DeleteFunc(written, func(path string) bool {
+		return isBelowAny(writableInUnit, path)
+	})
 	if len(written) > 0 {
 		c.note(nil, "Shoal's systemd unit does not let it write %s; if you use the unit, put sockets "+
 			"into /run/shoal and logs into /var/log/shoal", strings.Join(written, ", "))

@@ -48,7 +48,8 @@ func (c *converter) builtinSource(security *section, allowAnonymous bool) string
 	if path == "" {
 		return anonymous
 	}
-	if c.dynamicUsers != "" && (c.dynamicUsers != path || allowAnonymous != (c.Files[anonymousName] != nil)) {
+	isSame := c.dynamicUsers == path && allowAnonymous == (c.Files[anonymousName] != nil)
+	if c.dynamicUsers != "" && !isSame {
 		c.refuse(plugin, "Shoal has one set of built-in users; give these listeners the same file "+
 			"and the same allow_anonymous")
 	}

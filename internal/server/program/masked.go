@@ -47,7 +47,10 @@ type fileRules struct {
 }
 
 func newFileRules(l *config.Loaded, fixed []spec.Rule) *fileRules {
-	f := &fileRules{make(map[string]spec.Rule), make(map[string]spec.Rule), config.Mask(l.Variables())}
+	f := &fileRules{
+		inForce: make(map[string]spec.Rule), written: make(map[string]spec.Rule),
+		mask: config.Mask(l.Variables()),
+	}
 	for i, r := range fixed {
 		f.inForce[r.Name] = r
 		path := fmt.Sprintf("rules[%d].", i)
@@ -78,14 +81,16 @@ func expressionsOf(r *spec.Rule) map[string]*string {
 // List implements admin.RuleEngine.
 func (e shownRules) List(ctx context.Context) (spec.List, error) {
 	list, err := e.Engine.List(ctx)
-	written := e.file.Load().written
+	f := e.file.Load()
 	list.Items = slices.DeleteFunc(list.Items, func(s spec.Status) bool {
-		_, known := written[s.Rule.Name]
+		_, known := f.written[s.Rule.Name]
 		return s.Fixed && !known // a reload is adding or removing it
 	})
 	for i := range list.Items {
-		if s := &list.Items[i]; s.Fixed {
-			s.Rule = written[s.Rule.Name]
+		s := &list.Items[i]
+		s.LastErrorTopic = f.mask(s.LastErrorTopic) // another rule may have made it
+		if s.Fixed {
+			s.Rule = f.written[s.Rule.Name]
 		}
 	}
 	return list, err

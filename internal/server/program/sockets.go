@@ -21,7 +21,8 @@ func checkSockets(l *config.Loaded, all []place) error {
 		ports = append(ports, port)
 	}
 	if l.Given("mqtt.http") && l.MQTT.HTTP != "" {
-		ports = append(ports, Port{Flag: l.GivenBy("mqtt.http"), Address: hostFor(l, "mqtt.http", l.MQTT.HTTP)})
+		address := hostFor(l, "mqtt.http", l.MQTT.HTTP)
+		ports = append(ports, Port{Flag: l.GivenBy("mqtt.http"), Address: address})
 	}
 	if l.Program.Cluster && l.IsNode() {
 		ports = append(ports, nodePorts(&l.Cluster)...)
@@ -59,7 +60,8 @@ func (p Port) isUDP() bool { return p.Network == "udp" || p.UDP }
 
 func (p Port) collides(other Port) bool {
 	if p.Network == "unix" || other.Network == "unix" {
-		return p.Network == other.Network && filepath.Clean(p.Address) == filepath.Clean(other.Address)
+		return p.Network == other.Network &&
+			filepath.Clean(p.Address) == filepath.Clean(other.Address)
 	}
 	a, b := bindingOf(p.Network, p.Address), bindingOf(other.Network, other.Address)
 	switch {
@@ -82,7 +84,10 @@ type binding struct {
 // bindingOf does not look up names, other than localhost.
 func bindingOf(network, address string) binding {
 	host, port, _ := net.SplitHostPort(address)
-	b := binding{strings.ToLower(host), strings.TrimLeft(port, "0"), network != "tcp6", network != "tcp4"}
+	b := binding{
+		host: strings.ToLower(host), port: strings.TrimLeft(port, "0"),
+		v4: network != "tcp6", v6: network != "tcp4",
+	}
 	switch {
 	case b.host == "localhost" && b.v4:
 		b.host = Loopback

@@ -39,7 +39,9 @@ func (h rewording) Handle(ctx context.Context, r slog.Record) error {
 // WithAttrs implements slog.Handler.
 func (h rewording) WithAttrs(attrs []slog.Attr) slog.Handler {
 	h.Handler = h.Handler.WithAttrs(attrs)
-	h.ofBridge = h.ofBridge || slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "bridge" })
+	if slices.ContainsFunc(attrs, func(a slog.Attr) bool { return a.Key == "bridge" }) {
+		h.ofBridge = true
+	}
 	return h
 }
 

@@ -18,7 +18,8 @@ func (c *ctl) secret() *cobra.Command {
 		func(_ context.Context, args []string) error {
 			secret, path := secrets.New(), args[0]
 			if path == "" || path == "-" {
-				return c.done(map[string]string{"secret": secret}, "%s%s", lineBreakFor(c.out), secret)
+				line := lineBreakFor(c.out) + secret
+				return c.done(map[string]string{"secret": secret}, "%s", line)
 			}
 			err := createFile(path, secret+"\n", privateMode(filepath.Dir(path)))
 			if errors.Is(err, fs.ErrExist) {
