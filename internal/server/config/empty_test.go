@@ -42,7 +42,7 @@ func TestEachKeySaysWhatEmptyMeans(t *testing.T) {
 	for _, root := range []reflect.Type{
 		reflect.TypeFor[Config](), reflect.TypeFor[AuthRedis](), reflect.TypeFor[AuthSQL](),
 		reflect.TypeFor[AuthHTTP](), reflect.TypeFor[BridgeKafka](), reflect.TypeFor[BridgeWebhook](),
-		reflect.TypeFor[ruleFile](),
+		reflect.TypeFor[RuleFile](),
 	} {
 		eachKey(root, "", "%s", func(f field, file string) {
 			if !slices.Contains([]string{emptyAllowed, emptyLiteral, emptyRefused}, f.empty) {

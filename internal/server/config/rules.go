@@ -3,8 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-
-	"github.com/shoalmq/shoal/bridge/rules/spec"
 )
 
 // MessageRule is a rule of package bridge/rules, which checks its expressions.
@@ -16,45 +14,25 @@ type MessageRule struct {
 	Disabled bool         `key:"disabled" empty:"refused" doc:"the rule gets no messages"`
 }
 
-// Spec converts a rule that has been checked.
-func (r *MessageRule) Spec() spec.Rule {
-	s := spec.Rule{Name: r.Name, Filters: r.Filters, If: r.If, Disabled: r.Disabled}
-	for _, a := range r.Actions {
-		action := spec.Action{
-			Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, Retain: a.Retain,
-		}
-		if a.QoS != "" {
-			action.QoS = new(int(a.QoS[0] - '0'))
-		}
-		s.Actions = append(s.Actions, action)
-	}
-	return s
-}
-
-// ruleFile is a file with one rule for the table.
-type ruleFile struct {
+// RuleFile is a file with one rule for the table.
+type RuleFile struct {
 	MessageRule
 	Version uint64 `key:"version" empty:"allowed"`
 }
 
 // ParseRule parses a file with one rule. It has the keys of a rule in the server's file, but no
 // variables, because their values would be stored and shown.
-func ParseRule(path string, data []byte) (spec.Rule, error) {
-	var f ruleFile
+func ParseRule(path string, data []byte) (*RuleFile, error) {
+	f := new(RuleFile)
 	d := &decoder{origins: make(map[string]string)}
-	if err := d.decode(path, data, &f); err != nil {
-		return spec.Rule{}, err
+	if err := d.decode(path, data, f); err != nil {
+		return nil, err
 	}
 	v := &validator{givenBy: func(key string) string { return key + " in " + d.origins[key] }}
 	for i, a := range f.Actions {
 		v.word(fmt.Sprintf("actions[%d].qos", i), a.QoS, "", "0", "1", "2")
 	}
-	if err := errors.Join(v.errs...); err != nil {
-		return spec.Rule{}, err
-	}
-	rule := f.Spec()
-	rule.Version = f.Version
-	return rule, nil
+	return f, errors.Join(v.errs...)
 }
 
 // RuleAction is an action of a MessageRule.
@@ -64,6 +42,14 @@ type RuleAction struct {
 	Bridge  string `key:"bridge" empty:"refused" is:"name" doc:"the only bridge that gets the result (default: it is published)"`
 	QoS     string `key:"qos" empty:"allowed" is:"word" doc:"QoS of the result: 0, 1 or 2 (default: that of the message)"`
 	Retain  bool   `key:"retain" empty:"allowed" doc:"retain the result"`
+}
+
+// Level returns the QoS of an action that has been checked, or nil for that of the message.
+func (a *RuleAction) Level() *int {
+	if a.QoS == "" {
+		return nil
+	}
+	return new(int(a.QoS[0] - '0'))
 }
 
 // RuleEngine has the settings for all rules, also for those of shoalctl and the dashboard.

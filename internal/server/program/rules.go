@@ -28,8 +28,12 @@ func fixedRules(l *config.Loaded, bridges []*namedBridge) (all []spec.Rule, _ er
 	var errs []error
 	for i, f := range l.Rules {
 		path := fmt.Sprintf("rules[%d]", i)
-		r := f.Spec()
+		r := spec.Rule{Name: f.Name, Filters: f.Filters, If: f.If, Disabled: f.Disabled}
 		for j, a := range f.Actions {
+			r.Actions = append(r.Actions, spec.Action{
+				Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, Retain: a.Retain,
+				QoS: a.Level(),
+			})
 			if a.Bridge != "" && bridgeNamed(bridges, a.Bridge) == nil {
 				errs = append(errs, fmt.Errorf("%s: the section bridges has no %q",
 					l.GivenBy(fmt.Sprintf("%s.actions[%d].bridge", path, j)), a.Bridge))

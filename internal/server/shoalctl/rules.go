@@ -172,11 +172,19 @@ func (r *ruleFlags) read(c *ctl, name string) (rule spec.Rule, err error) {
 	if len(text) > maxRuleFile {
 		return rule, exitf(statusUsage, "%s has more than 1 MiB; it must have one rule", r.file)
 	}
-	rule, err = config.ParseRule(r.file, text)
+	file, err := config.ParseRule(r.file, text)
 	if err != nil {
 		return rule, exitf(statusUsage, "%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
-	rule.Name = cmp.Or(name, rule.Name)
+	rule = spec.Rule{
+		Name: cmp.Or(name, file.Name), Filters: file.Filters, If: file.If, Disabled: file.Disabled,
+		Version: file.Version,
+	}
+	for _, a := range file.Actions {
+		rule.Actions = append(rule.Actions, spec.Action{
+			Topic: a.Topic, Payload: a.Payload, Bridge: a.Bridge, QoS: a.Level(), Retain: a.Retain,
+		})
+	}
 	return rule, nil
 }
 
