@@ -101,6 +101,7 @@ func TestEmptyValuesOpenNothing(t *testing.T) {
 		"\nlisteners: [{mount-point: 'tenants/${E}'}]":        "listeners[0].mount-point",
 		"\nsubscriptions: [{filter: a, for: }]":               "subscriptions[0].for",
 		"\nsubscriptions: [{filter: a, for: {users: }}]":      "subscriptions[0].for.users",
+		"\nrewrites: [{for: {users: []}}]":                    "rewrites[0].for.users",
 		"\nrules: [{if: }]":                                   "rules[0].if",
 		"\nrules: [{filters: '${E}#'}]":                       "rules[0].filters",
 		"\nsources: {s: {type: mosquitto, acl-file: }}":       "sources.s.acl-file",

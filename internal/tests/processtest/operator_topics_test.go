@@ -57,7 +57,6 @@ subscriptions:
 	require.Regexp(t, `wrong.yml:5.*no listener has the address "tcp"`, stderr)
 	_, _, stderr = shoal.Output(t, "", "-check", "-conf", write(t, "wrong.yml", `
 delayed: {enabled: true}
-rewrites: [{client: a, broker: $delayed/1/b, for: {users: []}}]`))
+rewrites: [{client: a, broker: $delayed/1/b}]`))
 	require.Contains(t, stderr, "cannot delay a message")
-	require.Contains(t, stderr, "the list is empty")
 }
