@@ -213,7 +213,7 @@ func TestUsersWithTheDashboard(t *testing.T) {
 	b := newBrowser(t)
 	nodes, _ := startNodes(t, withFirstUsers(t))
 	const markup = "<img src=x onerror=alert(1)>"
-	nodes[1].addUser(markup, "--rule", "deny both "+markup, "--superuser")
+	nodes[1].addUser(markup, "--rule", `deny both "`+markup+`"`, "--superuser")
 	b.do(chromedp.Navigate(strings.TrimSpace(nodes[0].ctl(0, "dashboard"))))
 	b.open("Users")
 	b.see("td a", markup)
