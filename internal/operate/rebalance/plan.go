@@ -95,14 +95,15 @@ func (p plan) even() bool {
 // move sends one client from a node to another.
 type move struct{ from, to *share }
 
-// moves returns up to n moves, each from the fullest node to the emptiest one at that time.
+// moves returns up to n moves, each from the fullest node to the emptiest one at that time. No
+// node gives more than its excess, even if the others then still lack clients that are away.
 func (p plan) moves(n int) (list []move) {
-	change := make(map[*share]int)
-	over := func(s *share) int { return s.Connected + change[s] - s.target }
+	gives, gets := make(map[*share]int), make(map[*share]int)
+	over := func(s *share) int { return s.Connected - gives[s] + gets[s] - s.target }
 	for len(list) < n {
 		var m move
 		for _, s := range p {
-			if -change[s] < s.excess() && (m.from == nil || over(s) > over(m.from)) {
+			if gives[s] < s.excess() && (m.from == nil || over(s) > over(m.from)) {
 				m.from = s
 			}
 			if over(s) < 0 && (m.to == nil || over(s) < over(m.to)) {
@@ -112,8 +113,8 @@ func (p plan) moves(n int) (list []move) {
 		if m.from == nil || m.to == nil {
 			break
 		}
-		change[m.from]--
-		change[m.to]++
+		gives[m.from]++
+		gets[m.to]++
 		list = append(list, m)
 	}
 	return list

@@ -210,11 +210,12 @@ func (r *Run) candidates(ctx context.Context, moves []move) (map[*share][]string
 	return found, nil
 }
 
-// redirect carries out moves with the first candidates, which it removes.
+// redirect carries out moves with the first candidates, which it removes. It leaves out those of a
+// node that has reached its target since the round began.
 func (r *Run) redirect(ctx context.Context, moves []move, candidates map[*share][]string) error {
 	batches := make(map[*share][]Redirection)
 	for _, m := range moves {
-		if ids := candidates[m.from]; len(ids) > 0 {
+		if ids := candidates[m.from]; len(ids) > 0 && len(batches[m.from]) < m.from.excess() {
 			batches[m.from] = append(batches[m.from], Redirection{ids[0], m.to.Reference})
 			candidates[m.from] = ids[1:]
 		}
