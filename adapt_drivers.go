@@ -152,6 +152,14 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	return node.New(cfg, clusterAdapter{c})
 }
 
+// adaptReferences converts the argument of WithServerReferences, which may be nil.
+func adaptReferences(of func(string, Node) string) func(string, membership.Node) string {
+	if of == nil {
+		return nil
+	}
+	return func(listener string, other membership.Node) string { return of(listener, Node(other)) }
+}
+
 // clusterAdapter converts the arguments of a Cluster.
 type clusterAdapter struct{ Cluster }
 

@@ -50,6 +50,7 @@ func New(opts ...Option) (*Broker, error) {
 	if len(b.cfg.cluster) == 0 {
 		b.engine = engine.New(cfg)
 	} else {
+		cfg.ServerReferenceOf = adaptReferences(b.cfg.serverReferenceOf)
 		b.engine = newNode(cfg, b.cfg.cluster[0])
 	}
 	b.inspector = inspect.New(b.engine)

@@ -203,6 +203,9 @@ type ClusterReport struct {
 	Disk         Disk   // of this node
 	// Open is set if anybody on another machine can use the ports that this node has for others.
 	Open bool
+	// Problem is a mistake that keeps another node apart from this one, such as a wrong secret, in
+	// plain English. It is "" if this node knows of none.
+	Problem string
 }
 
 // NodeReport describes a node in a [ClusterReport].
@@ -303,4 +306,16 @@ type StateMachine interface {
 	// end is reported, even if the lease has begun again by then: the broker waits for the next
 	// call after Serving has returned false. ServingChanged must not block.
 	ServingChanged(serving bool)
+}
+
+// WithServerReferences chooses the Server Reference for a client that this node sends to another
+// one. of gets the name of the client's listener, as in [ClientInfo], and a node that has a
+// ServerReference. It returns the address of the corresponding listener of that node, or "" if
+// there is none; the nodes can tell each other in their Attributes. It must not block.
+//
+// By default, the ServerReference of a node is for the clients of the listener with that port. If
+// both nodes have the same port there, clients of other listeners get the other node's host with
+// the port that they use now, and otherwise no Server Reference.
+func WithServerReferences(of func(listener string, other Node) string) Option {
+	return func(c *config) { c.serverReferenceOf = of }
 }

@@ -21,6 +21,8 @@ import (
 type Option func(*config)
 
 type config struct {
+	serverReferenceOf func(listener string, other Node) string
+
 	listen    []string
 	listeners []net.Listener
 	tls       *tls.Config

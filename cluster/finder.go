@@ -28,6 +28,7 @@ func newFinder(c *Cluster) (f finder) {
 			AdvertiseIP: cfg.AdvertiseIP, AdvertisePort: cfg.AdvertiseGossipPort,
 			Join: cfg.Join, Resolver: cfg.Resolver,
 			Keys: cfg.GossipKeys, Logger: cfg.Logger, Describe: describe,
+			Serves: func() bool { return c.running.Load().log.Serving() },
 		}
 		if c.keyring != nil {
 			keys := c.keyring.Keys()

@@ -136,6 +136,22 @@ func TestLonelyNodeSaysSo(t *testing.T) {
 	})
 }
 
+// A cluster of one node has nobody to look for, or says once that it has found nobody.
+func TestClusterOfOneDoesNotWarnForEver(t *testing.T) {
+	for others := range 2 {
+		bubble(t, func(t *testing.T, w *world) {
+			said := new(lines)
+			w.tune = func(c *Config) {
+				c.Logger, c.Join = slog.New(said), []string{"10.0.0.1:7946", "10.0.0.9:7946"}[:1+others]
+			}
+			w.start("c01")
+			time.Sleep(11 * time.Minute)
+			w.formed("c01")
+			require.Equal(t, others, said.count("no other node found yet"))
+		})
+	}
+}
+
 // proposes checks that a node can propose commands.
 func proposes(t *testing.T, n *node) {
 	t.Helper()

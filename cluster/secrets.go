@@ -88,6 +88,9 @@ func (c *Cluster) setSecrets(list []string) error {
 
 // wrongSecret returns why this node may see no other one, if that is a secret.
 func (c *Cluster) wrongSecret() string {
+	if c.keyring == nil && c.finder.gossip != nil {
+		return c.finder.gossip.WrongKey()
+	}
 	if c.keyring == nil || !c.keyring.HasRefused() {
 		return ""
 	}

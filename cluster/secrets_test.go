@@ -90,6 +90,33 @@ func TestSecretEncrypts(t *testing.T) {
 	}
 }
 
+// Neither a node that tries the ports of another one, as it does when it is slow to find it, nor a
+// health check has a wrong secret.
+func TestOtherTrafficIsNoWrongSecret(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		var log logLines
+		w.tune = func(c *Config) { c.Secrets, c.Logger = []string{oldSecret}, log.logger() }
+		w.start("c01")
+		w.formed("c01")
+		c := w.start("c02")
+		w.formed("c01", "c02")
+		self, err := w.nodes["c01"].Self()
+		require.NoError(t, err)
+		for _, addr := range []string{"10.0.0.1:7946", self.Attributes[AttributePeer]} {
+			_, _, _ = c.describe(t.Context(), addr)
+			for _, text := range []string{"GET / HTTP/1.1\r\n\r\n", "POST / HTTP/1.1\r\n\r\n"} {
+				conn, err := c.cfg.Network.Dial(t.Context(), addr)
+				require.NoError(t, err)
+				_, _ = conn.Write([]byte(text))
+				time.Sleep(time.Second)
+				require.NoError(t, conn.Close())
+			}
+		}
+		require.NotContains(t, log.String(), "different secret")
+		require.Empty(t, c.Report().Problem)
+	})
+}
+
 func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
 	const line = "another node has a different secret, or none"
 	for name, tc := range longtest.Cases(t, map[string]struct {
@@ -121,9 +148,8 @@ func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
 				time.Sleep(15 * time.Second)
 				require.Contains(t, ours.String(), line)
 				require.Contains(t, theirs.String(), tc.theirs)
-				if tc.theirs == line {
-					require.Contains(t, stranger.Status().Reason, line)
-				}
+				require.Contains(t, w.nodes["c01"].Report().Problem, line)
+				require.Contains(t, stranger.Status().Reason, tc.theirs)
 				require.NotContains(t, ours.String()+theirs.String(), oldSecret)
 				require.Less(t, strings.Count(ours.String(), "\n"), 5, ours.String())
 				require.False(t, stranger.Serving())

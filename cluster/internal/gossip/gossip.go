@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -58,12 +59,17 @@ type Config struct {
 	// Describe returns the current description of this node. It is called with memberlist's locks
 	// held. Default: the node that is passed to Run.
 	Describe func() shoal.Node
+	// Serves reports whether this node serves clients. It may be nil.
+	Serves func() bool
 }
 
 // Gossip finds the other nodes.
 type Gossip struct {
 	cfg     Config
 	changed chan struct{} // capacity 1
+
+	encrypts  bool         // there are keys
+	refusedAt atomic.Int64 // when a wrong key was last logged, in Unix nanoseconds
 
 	mu        sync.Mutex
 	transport *transport
@@ -90,6 +96,7 @@ func New(cfg Config) *Gossip {
 	return &Gossip{
 		cfg: cfg, changed: make(chan struct{}, 1), found: make(map[string]memberInfo),
 		unreached: slices.Clone(cfg.Join), reported: make(map[string]bool),
+		encrypts: len(cfg.Keys) > 0,
 	}
 }
 
@@ -189,7 +196,7 @@ func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 	c.Transport = g.transport
 	c.AdvertisePort = int(g.transport.advertise.Port())
 	c.BindPort = c.AdvertisePort
-	c.Logger = newMemberlistLog(g.cfg)
+	c.Logger = newMemberlistLog(g)
 	c.Delegate = (*delegate)(g)
 	c.Events = (*delegate)(g)
 	c.TCPTimeout = dialTimeout
@@ -224,16 +231,20 @@ func (g *Gossip) notify() {
 func (g *Gossip) watch(ctx context.Context, update func([]shoal.Node)) {
 	alone := time.NewTimer(warnAloneAfter)
 	defer alone.Stop()
+	firstLook := true
 	for {
 		live := g.live()
 		update(live)
 		select {
 		case <-g.changed:
 		case <-alone.C:
-			if len(live) == 1 && len(g.cfg.Join) > 0 {
+			// A node that serves alone is a cluster of one, which may be meant.
+			serves := g.cfg.Serves != nil && g.cfg.Serves()
+			if len(live) == 1 && len(g.Unreached()) > 0 && (firstLook || !serves) {
 				g.cfg.Logger.Warn("no other node found yet; still looking",
 					"node", live[0].Name, "join", g.cfg.Join)
 			}
+			firstLook = false
 			alone.Reset(warnAloneAgain)
 		case <-ctx.Done():
 			return
@@ -324,7 +335,7 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 	for _, seed := range g.cfg.Join {
 		addrs := g.resolve(ctx, seed)
 		if len(addrs) == 0 || slices.ContainsFunc(addrs, func(addr string) bool {
-			return !here[addr]
+			return !here[addr] && !g.isLocalhost(addr)
 		}) {
 			unreached = append(unreached, seed)
 		}
@@ -339,6 +350,14 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 	g.foundMu.Unlock()
 	slices.Sort(missing)
 	return missing
+}
+
+// isLocalhost reports whether addr is the port of this node at an address of "localhost".
+func (g *Gossip) isLocalhost(addr string) bool {
+	_, port, _ := net.SplitHostPort(g.transport.streams.Addr().String())
+	ip := net.ParseIP(g.cfg.IP)
+	return (ip == nil || ip.IsUnspecified() || g.cfg.IP == "127.0.0.1") &&
+		(addr == "127.0.0.1:"+port || addr == "[::1]:"+port)
 }
 
 // resolve returns the current addresses of a configured name.

@@ -7,7 +7,6 @@ import (
 	"log"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -72,32 +71,49 @@ const warnInterval = 10 * time.Second
 // memberlistLog writes memberlist's log at Debug. In addition, it logs at a higher level, but not
 // often, that a node gossips without the right keys.
 type memberlistLog struct {
+	g    *Gossip
 	cfg  Config
 	next *log.Logger
-	last atomic.Int64
 }
 
-func newMemberlistLog(cfg Config) *log.Logger {
-	return log.New(&memberlistLog{cfg: cfg, next: logbridge.Std(cfg.Logger)}, "", 0)
+func newMemberlistLog(g *Gossip) *log.Logger {
+	return log.New(&memberlistLog{g: g, cfg: g.cfg, next: logbridge.Std(g.cfg.Logger)}, "", 0)
 }
 
 func (c *memberlistLog) Write(p []byte) (int, error) {
-	line, to := string(bytes.TrimSpace(p)), c.cfg.Logger
-	now, last := time.Now().UnixNano(), c.last.Load()
+	line := string(bytes.TrimSpace(p))
+	now, last := time.Now().UnixNano(), c.g.refusedAt.Load()
 	switch {
 	case !strings.Contains(line, "crypt") || strings.Contains(line, "Binding to public address"):
 		return len(p), c.next.Output(2, line)
 	case c.cfg.Refused != nil:
 		c.cfg.Refused(line)
-	case last != 0 && now-last < int64(warnInterval) || !c.last.CompareAndSwap(last, now):
+	case last != 0 && now-last < int64(warnInterval) || !c.g.refusedAt.CompareAndSwap(last, now):
 		return len(p), c.next.Output(2, line)
-	case len(c.cfg.Keys) == 0:
-		to.Warn("another node has a secret, and this one has none", "remedy",
-			setting.Sprintf(to, "give all nodes the same {Secrets}, or the same {GossipKeys}"),
-			"detail", line)
 	default:
-		to.Warn("refused gossip from a node with a wrong key",
-			"remedy", setting.Sprintf(to, "give all nodes the same {GossipKeys}"), "detail", line)
+		problem, remedy := c.g.wrongKey()
+		c.cfg.Logger.Warn(problem, "remedy", remedy, "detail", line) //nolint:sloglint // one of two
 	}
 	return len(p), nil
+}
+
+// wrongKey describes gossip that cannot be decrypted, for a node without Config.Refused.
+func (g *Gossip) wrongKey() (problem, remedy string) {
+	if !g.encrypts {
+		return "another node has a secret, and this one has none",
+			setting.Sprintf(g.cfg.Logger, "give all nodes the same {Secrets}, or the same {GossipKeys}")
+	}
+	return "refused gossip from a node with a wrong key",
+		setting.Sprintf(g.cfg.Logger, "give all nodes the same {GossipKeys}")
+}
+
+// WrongKey returns the problem and its remedy if gossip could not be decrypted in the last seconds,
+// and there is no Config.Refused. Otherwise it returns "".
+func (g *Gossip) WrongKey() string {
+	last := g.refusedAt.Load()
+	if last == 0 || time.Now().UnixNano()-last >= int64(2*warnInterval) {
+		return ""
+	}
+	problem, remedy := g.wrongKey()
+	return problem + ": " + remedy
 }

@@ -103,6 +103,9 @@ func (t *transport) readPackets() {
 			}
 			continue
 		}
+		if !isGossip(buf[:n]) {
+			continue
+		}
 		p := &memberlist.Packet{
 			Buf: append([]byte(nil), buf[:n]...), From: from,
 			Timestamp: time.Now(),
@@ -125,7 +128,7 @@ func (t *transport) acceptStreams() {
 		}
 		t.limit.Add(t.ctx, c)
 		select {
-		case t.streamCh <- stream{c, &t.limit}:
+		case t.streamCh <- &checkedStream{Conn: stream{c, &t.limit}}:
 		case <-t.ctx.Done():
 			_ = c.Close()
 		}
@@ -181,7 +184,11 @@ func (t *transport) StreamCh() <-chan net.Conn { return t.streamCh }
 func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
-	return t.net.Dial(ctx, addr)
+	c, err := t.net.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &checkedStream{Conn: c}, nil
 }
 
 // Shutdown implements memberlist.Transport.
@@ -192,4 +199,28 @@ func (t *transport) Shutdown() error {
 		t.wg.Wait()
 	})
 	return t.err
+}
+
+// lastMessageType is the highest first byte of a message of memberlist that has no label.
+const lastMessageType = 13
+
+// isGossip reports whether data may be the beginning of a message of memberlist, and is not that of
+// MQTT, HTTP or TLS. memberlist would take those for gossip with a wrong key.
+func isGossip(data []byte) bool { return len(data) > 0 && data[0] <= lastMessageType }
+
+var errNoGossip = errors.New("the other side speaks another protocol")
+
+// checkedStream is a connection that fails if the other side does not begin with gossip.
+type checkedStream struct {
+	net.Conn
+	begun bool
+}
+
+func (s *checkedStream) Read(p []byte) (int, error) {
+	n, err := s.Conn.Read(p)
+	if n > 0 && !s.begun && !isGossip(p[:n]) {
+		return 0, errNoGossip
+	}
+	s.begun = s.begun || n > 0
+	return n, err
 }

@@ -87,7 +87,7 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 		return fmt.Sprintf("this node cannot take over the data that the leader, node %s, sends: %v", leader, why)
 	}
 	states := l.statesOfOthers(ctx)
-	if len(states) == 0 && l.cfg.WrongSecret != nil {
+	if (len(states) == 0 || leader == "") && l.cfg.WrongSecret != nil {
 		if why := l.cfg.WrongSecret(); why != "" {
 			return why
 		}

@@ -117,16 +117,38 @@ func (r *Keyring) Server(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	case r.Keys().AcceptsPlain:
 		return c, nil
 	}
-	r.Refused(raw.RemoteAddr().String() + ": " + errPlainText.Error())
+	if isPlainNode(ctx, c) {
+		r.Refused(raw.RemoteAddr().String() + ": " + errPlainText.Error())
+	}
 	return nil, errPlainText
+}
+
+// isPlainNode reports whether a connection begins like one of gRPC or of raft, and not like a health
+// check or a client at the wrong port.
+func isPlainNode(ctx context.Context, c net.Conn) bool {
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	start := make([]byte, 5)
+	_, _ = io.ReadFull(c, start) // after an error, start is neither
+	return string(start) == "PRI *" || string(start) == "SHOAL"
+}
+
+// isWrongSecret reports whether a handshake has failed because the other side is a node with
+// another secret, or with none. Such a node answers with the SETTINGS frame of HTTP/2.
+func isWrongSecret(err error) bool {
+	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		const settings = 4
+		return e.RecordHeader[0] == 0 && e.RecordHeader[3] == settings
+	}
+	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+		return alert.Err.Error() == "tls: bad certificate"
+	}
+	return errors.Is(err, errOtherSecret)
 }
 
 // handshake runs the handshake of conn, which is over c, and remembers c for Set.
 func (r *Keyring) handshake(ctx context.Context, c *keyedConn, conn *tls.Conn) (net.Conn, error) {
 	if err := conn.HandshakeContext(ctx); err != nil {
-		alert, _ := errors.AsType[*net.OpError](err)
-		if errors.Is(err, errOtherSecret) || alert != nil && alert.Op == "remote error" ||
-			errors.As(err, new(tls.RecordHeaderError)) {
+		if isWrongSecret(err) {
 			r.Refused(c.RemoteAddr().String() + ": " + err.Error())
 		}
 		return nil, err

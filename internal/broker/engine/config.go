@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -36,6 +37,8 @@ type Config struct {
 	Bridges             Bridges // may be nil
 	ResponseInformation func(ClientInfo) string
 	TenantOf            func(principal string) string
+	// ServerReferenceOf is the argument of shoal.WithServerReferences, or nil.
+	ServerReferenceOf func(listener string, other membership.Node) string
 
 	// Clock returns the common time of a cluster, and MaxCommand the size of the largest entry of
 	// its replicated log. Both may be nil.

@@ -18,8 +18,9 @@ var errConnClosed = errors.New("shoal: connection ended")
 type closeReason struct {
 	code      packets.ReasonCode
 	reason    string
-	reference string // Server Reference
-	silent    bool   // without a DISCONNECT
+	reference string // Server Reference; that of a node, unless verbatim is set
+	verbatim  bool
+	silent    bool // without a DISCONNECT
 	// drainInput lets the reader handle the packets that have already arrived; see Conn.drainInput.
 	drainInput bool
 }
@@ -71,8 +72,12 @@ func (c *Conn) mustCloseNow() bool {
 }
 
 func (c *Conn) endFor(why *closeReason) *connEnd {
+	reference := why.reference
+	if !why.verbatim {
+		reference = c.b.referenceFor(c.listener.Value(), reference)
+	}
 	return &connEnd{
-		code: why.code, reason: why.reason, reference: why.reference, notify: !why.silent,
+		code: why.code, reason: why.reason, reference: reference, notify: !why.silent,
 		err: errors.New("ended by the server: " + why.code.String()),
 	}
 }

@@ -124,7 +124,7 @@ func (c *Conn) refuse(err error) *connEnd {
 	}
 	ref := errs.ServerReferenceOf(err, end.code)
 	if ref == "" && end.code == packets.UseAnotherServer && c.b.cluster != nil {
-		ref = c.b.cluster.ServerReference()
+		ref = c.b.referenceFor(c.listener.Value(), c.b.cluster.ServerReference())
 	}
 	if ref != "" {
 		ack.Properties.ServerReference = packets.Some(ref)

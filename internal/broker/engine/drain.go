@@ -160,3 +160,35 @@ func (s *Session) Redirect(before time.Time, reason, reference string) bool {
 	}
 	return ok
 }
+
+// referenceFor returns the Server Reference for a client of a listener that is sent to the node
+// with a reference. If that node has no such listener, it returns that of another node, or "". The
+// caller holds no lock, because Config.ServerReferenceOf is user code.
+func (b *Broker) referenceFor(listener, reference string) (found string) {
+	if reference == "" {
+		return ""
+	}
+	for _, node := range b.cluster.ReferredNodes(reference) {
+		if of := b.cfg.ServerReferenceOf; of != nil {
+			b.Guard(func() { found = of(listener, node) })
+		} else {
+			found = b.cluster.ReferenceByPort(listener, b.listenerAddresses(), node)
+		}
+		if found != "" {
+			break
+		}
+	}
+	return found
+}
+
+// listenerAddresses returns the addresses of the listeners by their names, also of closed ones.
+func (b *Broker) listenerAddresses() map[string]string {
+	b.mu.Lock()
+	listeners := b.listeners
+	b.mu.Unlock()
+	addresses := make(map[string]string, len(listeners))
+	for _, l := range listeners {
+		addresses[l.name] = l.Addr().String()
+	}
+	return addresses
+}

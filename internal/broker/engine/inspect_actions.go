@@ -142,7 +142,9 @@ func (s *Session) Disconnect(ctx context.Context, why *errs.Error) error {
 	case c.local != nil:
 		return errProgramSession
 	}
-	c.kick(closeReason{code: why.ReasonCode, reason: why.Reason, reference: why.ServerReference})
+	c.kick(closeReason{
+		code: why.ReasonCode, reason: why.Reason, reference: why.ServerReference, verbatim: true,
+	})
 	c.awaitStopped(ctx, CloseTimeout) // a hook of this connection may be the caller
 	return nil
 }

@@ -220,7 +220,7 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 		end := &connEnd{code: code, err: errs.ErrNotServing, notify: true, reason: batch.reason}
 		if cl := c.b.cluster; cl != nil && batch.reason == membership.ReasonNotServing {
 			why := cl.redirectReason(batch.reason)
-			end.code, end.reference = why.code, why.reference
+			end.code, end.reference = why.code, c.b.referenceFor(c.listener.Value(), why.reference)
 		}
 		return end
 	case batch.reason == reasonNoMemory && c.version < packets.V5:

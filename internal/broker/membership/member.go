@@ -65,6 +65,7 @@ type Member struct {
 	mu         sync.Mutex
 	changed    chan struct{}   // closed, and replaced, whenever serving may have changed
 	live       map[string]Node // the nodes that discovery sees
+	referred   map[string]Node // these, and the members that it saw earlier
 	aloneSince time.Time       // since when discovery sees no other node; zero otherwise
 	leaseTimer *time.Timer     // runs while there is no lease; see watchLease
 
@@ -110,7 +111,7 @@ func NewMember(cfg Options) *Member {
 	m := &Member{
 		replicator: cfg.Cluster, state: cfg.State, log: cfg.Logger, leaseExpired: cfg.LeaseExpired,
 		clock: dedup.NewClock(cfg.State.Applied), barriers: syncx.NewBatcher[func(error)](),
-		end: make(chan struct{}), changed: make(chan struct{}), live: make(map[string]Node),
+		end: make(chan struct{}), changed: make(chan struct{}), live: make(map[string]Node), referred: make(map[string]Node),
 	}
 	m.self, _ = m.replicator.Self() // package shoal has checked it
 	m.self.Attributes = maps.Clone(m.self.Attributes)
@@ -173,10 +174,12 @@ func (m *Member) announcedSelf() Node {
 }
 
 func (m *Member) setLive(live []Node) {
+	members := m.state.References()
 	m.mu.Lock()
 	clear(m.live)
+	maps.DeleteFunc(m.referred, func(name string, _ Node) bool { return members[name] == "" })
 	for _, node := range live {
-		m.live[node.Name] = node
+		m.live[node.Name], m.referred[node.Name] = node, node
 	}
 	switch {
 	case len(live) > 1:

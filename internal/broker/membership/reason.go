@@ -48,6 +48,9 @@ func (m *Member) WhyNotServing() string {
 	if m.replicator.Serving() {
 		return "this node is joining, and still restores its sessions"
 	}
+	if r.Problem != "" {
+		return r.Problem
+	}
 	var missing []string
 	m.mu.Lock()
 	defer m.mu.Unlock()

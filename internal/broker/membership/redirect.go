@@ -2,6 +2,7 @@ package membership
 
 import (
 	"maps"
+	"net"
 	"slices"
 	"time"
 
@@ -65,4 +66,53 @@ func (m *Member) Redirect(reason string) *errs.Error {
 		e.ReasonCode = packets.UseAnotherServer
 	}
 	return e
+}
+
+// ReferredNodes returns the node with a Server Reference, and then the other nodes of
+// ServerReferences. A node that discovery does not see now has the attributes that it had last.
+func (m *Member) ReferredNodes(first string) []Node {
+	refs := m.ServerReferences()
+	if i := slices.Index(refs, first); i >= 0 {
+		refs = slices.Concat(refs[i:], refs[:i])
+	} else {
+		refs = slices.Insert(refs, 0, first)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	nodes := make([]Node, len(refs))
+	for i, ref := range refs {
+		nodes[i].ServerReference = ref
+		for _, node := range m.referred {
+			if node.ServerReference == ref {
+				nodes[i] = node
+			}
+		}
+	}
+	return nodes
+}
+
+// ReferenceByPort returns the Server Reference of the node other for a client of a listener of
+// this one, or "". addresses has those of all listeners here, by their names. The ServerReference
+// of a node stands for the listener with its port, or for all if there is none. The other listeners
+// are taken to have the same ports on both nodes if that one has.
+func (m *Member) ReferenceByPort(listener string, addresses map[string]string, other Node) string {
+	_, main := splitAddress(m.self.ServerReference)
+	_, own := splitAddress(addresses[listener])
+	hasMain := slices.ContainsFunc(slices.Collect(maps.Values(addresses)), func(addr string) bool {
+		_, port := splitAddress(addr)
+		return port != "" && port == main
+	})
+	if !hasMain || own == "" || own == main {
+		return other.ServerReference
+	}
+	if host, port := splitAddress(other.ServerReference); port == main {
+		return net.JoinHostPort(host, own)
+	}
+	return ""
+}
+
+// splitAddress returns empty texts unless addr is "host:port".
+func splitAddress(addr string) (host, port string) {
+	host, port, _ = net.SplitHostPort(addr)
+	return host, port
 }

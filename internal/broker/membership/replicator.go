@@ -64,6 +64,7 @@ type Report struct {
 	Reason       string
 	Disk         Disk
 	Open         bool
+	Problem      string
 }
 
 // NodeReport is the internal form of shoal.NodeReport, which has the documentation.

@@ -18,6 +18,7 @@ import (
 type describers struct {
 	bridges  func() []inventory.Bridge
 	settings atomic.Pointer[func() []inventory.Setting]
+	warnings atomic.Pointer[func() []string]
 }
 
 // SetBridges must be called before the broker starts.
@@ -28,6 +29,11 @@ func (in *Inspector) SetBridges(describe func() []inventory.Bridge) {
 // SetSettings may be called at any time.
 func (in *Inspector) SetSettings(describe func() []inventory.Setting) {
 	in.describers.settings.Store(&describe)
+}
+
+// SetWarnings may be called at any time.
+func (in *Inspector) SetWarnings(describe func() []string) {
+	in.describers.warnings.Store(&describe)
 }
 
 // Settings returns the settings of a node; "" is this one.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -46,9 +47,14 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	nodes := make(map[string]*NodeStatus)
 	s := ClusterStatus{Clustered: in.cluster != nil, Self: in.b.NodeName()}
 	var applied uint64
+	apart := make(map[string][]string) // the nodes that report each statusAnswer.Problem
 	for _, r := range askAll(ctx, append(in.members(), in.witnesses()...), in.status, none{}) {
 		n := r.answer.NodeStatus
 		s.addBridges(r.node, &r.answer)
+		s.Warnings = append(s.Warnings, r.answer.Warnings...)
+		if p := r.answer.Problem; p != "" {
+			apart[p] = append(apart[p], r.node)
+		}
 		if r.err != nil {
 			n = NodeStatus{State: nodeUnreachable, Reason: in.unanswered(r.node, r.err).Reason}
 		} else if r.node != in.b.NodeName() {
@@ -68,8 +74,38 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 		}
 		s.Nodes = append(s.Nodes, *nodes[name])
 	}
+	if problem := in.unfinishedRestore(); problem != "" {
+		s.Problems = append(s.Problems, problem)
+	}
 	s.judge()
+	s.addApart(apart)
 	return s, nil
+}
+
+// addApart adds what keeps nodes apart, with the nodes that report it. It is the first problem if a
+// node does not serve, since it is the likely cause. Otherwise it is about a stranger.
+func (s *ClusterStatus) addApart(reporters map[string][]string) {
+	lacksNode := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool {
+		return !n.Answered || n.State == nodeNotServing
+	})
+	for _, problem := range slices.Sorted(maps.Keys(reporters)) {
+		text := fmt.Sprintf("%s (seen by %s)", problem, strings.Join(reporters[problem], ", "))
+		if lacksNode {
+			s.Problems = slices.Insert(s.Problems, 0, text)
+		} else {
+			s.Warnings = append(s.Warnings, text)
+		}
+	}
+}
+
+// unfinishedRestore returns the problem of a restore that has begun and not ended, or "".
+func (in *Inspector) unfinishedRestore() string {
+	marks := in.b.Tables().List(inventory.RestoreTable, "", "", 1)
+	if len(marks) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the restore of %s has not finished: unless it still runs, the broker has "+
+		"only a part of it; restore it again with --replace", marks[0].Value())
 }
 
 // addReport adds what this node knows of the cluster: the roles, and the nodes that are missing.
@@ -123,7 +159,11 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	case facts.Failure != nil:
 		n.Reason = facts.Failure.Error()
 	}
-	return statusAnswer{n, in.describers.bridges()}, nil
+	answer := statusAnswer{NodeStatus: n, Bridges: in.describers.bridges(), Problem: report.Problem}
+	if warnings := in.describers.warnings.Load(); warnings != nil {
+		answer.Warnings = (*warnings)()
+	}
+	return answer, nil
 }
 
 // judge sets Health, and completes Problems and Warnings. The problems of bridges go to the end,

@@ -13,10 +13,12 @@ import (
 const bridgePatience = 5 * time.Second
 
 // statusAnswer is the answer of a node to a request for its status. A node below level 5 sends no
-// Bridges, and ignores them.
+// other fields than those of NodeStatus, and ignores them.
 type statusAnswer struct {
 	NodeStatus
-	Bridges []inventory.Bridge `json:",omitempty"`
+	Bridges  []inventory.Bridge `json:",omitempty"`
+	Problem  string             `json:",omitempty"` // see shoal.ClusterReport
+	Warnings []string           `json:",omitempty"` // those of the program
 }
 
 // addBridges adds the problems of a node's bridges, and a warning for those with dead letters.

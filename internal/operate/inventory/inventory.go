@@ -27,11 +27,17 @@ type Source interface {
 	Settings(ctx context.Context, node string) ([]Setting, error)
 	// SetSettings replaces the function that returns those of this node.
 	SetSettings(describe func() []Setting)
+	// SetWarnings sets the function that returns warnings of the program, for the status.
+	SetWarnings(describe func() []string)
 	// Record makes the broker record samples while it runs.
 	Record()
 	// Timeline returns the samples of the last hour, the oldest first.
 	Timeline(ctx context.Context) ([]Sample, error)
 }
+
+// RestoreTable has a record for each restore that has begun and not ended, from format level 5 on.
+// Its key says what is restored, and its value describes the backup. No backup has this table.
+const RestoreTable = "shoal.restore"
 
 // Unanswered is shoal.Unanswered.
 type Unanswered struct{ Node, Reason string }

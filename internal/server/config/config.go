@@ -159,13 +159,14 @@ type TLS struct {
 
 // Listener is a listener for clients.
 type Listener struct {
-	Address        string   `key:"address" empty:"refused" doc:"URL: tcp://, tls://, ws://, wss://, unix:// or quic://"`
-	Sources        []string `key:"sources" empty:"refused" doc:"sources of users that are asked in this order; anonymous accepts all clients, or behind others those without a user name"`
-	MountPoint     string   `key:"mount-point" empty:"refused" doc:"prefix of all topics of the clients, which they do not see; rules contain it"`
-	UserAsClientID bool     `key:"user-as-client-id" empty:"refused" doc:"replace the client ID by the user, and refuse clients without one"`
-	Connections    int      `key:"connections" empty:"refused" doc:"maximum number of connections; 0 means no limit"`
-	TLS            TLS      `key:"tls" empty:"refused"`
-	TrustedProxies []string `key:"trusted-proxies" empty:"allowed" doc:"addresses or networks of proxies whose connections begin with a header of the PROXY protocol"`
+	Address         string   `key:"address" empty:"refused" doc:"URL: tcp://, tls://, ws://, wss://, unix:// or quic://"`
+	Sources         []string `key:"sources" empty:"refused" doc:"sources of users that are asked in this order; anonymous accepts all clients, or behind others those without a user name"`
+	MountPoint      string   `key:"mount-point" empty:"refused" doc:"prefix of all topics of the clients, which they do not see; rules contain it"`
+	UserAsClientID  bool     `key:"user-as-client-id" empty:"refused" doc:"replace the client ID by the user, and refuse clients without one"`
+	Connections     int      `key:"connections" empty:"refused" doc:"maximum number of connections; 0 means no limit"`
+	ServerReference string   `key:"server-reference" empty:"allowed" doc:"host:port at which clients reach this listener, for the MQTT 5 clients that other nodes send here from the same kind of listener (default: its port, with its host or that of cluster.server-reference); a change needs a restart"`
+	TLS             TLS      `key:"tls" empty:"refused"`
+	TrustedProxies  []string `key:"trusted-proxies" empty:"allowed" doc:"addresses or networks of proxies whose connections begin with a header of the PROXY protocol"`
 }
 
 // Options are options of the broker, with the keys of comqtt's files.

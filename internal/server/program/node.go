@@ -117,7 +117,7 @@ func nodeOptions(ctx context.Context, a *App, dir string,
 	store, logDir, _ := nodeStorage(a.Loaded, dir)
 	cfg.Dir = logDir
 	cl := cluster.New(cfg)
-	opts := []shoal.Option{shoal.WithCluster(cl)}
+	opts := []shoal.Option{shoal.WithCluster(cl), shoal.WithServerReferences(a.references().of)}
 	if store != nil {
 		opts = append(opts, shoal.WithStorage(store))
 	}
@@ -143,11 +143,12 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 	if reached == "" {
 		reached = c.BindAddr
 	}
+	references := a.references()
 	cfg := cluster.Config{
 		Name: c.NodeName, Bootstrap: c.RaftBootstrap, ExpectNodes: c.RaftExpect, Join: c.Members,
 		BindIP: c.BindAddr, AdvertiseIP: advertise, GossipPort: c.BindPort, RaftPort: c.RaftPort,
 		AdvertiseGossipPort: c.AdvertisePort, PeerPort: c.GRPCPort, RaftOverGRPC: c.GRPCEnable,
-		ServerReference: a.serverReference(), Attributes: a.Attributes(reached),
+		ServerReference: references.node, Attributes: references.announce(a.Attributes(reached)),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
 		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
 		Secrets: secrets.Split(c.Secret), Witness: c.Witness,

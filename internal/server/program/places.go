@@ -25,7 +25,8 @@ type place struct {
 	entry config.Listener
 	// optional says that the address is a default, without which the program can start if another
 	// program uses it.
-	optional bool
+	optional  bool
+	reference string // the key server-reference
 }
 
 // id identifies the settings. If it changes, the listener must be opened again.
@@ -72,6 +73,7 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 				Sources: l.SourcesOf(e.Sources), MountPoint: e.MountPoint,
 				UserAsClientID: e.UserAsClientID, Connections: e.Connections,
 			},
+			reference: e.ServerReference,
 		}
 		p.givenBy = p.key
 		if err := p.check(); err != nil {
