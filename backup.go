@@ -32,6 +32,20 @@ type BackupOptions struct {
 	// read the backup. Below 5, messages lose their time of arrival; below 4, it is the same as
 	// Plain. Default: that of this version.
 	Level int
+
+	// Tables makes Restore take only the tables with these names, such as "shoal.users" for the
+	// built-in users and "shoal.rules" for the stored rules. The broker may then have any data and
+	// clients.
+	Tables []string
+	// Replace makes Restore delete what the backup does not have: the other records of the tables,
+	// and, unless Tables is set, first all persistent sessions, retained messages and bans. The
+	// sessions of bridges and named subscriptions stay. No client with a session in the backup may
+	// be connected.
+	Replace bool
+	// KeepSessions lets Restore add the backup to a broker that is not empty. The sessions and
+	// retained messages that it has stay, and those of the backup for the same ClientIDs and topics
+	// are left out.
+	KeepSessions bool
 }
 
 // BackupSummary says what a backup contains.
@@ -45,6 +59,15 @@ type BackupSummary struct {
 	Bans          int
 	Records       int   // of tables
 	Bytes         int64 // the size of the backup
+	// Origin says where the backup was made, in plain English. It is "" below format level 5.
+	Origin string
+	Users  int // built-in ones, among Records
+	Rules  int // stored ones, among Records
+	// Names counts the users, groups, rules and sessions in plain English, and names the first ones.
+	Names string
+	// Others is the same for what Restore has found in the broker and not in the backup. It has
+	// left these as they were, or deleted them because of Replace. Others is "" if there were none.
+	Others string
 }
 
 func (o BackupOptions) progress() func(backup.Summary) {
@@ -73,9 +96,11 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 }
 
 // Restore reads a backup from r, and returns when the broker has stored its contents. The broker,
-// or its cluster, must be running and empty; otherwise the error is [ErrNotEmpty]. Its Storage and
-// its number of nodes may differ from those of the backup. Its tables may have records; those of
-// the backup replace them where the keys are the same, and get new versions.
+// or its cluster, must be running and, unless o says otherwise, empty; or else the error is
+// [ErrNotEmpty]. Its Storage and its number of nodes may differ from those of the backup. Its tables
+// may have records; those of the backup replace them where the keys are the same, and get new
+// versions. A restore that fails after its first change is among the Problems of
+// [Broker.ClusterStatus] until another one succeeds.
 //
 // Restore reads and checks all of r before it changes anything, and then reads the queues again, a
 // few megabytes at a time; see [BackupOptions.TempDir]. From then on, it does not stop when ctx
@@ -85,7 +110,10 @@ func (b *Broker) Restore(ctx context.Context, r io.Reader, o BackupOptions) (Bac
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err
 	}
-	s, err := b.backups.Restore(ctx, r, o.TempDir, o.progress())
+	s, err := b.backups.Restore(ctx, r, &backup.RestoreOptions{
+		Progress: o.progress(), TempDir: o.TempDir, Tables: o.Tables, Replace: o.Replace,
+		KeepSessions: o.KeepSessions, Inspector: b.inspector,
+	})
 	return BackupSummary(s), publicError(err)
 }
 

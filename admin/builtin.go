@@ -63,6 +63,8 @@ func (h *Handler) builtinRoutes() {
 	handleBuiltin(h, reads("/user-policy", "Describe what applies to all users"), usersCall.policy)
 	handleBuiltin(h, changes("POST", "/user-policy", "set user policy",
 		"Replace what applies to all users"), usersCall.setPolicy)
+	handleBuiltin(h, changes("POST", "/users/preview", "",
+		"Say how many clients a change of a user, a group or the policy would affect"), usersCall.preview)
 
 	in := changes("POST", "/users/import", "import users",
 		"Import a file of users; if it has mistakes, the error lists them and nothing changes")
@@ -234,14 +236,18 @@ func (c usersCall) policy(ctx context.Context, _ nothing) (api.UserPolicy, error
 	return userPolicyOf(p), err
 }
 
-func (c usersCall) setPolicy(ctx context.Context, in api.UserPolicy) (api.UserPolicy, error) {
+func policyOf(in *api.UserPolicy) (builtin.Policy, error) {
 	p := builtin.Policy{Anonymous: in.Anonymous}
 	var errs [4]error
 	p.Order, errs[0] = acl.ParseOrder(in.Order)
 	p.Version, errs[1] = versionOf(in.Version, 0)
 	p.Rules, errs[2] = accessRulesOf(in.Rules)
 	p.AnonymousRules, errs[3] = accessRulesOf(in.AnonymousRules)
-	err := errors.Join(errs[:]...)
+	return p, errors.Join(errs[:]...)
+}
+
+func (c usersCall) setPolicy(ctx context.Context, in api.UserPolicy) (api.UserPolicy, error) {
+	p, err := policyOf(&in)
 	if err == nil {
 		p, err = c.users.SetPolicy(ctx, p)
 	}

@@ -42,10 +42,14 @@ func (h *Handler) clusterRoutes() {
 		return nothing{}, err
 	})
 	restore := changes("POST", "/restore", "restore",
-		"Restore a backup into an empty broker or cluster")
+		"Restore a backup, or only its users or its rules")
 	restore.long, restore.consumes = true, binary
-	handle(h, restore, func(ctx context.Context, c *call, _ nothing) (api.Backup, error) {
-		s, err := h.cfg.Broker.Restore(ctx, c, shoal.BackupOptions{TempDir: h.cfg.TempDir})
+	handle(h, restore, func(ctx context.Context, c *call, in api.RestoreRequest) (api.Backup, error) {
+		o := shoal.BackupOptions{TempDir: h.cfg.TempDir, Replace: in.Replace}
+		if in.Only != "" {
+			o.Tables = []string{"shoal." + in.Only}
+		}
+		s, err := h.cfg.Broker.Restore(ctx, c, o)
 		return api.Backup(s), err
 	})
 }

@@ -23,13 +23,36 @@ export const ruleList = (rules, most) => (rules?.length
   ? h("div", {}, rules.slice(0, most).map((rule) => h("div", {}, name(rule))), rules.length > most && h("small", {}, `and ${rules.length - most} more`))
   : h("span", "muted", "none"));
 
+/**
+ * Returns a line for a dialog, which says how many clients a change affects. Its function check
+ * fails once for a change by which clients would lose something, so that the operator sees that.
+ * @param {Api.UserChange} [first] what the line is about at first
+ */
+export function effect(first) {
+  const element = h("p", { class: "wide muted", role: "status" });
+  // After an error, the node is older, or the error comes again with the change.
+  const preview = (/** @type {Api.UserChange} */ change) => api("POST /users/preview", change).catch(() => undefined);
+  if (first) preview(first).then((e) => update(element, e?.summary));
+  let seen = "";
+  const check = async (/** @type {Api.UserChange} */ change) => {
+    const e = seen === JSON.stringify(change) ? undefined : await preview(change);
+    if (!e || e.losing + e.disconnected === 0) return;
+    seen = JSON.stringify(change);
+    update(element);
+    throw new Error(e.summary + " Nothing is changed yet. Save again if you want that.");
+  };
+  return { element, check };
+}
+
 /** @param {Api.UserGroup} [g] */
 function setGroup(g) {
+  const affected = effect(g && { group: g });
   operate({
     title: g ? "Edit the group" : "Add a group", verb: g ? "Save" : "Add",
     text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its rules apply to the users that name it.",
-    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Rules", "rules", g?.rules)],
+    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Rules", "rules", g?.rules), affected.element],
   }, async (values) => {
+    if (g) await affected.check({ group: { name: g.name, rules: lines(values.rules) } });
     await api("POST /user-group", { name: g?.name ?? values.name.trim(), version: g?.version, rules: lines(values.rules) });
     return "The change holds on all nodes.";
   });
@@ -48,16 +71,20 @@ const orders = [["deny-wins", "one that denies"], ["as-written", "the first one"
 
 /** @param {Api.UserPolicy} p */
 function editPolicy(p) {
+  const affected = effect({ policy: p });
   operate({
     title: "Edit the policy", verb: "Save", text: "All connected clients get their new rights at once.",
     fields: [
       rulesField("Rules for all", "rules", p.rules), select("Of several rules, this decides", "order", orders, p.order),
       checkbox("Clients without a user name may connect", "anonymous", p.anonymous), rulesField("Their rules", "own", p.anonymous_rules),
+      affected.element,
     ],
   }, async ({ rules, order, anonymous, own }) => {
-    await api("POST /user-policy", {
+    const policy = {
       version: p.version, rules: lines(rules), order: orders.find(([key]) => key === order)?.[0], anonymous: !!anonymous, anonymous_rules: lines(own),
-    });
+    };
+    await affected.check({ policy });
+    await api("POST /user-policy", policy);
     return "The change holds on all nodes.";
   });
 }

@@ -4,7 +4,7 @@ import { badge, button, card, checkbox, empty, facts, failure, form, h, heading,
 import { capital } from "./format.js";
 import { list, poll, search } from "./live.js";
 import { exportUsers, importUsers } from "./users-files.js";
-import { groupsAndPolicy, lines, rulesField, ruleList, textarea } from "./users-rules.js";
+import { effect, groupsAndPolicy, lines, rulesField, ruleList, textarea } from "./users-rules.js";
 
 /** Shows a generated password, which nobody can ask for again. @param {Api.UserWithPassword} u */
 function showPassword(u) {
@@ -71,20 +71,25 @@ function addUser() {
 
 /** @param {Api.User} u */
 function edit(u) {
+  const affected = effect({ user: { name: u.name } });
   operate({
-    title: "Edit the user", verb: "Save", fields: userFields(u),
+    title: "Edit the user", verb: "Save", fields: [...userFields(u), affected.element],
     text: ["Connected clients of ", name(u.name), " get their new rights at once."],
   }, async (values) => {
+    await affected.check({ user: { name: u.name, ...changes(values, u) } });
     await api("POST /user", { name: u.name, version: u.version, ...changes(values, u) });
     return "The change holds on all nodes.";
   });
 }
 
+/** Says how many clients of a user would be disconnected. @param {Api.User} u */
+const disconnects = (u) => effect({ user: { name: u.name, disabled: true } }).element;
+
 /** @param {Api.User} u */
 function toggle(u) {
   const verb = u.disabled ? "Enable" : "Disable";
   operate({
-    title: verb + " this user?", verb, danger: !u.disabled,
+    title: verb + " this user?", verb, danger: !u.disabled, fields: !u.disabled && disconnects(u),
     text: ["The clients of ", name(u.name), u.disabled ? " may then connect again." : " are disconnected and refused. Their sessions stay."],
   }, async () => {
     await api("POST /user", { name: u.name, version: u.version, disabled: !u.disabled });
@@ -95,7 +100,7 @@ function toggle(u) {
 /** @param {Api.User} u */
 function replacePassword(u) {
   operate({
-    title: "Replace the password?", verb: "Replace", danger: true, fields: passwordField(),
+    title: "Replace the password?", verb: "Replace", danger: true, fields: [passwordField(), disconnects(u)],
     text: ["The clients of ", name(u.name), " are disconnected, and need the new password."],
   }, async ({ password }) => {
     showPassword(await api("POST /user/password", { name: u.name, version: u.version, password }));
@@ -106,7 +111,8 @@ function replacePassword(u) {
 /** @param {Api.User} u */
 function remove(u) {
   operate({
-    title: "Delete this user?", verb: "Delete", danger: true, text: ["The clients of ", name(u.name), " are disconnected and refused."],
+    title: "Delete this user?", verb: "Delete", danger: true, fields: disconnects(u),
+    text: ["The clients of ", name(u.name), " are disconnected and refused."],
   }, async () => {
     await api("DELETE /user", { name: u.name, version: u.version });
     location.hash = href("users");

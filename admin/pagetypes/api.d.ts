@@ -7,7 +7,7 @@ declare namespace Api {
     "DELETE /node/drain": { in: NodeRef; out: Record<string, never> };
     "DELETE /node": { in: NodeRef; out: Record<string, never> };
     "GET /backup": { in: Record<string, never>; out: Record<string, never> };
-    "POST /restore": { in: Record<string, never>; out: Backup };
+    "POST /restore": { in: RestoreRequest; out: Backup };
     "POST /rebalance": { in: RebalanceRequest; out: Rebalance };
     "GET /rebalance": { in: Record<string, never>; out: Rebalance };
     "DELETE /rebalance": { in: Record<string, never>; out: Rebalance };
@@ -66,6 +66,7 @@ declare namespace Api {
     "DELETE /user-group": { in: UserVersionRef; out: Record<string, never> };
     "GET /user-policy": { in: Record<string, never>; out: UserPolicy };
     "POST /user-policy": { in: UserPolicy; out: UserPolicy };
+    "POST /users/preview": { in: UserChange; out: UserEffect };
     "POST /users/import": { in: ImportRequest; out: ImportEvent };
     "GET /users/export": { in: ExportRequest; out: Record<string, never> };
   }
@@ -99,10 +100,15 @@ declare namespace Api {
     began: string;
     bytes: number;
     messages: number;
+    names?: string;
+    origin?: string;
+    others?: string;
     records: number;
     retained: number;
+    rules: number;
     sessions: number;
     subscriptions: number;
+    users: number;
     wills: number;
   }
   interface Ban {
@@ -596,6 +602,15 @@ declare namespace Api {
     next?: string;
     unanswered?: Unanswered[];
   }
+  interface NamedUserFields {
+    attributes?: Record<string, string>;
+    disabled?: boolean;
+    groups?: string[];
+    mount_point?: string;
+    name: string;
+    rules?: string[];
+    superuser?: boolean;
+  }
   interface Node {
     leader: boolean;
     missing_since?: string;
@@ -716,6 +731,10 @@ declare namespace Api {
     subscriptions: number;
     time: string;
     version: string;
+  }
+  interface RestoreRequest {
+    only?: "users" | "rules";
+    replace?: boolean;
   }
   interface RetainedQuery {
     cursor?: string;
@@ -907,6 +926,18 @@ declare namespace Api {
     rules?: string[];
     superuser?: boolean;
     version: string;
+  }
+  interface UserChange {
+    group?: UserGroup;
+    policy?: UserPolicy;
+    user?: NamedUserFields;
+  }
+  interface UserEffect {
+    clients: number;
+    disconnected: number;
+    losing: number;
+    partial?: boolean;
+    summary: string;
   }
   interface UserGroup {
     name: string;

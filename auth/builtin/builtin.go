@@ -38,10 +38,11 @@ type Config struct {
 type Users struct {
 	*source.Authenticator
 
-	cfg   Config
-	first []File // nil after they have been imported
-	table atomic.Pointer[shoal.Table]
-	inUse keySet
+	cfg    Config
+	first  []File // nil after they have been imported
+	broker atomic.Pointer[shoal.Broker]
+	table  atomic.Pointer[shoal.Table]
+	inUse  keySet
 	// ready is closed when changes are watched, and the first users have been tried.
 	ready chan struct{}
 
@@ -84,6 +85,7 @@ func (u *Users) Attach(b *shoal.Broker) {
 	if !u.table.CompareAndSwap(nil, t) {
 		return
 	}
+	u.broker.Store(b)
 	u.OnInvalidate(b.InvalidateAuthorization)
 	watched := make(chan struct{})
 	begun := sync.OnceFunc(func() { close(watched) })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -229,5 +230,84 @@ func TestTablesInBackups(t *testing.T) {
 		to.restart()
 		require.Equal(t, []string{"a=1", "b=", "c=3"}, to.records(1, "things", ""))
 		require.Len(t, to.records(2, "large", ""), 6)
+	})
+}
+
+func TestRestoreReplacesWhatTheBackupLacks(t *testing.T) {
+	forKinds(t, kinds, func(t *testing.T, kind string) {
+		s, ctx := newInstallation(t, kind), t.Context()
+		fill := func(name string) {
+			s.put(0, "things", name+"=1", "both="+name)
+			s.put(0, "others", name+"=1")
+			for _, id := range []string{name, "both"} {
+				c := s.connect(1, id)
+				c.PublishRetained(1, "state/"+id, name)
+				c.Subscribe(1, name)
+				c.Disconnect()
+			}
+			require.NoError(t, s.broker(0).Publish(ctx, shoal.Message{TopicName: name, QoS: 1}))
+			require.NoError(t, s.broker(0).Ban(ctx, shoal.Ban{ClientID: "banned by " + name}))
+		}
+		fill("right")
+		var file bytes.Buffer
+		_, err := s.broker(0).Backup(ctx, &file, shoal.BackupOptions{})
+		require.NoError(t, err)
+		fill("wrong")
+		restore := func(o shoal.BackupOptions) string {
+			summary, err := s.broker(2).Restore(ctx, bytes.NewReader(file.Bytes()), o)
+			require.NoError(t, err)
+			return summary.Others
+		}
+		require.Equal(t, "1 other record", restore(shoal.BackupOptions{Tables: []string{"things"}}))
+		require.Equal(t, []string{"both=right", "right=1", "wrong=1"}, s.records(1, "things", ""))
+		restore(shoal.BackupOptions{Tables: []string{"things"}, Replace: true})
+		require.Equal(t, []string{"both=right", "right=1"}, s.records(1, "things", ""))
+		require.Len(t, s.records(1, "others", ""), 2)
+
+		require.Equal(t, `1 session ("wrong"); 1 retained message ("state/wrong"); 1 ban; 1 other record`,
+			restore(shoal.BackupOptions{Replace: true}))
+		s.restart()
+		require.Equal(t, []string{"right=1"}, s.records(1, "others", ""))
+		require.Len(t, s.broker(1).Bans(), 1)
+		c := s.resume(0, "both")
+		c.ExpectPublish("right", "")
+		c.Subscribe(1, "state/both", "state/wrong")
+		c.ExpectPublish("state/both", "right")
+		c.ExpectQuiet()
+	})
+}
+
+// failingAgain is a file that can be checked, and not read a second time.
+type failingAgain struct{ *bytes.Reader }
+
+func (failingAgain) ReadAt([]byte, int64) (int, error) { return 0, io.ErrClosedPipe }
+
+func TestStatusShowsARestoreThatHasFailed(t *testing.T) {
+	forKinds(t, kinds, func(t *testing.T, kind string) {
+		s, ctx := newInstallation(t, kind), t.Context()
+		c := s.connect(0, "c")
+		c.Subscribe(1, "t")
+		c.Disconnect()
+		require.NoError(t, s.broker(0).Publish(ctx, shoal.Message{TopicName: "t", QoS: 1}))
+		var file bytes.Buffer
+		_, err := s.broker(0).Backup(ctx, &file, shoal.BackupOptions{})
+		require.NoError(t, err)
+		problems := func() string {
+			status, err := s.broker(1).ClusterStatus(ctx)
+			require.NoError(t, err)
+			return strings.Join(status.Problems, "\n")
+		}
+		replace := shoal.BackupOptions{Replace: true}
+		_, err = s.broker(0).Restore(ctx, failingAgain{bytes.NewReader(file.Bytes())}, replace)
+		require.ErrorContains(t, err, "only a part")
+		s.restart()
+		require.Contains(t, problems(), "has not finished")
+
+		_, err = s.broker(2).Restore(ctx, &file, replace)
+		require.NoError(t, err)
+		require.NotContains(t, problems(), "has not finished")
+		c = s.resume(1, "c")
+		c.ExpectPublish("t", "")
+		c.ExpectQuiet()
 	})
 }

@@ -93,4 +93,15 @@ type Backup struct {
 	Bans          int       `json:"bans"`
 	Records       int       `json:"records" doc:"of tables, such as users"`
 	Bytes         int64     `json:"bytes" doc:"of the file"`
+	Origin        string    `json:"origin,omitempty" doc:"where it was made; earlier versions do not record that"`
+	Users         int       `json:"users" doc:"built-in ones"`
+	Rules         int       `json:"rules" doc:"stored ones"`
+	Names         string    `json:"names,omitempty" doc:"its users, groups, rules and sessions, with the first names, in plain English"`
+	Others        string    `json:"others,omitempty" doc:"the same for what the broker had besides; it is still there, unless replace has deleted it"`
+}
+
+// RestoreRequest has the options of a restore. The backup is the body.
+type RestoreRequest struct {
+	Only    string `json:"only,omitempty" enum:"users rules" doc:"take only the built-in users with their groups and policy, or the stored rules; the broker may then have data and clients"`
+	Replace bool   `json:"replace,omitempty" doc:"delete what the backup does not have"`
 }

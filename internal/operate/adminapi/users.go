@@ -89,6 +89,28 @@ type UserPolicy struct {
 	Version        string   `json:"version" doc:"in a request the one that you have read"`
 }
 
+// NamedUserFields are the fields of a user that are to change.
+type NamedUserFields struct {
+	Name string `json:"name"`
+	UserFields
+}
+
+// UserChange is a change that is not made yet. Exactly one field is set, and versions are ignored.
+type UserChange struct {
+	User   *NamedUserFields `json:"user,omitempty"`
+	Group  *UserGroup       `json:"group,omitempty"`
+	Policy *UserPolicy      `json:"policy,omitempty"`
+}
+
+// UserEffect says what a change would do to the clients that have a session.
+type UserEffect struct {
+	Clients      int    `json:"clients" doc:"to which the user, the group or the policy applies"`
+	Disconnected int    `json:"disconnected" doc:"of these, the ones that would be disconnected"`
+	Losing       int    `json:"losing" doc:"of the others, those with a subscription that would no longer be allowed"`
+	Partial      bool   `json:"partial,omitempty" doc:"there may be more, because not all were looked at"`
+	Summary      string `json:"summary" doc:"the same in plain English"`
+}
+
 // AccessQuery asks whether a user may do something.
 type AccessQuery struct {
 	Name     string `json:"name,omitempty" doc:"of the user; none for anonymous clients"`

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -58,6 +59,9 @@ const kindReference byte = 10
 // kindTable is a record of a table, as table.Record.Append encodes it. It needs level 4.
 const kindTable byte = 11
 
+// kindOrigin is a text that says where the backup was made. It needs level 5.
+const kindOrigin byte = 12
+
 // maxRecord is the size of the largest record: the largest packet of MQTT, and room for the rest.
 const maxRecord = 256<<20 + 1<<20
 
@@ -69,6 +73,8 @@ var ErrInvalid = errors.New("shoal: invalid backup")
 func beginRecord(level uint64, began time.Time) []byte {
 	return codec.AppendUint(codec.AppendUint([]byte{kindBegin}, level), uint64(began.UnixNano()))
 }
+
+func originRecord(origin string) []byte { return codec.AppendString([]byte{kindOrigin}, origin) }
 
 func retainedRecord(m *core.Message) []byte {
 	return record.AppendMessage([]byte{kindRetained}, m.WithoutOrigin())
@@ -154,6 +160,11 @@ type Summary struct {
 	Bans          int
 	Records       int
 	Bytes         int64
+	Origin        string
+	Users         int
+	Rules         int
+	Names         string
+	Others        string
 }
 
 // progressInterval is the shortest time between two reports of the progress.
@@ -164,6 +175,7 @@ type counter struct {
 	Summary
 	progress func(Summary) // may be nil
 	reported time.Time
+	names    names
 }
 
 // frameCost is the size of a frame without its record.
@@ -177,19 +189,30 @@ func (c *counter) count(rec []byte) {
 	case kindBan:
 		c.Bans++
 	case kindTable:
-		c.Records++
+		c.countRecord(table.ReadRecord(codec.NewReader(rec[1:])))
+	case kindOrigin:
+		c.Origin = codec.NewReader(rec[1:]).String()
+	case kindEnd:
+		c.Names = c.names.String()
 	case kindRetained:
 		c.Retained++
 	case kindWill:
 		c.Wills++
 	case kindSession:
 		c.Sessions++
+		c.names.add(nounSession, codec.NewReader(rec[1:]).String())
 	case kindSubscription:
 		c.Subscriptions++
 	case kindEntry, kindGroupEntry, kindReference:
 		c.Messages++
 	}
 	c.report(rec[0] == kindEnd)
+}
+
+func (c *counter) countRecord(r table.Record) {
+	c.Records++
+	c.names.addRecord(r)
+	c.Users, c.Rules = c.names[nounUser].count, c.names[nounRule].count
 }
 
 func (c *counter) report(last bool) {

@@ -95,7 +95,9 @@ func TestFormat(t *testing.T) {
 		c := new(contents)
 		read, err := c.read(bytes.NewReader(file), nil, func() error { return nil })
 		require.NoError(t, err)
-		require.Equal(t, Summary{sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file))}, read.Summary)
+		require.Equal(t, Summary{
+			sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file)), "", 0, 0, read.Names, "",
+		}, read.Summary)
 		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].SessionCopy))
 		require.Equal(t, sampleSession().Subscriptions, c.sessions[0].Subscriptions)
 
@@ -123,6 +125,7 @@ func TestFormat(t *testing.T) {
 		require.Equal(t, fileAt(t, untimedLevel, retainedRecord(formattest.Message()),
 			entryRecord(kindGroupEntry, core.Entry{Msg: formattest.Message(), Share: "$share/g/a"})),
 			fileAt(t, untimedLevel, timed...))
+		f.Bytes("backup with its origin", fileOf(t, originRecord("a single broker")))
 		f.Bytes("request for the rest", restRequest("client", 611, 612))
 
 		f.Constants("kinds of requests", "askOpen")
@@ -207,7 +210,7 @@ func FuzzRestore(f *testing.F) {
 		s := New(b, tables.New(b, tables.DefaultLimit))
 		require.NoError(t, b.Start(t.Context()))
 		defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
-		_, err := s.Restore(t.Context(), bytes.NewReader(file), "", nil)
+		_, err := s.Restore(t.Context(), bytes.NewReader(file), new(RestoreOptions))
 		require.NoError(t, err)
 	})
 }

@@ -124,6 +124,11 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 	switch kind {
 	case kindEnd:
 		return nil
+	case kindOrigin:
+		if len(r.Bytes()) > maxOrigin {
+			return errRecord
+		}
+		return nil
 	case kindBan:
 		ban, err := admission.ReadBan(r).Normalise(time.Time{}, false)
 		c.bans = append(c.bans, ban)

@@ -10,8 +10,11 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -25,24 +28,66 @@ var ErrNotEmpty = errors.New("shoal: a backup can be restored only into an empty
 var errNoMemory = errors.New("shoal: the backup does not fit into the memory limit of this " +
 	"broker; raise the limit, or use a store that keeps queues on disk")
 
+// RestoreOptions has fields of shoal.BackupOptions, which has the documentation.
+type RestoreOptions struct {
+	Progress     func(Summary)
+	TempDir      string
+	Tables       []string
+	Replace      bool
+	KeepSessions bool
+	// Inspector reaches the sessions of all nodes. Only Replace needs it.
+	Inspector *inspect.Inspector
+}
+
+// takes reports whether the restore is about the table of a record.
+func (o *RestoreOptions) takes(r table.Record) bool {
+	name, _ := r.Split()
+	return name != inventory.RestoreTable && (len(o.Tables) == 0 || slices.Contains(o.Tables, name))
+}
+
+// markKeys returns the keys of the restore in inventory.RestoreTable.
+func (o *RestoreOptions) markKeys() []string {
+	if len(o.Tables) == 0 {
+		return []string{"*"}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(o.Tables)))
+}
+
+func (o *RestoreOptions) check() error {
+	if o.Replace && o.KeepSessions {
+		return fmt.Errorf("%w: Replace and KeepSessions exclude each other", errs.ErrInvalidArgument)
+	}
+	for _, name := range o.Tables {
+		if err := table.CheckName(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Restore reads a backup, and adds its contents to the broker. Unless r can be read twice, it is
-// copied to a temporary file in dir.
-func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress func(Summary),
-) (Summary, error) {
+// copied to a temporary file.
+func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (Summary, error) {
+	if err := o.check(); err != nil {
+		return Summary{}, err
+	}
 	if !s.setRestoring(true) {
 		return Summary{}, fmt.Errorf("%w: another backup is being restored", ErrNotEmpty)
 	}
 	defer s.setRestoring(false)
+	if len(o.Tables) > 0 {
+		return s.restoreTables(ctx, r, o)
+	}
 	c := new(contents)
-	if err := s.checkEmpty(ctx, c); err != nil { // before a long upload, and again after it
+	if err := s.checkBroker(ctx, c, o); err != nil { // before a long upload, and again after it
 		return Summary{}, err
 	}
-	in, err := newSource(r, dir)
+	in, err := newSource(r, o.TempDir)
 	if err != nil {
 		return Summary{}, err
 	}
 	defer in.close()
-	f, err := c.read(in, progress, func() error {
+	f, err := c.read(in, o.Progress, func() error {
 		if !s.fits(c) {
 			return errNoMemory
 		}
@@ -56,22 +101,104 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, dir string, progress
 			return Summary{}, fmt.Errorf("shoal: nothing was restored: %w", err)
 		}
 	}
-	err = errors.Join(s.checkTables(ctx, c.records), s.checkEmpty(ctx, c), ctx.Err())
+	changes, others := s.planTables(c.records, o)
+	err = errors.Join(s.checkTables(ctx, changes), s.checkBroker(ctx, c, o), ctx.Err())
 	if err != nil {
 		return Summary{}, err
 	}
 	s.adaptTimes(ctx, c)
 	// It is of no use to stop halfway, so ctx counts no more.
-	if err := s.newQueues(c, in.again, func() { f.report(false) }).apply(); err != nil {
-		if w := s.b.StoreWriter(kv.SpaceSessions); w != nil && w.OutOfSpace() {
-			err = in.diskFull(err)
-		}
-		return Summary{}, fmt.Errorf("shoal: only a part of the backup was restored; begin again "+
-			"with an empty broker: %w", err)
+	s.markUnfinished(&f.Summary, o)
+	report := func() { f.report(false) }
+	if o.Replace {
+		err = s.empty(o.Inspector, c, &others)
 	}
-	s.b.Logger().Info("a backup was restored", "began", f.Began, "sessions", f.Sessions,
-		"messages", f.Messages, "retained", f.Retained, "bans", f.Bans, "records", f.Records)
-	return f.Summary, nil
+	if err == nil {
+		err = s.newQueues(c, in.again, report).apply(changes)
+	}
+	if w := s.b.StoreWriter(kv.SpaceSessions); err != nil && w != nil && w.OutOfSpace() {
+		err = in.diskFull(err)
+	}
+	f.Others = others.String()
+	return s.finish(&f.Summary, o, err)
+}
+
+// restoreTables is Restore for some tables, and nothing else.
+func (s *Service) restoreTables(ctx context.Context, r io.Reader, o *RestoreOptions,
+) (Summary, error) {
+	var records []table.Record
+	var taken counter
+	c := new(contents)
+	f, err := c.read(r, o.Progress, func() error {
+		for _, record := range c.records {
+			if o.takes(record) {
+				records = append(records, record)
+				taken.countRecord(record)
+			}
+		}
+		if c.forget(); s.b.IsOutOfMemory() {
+			return errNoMemory
+		}
+		return ctx.Err()
+	})
+	if err == nil {
+		err = s.catchUp(ctx)
+	}
+	if err != nil {
+		return Summary{}, err
+	}
+	changes, others := s.planTables(records, o)
+	if err := errors.Join(s.checkTables(ctx, changes), ctx.Err()); err != nil {
+		return Summary{}, err
+	}
+	taken.Began, taken.Origin, taken.Bytes = f.Began, f.Origin, f.Bytes
+	taken.Names, taken.Others = taken.names.String(), others.String()
+	s.markUnfinished(&taken.Summary, o)
+	return s.finish(&taken.Summary, o, s.restoreRecords(changes, func() { f.report(false) }))
+}
+
+// planTables returns the changes that restore records, and what the broker has besides them.
+func (s *Service) planTables(records []table.Record, o *RestoreOptions,
+) (changes []tableChange, others names) {
+	besides := s.otherRecords(records, o)
+	for _, r := range besides {
+		others.addRecord(r)
+	}
+	if !o.Replace {
+		besides = nil
+	}
+	return changesOf(records, besides), others
+}
+
+// finish ends a restore that has begun to change the broker, and returns its result.
+func (s *Service) finish(done *Summary, o *RestoreOptions, err error) (Summary, error) {
+	if err == nil {
+		err = s.markFinished(o)
+	}
+	if err != nil {
+		s.b.Logger().Error("only a part of a backup was restored", "began", done.Began, "error", err)
+		return Summary{}, fmt.Errorf("shoal: only a part of the backup was restored; restore it "+
+			"again with --replace, or into an empty broker: %w", err)
+	}
+	s.b.Logger().Info("a backup was restored", "began", done.Began, "origin", done.Origin,
+		"sessions", done.Sessions, "messages", done.Messages, "retained", done.Retained,
+		"bans", done.Bans, "records", done.Records, "others", done.Others, "others_deleted", o.Replace)
+	return *done, nil
+}
+
+// checkBroker returns an error if the sessions of c cannot be restored as o says. It leaves out those
+// that are not to be.
+func (s *Service) checkBroker(ctx context.Context, c *contents, o *RestoreOptions) error {
+	switch err := s.catchUp(ctx); {
+	case err != nil:
+		return err
+	case o.Replace:
+		return checkAway(ctx, o.Inspector, c)
+	case o.KeepSessions:
+		s.leaveOutExisting(c)
+		return nil
+	}
+	return s.checkEmpty(c)
 }
 
 // adaptTimes makes the messages of a backup lose their time of arrival if a node of the cluster
@@ -107,16 +234,12 @@ func (s *Service) setRestoring(to bool) bool {
 	return was != to
 }
 
-// checkEmpty returns an error if the broker has data, or a client of c is connected. The sessions
-// of the program do not count, because it creates them when it starts.
-func (s *Service) checkEmpty(ctx context.Context, c *contents) error {
-	if err := s.catchUp(ctx); err != nil {
-		return err
-	}
-	sessions := len(slices.DeleteFunc(s.b.ClientIDs(true), engine.IsProgram))
+// checkEmpty returns an error if the broker has data, or a client of c is connected.
+func (s *Service) checkEmpty(c *contents) error {
+	sessions := len(s.persistentClients())
 	if retained, bans := s.b.RetainedStore().Len(), len(s.b.Bans()); sessions+retained+bans > 0 {
 		return fmt.Errorf("%w: this one has %d persistent sessions, %d retained messages and %d bans; "+
-			"start it without data, and keep clients away until the backup is restored",
+			"--replace deletes them first, and --only users or --only rules leaves them alone",
 			ErrNotEmpty, sessions, retained, bans)
 	}
 	for _, copied := range c.sessions {
@@ -160,7 +283,7 @@ func inSteps[T any](life context.Context, list []T, size func(T) int, report fun
 // apply changes the broker. Retained messages follow the sessions, by which they find their
 // tenants. Wills come later, so that their subscribers exist. Tables come last: they may let
 // clients in, or have messages that are due.
-func (q *queues) apply() error {
+func (q *queues) apply(changes []tableChange) error {
 	life := q.b.Life()
 	banSize := func(ban admission.Ban) int { return len(ban.ClientID + ban.Principal + ban.Reason) }
 	if err := inSteps(life, q.bans, banSize, q.report, q.b.ImportBans); err != nil {
@@ -180,8 +303,7 @@ func (q *queues) apply() error {
 	if q.cl != nil {
 		q.node.PublishWills()
 	}
-	size := func(r table.Record) int { return int(r.Size()) }
-	if err := inSteps(life, q.records, size, q.report, q.restoreRecords); err != nil {
+	if err := q.restoreRecords(changes, q.report); err != nil {
 		return fmt.Errorf("tables: %w", err)
 	}
 	return nil

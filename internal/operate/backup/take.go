@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -152,8 +155,32 @@ func (t *taking) askAll(ctx context.Context, kind byte) []error {
 	return results
 }
 
+// maxOrigin is the largest size of the text in a record of kindOrigin.
+const maxOrigin = 4096
+
+// origin describes this broker, so that an operator can tell it from others.
+func (t *taking) origin() string {
+	text := "a single broker"
+	if t.cl != nil {
+		nodes := slices.Sorted(slices.Values(t.nodes))
+		text = fmt.Sprintf("node %s of the cluster of %.300s", t.cl.Name(), strings.Join(nodes, ", "))
+	}
+	if host, err := os.Hostname(); err == nil {
+		text += ", on the host " + host
+	}
+	if listeners := t.b.ListenerNames(); len(listeners) > 0 {
+		text += ", listening on " + strings.Join(listeners, ", ")
+	}
+	return fmt.Sprintf("%.*s", maxOrigin/utf8.UTFMax, text)
+}
+
 // writeShared writes what all nodes have: tables, bans, wills and retained messages.
 func (t *taking) writeShared(ctx context.Context) error {
+	if t.out.level > untimedLevel {
+		if err := t.out.write(originRecord(t.origin())); err != nil {
+			return err
+		}
+	}
 	for _, r := range t.records {
 		if err := errors.Join(ctx.Err(), t.out.write(r.Append([]byte{kindTable}))); err != nil {
 			return err

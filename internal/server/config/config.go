@@ -23,7 +23,7 @@ type Config struct {
 	StoragePath    string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
 	StorageURL     string         `key:"storage-url" empty:"allowed" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
 	StorageURLFile string         `key:"storage-url-file" empty:"literal" is:"path" doc:"file with the URL, if that has a password"`
-	Restore        string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect"`
+	Restore        string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect; or the store of a single broker, whose data is added once"`
 	Durability     string         `key:"durability" empty:"allowed" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
 	WriteDelay     time.Duration  `key:"write-delay" empty:"allowed" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster sync them within 50 ms instead of 250 ms"`
 	DrainTimeout   time.Duration  `key:"drain-timeout" empty:"allowed" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -65,10 +67,17 @@ func (v *validator) restore() {
 		v.bad("restore", "a witness gets its data from the other nodes; set it on one of those")
 	case l.Storage == "memory":
 		v.bad("restore", "it needs a storage that keeps the data; choose another one than memory")
-	case l.Program.Cluster && !l.Cluster.RaftBootstrap:
+	case l.Program.Cluster && !l.Cluster.RaftBootstrap && !isStore(l.Restore):
 		v.bad("restore", "set it only on the node with raft-bootstrap, and start that one first; "+
 			"or start the cluster without it, and use shoalctl restore")
 	}
+}
+
+// isStore reports whether a path looks like the store of a single broker, and not like a backup. Any
+// node may restore a store, since the cluster need not be empty for that.
+func isStore(path string) bool {
+	info, err := os.Stat(path)
+	return filepath.Base(path) == "mqtt.db" || err == nil && info.IsDir()
 }
 
 // leastMemory is the smallest memory limit. The process needs about as much without any client.

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -128,7 +129,7 @@ func (a *App) check(create Create) error {
 	for _, d := range a.Dead {
 		_, _ = fmt.Fprintf(a.Out, "%s: %s has no effect: %s\n", d.Where, d.Key, d.Reason)
 	}
-	for _, n := range a.Notes {
+	for _, n := range slices.Concat(a.Notes, a.leftBehind(dataDir(a.Loaded))) {
 		_, _ = fmt.Fprintln(a.Out, n)
 	}
 	_, err := fmt.Fprintln(a.Out, "The configuration is valid.")
@@ -236,6 +237,10 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 		}
 	}()
 	a.showSettings(b, nil)
+	for _, n := range a.leftBehind(a.dir) {
+		a.Log.Warn(n) //nolint:sloglint // the message is a whole sentence
+	}
+	inventory.Of(b).SetWarnings(func() []string { return a.leftBehind(a.dir) })
 	a.auth.now.Load().attach(b)
 	if err := a.createRules(b); err != nil {
 		return err

@@ -23,6 +23,12 @@ func (a *App) restore(ctx context.Context, data func() ([]shoal.Option, error)) 
 	if a.Restore == "" {
 		return nil
 	}
+	if storeKind(a.Restore) != "" {
+		if err := a.restoreStore(ctx, data); err != nil {
+			return fmt.Errorf("restore: %s: %w", a.Restore, err)
+		}
+		return nil
+	}
 	f, err := os.Open(a.Restore)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
@@ -46,7 +52,7 @@ func (a *App) restore(ctx context.Context, data func() ([]shoal.Option, error)) 
 		return err
 	}
 	a.Log.Info("restoring a backup; the listeners open afterwards", "file", a.Restore)
-	s, err := a.restoreInto(ctx, f, opts)
+	s, err := a.restoreInto(ctx, f, opts, shoal.BackupOptions{})
 	switch {
 	case errors.Is(err, shoal.ErrNotEmpty):
 		return fmt.Errorf("restore: %s was not restored, because the broker has other data, or "+
@@ -74,21 +80,32 @@ func identify(f *os.File) (string, error) {
 }
 
 func (a *App) restoreInto(ctx context.Context, f *os.File, opts []shoal.Option,
+	o shoal.BackupOptions,
 ) (s shoal.BackupSummary, err error) {
+	err = a.withBroker(ctx, opts, func(b *shoal.Broker) (err error) {
+		s, err = b.Restore(ctx, f, o)
+		return err
+	})
+	return s, err
+}
+
+// withBroker calls use with a broker that has no listeners and bridges, and stops it afterwards.
+func (a *App) withBroker(ctx context.Context, opts []shoal.Option, use func(*shoal.Broker) error,
+) error {
 	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithLimits(limits(a.Loaded)),
 		shoal.WithCapabilities(capabilities(&a.MQTT.Options.Capabilities)),
 		shoal.WithMemoryLimit(memoryLimit(a.Loaded)), shoal.WithSysInterval(-1),
 		shoal.WithLogger(AtLeast(a.Log, slog.LevelWarn)))...)
 	if err != nil {
-		return s, err
+		return err
 	}
 	if err := b.Start(ctx); err != nil {
-		return s, a.advise(err)
+		return a.advise(err)
 	}
 	if err = b.Ready(ctx); err == nil {
-		s, err = b.Restore(ctx, f, shoal.BackupOptions{})
+		err = use(b)
 	}
-	return s, errors.Join(err, stop(ctx, a.DrainTimeout, b))
+	return errors.Join(err, stop(ctx, a.DrainTimeout, b))
 }
 
 // writeSynced writes a file that survives a loss of power.

@@ -32,6 +32,9 @@ func RunSingle(ctx context.Context, a *App) (err error) {
 	}); err != nil {
 		return err
 	}
+	if err := a.forgetTaken(dir); err != nil {
+		return err
+	}
 	opts, err := a.Options()
 	if err == nil && store != nil {
 		opts = append(opts, shoal.WithStorage(store))

@@ -61,13 +61,18 @@ func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
 	return redis.Open(u.String(), options...), u.Redacted()
 }
 
+// singlePath returns the path of a single broker's store, if that is on the disk.
+func singlePath(l *config.Loaded, dir string) string {
+	if l.StoragePath != "" {
+		return l.StoragePath
+	}
+	return filepath.Join(dir, fileIn[l.Storage])
+}
+
 // SingleStorage returns the store of a single broker, and a description for the log. The store is
 // nil if the data is only in memory. dir is the directory for data.
 func SingleStorage(l *config.Loaded, dir string) (store shoal.Storage, where string) {
-	path := l.StoragePath
-	if path == "" {
-		path = filepath.Join(dir, fileIn[l.Storage])
-	}
+	path := singlePath(l, dir)
 	switch l.Storage {
 	case storeDisk:
 		return disk.Open(path), "disk, " + path

@@ -1,6 +1,7 @@
 package shoalctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"github.com/spf13/cobra"
@@ -25,6 +27,13 @@ func contents(b api.Backup) string {
 		counted(b.Subscriptions, "subscription"), counted(b.Messages, "queued message"),
 		counted(b.Wills, "will"), counted(b.Retained, "retained message"), counted(b.Bans, "ban"),
 		records, size(b.Bytes))
+}
+
+// originAndNames says on two lines what tells a backup from others.
+func originAndNames(b api.Backup) string {
+	return fmt.Sprintf("It was made by %s.\nIt has %s.",
+		escaped(cmp.Or(b.Origin, "a version that does not record where")),
+		escaped(cmp.Or(b.Names, "no users, rules or sessions")))
 }
 
 // check reads a whole backup and checks it. It shows its progress after the word doing.
@@ -64,21 +73,31 @@ func (c *ctl) backup() *cobra.Command {
 	cmd.Long = cmd.Short + ".\n\nThe file gets its name when it is complete and checked, and only you " +
 		"can read it. - is standard output."
 	cmd.Flags().BoolVar(&force, "force", false, "replace the file if it exists")
-	cmd.Flags().BoolVar(&only, "check", false, "only check an existing file; that needs no server")
+	cmd.Flags().BoolVar(&only, "check", false,
+		"only check an existing file, and show its origin and contents; that needs no server")
 	return cmd
 }
 
-func (c *ctl) checkFile(ctx context.Context, path string) error {
+func (c *ctl) checkPath(ctx context.Context, path string) (api.Backup, error) {
 	f, err := c.open(path)
 	if err != nil {
-		return err
+		return api.Backup{}, err
 	}
 	defer func() { _ = f.Close() }()
 	b, err := c.check(ctx, f, "Checking")
 	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return b, fmt.Errorf("%s: %w", path, err)
 	}
-	return c.done(b, "%s is a complete backup of %s: %s.", word(path), moment(b.Began), contents(b))
+	return b, nil
+}
+
+func (c *ctl) checkFile(ctx context.Context, path string) error {
+	b, err := c.checkPath(ctx, path)
+	if err != nil {
+		return err
+	}
+	return c.done(b, "%s is a complete backup of %s: %s.\n%s", word(path), moment(b.Began),
+		contents(b), originAndNames(b))
 }
 
 // fetchBackup writes a backup to w, and checks it on the way.
@@ -137,22 +156,74 @@ func (c *counter) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// confirmRestore asks first if the broker has built-in users. They do not keep it from counting as
-// empty, because a new broker gets its first users from a file.
-func (c *ctl) confirmRestore(ctx context.Context) error {
+// restoreQuestion returns what a restore would do that must be confirmed, or "". Built-in users do
+// not keep a broker from counting as empty, because a new one gets its first users from a file.
+func (c *ctl) restoreQuestion(ctx context.Context, r api.RestoreRequest) string {
+	switch {
+	case r.Replace && r.Only != "":
+		return fmt.Sprintf("replace all %s of the broker by those of the backup", r.Only)
+	case r.Replace:
+		return "delete all persistent sessions with their messages, retained messages, bans, users " +
+			"and rules of the broker, and restore those of the backup"
+	case r.Only == "rules":
+		return "bring back the rules of the backup as they were"
+	}
 	one := api.UserQuery{Paging: api.Paging{Limit: 1}}
 	// An error means that there are none, or comes again with the restore.
 	users, _ := call[api.Page[api.User]](ctx, c, http.MethodGet, "/users", one)
 	if len(users.Items) == 0 {
+		return ""
+	}
+	return "bring back the users of the backup as they were, also those that this broker has " +
+		"changed, disabled or deleted"
+}
+
+// confirmRestore asks if the restore changes what the broker has. It first shows what the backup
+// is, if that is a file that can be read twice.
+func (c *ctl) confirmRestore(ctx context.Context, path string, r api.RestoreRequest) error {
+	question := c.restoreQuestion(ctx, r)
+	if question == "" || c.yes {
 		return nil
 	}
-	return c.confirm(ctx, "bring back the users of the backup as they were, also those that this "+
-		"broker has changed, disabled or deleted")
+	if info, err := os.Stat(path); path != "-" && err == nil && info.Mode().IsRegular() {
+		b, err := c.checkPath(ctx, path)
+		if err != nil {
+			return err
+		}
+		c.note("%s is a backup of %s.\n%s", word(path), moment(b.Began), originAndNames(b))
+	}
+	return c.confirm(ctx, "%s", question)
+}
+
+// restored reports the result of a restore.
+func (c *ctl) restored(b api.Backup, r api.RestoreRequest) error {
+	text := fmt.Sprintf("Restored the backup of %s: %s.", moment(b.Began), contents(b))
+	if r.Only != "" {
+		text = fmt.Sprintf("Restored the %s of the backup of %s: %s.", r.Only, moment(b.Began),
+			escaped(cmp.Or(b.Names, "it has none")))
+	}
+	if b.Origin != "" {
+		text += fmt.Sprintf("\nIt was made by %s.", escaped(b.Origin))
+	}
+	switch {
+	case b.Others == "":
+	case r.Replace:
+		text += fmt.Sprintf("\nDeleted, because the backup does not have them: %s.", escaped(b.Others))
+	default:
+		text += fmt.Sprintf("\nStill there, although the backup does not have them: %s. A restore "+
+			"with --replace deletes them.", escaped(b.Others))
+	}
+	return c.done(b, "%s", text)
 }
 
 func (c *ctl) restore() *cobra.Command {
-	cmd := c.command("restore FILE", "Restore a backup into an empty broker or cluster",
+	var r api.RestoreRequest
+	var cmd *cobra.Command
+	cmd = c.command("restore FILE", "Restore a backup, or only its users or its rules",
 		func(ctx context.Context, args []string) error {
+			if cmd.Flags().Changed("only") && r.Only != "users" && r.Only != "rules" {
+				return exitf(statusUsage, "--only is %q; use users or rules", r.Only)
+			}
 			f, err := c.open(args[0])
 			if err != nil {
 				return err
@@ -161,7 +232,7 @@ func (c *ctl) restore() *cobra.Command {
 			if info, err := os.Stat(args[0]); err == nil && info.IsDir() {
 				return exitf(statusUsage, "%s is a directory; name a file of shoalctl backup", args[0])
 			}
-			if err := c.confirmRestore(ctx); err != nil {
+			if err := c.confirmRestore(ctx, args[0], r); err != nil {
 				return err
 			}
 			sent := &counter{Reader: f}
@@ -171,16 +242,20 @@ func (c *ctl) restore() *cobra.Command {
 				}
 				return "Sending: " + size(sent.n.Load())
 			})
-			b, err := await[api.Backup](ctx, c, http.MethodPost, "/restore", sent)
+			path := strings.TrimSuffix("/restore?"+api.Query(r).Encode(), "?")
+			b, err := await[api.Backup](ctx, c, http.MethodPost, path, sent)
 			if exit := new(exitError); errors.As(err, &exit) && exit.status == statusUsage {
 				exit.status = statusFailed // the file is damaged, and the command is right
 			}
 			if stop(); err != nil {
 				return err
 			}
-			return c.done(b, "Restored the backup of %s: %s.", moment(b.Began), contents(b))
+			return c.restored(b, r)
 		})
 	cmd.Long = cmd.Short + ".\n\nThe server checks the whole file before it changes anything. " +
-		"- is standard input."
+		"Without --only or --replace, the broker or cluster must be empty. - is standard input."
+	cmd.Flags().StringVar(&r.Only, "only", "",
+		"restore only this `part`, while clients are served: users (with groups and policy) or rules")
+	cmd.Flags().BoolVar(&r.Replace, "replace", false, "delete what the backup does not have")
 	return cmd
 }

@@ -231,7 +231,7 @@ func versionFlag(cmd *cobra.Command, version *string) {
 
 // changeUser reads a user, and sends the fields that change returns, unless somebody else has
 // changed the user in between. version replaces the one that was read, if it is not empty.
-func (c *ctl) changeUser(ctx context.Context, name, version, did string,
+func (c *ctl) changeUser(ctx context.Context, name, version, did string, dryRun bool,
 	change func(*api.User) (api.UserFields, error),
 ) error {
 	u, err := get[api.User](ctx, c, "/user", api.UserRef{Name: name})
@@ -240,6 +240,10 @@ func (c *ctl) changeUser(ctx context.Context, name, version, did string,
 	}
 	r := api.ChangeUserRequest{Name: name, Version: cmp.Or(version, u.Version)}
 	if r.UserFields, err = change(&u); err != nil {
+		return err
+	}
+	fields := &api.NamedUserFields{Name: name, UserFields: r.UserFields}
+	if proceed, err := c.preview(ctx, api.UserChange{User: fields}, dryRun); !proceed {
 		return err
 	}
 	if u, err = call[api.User](ctx, c, http.MethodPost, "/user", r); err != nil {
@@ -251,13 +255,15 @@ func (c *ctl) changeUser(ctx context.Context, name, version, did string,
 func (c *ctl) editUser() *cobra.Command {
 	var e userEdits
 	var version string
+	var dryRun bool
 	cmd := c.command("edit USER", "Change a user; connected clients get their new rights at once",
 		func(ctx context.Context, args []string) error {
-			return c.changeUser(ctx, args[0], version, "Changed", e.fields)
+			return c.changeUser(ctx, args[0], version, "Changed", dryRun, e.fields)
 		})
 	e.addFlags(cmd.Flags())
 	e.rules.addFlags(cmd.Flags(), "rule")
 	versionFlag(cmd, &version)
+	dryRunFlag(cmd, &dryRun)
 	cmd.MarkFlagsOneRequired("rule", "add-rule", "remove-rule", "groups", "attribute", "mount-point",
 		"superuser")
 	return cmd
@@ -269,7 +275,7 @@ func (c *ctl) disableUser(verb string) *cobra.Command {
 		short, did = "Disconnect and refuse the clients of a user", "Disabled"
 	}
 	return c.command(verb+" USER", short, func(ctx context.Context, args []string) error {
-		return c.changeUser(ctx, args[0], "", did, func(*api.User) (api.UserFields, error) {
+		return c.changeUser(ctx, args[0], "", did, false, func(*api.User) (api.UserFields, error) {
 			return api.UserFields{Disabled: &disabled}, nil
 		})
 	})
@@ -281,6 +287,7 @@ func (c *ctl) setPassword() *cobra.Command {
 	cmd := c.command("password USER", "Give a user another password, and disconnect its clients",
 		func(ctx context.Context, args []string) (err error) {
 			r.Name = args[0]
+			c.noteDisconnects(ctx, r.Name)
 			err = c.confirm(ctx, "replace the password of %s and disconnect it", word(r.Name))
 			if err == nil {
 				r.Password, err = password()
@@ -304,6 +311,7 @@ func (c *ctl) deleteUser() *cobra.Command {
 	cmd := c.command("delete USER", "Delete a user, and disconnect its clients",
 		func(ctx context.Context, args []string) error {
 			r.Name = args[0]
+			c.noteDisconnects(ctx, r.Name)
 			if err := c.confirm(ctx, "delete the user %s", word(r.Name)); err != nil {
 				return err
 			}

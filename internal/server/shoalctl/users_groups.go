@@ -35,6 +35,7 @@ func (c *ctl) listUserGroups(name string) *cobra.Command {
 func (c *ctl) setUserGroup() *cobra.Command {
 	var e ruleEdits
 	var version string
+	var dryRun bool
 	cmd := c.command("set GROUP", "Create a group, or change its rules",
 		func(ctx context.Context, args []string) error {
 			did := "Changed"
@@ -45,9 +46,13 @@ func (c *ctl) setUserGroup() *cobra.Command {
 			if g.Version = cmp.Or(version, g.Version); err == nil {
 				g.Rules, err = e.apply(g.Rules)
 			}
-			if err == nil {
-				g, err = call[api.UserGroup](ctx, c, http.MethodPost, "/user-group", g)
+			if err != nil {
+				return err
 			}
+			if proceed, err := c.preview(ctx, api.UserChange{Group: &g}, dryRun); !proceed {
+				return err
+			}
+			g, err = call[api.UserGroup](ctx, c, http.MethodPost, "/user-group", g)
 			if err != nil {
 				return err
 			}
@@ -55,6 +60,7 @@ func (c *ctl) setUserGroup() *cobra.Command {
 		})
 	e.addFlags(cmd.Flags(), "rule")
 	versionFlag(cmd, &version)
+	dryRunFlag(cmd, &dryRun)
 	return cmd
 }
 
@@ -95,6 +101,7 @@ func (c *ctl) userPolicy() *cobra.Command {
 func (c *ctl) setUserPolicy() (cmd *cobra.Command) {
 	var rules, anonymousRules ruleEdits
 	var given api.UserPolicy
+	var dryRun bool
 	cmd = c.command("set", "Change the rules for all users, their order, or anonymous access",
 		func(ctx context.Context, _ []string) error {
 			p, err := get[api.UserPolicy](ctx, c, "/user-policy", nil)
@@ -108,9 +115,13 @@ func (c *ctl) setUserPolicy() (cmd *cobra.Command) {
 			if err == nil {
 				p.AnonymousRules, err = anonymousRules.apply(p.AnonymousRules)
 			}
-			if err == nil {
-				p, err = call[api.UserPolicy](ctx, c, http.MethodPost, "/user-policy", p)
+			if err != nil {
+				return err
 			}
+			if proceed, err := c.preview(ctx, api.UserChange{Policy: &p}, dryRun); !proceed {
+				return err
+			}
+			p, err = call[api.UserPolicy](ctx, c, http.MethodPost, "/user-policy", p)
 			if err != nil {
 				return err
 			}
@@ -124,6 +135,7 @@ func (c *ctl) setUserPolicy() (cmd *cobra.Command) {
 	f.BoolVar(&given.Anonymous, "anonymous", false,
 		"accept clients without a user name; --anonymous=false ends that")
 	versionFlag(cmd, &given.Version)
+	dryRunFlag(cmd, &dryRun)
 	cmd.MarkFlagsOneRequired("rule", "add-rule", "remove-rule", "anonymous-rule",
 		"add-anonymous-rule", "remove-anonymous-rule", "order", "anonymous")
 	return cmd

@@ -159,15 +159,27 @@ func useTools(b *browser, nodes []*server) {
 func onAPhone(b *browser) {
 	b.click(".account button", "Dark")
 	b.await(`document.documentElement.dataset.theme === "dark"`)
-	b.do(chromedp.EmulateViewport(375, 720))
-	for _, view := range strings.Fields("Nodes Clients Subscriptions Groups Retained Publish " +
-		"Topics Delayed Dead Explain Trace Bans Listeners Bridges Settings Backup Overview") {
+	b.do(chromedp.EmulateViewport(phoneWidth, 720))
+	for _, view := range strings.Fields("Nodes Clients Subscriptions Groups Retained Publish Rules " +
+		"Topics Delayed Dead Explain Trace Users Bans Listeners Bridges Settings Backup Overview") {
 		b.open(view)
-		b.miss(".empty", "Loading")
-		b.shoot("phone-" + strings.ToLower(view))
-		require.LessOrEqual(b.t, run(b, chromedp.Evaluate[int]("document.documentElement.scrollWidth")),
-			375, view)
+		b.fitsAPhone(view)
 	}
+}
+
+const phoneWidth = 360
+
+// fitsAPhone checks that the view is no wider than the screen, and that no cell of a table covers
+// another one.
+func (b *browser) fitsAPhone(view string) {
+	b.t.Helper()
+	b.miss(".empty", "Loading")
+	b.shoot("phone-" + strings.ToLower(view))
+	require.LessOrEqual(b.t, run(b, chromedp.Evaluate[int]("document.documentElement.scrollWidth")),
+		phoneWidth, view)
+	require.Empty(b.t, run(b, chromedp.Evaluate[[]string](`[...document.querySelectorAll("td + td")]
+		.filter((cell) => cell.getBoundingClientRect().left + 1 < cell.previousSibling.getBoundingClientRect().right)
+		.map((cell) => cell.textContent)`)), view)
 }
 
 func TestLoggingInToTheDashboard(t *testing.T) {

@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+)
+
+// This file has what a restore does about the sessions, retained messages and bans of a broker that
+// is not empty.
+
+// checkAway returns an error if a client is connected that has a session in the backup. It would
+// return at once if its session were deleted, and make the restore fail.
+func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
+	restored := make(map[string]bool, len(c.sessions))
+	for _, t := range c.sessions {
+		restored[t.ClientID] = !engine.IsProgram(t.ClientID)
+	}
+	for paging := (inspect.Paging{Limit: stepItems}); ; {
+		page, err := in.Clients(ctx, inspect.ClientQuery{State: view.Connected}, paging)
+		if err != nil {
+			return err
+		}
+		if len(page.Unanswered) > 0 {
+			return &inspect.UnansweredError{Nodes: page.Unanswered}
+		}
+		for i := range page.Items {
+			if id := page.Items[i].ClientID; restored[id] {
+				return fmt.Errorf("%w: nothing was changed, because the client %q is connected, and has "+
+					"a session in the backup; drain all nodes first, or restore only the users or the "+
+					"rules", ErrNotEmpty, id)
+			}
+		}
+		if page.Next == "" {
+			return nil
+		}
+		paging.Cursor = page.Next
+	}
+}
+
+// persistentClients returns the ClientIDs of the persistent sessions, but not those of the program,
+// which creates them when it starts.
+func (s *Service) persistentClients() []string {
+	return slices.DeleteFunc(s.b.ClientIDs(true), engine.IsProgram)
+}
+
+// deletesAtOnce is how many sessions are deleted concurrently.
+const deletesAtOnce = 64
+
+// empty deletes the persistent sessions, then the retained messages, among which may be their
+// wills, and the bans. It adds to gone those that the backup does not have.
+func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
+	ctx := s.b.Life()
+	restored := make(map[string]bool)
+	for _, t := range c.sessions {
+		restored[t.ClientID] = true
+	}
+	for ids := range slices.Chunk(slices.Sorted(slices.Values(s.persistentClients())), deletesAtOnce) {
+		results := make([]error, len(ids))
+		var wg sync.WaitGroup
+		for i, id := range ids {
+			if !restored[id] {
+				gone.add(nounSession, id)
+			}
+			wg.Go(func() { results[i] = s.deleteSession(ctx, in, id, restored[id]) })
+		}
+		wg.Wait()
+		if err := errors.Join(results...); err != nil {
+			return err
+		}
+	}
+	if err := s.catchUp(ctx); err != nil {
+		return err
+	}
+	clear(restored)
+	for _, m := range c.retained {
+		restored[m.TopicName] = true
+	}
+	var topics []string
+	for _, m := range s.b.RetainedStore().All {
+		topics = append(topics, m.TopicName)
+		if !restored[m.TopicName] {
+			gone.add(nounRetained, m.TopicName)
+		}
+	}
+	for some := range slices.Chunk(topics, stepItems) {
+		if _, err := s.b.DeleteRetained(ctx, some); err != nil {
+			return err
+		}
+	}
+	whom := func(b admission.Ban) string {
+		return fmt.Sprintf("%q %q %v", b.ClientID, b.Principal, b.Address)
+	}
+	clear(restored)
+	for _, ban := range c.bans {
+		restored[whom(ban)] = true
+	}
+	for _, ban := range s.b.Bans() {
+		if _, err := s.b.ChangeBan(ctx, ban, true); err != nil {
+			return err
+		}
+		if !restored[whom(ban)] {
+			gone.add(nounBan, "")
+		}
+	}
+	return s.catchUp(ctx)
+}
+
+// deleteSession deletes a session. With await, it returns when its ClientID is free.
+func (s *Service) deleteSession(ctx context.Context, in *inspect.Inspector, id string, await bool,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := in.DeleteSession(ctx, id); err != nil && !errors.Is(err, errs.ErrNoSession) {
+		return fmt.Errorf("session %q: %w", id, err)
+	}
+	for {
+		if _, exists := s.ownerOf(id); !exists || !await {
+			return nil
+		}
+		if !syncx.Sleep(ctx, retryInterval) {
+			return fmt.Errorf("the client %q has connected meanwhile", id)
+		}
+	}
+}
+
+// leaveOutExisting removes from c the sessions and wills of clients that have a session here.
+func (s *Service) leaveOutExisting(c *contents) {
+	exists := func(id string) bool {
+		_, ok := s.ownerOf(id)
+		return ok && !engine.IsProgram(id)
+	}
+	var left names
+	c.sessions = slices.DeleteFunc(c.sessions, func(t *target) bool {
+		if !exists(t.ClientID) {
+			return false
+		}
+		left.add(nounSession, t.ClientID)
+		return true
+	})
+	c.wills = slices.DeleteFunc(c.wills, func(w engine.WillCopy) bool { return exists(w.ClientID) })
+	if text := left.String(); text != "" {
+		s.b.Logger().Warn("sessions are not restored, and their messages neither, because their "+
+			"clients have new ones", "sessions", text)
+	}
+}

@@ -1,0 +1,161 @@
+package program
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/storage/badger"
+	"github.com/shoalmq/shoal/storage/disk"
+)
+
+// A directory for data may hold what the program does not use with its present settings: the store
+// of a single broker that has become a node or has another storage, or the log of a former node.
+
+// takenSuffix ends the name of a file beside a store whose data has been restored elsewhere.
+const takenSuffix = ".restored"
+
+// leftBehind describes the data in dir that is not used, each with the step that brings it along.
+func (a *App) leftBehind(dir string) (notes []string) {
+	if dir == "" || a.Cluster.Witness {
+		return nil
+	}
+	user := "this broker"
+	if a.Program.Cluster {
+		user = "node " + a.Cluster.NodeName
+	}
+	for _, kind := range []string{storeDisk, storeBadger} {
+		path := filepath.Join(dir, fileIn[kind])
+		if storeKind(path) == "" || a.usesStore(dir, path) || exists(path+takenSuffix) {
+			continue
+		}
+		notes = append(notes, fmt.Sprintf("%s does not use the users, sessions and retained messages "+
+			"that a single broker has left in %s: start it once with -restore %[2]s to bring them "+
+			"along, or move that away", user, path))
+	}
+	if a.Program.Cluster {
+		return notes // the other nodes may share the directory
+	}
+	entries, _ := os.ReadDir(dir) // an unreadable directory fails elsewhere
+	for _, e := range entries {
+		if path := filepath.Join(dir, e.Name()); exists(filepath.Join(path, "raft")) {
+			notes = append(notes, fmt.Sprintf("this broker does not use the users, sessions and "+
+				"retained messages that the node %s of a cluster has left in %s: start it with the keys "+
+				"of its cluster again, or restore a backup of that cluster and move the directory away",
+				e.Name(), path))
+		}
+	}
+	return notes
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// usesStore reports whether path is the store of this program, whose directory for data is dir.
+func (a *App) usesStore(dir, path string) bool {
+	if a.Program.Cluster || fileIn[a.Storage] == "" {
+		return false
+	}
+	own, _ := os.Stat(singlePath(a.Loaded, dir))
+	other, _ := os.Stat(path)
+	return own != nil && other != nil && os.SameFile(own, other)
+}
+
+// storeKind returns the storage of a single broker that has written path, or "" if none has.
+func storeKind(path string) string {
+	info, err := os.Stat(path)
+	switch {
+	case err != nil:
+		return ""
+	case !info.IsDir() && isBoltFile(path):
+		return storeDisk
+	case exists(filepath.Join(path, "KEYREGISTRY")):
+		return storeBadger
+	}
+	entries, _ := os.ReadDir(path) // a file has none
+	for _, e := range entries {
+		if ok, _ := filepath.Match("MANIFEST-*", e.Name()); ok {
+			return storeDisk
+		}
+	}
+	return ""
+}
+
+// isBoltFile reports whether a file is the store of a release that used bbolt.
+func isBoltFile(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // errors do not matter after reading
+	const offset, magic = 16, "\xed\xda\x0c\xed"
+	start := make([]byte, len(magic))
+	_, err = f.ReadAt(start, offset)
+	return err == nil && string(start) == magic
+}
+
+// forgetTaken records that the broker uses its store again, which may then get new data.
+func (a *App) forgetTaken(dir string) error {
+	if fileIn[a.Storage] == "" {
+		return nil
+	}
+	if err := os.Remove(singlePath(a.Loaded, dir) + takenSuffix); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// restoreStore adds the data of a single broker's store to that of the program, by way of a backup.
+// For data, see restore.
+func (a *App) restoreStore(ctx context.Context, data func() ([]shoal.Option, error)) error {
+	path := filepath.Clean(a.Restore)
+	switch {
+	case a.usesStore(a.dir, path):
+		a.Log.Info("the broker uses the store that the key restore names; the key can be removed",
+			"store", path)
+		return nil
+	case exists(path + takenSuffix):
+		a.Log.Info("the store was restored at an earlier start; the key restore can be removed",
+			"store", path, "to_repeat_it_delete", path+takenSuffix)
+		return nil
+	}
+	a.Log.Info("restoring a store; the listeners open afterwards", "store", path)
+	f, err := os.CreateTemp(a.dir, "restore-*.tmp")
+	if err != nil {
+		return err
+	}
+	_ = os.Remove(f.Name()) // so that a crash leaves nothing; Windows refuses it
+	defer func() { _ = errors.Join(f.Close(), os.Remove(f.Name())) }()
+	var store shoal.Storage = disk.Open(path)
+	if storeKind(path) == storeBadger {
+		store = badger.Open(path)
+	}
+	err = a.withBroker(ctx, []shoal.Option{shoal.WithStorage(store)}, func(b *shoal.Broker) error {
+		_, err := b.Backup(ctx, f, shoal.BackupOptions{})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	opts, err := data()
+	if err != nil {
+		return err
+	}
+	s, err := a.restoreInto(ctx, f, opts, shoal.BackupOptions{KeepSessions: true})
+	if err != nil {
+		return err
+	}
+	a.Log.Info("the store was restored", "contents", s.Names, "messages", s.Messages,
+		"retained", s.Retained)
+	return writeSynced(path+takenSuffix, "The data of "+filepath.Base(path)+" has been restored.\n")
+}
