@@ -35,7 +35,9 @@ func TestEveryChangeNeedsTheRoleOperateAndIsLogged(t *testing.T) {
 		require.Equal(t, http.StatusUnauthorized, f.send("", line, "{}").Code, "%s on loopback", line)
 		f.log.Reset()
 		require.Equal(t, http.StatusForbidden, f.send(reader, line, "{}").Code, line)
-		require.Contains(t, f.log.String(), "by=rita address=127.0.0.1:4711", line)
+		if line != "POST /api/v2/users/preview" { // it changes nothing
+			require.Contains(t, f.log.String(), "by=rita address=127.0.0.1:4711", line)
+		}
 		for _, foreign := range []func(*http.Request){
 			header("Sec-Fetch-Site", "cross-site"), header("Sec-Fetch-Site", "same-site"),
 			header("Origin", "http://localhost:3000"),

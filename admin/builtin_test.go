@@ -57,6 +57,10 @@ func tryBuiltinUsers(t *testing.T, s *scene) {
 		"password")
 	require.Error(t, users[1].Review(t.Context(), p))
 
+	f.ok("POST /api/v2/users/preview", `{"group":{"name":"g"}}`, "This affects 1 client.")
+	f.expect(http.StatusBadRequest, "POST /api/v2/users/preview", `{}`)
+	f.expect(http.StatusBadRequest, "POST /api/v2/users/preview", `{"group":{"name":"g","rules":["x"]}}`)
+	f.expect(http.StatusNotFound, "POST /api/v2/users/preview", `{"user":{"name":"nobody"}}`)
 	f.ok("GET /api/v2/user-policy", "", `"version":"0"`)
 	f.ok("POST /api/v2/user-policy", `{"version":"0","order":"as-written"}`, "as-written")
 	f.expect(http.StatusConflict, "POST /api/v2/user-policy", `{"version":"0"}`)

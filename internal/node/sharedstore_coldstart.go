@@ -131,6 +131,9 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	}); err != nil {
 		return fmt.Errorf("shoal: restore delivery locks: %w", err)
 	}
+	if err := adoptSessions(ctx, n.SharedWriter().Store()); err != nil {
+		return fmt.Errorf("shoal: adopt the sessions of a single broker: %w", err)
+	}
 	sessions, err := j.restoreSessions(ctx)
 	if err != nil {
 		return fmt.Errorf("shoal: restore sessions: %w", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -309,5 +310,26 @@ func TestStatusShowsARestoreThatHasFailed(t *testing.T) {
 		c = s.resume(1, "c")
 		c.ExpectPublish("t", "")
 		c.ExpectQuiet()
+	})
+}
+
+// A store that the nodes share needs no backup on the way from a single broker to a cluster.
+func TestClusterAdoptsTheSessionsOfASingleBroker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := clustertest.NewSharedStorage()
+		s := newInstallation(t, "memory", shoal.WithStorage(store.Storage("single")))
+		s.absent(0, "away", "t")
+		s.publish("t", "before")
+		require.NoError(t, s.single.Shutdown(t.Context()))
+
+		store.Page()
+		s.cluster = clustertest.New(t, 3, clustertest.WithSharedStorage(store),
+			clustertest.WithBroker(func(int) []shoal.Option {
+				return []shoal.Option{shoal.WithAuthenticator(named{})}
+			}))
+		s.publish("t", "after")
+		c := s.resume(1, "away")
+		c.ExpectPublish("t", "before")
+		c.ExpectPublish("t", "after")
 	})
 }

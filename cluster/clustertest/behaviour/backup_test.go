@@ -118,7 +118,8 @@ func TestBackupRestoresAnywhere(t *testing.T) {
 			file, taken = s.backup(i)
 			require.Equal(t, shoal.BackupSummary{
 				Began: taken.Began, Sessions: 5, Subscriptions: 3, Messages: 6, Wills: 3, Retained: 1,
-				Bans: 2, Bytes: taken.Bytes,
+				Bans: 2, Bytes: taken.Bytes, Origin: taken.Origin,
+				Names: taken.Names,
 			}, taken)
 		})
 		t.Run("from "+from, func(t *testing.T) {

@@ -259,6 +259,11 @@ func (s *Session) MetaOp() kv.Op {
 	}
 }
 
+// MetaOpOf is MetaOp for the record that a single broker has in kv.SpaceSessions.
+func MetaOpOf(client string, value []byte) kv.Op {
+	return kv.Op{Space: SessionSpace(client), Key: metaKey, Value: bytes.Clone(value)}
+}
+
 // SessionLoader reads the records of a session.
 type SessionLoader struct {
 	Session fsm.Session

@@ -112,7 +112,8 @@ var brokerRows = [][]string{
 	{"engine"},
 	{"tables", "inproc"},
 	{"deadletters"},
-	{"forward", "replication", "inspect", "backup"},
+	{"forward", "replication", "inspect"},
+	{"backup"},
 	{"node", "mosquittodb"},
 }
 
