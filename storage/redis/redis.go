@@ -89,8 +89,8 @@ func (s *Store) Open(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("redis: the URL cannot be read; %w", err)
 	}
-	option.DisableCache = true                                       // entries are read only once
-	option.ClusterOption.ShardsRefreshInterval = 10 * layoutInterval // to learn of new replicas
+	option.DisableCache = true                                  // entries are read only once
+	option.ClusterOption.ShardsRefreshInterval = layoutInterval // to learn of new replicas
 	for _, change := range s.changes {
 		change(&option)
 	}

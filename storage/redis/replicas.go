@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,6 +91,8 @@ func (r *replicas) confirm(result rueidis.RedisResult, want int, began time.Time
 	case int(got) >= want:
 		r.shortSince = time.Time{}
 		return nil
+	case r.forbidden.Load():
+		r.up = 0
 	case r.shortSince.IsZero():
 		r.shortSince = began
 	case time.Since(r.shortSince) >= replicaGrace:
@@ -113,9 +116,16 @@ func (r *replicas) noteWait(err error) {
 func (s *Store) countReplicas(ctx context.Context, p *primary) {
 	counted := sync.OnceFunc(func() { close(p.replicas.counted) })
 	defer counted()
+	replicationID := ""
 	for more, first := s.maxReplicas > 0, true; more; more = syncx.Sleep(ctx, countInterval) {
 		if on, err := s.shardNamed(p.name); err == nil && on.tag != "" {
-			up := on.replicasUp(ctx, s.maxReplicas, first)
+			info := on.replicationInfo(ctx)
+			// A replica that is promoted keeps the ID of its primary as its second one.
+			if replicationID != "" && info["master_replid2"] == replicationID {
+				s.followPromoted(p, onlineReplicas(info))
+			}
+			replicationID = cmp.Or(info["master_replid"], replicationID)
+			up := on.replicasUp(ctx, info, s.maxReplicas, first)
 			first = false
 			p.replicas.mu.Lock()
 			p.replicas.up = max(p.replicas.up, up)
@@ -125,16 +135,46 @@ func (s *Store) countReplicas(ctx context.Context, p *primary) {
 	}
 }
 
+// followPromoted is called when the address of a primary leads to its former replica. Commits then
+// need not wait for replicaGrace to learn that this has fewer replicas. But they must no longer go
+// to the old primary, which would confirm them.
+func (s *Store) followPromoted(p *primary, online int) {
+	client, err := s.use()
+	if err != nil {
+		return
+	}
+	client.Reconnect()
+	p.replicas.mu.Lock()
+	defer p.replicas.mu.Unlock()
+	p.replicas.up = min(p.replicas.up, online)
+}
+
+// replicationInfo returns the fields of INFO replication, or nil if the server does not tell.
+func (n server) replicationInfo(ctx context.Context) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, replicaGrace)
+	defer cancel()
+	info, _ := n.info(ctx, "replication") // WAIT can count the replicas without it
+	return info
+}
+
+func onlineReplicas(info map[string]string) (online int) {
+	for _, value := range info {
+		if strings.Contains(value, ",state=online,") {
+			online++
+		}
+	}
+	return online
+}
+
 // replicasUp returns how many replicas confirm a write promptly, up to most. At first it also
 // counts those that INFO shows as online, since they may just be busy. It returns 0 if INFO shows
 // no more than are counted already, and if WAIT is forbidden.
-func (on shard) replicasUp(ctx context.Context, most int, first bool) int {
+func (on shard) replicasUp(ctx context.Context, info map[string]string, most int, first bool) int {
 	ctx, cancel := context.WithTimeout(ctx, replicaGrace)
 	defer cancel()
-	text, err := on.ask(ctx, "INFO", "replication").ToString()
-	trusted := first && err == nil
-	if err == nil {
-		most = min(most, strings.Count(text, ",state=online,"))
+	trusted := first && info != nil
+	if info != nil {
+		most = min(most, onlineReplicas(info))
 	}
 	if most <= on.replicas.count() {
 		return 0
