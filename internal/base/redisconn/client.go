@@ -12,8 +12,10 @@ package redisconn
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,7 +36,7 @@ const (
 	sentinelLook   = 20 * time.Millisecond
 )
 
-// Client is a rueidis.Client with probes. Its calls may fail with ErrReconnect.
+// Client is a rueidis.Client with probes. Calls other than Do may fail with ErrReconnect.
 type Client struct {
 	rueidis.Client
 	conns   *connections
@@ -62,6 +64,25 @@ func New(option rueidis.ClientOption) (*Client, error) {
 	_ = p.ask(ctx)
 	c.running.Go(func() { p.watch(ctx, func() { c.follow(ctx, p) }) })
 	return c, nil
+}
+
+// Do repeats a command whose connection was closed by Reconnect or Disconnect. Mostly that had
+// happened before the call: rueidis notices it only when it uses the connection again. A write that
+// a replica has refused is repeated once on a new connection, since the probe may not know yet.
+func (c *Client) Do(ctx context.Context, cmd rueidis.Completed) rueidis.RedisResult {
+	cmd = cmd.Pin() // otherwise rueidis reuses its memory
+	for reconnected := false; ; {
+		result := c.Client.Do(ctx, cmd)
+		answer, refused := rueidis.IsRedisErr(result.Error())
+		switch {
+		case errors.Is(result.Error(), ErrReconnect):
+		case refused && !reconnected && strings.Contains(answer.Error(), "READONLY"):
+			reconnected = true
+			c.Reconnect()
+		default:
+			return result
+		}
+	}
 }
 
 // Close ends all calls in progress, and the probes.
