@@ -97,9 +97,9 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 
 // Restore reads a backup from r, and returns when the broker has stored its contents. The broker,
 // or its cluster, must be running and, unless o says otherwise, empty; or else the error is
-// [ErrNotEmpty]. Its Storage and its number of nodes may differ from those of the backup. Its tables
-// may have records; those of the backup replace them where the keys are the same, and get new
-// versions. A restore that fails after its first change is among the Problems of
+// [ErrNotEmpty]. Its Storage and its number of nodes may differ from those of the backup. Its
+// tables may have records; those of the backup replace them where the keys are the same, and get
+// new versions. A restore that fails after its first change is among the Problems of
 // [Broker.ClusterStatus] until another one succeeds.
 //
 // Restore reads and checks all of r before it changes anything, and then reads the queues again, a

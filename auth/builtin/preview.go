@@ -17,8 +17,8 @@ type Change struct {
 	Policy *Policy
 }
 
-// Effect says what a [Change] would do to the clients that have a session, on all nodes. A client of
-// another source of users counts too if its user has the name of a built-in one.
+// Effect says what a [Change] would do to the clients that have a session, on all nodes. A client
+// of another source of users counts too if its user has the name of a built-in one.
 type Effect struct {
 	Clients      int // to which the user, the group or the policy applies
 	Disconnected int // of these, the connected ones that would be disconnected

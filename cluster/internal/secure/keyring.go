@@ -123,8 +123,8 @@ func (r *Keyring) Server(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	return nil, errPlainText
 }
 
-// isPlainNode reports whether a connection begins like one of gRPC or of raft, and not like a health
-// check or a client at the wrong port.
+// isPlainNode reports whether a connection begins like one of gRPC or of raft, and not like a
+// health check or a client at the wrong port.
 func isPlainNode(ctx context.Context, c net.Conn) bool {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	start := make([]byte, 5)

@@ -111,7 +111,8 @@ func NewMember(cfg Options) *Member {
 	m := &Member{
 		replicator: cfg.Cluster, state: cfg.State, log: cfg.Logger, leaseExpired: cfg.LeaseExpired,
 		clock: dedup.NewClock(cfg.State.Applied), barriers: syncx.NewBatcher[func(error)](),
-		end: make(chan struct{}), changed: make(chan struct{}), live: make(map[string]Node), referred: make(map[string]Node),
+		end: make(chan struct{}), changed: make(chan struct{}), live: make(map[string]Node),
+		referred: make(map[string]Node),
 	}
 	m.self, _ = m.replicator.Self() // package shoal has checked it
 	m.self.Attributes = maps.Clone(m.self.Attributes)

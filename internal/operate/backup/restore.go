@@ -186,8 +186,8 @@ func (s *Service) finish(done *Summary, o *RestoreOptions, err error) (Summary, 
 	return *done, nil
 }
 
-// checkBroker returns an error if the sessions of c cannot be restored as o says. It leaves out those
-// that are not to be.
+// checkBroker returns an error if the sessions of c cannot be restored as o says. It leaves out
+// those that are not to be.
 func (s *Service) checkBroker(ctx context.Context, c *contents, o *RestoreOptions) error {
 	switch err := s.catchUp(ctx); {
 	case err != nil:

@@ -73,8 +73,8 @@ func (v *validator) restore() {
 	}
 }
 
-// isStore reports whether a path looks like the store of a single broker, and not like a backup. Any
-// node may restore a store, since the cluster need not be empty for that.
+// isStore reports whether a path looks like the store of a single broker, and not like a backup.
+// Any node may restore a store, since the cluster need not be empty for that.
 func isStore(path string) bool {
 	info, err := os.Stat(path)
 	return filepath.Base(path) == "mqtt.db" || err == nil && info.IsDir()
