@@ -354,7 +354,7 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 
 // isLocalhost reports whether addr is the port of this node at an address of "localhost".
 func (g *Gossip) isLocalhost(addr string) bool {
-	_, port, _ := net.SplitHostPort(g.transport.streams.Addr().String())
+	port := strconv.Itoa(g.cfg.Port)
 	ip := net.ParseIP(g.cfg.IP)
 	return (ip == nil || ip.IsUnspecified() || g.cfg.IP == "127.0.0.1") &&
 		(addr == "127.0.0.1:"+port || addr == "[::1]:"+port)
