@@ -27,6 +27,10 @@ const (
 	// excuses neither: its successor must set DUP on all that the node may have sent. But a member
 	// may get one copy from the backlog of its group after a fault (gap group-backlog-copy).
 	Repeated Rule = "repeated"
+	// EndlessCopies: a QoS 1 message came eight times without DUP, because its publisher got no
+	// acknowledgement, although all its subscribers had got it each time. That is accepted if a
+	// session or the retained messages may have refused it (gap refused-by-some).
+	EndlessCopies Rule = "endless-copies"
 	// AtMostOnce: a session got a QoS 0 message more often than it was published.
 	AtMostOnce Rule = "at-most-once"
 	// DupFlag: DUP was set on the first connection of a session, or for a message that is newer
@@ -159,6 +163,7 @@ func Check(h History, o Options) Report {
 	c.checkSessionPresent()
 	c.checkDeliveries()
 	c.checkRepetitions()
+	c.checkEndlessCopies()
 	c.checkOrder()
 	c.checkLoss()
 	c.checkShared()

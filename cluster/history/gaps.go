@@ -13,6 +13,7 @@ const (
 	gapDupAfterResend
 	gapMemberWithoutQoS2
 	gapGroupBacklogCopy
+	gapRefusedBySome
 	gapGroupOrder
 	gapWillAfterDisconnect
 	gapWillOfRefusedConnect
@@ -26,6 +27,7 @@ var gapNames = [numberOfGaps]string{
 	gapDupAfterResend:       "dup-after-resend",
 	gapMemberWithoutQoS2:    "member-without-qos2",
 	gapGroupBacklogCopy:     "group-backlog-copy",
+	gapRefusedBySome:        "refused-by-some",
 	gapGroupOrder:           "group-order",
 	gapWillAfterDisconnect:  "will-after-disconnect",
 	gapWillOfRefusedConnect: "will-of-refused-connect",

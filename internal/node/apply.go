@@ -318,6 +318,18 @@ func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
 	}
 }
 
+// ClaimWithdrawn implements fsm.Node. If the session has ended while the claim was open, its release
+// has had no effect, so this node repeats it.
+func (ob *stateObserver) ClaimWithdrawn(owner, clientID string) {
+	n := (*clusterNode)(ob)
+	if owner != n.Name() || !n.IsUp() || n.b.Sessions().Get(clientID) != nil {
+		return
+	}
+	if n.Serving() && n.State().Stored(owner, clientID) == nil {
+		n.SessionEnded(clientID, 0)
+	}
+}
+
 // WillClaimed implements fsm.Node.
 func (ob *stateObserver) WillClaimed(node, clientID string, epoch uint64, due bool) {
 	if n := (*clusterNode)(ob); node == n.Name() && n.IsUp() {

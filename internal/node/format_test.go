@@ -116,6 +116,9 @@ func formatOfRequests(t *testing.T, f *formattest.File) {
 	f.Bytes("request, relay", relayRequest(309, &relay{
 		msg: formattest.Message(), group: "group", index: 310, possiblyDelivered: true, attempt: 311,
 	}))
+	f.Bytes("request, relay as the last resort", relayRequest(312, &relay{
+		msg: formattest.Message(), group: "group", lastResort: true,
+	}))
 }
 
 func formatOfAnswers(t *testing.T, f *formattest.File) {

@@ -489,7 +489,7 @@ func TestRedeliveryDoesNotOpenAnExchangeAgain(t *testing.T) {
 		"relayed": func(n *testNode) {
 			m := n.failovers.held[0].msg // what routing has made of the entry
 			n.failovers.held, n.failovers.busy = nil, false
-			n.deliverRelayed(testGroup, m, false, 1)
+			n.deliverRelayed(&relay{group: testGroup, msg: m, attempt: 1})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -49,6 +50,9 @@ type relay struct {
 	mayDrop    bool // see Routed.mayDrop
 	// full: while the message was waiting, all queues of the group were full.
 	full bool
+	// lastResort: all connected members were asked, and cannot get the message because of its size
+	// or their rights. A disconnected member takes it, and does not redeliver it at once.
+	lastResort bool
 	// attempt identifies the requests for this message, which are repeated if an answer does not
 	// arrive. The message itself may come to the same node again, after it has left it.
 	attempt uint64
@@ -77,6 +81,7 @@ const (
 	relayMoving               // this node has a member that is moving to another node
 	relayFull                 // the members on this node have no room for the message
 	relayDenied               // no member here takes it, and one may not read it; level 2
+	relayTooLarge             // no member here takes it, and it is too large for one; level 5
 )
 
 // relayLater queues the message in r to be relayed, behind others for the same group. The queue
@@ -194,26 +199,32 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 	for {
 		entered := n.Routing().Enter()
 		rt := n.State().Pick(rl.group, rl.msg.QoS, rand.IntN, asked...)
+		onlineAsked := rt == nil || rt.Members.Online == 0
 		var given *relayDelivery
-		if !here && (rt == nil || rt.Members.Online == 0) {
+		// After an unsuitable member, a disconnected one here must wait for the last resort.
+		declined := !rl.lastResort && n.needsLastResort(rl, unwanted)
+		if !here && onlineAsked && !declined {
 			var why byte
-			given, why = n.deliverRelayed(rl.group, rl.msg, rl.possiblyDelivered, rl.attempt)
-			mayChange, full, here = mayChange || why == relayMoving, full || why == relayFull, true
-			if why == relayDenied {
-				unwanted = metrics.DropNotAuthorized
-			}
+			given, why = n.deliverRelayed(rl)
+			here = true
+			mayChange = mayChange || why == relayMoving
+			full = full || why == relayFull
+			unwanted = cmp.Or(unsuitableReason(why), unwanted)
 		}
 		n.Routing().Leave(entered)
 		switch {
 		case given != nil:
 			return true, rl.await(n.Context(), given)
+		case onlineAsked && !rl.lastResort && n.needsLastResort(rl, unwanted):
+			rl.lastResort = true
+			return n.tryAllNodes(rl) // also the nodes that have declined, for their absent members
 		case rt != nil:
 			asked = append(asked, rt.Node)
 			switch result, code := n.relayTo(rt.Node, rl); result {
 			case relayFull:
 				full = true
-			case relayDenied:
-				unwanted = metrics.DropNotAuthorized
+			case relayDenied, relayTooLarge:
+				unwanted = unsuitableReason(result)
 			default:
 				return result == relayTaken, code // without relayTaken, something has just changed
 			}
@@ -228,6 +239,25 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 			return true, packets.Success
 		}
 	}
+}
+
+// unsuitableReason returns the reason for a drop if an answer says that the members of a node
+// cannot get the message whenever they are asked, and otherwise "".
+func unsuitableReason(answer byte) metrics.DropReason {
+	switch answer {
+	case relayDenied:
+		return metrics.DropNotAuthorized
+	case relayTooLarge:
+		return metrics.DropTooLarge
+	}
+	return ""
+}
+
+// needsLastResort reports whether a member was unsuitable, and a disconnected one may take the
+// message. unwanted is the reason with which it would be dropped.
+func (n *clusterNode) needsLastResort(rl *relay, unwanted metrics.DropReason) bool {
+	return unwanted != metrics.DropSessionEnded && rl.msg.QoS > 0 &&
+		n.HasLevel(engine.LastResortLevel)
 }
 
 func (n *clusterNode) dropRelay(rl *relay, reason metrics.DropReason) {
@@ -316,7 +346,11 @@ func relayRequest(applied uint64, rl *relay) []byte {
 	req := codec.AppendUint(codec.AppendFixed64(membership.NewRequest(membership.CallRelay),
 		applied), rl.index)
 	req = codec.AppendBool(codec.AppendString(req, rl.group), rl.possiblyDelivered)
-	return record.AppendMessage(codec.AppendFixed64(req, rl.attempt), rl.msg)
+	req = record.AppendMessage(codec.AppendFixed64(req, rl.attempt), rl.msg)
+	if rl.lastResort { // from level 5 on
+		req = codec.AppendBool(req, true)
+	}
+	return req
 }
 
 // serveRelay answers CallRelay: it gives a relayed message to a member on this node.
@@ -326,6 +360,7 @@ func (n *clusterNode) serveRelay(ctx context.Context, node string,
 	index, from, group, possiblyDelivered := r.Fixed64(), r.Uint(), r.String(), r.Bool()
 	attempt := r.Fixed64()
 	m := record.ReadMessage(r)
+	lastResort := r.More() && r.Bool()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
@@ -349,7 +384,11 @@ func (n *clusterNode) serveRelay(ctx context.Context, node string,
 	g := n.relayedBy(attempt)
 	if g == nil {
 		var why byte
-		if g, why = n.deliverRelayed(group, m, possiblyDelivered, attempt); g == nil {
+		g, why = n.deliverRelayed(&relay{
+			msg: m, group: group, possiblyDelivered: possiblyDelivered, lastResort: lastResort,
+			attempt: attempt,
+		})
+		if g == nil {
 			if n.WasEvictedSince(index) { // the members may have been here just before
 				return nil, membership.ErrSentBeforeEviction
 			}
@@ -391,18 +430,18 @@ func (n *clusterNode) relayedBy(attempt uint64) *relayDelivery {
 
 // deliverRelayed gives a message to a member of a group on this node. If that is not possible, it
 // returns nil and the answer to CallRelay.
-func (n *clusterNode) deliverRelayed(group string, m *core.Message, possiblyDelivered bool,
-	attempt uint64,
-) (given *relayDelivery, why byte) {
-	g := n.b.Groups().Get(group)
+func (n *clusterNode) deliverRelayed(rl *relay) (given *relayDelivery, why byte) {
+	m, attempt := rl.msg, rl.attempt
+	g := n.b.Groups().Get(rl.group)
 	if g == nil {
 		return nil, relayNoMember
 	}
 	batch := n.b.NewBatch()
 	defer batch.Release()
 	leaseEpoch := n.LeaseEpoch()
-	batch.BeginWaiting(m, sequence.ID{}, possiblyDelivered)
+	batch.BeginWaiting(m, sequence.ID{}, rl.possiblyDelivered)
 	r := batch.Routed()
+	r.SetLastResort(rl.lastResort)
 	r.LimitToGroups()
 	given = &relayDelivery{done: make(chan struct{})}
 	n.mu.Lock()
@@ -421,6 +460,8 @@ func (n *clusterNode) deliverRelayed(group string, m *core.Message, possiblyDeli
 		switch {
 		case batch.MemberMoving():
 			return nil, relayMoving
+		case batch.DropReason() == metrics.DropTooLarge && n.HasLevel(engine.LastResortLevel):
+			return nil, relayTooLarge
 		case batch.DropReason() != "":
 			return nil, relayFull
 		case g.Denies(m.TopicName) && n.HasLevel(2):

@@ -350,7 +350,7 @@ func TestRepeatedWillIsNotRelayedAmongMembersWithQoS0(t *testing.T) {
 		batch := n.b.NewBatch()
 		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
 		setOrigin(batch, &core.Origin{Will: 3, Again: 1})
-		require.Equal(t, connected, n.b.Internals().DeliverMember(batch, sub, testGroup))
+		require.Equal(t, connected, n.b.Internals().DeliverMember(batch, sub, n.b.Groups().Get(testGroup)))
 		batch.Release()
 		n.cancel()
 	}

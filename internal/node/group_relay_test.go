@@ -369,7 +369,7 @@ func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 		msg := &core.Message{TopicName: "t", QoS: 1, ID: engine.MsgID{Origin: 4, Number: 1}}
 		for attempt := range uint64(2) {
-			given, _ := n.deliverRelayed(testGroup, msg, false, attempt)
+			given, _ := n.deliverRelayed(&relay{group: testGroup, msg: msg, attempt: attempt})
 			require.NotNil(t, given)
 			synctest.Wait()
 			require.Empty(t, n.takeBatches())

@@ -259,8 +259,11 @@ func (ob *stateObserver) RouteChanged(old, now *fsm.Route) {
 	if now == nil && old.Group != "" {
 		n.turns.Delete(old.Group)
 	}
-	if now != nil && now.Group != "" && now.Members.Online > 0 &&
-		(old == nil || old.Members.Online == 0) {
+	if now == nil || now.Group == "" || now.Members.Online == 0 {
+		return
+	}
+	if old == nil || old.Members.Online == 0 ||
+		now.Members.Online > old.Members.Online && n.b.Groups().Get(now.Group).Keeps() {
 		n.b.WakeGroupsNamed(now.Group)
 	}
 }

@@ -46,8 +46,10 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	id, cleanStart := claim.ClientID, claim.CleanStart
 	n.b.Sessions().DeferExpiry(id) // there may be no leader for some time
 	claim.Will = engine.EncodeWill(w, expiry)
+	withdrawal := fsm.Withdrawal{ClientID: id, After: n.State().Epoch()}
 	result, err := n.proposeClaim(ctx, &claim, expiry == 0 && n.HasLevel(3))
 	if err != nil {
+		n.Withdraw(withdrawal) // the claim may still be applied
 		return 0, nil, fmt.Errorf("claim client: %w", err)
 	}
 	if begun, ok := result.(fsm.Begun); ok {
@@ -70,9 +72,21 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 		}
 		o := n.State().Placement(id)
 		if !errors.Is(err, engine.ErrSuperseded) || !hasFailedOver(o, &m) || o.Node != n.Name() {
+			if m.What != fsm.Whole {
+				withdrawal.Begun = c.Epoch
+			}
+			n.Withdraw(withdrawal)
 			return 0, nil, err
 		}
 		m.Owner = o.Owner
+	}
+}
+
+// Withdraw tells the cluster that a CONNECT was refused after its claim. The caller still has the
+// local claim on the ClientID, so the command comes before that of the client's next CONNECT here.
+func (n *clusterNode) Withdraw(w fsm.Withdrawal) {
+	if n.HasLevel(fsm.WithdrawalLevel) {
+		n.ProposeAsMember(w.Command(), false, func(any, error) {})
 	}
 }
 

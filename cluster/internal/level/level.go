@@ -28,7 +28,8 @@ const Max = 255
 // (membership.CallNamed), and whatever else the broker sends only if Member.HasLevel(2). Level 3
 // adds queues that are not in memory, in moves, commands and snapshots. Level 4 adds tables,
 // witnesses, shards, the marks of rewritten subscriptions, and further named requests. Level 5 adds
-// the time of arrival to each message.
+// the time of arrival to each message, queued messages of QoS 0, the withdrawal of a claim, the
+// last resort of a relay, and further named requests.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

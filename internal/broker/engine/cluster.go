@@ -78,9 +78,11 @@ type Node interface {
 	DrainGroups(ctx context.Context)
 	Stop(ctx context.Context) error
 
-	// A CONNECT calls Claim, and then Accept, or CancelRefusedWill if it has a will and is refused.
+	// A CONNECT calls Claim, and then Accept. If it is refused after the Claim, it calls Withdraw,
+	// and CancelRefusedWill if it has a will.
 	Claim(ctx context.Context, claim fsm.Claim, expiry uint32, w *Will) (uint64, *Session, error)
 	Accept(ctx context.Context, clientID string, epoch uint64) error
+	Withdraw(w fsm.Withdrawal)
 	CancelRefusedWill(w *Will, evicted func() bool) bool
 
 	// These send a message that is being routed to other nodes.

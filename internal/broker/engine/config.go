@@ -97,6 +97,7 @@ func (c *Capabilities) maximumQoS() packets.QoS { return c.MaximumQoS.Or(2) }
 // of other brokers rely on them. The options of package shoal that set them say what they do.
 type Compatibility struct {
 	UpgradeQoS       bool
+	QueueQoS0        bool
 	NoWillOnTakeover bool
 	RetainedRights   bool
 	IDPrefix         *string // nil: the default

@@ -203,8 +203,13 @@ func (c *Conn) finish(end *connEnd) {
 	if c.local == nil {
 		defer c.b.counters.Closed()
 	}
-	if c.established && (end.err == nil || errors.Is(end.err, io.EOF)) {
-		c.finishAcks() // a client that has closed only its own side still reads
+	switch {
+	case !c.established:
+	case end.err == nil || errors.Is(end.err, io.EOF):
+		c.finishAcks(time.Second) // a client that has closed only its own side still reads
+	case end.notify && c.b.serving():
+		c.withholdRefusals()
+		c.finishAcks(lastAcksTimeout)
 	}
 	c.ctx.end()
 	c.rd.Close()

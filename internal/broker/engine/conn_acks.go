@@ -53,6 +53,9 @@ func (c *Conn) releaseAcks() {
 				slot.code = slot.Pending.code
 			}
 		}
+		if slot.code.IsError() && c.acks.withholds && slot.isTemporary() {
+			continue
+		}
 		if slot.code.IsError() && c.delaysRefusal(slot) {
 			break
 		}
@@ -68,6 +71,7 @@ func (c *Conn) releaseAcks() {
 
 func (c *Conn) appendAck(slot *AckSlot) {
 	if c.closesAt(slot, slot.code) {
+		c.acks.withholds = true
 		c.kick(closeReason{code: slot.code, reason: reasonInDoubt})
 		return
 	}
@@ -267,16 +271,22 @@ func (c *Conn) awaitAcks() {
 	}
 }
 
-// finishAcks waits up to a second for the acknowledgements of messages that the client sent
-// before its DISCONNECT.
-func (c *Conn) finishAcks() {
-	timer := time.NewTimer(time.Second)
+// lastAcksTimeout is how long the broker waits for acknowledgements before it closes a connection
+// because of a packet. Without them, the client would send accepted messages again together with
+// that packet, and their subscribers would get them on each attempt.
+const lastAcksTimeout = 2 * time.Second
+
+// finishAcks waits for the pending acknowledgements before the connection ends. It does not wait if
+// the connection was kicked, except for a refused message.
+func (c *Conn) finishAcks(timeout time.Duration) {
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
 		c.mu.Lock()
 		waiting := len(c.acks.waiting()) > 0 && !c.broken
 		c.mu.Unlock()
-		if !waiting || c.closing.Load() != nil {
+		why := c.closing.Load()
+		if !waiting || why != nil && why.reason != reasonInDoubt {
 			return
 		}
 		select {
@@ -365,6 +375,7 @@ type ackQueue struct {
 	// refusalTimer sets refusalDue; see delaysRefusal.
 	refusalTimer *time.Timer
 	refusalDue   bool
+	withholds    bool  // see withholdRefusals
 	held         int32 // see hold
 }
 

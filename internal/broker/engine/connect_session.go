@@ -52,6 +52,11 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		if err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
+		defer func() {
+			if err != nil {
+				b.withdrawClaim(p.ClientID, epoch, old == nil)
+			}
+		}()
 		if old != nil && !old.createdBy().Admits(creator) {
 			// The session was only in the shared store, so the cluster did not know its creator.
 			return ErrOtherPrincipal
@@ -107,6 +112,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
 		s.mu.Unlock()
+		if !present {
+			s.End()
+		}
 		return ErrSuperseded
 	}
 	if !s.enter(PhaseOwned) {
@@ -163,6 +171,15 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	s.refreshGroups()
 	c.kickBanned() // if the client was banned meanwhile
 	return nil
+}
+
+// withdrawClaim withdraws the claim of a refused CONNECT. begun says that it has found no session.
+func (b *Broker) withdrawClaim(id string, epoch uint64, begun bool) {
+	w := fsm.Withdrawal{ClientID: id, After: epoch - 1}
+	if begun {
+		w.Begun = epoch
+	}
+	b.cluster.node.Withdraw(w)
 }
 
 // cancelDelayedWill cancels the will of the client's last connection if it is still delayed, and

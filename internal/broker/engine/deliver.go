@@ -107,7 +107,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 			share != ""); !taken && share != "" {
 			batch.dropReason = metrics.DropQueueFull
 		}
-	case qos == 0:
+	case qos == 0 && !(b.cfg.Compatibility.QueueQoS0 && sub.s.queuesQoS0(r, share)):
 		taken = sub.s.deliverQoS0(batch, sub, retain, ids, share)
 	default:
 		taken = b.deliverAcked(batch, sub, qos, retain, ids, share)
@@ -136,7 +136,21 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 	return true
 }
 
-// deliverAcked delivers a message of QoS 1 or 2.
+// queuesQoS0 reports whether a message of QoS 0 goes into the session's queue; see
+// shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
+func (s *Session) queuesQoS0(r *Routed, share string) bool {
+	b := s.b
+	if share != "" || isSys(r.packet.TopicName) || isReserved(s.clientID) ||
+		b.cluster != nil && !b.cluster.HasLevel(core.QueuedQoS0Level) {
+		return false
+	}
+	s.mu.Lock()
+	waits := s.expiry > 0 && (s.conn == nil || s.queue.Unsent() != 0)
+	s.mu.Unlock()
+	return waits && !b.isBacklogFull() && !b.isStoreFailing(s.clientID)
+}
+
+// deliverAcked delivers a message through the session's queue, as all of QoS 1 and 2 are.
 func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, retain bool,
 	ids []uint32, share string,
 ) bool {
@@ -208,11 +222,8 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 		if c.local != nil {
 			reason = metrics.DropQueueFull
 		}
-		if share != "" { // another member of the group may take it [MQTT-3.1.2-25]
-			if batch.dropReason != metrics.DropQueueFull {
-				// DeliverShared may still make room in that queue
-				batch.dropReason = reason
-			}
+		if share != "" {
+			batch.passOver(reason)
 			return false
 		}
 		s.b.Drop(metrics.DroppedEvent{
@@ -228,6 +239,14 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 		}
 	}
 	return true
+}
+
+// passOver records why a member has not taken a message, which another one may take
+// [MQTT-3.1.2-25]. A full queue remains the reason, since DeliverShared may still make room in it.
+func (batch *Batch) passOver(reason metrics.DropReason) {
+	if batch.dropReason != metrics.DropQueueFull {
+		batch.dropReason = reason
+	}
 }
 
 // deferQoS0 is deliverQoS0 for a message that must wait for an authorization check or an
@@ -309,6 +328,9 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 		return false, false
 	case e.Share != "" && s.isMoving():
 		batch.memberMoving = true
+		return false, false
+	case e.Share != "" && s.queue.IsTooLarge(e, batch.nano):
+		batch.passOver(metrics.DropTooLarge)
 		return false, false
 	case s.refuses(batch, e):
 		batch.routed.Refuse(packets.ImplementationSpecificError)

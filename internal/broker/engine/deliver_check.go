@@ -117,7 +117,9 @@ func (c *Conn) runInterceptors() {
 	var list []core.Entry
 	var allowed []bool
 	for {
-		if list = c.nextToIntercept(list[:0]); len(list) == 0 {
+		var deferred int
+		list, deferred = c.nextToIntercept(list[:0])
+		if len(list) == 0 {
 			c.Flush()
 			return
 		}
@@ -130,13 +132,13 @@ func (c *Conn) runInterceptors() {
 				break
 			}
 		}
-		c.sendIntercepted(list[:len(allowed)], allowed)
+		c.sendIntercepted(list[:len(allowed)], deferred, allowed)
 	}
 }
 
 // nextToIntercept returns the next messages for the interceptors. If there are none, the caller
-// must return.
-func (c *Conn) nextToIntercept(list []core.Entry) []core.Entry {
+// must return. The first n are those of deferQoS0, and the others are from the session's queue.
+func (c *Conn) nextToIntercept(list []core.Entry) (_ []core.Entry, n int) {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,15 +148,17 @@ func (c *Conn) nextToIntercept(list []core.Entry) []core.Entry {
 	c.mu.Unlock()
 	if writes && s.serves(c) && c.isAuthorized(s.b.Nano()) {
 		deferred := check.deferred.all()
-		list = append(list, deferred[:min(len(deferred), maxIntercepted)]...)
+		n = min(len(deferred), maxIntercepted)
+		list = append(list, deferred[:n]...)
 		list = s.queue.AppendToIntercept(list, maxIntercepted-len(list))
 	}
 	check.intercepting = len(list) > 0
-	return list
+	return list, n
 }
 
-// sendIntercepted sends the messages that were allowed, and removes the others.
-func (c *Conn) sendIntercepted(list []core.Entry, allowed []bool) {
+// sendIntercepted sends the messages that were allowed, and removes the others. For deferred, see
+// nextToIntercept.
+func (c *Conn) sendIntercepted(list []core.Entry, deferred int, allowed []bool) {
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,7 +170,7 @@ func (c *Conn) sendIntercepted(list []core.Entry, allowed []bool) {
 	for i := range list {
 		e := &list[i]
 		switch {
-		case e.QoS > 0:
+		case i >= deferred:
 			s.queue.Intercepted(e.Seq, allowed[i])
 		case !allowed[i]:
 			c.takeDeferred(e.Seq)

@@ -25,6 +25,8 @@ type Group struct {
 	offlineQueuing int
 	stalled        int // number of connected members that have stalled; see group_balance.go
 	turn           uint64
+	// keeps is set if disconnected members have messages that no connected one can get.
+	keeps bool
 }
 
 func (*Group) isTarget() {}
@@ -162,7 +164,7 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 		g.online = append(g.online, sub)
 		sub.place.online = len(g.online)
 		g.offlineQueuing -= queuing
-		if len(g.online) == g.stalled+1 {
+		if len(g.online) == g.stalled+1 || g.keeps {
 			g.waker.add(g.name)
 		}
 		return
@@ -237,18 +239,28 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	if first == nil {
 		return false
 	}
-	if b.deliverMember(batch, first, g.name) {
+	if b.deliverMember(batch, first, g) {
 		return true
 	}
 	others := g.others(c, first)
+	unsuitable := first.connected() && (batch.dropReason == metrics.DropTooLarge ||
+		b.access.Authorize != nil && g.Denies(batch.routed.packet.TopicName))
 	for i, m := range others {
+		if unsuitable && !m.connected() && b.asksOtherNodesFirst(batch, g) {
+			return false
+		}
 		if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids(), g.name) {
 			continue
 		}
 		// If all connected members have refused the message, a redelivery would bring it straight
 		// back.
-		if b.cluster != nil || g.hasOnlineBesides(append(others[:i+1], first)) {
-			b.redeliverIfOffline(batch, m, g.name)
+		switch {
+		case g.hasOnlineBesides(append(others[:i+1], first)):
+			b.redeliverIfOffline(batch, m, g)
+		case unsuitable:
+			g.keepFor(m)
+		case b.cluster != nil:
+			b.redeliverIfOffline(batch, m, g)
 		}
 		return true
 	}
@@ -260,18 +272,47 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	// messages, or drop older messages of the first one.
 	batch.allowOverfull = true
 	defer func() { batch.allowOverfull = false }()
-	return b.deliverMember(batch, first, g.name) ||
+	return b.deliverMember(batch, first, g) ||
 		slices.ContainsFunc(others, func(m *Subscription) bool {
-			return b.deliverMember(batch, m, g.name)
+			return b.deliverMember(batch, m, g)
 		})
 }
 
-// deliverMember delivers the message to one member.
-func (b *Broker) deliverMember(batch *Batch, m *Subscription, group string) bool {
-	if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids(), group) {
+// LastResortLevel is the format level from which on a relay says whether it is the last resort.
+const LastResortLevel = 5
+
+// asksOtherNodesFirst reports whether connected members on other nodes are asked before a
+// disconnected one here takes a message.
+func (b *Broker) asksOtherNodesFirst(batch *Batch, g *Group) bool {
+	cl := b.cluster
+	return cl != nil && !batch.routed.lastResort && cl.HasLevel(LastResortLevel) &&
+		cl.GroupOnline(g.name)
+}
+
+// keepFor lets a disconnected member keep the message that it has taken, until a member connects.
+func (g *Group) keepFor(m *Subscription) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.keeps = g.keeps || m.place.online == 0
+}
+
+// Keeps reports whether disconnected members have messages that no connected one can get. A nil
+// group has none.
+func (g *Group) Keeps() bool {
+	if g == nil {
 		return false
 	}
-	b.redeliverIfOffline(batch, m, group)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.keeps
+}
+
+// deliverMember delivers the message to one member.
+func (b *Broker) deliverMember(batch *Batch, m *Subscription, g *Group) bool {
+	if !b.deliver(batch, m, m.qos, m.retainAsPublished, m.ids(), g.name) {
+		return false
+	}
+	b.redeliverIfOffline(batch, m, g)
 	return true
 }
 
@@ -281,8 +322,12 @@ func (b *Broker) deliverMember(batch *Batch, m *Subscription, group string) bool
 // A message that was redelivered before could come straight back: the node to which it goes may no
 // longer have a connected member, and relays it to this one again. So the redelivery waits for
 // RelayInterval, to let this node learn of that.
-func (b *Broker) redeliverIfOffline(batch *Batch, m *Subscription, group string) {
-	if batch.dropReason != "" || m.connected() || batch.routed.QoS() == 0 || !b.othersOnline(group) {
+func (b *Broker) redeliverIfOffline(batch *Batch, m *Subscription, g *Group) {
+	if batch.routed.lastResort {
+		g.keepFor(m)
+		return
+	}
+	if batch.dropReason != "" || m.connected() || batch.routed.QoS() == 0 || !b.othersOnline(g.name) {
 		return
 	}
 	if !batch.routed.groupsOnly || b.cluster == nil {
@@ -365,6 +410,7 @@ func (g *Group) offlineSessions() (list []*Session) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.keeps = false // until the messages come back
 	for _, m := range g.members {
 		if m.place.online == 0 {
 			list = append(list, m.s)

@@ -161,7 +161,7 @@ type BrokerInternals struct {
 	Deliver           func(*Batch, *Subscription, packets.QoS, bool, []uint32, string) bool
 	DeliverAcked      func(*Batch, *Subscription, packets.QoS, bool, []uint32, string) bool
 	RefreshMember     func(sub *Subscription)
-	DeliverMember     func(batch *Batch, m *Subscription, group string) bool
+	DeliverMember     func(batch *Batch, m *Subscription, g *Group) bool
 	OpenStorage       func(ctx context.Context) error
 	ParseSubscription func(p *packets.Subscription, ids []uint32) (*Subscription, error)
 }

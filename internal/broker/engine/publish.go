@@ -226,7 +226,7 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	case batch.reason == reasonNoMemory && c.version < packets.V5:
 		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
 		// is closed.
-		return &connEnd{code: code, err: errNoMemoryForMore}
+		return &connEnd{code: code, err: errNoMemoryForMore, notify: true}
 	}
 	if p.QoS == 0 {
 		batch.reason = ""

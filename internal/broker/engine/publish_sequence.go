@@ -18,7 +18,8 @@ import (
 // A message that was refused because the store or a node fails will be published again even if the
 // client gets the answer. So that answer waits for refusalDelay. If the client sends a further
 // message meanwhile, it does not wait for answers, and more may be on their way. The connection is
-// then closed without the answers, and the client sends all these messages again in their order.
+// then closed without these refusals, and the client sends those messages again in their order.
+// Messages that were accepted are answered before the close.
 
 // These values of Conn.fenced are not reason codes. They end when the answers to the refused
 // messages are sent.
@@ -56,6 +57,17 @@ func (c *Conn) delaysRefusal(slot *AckSlot) bool {
 		})
 	}
 	return true
+}
+
+// withholdRefusals is called before the broker closes the connection. From now on, messages that
+// are refused for the present get no answer, so that the client sends them again. The others are
+// still answered.
+func (c *Conn) withholdRefusals() {
+	c.s.resolving(func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.acks.withholds = true
+	})
 }
 
 // refusalsSent lets the connection accept messages again. The caller holds c.mu.

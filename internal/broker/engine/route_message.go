@@ -101,6 +101,8 @@ type Routed struct {
 	// mayDrop: although the message is redelivered, it is dropped if all queues of the group are
 	// full; see retryRedelivery.
 	mayDrop bool
+	// lastResort: no connected member of the group can get the message, on any node.
+	lastResort bool
 	// sequenceFailed: the message goes to a successor, which may not know that its publish sequence
 	// has failed.
 	sequenceFailed bool
@@ -135,6 +137,9 @@ func (r *Routed) Taker() *Session { return r.taker }
 
 // Origin returns the exchange with the publisher, or nil if it cannot repeat the message.
 func (r *Routed) Origin() *core.Origin { return r.origin }
+
+// SetLastResort records whether all nodes have found their connected members unsuitable.
+func (r *Routed) SetLastResort(is bool) { r.lastResort = is }
 
 // SkippedGroups returns the shared groups that must not get the message on this node.
 func (r *Routed) SkippedGroups() []string { return r.skippedGroups }

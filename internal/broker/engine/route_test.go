@@ -66,7 +66,7 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	first := b.groups.Get(name).pick(Chooser{}) // as in DeliverShared
 	online(first.s, false)                      // as in detach
 	first.s.redeliverGroups()                   // as in detach
-	taken := b.deliverMember(batch, first, name)
+	taken := b.deliverMember(batch, first, b.groups.Get(name))
 	batch.releaseMessage()
 	require.True(t, taken)
 	require.Zero(t, first.s.queue.Len())

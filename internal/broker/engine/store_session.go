@@ -96,6 +96,8 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		reason = metrics.DropTooLarge
 	case core.QueueFull:
 		reason = metrics.DropQueueFull
+	case core.InDoubt:
+		reason = metrics.DropOffline
 	default:
 		return
 	}

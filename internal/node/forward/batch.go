@@ -29,13 +29,15 @@ type OutgoingBatch struct {
 	// it chose the recipients of the messages.
 	routedIndex uint64
 	sequence    sequence.ID // of the last message in waits
+	topic       string      // of that message, or ""; see separateFor
 }
 
 // accepts reports whether the message in r may join the batch, which has one result for all. If the
 // store has shards, each publisher gets its own batches, so that it neither waits for the shards of
-// another one nor is refused with it.
-func (o *OutgoingBatch) accepts(r *engine.Routed, sharded bool) bool {
-	if sharded && len(o.waits) > 0 && r.QoS() > 0 && o.sequence != r.Sequence() {
+// another one nor is refused with it. For topic, see separateFor.
+func (o *OutgoingBatch) accepts(r *engine.Routed, topic string, sharded bool) bool {
+	if len(o.waits) > 0 && r.QoS() > 0 &&
+		(o.topic != topic || sharded && o.sequence != r.Sequence()) {
 		return false
 	}
 	return o.redelivery == r.GroupsOnly() && o.mayDrop == r.MayDrop() &&

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -40,7 +42,14 @@ type Queue struct {
 	oldestSeen uint64 // by Stalled
 	// redeliveries are the open batches of sent with OutgoingBatch.redelivery.
 	redeliveries map[uint64]struct{}
+	// refusedAt is when the node last refused a batch, in Unix nanoseconds of the broker's clock.
+	refusedAt atomic.Int64
 }
+
+// separateFor is how long a batch has only one topic after the node has refused one. A batch has
+// one result. So a message that its subscribers have got would otherwise be refused again and
+// again, together with one for a session that cannot be stored.
+const separateFor = time.Minute
 
 // Bounds for the outstanding bytes to one node. Above DropQoS0Above of them in messages of QoS 0,
 // further such messages are dropped. Above PauseAbove in other messages, connections that publish
@@ -184,6 +193,7 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 
 // refuse finishes a batch whose messages nobody gets.
 func (q *Queue) refuse(o *OutgoingBatch, code packets.ReasonCode) {
+	q.refusedAt.Store(q.forwarder.b.Nano())
 	q.forwarder.failSequences(o.buf)
 	q.finish(o)
 	engine.FinishAllAcks(o.waits, code)
@@ -276,10 +286,14 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, alone bool) {
 	r := work.Routed()
 	qos := r.QoS()
 	q.forwarder.b.TraceHop(trace.Forwarded, r, q.node)
+	topic := "" // unless the message must not share its result with other topics
+	if qos > 0 && work.Nano()-q.refusedAt.Load() < int64(separateFor) {
+		topic = strings.Clone(r.Packet().TopicName)
+	}
 	q.mu.Lock()
 	// Messages that may wait long for the receiver's store are sent in batches of their own, so
 	// that other messages do not wait with them.
-	if o := q.batch; o != nil && !o.accepts(r, q.forwarder.b.IsSharded()) {
+	if o := q.batch; o != nil && !o.accepts(r, topic, q.forwarder.b.IsSharded()) {
 		q.endBatch()
 		q.submitUnlessHeld()
 	}
@@ -316,7 +330,8 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, alone bool) {
 		work.Join(o)
 		a := r.Pending()
 		a.Add()
-		o.waits, o.sequence = append(o.waits, a), r.Sequence()
+		o.waits = append(o.waits, a)
+		o.sequence, o.topic = r.Sequence(), topic
 		m := o.remember(q.forwarder, r)
 		if len(groups) > 0 && qos > 0 {
 			o.picks = append(o.picks, GroupPick{

@@ -234,6 +234,7 @@ type Total struct {
 // Customs has options for clients that expect the behaviour of another broker.
 type Customs struct {
 	UpgradeOutgoingQoS         bool   `key:"upgrade-outgoing-qos" empty:"allowed" doc:"deliver messages with the QoS of the subscription, even if they were published with a lower QoS"`
+	QueueQoS0Messages          bool   `key:"queue-qos0-messages" empty:"allowed" doc:"keep messages of QoS 0 for a persistent session while its client is away"`
 	NoWillOnTakeover           bool   `key:"no-will-on-takeover" empty:"allowed" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
 	CheckRetainSource          bool   `key:"check-retain-source" empty:"refused" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
 	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" empty:"allowed" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`

@@ -55,8 +55,7 @@ func (c *converter) convertLimits() {
 		set("customs.upgrade-outgoing-qos", true)
 	}
 	if c.flag(b, "queue_qos0_messages", false) {
-		c.note(b.peek("queue_qos0_messages"), "Shoal queues no messages of QoS 0 for a client that "+
-			"is away; publish and subscribe with QoS 1")
+		set("customs.queue-qos0-messages", true)
 	}
 	c.convertQueues()
 	c.convertPacketSize()

@@ -113,6 +113,9 @@ func customs(c *config.Customs) (opts []shoal.Option) {
 	if c.UpgradeOutgoingQoS {
 		opts = append(opts, shoal.WithQoSOfSubscription())
 	}
+	if c.QueueQoS0Messages {
+		opts = append(opts, shoal.WithQueuedQoS0())
+	}
 	if c.StrictReceiveMaximum {
 		opts = append(opts, shoal.WithStrictReceiveMaximum())
 	}

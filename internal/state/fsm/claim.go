@@ -112,6 +112,54 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 	return Claimed{Epoch: now.Epoch, Owner: old.Owner}
 }
 
+// Withdrawal is the command of a node that has refused a CONNECT after its Claim. Without it, the
+// node would seem to serve the client, and the owner could not release the session.
+type Withdrawal struct {
+	ClientID string
+	// After is an epoch from before the claim. The node may not know that of the claim itself.
+	After uint64
+	// Begun is the epoch of the claim if the node has proposed the Move of a new session, and
+	// otherwise 0. The client does not know of that session, so it is deleted.
+	Begun uint64
+}
+
+// WithdrawalLevel is the format level that has introduced Withdrawal.
+const WithdrawalLevel = 5
+
+// Command returns the command. It has no result.
+func (w Withdrawal) Command() []byte {
+	cmd := codec.AppendString(command(kindWithdraw), w.ClientID)
+	return codec.AppendUint(codec.AppendUint(cmd, w.After), w.Begun)
+}
+
+func (s *State) applyWithdraw(node string, r *codec.Reader) any {
+	w := Withdrawal{ClientID: r.String(), After: r.Uint(), Begun: r.Uint()}
+	if r.Err() != nil {
+		return r.Err()
+	}
+	s.mu.Lock()
+	p := s.placements.get(w.ClientID)
+	if p == nil || p.Node == "" {
+		s.mu.Unlock()
+		return nil
+	}
+	if w.Begun != 0 && p.Owner == node && p.MovedEpoch == w.Begun {
+		s.deleteSession(w.ClientID)
+	}
+	isLast := p.Node == node && p.Epoch > w.After
+	now := *p
+	if isLast {
+		now.Node = ""
+		now.Will = nil // [MQTT-3.1.2-7]
+		s.setPlacement(w.ClientID, &now)
+	}
+	s.mu.Unlock()
+	if isLast && now.Owner != "" {
+		s.node.ClaimWithdrawn(now.Owner, w.ClientID)
+	}
+	return nil
+}
+
 // willDelay returns the delay of a will in seconds.
 func willDelay(will []byte) uint32 {
 	r, err := record.Open(will)

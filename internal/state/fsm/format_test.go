@@ -80,6 +80,7 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	check("claim", claim.Command())
 	check("claim that begins a session", claim.BeginCommand())
 	check("claim, plain", (&Claim{ClientID: "client"}).Command())
+	check("withdrawal", Withdrawal{"client", 423, 424}.Command())
 	check("move", move.Command())
 	check("release", ReleaseCommand("client", 410))
 	check("will done", WillDoneCommand("client", 411))

@@ -10,7 +10,7 @@ import (
 // claim of a client gets a new epoch. A node with an older epoch can neither deliver messages nor
 // acknowledge them. A Placement never changes, but is replaced.
 type Placement struct {
-	Node    string // where the client is or was last connected; "" if that node failed
+	Node    string // where the client is or was last connected; "" if that node failed or refused it
 	Owner   string // the node that has the session; "" if there is none
 	Creator Creator
 	Epoch   uint64 // the epoch of the last claim

@@ -97,6 +97,10 @@ func (s *scenario) ClientClaimed(node, clientID string, cleanStart bool) {
 	s.tell("%s is connected to %s, clean start %v", clientID, node, cleanStart)
 }
 
+func (s *scenario) ClaimWithdrawn(owner, clientID string) {
+	s.tell("%s was refused, and %s has its session", clientID, owner)
+}
+
 func (s *scenario) WillClaimed(node, clientID string, epoch uint64, due bool) {
 	if due {
 		s.tell("%s must publish the will of %s from epoch %d now", node, clientID, epoch)

@@ -20,6 +20,9 @@ type Node interface {
 	RouteChanged(old, now *Route)
 	// ClientClaimed reports that a client has connected to a node.
 	ClientClaimed(node, clientID string, cleanStart bool)
+	// ClaimWithdrawn reports that the last CONNECT of a client was refused. owner has its session,
+	// unless that has ended meanwhile.
+	ClaimWithdrawn(owner, clientID string)
 	// WillClaimed tells the node that has the will of an earlier connection that the client has
 	// connected again. The will is cancelled if its delay was not over [MQTT-3.1.3-9]. It is due if
 	// it had no delay, or if the client has begun a new session [MQTT-3.1.2-8].
@@ -132,6 +135,7 @@ const (
 	kindRestoreLock
 	kindClaimAndBegin // from level 3 on
 	kindTable         // from level 4 on
+	kindWithdraw      // from level 5 on
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -163,6 +167,8 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 		return s.applyClaim(node, r, false)
 	case kindClaimAndBegin:
 		return s.applyClaim(node, r, true)
+	case kindWithdraw:
+		return s.applyWithdraw(node, r)
 	case kindMove:
 		return s.applyMove(node, r)
 	case kindRelease:

@@ -80,10 +80,20 @@ func (s *Session) appendPublish(out *outbox.Buffer, e *Entry, dup bool, now int6
 	return true
 }
 
-// appendFull encodes an MQTT 5 PUBLISH with properties.
-func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) bool {
+// IsTooLarge reports whether the client is connected, and e exceeds its Maximum Packet Size.
+func (s *Session) IsTooLarge(e *Entry, now int64) bool {
+	if !s.attached || s.conn.MaximumPacketSize == 0 || !s.within(e.Msg) {
+		return false
+	}
+	var p packets.Publish
+	s.prepare(&p, e, false, now)
+	return p.Size(s.conn.Version) > s.conn.MaximumPacketSize
+}
+
+// prepare sets p to the MQTT 5 PUBLISH of e. It returns the TopicName if p introduces an alias.
+func (s *Session) prepare(p *packets.Publish, e *Entry, dup bool, now int64) (aliased string) {
 	m := e.Msg
-	p := packets.Publish{
+	*p = packets.Publish{
 		Dup: dup, QoS: e.QoS, Retain: e.Retain, TopicName: s.topic(e), PacketID: e.PacketID,
 		Payload: m.Payload,
 	}
@@ -93,14 +103,21 @@ func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) 
 	}
 	p.Properties.SubscriptionIdentifiers = Identifiers(e.SubIDs) // [MQTT-3.3.4-3]
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
-	name := p.TopicName
-	alias, known := s.aliases.lookup(name, s.conn.TopicAliasMaximum)
-	if alias != 0 {
-		p.Properties.TopicAlias = packets.Some(alias)
-		if known {
-			p.TopicName = ""
-		}
+	alias, known := s.aliases.lookup(p.TopicName, s.conn.TopicAliasMaximum)
+	if alias == 0 {
+		return ""
 	}
+	p.Properties.TopicAlias = packets.Some(alias)
+	if known {
+		p.TopicName = ""
+	}
+	return p.TopicName
+}
+
+// appendFull encodes an MQTT 5 PUBLISH with properties.
+func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) bool {
+	var p packets.Publish
+	aliased := s.prepare(&p, e, dup, now)
 	size := p.Size(s.conn.Version)
 	if s.conn.MaximumPacketSize != 0 && size > s.conn.MaximumPacketSize {
 		return false
@@ -111,8 +128,8 @@ func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) 
 	}
 	out.Commit(b)
 	out.AppendShared(p.Payload)
-	if alias != 0 && !known {
-		s.aliases.learn(name, alias)
+	if aliased != "" {
+		s.aliases.learn(aliased, p.Properties.TopicAlias.Value)
 	}
 	return true
 }

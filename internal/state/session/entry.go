@@ -57,13 +57,18 @@ const (
 	QueueFull               // no room in the queue
 	Withdrawn               // another session has it
 	Withheld                // the caller of Intercepted did not allow it
+	SentOnce                // it has QoS 0, and was sent
+	InDoubt                 // it has QoS 0, and a failed node may have sent it
 )
+
+// QueuedQoS0Level is the format level from which on an Entry may have QoS 0.
+const QueuedQoS0Level = 5
 
 // String returns the name of the reason in metrics and events.
 func (w Why) String() string {
 	return [...]string{
 		"acknowledged", "refused", "expired", "too_large", "outside", "queue_full",
-		"withdrawn", "withheld",
+		"withdrawn", "withheld", "sent_once", "in_doubt",
 	}[w]
 }
 

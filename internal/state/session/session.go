@@ -296,6 +296,10 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 			s.needsIntercept = true
 			return
 		}
+		if e.QoS == 0 {
+			s.end(e, s.sendOnce(out, e, now))
+			continue
+		}
 		if e.PacketID == 0 && !s.assign(e) {
 			return
 		}
@@ -312,6 +316,18 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 			s.log.Sent(e)
 		}
 	}
+}
+
+// sendOnce sends an entry of QoS 0, unless the client may have had it. It returns why the entry
+// ends.
+func (s *Session) sendOnce(out *outbox.Buffer, e *Entry, now int64) Why {
+	switch {
+	case e.State != Queued || e.PossiblyDelivered:
+		return InDoubt
+	case !s.appendPublish(out, e, false, now):
+		return TooLarge // [MQTT-3.1.2-25]
+	}
+	return SentOnce
 }
 
 // windowSize returns how many messages may be in flight [MQTT-3.3.4-9].
