@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -35,19 +36,20 @@ type hooks struct {
 	willPublished []WillObserver
 	retained      []RetainedObserver
 	node          []NodeObserver
+	reserved      []string // see TopicReserver
 }
 
 // addHooks registers the values of WithHook.
 func (b *Broker) addHooks() error {
-	var errs []error
+	var all []error
 	for _, h := range b.cfg.hooks {
 		found, err := b.hooks.add("WithHook", h)
 		if err == nil && !found {
 			err = fmt.Errorf("shoal: WithHook: %T has no method of a hook interface, such as Connected or InterceptPublish", h)
 		}
-		errs = append(errs, err)
+		all = append(all, err)
 	}
-	return errors.Join(errs...)
+	return errors.Join(all...)
 }
 
 // add registers a value for the hooks that it implements, and reports whether there are any. It
@@ -73,6 +75,16 @@ func (h *hooks) add(option string, v any) (found bool, err error) {
 	takeLater[WillEvent](&r, &h.willPublished)
 	takeLater[RetainedEvent](&r, &h.retained)
 	takeLater[NodeEvent](&r, &h.node)
+	if reserver, ok := v.(TopicReserver); ok {
+		r.found = true
+		for _, level := range reserver.ReservedTopics() {
+			if word, ok := strings.CutPrefix(level, "$"); !ok || validateName(word) != nil {
+				r.errs = append(r.errs, fmt.Errorf(`shoal: %s: %T reserves %q; use one level `+
+					`that begins with "$"`, option, v, level))
+			}
+			h.reserved = append(h.reserved, level)
+		}
+	}
 	return r.found, errors.Join(r.errs...)
 }
 
@@ -172,7 +184,7 @@ func methodsOfHooks(t reflect.Type) map[string]reflect.Type {
 // toEngine returns the functions with which the engine calls the hooks. Events without a hook get
 // none, so that the engine does not prepare them.
 func (h *hooks) toEngine() engine.Hooks {
-	var e engine.Hooks
+	e := engine.Hooks{Reserved: h.reserved}
 	if len(h.connect) > 0 {
 		e.InterceptConnect = h.interceptConnect
 	}
@@ -274,7 +286,7 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 	}
 	for _, i := range h.connect {
 		if err := i.InterceptConnect(ctx, e); err != nil {
-			return terms, err
+			return terms, errs.FromHook(err)
 		}
 	}
 	terms = engine.Terms{
@@ -300,7 +312,7 @@ func (h *hooks) interceptSubscribe(ctx context.Context, c engine.ClientInfo,
 	e := &SubscribeEvent{Client: publicClient(&c), Subscription: sub, UserProperties: user}
 	for _, i := range h.subscribe {
 		if err := i.InterceptSubscribe(ctx, e); err != nil {
-			return 0, err
+			return 0, errs.FromHook(err)
 		}
 	}
 	return e.Subscription.QoS, nil
@@ -312,7 +324,10 @@ func (h *hooks) interceptPublish(ctx context.Context, c engine.ClientInfo, m eng
 	e := &PublishEvent{Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID}
 	for _, i := range h.publish {
 		if err := i.InterceptPublish(ctx, e); err != nil {
-			return m, err
+			return m, errs.FromHook(err)
+		}
+		if e.consumed {
+			return m, engine.ErrConsumed
 		}
 	}
 	return e.Message.toEngine(), nil
@@ -335,6 +350,9 @@ func (h *hooks) interceptWill(ctx context.Context, c engine.ClientInfo,
 	for _, i := range h.will {
 		if err := i.InterceptWill(ctx, e); err != nil {
 			return m, err
+		}
+		if e.consumed {
+			return m, engine.ErrConsumed
 		}
 	}
 	return e.Message.toEngine(), nil

@@ -281,12 +281,19 @@ func convertValues[From, To any](m map[string]From, convert func(From) To) map[s
 func init() {
 	inventory.Of = func(broker any) inventory.Source {
 		b, _ := broker.(*Broker)
-		return inventorySource{b.inspector}
+		return inventorySource{b.inspector, b.engine}
 	}
 }
 
 // inventorySource has the public errors.
-type inventorySource struct{ *inspect.Inspector }
+type inventorySource struct {
+	*inspect.Inspector
+	engine *engine.Broker
+}
+
+func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
+
+func (s inventorySource) Kill() { s.engine.Kill() }
 
 func (s inventorySource) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
 	list, err := s.Inspector.Settings(ctx, node)

@@ -14,7 +14,8 @@ import (
 // implementations; [WithAnonymous] accepts everyone.
 //
 // Authenticate returns the [Principal] of a client, or an error to refuse it. An [*Error]
-// chooses the reason code of the CONNACK; any other error becomes Not authorized (0x87).
+// chooses the reason code of the CONNACK; [ErrTryAgain] becomes Server unavailable (0x88), and any
+// other error Not authorized (0x87).
 // Authenticate is called on the goroutine of the connection and may block until ctx ends. A
 // panic refuses only that client.
 //
@@ -209,9 +210,11 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 // to the client. The broker suspends subscriptions that are refused then: they deliver nothing,
 // and work again when a later call allows them. That is asked at least once a minute.
 //
-// Server unavailable (0x88) means that there is no decision now. It is not cached. If existing
-// subscriptions are checked again only because a minute has passed, they remain for another
-// minute after this answer, or if Authorize takes longer than a second.
+// [ErrTryAgain], or what counts as that, means that there is no decision now. It is not cached, and
+// loses no message: a PUBLISH is not acknowledged, as after a [PublishInterceptor]; a client that
+// resumes its session is refused with Server unavailable; and after InvalidateAuthorization the
+// client's messages wait. If existing subscriptions are checked again only because a minute has
+// passed, they remain for another minute, also if Authorize takes longer than a second.
 type Authorizer interface {
 	Authorize(ctx context.Context, r *AccessRequest) error
 }
@@ -223,14 +226,13 @@ type Authorizer interface {
 // that Authenticate returned, for up to 64 clients concurrently. If Review returns an error,
 // the broker closes the connection; the session remains. An [*Error] chooses the reason code
 // and the Reason String of the DISCONNECT; any other error becomes Not authorized (0x87).
-// Server unavailable (0x88) and Server busy (0x89) mean that there is no decision now; the
-// client stays connected.
+// After [ErrTryAgain] the client stays connected.
 type Reviewer interface {
 	Review(ctx context.Context, p *Principal) error
 }
 
-// InvalidateAuthorization makes changes of permissions effective at once. It discards the cached
-// decisions of the [Authorizer] and checks all connected clients again:
+// InvalidateAuthorization makes changes of permissions effective at once, in the whole cluster. Each
+// node discards the cached decisions of its [Authorizer] and checks all its clients again:
 //
 //   - If there is a [Reviewer], the broker closes the connections of clients that it refuses.
 //   - If the Authorizer refuses an existing subscription, the broker suspends it until it is
@@ -238,10 +240,21 @@ type Reviewer interface {
 //     are dropped with the reason not_authorized. For an absent client, they stay until it returns.
 //
 // The method returns before these checks are complete, and an Authorizer may call it. But no
-// client receives a message before it has been checked.
+// client publishes or receives a message on the old decisions. It waits up to a second for a node
+// that does not answer, and then goes on telling it. Below format level 5, only this node is told.
 func (b *Broker) InvalidateAuthorization() {
 	b.engine.InvalidateAuthorization()
+	if cl := b.engine.Cluster(); cl != nil && cl.HasLevel(invalidationLevel) {
+		b.invalidation.Send(time.Second, b.engine.Spawn)
+	}
 }
+
+// invalidationRequest is the name of the request with which a node passes that call on. It exists
+// from invalidationLevel on.
+const (
+	invalidationRequest = "invalidate-authorization"
+	invalidationLevel   = 5
+)
 
 // EnhancedAuthenticator authenticates MQTT 5 clients with AUTH packets (section 4.12), for
 // example by a challenge and a response. It is an optional interface of an [Authenticator].

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/operate/backup"
@@ -27,12 +28,16 @@ type Broker struct {
 	bridges   bridges
 	tables    *tables.Service
 	backups   *backup.Service
+
+	invalidation  *membership.Signal // nil without a cluster
+	replies       inproc.Replies
+	responseTopic string // that requests share
 }
 
 // New creates a [Broker]. It checks all options and returns all errors joined into one. It does
 // no I/O and starts no goroutine.
 func New(opts ...Option) (*Broker, error) {
-	b := new(Broker)
+	b := &Broker{responseTopic: newResponseTopic()}
 	for _, o := range opts {
 		o(&b.cfg)
 	}
@@ -52,6 +57,8 @@ func New(opts ...Option) (*Broker, error) {
 	} else {
 		cfg.ServerReferenceOf = adaptReferences(b.cfg.serverReferenceOf)
 		b.engine = newNode(cfg, b.cfg.cluster[0])
+		b.invalidation = b.engine.Cluster().NewSignal(invalidationRequest,
+			b.engine.InvalidateAuthorization)
 	}
 	b.inspector = inspect.New(b.engine)
 	b.bridges.init(b)
@@ -113,6 +120,16 @@ func (b *Broker) Ready(ctx context.Context) error {
 func (b *Broker) IsWitness() bool {
 	cl := b.engine.Cluster()
 	return cl != nil && cl.IsWitness()
+}
+
+// Members returns the sorted names of the nodes that serve clients, as this node knows them, and
+// its own name. It asks no other node. Without a cluster, both results are empty.
+func (b *Broker) Members() (names []string, self string) {
+	cl := b.engine.Cluster()
+	if cl == nil {
+		return nil, ""
+	}
+	return cl.State().Members(), cl.Name()
 }
 
 // refuseOnWitness returns an error on a witness. It is for calls that would otherwise not notice

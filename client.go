@@ -1,9 +1,7 @@
 package shoal
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"iter"
@@ -231,43 +229,6 @@ func (l *Subscription) Close() error {
 		return l.unnamed.Close()
 	}
 	return l.named.Close()
-}
-
-// Request publishes a message and waits for the first response, using the Request / Response
-// pattern of MQTT 5.0 (section 4.10). A responder subscribes to the topic of the request, and
-// publishes its response to the Response Topic of the request with the same Correlation Data.
-//
-// Request generates both of them if m does not have them. The generated topic is below
-// "response/", where responders must be allowed to publish. Use a ctx with a deadline: there is
-// no error if nobody responds.
-//
-// Each call makes a subscription. A program that sends hundreds of requests per second should
-// use one subscription for all responses instead.
-func (b *Broker) Request(ctx context.Context, m Message) (response Message, err error) {
-	if !m.Properties.ResponseTopic.Set {
-		m.Properties.ResponseTopic = packets.Some("response/" + rand.Text())
-	}
-	if m.Properties.CorrelationData == nil {
-		m.Properties.CorrelationData = []byte(rand.Text())
-	}
-	sub, err := b.Subscribe(ctx, []string{m.Properties.ResponseTopic.Value},
-		SubscribeOptions{QoS: max(m.QoS, 1), RetainHandling: 2})
-	if err != nil {
-		return Message{}, err
-	}
-	defer func() { _ = sub.Close() }()
-	if err := b.Publish(ctx, m); err != nil {
-		return Message{}, err
-	}
-	for {
-		r, err := sub.Next(ctx)
-		if err != nil {
-			return Message{}, fmt.Errorf("shoal: no response to the request on %q: %w", m.TopicName, err)
-		}
-		if bytes.Equal(r.Properties.CorrelationData, m.Properties.CorrelationData) {
-			return r, nil
-		}
-	}
 }
 
 // Dial connects to the broker without using the network. The program speaks MQTT over the

@@ -36,6 +36,14 @@ var (
 	// ErrTakenOver means that another Subscription with the same Name, on this or another node,
 	// has taken over the session. Subscribe again to wait until the session is free.
 	ErrTakenOver = errs.ErrTakenOver
+	// ErrTryAgain is what a hook, an Authenticator or an Authorizer returns, or wraps, if it cannot
+	// decide or finish now, for example because its database is down. The broker then acknowledges
+	// and drops nothing; each interface says what happens instead.
+	//
+	// These errors count as ErrTryAgain too: the reason codes Server unavailable (0x88) and Server
+	// busy (0x89), and, without a reason code, timeouts, a cancelled context, a connection that
+	// could not be dialled, and ErrClosed.
+	ErrTryAgain = errs.ErrTryAgain
 	// ErrSlowConsumer means that a client did not read the data that was sent to it in time.
 	ErrSlowConsumer = errs.ErrSlowConsumer
 )

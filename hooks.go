@@ -11,7 +11,8 @@ import (
 )
 
 // ConnectInterceptor is called for each CONNECT, after the client was authenticated and before
-// the broker accepts it. An error refuses the client.
+// the broker accepts it. An error refuses the client; after [ErrTryAgain] the reason code is Server
+// unavailable, so that the client connects again.
 type ConnectInterceptor interface {
 	InterceptConnect(ctx context.Context, e *ConnectEvent) error
 }
@@ -49,7 +50,8 @@ type ClientInfo struct {
 }
 
 // SubscribeInterceptor is called for each subscription in a SUBSCRIBE, after authorization and
-// before the subscription is made. An error refuses the subscription.
+// before the subscription is made. An error refuses the subscription, also [ErrTryAgain]: the client
+// sees that in the SUBACK, and what it had subscribed to before stays.
 type SubscribeInterceptor interface {
 	InterceptSubscribe(ctx context.Context, e *SubscribeEvent) error
 }
@@ -62,8 +64,16 @@ type SubscribeEvent struct {
 	UserProperties []packets.UserProperty
 }
 
-// PublishInterceptor is called for each message that a client publishes, after authorization
-// and before the message is stored or routed. An error refuses the message.
+// PublishInterceptor decides whether a client's message is acknowledged. Its error says how:
+//
+//   - [ErrTryAgain], or what counts as that, withholds the acknowledgement. The broker closes the
+//     connection, and a client with a persistent session sends this message and the later ones
+//     again, in order. Return it when your database is down. A message of QoS 0 is dropped.
+//   - Any other error refuses the message for good. MQTT 3 has no refusals, so such a client gets
+//     an acknowledgement, and the message is dropped. Return an [*Error] to say that this is meant.
+//
+// It is called for each message that a client publishes, after authorization and before the message
+// is stored or routed. To store each message exactly once, use a named [Broker.Subscribe] instead.
 type PublishInterceptor interface {
 	InterceptPublish(ctx context.Context, e *PublishEvent) error
 }
@@ -76,13 +86,18 @@ type PublishEvent struct {
 	Message  Message
 	PacketID uint16 // Packet Identifier of the PUBLISH; 0 for QoS 0 and wills
 
-	answer *engine.HandlerAnswer // nil unless a client's message is given to a handler
+	answer   *engine.HandlerAnswer // nil unless a client's message is given to a handler
+	consumed bool
 }
+
+// Consume takes the message for the interceptor, which then returns nil. The broker acknowledges
+// the message, and gives it to no subscriber, observer or further interceptor. That is no drop.
+func (e *PublishEvent) Consume() { e.consumed = true }
 
 // AcknowledgeLater lets the function of [WithPublishHandler] return before it has finished with a
 // message, so that the broker reads the client's next one meanwhile. If that function returns nil,
 // the message is acknowledged when done is called with nil, on any goroutine. An error refuses it,
-// without a Reason String, and closes a connection of MQTT 3. done must be called in any case, and
+// without a Reason String, and closes a connection of MQTT 3; see also [ErrTryAgain]. done must be called in any case, and
 // the function must limit how many messages it has.
 //
 // ok is false for any other event, such as that of [Broker.Publish]. The function must then finish
@@ -105,7 +120,7 @@ func (e *PublishEvent) AcknowledgeLater() (done func(error), ok bool) {
 //
 // An error refuses the message; an [*Error] chooses the reason code. MQTT 3 has no refusals, so the
 // broker closes the connection, unless the code says that the message will never be accepted: Topic
-// Name invalid (0x90) or Not authorized (0x87).
+// Name invalid (0x90) or Not authorized (0x87). [ErrTryAgain] closes the connection in all versions.
 func WithPublishHandler(name string,
 	handle func(ctx context.Context, argument string, e *PublishEvent) error,
 ) Option {
@@ -117,7 +132,9 @@ func WithPublishHandler(name string,
 // $SYS topics. It is not called again when a message is sent again after a reconnect.
 //
 // An error drops the message for that client. If the message came through a shared
-// subscription, no other member of the group gets it instead.
+// subscription, no other member of the group gets it instead. After [ErrTryAgain] the message and
+// the later ones wait, and the interceptor is called again a second later; only a subscription of
+// the program without a Name loses the message.
 //
 // It is called on a goroutine of the receiving client, as soon as the message can be sent.
 // While it blocks, only that client waits. It may publish.
@@ -131,12 +148,21 @@ type DeliverEvent struct {
 	Message  Message
 }
 
-// WillInterceptor is called for each will before it is published. An error drops the will.
+// WillInterceptor is called for each will before it is published. An error drops the will. After
+// [ErrTryAgain] it is called again, at growing intervals of up to a minute.
 type WillInterceptor interface {
 	InterceptWill(ctx context.Context, e *PublishEvent) error
 }
 
-// ConnectObserver is called for each client that was accepted, after its CONNACK was sent.
+// TopicReserver is a hook that publishes below topics of its own. No client may publish there, nor
+// have its will there, whatever the [Authorizer] says. [New] calls ReservedTopics once. Each is a
+// first level that begins with "$", such as "$presence".
+type TopicReserver interface {
+	ReservedTopics() []string
+}
+
+// ConnectObserver is called for each client that was accepted, after its CONNACK was sent. To know
+// who is online, use package presence: a node that fails calls no [DisconnectObserver].
 type ConnectObserver interface {
 	Connected(e ConnectedEvent)
 }

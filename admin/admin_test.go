@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -219,4 +220,28 @@ func ExampleNew() {
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/livez", http.NoBody))
 	fmt.Println(w.Code)
 	// Output: 200
+}
+
+func TestCollectorInTheRegistryOfAProgram(t *testing.T) {
+	b, err := shoal.New(shoal.WithAnonymous())
+	require.NoError(t, err)
+	collector, err := admin.NewCollector(b)
+	require.NoError(t, err)
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collector, collectors.NewGoCollector())
+	ready := func() float64 {
+		families, err := registry.Gather()
+		require.NoError(t, err)
+		for _, f := range families {
+			if f.GetName() == "shoal_ready" {
+				return f.GetMetric()[0].GetGauge().GetValue()
+			}
+		}
+		return -1
+	}
+	require.Zero(t, ready())
+	require.NoError(t, b.Start(t.Context()))
+	require.InDelta(t, 1, ready(), 0)
+	require.NoError(t, b.Shutdown(t.Context()))
+	require.Zero(t, ready())
 }

@@ -16,6 +16,16 @@ var alarmingDrops = []shoal.DropReason{
 	shoal.DropMemory, shoal.DropStoreAway, shoal.DropBacklogFull, shoal.DropDeadLettersFull,
 }
 
+// NewCollector returns the metrics of a broker for a registry of the program, which then needs no
+// [Handler]. They are those of /metrics, without those of Go and of the process.
+func NewCollector(b *shoal.Broker) (prometheus.Collector, error) {
+	h, err := New(Config{Broker: b, NoPage: true})
+	if err != nil {
+		return nil, err
+	}
+	return &collector{h}, nil
+}
+
 // collector gets the metrics from the broker when Prometheus requests them.
 type collector struct{ h *Handler }
 

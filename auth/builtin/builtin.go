@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 const tableName = "shoal.users"
@@ -87,6 +88,7 @@ func (u *Users) Attach(b *shoal.Broker) {
 	}
 	u.broker.Store(b)
 	u.OnInvalidate(b.InvalidateAuthorization)
+	u.OnInvalidate(inventory.Of(b).InvalidateHere)
 	watched := make(chan struct{})
 	begun := sync.OnceFunc(func() { close(watched) })
 	u.running.Go(func() {

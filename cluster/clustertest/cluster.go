@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -128,10 +129,14 @@ func (c *Cluster) start(i int) {
 	cl := cluster.New(cfg)
 	opts := []shoal.Option{shoal.WithCluster(cl), shoal.WithLogger(c.opts.logger.With("node", n.Name))}
 	var d puller
+	var app Application
 	if !cfg.Witness {
 		var more []shoal.Option
 		more, d = c.serverOptions(i, host)
-		opts = append(opts, more...)
+		if c.opts.app != nil {
+			app = c.opts.app(i)
+		}
+		opts = slices.Concat(opts, more, app.Options)
 	}
 	b, err := shoal.New(opts...)
 	if err != nil {
@@ -143,6 +148,7 @@ func (c *Cluster) start(i int) {
 	n.mu.Lock()
 	n.host, n.broker, n.cluster, n.disk = host, b, cl, d
 	n.mu.Unlock()
+	c.startApplication(n, app, b)
 }
 
 // serverOptions returns the listeners, the store and the test's options for a node that serves
@@ -167,7 +173,7 @@ func (c *Cluster) serverOptions(i int, host *memnet.Host) (opts []shoal.Option, 
 	}
 	if c.opts.broker != nil {
 		opts = append(opts, c.opts.broker(i)...)
-	} else {
+	} else if c.opts.app == nil {
 		opts = append(opts, shoal.WithAnonymous())
 	}
 	if c.opts.shared != nil {
@@ -291,6 +297,7 @@ func (c *Cluster) stop() {
 			continue
 		}
 		wg.Go(func() {
+			defer n.stopApplication()
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			if err := b.Shutdown(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {

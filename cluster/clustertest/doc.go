@@ -18,6 +18,8 @@
 // synctest does not detect this, because the nodes are never idle.) Without synctest, a cluster
 // runs in real time.
 //
+// [WithApplication] starts and ends your own code with each node.
+//
 // Further faults:
 //
 //   - [WithSharedStorage] gives all nodes a common storage. A [SharedStorage] can return errors

@@ -3,6 +3,8 @@ package clustertest
 import (
 	"context"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Partition interrupts all links between nodes of different groups. Clients can still reach all
@@ -28,7 +30,8 @@ func (c *Cluster) Pause(i int) { c.net.Pause(c.nodes[i].Host()) }
 // Resume ends a Pause.
 func (c *Cluster) Resume(i int) { c.net.Resume(c.nodes[i].Host()) }
 
-// Kill stops a node like kill -9: the node sends and stores nothing more.
+// Kill stops a node like kill -9: the node sends and stores nothing more, and calls no hook, not
+// even for the end of its connections. The context of its [Application] ends.
 func (c *Cluster) Kill(i int) {
 	c.t.Helper()
 	n := c.nodes[i]
@@ -39,7 +42,9 @@ func (c *Cluster) Kill(i int) {
 	if b == nil {
 		c.t.Fatalf("clustertest: node %s is down already", n.Name)
 	}
-	// This comes first: a killed process cannot tell anybody that its storage is gone.
+	// These come first: a killed process cannot tell anybody that its connections or its storage
+	// are gone.
+	inventory.Of(b).Kill()
 	c.net.Kill(n.Host())
 	if d != nil {
 		d.pull()
@@ -58,6 +63,7 @@ func (c *Cluster) Kill(i int) {
 		defer cancel()
 		_ = b.Shutdown(ctx)
 	})
+	n.stopApplication()
 }
 
 // Stop ends a node gracefully.
@@ -88,5 +94,6 @@ func (c *Cluster) shutDown(i int) error {
 	defer cancel()
 	err := b.Shutdown(ctx)
 	c.net.Kill(n.Host())
+	n.stopApplication()
 	return err
 }

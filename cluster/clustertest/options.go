@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"context"
 	"log/slog"
 	"time"
 
@@ -12,6 +13,7 @@ type options struct {
 	seed   uint64
 	onDisk bool
 	broker func(i int) []shoal.Option
+	app    func(i int) Application
 	config func(i int, c *cluster.Config)
 	shared *SharedStorage
 	local  func(i int, dir string) shoal.Storage
@@ -43,6 +45,20 @@ func WithStorage(f func(i int, dir string) shoal.Storage) Option {
 // WithBroker adds options to the broker of each node. f gets the number of the node, from 0.
 // Without it, everyone may connect.
 func WithBroker(f func(i int) []shoal.Option) Option { return func(o *options) { o.broker = f } }
+
+// Application is a program's own code on one node, from a start of that node to its end.
+type Application struct {
+	// Options are given to the broker. Without [WithBroker], they must say who may connect.
+	Options []shoal.Option
+	// Run is called on a goroutine of its own when the broker has started. It may be nil. ctx ends
+	// when the node is killed, or after it has stopped. The test fails if Run returns an error
+	// before that. A killed process does nothing more, so Run should not clean up after ctx.
+	Run func(ctx context.Context, b *shoal.Broker) error
+}
+
+// WithApplication calls f at each start of a node that serves clients, so that the application
+// begins without memory, like a new process. [Cluster.Kill] and [Cluster.Stop] wait for its end.
+func WithApplication(f func(i int) Application) Option { return func(o *options) { o.app = f } }
 
 // WithConfig changes the configuration of each node before the node starts. A node that it makes a
 // witness gets no listeners, no storage, and none of the options of [WithBroker].

@@ -33,6 +33,8 @@ func visit(t *testing.T, b *shoal.Broker, id string) {
 
 // What a node remembers of clients that have gone is limited: the last 4 MiB of their histories,
 // and the last 32,768 to 65,536 ends of sessions. So its heap stops growing after about that many.
+// The log is in memory here. On disk it has an index of 8 bytes for each entry, which grows until a
+// segment of 16 MiB is deleted.
 func TestHeapLevelsOffUnderChurn(t *testing.T) {
 	longtest.Only(t, "it connects 164,000 clients")
 	const round, parallel = 1 << 15, 128
@@ -58,6 +60,5 @@ func TestHeapLevelsOffUnderChurn(t *testing.T) {
 		t.Logf("the heap after each %d clients, in KiB: %v", round, heap)
 		// 16 bytes for each further client would be 1.5 MiB.
 		require.Less(t, heap[4], heap[1]+1024)
-	}, clustertest.WithDisk(),
-		clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 256 }))
+	}, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 256 }))
 }

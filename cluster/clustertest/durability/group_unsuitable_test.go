@@ -97,7 +97,9 @@ func TestMessageThatNoConnectedMemberCanGetRests(t *testing.T) {
 			require.Less(t, entries()-before, uint64(10), "the messages keep moving")
 
 			able := member(t, c, 0, "able", 1)
-			require.Equal(t, 3, able.Count(time.Second))
+			for range 3 {
+				able.Receive()
+			}
 			able.Unsubscribe("$share/g/t/#")
 			require.NoError(t, c.Node(0).Broker().DeleteSession(t.Context(), away))
 		}

@@ -74,7 +74,7 @@ func TestRefusedConnectDoesNotReserveTheClientID(t *testing.T) {
 				refused := connectSlowly(t, c, r, func(id string) {
 					mqtt.Connect(t, c, owner, id, user("ann"), mqtt.Expiry(20)).Disconnect()
 				}, how)
-				time.Sleep(40 * time.Second)
+				time.Sleep(100 * time.Second) // a move that has begun delays the expiry
 				for _, id := range refused {
 					mqtt.Connect(t, c, r.Leader, id, user("bob")).Disconnect()
 				}

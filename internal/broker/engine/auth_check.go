@@ -61,8 +61,8 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) packets.ReasonCode {
 		if err != nil {
 			v = verdict{errs.ReasonCodeOf(err, packets.NotAuthorized), errs.ReasonStringOf(err)}
 		}
-		if v.code != packets.ServerUnavailable {
-			// ServerUnavailable is not cached: the next message asks again
+		batch.cause = err
+		if !errs.IsTemporary(err) { // otherwise the next message asks again
 			key.topic = strings.Clone(key.topic)
 			a.decided[key] = v
 		}
@@ -75,7 +75,7 @@ func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
 	if b.access.Authorize == nil {
 		return nil
 	}
-	return b.access.Authorize(ctx, *r)
+	return errs.FromHook(b.access.Authorize(ctx, *r))
 }
 
 // The authorization of a connected client is checked again in these cases: when its session is
@@ -213,7 +213,13 @@ func (c *Conn) checkAuthorization() {
 		if changed && !c.review() {
 			return // deliveryCheck.checking remains set, so that nothing more is sent
 		}
-		rights := c.rightsNow(who.principal, changed)
+		rights, answered := c.rightsNow(who.principal, changed)
+		if changed && !answered { // the messages wait, since neither sending nor dropping is right
+			if !syncx.Sleep(c.context(), hookRetryInterval) {
+				return
+			}
+			continue
+		}
 		s.mu.Lock()
 		if s.conn == c { // otherwise the next connection has a check of its own
 			s.applyRights(rights)
@@ -240,23 +246,35 @@ func (c *Conn) review() bool {
 	}
 }
 
-// rightsNow asks the Authorizer about the subscriptions. After InvalidateAuthorization or a
-// re-authentication, those for which it does not answer are denied. Without a change, its previous
-// answer remains valid until it answers again.
-func (c *Conn) rightsNow(p *Principal, changed bool) rights {
+// rightsNow asks the Authorizer about the subscriptions. Those for which it does not decide are
+// neither allowed nor denied, so that its previous answer remains; answered is false then.
+func (c *Conn) rightsNow(p *Principal, changed bool) (_ rights, answered bool) {
 	timeout := c.b.limits.Load().ConnectTimeout
 	if !changed {
 		timeout = min(timeout, recheckTimeout)
 	}
 	ctx, cancel := context.WithTimeout(c.context(), timeout)
 	defer cancel()
-	return c.s.askRights(ctx, p, func(err error) bool { return changed || !isUndecided(ctx, err) })
+	return c.s.askDecided(ctx, p)
 }
+
+// askDecided is askRights, and reports whether the Authorizer has decided about all subscriptions.
+func (s *Session) askDecided(ctx context.Context, p *Principal) (_ rights, answered bool) {
+	answered = true
+	r := s.askRights(ctx, p, func(err error) bool {
+		undecided := isUndecided(ctx, err)
+		answered = answered && !undecided
+		return !undecided
+	})
+	return r, answered
+}
+
+// hookRetryInterval is the pause before the program is asked again after a temporary failure.
+const hookRetryInterval = time.Second
 
 // isUndecided reports whether an error of the Authorizer means that it has not decided.
 func isUndecided(ctx context.Context, err error) bool {
-	return ctx.Err() != nil ||
-		errs.ReasonCodeOf(err, packets.NotAuthorized) == packets.ServerUnavailable
+	return ctx.Err() != nil || errs.IsTemporary(err)
 }
 
 // recheckTimeout is how long messages wait for the Authorizer if permissions have not changed.
@@ -270,13 +288,10 @@ func (b *Broker) review(ctx context.Context, p *Principal) *closeReason {
 	}
 	var err error
 	b.Guard(func() { err = b.access.Review(ctx, p) })
-	if err == nil || ctx.Err() != nil {
+	if err == nil || isUndecided(ctx, err) {
 		return nil
 	}
 	code := errs.ReasonCodeOf(err, packets.NotAuthorized)
-	if code == packets.ServerUnavailable || code == packets.ServerBusy {
-		return nil
-	}
 	return &closeReason{code: code, reason: errs.ReasonStringOf(err)}
 }
 
@@ -294,10 +309,9 @@ func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error
 	r.allowed = make(map[*Subscription]Restriction, len(subs))
 	for _, sub := range subs {
 		var restriction Restriction
-		err := errPanic
-		b.Guard(func() {
+		err := b.ask(func() error {
 			share, _, _ := topics.ParseShare(sub.filter)
-			err = b.authorize(ctx, &AccessRequest{
+			return b.authorize(ctx, &AccessRequest{
 				ClientID: s.clientID, Principal: p, Action: ActionSubscribe, Topic: sub.match(),
 				QoS: sub.qos, Group: share.Group, Restriction: &restriction,
 			})
@@ -313,16 +327,23 @@ func (s *Session) askRights(ctx context.Context, p *Principal, counts func(error
 }
 
 // authorizeResumed suspends subscriptions of a session that is about to be resumed, if the client
-// does not have the right to them or the Authorizer does not answer. It ends those of another mount
-// point, which the client could not even unsubscribe from. The connection is not attached to the
-// session yet.
-func (c *Conn) authorizeResumed(ctx context.Context, s *Session) {
-	r := s.askRights(ctx, c.principal, func(error) bool { return true })
+// does not have the right to them. It ends those of another mount point, which the client could not
+// even unsubscribe from. If the Authorizer does not decide, the CONNECT is refused, and the session
+// keeps its messages. The connection is not attached to the session yet.
+func (c *Conn) authorizeResumed(ctx context.Context, s *Session) error {
+	r, answered := s.askDecided(ctx, c.principal)
+	if !answered {
+		return &errs.Error{
+			ReasonCode: packets.ServerUnavailable,
+			Reason:     "the rights for the session's subscriptions cannot be checked now; connect again",
+		}
+	}
 	outside := s.outside(c.mount)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.revoke(outside)
 	s.applyRights(r)
+	return nil
 }
 
 // revoke ends subscriptions that still exist, and drops the messages that are queued only for
@@ -435,5 +456,10 @@ const bridgeStates = "$SYS/broker/connection/+/state"
 
 // isReadOnly reports whether no client may publish to a topic, whatever the Authorizer says.
 func (b *Broker) isReadOnly(topic string) bool {
+	if len(b.hooks.Reserved) > 0 && strings.HasPrefix(topic, "$") {
+		if first, _, _ := strings.Cut(topic, "/"); slices.Contains(b.hooks.Reserved, first) {
+			return true
+		}
+	}
 	return isSys(topic) && (b.cfg.Compatibility.ReadOnlySys || !topics.Match(bridgeStates, topic))
 }

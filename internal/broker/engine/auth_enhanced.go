@@ -48,13 +48,13 @@ func (c *Conn) authenticateEnhanced(ctx context.Context, cr Credentials,
 	c.ensureRare().enhanced = e
 	x, err := c.b.access.Begin(ctx, cr, e.method)
 	if err != nil {
-		return nil, errs.WithCode(err, packets.NotAuthorized)
+		return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
 	}
 	data := p.Properties.AuthenticationData
 	for {
 		response, principal, err := x(ctx, data)
 		if err != nil {
-			return nil, errs.WithCode(err, packets.NotAuthorized)
+			return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
 		}
 		if principal != nil {
 			e.final = response
@@ -187,7 +187,7 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 		cr.Principal = c.principal
 		x, err := c.b.access.Begin(ctx, cr, e.method)
 		if err != nil {
-			return errs.WithCode(err, packets.NotAuthorized)
+			return errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
 		}
 		e.exchange = x
 		c.setDeadline(c.nextDue())
@@ -196,7 +196,7 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 	defer cancel()
 	response, principal, err := e.exchange(ctx, data)
 	if err != nil {
-		return errs.WithCode(err, packets.NotAuthorized)
+		return errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
 	}
 	if principal == nil {
 		return c.appendAuth(e, packets.ContinueAuthentication, response)

@@ -109,11 +109,7 @@ func (s *Session) checkAbsent() {
 	b := s.b
 	ctx, cancel := context.WithTimeout(b.life, b.limits.Load().ConnectTimeout)
 	defer cancel()
-	answered := true
-	r := s.askRights(ctx, p, func(err error) bool {
-		answered = answered && !isUndecided(ctx, err)
-		return answered
-	})
+	r, answered := s.askDecided(ctx, p)
 	keep := !answered || len(r.denied) > 0 &&
 		(b.cfg.Compatibility.EndDeniedSubscriptions || b.review(ctx, p) != nil)
 	s.mu.Lock()

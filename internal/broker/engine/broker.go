@@ -78,6 +78,8 @@ type Broker struct {
 	cluster     *Cluster                  // nil without a cluster
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off
 	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
+	killed      atomic.Bool               // see Kill
+	warnedOfAck atomic.Bool               // see warnOfAcknowledgedDrop
 	authzEpoch  atomic.Uint32             // incremented by InvalidateAuthorization
 	recheck     chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher  ackFlusher

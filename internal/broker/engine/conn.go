@@ -338,7 +338,7 @@ func (c *Conn) handleBatch() *connEnd {
 		if err != nil {
 			return c.protocolEnd(err)
 		}
-		if !ok {
+		if !ok || c.b.killed.Load() {
 			break
 		}
 		c.lastRead = c.lastBytes
@@ -435,7 +435,7 @@ func (c *Conn) linger() {
 }
 
 func (c *Conn) observeConnected(present, cleanStart bool) {
-	if observe := c.b.hooks.Connected; observe != nil && c.local == nil {
+	if observe := c.b.hooks.Connected; observe != nil && c.local == nil && !c.b.killed.Load() {
 		observe(c.info(), present, cleanStart)
 	}
 }

@@ -97,10 +97,11 @@ const reasonInDoubt = "the store or a node fails or is full, and some subscriber
 
 // closesAt reports whether the connection is closed in place of this acknowledgement, since the
 // message was refused with code. MQTT 3.1.1 cannot refuse a message, and a QoS 2 message that some
-// subscribers may have must not be refused either. The client sends it again.
+// subscribers may have must not be refused either, nor one that a Handler cannot take now. The
+// client sends it again.
 func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
 	return code.IsError() && slot.Pending != nil && (c.version < packets.V5 ||
-		slot.Pending.silent ||
+		slot.Pending.silent || code == packets.ServerBusy ||
 		(slot.Type == packets.TypePubRec && code == errCannotStore.ReasonCode))
 }
 

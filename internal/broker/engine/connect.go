@@ -297,7 +297,7 @@ func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal
 	}
 	principal, err := c.b.access.Authenticate(ctx, cr)
 	if err != nil {
-		return nil, errs.WithCode(err, packets.NotAuthorized)
+		return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
 	}
 	return principal, nil
 }

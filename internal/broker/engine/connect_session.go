@@ -85,7 +85,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		return err
 	}
 	if present {
-		c.authorizeResumed(ctx, s)
+		if err := c.authorizeResumed(ctx, s); err != nil {
+			return err
+		}
 	}
 	store.StoreConnected(ctx, s)
 	s.awaitFirstPage(ctx)

@@ -3,7 +3,9 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -126,13 +128,24 @@ func (c *Conn) runInterceptors() {
 		c.Flush() // a hook may block
 		allowed = allowed[:0]
 		began := time.Now()
+		var err error
 		for i := range list {
-			allowed = append(allowed, c.b.mayDeliver(c.clientID, list[i].Msg, c.b.Nano()))
+			m := MessageOf(list[i].Msg, c.b.Nano())
+			if err = c.b.askInterceptors(c.clientID, m); errs.IsTemporary(err) {
+				break
+			}
+			allowed = append(allowed, c.b.dropIfRefused(c.clientID, &m, err))
 			if time.Since(began) > interceptBudget {
 				break
 			}
 		}
 		c.sendIntercepted(list[:len(allowed)], deferred, allowed)
+		if errs.IsTemporary(err) {
+			c.Flush()
+			if !syncx.Sleep(c.context(), hookRetryInterval) {
+				return // the next connection asks again
+			}
+		}
 	}
 }
 
@@ -209,22 +222,26 @@ func (s *Session) sendQoS0(c *Conn, e *core.Entry, now int64) {
 	}
 }
 
-// mayDeliver calls the DeliverInterceptors for one message. The caller holds no lock.
-func (b *Broker) mayDeliver(clientID string, m *core.Message, now int64) bool {
-	return b.hooks.InterceptDeliver == nil || b.intercept(clientID, MessageOf(m, now))
+// askInterceptors calls the DeliverInterceptors for one message. The caller holds no lock.
+func (b *Broker) askInterceptors(clientID string, m Message) error {
+	if b.hooks.InterceptDeliver == nil {
+		return nil
+	}
+	return b.ask(func() error { return b.hooks.InterceptDeliver(b.life, clientID, m) })
 }
 
-// intercept is mayDeliver for a message of a subscription of the program.
-func (b *Broker) intercept(clientID string, m Message) bool {
-	if b.hooks.InterceptDeliver == nil {
-		return true
-	}
-	var err error
-	if !b.Guard(func() { err = b.hooks.InterceptDeliver(b.life, clientID, m) }) || err != nil {
+// dropIfRefused reports a message as dropped after an error of askInterceptors. It returns whether
+// the message is allowed.
+func (b *Broker) dropIfRefused(clientID string, m *Message, err error) (allowed bool) {
+	if err != nil {
 		b.Drop(metrics.DroppedEvent{
 			ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropIntercepted,
 		})
-		return false
 	}
-	return true
+	return err == nil
+}
+
+// intercept reports whether a subscription of the program without a session may get a message.
+func (b *Broker) intercept(m Message) bool {
+	return b.dropIfRefused("", &m, b.askInterceptors("", m))
 }

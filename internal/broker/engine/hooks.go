@@ -2,10 +2,12 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"net"
 	"runtime/debug"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -25,6 +27,8 @@ type Hooks struct {
 
 	// Handlers take messages in place of their subscribers, by the first level of the topic.
 	Handlers map[string]Handler
+	// Reserved has the first levels of topics to which no client may publish.
+	Reserved []string
 
 	// These observers run on the goroutine of a connection, which ends if one of them panics.
 	Connected    func(_ ClientInfo, sessionPresent, cleanStart bool)
@@ -43,6 +47,9 @@ type Hooks struct {
 	RetainedChanged []func(_ Message, removed, expired bool)
 	NodeChanged     []func(name string, up bool)
 }
+
+// ErrConsumed is the result of InterceptPublish or InterceptWill if a hook has taken the message.
+var ErrConsumed = errors.New("shoal: a hook has consumed the message")
 
 // ClientInfo describes a client to the hooks. See shoal.ClientInfo.
 type ClientInfo struct {
@@ -65,6 +72,9 @@ type Terms struct {
 // Guard calls a hook that does not run on the goroutine of a connection, or runs after the
 // connection has ended. If the hook panics, Guard logs it and returns false.
 func (b *Broker) Guard(fn func()) (ok bool) {
+	if b.killed.Load() {
+		return false
+	}
 	defer func() {
 		if p := recover(); p != nil {
 			b.log.Error("panic in a hook", "panic", p, "stack", string(debug.Stack()))
@@ -74,3 +84,18 @@ func (b *Broker) Guard(fn func()) (ok bool) {
 	fn()
 	return true
 }
+
+// ask is Guard for a hook that decides. After Kill, it does not decide.
+func (b *Broker) ask(fn func() error) (err error) {
+	switch {
+	case b.Guard(func() { err = fn() }):
+		return err
+	case b.killed.Load():
+		return errs.ErrClosed
+	}
+	return errPanic
+}
+
+// Kill makes the broker call no code of the program from now on, like a process that was killed.
+// It is for tests, which then cut its network and shut it down.
+func (b *Broker) Kill() { b.killed.Store(true) }

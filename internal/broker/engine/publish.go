@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
@@ -185,8 +186,13 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 		TopicName: own.TopicName, Payload: own.Payload, QoS: own.QoS, Retain: own.Retain,
 		Properties: own.Properties, Publisher: c.clientID,
 	}, packetID)
+	if errors.Is(err, ErrConsumed) {
+		markHandled(p)
+		return packets.Success
+	}
 	if err != nil {
-		batch.reason = errs.ReasonStringOf(err)
+		c.warnOfAcknowledgedDrop(p, err)
+		batch.reason, batch.cause = errs.ReasonStringOf(err), err
 		return c.dropPublish(p, metrics.DropIntercepted,
 			errs.ReasonCodeOf(err, packets.ImplementationSpecificError))
 	}
@@ -203,6 +209,19 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	return packets.Success
 }
 
+// warnOfAcknowledgedDrop logs once that an interceptor may have lost a message by mistake: its error
+// says neither that the failure is temporary, nor by a reason code that the refusal is meant.
+func (c *Conn) warnOfAcknowledgedDrop(p *packets.Publish, err error) {
+	if c.version >= packets.V5 || p.QoS == 0 || errs.ReasonCodeOf(err, packets.Success).IsError() ||
+		c.b.warnedOfAck.Swap(true) {
+		return
+	}
+	c.logger().Warn("a message was acknowledged and dropped, because a PublishInterceptor has "+
+		"failed and MQTT 3 has no refusals; return shoal.ErrTryAgain to get it again, or a "+
+		"*shoal.Error if the refusal is meant; this is logged only once",
+		"topic", strings.Clone(p.TopicName), "error", err)
+}
+
 // refusedPublish answers a PUBLISH that was refused.
 func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	code packets.ReasonCode,
@@ -213,16 +232,22 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	}
 	switch {
 	case p.QoS == 0:
-	case batch.reason == membership.ReasonNotServing,
-		code == packets.ServerUnavailable && c.version < packets.V5:
+	case batch.reason == membership.ReasonNotServing:
 		// This node may serve again at the next message. If that were accepted, and the connection
 		// ended before the client had the answer to this one, subscribers would get this one later.
 		end := &connEnd{code: code, err: errs.ErrNotServing, notify: true, reason: batch.reason}
-		if cl := c.b.cluster; cl != nil && batch.reason == membership.ReasonNotServing {
+		if cl := c.b.cluster; cl != nil {
 			why := cl.redirectReason(batch.reason)
 			end.code, end.reference = why.code, c.b.referenceFor(c.listener.Value(), why.reference)
 		}
 		return end
+	case code == packets.ServerUnavailable || code == packets.ServerBusy:
+		// A hook or the Authorizer cannot take the message now. Without an answer, the client sends
+		// it again on its next connection, before the later ones [MQTT-4.4.0-1].
+		return &connEnd{
+			code: packets.ServerBusy, reason: batch.reason, notify: true,
+			err: &errs.Error{ReasonCode: code, Reason: reasonWithheld, Err: batch.cause},
+		}
 	case batch.reason == reasonNoMemory && c.version < packets.V5:
 		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
 		// is closed.
@@ -257,6 +282,8 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 	batch.markDirty(c)
 	return nil
 }
+
+const reasonWithheld = "a message was not acknowledged, so that the client sends it again"
 
 // acceptPublish handles a PUBLISH of QoS 1 or 2: the message is routed, and acknowledged when all
 // recipients have it.
@@ -374,7 +401,7 @@ func (c *Conn) endWithoutAck() *connEnd {
 }
 
 func (c *Conn) published(p *packets.Publish) {
-	if len(c.b.hooks.Published) == 0 || p.TopicName == handledTopic {
+	if len(c.b.hooks.Published) == 0 || p.TopicName == handledTopic || c.b.killed.Load() {
 		return
 	}
 	c.mayBlock()

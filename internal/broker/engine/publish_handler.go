@@ -44,6 +44,9 @@ func (a *HandlerAnswer) Later() func(error) {
 		if code == errCannotStore.ReasonCode || err != nil && !code.IsError() {
 			code = packets.UnspecifiedError
 		}
+		if errs.IsTemporary(err) {
+			code = packets.ServerBusy // see closesAt
+		}
 		a.pending.Finish(code)
 	}
 }
@@ -88,7 +91,7 @@ func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	batch.call = handlerCall{}
 	err := call.err
 	if err == nil {
-		if code := c.permit(batch, p); code.IsError() {
+		if code := c.permit(batch, p); code.IsError() || p.TopicName == handledTopic {
 			return code
 		}
 		batch.Flush() // the handler may block
@@ -109,16 +112,21 @@ func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 		}
 	}
 	if err != nil {
-		code := errs.ReasonCodeOf(err, packets.ImplementationSpecificError)
+		code := errs.ReasonCodeOf(errs.FromHook(err), packets.ImplementationSpecificError)
 		final := code == packets.TopicNameInvalid || code == packets.NotAuthorized
 		if c.version < packets.V5 && !final {
 			code = packets.ServerUnavailable // no acknowledgement, since it may succeed later
 		}
-		batch.reason = errs.ReasonStringOf(err)
+		batch.reason, batch.cause = errs.ReasonStringOf(err), err
 		return c.dropPublish(p, metrics.DropIntercepted, code)
 	}
-	*p = packets.Publish{TopicName: handledTopic, QoS: p.QoS, PacketID: p.PacketID, Dup: p.Dup}
+	markHandled(p)
 	return packets.Success
+}
+
+// markHandled replaces a message that the program has taken by one that nobody gets.
+func markHandled(p *packets.Publish) {
+	*p = packets.Publish{TopicName: handledTopic, QoS: p.QoS, PacketID: p.PacketID, Dup: p.Dup}
 }
 
 // handleLocal gives a message of the program to its Handler, if it has one.

@@ -23,6 +23,7 @@ type Batch struct {
 	call handlerCall     // for pub
 
 	reason string // Reason String, if pub is refused
+	cause  error  // of the program, if it has refused pub
 	size   int    // size of the packet in bytes
 
 	throttleFor time.Duration // how long full queues need to deliver the messages; see throttle
@@ -118,6 +119,7 @@ func (batch *Batch) Release() {
 	batch.Flush()
 	batch.conn, batch.reason, batch.throttleFor, batch.needsRoom = nil, "", 0, false
 	batch.leaseInDoubt, batch.call = false, handlerCall{}
+	batch.cause = nil
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.recent.Forget()

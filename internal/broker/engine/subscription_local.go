@@ -151,7 +151,7 @@ func (l *LocalSubscription) acceptOverfull(r *Routed, sub *Subscription, cost in
 func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 	for {
 		if m, ok := l.nextRetained(); ok {
-			if l.b.intercept("", m) {
+			if l.b.intercept(m) {
 				return m, nil
 			}
 			continue
@@ -164,7 +164,7 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 			l.bytes -= messageCost(&m)
 			l.progress.Taken()
 			l.mu.Unlock()
-			if !l.b.intercept("", m) {
+			if !l.b.intercept(m) {
 				continue
 			}
 			return m, nil

@@ -189,22 +189,30 @@ func (w *Will) PublishNow() {
 	client := w.client
 	w.mu.Unlock()
 	ctx := b.life
-	err := errPanic
+	var err error
 	if b.isReadOnly(m.TopicName) {
 		err = &errs.Error{ReasonCode: packets.NotAuthorized}
 	} else {
-		b.Guard(func() {
-			err = b.authorize(ctx, &AccessRequest{
+		err = b.ask(func() error {
+			return b.authorize(ctx, &AccessRequest{
 				ClientID: client.ClientID, Principal: client.Principal, Action: ActionPublish,
 				Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
 			})
 		})
 	}
-	if err != nil {
-		drop(metrics.DropNotAuthorized)
-	} else if !w.intercept(&m, client) {
-		drop(metrics.DropIntercepted)
-	} else {
+	reason := metrics.DropNotAuthorized
+	if err == nil {
+		reason = metrics.DropIntercepted
+		err = w.intercept(&m, client)
+	}
+	switch {
+	case errors.Is(err, ErrConsumed):
+	case errs.IsTemporary(err):
+		w.tryAgain()
+		return
+	case err != nil:
+		drop(reason)
+	default:
 		p := publishOf(&m)
 		// if it cannot be retained, subscribers still get it
 		m.Retain = m.Retain && b.mayRetain(&p, client.ClientID)
@@ -214,6 +222,18 @@ func (w *Will) PublishNow() {
 	w.unstore()
 	if b.cluster != nil {
 		b.cluster.node.WillDone(w.client.ClientID, w.epoch)
+	}
+}
+
+// tryAgain publishes the will later, because a hook or the Authorizer cannot decide now. If the
+// broker stops before, the will stays in the store.
+func (w *Will) tryAgain() {
+	switch {
+	case w.b.life.Err() != nil:
+	case w.b.cluster != nil:
+		w.b.cluster.node.RetryWill(w)
+	default:
+		w.retry()
 	}
 }
 
@@ -262,20 +282,26 @@ func (w *Will) published(m *Message) {
 	}
 }
 
-// intercept calls the interceptors, which may change m. It reports whether to publish the will.
-func (w *Will) intercept(m *Message, client ClientInfo) bool {
+// intercept calls the interceptors, which may change m. After nil, the will is published.
+func (w *Will) intercept(m *Message, client ClientInfo) error {
 	hook := w.b.hooks.InterceptWill
 	if hook == nil {
-		return true
+		return nil
 	}
 	own := *m
 	own.Properties.UserProperties = slices.Clone(m.Properties.UserProperties)
-	var err error
-	if !w.b.Guard(func() { own, err = hook(w.b.life, client, own) }) || err != nil {
-		return false
+	err := w.b.ask(func() (err error) {
+		own, err = hook(w.b.life, client, own)
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	*m = own
-	return topics.ValidateName(m.TopicName) == nil && m.QoS <= 2
+	if m.QoS > 2 {
+		return errors.New("an interceptor has set a QoS above 2")
+	}
+	return topics.ValidateName(m.TopicName)
 }
 
 // suppressesWill reports whether the connection's will must not be published because the client has

@@ -33,6 +33,11 @@ type Source interface {
 	Record()
 	// Timeline returns the samples of the last hour, the oldest first.
 	Timeline(ctx context.Context) ([]Sample, error)
+	// InvalidateHere is Broker.InvalidateAuthorization for this node alone. It is for changes that
+	// each node notices by itself.
+	InvalidateHere()
+	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
+	Kill()
 }
 
 // RestoreTable has a record for each restore that has begun and not ended, from format level 5 on.

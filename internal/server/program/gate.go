@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -78,7 +79,7 @@ func (g *gate) option() shoal.Option {
 // start makes changes in the sources apply to the clients of b.
 func (g *gate) start(ctx context.Context, b *shoal.Broker) {
 	for _, s := range g.now.Load().sources {
-		s.start(ctx, b.InvalidateAuthorization)
+		s.start(ctx, inventory.Of(b).InvalidateHere)
 	}
 }
 
@@ -90,7 +91,7 @@ func (g *gate) replace(ctx context.Context, b *shoal.Broker, next *access, all [
 	old := g.now.Load()
 	next.attach(b)
 	for _, s := range next.except(old) {
-		s.start(ctx, b.InvalidateAuthorization)
+		s.start(ctx, inventory.Of(b).InvalidateHere)
 	}
 	g.mu.Lock()
 	g.now.Store(next)

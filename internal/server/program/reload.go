@@ -12,6 +12,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/listen/certs"
 )
@@ -101,7 +102,7 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 	}
 	a.inForce = fresh
 	a.showSettings(b, restart)
-	b.InvalidateAuthorization()
+	inventory.Of(b).InvalidateHere()
 	a.Log.Info("reloaded", "applied", each(applied), "needs_restart", each(restart))
 }
 

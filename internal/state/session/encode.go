@@ -99,7 +99,7 @@ func (s *Session) prepare(p *packets.Publish, e *Entry, dup bool, now int64) (al
 	}
 	if m.Properties != nil {
 		p.Properties = *m.Properties
-		s.unmountResponse(&p.Properties)
+		s.unmountResponse(&p.Properties, m.Publisher)
 	}
 	p.Properties.SubscriptionIdentifiers = Identifiers(e.SubIDs) // [MQTT-3.3.4-3]
 	p.Properties.MessageExpiryInterval = m.ExpiryInterval(now)
@@ -134,9 +134,14 @@ func (s *Session) appendFull(out *outbox.Buffer, e *Entry, dup bool, now int64) 
 	return true
 }
 
+// ResponsePrefix begins the Response Topics that Broker.Request generates. 26 random letters and
+// digits follow.
+const ResponsePrefix = "response/"
+
 // unmountResponse removes the mount point from the Response Topic. If the Response Topic is not
-// below the mount point, it is left out, since the client could not publish to it.
-func (s *Session) unmountResponse(p *packets.Properties) {
+// below the mount point, it is left out, since the client could not publish to it. One that
+// Broker.Request has generated stays as it is, since that method also listens below the mount point.
+func (s *Session) unmountResponse(p *packets.Properties, publisher string) {
 	whole, ok := p.ResponseTopic.Get()
 	if !ok || s.conn.Mount == "" {
 		return
@@ -144,6 +149,9 @@ func (s *Session) unmountResponse(p *packets.Properties) {
 	p.ResponseTopic = packets.Optional[string]{}
 	if own, ok := strings.CutPrefix(whole, s.conn.Mount); ok && own != "" {
 		p.ResponseTopic = packets.Some(own)
+	} else if rest, ok := strings.CutPrefix(whole, ResponsePrefix); ok && publisher == "" &&
+		len(rest) == 26 {
+		p.ResponseTopic = packets.Some(whole)
 	}
 }
 
