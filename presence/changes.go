@@ -1,0 +1,123 @@
+package presence
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/shoalmq/shoal"
+)
+
+// maxChanges is the number of keys above which changes only notes that any record may have changed.
+const maxChanges = 1 << 16
+
+// changes has the keys of the records that one goroutine has yet to look at. Adding never blocks, so
+// a goroutine that is slow delays nobody.
+type changes struct {
+	added chan struct{} // has an element if there may be something to take
+
+	mu   sync.Mutex
+	next round
+}
+
+// round is what changes.take returns.
+type round struct {
+	keys map[string]struct{}
+	all  bool            // any record may have changed
+	done []chan struct{} // are closed when the round has been handled
+}
+
+// newChanges returns changes whose first round has all records.
+func newChanges() *changes {
+	c := &changes{added: make(chan struct{}, 1)}
+	c.add(nil)
+	return c
+}
+
+// add adds keys. nil stands for all, as in [shoal.Table.Watch].
+func (c *changes) add(keys []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := &c.next
+	if r.all || keys == nil || len(r.keys)+len(keys) > maxChanges {
+		r.all, r.keys = true, nil
+	} else {
+		if r.keys == nil {
+			r.keys = make(map[string]struct{}, len(keys))
+		}
+		for _, key := range keys {
+			r.keys[key] = struct{}{}
+		}
+	}
+	c.wake()
+}
+
+func (c *changes) wake() {
+	select {
+	case c.added <- struct{}{}:
+	default:
+	}
+}
+
+// await waits until there may be something to take. It returns false if ctx has ended.
+func (c *changes) await(ctx context.Context) bool {
+	select {
+	case <-c.added:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// take removes and returns all that has been added.
+func (c *changes) take() round {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.next
+	c.next = round{}
+	return r
+}
+
+// putBack adds the keys of a round again.
+func (c *changes) putBack(r round) {
+	if r.all {
+		c.add(nil)
+	} else {
+		c.add(slices.AppendSeq([]string{}, maps.Keys(r.keys)))
+	}
+}
+
+// flush returns when all that has been added is handled.
+func (c *changes) flush(ctx context.Context) error {
+	done := make(chan struct{})
+	c.mu.Lock()
+	c.next.done = append(c.next.done, done)
+	c.mu.Unlock()
+	c.wake()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// pageLen is the most records that are read or written at once.
+const pageLen = 2000
+
+// eachPage calls fn with the records whose keys have a prefix.
+func eachPage(ctx context.Context, table *shoal.Table, prefix string,
+	fn func([]shoal.Record) error,
+) error {
+	o := shoal.TableListOptions{Prefix: prefix, Limit: pageLen}
+	for {
+		page, err := table.List(ctx, o)
+		if err != nil {
+			return err
+		}
+		if err := fn(page); err != nil || len(page) < pageLen {
+			return err
+		}
+		o.After = page[len(page)-1].Key
+	}
+}

@@ -1,0 +1,16 @@
+// Package presence tells which clients are online in a whole cluster, or at a single broker.
+//
+//	tracker := presence.New(presence.Config{})
+//	b, err := shoal.New(shoal.WithHook(tracker), …)
+//	go tracker.Run(ctx, b)
+//	err = tracker.Watch(ctx, presence.WatchOptions{Name: "database"}, save)
+//
+// Every node that serves clients needs a running [Tracker]. The last event of a client is true,
+// also after a takeover, a partition, the failure of a node or of all nodes, and a restart. Changes
+// that follow each other within about 100 ms, or while a watcher is busy, become one event.
+//
+// The last event of each client is a record of a [shoal.Table], so it survives what sessions
+// survive, and nothing is reported while that table cannot be written. Each node writes the records
+// of its own connections, and corrects any record that contradicts them. All nodes correct the
+// records of a node that is no longer a member.
+package presence

@@ -1,0 +1,234 @@
+package presence
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// WatchOptions are the options of [Tracker.Watch]. The zero value watches all clients.
+type WatchOptions struct {
+	Prefix string // of the ClientIDs
+	// Name makes the watcher run once for the cluster. Call Watch with the same Name on each node:
+	// one is active, and if its node fails, another one begins with the present state. A Name
+	// consists of letters, digits and the characters - _ .
+	Name string
+	// Known returns the Numbers of the clients that are online for all that the program knows, such
+	// as the rows of its database, by ClientID. It is called whenever the watcher begins. Those of
+	// which the broker has no record go offline with the reason [Unknown]. Without Known they would
+	// stay online if the broker has lost its data, or if no watcher has run for an hour.
+	Known func(ctx context.Context) (map[string]uint64, error)
+}
+
+// Watch calls fn with the last event of each client that is online or has gone offline within about
+// the last hour, and then with the changes. It does so on the caller's goroutine, until ctx ends or
+// [Tracker.Run] returns, and then returns the error of ctx or [shoal.ErrClosed].
+//
+// If fn returns an error, it is called again with the same event after a pause. A watcher that is
+// slow delays no client. It skips events, but gets the last one of each client, unless that has
+// come and gone more than an hour ago.
+func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
+	fn func(ctx context.Context, e Event) error,
+) error {
+	if err := t.awaitReady(ctx); err != nil {
+		return err
+	}
+	running, cancel := context.WithCancelCause(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel(nil)
+	wg.Go(func() {
+		select {
+		case <-t.stopped:
+			cancel(shoal.ErrClosed)
+		case <-running.Done():
+		}
+	})
+	watch := func(ctx context.Context) {
+		changed, stop := t.follow()
+		defer stop()
+		w := newWatcher(t, o.Prefix, func(ctx context.Context, events []Event) {
+			for _, e := range events {
+				_ = t.retry(ctx, "calling a watcher", func() error { return fn(ctx, e) })
+			}
+		})
+		if o.Known != nil {
+			_ = t.retry(ctx, "asking a watcher whom it knows", func() error { return w.learn(ctx, o.Known) })
+		}
+		w.run(ctx, changed)
+	}
+	if o.Name == "" {
+		watch(running)
+	} else if err := t.lead(running, tableName+"."+o.Name, watch); err != nil {
+		return fmt.Errorf("presence: Watch: %w", err)
+	}
+	return context.Cause(running)
+}
+
+// lead calls fn whenever this node has the subscription with a name, which only one node has at a
+// time. The context of fn ends with that. lead returns nil when ctx has ended.
+func (t *Tracker) lead(ctx context.Context, name string, fn func(context.Context)) error {
+	for {
+		// No message is ever published to this filter.
+		turn, err := t.broker.Subscribe(ctx, []string{Topic},
+			shoal.SubscribeOptions{Name: name, Expiry: time.Hour})
+		switch {
+		case err == nil:
+			during(ctx, turn, fn)
+		case ctx.Err() == nil && !isPassing(err):
+			return err
+		}
+		if !sleep(ctx, time.Second) {
+			return nil
+		}
+	}
+}
+
+// isPassing reports whether an error of the broker comes from its state, and not from an argument.
+func isPassing(err error) bool {
+	return shoal.ReasonCodeOf(err, packets.Success).IsError() || errors.Is(err, shoal.ErrClosed) ||
+		errors.Is(err, shoal.ErrNotServing) || errors.Is(err, shoal.ErrTakenOver)
+}
+
+// during calls fn with a context that ends with a subscription, which it then closes.
+func during(ctx context.Context, turn *shoal.Subscription, fn func(context.Context)) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer turn.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() {
+		defer cancel()
+		_ = turn.Each(ctx, func(shoal.Message) {})
+	})
+	fn(ctx)
+}
+
+// watcher turns the changes of the table into events. Only one goroutine uses it.
+type watcher struct {
+	*Tracker
+	prefix string
+	// emit returns when the events have been handled, or ctx has ended. They are of different clients.
+	emit func(ctx context.Context, events []Event)
+	// told has the last event of each client with a record, by key.
+	told map[string]toldEvent
+	// handled is the version up to which an earlier watcher has handled the records.
+	handled uint64
+}
+
+// toldEvent is what a watcher remembers of an Event.
+type toldEvent struct {
+	number uint64
+	// clientID is "" if the client is offline.
+	clientID string
+	// byProgram is set if the event is from WatchOptions.Known, and so has not been emitted.
+	byProgram bool
+}
+
+func newWatcher(t *Tracker, prefix string, emit func(context.Context, []Event)) *watcher {
+	return &watcher{Tracker: t, prefix: prefix, emit: emit, told: make(map[string]toldEvent)}
+}
+
+// learn adds the clients of WatchOptions.Known.
+func (w *watcher) learn(ctx context.Context, known func(context.Context) (map[string]uint64, error),
+) error {
+	numbers, err := known(ctx)
+	for id, number := range numbers {
+		if err == nil && strings.HasPrefix(id, w.prefix) {
+			w.told[keyOf(id)] = toldEvent{number: number, clientID: id, byProgram: true}
+		}
+	}
+	return err
+}
+
+// run handles the changes until ctx ends.
+func (w *watcher) run(ctx context.Context, changed *changes) {
+	for changed.await(ctx) {
+		r := changed.take()
+		if w.retry(ctx, "reading the table", func() error { return w.handle(ctx, r) }) != nil {
+			return
+		}
+		for _, done := range r.done {
+			close(done)
+		}
+	}
+}
+
+// handle emits the events of a round. It returns nil only if all of them were handled.
+func (w *watcher) handle(ctx context.Context, r round) error {
+	prefix, keys := keyPrefix(w.prefix), r.keys
+	if r.all {
+		keys = make(map[string]struct{}, len(w.told)) // those whose records have gone
+		for key := range w.told {
+			keys[key] = struct{}{}
+		}
+		err := eachPage(ctx, w.table, prefix, func(page []shoal.Record) error {
+			for _, record := range page {
+				delete(keys, record.Key)
+			}
+			return w.tell(ctx, page)
+		})
+		if err != nil {
+			return err
+		}
+		w.handled = 0 // a table that is replaced may have smaller versions
+	}
+	for part := range slices.Chunk(slices.Sorted(maps.Keys(keys)), pageLen) {
+		var page []shoal.Record
+		for _, key := range part {
+			if !strings.HasPrefix(key, prefix) {
+				continue
+			}
+			record, err := w.table.Get(ctx, key)
+			if err != nil {
+				return err
+			}
+			page = append(page, record)
+		}
+		if err := w.tell(ctx, page); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tell emits what is new in some records.
+func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
+	var events []Event
+	for _, r := range records {
+		e := decode(r)
+		before := w.told[r.Key]
+		switch {
+		case e.Number == 0:
+			delete(w.told, r.Key)
+			if before.clientID != "" {
+				// Any later record has a greater Number than this.
+				events = append(events, Event{
+					ClientID: before.clientID, Time: time.Now().UTC(), Reason: Unknown,
+					Number: before.number + 1,
+				})
+			}
+		case (e.Number != before.number || before.byProgram) && strings.HasPrefix(e.ClientID, w.prefix):
+			now := toldEvent{number: e.Number}
+			if e.Online {
+				now.clientID = e.ClientID
+			}
+			w.told[r.Key] = now
+			if r.Version > w.handled {
+				events = append(events, e)
+			}
+		}
+	}
+	if len(events) > 0 {
+		w.emit(ctx, events)
+	}
+	return ctx.Err()
+}
