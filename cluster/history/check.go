@@ -99,6 +99,9 @@ const (
 	// failed meanwhile or could not tell the others, or if all nodes lost their data soon after.
 	// Nor may the will of a refused CONNECT come [MQTT-3.1.2-7], with only the last exception.
 	WillVoid Rule = "will-void"
+	// PresenceWrong: in a history with Watched events, a client is not online on the node of its
+	// drained connection, or is online although all its connections have ended.
+	PresenceWrong Rule = "presence"
 	// SessionPresent: a CONNACK has Session Present 1 after a Clean Start [MQTT-3.2.2-2] or for a
 	// client without a session, or 0 although the session must exist (4, 5).
 	SessionPresentWrong Rule = "session-present"
@@ -137,15 +140,16 @@ type Summary struct {
 	// number of retained topics that new subscriptions have read.
 	MustArrive, WillsDue, RetainedRead int
 
-	gaps gapCounts
+	gaps    gapCounts
+	watched int // clients whose presence was compared
 }
 
 // String returns the summary as one line of text. It ends with the known gaps that the checker has
 // seen and accepted, and how often.
 func (s Summary) String() string {
-	return fmt.Sprintf("%d connections, %d sessions, %d messages of which %d were acknowledged, %d deliveries; %d had to arrive, %d wills were due, %d retained topics read; known gaps: %s",
+	return fmt.Sprintf("%d connections, %d sessions, %d messages of which %d were acknowledged, %d deliveries; %d had to arrive, %d wills were due, %d retained topics read, %d clients watched; known gaps: %s",
 		s.Connections, s.Sessions, s.Messages, s.Acknowledged, s.Deliveries, s.MustArrive,
-		s.WillsDue, s.RetainedRead, s.gaps)
+		s.WillsDue, s.RetainedRead, s.watched, s.gaps)
 }
 
 // checker collects violations.
@@ -169,6 +173,7 @@ func Check(h History, o Options) Report {
 	c.checkShared()
 	c.checkRetained()
 	c.checkWills()
+	c.checkPresence()
 	slices.SortStableFunc(c.Violations, func(a, b Violation) int {
 		return cmp.Compare(last(a.Events), last(b.Events))
 	})

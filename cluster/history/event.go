@@ -35,6 +35,9 @@ const (
 	// No earlier message can still become a retained one.
 	Quiet   Kind = "quiet"
 	Drained Kind = "drained" // everything that the connection should receive had time to arrive
+	// Watched is the last event of presence that a watcher has got for Client, when all connections
+	// are drained. Node is where the client is online, or "".
+	Watched Kind = "watched"
 )
 
 // These are the values of Event.By.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/history"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/presence"
 )
 
 // client is one client over all its connections. It does what the specification asks of
@@ -30,6 +31,8 @@ type client struct {
 	dropped  map[uint16]string // the UNSUBSCRIBEs that are not answered
 	refused  int               // publishes that were refused
 	herded   int64             // the last call of the herd that it has followed
+	// view has the last event of presence for each client. It is nil unless this is the watcher.
+	view map[string]presence.Event
 }
 
 // sending is a message that is not acknowledged.
@@ -233,12 +236,16 @@ func (c *client) live(ctx context.Context, l *link) {
 func (c *client) handle(l *link, p packets.Packet) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if _, ok := p.(*packets.Publish); ok {
+	message, isMessage := p.(*packets.Publish)
+	if isMessage {
 		c.w.arrived.Add(1)
 	}
-	if c.w.tamper != nil {
+	switch {
+	case isMessage && c.view != nil: // no client has published it
+		c.watch(message)
+	case c.w.tamper != nil:
 		c.w.tamper(c.id, p, l.rec.Received)
-	} else {
+	default:
 		l.rec.Received(p)
 	}
 	if l.old {

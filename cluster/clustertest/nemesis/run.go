@@ -33,6 +33,9 @@ type Options struct {
 	Roaming bool
 	// Latency gives each link between the nodes its own latency of up to 60 ms.
 	Latency bool
+	// Presence says that the nodes publish the events of package presence. A client then watches
+	// them, and its final view is part of the history.
+	Presence bool
 	// Wills is how long after the work wills may still come. Default 40 s, so that the
 	// checker takes those for lost that have not.
 	Wills time.Duration
@@ -107,6 +110,9 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 		w.populateRoaming()
 	} else {
 		w.populate()
+	}
+	if o.Presence {
+		w.addWatcher()
 	}
 	err := w.start(ctx)
 	defer w.end()

@@ -1,6 +1,7 @@
 package nemesis_test
 
 import (
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
+	"github.com/shoalmq/shoal/presence"
 )
 
 // topology is the size of a cluster, and where it stores its data.
@@ -69,6 +71,12 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 			shoal.WithAnonymous(), shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
 		}
 	}))
+	if hasPresence(seed) {
+		opts = append(opts, clustertest.WithApplication(func(int) clustertest.Application {
+			tracker := presence.New(presence.Config{Publish: true, Logger: slog.New(slog.DiscardHandler)})
+			return clustertest.Application{Options: []shoal.Option{shoal.WithHook(tracker)}, Run: tracker.Run}
+		}))
+	}
 	if h.onDisk {
 		opts = append(opts, clustertest.WithDisk())
 	}
@@ -78,6 +86,10 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 	}
 	return opts, store
 }
+
+// hasPresence reports whether the nodes track presence. With some seeds they do not, since its
+// entries in the log could hide a standstill.
+func hasPresence(seed uint64) bool { return seed%5 != 4 }
 
 // witnessOf returns which node is the witness. The first one creates the cluster.
 func witnessOf(seed uint64) int { return int(seed % 3) }

@@ -56,6 +56,7 @@ type workload struct {
 	pace   float64 // a longer one is a quieter workload
 
 	clients  []*client
+	watcher  *client      // nil without Options.Presence; start adds it to clients
 	begun    atomic.Bool  // all clients have subscribed once
 	settling atomic.Bool  // nothing new is published and nobody moves any more
 	arrived  atomic.Int64 // PUBLISH packets
@@ -196,7 +197,15 @@ func (w *workload) populate() {
 // start begins the work. It returns when all clients have connected and subscribed.
 func (w *workload) start(ctx context.Context) error {
 	ctx, w.stop = context.WithCancel(ctx)
-	for _, c := range w.clients {
+	others := w.clients
+	if c := w.watcher; c != nil { // first, because it gets only the events after its SUBACK
+		w.clients = append(w.clients, c)
+		w.wg.Go(func() { c.run(ctx) })
+		if err := w.await(ctx, time.Minute, func() string { return c.missing(false) }); err != nil {
+			return err
+		}
+	}
+	for _, c := range others {
 		w.wg.Go(func() { c.run(ctx) })
 	}
 	visits, cancel := context.WithCancel(ctx)
@@ -289,6 +298,9 @@ func (w *workload) settle(ctx context.Context, timeout time.Duration, o Options)
 		c.mu.Lock()
 		c.link.rec.Drained()
 		c.mu.Unlock()
+	}
+	if w.watcher != nil {
+		w.watcher.recordView()
 	}
 	return nil
 }

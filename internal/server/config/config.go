@@ -43,6 +43,7 @@ type Config struct {
 	Rules          []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
 	RuleEngine     RuleEngine     `key:"rule-engine"`
 	Delayed        Delayed        `key:"delayed"`
+	Presence       bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
 	Rewrites       []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
 	Subscriptions  []AtConnect    `key:"subscriptions" doc:"subscriptions that the broker makes for clients when they connect"`
 	OpenTelemetry  OpenTelemetry  `key:"opentelemetry"`
@@ -214,7 +215,7 @@ type Limits struct {
 	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; auto means nine tenths of the container's memory, 0 no limit"`
 	BacklogBytes       int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
-	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, rules and delayed messages together, in bytes; 0 means 1 GiB"`
+	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
 	DeadLetterBytes    int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
 	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
 	Total              Total         `key:"total"`

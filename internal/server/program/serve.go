@@ -60,6 +60,8 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 	a.auth.start(ctx, b)
 	wait := a.watch(ctx, b)
 	defer wait()
+	stopPresence := a.runPresence(ctx, b)
+	defer stopPresence()
 	ctx, stopDelayed := a.runDelayed(ctx, b)
 	defer stopDelayed()
 	return serve(ctx, a.Log, a.DrainTimeout, func() {

@@ -14,11 +14,13 @@ import (
 	"github.com/shoalmq/shoal/hook/devicetopics"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/presence"
 )
 
-// topicHooks has delayed publishing, and the rewrites and subscriptions for devices.
+// topicHooks has delayed publishing, presence, and the rewrites and subscriptions for devices.
 type topicHooks struct {
 	later   *delayed.Publisher // nil unless it is enabled
+	tracker *presence.Tracker  // nil unless it is enabled
 	devices *devicetopics.Hook // nil if the program has started without such rules
 	inForce devicetopics.Config
 	gate    *gate
@@ -27,6 +29,9 @@ type topicHooks struct {
 // prepareTopics creates the hooks that the configuration asks for.
 func (a *App) prepareTopics() (err error) {
 	t := &a.topics
+	if a.Presence {
+		t.tracker = presence.New(presence.Config{Publish: true, Logger: a.Log})
+	}
 	if d := a.Delayed; d.Enabled {
 		t.later, err = delayed.New(delayed.Config{
 			MaxMessages: d.Messages, MaxBytes: int64(d.Bytes), MaxDelay: d.Longest, Logger: a.Log,
@@ -82,6 +87,9 @@ func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
 func (t *topicHooks) options() (opts []shoal.Option) {
 	if t.later != nil {
 		opts = append(opts, shoal.WithPublishHandler(delayed.Prefix, t.later.Handle))
+	}
+	if t.tracker != nil {
+		opts = append(opts, shoal.WithHook(t.tracker))
 	}
 	if t.devices != nil {
 		opts = append(opts, shoal.WithHook(t))
@@ -141,4 +149,19 @@ func (a *App) runDelayed(ctx context.Context, b *shoal.Broker) (_ context.Contex
 		<-running.Done()
 	})
 	return after, func() { cancel(); wg.Wait() }
+}
+
+// runPresence tracks the clients until stop is called, so also while they are sent away.
+func (a *App) runPresence(ctx context.Context, b *shoal.Broker) (stop func()) {
+	if a.topics.tracker == nil {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := a.topics.tracker.Run(ctx, b); err != nil {
+			a.Log.Error("presence is not published", "error", err)
+		}
+	})
+	return func() { cancel(); wg.Wait() }
 }

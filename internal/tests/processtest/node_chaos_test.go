@@ -52,7 +52,7 @@ func startSingle(t *testing.T) *proxied {
 	m := &member{name: nodeName(0), tcp: programtest.FreePorts(t, 1)[0]}
 	p.members = []*member{m}
 	m.args = []string{
-		"-tcp", fmt.Sprint("127.0.0.1:", m.tcp), "-ws", "", "-http", "", "-data-dir", p.Dir(0), "-delayed",
+		"-tcp", fmt.Sprint("127.0.0.1:", m.tcp), "-ws", "", "-http", "", "-data-dir", p.Dir(0), "-delayed", "-presence",
 	}
 	p.StartAgain(0)
 	p.AwaitServing(0)
@@ -75,7 +75,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	}
 	more := []string{
 		"-raft-snapshot-bytes", fmt.Sprint(nemesis.SnapshotBytes(seed)),
-		"-backlog-window", fmt.Sprint(nemesis.BacklogWindow(seed)), "-delayed",
+		"-backlog-window", fmt.Sprint(nemesis.BacklogWindow(seed)), "-delayed", "-presence",
 	}
 	var store *redisServer
 	var shards *redisCluster
@@ -110,6 +110,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	}
 	checkTable := writeToATable(t, p, lasts*3/2)
 	o := nemesis.Options{
+		Presence: true,
 		Seed: seed, Kinds: kinds(p, store != nil || shards != nil), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
 	}
 	var check history.Options
