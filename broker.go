@@ -66,6 +66,7 @@ func New(opts ...Option) (*Broker, error) {
 	b.inspector.SetKeepers(b.bridges.keeperOf)
 	b.inspector.SetSettings(b.describeLimits)
 	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
+	b.inspector.SetTableLimit(b.tables.Limit())
 	b.backups = backup.New(b.engine, b.tables)
 	return b, nil
 }

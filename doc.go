@@ -24,6 +24,9 @@
 //   - [WithHook] observes or changes what clients do.
 //   - [Broker.Publish] and [Broker.Subscribe] exchange a [Message] with the program.
 //
+// To store each message once, see [SubscribeOptions].Name; to know who is online, package presence;
+// and to command a device, [Broker.Request].
+//
 // The other names are for three kinds of readers:
 //
 //   - Embedders: the other options, which all begin with With; [Limits]; the interfaces of hooks and
@@ -66,8 +69,8 @@
 // Interceptors are called before something happens, and may change or refuse it:
 // [ConnectInterceptor], [SubscribeInterceptor], [PublishInterceptor], [DeliverInterceptor] and
 // [WillInterceptor]. They refuse by returning an error. An [*Error] chooses the reason code for
-// the client. Interceptors run in the order in which they were registered, until one returns an
-// error.
+// the client, and [ErrTryAgain] says that the failure is temporary. Interceptors run in the order in
+// which they were registered, until one returns an error.
 //
 // Observers are called after something has happened: [ConnectObserver], [DisconnectObserver],
 // [SubscriptionObserver], [UnsubscriptionObserver], [PublishObserver], [AcknowledgeObserver],
@@ -135,7 +138,7 @@
 //     those of wills, and to Response Topics. It removes the mount point when it sends a
 //     message to the client. "$share/g/a" becomes "$share/g/acme/a".
 //   - If the Response Topic of a message is outside the receiver's mount point, the receiver
-//     gets the message without it.
+//     gets the message without it. The one that [Broker.Request] generates works for all.
 //   - Clients with a mount point cannot use topics that begin with "$". They are refused with
 //     Not authorized (0x87), or Topic Name invalid (0x90) in a will.
 //   - Limits.TopicLevels and Limits.TopicLength include the mount point.

@@ -223,8 +223,10 @@ func TestAllNodesAreKilled(t *testing.T) {
 				for node := range 3 {
 					c.Kill(node)
 				}
-				c.StartAgain(0)
-				c.StartAgain(1)
+				for node := range 3 {
+					c.StartAgain(node)
+				}
+				c.AwaitServing(1)
 				connect(t, c.Dial(t, 1), "0")
 				d.expect(30*time.Second, map[string]string{"0": "@c02", "1": "node_down", "2": "node_down"})
 			})
@@ -328,7 +330,7 @@ func TestFullTableStillLetsClientsGoOffline(t *testing.T) {
 		status, err := broker.Load().ClusterStatus(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, shoal.HealthDegraded, status.Health)
-		require.Contains(t, strings.Join(status.Problems, "\n"), "shoal.presence")
+		require.Contains(t, strings.Join(status.Problems, "\n"), "raise WithTableLimit")
 	})
 }
 

@@ -87,7 +87,6 @@ func (u *Users) Attach(b *shoal.Broker) {
 		return
 	}
 	u.broker.Store(b)
-	u.OnInvalidate(b.InvalidateAuthorization)
 	u.OnInvalidate(inventory.Of(b).InvalidateHere)
 	watched := make(chan struct{})
 	begun := sync.OnceFunc(func() { close(watched) })

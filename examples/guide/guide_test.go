@@ -12,7 +12,7 @@ import (
 
 // pages are the guides whose code is in examples.
 var pages = []string{
-	"access.md", "drivers.md", "extending.md", "from-mochi.md", "http-and-tls.md",
+	"access.md", "application.md", "drivers.md", "extending.md", "from-mochi.md", "http-and-tls.md",
 	"inspect.md", "testing.md",
 }
 

@@ -16,15 +16,20 @@ import (
 
 // describers has the functions that describe what this package does not know.
 type describers struct {
-	bridges  func() []inventory.Bridge
-	settings atomic.Pointer[func() []inventory.Setting]
-	warnings atomic.Pointer[func() []string]
+	bridges func() []inventory.Bridge
+	// tableLimit is that of shoal.WithTableLimit, or 0 if it is not known.
+	tableLimit int64
+	settings   atomic.Pointer[func() []inventory.Setting]
+	warnings   atomic.Pointer[func() []string]
 }
 
 // SetBridges must be called before the broker starts.
 func (in *Inspector) SetBridges(describe func() []inventory.Bridge) {
 	in.describers.bridges = describe
 }
+
+// SetTableLimit must be called before the broker starts.
+func (in *Inspector) SetTableLimit(bytes int64) { in.describers.tableLimit = bytes }
 
 // SetSettings may be called at any time.
 func (in *Inspector) SetSettings(describe func() []inventory.Setting) {

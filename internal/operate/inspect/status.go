@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -78,6 +79,9 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 		s.Problems = append(s.Problems, problem)
 	}
 	s.judge()
+	if problem := in.fullTables(); problem != "" {
+		s.Problems = append(s.Problems, problem)
+	}
 	s.addApart(apart)
 	return s, nil
 }
@@ -96,6 +100,18 @@ func (s *ClusterStatus) addApart(reporters map[string][]string) {
 			s.Warnings = append(s.Warnings, text)
 		}
 	}
+}
+
+// fullTables returns the problem of tables that have no room for a large write, or "".
+func (in *Inspector) fullTables() string {
+	limit := in.describers.tableLimit
+	_, used := in.b.Tables().Total()
+	if limit == 0 || limit-used > min(limit/3, 512<<10) {
+		return ""
+	}
+	return setting.Sprintf(in.b.Logger(), "the tables have %d of %d bytes, so new users, delayed "+
+		"messages and clients in presence may be refused: delete records, or raise {WithTableLimit}",
+		used, limit)
 }
 
 // unfinishedRestore returns the problem of a restore that has begun and not ended, or "".

@@ -111,7 +111,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	checkTable := writeToATable(t, p, lasts*3/2)
 	o := nemesis.Options{
 		Presence: true,
-		Seed: seed, Kinds: kinds(p, store != nil || shards != nil), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
+		Seed:     seed, Kinds: kinds(p, store != nil || shards != nil), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
 	}
 	var check history.Options
 	if sessionsIn == withoutCluster {

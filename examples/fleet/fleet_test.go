@@ -1,0 +1,195 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/packets"
+)
+
+var program = &programtest.Binary{Name: "fleet", Main: func(args []string) int {
+	if err := serve(args); err != nil {
+		log.Print(err)
+		return 1
+	}
+	return 0
+}}
+
+func TestMain(m *testing.M) { programtest.Main(m, program) }
+
+// site is three nodes of the program.
+type site struct {
+	dial          func(node int) (net.Conn, error)
+	command       func(node int, path string) (reply string)
+	kill, restart func(node int)
+}
+
+func TestInClustertest(t *testing.T) {
+	server := testservers.Postgres(t)
+	c := clustertest.New(t, 3, clustertest.WithApplication(func(int) clustertest.Application {
+		f, err := newFleet(t.Context(), urlOf(server))
+		require.NoError(t, err)
+		return clustertest.Application{Options: f.options(), Run: func(ctx context.Context, b *shoal.Broker) error {
+			defer f.db.Close()
+			return f.run(ctx, b)
+		}}
+	}))
+	scenario(t, server, site{
+		dial: func(node int) (net.Conn, error) { return c.DialContext(t.Context(), node) },
+		command: func(node int, path string) string {
+			w := httptest.NewRecorder()
+			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, strings.NewReader("unlock"))
+			commands(c.Node(node).Broker()).ServeHTTP(w, r)
+			return w.Body.String()
+		},
+		kill: c.Kill, restart: c.Restart,
+	})
+}
+
+func TestWithProcesses(t *testing.T) {
+	longtest.Only(t, "it is the same scenario")
+	if runtime.GOOS != "linux" {
+		t.Skip("it needs several addresses of the loopback interface")
+	}
+	server, dir := testservers.Postgres(t), t.TempDir()
+	var addresses []string
+	network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
+	for node := range 3 {
+		addresses = append(addresses, network+strconv.Itoa(node+1))
+	}
+	var processes [3]*programtest.Process
+	start := func(node int) {
+		processes[node] = program.StartIn(t, dir, nil, "-address", addresses[node],
+			"-nodes", strings.Join(addresses, ","), "-database", urlOf(server))
+	}
+	for node := range 3 {
+		start(node)
+	}
+	scenario(t, server, site{
+		dial: func(node int) (net.Conn, error) {
+			return new(net.Dialer).DialContext(t.Context(), "tcp", addresses[node]+":1883")
+		},
+		command: func(node int, path string) string {
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
+				"http://"+addresses[node]+":8080"+path, strings.NewReader("unlock"))
+			assert.NoError(t, err)
+			response, err := new(http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+			if err != nil {
+				return err.Error()
+			}
+			defer response.Body.Close()
+			body, _ := io.ReadAll(response.Body)
+			return string(body)
+		},
+		kill: func(node int) { processes[node].Kill() }, restart: start,
+	})
+	processes[0].Interrupt(t)
+}
+
+func urlOf(server *testservers.Server) string {
+	return "postgres://postgres@" + server.Addr() + "/postgres"
+}
+
+// login connects a device with MQTT 3.1.1. It tries again while the node is not available.
+func (s site) login(t *testing.T, node int, id, token string) (device *mqtttest.Client) {
+	t.Helper()
+	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		require.Less(t, time.Since(began), time.Minute, "node %d is not available", node)
+		conn, err := s.dial(node)
+		if err != nil {
+			continue
+		}
+		device = mqtttest.New(t, conn, packets.V311)
+		device.Timeout = 30 * time.Second
+		ack := device.TryConnect(&packets.Connect{
+			ClientID: id, UserName: packets.Some(id), Password: []byte(token),
+		})
+		if ack.ReasonCode != packets.ServerUnavailable {
+			return device
+		}
+	}
+}
+
+// scenario kills nodes while readings wait for the database. The long test kills each of them, so
+// also the one that stores readings and the one that watches presence.
+func scenario(t *testing.T, server *testservers.Server, s site) {
+	t.Helper()
+	f, err := newFleet(t.Context(), urlOf(server))
+	require.NoError(t, err)
+	defer f.db.Close()
+	_, err = f.db.Exec(t.Context(), `INSERT INTO devices (id, token_hash)
+		VALUES ('door', sha256('secret')), ('lamp', sha256('secret'))`)
+	require.NoError(t, err)
+	require.True(t, s.login(t, 0, "door", "wrong").Ack.ReasonCode.IsError())
+
+	const online = "SELECT coalesce(string_agg(id, ' ' ORDER BY id), '') FROM devices WHERE online"
+	sent := 0
+	for victim := range longtest.Or(t, 1, 3) {
+		other := (victim + 1) % 3
+		s.login(t, victim, "lamp", "secret")
+		door := s.login(t, other, "door", "secret")
+		door.Subscribe(1, "devices/door/command/+")
+		require.False(t, door.MaySubscribe("devices/lamp/command/+"))
+		await(t, f.db, online, "door lamp")
+
+		publish := func() {
+			for range 50 {
+				sent++
+				door.Publish(1, "devices/door/reading", strconv.Itoa(sent))
+			}
+		}
+		publish()
+		if victim == 1 {
+			server.Kill()
+		}
+		publish()
+		s.kill(victim)
+		publish()
+		if victim == 1 {
+			server.Start()
+		}
+		await(t, f.db, online, "door")
+		await(t, f.db, "SELECT count(*) || ' ' || count(DISTINCT payload) FROM readings",
+			fmt.Sprint(sent, " ", sent))
+
+		reply := make(chan string, 1)
+		go func() { reply <- s.command((victim+2)%3, "/devices/door/command") }()
+		command := door.NextPublish()
+		door.Publish(1, strings.Replace(command.TopicName, "command", "reply", 1), "unlocked")
+		require.Equal(t, "unlocked", <-reply)
+		if longtest.Enabled(t) {
+			s.restart(victim)
+		}
+	}
+}
+
+// await waits until a query has a result.
+func await(t *testing.T, db *pgxpool.Pool, query, want string) {
+	t.Helper()
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		var got string
+		require.NoError(c, db.QueryRow(t.Context(), query).Scan(&got))
+		require.Equal(c, want, got)
+	}, 30*time.Second, 50*time.Millisecond, query)
+}

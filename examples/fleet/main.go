@@ -1,0 +1,80 @@
+// Command fleet is a service for devices, with a node of a cluster inside. It checks their logins,
+// knows who is online, stores each reading once in PostgreSQL, and passes commands on. Run it once
+// for each node; docs/application.md explains it.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
+)
+
+func main() {
+	if err := serve(os.Args[1:]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func serve(args []string) error {
+	flags := flag.NewFlagSet("fleet", flag.ExitOnError)
+	address := flags.String("address", "127.0.0.1", "this node's address")
+	nodes := flags.String("nodes", "127.0.0.1", "the addresses of all nodes, with commas")
+	database := flags.String("database", "postgres:///fleet", "the URL of PostgreSQL")
+	_ = flags.Parse(args) // it exits after a mistake
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+
+	f, err := newFleet(ctx, *database)
+	if err != nil {
+		return err
+	}
+	defer f.db.Close()
+	config := cluster.Config{Name: *address, BindIP: *address, Dir: "data/" + *address}
+	for node := range strings.SplitSeq(*nodes, ",") {
+		config.Join = append(config.Join, net.JoinHostPort(node, "7946"))
+		config.ExpectNodes++
+	}
+	if secret := os.Getenv("SHOAL_CLUSTER_SECRET"); secret != "" {
+		config.Secrets = []string{secret}
+	}
+	b, err := shoal.New(append(f.options(),
+		shoal.WithListen("tcp://"+net.JoinHostPort(*address, "1883")),
+		shoal.WithCluster(cluster.New(config)),
+		shoal.WithLogger(slog.Default()),
+	)...)
+	if err != nil {
+		return err
+	}
+	if err := b.Start(ctx); err != nil {
+		return err
+	}
+	// Whoever reaches this port can command the devices.
+	web := &http.Server{
+		Addr: net.JoinHostPort(*address, "8080"), Handler: commands(b), ReadTimeout: 10 * time.Second,
+	}
+	group, running := errgroup.WithContext(ctx)
+	group.Go(web.ListenAndServe)
+	group.Go(func() error { return f.run(running, b) })
+	<-running.Done() // a signal, or one of the two has failed
+	stopping, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	stopped := errors.Join(web.Shutdown(stopping), b.Shutdown(stopping))
+	if err := group.Wait(); ctx.Err() == nil {
+		return err
+	}
+	return stopped
+}
