@@ -41,8 +41,8 @@ func (b *Broker) Ban(ctx context.Context, ban Ban) error {
 	return publicError(err)
 }
 
-// Unban removes the ban of the same clients, and reports whether there was one. It ignores
-// Until and Reason.
+// Unban removes the ban of the same clients, and reports whether there was one. It ignores Until
+// and Reason. Like Ban, it acts on the whole cluster.
 func (b *Broker) Unban(ctx context.Context, ban Ban) (found bool, err error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return false, err
@@ -51,7 +51,8 @@ func (b *Broker) Unban(ctx context.Context, ban Ban) (found bool, err error) {
 	return found, publicError(err)
 }
 
-// Bans returns the bans that are in effect, in a fixed order.
+// Bans returns the bans that are in effect, in a fixed order. All nodes of a cluster have the same
+// ones.
 func (b *Broker) Bans() []Ban {
 	active := b.engine.Bans()
 	list := make([]Ban, len(active))

@@ -48,7 +48,8 @@ type Bridge interface {
 func WithBridge(br Bridge) Option { return func(c *config) { c.bridges = append(c.bridges, br) } }
 
 // AddBridge adds a bridge while the broker runs. If a bridge had its name before, it continues with
-// that session. Hooks cannot be added later, so br must not have the methods of one.
+// that session. Hooks cannot be added later, so br must not have the methods of one. It concerns
+// only this node; call it on each.
 func (b *Broker) AddBridge(br Bridge) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
@@ -57,7 +58,8 @@ func (b *Broker) AddBridge(br Bridge) error {
 }
 
 // RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
-// session stays, and goes on collecting messages; [Broker.DeleteSession] ends it.
+// session stays, and goes on collecting messages; [Broker.DeleteSession] ends it. It concerns only
+// this node; call it on each.
 func (b *Broker) RemoveBridge(ctx context.Context, name string) error {
 	return b.bridges.remove(ctx, name)
 }
@@ -490,7 +492,7 @@ func (b *Broker) DeadLettersPage(ctx context.Context, q DeadLetterQuery, p Pagin
 }
 
 // CountDeadLetters counts dead letters by their reasons. It reads all of them from the disk;
-// [BridgeStatus] has their number without that.
+// [BridgeStatus] has their number without that. It counts those of the whole cluster.
 func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 ) (DeadLetterCounts, error) {
 	counts, err := b.inspector.CountDeadLetters(ctx, inspect.DeadLetterQuery(q))
@@ -509,7 +511,8 @@ func (b *Broker) ResendDeadLetters(ctx context.Context, q DeadLetterQuery) (int,
 }
 
 // DiscardDeadLetters drops dead letters with the reason [DropCleared], and returns their number
-// when that is stored. A letter that is being sent again may still arrive.
+// when that is stored. A letter that is being sent again may still arrive. It acts on the whole
+// cluster.
 func (b *Broker) DiscardDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
 	return publicResult[int](b.inspector.DiscardDeadLetters(ctx, inspect.DeadLetterQuery(q)))
 }

@@ -87,8 +87,8 @@ func (b *Broker) Start(ctx context.Context) error {
 	return nil
 }
 
-// Run starts the broker, waits until ctx ends, and shuts the broker down with a time limit of
-// 30 seconds. See [Broker.Start] and [Broker.Shutdown].
+// Run starts the broker, waits until ctx ends, and shuts the broker down with a time limit of 30
+// seconds. See [Broker.Start] and [Broker.Shutdown]. It concerns only this node.
 func (b *Broker) Run(ctx context.Context) error {
 	if err := b.Start(ctx); err != nil {
 		return err

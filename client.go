@@ -29,7 +29,8 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	return publicError(b.engine.Publish(ctx, m.toEngine()))
 }
 
-// Retained returns the retained messages whose topics match a TopicFilter.
+// Retained returns the retained messages whose topics match a TopicFilter. All nodes of a cluster
+// have the same ones.
 func (b *Broker) Retained(filter string) ([]Message, error) {
 	found, err := b.engine.Retained(filter)
 	var list []Message
@@ -232,7 +233,8 @@ func (l *Subscription) Close() error {
 }
 
 // Dial connects to the broker without using the network. The program speaks MQTT over the
-// connection, like any client. The name of the connection's listener is "inprocess".
+// connection, like any client. The name of the connection's listener is "inprocess". The client is
+// connected to this node.
 //
 // The connection is also a [sync.Locker]. paho.golang holds that lock while it writes the parts of
 // a packet, so that those of another packet do not come between them.

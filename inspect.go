@@ -334,7 +334,7 @@ func (b *Broker) Clients(ctx context.Context, q ClientQuery) iter.Seq2[Client, e
 	return allPages(ctx, b.ClientsPage, q)
 }
 
-// ClientsPage returns one page of [Broker.Clients].
+// ClientsPage returns one page of [Broker.Clients]. It covers the whole cluster.
 func (b *Broker) ClientsPage(ctx context.Context, q ClientQuery, p Paging) (Page[Client], error) {
 	return onePage[Client](ctx, b.inspector.Clients, q, p)
 }
@@ -347,13 +347,14 @@ func (b *Broker) Client(ctx context.Context, clientID string, o ClientOptions,
 }
 
 // QueuedMessages returns an iterator over the messages of a session, in the order of their
-// delivery: first those in flight. Its errors are those of [Broker.Client].
+// delivery: first those in flight. Its errors are those of [Broker.Client]. The session may be on
+// any node.
 func (b *Broker) QueuedMessages(ctx context.Context, q QueueQuery,
 ) iter.Seq2[QueuedMessage, error] {
 	return allPages(ctx, b.QueuedMessagesPage, q)
 }
 
-// QueuedMessagesPage returns one page of [Broker.QueuedMessages].
+// QueuedMessagesPage returns one page of [Broker.QueuedMessages]. The session may be on any node.
 func (b *Broker) QueuedMessagesPage(ctx context.Context, q QueueQuery, p Paging,
 ) (Page[QueuedMessage], error) {
 	return onePage[QueuedMessage](ctx, b.inspector.QueuedMessages, q, p)
@@ -366,7 +367,7 @@ func (b *Broker) Subscriptions(ctx context.Context, q SubscriptionQuery,
 	return allPages(ctx, b.SubscriptionsPage, q)
 }
 
-// SubscriptionsPage returns one page of [Broker.Subscriptions].
+// SubscriptionsPage returns one page of [Broker.Subscriptions]. It covers the whole cluster.
 func (b *Broker) SubscriptionsPage(ctx context.Context, q SubscriptionQuery, p Paging,
 ) (Page[ClientSubscription], error) {
 	return onePage[ClientSubscription](ctx, b.inspector.Subscriptions, q, p)
@@ -378,7 +379,7 @@ func (b *Broker) Filters(ctx context.Context, q FilterQuery) iter.Seq2[FilterCou
 	return allPages(ctx, b.FiltersPage, q)
 }
 
-// FiltersPage returns one page of [Broker.Filters].
+// FiltersPage returns one page of [Broker.Filters]. It covers the whole cluster.
 func (b *Broker) FiltersPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[FilterCount], error) {
 	return onePage[FilterCount](ctx, b.inspector.Filters, q, p)
@@ -389,7 +390,7 @@ func (b *Broker) SharedGroups(ctx context.Context, q FilterQuery) iter.Seq2[Shar
 	return allPages(ctx, b.SharedGroupsPage, q)
 }
 
-// SharedGroupsPage returns one page of [Broker.SharedGroups].
+// SharedGroupsPage returns one page of [Broker.SharedGroups]. It covers the whole cluster.
 func (b *Broker) SharedGroupsPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[SharedGroup], error) {
 	return onePage[SharedGroup](ctx, b.inspector.SharedGroups, q, p)
@@ -403,7 +404,7 @@ func (b *Broker) RetainedMessages(ctx context.Context, q RetainedQuery,
 	return allPages(ctx, b.RetainedMessagesPage, q)
 }
 
-// RetainedMessagesPage returns one page of [Broker.RetainedMessages].
+// RetainedMessagesPage returns one page of [Broker.RetainedMessages]. It covers the whole cluster.
 func (b *Broker) RetainedMessagesPage(ctx context.Context, q RetainedQuery, p Paging,
 ) (Page[MessageInfo], error) {
 	return onePage[MessageInfo](ctx, b.inspector.RetainedMessages, q, p)
@@ -412,19 +413,21 @@ func (b *Broker) RetainedMessagesPage(ctx context.Context, q RetainedQuery, p Pa
 // RetainedLevels returns an iterator over the children of one level in the tree of retained
 // messages, sorted by Name. prefix is "" for the first levels, and otherwise ends with a slash:
 // "a/b/" lists the levels below "a/b". Its cost grows with the number of messages that it counts.
+// All nodes of a cluster have the same tree.
 func (b *Broker) RetainedLevels(ctx context.Context, prefix string,
 ) iter.Seq2[RetainedLevel, error] {
 	return allPages(ctx, b.RetainedLevelsPage, prefix)
 }
 
-// RetainedLevelsPage returns one page of [Broker.RetainedLevels].
+// RetainedLevelsPage returns one page of [Broker.RetainedLevels]. It covers the whole cluster.
 func (b *Broker) RetainedLevelsPage(ctx context.Context, prefix string, p Paging,
 ) (Page[RetainedLevel], error) {
 	return onePage[RetainedLevel](ctx, b.inspector.RetainedLevels, prefix, p)
 }
 
 // BansPage returns one page of the bans in effect whose ClientID, Principal, Address or Reason
-// contains search, in any case. [Broker.Bans] returns all at once.
+// contains search, in any case. [Broker.Bans] returns all at once. They are those of the whole
+// cluster.
 func (b *Broker) BansPage(ctx context.Context, search string, p Paging) (Page[Ban], error) {
 	return onePage[Ban](ctx, b.inspector.Bans, search, p)
 }
@@ -549,14 +552,16 @@ func (b *Broker) Disconnect(ctx context.Context, clientID string, o DisconnectOp
 // DeleteSession disconnects a client with Administrative action (0x98) and ends its session, as if
 // it had expired: the subscriptions and messages are deleted, a will is published, and messages of
 // shared groups go to other members. It returns when the deletion is stored. It waits for the hooks
-// of the client's connection, so these must call it on another goroutine.
+// of the client's connection, so these must call it on another goroutine. The session may be on any
+// node.
 func (b *Broker) DeleteSession(ctx context.Context, clientID string) error {
 	return inspectError(b.inspector.DeleteSession(ctx, clientID))
 }
 
 // ClearQueue drops the messages that wait in a session, with the reason [DropCleared], and returns
-// their number when that is stored. Messages in flight stay if the client is connected or their
-// QoS is 2, because the protocol requires that their exchange is completed.
+// their number when that is stored. Messages in flight stay if the client is connected or their QoS
+// is 2, because the protocol requires that their exchange is completed. The session may be on any
+// node.
 func (b *Broker) ClearQueue(ctx context.Context, clientID string) (dropped int, err error) {
 	return publicResult[int](b.inspector.ClearQueue(ctx, clientID))
 }
@@ -576,7 +581,7 @@ func (b *Broker) SubscribeClient(ctx context.Context, clientID string, s packets
 
 // UnsubscribeClient ends a subscription of a client, and reports whether there was one. It returns
 // when that is stored. Messages that are already queued stay. The client is not told, and no hook
-// is called.
+// is called. The session may be on any node.
 func (b *Broker) UnsubscribeClient(ctx context.Context, clientID, filter string,
 ) (found bool, err error) {
 	return publicResult[bool](b.inspector.Unsubscribe(ctx, clientID, filter))

@@ -136,7 +136,7 @@ func (b *Broker) Limits() Limits {
 
 // SetLimits replaces the limits of [WithLimits]. Zero fields mean the default. No client is
 // disconnected. Connected clients keep the limits that the CONNACK told them, and the limits of
-// their queue, until they connect again.
+// their queue, until they connect again. It concerns only this node; call it on each.
 func (b *Broker) SetLimits(l Limits) error {
 	if err := l.validate(); err != nil {
 		return err
@@ -267,9 +267,9 @@ func WithTenantLimits(tenantOf func(principal string) string, each TotalLimits) 
 	return func(c *config) { c.tenantOf, c.tenants = tenantOf, &each }
 }
 
-// SetTotalLimits replaces the limits of [WithTotalLimits] with all, and those of
-// [WithTenantLimits] with eachTenant, which must be zero if WithTenantLimits was not used.
-// Existing sessions and messages that exceed the new limits are kept.
+// SetTotalLimits replaces the limits of [WithTotalLimits] with all, and those of [WithTenantLimits]
+// with eachTenant, which must be zero if WithTenantLimits was not used. Existing sessions and
+// messages that exceed the new limits are kept. It concerns only this node; call it on each.
 func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) error {
 	err := errors.Join(all.validate("SetTotalLimits"), eachTenant.validate("SetTotalLimits"))
 	if b.cfg.tenantOf == nil && eachTenant != (TotalLimits{}) {
@@ -403,10 +403,10 @@ type ConnectionLimit struct {
 // WithConnectionLimits limits the number of open connections and the rate of new ones.
 func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { c.connLimits = l } }
 
-// SetConnectionLimits replaces the limits of [WithConnectionLimits]. Open connections that
-// exceed the new limits stay open. If there was no limit for addresses or for principals
-// before, connections that are already open do not count for the new one. Listeners may also name
-// those that were added while the broker runs.
+// SetConnectionLimits replaces the limits of [WithConnectionLimits]. Open connections that exceed
+// the new limits stay open. If there was no limit for addresses or for principals before,
+// connections that are already open do not count for the new one. Listeners may also name those
+// that were added while the broker runs. It concerns only this node; call it on each.
 func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
 	if err := l.validate(append(b.cfg.listenerNames(), b.engine.ListenerNames()...)); err != nil {
 		return err
@@ -484,9 +484,9 @@ const (
 // WithRateLimits limits how fast clients publish.
 func WithRateLimits(l RateLimits) Option { return func(c *config) { c.rateLimits = l } }
 
-// SetRateLimits replaces the limits of [WithRateLimits]. Connected clients are subject to the
-// new limits from their next message on. It does not change rates that an [Authenticator] has
-// set for a client.
+// SetRateLimits replaces the limits of [WithRateLimits]. Connected clients are subject to the new
+// limits from their next message on. It does not change rates that an [Authenticator] has set for a
+// client. It concerns only this node; call it on each.
 func (b *Broker) SetRateLimits(l RateLimits) error {
 	if err := l.validate(b.cfg.listenerNames()); err != nil {
 		return err

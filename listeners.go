@@ -67,9 +67,9 @@ func WithListenTLS(t *tls.Config, urls ...string) Option {
 	}
 }
 
-// Listen adds a listener while the broker runs. url has the same format as in [WithListen], and
-// is the name of the listener in [Credentials] and [ClientInfo]. Listen returns the address of
-// the listener.
+// Listen adds a listener while the broker runs. url has the same format as in [WithListen], and is
+// the name of the listener in [Credentials] and [ClientInfo]. Listen returns the address of the
+// listener. It concerns only this node.
 func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 
 // ServeListener accepts connections from a listener that the program has created, like
 // [WithListener], but while the broker runs. It returns at once. The broker closes l, even if
-// ServeListener returns an error.
+// ServeListener returns an error. It concerns only this node.
 func (b *Broker) ServeListener(l net.Listener) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
@@ -91,21 +91,21 @@ func (b *Broker) ServeListener(l net.Listener) error {
 	return b.engine.ServeListener(l)
 }
 
-// CloseListener closes the listener with the given address, which must be one of
-// [Broker.Addrs]. Connections that it has accepted stay open.
+// CloseListener closes the listener with the given address, which must be one of [Broker.Addrs].
+// Connections that it has accepted stay open. It concerns only this node.
 func (b *Broker) CloseListener(addr net.Addr) error {
 	return b.engine.CloseListener(addr)
 }
 
-// ServeConn serves an MQTT connection that the program has accepted. It returns at once. The
-// broker closes the connection, even if ServeConn returns an error. In limits and durabilities,
-// the listener has the name "served-conn".
+// ServeConn serves an MQTT connection that the program has accepted. It returns at once. The broker
+// closes the connection, even if ServeConn returns an error. In limits and durabilities, the
+// listener has the name "served-conn". It concerns only this node.
 func (b *Broker) ServeConn(nc net.Conn) error {
 	return b.engine.ServeConn(nc)
 }
 
 // Addrs returns the addresses of the listeners: those of [WithListen] first, then those of
-// [WithListener], then those that were added while the broker runs.
+// [WithListener], then those that were added while the broker runs. It concerns only this node.
 func (b *Broker) Addrs() []net.Addr {
 	return b.engine.Addrs()
 }
@@ -136,9 +136,9 @@ func WithTrustedProxies(addresses ...string) Option {
 	return func(c *config) { c.proxies = append(c.proxies, addresses...) }
 }
 
-// WebSocketHandler returns a handler that accepts MQTT over WebSocket connections on an HTTP
-// server of the program, under any path. The program may call it before Start. While the broker
-// does not run, the handler responds with status 503.
+// WebSocketHandler returns a handler that accepts MQTT over WebSocket connections on an HTTP server
+// of the program, under any path. The program may call it before Start. While the broker does not
+// run, the handler responds with status 503. It concerns only this node.
 //
 //   - The connection must use HTTP/1.1, because HTTP/2 connections cannot be upgraded.
 //   - The handler returns when the connection ends. http.Server.Shutdown does not wait for

@@ -23,7 +23,8 @@ type Table struct {
 
 // Table returns the table with a name, which need not be created. A name has 1 to 64 lowercase
 // letters, digits, dots, underscores and hyphens; otherwise the methods return an error. Names that
-// begin with "shoal." are those of this module's packages.
+// begin with "shoal." are those of this module's packages. It is the same on all nodes of a
+// cluster.
 func (b *Broker) Table(name string) *Table { return &Table{b.tables, name} }
 
 // WithTableLimit limits the size of all tables together, which each node has in memory. A record

@@ -40,7 +40,7 @@ func TestFailovers(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				_, err := a.Authenticate(ctx, user("after", "secret"))
-				return err == nil && e.DeleteUser(ctx, "after") == nil
+				return err == nil && e.SetRule(ctx, "after", "t", 1) == nil
 			}, 8*time.Second, 50*time.Millisecond)
 			t.Logf("it has taken %v", time.Since(began))
 		})

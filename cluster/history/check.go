@@ -85,7 +85,9 @@ const (
 	RetainedDiffers Rule = "retained-differs"
 	// WillLost: a will was certainly due, but did not reach a session that must get it (5). A will
 	// with a delay is certainly due only if the client has not tried to resume its session until
-	// the cluster had been calm for the delay and 30 s more [MQTT-3.1.3-9].
+	// the cluster had been calm for the delay and 30 s more [MQTT-3.1.3-9]. A single broker may
+	// lose one if its store fails, and the client returns or the broker ends before it works again
+	// (gap will-while-store-fails).
 	WillLost Rule = "will-lost"
 	// WillEarly: a will came while the broker still answered on its connection, or before its delay
 	// was over although the session went on [MQTT-3.1.2-8]. The delay is not checked if all nodes
@@ -114,6 +116,9 @@ type Options struct {
 	// ExcuseLostNodes excuses the loss of sessions whose node was killed, for clusters in which
 	// each session is only on one node.
 	ExcuseLostNodes bool
+	// SingleBroker says that the history is of a broker without a cluster, which has a gap of its
+	// own for wills.
+	SingleBroker bool
 }
 
 // Violation is a fault that is certain.

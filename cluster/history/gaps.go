@@ -17,6 +17,7 @@ const (
 	gapGroupOrder
 	gapWillAfterDisconnect
 	gapWillOfRefusedConnect
+	gapWillWhileStoreFails
 	gapWillAfterTotalLoss
 	numberOfGaps
 )
@@ -31,6 +32,7 @@ var gapNames = [numberOfGaps]string{
 	gapGroupOrder:           "group-order",
 	gapWillAfterDisconnect:  "will-after-disconnect",
 	gapWillOfRefusedConnect: "will-of-refused-connect",
+	gapWillWhileStoreFails:  "will-while-store-fails",
 	gapWillAfterTotalLoss:   "will-after-total-loss",
 }
 

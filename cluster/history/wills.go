@@ -80,6 +80,10 @@ func (c *checker) checkDue(m *message) {
 		if sub == nil {
 			continue
 		}
+		if !s.got(m) && c.opts.SingleBroker && c.endsWhileStoreFails(k) {
+			c.accept(gapWillWhileStoreFails)
+			continue
+		}
 		c.Summary.WillsDue++
 		if !s.got(m) {
 			c.found(WillLost, s.client, m, []int{
@@ -89,6 +93,35 @@ func (c *checker) checkDue(m *message) {
 				"the will %q of %s to %q was due and never came, though the session had subscribed to %q before", m.name, k.client, m.topic, sub.TopicFilter)
 		}
 	}
+}
+
+// storeFaults are the faults during which a single broker cannot write to its store.
+var storeFaults = []string{"full-disk", "slow-disk", "disk-error", "no-descriptors"}
+
+// endsWhileStoreFails reports whether a connection had begun when the store failed or began while
+// it did, and whether its client has connected again or the broker has ended before the next calm.
+func (m *model) endsWhileStoreFails(k *conn) bool {
+	for _, fault := range m.faults {
+		if !slices.Contains(storeFaults, m.h[fault].Fault) {
+			continue
+		}
+		calm := len(m.h)
+		if i, _ := slices.BinarySearch(m.calms, fault); i < len(m.calms) {
+			calm = m.calms[i]
+		}
+		during := func(event int) bool { return event > max(fault, k.connect) && event < calm }
+		returns := func(other *conn) bool { return other.connect > k.connect && during(other.connack) }
+		ends := func(other int) bool {
+			return during(other) && (m.h[other].Fault == FaultKill || m.h[other].Fault == FaultStop)
+		}
+		// The will was not due long before the fault.
+		recent := k.closed > fault || m.h[fault].At < m.h[k.closed].At+k.willTime()
+		if recent && k.closed < calm &&
+			(slices.ContainsFunc(m.clients[k.client].conns, returns) || slices.ContainsFunc(m.faults, ends)) {
+			return true
+		}
+	}
+	return false
 }
 
 // AwaitsWills reports whether a will that must come has not reached a session that must get it. If

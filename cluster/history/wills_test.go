@@ -305,3 +305,30 @@ func TestWillEarly(t *testing.T) {
 		}, nothing), nil},
 	}, history.Options{})
 }
+
+func TestWillOfASingleBrokerWhoseStoreFails(t *testing.T) {
+	check := func(o history.Options, fault string, returns bool) history.Report {
+		s := &script{}
+		k := s.persistent("k", "#")
+		w := s.as("w", "n1").open(clean, willOf("gone", 0))
+		s.fault(fault, "n1")
+		w.drop()
+		if returns {
+			w.open(clean)
+		}
+		s.calm()
+		s.wait(time.Minute)
+		k.drained()
+		return history.Check(s.h, o)
+	}
+	single := history.Options{SingleBroker: true}
+	accepted := check(single, "full-disk", true)
+	require.Empty(t, accepted.Violations)
+	require.Contains(t, accepted.Summary.String(), "will-while-store-fails 1")
+	for _, r := range []history.Report{
+		check(history.Options{}, "full-disk", true), check(single, "pause", true),
+		check(single, "full-disk", false),
+	} {
+		require.Equal(t, one(history.WillLost), rulesOf(r))
+	}
+}

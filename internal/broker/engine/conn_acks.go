@@ -97,11 +97,10 @@ const reasonInDoubt = "the store or a node fails or is full, and some subscriber
 
 // closesAt reports whether the connection is closed in place of this acknowledgement, since the
 // message was refused with code. MQTT 3.1.1 cannot refuse a message, and a QoS 2 message that some
-// subscribers may have must not be refused either, nor one that a Handler cannot take now. The
-// client sends it again.
+// subscribers may have must not be refused either. The client sends it again.
 func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
 	return code.IsError() && slot.Pending != nil && (c.version < packets.V5 ||
-		slot.Pending.silent || code == packets.ServerBusy ||
+		slot.Pending.silent ||
 		(slot.Type == packets.TypePubRec && code == errCannotStore.ReasonCode))
 }
 
@@ -151,7 +150,9 @@ func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	}
 	if s.serves(c) {
 		c.queueAck(slot)
-		c.refused(&slot, a.Result())
+		if code := a.Result(); code != codeTryAgain { // recordResult handles that
+			c.refused(&slot, code)
+		}
 	}
 	s.mu.Unlock()
 	a.Finish(packets.Success)
@@ -201,6 +202,10 @@ func (s *Session) resolvingWith(record func(), flush func(*Conn)) {
 
 // recordResult records the result of the message that slot acknowledges. The caller holds s.mu.
 func (s *Session) recordResult(slot AckSlot, code packets.ReasonCode) {
+	if code == codeTryAgain {
+		code = packets.ServerBusy
+		slot.Pending.silent = true
+	}
 	slot.Pending.done, slot.Pending.code = true, code
 	if code == errCannotStore.ReasonCode {
 		if w := s.b.journal.KVWriter(); w != nil && w.OutOfSpace() {

@@ -24,6 +24,10 @@ type HandlerAnswer struct {
 	pending *ack.Pending         // nil until Later is called
 }
 
+// codeTryAgain is the result of a message that a Handler cannot take now. It is no reason code of
+// MQTT: recordResult turns it into the end of the connection, without an answer.
+const codeTryAgain packets.ReasonCode = 0xFF
+
 // Later returns the function that takes the result.
 func (a *HandlerAnswer) Later() func(error) {
 	if a.pending == nil {
@@ -45,7 +49,7 @@ func (a *HandlerAnswer) Later() func(error) {
 			code = packets.UnspecifiedError
 		}
 		if errs.IsTemporary(err) {
-			code = packets.ServerBusy // see closesAt
+			code = codeTryAgain
 		}
 		a.pending.Finish(code)
 	}

@@ -28,8 +28,8 @@ func TestPublishersShareNoBatchWithShards(t *testing.T) {
 		}.Build()
 	}
 	o := &OutgoingBatch{waits: make([]*ack.Pending, 1), sequence: sequence.ID{Number: 1}}
-	require.False(t, o.accepts(from(2, 1), true))
-	require.True(t, o.accepts(from(1, 1), true))
-	require.True(t, o.accepts(from(2, 0), true), "nobody waits for its result")
-	require.True(t, o.accepts(from(2, 1), false))
+	require.False(t, o.accepts(from(2, 1), "", true))
+	require.True(t, o.accepts(from(1, 1), "", true))
+	require.True(t, o.accepts(from(2, 0), "", true), "nobody waits for its result")
+	require.True(t, o.accepts(from(2, 1), "", false))
 }

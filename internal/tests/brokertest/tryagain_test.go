@@ -200,3 +200,23 @@ func TestConsumedMessageIsAcknowledgedAndNotRouted(t *testing.T) {
 		require.Zero(t, b.Metrics().RetainedMessages)
 	})
 }
+
+func TestHandlerThatAnswersLaterCanSayTryAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithPublishHandler("$h",
+			func(_ context.Context, delay string, e *shoal.PublishEvent) error {
+				done, _ := e.AcknowledgeLater()
+				if delay == "0" {
+					done(shoal.ErrTryAgain)
+				} else {
+					time.AfterFunc(time.Second, func() { done(shoal.ErrTryAgain) })
+				}
+				return nil
+			}))
+		for _, topic := range []string{"$h/0/t", "$h/1/t"} {
+			device := connect(t, b, "device")
+			device.PublishAsync(&packets.Publish{TopicName: topic, QoS: 1})
+			device.ExpectDisconnect(packets.ServerBusy)
+		}
+	})
+}

@@ -113,12 +113,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 		Presence: true,
 		Seed:     seed, Kinds: kinds(p, store != nil || shards != nil), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
 	}
-	var check history.Options
-	if sessionsIn == withoutCluster {
-		// A will is cancelled if its client reconnects while the store fails. That is a known gap,
-		// which the checker cannot tell from a fault.
-		o.Wills, check.Without = time.Second, []history.Rule{history.WillLost}
-	}
+	check := history.Options{SingleBroker: sessionsIn == withoutCluster}
 	h := nemesis.RunOn(t, p, o)
 	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"), check)
 	checkTable()
