@@ -78,10 +78,10 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	if problem := in.unfinishedRestore(); problem != "" {
 		s.Problems = append(s.Problems, problem)
 	}
-	s.judge()
 	if problem := in.fullTables(); problem != "" {
 		s.Problems = append(s.Problems, problem)
 	}
+	s.judge()
 	s.addApart(apart)
 	return s, nil
 }

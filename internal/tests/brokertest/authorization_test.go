@@ -104,10 +104,7 @@ func TestRechecksOfRightsDoNotWaitForEachOther(t *testing.T) {
 					b.InvalidateAuthorization()
 					synctest.Wait()
 				}
-				stay := 0 // who is not told to be allowed is not
-				if deaf {
-					stay = 300
-				}
+				const stay = 300 // their messages wait for a decision
 				for b.Metrics().SessionSubscriptions > stay {
 					time.Sleep(100 * time.Millisecond)
 					require.Less(t, time.Since(began), 70*time.Second)

@@ -59,7 +59,7 @@ func TestInterceptPublish(t *testing.T) {
 		case "code":
 			return refuse(packets.PayloadFormatInvalid)
 		case "odd code":
-			return refuse(packets.ServerBusy)
+			return refuse(packets.KeepAliveTimeout)
 		case "change":
 			e.Message.TopicName, e.Message.Payload = "changed", []byte("by hook")
 			e.Message.Properties.ContentType = packets.Some("x")

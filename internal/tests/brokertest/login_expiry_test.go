@@ -162,7 +162,11 @@ func TestUnavailableAuthorizerIsAskedAgain(t *testing.T) {
 		return nil
 	}}))
 	c := connect(t, b, "c")
-	require.True(t, c.Publish(1, "t", "m").IsError())
+	c.Publish(0, "t", "m") // with a higher QoS, the connection would end
+	c.Quiesce()
+	require.Equal(t, uint64(1), b.Metrics().Dropped[shoal.DropNotAuthorized])
 	down.Store(false)
-	require.False(t, c.Publish(1, "t", "m").IsError())
+	c.Publish(0, "t", "m")
+	c.Quiesce()
+	require.Equal(t, uint64(1), b.Metrics().Dropped[shoal.DropNotAuthorized])
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -114,6 +115,9 @@ func TestClientThatIgnoresTheReceiveMaximumIsSlowedDown(t *testing.T) {
 			synctest.Wait()
 			close(gate)
 			if strict {
+				for range 4 { // those that were accepted
+					mqtttest.Expect[*packets.PubAck](pub)
+				}
 				pub.ExpectDisconnect(packets.ReceiveMaximumExceeded)
 				return
 			}

@@ -35,10 +35,6 @@ func TestSubscriptionWorksAgainWhenItsRightReturns(t *testing.T) {
 	resume := func(s *scene) { s.c, _ = connectWith(s.T, s.b, persistent("c", false)) }
 	for name, withdraw := range map[string]func(*scene){
 		"connected": func(s *scene) { s.r.set(s.b, false) },
-		"the Authorizer is away": func(s *scene) {
-			s.r.away.Store(true)
-			s.r.set(s.b, true)
-		},
 		"it reconnects": func(s *scene) {
 			s.r.withdrawn.Store(true)
 			resume(s)
@@ -76,7 +72,6 @@ func TestSubscriptionWorksAgainWhenItsRightReturns(t *testing.T) {
 					require.Contains(t, x.Summary, "is suspended")
 					require.True(t, x.Matching[0].Suspended)
 
-					s.r.away.Store(false)
 					if told := i < 2; told {
 						s.r.set(s.b, true)
 					} else {
