@@ -2,7 +2,6 @@ package presence
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"sync"
 
@@ -23,7 +22,7 @@ type changes struct {
 
 // round is what changes.take returns.
 type round struct {
-	keys map[string]struct{}
+	keys []string        // take sorts them, so that neighbours in the table are read together
 	all  bool            // any record may have changed
 	done []chan struct{} // are closed when the round has been handled
 }
@@ -43,12 +42,7 @@ func (c *changes) add(keys []string) {
 	if r.all || keys == nil || len(r.keys)+len(keys) > maxChanges {
 		r.all, r.keys = true, nil
 	} else {
-		if r.keys == nil {
-			r.keys = make(map[string]struct{}, len(keys))
-		}
-		for _, key := range keys {
-			r.keys[key] = struct{}{}
-		}
+		r.keys = append(r.keys, keys...)
 	}
 	c.wake()
 }
@@ -72,9 +66,11 @@ func (c *changes) await(ctx context.Context) bool {
 // take removes and returns all that has been added.
 func (c *changes) take() round {
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	r := c.next
 	c.next = round{}
+	c.mu.Unlock()
+	slices.Sort(r.keys)
+	r.keys = slices.Compact(r.keys)
 	return r
 }
 
@@ -82,8 +78,8 @@ func (c *changes) take() round {
 func (c *changes) putBack(r round) {
 	if r.all {
 		c.add(nil)
-	} else {
-		c.add(slices.AppendSeq([]string{}, maps.Keys(r.keys)))
+	} else if len(r.keys) > 0 {
+		c.add(r.keys)
 	}
 }
 

@@ -62,7 +62,7 @@ func (t *Tracker) record(ctx context.Context) {
 
 // correct corrects the records of a round. It reports whether one was wrong.
 func (r *recorder) correct(ctx context.Context, changed round) (wrong bool, err error) {
-	keys := slices.Collect(maps.Keys(changed.keys))
+	keys := changed.keys
 	if changed.all {
 		if keys, err = r.suspects(ctx); err != nil {
 			return false, err
@@ -113,7 +113,7 @@ func (r *recorder) suspects(ctx context.Context) (keys []string, err error) {
 	for key := range r.local {
 		suspect[key] = struct{}{}
 	}
-	return slices.Collect(maps.Keys(suspect)), err
+	return slices.Sorted(maps.Keys(suspect)), err
 }
 
 // read is decode, and notes the Number.
@@ -141,6 +141,7 @@ func (r *recorder) corrections(ctx context.Context, keys []string,
 		}
 	}
 	r.members, r.self = r.broker.Members() // after the records, which may name a new member
+	list = records[:0]                     // it never overtakes the loop
 	size := 0
 	for i, record := range records {
 		if size > maxWriteBytes {

@@ -166,23 +166,21 @@ func (w *watcher) run(ctx context.Context, changed *changes) {
 func (w *watcher) handle(ctx context.Context, r round) error {
 	prefix, keys := keyPrefix(w.prefix), r.keys
 	if r.all {
-		keys = make(map[string]struct{}, len(w.told)) // those whose records have gone
-		for key := range w.told {
-			keys[key] = struct{}{}
-		}
+		gone := maps.Clone(w.told) // those whose records are not found
 		err := eachPage(ctx, w.table, prefix, func(page []shoal.Record) error {
 			for _, record := range page {
-				delete(keys, record.Key)
+				delete(gone, record.Key)
 			}
 			return w.tell(ctx, page)
 		})
 		if err != nil {
 			return err
 		}
+		keys = slices.Sorted(maps.Keys(gone))
 		w.handled = 0 // a table that is replaced may have smaller versions
 	}
-	for part := range slices.Chunk(slices.Sorted(maps.Keys(keys)), pageLen) {
-		var page []shoal.Record
+	for part := range slices.Chunk(keys, pageLen) {
+		page := make([]shoal.Record, 0, len(part))
 		for _, key := range part {
 			if !strings.HasPrefix(key, prefix) {
 				continue
@@ -202,7 +200,7 @@ func (w *watcher) handle(ctx context.Context, r round) error {
 
 // tell emits what is new in some records.
 func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
-	var events []Event
+	events := make([]Event, 0, len(records))
 	for _, r := range records {
 		e := decode(r)
 		before := w.told[r.Key]

@@ -41,8 +41,10 @@ type Write struct {
 
 // CheckName returns an error if a table cannot have a name.
 func CheckName(name string) error {
-	const allowed = "abcdefghijklmnopqrstuvwxyz0123456789._-"
-	if name == "" || len(name) > MaxName || strings.Trim(name, allowed) != "" {
+	other := func(r rune) bool {
+		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
+	}
+	if name == "" || len(name) > MaxName || strings.ContainsFunc(name, other) {
 		return fmt.Errorf("shoal: a table cannot have the name %.80q; use 1 to %d lowercase "+
 			"letters, digits, dots, underscores and hyphens", name, MaxName)
 	}

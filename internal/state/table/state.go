@@ -23,11 +23,13 @@ type State struct {
 
 // put adds or replaces a record. The caller holds s.mu, as for remove and count.
 func (s *State) put(r Record) {
-	if old := s.records.Get(r.Key()); old.Version != 0 {
-		s.count(old, -1)
-	}
+	old := s.records.Get(r.Key())
 	s.records.Put(r)
-	s.count(r, 1)
+	if table, _ := r.Split(); old.Version != 0 && table != "" {
+		s.bytes += r.Size() - old.Size()
+	} else {
+		s.count(r, 1)
+	}
 }
 
 func (s *State) remove(key string) {
