@@ -11,8 +11,8 @@ import (
 // maxChanges is the number of keys above which changes only notes that any record may have changed.
 const maxChanges = 1 << 16
 
-// changes has the keys of the records that one goroutine has yet to look at. Adding never blocks, so
-// a goroutine that is slow delays nobody.
+// changes has the keys of the records that one goroutine has yet to look at. Adding never blocks,
+// so a goroutine that is slow delays nobody.
 type changes struct {
 	added chan struct{} // has an element if there may be something to take
 

@@ -1,6 +1,7 @@
 package presence_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -334,6 +335,28 @@ func TestFullTableStillLetsClientsGoOffline(t *testing.T) {
 	})
 }
 
+// A restore deletes the records of clients that have connected since the backup.
+func TestConnectedClientsAreOnlineAfterARestore(t *testing.T) {
+	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+		b := c.Node(0).Broker()
+		var backup bytes.Buffer
+		_, err := b.Backup(t.Context(), &backup, shoal.BackupOptions{})
+		require.NoError(t, err)
+		want := make(map[string]string)
+		for node := range 3 {
+			id := fmt.Sprint("device", node)
+			mqtttest.New(t, c.Dial(t, node), packets.V311).Connect(&packets.Connect{ClientID: id, CleanStart: true})
+			want[id] = "@" + c.Node(node).Name
+		}
+		for range 2 {
+			d.expect(3*time.Second, want)
+			_, err = b.Restore(t.Context(), bytes.NewReader(backup.Bytes()), shoal.BackupOptions{Replace: true})
+			require.NoError(t, err)
+		}
+		d.expect(3*time.Second, want)
+	})
+}
+
 func TestMessages(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *clustertest.Cluster, _ *database) {
 		sub, all := connect(t, c.Dial(t, 0), "sub"), connect(t, c.Dial(t, 0), "all")
@@ -345,6 +368,7 @@ func TestMessages(t *testing.T) {
 			ClientID: "a/+", Will: &packets.Will{TopicName: "$presence/sub", QoS: 1},
 		})
 		require.Equal(t, packets.NotAuthorized, forger.Publish(1, "$presence/sub", "{}"))
+		require.Equal(t, packets.NotAuthorized, forger.Publish(1, "$delayed/1/$presence/sub", "{}"))
 		for _, reason := range []presence.Reason{presence.Connected, presence.ConnectionLost} {
 			p := sub.NextPublish()
 			require.Equal(t, "$presence/a%2F%2B", p.TopicName)
@@ -371,7 +395,10 @@ func TestMessages(t *testing.T) {
 				require.NotEqual(t, "$presence/a%2F%2B", p.TopicName)
 			}
 		}
-	})
+	}, clustertest.WithBroker(func(int) []shoal.Option {
+		accept := func(context.Context, string, *shoal.PublishEvent) error { return nil }
+		return []shoal.Option{shoal.WithPublishHandler("$delayed", accept)}
+	}))
 }
 
 func TestManyClientsOfAKilledNode(t *testing.T) {
@@ -397,6 +424,11 @@ func TestMistakes(t *testing.T) {
 
 		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithHook(tracker))
 		require.NoError(t, err)
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err = tracker.Get(soon, "device")
+		require.ErrorContains(t, err, "call its method Run")
+		require.ErrorContains(t, presence.New(presence.Config{}).Run(soon, b), "shoal.WithHook")
 		var wg sync.WaitGroup
 		wg.Go(func() { assert.NoError(t, tracker.Run(t.Context(), b)) })
 		require.NoError(t, b.Start(t.Context()))

@@ -82,7 +82,7 @@ func (r *recorder) correct(ctx context.Context, changed round) (wrong bool, err 
 			_, err = r.table.Put(ctx, slices.DeleteFunc(list, isNew)...)
 		}
 		switch {
-		case errors.Is(err, shoal.ErrConflict): // another node was faster, so the keys are read again
+		case errors.Is(err, shoal.ErrConflict): // another node was faster; read the keys again
 		case err != nil:
 			return wrong, err
 		default:
@@ -149,7 +149,7 @@ func (r *recorder) corrections(ctx context.Context, keys []string,
 		}
 		last := r.read(record)
 		if e, wrong := r.truth(record.Key, &last); wrong {
-			e.Number = max(e.Number, last.Number+1, r.floor+1)
+			e.Number = max(e.Number, last.Number+step, r.floor+step)
 			record.Value = e.encode()
 			list = append(list, record)
 			size += len(record.Key) + len(record.Value)
@@ -171,7 +171,13 @@ func (r *recorder) truth(key string, last *Event) (next Event, wrong bool) {
 	switch {
 	case c.connections > 0:
 		// If a later connection is recorded, this one is about to end.
-		return next, !recorded && !(r.isElsewhere(last) && last.Number > next.Number)
+		if recorded || r.isElsewhere(last) && last.Number > next.Number {
+			return next, false
+		}
+		next.Number = max(next.Number, last.Number+step, r.floor+step, c.written+step)
+		c.written = next.Number
+		r.local[key] = c
+		return next, true
 	case !isLocal:
 		next = *last
 		next.Online, next.Reason = false, NodeDown

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -29,6 +30,7 @@ type Tracker struct {
 	highest atomic.Uint64 // the greatest Number that this node has seen in the table
 	logged  atomic.Int64  // the minute of the last warning, in Unix time
 
+	hooked  atomic.Bool // a broker has the Tracker as its hook
 	running atomic.Bool
 	ready   chan struct{} // closed when broker and table are set, and old records are corrected
 	stopped chan struct{} // closed when Run has returned
@@ -46,6 +48,7 @@ type localClient struct {
 	event Event // without its Node
 	// connections is 2 during a takeover, in which the old one may be reported after the new one.
 	connections int
+	written     uint64 // the Number with which event was last written
 }
 
 // maxUnrecorded limits the ends that wait while the table cannot be written. Beyond it, a client's
@@ -70,7 +73,7 @@ func (t *Tracker) Connected(e shoal.ConnectedEvent) {
 	if known && c.connections == 0 {
 		t.offline--
 	}
-	t.local[key] = localClient{event, c.connections + 1}
+	t.local[key] = localClient{event: event, connections: c.connections + 1}
 	t.mu.Unlock()
 	t.changes.add([]string{key})
 }
@@ -103,7 +106,10 @@ func (t *Tracker) NodeChanged(e shoal.NodeEvent) {
 }
 
 // ReservedTopics implements [shoal.TopicReserver], so that no client can forge an event.
-func (*Tracker) ReservedTopics() []string { return []string{Topic} }
+func (t *Tracker) ReservedTopics() []string {
+	t.hooked.Store(true)
+	return []string{Topic}
+}
 
 func (t *Tracker) newEvent(c *shoal.ClientInfo, why Reason) Event {
 	e := Event{ClientID: c.ClientID, Online: why == Connected, Reason: why}
@@ -114,11 +120,15 @@ func (t *Tracker) newEvent(c *shoal.ClientInfo, why Reason) Event {
 	return e
 }
 
+// step is the least by which a Number rises in the table. It leaves room for the event that a
+// watcher makes when a record has gone, as after a restore.
+const step = 2
+
 // stamp gives an event the present time, and a Number. That is the time in microseconds, so that it
 // still rises after all data was lost, unless the table has a greater one from another clock.
 func (t *Tracker) stamp(e *Event) {
 	e.Time = time.Now().Truncate(time.Microsecond).UTC()
-	e.Number = max(uint64(max(0, e.Time.UnixMicro())), t.highest.Load()+1)
+	e.Number = max(uint64(max(0, e.Time.UnixMicro())), t.highest.Load()+step)
 }
 
 // Run records the connections of b until ctx ends or the broker stops. It may be called before the
@@ -126,9 +136,12 @@ func (t *Tracker) stamp(e *Event) {
 // reason [NodeDown], at a single broker only after its next start.
 func (t *Tracker) Run(ctx context.Context, b *shoal.Broker) error {
 	if t.running.Swap(true) {
-		return shoal.ErrStarted
+		return fmt.Errorf("presence: Run can be called only once: %w", shoal.ErrStarted)
 	}
 	defer close(t.stopped)
+	if !t.hooked.Load() {
+		return errors.New("presence: the Tracker gets no connections; pass it to shoal.WithHook")
+	}
 	if b.IsWitness() {
 		return nil // it has no clients
 	}
@@ -160,9 +173,11 @@ func (t *Tracker) Run(ctx context.Context, b *shoal.Broker) error {
 	return err
 }
 
+var errNotRunning = errors.New("presence: the Tracker is not running; call its method Run")
+
 // awaitReady waits until Run has corrected the records of this node's last run.
 func (t *Tracker) awaitReady(ctx context.Context) error {
-	hint := time.NewTimer(30 * time.Second)
+	hint := time.NewTimer(10 * time.Second)
 	defer hint.Stop()
 	for {
 		select {
@@ -171,11 +186,15 @@ func (t *Tracker) awaitReady(ctx context.Context) error {
 		case <-t.stopped:
 			return shoal.ErrClosed
 		case <-ctx.Done():
+			if !t.running.Load() {
+				return fmt.Errorf("%w: %w", errNotRunning, ctx.Err())
+			}
 			return ctx.Err()
 		case <-hint.C:
 			if !t.running.Load() {
-				return errors.New("presence: the Tracker is not running; call its method Run")
+				return errNotRunning
 			}
+			t.cfg.Logger.Warn("presence waits until the broker is started and serves clients")
 		}
 	}
 }

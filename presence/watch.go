@@ -116,7 +116,7 @@ func during(ctx context.Context, turn *shoal.Subscription, fn func(context.Conte
 type watcher struct {
 	*Tracker
 	prefix string
-	// emit returns when the events have been handled, or ctx has ended. They are of different clients.
+	// emit returns when the events are handled, or ctx has ended. No two are of the same client.
 	emit func(ctx context.Context, events []Event)
 	// told has the last event of each client with a record, by key.
 	told map[string]toldEvent
@@ -204,6 +204,7 @@ func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
 	for _, r := range records {
 		e := decode(r)
 		before := w.told[r.Key]
+		untold := e.Number != before.number || before.byProgram
 		switch {
 		case e.Number == 0:
 			delete(w.told, r.Key)
@@ -214,7 +215,7 @@ func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
 					Number: before.number + 1,
 				})
 			}
-		case (e.Number != before.number || before.byProgram) && strings.HasPrefix(e.ClientID, w.prefix):
+		case untold && strings.HasPrefix(e.ClientID, w.prefix):
 			now := toldEvent{number: e.Number}
 			if e.Online {
 				now.clientID = e.ClientID
