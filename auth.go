@@ -231,8 +231,8 @@ type Reviewer interface {
 	Review(ctx context.Context, p *Principal) error
 }
 
-// InvalidateAuthorization makes changes of permissions effective at once, in the whole cluster. Each
-// node discards the cached decisions of its [Authorizer] and checks all its clients again:
+// InvalidateAuthorization makes changes of permissions effective at once, in the whole cluster.
+// Each node discards the cached decisions of its [Authorizer] and checks all its clients again:
 //
 //   - If there is a [Reviewer], the broker closes the connections of clients that it refuses.
 //   - If the Authorizer refuses an existing subscription, the broker suspends it until it is

@@ -63,7 +63,7 @@ type BackupSummary struct {
 	Origin string
 	Users  int // built-in ones, among Records
 	Rules  int // stored ones, among Records
-	// Names counts the users, groups, rules and sessions in plain English, and names the first ones.
+	// Names counts the users, groups, rules and sessions in plain English, and names a few.
 	Names string
 	// Others is the same for what Restore has found in the broker and not in the backup. It has
 	// left these as they were, or deleted them because of Replace. Others is "" if there were none.

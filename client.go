@@ -246,13 +246,15 @@ func (l *Subscription) Close() error {
 // subscription. The generated topic is one level below "response/", where responders must be
 // allowed to publish. A device with a mount point responds below that, as in "acme/response/…".
 //
-// Use a ctx with a deadline: there is no other error if nobody responds. The deadline, rounded up to
-// a second, is also the Message Expiry Interval, unless m has one. So a device that is away does
+// Use a ctx with a deadline: there is no other error if nobody responds. The deadline, rounded up
+// to a second, is also the Message Expiry Interval, unless m has one. So a device that is away does
 // not get the request after that. But MQTT repeats a message of QoS 1 or 2 that was sent already,
 // also to a connection that was dead [MQTT-4.4.0-1]; QoS 0 excludes that.
 func (b *Broker) Request(ctx context.Context, m Message) (response Message, err error) {
 	p := &m.Properties
-	topic, generated, shared := p.ResponseTopic.Value, !p.ResponseTopic.Set, p.CorrelationData == nil
+	topic := p.ResponseTopic.Value
+	generated := !p.ResponseTopic.Set
+	shared := p.CorrelationData == nil
 	switch {
 	case generated && shared:
 		topic = b.responseTopic
@@ -288,8 +290,8 @@ const maxMountLevels = 8
 func newResponseTopic() string { return session.ResponsePrefix + rand.Text() }
 
 // RequestMatching is [Broker.Request] for a device that puts an ID into the topic or the payload of
-// its reply, as those with MQTT 3 do. It publishes m, and returns the first message that matches the
-// filter and for which isReply returns true. Each message goes to the oldest request that takes it.
+// its reply, as those with MQTT 3 do. It publishes m, and returns the first message that matches
+// the filter and for which isReply returns true. Each goes to the oldest request that takes it.
 //
 // Use the same filter for all requests, such as "devices/+/reply". They then share a subscription,
 // which stays for a minute after the last one. A new filter costs a round through the cluster.

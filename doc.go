@@ -69,8 +69,8 @@
 // Interceptors are called before something happens, and may change or refuse it:
 // [ConnectInterceptor], [SubscribeInterceptor], [PublishInterceptor], [DeliverInterceptor] and
 // [WillInterceptor]. They refuse by returning an error. An [*Error] chooses the reason code for
-// the client, and [ErrTryAgain] says that the failure is temporary. Interceptors run in the order in
-// which they were registered, until one returns an error.
+// the client, and [ErrTryAgain] says that the failure is temporary. Interceptors run in the order
+// in which they were registered, until one returns an error.
 //
 // Observers are called after something has happened: [ConnectObserver], [DisconnectObserver],
 // [SubscriptionObserver], [UnsubscriptionObserver], [PublishObserver], [AcknowledgeObserver],

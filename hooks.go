@@ -50,8 +50,8 @@ type ClientInfo struct {
 }
 
 // SubscribeInterceptor is called for each subscription in a SUBSCRIBE, after authorization and
-// before the subscription is made. An error refuses the subscription, also [ErrTryAgain]: the client
-// sees that in the SUBACK, and what it had subscribed to before stays.
+// before the subscription is made. An error refuses the subscription, also [ErrTryAgain]: the
+// client sees that in the SUBACK, and what it had subscribed to before stays.
 type SubscribeInterceptor interface {
 	InterceptSubscribe(ctx context.Context, e *SubscribeEvent) error
 }
@@ -97,8 +97,8 @@ func (e *PublishEvent) Consume() { e.consumed = true }
 // AcknowledgeLater lets the function of [WithPublishHandler] return before it has finished with a
 // message, so that the broker reads the client's next one meanwhile. If that function returns nil,
 // the message is acknowledged when done is called with nil, on any goroutine. An error refuses it,
-// without a Reason String, and closes a connection of MQTT 3; see also [ErrTryAgain]. done must be called in any case, and
-// the function must limit how many messages it has.
+// without a Reason String, and closes a connection of MQTT 3; see also [ErrTryAgain]. done must be
+// called in any case, and the function must limit how many messages it has.
 //
 // ok is false for any other event, such as that of [Broker.Publish]. The function must then finish
 // before it returns.
@@ -120,7 +120,7 @@ func (e *PublishEvent) AcknowledgeLater() (done func(error), ok bool) {
 //
 // An error refuses the message; an [*Error] chooses the reason code. MQTT 3 has no refusals, so the
 // broker closes the connection, unless the code says that the message will never be accepted: Topic
-// Name invalid (0x90) or Not authorized (0x87). [ErrTryAgain] closes the connection in all versions.
+// Name invalid (0x90) or Not authorized (0x87). [ErrTryAgain] closes it in all versions.
 func WithPublishHandler(name string,
 	handle func(ctx context.Context, argument string, e *PublishEvent) error,
 ) Option {

@@ -44,7 +44,8 @@ func (h *Handler) clusterRoutes() {
 	restore := changes("POST", "/restore", "restore",
 		"Restore a backup, or only its users or its rules")
 	restore.long, restore.consumes = true, binary
-	handle(h, restore, func(ctx context.Context, c *call, in api.RestoreRequest) (api.Backup, error) {
+	handle(h, restore, func(ctx context.Context, c *call, in api.RestoreRequest,
+	) (api.Backup, error) {
 		o := shoal.BackupOptions{TempDir: h.cfg.TempDir, Replace: in.Replace}
 		if in.Only != "" {
 			o.Tables = []string{"shoal." + in.Only}

@@ -24,7 +24,7 @@ func TestMistypedFiltersAreRefusedOrNoted(t *testing.T) {
 		"pump/\u200bx": "invisible", "topic=pump/x": "only the filter",
 	} {
 		_, err := builtin.ParseRules("deny publish " + filter)
-		assert.ErrorContains(t, err, says, filter)
+		require.ErrorContains(t, err, says, filter)
 
 		meant := acl.Rule{Actions: acl.Publish, Filter: filter}
 		assert.Equal(t, []acl.Rule{meant}, rules(t, builtin.FormatRule(meant)))
@@ -43,7 +43,7 @@ func TestMistypedFiltersAreRefusedOrNoted(t *testing.T) {
 		}
 	}
 	_, err := builtin.ParseRules("allow publish pump/*")
-	assert.Error(t, err)
+	require.Error(t, err)
 	rules(t, "allow both living room/#; deny both $SYS/#; deny both /a/%{site}/b:c=d; deny both $aws/+")
 }
 

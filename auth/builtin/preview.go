@@ -62,7 +62,8 @@ func (c Change) record(ctx context.Context, read reader) (*record, error) {
 		all = append(all, r)
 	}
 	if c.Group != nil {
-		all = append(all, &record{key: groupPrefix + c.Group.Name, exists: true, rules: c.Group.Rules})
+		r := &record{key: groupPrefix + c.Group.Name, exists: true, rules: c.Group.Rules}
+		all = append(all, r)
 	}
 	if c.Policy != nil {
 		r := &record{key: policyKey, exists: true}

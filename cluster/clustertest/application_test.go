@@ -131,8 +131,7 @@ func TestRequestToADeviceWithAMountPoint(t *testing.T) {
 					m := shoal.Message{TopicName: mount + "/door/unlock", QoS: 1}
 					m.Properties.CorrelationData = correlation
 					response, err := c.Node(0).Broker().Request(ctx, m)
-					assert.NoError(t, err)
-					assert.Equal(t, "done", string(response.Payload))
+					assert.Equal(t, "done", string(response.Payload), err)
 				})
 				respond(device)
 				wg.Wait()
@@ -181,8 +180,7 @@ func TestRequestMatching(t *testing.T) {
 				wg.Go(func() {
 					id := strconv.Itoa(i)
 					reply, err := ask(id, func(r shoal.Message) bool { return string(r.Payload) == id })
-					assert.NoError(t, err)
-					assert.Equal(t, id, string(reply.Payload))
+					assert.Equal(t, id, string(reply.Payload), err)
 					assert.False(t, reply.Retain)
 				})
 			}

@@ -27,7 +27,8 @@ func (c *checker) checkPresence() {
 			event = none
 		}
 		conns := c.clients[id].conns
-		open := slices.IndexFunc(conns, func(k *conn) bool { return k.closed == none || k.closed > first })
+		isOpen := func(k *conn) bool { return k.closed == none || k.closed > first }
+		open := slices.IndexFunc(conns, isOpen)
 		switch {
 		case open < 0 && onlineAt != "":
 			c.found(PresenceWrong, id, nil, []int{conns[len(conns)-1].closed, event},

@@ -110,14 +110,19 @@ func (m *model) endsWhileStoreFails(k *conn) bool {
 			calm = m.calms[i]
 		}
 		during := func(event int) bool { return event > max(fault, k.connect) && event < calm }
-		returns := func(other *conn) bool { return other.connect > k.connect && during(other.connack) }
+		returns := func(other *conn) bool {
+			return other.connect > k.connect && during(other.connack)
+		}
 		ends := func(other int) bool {
 			return during(other) && (m.h[other].Fault == FaultKill || m.h[other].Fault == FaultStop)
 		}
 		// The will was not due long before the fault.
 		recent := k.closed > fault || m.h[fault].At < m.h[k.closed].At+k.willTime()
-		if recent && k.closed < calm &&
-			(slices.ContainsFunc(m.clients[k.client].conns, returns) || slices.ContainsFunc(m.faults, ends)) {
+		if !recent || k.closed >= calm {
+			continue
+		}
+		conns := m.clients[k.client].conns
+		if slices.ContainsFunc(conns, returns) || slices.ContainsFunc(m.faults, ends) {
 			return true
 		}
 	}

@@ -93,7 +93,7 @@ func TestWithProcesses(t *testing.T) {
 		command: func(node int, path string) string {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
 				"http://"+addresses[node]+":8080"+path, strings.NewReader("unlock"))
-			assert.NoError(t, err)
+			require.NoError(t, err)
 			response, err := new(http.Transport{DisableKeepAlives: true}).RoundTrip(r)
 			if err != nil {
 				return err.Error()

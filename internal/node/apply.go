@@ -318,8 +318,8 @@ func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
 	}
 }
 
-// ClaimWithdrawn implements fsm.Node. If the session has ended while the claim was open, its release
-// has had no effect, so this node repeats it.
+// ClaimWithdrawn implements fsm.Node. If the session has ended while the claim was open, its
+// release has had no effect, so this node repeats it.
 func (ob *stateObserver) ClaimWithdrawn(owner, clientID string) {
 	n := (*clusterNode)(ob)
 	if owner != n.Name() || !n.IsUp() || n.b.Sessions().Get(clientID) != nil {

@@ -28,8 +28,8 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 	for some := range slices.Chunk(metas, restoredAtOnce) {
 		var adopted, deleted []kv.Op
 		for _, meta := range some {
-			// Subscriptions and entries follow the key of meta. If there are none, or meta exists, an
-			// earlier cluster has used the store since the single broker.
+			// Subscriptions and entries follow the key of meta. If there are none, or meta exists,
+			// an earlier cluster has used the store since the single broker.
 			key, err := firstKey(ctx, store, meta.Space, meta.Key)
 			if err != nil {
 				return err

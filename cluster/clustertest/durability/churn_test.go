@@ -21,7 +21,8 @@ import (
 // visit connects a client that is never seen again, and lets it leave.
 func visit(t *testing.T, b *shoal.Broker, id string) {
 	conn, err := b.Dial(t.Context())
-	if !assert.NoError(t, err) {
+	if err != nil {
+		t.Error(err)
 		return
 	}
 	defer conn.Close()

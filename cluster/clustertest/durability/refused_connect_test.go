@@ -34,8 +34,8 @@ func connectSlowly(t *testing.T, c *clustertest.Cluster, r bubble.Roles, prepare
 ) (refused []string) {
 	t.Helper()
 	node, leader := c.Node(r.Other).Name, c.Node(r.Leader).Name
-	for _, delay := range []time.Duration{60, 100, 140, 200, 300, 600} {
-		delay *= time.Millisecond
+	for _, ms := range []int{60, 100, 140, 200, 300, 600} {
+		delay := time.Duration(ms) * time.Millisecond
 		id := delay.String()
 		prepare(id)
 		c.Network().SetDelay(node, leader, delay)

@@ -42,8 +42,8 @@ func (cs *connections) trackedIn(option rueidis.ClientOption) rueidis.ClientOpti
 			switch {
 			case option.DialCtxFn != nil:
 				return option.DialCtxFn(ctx, addr, d, conf)
-			case option.DialFn != nil: //nolint:staticcheck // a program may have set it
-				return option.DialFn(addr, d, conf) //nolint:staticcheck // as above
+			case option.DialFn != nil: // deprecated, but a program may have set it
+				return option.DialFn(addr, d, conf)
 			case conf != nil:
 				return (&tls.Dialer{NetDialer: d, Config: conf}).DialContext(ctx, "tcp", addr)
 			}

@@ -209,8 +209,8 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	return packets.Success
 }
 
-// warnOfAcknowledgedDrop logs once that an interceptor may have lost a message by mistake: its error
-// says neither that the failure is temporary, nor by a reason code that the refusal is meant.
+// warnOfAcknowledgedDrop logs once that an interceptor may have lost a message by mistake: its
+// error says neither that the failure is temporary, nor by a reason code that the refusal is meant.
 func (c *Conn) warnOfAcknowledgedDrop(p *packets.Publish, err error) {
 	if c.version >= packets.V5 || p.QoS == 0 || errs.ReasonCodeOf(err, packets.Success).IsError() ||
 		c.b.warnedOfAck.Swap(true) {

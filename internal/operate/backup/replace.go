@@ -64,7 +64,8 @@ func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 	for _, t := range c.sessions {
 		restored[t.ClientID] = true
 	}
-	for ids := range slices.Chunk(slices.Sorted(slices.Values(s.persistentClients())), deletesAtOnce) {
+	clients := slices.Sorted(slices.Values(s.persistentClients()))
+	for ids := range slices.Chunk(clients, deletesAtOnce) {
 		results := make([]error, len(ids))
 		var wg sync.WaitGroup
 		for i, id := range ids {

@@ -31,10 +31,9 @@ func writeOf(r table.Record) table.Write {
 // otherRecords returns the records that the broker has besides those of a backup, in the tables
 // that a restore is about. records are sorted by their keys.
 func (s *Service) otherRecords(records []table.Record, o *RestoreOptions) []table.Record {
+	byKey := func(r table.Record, key string) int { return strings.Compare(r.Key(), key) }
 	return slices.DeleteFunc(s.copyTables(), func(r table.Record) bool {
-		_, restored := slices.BinarySearchFunc(records, r.Key(), func(r table.Record, key string) int {
-			return strings.Compare(r.Key(), key)
-		})
+		_, restored := slices.BinarySearchFunc(records, r.Key(), byKey)
 		return restored || !o.takes(r) || r.Key() == firstUsersKey
 	})
 }
@@ -121,7 +120,8 @@ func (s *Service) markUnfinished(backup *Summary, o *RestoreOptions) {
 	}
 	var marks []table.Change
 	for _, key := range o.markKeys() {
-		marks = append(marks, table.Change{Key: key, Value: []byte(text), Version: table.AnyVersion})
+		mark := table.Change{Key: key, Value: []byte(text), Version: table.AnyVersion}
+		marks = append(marks, mark)
 	}
 	if _, err := s.tables.Write(s.b.Life(), inventory.RestoreTable, marks); err != nil {
 		s.b.Logger().Warn("the status will not show it if this restore fails", "error", err)

@@ -70,9 +70,9 @@ func TestEachKeySaysWhatEmptyMeans(t *testing.T) {
 			d, err := decode("'${EMPTY}'")
 			switch {
 			case f.empty != emptyAllowed:
-				assert.ErrorContains(t, err, f.path+": the environment variable EMPTY is empty")
+				require.ErrorContains(t, err, f.path+": the environment variable EMPTY is empty")
 			case isText:
-				assert.NoError(t, err)
+				require.NoError(t, err)
 				assert.Len(t, d.warnings, 1, f.path)
 				assert.NotEqual(t, "secret", f.is, "%s must not be allowed to be empty", f.path)
 			}
@@ -113,13 +113,13 @@ func TestEmptyValuesOpenNothing(t *testing.T) {
 		"\nsources: {s: {type: anonymous, rules: [{qos: }]}}": "sources.s.rules[0].qos",
 	} {
 		_, err := load(text, nil)
-		assert.ErrorContains(t, err, "shoal.yml:2:", text)
-		assert.ErrorContains(t, err, " "+key+": ", text)
+		require.ErrorContains(t, err, "shoal.yml:2:", text)
+		require.ErrorContains(t, err, " "+key+": ", text)
 	}
 	_, err := load("", nil, "SHOAL_AUTH_PASSWORD_FILE=")
-	assert.ErrorContains(t, err, "SHOAL_AUTH_PASSWORD_FILE: it is empty")
+	require.ErrorContains(t, err, "SHOAL_AUTH_PASSWORD_FILE: it is empty")
 	_, err = load("", []string{"-acl-file", ""})
-	assert.ErrorContains(t, err, "-acl-file: it is empty")
+	require.ErrorContains(t, err, "-acl-file: it is empty")
 
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "acl"), nil, 0o600))
 	l, err := load("mqtt: {ws: '${E}', tls: {ca-cert: }}\nauth: {acl-file: 'acl${E}'}",

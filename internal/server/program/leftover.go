@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/storage/badger"
+	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
 	"github.com/shoalmq/shoal/storage/disk"
 )
 

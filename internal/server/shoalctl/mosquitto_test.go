@@ -18,7 +18,7 @@ func TestFromMosquittoInAContainer(t *testing.T) {
 			"plugin_opt_config_file /mosquitto/config/d.json\n",
 		"d.json": `{"clients": [{"username": "none"}], "defaultACLAccess": {"publishClientSend": true}}`,
 	} {
-		require.NoError(t, os.WriteFile(filepath.Join("etc/mosquitto", name), []byte(content), 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join("etc", "mosquitto", name), []byte(content), 0o600))
 	}
 	args := []string{"from-mosquitto", "etc/mosquitto/m.conf", "new", "--force"}
 	status, said := offline(t, args...)

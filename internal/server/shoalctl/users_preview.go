@@ -22,8 +22,8 @@ func (c *ctl) preview(ctx context.Context, change api.UserChange, dryRun bool) (
 		return false, c.done(e, "%s Nothing was changed.", escaped(e.Summary))
 	case dryRun:
 		return false, err
-	case err != nil: // the server is older, or the error comes again with the change
-		return true, nil
+	case err != nil:
+		return true, nil //nolint:nilerr // the server is older, or the change gets the same error
 	case e.Clients > 0 || e.Partial:
 		c.note("%s", escaped(e.Summary))
 	}

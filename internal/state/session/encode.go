@@ -140,7 +140,7 @@ const ResponsePrefix = "response/"
 
 // unmountResponse removes the mount point from the Response Topic. If the Response Topic is not
 // below the mount point, it is left out, since the client could not publish to it. One that
-// Broker.Request has generated stays as it is, since that method also listens below the mount point.
+// Broker.Request has generated stays, since that method also listens below the mount point.
 func (s *Session) unmountResponse(p *packets.Properties, publisher string) {
 	whole, ok := p.ResponseTopic.Get()
 	if !ok || s.conn.Mount == "" {
