@@ -7,6 +7,12 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
+// runningApplication is a call of Application.Run.
+type runningApplication struct {
+	cancel context.CancelFunc
+	ended  chan struct{}
+}
+
 // startApplication calls Application.Run for a node whose broker has started.
 func (c *Cluster) startApplication(n *Node, app Application, b *shoal.Broker) {
 	if app.Run == nil {
@@ -21,16 +27,14 @@ func (c *Cluster) startApplication(n *Node, app Application, b *shoal.Broker) {
 			c.t.Errorf("clustertest: the application on node %s has failed: %v", n.Name, err)
 		}
 	}()
-	n.endApplication = func() {
-		cancel()
-		<-ended
-	}
+	n.app = &runningApplication{cancel: cancel, ended: ended}
 }
 
 // stopApplication returns when Application.Run has returned.
 func (n *Node) stopApplication() {
-	if end := n.endApplication; end != nil {
-		n.endApplication = nil
-		end()
+	if app := n.app; app != nil {
+		n.app = nil
+		app.cancel()
+		<-app.ended
 	}
 }

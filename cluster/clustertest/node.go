@@ -23,8 +23,7 @@ type Node struct {
 	disk    puller // nil without storage
 	plate   plate
 	wall    wall
-	// endApplication ends Application.Run and waits for it. It is nil if that is not running.
-	endApplication func()
+	app     *runningApplication // nil if Application.Run is not running
 
 	// dead is closed when the broker of the node that was last killed has shut down. It is nil if
 	// the node was not killed.
