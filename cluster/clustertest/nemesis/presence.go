@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -41,7 +42,7 @@ func (c *client) recordView() {
 	for _, id := range slices.Sorted(maps.Keys(c.view)) {
 		seen := history.Event{Kind: history.Watched, Client: id, Reason: string(c.view[id].Reason)}
 		if c.view[id].Online {
-			seen.Node = c.view[id].Node
+			seen.Node = cmp.Or(c.view[id].Node, c.w.target.Name(0)) // a single broker has no name
 		}
 		c.w.rec.Record(seen)
 	}
