@@ -163,6 +163,16 @@ func (w *workload) visit(ctx context.Context, number, node int) {
 	if !ok() {
 		return
 	}
+	// A PINGRESP does not wait for the retained messages, nor for those that are held behind them.
+	// Over slow links they take several rounds. The first ordinary message shows their end.
+	live := func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.live
+	}
+	for i := 0; i < 15 && !live() && !l.over(); i++ {
+		c.sleep(ctx, 100*time.Millisecond)
+	}
 	c.mu.Lock()
 	l.send(&packets.PingReq{})
 	c.mu.Unlock()
