@@ -165,12 +165,12 @@ func (w *workload) visit(ctx context.Context, number, node int) {
 	}
 	// A PINGRESP does not wait for the retained messages, nor for those that are held behind them.
 	// Over slow links they take several rounds. The first ordinary message shows their end.
-	live := func() bool {
+	ended := func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.live
+		return c.ordinary
 	}
-	for i := 0; i < 15 && !live() && !l.over(); i++ {
+	for i := 0; i < 15 && !ended() && !l.over(); i++ {
 		c.sleep(ctx, 100*time.Millisecond)
 	}
 	c.mu.Lock()

@@ -31,7 +31,7 @@ type client struct {
 	dropped  map[uint16]string // the UNSUBSCRIBEs that are not answered
 	refused  int               // publishes that were refused
 	herded   int64             // the last call of the herd that it has followed
-	live     bool              // a message without RETAIN has come since the last SUBACK
+	ordinary bool              // a message without RETAIN has come since the last SUBACK
 	// view has the last event of presence for each client. It is nil unless this is the watcher.
 	view map[string]presence.Event
 }
@@ -254,7 +254,7 @@ func (c *client) handle(l *link, p packets.Packet) {
 	}
 	switch p := p.(type) {
 	case *packets.Publish:
-		c.live = c.live || !p.Retain
+		c.ordinary = c.ordinary || !p.Retain
 		switch p.QoS {
 		case 1:
 			l.answer(&packets.PubAck{PacketID: p.PacketID})
@@ -279,7 +279,7 @@ func (c *client) handle(l *link, p packets.Packet) {
 	case *packets.PubComp:
 		c.finished(p.PacketID, p.ReasonCode)
 	case *packets.SubAck:
-		c.live = false
+		c.ordinary = false
 		for i, s := range c.asked[p.PacketID] {
 			c.granted[s.TopicFilter] = i < len(p.ReasonCodes) && !p.ReasonCodes[i].IsError()
 		}
