@@ -104,7 +104,8 @@ type node func(c *cluster.Config)
 // node has its own host, and joins the first one.
 func logOf(t *testing.T, pause time.Duration, nodes ...node) string {
 	t.Helper()
-	var said bytes.Buffer // read when nobody writes any more
+	var said bytes.Buffer                               // read when nobody writes any more
+	logger := slog.New(slog.NewTextHandler(&said, nil)) // one for all nodes: its lock protects said
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		var brokers []*shoal.Broker
@@ -116,7 +117,7 @@ func logOf(t *testing.T, pause time.Duration, nodes ...node) string {
 			}
 			change(&c)
 			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(cluster.New(c)),
-				shoal.WithLogger(slog.New(slog.NewTextHandler(&said, nil))))
+				shoal.WithLogger(logger))
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))
 			brokers = append(brokers, b)
