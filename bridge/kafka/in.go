@@ -15,11 +15,16 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
+// metadataMaxAge is how soon a consumer finds a topic that was missing when it joined its group,
+// such as one that is being created again. The library's default is five minutes.
+const metadataMaxAge = 10 * time.Second
+
 // runIn publishes the records that a consumer group reads. It processes one batch after another: it
 // reads the next batch when all messages were accepted and the offsets are committed.
 func (b *Bridge) runIn(ctx context.Context, h *shoal.BridgeHost, in *In) error {
 	opts := append(b.cfg.connection(h.Logger()),
-		kgo.ConsumerGroup(in.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll())
+		kgo.ConsumerGroup(in.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.MetadataMaxAge(metadataMaxAge))
 	var cl *kgo.Client
 	var ends offsets
 	if !in.FromStart {
