@@ -36,7 +36,8 @@ func (b *Broker) addBridges() error {
 	var errs []error
 	names := make(map[string]bool)
 	for _, br := range b.cfg.bridges {
-		if errs = append(errs, checkBridge("WithBridge", br)); br == nil {
+		errs = append(errs, checkBridge("WithBridge", br))
+		if br == nil {
 			continue
 		}
 		name := br.Name()

@@ -49,7 +49,8 @@ func New(opts ...Option) (*Broker, error) {
 	cfg := b.cfg.toEngine()
 	cfg.Endpoints, cfg.Hooks, cfg.Bridges = endpoints, b.hooks.toEngine(), &b.bridges
 	cfg.Hooks.Handlers = handlers
-	if cfg.Access, err = accessOf(b.cfg.auth[0]); err != nil {
+	cfg.Access, err = accessOf(b.cfg.auth[0])
+	if err != nil {
 		return nil, err
 	}
 	if len(b.cfg.cluster) == 0 {

@@ -66,10 +66,12 @@ func ExampleSubscribeOptions() {
 	if err := sub.Close(); err != nil { // the session is kept
 		panic(err)
 	}
-	if sub, err = b.Subscribe(ctx, []string{"orders/#"}, opts); err != nil {
+	sub, err = b.Subscribe(ctx, []string{"orders/#"}, opts)
+	if err != nil {
 		panic(err)
 	}
-	if m, err = sub.Next(ctx); err != nil {
+	m, err = sub.Next(ctx)
+	if err != nil {
 		panic(err)
 	}
 	fmt.Println(string(m.Payload))
@@ -181,7 +183,8 @@ func ExampleBroker_RetainedMessagesPage() {
 			break
 		}
 		fmt.Println(len(page.Items), "from", page.Items[0].TopicName)
-		if p.Cursor = page.Next; p.Cursor == "" {
+		p.Cursor = page.Next
+		if p.Cursor == "" {
 			break
 		}
 	}

@@ -714,7 +714,8 @@ func allPages[Query, Item any](ctx context.Context,
 			if slices.ContainsFunc(page.Items, func(item Item) bool { return !yield(item, nil) }) {
 				return
 			}
-			if p.Cursor = page.Next; p.Cursor != "" {
+			p.Cursor = page.Next
+			if p.Cursor != "" {
 				continue
 			}
 			if len(page.Unanswered) > 0 { // the last page names those of all pages

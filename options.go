@@ -280,7 +280,8 @@ func validateIDPrefix(p *string) error {
 func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 	var errs []error
 	if c.isWitness() {
-		if errs = append(errs, c.validateWitness()); len(c.auth) == 0 {
+		errs = append(errs, c.validateWitness())
+		if len(c.auth) == 0 {
 			WithAnonymous()(c) // it refuses all clients in any case
 		}
 	}

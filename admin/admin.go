@@ -135,7 +135,8 @@ func New(cfg Config) (*Handler, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	if cfg.UserRole = cmp.Or(cfg.UserRole, RoleRead); !cfg.UserRole.includes(RoleRead) {
+	cfg.UserRole = cmp.Or(cfg.UserRole, RoleRead)
+	if !cfg.UserRole.includes(RoleRead) {
 		return nil, fmt.Errorf("admin: Config.UserRole must be %s or %s", RoleRead, RoleOperate)
 	}
 	h := &Handler{

@@ -90,7 +90,8 @@ func tryClients(t *testing.T, s *scene) {
 		for _, c := range page.Items {
 			found = append(found, c.ClientID+" "+c.Node+" "+c.State)
 		}
-		if cursor = "?limit=2&cursor=" + page.Next; page.Next == "" {
+		cursor = "?limit=2&cursor=" + page.Next
+		if page.Next == "" {
 			break
 		}
 	}

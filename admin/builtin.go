@@ -132,7 +132,8 @@ func (c usersCall) get(ctx context.Context, in api.UserRef) (api.User, error) {
 func (c usersCall) create(ctx context.Context, in api.CreateUserRequest,
 ) (out api.UserWithPassword, err error) {
 	u := builtin.User{Name: in.Name}
-	if err = setUserFields(&u, &in.UserFields); err == nil {
+	err = setUserFields(&u, &in.UserFields)
+	if err == nil {
 		u, out.Password, err = c.users.Create(ctx, u, in.Password)
 	}
 	out.User = userOf(u)
@@ -207,7 +208,8 @@ func (c usersCall) group(ctx context.Context, in api.UserRef) (api.UserGroup, er
 
 func (c usersCall) setGroup(ctx context.Context, in api.UserGroup) (_ api.UserGroup, err error) {
 	g := builtin.Group{Name: in.Name}
-	if g.Version, err = versionOf(in.Version, 0); err == nil {
+	g.Version, err = versionOf(in.Version, 0)
+	if err == nil {
 		g.Rules, err = accessRulesOf(in.Rules)
 	}
 	if err == nil {

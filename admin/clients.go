@@ -169,7 +169,8 @@ func (h *Handler) ban(ctx context.Context, _ *call, in api.BanRequest) (api.Ban,
 	if err := cmp.Or(err, checkTexts("reason", in.Reason)); err != nil {
 		return api.Ban{}, err
 	}
-	if ban.Reason = in.Reason; in.Seconds > 0 {
+	ban.Reason = in.Reason
+	if in.Seconds > 0 {
 		ban.Until = time.Now().Add(time.Duration(in.Seconds) * time.Second)
 	}
 	return banOf(ban), h.cfg.Broker.Ban(ctx, ban)

@@ -350,7 +350,8 @@ func (h *Handler) comqttTopics(ctx context.Context, c *call, _ nothing) (*comqtt
 		level := root
 		for _, name := range strings.SplitN(f.Filter, "/", maxPageSize) { // limits the nesting
 			key := edge{level, name}
-			if level = levels[key]; level == nil {
+			level = levels[key]
+			if level == nil {
 				level = &comqttLevel{Name: name, Children: []*comqttLevel{}}
 				levels[key], key.parent.Children = level, append(key.parent.Children, level)
 			}

@@ -84,7 +84,8 @@ func handleCluster[In, Out any](h *Handler, rt route,
 ) {
 	handle(h, rt, func(ctx context.Context, c *call, in In) (out Out, err error) {
 		v := &view{call: c, self: h.cfg.Self, nodes: []Node{}}
-		switch v.status, err = h.cfg.Broker.ClusterStatus(ctx); {
+		v.status, err = h.cfg.Broker.ClusterStatus(ctx)
+		switch {
 		case h.cfg.Nodes != nil:
 			v.nodes = append(v.nodes, h.cfg.Nodes()...)
 		case err != nil:
@@ -171,7 +172,8 @@ func joined(_ context.Context, v *view, in comqttPeer) (comqttPeer, error) {
 func tell(n Node, path string, data any) told {
 	t := told{URL: n.URL + path}
 	text, err := json.Marshal(data)
-	if t.Data = string(text) + "\n"; err != nil {
+	t.Data = string(text) + "\n"
+	if err != nil {
 		t.Err = err.Error()
 	}
 	return t
@@ -197,7 +199,8 @@ func (h *Handler) statistics(path string, part func(figures) any,
 			default:
 				g.Go(func() error {
 					data, err := h.get(ctx, n, path)
-					if answers[i] = (told{URL: n.URL + path, Data: string(data)}); err != nil {
+					answers[i] = told{URL: n.URL + path, Data: string(data)}
+					if err != nil {
 						answers[i].Err = fmt.Sprintf("node %s: %v", n.Name, err)
 					}
 					return nil

@@ -77,7 +77,8 @@ func handle[In, Out any](h *Handler, rt route, fn func(context.Context, *call, I
 		var in In
 		var out Out
 		var err error
-		if c.who, err = h.authorize(r, &rt); err == nil {
+		c.who, err = h.authorize(r, &rt)
+		if err == nil {
 			err = c.parse(&in)
 		}
 		if err == nil {

@@ -68,7 +68,8 @@ func (a *all) ask(ctx context.Context, c *shoal.Credentials, but int) ([]*shoal.
 			continue
 		}
 		var err error
-		if found[i], err = m.Authenticate(ctx, a.credentials(c, i)); err != nil {
+		found[i], err = m.Authenticate(ctx, a.credentials(c, i))
+		if err != nil {
 			return nil, err
 		}
 	}

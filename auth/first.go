@@ -61,7 +61,8 @@ func (f *first) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		if known := found != nil; known && found[i] == nil {
 			continue
 		}
-		if refused = f.authorize(ctx, r, i); refused == nil {
+		refused = f.authorize(ctx, r, i)
+		if refused == nil {
 			return nil
 		}
 	}

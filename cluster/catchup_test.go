@@ -129,7 +129,8 @@ func (d *smallDisk) Sync() error       { return nil }
 func (d *smallDisk) Write(size int) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.written += size; d.written > 64<<10 {
+	d.written += size
+	if d.written > 64<<10 {
 		d.written = 0
 		return 0, syscall.ENOSPC
 	}

@@ -66,7 +66,8 @@ func TestCloseNeverHangs(t *testing.T) {
 					t.Error("done is called after Close")
 				}))
 				n.cancel()
-				if err := <-n.done; name != "just started" { // there, Run may come after Close
+				err = <-n.done
+				if name != "just started" { // there, Run may come after Close
 					require.NoError(t, err)
 				}
 			})

@@ -167,7 +167,8 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 		return shoal.ErrClosed
 	default:
 	}
-	if c.starts++; c.starts > 1 {
+	c.starts++
+	if c.starts > 1 {
 		return shoal.ErrStarted
 	}
 	if self.Name != c.cfg.Name {

@@ -89,7 +89,8 @@ func leaveSession(ctx context.Context, b *shoal.Broker, id, filter string) error
 		},
 		&packets.Disconnect{},
 	} {
-		if buf, err = packets.Append(buf, p, packets.V5); err != nil {
+		buf, err = packets.Append(buf, p, packets.V5)
+		if err != nil {
 			return err
 		}
 	}
@@ -121,7 +122,8 @@ func BenchmarkSubscribe(b *testing.B) {
 			filters = filters[:0]
 		}
 		for pb.Next() {
-			if filters = append(filters, fmt.Sprint("bench/", next.Add(1))); len(filters) == 100 {
+			filters = append(filters, fmt.Sprint("bench/", next.Add(1)))
+			if len(filters) == 100 {
 				subscribe()
 			}
 		}

@@ -60,7 +60,8 @@ func (f finder) listen(log *slog.Logger) (addr string, err error) {
 	if f.gossip == nil {
 		return "", nil
 	}
-	if addr, err = f.gossip.Listen(); err != nil {
+	addr, err = f.gossip.Listen()
+	if err != nil {
 		return "", portError(log, "GossipPort", err)
 	}
 	return addr, nil

@@ -190,7 +190,8 @@ func TestProposeAsyncKeepsOrder(t *testing.T) {
 				if err != nil {
 					t.Error(err)
 				}
-				if order = append(order, i); len(order) == count {
+				order = append(order, i)
+				if len(order) == count {
 					close(all)
 				}
 			})

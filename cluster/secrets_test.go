@@ -136,7 +136,8 @@ func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
 				var ours, theirs logLines
 				list, log, d := []string{oldSecret}, &ours, new(directory)
 				w.tune = func(c *Config) {
-					if c.Secrets, c.Logger = list, log.logger(); tc.discovery {
+					c.Secrets, c.Logger = list, log.logger()
+					if tc.discovery {
 						c.Join, c.Discovery = nil, d
 					}
 				}

@@ -46,7 +46,8 @@ func TestPublishAllocatesNothing(t *testing.T) {
 				require.NoError(t, err)
 				var q packets.Publish
 				require.Zero(t, testing.AllocsPerRun(100, func() {
-					if b, err = p.Append(b[:0], v); err != nil {
+					b, err = p.Append(b[:0], v)
+					if err != nil {
 						t.Fatal(err)
 					}
 				}), "Append")

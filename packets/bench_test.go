@@ -30,7 +30,8 @@ func BenchmarkPublishAppend(b *testing.B) {
 		var wire []byte
 		for b.Loop() {
 			var err error
-			if wire, err = p.Append(wire[:0], v); err != nil {
+			wire, err = p.Append(wire[:0], v)
+			if err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -27,7 +27,8 @@ func parseFixedHeader(b []byte, v Version) (FixedHeader, error) {
 	}
 	h := FixedHeader{Type: Type(b[0] >> 4), Flags: b[0] & 0x0f}
 	f := fault{packet: h.Type, version: v}
-	if h.checkFlags(&f); f.err != nil {
+	h.checkFlags(&f)
+	if f.err != nil {
 		return FixedHeader{}, f.err
 	}
 	n, size := parseVarint(b[1:])

@@ -32,7 +32,8 @@ func TestDecodeForeignHeader(t *testing.T) {
 	for pt := packets.TypeConnect; pt <= packets.TypeAuth; pt++ {
 		h, err := packets.ParseFixedHeader([]byte{0xC0, 0})
 		require.NoError(t, err)
-		if err = packets.New(pt).Decode(h, nil, packets.V5); pt == packets.TypePingReq {
+		err = packets.New(pt).Decode(h, nil, packets.V5)
+		if pt == packets.TypePingReq {
 			require.NoError(t, err)
 			continue
 		}

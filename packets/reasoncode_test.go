@@ -103,7 +103,8 @@ func TestNames(t *testing.T) {
 	require.Equal(t, "5.0", packets.V5.String())
 	require.Equal(t, "Version(6)", packets.Version(6).String())
 	for pt := range packets.TypeAuth + 2 {
-		if p := packets.New(pt); pt == 0 || pt > packets.TypeAuth {
+		p := packets.New(pt)
+		if pt == 0 || pt > packets.TypeAuth {
 			require.Nil(t, p)
 		} else {
 			require.Equal(t, pt, p.Type())

@@ -16,7 +16,8 @@ func (w *Will) decode(r *reader) {
 	if r.version == V5 {
 		w.Properties.decode(r, willProperties)
 	}
-	if w.TopicName = r.topicName(fieldWillTopic); w.TopicName == "" {
+	w.TopicName = r.topicName(fieldWillTopic)
+	if w.TopicName == "" {
 		r.failEmpty(fieldWillTopic)
 	}
 	w.Payload = r.binary(fieldWillPayload)

@@ -40,7 +40,8 @@ func (r *reader) init(h FixedHeader, body []byte, v Version, t Type) {
 	if h.Type != t {
 		r.fail(MalformedPacket, "Packet Type", "is "+h.Type.String(), "MQTT-2.1.3-1")
 	}
-	if h.checkFlags(&r.fault); h.Remaining != len(body) {
+	h.checkFlags(&r.fault)
+	if h.Remaining != len(body) {
 		r.fail(MalformedPacket, "Remaining Length", "is not the length of the body",
 			"section 2.1.4")
 	}

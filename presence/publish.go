@@ -110,7 +110,8 @@ func (t *Tracker) savePublished(ctx context.Context, changed *changes) error {
 	if r.Value == nil {
 		r.Value = make([]byte, 8)
 	}
-	if r.Version, err = t.table.Put(ctx, r); err != nil {
+	r.Version, err = t.table.Put(ctx, r)
+	if err != nil {
 		return err
 	}
 	if err := changed.flush(ctx); err != nil {

@@ -64,7 +64,8 @@ func (t *Tracker) record(ctx context.Context) {
 func (r *recorder) correct(ctx context.Context, changed round) (wrong bool, err error) {
 	keys := changed.keys
 	if changed.all {
-		if keys, err = r.suspects(ctx); err != nil {
+		keys, err = r.suspects(ctx)
+		if err != nil {
 			return false, err
 		}
 	}
@@ -136,7 +137,8 @@ func (r *recorder) corrections(ctx context.Context, keys []string,
 	n := min(len(keys), pageLen)
 	records := make([]shoal.Record, n)
 	for i := range records {
-		if records[i], err = r.table.Get(ctx, keys[i]); err != nil {
+		records[i], err = r.table.Get(ctx, keys[i])
+		if err != nil {
 			return nil, nil, err
 		}
 	}

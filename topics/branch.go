@@ -70,7 +70,8 @@ func (b *branch[V]) put(n *node[V]) {
 
 // replace replaces old by now. The labels of both begin with the same level.
 func (b *branch[V]) replace(old, now *node[V]) {
-	switch level := firstLevel(now.label); {
+	level := firstLevel(now.label)
+	switch {
 	case old == b.plus:
 		b.plus = now
 	case b.many.m != nil:

@@ -310,7 +310,8 @@ func TestIndexAllMayChangeTheIndex(t *testing.T) {
 	}
 	n := 0
 	for range x.All {
-		if n++; n == 3 {
+		n++
+		if n == 3 {
 			break
 		}
 	}

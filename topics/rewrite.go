@@ -62,7 +62,8 @@ func (t *template) parse(text string) (wildcards []string, err error) {
 		if !isWildcardLevel(level) {
 			continue
 		}
-		if filter[i] = level[:1]; level == "+" {
+		filter[i] = level[:1]
+		if level == "+" {
 			unnamed++
 			level = fmt.Sprint("+/", unnamed)
 		}

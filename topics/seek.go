@@ -33,7 +33,8 @@ func matchNames[V any](root *page[V], filter, first string, fn func(name string,
 			target = next
 			// Often the next name is already far enough. Then a step is faster than a search.
 			c.next()
-			if it = c.item(); it != nil && compareLevels(it.name, target) < 0 {
+			it = c.item()
+			if it != nil && compareLevels(it.name, target) < 0 {
 				c.seek(root, target)
 			}
 		}

@@ -87,12 +87,14 @@ func BenchmarkFleetSize(b *testing.B) {
 		c := &shoal.Credentials{UserName: strings.Clone(row[0]), Password: []byte(row[1])}
 		began := time.Now()
 		_, err := f.Authenticate(b.Context(), c)
-		if f.took = append(f.took, time.Since(began)); err != nil {
+		f.took = append(f.took, time.Since(began))
+		if err != nil {
 			b.Fatal(err)
 		}
 	}
 	for _, f := range fleets {
-		if slices.Sort(f.took); len(f.took) > 0 {
+		slices.Sort(f.took)
+		if len(f.took) > 0 {
 			b.ReportMetric(float64(f.took[len(f.took)/2]), fmt.Sprint("ns/login-of-", len(f.passwords)))
 		}
 	}

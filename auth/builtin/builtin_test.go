@@ -105,7 +105,8 @@ func (r *rig) names(o builtin.ListOptions) (names []string) {
 		for _, u := range users {
 			names = append(names, u.Name)
 		}
-		if o.After = next; next == "" {
+		o.After = next
+		if next == "" {
 			return names
 		}
 	}

@@ -30,7 +30,8 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 	if err != nil {
 		return Verdict{}, err
 	}
-	if r.Topic, err = topicOf(&r); err != nil {
+	r.Topic, err = topicOf(&r)
+	if err != nil {
 		return Verdict{}, invalidf("%v", err)
 	}
 	rights, err := rightsOf(ctx, readerOf(t), name)

@@ -142,7 +142,8 @@ func (e *exporter) csv(ctx context.Context) error {
 	known := make(map[string]bool)
 	if err := e.each(ctx, userPrefix, func(r *record) error {
 		for name := range r.attributes {
-			if known[name] = true; len(known) > maxColumns {
+			known[name] = true
+			if len(known) > maxColumns {
 				return invalidf("the users have more than %d different attributes; export YAML",
 					maxColumns)
 			}

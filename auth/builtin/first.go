@@ -74,7 +74,8 @@ func (u *Users) tryFirst(ctx context.Context, t *shoal.Table) error {
 	}
 	// The mark comes last, so that an import that is interrupted continues at the next start.
 	p.last = []shoal.Record{{Key: firstKey, Value: []byte{recordFormat}}}
-	if err = u.carryOut(ctx, t, p); err == nil && len(p.result.Notes) > 0 {
+	err = u.carryOut(ctx, t, p)
+	if err == nil && len(p.result.Notes) > 0 {
 		u.cfg.Logger.WarnContext(ctx, "the first users were imported", "notes", p.result.Notes)
 	}
 	return err

@@ -260,7 +260,8 @@ func userOfRow(row map[string]string) (*User, error) {
 	for _, name := range strings.FieldsFunc(row[groupsColumn], func(c rune) bool {
 		return strings.ContainsRune(listSeparators, c)
 	}) {
-		if name = strings.TrimSpace(name); name != "" {
+		name = strings.TrimSpace(name)
+		if name != "" {
 			u.Groups = append(u.Groups, name)
 		}
 	}
@@ -308,7 +309,8 @@ func (r *record) setAttribute(name, value string) {
 	if r.attributes == nil {
 		r.attributes = make(map[string]string)
 	}
-	if r.attributes[name] = value; value == "" {
+	r.attributes[name] = value
+	if value == "" {
 		delete(r.attributes, name)
 	}
 }

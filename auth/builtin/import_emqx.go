@@ -90,7 +90,8 @@ func (e emqxRule) rules() ([]acl.Rule, error) {
 	if retain, ok := e.Retain.(bool); ok {
 		s.Retain = &retain
 	}
-	switch action := cmp.Or(emqxActions[e.Action], e.Action); e.Permission {
+	action := cmp.Or(emqxActions[e.Action], e.Action)
+	switch e.Permission {
 	case "allow":
 		s.Allow = action
 	case "deny":

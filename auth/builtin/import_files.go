@@ -54,7 +54,8 @@ func (p *plan) readFile() {
 		return
 	}
 	text := textfile.Decode(f.Data)
-	switch f.Format = cmp.Or(f.Format, formatOf(text)); {
+	f.Format = cmp.Or(f.Format, formatOf(text))
+	switch {
 	case strings.HasPrefix(text, "PK\x03\x04"), strings.HasPrefix(text, "\xd0\xcf\x11\xe0"):
 		p.wrong(0, `it is a workbook or an archive; save the sheet as "CSV UTF-8"`)
 	case strings.HasPrefix(text, "\x1f\x8b"):

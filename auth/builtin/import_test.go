@@ -276,7 +276,8 @@ func TestInterruptedImportContinues(t *testing.T) {
 	defer cancel()
 	var first, second bytes.Buffer
 	result, err := r.Import(ctx, builtin.ImportOptions{Passwords: &first, Progress: func(done, of int) {
-		if require.Equal(t, total, of); done > 10_100 {
+		require.Equal(t, total, of)
+		if done > 10_100 {
 			cancel()
 		}
 	}}, files(devices(0, total))...)

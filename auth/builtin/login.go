@@ -53,7 +53,8 @@ func (l logins) User(ctx context.Context, q *source.Query) (*source.User, error)
 	u, err := l.lookUp(ctx, q.Name)
 	if errors.Is(err, source.ErrUnknownUser) && len(l.u.cfg.FirstUsers) > 0 {
 		// The first users may still be on their way into the table.
-		if _, err = l.u.open(ctx); err == nil {
+		_, err = l.u.open(ctx)
+		if err == nil {
 			return l.lookUp(ctx, q.Name)
 		}
 	}
@@ -126,7 +127,8 @@ func rightsOf(ctx context.Context, read reader, name string) (*rights, error) {
 	}
 	user := &record{key: policyKey, exists: policy.anonymous, rules: policy.anonymousRules}
 	if name != "" {
-		if user, err = read(ctx, userPrefix+name); err != nil {
+		user, err = read(ctx, userPrefix+name)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -136,7 +138,8 @@ func rightsOf(ctx context.Context, read reader, name string) (*rights, error) {
 		if err != nil {
 			return nil, err
 		}
-		if r.lists = append(r.lists, g); !g.exists {
+		r.lists = append(r.lists, g)
+		if !g.exists {
 			r.missing = g
 		}
 	}

@@ -90,7 +90,8 @@ func newPlan(ctx context.Context, read reader, isFirst bool, o ImportOptions, fi
 	if err := p.compare(ctx, read); err != nil {
 		return nil, err
 	}
-	if p.byKey = nil; len(p.mistakes.Problems) > 0 {
+	p.byKey = nil
+	if len(p.mistakes.Problems) > 0 {
 		return nil, &p.mistakes
 	}
 	if p.moreDoubts > 0 {
@@ -209,7 +210,8 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		if p.file = w.file; !p.decide(w, r) {
+		p.file = w.file
+		if !p.decide(w, r) {
 			continue
 		}
 		if err := r.check(ctx, planned); errors.Is(err, fs.ErrInvalid) {
@@ -217,7 +219,8 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 		} else if err != nil {
 			return err
 		}
-		if w.record, p.writes = r, append(p.writes, w); r.isUser() && !r.superuser &&
+		w.record, p.writes = r, append(p.writes, w)
+		if r.isUser() && !r.superuser &&
 			len(r.rules)+len(r.groups) == 0 {
 			powerless++
 		}
@@ -257,7 +260,8 @@ func (p *plan) decide(w *write, r *record) bool {
 	case replaces && p.Existing == RefuseExisting:
 		p.wrong(w.line, "%s exists already; choose whether to keep or to update existing ones", r)
 	case r.isUser() && r.hash == "" && w.password == "":
-		if w.generated = true; p.Passwords == nil {
+		w.generated = true
+		if p.Passwords == nil {
 			p.wrong(w.line, "%s has no password; give it one, or have passwords generated", r)
 		}
 	}

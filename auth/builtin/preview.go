@@ -38,7 +38,8 @@ func (u *Users) Preview(ctx context.Context, c Change) (Effect, error) {
 		return Effect{}, err
 	}
 	p := preview{read: readerOf(t), users: make(map[string]*changedRights)}
-	if p.changed, err = c.record(ctx, p.read); err != nil {
+	p.changed, err = c.record(ctx, p.read)
+	if err != nil {
 		return Effect{}, err
 	}
 	limited, cancel := context.WithTimeout(ctx, previewTime)

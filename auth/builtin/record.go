@@ -101,7 +101,8 @@ func decode(stored shoal.Record) (*record, error) {
 	if in.Byte() != recordFormat {
 		in.Fail()
 	}
-	if r.first, r.exists = in.Bool(), in.Bool(); r.exists {
+	r.first, r.exists = in.Bool(), in.Bool()
+	if r.exists {
 		r.rules, r.hash, r.mountPoint = readRules(in), in.String(), in.String()
 		r.disabled, r.superuser = in.Bool(), in.Bool()
 		for range in.Count() {
@@ -192,7 +193,8 @@ func scan(ctx context.Context, t *shoal.Table, prefix, after string, fn func(*re
 		}
 		for _, stored := range page {
 			r, err := decode(stored)
-			if o.After = stored.Key; err == nil && r.exists {
+			o.After = stored.Key
+			if err == nil && r.exists {
 				err = fn(r)
 			}
 			if errors.Is(err, errStop) {

@@ -25,7 +25,8 @@ var ruleText = regexp.MustCompile(`^(?i)(allow|deny)\pZ+(\pL+)\pZ+((?:(?:qos|ret
 func ParseRules(text string) (rules []acl.Rule, err error) {
 	between := func(c rune) bool { return c == ';' || unicode.IsSpace(c) }
 	for text = strings.ReplaceAll(text, "\t", " "); ; {
-		if text = strings.TrimLeftFunc(text, between); text == "" {
+		text = strings.TrimLeftFunc(text, between)
+		if text == "" {
 			return rules, nil
 		}
 		m := ruleText.FindStringSubmatch(text)
@@ -54,7 +55,8 @@ func ruleOf(effect, actions, options, filter string) (_ []acl.Rule, err error) {
 	}
 	switch {
 	case strings.HasPrefix(filter, `"`):
-		if s.Topic, err = strconv.Unquote(filter); err != nil {
+		s.Topic, err = strconv.Unquote(filter)
+		if err != nil {
 			return nil, invalidf("a backslash in quotes must be doubled")
 		}
 	case misplaced.MatchString(filter):
@@ -65,7 +67,8 @@ func ruleOf(effect, actions, options, filter string) (_ []acl.Rule, err error) {
 	for option := range strings.FieldsSeq(options) {
 		key, value, _ := strings.Cut(option, "=")
 		if key == "retain" {
-			if s.Retain = new(value == "true"); value != "true" && value != "false" {
+			s.Retain = new(value == "true")
+			if value != "true" && value != "false" {
 				return nil, invalidf("retain must be true or false")
 			}
 			continue

@@ -85,11 +85,13 @@ func (u *Users) list(ctx context.Context, kind string, o ListOptions, add func(*
 	err = scan(ctx, t, kind+o.Prefix, kind+o.After, func(r *record) error {
 		matches := strings.Contains(strings.ToLower(r.name()), search) &&
 			(o.Group == "" || r.isMemberOf(o.Group))
-		if scanned++; matches && left == 0 || scanned > maxScanned {
+		scanned++
+		if matches && left == 0 || scanned > maxScanned {
 			next = last
 			return errStop
 		}
-		if last = r.name(); matches {
+		last = r.name()
+		if matches {
 			left--
 			add(r)
 		}
@@ -181,7 +183,8 @@ func (u *Users) change(ctx context.Context, what, key string, version uint64, ed
 			return nil, err
 		}
 		r.exists = true
-		if edit(r); r.exists {
+		edit(r)
+		if r.exists {
 			if err := r.check(ctx, read); err != nil {
 				return nil, err
 			}

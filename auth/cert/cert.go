@@ -146,7 +146,8 @@ func (c *certificates) User(_ context.Context, q *source.Query) (*source.User, e
 	}
 	id := ""
 	if c.cfg.ClientID != "" {
-		if id, _ = c.cfg.value(leaf, c.cfg.ClientID); id == "" {
+		id, _ = c.cfg.value(leaf, c.cfg.ClientID)
+		if id == "" {
 			return nil, refused("the certificate has no %s, which is the client ID", c.cfg.ClientID)
 		}
 	}

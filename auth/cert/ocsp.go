@@ -22,7 +22,8 @@ func (c *Config) checkStaple(staple []byte, chains [][]*x509.Certificate) (err e
 			err = errors.New("the client's certificate is an authority's own")
 			continue
 		}
-		if _, err = revocation.CheckOCSP(staple, chain[0], chain[1], time.Now()); err == nil {
+		_, err = revocation.CheckOCSP(staple, chain[0], chain[1], time.Now())
+		if err == nil {
 			return nil
 		}
 	}

@@ -41,7 +41,8 @@ func (l *lists) readFiles() ([][]byte, error) {
 	files := make([][]byte, len(l.cfg.CRLs))
 	for i, path := range l.cfg.CRLs {
 		var err error
-		if files[i], err = textfile.ReadPEM(path); err != nil {
+		files[i], err = textfile.ReadPEM(path)
+		if err != nil {
 			return nil, fmt.Errorf("cert: Config.CRLs[%d]: %w", i, err)
 		}
 	}

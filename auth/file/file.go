@@ -84,7 +84,8 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	a := &Authenticator{Authenticator: s, files: f}
 	if !cfg.NoWatch {
-		if f.watcher, err = watch(f.paths(), f.log, func() { _ = a.Reload() }); err != nil {
+		f.watcher, err = watch(f.paths(), f.log, func() { _ = a.Reload() })
+		if err != nil {
 			// it logs
 			return nil, errors.Join(err, s.Close())
 		}
@@ -218,7 +219,8 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 	case c.unruled:
 		return c, nil
 	case f.cfg.StrictACL:
-		if c.mosquitto, err = userfile.ParseMosquittoACL(rules, []byte(data[rules])); err == nil {
+		c.mosquitto, err = userfile.ParseMosquittoACL(rules, []byte(data[rules]))
+		if err == nil {
 			err = c.compileStrictly()
 		}
 	default:

@@ -78,9 +78,10 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 		return nil, err
 	}
 	if !cfg.NoWatch {
-		if l.watcher, err = watch([]string{cfg.Path}, l.log, func() {
+		l.watcher, err = watch([]string{cfg.Path}, l.log, func() {
 			_ = l.Reload()
-		}); err != nil {
+		})
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -197,7 +197,8 @@ func checkJSON(d *json.Decoder, key string) error {
 			if err != nil {
 				return err
 			}
-			if inner, _ = next.(string); !names {
+			inner, _ = next.(string)
+			if !names {
 				inner = strings.ToLower(inner)
 			}
 			if seen[inner] {

@@ -73,7 +73,8 @@ func parseUsers(path string, data []byte) (*contents, error) {
 		for _, g := range u.Groups {
 			rules = append(rules, f.Groups[g]...)
 		}
-		if c.users[u.Name].rules = c.unknown; len(rules) > 0 {
+		c.users[u.Name].rules = c.unknown
+		if len(rules) > 0 {
 			c.users[u.Name].rules = compile(append(rules, f.Rules...))
 		}
 	}

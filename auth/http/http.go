@@ -409,7 +409,8 @@ func (s *service) request(ctx context.Context, to string, fields,
 		body, contentType = []byte(query.Encode()), "application/x-www-form-urlencoded"
 	default:
 		var err error
-		if body, err = json.Marshal(filled); err != nil {
+		body, err = json.Marshal(filled)
+		if err != nil {
 			return nil, fmt.Errorf("http: %w", err)
 		}
 		contentType = "application/json"

@@ -220,7 +220,8 @@ func ParsePublicKey(data []byte) (crypto.PublicKey, error) {
 		key, err = x509.ParsePKCS1PublicKey(block.Bytes)
 	case "CERTIFICATE":
 		var c *x509.Certificate
-		if c, err = x509.ParseCertificate(block.Bytes); err == nil {
+		c, err = x509.ParseCertificate(block.Bytes)
+		if err == nil {
 			key = c.PublicKey
 		}
 	default:

@@ -122,7 +122,8 @@ func (t *tokens) User(ctx context.Context, q *source.Query) (*source.User, error
 	var keys jwt.VerificationKeySet
 	claims := make(jwt.MapClaims)
 	token, err := t.parser.ParseWithClaims(text, claims, func(token *jwt.Token) (_ any, err error) {
-		if keys, err = t.keysFor(ctx, token); err != nil {
+		keys, err = t.keysFor(ctx, token)
+		if err != nil {
 			unavailable = err
 			return nil, err
 		}
@@ -237,7 +238,8 @@ func (t *tokens) user(q *source.Query, claims jwt.MapClaims) (*source.User, erro
 		u.Expires = expires.Add(t.cfg.Leeway)
 	}
 	if claim, ok := claims[t.cfg.RulesClaim]; ok {
-		if u.Rules, err = t.rules(claim); err != nil {
+		u.Rules, err = t.rules(claim)
+		if err != nil {
 			return nil, refused("jwt: the claim %s: %w", t.cfg.RulesClaim, err)
 		}
 	}

@@ -137,7 +137,8 @@ func (s *keySet) fetch(done chan struct{}) {
 	keys, err := s.download(ctx)
 	s.mu.Lock()
 	removed := false
-	if s.err = err; err == nil {
+	s.err = err
+	if err == nil {
 		for i := range s.keys {
 			removed = removed || !slices.ContainsFunc(keys, s.keys[i].is)
 		}

@@ -96,7 +96,8 @@ func (l *Limiter) enter(address string) *host {
 func (l *Limiter) leave(address string, own *host) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if own.users--; own.users == 0 {
+	own.users--
+	if own.users == 0 {
 		delete(l.hosts, address)
 	}
 }

@@ -126,7 +126,8 @@ func (e *Editor) Users(ctx context.Context) (map[string]bool, error) {
 			users[found.Elements[i]] = json.Unmarshal([]byte(found.Elements[i+1]), &u) == nil &&
 				u.Allow
 		}
-		if cursor = found.Cursor; cursor == 0 {
+		cursor = found.Cursor
+		if cursor == 0 {
 			return users, nil
 		}
 	}
@@ -182,7 +183,8 @@ func (e *Editor) ChangeUser(ctx context.Context, name, pw string, allow *bool) (
 	for err == nil {
 		var before, after string
 		var allowed, replaced bool
-		if before, after, allowed, err = e.changed(ctx, name, pw, allow); err != nil {
+		before, after, allowed, err = e.changed(ctx, name, pw, allow)
+		if err != nil {
 			break
 		}
 		replaced, err = c.Do(ctx, c.B().Eval().Script(replace).Numkeys(1).Key(e.store.users).
@@ -207,7 +209,8 @@ func (e *Editor) changed(ctx context.Context, name, pw string, allow *bool,
 	before, _ = m.ToString() // HGET returns a string
 	var fields map[string]any
 	d := json.NewDecoder(strings.NewReader(before))
-	if d.UseNumber(); d.Decode(&fields) != nil || fields == nil {
+	d.UseNumber()
+	if d.Decode(&fields) != nil || fields == nil {
 		return "", "", false, refusal{
 			fs.ErrInvalid, "the stored user is no JSON object; delete it, and add it again",
 		}

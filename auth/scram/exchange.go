@@ -70,7 +70,8 @@ func (x *exchange) begin(ctx context.Context,
 			Reason:     "a re-authentication must be of the same user",
 		}
 	}
-	if x.keys, x.known, err = x.a.keys(ctx, name); err != nil {
+	x.keys, x.known, err = x.a.keys(ctx, name)
+	if err != nil {
 		return step, err
 	}
 	x.first, x.userName = &m, name

@@ -122,10 +122,12 @@ func ParseKeys(s string) (Keys, error) {
 	}
 	var k Keys
 	var err error
-	if k.Iterations, err = strconv.Atoi(iterations); err != nil {
+	k.Iterations, err = strconv.Atoi(iterations)
+	if err != nil {
 		return malformed("iterations is not a number")
 	}
-	if k.Salt, err = decode64(salt); err != nil {
+	k.Salt, err = decode64(salt)
+	if err != nil {
 		return malformed("salt is not base64")
 	}
 	for _, part := range []struct {

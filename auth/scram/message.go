@@ -50,7 +50,8 @@ func parseClientFirst(b []byte) (m clientFirst, err error) {
 		if !ok {
 			return m, errors.New("has an authorization identity without a=")
 		}
-		if m.authzID, err = unescape(name); err != nil {
+		m.authzID, err = unescape(name)
+		if err != nil {
 			return m, err
 		}
 	}
@@ -63,10 +64,12 @@ func parseClientFirst(b []byte) (m clientFirst, err error) {
 		}
 		return m, errors.New("must have the user name (n=) and the nonce (r=), in this order")
 	}
-	if m.userName, err = unescape(name); err != nil {
+	m.userName, err = unescape(name)
+	if err != nil {
 		return m, err
 	}
-	if m.nonce, ok = strings.CutPrefix(fields[1], "r="); !ok || !validNonce(m.nonce) {
+	m.nonce, ok = strings.CutPrefix(fields[1], "r=")
+	if !ok || !validNonce(m.nonce) {
 		return m, errors.New("has no valid nonce (r=) behind the user name")
 	}
 	return m, checkExtensions(fields[2:])
@@ -146,10 +149,12 @@ func parseClientFinal(b []byte) (m clientFinal, err error) {
 	if !ok || len(fields) < 2 {
 		return m, errors.New("must begin with the channel binding (c=) and the nonce (r=), in this order")
 	}
-	if m.binding, err = decode64(binding); err != nil {
+	m.binding, err = decode64(binding)
+	if err != nil {
 		return m, errors.New("has a channel binding (c=) that is not base64")
 	}
-	if m.nonce, ok = strings.CutPrefix(fields[1], "r="); !ok {
+	m.nonce, ok = strings.CutPrefix(fields[1], "r=")
+	if !ok {
 		return m, errors.New("has no nonce (r=) behind the channel binding")
 	}
 	return m, checkExtensions(fields[2:])

@@ -31,7 +31,8 @@ func (s stored) Keys(ctx context.Context, userName string) (k Keys, ok bool, err
 	case u.Disabled || u.Hash == "":
 		return Keys{}, false, nil
 	}
-	if k, err = ParseKeys(u.Hash); err != nil {
+	k, err = ParseKeys(u.Hash)
+	if err != nil {
 		return Keys{}, false, fmt.Errorf("scram: the stored password of user %q: %w", userName, err)
 	}
 	return k, true, nil

@@ -61,7 +61,8 @@ func askHere[V any](ctx context.Context, a *Authenticator,
 	question func(context.Context) (V, error),
 ) (v V, err error) {
 	a.n.questions.Add(1)
-	if err = errClosed; a.life.Err() == nil {
+	err = errClosed
+	if a.life.Err() == nil {
 		v, err = question(ctx)
 	}
 	if errors.Is(err, ErrRejected) {
@@ -82,7 +83,8 @@ func put[V any](a *Authenticator, c *cache[V], q question[V], epoch uint64) (v V
 		return v, errClosed
 	}
 	defer a.asking.Done()
-	if v, err = query(a.life, a, q.ask); err != nil {
+	v, err = query(a.life, a, q.ask)
+	if err != nil {
 		return v, err
 	}
 	if key, ttl := q.keep(v); ttl > 0 && a.epoch.Load() == epoch {

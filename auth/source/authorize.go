@@ -50,7 +50,8 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 	}
 	if l != nil {
 		var err error
-		if s.User, err = a.current(ctx, r.Principal, l); isRevoked(err) {
+		s.User, err = a.current(ctx, r.Principal, l)
+		if isRevoked(err) {
 			return acl.Denied, nil
 		}
 	}

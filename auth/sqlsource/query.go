@@ -112,7 +112,8 @@ func (t *Tables) queries(d Dialect) (users, rules string, err error) {
 		columns = append(columns, [2]string{attribute, column})
 	}
 	sort.Slice(columns[5:], func(i, j int) bool { return columns[5+i][0] < columns[5+j][0] })
-	if users, err = d.query(columns, t.Users, t.UserName, none); err != nil {
+	users, err = d.query(columns, t.Users, t.UserName, none)
+	if err != nil {
 		return "", "", err
 	}
 	rules, err = d.query([][2]string{

@@ -63,10 +63,12 @@ func New(cfg Config) (*Source, error) {
 	if cfg.RulesQuery != "" {
 		rules = cfg.RulesQuery
 	}
-	if s.users.text, s.users.args, err = cfg.Dialect.bind(users); err != nil {
+	s.users.text, s.users.args, err = cfg.Dialect.bind(users)
+	if err != nil {
 		return nil, fmt.Errorf("%s: Config.UserQuery: %w", cfg.Name, err)
 	}
-	if s.rules.text, s.rules.args, err = cfg.Dialect.bind(rules); err != nil {
+	s.rules.text, s.rules.args, err = cfg.Dialect.bind(rules)
+	if err != nil {
 		return nil, fmt.Errorf("%s: Config.RulesQuery: %w", cfg.Name, err)
 	}
 	return s, nil
@@ -126,7 +128,8 @@ func (s *Source) ask(ctx context.Context, q *query, name string) (rows []row, er
 		}
 		r := make(row, len(columns))
 		for i, c := range columns {
-			if c = meaning(c); values[i].Valid || c == "allow" || c == "name" {
+			c = meaning(c)
+			if values[i].Valid || c == "allow" || c == "name" {
 				// NULL means no.
 				r[c] = values[i].String
 			}

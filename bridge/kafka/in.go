@@ -122,9 +122,10 @@ func (r *incoming) try(ctx context.Context, records []*kgo.Record) (done int, er
 		if !ok {
 			continue
 		}
-		if err = r.h.PublishAsync(ctx, m, func(err error) {
+		err = r.h.PublishAsync(ctx, m, func(err error) {
 			outcomes <- outcome{i, err}
-		}); err != nil {
+		})
+		if err != nil {
 			if permanent(err) {
 				r.drop(rec, m.TopicName, err)
 				err = nil

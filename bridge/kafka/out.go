@@ -114,7 +114,8 @@ func (b *Bridge) runOut(ctx context.Context, h *shoal.BridgeHost) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	o := &outgoing{b: b, h: h}
-	if o.producer, err = newProducer(&b.cfg, h.Logger(), fail); err != nil {
+	o.producer, err = newProducer(&b.cfg, h.Logger(), fail)
+	if err != nil {
 		return err
 	}
 	watching := make(chan struct{})
@@ -249,7 +250,8 @@ func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 func (o *outgoing) begin() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.out++; o.out == 1 {
+	o.out++
+	if o.out == 1 {
 		o.progress = time.Now()
 	}
 }

@@ -80,7 +80,8 @@ func newProducer(cfg *Config, log *slog.Logger, fail func(error)) (p *producer, 
 		cfg: cfg, fail: fail, stop: make(chan struct{}), queues: make(map[string]*queue),
 	}
 	opts := append(cfg.connection(log), cfg.producing()...)
-	if p.cl, err = kgo.NewClient(append(opts, kgo.WithHooks(p))...); err != nil {
+	p.cl, err = kgo.NewClient(append(opts, kgo.WithHooks(p))...)
+	if err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
 	return p, nil
@@ -143,7 +144,8 @@ func (p *producer) next(q *queue) []*record {
 		p.mu.Lock()
 		n, bytes := 0, 0
 		for ; n < min(len(q.records), q.maxRecords); n++ {
-			if bytes += q.records[n].size(); bytes > q.maxBytes && n > 0 {
+			bytes += q.records[n].size()
+			if bytes > q.maxBytes && n > 0 {
 				break
 			}
 		}

@@ -100,7 +100,8 @@ func commitStart(ctx context.Context, cl *kgo.Client, group string, ends offsets
 		complete := true
 		for p := range partitions {
 			at, ok := committed[topic][p]
-			if complete = complete && ok; ok && partitions[p].EpochOffset().Offset < 0 {
+			complete = complete && ok
+			if ok && partitions[p].EpochOffset().Offset < 0 {
 				partitions[p] = kgo.NewOffset().At(at) // another member has just committed it
 			}
 		}
@@ -113,7 +114,8 @@ func commitStart(ctx context.Context, cl *kgo.Client, group string, ends offsets
 			if err != nil {
 				return err
 			}
-			if end, known = now[topic]; !known {
+			end, known = now[topic]
+			if !known {
 				return fmt.Errorf("kafka: the end of topic %q cannot be read", topic)
 			}
 		}
@@ -142,7 +144,8 @@ func commitStart(ctx context.Context, cl *kgo.Client, group string, ends offsets
 	cl.CommitOffsetsSync(marked(ctx), commits, func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest,
 		resp *kmsg.OffsetCommitResponse, failed error,
 	) {
-		if err = failed; err != nil {
+		err = failed
+		if err != nil {
 			return
 		}
 		for _, t := range resp.Topics {

@@ -152,7 +152,8 @@ func (c *Config) connection() (*pgx.ConnConfig, error) {
 
 // verifying returns a copy of c that verifies the certificate of the host.
 func verifying(c *tls.Config, host string) *tls.Config {
-	if c = c.Clone(); c.ServerName == "" {
+	c = c.Clone()
+	if c.ServerName == "" {
 		c.ServerName = host
 	}
 	return c

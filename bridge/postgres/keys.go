@@ -74,7 +74,8 @@ func blockOf(id [16]byte) (b block, bit int64) {
 func (k *keys) claim(ctx context.Context, conn *pgx.Conn, rows []row, isNew func(*row)) error {
 	wanted := make(map[block]int64)
 	for i := range rows {
-		if b, bit := blockOf(rows[i].message.ID()); rows[i].err == nil {
+		b, bit := blockOf(rows[i].message.ID())
+		if rows[i].err == nil {
 			wanted[b] |= bit
 		}
 	}

@@ -133,7 +133,8 @@ type encoder struct {
 // encode returns the rows of a batch. They are valid until the next call.
 func (e *encoder) encode(columns []column, batch []shoal.Message) []row {
 	clear(e.rows)
-	if e.data, e.rows = e.data[:0], e.rows[:0]; cap(e.data) > keptBuffer {
+	e.data, e.rows = e.data[:0], e.rows[:0]
+	if cap(e.data) > keptBuffer {
 		e.data = nil
 	}
 	for i := range batch {

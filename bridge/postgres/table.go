@@ -47,7 +47,8 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 			if err := addColumn(ctx, conn, name, &c, types); err != nil {
 				return nil, err
 			}
-			if types, err = columnTypes(ctx, conn, name); err != nil {
+			types, err = columnTypes(ctx, conn, name)
+			if err != nil {
 				return nil, err
 			}
 			has = types[c.name]

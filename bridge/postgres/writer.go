@@ -97,7 +97,8 @@ func (w *writer) connect(ctx context.Context) (err error) {
 	defer cancel()
 	connected := w.conn != nil
 	if !connected {
-		if w.conn, err = pgx.ConnectConfig(ctx, w.b.conn); err != nil {
+		w.conn, err = pgx.ConnectConfig(ctx, w.b.conn)
+		if err != nil {
 			return err
 		}
 	}

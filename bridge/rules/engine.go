@@ -66,7 +66,8 @@ func New(b *shoal.Broker, cfg Config) (*Engine, error) {
 		loaded: make(chan struct{}),
 	}
 	var err error
-	if e.fixed, err = e.compileFixed(cfg.Rules); err != nil {
+	e.fixed, err = e.compileFixed(cfg.Rules)
+	if err != nil {
 		return nil, err
 	}
 	e.wanted.Store(newSet(e.fixed, nil))
@@ -160,7 +161,8 @@ func (e *Engine) install(ctx context.Context) {
 		for errors.Is(err, shoal.ErrNotStarted) && syncx.Sleep(ctx, retryInterval) {
 			err = e.b.AddBridge(&runner{e: e})
 		}
-		if e.hasBridge = err == nil; err != nil && !errors.Is(err, shoal.ErrClosed) {
+		e.hasBridge = err == nil
+		if err != nil && !errors.Is(err, shoal.ErrClosed) {
 			e.cfg.Logger.Error("the rules do not run", "error", err)
 		}
 	case !needed && e.hasBridge:

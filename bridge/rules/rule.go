@@ -132,12 +132,14 @@ func compileAction(s spec.Action) (a action, err error) {
 		return a, fmt.Errorf("qos: %d is not 0, 1 or 2", *s.QoS)
 	}
 	if s.Topic != "" {
-		if a.topic, err = parseTemplate(s.Topic); err != nil {
+		a.topic, err = parseTemplate(s.Topic)
+		if err != nil {
 			return a, fmt.Errorf("topic: %w", err)
 		}
 	}
 	if strings.TrimSpace(s.Payload) != "" {
-		if a.payload, err = expression.Compile(s.Payload); err != nil {
+		a.payload, err = expression.Compile(s.Payload)
+		if err != nil {
 			return a, fmt.Errorf("payload: %w", err)
 		}
 	}
@@ -172,11 +174,13 @@ func (r *rule) apply(in *expression.Input, m *shoal.Message) ([]shoal.Message, e
 
 // shape changes a copy of the message of in.
 func (a *action) shape(in *expression.Input, m *shoal.Message) (err error) {
-	if m.Retain = a.Retain; a.QoS != nil {
+	m.Retain = a.Retain
+	if a.QoS != nil {
 		m.QoS = packets.QoS(*a.QoS)
 	}
 	if a.topic != nil {
-		if m.TopicName, err = a.topic.fill(in); err != nil {
+		m.TopicName, err = a.topic.fill(in)
+		if err != nil {
 			return fmt.Errorf("topic: %w", err)
 		}
 	}
@@ -229,7 +233,8 @@ func (r *rule) try(m *shoal.Message) spec.Trial {
 	var in expression.Input
 	in.Set(m)
 	made, err := r.apply(&in, m)
-	if t.Result = spec.Skipped; err != nil {
+	t.Result = spec.Skipped
+	if err != nil {
 		t.Result, t.Error = spec.Failed, deadletter.Shorten(err.Error())
 	}
 	for i, out := range made {

@@ -96,7 +96,8 @@ func (n *node) watch(filters ...string) func() []string {
 		for {
 			ctx, cancel := context.WithTimeout(n.t.Context(), 15*time.Second)
 			m, err := sub.Next(ctx)
-			if cancel(); err != nil {
+			cancel()
+			if err != nil {
 				return got
 			}
 			var l deadletter.Letter
@@ -254,7 +255,8 @@ func (s *sink) Run(ctx context.Context, h *shoal.BridgeHost) error {
 		return err
 	}
 	return sub.Each(ctx, func(m shoal.Message) {
-		if s.got <- m; s.letters != "" {
+		s.got <- m
+		if s.letters != "" {
 			_ = deadletter.Send(s.letters, deadletter.Letter{}, &m,
 				func(m shoal.Message) error { return h.Publish(ctx, m) })
 		}
@@ -426,7 +428,8 @@ func TestCluster(t *testing.T) {
 
 		var want []string
 		for i := range 200 {
-			if want = append(want, fmt.Sprint("out ", i)); i == 100 {
+			want = append(want, fmt.Sprint("out ", i))
+			if i == 100 {
 				c.Kill(active)
 			}
 			b.publish("in/a", fmt.Sprint(i))

@@ -67,7 +67,8 @@ func (r *runner) subscribe(ctx context.Context, h *shoal.BridgeHost,
 			QueuedBytes: r.e.cfg.QueuedBytes,
 		})
 		outdated := current.Err() != nil
-		if cancel(); err == nil || !outdated || ctx.Err() != nil {
+		cancel()
+		if err == nil || !outdated || ctx.Err() != nil {
 			return sub, s, err
 		}
 	}

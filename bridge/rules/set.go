@@ -24,7 +24,8 @@ func newSet(fixed, stored map[string]*rule) *set {
 	s := &set{index: topics.NewIndex[int](), replaced: make(chan struct{})}
 	for i, name := range slices.Sorted(maps.Keys(all)) {
 		r := all[name]
-		if s.rules = append(s.rules, r); r.runs() {
+		s.rules = append(s.rules, r)
+		if r.runs() {
 			s.filters = append(s.filters, r.Filters...)
 			for _, f := range r.Filters {
 				s.index.Add(f, i)

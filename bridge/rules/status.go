@@ -82,7 +82,8 @@ func (e *Engine) answer(ctx context.Context) error {
 // ask returns the report of the node that runs the rules, or false if none answers in time.
 func (e *Engine) ask(ctx context.Context, name string, wait time.Duration) (r report, ok bool) {
 	// A single broker has no name, and no other node to ask.
-	if r, ok = e.report(name); ok || e.node.Load() == nil || *e.node.Load() == "" {
+	r, ok = e.report(name)
+	if ok || e.node.Load() == nil || *e.node.Load() == "" {
 		return r, ok
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)

@@ -73,12 +73,14 @@ func (e *Engine) load(ctx context.Context, _ []string) {
 		if r == nil || r.Version != record.Version {
 			r = e.decode(record)
 		}
-		if e.stored[r.Name] = r; e.fixed[r.Name] != nil && before[r.Name] == nil {
+		e.stored[r.Name] = r
+		if e.fixed[r.Name] != nil && before[r.Name] == nil {
 			e.cfg.Logger.Warn("a rule in the configuration hides a stored one with its name",
 				"rule", r.Name)
 		}
 	}
-	if e.install(ctx); before == nil {
+	e.install(ctx)
+	if before == nil {
 		if !e.hasBridge {
 			e.deleteSession(ctx) // of fixed rules that were removed before this start
 		}

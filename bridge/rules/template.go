@@ -33,7 +33,8 @@ func parseTemplate(source string) (t template, err error) {
 	var sample string // with x for each expression
 	for rest := source; rest != ""; {
 		text, inner, found := strings.Cut(rest, "{")
-		if t, sample = append(t, part{text: text}), sample+text; !found {
+		t, sample = append(t, part{text: text}), sample+text
+		if !found {
 			break
 		}
 		end := closingBrace(inner)
@@ -44,7 +45,8 @@ func parseTemplate(source string) (t template, err error) {
 			return nil, errors.New("write an expression in braces without $, such as {levels[1]}")
 		}
 		p := part{text: inner[:end]}
-		if p.value, err = expression.Compile(p.text); err != nil {
+		p.value, err = expression.Compile(p.text)
+		if err != nil {
 			return nil, fmt.Errorf("{%s}: %w", p.text, err)
 		}
 		if !strings.Contains(sample, "/") && (p.value.ReadsContents() || sample != "" && sample[0] == '$') {

@@ -72,7 +72,8 @@ func (w *worker) work(ctx context.Context, sub *shoal.Subscription) error {
 	for ctx.Err() == nil {
 		j := new(job)
 		var err error
-		if j.message, err = sub.Next(ctx); err != nil {
+		j.message, err = sub.Next(ctx)
+		if err != nil {
 			return err
 		}
 		j.done = func(err error) {
@@ -110,11 +111,13 @@ type outcome struct {
 // handle applies the rules to m. It evaluates all of them first, so that they share the parsed
 // payload.
 func (w *worker) handle(ctx context.Context, j *job, s *set, m *shoal.Message, from *chain) error {
-	if w.matches = s.matching(w.matches, m.TopicName); len(w.matches) == 0 {
+	w.matches = s.matching(w.matches, m.TopicName)
+	if len(w.matches) == 0 {
 		return nil
 	}
 	if from != nil {
-		if j.chained++; j.chained > maxMade {
+		j.chained++
+		if j.chained > maxMade {
 			return w.refuseOnce(ctx, j, from, m)
 		}
 	}

@@ -39,7 +39,8 @@ func TestContract(t *testing.T) {
 							return http.StatusBadRequest
 						}
 					}
-					if took := time.Duration(len(r.batch.Items)) * perItem; slow.Load() {
+					took := time.Duration(len(r.batch.Items)) * perItem
+					if slow.Load() {
 						time.Sleep(took)
 						if took > timeout {
 							return http.StatusServiceUnavailable // nobody waits for it

@@ -59,7 +59,8 @@ func (c *Cluster) leaveFolder(n *Node) {
 func copyAll(dir string, from fs.FS) (err error) {
 	const attempts = 10
 	for range attempts {
-		if err = os.CopyFS(dir, from); !errors.Is(err, fs.ErrNotExist) {
+		err = os.CopyFS(dir, from)
+		if !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if err := os.RemoveAll(dir); err != nil {

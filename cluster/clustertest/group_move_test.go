@@ -368,7 +368,8 @@ func (r *roamer) exchange(p packets.Packet, answer packets.Type) error {
 	err := r.try(p)
 	for err == nil {
 		var got packets.Packet
-		if got, err = r.Read(time.Minute); err == nil && got.Type() == answer {
+		got, err = r.Read(time.Minute)
+		if err == nil && got.Type() == answer {
 			return nil
 		}
 	}

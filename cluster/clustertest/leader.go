@@ -50,7 +50,8 @@ func (c *Cluster) remove(ctx context.Context, name string) error {
 	err := errors.New("no node serves")
 	for _, n := range c.nodes {
 		if cl := n.Cluster(); cl != nil && n.Status().Serving {
-			if err = cl.Remove(ctx, name); err == nil {
+			err = cl.Remove(ctx, name)
+			if err == nil {
 				return nil
 			}
 		}

@@ -141,7 +141,8 @@ func TestStreamFollowsSession(t *testing.T) {
 						repeated++
 						continue
 					}
-					if next++; next%50 == 0 {
+					next++
+					if next%50 == 0 {
 						moves++
 						sub.Close()
 						sub = mqtt.Connect(t, c, moves%3, "x", mqtt.Expiry(600))

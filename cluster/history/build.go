@@ -67,7 +67,8 @@ func (b *builder) event(i int, e *Event) {
 	case Drained:
 		c.drained = i
 		if s := c.session; s != nil {
-			if s.drained, s.due = i, i; e.Asked {
+			s.drained, s.due = i, i
+			if e.Asked {
 				s.due = c.served
 			}
 		}

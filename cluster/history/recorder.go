@@ -199,7 +199,8 @@ func publish(e *Event, p *packets.Publish) {
 	e.Topic, e.QoS, e.Dup, e.Retain, e.PacketID = p.TopicName, int(p.QoS), p.Dup, p.Retain,
 		p.PacketID
 	e.Expires = p.Properties.MessageExpiryInterval.Set
-	if e.Empty = len(p.Payload) == 0; !e.Empty {
+	e.Empty = len(p.Payload) == 0
+	if !e.Empty {
 		e.Message, e.Corrupt = ParsePayload(p.Payload)
 	}
 }

@@ -20,7 +20,8 @@ func (c *checker) checkRepetitions() {
 // matching filter of a SUBSCRIBE, and with Retain As Published also when it is published.
 func (s *session) retainedCopies(m *message) (n int) {
 	for _, sub := range s.matching(m.topic) {
-		if n++; sub.RetainAsPublished {
+		n++
+		if sub.RetainAsPublished {
 			n += m.exchanges()
 		}
 	}

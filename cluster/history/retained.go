@@ -93,7 +93,8 @@ func (c *checker) checkStale(s *session, d *delivery, writes []*write) {
 		if w.m != d.m {
 			continue
 		}
-		if by = w.replacedBy(writes, made); by == nil {
+		by = w.replacedBy(writes, made)
+		if by == nil {
 			return
 		}
 	}

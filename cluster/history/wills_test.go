@@ -237,7 +237,8 @@ func TestWillOfAConnectThatWasNotAccepted(t *testing.T) {
 		return func(s *script) {
 			k := s.persistent("k", "will")
 			w, ack := s.as("w", "n2").begin(clean, willOf("w", 0))
-			if ack.Code = 0x88; answered {
+			ack.Code = 0x88
+			if answered {
 				w.add(ack)
 			}
 			w.lost()

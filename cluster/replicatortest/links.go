@@ -76,7 +76,8 @@ func testCall(t *testing.T, all []*node) {
 	if want := from.name + " asked how are you"; err != nil || string(answer) != want {
 		t.Errorf("Call returns %q, %v, instead of %q", answer, err, want)
 	}
-	if _, err = from.Call(ctx, to.name, []byte("fail")); err == nil ||
+	_, err = from.Call(ctx, to.name, []byte("fail"))
+	if err == nil ||
 		!strings.Contains(err.Error(), "cannot do that") {
 		t.Errorf("Call returns %v, instead of the error of the other node's Serve", err)
 	}

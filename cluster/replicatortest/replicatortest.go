@@ -74,7 +74,8 @@ func start(t *testing.T, clusters []shoal.Cluster) []*node {
 		if err := c.Start(t.Context(), self, n.machine); err != nil {
 			t.Fatalf("node %s: Start: %v", n.name, err)
 		}
-		if self, err = c.Self(); err != nil { // now with the addresses
+		self, err = c.Self() // now with the addresses
+		if err != nil {
 			t.Fatalf("node %s: Self after Start: %v", n.name, err)
 		}
 		var ctx context.Context

@@ -46,7 +46,8 @@ func (f file) read() (addrs []string, err error) {
 	text, err := os.ReadFile(string(f))
 	for line := range strings.Lines(string(text)) {
 		addr, _, _ := strings.Cut(line, "#")
-		if addr = strings.TrimSpace(addr); addr != "" {
+		addr = strings.TrimSpace(addr)
+		if addr != "" {
 			addrs = append(addrs, addr)
 		}
 	}

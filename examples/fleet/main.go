@@ -73,7 +73,8 @@ func serve(args []string) error {
 	stopping, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	stopped := errors.Join(web.Shutdown(stopping), b.Shutdown(stopping))
-	if err := group.Wait(); ctx.Err() == nil {
+	err = group.Wait()
+	if ctx.Err() == nil {
 		return err
 	}
 	return stopped

@@ -32,7 +32,8 @@ func openLog(path string) *logFile { return &logFile{Store: memory.New(), path: 
 
 // Open implements shoal.Opener.
 func (l *logFile) Open(ctx context.Context) (err error) {
-	if l.file, err = os.OpenFile(l.path, os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+	l.file, err = os.OpenFile(l.path, os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
 		return err
 	}
 	for lines := bufio.NewReader(l.file); ; {

@@ -167,7 +167,8 @@ func (p *Publisher) List(ctx context.Context, cursor string, limit int) (Page, e
 	limit = min(max(limit, 1), 1000)
 	slots, size := p.schedule.after(cursor, limit+1), int64(0)
 	for i, s := range slots {
-		if size += s.size; i == limit || size > 16<<20 {
+		size += s.size
+		if i == limit || size > 16<<20 {
 			page.Next = slots[i-1].position
 			break
 		}

@@ -31,7 +31,8 @@ func newID(number uint64) string { return fmt.Sprintf("%016x%.8s", number, rand.
 func idOf(client *shoal.ClientInfo, key string) string {
 	b := codec.AppendString(codec.AppendString(nil, key), client.ClientID)
 	if p := client.Principal; p != nil {
-		if b = codec.AppendString(b, p.Name); p.Realm != nil {
+		b = codec.AppendString(b, p.Name)
+		if p.Realm != nil {
 			b = append(b, p.Realm.Name...)
 		}
 	}

@@ -122,7 +122,8 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 ) (last string, refused error) {
 	byPublisher, size := make(map[string][]dueMessage), int64(0)
 	for _, s := range slots {
-		if size += s.size; last != "" && (time.Until(s.due) > 0 || size > batchBytes) {
+		size += s.size
+		if last != "" && (time.Until(s.due) > 0 || size > batchBytes) {
 			break
 		}
 		last = s.position

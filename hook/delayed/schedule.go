@@ -68,7 +68,8 @@ func (c *schedule) after(position string, n int) (list []*slot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for s := range c.slots.From(position + "\x00") {
-		if list = append(list, s); len(list) == n {
+		list = append(list, s)
+		if len(list) == n {
 			break
 		}
 	}

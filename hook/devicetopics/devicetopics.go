@@ -105,7 +105,8 @@ func (h *Hook) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error 
 		if r == nil {
 			r, err = rule.of(&e.Client)
 		}
-		if skipped = cmp.Or(skipped, err); err == nil {
+		skipped = cmp.Or(skipped, err)
+		if err == nil {
 			e.Rewrites = append(e.Rewrites, r)
 		}
 	}
@@ -114,7 +115,8 @@ func (h *Hook) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error 
 			continue
 		}
 		sub, err := rule.of(&e.Client)
-		if skipped = cmp.Or(skipped, err); err == nil {
+		skipped = cmp.Or(skipped, err)
+		if err == nil {
 			e.Subscriptions = append(e.Subscriptions, sub)
 		}
 	}
@@ -162,7 +164,8 @@ func expand(template string, client *shoal.ClientInfo) (string, error) {
 		var before, name string
 		var found bool
 		before, rest, found = strings.Cut(rest, "%")
-		if out.WriteString(before); !found {
+		out.WriteString(before)
+		if !found {
 			return out.String(), nil
 		}
 		switch rest[:min(1, len(rest))] {

@@ -288,15 +288,18 @@ func (n *clusterNode) clearReplicated() {
 func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) error {
 	switch r.Byte() {
 	case snapRetained:
-		if m := record.ReadMessage(r); r.Err() == nil {
+		m := record.ReadMessage(r)
+		if r.Err() == nil {
 			n.b.RetainedStore().Restore(m, n.State().CreatorOf(m.Publisher).Tenant)
 		}
 	case snapBan:
-		if ban := admission.ReadBan(r); r.Err() == nil {
+		ban := admission.ReadBan(r)
+		if r.Err() == nil {
 			n.b.BanList().Put(ban)
 		}
 	case snapTable:
-		if stored := table.ReadRecord(r); r.Err() == nil {
+		stored := table.ReadRecord(r)
+		if r.Err() == nil {
 			restored.Restore(stored)
 		}
 	case snapMirrorIndex:

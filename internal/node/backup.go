@@ -25,7 +25,8 @@ func (n *clusterNode) OwnSession(ctx context.Context, id string) (*engine.Sessio
 			return nil, false, err
 		}
 		defer release()
-		if s, err = n.currentSession(ctx, id, false); err != nil {
+		s, err = n.currentSession(ctx, id, false)
+		if err != nil {
 			return nil, false, err
 		}
 	}
@@ -70,7 +71,8 @@ func (n *clusterNode) ImportSessions(ctx context.Context, list []engine.Failover
 			s.StoreImported()
 		}
 	}
-	switch err = n.b.FlushStore(ctx); {
+	err = n.b.FlushStore(ctx)
+	switch {
 	case j.isOutdated():
 		return membership.ErrEvicted
 	case err == nil && len(own) < len(list):

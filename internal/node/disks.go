@@ -68,7 +68,8 @@ func (n *clusterNode) watchDisks() {
 			n.Log().Error("the disk is nearly full; all nodes refuse messages that would add to the "+
 				"backlog", "backlog_bytes", bytes)
 		}
-		if pause = time.Second; room < littleRoom || n.IsWitness() {
+		pause = time.Second
+		if room < littleRoom || n.IsWitness() {
 			pause = roomInterval
 		}
 		if min(room, had) < littleRoom && n.HasLevel(roomLevel) {
@@ -87,7 +88,8 @@ func (n *clusterNode) watchDisks() {
 
 func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) ([]byte, error) {
 	r := codec.NewReader(request)
-	if room := r.Uint(); r.Err() == nil {
+	room := r.Uint()
+	if r.Err() == nil {
 		n.limitBacklog(from, int64(min(room, littleRoom)))
 	}
 	return nil, r.Err()

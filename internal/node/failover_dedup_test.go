@@ -265,7 +265,8 @@ func TestWhatIsNotCommittedIsNotRedelivered(t *testing.T) {
 				}
 				synctest.Wait()
 				n.Forwarder.Peer("x").Flush()
-				if sent := n.takeBatches(); lost {
+				sent := n.takeBatches()
+				if lost {
 					require.Empty(t, sent, name)
 				} else {
 					require.Len(t, sent, 1, name)

@@ -457,7 +457,8 @@ func TestRelayedMessageIsStillWhereItComesFrom(t *testing.T) {
 		}.Build()
 		asked := 0
 		n.useCluster(callRecorder{n.Replicator(), func(string) ([]byte, error) {
-			if asked++; asked > 1 {
+			asked++
+			if asked > 1 {
 				return membership.NewAnswer(relayTaken), nil
 			}
 			(*stateObserver)(n.clusterNode).SessionTook("m", &core.Entry{

@@ -157,7 +157,8 @@ func (n *clusterNode) pickShareNode(batch *engine.Batch, c engine.Chooser, name 
 	}
 	at := c.From(total, n.nextTurn(name))
 	for i := range nodes {
-		if at -= weight(&nodes[i]); at >= 0 {
+		at -= weight(&nodes[i])
+		if at >= 0 {
 			continue
 		}
 		if nodes[i].name == n.Name() {

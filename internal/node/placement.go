@@ -68,7 +68,8 @@ func (p logPlacement) load(_ context.Context, in *engine.FailoverSession) (bool,
 func (p logPlacement) loadFailover(f *failover) {
 	read := f.sessions[:0]
 	for _, in := range f.sessions {
-		if in.PagesLockable = p.n.b.PagesLockable(); p.n.readBacklog(&in) == nil {
+		in.PagesLockable = p.n.b.PagesLockable()
+		if p.n.readBacklog(&in) == nil {
 			read = append(read, in)
 		}
 	}

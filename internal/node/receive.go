@@ -122,7 +122,8 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 	}
 	n.b.AwaitStored(r)
 	n.b.WeighLag(batch)
-	if in.delay = max(in.delay, r.Delay()); r.Overfull() {
+	in.delay = max(in.delay, r.Delay())
+	if r.Overfull() {
 		in.drain = max(in.drain, r.Delay())
 	}
 	if r.Wait() != nil {

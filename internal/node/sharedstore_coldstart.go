@@ -57,11 +57,13 @@ func (sharedPlacement) begin(ctx context.Context, j joinAttempt) error {
 			return nil
 		case c.Restorer == "":
 			var generation uint64
-			if generation, err = n.nextGeneration(ctx); err == nil {
+			generation, err = n.nextGeneration(ctx)
+			if err == nil {
 				_, err = j.proposeStoreChange(ctx, fsm.StoreBegin, generation)
 			}
 		case c.Restorer == n.Name():
-			if err = j.restoreAll(ctx); err == nil {
+			err = j.restoreAll(ctx)
+			if err == nil {
 				_, err = j.proposeStoreChange(ctx, fsm.StoreDone, 0)
 			}
 		}
@@ -112,7 +114,8 @@ func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if last++; last > fsm.MaxGeneration {
+	last++
+	if last > fsm.MaxGeneration {
 		return 0, fmt.Errorf("shoal: the store has had %d clusters: it is damaged", last-1)
 	}
 	op := kv.Op{
@@ -192,7 +195,8 @@ func (j joinAttempt) restoreTables(ctx context.Context) error {
 	awaitLevel := sync.OnceValue(func() error { return tables.AwaitLevel(ctx, j.n.Member) })
 	var tooEarly error
 	_, err := j.restoreSpace(ctx, kv.SpaceTables, func(r *codec.Reader) []byte {
-		if tooEarly = awaitLevel(); tooEarly != nil {
+		tooEarly = awaitLevel()
+		if tooEarly != nil {
 			return nil
 		}
 		return table.AppendRestore(fsm.TableCommand(), table.ReadRecord(r))
@@ -298,7 +302,8 @@ func (j joinAttempt) claimSessions(ctx context.Context, ids []string) (own []eng
 // session has ended since it was restored.
 func (n *clusterNode) replicateRestored(s *engine.Session) (lives bool) {
 	s.Visit(func() {
-		if lives = s.Phase() == engine.PhaseOwned; lives {
+		lives = s.Phase() == engine.PhaseOwned
+		if lives {
 			n.logStore.Replace(s)
 			s.Replaced()
 		}

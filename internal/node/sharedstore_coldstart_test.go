@@ -28,7 +28,8 @@ type unknownResultCluster struct {
 }
 
 func (u *unknownResultCluster) ProposeAsync(_ []byte, done func(any, error)) {
-	if u.asked++; u.asked == 1 {
+	u.asked++
+	if u.asked == 1 {
 		done(nil, errs.ErrResultUnknown)
 		return
 	}

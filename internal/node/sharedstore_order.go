@@ -91,7 +91,8 @@ func (p sharedPlacement) viewStore(node string, index uint64) (v storeView, err 
 	}
 	// Sessions that have been read meanwhile may not exist yet.
 	for err == nil && index > n.failovers.done.Load() {
-		if v.unreadable = n.failovers.unreadable.Load(); v.unreadable != nil {
+		v.unreadable = n.failovers.unreadable.Load()
+		if v.unreadable != nil {
 			break
 		}
 		err = n.failovers.awaitReadableIndex(n.Context(), index)

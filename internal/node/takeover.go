@@ -67,7 +67,8 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	}
 	m := fsm.Move{ClientID: id, Claimed: c, Expiry: expiry}
 	for {
-		if s, err = n.move(ctx, &m, cleanStart); err == nil {
+		s, err = n.move(ctx, &m, cleanStart)
+		if err == nil {
 			return c.Epoch, s, nil
 		}
 		o := n.State().Placement(id)

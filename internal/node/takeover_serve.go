@@ -26,7 +26,8 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	}
 	over := true
 	if s != nil {
-		if over, err = n.b.CloseOldConn(ctx, s, cleanStart); err != nil {
+		over, err = n.b.CloseOldConn(ctx, s, cleanStart)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -42,7 +42,8 @@ func (f *Files) staple(v *versions) error {
 	}
 	var chain [2]*x509.Certificate
 	for i := range chain {
-		if chain[i], err = x509.ParseCertificate(own.Certificate[i]); err != nil {
+		chain[i], err = x509.ParseCertificate(own.Certificate[i])
+		if err != nil {
 			return fmt.Errorf("%s: %w", f.Cert, err)
 		}
 	}

@@ -44,7 +44,8 @@ func (s *silence) look(received uint64) bool {
 	if s.timer == nil {
 		return false
 	}
-	if s.quiet++; received != s.received {
+	s.quiet++
+	if received != s.received {
 		s.received, s.quiet = received, 0
 	}
 	s.timer.Reset(defaultIdleTimeout / looks)

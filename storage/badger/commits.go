@@ -70,7 +70,8 @@ func makeFormat(dir, path string) (*os.File, error) {
 		return nil, err
 	}
 	_, err = fmt.Fprintf(f, formatText, format)
-	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+	err = errors.Join(err, f.Sync(), f.Close())
+	if err == nil {
 		err = os.Link(f.Name(), path)
 	}
 	if err != nil && !errors.Is(err, fs.ErrExist) {

@@ -57,7 +57,8 @@ func (s *Store) open(ctx context.Context) error {
 	}
 	var db *badger.DB
 	err = s.guard(func() (err error) {
-		if err = flushLargeLogs(opt); err == nil {
+		err = flushLargeLogs(opt)
+		if err == nil {
 			db, err = badger.Open(opt)
 		}
 		if err != nil {
@@ -101,7 +102,8 @@ func flushLargeLogs(opt badger.Options) error {
 
 // lockDir opens the file FORMAT and locks it. It retries until the lock timeout ends.
 func (s *Store) lockDir(ctx context.Context) (err error) {
-	if s.lock, err = openFormat(s.dir); err != nil {
+	s.lock, err = openFormat(s.dir)
+	if err != nil {
 		return err
 	}
 	giveUp := time.NewTimer(s.options.lockTimeout)
@@ -125,15 +127,17 @@ func (s *Store) lockDir(ctx context.Context) (err error) {
 // recover checks that no Commit is missing that has returned, and completes what a crash has
 // interrupted.
 func (s *Store) recover(db *badger.DB) (err error) {
-	if s.commits, err = os.OpenFile(filepath.Join(s.dir, commitsFile), os.O_RDWR|os.O_CREATE,
-		0o600); err != nil {
+	s.commits, err = os.OpenFile(filepath.Join(s.dir, commitsFile), os.O_RDWR|os.O_CREATE,
+		0o600)
+	if err != nil {
 		return err
 	}
 	returned, err := readCommits(s.commits)
 	if err != nil && !s.options.acceptLoss {
 		return err
 	}
-	if s.last, s.replay, err = readState(db); err != nil {
+	s.last, s.replay, err = readState(db)
+	if err != nil {
 		return err
 	}
 	if s.replay {
@@ -163,7 +167,8 @@ func (s *Store) recover(db *badger.DB) (err error) {
 func readState(db *badger.DB) (last uint64, replay bool, err error) {
 	err = db.View(func(txn *badger.Txn) error {
 		_, err := txn.Get(keyMarker)
-		if replay = err == nil; !replay && !errors.Is(err, badger.ErrKeyNotFound) {
+		replay = err == nil
+		if !replay && !errors.Is(err, badger.ErrKeyNotFound) {
 			return err
 		}
 		item, err := txn.Get(keyCommits)

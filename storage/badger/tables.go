@@ -124,7 +124,8 @@ func checkTable(path string, withBlocks bool) (newest uint64, size int64, err er
 			err = fmt.Errorf("%v", r)
 		}
 	}()
-	if size, err = f.Seek(0, io.SeekEnd); err != nil {
+	size, err = f.Seek(0, io.SeekEnd)
+	if err != nil {
 		return 0, 0, err
 	}
 	sum, end, err := readSized(f, size)
@@ -172,7 +173,8 @@ func readSized(f *os.File, end int64) (part []byte, begin int64, err error) {
 	if _, err := f.ReadAt(length[:], end-4); err != nil {
 		return nil, 0, err
 	}
-	if begin = end - 4 - int64(binary.BigEndian.Uint32(length[:])); begin < 0 {
+	begin = end - 4 - int64(binary.BigEndian.Uint32(length[:]))
+	if begin < 0 {
 		return nil, 0, errCutOff
 	}
 	part = make([]byte, end-4-begin)

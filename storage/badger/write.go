@@ -163,11 +163,13 @@ func (w *writer) changeLong(prefix, key, rest, value []byte) error {
 		if err != nil {
 			return err
 		}
-		if list, err = decodeList(data); err != nil {
+		list, err = decodeList(data)
+		if err != nil {
 			return err
 		}
 	}
-	if list = changeList(list, rest, value); len(list) == 0 {
+	list = changeList(list, rest, value)
+	if len(list) == 0 {
 		return w.remove(key)
 	}
 	return w.put(prefix, key, encodeList(list))

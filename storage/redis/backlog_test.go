@@ -99,7 +99,8 @@ func TestFullRedisCanBeDrained(t *testing.T) {
 		pub, accepted := c.connect(1, "pub", true), 0
 		code := packets.Success
 		for ; accepted < 200; accepted++ {
-			if code = pub.Publish(packets.QoS(1+accepted%2), "t", body(accepted)); code.IsError() {
+			code = pub.Publish(packets.QoS(1+accepted%2), "t", body(accepted))
+			if code.IsError() {
 				break
 			}
 		}

@@ -63,7 +63,8 @@ func (n server) settings(ctx context.Context, inCluster bool) (set settings, err
 		if err != nil {
 			return set, err
 		}
-		if *value = pairs[name]; name == "save" && *value == "" {
+		*value = pairs[name]
+		if name == "save" && *value == "" {
 			*value = "never"
 		}
 	}

@@ -185,7 +185,8 @@ func (s *Store) CommitFenced(ctx context.Context, ops []shoal.Op,
 func (s *Store) CommitPaged(ctx context.Context, ops []shoal.PagedOp,
 	fences map[string]shoal.Fence,
 ) (stale []string, err error) {
-	if stale, err = s.commit(ctx, ops, fences); err != nil {
+	stale, err = s.commit(ctx, ops, fences)
+	if err != nil {
 		return nil, fmt.Errorf("redis: commit: %w", s.closedOr(err))
 	}
 	return stale, nil
@@ -221,7 +222,8 @@ func (s *Store) finish(c *call, result rueidis.RedisResult) (stale []string, err
 		s.releaseDropped(c.Keys[1])
 	}
 	for i, code := range codes[1:] {
-		switch space := c.changes[i].space; code {
+		space := c.changes[i].space
+		switch code {
 		case spaceWritten:
 		case spaceStale:
 			stale = append(stale, space)
@@ -292,7 +294,8 @@ type bodyPlace struct {
 func (s *Store) newCall(client rueidis.Client, number string, changes []change) *call {
 	c := &call{changes: changes, seen: make(map[string]struct{})}
 	tag, useReserve, size := s.tag(changes[0].space), "0", 4
-	if c.attempt = s.attemptAt(tag); c.err == nil && c.shard.memory.hasReserve() {
+	c.attempt = s.attemptAt(tag)
+	if c.err == nil && c.shard.memory.hasReserve() {
 		useReserve = "1"
 	}
 	for i := range changes {

@@ -116,7 +116,8 @@ func (r *retries) updateLayout(ctx context.Context, a attempt) {
 	if _, answered := rueidis.IsRedisErr(a.err); answered {
 		first = a.shard.name // other servers may not know of the change yet
 	}
-	if tag := a.shard.tag; isMoved(a.err) && movedTo(a.err) == first {
+	tag := a.shard.tag
+	if isMoved(a.err) && movedTo(a.err) == first {
 		// The server's own address now leads to another one. The client replaces its connections
 		// when it gets this answer itself, on either kind of them.
 		_ = r.client.Do(ctx, r.client.B().Exists().Key(tag).Build()).Error()

@@ -110,7 +110,8 @@ func (s *Store) read(ctx context.Context, space, start string, entries, size int
 	}
 	for fields := range slices.Chunk(result[1:], 3) {
 		var e entry
-		if e.key, err = fields[0].ToString(); err != nil {
+		e.key, err = fields[0].ToString()
+		if err != nil {
 			return nil, false, err
 		}
 		value, noValue := fields[1].ToString()
@@ -151,7 +152,8 @@ const keysBatch = "1000"
 func (s *Store) Spaces(ctx context.Context, prefix string, fn func(space string) error) error {
 	client, err := s.use()
 	for scanned := new(layout); err == nil; {
-		if err = s.updateLayout(ctx, client, ""); err != nil {
+		err = s.updateLayout(ctx, client, "")
+		if err != nil {
 			break
 		}
 		l := s.layout.Load()
@@ -186,7 +188,8 @@ func (s *Store) spacesOn(ctx context.Context, addr string, node server, prefix s
 				return err
 			}
 		}
-		if cursor = part.Cursor; cursor == 0 {
+		cursor = part.Cursor
+		if cursor == 0 {
 			return nil
 		}
 	}

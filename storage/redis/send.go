@@ -107,7 +107,8 @@ func (s *Store) sendTo(ctx context.Context, on shard, calls []*call) {
 		err = on.replicas.confirm(results[len(calls)], replicas, began)
 	}
 	for i, c := range calls {
-		if c.stale, c.err = s.finish(c, results[i]); c.err == nil {
+		c.stale, c.err = s.finish(c, results[i])
+		if c.err == nil {
 			c.err = err
 		}
 	}

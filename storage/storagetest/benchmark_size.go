@@ -83,7 +83,8 @@ func entries(b *testing.B) int {
 func write(b *testing.B, st shoal.Storage, retained, sessions, round int) {
 	var ops []shoal.Op
 	add := func(op shoal.Op) {
-		if ops = append(ops, op); len(ops) == 1000 {
+		ops = append(ops, op)
+		if len(ops) == 1000 {
 			commit(b, st, ops...)
 			ops = ops[:0]
 		}

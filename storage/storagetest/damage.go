@@ -128,7 +128,8 @@ var damages = []struct {
 func (f *file) cut(size int64) { f.size, f.data = size, f.data[:min(size, int64(len(f.data)))] }
 
 func (f *file) flip(among int, r *rand.Rand) {
-	if among = min(among, len(f.data)); among > 0 {
+	among = min(among, len(f.data))
+	if among > 0 {
 		f.data[r.IntN(among)] ^= 1 << r.IntN(8)
 	}
 }

@@ -35,7 +35,8 @@ func FullDisk(t *testing.T, sizeMiB int, open func(dir string) shoal.Storage) {
 	committed := 0
 	for err == nil {
 		require.Less(t, committed, sizeMiB<<20/fullBatchBytes, "more than the disk holds")
-		if err = st.Commit(t.Context(), fullBatch(committed)); err == nil {
+		err = st.Commit(t.Context(), fullBatch(committed))
+		if err == nil {
 			committed++
 		}
 	}

@@ -95,7 +95,8 @@ func testScanStops(t *testing.T, s suite) {
 	for _, at := range []int{1, 2, 1000, 1024, 2500} {
 		stop, calls := &errStop{"stop"}, 0
 		err := st.Scan(t.Context(), "s", nil, func([]byte, []byte) error {
-			if calls++; calls == at {
+			calls++
+			if calls == at {
 				return stop
 			}
 			return nil

@@ -187,7 +187,8 @@ func (d *Document) texts(to *[]string) func(*yaml.Node, string) {
 func (d *Document) Boolean(to *bool) func(*yaml.Node, string) {
 	return func(n *yaml.Node, path string) {
 		var ok bool
-		if *to, ok = textfile.Switch(n.Value); !ok || n.Kind != yaml.ScalarNode {
+		*to, ok = textfile.Switch(n.Value)
+		if !ok || n.Kind != yaml.ScalarNode {
 			d.Wrong(n, path, "must be true or false")
 		}
 	}

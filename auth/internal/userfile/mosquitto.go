@@ -60,7 +60,8 @@ func checkUnquoted(text string) error {
 func ParseMosquittoPasswords(data []byte) (users []*User, doubts []Doubt) {
 	seen := make(map[string]bool)
 	for i, line := range strings.Split(textfile.Decode(data), "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		name, hash, err := parsePasswordLine(line)
@@ -90,7 +91,8 @@ func parsePasswordLine(line string) (name, hash string, err error) {
 	// A name may contain colons, and mosquitto ignores fields behind the hash.
 	for _, i := range []int{len(fields) - 1, 1} {
 		name, hash = strings.TrimSpace(strings.Join(fields[:i], ":")), strings.TrimSpace(fields[i])
-		if _, err = password.Parse(hash); err == nil {
+		_, err = password.Parse(hash)
+		if err == nil {
 			return name, hash, nil
 		}
 	}

@@ -22,7 +22,8 @@ type Doubt struct {
 func LoadMosquittoACL(path string, data []byte) (m *MosquittoACL, doubts []Doubt, err error) {
 	m, doubts, ok := parseAsMosquitto(data)
 	if !ok {
-		if m, err = ParseMosquittoACL(path, data); err != nil {
+		m, err = ParseMosquittoACL(path, data)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
@@ -46,7 +47,8 @@ func parseAsMosquitto(data []byte) (m *MosquittoACL, doubts []Doubt, ok bool) {
 	name, number := "", 0
 	for line := range strings.Lines(textfile.Decode(data)) {
 		number++
-		if line = strings.TrimRight(line, blanks); line == "" || line[0] == '#' {
+		line = strings.TrimRight(line, blanks)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		word, rest, _ := strings.Cut(strings.TrimLeft(line, " "), " ")

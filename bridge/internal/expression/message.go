@@ -115,7 +115,8 @@ func (e *env) prepare(missing variables) {
 		e.ID = hex.EncodeToString(id[:])
 	}
 	if missing&usesProperties != 0 {
-		if e.Properties = Properties(&e.message.Properties); e.Properties["user"] == nil {
+		e.Properties = Properties(&e.message.Properties)
+		if e.Properties["user"] == nil {
 			e.Properties["user"] = map[string]any{}
 		}
 	}

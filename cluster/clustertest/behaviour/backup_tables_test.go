@@ -94,7 +94,8 @@ func TestEditorsOfATableDoNotOverwriteEachOther(t *testing.T) {
 			editors.Go(func() {
 				for done := 0; done < 5; {
 					r, err := s.table(node).Get(t.Context(), "marks")
-					if r.Value = append(r.Value, 'x'); err == nil {
+					r.Value = append(r.Value, 'x')
+					if err == nil {
 						_, err = s.table(node).Put(t.Context(), r)
 					}
 					if err == nil {

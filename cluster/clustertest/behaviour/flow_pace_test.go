@@ -129,14 +129,16 @@ func TestSlowConsumerGetsItsPingAnswered(t *testing.T) {
 				switch p := next(t, sub, time.Millisecond).(type) {
 				case *packets.PingResp:
 					require.LessOrEqual(t, time.Since(pinged), c.most, c)
-					if pinged = (time.Time{}); c.together {
+					pinged = time.Time{}
+					if c.together {
 						acknowledge(sub, ids)
 						ids = nil
 					}
 					time.Sleep(time.Millisecond)
 				case *packets.Publish:
 					time.Sleep(c.each)
-					if got, ids = got+1, append(ids, p.PacketID); !c.together || got == c.n {
+					got, ids = got+1, append(ids, p.PacketID)
+					if !c.together || got == c.n {
 						acknowledge(sub, ids)
 						ids = nil
 					}
@@ -177,7 +179,8 @@ func TestQoS0AtTwiceTheRateOfTheLink(t *testing.T) {
 					continue
 				}
 				require.Less(t, age(m), 9*time.Second)
-				if got++; time.Since(pinged) > 2*time.Second {
+				got++
+				if time.Since(pinged) > 2*time.Second {
 					pinged = time.Now()
 					sub.Send(&packets.PingReq{})
 				}

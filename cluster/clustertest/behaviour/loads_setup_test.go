@@ -171,7 +171,8 @@ func (p *peer) read(perMessage time.Duration) {
 		}
 		switch t := packets.Type(first >> 4); t {
 		case packets.TypePublish:
-			if busy += max(0, perMessage); busy >= 10*time.Millisecond {
+			busy += max(0, perMessage)
+			if busy >= 10*time.Millisecond {
 				time.Sleep(busy)
 				busy = 0
 			}

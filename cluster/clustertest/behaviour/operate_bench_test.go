@@ -47,7 +47,8 @@ func send(ctx context.Context, node *shoal.Broker, list ...packets.Packet) (net.
 	var out []byte
 	for _, p := range list {
 		var err error
-		if out, err = packets.Append(out, p, packets.V311); err != nil {
+		out, err = packets.Append(out, p, packets.V311)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -171,7 +172,8 @@ func startTraffic(b *testing.B, nodes []*shoal.Broker) (delivered func() uint64)
 		}
 		wg.Go(func() {
 			for received, err := make([]byte, len(burst)), error(nil); err == nil; {
-				if _, err = pub.Write(burst); err == nil {
+				_, err = pub.Write(burst)
+				if err == nil {
 					_, err = io.ReadFull(sub, received)
 					count.Add(100)
 				}

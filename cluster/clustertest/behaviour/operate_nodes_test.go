@@ -47,7 +47,8 @@ func TestStatusAndDrain(t *testing.T) {
 		require.Equal(t, own, n.Metrics)
 		require.Equal(t, shoal.Version(), n.Version)
 		require.False(t, n.StartedAt.IsZero())
-		if require.Equal(t, w.cluster != nil, s.Clustered); s.Clustered {
+		require.Equal(t, w.cluster != nil, s.Clustered)
+		if s.Clustered {
 			require.Equal(t, []any{3, 2, 5, true}, []any{len(s.Nodes), s.Majority, s.Level, n.Voter})
 			require.True(t, s.Nodes[w.cluster.Leader()].Leader)
 			require.Positive(t, n.AppliedIndex)

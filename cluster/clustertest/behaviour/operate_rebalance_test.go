@@ -94,7 +94,8 @@ func (w *operated) rebalanced() (s shoal.RebalanceStatus) {
 	for range 600 {
 		var err error
 		s, err = w.node(1).RebalanceStatus(w.t.Context())
-		if require.NoError(w.t, err); !s.Running {
+		require.NoError(w.t, err)
+		if !s.Running {
 			return s
 		}
 		time.Sleep(time.Second)
@@ -271,7 +272,8 @@ func TestUndrain(t *testing.T) {
 			require.NoError(t, w.ready(1))
 			s, _ := w.status(0)
 			require.Equal(t, shoal.HealthOK, s.Health)
-			if c = w.dial(1, "192.0.2.1", packets.V5); w.cluster != nil {
+			c = w.dial(1, "192.0.2.1", packets.V5)
+			if w.cluster != nil {
 				c.Close()
 				c = mqtttest.New(t, w.cluster.Dial(t, 1), packets.V5)
 			}

@@ -230,7 +230,8 @@ func paged[T any](t *testing.T, limit int, get func(shoal.Paging) (shoal.Page[T]
 		require.NoError(t, err)
 		require.Empty(t, page.Unanswered)
 		list = append(list, page.Items...)
-		if p.Cursor = page.Next; p.Cursor == "" {
+		p.Cursor = page.Next
+		if p.Cursor == "" {
 			require.LessOrEqual(t, len(page.Items), limit)
 			return list
 		}

@@ -152,7 +152,8 @@ func TestBacklogSurvives(t *testing.T) {
 			for _, path := range files {
 				data, err := os.ReadFile(path)
 				require.NoError(t, err)
-				if data = change(data); data == nil {
+				data = change(data)
+				if data == nil {
 					require.NoError(t, os.RemoveAll(filepath.Dir(path)))
 					break
 				}
@@ -222,7 +223,8 @@ func rerouteToADisk(t *testing.T, restarts bool) {
 		time.Sleep(bubble.Slow / 2)
 		require.Greater(t, backlogBytes(c, r.Leader), int64(20*1000))
 		c.Cut(r.Other, r.Publisher)
-		if c.Kill(r.Other); restarts {
+		c.Kill(r.Other)
+		if restarts {
 			c.Network().SetDelay(c.Node(r.Other).Name, c.Node(r.Publisher).Name, 0)
 			c.Heal()
 			c.StartAgain(r.Other)

@@ -21,7 +21,8 @@ func TestReplacementAtTheAddressOfALostNode(t *testing.T) {
 				name := "c03"
 				c := clustertest.New(t, 3, clustertest.WithDisk(),
 					clustertest.WithConfig(func(i int, cfg *cluster.Config) {
-						if cfg.RemoveLostAfter = 30 * time.Second; i == 2 {
+						cfg.RemoveLostAfter = 30 * time.Second
+						if i == 2 {
 							cfg.Name = name
 						}
 					}))

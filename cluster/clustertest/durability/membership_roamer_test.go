@@ -159,7 +159,8 @@ func (p *publisher) run(topic string, pause time.Duration) {
 				ok = !p.refused(a.ReasonCode)
 			case *packets.PubRec:
 				released = true
-				if ok = !p.refused(a.ReasonCode); ok {
+				ok = !p.refused(a.ReasonCode)
+				if ok {
 					ok = p.send(&packets.PubRel{PacketID: m.PacketID})
 					continue
 				}

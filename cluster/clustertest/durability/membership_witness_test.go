@@ -135,7 +135,8 @@ func TestWitnessDelaysNoAnswer(t *testing.T) {
 		} {
 			f.begin()
 			require.Zero(t, slowestAnswer(t, c), f.name)
-			if f.end(); f.name != "killed" {
+			f.end()
+			if f.name != "killed" {
 				c.AwaitServing(witness)
 			}
 		}

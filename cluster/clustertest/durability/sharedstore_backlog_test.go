@@ -158,7 +158,8 @@ func rerouteToABacklog(t *testing.T, restarts bool, opts ...clustertest.Option) 
 			require.Zero(t, large.Publish(1, "large", strings.Repeat(".", 17<<20)))
 		}
 		time.Sleep(30 * time.Millisecond)
-		if b.Kill(0); restarts {
+		b.Kill(0)
+		if restarts {
 			b.Heal()
 			b.StartAgain(0)
 		}

@@ -163,7 +163,8 @@ func (h *half) write(b []byte) (n int, changed <-chan struct{}, err error) {
 	}
 	n, takes := h.from.net.passes(h.from.name, h.to.name, min(len(b), window-h.size))
 	s := segment{data: append([]byte(nil), b[:n]...)}
-	if delay += takes + h.from.net.resent(h.from.name, h.to.name, retransmission); delay > 0 {
+	delay += takes + h.from.net.resent(h.from.name, h.to.name, retransmission)
+	if delay > 0 {
 		s.due = time.Now().Add(delay)
 	}
 	if last := len(h.segments) - 1; last >= 0 && s.due.Before(h.segments[last].due) {
@@ -227,7 +228,8 @@ func (c *conn) Write(b []byte) (int, error) {
 		if err != nil {
 			return written, opError("write", c.remote.String(), err)
 		}
-		if written += n; written == len(b) {
+		written += n
+		if written == len(b) {
 			return written, nil
 		}
 		if n == 0 {

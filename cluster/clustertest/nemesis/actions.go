@@ -113,7 +113,8 @@ func (c *client) takeOver(ctx context.Context, old *link) *link {
 	var l *link
 	for l == nil && ctx.Err() == nil {
 		var err error
-		if l, err = c.open(ctx); err != nil {
+		l, err = c.open(ctx)
+		if err != nil {
 			c.sleep(ctx, c.around(c.like.pause))
 		}
 	}

@@ -97,7 +97,8 @@ func (e *editors) check() {
 		}
 		table := e.cluster.broker(node).Table(counterTable)
 		_, _, err := e.read(ctx, table)
-		if err = errors.Join(err, table.Delete(ctx, "nothing", shoal.AnyVersion)); err != nil {
+		err = errors.Join(err, table.Delete(ctx, "nothing", shoal.AnyVersion))
+		if err != nil {
 			e.t.Errorf("seed %d: the cluster is well again, and node %d has no table: %v",
 				e.seed, node, err)
 		}

@@ -78,7 +78,8 @@ func read(name string, stdin io.Reader) (h history.History, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if h, err = history.Read(f); err != nil {
+	h, err = history.Read(f)
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return h, nil

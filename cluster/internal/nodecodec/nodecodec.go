@@ -44,13 +44,16 @@ func Decode(b []byte) (n shoal.Node, rest []byte, err error) {
 		return n, nil, ErrMalformed
 	}
 	b = b[1:]
-	if n.Name, b, err = String(b); err != nil {
+	n.Name, b, err = String(b)
+	if err != nil {
 		return n, nil, err
 	}
-	if n.Incarnation, b, err = Uvarint(b); err != nil {
+	n.Incarnation, b, err = Uvarint(b)
+	if err != nil {
 		return n, nil, err
 	}
-	if n.ServerReference, b, err = String(b); err != nil {
+	n.ServerReference, b, err = String(b)
+	if err != nil {
 		return n, nil, err
 	}
 	count, b, err := Uvarint(b)
@@ -62,10 +65,12 @@ func Decode(b []byte) (n shoal.Node, rest []byte, err error) {
 	}
 	for range count {
 		var k, v string
-		if k, b, err = String(b); err != nil {
+		k, b, err = String(b)
+		if err != nil {
 			return n, nil, err
 		}
-		if v, b, err = String(b); err != nil {
+		v, b, err = String(b)
+		if err != nil {
 			return n, nil, err
 		}
 		n.Attributes[k] = v

@@ -88,7 +88,8 @@ func readFrame(r frameReader, f *peerpb.Frame) error {
 		}
 		switch tag {
 		case tagFirst:
-			if f.First, err = binary.ReadUvarint(r); err != nil {
+			f.First, err = binary.ReadUvarint(r)
+			if err != nil {
 				return malformed(err)
 			}
 		case tagBatches:

@@ -345,7 +345,8 @@ func (r *refusals) arrived(size int) {
 		n++
 	}
 	// The next growth of the slice releases the front of the array.
-	if r.list = r.list[n:]; len(r.list) == 0 {
+	r.list = r.list[n:]
+	if len(r.list) == 0 {
 		r.list = nil
 	}
 }

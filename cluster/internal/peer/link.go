@@ -302,7 +302,8 @@ func (l *link) acknowledge(ack *peerpb.Ack) ([]item, error) {
 	}
 	// The next growth of the slice releases the front of the array. An empty queue begins with a
 	// new one.
-	if l.items = l.items[rest:]; len(l.items) == 0 {
+	l.items = l.items[rest:]
+	if len(l.items) == 0 {
 		l.items = nil
 	}
 	l.sent -= len(items)

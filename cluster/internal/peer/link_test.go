@@ -146,7 +146,8 @@ func TestNewProcessGetsOnlyWhatIsNotFinished(t *testing.T) {
 			})
 		}
 		for _, finished := range []bool{true, false, true, true, false, true} {
-			if answer := <-u.answers; finished {
+			answer := <-u.answers
+			if finished {
 				answer(nil)
 			}
 		}

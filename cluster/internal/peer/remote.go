@@ -123,7 +123,8 @@ func (r *remote) disconnect() {
 func (r *remote) openTunnel() (c *grpc.ClientConn, end func(), err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c, err = r.connect(r.dial); err != nil {
+	c, err = r.connect(r.dial)
+	if err != nil {
 		return nil, nil, err
 	}
 	r.tunnels[c] = struct{}{}

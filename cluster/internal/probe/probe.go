@@ -172,7 +172,8 @@ func (pr *Prober) ask(ctx context.Context, addr string, p *target) {
 		*p = target{node: n, known: true}
 	default:
 		pr.cfg.Logger.Debug("no node answers", "addr", addr, "error", err)
-		if p.missed++; p.missed > maxMisses {
+		p.missed++
+		if p.missed > maxMisses {
 			p.known = false
 		}
 	}

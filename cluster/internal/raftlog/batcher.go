@@ -147,7 +147,8 @@ func (b *batcher) next() *batch {
 		proposals: b.queue[:n:n],
 		done:      make(chan struct{}),
 	}
-	if b.queue = b.queue[n:]; len(b.queue) == 0 {
+	b.queue = b.queue[n:]
+	if len(b.queue) == 0 {
 		b.queue = nil
 	}
 	b.seq += uint64(n)

@@ -78,10 +78,12 @@ func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 		return s, nil
 	}
 	s.leaving = rest[0] == 1
-	if s.size.voters, rest, err = nodecodec.Uvarint(rest[1:]); err != nil {
+	s.size.voters, rest, err = nodecodec.Uvarint(rest[1:])
+	if err != nil {
 		return nodeState{}, errRequest
 	}
-	if s.size.entries, _, err = nodecodec.Uvarint(rest); err != nil {
+	s.size.entries, _, err = nodecodec.Uvarint(rest)
+	if err != nil {
 		return nodeState{}, errRequest
 	}
 	return s, nil
@@ -313,7 +315,8 @@ func (l *Log) servePromise(from string, body []byte) error {
 	own := false
 	for i := range count {
 		var name string
-		if name, body, err = nodecodec.String(body); err != nil {
+		name, body, err = nodecodec.String(body)
+		if err != nil {
 			return errRequest
 		}
 		own = own || name == l.cfg.Self.Name

@@ -202,7 +202,8 @@ func (l *Log) askTime(ctx context.Context, node string) (r reading, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r, err = readReading(answer); err == nil && r.synced {
+	r, err = readReading(answer)
+	if err == nil && r.synced {
 		l.clock.adjust(r, sent)
 	}
 	return r, err

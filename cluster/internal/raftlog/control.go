@@ -143,10 +143,12 @@ func appendIncarnation(b []byte, name string, incarnation uint64) []byte {
 }
 
 func readIncarnation(b []byte) (name string, incarnation uint64, rest []byte, err error) {
-	if name, b, err = nodecodec.String(b); err != nil {
+	name, b, err = nodecodec.String(b)
+	if err != nil {
 		return "", 0, nil, errRequest
 	}
-	if incarnation, b, err = nodecodec.Uvarint(b); err != nil {
+	incarnation, b, err = nodecodec.Uvarint(b)
+	if err != nil {
 		return "", 0, nil, errRequest
 	}
 	return name, incarnation, b, nil

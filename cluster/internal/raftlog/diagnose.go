@@ -276,7 +276,8 @@ func (r *leaderTerm) checkPort(name string) {
 		delete(r.unreached, name)
 		return
 	}
-	if r.unreached[name]++; r.unreached[name] == closedPortChecks {
+	r.unreached[name]++
+	if r.unreached[name] == closedPortChecks {
 		r.log.cfg.Logger.Warn("another node cannot join its cluster", "node", name,
 			"reason", closed)
 	}
@@ -292,7 +293,8 @@ func (r *leaderTerm) reportKeptOut(name string, err error) {
 		delete(r.keptOut, name)
 		return
 	}
-	if r.keptOut[name]++; r.keptOut[name] == keptOutChecks {
+	r.keptOut[name]++
+	if r.keptOut[name] == keptOutChecks {
 		r.log.cfg.Logger.Warn("another node cannot join its cluster", "node", name, "reason", err)
 	}
 }

@@ -57,11 +57,13 @@ func appendCommand(b, cmd []byte) []byte {
 
 // readBatchHead reads the head of a batch, after version and kind. rest has the commands.
 func readBatchHead(b []byte) (h batchHead, rest []byte, err error) {
-	if h.node, b, err = nodecodec.String(b); err != nil {
+	h.node, b, err = nodecodec.String(b)
+	if err != nil {
 		return h, nil, errMalformed
 	}
 	for _, v := range []*uint64{&h.incarnation, &h.first, &h.count} {
-		if *v, b, err = nodecodec.Uvarint(b); err != nil {
+		*v, b, err = nodecodec.Uvarint(b)
+		if err != nil {
 			return h, nil, errMalformed
 		}
 	}
@@ -127,13 +129,16 @@ func encodeNodeDown(d nodeDown) []byte {
 }
 
 func decodeNodeDown(b []byte) (d nodeDown, err error) {
-	if d.name, b, err = nodecodec.String(b); err != nil {
+	d.name, b, err = nodecodec.String(b)
+	if err != nil {
 		return d, errMalformed
 	}
-	if d.incarnation, b, err = nodecodec.Uvarint(b); err != nil {
+	d.incarnation, b, err = nodecodec.Uvarint(b)
+	if err != nil {
 		return d, errMalformed
 	}
-	if d.successor, b, err = nodecodec.String(b); err != nil || len(b) > 1 {
+	d.successor, b, err = nodecodec.String(b)
+	if err != nil || len(b) > 1 {
 		return d, errMalformed
 	}
 	d.left = len(b) == 1 && b[0] == 1 // earlier versions do not write it
@@ -148,7 +153,8 @@ func isUnawaited(l *raft.Log) bool {
 	_, rest, err := readBatchHead(l.Data[2:])
 	for err == nil && len(rest) > 0 {
 		var cmd []byte
-		if cmd, rest, err = nodecodec.Bytes(rest); !state.IsUnawaited(cmd) {
+		cmd, rest, err = nodecodec.Bytes(rest)
+		if !state.IsUnawaited(cmd) {
 			return false
 		}
 	}

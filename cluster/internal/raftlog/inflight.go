@@ -36,7 +36,8 @@ func (g *inFlight) do(fn func() error) error {
 		answer <- fn()
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.count--; g.count == 0 && g.drained != nil {
+		g.count--
+		if g.count == 0 && g.drained != nil {
 			close(g.drained)
 		}
 	}()

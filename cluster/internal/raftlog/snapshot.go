@@ -102,7 +102,8 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 		return h, errSnapshot
 	}
 	h.level = int(at)
-	if h.applied, b, err = nodecodec.Uvarint(b); err != nil {
+	h.applied, b, err = nodecodec.Uvarint(b)
+	if err != nil {
 		return h, errSnapshot
 	}
 	count, b, err := nodecodec.Uvarint(b)
@@ -111,30 +112,37 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 	}
 	for range count {
 		m := &member{}
-		if m.node, b, err = nodecodec.Decode(b); err != nil {
+		m.node, b, err = nodecodec.Decode(b)
+		if err != nil {
 			return h, errSnapshot
 		}
-		if m.index, b, err = nodecodec.Uvarint(b); err != nil {
+		m.index, b, err = nodecodec.Uvarint(b)
+		if err != nil {
 			return h, errSnapshot
 		}
-		if m.seq, b, err = nodecodec.Uvarint(b); err != nil {
+		m.seq, b, err = nodecodec.Uvarint(b)
+		if err != nil {
 			return h, errSnapshot
 		}
 		h.up[m.node.Name] = m
 	}
-	if count, b, err = nodecodec.Uvarint(b); err != nil {
+	count, b, err = nodecodec.Uvarint(b)
+	if err != nil {
 		return h, errSnapshot
 	}
 	for range count {
 		var name string
-		if name, b, err = nodecodec.String(b); err != nil {
+		name, b, err = nodecodec.String(b)
+		if err != nil {
 			return h, errSnapshot
 		}
-		if h.last[name], b, err = nodecodec.Uvarint(b); err != nil {
+		h.last[name], b, err = nodecodec.Uvarint(b)
+		if err != nil {
 			return h, errSnapshot
 		}
 		var newest uint64
-		if newest, b, err = nodecodec.Uvarint(b); err != nil || newest > level.Max {
+		newest, b, err = nodecodec.Uvarint(b)
+		if err != nil || newest > level.Max {
 			return h, errSnapshot
 		}
 		h.newest[name] = int(newest)
@@ -159,7 +167,8 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	if err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
-	if err = sink.Close(); err == nil && s.spooler != nil {
+	err = sink.Close()
+	if err == nil && s.spooler != nil {
 		s.spooler.SnapshotStored()
 	}
 	return err

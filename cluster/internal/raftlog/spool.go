@@ -47,7 +47,8 @@ const diskstoreLevel = 4
 // snapshot refers to, it opens them again, which moves the damaged data aside.
 func (l *Log) openStores(cfg wal.Config) (err error) {
 	cfg.MayConvertBacklog = func() bool { return l.Level() >= diskstoreLevel }
-	if l.stores, err = wal.Open(cfg); err != nil {
+	l.stores, err = wal.Open(cfg)
+	if err != nil {
 		return err
 	}
 	spooler, ok := l.cfg.SM.(Spooler)
@@ -56,21 +57,25 @@ func (l *Log) openStores(cfg wal.Config) (err error) {
 		return nil
 	}
 	l.fsm.spooler = spooler
-	if err = spooler.UseSpool(backlog, backlog.MarkDamaged); err == nil {
+	err = spooler.UseSpool(backlog, backlog.MarkDamaged)
+	if err == nil {
 		err = l.verifySpool(l.ctx, verifiedAtStart)
 	}
-	if l.unverified = errors.Is(err, errVerifiedEnough); err == nil || l.unverified {
+	l.unverified = errors.Is(err, errVerifiedEnough)
+	if err == nil || l.unverified {
 		return nil
 	}
 	backlog.MarkDamaged(err)
 	if err := l.stores.Close(); err != nil {
 		return err
 	}
-	if l.stores, err = wal.Open(cfg); err != nil {
+	l.stores, err = wal.Open(cfg)
+	if err != nil {
 		return err
 	}
 	backlog = l.stores.Backlog
-	if err = spooler.UseSpool(backlog, backlog.MarkDamaged); err != nil {
+	err = spooler.UseSpool(backlog, backlog.MarkDamaged)
+	if err != nil {
 		return errors.Join(err, l.stores.Close())
 	}
 	return nil
@@ -90,7 +95,8 @@ func (s *limitedSink) Write(b []byte) (int, error) {
 		s.room = 0
 	default:
 	}
-	if s.room -= int64(len(b)); s.room < 0 {
+	s.room -= int64(len(b))
+	if s.room < 0 {
 		return 0, errVerifiedEnough
 	}
 	return len(b), nil

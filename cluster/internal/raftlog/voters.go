@@ -121,7 +121,8 @@ func (r *leaderTerm) adjustVoters(ctx context.Context, coming string) error {
 				return err
 			}
 			var err error
-			if servers, err = r.log.servers(); err != nil {
+			servers, err = r.log.servers()
+			if err != nil {
 				return err
 			}
 		}

@@ -83,7 +83,8 @@ func (r *leaderTerm) handOver(ctx context.Context) {
 	for pause := reachedPause; syncx.Sleep(ctx, pause); {
 		next, ok := r.nextLeader()
 		if !ok {
-			if pause = reachedPause; !logged && time.Since(began) > reasonAfter {
+			pause = reachedPause
+			if !logged && time.Since(began) > reasonAfter {
 				logged = true
 				l.cfg.Logger.Warn("this witness stays the leader until a node that serves clients "+
 					"has joined and caught up", "node", l.cfg.Self.Name)
@@ -176,7 +177,8 @@ func (b voterSelection) demoteWitness(spares []string) voterChange {
 		if !s.voter {
 			continue
 		}
-		if voters++; s.availability != available {
+		voters++
+		if s.availability != available {
 			return voterChange{}
 		}
 		if b.isWitness(s.name) {

@@ -45,7 +45,8 @@ func (b *AddressBook) SetLive(nodes []shoal.Node) (moved []string) {
 	clear(b.alive)
 	for _, n := range nodes {
 		b.alive[n.Name] = n
-		if delete(b.witnesses, n.Name); IsWitness(n) {
+		delete(b.witnesses, n.Name)
+		if IsWitness(n) {
 			b.witnesses[n.Name] = struct{}{}
 		}
 		if addr := n.Attributes[AttributeRaft]; addr != "" {

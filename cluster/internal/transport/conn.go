@@ -141,10 +141,12 @@ func (a *inboundConn) readPreamble() error {
 		return err
 	}
 	var err error
-	if a.name, who, err = nodecodec.String(who); err != nil {
+	a.name, who, err = nodecodec.String(who)
+	if err != nil {
 		return errPreamble
 	}
-	if a.peerAddr, who, err = nodecodec.String(who); err != nil {
+	a.peerAddr, who, err = nodecodec.String(who)
+	if err != nil {
 		return errPreamble
 	}
 	if len(who) > 0 {
@@ -335,7 +337,8 @@ func (d *outboundConn) Write(b []byte) (n int, err error) {
 	for err == nil && n < len(b) {
 		var k int
 		k, err = d.Conn.Write(b[n:min(n+requestPart, len(b))])
-		if n += k; err == nil {
+		n += k
+		if err == nil {
 			err = d.extendDeadline()
 		}
 	}

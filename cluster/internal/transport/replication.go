@@ -329,7 +329,8 @@ const (
 func limitSize(req *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range req.Entries {
-		if size += len(e.Data); size > (MaxAppendEntries+1)*EntryBytes && i > 0 {
+		size += len(e.Data)
+		if size > (MaxAppendEntries+1)*EntryBytes && i > 0 {
 			req.Entries = req.Entries[:i]
 			return
 		}
@@ -356,7 +357,8 @@ func extendRequest(logs raft.LogStore, req *raft.AppendEntriesRequest) {
 		if logs.GetLog(i, e) != nil || e.Index != i || e.Term > req.Term {
 			return
 		}
-		if size += len(e.Data); size > catchUpBytes {
+		size += len(e.Data)
+		if size > catchUpBytes {
 			return
 		}
 		req.Entries = append(req.Entries, e)

@@ -101,7 +101,8 @@ func (h *Health) Fault() error {
 		return h.err
 	}
 	for w := range h.writes {
-		if w.took += w.watch.Tick(2 * probeInterval); w.took >= w.limit {
+		w.took += w.watch.Tick(2 * probeInterval)
+		if w.took >= w.limit {
 			return fmt.Errorf("a write has been under way for %s", w.took.Round(time.Second))
 		}
 	}

@@ -93,7 +93,8 @@ func openDiskLog(dir string, fs fileOps, bound logBound, needsSync func(*raft.Lo
 		dir: dir, segmentSize: segmentBytes, fs: fs, bound: bound, needsSync: needsSync,
 		write: syncx.NewMutex(),
 	}
-	if end, err = l.open(); err != nil {
+	end, err = l.open()
+	if err != nil {
 		l.broken = err // prevents writes
 		return nil, nil, errors.Join(err, l.Close())
 	}
@@ -155,7 +156,8 @@ func (l *diskLog) check(cut bool) error {
 				before.last())}
 		}
 	}
-	if n := len(l.segments); cut {
+	n := len(l.segments)
+	if cut {
 		s := l.segments[n-1]
 		if len(s.ends) == 0 {
 			l.segments = l.segments[:n-1]
@@ -271,7 +273,8 @@ func (l *diskLog) StoreLogs(logs []*raft.Log) error {
 	s := l.tail()
 	if s == nil || s.size() >= l.segmentSize || len(s.ends) == 0 && s.first != logs[0].Index {
 		var err error
-		if s, err = l.addSegment(logs[0].Index); err != nil {
+		s, err = l.addSegment(logs[0].Index)
+		if err != nil {
 			return err
 		}
 	}
@@ -315,7 +318,8 @@ func (l *diskLog) scheduleSync(lazy bool) {
 	case l.closed:
 	case l.timer == nil:
 		delay := syncDelay
-		if l.lazyTimer = lazy; lazy {
+		l.lazyTimer = lazy
+		if lazy {
 			delay = lazySyncDelay
 		}
 		l.syncs.Add(1)

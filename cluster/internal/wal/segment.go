@@ -62,7 +62,8 @@ func createSegment(dir string, first uint64, fs fileOps) (*segment, error) {
 		first: first,
 	}
 	var err error
-	if s.file, err = os.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+	s.file, err = os.OpenFile(s.path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
 		return nil, err
 	}
 	err = fs.write(s.file, binary.BigEndian.AppendUint64([]byte(segmentMagic), first), 0)

@@ -102,7 +102,8 @@ func Open(cfg Config) (*Stores, error) {
 	if d := asDamage(err); d != nil {
 		log.Error("the data of this node is damaged; the node moves it aside and copies everything from the other nodes, and does not vote until that is complete",
 			"file", d.file, "damage", d.what, "aside", filepath.Join(dir, damagedDir))
-		if err = quarantine(dir, node, v, d); err == nil {
+		err = quarantine(dir, node, v, d)
+		if err == nil {
 			s, _, err = openDir(cfg)
 		}
 	}

@@ -58,7 +58,8 @@ func openVotes(dir string) (v *votes, found bool, err error) {
 	case err != nil:
 		return nil, false, err
 	}
-	if v.values, err = decodeVotes(b); err != nil {
+	v.values, err = decodeVotes(b)
+	if err != nil {
 		return nil, true, &damageError{v.path(), err.Error()}
 	}
 	return v, true, nil
@@ -125,7 +126,8 @@ func (v *votes) replace(b []byte) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
 	if err := os.Rename(path, v.path()); err != nil {

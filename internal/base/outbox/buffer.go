@@ -38,7 +38,8 @@ func (t *Traffic) Add(first byte, n int) {
 
 func (t *Traffic) addBytes(n int, publish bool) {
 	size := uint32(n) //nolint:gosec // a packet has at most 256 MB
-	if t.Bytes += size; publish {
+	t.Bytes += size
+	if publish {
 		t.PublishBytes += size
 	}
 }

@@ -60,7 +60,8 @@ func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
 		if b.inFlight > 0 { // the last run was no batch
 			b.window, b.ceiling = b.window/2, 0
 		}
-		if b.start, b.pause, b.count, b.inFlight = now, pause, 0, 0; waiting {
+		b.start, b.pause, b.count, b.inFlight = now, pause, 0, 0
+		if waiting {
 			b.inFlight = inFlight + n
 		}
 	}
@@ -78,7 +79,8 @@ func (b *Batches) judgeBatch() {
 	switch {
 	case b.serial:
 	case b.ceiling > 0: // the smaller window shows whether the speed depends on it
-		if b.serial = 1.5*speed > b.speed; !b.serial {
+		b.serial = 1.5*speed > b.speed
+		if !b.serial {
 			b.window = batchGrowth * batchGrowth * b.inFlight
 		}
 		b.ceiling = 0

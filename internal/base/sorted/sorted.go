@@ -66,7 +66,8 @@ func (s *Set[V]) Put(v V) {
 		s.chunks[chunk][i] = v
 		return
 	}
-	if s.n++; s.n == 1 {
+	s.n++
+	if s.n == 1 {
 		s.chunks = [][]V{{v}}
 		return
 	}
@@ -146,7 +147,8 @@ func (s *Set[V]) FromLocked(first string, mu sync.Locker) iter.Seq[V] {
 			batch = batch[:0]
 			mu.Lock()
 			for v := range s.From(from) {
-				if batch = append(batch, v); len(batch) == cap(batch) {
+				batch = append(batch, v)
+				if len(batch) == cap(batch) {
 					break
 				}
 			}

@@ -86,7 +86,8 @@ func (c *PendingCount) Add() {
 func (c *PendingCount) Done() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.n--; c.n == 0 {
+	c.n--
+	if c.n == 0 {
 		c.none.WakeAll()
 	}
 }

@@ -36,7 +36,8 @@ func (p *Progress) Finish(number uint64) bool {
 	// Most pieces finish nearly in order, so there are few before this one. The next growth of the
 	// slice releases the front of the array.
 	copy(p.open[1:at+1], p.open[:at])
-	if p.open = p.open[1:]; len(p.open) == 0 {
+	p.open = p.open[1:]
+	if len(p.open) == 0 {
 		p.open = nil
 	}
 	return true

@@ -20,7 +20,8 @@ func TestShared(t *testing.T) {
 		calls, failed := 0, errors.New("failed")
 		fn := func(context.Context) error {
 			time.Sleep(time.Second)
-			if calls++; calls == 2 {
+			calls++
+			if calls == 2 {
 				return failed
 			}
 			return nil

@@ -70,7 +70,8 @@ func ReadAuthorities(path string) (*x509.CertPool, []*x509.Certificate, error) {
 	var all []*x509.Certificate
 	for {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
 		if block.Type != "CERTIFICATE" {

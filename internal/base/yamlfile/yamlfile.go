@@ -28,7 +28,8 @@ func Parse(path string, data []byte) (*yaml.Node, error) {
 		path: path, lines: strings.Split(otherLineEnds.Replace(text), "\n"),
 		used: make(map[*yaml.Node]bool),
 	}
-	if f.checkLines(); len(f.problems) > 0 {
+	f.checkLines()
+	if len(f.problems) > 0 {
 		return nil, errors.Join(f.problems...)
 	}
 	var root *yaml.Node

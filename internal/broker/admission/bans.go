@@ -176,7 +176,8 @@ func (l *BanList) remove(key banKey) {
 		return
 	}
 	n := lengthOf(key.addr)
-	if l.bits[n]--; l.bits[n] == 0 {
+	l.bits[n]--
+	if l.bits[n] == 0 {
 		delete(l.bits, n)
 	}
 }

@@ -173,7 +173,8 @@ func (cs *keyedCounters[K]) get(key K, now time.Time) *counter {
 // unrate deletes the measurement of rates.
 func (cs *keyedCounters[K]) unrate() {
 	for key, c := range cs.m {
-		if c.rated = false; c.open == 0 {
+		c.rated = false
+		if c.open == 0 {
 			delete(cs.m, key)
 		}
 	}
@@ -185,7 +186,8 @@ func (cs *keyedCounters[K]) done(key K) {
 	if c == nil {
 		return
 	}
-	if c.open--; c.open == 0 && !c.rated {
+	c.open--
+	if c.open == 0 && !c.rated {
 		delete(cs.m, key)
 	}
 }

@@ -27,7 +27,8 @@ func lowestFreeFile() int {
 	case err != nil: // a sandbox may have no /dev
 		syscall.ForkLock.RLock()
 		defer syscall.ForkLock.RUnlock()
-		if fd, err = syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0); err != nil {
+		fd, err = syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
+		if err != nil {
 			return 0
 		}
 	}

@@ -39,7 +39,8 @@ func (f *FlapDetector) connected(id string, now time.Time) bool {
 	if !known || now.Sub(c.since) >= f.Window {
 		c = flap{since: now}
 	}
-	if c.n++; c.n > f.Connections {
+	c.n++
+	if c.n > f.Connections {
 		delete(f.count, id)
 		return true
 	}

@@ -179,7 +179,8 @@ func (b *bucket) has(n float64, now time.Time) bool {
 // take removes n tokens and returns how long it takes until the balance is no longer negative.
 func (b *bucket) take(n float64, now time.Time) (wait time.Duration) {
 	b.fill(now)
-	if b.tokens -= n; b.tokens >= 0 {
+	b.tokens -= n
+	if b.tokens >= 0 {
 		return 0
 	}
 	return time.Duration(min(math.Ceil(-b.tokens/b.rate*float64(time.Second)),

@@ -96,7 +96,8 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 	var epoch uint64
 	if cl != nil {
 		claim := fsm.Claim{ClientID: id, CleanStart: true, By: creator}
-		if epoch, old, err = cl.node.Claim(ctx, claim, 0, nil); err != nil {
+		epoch, old, err = cl.node.Claim(ctx, claim, 0, nil)
+		if err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 	}
@@ -117,7 +118,8 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 		return cl.State().Placement(id).IsReleasedBy(cl.Name(), epoch)
 	})
 	defer cancel()
-	if <-ending.Done(); ctx.Err() != nil {
+	<-ending.Done()
+	if ctx.Err() != nil {
 		return errStillEnding
 	}
 	return nil

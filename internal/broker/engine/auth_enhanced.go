@@ -65,7 +65,8 @@ func (c *Conn) authenticateEnhanced(ctx context.Context, cr Credentials,
 			return nil, err
 		}
 		c.Flush()
-		if data, err = c.readAuth(e); err != nil {
+		data, err = c.readAuth(e)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +106,8 @@ func (c *Conn) readAuth(e *enhanced) ([]byte, error) {
 	var p packets.Auth
 	switch h.Type {
 	case packets.TypeAuth:
-		if err = p.Decode(h, body, c.version); err == nil {
+		err = p.Decode(h, body, c.version)
+		if err == nil {
 			err = e.check(&p, packets.ContinueAuthentication)
 		}
 	case packets.TypeDisconnect:

@@ -49,7 +49,8 @@ func (c *Conn) applyPrincipal(p *packets.Connect) error {
 	if w == nil {
 		return nil
 	}
-	if w.TopicName = c.mountTopic(w.TopicName); c.outsideMount(w.TopicName) {
+	w.TopicName = c.mountTopic(w.TopicName)
+	if c.outsideMount(w.TopicName) {
 		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Reason: errOutsideMount.Reason}
 	}
 	if c.b.topicTooLong(w.TopicName) {

@@ -123,7 +123,8 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
 		return nil, false, nil
 	}
-	if c.Entries, c.After, c.More = entries, after, more; !more {
+	c.Entries, c.After, c.More = entries, after, more
+	if !more {
 		s.queue.EachStored(func(e *core.Entry) {
 			if e.Share != "" && IsRedeliverable(e) && s.queue.IsReserved(e.Seq) {
 				reserved = append(reserved, *e)

@@ -22,7 +22,8 @@ func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
 		return false, err
 	}
 	now := time.Now()
-	if ban, err = ban.Normalise(now, lift); err != nil {
+	ban, err = ban.Normalise(now, lift)
+	if err != nil {
 		return false, err
 	}
 	if b.cluster != nil {
@@ -42,7 +43,8 @@ func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
 		}
 		return found, nil
 	}
-	if found, err = b.applyBan(ban, lift, now); err != nil || b.journal == nil {
+	found, err = b.applyBan(ban, lift, now)
+	if err != nil || b.journal == nil {
 		return found, err
 	}
 	return found, b.journal.flush(ctx, b.durability)
@@ -53,7 +55,8 @@ func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
 func (b *Broker) applyBan(ban admission.Ban, lift bool, now time.Time) (found bool, err error) {
 	change := func() (ops []kv.Op) {
 		var swept []admission.Ban
-		if found, swept, err = b.banList.Change(ban, lift, now); err != nil {
+		found, swept, err = b.banList.Change(ban, lift, now)
+		if err != nil {
 			return nil
 		}
 		for _, s := range swept {
@@ -63,8 +66,11 @@ func (b *Broker) applyBan(ban admission.Ban, lift bool, now time.Time) (found bo
 	}
 	if b.cluster != nil {
 		b.cluster.mirror.Apply(change)
-	} else if ops := change(); err == nil && b.journal != nil {
-		b.localWriter.Write(ops...)
+	} else {
+		ops := change()
+		if err == nil && b.journal != nil {
+			b.localWriter.Write(ops...)
+		}
 	}
 	if err != nil {
 		return false, err

@@ -355,7 +355,8 @@ func (c *Conn) handleBatch() *connEnd {
 	}
 	c.rd.Release()
 	c.countReceived()
-	if batch.Flush(); batch.leaseInDoubt {
+	batch.Flush()
+	if batch.leaseInDoubt {
 		return c.endWithoutAck()
 	}
 	if batch.needsRoom {

@@ -25,15 +25,18 @@ func (b *Broker) watchAcks() {
 		var slow []*Conn
 		for _, c := range b.allConns() {
 			if p := c.oldestPendingAck(); p != nil {
-				if now[p] = checks[p] + 1; now[p] == slowAckChecks+1 {
+				now[p] = checks[p] + 1
+				if now[p] == slowAckChecks+1 {
 					slow = append(slow, c)
 				}
 			}
 		}
-		if checks = now; len(now) == 0 {
+		checks = now
+		if len(now) == 0 {
 			continue
 		}
-		if waits := b.waits(); len(slow) > 0 {
+		waits := b.waits()
+		if len(slow) > 0 {
 			b.log.Warn("a PUBLISH has got no answer for over 10 s", "client_id", slow[0].clientID,
 				"clients", len(slow), "waits_for", waits)
 		}

@@ -87,7 +87,8 @@ func allowedCode(code packets.ReasonCode, t packets.Type) packets.ReasonCode {
 	near := packets.ImplementationSpecificError
 	switch code {
 	case packets.Banned:
-		if near = packets.NotAuthorized; t == packets.TypeDisconnect {
+		near = packets.NotAuthorized
+		if t == packets.TypeDisconnect {
 			near = packets.AdministrativeAction
 		}
 	case packets.BadUserNameOrPassword, packets.BadAuthenticationMethod,
@@ -97,11 +98,13 @@ func allowedCode(code packets.ReasonCode, t packets.Type) packets.ReasonCode {
 		packets.ConnectionRateExceeded:
 		near = packets.QuotaExceeded
 	case packets.ServerUnavailable, packets.ServerShuttingDown, packets.ServerBusy:
-		if near = packets.ServerUnavailable; t == packets.TypeDisconnect {
+		near = packets.ServerUnavailable
+		if t == packets.TypeDisconnect {
 			near = packets.ServerBusy
 		}
 	case packets.TopicFilterInvalid, packets.TopicNameInvalid:
-		if near = packets.TopicNameInvalid; t == packets.TypeSubAck || t == packets.TypeUnsubAck {
+		near = packets.TopicNameInvalid
+		if t == packets.TypeSubAck || t == packets.TypeUnsubAck {
 			near = packets.TopicFilterInvalid
 		}
 	case packets.UnspecifiedError:

@@ -28,7 +28,8 @@ const (
 // sooner. Without one, they are what finds a client that is gone.
 func (c *Conn) setKeepAlive(seconds uint16) {
 	// One and a half times the Keep Alive needs more than 16 bits.
-	if c.keepAlive = time.Duration(seconds) * time.Second * 3 / 2; c.keepAlive == 0 {
+	c.keepAlive = time.Duration(seconds) * time.Second * 3 / 2
+	if c.keepAlive == 0 {
 		return
 	}
 	if !c.b.writeTimeoutSet.Load() {

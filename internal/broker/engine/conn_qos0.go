@@ -124,7 +124,8 @@ func (s *Session) queueQoS0(c *Conn, e *core.Entry, now int64) {
 }
 
 func (s *Session) pushQoS0(c *Conn, it qos0Item, now int64) {
-	if s.dropStaleQoS0(c, c.qos0.oldestKept(now, s.limits.QoS0Wait)); c.qos0 == nil {
+	s.dropStaleQoS0(c, c.qos0.oldestKept(now, s.limits.QoS0Wait))
+	if c.qos0 == nil {
 		c.qos0 = &qos0Queue{since: now}
 	}
 	it.at, it.after = now, s.queue.Last()
@@ -171,7 +172,8 @@ func eachFrame(frames []byte, fn func(frame, body []byte)) {
 func (s *Session) fillOutbox(c *Conn, now int64) {
 	s.dropStaleQoS0(c, c.qos0.oldestKept(now, s.limits.QoS0Wait))
 	for c.qos0 != nil {
-		if s.queue.SendQueuedThrough(&c.out, now, c.qos0.items[0].after); c.isOutboxFull() {
+		s.queue.SendQueuedThrough(&c.out, now, c.qos0.items[0].after)
+		if c.isOutboxFull() {
 			return
 		}
 		s.sendQueuedQoS0(c, now)

@@ -19,7 +19,8 @@ func (b *Broker) polled(l net.Listener) net.Listener {
 	defer b.mu.Unlock()
 	if b.poller == nil && b.state <= stateRunning {
 		var err error
-		if b.poller, err = poll.New(); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		b.poller, err = poll.New()
+		if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 			b.log.Warn("each connection needs a goroutine, because epoll has failed", "error", err)
 		}
 	}

@@ -47,7 +47,8 @@ func (c *Conn) stopped() <-chan struct{} {
 	defer c.mu.Unlock()
 	w := c.ensureWaiters()
 	if w.stopped == nil {
-		if w.stopped = make(chan struct{}); c.hasStopped {
+		w.stopped = make(chan struct{})
+		if c.hasStopped {
 			close(w.stopped)
 		}
 	}
@@ -79,7 +80,8 @@ func (c *Conn) contextUntil(deadline time.Time) (_ context.Context, cancel func(
 	c.mayBlock()
 	x := new(connContext)
 	x.ctx, x.cancel = context.WithDeadline(context.Background(), deadline)
-	if c.ctx.add(x); c.b.life.Err() != nil {
+	c.ctx.add(x)
+	if c.b.life.Err() != nil {
 		c.ctx.end()
 	}
 	return x.ctx, func() { c.ctx.remove(x) }
@@ -142,7 +144,8 @@ func (l *connContexts) add(x *connContext) {
 }
 
 func (l *connContexts) push(x *connContext) {
-	if l.first, x.next = x, l.first; l.over {
+	l.first, x.next = x, l.first
+	if l.over {
 		x.cancel()
 	}
 }

@@ -160,13 +160,15 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	c.setPrincipal(principal)
 	assigned := p.ClientID == ""
 	if id := principal.ClientID; id != "" {
-		if p.ClientID, err = id, checkClientID(id); err != nil {
+		p.ClientID, err = id, checkClientID(id)
+		if err != nil {
 			return err
 		}
 	} else if assigned {
 		p.ClientID = c.b.cfg.Compatibility.newClientID() // [MQTT-3.1.3-6]
 	}
-	if c.clientID = p.ClientID; isReserved(c.clientID) {
+	c.clientID = p.ClientID
+	if isReserved(c.clientID) {
 		return errReservedClientID
 	}
 	c.who.Store(&identity{c.clientID, c.principal})
@@ -187,7 +189,8 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		terms.ResponseInformation = fn(c.info())
 	}
 	if intercept := c.b.hooks.InterceptConnect; intercept != nil {
-		if terms, err = intercept(ctx, c.info(), p, terms); err != nil {
+		terms, err = intercept(ctx, c.info(), p, terms)
+		if err != nil {
 			return errs.WithCode(err, packets.NotAuthorized)
 		}
 		if err := c.applyTopics(&terms); err != nil {

@@ -61,7 +61,8 @@ func (l *connectLines) take(ctx context.Context, key lineKey) (release func(), e
 	leave := func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if line.users--; line.users == 0 {
+		line.users--
+		if line.users == 0 {
 			delete(l.byKey, key)
 		}
 	}

@@ -226,7 +226,8 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		}
 	}
 	s = b.newSession(id)
-	if s.began = view.BeganFirst; cleanStart {
+	s.began = view.BeganFirst
+	if cleanStart {
 		s.began = view.BeganCleanStart
 	}
 	b.journal.steps().Created(s)

@@ -24,7 +24,8 @@ func (c *Conn) applyTopics(terms *Terms) error {
 	if w == nil || c.outsideMount(w.TopicName) {
 		return nil
 	}
-	if w.TopicName = c.brokerTopic(w.TopicName[len(c.mount):]); c.outsideMount(w.TopicName) {
+	w.TopicName = c.brokerTopic(w.TopicName[len(c.mount):])
+	if c.outsideMount(w.TopicName) {
 		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Reason: errOutsideMount.Reason}
 	}
 	if topic, ok := w.Properties.ResponseTopic.Get(); ok && !c.outsideMount(topic) {
@@ -67,7 +68,8 @@ func (c *Conn) subscribeAsAsked(ctx context.Context, p *packets.Subscription, id
 	user []packets.UserProperty,
 ) (sub *Subscription, isNew bool, err error) {
 	var r *topics.Rewrite
-	if p.TopicFilter, r = c.brokerFilter(p.TopicFilter); r != nil {
+	p.TopicFilter, r = c.brokerFilter(p.TopicFilter)
+	if r != nil {
 		if cl := c.b.cluster; cl != nil {
 			if err := cl.AwaitLevel(ctx, markLevel, "rewritten subscriptions"); err != nil {
 				return nil, false, err

@@ -31,7 +31,8 @@ func (b *Broker) deliverOverlapping(batch *Batch) {
 }
 
 func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
-	if s := subs[0].s; len(subs) > 1 && b.access.Authorize != nil {
+	s := subs[0].s
+	if len(subs) > 1 && b.access.Authorize != nil {
 		s.mu.Lock()
 		subs = slices.DeleteFunc(subs, s.isPassedOver)
 		s.mu.Unlock()
@@ -103,8 +104,9 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	var taken bool
 	switch {
 	case sub.local != nil:
-		if taken = sub.local.push(r, sub, r.Message(), qos, retain, ids,
-			share != ""); !taken && share != "" {
+		taken = sub.local.push(r, sub, r.Message(), qos, retain, ids,
+			share != "")
+		if !taken && share != "" {
 			batch.dropReason = metrics.DropQueueFull
 		}
 	case qos == 0 && !(b.cfg.Compatibility.QueueQoS0 && sub.s.queuesQoS0(r, share)):
@@ -303,7 +305,8 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	if s.move != nil && batch.routed.durability != ack.DurabilityMemory {
 		s.move.await(&batch.routed)
 	}
-	if taken = s.isDuplicate(batch, e, filter); taken {
+	taken = s.isDuplicate(batch, e, filter)
+	if taken {
 		if s.stores(e) || s.phase.collects() {
 			batch.routed.storeFor(s)
 		}

@@ -131,7 +131,8 @@ func (c *Conn) runInterceptors() {
 		var err error
 		for i := range list {
 			m := MessageOf(list[i].Msg, c.b.Nano())
-			if err = c.b.askInterceptors(c.clientID, m); errs.IsTemporary(err) {
+			err = c.b.askInterceptors(c.clientID, m)
+			if errs.IsTemporary(err) {
 				break
 			}
 			allowed = append(allowed, c.b.dropIfRefused(c.clientID, &m, err))

@@ -126,7 +126,8 @@ func (c *Conn) releasePubRels() {
 			c.out.Append(packet)
 		}
 	}
-	if c.pubRels.dropFirst(n); n == len(rels) && cap(rels) > 256 {
+	c.pubRels.dropFirst(n)
+	if n == len(rels) && cap(rels) > 256 {
 		c.pubRels.release()
 	}
 }

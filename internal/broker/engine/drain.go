@@ -113,7 +113,8 @@ func (b *Broker) reopen(ctx context.Context, old *listener) (err error) {
 		return errors.New("it belongs to the program, and Drain has closed it; DrainNode would not")
 	}
 	l := &listener{Managed: old.Managed, name: old.name, foreign: old.foreign}
-	if l.Listener, err = old.Reopen(ctx); err != nil {
+	l.Listener, err = old.Reopen(ctx)
+	if err != nil {
 		return err
 	}
 	b.reportHandshakes(l)

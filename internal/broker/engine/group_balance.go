@@ -77,7 +77,8 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 		return nil
 	}
 	total, rate := s.queue.Acknowledgements(s.b.Nano())
-	if w.silent++; total != w.total {
+	w.silent++
+	if total != w.total {
 		w.silent, w.total = 0, total
 	}
 	if stalled := s.stalled.Load(); !stalled && w.silent >= stallChecks {

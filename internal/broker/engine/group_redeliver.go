@@ -259,7 +259,8 @@ func (b *Broker) prepareRedelivery(batch *Batch, e *core.Entry, origin *core.Ori
 	r := &batch.routed
 	p := publishOfShared(e.Msg)
 	r.beginAgain(&p, e.Msg, batch.nano)
-	if r.origin = origin; origin == nil {
+	r.origin = origin
+	if origin == nil {
 		// All nodes know that the group has had the message, or its exchange is over. Where the
 		// message waits or is relayed, nobody must record the exchange again.
 		r.msg = e.Msg.WithoutOrigin()

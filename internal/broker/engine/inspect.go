@@ -45,7 +45,8 @@ func (c filterCount) Key() string { return c.filter }
 func (f *filterCounts) add(filter string, n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if n += f.counts.Get(filter).n; n > 0 {
+	n += f.counts.Get(filter).n
+	if n > 0 {
 		f.counts.Put(filterCount{filter, n})
 	} else {
 		f.counts.Delete(filter)
@@ -193,8 +194,11 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	})
 	if s.conn != nil {
 		d.Connection = s.conn.describe()
-	} else if d.DisconnectReason = s.connFacts().endedBecause; s.expiry != NeverExpires {
-		d.ExpiresAt = s.disconnectedAt.Add(time.Duration(s.expiry) * time.Second)
+	} else {
+		d.DisconnectReason = s.connFacts().endedBecause
+		if s.expiry != NeverExpires {
+			d.ExpiresAt = s.disconnectedAt.Add(time.Duration(s.expiry) * time.Second)
+		}
 	}
 	w := s.will
 	s.mu.Unlock()
@@ -310,7 +314,8 @@ func (s *Session) describeEntry(e *core.Entry, payloads bool) view.QueuedMessage
 	}
 	m.QoS, m.Retain = e.QoS, e.Retain
 	at := e.Msg.ArrivedAt()
-	if m.AgeIsMinimum = at == 0; m.AgeIsMinimum {
+	m.AgeIsMinimum = at == 0
+	if m.AgeIsMinimum {
 		at = s.created
 	}
 	m.Age = max(0, time.Duration(s.b.Nano()-at))

@@ -77,7 +77,8 @@ func (b *Broker) findSession(ctx context.Context, id string) (s *Session, err er
 	case b.cluster == nil:
 		s = b.sessions.Get(id)
 	default:
-		if s, err = b.cluster.node.FindSession(ctx, id); err != nil {
+		s, err = b.cluster.node.FindSession(ctx, id)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -168,7 +169,8 @@ func (b *Broker) DeleteSession(ctx context.Context, id string) error {
 	case b.isStoreFailing(s.clientID) && s.checkPersistent():
 		return errCannotStoreChange
 	}
-	if s.ensureHistory().deleted.Store(true); c != nil {
+	s.ensureHistory().deleted.Store(true)
+	if c != nil {
 		c.kick(closeReason{code: packets.AdministrativeAction, reason: "the session was deleted"})
 	}
 	if _, err := b.CloseOldConn(ctx, s, true); err != nil {
@@ -208,7 +210,8 @@ func (s *Session) commitChange(ctx context.Context) error {
 // ClearQueue drops the messages that the client cannot be waiting to complete, and returns their
 // number when that is stored.
 func (s *Session) ClearQueue(ctx context.Context) (n int, err error) {
-	if n, err = s.clearQueue(ctx); err != nil {
+	n, err = s.clearQueue(ctx)
+	if err != nil {
 		return 0, err
 	}
 	return n, s.commitChange(ctx)
@@ -324,7 +327,8 @@ func (s *Session) Subscribe(ctx context.Context, p *packets.Subscription) error 
 		return err
 	}
 	// Another node may have fetched the subscriptions just before this one was added.
-	if _, err = s.beginChange(); err == nil {
+	_, err = s.beginChange()
+	if err == nil {
 		err = b.commitSubscriptions(ctx, []*Subscription{sub}, b.storedSafely())
 	}
 	if err != nil {
@@ -350,7 +354,8 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	if err != nil {
 		return nil, r, err
 	}
-	if sub, err = b.parseSubscription(p, nil); err != nil {
+	sub, err = b.parseSubscription(p, nil)
+	if err != nil {
 		return nil, r, errs.WithCode(err, errs.ReasonCodeOf(err, packets.TopicFilterInvalid))
 	}
 	sub.s = s
@@ -373,7 +378,8 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 		err = outsideMountError(c.mount)
 	default:
 		request := sub.accessRequest(&r)
-		if err = s.authorizeFor(ctx, c.who.Load().principal, &request); err != nil {
+		err = s.authorizeFor(ctx, c.who.Load().principal, &request)
+		if err != nil {
 			err = errs.WithCode(err, packets.NotAuthorized)
 		}
 	}
@@ -387,7 +393,8 @@ func (s *Session) Unsubscribe(ctx context.Context, filter string) (found bool, e
 	}
 	s.mu.Lock()
 	sub := s.subs.Get(filter)
-	switch err = s.mayChange(); {
+	err = s.mayChange()
+	switch {
 	case err != nil || sub == nil:
 	case s.durable && s.b.isStoreFailing(s.clientID):
 		err = errCannotStoreChange

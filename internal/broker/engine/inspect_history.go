@@ -71,7 +71,8 @@ func (b *Broker) recordDrop(e *metrics.DroppedEvent) {
 	}
 	d := &h.drops[i]
 	d.Count++
-	if d.LastAt = now; d.LastTopic != e.TopicName {
+	d.LastAt = now
+	if d.LastTopic != e.TopicName {
 		d.LastTopic = remembered(e.TopicName) // the topic shares its memory with the payload
 	}
 }
@@ -144,7 +145,8 @@ func (c *Conn) recordEnd(end *connEnd) {
 	}
 	s := c.s
 	f := c.facts()
-	if f.endedBecause = end.String(); c.b.access.Authorize != nil {
+	f.endedBecause = end.String()
+	if c.b.access.Authorize != nil {
 		f.principal = c.who.Load().principal
 	}
 	s.mu.Lock()

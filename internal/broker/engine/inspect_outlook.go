@@ -133,7 +133,8 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 	var r Restriction
 	request := sub.accessRequest(&r)
 	a := s.ask(ctx, &request)
-	if a.Restricted = a.Err == nil && !r.Allows(topic); a.Restricted {
+	a.Restricted = a.Err == nil && !r.Allows(topic)
+	if a.Restricted {
 		// If the Authorizer cannot restrict the subscription, it refuses it, and may name the rule.
 		request.Topic, request.Restriction = topic, nil
 		a.Err = cmp.Or(s.ask(ctx, &request).Err, errRestricted)

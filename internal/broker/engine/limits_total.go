@@ -157,7 +157,8 @@ func (s *Session) takeSubscription() bool {
 // releaseSubscription counts one subscription less. The caller holds s.mu.
 func (s *Session) releaseSubscription() {
 	c := &s.charge
-	if c.subs--; c.account != nil {
+	c.subs--
+	if c.account != nil {
 		c.account.Add(quota.Subscriptions, -1)
 	}
 }

@@ -43,7 +43,8 @@ func (c *Conn) timeSent() {
 		return
 	}
 	if next := c.s.queue.Unsent(); next == 0 || next > t.queued {
-		if t.queued = 0; c.out.Len() > 0 {
+		t.queued = 0
+		if c.out.Len() > 0 {
 			t.outboxAt = t.queuedAt
 		}
 	}

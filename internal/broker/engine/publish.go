@@ -295,7 +295,8 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 	var x exchange
 	if qos != 1 || !batch.run.begin() {
 		batch.endRun()
-		if x = c.beginExchange(batch, p); x.over {
+		x = c.beginExchange(batch, p)
+		if x.over {
 			return x.end
 		}
 	}
@@ -324,10 +325,12 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 		x.origin, x.reserves = nil, false
 	}
 	batch.routed.joins = qos == 1
-	if batch.routed.reserves = x.reserves; x.reserves {
+	batch.routed.reserves = x.reserves
+	if x.reserves {
 		batch.routed.Pending() // the identifier is stored when all recipients have it
 	}
-	if batch.routed.origin = x.origin; x.origin != nil {
+	batch.routed.origin = x.origin
+	if x.origin != nil {
 		if x.origin.Again != 0 && c.queryGroups(batch) != nil {
 			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
 		}

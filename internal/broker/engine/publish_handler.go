@@ -67,7 +67,8 @@ type handlerCall struct {
 // findHandler returns the call for a TopicName, and the topic of its message.
 func (b *Broker) findHandler(name string) (call handlerCall, topic string) {
 	first, rest, _ := strings.Cut(name, "/")
-	if call.handle = b.hooks.Handlers[first]; call.handle == nil {
+	call.handle = b.hooks.Handlers[first]
+	if call.handle == nil {
 		return call, name
 	}
 	call.argument, topic, _ = strings.Cut(rest, "/")

@@ -203,7 +203,8 @@ func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string
 	case s.b.cluster.State().ForgetIfOver(e.Msg.Publisher, e.Msg.Origin):
 		return false // the will ended after RecordArrival
 	}
-	if e.Fresh = persistent; batch.routed.origin.Again != 0 && s.failedNodeMayHaveSent(e) {
+	e.Fresh = persistent
+	if batch.routed.origin.Again != 0 && s.failedNodeMayHaveSent(e) {
 		e.PossiblyDelivered = e.QoS == 1
 	}
 	return true

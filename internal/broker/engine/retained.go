@@ -194,7 +194,8 @@ func (s *Session) replayRest() {
 		if done {
 			rp = s.endReplay(batch, rp)
 		}
-		if batch.Release(); done {
+		batch.Release()
+		if done {
 			continue
 		}
 		if rp.unsure {

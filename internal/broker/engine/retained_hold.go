@@ -22,7 +22,8 @@ func (s *Session) holdLast(now int64) {
 	}
 	rp := r.list[len(r.list)-1]
 	rp.held = append(rp.held, e)
-	if r.heldQueued += e.Msg.Cost(); r.heldQueued > maxHeldBytes && s.durable {
+	r.heldQueued += e.Msg.Cost()
+	if r.heldQueued > maxHeldBytes && s.durable {
 		s.releaseAllHeld(now)
 	}
 }
@@ -52,7 +53,8 @@ func (s *Session) releaseHeld(rp *replay, now int64) {
 			s.queue.RollBack(e.Seq)
 			continue
 		}
-		switch r.heldQoS0 -= e.Msg.Cost(); {
+		r.heldQoS0 -= e.Msg.Cost()
+		switch {
 		case c == nil:
 			s.dropOffline(e.Msg.TopicName)
 		case c.sendsAtOnce(now):

@@ -31,7 +31,8 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 				r.leaseEpoch = leaseEpoch // endRun does this for several messages
 				return
 			}
-			if r.leaseInDoubt = !cl.IsServingSince(leaseEpoch); r.leaseInDoubt {
+			r.leaseInDoubt = !cl.IsServingSince(leaseEpoch)
+			if r.leaseInDoubt {
 				// The lease ended, or the state of the node was replaced, while the message was
 				// being routed. So there may be subscribers that this node did not know.
 				r.Refuse(packets.ServerUnavailable)

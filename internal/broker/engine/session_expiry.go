@@ -89,7 +89,8 @@ func (s *Session) dropExcess(last uint64) {
 		if !s.queue.Exceeds(size) {
 			break
 		}
-		if size.Len, size.Bytes = size.Len-1, size.Bytes-e.cost; e.seq > last {
+		size.Len, size.Bytes = size.Len-1, size.Bytes-e.cost
+		if e.seq > last {
 			later = append(later, e)
 		} else {
 			dropped = append(dropped, e.seq)
@@ -97,7 +98,8 @@ func (s *Session) dropExcess(last uint64) {
 	}
 	slices.Reverse(later)
 	slices.Reverse(dropped)
-	if st.excess = later; len(dropped) == 0 {
+	st.excess = later
+	if len(dropped) == 0 {
 		return
 	}
 	isExcess := func(e *core.Entry) bool {

@@ -153,7 +153,8 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 // abandoned or is nil.
 func (cl *Cluster) putRestored(old, s *Session) {
 	for !cl.b.sessions.putAfter(old, s) {
-		if old = cl.b.sessions.Get(s.clientID); old == nil {
+		old = cl.b.sessions.Get(s.clientID)
+		if old == nil {
 			continue
 		}
 		if old.isOwned() {

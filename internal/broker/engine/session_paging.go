@@ -298,7 +298,8 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	page := s.pageOf(s.queue.Paged())
-	if page.Limit = s.queue.PageSize(s.b.Nano()); s.stalled.Load() {
+	page.Limit = s.queue.PageSize(s.b.Nano())
+	if s.stalled.Load() {
 		page.Limit.Len = stalledPage
 	}
 	entries, through, err := s.readPage(s.b.life, page)
@@ -319,7 +320,8 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	if stored := s.b.pager.pace.Add(len(entries)); stored != nil {
 		s.b.journal.later(func(packets.ReasonCode) { stored() }, ack.DurabilityQuorum)
 	}
-	if missing := s.queue.PageIn(entries, through); !elsewhere {
+	missing := s.queue.PageIn(entries, through)
+	if !elsewhere {
 		s.reportMissing(missing)
 	}
 	s.b.journal.PagedChanged(s)
@@ -379,7 +381,8 @@ func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *cor
 				return nil
 			}
 		}
-		if seq = through; err != nil {
+		seq = through
+		if err != nil {
 			return err
 		}
 	}

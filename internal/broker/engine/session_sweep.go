@@ -301,7 +301,8 @@ func (s *Session) sweepStep(st *sweeping) (unlocked func(), err error) {
 		return nil, err
 	}
 	st.failedAt = time.Time{}
-	if s.endFinishedSweeps(); !slices.Contains(st.list, w) || w.yields() && s.isAboutToMove() {
+	s.endFinishedSweeps()
+	if !slices.Contains(st.list, w) || w.yields() && s.isAboutToMove() {
 		return nil, nil
 	}
 	w.next, st.evicted = through+1, false
@@ -329,7 +330,8 @@ func (s *Session) sweepEntries(w *sweep, entries []core.Entry, within fsm.Range)
 		e := &entries[i]
 		f := w.decide(e)
 		if f == fateKeep {
-			if summary.add(e); firstKept == nil {
+			summary.add(e)
+			if firstKept == nil {
 				firstKept = e
 			}
 			continue

@@ -205,7 +205,8 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 func (b *Broker) shutdownReason() closeReason {
 	why := closeReason{code: packets.ServerShuttingDown, reason: "the server is shutting down"}
 	if b.cluster != nil {
-		if why.reference = b.cluster.ServerReference(); why.reference != "" {
+		why.reference = b.cluster.ServerReference()
+		if why.reference != "" {
 			why.code = packets.UseAnotherServer
 		}
 	}

@@ -52,7 +52,8 @@ func (b *Broker) hasWholeBacklog() bool { return b.cluster != nil && b.cluster.s
 // BacklogBytes returns the size of the queued messages that are not in memory, and the limit for
 // it, 0 if there is none.
 func (b *Broker) BacklogBytes() (bytes, limit int64) {
-	if bytes = b.backlog.paged.Load(); b.hasWholeBacklog() {
+	bytes = b.backlog.paged.Load()
+	if b.hasWholeBacklog() {
 		bytes, _ = b.cluster.State().SpooledBytes()
 	}
 	if short := b.backlog.shortAt.Load(); short > 0 {

@@ -214,7 +214,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			if lastSent == 0 && len(records.sent) > 0 {
 				lastSent = slices.Max(slices.Collect(maps.Keys(records.sent)))
 			}
-			if s.noteStored(&e); e.SharesBody {
+			s.noteStored(&e)
+			if e.SharesBody {
 				b.bodies.Restore(e.Msg.ID)
 			}
 			if !pages || e.Seq <= lastSent {
@@ -229,7 +230,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		received: s.queue.ResumeReceived,
 		other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
-				if sums := s.ensureSummary().Read(r); pages {
+				sums := s.ensureSummary().Read(r)
+				if pages {
 					unread, paged = &core.Paged{From: sums.From, Through: sums.Through}, sums
 				}
 				return nil
@@ -257,7 +259,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.sums.uncounted = b.bodies.Uncounted(unread.From, unread.Through)
 	}
 	n := len(entries)
-	if entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries); err != nil {
+	entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries)
+	if err != nil {
 		return err
 	}
 	if n > len(entries) {
@@ -352,7 +355,8 @@ func (b *Broker) restoreTables(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if stored := table.ReadRecord(r); r.Err() == nil {
+		stored := table.ReadRecord(r)
+		if r.Err() == nil {
 			b.tables.Restore(stored)
 		}
 		return r.Err()

@@ -99,7 +99,8 @@ func (s *Session) backlogOps() []kv.Op {
 	if s.b.PagesLockable() {
 		backlog.GroupInDoubt = s.paging.groupInDoubt
 	}
-	if backlog.InDoubt = s.paging.inDoubt; backlog.LastPaged == 0 {
+	backlog.InDoubt = s.paging.inDoubt
+	if backlog.LastPaged == 0 {
 		return nil
 	}
 	return []kv.Op{backlogOp(s.clientID, backlog, paged)}
@@ -110,7 +111,8 @@ func backlogOp(client string, b *fsm.Backlog, paged *core.Paged) kv.Op {
 	for _, n := range []uint64{b.LastPaged, b.InDoubt, b.Newer, b.Older, uint64(b.Since)} {
 		value = codec.AppendUint(value, n)
 	}
-	if value = codec.AppendBool(value, paged != nil); paged != nil {
+	value = codec.AppendBool(value, paged != nil)
+	if paged != nil {
 		value = record.AppendPaged(value, paged)
 	}
 	if b.GroupInDoubt != 0 {
@@ -177,7 +179,8 @@ func (cl *Cluster) LoadShared(ctx context.Context, in *FailoverSession, reroutab
 			if in.MayGetCopies(p) {
 				old = min(old, l.backlog.ReroutableAfter(reroutableAt))
 			}
-			if from = spool.Skip(key, p.From, old); from != nil {
+			from = spool.Skip(key, p.From, old)
+			if from != nil {
 				return errSkip
 			}
 			if spool.Skip(key, p.From, p.Through) != nil {
@@ -232,7 +235,8 @@ func (l *SessionLoader) GiveBacklog(in *FailoverSession) {
 		e := core.Entry{Msg: new(core.Message)}
 		for _, r := range reroutable {
 			e.Msg.ID, e.Msg.Publisher = r.id, r.publisher
-			if e.Seq, e.Share, e.Retain = r.seq, r.share, r.retain; !yield(&e) {
+			e.Seq, e.Share, e.Retain = r.seq, r.share, r.retain
+			if !yield(&e) {
 				return
 			}
 		}

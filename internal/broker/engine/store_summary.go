@@ -57,7 +57,8 @@ func (ls *localStore) beforeChange(s *Session, e *core.Entry) {
 
 // beforeEnd is beforeChange for an entry whose body is released next.
 func (ls *localStore) beforeEnd(s *Session, e *core.Entry) {
-	if ls.beforeChange(s, e); s.sums != nil {
+	ls.beforeChange(s, e)
+	if s.sums != nil {
 		s.b.bodies.CountNow(s.sums.uncounted, e)
 	}
 }

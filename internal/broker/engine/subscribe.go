@@ -200,7 +200,8 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 		sub.noLocal, sub.retainAsPublished, sub.ownRetained = true, true, true
 	}
 	sub.s = c.s
-	if isNew, err = c.s.subscribeRestricted(sub, restriction); err != nil {
+	isNew, err = c.s.subscribeRestricted(sub, restriction)
+	if err != nil {
 		return nil, false, err
 	}
 	for c.local == nil && ctx.Err() == nil && epoch != c.b.authzEpoch.Load() {

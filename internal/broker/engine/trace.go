@@ -90,7 +90,8 @@ func (b *Broker) traceRouted(r *Routed, matched bool) {
 
 func (b *Broker) addRouted(r *Routed, matched bool) {
 	e := r.event(trace.Routed)
-	if e.ClientID = r.publisher; !matched {
+	e.ClientID = r.publisher
+	if !matched {
 		e.Reason = trace.NoSubscribers
 	}
 	b.tracer.Add(&e)

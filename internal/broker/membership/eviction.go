@@ -41,7 +41,8 @@ func (m *Member) ProposeAsMember(cmd []byte, stable bool, done func(any, error))
 		propose = m.replicator.ProposeStable
 	}
 	m.WithinTerm(func() {
-		if isMember = m.up.Load(); isMember {
+		isMember = m.up.Load()
+		if isMember {
 			propose(cmd, done)
 		}
 	})

@@ -120,7 +120,8 @@ func NewMember(cfg Options) *Member {
 		m.self.Attributes = make(map[string]string)
 	}
 	m.self.Attributes[AttributeRun] = strconv.FormatUint(rand.Uint64(), 36)
-	switch m.witness = m.self.IsWitness(); {
+	m.witness = m.self.IsWitness()
+	switch {
 	case m.witness:
 	case cfg.SharedStore:
 		m.self.Attributes[AttributeSessions] = SessionsInStore

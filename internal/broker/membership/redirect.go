@@ -62,7 +62,8 @@ func (m *Member) NextReference(refs []string) string {
 // there is another node.
 func (m *Member) Redirect(reason string) *errs.Error {
 	e := &errs.Error{ReasonCode: packets.ServerUnavailable, Reason: reason}
-	if e.ServerReference = m.ServerReference(); e.ServerReference != "" {
+	e.ServerReference = m.ServerReference()
+	if e.ServerReference != "" {
 		e.ReasonCode = packets.UseAnotherServer
 	}
 	return e

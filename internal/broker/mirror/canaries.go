@@ -70,7 +70,8 @@ func (w *Writer) missingCanaries(list []*Canary) (missing []string) {
 	covered, used := make(map[string]bool), make(map[string]bool)
 	for _, c := range list {
 		shard := w.shared.ShardOf(c.space)
-		if used[c.space] = true; covered[shard] {
+		used[c.space] = true
+		if covered[shard] {
 			c.surplus.Store(true)
 		}
 		covered[shard] = covered[shard] || !c.surplus.Load()

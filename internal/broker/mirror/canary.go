@@ -197,7 +197,8 @@ func (c *Canary) rewrite(shard string) {
 		return w.shared.ShardOf(space) == shard
 	})
 	w.mu.Lock()
-	if mirrors = mirrors && w.fence != (kv.Fence{}); mirrors {
+	mirrors = mirrors && w.fence != (kv.Fence{})
+	if mirrors {
 		w.scheduleResync()
 	}
 	w.mu.Unlock()

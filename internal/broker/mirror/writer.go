@@ -176,7 +176,8 @@ func (w *Writer) run() {
 			if err == nil {
 				break
 			}
-			switch log := w.member.Log().With("node", w.member.Name(), "error", err); {
+			log := w.member.Log().With("node", w.member.Name(), "error", err)
+			switch {
 			case logged:
 			case w.isReady():
 				log.Warn("cannot look for ended sessions in the store; retrying")

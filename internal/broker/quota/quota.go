@@ -139,7 +139,8 @@ func (b *Book) Close(a *Account) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if a.users--; a.users == 0 {
+	a.users--
+	if a.users == 0 {
 		delete(b.parts, a.name)
 	}
 }

@@ -56,7 +56,8 @@ func (a *Announcer) Remove(filter string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	m := a.counts(filter)
-	if m[filter]--; m[filter] <= 0 {
+	m[filter]--
+	if m[filter] <= 0 {
 		delete(m, filter)
 	}
 	if IsSharedFilter(filter) || m[filter] == 0 {

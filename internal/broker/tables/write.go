@@ -47,7 +47,8 @@ func (s *Service) AwaitWritable(ctx context.Context) error {
 		}
 	}
 	if w := s.b.StoreWriter(kv.SpaceTables); w != nil {
-		if w.Throttle(ctx); w.Refuses() {
+		w.Throttle(ctx)
+		if w.Refuses() {
 			return unavailable("the store fails; nothing was changed", nil)
 		}
 	}
@@ -172,7 +173,8 @@ func Apply(b *engine.Broker, index uint64, command *codec.Reader) any {
 		return ops
 	})
 	mirror.Advance(index)
-	if r.index = index; command.Err() != nil {
+	r.index = index
+	if command.Err() != nil {
 		return command.Err()
 	}
 	return r

@@ -102,7 +102,8 @@ func (e *Event) sentence() string {
 
 func (e *Event) packetSentence() string {
 	var b strings.Builder
-	if b.WriteString(e.Packet); e.Kind == PacketIn {
+	b.WriteString(e.Packet)
+	if e.Kind == PacketIn {
 		fmt.Fprintf(&b, " from %q", e.ClientID)
 	} else {
 		fmt.Fprintf(&b, " to %q", e.ClientID)

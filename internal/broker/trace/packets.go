@@ -107,12 +107,14 @@ func (t *Tracer) packet(c Conn, kind string, aliases map[uint16]string, h packet
 	var err error
 	if h.Type == packets.TypePublish {
 		var p packets.Publish
-		if err = p.Decode(h, body, c.Version); err == nil {
+		err = p.Decode(h, body, c.Version)
+		if err == nil {
 			describePublish(&e, &p, c.Mount, aliases)
 			e.Size += missing
 		}
 	} else if p := packets.New(h.Type); p != nil && h.Type != packets.TypeConnect {
-		if err = p.Decode(h, body, c.Version); err == nil {
+		err = p.Decode(h, body, c.Version)
+		if err == nil {
 			t.describe(c, &e, p)
 			return
 		}
@@ -146,7 +148,8 @@ func describePublish(e *Event, p *packets.Publish, mount string, aliases map[uin
 	e.Topic, e.QoS, e.Retain, e.PacketID = p.TopicName, p.QoS, p.Retain, p.PacketID
 	e.Size, e.Payload = len(p.Payload), p.Payload
 	if alias, ok := p.Properties.TopicAlias.Get(); ok {
-		if e.Text = fmt.Sprintf("Topic Alias %d", alias); e.Topic == "" {
+		e.Text = fmt.Sprintf("Topic Alias %d", alias)
+		if e.Topic == "" {
 			e.Topic = aliases[alias]
 		}
 	}
@@ -164,7 +167,8 @@ func (t *Tracer) describe(c Conn, e *Event, p packets.Packet) {
 	case *packets.Subscribe:
 		for _, s := range p.Subscriptions {
 			e.PacketID, e.TopicFilter, e.QoS = p.PacketID, mounted(c.Mount, s.TopicFilter), s.QoS
-			if e.Text = fmt.Sprintf("QoS %d", s.QoS); s.NoLocal {
+			e.Text = fmt.Sprintf("QoS %d", s.QoS)
+			if s.NoLocal {
 				e.Text += ", No Local"
 			}
 			t.AddOfConn(c, e)
@@ -206,7 +210,8 @@ const maxListedCodes = 16
 func (e *Event) setCodes(packetID uint16, p *packets.Properties, codes ...packets.ReasonCode) {
 	var words []string
 	for i, code := range codes {
-		if e.ReasonCode = max(e.ReasonCode, code); i < maxListedCodes {
+		e.ReasonCode = max(e.ReasonCode, code)
+		if i < maxListedCodes {
 			words = append(words, fmt.Sprintf("%v (0x%02X)", code, byte(code)))
 		}
 	}

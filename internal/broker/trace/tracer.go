@@ -127,7 +127,8 @@ func (t *Tracer) AddOfConn(c Conn, e *Event) {
 			continue
 		}
 		own := *e
-		if r.relate(&own); r.covers(&own) {
+		r.relate(&own)
+		if r.covers(&own) {
 			r.record(&own, c.Remote)
 		}
 	}
@@ -248,7 +249,8 @@ func (r *Recorder) record(e *Event, remote net.Addr) {
 		return
 	}
 	if remote != nil {
-		if own.Address = remote.String(); r.options.Address.IsValid() {
+		own.Address = remote.String()
+		if r.options.Address.IsValid() {
 			r.Follow(e.ClientID)
 		}
 	}
@@ -288,7 +290,8 @@ func (r *Recorder) Take(ctx context.Context, wait time.Duration) (events []Event
 		events = append(events, r.buffer.Pop())
 		size += events[len(events)-1].cost()
 	}
-	if more = r.buffer.Len() > 0; more {
+	more = r.buffer.Len() > 0
+	if more {
 		syncx.Notify(r.wake)
 	}
 	r.mu.Unlock()

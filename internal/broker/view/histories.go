@@ -42,7 +42,8 @@ func (s *Histories) Add(clientID string, h *History) {
 		e.History = s.remove(old).History
 	}
 	e.Merge(h)
-	if e.End = h.End; len(e.Drops) > 0 || e.End != nil && e.End.Client.Queued > 0 {
+	e.End = h.End
+	if len(e.Drops) > 0 || e.End != nil && e.End.Client.Queued > 0 {
 		e.in = &s.lost
 	}
 	e.bytes = e.size()

@@ -79,7 +79,8 @@ func AddDrops(a, b []DropCount) []DropCount {
 			sums = append(sums, d)
 			continue
 		}
-		if sums[i].Count += d.Count; d.LastAt.After(sums[i].LastAt) {
+		sums[i].Count += d.Count
+		if d.LastAt.After(sums[i].LastAt) {
 			sums[i].LastTopic, sums[i].LastAt = d.LastTopic, d.LastAt
 		}
 	}

@@ -156,7 +156,8 @@ func (d *deployment) run(program, addr string, env, args []string) error {
 		_ = cmd.Wait() // it is killed in the end
 		close(p.ended)
 	}()
-	if d.processes = append(d.processes, p); addr != "" {
+	d.processes = append(d.processes, p)
+	if addr != "" {
 		d.addrs = append(d.addrs, addr)
 	}
 	return nil

@@ -68,15 +68,18 @@ func (d *deployment) deploy(ctx context.Context, programs map[string]string, cel
 	pinned bool,
 ) (err error) {
 	if pinned {
-		if d.brokerCore, d.generatorCore, err = twoCores(); err != nil {
+		d.brokerCore, d.generatorCore, err = twoCores()
+		if err != nil {
 			return err
 		}
 	}
-	if d.dir, err = os.MkdirTemp("", "mqttload"); err != nil {
+	d.dir, err = os.MkdirTemp("", "mqttload")
+	if err != nil {
 		return err
 	}
 	if cell.Transport == "tls" {
-		if d.cert, d.key, err = load.WriteCertificate(d.dir); err != nil {
+		d.cert, d.key, err = load.WriteCertificate(d.dir)
+		if err != nil {
 			return err
 		}
 	}

@@ -123,7 +123,8 @@ func (cfg *Config) findPrograms() (map[string]string, error) {
 		case err != nil:
 			fmt.Fprintf(cfg.Progress, "%s is left out: %v\n", broker, err)
 		default:
-			if programs[broker], err = filepath.Abs(path); err != nil {
+			programs[broker], err = filepath.Abs(path)
+			if err != nil {
 				return nil, err
 			}
 		}

@@ -22,7 +22,8 @@ func summarise(runs []float64) summary {
 	v := slices.Sorted(slices.Values(runs))
 	n := len(v)
 	s := summary{median: (v[(n-1)/2] + v[n/2]) / 2}
-	if out := max(0, n-5) / 3; s.median != 0 {
+	out := max(0, n-5) / 3
+	if s.median != 0 {
 		s.spread = max(s.median-v[out], v[n-1-out]-s.median) / math.Abs(s.median)
 	}
 	return s

@@ -57,7 +57,8 @@ func (h *Hist) Quantile(q float64) int64 {
 	rank = min(max(rank, 1), h.n)
 	var seen uint64
 	for i, c := range &h.counts {
-		if seen += c; seen >= rank {
+		seen += c
+		if seen >= rank {
 			return min(upper(i), h.max)
 		}
 	}

@@ -85,8 +85,11 @@ func Conn(ctx context.Context, cfg Config) (*Report, error) {
 		var w *worker
 		if procs == 1 {
 			w = startLocal(ctx, part)
-		} else if w, err = startProcess(ctx, part); err != nil {
-			return rep, err
+		} else {
+			w, err = startProcess(ctx, part)
+			if err != nil {
+				return rep, err
+			}
 		}
 		workers = append(workers, w)
 	}

@@ -229,7 +229,8 @@ func copyWithFault(to io.Writer, from io.Reader, fault func(a, b []byte) [][]byt
 	for messages := 0; packets.Scan(); {
 		packet := packets.Bytes()
 		if packet[0]&wire.TypeMask == wire.PUBLISH {
-			switch messages++; messages {
+			messages++
+			switch messages {
 			case 10:
 				tenth = packet
 				continue

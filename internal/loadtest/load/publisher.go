@@ -100,7 +100,8 @@ func (p *publisher) pump() bool {
 		}
 		if r.cfg.QoS > 0 {
 			pid := p.free[p.freeAt]
-			if p.freeAt++; p.freeAt == len(p.free) {
+			p.freeAt++
+			if p.freeAt == len(p.free) {
 				p.freeAt = 0
 			}
 			p.flying++

@@ -437,7 +437,8 @@ func (r *runner) settle() {
 	r.pause(r.cfg.Settle - step)
 	for left := time.Minute; r.cfg.Settle > 0 && left > 0; left -= step {
 		before := r.usage.cpuNow()
-		if r.pause(step); r.usage.cpuNow()-before < step/busyShare {
+		r.pause(step)
+		if r.usage.cpuNow()-before < step/busyShare {
 			return
 		}
 	}

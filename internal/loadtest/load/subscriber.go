@@ -58,7 +58,8 @@ func (s *subscriber) subscribe() {
 		for i := range n {
 			r.filterBuf = append(r.filterBuf, s.filters(s.asked+i))
 		}
-		if s.nextPID++; s.nextPID == 0 {
+		s.nextPID++
+		if s.nextPID == 0 {
 			s.nextPID = 1
 		}
 		s.askedAt[int(s.nextPID)%len(s.askedAt)] = r.loop.Now
@@ -169,7 +170,8 @@ func (s *subscriber) publish(head byte, body []byte) error {
 		p.reached++
 		r.reached++
 	}
-	if p.arrived++; r.cfg.E2E > 0 {
+	p.arrived++
+	if r.cfg.E2E > 0 {
 		p.wake()
 	}
 	r.delivered++
@@ -177,7 +179,8 @@ func (s *subscriber) publish(head byte, body []byte) error {
 	if r.firstDelivery == 0 {
 		r.firstDelivery = now
 	}
-	if s.got++; s.got == 1 {
+	s.got++
+	if s.got == 1 {
 		s.firstAt = now
 	}
 	r.lastDelivery, s.lastAt = now, now

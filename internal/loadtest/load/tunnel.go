@@ -144,7 +144,8 @@ func (t *tunnel) receive(b []byte) {
 func (t *tunnel) readStream(b []byte) {
 	if t.websocket {
 		var err error
-		if b, err = t.unframe(b); err != nil {
+		b, err = t.unframe(b)
+		if err != nil {
 			t.c.fail(fmt.Errorf("WebSocket: %w", err))
 			return
 		}

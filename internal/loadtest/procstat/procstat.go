@@ -41,7 +41,8 @@ func stat(pid string) (flags uint64, cpu time.Duration, err error) {
 	if i < 0 || len(f) < 13 {
 		return 0, 0, fmt.Errorf("/proc/%s/stat: unexpected format", pid)
 	}
-	if flags, err = strconv.ParseUint(f[6], 10, 64); err != nil {
+	flags, err = strconv.ParseUint(f[6], 10, 64)
+	if err != nil {
 		return 0, 0, fmt.Errorf("/proc/%s/stat: %w", pid, err)
 	}
 	for _, s := range f[11:13] { // utime, stime

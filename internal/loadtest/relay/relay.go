@@ -116,7 +116,8 @@ func (s *session) reply(
 ) (_ []byte, bye bool, err error) {
 	switch header & wire.TypeMask {
 	case wire.CONNECT:
-		if s.version, err = wire.ParseConnect(body); err != nil {
+		s.version, err = wire.ParseConnect(body)
+		if err != nil {
 			return out, true, err
 		}
 		out = wire.AppendConnack(out, s.version)
@@ -228,7 +229,8 @@ func (s *server) flush() {
 	for _, c := range s.dirty {
 		c.dirty = false
 		s.loop.Write(&c.conn, c.batch)
-		if c.batch = c.batch[:0]; cap(c.batch) > highWater {
+		c.batch = c.batch[:0]
+		if cap(c.batch) > highWater {
 			c.batch = nil
 		}
 	}

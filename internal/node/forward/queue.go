@@ -263,7 +263,8 @@ func (q *Queue) sendAll(ctx context.Context) (last uint64, err error) {
 		}
 		q.Flush()
 		q.mu.Lock()
-		if last = q.sent.Last(); last == q.sent.Through() {
+		last = q.sent.Last()
+		if last == q.sent.Through() {
 			last = 0
 		}
 		q.mu.Unlock()

@@ -74,7 +74,8 @@ func (u *Unacked) Release(list []*UnackedMessage) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	for _, m := range list {
-		if m.batches--; m.batches == 0 {
+		m.batches--
+		if m.batches == 0 {
 			delete(u.byID, m.id)
 			u.some.Add(-1)
 		}

@@ -66,7 +66,8 @@ func (w *writtenBodies) shorten(rec []byte, offset int64) []byte {
 type readBodies []int64
 
 func (r *readBodies) add(offset int64) {
-	if *r = append(*r, offset); len(*r) > bodyWindow {
+	*r = append(*r, offset)
+	if len(*r) > bodyWindow {
 		*r = (*r)[1:]
 	}
 }
@@ -87,7 +88,8 @@ type storedEntry struct {
 func readEntry(kind byte, r *codec.Reader) storedEntry {
 	e := storedEntry{kind: kind}
 	if kind == kindReference {
-		if e.kind, e.body = r.Byte(), int64(r.Uint()); !isEntry(e.kind) || e.body <= 0 {
+		e.kind, e.body = r.Byte(), int64(r.Uint())
+		if !isEntry(e.kind) || e.body <= 0 {
 			r.Fail()
 		}
 	}

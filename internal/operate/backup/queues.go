@@ -83,9 +83,11 @@ func (q *queues) entryAt(offset int64) (e storedEntry, next int64, err error) {
 		if err != nil {
 			return e, 0, err
 		}
-		if f.Bytes += int64(len(rec) + frameCost); isEntry(rec[0]) || rec[0] == kindReference {
+		f.Bytes += int64(len(rec) + frameCost)
+		if isEntry(rec[0]) || rec[0] == kindReference {
 			r := codec.NewReader(rec[1:])
-			if e = readEntry(rec[0], r); r.Err() != nil {
+			e = readEntry(rec[0], r)
+			if r.Err() != nil {
 				return e, 0, errChanged
 			}
 			e.Msg.SetTimed(q.timed && e.Msg.IsTimed())
@@ -106,7 +108,8 @@ func (q *queues) peek(t *target) (e storedEntry, next int64, err error) {
 func (q *queues) complete(e *storedEntry) error {
 	m := e.Msg
 	if e.body != 0 {
-		if m.Payload = q.payloads[e.body]; m.Payload == nil {
+		m.Payload = q.payloads[e.body]
+		if m.Payload == nil {
 			first, _, err := q.entryAt(e.body)
 			if err != nil {
 				return err
@@ -140,7 +143,8 @@ func (q *queues) isFirst(e *core.Entry) bool {
 func (q *queues) readInFlight(t *target) (list []core.Entry, err error) {
 	for ; t.inFlight > 0; t.inFlight, t.left = t.inFlight-1, t.left-1 {
 		var e storedEntry
-		if e, t.offset, err = q.peek(t); err == nil {
+		e, t.offset, err = q.peek(t)
+		if err == nil {
 			err = q.complete(&e)
 		}
 		if err != nil {
@@ -183,12 +187,14 @@ func (q *queues) restoreQueued() error {
 			if err != nil {
 				return err
 			}
-			if t.next = e.Msg.ID; len(waiting) > 0 && q.isShared(t.next) &&
+			t.next = e.Msg.ID
+			if len(waiting) > 0 && q.isShared(t.next) &&
 				isBefore(waiting[0].next, t.next) {
 				heap.Push(&waiting, t)
 				break
 			}
-			if t.offset = next; q.isFirst(&e.Entry) {
+			t.offset = next
+			if q.isFirst(&e.Entry) {
 				if err := q.add(t, &e); err != nil {
 					return err
 				}
@@ -245,7 +251,8 @@ func (q *queues) add(t *target, e *storedEntry) error {
 	if len(t.pending) == 0 {
 		q.targets = append(q.targets, t)
 	}
-	if t.pending = append(t.pending, e.Entry); q.size >= stepBytes {
+	t.pending = append(t.pending, e.Entry)
+	if q.size >= stepBytes {
 		return q.endStep()
 	}
 	return nil
@@ -263,7 +270,8 @@ func (q *queues) endStep() error {
 			(&fsm.Session{Entries: t.pending}).ForgetConnections() // as in createSessions
 			err = t.session.ImportEntries(t.pending, 0)
 		}
-		if t.pending = nil; err != nil {
+		t.pending = nil
+		if err != nil {
 			return fmt.Errorf("session %q: %w", t.ClientID, err)
 		}
 	}

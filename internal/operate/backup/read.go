@@ -64,7 +64,8 @@ type checking struct {
 
 // forget frees everything that is not needed to check the rest.
 func (c *contents) forget() {
-	if *c = (contents{checking: c.checking}); c.last != nil {
+	*c = contents{checking: c.checking}
+	if c.last != nil {
 		c.last.Subscriptions = nil
 	}
 }
@@ -104,7 +105,8 @@ func (c *contents) read(r io.Reader, progress func(Summary), next func() error) 
 		}
 		fields := codec.NewReader(rec[1:])
 		err = c.add(rec[0], fields, f.Bytes)
-		if err = errors.Join(fields.Err(), err); err != nil || fields.More() {
+		err = errors.Join(fields.Err(), err)
+		if err != nil || fields.More() {
 			return nil, f.invalid(fmt.Sprintf("a record of kind %d is wrong (%v)", rec[0], err))
 		}
 		f.count(rec)
@@ -190,14 +192,16 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 	case e.kind == kindGroupEntry && e.Share != "":
 		c.groupEntries = append(c.groupEntries, offset)
 	case e.kind == kindEntry && t != nil && e.Seq > c.lastSeq && e.Seq <= t.Last:
-		if t.left, c.lastSeq = t.left+1, e.Seq; e.State != core.Queued || e.PacketID != 0 {
+		t.left, c.lastSeq = t.left+1, e.Seq
+		if e.State != core.Queued || e.PacketID != 0 {
 			t.inFlight = t.left
 		}
 	default:
 		return errRecord
 	}
 	if e.Share != "" {
-		if placed := c.ofGroup(e.Share); e.kind == kindEntry && !engine.IsRedeliverable(&e.Entry) {
+		placed := c.ofGroup(e.Share)
+		if e.kind == kindEntry && !engine.IsRedeliverable(&e.Entry) {
 			placed.add(e.Msg.ID)
 		}
 	}

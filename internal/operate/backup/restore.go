@@ -97,7 +97,8 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 		return Summary{}, cmp.Or(in.failed, err)
 	}
 	for _, t := range c.sessions {
-		if t.stored, err = s.b.ToStored(t.SessionCopy); err != nil {
+		t.stored, err = s.b.ToStored(t.SessionCopy)
+		if err != nil {
 			return Summary{}, fmt.Errorf("shoal: nothing was restored: %w", err)
 		}
 	}
@@ -136,7 +137,8 @@ func (s *Service) restoreTables(ctx context.Context, r io.Reader, o *RestoreOpti
 				taken.countRecord(record)
 			}
 		}
-		if c.forget(); s.b.IsOutOfMemory() {
+		c.forget()
+		if s.b.IsOutOfMemory() {
 			return errNoMemory
 		}
 		return ctx.Err()
@@ -322,7 +324,8 @@ func (q *queues) restoreSessions() error {
 	}()
 	for list := q.sessions; len(list) > 0; q.beginStep() {
 		n, claims, err := q.createSessions(list)
-		if list, releases = list[n:], append(releases, claims...); err != nil {
+		list, releases = list[n:], append(releases, claims...)
+		if err != nil {
 			return err
 		}
 	}
@@ -349,7 +352,8 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 		if err != nil {
 			return n, releases, err
 		}
-		if t.owner, t.exists = q.ownerOf(t.ClientID); t.exists && engine.IsProgram(t.ClientID) {
+		t.owner, t.exists = q.ownerOf(t.ClientID)
+		if t.exists && engine.IsProgram(t.ClientID) {
 			if err := q.appendTo(ctx, t, entries); err != nil {
 				return n, releases, err
 			}
@@ -360,7 +364,8 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 			return n, releases, err
 		}
 		releases = append(releases, release)
-		if _, t.exists = q.ownerOf(t.ClientID); t.exists {
+		_, t.exists = q.ownerOf(t.ClientID)
+		if t.exists {
 			return n, releases, fmt.Errorf("the client %q has connected meanwhile", t.ClientID)
 		}
 		first := *t.stored

@@ -283,7 +283,8 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 		id := p.ids[0]
 		p.ids = p.ids[1:]
 		var own bool
-		if p.rest, own, err = s.copySession(ctx, id); !own {
+		p.rest, own, err = s.copySession(ctx, id)
+		if !own {
 			answer.elsewhere = append(answer.elsewhere, id)
 		} else if p.rest != nil && p.rest.Expiry > 0 {
 			rec = sessionRecord(p.rest.SessionCopy)
@@ -296,7 +297,8 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 		rec, c.Entries = entryRecord(kindGroupEntry, c.Entries[0]), c.Entries[1:]
 	case c.More:
 		var own bool
-		if c.loose, own, err = c.session.CopyMore(ctx, c.SessionCopy); !own {
+		c.loose, own, err = c.session.CopyMore(ctx, c.SessionCopy)
+		if !own {
 			p.rest, answer.elsewhere, err = nil, append(answer.elsewhere, c.ClientID), errMoved
 		}
 	case len(c.loose) > 0:

@@ -227,7 +227,8 @@ func (t *taking) writeSessions(ctx context.Context, ids []string) error {
 		case time.Since(advanced) > requestTimeout:
 			return fmt.Errorf("no node has had the whole session %q for %v", again[0], requestTimeout)
 		}
-		if ids = again; !syncx.Sleep(ctx, retryInterval) {
+		ids = again
+		if !syncx.Sleep(ctx, retryInterval) {
 			return ctx.Err()
 		}
 	}
@@ -286,11 +287,13 @@ func (t *taking) writePage(ctx context.Context, node string, request []byte) (p 
 	if err := errors.Join(err, ctx.Err()); err != nil {
 		return p, err
 	}
-	if p, err = decodePage(answer); err != nil {
+	p, err = decodePage(answer)
+	if err != nil {
 		return p, err
 	}
 	for _, rec := range p.records {
-		if r := codec.NewReader(rec[1:]); rec[0] == kindSession {
+		r := codec.NewReader(rec[1:])
+		if rec[0] == kindSession {
 			t.session = readSession(r)
 		} else if rec[0] == kindEntry && t.session != nil {
 			t.session.After = record.ReadEntryHead(r).Seq

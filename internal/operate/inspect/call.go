@@ -265,7 +265,8 @@ func encodeError(err error) *remoteError {
 	}
 	remote := &remoteError{Text: err.Error()}
 	if e, ok := errs.As[*errs.Error](err); ok {
-		if remote = (&remoteError{ReasonCode: e.ReasonCode, Reason: e.Reason}); e.Err != nil {
+		remote = &remoteError{ReasonCode: e.ReasonCode, Reason: e.Reason}
+		if e.Err != nil {
 			remote.Text = e.Err.Error()
 		}
 	}
@@ -348,7 +349,8 @@ func (in *Inspector) checkNode(name string) error {
 	for _, n := range in.report().Nodes {
 		known = append(known, n.Node.Name)
 	}
-	switch slices.Sort(known); {
+	slices.Sort(known)
+	switch {
 	case slices.Contains(known, name):
 		return nil
 	case in.cluster == nil:
@@ -513,7 +515,8 @@ func askOwner[Request, Answer any](ctx context.Context, in *Inspector, clientID 
 	defer cancel()
 	var owner string
 	for again := true; again; {
-		if owner, err = in.findOwner(limited, clientID); err == nil {
+		owner, err = in.findOwner(limited, clientID)
+		if err == nil {
 			a, err = ask(limited, owner, r)
 		}
 		again = (errors.Is(err, engine.ErrSessionBusy) || isInDoubt(err)) &&

@@ -83,7 +83,8 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 		in.addBan(&x, notDelivered, &view.Client{ClientID: r.ClientID})
 		h := in.historyOf(ctx, r.ClientID)
 		why := "It has never connected with this ClientID, or its session has ended."
-		if x.Drops = h.Drops; h.End != nil {
+		x.Drops = h.Drops
+		if h.End != nil {
 			why = endText(h.End)
 		}
 		x.add(notDelivered, causeNoSession, "%q has no session. %s A session outlives its connection "+
@@ -261,7 +262,8 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 		x.add(notDelivered, causeSubscribeDenied, "%q may not subscribe to %q: %v.", id, topic, a.Err)
 	}
 	text := fmt.Sprintf("%q has no subscriptions.", id)
-	if x.Nearest = nearest(subs, topic); x.Nearest != "" {
+	x.Nearest = nearest(subs, topic)
+	if x.Nearest != "" {
 		text = fmt.Sprintf("No subscription of %q matches %q. The nearest is %q: %s.", id, topic,
 			x.Nearest, difference(matchOf(x.Nearest), topic))
 	}
@@ -289,7 +291,8 @@ func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.Clien
 	var shared []view.ClientSubscription
 	for _, sub := range x.Matching {
 		f := x.checkSubscription(ctx, &sub)
-		switch f.Text += x.topicsText(sub.TopicFilter); f.Verdict {
+		f.Text += x.topicsText(sub.TopicFilter)
+		switch f.Verdict {
 		case notDelivered:
 			obstacles = append(obstacles, f)
 		case maybe:
@@ -396,12 +399,14 @@ func (x *explainer) checkDelivery(subs []view.ClientSubscription) {
 	var subscribed packets.QoS
 	var ids []uint32
 	for i := range subs {
-		if subscribed = max(subscribed, subs[i].QoS); subs[i].Identifier != 0 {
+		subscribed = max(subscribed, subs[i].QoS)
+		if subs[i].Identifier != 0 {
 			ids = append(ids, subs[i].Identifier)
 		}
 	}
 	o := x.s.Outlook(x.r.Topic, x.r.PayloadSize, x.r.QoS.Value, subscribed, ids)
-	if x.QoS = o.QoS; o.MaxSize > 0 && o.Size > o.MaxSize {
+	x.QoS = o.QoS
+	if o.MaxSize > 0 && o.Size > o.MaxSize {
 		x.add(notDelivered, causeTooLarge, "The PUBLISH has %d bytes, and the Maximum Packet Size in "+
 			"the CONNECT of %q is %d.", o.Size, x.r.ClientID, o.MaxSize)
 	}

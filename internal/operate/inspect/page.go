@@ -91,7 +91,8 @@ func newPart[T any](limit int) part[T] {
 
 // add adds an item whose texts have size bytes. It returns false if there was no room.
 func (p *part[T]) add(key string, item *T, size int) bool {
-	if p.More = len(p.Items) >= p.limit || p.Bytes >= maxPageBytes; p.More {
+	p.More = len(p.Items) >= p.limit || p.Bytes >= maxPageBytes
+	if p.More {
 		return false
 	}
 	if n := len(p.Items); n == 4 { // the list is not one of the many very short ones
@@ -113,7 +114,8 @@ func (p *part[T]) skip(key string) bool {
 // page returns a part as the page of a list that only one node has.
 func (p *part[T]) page(c cursor) Page[T] {
 	page := Page[T]{Items: p.Items}
-	if c.After = p.Last; p.More {
+	c.After = p.Last
+	if p.More {
 		page.Next = c.String()
 	}
 	return page
@@ -151,7 +153,8 @@ func newList[Query, T any](in *Inspector, name string,
 func (l *list[Query, T]) page(ctx context.Context, q Query, node string, p Paging,
 ) (page Page[T], _ error) {
 	c, limit, err := parsePaging(l.name, p)
-	if err = cmp.Or(l.in.begin(ctx), err); err == nil && node != "" {
+	err = cmp.Or(l.in.begin(ctx), err)
+	if err == nil && node != "" {
 		err = l.in.checkNode(node)
 	}
 	if err != nil {
@@ -171,7 +174,8 @@ func (l *list[Query, T]) page(ctx context.Context, q Query, node string, p Pagin
 			size += parts[i].Bytes
 		}
 	}
-	if page.Unanswered = c.Silent; more {
+	page.Unanswered = c.Silent
+	if more {
 		page.Next = c.String()
 	}
 	return page, nil
@@ -257,7 +261,8 @@ func localPage[T any](ctx context.Context, in *Inspector, name string, p Paging,
 		return Page[T]{}, err
 	}
 	in.pacer.observe(in.b.Counters().Packets())
-	if in.pacer.wait(ctx); ctx.Err() != nil {
+	in.pacer.wait(ctx)
+	if ctx.Err() != nil {
 		return Page[T]{}, ctx.Err()
 	}
 	own := newPart[T](limit)

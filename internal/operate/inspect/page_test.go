@@ -35,7 +35,8 @@ func TestSearchInALongList(t *testing.T) {
 		for _, f := range page.Items {
 			found = append(found, f.TopicFilter)
 		}
-		if p.Cursor = page.Next; p.Cursor == "" {
+		p.Cursor = page.Next
+		if p.Cursor == "" {
 			break
 		}
 	}

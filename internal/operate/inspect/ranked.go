@@ -36,7 +36,8 @@ type rankRequest struct {
 func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
 ) (page Page[view.Client], _ error) {
 	c, limit, err := parsePaging("clients by "+q.Sort, p)
-	if err = cmp.Or(in.begin(ctx), err); err == nil && q.Node != "" {
+	err = cmp.Or(in.begin(ctx), err)
+	if err == nil && q.Node != "" {
 		err = in.checkNode(q.Node)
 	}
 	if err != nil {
@@ -159,7 +160,8 @@ func (t *topClients) add(at rank, c *view.Client) {
 	if t.last != nil && at.compare(*t.last) > 0 {
 		return
 	}
-	if t.list = append(t.list, rankedClient{at, *c}); len(t.list) >= 2*t.size {
+	t.list = append(t.list, rankedClient{at, *c})
+	if len(t.list) >= 2*t.size {
 		t.trim()
 	}
 }
@@ -226,7 +228,8 @@ func read(sessions *engine.Sessions, before *reading) *reading {
 		if n == 0 || c.State != view.Connected {
 			return true
 		}
-		if r.messages[c.ClientID] = n; before == nil {
+		r.messages[c.ClientID] = n
+		if before == nil {
 			return true
 		}
 		// The counters begin again with each connection.

@@ -162,7 +162,8 @@ func (in *Inspector) serveCandidates(_ context.Context, r candidatesRequest,
 	}
 	size := 0
 	for _, id := range slices.Concat(lasting, others) {
-		if size += len(id); len(ids) >= min(r.Limit, rebalance.MaxRound) || size > maxPageBytes {
+		size += len(id)
+		if len(ids) >= min(r.Limit, rebalance.MaxRound) || size > maxPageBytes {
 			break
 		}
 		ids = append(ids, id)

@@ -90,7 +90,8 @@ type levelCount struct {
 // count counts a message. If its topic is deeper than the level, below is the rest of it.
 func (l *levelCount) count(m *core.Message, below string, deeper bool) {
 	l.Messages, l.Bytes = l.Messages+1, l.Bytes+int64(len(m.Payload))
-	if child, _, _ := strings.Cut(below, "/"); !deeper {
+	child, _, _ := strings.Cut(below, "/")
+	if !deeper {
 		l.Retained = true
 	} else if l.Children == 0 || child != l.lastChild {
 		l.Children, l.lastChild = l.Children+1, child

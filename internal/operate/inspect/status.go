@@ -127,7 +127,8 @@ func (in *Inspector) unfinishedRestore() string {
 // addReport adds what this node knows of the cluster: the roles, and the nodes that are missing.
 func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 	report := in.report()
-	if s.Leader, s.Majority = report.Leader, report.Majority; len(report.Nodes) > 0 {
+	s.Leader, s.Majority = report.Leader, report.Majority
+	if len(report.Nodes) > 0 {
 		s.Level = in.cluster.Level()
 	}
 	for name, reference := range in.cluster.State().References() {
@@ -195,7 +196,8 @@ func (s *ClusterStatus) judge() {
 	var open []string
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
-		if s.Problems = append(s.Problems, n.problems()...); n.State == nodeServing {
+		s.Problems = append(s.Problems, n.problems()...)
+		if n.State == nodeServing {
 			s.Health = healthOK
 		}
 		if n.Open {
@@ -231,7 +233,8 @@ func (s *ClusterStatus) shardProblems() (list []string) {
 	nodes := make(map[problem][]string)
 	for i := range s.Nodes {
 		for shard, kind := range s.Nodes[i].Shards {
-			if p := (problem{shard, kind}); kind != "" {
+			p := problem{shard, kind}
+			if kind != "" {
 				nodes[p] = append(nodes[p], s.Nodes[i].Name)
 			}
 		}

@@ -132,12 +132,14 @@ func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGro
 			if m.State == view.Connected {
 				g.Connected++
 			}
-			if g.Members = append(g.Members, m); len(g.Members) >= 10*maxMembers {
+			g.Members = append(g.Members, m)
+			if len(g.Members) >= 10*maxMembers {
 				g.trimMembers()
 			}
 		})
 		p.Work += g.MemberCount + g.Backlog/8
-		if g.trimMembers(); g.MemberCount == 0 {
+		g.trimMembers()
+		if g.MemberCount == 0 {
 			return p.skip(name)
 		}
 		size := 2 * len(name)

@@ -39,7 +39,8 @@ func (in *Inspector) Start() {
 		}
 		for pause := time.Duration(0); syncx.Sleep(ctx, pause); {
 			// The sample of a node that has not joined would lack all others.
-			if pause = time.Second; in.cluster == nil || in.cluster.IsUp() {
+			pause = time.Second
+			if in.cluster == nil || in.cluster.IsUp() {
 				in.sample(ctx)
 				pause = sampleInterval
 			}

@@ -49,11 +49,13 @@ type pollAnswer struct {
 
 func (in *Inspector) servePoll(ctx context.Context, r pollRequest) (a pollAnswer, err error) {
 	recorder := in.b.Tracer().Find(r.ID)
-	if a.Started = recorder == nil && !r.Finish; a.Started {
+	a.Started = recorder == nil && !r.Finish
+	if a.Started {
 		if err := completeOptions(&r.Options); err != nil {
 			return a, err
 		}
-		if recorder, err = in.b.Tracer().Start(r.ID, in.b.NodeName(), r.Options); err != nil {
+		recorder, err = in.b.Tracer().Start(r.ID, in.b.NodeName(), r.Options)
+		if err != nil {
 			return a, err
 		}
 		if r.Options.Address.IsValid() {
@@ -66,7 +68,8 @@ func (in *Inspector) servePoll(ctx context.Context, r pollRequest) (a pollAnswer
 	case r.Finish:
 		recorder.Finish()
 	}
-	if a.Events, a.More = recorder.Take(ctx, r.Wait); r.Finish && !a.More {
+	a.Events, a.More = recorder.Take(ctx, r.Wait)
+	if r.Finish && !a.More {
 		recorder.Close()
 	}
 	return a, nil
@@ -76,7 +79,8 @@ func (in *Inspector) servePoll(ctx context.Context, r pollRequest) (a pollAnswer
 func completeOptions(o *trace.Options) (err error) {
 	o.Duration = cmp.Or(o.Duration, defaultDuration)
 	o.MaxEvents = cmp.Or(o.MaxEvents, defaultEvents)
-	switch o.Address, err = normalNetwork(o.Address); {
+	o.Address, err = normalNetwork(o.Address)
+	switch {
 	case err != nil:
 		return err
 	case o.ClientID == "" && o.Filter == "" && !o.Address.IsValid():
@@ -187,7 +191,8 @@ func (t *Trace) add(events ...trace.Event) {
 	for i := range events {
 		t.unread.Push(&events[i])
 	}
-	if t.count += len(events); t.count == t.options.MaxEvents {
+	t.count += len(events)
+	if t.count == t.options.MaxEvents {
 		t.stop()
 	}
 	t.changed.WakeAll()
@@ -267,7 +272,8 @@ func (s *source) handle(a *pollAnswer, err error) {
 	if gap.Text != "" {
 		s.t.add(gap)
 	}
-	if s.failing, s.answered = err != nil, s.answered || err == nil; len(a.Events) > 0 {
+	s.failing, s.answered = err != nil, s.answered || err == nil
+	if len(a.Events) > 0 {
 		s.t.add(a.Events...)
 	}
 }

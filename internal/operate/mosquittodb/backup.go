@@ -72,7 +72,8 @@ func (db *DB) release() {
 		if released[m] {
 			continue
 		}
-		if released[m] = true; m.Retain {
+		released[m] = true
+		if m.Retain {
 			db.retained = append(db.retained, m)
 		}
 		for _, s := range index.AppendMatches(nil, m.TopicName) {

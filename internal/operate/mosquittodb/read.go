@@ -187,7 +187,8 @@ func (db *DB) add(kind uint32, f *fields) error {
 const maxSkipped = 20
 
 func (db *DB) skip(format string, args ...any) {
-	if db.SkippedCount++; len(db.Skipped) < maxSkipped {
+	db.SkippedCount++
+	if len(db.Skipped) < maxSkipped {
 		db.Skipped = append(db.Skipped, fmt.Sprintf(format, args...))
 	}
 }
@@ -258,7 +259,8 @@ func (db *DB) addClient(f *fields) error {
 	if len(f.rest) != int(id+user) { // the struct has no padding on 32-bit x86
 		f.bytes(4)
 	}
-	if c.ClientID, c.user = f.text(id), f.text(user); !isText(c.user) {
+	c.ClientID, c.user = f.text(id), f.text(user)
+	if !isText(c.user) {
 		c.user = ""
 	}
 	if db.byID[c.ClientID] != nil || c.expires < 0 {
@@ -287,7 +289,8 @@ func (db *DB) addDelivery(f *fields) error {
 	case m == nil:
 	case outgoing:
 		e := core.Entry{Msg: m, QoS: qos, Retain: flags>>4 != 0, SubIDs: p.SubscriptionIdentifiers}
-		if e.State = stateOf(qos, state, flags&1 != 0); e.State != core.Queued {
+		e.State = stateOf(qos, state, flags&1 != 0)
+		if e.State != core.Queued {
 			e.PacketID = packetID
 		}
 		c.Entries = append(c.Entries, e)

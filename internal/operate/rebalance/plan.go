@@ -74,7 +74,8 @@ func (p plan) aim() {
 		return cmp.Compare(b.Connected, a.Connected)
 	})
 	for i, s := range fullest {
-		if s.target = total / len(p); i < total%len(p) {
+		s.target = total / len(p)
+		if i < total%len(p) {
 			s.target++
 		}
 	}

@@ -106,7 +106,8 @@ func (r *Run) Status() Status {
 	for _, n := range r.plan {
 		s.Nodes = append(s.Nodes, Node{n.Node, n.before, n.Connected, n.target, n.disconnected})
 	}
-	if s.Summary = r.whyDone(); s.Summary == "" {
+	s.Summary = r.whyDone()
+	if s.Summary == "" {
 		s.Remaining = r.plan.remaining()
 		s.Summary = fmt.Sprintf("%s would be disconnected, at up to %d per second; more if they do "+
 			"not go where they are sent", clients(s.Remaining), r.rate)
@@ -203,7 +204,8 @@ func (r *Run) candidates(ctx context.Context, moves []move) (map[*share][]string
 		if err != nil {
 			return nil, err
 		}
-		if found[s] = ids; len(ids) == 0 {
+		found[s] = ids
+		if len(ids) == 0 {
 			s.Movable = 0
 		}
 	}
@@ -246,7 +248,8 @@ func (r *Run) count(ctx context.Context) error {
 	}
 	for _, s := range r.plan {
 		l := loads[slices.IndexFunc(loads, func(l Load) bool { return l.Node == s.Node })]
-		if s.Connected = l.Connected; l.Full && s.Connected < s.target {
+		s.Connected = l.Connected
+		if l.Full && s.Connected < s.target {
 			return fmt.Errorf("node %s refuses new clients", s.Node)
 		}
 	}

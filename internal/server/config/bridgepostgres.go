@@ -41,7 +41,8 @@ func (p *PostgresBridge) DSN() string {
 
 func (p *PostgresBridge) validate(v *validator) {
 	v.secret("password", &p.Password, "password-file", p.PasswordFile)
-	if v.required("url", p.URL != ""); p.URL != "" {
+	v.required("url", p.URL != "")
+	if p.URL != "" {
 		v.url("url", p.URL, "postgres", "postgresql")
 	}
 	mode := (&Database{URL: p.URL}).Address().Query().Get("sslmode")

@@ -50,7 +50,8 @@ func (w *RequestHeaders) readHeaders(v *validator) {
 	}
 	before := len(w.Headers)
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+		line = strings.TrimSpace(line)
+		if line != "" && line[0] != '#' {
 			v.header("headers-file", fmt.Sprintf("%s:%d", w.HeadersFile, i+1), line)
 			w.Headers = append(w.Headers, line)
 		}

@@ -103,7 +103,8 @@ func (v *validator) cluster() {
 func (v *validator) clusterSecret() {
 	c, key := &v.l.Cluster, "cluster.secret"
 	given := c.Secret
-	if v.secret(key, &c.Secret, "cluster.secret-file", c.SecretFile); c.Secret != given {
+	v.secret(key, &c.Secret, "cluster.secret-file", c.SecretFile)
+	if c.Secret != given {
 		key = "cluster.secret-file"
 	}
 	if c.Secret == "" {

@@ -247,7 +247,8 @@ func headerLines(n *yaml.Node) *yaml.Node {
 	}
 	list := &yaml.Node{Kind: yaml.SequenceNode, Line: n.Line, Column: n.Column}
 	for _, item := range items {
-		if item = resolve(item); item.Kind != yaml.MappingNode {
+		item = resolve(item)
+		if item.Kind != yaml.MappingNode {
 			list.Content = append(list.Content, item)
 			continue
 		}

@@ -48,7 +48,8 @@ func (f field) lacksValue(n *yaml.Node) bool {
 		return f.isBlank(n.Value)
 	case n.Kind == yaml.SequenceNode:
 		for _, item := range n.Content {
-			if item = resolve(item); item.Kind == yaml.ScalarNode && f.isBlank(item.Value) {
+			item = resolve(item)
+			if item.Kind == yaml.ScalarNode && f.isBlank(item.Value) {
 				return true
 			}
 		}

@@ -82,7 +82,8 @@ func allLeaves(cfg any) []leaf { return walk(reflect.ValueOf(cfg).Elem(), "", ""
 func walk(v reflect.Value, path, only string, lists bool) (all []leaf) {
 	for _, f := range fieldsOf(v.Type(), path) {
 		f.only = cmp.Or(f.only, only)
-		switch value := v.FieldByIndex(f.index); {
+		value := v.FieldByIndex(f.index)
+		switch {
 		case f.section:
 			all = append(all, walk(value, f.path, f.only, lists)...)
 		case f.named:

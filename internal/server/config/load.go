@@ -128,7 +128,8 @@ func (l *Loaded) readFile(env map[string]string) error {
 		return nil
 	}
 	var err error
-	if l.File, err = expandHome(l.File); err != nil {
+	l.File, err = expandHome(l.File)
+	if err != nil {
 		return fmt.Errorf("-conf: %w", err)
 	}
 	dead := maps.Clone(deadKeys)
@@ -220,7 +221,8 @@ func (l *Loaded) GivenBy(path string) string {
 	}
 	// A key that is missing in a source, a bridge or a listener has the position of that.
 	for outer := path; strings.Contains(outer, "."); {
-		if outer = outer[:strings.LastIndex(outer, ".")]; l.Given(outer) {
+		outer = outer[:strings.LastIndex(outer, ".")]
+		if l.Given(outer) {
 			return path + " in " + l.origins[outer]
 		}
 	}

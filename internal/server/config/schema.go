@@ -73,7 +73,8 @@ func addDead(properties object, dead, path, reason string) {
 	rest := dead
 	if path != "" {
 		var ok bool
-		if rest, ok = strings.CutPrefix(dead, path+"."); !ok {
+		rest, ok = strings.CutPrefix(dead, path+".")
+		if !ok {
 			return
 		}
 	}

@@ -20,10 +20,12 @@ import (
 func loadText(t *testing.T, text, other string) (l *config.Loaded, second any, err error) {
 	t.Helper()
 	path := file(t, strings.ReplaceAll(text, "OTHER", file(t, other)))
-	if l, err = config.Load(single, []string{"-conf", path}, nil, new(bytes.Buffer)); err != nil {
+	l, err = config.Load(single, []string{"-conf", path}, nil, new(bytes.Buffer))
+	if err != nil {
 		return nil, nil, err
 	}
-	if second, err = l.Datasource(); second == nil && err == nil {
+	second, err = l.Datasource()
+	if second == nil && err == nil {
 		second, err = l.Bridge()
 	}
 	return l, second, err

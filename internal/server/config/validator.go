@@ -94,7 +94,8 @@ func (v *validator) secret(path string, to *string, filePath, file string) {
 		v.bad(filePath, "%s is set too; set only one of them", v.givenBy(path))
 	default:
 		var err error
-		if *to, err = textfile.ReadSecret(file); err != nil {
+		*to, err = textfile.ReadSecret(file)
+		if err != nil {
 			v.bad(filePath, "%v", err)
 		}
 	}

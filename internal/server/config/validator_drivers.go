@@ -30,8 +30,11 @@ func splitAddress(address string) (host string, port int, ok bool) {
 	host, digits, err := net.SplitHostPort(address)
 	if err != nil {
 		host = strings.TrimSuffix(strings.TrimPrefix(address, "["), "]")
-	} else if port, ok = parsePort(digits); !ok {
-		return "", 0, false
+	} else {
+		port, ok = parsePort(digits)
+		if !ok {
+			return "", 0, false
+		}
 	}
 	_, err = netip.ParseAddr(host)
 	return host, port, err == nil || hostName.MatchString(host)

@@ -37,7 +37,8 @@ func (f field) set(v reflect.Value, text string) error {
 		on, ok := textfile.Switch(text)
 		if !ok {
 			var err error
-			if on, err = strconv.ParseBool(text); err != nil {
+			on, err = strconv.ParseBool(text)
+			if err != nil {
 				return fmt.Errorf("%q is neither true nor false", redact.Word(text))
 			}
 		}
@@ -55,7 +56,8 @@ func (f field) set(v reflect.Value, text string) error {
 			separator = "\n"
 		}
 		for part := range strings.SplitSeq(text, separator) {
-			if part = strings.TrimSpace(part); part != "" {
+			part = strings.TrimSpace(part)
+			if part != "" {
 				v.Set(reflect.Append(v, reflect.ValueOf(part)))
 			}
 		}
@@ -71,11 +73,13 @@ func (f field) setInteger(v reflect.Value, text string) error {
 	switch {
 	case err == nil:
 	case f.names != nil:
-		if n, err = f.number(text); err != nil {
+		n, err = f.number(text)
+		if err != nil {
 			return err
 		}
 	case f.is == "bytes":
-		if n, err = parseBytes(text); err != nil {
+		n, err = parseBytes(text)
+		if err != nil {
 			return err
 		}
 	case f.is == "seconds":

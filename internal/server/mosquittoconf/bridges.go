@@ -56,7 +56,8 @@ func (c *converter) addBridge(s *section, b *bridge) string {
 		c.settings.Bridges = make(map[string]*bridge)
 	}
 	name := notInName.ReplaceAllString(s.head.word(), "-")
-	if name = name[:min(len(name), 56)]; c.settings.Bridges[name] != nil {
+	name = name[:min(len(name), 56)]
+	if c.settings.Bridges[name] != nil {
 		name += "-" + strconv.Itoa(len(c.settings.Bridges)+1)
 	}
 	if c.settings.Bridges[name] != nil {
@@ -177,7 +178,8 @@ func (c *converter) bridgeTopic(l *line) bridgeTopic {
 		if i == len(words) || i > 0 && w[0] == '#' {
 			break
 		}
-		if words[i] = w; w == `""` {
+		words[i] = w
+		if w == `""` {
 			words[i] = ""
 		}
 	}

@@ -14,7 +14,8 @@ func (c *converter) convertStorage() {
 	c.settings.DataDir = c.DataDir
 	dir := c.broker.take("persistence_location").text()
 	name := c.broker.take("persistence_file").text()
-	if c.settings.Storage = "memory"; c.flag(&c.broker, "persistence", false) || c.Persistent {
+	c.settings.Storage = "memory"
+	if c.flag(&c.broker, "persistence", false) || c.Persistent {
 		c.settings.Storage = "disk"
 		c.DB = c.locate(filepath.Join(dir, cmp.Or(name, "mosquitto.db")))
 	}
@@ -122,7 +123,8 @@ func (c *converter) convertLog() {
 		for i < len(logLevels) && !strings.Contains(logLevels[i].types, " "+l.word()+" ") {
 			i++
 		}
-		if lowest = min(lowest, i); i == len(logLevels) {
+		lowest = min(lowest, i)
+		if i == len(logLevels) {
 			c.refuse(l, "write a type such as error, warning, information or all")
 		}
 	}

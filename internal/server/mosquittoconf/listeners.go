@@ -128,7 +128,8 @@ func (c *converter) convertCommon(listeners []*section) {
 	var lastQoS, lastAliases, lastPrefix *line
 	for _, s := range listeners {
 		n, l := c.number(s, "max_qos", 0, 2)
-		if lastQoS = cmp.Or(l, lastQoS); l == nil {
+		lastQoS = cmp.Or(l, lastQoS)
+		if l == nil {
 			n = 2
 		}
 		qos = append(qos, n)

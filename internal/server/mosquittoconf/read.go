@@ -101,7 +101,8 @@ func (c *converter) read(path string, main bool) error {
 	}
 	listener, bridge := &c.implicit, (*section)(nil)
 	for i, raw := range strings.Split(text, "\n") {
-		if raw = strings.Trim(raw, " \t"); raw == "" || raw[0] == '#' {
+		raw = strings.Trim(raw, " \t")
+		if raw == "" || raw[0] == '#' {
 			continue
 		}
 		l := &line{place: fmt.Sprintf("%s:%d", path, i+1), written: raw}

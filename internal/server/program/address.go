@@ -67,7 +67,8 @@ func tryListen(ctx context.Context, p Port) error {
 	}
 	if err == nil && p.UDP {
 		var pc net.PacketConn
-		if pc, err = lc.ListenPacket(ctx, "udp", p.Address); err == nil {
+		pc, err = lc.ListenPacket(ctx, "udp", p.Address)
+		if err == nil {
 			err = pc.Close()
 		}
 	}

@@ -101,7 +101,8 @@ func hashPassword(s Streams, forSCRAM bool) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if line = trimNewline(strings.TrimPrefix(line, "\ufeff")); line == "" {
+	line = trimNewline(strings.TrimPrefix(line, "\ufeff"))
+	if line == "" {
 		return Usagef("-hash-password: there is no password on standard input; " +
 			"try: echo secret | … -hash-password")
 	}
@@ -145,7 +146,8 @@ func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err
 	}
 	a.Log = slog.New(slog.DiscardHandler)
 	defer func() { err = errors.Join(err, a.auth.close()) }()
-	if b, err = create(a); err != nil {
+	b, err = create(a)
+	if err != nil {
 		return nil, &UsageError{Err: err}
 	}
 	return b, a.createRules(b)
@@ -154,17 +156,20 @@ func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err
 // prepare creates the sources of users, the bridges and the listeners, and reads their files. It
 // does not bind any port.
 func (a *App) prepare() (err error) {
-	if a.info, err = newInfo(a.Loaded); err != nil {
+	a.info, err = newInfo(a.Loaded)
+	if err != nil {
 		return &UsageError{Err: err}
 	}
-	if a.auth, err = newGate(a.Loaded, len(a.inherited) > 0, a.Log); err != nil {
+	a.auth, err = newGate(a.Loaded, len(a.inherited) > 0, a.Log)
+	if err != nil {
 		return err
 	}
 	for _, l := range a.inherited {
 		a.auth.opened(l.Addr(), inheritedSocket)
 	}
 	bridges, err := createBridges(a.Loaded, nil)
-	if a.bridges.set(bridges); err == nil {
+	a.bridges.set(bridges)
+	if err == nil {
 		a.rules.fixed, err = fixedRules(a.Loaded, bridges)
 	}
 	if err == nil {
@@ -180,7 +185,8 @@ func (a *App) prepare() (err error) {
 }
 
 func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) error) (err error) {
-	if a.logging, err = newLogging(a.Loaded, a.Err); err != nil {
+	a.logging, err = newLogging(a.Loaded, a.Err)
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.logging.close()) }()
@@ -191,7 +197,8 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 	}
 	collectLess()
 	defer releaseAfterBursts()()
-	if a.inherited, err = inheritedListeners(); err != nil {
+	a.inherited, err = inheritedListeners()
+	if err != nil {
 		return err
 	}
 	if err := a.prepare(); err != nil {
@@ -204,7 +211,8 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 	}
 	if a.OpenTelemetry.Address != "" {
 		var stop func()
-		if a.traces, stop, err = startTraces(ctx, a.Loaded, a.Log); err != nil {
+		a.traces, stop, err = startTraces(ctx, a.Loaded, a.Log)
+		if err != nil {
 			return fmt.Errorf("opentelemetry: %w", err)
 		}
 		defer stop()
@@ -252,7 +260,8 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 		a.bridges.awaitSessions(ctx)
 	}
 	a.startRules(ctx)
-	if err = a.listeners.openAll(ctx, b, a.Loaded, a.Log); err == nil {
+	err = a.listeners.openAll(ctx, b, a.Loaded, a.Log)
+	if err == nil {
 		err = a.limitConnections(b, a.Loaded)
 	}
 	if err != nil {

@@ -51,10 +51,12 @@ func bridgeToMQTT(name string, f *config.MQTTBridge) (_ shoal.Bridge, err error)
 	if f.Version == "3.1.1" {
 		cfg.Version = packets.V311
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, true); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, true)
+	if err != nil {
 		return nil, err
 	}
-	if cfg.TLS.ServerName = f.TLSServerName; f.TLSALPN != "" {
+	cfg.TLS.ServerName = f.TLSServerName
+	if f.TLSALPN != "" {
 		cfg.TLS.NextProtos = []string{f.TLSALPN}
 	}
 	for _, t := range f.Topics {
@@ -81,7 +83,8 @@ func bridgeToWebhook(name string, f *config.BridgeWebhook) (_ shoal.Bridge, err 
 		Body: webhook.Body(f.Body), ContentType: f.ContentType,
 		Timeout: f.Timeout, RetryFirst: f.RetryFirst, RetryLongest: f.RetryLongest,
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return webhook.New(cfg), nil
@@ -96,7 +99,8 @@ func bridgeToPostgres(name string, f *config.PostgresBridge) (_ shoal.Bridge, er
 	for _, c := range f.Columns {
 		cfg.Columns = append(cfg.Columns, postgres.Column(c))
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return postgres.New(cfg), nil
@@ -138,7 +142,8 @@ func bridgeToKafka(name string, f *config.KafkaBridge) (_ shoal.Bridge, err erro
 		cfg.Events.Format = kafka.FormatComqtt
 	}
 	if f.TLSEnable {
-		if cfg.TLS, err = clientTLS(f.ClientTLS, true); err != nil {
+		cfg.TLS, err = clientTLS(f.ClientTLS, true)
+		if err != nil {
 			return nil, err
 		}
 	}

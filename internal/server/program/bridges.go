@@ -121,7 +121,8 @@ func (s *bridgeSet) change(ctx context.Context, b *shoal.Broker, next []*namedBr
 			log.Error("a bridge was not changed", "bridge", name, "error", err)
 			continue
 		}
-		if applied = append(applied, "bridges."+name); wanted == nil {
+		applied = append(applied, "bridges."+name)
+		if wanted == nil {
 			log.Warn("a bridge was removed, and its session still collects messages; if the "+
 				"bridge will not return, delete the session", "client_id", bridgeSession+name)
 		}

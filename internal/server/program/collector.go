@@ -103,7 +103,8 @@ func releaseAfterBursts() (stop func()) {
 				return
 			case <-tick:
 			}
-			if metrics.Read(allocated[:]); b.ended(allocated[0].Value.Uint64(), heapInUse()) {
+			metrics.Read(allocated[:])
+			if b.ended(allocated[0].Value.Uint64(), heapInUse()) {
 				runtime.GC() // a sync.Pool is empty only after the second collection
 				debug.FreeOSMemory()
 			}

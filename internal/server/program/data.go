@@ -10,7 +10,8 @@ import (
 // dir is empty. remove deletes the directory if it is temporary, and otherwise does nothing.
 func DataDir(dir string) (path string, remove func() error, err error) {
 	if dir == "" {
-		if path, err = os.MkdirTemp("", "shoal-"); err != nil {
+		path, err = os.MkdirTemp("", "shoal-")
+		if err != nil {
 			return "", nil, fmt.Errorf("no temporary directory for the data (-data-dir): %w", err)
 		}
 		return path, func() error { return os.RemoveAll(path) }, nil

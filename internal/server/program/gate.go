@@ -187,7 +187,8 @@ func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.C
 	if !e.UserAsClientID {
 		return &own, nil
 	}
-	if own.ClientID = p.Name; !s.Verifies() {
+	own.ClientID = p.Name
+	if !s.Verifies() {
 		own.ClientID = c.UserName
 	}
 	if own.ClientID == "" {
@@ -237,7 +238,8 @@ var errSourceChanged = refusal("the source of your user was changed or removed")
 func (a *access) sourceOf(p *shoal.Principal) (s *userSource, known *shoal.Principal) {
 	switch was := admissionOf(p); {
 	case was != nil:
-		if s, known = a.source(was.origin.Name), was.principal; s != nil && s.origin != was.origin {
+		s, known = a.source(was.origin.Name), was.principal
+		if s != nil && s.origin != was.origin {
 			return nil, nil
 		}
 	case p.Realm != nil && p.Realm.Name != "": // the client has not connected to this process
@@ -255,7 +257,8 @@ func (a *access) sourceOf(p *shoal.Principal) (s *userSource, known *shoal.Princ
 func (g *gate) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	own := *r
 	var s *userSource
-	switch s, own.Principal = g.now.Load().sourceOf(r.Principal); {
+	s, own.Principal = g.now.Load().sourceOf(r.Principal)
+	switch {
 	case s == nil:
 		return errSourceChanged
 	case s.rights == nil:

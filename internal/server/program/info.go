@@ -41,10 +41,12 @@ type info struct {
 // newInfo reads the files of the info listener.
 func newInfo(l *config.Loaded) (i *info, err error) {
 	i = new(info)
-	if i.users, err = newInfoUsers(l); err != nil {
+	i.users, err = newInfoUsers(l)
+	if err != nil {
 		return nil, err
 	}
-	if i.tokens, err = configuredTokens(l); err != nil {
+	i.tokens, err = configuredTokens(l)
+	if err != nil {
 		return nil, err
 	}
 	if c := l.MQTT.Info; c.Cert != "" {
@@ -88,7 +90,8 @@ func (a *App) startInfo(ctx context.Context, cfg admin.Config) error {
 			i.serve(l, mux, a.Log)
 		}
 	}
-	if a.openInfo(); i.addr == nil {
+	a.openInfo()
+	if i.addr == nil {
 		return nil
 	}
 	handler, err := admin.New(a.adminConfig(cfg))
@@ -118,7 +121,8 @@ func (a *App) openInfo() {
 	if l == nil {
 		return
 	}
-	if i.addr = l.Addr(); i.certs != nil {
+	i.addr = l.Addr()
+	if i.certs != nil {
 		l = tls.NewListener(l, i.certs.Config())
 	}
 	i.serve(l, i, a.Log)

@@ -132,7 +132,8 @@ func (ls *listeners) forget(unused func(files string) bool) {
 		if !unused(key) {
 			continue
 		}
-		if delete(ls.certs, key); c.stop != nil {
+		delete(ls.certs, key)
+		if c.stop != nil {
 			c.stop()
 		}
 	}
@@ -237,14 +238,16 @@ func (ls *listeners) quic(p place, log *slog.Logger) (*listen.Managed, error) {
 	var conf *tls.Config
 	if p.tls.ServerCert == "" {
 		var err error
-		if conf, err = certs.SelfSigned(); err != nil {
+		conf, err = certs.SelfSigned()
+		if err != nil {
 			return nil, err
 		}
 		log.Warn("QUIC uses a generated certificate for localhost, which clients do not trust; "+
 			"set a certificate in mqtt.tls", "address", host)
 	} else {
 		var err error
-		if conf, err = ls.load(p.tls); err != nil {
+		conf, err = ls.load(p.tls)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -261,7 +264,8 @@ func (ls *listeners) proxied(ctx context.Context, p place) (*listen.Managed, err
 	}
 	var conf *tls.Config
 	if endpoint.TLS {
-		if conf, err = ls.load(p.tls); err != nil {
+		conf, err = ls.load(p.tls)
+		if err != nil {
 			return nil, err
 		}
 	}

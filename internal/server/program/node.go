@@ -159,10 +159,12 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 	if c.Proxy != "" {
 		cfg.Network = sockets{c.Proxy}
 	}
-	if cfg.TLS, err = nodeTLS(&c.TLS); err != nil {
+	cfg.TLS, err = nodeTLS(&c.TLS)
+	if err != nil {
 		return cluster.Config{}, fmt.Errorf("cluster.tls: %w", err)
 	}
-	if cfg.GossipKeys, err = gossipKeys(c.GossipKeyFile); err != nil {
+	cfg.GossipKeys, err = gossipKeys(c.GossipKeyFile)
+	if err != nil {
 		return cluster.Config{}, fmt.Errorf("cluster.gossip-key-file: %w", err)
 	}
 	return cfg, nil

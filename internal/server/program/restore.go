@@ -102,7 +102,8 @@ func (a *App) withBroker(ctx context.Context, opts []shoal.Option, use func(*sho
 	if err := b.Start(ctx); err != nil {
 		return a.advise(err)
 	}
-	if err = b.Ready(ctx); err == nil {
+	err = b.Ready(ctx)
+	if err == nil {
 		err = use(b)
 	}
 	return errors.Join(err, stop(ctx, a.DrainTimeout, b))

@@ -80,7 +80,8 @@ func (x scramExchange) Step(ctx context.Context, data []byte) (shoal.Authenticat
 	if err != nil || !step.Done {
 		return step, err
 	}
-	if step.Principal, err = x.users.complete(ctx, step.Principal); err == nil {
+	step.Principal, err = x.users.complete(ctx, step.Principal)
+	if err == nil {
 		step.Principal, err = x.admit(step.Principal)
 	}
 	return step, err

@@ -92,7 +92,8 @@ func (s *userSource) create(base source.Config) error {
 		files.Anonymous = f.AllowAnonymous
 		return s.files(f.PasswordFile, files)
 	case *config.LedgerSource:
-		if s.what, s.login = "no users", (nobody{}); f.Path == "" {
+		s.what, s.login = "no users", nobody{}
+		if f.Path == "" {
 			return nil
 		}
 		s.what = "users of " + f.Path
@@ -196,7 +197,8 @@ func aclFile(path string, base source.Config) file.Config {
 
 func (s *userSource) certificates(f *config.CertificateSource, base source.Config) error {
 	s.what = "the " + f.UserFrom + " of the client's certificate"
-	if base = withRights(base, &f.Rights); len(f.Rules) == 0 {
+	base = withRights(base, &f.Rights)
+	if len(f.Rules) == 0 {
 		base.ACL = source.Anyone
 	}
 	if f.ACLFile != "" {
@@ -290,7 +292,8 @@ func tokenSource(f *config.JWTSource, base source.Config) (_ *source.Authenticat
 		}
 		cfg.Keys = append(cfg.Keys, jwt.Key{Public: key})
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return jwt.New(cfg)
@@ -306,7 +309,8 @@ func ldapSource(f *config.LDAPSource, base source.Config) (_ *source.Authenticat
 	for _, g := range f.Groups {
 		cfg.Groups[g.Name] = append(cfg.Groups[g.Name], aclRules(g.Rules)...)
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return ldap.New(cfg)
@@ -319,7 +323,8 @@ func httpSource(f *config.HTTPSource, base source.Config) (_ *source.Authenticat
 		Headers: headerMap(&f.RequestHeaders),
 		Source:  withLookups(withRights(base, &f.Rights), &f.Lookups, f.Names),
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return authhttp.New(cfg)
@@ -338,10 +343,12 @@ func (s *userSource) redis(f *config.RedisSource, base source.Config) (err error
 		URL: f.Address().String(), UsersKey: f.UsersKey, RulesKey: f.RulesKey,
 		Source: withDatabase(base, &f.Database),
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return err
 	}
-	if s.editor, err = redis.NewEditor(cfg); err != nil {
+	s.editor, err = redis.NewEditor(cfg)
+	if err != nil {
 		return err
 	}
 	s.closers = append(s.closers, s.editor)
@@ -367,10 +374,12 @@ func mysqlSource(f *config.SQL, base source.Config) (_ *source.Authenticator, er
 		MaxOpen: f.Connections, MaxIdle: f.Idle, Tables: tables(f), UserQuery: f.UserQuery,
 		RulesQuery: f.RulesQuery, Source: withDatabase(base, &f.Database),
 	}
-	if cfg.DSN, err = mysqlDSN(f.Address()); err != nil {
+	cfg.DSN, err = mysqlDSN(f.Address())
+	if err != nil {
 		return nil, err
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return mysql.New(cfg)
@@ -403,7 +412,8 @@ func postgresSource(f *config.SQL, base source.Config) (_ *source.Authenticator,
 		DSN: f.Address().String(), MaxOpen: f.Connections, MaxIdle: f.Idle, Tables: tables(f),
 		UserQuery: f.UserQuery, RulesQuery: f.RulesQuery, Source: withDatabase(base, &f.Database),
 	}
-	if cfg.TLS, err = clientTLS(f.ClientTLS, false); err != nil {
+	cfg.TLS, err = clientTLS(f.ClientTLS, false)
+	if err != nil {
 		return nil, err
 	}
 	return postgres.New(cfg)
@@ -425,7 +435,8 @@ func clientTLS(t config.ClientTLS, always bool) (*tls.Config, error) {
 	}
 	if t.TLSCA != "" {
 		var err error
-		if c.RootCAs, _, err = textfile.ReadAuthorities(t.TLSCA); err != nil {
+		c.RootCAs, _, err = textfile.ReadAuthorities(t.TLSCA)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -75,7 +75,8 @@ func operator(secret string) admin.Token {
 // ownToken returns the operator's token from its file in dir, and the absolute path of the file. It
 // creates the file if there is none.
 func ownToken(dir string, log *slog.Logger) (t admin.Token, path string, err error) {
-	if path, err = filepath.Abs(filepath.Join(dir, adminapi.TokenFileName)); err != nil {
+	path, err = filepath.Abs(filepath.Join(dir, adminapi.TokenFileName))
+	if err != nil {
 		return t, "", err
 	}
 	info, err := os.Stat(path)
@@ -96,7 +97,8 @@ func ownToken(dir string, log *slog.Logger) (t admin.Token, path string, err err
 		return t, "", err
 	}
 	secret, err := textfile.ReadSecret(path)
-	if t = operator(secret); err == nil {
+	t = operator(secret)
+	if err == nil {
 		err = t.Validate()
 	}
 	if err != nil {

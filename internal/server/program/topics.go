@@ -40,7 +40,8 @@ func (a *App) prepareTopics() (err error) {
 	if err != nil || len(a.Rewrites)+len(a.Subscriptions) == 0 {
 		return err
 	}
-	if t.inForce, err = a.deviceTopics(a.Loaded); err != nil {
+	t.inForce, err = a.deviceTopics(a.Loaded)
+	if err != nil {
 		return err
 	}
 	t.gate = a.auth

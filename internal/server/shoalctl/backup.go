@@ -130,7 +130,8 @@ func (c *ctl) saveBackup(ctx context.Context, path string, force bool) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err == nil {
+	err = errors.Join(err, f.Close())
+	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
 	if err != nil {
@@ -247,7 +248,8 @@ func (c *ctl) restore() *cobra.Command {
 			if exit := new(exitError); errors.As(err, &exit) && exit.status == statusUsage {
 				exit.status = statusFailed // the file is damaged, and the command is right
 			}
-			if stop(); err != nil {
+			stop()
+			if err != nil {
 				return err
 			}
 			return c.restored(b, r)

@@ -89,7 +89,8 @@ func (c *ctl) newConnection() (conn *connection, err error) {
 		},
 	}
 	if path := cmp.Or(c.tokenFile, c.getenv("SHOALCTL_TOKEN_FILE")); path != "" {
-		if conn.token, err = textfile.ReadSecret(path); err != nil {
+		conn.token, err = textfile.ReadSecret(path)
+		if err != nil {
 			return nil, fmt.Errorf("--token-file: %w", err)
 		}
 	}
@@ -152,7 +153,8 @@ func (conn *connection) readToken(path string) {
 		return
 	}
 	token, err := textfile.ReadSecret(path)
-	if conn.noFile = err; strings.HasPrefix(token, "shoal_") {
+	conn.noFile = err
+	if strings.HasPrefix(token, "shoal_") {
 		conn.token = token
 	}
 }
@@ -290,7 +292,8 @@ func (c *ctl) download(ctx context.Context, path string, in any, read func(io.Re
 	}
 	defer func() { _ = body.Close() }()
 	w.body = body
-	if err = read(w); err != nil && w.failed != nil {
+	err = read(w)
+	if err != nil && w.failed != nil {
 		// A server cannot send an error after its answer has begun.
 		return c.conn.lost(ctx, fmt.Errorf("%w; the log of the server may have the reason", w.failed))
 	}

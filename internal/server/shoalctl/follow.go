@@ -60,7 +60,8 @@ func (c *ctl) trace() *cobra.Command {
 	var duration time.Duration
 	cmd := c.command("trace", "Follow a client, an address or a topic filter on all nodes",
 		func(ctx context.Context, _ []string) (err error) {
-			if r.Seconds, err = seconds("--for", duration); err != nil {
+			r.Seconds, err = seconds("--for", duration)
+			if err != nil {
 				return err
 			}
 			return follow(ctx, c, "/trace", r, 0, "Tracing for "+duration.String(), eventLine)

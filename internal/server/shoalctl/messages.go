@@ -78,7 +78,8 @@ func (c *ctl) tree() *cobra.Command {
 	var q api.LevelQuery
 	cmd := c.command("tree [TOPIC]", "Count the retained messages in each level below a topic",
 		func(ctx context.Context, args []string) error {
-			if q.Prefix = args[0]; q.Prefix != "" && !strings.HasSuffix(q.Prefix, "/") {
+			q.Prefix = args[0]
+			if q.Prefix != "" && !strings.HasSuffix(q.Prefix, "/") {
 				q.Prefix += "/"
 			}
 			return listing[api.Level]{
@@ -113,7 +114,8 @@ func (c *ctl) deleteRetained() *cobra.Command {
 			}
 			stop := c.progress(func() string { return "Deleting" })
 			n, err := await[api.Count](ctx, c, http.MethodDelete, "/retained", ref)
-			if stop(); err != nil {
+			stop()
+			if err != nil {
 				return err
 			}
 			return c.done(n, "Deleted %s.", counted(n.Count, "retained message"))
@@ -138,7 +140,8 @@ func (c *ctl) publish() *cobra.Command {
 				return err
 			}
 			r.Topic, r.Expiry = args[0], uint32(n) //nolint:gosec // seconds has checked it
-			if r.Binary, err = c.payload(args[1], file); err != nil {
+			r.Binary, err = c.payload(args[1], file)
+			if err != nil {
 				return exitf(statusUsage, "%v", err)
 			}
 			for _, p := range properties {

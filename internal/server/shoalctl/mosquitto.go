@@ -82,7 +82,8 @@ func (c *ctl) fromMosquitto() *cobra.Command {
 }
 
 func (m *move) convert(conf, dir string) (err error) {
-	if m.Dir, err = filepath.Abs(dir); err != nil {
+	m.Dir, err = filepath.Abs(dir)
+	if err != nil {
 		return err
 	}
 	switch {
@@ -92,10 +93,12 @@ func (m *move) convert(conf, dir string) (err error) {
 	default:
 		m.DataDir = filepath.Join(m.Dir, "data")
 	}
-	if m.DataDir, err = filepath.Abs(m.DataDir); err != nil {
+	m.DataDir, err = filepath.Abs(m.DataDir)
+	if err != nil {
 		return err
 	}
-	if m.Host, err = os.Hostname(); err != nil {
+	m.Host, err = os.Hostname()
+	if err != nil {
 		return err
 	}
 	for _, text := range m.volumes {

@@ -166,7 +166,8 @@ func (c *ctl) removeNode() *cobra.Command {
 			}
 			stop := c.progress(func() string { return "Removing " + word(args[0]) })
 			out, err := call[struct{}](ctx, c, http.MethodDelete, "/node", api.NodeRef{Node: args[0]})
-			if stop(); err != nil {
+			stop()
+			if err != nil {
 				return err
 			}
 			return c.done(out, "Removed %s from the cluster.", word(args[0]))
@@ -189,7 +190,8 @@ func (c *ctl) drain() *cobra.Command {
 			}
 			stop := c.progress(func() string { return c.drained(ctx, r.Node) })
 			out, err := await[struct{}](ctx, c, http.MethodPost, "/node/drain", r)
-			if stop(); err != nil {
+			stop()
+			if err != nil {
 				return err
 			}
 			return c.done(out, "Drained %s. It accepts no clients until it is undrained or restarted.",

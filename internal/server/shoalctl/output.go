@@ -173,7 +173,8 @@ func (c *ctl) table(heading string) table {
 func (t table) row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		if texts[i] = fmt.Sprint(cell); i < len(cells)-1 {
+		texts[i] = fmt.Sprint(cell)
+		if i < len(cells)-1 {
 			texts[i] = shortened(texts[i], maxCell)
 		}
 	}
@@ -225,7 +226,8 @@ func (l listing[T]) write(ctx context.Context, c *ctl) error {
 	}
 	var missing []string
 	for more := true; more; {
-		if l.paging.Limit = pageSize; limit > 0 {
+		l.paging.Limit = pageSize
+		if limit > 0 {
 			l.paging.Limit = min(limit-written, pageSize)
 		}
 		page, err := get[api.Page[T]](ctx, c, l.path, l.query)
@@ -254,7 +256,8 @@ func (l listing[T]) write(ctx context.Context, c *ctl) error {
 	case l.paging.Cursor != "":
 		c.note("These are the first %d; more may follow.", written)
 	}
-	if slices.Sort(missing); err == nil && len(missing) > 0 {
+	slices.Sort(missing)
+	if err == nil && len(missing) > 0 {
 		return exitf(statusAttention, "the list is incomplete, because these nodes did not answer: %s",
 			strings.Join(slices.Compact(missing), ", "))
 	}

@@ -32,7 +32,8 @@ func (c *ctl) rebalance() *cobra.Command {
 				counted(s.Remaining, "client")); err != nil {
 				return err
 			}
-			if s, err = call[api.Rebalance](ctx, c, http.MethodPost, "/rebalance", r); err != nil {
+			s, err = call[api.Rebalance](ctx, c, http.MethodPost, "/rebalance", r)
+			if err != nil {
 				return err
 			}
 			if detach {
@@ -84,7 +85,8 @@ func (c *ctl) followRebalance(ctx context.Context, s api.Rebalance) (err error) 
 			summary.Store(&now.Summary)
 		}
 	}
-	if stop(); ctx.Err() != nil {
+	stop()
+	if ctx.Err() != nil {
 		c.note("The rebalance goes on; \"shoalctl rebalance stop\" ends it.")
 		return ctx.Err()
 	}

@@ -248,7 +248,8 @@ func (c *ctl) tryRule() *cobra.Command {
 	var most uint16
 	cmd := c.command("try [RULE]", "Say what a saved or a new rule would do, and publish nothing",
 		func(ctx context.Context, args []string) (err error) {
-			if sample.Rule, err = c.ruleToTry(ctx, &f, args[0]); err != nil {
+			sample.Rule, err = c.ruleToTry(ctx, &f, args[0])
+			if err != nil {
 				return err
 			}
 			if live {

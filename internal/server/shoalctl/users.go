@@ -160,7 +160,8 @@ func (e *userEdits) fields(u *api.User) (f api.UserFields, _ error) {
 		if !ok {
 			return f, exitf(statusUsage, "--attribute is %q; write name=value", pair)
 		}
-		if attributes[name], f.Attributes = value, &attributes; value == "" {
+		attributes[name], f.Attributes = value, &attributes
+		if value == "" {
 			delete(attributes, name)
 		}
 	}
@@ -205,10 +206,12 @@ func (c *ctl) addUser() *cobra.Command {
 	cmd := c.command("add NAME", "Create a user, and write its generated password",
 		func(ctx context.Context, args []string) (err error) {
 			r := api.CreateUserRequest{Name: args[0]}
-			if r.UserFields, err = e.fields(new(api.User)); err != nil {
+			r.UserFields, err = e.fields(new(api.User))
+			if err != nil {
 				return err
 			}
-			if r.Password, err = password(); err != nil {
+			r.Password, err = password()
+			if err != nil {
 				return err
 			}
 			u, err := call[api.UserWithPassword](ctx, c, http.MethodPost, "/users", r)
@@ -239,14 +242,16 @@ func (c *ctl) changeUser(ctx context.Context, name, version, did string, dryRun 
 		return err
 	}
 	r := api.ChangeUserRequest{Name: name, Version: cmp.Or(version, u.Version)}
-	if r.UserFields, err = change(&u); err != nil {
+	r.UserFields, err = change(&u)
+	if err != nil {
 		return err
 	}
 	fields := &api.NamedUserFields{Name: name, UserFields: r.UserFields}
 	if proceed, err := c.preview(ctx, api.UserChange{User: fields}, dryRun); !proceed {
 		return err
 	}
-	if u, err = call[api.User](ctx, c, http.MethodPost, "/user", r); err != nil {
+	u, err = call[api.User](ctx, c, http.MethodPost, "/user", r)
+	if err != nil {
 		return err
 	}
 	return c.done(u, "%s the user %s.", did, word(name))

@@ -33,7 +33,8 @@ func withNewFile(path string, write func(io.Writer) error, keep func(size int64,
 	}
 	err = write(f)
 	size, _ := f.Seek(0, io.SeekCurrent)
-	if err = cmp.Or(err, f.Sync(), f.Close()); !keep(size, err) {
+	err = cmp.Or(err, f.Sync(), f.Close())
+	if !keep(size, err) {
 		_ = os.Remove(path)
 	}
 	return err
@@ -44,7 +45,8 @@ func (c *ctl) importUsers() *cobra.Command {
 	var passwords string
 	cmd := c.command("import FILE", "Import users from YAML, CSV, or the files of mosquitto or EMQX",
 		func(ctx context.Context, args []string) error {
-			if r.GeneratePasswords = passwords != ""; !r.GeneratePasswords {
+			r.GeneratePasswords = passwords != ""
+			if !r.GeneratePasswords {
 				return c.importFile(ctx, args[0], r, io.Discard)
 			}
 			return withNewFile(passwords, func(w io.Writer) error {

@@ -43,7 +43,8 @@ func (c *ctl) setUserGroup() *cobra.Command {
 			if exit, ok := errors.AsType[*exitError](err); ok && exit.status == statusNotFound {
 				did, g.Name, err = "Created", args[0], nil
 			}
-			if g.Version = cmp.Or(version, g.Version); err == nil {
+			g.Version = cmp.Or(version, g.Version)
+			if err == nil {
 				g.Rules, err = e.apply(g.Rules)
 			}
 			if err != nil {

@@ -120,7 +120,8 @@ func (l *deliveries) remove(d *delivery) {
 		return
 	}
 	id := d.id()
-	if l.many[id] = without(l.many[id]); len(l.many[id]) == 0 {
+	l.many[id] = without(l.many[id])
+	if len(l.many[id]) == 0 {
 		delete(l.many, id)
 	}
 }
@@ -147,7 +148,8 @@ func (x *Registry) add(d *delivery) {
 	if d.Kind != Session {
 		return
 	}
-	if d.next = x.bySession[d.Name]; d.next != nil {
+	d.next = x.bySession[d.Name]
+	if d.next != nil {
 		d.next.prev = d
 	}
 	x.bySession[d.Name] = d

@@ -118,7 +118,8 @@ func (x *Registry) removeIfEmpty(ex *exchange) {
 		return
 	}
 	exchanges := x.byPublisher[ex.publisher]
-	if delete(exchanges, ex.key); len(exchanges) == 0 {
+	delete(exchanges, ex.key)
+	if len(exchanges) == 0 {
 		delete(x.byPublisher, ex.publisher)
 	}
 }
@@ -175,7 +176,8 @@ func (x *Registry) ForgetLocalOf(clientID string) {
 // forgetLocal leaves of a delivery only what all nodes know, so that Retract removes it here as on
 // the other nodes. The caller holds x.mu.
 func (x *Registry) forgetLocal(d *delivery) {
-	if d.local = false; !d.committed {
+	d.local = false
+	if !d.committed {
 		x.remove(d)
 	}
 }

@@ -64,7 +64,8 @@ func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 // RestoreEnd reads a record of EndRecords, after its prefix.
 func (x *Registry) RestoreEnd(r *codec.Reader) {
 	publisher, key := r.String(), Key{PacketID: uint16(r.Uint()), Will: r.Uint()}
-	if at := r.Uint(); r.Err() == nil {
+	at := r.Uint()
+	if r.Err() == nil {
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		x.ended.add(publisher, key, at)

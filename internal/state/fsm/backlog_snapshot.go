@@ -126,11 +126,12 @@ func ExpandSnapshot(snapshot *bufio.Reader, read func(Run, func(session.Entry) b
 			case isHead || b[0] != snapSpool && b[0] != snapSums && b[0] != snapRun:
 				out.put(b)
 			case b[0] == snapRun:
-				if err = read(readRun(codec.NewReader(b[1:])), func(e session.Entry) bool {
+				err = read(readRun(codec.NewReader(b[1:])), func(e session.Entry) bool {
 					buf = record.AppendEntry(append(buf[:0], snapWholeEntry), &e)
 					out.put(buf)
 					return out.err == nil
-				}); err != nil {
+				})
+				if err != nil {
 					err = fmt.Errorf("%w: %w", ErrSpool, err)
 				}
 			}

@@ -258,7 +258,8 @@ func (s *State) Needed() Needed {
 	n := Needed{LastRun: s.backlog.completeRun}
 	for _, sess := range s.sessions {
 		if sp := sess.spooled; sp != nil {
-			if n.Runs = append(n.Runs, sp.runs...); sp.open {
+			n.Runs = append(n.Runs, sp.runs...)
+			if sp.open {
 				n.Runs[len(n.Runs)-1].Through = math.MaxUint64
 			}
 		}

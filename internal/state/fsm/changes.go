@@ -117,7 +117,8 @@ func (e *Encoder) Add(c *Changes) {
 	b := codec.AppendUint(codec.AppendString(e.buf, c.ClientID), c.Epoch)
 	b = append(b, has)
 	if has&hasOver != 0 {
-		if b = codec.AppendUint(b, c.Over); c.Over == 0 {
+		b = codec.AppendUint(b, c.Over)
+		if c.Over == 0 {
 			b = codec.AppendUint(codec.AppendUint(b, c.Keep.From), c.Keep.Through)
 		}
 	}
@@ -253,7 +254,8 @@ func (d *decoder) next() bool {
 	has := r.Byte()
 	c.Forget = has&hasForget != 0
 	if has&hasOver != 0 {
-		if c.Over = r.Uint(); c.Over == 0 {
+		c.Over = r.Uint()
+		if c.Over == 0 {
 			d.keep()
 		}
 	}

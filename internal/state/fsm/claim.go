@@ -89,7 +89,8 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 		now.Creator = by
 	}
 	now.Creator.Queue = by.Queue
-	if begins = begins && old.Owner == "" && s.sessions[id] == nil; begins {
+	begins = begins && old.Owner == "" && s.sessions[id] == nil
+	if begins {
 		now.Owner, now.MovedEpoch, now.EarlierFailovers = node, now.Epoch, nil
 		s.moveStored(&Move{ClientID: id, What: None})
 	}

@@ -279,7 +279,8 @@ func (s *State) forgetOldFailures() {
 			if s.isMember(name) {
 				continue
 			}
-			if failed++; oldest == "" || s.lastFailure(name) < s.lastFailure(oldest) {
+			failed++
+			if oldest == "" || s.lastFailure(name) < s.lastFailure(oldest) {
 				oldest = name
 			}
 		}

@@ -129,7 +129,8 @@ func (s *State) dropRoute(r *Route) {
 		return
 	}
 	delete(s.routes[r.Node], r.Group)
-	if delete(s.groups[r.Group], r.Node); len(s.groups[r.Group]) == 0 {
+	delete(s.groups[r.Group], r.Node)
+	if len(s.groups[r.Group]) == 0 {
 		delete(s.groups, r.Group)
 	}
 }
@@ -204,7 +205,8 @@ func (s *State) Pick(group string, qos packets.QoS, random func(n int) int,
 		if slices.Contains(except, node) {
 			continue
 		}
-		if at -= weight(r.Members); at < 0 {
+		at -= weight(r.Members)
+		if at < 0 {
 			return r
 		}
 	}

@@ -292,7 +292,8 @@ func (s *streamWriter) put(record []byte) {
 		return
 	}
 	var n [binary.MaxVarintLen64]byte
-	if _, s.err = s.w.Write(n[:binary.PutUvarint(n[:], uint64(len(record)))]); s.err == nil {
+	_, s.err = s.w.Write(n[:binary.PutUvarint(n[:], uint64(len(record)))])
+	if s.err == nil {
 		_, s.err = s.w.Write(record)
 	}
 }

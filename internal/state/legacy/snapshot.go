@@ -51,7 +51,8 @@ func Restore(in *bufio.Reader) (*State, error) {
 			return s, nil
 		}
 		r := codec.NewReader(b)
-		switch d.r = r; {
+		d.r = r
+		switch {
 		case first:
 			_, s.epoch, _, s.applied = r.Uint(), r.Uint(), r.Uint(), r.Uint()
 		case b[0] == snapEntry && last != nil:

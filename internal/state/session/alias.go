@@ -18,7 +18,8 @@ func (a *topicAliases) lookup(topic string, maximum uint16) (alias uint16, known
 	if maximum == 0 {
 		return 0, false
 	}
-	if alias, known = (*a)[topic]; known {
+	alias, known = (*a)[topic]
+	if known {
 		return alias, true
 	}
 	if len(*a) >= int(maximum) {

@@ -44,7 +44,8 @@ func (s *Session) leaves(e *Entry) {
 }
 
 func (p present) take(which presence) {
-	if p[which]--; p[which] <= 0 {
+	p[which]--
+	if p[which] <= 0 {
 		delete(p, which)
 	}
 }

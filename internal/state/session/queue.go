@@ -29,7 +29,8 @@ func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
 // accepts more messages as long as the client acknowledges some.
 func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
-	switch progress := &s.ensurePacing().progress; {
+	progress := &s.ensurePacing().progress
+	switch {
 	case s.live == 0:
 		progress.Empty(now)
 	case !s.limits.Wait:
@@ -45,7 +46,8 @@ func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
 }
 
 func (s *Session) offerFull(e *Entry, cost int, now int64) (p pace.Pressure, taken bool) {
-	if p, taken = s.pressure(cost, now); taken {
+	p, taken = s.pressure(cost, now)
+	if taken {
 		s.push(e)
 	} else if e.Share == "" { // otherwise another member of the group may take it
 		s.refuse(*e)

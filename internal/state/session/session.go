@@ -160,7 +160,8 @@ func (s *Session) Attach(c Conn) {
 	s.aliases = nil
 	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
 	s.allowedUpTo, s.needsIntercept = 0, false
-	if s.blocked = false; s.pacing != nil {
+	s.blocked = false
+	if s.pacing != nil {
 		s.pacing.rate, s.pacing.batches = pace.Rate{}, nil
 	}
 	for i := range s.out.n {

@@ -31,7 +31,8 @@ func (p *Paged) count(e *Entry, n, bytes int) {
 		p.Groups = make(map[string]Size)
 	}
 	g := p.Groups[e.Share]
-	if p.Groups[e.Share] = (Size{g.Len + n, g.Bytes + bytes}); g.Len+n <= 0 {
+	p.Groups[e.Share] = Size{g.Len + n, g.Bytes + bytes}
+	if g.Len+n <= 0 {
 		delete(p.Groups, e.Share)
 	}
 }
@@ -74,7 +75,8 @@ func (s *Session) WantsPage(now int64) bool {
 	half, bytes := s.PageSize(now).Len/2, 0
 	for i := s.next; i < s.out.n && s.out.at(i).Seq < s.paged.From; i++ {
 		if e := s.out.at(i); e.State != Done {
-			if bytes += e.Msg.Cost(); i-s.next >= half || bytes > keptBytes/2 {
+			bytes += e.Msg.Cost()
+			if i-s.next >= half || bytes > keptBytes/2 {
 				return false
 			}
 		}
@@ -225,7 +227,8 @@ func (s *Session) PageIn(entries []Entry, through uint64) (missing int) {
 // may be nil. If no range remains, it returns how many entries were missing in the log.
 func (s *Session) SkipPaged(through uint64, first *Entry) (missing int) {
 	p := s.paged
-	if p.From = through + 1; first != nil {
+	p.From = through + 1
+	if first != nil {
 		p.From, p.ArrivedAt = first.Seq, first.Msg.ArrivedAt()
 	}
 	if p.From <= p.Through {

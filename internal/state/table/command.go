@@ -100,7 +100,8 @@ func readWrite(r *codec.Reader) *Write {
 	w := &Write{Table: r.String(), Limit: int64(r.Uint()), NoRoom: r.Bool()}
 	for range r.Count() {
 		c := Change{Key: r.String(), Version: r.Uint()}
-		if deletes, value := r.Bool(), r.Bytes(); !deletes {
+		deletes, value := r.Bool(), r.Bytes()
+		if !deletes {
 			c.Value = append([]byte{}, value...)
 		}
 		w.Changes = append(w.Changes, c)
@@ -124,11 +125,13 @@ var (
 func (s *State) Apply(r *codec.Reader) (version uint64, keys []string, err error) {
 	switch r.Byte() {
 	case kindWrite:
-		if w := readWrite(r); r.Err() == nil {
+		w := readWrite(r)
+		if r.Err() == nil {
 			return s.write(w)
 		}
 	case kindRestore:
-		if stored := ReadRecord(r); r.Err() == nil {
+		stored := ReadRecord(r)
+		if r.Err() == nil {
 			s.Restore(stored)
 		}
 	default:
@@ -164,7 +167,8 @@ func (s *State) write(w *Write) (version uint64, keys []string, err error) {
 		return 0, nil, ErrNoRoom
 	}
 	for i, r := range records {
-		if keys = append(keys, r.Key()); w.Changes[i].Value == nil {
+		keys = append(keys, r.Key())
+		if w.Changes[i].Value == nil {
 			s.remove(r.Key())
 		} else {
 			s.put(r)

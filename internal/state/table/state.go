@@ -49,7 +49,8 @@ func (s *State) count(r Record, n int) {
 	}
 	s.bytes += int64(n) * r.Size()
 	// The map would keep the whole record alive through its key.
-	if s.lens[strings.Clone(table)] += n; s.lens[table] == 0 {
+	s.lens[strings.Clone(table)] += n
+	if s.lens[table] == 0 {
 		delete(s.lens, table)
 	}
 }

@@ -145,7 +145,8 @@ func (f *File) apply(tx *bbolt.Tx, op *Op) (err error) {
 		}
 	}
 	if bucket == nil {
-		if bucket, err = tx.CreateBucket(name); err != nil {
+		bucket, err = tx.CreateBucket(name)
+		if err != nil {
 			return err
 		}
 	}

@@ -31,7 +31,8 @@ func TestChangedValueIsFound(t *testing.T) {
 		require.NoError(t, err)
 		changed := bytes.ReplaceAll(content, []byte("value"), []byte("VALUE"))
 		require.NoError(t, os.WriteFile(path, changed, 0o600))
-		if f, err = Open(path, o); o.Backlog { // it is verified when it is read
+		f, err = Open(path, o)
+		if o.Backlog { // it is verified when it is read
 			require.NoError(t, err)
 			err = f.Read([]byte("s"), nil, all)
 			require.NoError(t, f.Close())

@@ -66,7 +66,8 @@ func remove(space *bbolt.Bucket, key []byte) error {
 // nil if there was none.
 func removeBelow(b *bbolt.Bucket, key []byte) (old []byte, err error) {
 	if len(key) < chunk {
-		if old = bytes.Clone(b.Get(key)); old == nil {
+		old = bytes.Clone(b.Get(key))
+		if old == nil {
 			return nil, nil
 		}
 		return old, b.Delete(key)
@@ -75,7 +76,8 @@ func removeBelow(b *bbolt.Bucket, key []byte) (old []byte, err error) {
 	if inner == nil {
 		return nil, nil
 	}
-	if old, err = removeBelow(inner, rest(key)); err != nil {
+	old, err = removeBelow(inner, rest(key))
+	if err != nil {
 		return nil, err
 	}
 	if first, _ := inner.Cursor().First(); first != nil {

@@ -83,7 +83,8 @@ func verify(db *bbolt.DB, path string, acceptLoss bool) error {
 	}
 	have := 0
 	err := db.View(func(tx *bbolt.Tx) (err error) {
-		switch have, err = version(tx); {
+		have, err = version(tx)
+		switch {
 		case err != nil:
 			return err
 		case have > format:

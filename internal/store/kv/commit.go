@@ -159,7 +159,8 @@ func (w *Writer) committed(units []unit) (done []waiter, upTo uint64) {
 			w.bytes -= units[i].bytes
 		}
 		clear(w.units[:len(units)])
-		if w.units = w.units[len(units):]; len(w.units) == 0 {
+		w.units = w.units[len(units):]
+		if len(w.units) == 0 {
 			w.units = nil
 		}
 		tell = w.health.works()

@@ -81,7 +81,8 @@ func (h *health) failed(began time.Time, err error, expired func()) (tell func()
 		}
 		return func() {}
 	}
-	if h.since = began; time.Since(h.recovered) > stablePeriod {
+	h.since = began
+	if time.Since(h.recovered) > stablePeriod {
 		h.pause = RetryInterval
 	}
 	h.phase.Store(uint32(failing))

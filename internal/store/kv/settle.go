@@ -72,7 +72,8 @@ func (s *settling) settle(before time.Time, bytes int) {
 		n++
 	}
 	done := s.waiters[:n:n]
-	if s.waiters = s.waiters[n:]; len(s.waiters) == 0 {
+	s.waiters = s.waiters[n:]
+	if len(s.waiters) == 0 {
 		s.waiters = nil
 	}
 	s.mu.Unlock()

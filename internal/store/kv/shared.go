@@ -148,7 +148,8 @@ func (w *SharedWriter) Enqueue(a *ack.Pending, wait Wait) {
 func (w *SharedWriter) enqueue(a *ack.Pending, wait Wait) {
 	last, busy := w.first, w.busyLanes(make([]*lane, 0, fewLanes), wait.Spaces)
 	for i, l := range busy {
-		if last = l; i < len(busy)-1 {
+		last = l
+		if i < len(busy)-1 {
 			a.Add()
 			l.addWaiter(a, wait)
 		}

@@ -44,7 +44,8 @@ func (w *SharedWriter) addSyncWait(s syncWait) {
 		}
 	}
 	if shards == nil {
-		if shards = w.Shards(); shards == nil {
+		shards = w.Shards()
+		if shards == nil {
 			shards = []string{""}
 		}
 	}
@@ -59,7 +60,8 @@ func (w *SharedWriter) addSyncWait(s syncWait) {
 	for _, shard := range shards {
 		waits, runs := w.syncing[shard]
 		s.a.Add()
-		if w.syncing[shard] = append(waits, s); !runs {
+		w.syncing[shard] = append(waits, s)
+		if !runs {
 			w.running.Go(func() { w.runSyncs(shard) })
 		}
 	}
@@ -110,7 +112,8 @@ func (w *SharedWriter) takeSyncWaits(shard string) []syncWait {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	waits := w.syncing[shard]
-	if w.syncing[shard] = nil; len(waits) == 0 {
+	w.syncing[shard] = nil
+	if len(waits) == 0 {
 		delete(w.syncing, shard)
 		if l := w.lanes[shard]; l != nil {
 			l.unsynced.Store(false)

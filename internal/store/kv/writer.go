@@ -199,7 +199,8 @@ func (w *Writer) addUnit(u unit) uint64 {
 
 // grow counts added bytes. The caller holds mu.
 func (w *Writer) grow(size int) {
-	if w.bytes += size; w.bytes >= MaxPendingBytes {
+	w.bytes += size
+	if w.bytes >= MaxPendingBytes {
 		w.health.refuse()
 	}
 }

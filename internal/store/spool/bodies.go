@@ -45,7 +45,8 @@ func (b *Bodies) add(id session.ID, n int32) uint32 {
 		counts = new(block)
 		b.blocks[first] = counts
 	}
-	if counts[i] += uint32(n); *counts == (block{}) {
+	counts[i] += uint32(n)
+	if *counts == (block{}) {
 		delete(b.blocks, first)
 	}
 	return counts[i]

@@ -29,7 +29,8 @@ type Pace struct {
 func (p *Pace) Add(entries int) (stored func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.entries += entries; p.entries < paceEntries || p.stored != nil {
+	p.entries += entries
+	if p.entries < paceEntries || p.stored != nil {
 		return nil
 	}
 	p.entries, p.stored = 0, make(chan struct{})

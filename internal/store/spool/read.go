@@ -71,7 +71,8 @@ func ReadBodies(ctx context.Context, store kv.Storage, entries []session.Entry,
 			continue
 		}
 		var err error
-		if e.Msg.Payload, err = get(ctx, store, kv.SpaceBodies, bodyKey(e.Msg.ID)); err != nil {
+		e.Msg.Payload, err = get(ctx, store, kv.SpaceBodies, bodyKey(e.Msg.ID))
+		if err != nil {
 			return nil, err
 		}
 	}

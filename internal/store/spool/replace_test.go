@@ -33,7 +33,8 @@ func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		same, sent := r.Uint64N(entries), r.Uint64N(8)
 		var paged *session.Paged
-		if from := sent + 1 + r.Uint64N(15); seed%2 == 0 {
+		from := sent + 1 + r.Uint64N(15)
+		if seed%2 == 0 {
 			paged = &session.Paged{From: from, Through: from + r.Uint64N(5)}
 		}
 		have, want := ages{"m": "old", "r1": "old", "s1": "old"}, make(ages)
@@ -46,14 +47,16 @@ func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 		put([]byte("s2"))
 		for seq := uint64(1); seq <= entries; seq++ {
 			key, state := entryKey(seq), binary.BigEndian.AppendUint64([]byte{'p'}, seq)
-			if have[string(key)] = "old"; seq <= sent {
+			have[string(key)] = "old"
+			if seq <= sent {
 				have[string(state)] = "old"
 			}
 			switch {
 			case paged != nil && paged.From <= seq && seq <= paged.Through:
 				want[string(key)] = "old"
 			case r.IntN(4) > 0: // otherwise it has ended
-				if put(key); seq <= sent {
+				put(key)
+				if seq <= sent {
 					put(state)
 				}
 			}

@@ -125,7 +125,8 @@ func (r *Runs) commit(ctx context.Context, ops []kv.Op, changes map[string]int64
 		if now > 0 {
 			count.Value = codec.AppendUint(nil, uint64(now))
 		}
-		if ops = append(ops, count); old == 0 || now <= 0 {
+		ops = append(ops, count)
+		if old == 0 || now <= 0 {
 			ops = append(ops, kv.Op{Space: spaceShared, Key: key, Value: bodies[name]})
 		}
 	}
@@ -143,10 +144,12 @@ type runRecord struct {
 func readRunRecord(value []byte) (rec runRecord, err error) {
 	r := codec.NewReader(value)
 	distance, sum := r.Uint(), r.Uint32()
-	if rec.Entry, _, err = ReadEntry(r.Rest()); err != nil {
+	rec.Entry, _, err = ReadEntry(r.Rest())
+	if err != nil {
 		return rec, err
 	}
-	if rec.before = rec.Seq - distance; rec.SharesBody {
+	rec.before = rec.Seq - distance
+	if rec.SharesBody {
 		rec.shared, rec.SharesBody = sharedKey(rec.Msg.ID, sum), false
 	}
 	return rec, nil
@@ -177,7 +180,8 @@ func (r *Runs) Read(ctx context.Context, run fsm.Run, within fsm.Range, fn func(
 				err = fmt.Errorf("entry %d is missing", rec.before)
 				break
 			}
-			if last = rec.Seq; last > within.Through {
+			last = rec.Seq
+			if last > within.Through {
 				return before, nil
 			}
 			err = r.readBody(ctx, rec)
@@ -232,7 +236,8 @@ func (r *Runs) readBody(ctx context.Context, rec *runRecord) error {
 	rec.Msg.Payload = body
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cachedBytes += len(body); r.cachedBytes > maxCachedBytes {
+	r.cachedBytes += len(body)
+	if r.cachedBytes > maxCachedBytes {
 		clear(r.cached)
 		r.cachedBytes = len(body)
 	}
@@ -264,7 +269,8 @@ func (r *Runs) SweepSome(ctx context.Context, s *Sweep) (done bool, err error) {
 	for seeks := 0; !done && len(ops) < sweepStep && seeks < sweepStep; seeks++ {
 		done = true
 		err = r.store.Scan(ctx, spaceRuns, runKey(s.id, s.seq), func(key, value []byte) error {
-			if s.id, s.seq = splitRunKey(key); s.id > s.Needed.LastRun {
+			s.id, s.seq = splitRunKey(key)
+			if s.id > s.Needed.LastRun {
 				return errEnough
 			}
 			if s.skipNeeded() || len(ops) == sweepStep {

@@ -73,7 +73,8 @@ func ScanAround(ctx context.Context, store kv.Storage, space string, skip **sess
 	var next []byte
 	err := store.Scan(ctx, space, nil, func(key, value []byte) error {
 		if p := *skip; p != nil {
-			if next = Skip(key, p.From, p.Through); next != nil {
+			next = Skip(key, p.From, p.Through)
+			if next != nil {
 				return errEnough
 			}
 		}
@@ -112,7 +113,8 @@ func ReadReferences(ctx context.Context, store kv.Storage, space string, from, t
 		if err != nil || !e.SharesBody {
 			return err
 		}
-		if list = append(list, Reference{e.Seq, e.Msg.ID}); len(list) == maxStep {
+		list = append(list, Reference{e.Seq, e.Msg.ID})
+		if len(list) == maxStep {
 			last = e.Seq
 			return errEnough
 		}
@@ -131,7 +133,8 @@ func (b *Bodies) Count(u *Uncounted, list []Reference, last uint64) {
 			b.Restore(r.id)
 		}
 	}
-	if u.From = last + 1; u.From > u.Through {
+	u.From = last + 1
+	if u.From > u.Through {
 		u.ended = nil
 	}
 }

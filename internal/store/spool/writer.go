@@ -242,12 +242,14 @@ func (w *Writer) sweepSome() {
 	}
 	next := *s
 	done, err := w.runs.SweepSome(w.ctx, &next)
-	if w.report(err); err != nil {
+	w.report(err)
+	if err != nil {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if *s = next; done && w.sweep == s {
+	*s = next
+	if done && w.sweep == s {
 		w.sweep = nil
 	}
 	syncx.Notify(w.wake)

@@ -40,7 +40,8 @@ func (m *mapStore) Commit(_ context.Context, ops []kv.Op) error {
 		if m.spaces[op.Space] == nil || op.Key == nil {
 			m.spaces[op.Space] = make(map[string][]byte)
 		}
-		if delete(m.spaces[op.Space], string(op.Key)); op.Value != nil {
+		delete(m.spaces[op.Space], string(op.Key))
+		if op.Value != nil {
 			m.spaces[op.Space][string(op.Key)] = bytes.Clone(op.Value)
 		}
 	}

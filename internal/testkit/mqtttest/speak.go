@@ -61,7 +61,8 @@ func (c *Client) DisconnectWith(p *packets.Disconnect) {
 
 // ID returns a new packet identifier.
 func (c *Client) ID() uint16 {
-	if c.lastID++; c.lastID == 0 {
+	c.lastID++
+	if c.lastID == 0 {
 		c.lastID = 1
 	}
 	return c.lastID
@@ -185,7 +186,8 @@ func (c *Client) Connected() bool {
 	err := c.TrySend([]byte{byte(packets.TypePingReq) << 4, 0})
 	for err == nil {
 		var p packets.Packet
-		if p, err = c.Read(c.Timeout); err == nil && p.Type() == packets.TypePingResp {
+		p, err = c.Read(c.Timeout)
+		if err == nil && p.Type() == packets.TypePingResp {
 			return true
 		}
 	}

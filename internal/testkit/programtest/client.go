@@ -54,7 +54,8 @@ func connect(t testing.TB, address string, p *packets.Connect) *mqtttest.Client 
 	}
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", u.Host)
 	require.NoError(t, err)
-	if tcp := conn; u.Scheme == "ws" {
+	tcp := conn
+	if u.Scheme == "ws" {
 		conn, err = mqtttest.DialWebSocket(t.Context(), u.String(),
 			func(context.Context) (net.Conn, error) { return tcp, nil })
 		require.NoError(t, err)

@@ -72,7 +72,8 @@ func (p *Publishers) publish(ctx context.Context, c *client.Client, id int, next
 			number := next.Add(1)
 			for p.Allowed != nil && min(number, n) > p.Allowed.Load() && syncx.Sleep(ctx, time.Millisecond) {
 			}
-			if more = number <= n; more {
+			more = number <= n
+			if more {
 				open++
 				send(number)
 			}

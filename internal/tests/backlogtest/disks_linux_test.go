@@ -38,7 +38,8 @@ func (d *deployment) written(fn func()) (most float64) {
 		for i := range now {
 			most, quiet = max(most, now[i]-before[i]), quiet && now[i]-last[i] < 100_000
 		}
-		if last = now; quiet {
+		last = now
+		if quiet {
 			return most
 		}
 	}
@@ -150,7 +151,8 @@ func (q *queues) publish(n int, qos packets.QoS) (refused int) {
 			open--
 			continue
 		case *packets.PubRec:
-			if code = p.ReasonCode; !code.IsError() {
+			code = p.ReasonCode
+			if !code.IsError() {
 				q.pub.Send(&packets.PubRel{PacketID: p.PacketID})
 				open++
 			}
@@ -175,7 +177,8 @@ func (q *queues) publish(n int, qos packets.QoS) (refused int) {
 func (q *queues) fill(qos packets.QoS) (megabytes int) {
 	for since, first := time.Now(), q.sent; time.Since(since) < 3*time.Second; {
 		refused := q.publish(200, qos)
-		if megabytes += 200 - refused; refused < 200 {
+		megabytes += 200 - refused
+		if refused < 200 {
 			since = time.Now()
 		} else {
 			time.Sleep(50 * time.Millisecond)

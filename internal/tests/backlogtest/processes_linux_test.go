@@ -89,7 +89,8 @@ func deploy(t *testing.T, s setup, dirs ...string) *deployment {
 		}
 		d.nodes = append(d.nodes, n)
 		t.Cleanup(func() {
-			if n.kill(); t.Failed() {
+			n.kill()
+			if t.Failed() {
 				t.Logf("log of node %d:\n%s", i, &n.log)
 			}
 		})

@@ -61,11 +61,13 @@ func consume(t *testing.T, c *mqtttest.Client, copies []atomic.Int32, missing *a
 		c.Timeout = time.Second
 		p, err := c.TryNext()
 		require.NoError(t, err)
-		switch c.Timeout = patience; p := p.(type) {
+		c.Timeout = patience
+		switch p := p.(type) {
 		case *packets.PubRel:
 			c.Send(&packets.PubComp{PacketID: p.PacketID})
 		case *packets.Publish:
-			if last = time.Now(); copies[binary.BigEndian.Uint32(p.Payload[996:])].Add(1) == 1 {
+			last = time.Now()
+			if copies[binary.BigEndian.Uint32(p.Payload[996:])].Add(1) == 1 {
 				missing.Add(-1)
 			}
 			if p.QoS == 1 {

@@ -41,7 +41,8 @@ func (w *watchedStore) Scan(ctx context.Context, space string, from []byte,
 ) error {
 	var n int64
 	return w.Storage.Scan(ctx, space, from, func(key, value []byte) error {
-		if n++; n > w.longest.Load() {
+		n++
+		if n > w.longest.Load() {
 			w.longest.Store(n)
 		}
 		return fn(key, value)
@@ -158,7 +159,8 @@ func receive(t *testing.T, c *mqtttest.Client) (numbers []int) {
 	c.Manual, c.Timeout = true, 10*time.Second
 	for {
 		p, err := c.TryNext()
-		if require.NoError(t, err); p == nil {
+		require.NoError(t, err)
+		if p == nil {
 			return numbers
 		}
 		switch p := p.(type) {
@@ -168,7 +170,8 @@ func receive(t *testing.T, c *mqtttest.Client) (numbers []int) {
 			n, err := strconv.Atoi(strings.TrimSpace(string(p.Payload)))
 			require.NoError(t, err)
 			require.Equal(t, numbered(n), string(p.Payload))
-			if numbers = append(numbers, n); p.QoS == 1 {
+			numbers = append(numbers, n)
+			if p.QoS == 1 {
 				c.Send(&packets.PubAck{PacketID: p.PacketID})
 			} else {
 				c.Send(&packets.PubRec{PacketID: p.PacketID})

@@ -125,7 +125,8 @@ func TestLongQueueOfAMemberGoesToAnother(t *testing.T) {
 				if how == "fails over" && s.cluster != nil {
 					s.cluster.Kill(0)
 					settle()
-					if owner = s.broker(1); owner.Metrics().QueuedMessages == 0 {
+					owner = s.broker(1)
+					if owner.Metrics().QueuedMessages == 0 {
 						owner = s.broker(2)
 					}
 				}

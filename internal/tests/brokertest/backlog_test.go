@@ -57,7 +57,8 @@ func TestBacklogIsNotInMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := start(t, shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())))
 			c, _ := connectWith(t, b, persistent("sub", true))
-			if c.Subscribe(1, "t"); !connected {
+			c.Subscribe(1, "t")
+			if !connected {
 				c.Disconnect()
 			}
 			heap := func() int64 {
@@ -324,7 +325,8 @@ func useBacklogs(t *testing.T, random *rand.Rand) {
 	}
 	published := 0
 	for range 40 {
-		switch r := readers[random.IntN(len(readers))]; random.IntN(8) {
+		r := readers[random.IntN(len(readers))]
+		switch random.IntN(8) {
 		case 0, 1:
 			for range random.IntN(200) {
 				require.NoError(t, b.Publish(t.Context(),

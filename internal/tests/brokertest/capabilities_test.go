@@ -23,7 +23,8 @@ func TestResponseInformationIsToldToWhoAsks(t *testing.T) {
 		}
 		return "answers/" + c.ClientID
 	}), shoal.WithHook(onConnect(func(e *shoal.ConnectEvent) error {
-		if seen = e.ResponseInformation; e.Client.ClientID == "changed" {
+		seen = e.ResponseInformation
+		if e.Client.ClientID == "changed" {
 			e.ResponseInformation = "elsewhere"
 		}
 		return nil

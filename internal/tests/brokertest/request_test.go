@@ -24,13 +24,15 @@ func TestAllAndEach(t *testing.T) {
 	var got string
 	for m, err := range s.All(t.Context()) {
 		require.NoError(t, err)
-		if got += string(m.Payload); got == "12" {
+		got += string(m.Payload)
+		if got == "12" {
 			break // the rest stays
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	require.ErrorIs(t, s.Each(ctx, func(m shoal.Message) {
-		if got += string(m.Payload); got == "1234" {
+		got += string(m.Payload)
+		if got == "1234" {
 			cancel()
 		}
 	}), context.Canceled)

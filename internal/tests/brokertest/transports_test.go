@@ -61,7 +61,8 @@ func reach(t *testing.T, transport string, opts ...shoal.Option) *reached {
 	r.tls, r.b = client, startWith(t, append(opts, shoal.WithTLSConfig(server))...)
 	if r.owner == "handler" {
 		s := httptest.NewUnstartedServer(r.b.WebSocketHandler())
-		if s.TLS = server; r.scheme == "wss" {
+		s.TLS = server
+		if r.scheme == "wss" {
 			s.StartTLS()
 		} else {
 			s.Start()

@@ -341,7 +341,8 @@ func (c *turnConn) TryRead(b []byte) (int, error) {
 		c.mu.Unlock()
 	}
 	n := copy(b, c.arrived)
-	if c.arrived = c.arrived[n:]; n > 0 {
+	c.arrived = c.arrived[n:]
+	if n > 0 {
 		return n, nil
 	}
 	return 0, c.err

@@ -126,7 +126,8 @@ func (c client) expect(t *testing.T, kind byte) []byte {
 		if n <= 0 && err != syscall.EINTR {
 			t.Fatal("read:", err)
 		}
-		if have += max(n, 0); have == 2 {
+		have += max(n, 0)
+		if have == 2 {
 			size += int(input[1])
 		}
 	}

@@ -134,7 +134,8 @@ func backlogMessage(topic string, i int) *packets.Publish {
 	if i%25 == 0 {
 		size = 17 << 10
 	}
-	if p.Payload = fmt.Appendf(nil, "%d%s", i, strings.Repeat(".", size)); i%7 == 0 {
+	p.Payload = fmt.Appendf(nil, "%d%s", i, strings.Repeat(".", size))
+	if i%7 == 0 {
 		p.Properties = properties()
 	}
 	return p
@@ -200,7 +201,8 @@ func expectBacklog(t *testing.T, c *mqtttest.Client, topic string, from, to int)
 	t.Helper()
 	for i := from; i < to; i++ {
 		want := backlogMessage(topic, i)
-		if p := expect(t, c, want.QoS, topic, string(want.Payload)); i%7 == 0 {
+		p := expect(t, c, want.QoS, topic, string(want.Payload))
+		if i%7 == 0 {
 			requireProperties(t, p)
 		}
 	}

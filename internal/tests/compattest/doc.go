@@ -26,7 +26,8 @@ func Releases() []string { return Lines(releases) }
 // Lines returns the lines of text that are neither empty nor comments, which begin with #.
 func Lines(text string) (lines []string) {
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
 			lines = append(lines, line)
 		}
 	}

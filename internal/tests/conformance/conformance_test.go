@@ -126,7 +126,8 @@ func TestStatements(t *testing.T) {
 				require.NotEmpty(t, r.short, r.id)
 				require.Equal(t, cases, r.cases,
 					"%s: the table is not up to date: go test ./internal/tests/conformance -update", r.id)
-				switch held := len(r.cases) + len(r.tests); {
+				held := len(r.cases) + len(r.tests)
+				switch {
 				case r.clients != "":
 					require.Zero(t, held, "%s binds clients only, and is held", r.id)
 				default:

@@ -98,13 +98,15 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	case s != nil:
 		spaced := startSpaced(t, s, nodes, more...)
 		spaced.redisServer = store
-		if p = spaced; shards != nil {
+		p = spaced
+		if shards != nil {
 			p = spacedShards{spaced, shards}
 		}
 	default:
 		proxied := startProxied(t, nodes, more...)
 		proxied.redisServer = store
-		if p = proxied; shards != nil {
+		p = proxied
+		if shards != nil {
 			p = proxiedShards{proxied, shards}
 		}
 	}

@@ -176,7 +176,8 @@ func startGrowthClients(t *testing.T, ports []int) (publish func(messages int)) 
 			// In each round, a session gets its message from another publisher.
 			publishers[(i+i/growthSessions)%len(publishers)].Publish(m, 1, false,
 				func(why session.Why, _ packets.ReasonCode) {
-					if missing.Add(-1); why != session.Acknowledged {
+					missing.Add(-1)
+					if why != session.Acknowledged {
 						refused.Add(1)
 					}
 				})

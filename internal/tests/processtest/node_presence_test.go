@@ -30,7 +30,8 @@ func connectDevices(t testing.TB, prefix string, n int, ports ...int) []net.Conn
 	for i := range conns {
 		group.Go(func() (err error) {
 			address := fmt.Sprint("127.0.0.1:", ports[i%len(ports)])
-			if conns[i], err = new(net.Dialer).DialContext(t.Context(), "tcp", address); err != nil {
+			conns[i], err = new(net.Dialer).DialContext(t.Context(), "tcp", address)
+			if err != nil {
 				return err
 			}
 			p := &packets.Connect{ProtocolVersion: packets.V311, ClientID: fmt.Sprint(prefix, i), CleanStart: true}

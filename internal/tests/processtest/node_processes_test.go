@@ -107,7 +107,8 @@ func (p *processes) mount(name string) {
 	dir := filepath.Join(p.data, name)
 	require.NoError(p.t, os.MkdirAll(dir, 0o700))
 	disk, err := testservers.MountDisk(p.t, dir, 256)
-	if p.disks[name] = disk; err != nil {
+	p.disks[name] = disk
+	if err != nil {
 		p.t.Logf("the fault full-disk has no effect: %v", err)
 	}
 }

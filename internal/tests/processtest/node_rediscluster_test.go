@@ -46,7 +46,8 @@ func (r *redisCluster) primaries() []*testservers.Server {
 // begin begins a fault, and returns its server: a primary, or any if orReplica is set.
 func (r *redisCluster) begin(orReplica bool) *testservers.Server {
 	r.turn.Lock()
-	if r.struck = r.primaries()[0]; orReplica && r.rng.IntN(2) == 0 {
+	r.struck = r.primaries()[0]
+	if orReplica && r.rng.IntN(2) == 0 {
 		r.struck = r.shards.Servers[r.rng.IntN(len(r.shards.Servers))]
 	}
 	return r.struck

@@ -24,7 +24,8 @@ func (s *server) awaitOutput(pattern string, args ...string) (match []string) {
 	s.t.Helper()
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		_, stdout, stderr := shoalctl.Output(s.t, "", append([]string{"-s", s.http}, args...)...)
-		if match = regexp.MustCompile(pattern).FindStringSubmatch(stdout + stderr); match != nil {
+		match = regexp.MustCompile(pattern).FindStringSubmatch(stdout + stderr)
+		if match != nil {
 			require.NotContains(s.t, stdout+stderr, "\x1b")
 			return match
 		}

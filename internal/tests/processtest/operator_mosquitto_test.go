@@ -107,7 +107,8 @@ func (d device) try(t *testing.T, secure *tls.Config) (*mqtttest.Client, *packet
 		conn = tls.Client(conn, secure)
 	}
 	c, p := mqtttest.New(t, conn, packets.V311), &packets.Connect{ClientID: d.id}
-	if c.Timeout = patience; d.user != "" {
+	c.Timeout = patience
+	if d.user != "" {
 		p.UserName, p.Password = packets.Some(d.user), []byte("pw")
 	}
 	return c, c.TryConnect(p)
@@ -144,7 +145,8 @@ func TestMosquittoIsReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var more []string
-			if ports := programtest.FreePorts(t, 3); isNode {
+			ports := programtest.FreePorts(t, 3)
+			if isNode {
 				more = []string{
 					"-node-name", "c01", "-raft-bootstrap", "-gossip-port", strconv.Itoa(ports[0]),
 					"-raft-port", strconv.Itoa(ports[1]), "-grpc-port", strconv.Itoa(ports[2]),

@@ -37,7 +37,8 @@ func (s *server) request(status int, line, body string, user ...string) string {
 	r, err := http.NewRequestWithContext(s.t.Context(), method, "http://"+s.http+path,
 		strings.NewReader(body))
 	require.NoError(s.t, err)
-	if r.Header.Set("Authorization", "Bearer "+s.token()); len(user) > 0 {
+	r.Header.Set("Authorization", "Bearer "+s.token())
+	if len(user) > 0 {
 		r.SetBasicAuth(user[0], user[1])
 	}
 	answer, err := http.DefaultClient.Do(r)

@@ -130,7 +130,8 @@ func storeAndForward(t *testing.T, h hub, qos packets.QoS, total int, more strin
 			twice++
 			continue
 		}
-		if next++; next == 1 || next == total/2 {
+		next++
+		if next == 1 || next == total/2 {
 			edge.Kill()
 			edge.start("")
 		}

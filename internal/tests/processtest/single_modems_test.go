@@ -131,7 +131,8 @@ listeners:
 		{p[2], "-tls1_2 -maxfraglen 512", 512},
 		{p[3], "-tls1_2 -maxfraglen 512", 0},
 	} {
-		if largest := largestRecord(t, c.port, c.flags); c.limit == 0 {
+		largest := largestRecord(t, c.port, c.flags)
+		if c.limit == 0 {
 			require.Greater(t, largest, 2048, c)
 		} else {
 			require.InDelta(t, c.limit, largest, overhead, c)
@@ -159,7 +160,8 @@ func largestRecord(t *testing.T, port int, flags string) (largest int) {
 	require.NoError(t, server.SetDeadline(time.Now().Add(time.Minute)))
 	go func() { _, _ = io.Copy(server, client) }()
 	// The end is a reset if OpenSSL answers the server's close_notify before the server has closed.
-	if _, err = io.Copy(io.MultiWriter(&records, client), server); err != nil {
+	_, err = io.Copy(io.MultiWriter(&records, client), server)
+	if err != nil {
 		require.ErrorIs(t, err, syscall.ECONNRESET)
 	}
 	require.NoError(t, cmd.Wait())

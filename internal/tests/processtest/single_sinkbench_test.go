@@ -101,7 +101,8 @@ func BenchmarkRules(b *testing.B) {
 		b.Run(tc.name, func(b *testing.B) {
 			m := startMeasured(b, tc.conf)
 			allowed := new(atomic.Int64)
-			if allowed.Store(3000); tc.name != "backlog" {
+			allowed.Store(3000)
+			if tc.name != "backlog" {
 				m.allowed = allowed
 			}
 			m.measure(b, m.subscribe(b, tc.filter, func(*packets.Publish) { allowed.Add(1) }))

@@ -133,7 +133,8 @@ var wings = []string{
 // wingOf returns the index of a package in wings, or -1.
 func wingOf(name string) int {
 	rest, ok := strings.CutPrefix(name, "internal/")
-	if wing, _, _ := strings.Cut(rest, "/"); ok {
+	wing, _, _ := strings.Cut(rest, "/")
+	if ok {
 		return slices.Index(wings, wing)
 	}
 	return -1

@@ -278,7 +278,8 @@ func (c *Client) Run(ctx context.Context, nc net.Conn, p *packets.Connect,
 		c.cfg.BeforeSubscribe(ctx)
 	}
 	for _, part := range c.subscribable(subs, &ack.Properties) {
-		if err = l.subscribe(ctx, part); err != nil {
+		err = l.subscribe(ctx, part)
+		if err != nil {
 			break
 		}
 	}
@@ -330,7 +331,8 @@ func (c *Client) awaitReceived(ctx context.Context) error {
 
 // received ends what Receive has begun. The caller holds the lock.
 func (c *Client) received() {
-	if c.receiving--; c.receiving == 0 && c.idle != nil {
+	c.receiving--
+	if c.receiving == 0 && c.idle != nil {
 		close(c.idle)
 		c.idle = nil
 	}
@@ -401,7 +403,8 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 	l.maxQoS = packets.QoS(ack.Properties.MaximumQoS.Or(2))
 	l.retain = ack.Properties.RetainAvailable.Or(1) == 1
 	c.link = l
-	if c.inSync = c.inSync || !ack.SessionPresent; !c.inSync && c.cfg.QoS2 && l.maxQoS == 2 {
+	c.inSync = c.inSync || !ack.SessionPresent
+	if !c.inSync && c.cfg.QoS2 && l.maxQoS == 2 {
 		l.releaseAll()
 	}
 	for _, id := range c.withdrawn {

@@ -94,7 +94,8 @@ func (l *layer) tryWrite(e encoder, b []byte, piece int) (written int, err error
 func (l *layer) write(e encoder, b []byte, piece int) (written int, err error) {
 	for {
 		n, err := l.tryWrite(e, b[written:], piece)
-		if written += n; err != nil || written == len(b) {
+		written += n
+		if err != nil || written == len(b) {
 			return written, err
 		}
 		if err := l.AwaitWrite(); err != nil {
@@ -135,7 +136,8 @@ type output []byte
 
 // grow makes room for n more bytes.
 func (o *output) grow(n int) {
-	if n += len(*o); n > cap(*o) {
+	n += len(*o)
+	if n > cap(*o) {
 		grown := append(buffers.Get(max(n, 2*len(*o))), *o...)
 		buffers.Put(*o)
 		*o = grown

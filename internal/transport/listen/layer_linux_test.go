@@ -42,7 +42,8 @@ func (e *echo) Ready() bool {
 	}
 	if err == nil {
 		var written int
-		if written, err = e.TryWrite(e.buf[:n]); err == nil {
+		written, err = e.TryWrite(e.buf[:n])
+		if err == nil {
 			_, err = e.Write(e.buf[written:n])
 		}
 	}
@@ -139,7 +140,8 @@ func TestLayersInTurns(t *testing.T) {
 				if c.dribbles {
 					client = dribble{client}
 				}
-				if client = secure(client); scheme != "tls" {
+				client = secure(client)
+				if scheme != "tls" {
 					client = websocket.NetConn(t.Context(), dialOver(t, client), websocket.MessageBinary)
 				}
 				sent := make([]byte, c.total)

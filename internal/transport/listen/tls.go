@@ -37,7 +37,8 @@ func (l *tlsListener) Accept() (net.Conn, error) {
 		return &blockingTLS{t, r}, nil
 	}
 	c := &polledTLS{layer: layer{Conn: below}}
-	if c.tls = tls.Server((*records)(c), l.config); l.forHTTP {
+	c.tls = tls.Server((*records)(c), l.config)
+	if l.forHTTP {
 		return c.tls, nil
 	}
 	return c, nil
@@ -149,7 +150,8 @@ func (r *records) Read(b []byte) (int, error) {
 		return 0, wouldBlock{}
 	}
 	n, err := r.Conn.TryRead(b)
-	if r.drained = n < len(b); n == 0 && err == nil {
+	r.drained = n < len(b)
+	if n == 0 && err == nil {
 		return 0, wouldBlock{}
 	}
 	r.state.arriving = time.Now()

@@ -48,7 +48,8 @@ type hasRecords interface{ recordState() *recordState }
 // of this package.
 func LimitRecords(nc net.Conn, size int) {
 	if c, ok := nc.(hasRecords); ok {
-		if s := c.recordState(); size >= MaxRecordSize {
+		s := c.recordState()
+		if size >= MaxRecordSize {
 			s.ignoreHello = true
 		} else {
 			s.limit(size)
@@ -125,9 +126,11 @@ func askedRecordSize(records fields) (size int) {
 	hello.vector(1)        // compression methods
 	for extensions := hello.vector(2); len(extensions) > 0; {
 		kind := extensions.take(2).number(2)
-		switch value := extensions.vector(2); kind {
+		value := extensions.vector(2)
+		switch kind {
 		case extensionRecordSizeLimit: // it has precedence, and in TLS 1.3 counts the record's type
-			if size = value.number(2); size >= MaxRecordSize {
+			size = value.number(2)
+			if size >= MaxRecordSize {
 				return 0
 			}
 			return size - 1

@@ -67,7 +67,8 @@ func (c *blockingWS) pong(payload []byte) {
 		c.frames.err, c.frames.status = errBacklog, ws.StatusPolicyViolation
 		return
 	}
-	if c.pongs.addFrame(ws.OpPong, payload); !c.ponging {
+	c.pongs.addFrame(ws.OpPong, payload)
+	if !c.ponging {
 		c.ponging = true
 		go func() { _ = c.send(ws.OpPong, nil) }() // the next Write returns the error too
 	}

@@ -55,7 +55,8 @@ func (d *frameDecoder) decode(b []byte, p ponger) (n int) {
 	for rest := b; len(rest) > 0 && d.err == nil; {
 		if d.left == 0 {
 			used, complete := d.readHeader(rest)
-			if rest = rest[used:]; !complete {
+			rest = rest[used:]
+			if !complete {
 				break
 			}
 		}
@@ -65,8 +66,11 @@ func (d *frameDecoder) decode(b []byte, p ponger) (n int) {
 		d.masked = (d.masked + uint8(len(part)%4)) % 4 //nolint:gosec // below 4
 		if !d.op.IsControl() {
 			n += copy(b[n:], part)
-		} else if d.control = append(d.control, part...); d.left == 0 {
-			d.handleControl(p)
+		} else {
+			d.control = append(d.control, part...)
+			if d.left == 0 {
+				d.handleControl(p)
+			}
 		}
 	}
 	return n
@@ -107,7 +111,8 @@ func (d *frameDecoder) handleControl(p ponger) {
 	case ws.OpClose:
 		d.err = io.EOF
 		code, reason := ws.ParseCloseFrameData(d.control)
-		if d.status = code; len(d.control) > 0 && ws.CheckCloseFrameData(code, reason) != nil {
+		d.status = code
+		if len(d.control) > 0 && ws.CheckCloseFrameData(code, reason) != nil {
 			d.status = ws.StatusProtocolError
 		}
 	default: // a pong
@@ -133,7 +138,8 @@ func (d *frameDecoder) awaitClose(below net.Conn) {
 	defer buffers.Put(buf)
 	for d.err == nil {
 		n, err := below.Read(buf[:cap(buf)])
-		if d.decode(buf[:n], noPongs{}); err != nil {
+		d.decode(buf[:n], noPongs{})
+		if err != nil {
 			return
 		}
 	}

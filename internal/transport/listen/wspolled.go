@@ -20,7 +20,8 @@ func (u *upgraded) ConnectionState() *tls.ConnectionState { return u.tls }
 
 func (u *upgraded) readEarly(b []byte) int {
 	n := copy(b, u.early)
-	if u.early = u.early[n:]; len(u.early) == 0 {
+	u.early = u.early[n:]
+	if len(u.early) == 0 {
 		u.early = nil
 	}
 	return n
@@ -45,8 +46,11 @@ func (c *polledWS) TryRead(b []byte) (n int, err error) {
 		if c.early != nil {
 			arrived = c.readEarly(b)
 			c.Wake() // the socket has not been read
-		} else if arrived, err = c.Conn.TryRead(b); arrived == 0 {
-			break
+		} else {
+			arrived, err = c.Conn.TryRead(b)
+			if arrived == 0 {
+				break
+			}
 		}
 		n, total = c.frames.decode(b[:arrived], c), total+arrived
 	}

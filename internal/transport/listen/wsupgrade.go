@@ -48,7 +48,8 @@ func (o *WebSocketOptions) upgrade(rw http.ResponseWriter, r *http.Request,
 	upgrader := ws.HTTPUpgrader{Header: rw.Header(), Timeout: time.Minute}
 	nc, buffered, _, err := upgrader.Upgrade(r, rw)
 	if err != nil { // the library has sent the answer
-		if failed(WebSocketUpgrade, r.RemoteAddr, err); nc != nil {
+		failed(WebSocketUpgrade, r.RemoteAddr, err)
+		if nc != nil {
 			_ = nc.Close()
 		}
 		return nil
@@ -79,7 +80,8 @@ func subprotocol(r *http.Request) string {
 	offered := strings.Join(r.Header.Values("Sec-WebSocket-Protocol"), ",")
 	for _, known := range []string{"mqtt", "mqttv3.1", "mqttv3.1.1"} {
 		for name := range strings.SplitSeq(offered, ",") {
-			if name = strings.TrimSpace(name); strings.EqualFold(name, known) {
+			name = strings.TrimSpace(name)
+			if strings.EqualFold(name, known) {
 				return name
 			}
 		}

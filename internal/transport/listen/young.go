@@ -63,7 +63,8 @@ func (y *young) remove(c net.Conn) {
 	}
 	timer.Stop()
 	delete(y.ends, c)
-	if y.hosts[host]--; y.hosts[host] == 0 {
+	y.hosts[host]--
+	if y.hosts[host] == 0 {
 		delete(y.hosts, host)
 	}
 }

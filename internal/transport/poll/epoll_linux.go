@@ -32,7 +32,8 @@ type epoll struct {
 }
 
 func (e *epoll) open() (err error) {
-	if e.fd, err = syscall.EpollCreate1(syscall.EPOLL_CLOEXEC); err != nil {
+	e.fd, err = syscall.EpollCreate1(syscall.EPOLL_CLOEXEC)
+	if err != nil {
 		return os.NewSyscallError("epoll_create1", err)
 	}
 	_ = syscall.SetNonblock(e.fd, true) // the runtime polls only such files; checked below
@@ -44,7 +45,8 @@ func (e *epoll) open() (err error) {
 		return os.NewSyscallError("eventfd2", errno)
 	}
 	e.bell = int(bell)
-	if err = e.control(syscall.EPOLL_CTL_ADD, e.bell, syscall.EPOLLIN|edgeTriggered); err == nil {
+	err = e.control(syscall.EPOLL_CTL_ADD, e.bell, syscall.EPOLLIN|edgeTriggered)
+	if err == nil {
 		err = e.file.SetDeadline(time.Time{}) // fails if the runtime cannot poll the file
 	}
 	if err == nil {
@@ -97,8 +99,11 @@ func (e *epoll) tryWait(uintptr) bool {
 	if e.yield {
 		e.yield = false
 		e.ring()
-	} else if e.n = len(e.ready()); e.n > 0 {
-		return true
+	} else {
+		e.n = len(e.ready())
+		if e.n > 0 {
+			return true
+		}
 	}
 	e.slept = true
 	return false

@@ -15,10 +15,12 @@ func TestDirectIsAConn(t *testing.T) {
 			return nil, nil, nil, err
 		}
 		defer l.Close()
-		if a, err = net.Dial("tcp", l.Addr().String()); err != nil {
+		a, err = net.Dial("tcp", l.Addr().String())
+		if err != nil {
 			return nil, nil, nil, err
 		}
-		if b, err = l.Accept(); err != nil {
+		b, err = l.Accept()
+		if err != nil {
 			return nil, nil, nil, errors.Join(err, a.Close())
 		}
 		return Direct(a).(*directConn), Direct(b), func() { _, _ = a.Close(), b.Close() }, nil

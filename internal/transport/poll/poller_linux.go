@@ -129,7 +129,8 @@ func (p *Poller) serve(w *worker) (spare bool) {
 		}
 	}
 	p.active--
-	if spare = p.spare+len(p.needed) < p.most; spare {
+	spare = p.spare+len(p.needed) < p.most
+	if spare {
 		p.spare++
 	}
 	p.mu.Unlock()
@@ -176,7 +177,8 @@ func (p *Poller) runTurn(w *worker, now time.Duration) time.Duration {
 	}
 	w.since = now
 	p.serving = append(p.serving, w)
-	if p.served = true; !p.watching {
+	p.served = true
+	if !p.watching {
 		p.watching = true
 		p.watchdog.Reset(stuckAfter)
 	}
@@ -236,7 +238,8 @@ func (p *Poller) watch() {
 			p.detach(w)
 		}
 	}
-	if p.watching = !p.closed && (p.served || len(p.serving) > 0); p.watching {
+	p.watching = !p.closed && (p.served || len(p.serving) > 0)
+	if p.watching {
 		p.watchdog.Reset(stuckAfter)
 	}
 	p.served = false

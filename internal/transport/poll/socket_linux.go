@@ -82,7 +82,8 @@ func (s *socket) wake() {
 
 // wakeFromOutside is wake for a caller that may not be an active worker.
 func (s *socket) wakeFromOutside() {
-	if s.wake(); s.p.queue.n > 0 {
+	s.wake()
+	if s.p.queue.n > 0 {
 		s.p.ensureActive()
 	}
 }
@@ -117,7 +118,8 @@ func (s *socket) Serve(h Handler) {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	s.handler = h
-	if s.park(s.woken); !s.parked {
+	s.park(s.woken)
+	if !s.parked {
 		s.p.ensureActive()
 	}
 }
@@ -332,7 +334,8 @@ func (s *socket) Write(b []byte) (written int, err error) {
 			return written, err
 		}
 		n, err := s.TryWrite(b[written:])
-		if written += n; err != nil || written == len(b) {
+		written += n
+		if err != nil || written == len(b) {
 			return written, err
 		}
 	}

@@ -51,7 +51,8 @@ func (*wheel) remove(s *socket) {
 	if l.prev == nil {
 		return
 	}
-	if *l.prev = l.next; l.next != nil {
+	*l.prev = l.next
+	if l.next != nil {
 		l.next.link.prev = l.prev
 	}
 	s.link = wheelLink{}

@@ -84,7 +84,8 @@ type Policy struct {
 // none.
 func (all Lists) Check(chains [][]*x509.Certificate, p Policy) (err error) {
 	for _, chain := range chains {
-		if err = all.checkChain(chain, p); err == nil {
+		err = all.checkChain(chain, p)
+		if err == nil {
 			return nil
 		}
 	}
@@ -126,7 +127,8 @@ func Parse(path string, data []byte) (all Lists, err error) {
 	if block, _ := pem.Decode(data); block != nil {
 		ders = nil
 		for rest := data; ; {
-			if block, rest = pem.Decode(rest); block == nil {
+			block, rest = pem.Decode(rest)
+			if block == nil {
 				break
 			}
 			if block.Type != "X509 CRL" {

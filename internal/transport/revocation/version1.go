@@ -17,7 +17,8 @@ func parseList(der []byte) (*x509.RevocationList, error) {
 	if converted == nil {
 		return nil, err
 	}
-	if crl, err = x509.ParseRevocationList(converted); err != nil {
+	crl, err = x509.ParseRevocationList(converted)
+	if err != nil {
 		return nil, err
 	}
 	crl.Raw, crl.RawTBSRevocationList = der, signed // the signature is that of the original

@@ -70,7 +70,8 @@ func AllowSilence(nc net.Conn, d time.Duration) {
 		if next == nil {
 			next = embedded(nc)
 		}
-		if nc = next; nc == nil {
+		nc = next
+		if nc == nil {
 			return
 		}
 	}

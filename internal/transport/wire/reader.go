@@ -236,7 +236,8 @@ func (r *Reader) NextPubAck() (id uint16) {
 	if len(b) < size || b[0] != first || b[1] != size-2 {
 		return 0
 	}
-	if id = binary.BigEndian.Uint16(b[2:]); id != 0 {
+	id = binary.BigEndian.Uint16(b[2:])
+	if id != 0 {
 		r.Traffic.Add(first, size)
 		r.r += size
 	}

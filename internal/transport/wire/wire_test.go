@@ -152,7 +152,8 @@ func TestEnd(t *testing.T) {
 		require.NoError(t, a.Close())
 		var last error
 		for last == nil {
-			if last = r.Fill(); last == nil {
+			last = r.Fill()
+			if last == nil {
 				_, _, _, err := r.Next()
 				require.NoError(t, err)
 			}

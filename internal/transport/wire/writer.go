@@ -104,7 +104,8 @@ func (w *Writer) Try(batch *outbox.Batch) (all bool, err error) {
 	for to != nil && len(batch.Bytes) > 0 {
 		first := batch.Bytes[0]
 		n, err := to.TryWrite(first)
-		if batch.Consume(n); n < len(first) || err != nil {
+		batch.Consume(n)
+		if n < len(first) || err != nil {
 			return false, err
 		}
 	}
@@ -136,7 +137,8 @@ func (w *Writer) WriteAll(batch *outbox.Batch) error {
 			var bufs net.Buffers
 			total := 0
 			for _, b := range batch.Bytes {
-				if total += len(b); total > piece && len(bufs) > 0 {
+				total += len(b)
+				if total > piece && len(bufs) > 0 {
 					break
 				}
 				bufs = append(bufs, b)

@@ -86,7 +86,8 @@ func Once(s *mqtttest.Client) {
 // are no longer needed go in the background.
 func AwaitCode(pub *mqtttest.Client, topic string, want packets.ReasonCode) (code packets.ReasonCode) {
 	for range 50 {
-		if code = pub.Publish(1, topic, "x"); code == want {
+		code = pub.Publish(1, topic, "x")
+		if code == want {
 			return code
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -119,8 +119,11 @@ func (r *Reserve) resize(size int64) bool {
 	defer func() { _ = f.Close() }() // the content does not matter
 	if have := r.ballast.Load(); size < have {
 		err = f.Truncate(size)
-	} else if err = allocate(f, have, size); err != nil {
-		_ = f.Truncate(have) // otherwise the file only takes space
+	} else {
+		err = allocate(f, have, size)
+		if err != nil {
+			_ = f.Truncate(have) // otherwise the file only takes space
+		}
 	}
 	if err == nil {
 		r.ballast.Store(size)

@@ -51,7 +51,8 @@ func bySpace(ops []Op) (spaces []*spaceChanges) {
 	for i := range ops {
 		op := &ops[i]
 		if s == nil || s.name != op.Space {
-			if s = byName[op.Space]; s == nil {
+			s = byName[op.Space]
+			if s == nil {
 				s = &spaceChanges{name: op.Space}
 				byName[op.Space], spaces = s, append(spaces, s)
 			}
@@ -91,7 +92,8 @@ func (w *writer) apply(s *spaceChanges) (err error) {
 			replaces = true
 			continue
 		}
-		if key = append(key[:len(prefix)], c.Key...); c.Value != nil {
+		key = append(key[:len(prefix)], c.Key...)
+		if c.Value != nil {
 			err = w.batch.Set(key, c.Value, nil)
 		} else if !replaces || !w.stored.lacks(key) {
 			err = w.delete(key)
@@ -135,7 +137,8 @@ func (f *finder) seek(key []byte) bool {
 	if bytes.Compare(key, f.from) < 0 || bytes.Compare(key, f.end) >= 0 && !f.isAt(key) {
 		f.from = append(f.from[:0], key...)
 		f.end = append(append(f.end[:0], key[:len(key)-1]...), 0xff, 0)
-		if f.found = f.it.SeekGEWithLimit(key, f.end) == pebble.IterValid; f.found {
+		f.found = f.it.SeekGEWithLimit(key, f.end) == pebble.IterValid
+		if f.found {
 			f.end = append(f.end[:0], f.it.Key()...)
 		}
 		f.failed = f.failed || f.it.Error() != nil
@@ -166,7 +169,8 @@ const fewKeys = 64
 func (w *writer) deleteSpace(prefix []byte) error {
 	var keys [][]byte
 	err := each(w.db, prefix, spaceEnd(prefix), func(it *pebble.Iterator) bool {
-		if w.garbage += int64(len(it.Key())) + valueSize(it); len(keys) <= fewKeys {
+		w.garbage += int64(len(it.Key())) + valueSize(it)
+		if len(keys) <= fewKeys {
 			keys = append(keys, bytes.Clone(it.Key()))
 		}
 		return true

@@ -20,7 +20,8 @@ func TestCommitHasTheEffectOfItsOpsInOrder(t *testing.T) {
 		ops := make([]Op, random.IntN(80))
 		for i := range ops {
 			op := &ops[i]
-			if op.Space = []string{"a", "ab"}[random.IntN(2)]; random.IntN(150) == 0 {
+			op.Space = []string{"a", "ab"}[random.IntN(2)]
+			if random.IntN(150) == 0 {
 				continue
 			}
 			for range 1 + random.IntN(3) {

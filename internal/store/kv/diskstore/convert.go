@@ -57,13 +57,15 @@ func (s *Store) create() (err error) {
 	temp := s.cfg.Path + newSuffix
 	if s.cfg.MayConvert == nil || s.cfg.MayConvert() {
 		var db *database
-		if db, err = createDatabase(&s.cfg); err != nil {
+		db, err = createDatabase(&s.cfg)
+		if err != nil {
 			return err
 		}
 		temp, err = db.dir, db.close()
 	} else {
 		var file *boltfile.File
-		if file, err = boltfile.Open(temp, s.cfg.Options); err == nil {
+		file, err = boltfile.Open(temp, s.cfg.Options)
+		if err == nil {
 			err = file.Close()
 		}
 	}
@@ -130,8 +132,10 @@ func (s *Store) convert(ctx context.Context) error {
 	s.endTurn()
 	var at position
 	for done := false; !done && err == nil; {
-		if err = s.takeTurn(ctx); err == nil {
-			if done, err = s.copySome(ctx, &at); done && err == nil {
+		err = s.takeTurn(ctx)
+		if err == nil {
+			done, err = s.copySome(ctx, &at)
+			if done && err == nil {
 				err = s.swap()
 			}
 			s.endTurn()
@@ -164,10 +168,12 @@ func (s *Store) copySome(ctx context.Context, at *position) (done bool, err erro
 	for size := 0; size < copyBytes; size += len(at.space) {
 		from := at.from
 		if from == nil {
-			if at.space, err = s.file.NextSpace(at.space); err != nil {
+			at.space, err = s.file.NextSpace(at.space)
+			if err != nil {
 				return false, err
 			}
-			if done = at.space == nil; done {
+			done = at.space == nil
+			if done {
 				break
 			}
 		}
@@ -175,7 +181,8 @@ func (s *Store) copySome(ctx context.Context, at *position) (done bool, err erro
 		prefix := spacePrefix(at.space)
 		if err := s.file.Read(at.space, from, func(key, value []byte) bool {
 			e := entry{entryKey(prefix, key), bytes.Clone(value)}
-			if entries, size = append(entries, e), size+len(e.key)+len(value); size >= copyBytes {
+			entries, size = append(entries, e), size+len(e.key)+len(value)
+			if size >= copyBytes {
 				at.from = append(bytes.Clone(key), 0)
 			}
 			return at.from == nil
@@ -201,9 +208,12 @@ func (s *Store) swap() (err error) {
 		s.file = nil
 		_ = file.Close()
 	}
-	if err = os.Rename(path, aside); err == nil {
-		if err = os.Rename(temp, path); err == nil {
-			if err = s.syncParent(); err == nil {
+	err = os.Rename(path, aside)
+	if err == nil {
+		err = os.Rename(temp, path)
+		if err == nil {
+			err = s.syncParent()
+			if err == nil {
 				s.db, err = openDatabase(path, &s.cfg)
 			}
 			if err == nil {
@@ -216,7 +226,8 @@ func (s *Store) swap() (err error) {
 				_ = os.Rename(path, temp) // otherwise the next one fails
 			}
 		}
-		if s.failed = errors.Join(os.Rename(aside, path), s.syncParent()); s.failed != nil {
+		s.failed = errors.Join(os.Rename(aside, path), s.syncParent())
+		if s.failed != nil {
 			return err
 		}
 	}

@@ -134,7 +134,8 @@ func createDatabase(cfg *Config) (*database, error) {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	err = d.run(context.Background(), func() (err error) {
-		if err = d.createFiles(); err == nil {
+		err = d.createFiles()
+		if err == nil {
 			d.pebble, err = pebble.Open(dir, d.options())
 		}
 		if err == nil {
@@ -172,16 +173,19 @@ func (d *database) open(cfg *Config) error {
 		// damaged.
 		o := d.options()
 		o.ReadOnly = true
-		if d.pebble, err = pebble.Open(d.dir, o); err != nil {
+		d.pebble, err = pebble.Open(d.dir, o)
+		if err != nil {
 			return asDamage(err)
 		}
 		if err := d.verify(cfg); err != nil || d.readOnly != nil {
 			return err
 		}
-		if err, d.pebble = d.pebble.Close(), nil; err != nil {
+		err, d.pebble = d.pebble.Close(), nil
+		if err != nil {
 			return err
 		}
-		if d.pebble, err = pebble.Open(d.dir, d.options()); err != nil {
+		d.pebble, err = pebble.Open(d.dir, d.options())
+		if err != nil {
 			return asDamage(err)
 		}
 		return d.resume(cfg.AcceptLoss)
@@ -215,7 +219,8 @@ func (d *database) run(ctx context.Context, fn func() error) error {
 	default:
 	}
 	if d.unfinished != nil {
-		if err := d.await(ctx); d.unfinished != nil {
+		err := d.await(ctx)
+		if d.unfinished != nil {
 			return err
 		}
 	}
@@ -280,7 +285,8 @@ func each(db *pebble.DB, from, end []byte, fn func(it *pebble.Iterator) bool) (e
 	}
 	defer func() {
 		r := recover() // see values.go
-		if err = asDamage(it.Close()); r != nil {
+		err = asDamage(it.Close())
+		if r != nil {
 			err = asDamage(fmt.Errorf("a value cannot be read: %v", r))
 		}
 	}()

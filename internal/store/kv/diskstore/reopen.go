@@ -81,7 +81,8 @@ func (d *database) checkWritable() error {
 		return err
 	}
 	defer func() { _ = disk.Remove(name) }() // the next probe replaces it
-	if _, err = f.Write([]byte{0}); err == nil && !d.fs.noSync {
+	_, err = f.Write([]byte{0})
+	if err == nil && !d.fs.noSync {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())

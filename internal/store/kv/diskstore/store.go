@@ -71,7 +71,8 @@ func Open(cfg Config) (*Store, error) {
 	}
 	err := s.open()
 	if errors.Is(err, errMissing) {
-		if err = nil; !cfg.Backlog {
+		err = nil
+		if !cfg.Backlog {
 			err = s.create()
 		}
 	}
@@ -211,7 +212,8 @@ func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	buffer := batchBuffers.Get().(*[]byte)
 	data := *buffer
 	defer func() {
-		if *buffer = data; cap(data) <= 2*batchBytes {
+		*buffer = data
+		if cap(data) <= 2*batchBytes {
 			batchBuffers.Put(buffer)
 		}
 	}()

@@ -66,7 +66,8 @@ func (m model) commit(t *testing.T, s *Store, ops ...Op) {
 		if m[op.Space] == nil || op.Key == nil {
 			m[op.Space] = make(map[string]string)
 		}
-		if delete(m[op.Space], string(op.Key)); op.Value != nil {
+		delete(m[op.Space], string(op.Key))
+		if op.Value != nil {
 			m[op.Space][string(op.Key)] = string(op.Value)
 		}
 	}
@@ -292,7 +293,8 @@ func TestDamageIsFound(t *testing.T) {
 			cfg.Path = filepath.Join(t.TempDir(), "db")
 			require.NoError(t, os.CopyFS(cfg.Path, os.DirFS(whole)))
 			name := filepath.Join(cfg.Path, f.Name())
-			if require.NoError(t, os.Remove(name)); changed != nil {
+			require.NoError(t, os.Remove(name))
+			if changed != nil {
 				require.NoError(t, os.WriteFile(name, changed, 0o600))
 			}
 			s, err := Open(cfg)
@@ -335,7 +337,8 @@ func TestDamagedValuesDoNotEndTheProcess(t *testing.T) {
 				content, err := os.ReadFile(path)
 				require.NoError(t, err)
 				require.NoError(t, os.Remove(path))
-				if content = damage(content); content != nil {
+				content = damage(content)
+				if content != nil {
 					require.NoError(t, os.WriteFile(path, content, 0o600))
 				}
 			}

@@ -55,7 +55,8 @@ func (f *fileSystem) openValues(name string, withBlocks bool, opts ...vfs.OpenOp
 ) (vfs.File, error) {
 	file, err := f.FS.Open(name, opts...)
 	if err == nil {
-		if err = readValues(file, withBlocks); err == nil {
+		err = readValues(file, withBlocks)
+		if err == nil {
 			return file, nil
 		}
 		_ = file.Close() // it was only read

@@ -118,7 +118,8 @@ func deviceScenarios() []scenario {
 			s.saw("%v", c.Connect(s.hello("tracker")).Properties.TopicAliasMaximum.Value >= 8)
 			for i := range uint16(16) {
 				p := s.message(1, fmt.Sprint(i), "m")
-				if p.Properties.TopicAlias = packets.Some(i%8 + 1); i >= 8 {
+				p.Properties.TopicAlias = packets.Some(i%8 + 1)
+				if i >= 8 {
 					p.TopicName = ""
 				}
 				c.PublishWith(p)

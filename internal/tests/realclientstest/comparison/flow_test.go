@@ -56,7 +56,8 @@ func untilLatest(c *mqtttest.Client, n int, prefix string) (stale int) {
 		case value < before || !strings.HasPrefix(p.TopicName, prefix) && value != "3":
 			stale++
 		case value > before && strings.HasPrefix(p.TopicName, prefix):
-			if newest[p.TopicName] = value; value == "3" {
+			newest[p.TopicName] = value
+			if value == "3" {
 				n--
 			}
 		}
@@ -123,7 +124,8 @@ func batchingConsumer(s *scene) {
 		for end := time.Now().Add(3 * time.Second); time.Now().Before(end); {
 			c.Timeout = 50 * time.Millisecond
 			p, err := c.TryNext()
-			if require.NoError(s, err); p != nil {
+			require.NoError(s, err)
+			if p != nil {
 				acks = append(acks, &packets.PubAck{PacketID: p.(*packets.Publish).PacketID})
 			}
 		}

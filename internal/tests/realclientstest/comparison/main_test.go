@@ -114,7 +114,8 @@ func differences(t *testing.T) map[string]difference {
 	section, _, _ = strings.Cut(section, "\n## ")
 	rows := make(map[string]difference)
 	for line := range strings.Lines(section) {
-		if cells := strings.Split(strings.Trim(line, "| \n"), " | "); strings.Contains(line, " | `") {
+		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
+		if strings.Contains(line, " | `") {
 			require.Len(t, cells, 4, "situation, mosquitto, Shoal and the reason: %s", line)
 			rows[cells[0]] = difference{strings.Trim(cells[1], "`"), strings.Trim(cells[2], "`")}
 		}
@@ -193,7 +194,8 @@ func startShoal(t *testing.T, cert tls.Certificate, n int) broker {
 		b, err := shoal.New(opts...)
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
-		if all = append(all, b); n > 1 {
+		all = append(all, b)
+		if n > 1 {
 			join = append(join, c.Addr())
 		}
 		a := b.Addrs()

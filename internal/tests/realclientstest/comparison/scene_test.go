@@ -124,7 +124,8 @@ func (s *scene) next(c *mqtttest.Client, n int) {
 	var got []string
 	for range n {
 		p, err := c.TryNext()
-		if got = append(got, describe(p, err)); p == nil {
+		got = append(got, describe(p, err))
+		if p == nil {
 			break
 		}
 	}
@@ -140,7 +141,8 @@ func (s *scene) rest(c, pub *mqtttest.Client, topic string) {
 		if m, ok := p.(*packets.Publish); ok && string(m.Payload) == "end" {
 			break
 		}
-		if got = append(got, describe(p, err)); p == nil {
+		got = append(got, describe(p, err))
+		if p == nil {
 			break
 		}
 	}

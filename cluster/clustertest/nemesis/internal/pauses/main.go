@@ -47,7 +47,8 @@ func run(ctx context.Context, root, dir string) error {
 	if err != nil {
 		return err
 	}
-	if files[path], err = withIdleMutexes(source); err != nil {
+	files[path], err = withIdleMutexes(source)
+	if err != nil {
 		return err
 	}
 	return writeOverlay(dir, files)
@@ -115,7 +116,8 @@ func packageWithPauses(p listed, all *points) (map[string][]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		if files[path], err = all.addTo(p.Name+"/"+name, source); err != nil {
+		files[path], err = all.addTo(p.Name+"/"+name, source)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -146,7 +148,8 @@ func writeOverlay(dir string, files map[string][]byte) error {
 	}
 	replace := make(map[string]string)
 	for path, content := range files {
-		if path, err = filepath.Abs(path); err != nil {
+		path, err = filepath.Abs(path)
+		if err != nil {
 			return err
 		}
 		replace[path] = filepath.Join(dir,
